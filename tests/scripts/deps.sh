@@ -9,7 +9,7 @@
 #   bench  and the peers that the benchmarks compare with
 set -euo pipefail
 
-build=(gcc libc6-dev pkg-config libnftnl-dev libmnl-dev protobuf-compiler libprotobuf-dev clang libbpf-dev)
+build=(gcc libc6-dev pkg-config libnftnl-dev libmnl-dev protobuf-compiler libprotobuf-dev clang libbpf-dev libopus-dev)
 calls=(sip-tester sox nftables iproute2)
 phones=(baresip-core chromium openssl)
 images=(buildah libcap2-bin python3)

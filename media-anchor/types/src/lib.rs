@@ -1,15 +1,25 @@
 //! Values that signalling and the media relay exchange: sides, streams, addresses, and how each side
-//! of a stream is protected. The crate has no logic, so the SIP core can use it without sockets.
+//! of a stream is protected and processed.
+//!
+//! The crate has no logic, so the SIP core can use it without sockets.
 
 mod error;
+mod processing;
 mod protection;
+mod quality;
+mod recording;
 
 use std::net::SocketAddr;
 
 use serde::Deserialize;
 
 pub use error::MediaError;
+pub use processing::{
+    AudioCodec, AudioFormat, Conversion, Digit, DigitForm, DigitUse, Play, PlayMode, Processing,
+};
 pub use protection::{Dtmf, EventFormat, Ice, Keys, Protection, SrtpKeys};
+pub use quality::{Interval, Mos, Quality};
+pub use recording::{COPY_STREAMS, Gap, RecordedFile, RecordingFault, RecordingFile, Tap};
 
 /// Index of an interface in the running configuration. Stable across reloads for the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

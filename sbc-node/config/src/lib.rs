@@ -27,6 +27,7 @@ mod raw;
 mod raw_guard;
 mod raw_trunk;
 mod reach;
+mod recording;
 mod registrar;
 mod route;
 mod rule;

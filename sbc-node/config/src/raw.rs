@@ -28,6 +28,7 @@ pub(super) struct File {
     pub(super) node: Node,
     pub(super) interface: Vec<Spanned<Interface>>,
     pub(super) media: Media,
+    pub(super) recording: super::recording::Recording,
     pub(super) sip: Sip,
     pub(super) calls: Calls,
     pub(super) transport: Transport,

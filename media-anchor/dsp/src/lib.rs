@@ -1,0 +1,1 @@
+//! Audio without sockets or threads: codecs, digits, sounds, recordings and scores.

@@ -1,0 +1,170 @@
+//! What happens to the audio of one endpoint: conversion, digits, sounds and recording.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use crate::protection::EventFormat;
+use crate::recording::Tap;
+
+/// The processing of one side of an audio stream. `Default` changes no packet, and neither do
+/// `formats`, `events` and `comfort_noise` alone: they describe the endpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Processing {
+    /// The agreed formats that the SBC has a codec for. Sounds and tones go out in the first one.
+    pub formats: SmallVec<[AudioFormat; 2]>,
+    /// The format of telephone events (RFC 4733), if the endpoint has them.
+    pub events: Option<EventFormat>,
+    /// The payload type of comfort noise (RFC 3389), if the endpoint has it.
+    pub comfort_noise: Option<u8>,
+    /// The longest packet that the endpoint accepts (`a=maxptime`).
+    pub max_packet_ms: Option<u16>,
+    /// One for each payload type that the endpoint may send and the other side does not know.
+    pub convert: SmallVec<[Conversion; 1]>,
+    pub digit_form: DigitForm,
+    pub digit_use: DigitUse,
+    /// A sound for the endpoint.
+    pub play: Option<Play>,
+    /// Where copies of the endpoint's audio go.
+    pub tap: Tap,
+}
+
+/// The codecs that the SBC can decode and encode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum AudioCodec {
+    Pcmu,
+    Pcma,
+    G722,
+    G729,
+    Opus,
+}
+
+impl AudioCodec {
+    pub const ALL: [AudioCodec; 5] =
+        [AudioCodec::Pcmu, AudioCodec::Pcma, AudioCodec::G722, AudioCodec::G729, AudioCodec::Opus];
+
+    /// The encoding name in SDP.
+    pub fn name(self) -> &'static str {
+        match self {
+            AudioCodec::Pcmu => "PCMU",
+            AudioCodec::Pcma => "PCMA",
+            AudioCodec::G722 => "G722",
+            AudioCodec::G729 => "G729",
+            AudioCodec::Opus => "opus",
+        }
+    }
+
+    /// The codec with this encoding name, in any letter case.
+    pub fn named(name: &[u8]) -> Option<AudioCodec> {
+        AudioCodec::ALL.into_iter().find(|codec| name.eq_ignore_ascii_case(codec.name().as_bytes()))
+    }
+
+    /// The rate of RTP timestamps. G.722 samples at 16 kHz and counts at 8 kHz (RFC 3551 §4.5.2).
+    pub fn clock_hz(self) -> u32 {
+        match self {
+            AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722 | AudioCodec::G729 => 8_000,
+            AudioCodec::Opus => 48_000,
+        }
+    }
+
+    /// The payload type that RFC 3551 assigns.
+    pub fn static_payload_type(self) -> Option<u8> {
+        match self {
+            AudioCodec::Pcmu => Some(0),
+            AudioCodec::Pcma => Some(8),
+            AudioCodec::G722 => Some(9),
+            AudioCodec::G729 => Some(18),
+            AudioCodec::Opus => None,
+        }
+    }
+}
+
+/// A codec under the payload type of a description.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct AudioFormat {
+    pub payload_type: u8,
+    pub codec: AudioCodec,
+}
+
+/// Packets that the endpoint sends as `from` reach the other side as `to`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Conversion {
+    pub from: AudioFormat,
+    pub to: AudioFormat,
+}
+
+/// How an endpoint sends and expects the keys of a keypad. Where the forms of two sides differ,
+/// the relay removes a key from the media of one side and writes it in the form of the other.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum DigitForm {
+    /// Telephone events (RFC 4733).
+    #[default]
+    Events,
+    /// Tones in the audio.
+    Inband,
+    /// Outside the media, by SIP INFO: the relay reports the keys for this endpoint to signalling.
+    Signalled,
+}
+
+/// Who gets the keys that an endpoint presses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum DigitUse {
+    /// The other side.
+    #[default]
+    Pass,
+    /// The other side and signalling.
+    Report,
+    /// Signalling alone: neither the other side nor a recording hears them.
+    Collect,
+}
+
+/// One press of a key. `Debug` does not show the key, which may be part of a PIN.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Digit {
+    /// The event code of RFC 4733 §3.2, from 0 to 15.
+    pub code: u8,
+    pub duration_ms: u16,
+}
+
+impl Digit {
+    /// The keys in the order of their codes.
+    const KEYS: &[u8; 16] = b"0123456789*#ABCD";
+
+    /// A press of `key`; `None` if no keypad has it.
+    pub fn new(key: char, duration_ms: u16) -> Option<Digit> {
+        let key = key.to_ascii_uppercase();
+        let (code, _) = (0..).zip(Digit::KEYS).find(|(_, known)| char::from(**known) == key)?;
+        Some(Digit { code, duration_ms })
+    }
+
+    /// The label of the key.
+    pub fn key(self) -> char {
+        Digit::KEYS.get(usize::from(self.code)).map_or('?', |key| char::from(*key))
+    }
+}
+
+impl std::fmt::Debug for Digit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Digit").field("duration_ms", &self.duration_ms).finish_non_exhaustive()
+    }
+}
+
+/// A sound that an endpoint hears. It needs no other side.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Play {
+    /// The name of the sound in the relay's configuration.
+    pub sound: Arc<str>,
+    /// Unix time of the beginning. The position follows from the clock, so any node can go on.
+    pub began_ms: u64,
+    pub repeat: bool,
+    pub mode: PlayMode,
+}
+
+/// What happens to the audio of the other side while a sound plays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum PlayMode {
+    /// The endpoint hears the sound alone.
+    Replace,
+    /// The sound plays only while the other side sends nothing, or silence.
+    Fill,
+}

@@ -1,0 +1,1 @@
+//! The web console: pages about the whole cluster, served by each node.

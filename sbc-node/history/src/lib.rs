@@ -1,0 +1,1 @@
+//! The past calls of a node, for searches and curves.
