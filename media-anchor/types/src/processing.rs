@@ -8,13 +8,15 @@ use crate::protection::EventFormat;
 use crate::recording::Tap;
 
 /// The processing of one side of an audio stream. `Default` changes no packet, and neither do
-/// `formats`, `events` and `comfort_noise` alone: they describe the endpoint.
+/// the fields before `convert`: they describe the endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Processing {
     /// The agreed formats that the SBC has a codec for. Sounds and tones go out in the first one.
     pub formats: SmallVec<[AudioFormat; 2]>,
-    /// The format of telephone events (RFC 4733), if the endpoint has them.
+    /// The format in which the endpoint takes telephone events (RFC 4733), if it has them.
     pub events: Option<EventFormat>,
+    /// Further formats in which it may send them: those of our description.
+    pub events_sent: SmallVec<[EventFormat; 2]>,
     /// The payload type of comfort noise (RFC 3389), if the endpoint has it.
     pub comfort_noise: Option<u8>,
     /// The longest packet that the endpoint accepts (`a=maxptime`).
@@ -167,4 +169,6 @@ pub enum PlayMode {
     Replace,
     /// The sound plays only while the other side sends nothing, or silence.
     Fill,
+    /// The sound ends with the first packet of the other side.
+    Until,
 }
