@@ -264,14 +264,17 @@ fn a_port_rests_in_quarantine_and_a_full_range_says_so() {
     let first = bench.handle.bind(ID, 0, StreamKind::Audio, Side::A, SPEC).expect("binds");
     let again = bench.handle.bind(ID, 0, StreamKind::Audio, Side::A, SPEC).expect("binds");
     assert_eq!(first, again, "the same spec is the same port");
+    let sockets = |bench: &Bench| bench.anchor.totals().sockets;
+    until("the first session's sockets are open", || sockets(&bench) == 2);
     bench.handle.close(ID);
+    // No other ports exist yet, so this count cannot come from before the relay thread closed them.
+    until("the first session's sockets are closed", || sockets(&bench) == 0);
     let next = SessionId(8);
     bench.handle.open(next, None).expect("opens");
     let second = bench.handle.bind(next, 0, StreamKind::Audio, Side::A, SPEC).expect("binds");
     assert_ne!(first.rtp, second.rtp);
     let none = bench.handle.bind(next, 0, StreamKind::Audio, Side::B, SPEC);
     assert_eq!(none, Err(MediaError::NoPorts));
-    until("the first session's sockets are closed", || bench.anchor.totals().sockets == 2);
     let taken_over =
         bench.handle.bind_at(next, 0, StreamKind::Audio, Side::B, SPEC, first.rtp.port());
     assert_eq!(taken_over, Ok(first), "a call taken over has its old port");
