@@ -21,6 +21,7 @@ use crate::links::Links;
 use crate::offload::Offload;
 use crate::ports::PortCounts;
 use crate::relay::{Mailbox, Message, Relay, ThreadTotals};
+use crate::services::{ServiceTotals, Services};
 use crate::shared::{Dormants, Shared};
 use crate::standby::Standby;
 use crate::stats::DropReason;
@@ -58,6 +59,7 @@ pub struct Totals {
     pub sessions: u64,
     /// Port pairs by interface and address.
     pub ports: Vec<(InterfaceId, IpAddr, PortCounts)>,
+    pub services: ServiceTotals,
 }
 
 impl Totals {
@@ -100,7 +102,9 @@ impl MediaAnchor {
             (0..threads).map(|_| Mailbox::new().map(Arc::new)).collect::<Result<Vec<_>, _>>()?;
         let quarantine = config.quarantine.max(MIN_QUARANTINE);
         let (changes, from_relays) = mpsc::channel();
+        let services = Arc::new(Services::new(&config));
         let shared = Arc::new(Shared {
+            services: services.clone(),
             addresses: addresses.clone(),
             links: Links::default(),
             dormants: Dormants::default(),
@@ -155,13 +159,16 @@ impl MediaAnchor {
         Handle::new(self.shared.clone(), shard)
     }
 
-    /// Applies new interfaces, port ranges and address policy. The other fields of `config` must be
-    /// the same as at the start. Sessions keep their ports.
+    /// Applies new interfaces, port ranges, address policy, sounds, directory of recordings and
+    /// `transcode_max`. The other fields of `config` must be the same as at the start. Sessions keep
+    /// their ports.
     ///
     /// # Errors
     /// If too many former interfaces are still in use. Nothing changes then.
     pub fn update(&self, config: &Config) -> Result<(), TooManyAddresses> {
-        self.shared.addresses.update(config)
+        self.shared.addresses.update(config)?;
+        self.shared.services.update(config);
+        Ok(())
     }
 
     /// The fingerprint of our DTLS certificate, for session descriptions.
@@ -197,7 +204,9 @@ impl MediaAnchor {
     pub fn totals(&self) -> Totals {
         let addresses = &self.shared.addresses;
         let flooded = addresses.steering().map_or(0, Steering::dropped);
-        let mut totals = Totals { ports: addresses.counts(), flooded, ..Totals::default() };
+        let services = self.shared.services.totals();
+        let mut totals =
+            Totals { ports: addresses.counts(), flooded, services, ..Totals::default() };
         for thread in &self.totals {
             totals.relayed += thread.relayed.load(Ordering::Relaxed);
             totals.bytes += thread.bytes.load(Ordering::Relaxed);

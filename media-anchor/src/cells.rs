@@ -148,12 +148,13 @@ impl SideCell {
             ssrc: self.ssrc.load(Relaxed),
             latched: *self.lock_latched(),
             kernel_packets,
+            quality: None,
         }
     }
 }
 
 /// The position of a reason is its code; new streams have code 0.
-const STAYS: [Stay; 12] = [
+const STAYS: [Stay; 16] = [
     Stay::Off,
     Stay::NotLatched,
     Stay::NoPeer,
@@ -166,6 +167,10 @@ const STAYS: [Stay; 12] = [
     Stay::Full,
     Stay::Refused,
     Stay::Internal,
+    Stay::Convert,
+    Stay::Play,
+    Stay::Digits,
+    Stay::Tap,
 ];
 const KERNEL: u8 = 255;
 

@@ -4,6 +4,7 @@
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use media_crypto::dtls;
@@ -148,6 +149,12 @@ pub struct Config {
     pub identity: Option<dtls::Identity>,
     /// Seeds the order of ports; must be random outside tests.
     pub seed: u64,
+    /// The directory of recordings. Without it no file is written.
+    pub recordings: Option<PathBuf>,
+    /// With this many converted sessions, [`crate::Handle::can_convert`] is false.
+    pub transcode_max: usize,
+    /// Number of threads for codecs, and of threads that write recordings.
+    pub workers: usize,
 }
 
 impl Config {
@@ -168,6 +175,9 @@ impl Config {
             steer: true,
             identity: None,
             seed: 0,
+            recordings: None,
+            transcode_max: 50_000,
+            workers: 1,
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Encrypted calls of other nodes: their sessions are open here, with ports and keys, before this
-//! node gets their address. The first packet that arrives then is relayed.
+//! Encrypted and converted calls of other nodes: their sessions are open here, with ports and keys,
+//! before this node gets their address. The first packet that arrives then is relayed.
 //!
 //! ```text
 //! prepare ─▶ dormant ─ the shard that carries on the call opens it ─▶ one of its sessions
@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use media_types::{MediaError, Protection, Side};
+use media_types::{MediaError, Processing, Protection, Side, Tap};
 
 use crate::engine::{NO_SHARD, StandbySide, StandbyStream};
 use crate::handle::Handle;
@@ -20,7 +20,7 @@ use crate::shared::Shared;
 /// Most sessions that wait; the calls beyond begin with their takeover.
 const SESSIONS_MAX: usize = 50_000;
 
-/// A stream whose packets are decrypted or encrypted, from the record of its call.
+/// A stream whose packets are decrypted, encrypted or converted, from the record of its call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecuredStream {
     pub stream: StandbyStream,
@@ -48,6 +48,20 @@ impl Dormant {
         call: SessionId,
         streams: &[Option<SecuredStream>],
     ) -> Result<(), MediaError> {
+        self.prepare_processed(call, streams, &[])
+    }
+
+    /// Like `prepare`, with the processing of sides A and B by `m=` line. Audio and digits are
+    /// converted from the first packet on. Sounds and recordings begin with the takeover.
+    ///
+    /// # Errors
+    /// As `prepare`.
+    pub fn prepare_processed(
+        &mut self,
+        call: SessionId,
+        streams: &[Option<SecuredStream>],
+        processing: &[[Processing; 2]],
+    ) -> Result<(), MediaError> {
         // Held all the time, so that no shard opens the session in between.
         let shared = Arc::clone(&self.shared);
         let mut dormants = shared.dormants.lock();
@@ -56,19 +70,20 @@ impl Dormant {
             None if dormants.len() >= SESSIONS_MAX => return Err(MediaError::TooManySessions),
             None => self.handle.open_dormant(call)?,
         }
-        let result = self.set(call, streams);
+        let result = self.set(call, streams, processing);
         if let Some(entry) = self.handle.remove(call) {
             dormants.insert(call, entry);
         }
         result
     }
 
-    /// The same order as for a call that is taken over: ports, sources, keys, and only then
-    /// addresses.
+    /// The same order as for a call that is taken over: ports, sources, keys, processing, and
+    /// only then addresses.
     fn set(
         &mut self,
         call: SessionId,
         streams: &[Option<SecuredStream>],
+        processing: &[[Processing; 2]],
     ) -> Result<(), MediaError> {
         let streams = || {
             let indexed = streams.iter().enumerate();
@@ -85,6 +100,11 @@ impl Dormant {
             }
             for (side, protection) in [Side::A, Side::B].into_iter().zip(protections) {
                 self.handle.protect(call, index, side, protection)?;
+            }
+            let processing = processing.get(index).cloned().unwrap_or_default();
+            for (side, processing) in Side::BOTH.into_iter().zip(processing) {
+                let silent = Processing { play: None, tap: Tap::default(), ..processing };
+                self.handle.process(call, index, side, &silent)?;
             }
             for (side, StandbySide { remote, .. }) in sides(stream) {
                 if let Some(remote) = remote {

@@ -1,13 +1,14 @@
 //! The events of the anchor, and the bounded queues that carry them from relay threads to signalling
 //! shards.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
-use media_types::{Side, SrtpKeys};
+use media_types::{AudioCodec, Digit, Interval, RecordedFile, RecordingFault, Side, SrtpKeys};
 
 use crate::ids::SessionId;
 use crate::stats::StreamStats;
@@ -28,7 +29,25 @@ pub enum Event {
     /// The last kernel counters of a closed session. Sent only if the session had a stream in the
     /// kernel when it was closed.
     Final { session: SessionId, streams: Vec<StreamStats> },
+    /// The endpoint of `side` has released a key, or the end of the key was lost. Reported if the
+    /// side's `digit_use` asks for it, or the other side takes its keys by signalling.
+    Digit { session: SessionId, stream: usize, side: Side, digit: Digit },
+    /// A sound that does not repeat is over. Also reported, at once, for a sound that is unknown or
+    /// for which the endpoint has no format.
+    Played { session: SessionId, stream: usize, side: Side, began_ms: u64 },
+    /// The audio from sides A and B in the last 10 s; `None` for a side that has sent too little.
+    Quality { session: SessionId, stream: usize, a: Option<Interval>, b: Option<Interval> },
+    /// A file is finished, or has failed. Reported exactly once per file, also after `close`.
+    Recorded { session: SessionId, file: Box<RecordedFile> },
+    /// Audio no longer reaches a file. The recording goes on if the fault ends.
+    RecordingLost { session: SessionId, fault: RecordingFault },
+    /// 50 packets in a row from `side` could not be converted. `codec` is `None` if their payload
+    /// type is unknown.
+    BadPayload { session: SessionId, stream: usize, side: Side, codec: Option<AudioCodec> },
 }
+
+/// Maximum number of events about files that wait for room in the queue of a shard.
+const KEPT_MAX: usize = 65_536;
 
 /// The queue for the events of one shard. Each relay thread has a clone.
 #[derive(Clone)]
@@ -41,7 +60,7 @@ pub struct EventSink {
 impl EventSink {
     /// Creates a queue for `capacity` events and its receiver. Relay threads call `waker` after
     /// they queued events; it must not block. Events beyond the capacity are counted as lost. A
-    /// timeout is reported again while it lasts.
+    /// timeout is reported again while it lasts, and events about files wait for room.
     pub fn new(
         capacity: usize,
         waker: Arc<dyn Fn() + Send + Sync>,
@@ -66,6 +85,8 @@ impl std::fmt::Debug for EventSink {
 #[derive(Default)]
 pub(crate) struct Sinks {
     by_shard: Vec<Option<(EventSink, bool)>>,
+    /// Events that must not be lost, and found the queue of their shard full.
+    kept: VecDeque<(usize, Event)>,
 }
 
 impl Sinks {
@@ -81,10 +102,23 @@ impl Sinks {
     /// Queues an event. The next flush wakes the shard.
     pub(crate) fn push(&mut self, shard: usize, event: Event) {
         let Some(Some((sink, dirty))) = self.by_shard.get_mut(shard) else { return };
-        if sink.sender.try_send(event).is_err() {
-            sink.lost.fetch_add(1, Ordering::Relaxed);
+        match sink.sender.try_send(event) {
+            Ok(()) => {}
+            Err(TrySendError::Full(
+                event @ (Event::Recorded { .. } | Event::RecordingLost { .. }),
+            )) if self.kept.len() < KEPT_MAX => self.kept.push_back((shard, event)),
+            Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {
+                sink.lost.fetch_add(1, Ordering::Relaxed);
+            }
         }
         *dirty = true;
+    }
+
+    /// Tries again to queue the events that must not be lost.
+    pub(crate) fn retry(&mut self) {
+        for (shard, event) in std::mem::take(&mut self.kept) {
+            self.push(shard, event);
+        }
     }
 
     pub(crate) fn flush(&mut self) {
@@ -118,5 +152,20 @@ mod tests {
         sinks.flush();
         assert_eq!(receiver.try_iter().collect::<Vec<_>>(), [event(1)]);
         assert_eq!((sink.lost(), wakes.load(Ordering::Relaxed)), (1, 1));
+    }
+
+    #[test]
+    fn events_about_files_wait_for_room() {
+        let (sink, receiver) = EventSink::new(1, Arc::new(|| {}));
+        let mut sinks = Sinks::default();
+        sinks.set(0, sink.clone());
+        let event =
+            |n| Event::RecordingLost { session: SessionId(n), fault: RecordingFault::Codec };
+        (0..3).for_each(|n| sinks.push(0, event(n)));
+        for n in 0..3 {
+            assert_eq!(receiver.try_iter().collect::<Vec<_>>(), [event(n)]);
+            sinks.retry();
+        }
+        assert_eq!(sink.lost(), 0);
     }
 }

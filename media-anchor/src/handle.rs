@@ -9,11 +9,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
-use media_types::{Keys, Local, MediaError, Protection, Remote, Side, SideSpec, StreamKind};
+use media_types::{
+    COPY_STREAMS, Digit, Keys, Latch, Local, MediaError, Processing, Protection, Remote, Side,
+    SideSpec, StreamKind,
+};
 
 use crate::config::MAX_STREAMS;
-use crate::engine::{Command, Protect};
-use crate::ids::{SessionId, rtcp_of};
+use crate::engine::{Command, NO_SHARD, Process, Protect};
+use crate::ids::{SessionId, rtcp_of, slot};
 use crate::links::{Change, SideId};
 use crate::port_pair;
 use crate::relay::{Message, NewSide, Sockets};
@@ -68,7 +71,9 @@ impl Handle {
             }
             return posted;
         }
-        self.sessions.insert(id, dormant.unwrap_or_default());
+        let entry = dormant.unwrap_or_default();
+        self.count_converted(false, entry.converts());
+        self.sessions.insert(id, entry);
         Ok(())
     }
 
@@ -90,7 +95,8 @@ impl Handle {
 
     /// Gives one side of stream `index` its own port pair. A spec that the side has had since the
     /// last `settle` returns the same ports, whatever the kind. With another spec, media leaves
-    /// from new ports, and the former ones still accept media.
+    /// from new ports, and the former ones still accept media. Streams in [`COPY_STREAMS`] have only
+    /// side B.
     ///
     /// # Errors
     /// `Unknown`, `TooManySessions`, `NoAddress`, `NoPorts` (also for a stream with too many specs).
@@ -134,7 +140,7 @@ impl Handle {
         let entry = self.sessions.get(&id).ok_or(MediaError::Unknown)?;
         let stream = u8::try_from(index)
             .ok()
-            .filter(|_| index < MAX_STREAMS)
+            .filter(|_| index < MAX_STREAMS || (COPY_STREAMS.contains(&index) && side == Side::B))
             .ok_or(MediaError::TooManySessions)?;
         if entry.stream(index).is_some_and(|stream| stream.kind != kind) {
             self.change_kind(id, index, kind)?;
@@ -276,7 +282,11 @@ impl Handle {
         let entry = self.sessions.get(&id).ok_or(MediaError::Unknown)?;
         let known = entry.side(index, side).ok_or(MediaError::Unknown)?;
         let stream = u8::try_from(index).map_err(|_| MediaError::Unknown)?;
-        let (reached, linked) = self.reached(id, remote, known.taken)?;
+        let (mut reached, linked) = self.reached(id, remote, known.taken)?;
+        // A recorder sends nothing that its address could be learnt from.
+        if COPY_STREAMS.contains(&index) {
+            reached.latch = Latch::Off;
+        }
         let place = SideId { session: id, stream, side };
         if linked || known.linked {
             if !self.join(place, known.remote, (reached, linked), relearn) {
@@ -420,14 +430,90 @@ impl Handle {
         Ok(())
     }
 
+    /// Sets what happens to the audio of a side: conversion, digits, sounds and recording. What has
+    /// not changed keeps its state. Neither side needs ports yet. Call it before `remote`, so that
+    /// no packet passes unconverted in between.
+    ///
+    /// # Errors
+    /// `Unknown`, `TooManySessions`.
+    pub fn process(
+        &mut self,
+        id: SessionId,
+        index: usize,
+        side: Side,
+        processing: &Processing,
+    ) -> Result<(), MediaError> {
+        let entry = self.sessions.get(&id).ok_or(MediaError::Unknown)?;
+        let stream = line(index)?;
+        let converted = entry.converts();
+        let known = entry.stream(index);
+        if known.is_none() && *processing == Processing::default() {
+            return Ok(());
+        }
+        let kind = known.map_or(StreamKind::Audio, |known| known.kind);
+        let cell = known.map_or_else(Arc::default, |known| known.cell.clone());
+        let process = Box::new(Process {
+            processing: processing.clone(),
+            kind,
+            cell: cell.clone(),
+            taken: entry.side(index, side).is_some_and(|known| known.taken),
+            seed: rand::random(),
+        });
+        self.try_post(id, Message::Command(Command::Process { id, stream, side, process }))?;
+        let entry = self.sessions.get_mut(&id).ok_or(MediaError::Unknown)?;
+        let ports = entry.stream_or_insert(index, kind, cell);
+        ports.converted[slot(side)] = !processing.convert.is_empty();
+        let converts = entry.converts();
+        self.count_converted(converted, converts);
+        Ok(())
+    }
+
+    /// Writes a key towards the endpoint of a side, in the form that `process` has set. Keys leave
+    /// in order; when too many wait, further ones are dropped and counted.
+    ///
+    /// # Errors
+    /// `Unknown`, `TooManySessions`.
+    pub fn send_digit(
+        &mut self,
+        id: SessionId,
+        index: usize,
+        side: Side,
+        digit: Digit,
+    ) -> Result<(), MediaError> {
+        let entry = self.sessions.get(&id).ok_or(MediaError::Unknown)?;
+        entry.side(index, side).ok_or(MediaError::Unknown)?;
+        let stream = line(index)?;
+        self.try_post(id, Message::Command(Command::Digit { id, stream, side, digit }))
+    }
+
+    /// Whether another call may be converted: the workers were busy for at most 80 % of the last
+    /// second, and fewer than `transcode_max` sessions convert.
+    pub fn can_convert(&self) -> bool {
+        self.shared.services.can_convert()
+    }
+
+    /// Whether a call can be recorded to a file: a directory is set, and writing does not fail.
+    pub fn can_record(&self) -> bool {
+        self.shared.services.can_record()
+    }
+
+    /// Counts a session that has begun or ceased to convert. Dormant sessions do not count.
+    fn count_converted(&self, before: bool, after: bool) {
+        if self.shard == NO_SHARD || before == after {
+            return;
+        }
+        let count = &self.shared.services.counts.converted_sessions;
+        if after { count.add(1) } else { count.subtract(1) }
+    }
+
     /// Ends one stream (`m=` port 0) and frees its ports.
     pub fn drop_stream(&mut self, id: SessionId, index: usize) {
         let urgent = self.is_urgent(id);
-        let stream = self
-            .sessions
-            .get_mut(&id)
-            .and_then(|entry| entry.streams.get_mut(index))
-            .and_then(Option::take);
+        let Some(entry) = self.sessions.get_mut(&id) else { return };
+        let converted = entry.converts();
+        let stream = entry.streams.get_mut(index).and_then(Option::take);
+        let converts = entry.converts();
+        self.count_converted(converted, converts);
         let (Some(stream), Ok(index)) = (stream, u8::try_from(index)) else { return };
         self.release_stream(id, index, &stream);
         self.post(id, Message::Command(Command::DropStream { id, stream: index }), urgent);
@@ -452,6 +538,7 @@ impl Handle {
     pub(crate) fn end(&mut self, id: SessionId) -> Vec<StreamStats> {
         let urgent = self.is_urgent(id);
         let Some(entry) = self.sessions.remove(&id) else { return Vec::new() };
+        self.count_converted(entry.converts(), false);
         let stats = entry.stats();
         for (index, stream) in (0u8..).zip(&entry.streams) {
             if let Some(stream) = stream {
@@ -465,7 +552,7 @@ impl Handle {
     /// The streams of a session with addresses, counters and paths, for status commands.
     pub fn streams(&self, id: SessionId) -> Vec<StreamView> {
         let Some(entry) = self.sessions.get(&id) else { return Vec::new() };
-        let indexed = entry.streams.iter().enumerate();
+        let indexed = entry.lines().enumerate();
         indexed.filter_map(|(index, stream)| Some(stream.as_ref()?.view(index))).collect()
     }
 
@@ -540,9 +627,17 @@ impl Handle {
         let relay = self.shared.relay(id).ok_or(MediaError::TooManySessions)?;
         let watched =
             matches!(&message, Message::Bind(new) if matches!(new.sockets, Sockets::Own { .. }));
-        let begins = matches!(&message, Message::Command(Command::Protect { protect, .. }) if protect.begins());
+        let begins = matches!(&message, Message::Command(command) if command.begins());
         let urgent = watched || begins || self.is_urgent(id);
         relay.try_post(message, urgent).map_err(|_| MediaError::TooManySessions)
+    }
+}
+
+/// The index of an `m=` line, as commands have it.
+fn line(index: usize) -> Result<u8, MediaError> {
+    match u8::try_from(index) {
+        Ok(line) if index < MAX_STREAMS => Ok(line),
+        Ok(_) | Err(_) => Err(MediaError::Unknown),
     }
 }
 

@@ -48,6 +48,7 @@ mod ports;
 mod relay;
 mod rfc3550;
 mod rtp;
+mod services;
 mod session_ports;
 mod shared;
 mod standby;
@@ -67,9 +68,11 @@ pub use events::{Event, EventSink};
 pub use handle::Handle;
 pub use ids::{Component, SessionId};
 pub use media_types::{
-    InterfaceId, Latch, Local, MediaError, Protection, Remote, Side, SideSpec, SrtpKeys, StreamKind,
+    InterfaceId, Latch, Local, MediaError, Processing, Protection, Remote, Side, SideSpec,
+    SrtpKeys, StreamKind,
 };
 pub use ports::PortCounts;
+pub use services::ServiceTotals;
 pub use session_ports::{SideView, StreamView};
 pub use standby::{Behind, Standby};
 pub use stats::{DropReason, SideStats, StreamStats};

@@ -101,6 +101,14 @@ pub enum Stay {
     Rtcp,
     /// We encrypt or decrypt the packets, or answer connectivity checks (ICE).
     Transform,
+    /// We convert the audio to another codec.
+    Convert,
+    /// An endpoint hears a sound.
+    Play,
+    /// We read or write the keys of a keypad.
+    Digits,
+    /// We send copies to a recorder, or write a file and the kernel relay cannot copy packets.
+    Tap,
     /// The other end is another session of this node, reached through the host's own network.
     Internal,
     /// The flow was requested, or will be when its session has settled.
@@ -124,6 +132,10 @@ impl Stay {
             Stay::Family => "ipv4/ipv6",
             Stay::Rtcp => "rtcp",
             Stay::Transform => "srtp",
+            Stay::Convert => "transcoding",
+            Stay::Play => "sound",
+            Stay::Digits => "digits",
+            Stay::Tap => "recording",
             Stay::Internal => "another call here",
             Stay::Pending => "pending",
             Stay::NoRoute => "no route",

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use media_types::{Local, Remote, Side, SideSpec, StreamKind};
 
 use crate::cells::StreamCell;
+use crate::config::MAX_STREAMS;
 use crate::ids::{Component, slot};
 use crate::offload::Path;
 use crate::stats::{SideStats, StreamStats};
@@ -14,7 +15,10 @@ use crate::steer::Row;
 /// The ports of a session.
 #[derive(Default)]
 pub(crate) struct SessionPorts {
+    /// By `m=` line, and behind these the streams of copies.
     pub(crate) streams: Vec<Option<StreamPorts>>,
+    /// Number of `m=` lines.
+    lines: usize,
     /// Forks of the call may have DTLS keys of their own.
     pub(crate) may_fork: bool,
 }
@@ -26,6 +30,8 @@ pub(crate) struct StreamPorts {
     pub(crate) sides: [Option<SidePorts>; 2],
     /// Port pairs with other specs that the sides have had since the last `settle`.
     pub(crate) spares: Vec<(Side, SidePorts)>,
+    /// Whether the audio of sides A and B is converted.
+    pub(crate) converted: [bool; 2],
 }
 
 /// A port pair of one side.
@@ -107,24 +113,45 @@ impl SessionPorts {
         cell: Arc<StreamCell>,
         new: SidePorts,
     ) {
+        self.stream_or_insert(index, kind, cell).exchange(side, new);
+    }
+
+    pub(crate) fn stream_or_insert(
+        &mut self,
+        index: usize,
+        kind: StreamKind,
+        cell: Arc<StreamCell>,
+    ) -> &mut StreamPorts {
         if self.streams.len() <= index {
             self.streams.resize_with(index + 1, || None);
         }
-        let Some(place) = self.streams.get_mut(index) else { return };
-        let stream = place.get_or_insert_with(|| StreamPorts {
+        if index < MAX_STREAMS {
+            self.lines = self.lines.max(index + 1);
+        }
+        self.streams[index].get_or_insert_with(|| StreamPorts {
             cell,
             kind,
             sides: [None, None],
             spares: Vec::new(),
-        });
-        stream.exchange(side, new);
+            converted: [false; 2],
+        })
+    }
+
+    /// The streams by `m=` line, without those of copies.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = &Option<StreamPorts>> {
+        self.streams.iter().take(self.lines)
+    }
+
+    /// Whether any audio of the session is converted.
+    pub(crate) fn converts(&self) -> bool {
+        self.lines().flatten().any(|stream| stream.converted.contains(&true))
     }
 
     pub(crate) fn stats(&self) -> Vec<StreamStats> {
         let stats = |stream: &Option<StreamPorts>| {
             stream.as_ref().map(|stream| stream.cell.stats()).unwrap_or_default()
         };
-        self.streams.iter().map(stats).collect()
+        self.lines().map(stats).collect()
     }
 }
 

@@ -10,11 +10,13 @@ use crate::address::Addresses;
 use crate::ids::SessionId;
 use crate::links::Links;
 use crate::relay::{Mailbox, thread_of};
+use crate::services::Services;
 use crate::session_ports::SessionPorts;
 
 /// State shared by all handles.
 pub(crate) struct Shared {
     pub(crate) addresses: Arc<Addresses>,
+    pub(crate) services: Arc<Services>,
     pub(crate) links: Links,
     pub(crate) dormants: Dormants,
     pub(crate) sessions: AtomicUsize,

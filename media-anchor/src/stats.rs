@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use media_types::Side;
+use media_types::{Quality, Side};
 
 use crate::offload::Path;
 
@@ -27,6 +27,10 @@ pub enum DropReason {
     Auth,
     /// A side has no SRTP keys yet.
     Keys,
+    /// The audio cannot be converted: its type is unknown, or it is damaged.
+    Payload,
+    /// The worker that converts the stream is behind.
+    Overload,
 }
 
 impl DropReason {
@@ -41,10 +45,12 @@ impl DropReason {
         DropReason::Send,
         DropReason::Auth,
         DropReason::Keys,
+        DropReason::Payload,
+        DropReason::Overload,
     ];
 
     /// The number of reasons.
-    pub const COUNT: usize = 9;
+    pub const COUNT: usize = 11;
 
     /// The label in metrics.
     pub fn label(self) -> &'static str {
@@ -58,6 +64,8 @@ impl DropReason {
             DropReason::Send => "send",
             DropReason::Auth => "auth",
             DropReason::Keys => "keys",
+            DropReason::Payload => "payload",
+            DropReason::Overload => "overload",
         }
     }
 
@@ -72,6 +80,8 @@ impl DropReason {
             DropReason::Send => 6,
             DropReason::Auth => 7,
             DropReason::Keys => 8,
+            DropReason::Payload => 9,
+            DropReason::Overload => 10,
         }
     }
 }
@@ -103,6 +113,8 @@ pub struct SideStats {
     pub kernel_packets: u64,
     /// Where RTP from this side is relayed, and why.
     pub path: Path,
+    /// The score of the side's audio so far, including the interval that is not over yet.
+    pub quality: Option<Quality>,
 }
 
 impl SideStats {

@@ -34,7 +34,11 @@ pub struct MediaEvents(Receiver<relay::Event>);
 impl MediaEvents {
     /// The next event.
     pub fn next_event(&self) -> Option<MediaEvent> {
-        Some(match self.0.try_recv().ok()? {
+        self.0.try_iter().find_map(MediaEvents::translate)
+    }
+
+    fn translate(event: relay::Event) -> Option<MediaEvent> {
+        Some(match event {
             relay::Event::Secured { session, stream, side, keys } => {
                 let session = MediaId(session.0);
                 MediaEvent::Input(Input::MediaSecured { session, stream, side, keys })
@@ -51,6 +55,12 @@ impl MediaEvents {
             relay::Event::Final { session, streams } => {
                 MediaEvent::Final(MediaId(session.0), streams.iter().map(stats).collect())
             }
+            relay::Event::Digit { .. }
+            | relay::Event::Played { .. }
+            | relay::Event::Quality { .. }
+            | relay::Event::Recorded { .. }
+            | relay::Event::RecordingLost { .. }
+            | relay::Event::BadPayload { .. } => return None,
         })
     }
 }

@@ -49,7 +49,7 @@ use std::time::{Duration, Instant};
 
 use hashbrown::{HashMap, HashSet};
 use media_crypto::dtls::Identity;
-use media_types::{InterfaceId, Keys, Protection, Remote, Side, StreamKind};
+use media_types::{Digit, InterfaceId, Keys, Processing, Protection, Remote, Side, StreamKind};
 use slab::Slab;
 
 use crate::address::Addresses;
@@ -106,11 +106,17 @@ pub(crate) struct Protect {
     pub(crate) offset: u32,
 }
 
-impl Protect {
-    /// Whether a handshake may be due at once.
-    pub(crate) fn begins(&self) -> bool {
-        matches!(self.protection.keys, Keys::Dtls { .. })
-    }
+/// What happens to the audio of a side.
+#[derive(Debug)]
+pub(crate) struct Process {
+    pub(crate) processing: Processing,
+    /// The kind and the counters of the stream, which may have no ports yet.
+    pub(crate) kind: StreamKind,
+    pub(crate) cell: Arc<StreamCell>,
+    /// Another node had the call before.
+    pub(crate) taken: bool,
+    /// Random numbers for the RTP sources of our own packets to sides A and B.
+    pub(crate) seed: [u64; 2],
 }
 
 /// A command from signalling, already validated by the handle.
@@ -180,6 +186,19 @@ pub(crate) enum Command {
         side: Side,
         protect: Box<Protect>,
     },
+    Process {
+        id: SessionId,
+        stream: u8,
+        side: Side,
+        process: Box<Process>,
+    },
+    /// Writes a key towards the endpoint of a side.
+    Digit {
+        id: SessionId,
+        stream: u8,
+        side: Side,
+        digit: Digit,
+    },
     /// The call is answered: no other fork of it can send media.
     Settle {
         id: SessionId,
@@ -191,6 +210,23 @@ pub(crate) enum Command {
     Close {
         id: SessionId,
     },
+}
+
+impl Command {
+    /// Whether the command may begin something that waits for no datagram: a handshake, a sound, a
+    /// file or a key.
+    pub(crate) fn begins(&self) -> bool {
+        match self {
+            Command::Protect { protect, .. } => {
+                matches!(protect.protection.keys, Keys::Dtls { .. })
+            }
+            Command::Process { process, .. } => {
+                process.processing.play.is_some() || process.processing.tap.file.is_some()
+            }
+            Command::Digit { .. } => true,
+            _ => false,
+        }
+    }
 }
 
 /// An action for the relay thread.
@@ -338,6 +374,7 @@ impl Engine {
             Command::Protect { id, stream, side, mut protect } => {
                 self.protect(now, id, stream, side, &mut protect);
             }
+            Command::Process { .. } | Command::Digit { .. } => {}
             Command::Settle { id } => {
                 let streams = self.session_mut(id).into_iter().flat_map(Session::streams_mut);
                 streams.for_each(Stream::settle);

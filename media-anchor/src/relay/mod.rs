@@ -153,6 +153,7 @@ impl Relay {
             let now = Instant::now();
             if now >= next_tick {
                 self.engine.tick(now);
+                self.sinks.retry();
                 next_tick = now + TICK;
             }
             self.outputs();

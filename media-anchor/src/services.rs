@@ -1,0 +1,188 @@
+//! What the threads of the anchor share about conversion, sounds, digits and recording: the
+//! settings that a reload changes, the state that decides on new calls, and counters.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use arc_swap::ArcSwapOption;
+use media_types::RecordingFault;
+
+use crate::config::Config;
+
+/// Above this load of the workers, no further call is converted.
+const LOAD_MAX_PERCENT: u64 = 80;
+
+const FAULTS: [RecordingFault; 4] = [
+    RecordingFault::DiskFull,
+    RecordingFault::TooSlow,
+    RecordingFault::Unwritable,
+    RecordingFault::Codec,
+];
+
+/// Totals of conversion, sounds, digits and recording. Counters run since the start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceTotals {
+    /// Sessions that convert audio now.
+    pub converted_sessions: u64,
+    /// The share of the last second in which the workers were busy, on average.
+    pub worker_load_percent: u64,
+    /// Packets that were dropped because their worker was behind.
+    pub worker_drops: u64,
+    /// Packets that could not be converted: unknown type, wrong length, damaged.
+    pub bad_payloads: u64,
+    /// How often the timestamps of a processed stream jumped by more than a second.
+    pub clock_jumps: u64,
+    /// Sounds that play now.
+    pub players: u64,
+    /// Keys that were read from media.
+    pub digits: u64,
+    /// Keys that were not written: too many waited, or the endpoint has no format for them.
+    pub digits_dropped: u64,
+    /// Files that are being written or finished now.
+    pub recordings_open: u64,
+    /// Files that got their final name.
+    pub recordings_finished: u64,
+    /// Files that a former process had left, and that were finished at the start.
+    pub recordings_recovered: u64,
+    /// Files that could not be finished, by cause.
+    pub recordings_failed: [(RecordingFault, u64); 4],
+    /// Audio that is missing in finished files because of a fault.
+    pub dropped_audio_ms: u64,
+    /// Why recordings fail now.
+    pub recording_fault: Option<RecordingFault>,
+}
+
+impl Default for ServiceTotals {
+    fn default() -> ServiceTotals {
+        Services::new(&Config::new(Vec::new())).totals()
+    }
+}
+
+/// A number that several threads change.
+#[derive(Debug, Default)]
+pub(crate) struct Count(AtomicU64);
+
+impl Count {
+    pub(crate) fn add(&self, n: u64) {
+        self.0.fetch_add(n, Relaxed);
+    }
+
+    pub(crate) fn subtract(&self, n: u64) {
+        self.0.fetch_sub(n, Relaxed);
+    }
+
+    pub(crate) fn set(&self, n: u64) {
+        self.0.store(n, Relaxed);
+    }
+
+    pub(crate) fn get(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+}
+
+/// The counters behind [`ServiceTotals`].
+#[derive(Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) converted_sessions: Count,
+    pub(crate) worker_drops: Count,
+    pub(crate) bad_payloads: Count,
+    pub(crate) clock_jumps: Count,
+    pub(crate) players: Count,
+    pub(crate) digits: Count,
+    pub(crate) digits_dropped: Count,
+    pub(crate) recordings_open: Count,
+    pub(crate) recordings_finished: Count,
+    pub(crate) recordings_recovered: Count,
+    pub(crate) dropped_audio_ms: Count,
+    recordings_failed: [Count; FAULTS.len()],
+}
+
+impl Counts {
+    pub(crate) fn recording_failed(&self, fault: RecordingFault) {
+        let mut counts = FAULTS.iter().zip(&self.recordings_failed);
+        if let Some((_, count)) = counts.find(|(known, _)| **known == fault) {
+            count.add(1);
+        }
+    }
+}
+
+/// The shared state.
+#[derive(Debug, Default)]
+pub(crate) struct Services {
+    pub(crate) counts: Counts,
+    /// The load of each worker, in percent.
+    pub(crate) loads: Vec<Count>,
+    directory: ArcSwapOption<PathBuf>,
+    transcode_max: AtomicUsize,
+    files: AtomicU32,
+    /// Why recordings fail, and when that was seen last.
+    fault: Mutex<Option<(RecordingFault, Instant)>>,
+}
+
+impl Services {
+    pub(crate) fn new(config: &Config) -> Services {
+        let loads = (0..config.workers.max(1)).map(|_| Count::default()).collect();
+        let services = Services { loads, ..Services::default() };
+        services.update(config);
+        services
+    }
+
+    /// Applies a reloaded configuration. Sounds that play and files that are open go on unchanged.
+    pub(crate) fn update(&self, config: &Config) {
+        self.directory.store(config.recordings.clone().map(Arc::new));
+        self.transcode_max.store(config.transcode_max, Relaxed);
+    }
+
+    /// The directory of recordings.
+    pub(crate) fn directory(&self) -> Option<Arc<PathBuf>> {
+        self.directory.load_full()
+    }
+
+    /// A number for a new file. Numbers wrap around.
+    pub(crate) fn next_file(&self) -> u32 {
+        self.files.fetch_add(1, Relaxed)
+    }
+
+    pub(crate) fn can_convert(&self) -> bool {
+        let max = self.transcode_max.load(Relaxed) as u64;
+        self.counts.converted_sessions.get() < max && self.load_percent() <= LOAD_MAX_PERCENT
+    }
+
+    pub(crate) fn can_record(&self) -> bool {
+        self.directory.load().is_some() && self.fault().is_none()
+    }
+
+    /// Why recordings fail, and when that was seen last.
+    pub(crate) fn fault(&self) -> MutexGuard<'_, Option<(RecordingFault, Instant)>> {
+        self.fault.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn load_percent(&self) -> u64 {
+        let sum: u64 = self.loads.iter().map(Count::get).sum();
+        sum / self.loads.len().max(1) as u64
+    }
+
+    pub(crate) fn totals(&self) -> ServiceTotals {
+        let counts = &self.counts;
+        ServiceTotals {
+            converted_sessions: counts.converted_sessions.get(),
+            worker_load_percent: self.load_percent(),
+            worker_drops: counts.worker_drops.get(),
+            bad_payloads: counts.bad_payloads.get(),
+            clock_jumps: counts.clock_jumps.get(),
+            players: counts.players.get(),
+            digits: counts.digits.get(),
+            digits_dropped: counts.digits_dropped.get(),
+            recordings_open: counts.recordings_open.get(),
+            recordings_finished: counts.recordings_finished.get(),
+            recordings_recovered: counts.recordings_recovered.get(),
+            recordings_failed: std::array::from_fn(|n| {
+                (FAULTS[n], counts.recordings_failed[n].get())
+            }),
+            dropped_audio_ms: counts.dropped_audio_ms.get(),
+            recording_fault: self.fault().map(|(fault, _)| fault),
+        }
+    }
+}
