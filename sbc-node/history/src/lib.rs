@@ -1,1 +1,30 @@
-//! The past calls of a node, for searches and curves.
+//! The past of a node: calls, their sums, ladders and events, in one SQLite file for each day.
+//!
+//! One [`Writer`] fills the files, from call records and from the copies of other nodes. Any number
+//! of [`Reader`]s answer the requests of the gRPC service `History` for this node, and [`merge`]
+//! makes one answer from those of all nodes. Everything blocks, and nothing starts a thread.
+
+mod day;
+mod error;
+mod event;
+mod key;
+pub mod merge;
+mod pack;
+mod reader;
+mod record;
+mod sums;
+mod term;
+mod writer;
+
+pub use error::Error;
+pub use reader::Reader;
+pub use record::Outcome;
+pub use writer::{Added, Outgoing, Receipt, Settings, Writer};
+
+/// The number of rows that a request asks for, with its default and its bound.
+fn rows(limit: u32) -> usize {
+    match limit {
+        0 => 50,
+        limit => limit.min(1_000) as usize,
+    }
+}

@@ -1,0 +1,291 @@
+//! Finds calls by filters.
+//!
+//! Filters on properties with few values are answered by the table of shapes, which is small: a day
+//! without such a combination costs no look at its calls. The others are answered by terms. The
+//! filter with the fewest calls leads, and the rest are checked on its calls.
+//!
+//! SQL is put together from fixed pieces; every value of a request is a bound parameter.
+
+use std::net::IpAddr;
+use std::ops::{ControlFlow, Range};
+use std::time::Instant;
+
+use prost::Message;
+use rusqlite::types::Value;
+use rusqlite::{Connection, params_from_iter};
+use sbc_proto::admin::v1 as pb;
+
+use super::{Reader, period, with_record};
+use crate::Error;
+use crate::day::DAY_MS;
+use crate::key::Key;
+use crate::pack::Unpacker;
+use crate::record::hundredths;
+use crate::term::{self, END, Party};
+
+/// Up to this many calls of a day are counted to choose the filter that leads.
+const FEW: u64 = 500;
+
+impl Reader {
+    /// # Errors
+    /// A filter has a mistake, or the directory cannot be read.
+    pub fn search(
+        &self,
+        request: &pb::SearchCallsRequest,
+        deadline: Instant,
+    ) -> Result<pb::SearchCallsReply, Error> {
+        let filters = Filters::new(request)?;
+        let keys = keys(request)?;
+        let limit = crate::rows(request.limit);
+        let mut unpacker = Unpacker::new()?;
+        let mut reply = pb::SearchCallsReply::default();
+        let period = keys.start.started_ms..keys.end.started_ms + 1;
+        let coverage = self.each_day(&period, deadline, |day, file| {
+            // One more than the page has shows whether there is another page.
+            let wanted = limit + 1 - reply.calls.len();
+            let ids = filters.find(file, &(keys.start.row(day)..keys.end.row(day)), wanted)?;
+            let summary = |id| with_record(file, &mut unpacker, id, |record| record.summary());
+            let calls = ids.into_iter().map(summary).collect::<Result<Vec<_>, _>>()?;
+            reply.sampled |= has_omitted_calls(file)?;
+            reply.calls.extend(calls);
+            let is_full = reply.calls.len() > limit;
+            Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        if reply.calls.len() > limit {
+            reply.calls.truncate(limit);
+            let last = reply.calls.last().map(|call| Key::new(call.started_ms, &call.id));
+            reply.next_page = last.map(|key| key.to_string()).unwrap_or_default();
+        } else if coverage.covered_from_ms > 0 {
+            reply.next_page = Key::first_at(coverage.covered_from_ms).min(keys.end).to_string();
+        }
+        reply.coverage = Some(coverage);
+        Ok(reply)
+    }
+}
+
+/// The keys of the period that come after the previous page.
+fn keys(request: &pb::SearchCallsRequest) -> Result<Range<Key>, Error> {
+    let period = period(request.from_ms, request.to_ms);
+    let mut end = Key::first_at(period.end);
+    if !request.page.is_empty() {
+        let mistake = || Error::Request(format!("{:?} is not the mark of a page", request.page));
+        end = end.min(Key::parse(&request.page).ok_or_else(mistake)?);
+    }
+    Ok(Key::first_at(period.start)..end)
+}
+
+fn has_omitted_calls(file: &Connection) -> Result<bool, Error> {
+    let mut totals = file.prepare("SELECT sums FROM sums WHERE trunk = '' AND step = ?")?;
+    for sums in totals.query_map([DAY_MS], |row| row.get::<_, Vec<u8>>(0))? {
+        if pb::CallSums::decode(sums?.as_slice())?.omitted > 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A statement with its parameters.
+#[derive(Clone, Default)]
+struct Sql {
+    text: String,
+    values: Vec<Value>,
+}
+
+impl Sql {
+    fn push<const N: usize>(&mut self, text: &'static str, values: [Value; N]) {
+        self.text.push_str(text);
+        self.values.extend(values);
+    }
+
+    fn append(&mut self, more: &Sql) {
+        self.text.push_str(&more.text);
+        self.values.extend_from_slice(&more.values);
+    }
+
+    fn numbers(&self, file: &Connection) -> Result<Vec<u64>, Error> {
+        let mut statement = file.prepare_cached(&self.text)?;
+        let rows = statement.query_map(params_from_iter(&self.values), |row| row.get(0))?;
+        Ok(rows.collect::<Result<_, _>>()?)
+    }
+
+    /// The number of its rows, up to [`FEW`].
+    fn count(&self, file: &Connection) -> Result<u64, Error> {
+        let mut count = Sql::default();
+        count.push("SELECT count(*) FROM (", []);
+        count.append(self);
+        count.push(" LIMIT ?)", [integer(FEW)]);
+        Ok(count.numbers(file)?.into_iter().sum())
+    }
+}
+
+fn integer(number: u64) -> Value {
+    Value::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+}
+
+/// The filters of a request.
+struct Filters {
+    /// Conditions for the table `shape`, each beginning with `AND`.
+    shape: Sql,
+    /// For each of the other filters, the beginnings of terms of which a call needs one.
+    terms: Vec<Vec<String>>,
+}
+
+impl Filters {
+    fn new(request: &pb::SearchCallsRequest) -> Result<Filters, Error> {
+        Ok(Filters { shape: shape_conditions(request)?, terms: term_filters(request)? })
+    }
+
+    /// The row ids of the last calls among `ids` that fit.
+    fn find(&self, file: &Connection, ids: &Range<u64>, limit: usize) -> Result<Vec<u64>, Error> {
+        let mut shapes = Sql::default();
+        if !self.shape.text.is_empty() {
+            let mut fitting = Sql::default();
+            fitting.push("SELECT id FROM shape WHERE 1", []);
+            fitting.append(&self.shape);
+            let fitting = fitting.numbers(file)?;
+            if fitting.is_empty() {
+                return Ok(Vec::new());
+            }
+            let list = serde_json::Value::from(fitting).to_string();
+            shapes.push(" AND shape IN (SELECT value FROM json_each(?))", [list.into()]);
+        }
+        let leader = self.leader(file, &shapes, ids)?;
+        let selects = match leader {
+            Some(leader) => {
+                let beginnings = self.terms[leader].iter();
+                beginnings.map(|beginning| by_term(beginning, &shapes, ids)).collect()
+            }
+            None => vec![by_shape(&shapes, ids)],
+        };
+        let mut found = Vec::new();
+        for mut select in selects {
+            for (_, beginnings) in
+                self.terms.iter().enumerate().filter(|(at, _)| Some(*at) != leader)
+            {
+                select.push(" AND EXISTS (SELECT 1 FROM call WHERE id = found AND (0", []);
+                for beginning in beginnings {
+                    select.push(" OR instr(terms, ?)", [format!("{END}{beginning}").into()]);
+                }
+                select.push("))", []);
+            }
+            // Both forms of the called number of a call may fit.
+            select.push(" ORDER BY found DESC LIMIT ?", [integer(2 * limit as u64)]);
+            found.extend(select.numbers(file)?);
+        }
+        found.sort_unstable_by(|a, b| b.cmp(a));
+        found.dedup();
+        found.truncate(limit);
+        Ok(found)
+    }
+
+    /// Which of `terms` leads; `None` for the shapes.
+    fn leader(
+        &self,
+        file: &Connection,
+        shapes: &Sql,
+        ids: &Range<u64>,
+    ) -> Result<Option<usize>, Error> {
+        if self.terms.is_empty() {
+            return Ok(None);
+        }
+        if self.terms.len() == 1 && shapes.text.is_empty() {
+            return Ok(Some(0));
+        }
+        for (at, beginnings) in self.terms.iter().enumerate() {
+            let counts = beginnings.iter().map(|b| by_term(b, &Sql::default(), ids).count(file));
+            if counts.sum::<Result<u64, Error>>()? < FEW {
+                return Ok(Some(at));
+            }
+        }
+        if !shapes.text.is_empty() && by_shape(shapes, ids).count(file)? < FEW {
+            return Ok(None);
+        }
+        // A term carries the shape of its call, so that no call has to be read for it.
+        Ok(Some(0))
+    }
+}
+
+fn by_shape(shapes: &Sql, ids: &Range<u64>) -> Sql {
+    let mut select = Sql::default();
+    select.push("SELECT id AS found FROM call AS candidate", []);
+    if !shapes.text.is_empty() {
+        select.push(" INDEXED BY call_by_shape", []);
+    }
+    select.push(" WHERE id >= ? AND id < ?", [integer(ids.start), integer(ids.end)]);
+    select.append(shapes);
+    select
+}
+
+fn by_term(beginning: &str, shapes: &Sql, ids: &Range<u64>) -> Sql {
+    let mut select = Sql::default();
+    select.push("SELECT call AS found FROM term", []);
+    let first = Value::from(beginning.to_owned());
+    if beginning.ends_with(END) {
+        select.push(" WHERE term = ?", [first]);
+    } else {
+        let last = format!("{beginning}{}", char::MAX);
+        select.push(" WHERE term >= ? AND term < ?", [first, last.into()]);
+    }
+    select.append(shapes);
+    select.push(" AND call >= ? AND call < ?", [integer(ids.start), integer(ids.end)]);
+    select
+}
+
+fn shape_conditions(request: &pb::SearchCallsRequest) -> Result<Sql, Error> {
+    let mut sql = Sql::default();
+    match request.outcome.as_str() {
+        "" => {}
+        "unanswered" => sql.push(" AND outcome IN ('failed', 'missed')", []),
+        "answered" | "missed" | "failed" => {
+            sql.push(" AND outcome = ?", [request.outcome.clone().into()]);
+        }
+        other => {
+            return Err(Error::Request(format!(
+                "the outcome {other:?} is none of answered, missed, failed and unanswered"
+            )));
+        }
+    }
+    match request.status {
+        0 => {}
+        class @ 1..=6 => sql.push(" AND status / 100 = ?", [class.into()]),
+        status => sql.push(" AND status = ?", [status.into()]),
+    }
+    if request.score_below != 0.0 {
+        let tenths = (hundredths(request.score_below) + 5) / 10;
+        sql.push(" AND score > 0 AND score < ?", [integer(tenths)]);
+    }
+    if !request.cause.is_empty() {
+        sql.push(" AND instr(causes, ?)", [term::list([request.cause.as_str()]).into()]);
+    }
+    if !request.trunk.is_empty() {
+        sql.push(" AND instr(trunks, ?)", [term::list([request.trunk.as_str()]).into()]);
+    }
+    Ok(sql)
+}
+
+/// The filters that terms answer, those that usually have the fewest calls first.
+fn term_filters(request: &pb::SearchCallsRequest) -> Result<Vec<Vec<String>>, Error> {
+    let mut filters = Vec::new();
+    if !request.user.trim().is_empty() {
+        filters.push(vec![term::user_search(request.user.trim())]);
+    }
+    let numbers: [(&str, &[Party]); 3] = [
+        (request.called.trim(), &[Party::Called]),
+        (request.caller.trim(), &[Party::Caller]),
+        (request.number.trim(), &[Party::Caller, Party::Called]),
+    ];
+    for (text, parties) in numbers {
+        if !text.is_empty() {
+            let beginnings = parties.iter().flat_map(|party| term::party_search(*party, text));
+            filters.push(beginnings.collect());
+        }
+    }
+    let address = request.address.trim();
+    if !address.is_empty() {
+        let Ok(ip) = address.trim_matches(['[', ']']).parse::<IpAddr>() else {
+            return Err(Error::Request(format!("{address:?} is not an IP address")));
+        };
+        filters.push(vec![term::address(ip)]);
+    }
+    Ok(filters)
+}
