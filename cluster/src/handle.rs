@@ -10,10 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use sbc_proto::cluster::v1 as pb;
 use sbc_proto::cluster::v1::command::Op;
-use tokio::sync::{broadcast, oneshot};
+use tokio::sync::{broadcast, mpsc, oneshot};
 use zeroize::Zeroizing;
 
-use crate::channel::{Channel, PeerStatus, RelayError};
+use crate::channel::{Channel, Connection, PeerStatus, RelayError};
 use crate::clock;
 use crate::command::Command;
 use crate::config::Timing;
@@ -245,6 +245,20 @@ impl Handle {
             Some(channel) => channel.relay(to, data),
             None => Err(RelayError::NoPeer),
         }
+    }
+
+    /// The connections that members open with [`Handle::service_channel`], for a gRPC server of the
+    /// edge. A connection may outlive its caller's membership. `None` after the first call, and on a
+    /// node that does not listen.
+    pub fn service_connections(&self) -> Option<mpsc::Receiver<Connection>> {
+        self.shared.channel.as_ref()?.service_connections()
+    }
+
+    /// A channel to the gRPC services of another member, on a connection that Raft does not use. A
+    /// node of an earlier release answers `Unimplemented`. Must be called inside the runtime that
+    /// is to carry the connection.
+    pub fn service_channel(&self, to: NodeId) -> Result<tonic::transport::Channel, RelayError> {
+        self.shared.channel.as_ref().ok_or(RelayError::NoPeer)?.service_channel(to)
     }
 
     /// Whether this node was removed but the others still need its vote. It must not stop then, or

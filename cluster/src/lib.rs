@@ -41,7 +41,7 @@ mod store;
 mod types;
 
 pub use accept::accept;
-pub use channel::{PeerStatus, RelayError};
+pub use channel::{Caller, Connection, PeerStatus, RelayError};
 pub use cluster::Cluster;
 pub use command::Command;
 pub use config::{Config, Discovery, Etcd, Limits, Origin, Timing};
@@ -49,7 +49,7 @@ pub use error::StartError;
 pub use event::Event;
 pub use handle::{Events, Handle, JoinTokenError, Relayed, Status};
 pub use join_key::JoinKey;
-pub use priority::raise_priority;
+pub use priority::{lower_priority, raise_priority};
 pub use raft_node::{Committed, Counters, ProposeError, RaftNodeStatus};
 pub use recover::{RecoverableState, inspect, recover};
 pub use seal::SealError;

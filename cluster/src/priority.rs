@@ -5,12 +5,19 @@ use nix::libc;
 
 /// The nice value of threads that nothing may delay.
 const FIRST: libc::c_int = -15;
+/// The nice value of threads that may always wait. They still get a tenth of a busy processor.
+const LAST: libc::c_int = 10;
 
 /// Lets the present thread run before the other threads of the process. Without the privilege
 /// (`CAP_SYS_NICE` or a limit such as systemd's `LimitNICE=`) it keeps its priority. Returns
 /// whether it has a higher one now.
 pub fn raise_priority() -> bool {
     set_nice(FIRST)
+}
+
+/// Lets the other threads of the process run before the present one. This needs no privilege.
+pub fn lower_priority() {
+    set_nice(LAST);
 }
 
 /// Gives the present thread the priority of the process again, for work that may wait. Threads

@@ -86,7 +86,7 @@ pub(super) fn server_config(
     let mut config = tls::server()?
         .with_client_cert_verifier(Arc::new(CallerVerifier { members, tables, key: key.clone() }))
         .with_cert_resolver(Arc::new(ServerCertificates { current: Arc::clone(current), key }));
-    config.alpn_protocols = tls::alpn();
+    config.alpn_protocols = tls::alpn_with_services();
     Ok(config)
 }
 
@@ -227,13 +227,13 @@ impl ServerCertVerifier for PinnedCa {
 
 /// The caller: the node that its certificate names, a holder of the join key, or unknown.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Caller {
-    pub(super) node: Option<NodeId>,
+pub struct Caller {
+    pub node: Option<NodeId>,
     pub(super) by_key: bool,
 }
 
-/// An accepted connection.
-pub(super) struct Connection {
+/// An accepted connection. tonic puts its [`Caller`] into the extensions of each request.
+pub struct Connection {
     io: TlsStream<TcpStream>,
     caller: Caller,
 }
@@ -246,6 +246,11 @@ impl Connection {
         // The CA did not sign a certificate of the join key, so a node's name in it means nothing.
         let node = if by_key { None } else { certificate.and_then(pki::node_of) };
         Connection { io, caller: Caller { node, by_key } }
+    }
+
+    /// Whether the caller wants the services of the edge instead of Raft.
+    pub(super) fn is_for_services(&self) -> bool {
+        self.io.get_ref().1.alpn_protocol() == Some(tls::SERVICES)
     }
 }
 

@@ -5,6 +5,7 @@
 //!
 //! - `peer.rs`: the sending side
 //! - `server.rs`: the receiving side, and the answers to nodes that join
+//! - `services.rs`: connections for services of the edge
 //! - `acks.rs`: when to acknowledge frames
 //! - `content.rs`: what a frame may contain
 //! - `snapshot.rs`: the transfer of snapshots
@@ -25,6 +26,7 @@ pub(crate) mod key;
 mod peer;
 pub(crate) mod pki;
 mod server;
+mod services;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -42,7 +44,7 @@ use sbc_proto::cluster::v1 as pb;
 use sbc_proto::cluster::v1::command::Op;
 use sbc_proto::cluster::v1::membership_client::MembershipClient;
 use tokio::net::TcpListener;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, mpsc};
 
 use crate::event::Event;
 use crate::join_key::JoinKey;
@@ -54,6 +56,7 @@ use crate::store::Snapshots;
 use crate::types::NodeId;
 
 use auth::CurrentCertificates;
+pub use auth::{Caller, Connection};
 use peer::{Item, Peer};
 use pki::{Files, PkiError, Request, Token};
 
@@ -89,7 +92,7 @@ pub struct PeerStatus {
     pub malformed: u64,
 }
 
-/// Why a message was not relayed.
+/// Why a message was not relayed, or there is no channel to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RelayError {
     #[error("no such peer")]
@@ -137,6 +140,8 @@ struct Local {
     seal_keys: SealKeys,
     runtime: tokio::runtime::Handle,
     peers: Mutex<HashMap<NodeId, Peer>>,
+    /// Connections for services, until the edge takes the queue.
+    service_connections: Mutex<Option<mpsc::Receiver<Connection>>>,
     /// The addresses in the nodes table when the peers were last made to follow it.
     rows: Mutex<BTreeMap<NodeId, String>>,
     /// Removed nodes that still count in majorities. Messages are still exchanged with them.
@@ -183,6 +188,7 @@ impl Channel {
             let tables = setup.tables.read().unwrap_or_else(PoisonError::into_inner);
             tables.nodes().next().is_some()
         };
+        let (services, service_connections) = mpsc::channel(services::WAITING_MAX);
         let local = Arc::new(Local {
             id: setup.id,
             address: setup.address,
@@ -199,6 +205,7 @@ impl Channel {
             seal_keys: setup.seal_keys,
             runtime: setup.runtime.clone(),
             peers: Mutex::default(),
+            service_connections: Mutex::new(Some(service_connections)),
             rows: Mutex::default(),
             leaving: ArcSwap::default(),
             was_member: AtomicBool::new(false),
@@ -206,7 +213,8 @@ impl Channel {
             reported_removed: AtomicBool::new(false),
         });
         let closed = Arc::new(tokio::sync::Notify::new());
-        let serve = server::serve(Arc::clone(&local), listener, server, Arc::clone(&closed));
+        let serve =
+            server::serve(Arc::clone(&local), listener, server, services, Arc::clone(&closed));
         setup.runtime.spawn(serve);
         setup.runtime.spawn(upkeep(Arc::clone(&local)));
         Ok(Channel { local, closed })

@@ -4,8 +4,8 @@
 //! them again.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -59,6 +59,8 @@ pub(super) struct Peer {
     pub(super) address: watch::Sender<String>,
     /// Statistics of the peer as a sender.
     pub(super) metrics: Arc<Metrics>,
+    /// The channel to the services of the peer, with the address that it leads to.
+    pub(super) services: Mutex<Option<(String, Http2)>>,
     log: Lane,
     urgent: Lane,
 }
@@ -109,6 +111,7 @@ impl Peer {
         Peer {
             address,
             metrics: Arc::default(),
+            services: Mutex::default(),
             log: Lane::start(node, addresses.clone(), local),
             urgent: Lane::start(node, addresses, local),
         }

@@ -20,8 +20,9 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
-use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::transport::server::Connected as _;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::acks::Acks;
@@ -47,12 +48,21 @@ pub(super) async fn serve(
     local: Arc<Local>,
     listener: TcpListener,
     config: ServerConfig,
+    services: Sender<Connection>,
     closed: Arc<Notify>,
 ) {
     let (accepted, incoming) = channel::<std::io::Result<Connection>>(16);
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let accept = tokio::spawn(accept(listener, acceptor, local.key.clone(), accepted));
     let service = Service { local };
+    let sorter = service.clone();
+    let incoming = ReceiverStream::new(incoming).filter_map(move |accepted| match accepted {
+        Ok(connection) if connection.is_for_services() => {
+            sorter.pass_on(connection, &services);
+            None
+        }
+        accepted => Some(accepted),
+    });
     let replication = ReplicationServer::new(service.clone())
         .max_decoding_message_size(FRAME_BYTES_MAX)
         .max_encoding_message_size(FRAME_BYTES_MAX);
@@ -65,7 +75,7 @@ pub(super) async fn serve(
         .initial_connection_window_size(8 * 1024 * 1024)
         .add_service(replication)
         .add_service(membership)
-        .serve_with_incoming(ReceiverStream::new(incoming));
+        .serve_with_incoming(incoming);
     tokio::select! {
         result = server => if let Err(e) = result {
             tracing::error!(error = %super::with_causes(&e), "the server of the peer channel has failed");
@@ -132,6 +142,16 @@ impl Service {
         let node = caller(request).ok_or_else(|| Status::unauthenticated("no certificate"))?;
         self.check_member(node)?;
         Ok(node)
+    }
+
+    /// Gives a member's connection to the edge, and closes that of anybody else.
+    fn pass_on(&self, connection: Connection, services: &Sender<Connection>) {
+        let caller = connection.connect_info().node;
+        if caller.is_none_or(|node| self.check_member(node).is_err()) {
+            tracing::debug!("a caller of services is not a member");
+        } else if services.try_send(connection).is_err() {
+            tracing::debug!("the edge takes no further connection for its services");
+        }
     }
 
     fn check_member(&self, node: NodeId) -> Result<(), Status> {

@@ -24,6 +24,14 @@ pub(super) fn alpn() -> Vec<Vec<u8>> {
     vec![b"h2".to_vec()]
 }
 
+/// HTTP/2 too, for the services of the edge.
+pub(super) const SERVICES: &[u8] = b"sbc-services";
+
+/// The protocols of a server, and of a caller of services. The server takes the first that both have.
+pub(super) fn alpn_with_services() -> Vec<Vec<u8>> {
+    [vec![SERVICES.to_vec()], alpn()].concat()
+}
+
 /// Begins the configuration of a caller.
 pub(super) fn client() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, Error> {
     ClientConfig::builder_with_provider(provider())
