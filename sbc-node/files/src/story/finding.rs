@@ -33,7 +33,7 @@ impl Finding {
 type Rule = fn(&Value) -> Option<Finding>;
 
 /// From the most certain cause to the least.
-const RULES: [Rule; 8] = [
+const RULES: [Rule; 9] = [
     refused_here,
     target_not_reached,
     target_refused,
@@ -41,12 +41,18 @@ const RULES: [Rule; 8] = [
     ended_here,
     side_is_silent,
     media_was_lost,
+    sound_was_bad,
     took_too_long,
 ];
 
 /// Above these, people complain about the sound.
 const LOSS_PERCENT: u64 = 3;
 const JITTER_US: u64 = 40_000;
+const ROUND_TRIP_MS: u64 = 600;
+/// Below this mean opinion score, many people are dissatisfied (ITU-T G.107, annex B).
+const BAD_SCORE: f64 = 3.5;
+/// An interval below this score is noticed in an otherwise good call.
+const BAD_INTERVAL_SCORE: f64 = 3.0;
 /// Callers who wait longer than this before it rings give up.
 const RING_WITHIN_MS: u64 = 8_000;
 
@@ -465,6 +471,54 @@ fn media_was_lost(record: &Value) -> Option<Finding> {
     None
 }
 
+/// The sound was bad, all the time or for a while, although little was lost on the whole.
+fn sound_was_bad(record: &Value) -> Option<Finding> {
+    let stream = record["media"].as_array()?.first()?;
+    for (side, who) in SIDES {
+        let sound = &stream[side];
+        let at = leg(&record[side]);
+        if let Some(ms) = sound["round_trip_ms"].as_u64()
+            && ms >= ROUND_TRIP_MS
+        {
+            return Finding::new(
+                "delay",
+                format!(
+                    "The sound took {ms} ms to {who} and back, at {at}: people talk over each other."
+                ),
+                "Look for a detour in the network of that side, such as a VPN, or for a full line.",
+            );
+        }
+        if let Some(score) = sound["mos"].as_f64()
+            && score < BAD_SCORE
+        {
+            return Finding::new(
+                "quality",
+                format!("The sound from {who} was bad, from {at}: its score was {score:.1} of 5."),
+                "Loss, delay and the codec add up. Check the network of that side, and prefer G.711 or Opus.",
+            );
+        }
+        if let Some(score) = sound["mos_worst"].as_f64()
+            && score < BAD_INTERVAL_SCORE
+        {
+            let time = |time: &Value| time.as_str().and_then(Utc::parse).map(|at| at.0);
+            let when = match time(&sound["mos_worst_at"]).zip(time(&record["answered"])) {
+                Some((worst, answered)) => {
+                    format!(" {} after the answer", span(worst.saturating_sub(answered)))
+                }
+                None => String::new(),
+            };
+            return Finding::new(
+                "quality",
+                format!(
+                    "The sound from {who} was bad for a while, from {at}: its score fell to {score:.1} of 5{when}."
+                ),
+                "The network of that side had a short outage or was full: often Wi-Fi or a large upload.",
+            );
+        }
+    }
+    None
+}
+
 /// The caller gave up because nothing could be heard for long.
 fn took_too_long(record: &Value) -> Option<Finding> {
     if is_answered(record) || text(record, "ended_by")? != "caller" {
@@ -533,7 +587,14 @@ mod tests {
         let silence = json!([{ "a": { "packets": 0 }, "b": { "packets": 0 } }]);
         let inside =
             json!({ "trunk": "pbx", "peer": "198.51.100.7:5060", "media_address": "192.168.1.5" });
+        let sound =
+            |b: Value| record(json!({ "media": [{ "a": { "packets": 90, "mos": 4.3 }, "b": b }] }));
+        let dip =
+            json!({ "mos": 4.1, "mos_worst": 2.2, "mos_worst_at": "2026-12-21T10:00:25.000Z" });
         let faults = [
+            (sound(json!({ "mos": 3.1 })), "quality", "called side was bad, from trunk alpha"),
+            (sound(dip), "quality", "fell to 2.2 of 5 20.0 s after the answer"),
+            (sound(json!({ "mos": 3.1, "round_trip_ms": 900 })), "delay", "900 ms"),
             (refused("unknown-source"), "unknown-source", "add 198.51.100.7 to `sources`"),
             (refused("no-route"), "no-route", "number 0049301234"),
             (refused("no-trunk"), "no-trunk", "(route out)"),

@@ -1,9 +1,11 @@
 //! A call record in an operator's words: what went wrong, then the story of the call.
 
+mod circumstances;
 mod finding;
 
 use serde_json::Value;
 
+pub use circumstances::{RegistrationEnd, banned, offline};
 pub use finding::{Finding, finding};
 
 /// Width of the column with the times.
