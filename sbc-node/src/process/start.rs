@@ -82,7 +82,7 @@ pub(super) fn start(
     let sinks = metrics.with(Arc::new(sinks));
     let kernel = media::open_kernel(&config)?;
     metrics.register(Arc::clone(&kernel.report));
-    let tap = Tap::start(name, config.hep.as_ref(), config.trace.as_ref(), runtime)
+    let tap = Tap::start(name, config.hep.as_ref(), config.trace.as_ref(), None, runtime)
         .context("HEP and traces")?;
     if let Some(tap) = &tap {
         metrics.register(Arc::clone(&tap.stats));

@@ -19,6 +19,7 @@ use prometheus_client::registry::Registry;
 use sbc_core::contract::{Cdr, EndedBy};
 
 use super::cdr::CdrStats;
+use super::trunk_metrics::TrunkMetrics;
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,6 +147,7 @@ pub struct CallMetrics {
     legs: Family<Encrypted, Counter>,
     setup_seconds: HistogramWithExemplars<Traced>,
     duration_seconds: Histogram,
+    trunks: TrunkMetrics,
 }
 
 impl Default for CallMetrics {
@@ -157,6 +159,7 @@ impl Default for CallMetrics {
             legs: Family::default(),
             setup_seconds: HistogramWithExemplars::new(setup.into_iter()),
             duration_seconds: Histogram::new(duration),
+            trunks: TrunkMetrics::default(),
         }
     }
 }
@@ -177,6 +180,7 @@ impl CallMetrics {
             cause,
         };
         self.outcomes.get_or_create(&outcome).inc();
+        self.trunks.ended(cdr);
         if let Some(answered) = cdr.answered_ms {
             let setup = seconds(answered.saturating_sub(cdr.started_ms));
             self.setup_seconds.observe(setup, trace_id.map(|trace_id| Traced { trace_id }), None);
@@ -236,6 +240,17 @@ impl Metrics {
             histogram "sbc_call_setup_seconds" = calls.setup_seconds;
             /// From answer to end.
             histogram "sbc_call_duration_seconds" = calls.duration_seconds;
+            /// Attempts of ended calls to reach a trunk. A call counts at each trunk that it tried.
+            counter "sbc_trunk_attempts" {trunk} = calls.trunks.attempts;
+            /// Attempts that the trunk answered. Divided by all attempts, this is its ASR.
+            counter "sbc_trunk_answered" {trunk} = calls.trunks.answered;
+            /// Attempts that were answered, busy, declined, not picked up or cancelled. Divided by all
+            /// attempts, this is the trunk's NER.
+            counter "sbc_trunk_effective" {trunk} = calls.trunks.effective;
+            /// From answer to end, of the calls that the trunk answered.
+            counter "sbc_trunk_talked_seconds" {trunk} = calls.trunks.talked_seconds;
+            /// From INVITE to the first ringing or the answer, by the trunk that the call left by.
+            histogram "sbc_trunk_post_dial_delay_seconds" {trunk} = calls.trunks.delay_seconds;
         }
         let sources = Sources::default();
         registry.register_collector(Box::new(sources.clone()));

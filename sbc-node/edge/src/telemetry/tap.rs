@@ -1,22 +1,27 @@
-//! The tap: passes messages and ends of sampled calls from the shards to HEP and to the traces. It
-//! has one bounded queue: messages that do not fit are counted and lost, and a shard never waits.
-//! If neither HEP nor traces are configured, there is no tap, and the core reports no messages for
-//! it.
+//! The tap: passes messages and ends of sampled calls from the shards to HEP and to the traces, and
+//! the messages of all calls to history. Its queues are bounded: messages that do not fit are counted
+//! and lost, and a shard never waits. If none of the three is configured, there is no tap, and the
+//! core reports no messages for it.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::SyncSender;
 use std::time::SystemTime;
 
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Cdr, Trace};
+use sbc_core::contract::{Cdr, RefusedRequest, Trace};
+use sbc_core::media::Side;
+use sbc_core::registrar::Changed;
 use sbc_core::sip::{self, Limits};
 use sbc_files::tables::Text;
+use sbc_files::time::unix_ms;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
 use super::hep::{Hep, HepConfig};
+use super::mask::without_digits;
 use super::metrics::{Sample, Source, samples};
 use super::span_source::trace_id;
 use super::spans::{Spans, TraceConfig};
@@ -33,6 +38,34 @@ const TURN: std::time::Duration = std::time::Duration::from_millis(200);
 pub enum Tapped {
     Message(SystemTime, Arc<Trace>),
     Ended(SystemTime, Box<Cdr>),
+}
+
+/// What the shards report to history. Times are Unix milliseconds.
+#[derive(Debug)]
+pub enum Observed {
+    Message(Arc<Trace>),
+    /// A side pressed a key.
+    Digit {
+        at_ms: u64,
+        call: CallId,
+        side: Side,
+    },
+    Registration {
+        at_ms: u64,
+        changed: Box<Changed>,
+    },
+    RegistrationRefused {
+        at_ms: u64,
+        refused: Box<RefusedRequest>,
+    },
+}
+
+/// The way from the shards to history. Its receiver polls, so that no shard has to wake a thread.
+#[derive(Clone, Debug)]
+pub struct HistoryFeed {
+    pub queue: SyncSender<Observed>,
+    /// Whether history wants the messages of calls.
+    pub ladders: bool,
 }
 
 /// A share of all calls, chosen by their id: every node, HEP and the traces choose the same calls.
@@ -65,6 +98,7 @@ impl Share {
 #[derive(Debug, Default)]
 pub struct TapStats {
     pub lost: AtomicU64,
+    pub history_lost: AtomicU64,
     pub hep_sent: AtomicU64,
     pub hep_errors: AtomicU64,
     pub spans_sent: AtomicU64,
@@ -76,6 +110,8 @@ impl Source for TapStats {
         samples! { out;
             /// Messages of sampled calls lost because the queue to HEP and traces was full.
             counter "sbc_tap_lost_messages" = &self.lost;
+            /// Messages and changes of registrations lost because the queue to history was full.
+            counter "sbc_history_lost_messages" = &self.history_lost;
             /// HEP packets sent.
             counter "sbc_hep_sent_packets" = &self.hep_sent;
             /// HEP packets that could not be sent.
@@ -92,14 +128,16 @@ impl Source for TapStats {
 #[derive(Clone, Debug)]
 pub struct Tap {
     sender: mpsc::Sender<Tapped>,
+    /// The calls for HEP or traces.
     share: Share,
     /// The part of it that has traces.
     traced: Share,
+    history: Option<HistoryFeed>,
     pub stats: Arc<TapStats>,
 }
 
 impl Tap {
-    /// Starts HEP and the traces as configured; `None` without either.
+    /// Starts HEP and the traces as configured; `None` without them and without history.
     ///
     /// # Errors
     /// When a socket or an exporter cannot be made.
@@ -107,11 +145,12 @@ impl Tap {
         node: &str,
         hep: Option<&HepConfig>,
         trace: Option<&TraceConfig>,
+        history: Option<HistoryFeed>,
         runtime: &Runtime,
     ) -> anyhow::Result<Option<Tap>> {
         let shares = [hep.map(|h| h.share), trace.map(|t| t.share)];
         let share = shares.into_iter().flatten().max().unwrap_or_default();
-        if share == Share::default() {
+        if share == Share::default() && history.is_none() {
             return Ok(None);
         }
         let stats = Arc::new(TapStats::default());
@@ -123,14 +162,20 @@ impl Tap {
         let spans =
             trace.map(|config| Spans::open(node, config, Arc::clone(&stats))).transpose()?;
         let (sender, receiver) = mpsc::channel(QUEUE);
-        runtime.spawn(watch(receiver, hep, spans));
+        if share != Share::default() {
+            runtime.spawn(watch(receiver, hep, spans));
+        }
         let traced = trace.map(|config| config.share).unwrap_or_default();
-        Ok(Some(Tap { sender, share, traced, stats }))
+        Ok(Some(Tap { sender, share, traced, history, stats }))
     }
 
     /// The share of calls whose messages the core must report.
     pub fn share(&self) -> Share {
-        self.share
+        if self.has_ladders() { Share(u64::MAX) } else { self.share }
+    }
+
+    fn has_ladders(&self) -> bool {
+        self.history.as_ref().is_some_and(|history| history.ladders)
     }
 
     /// The id of a call's trace, if it has one.
@@ -141,6 +186,42 @@ impl Tap {
     pub fn message(&self, trace: &Arc<Trace>) {
         if self.share.holds(trace.call) {
             self.offer(Tapped::Message(SystemTime::now(), Arc::clone(trace)));
+        }
+        if self.has_ladders() {
+            self.observe(|| Observed::Message(Arc::clone(trace)));
+        }
+    }
+
+    /// Notes in the ladder of a call that a side pressed a key.
+    pub fn digit(&self, call: CallId, side: Side) {
+        if self.has_ladders() {
+            self.observe(|| Observed::Digit { at_ms: unix_ms(), call, side });
+        }
+    }
+
+    /// Tells history that the contacts of a user have changed.
+    pub fn registration(&self, changed: &Changed) {
+        self.observe(|| Observed::Registration {
+            at_ms: unix_ms(),
+            changed: changed.clone().into(),
+        });
+    }
+
+    /// Tells history about a refused request, if it is a REGISTER.
+    pub fn refused(&self, refused: &RefusedRequest) {
+        if &*refused.method == "REGISTER" {
+            self.observe(|| Observed::RegistrationRefused {
+                at_ms: unix_ms(),
+                refused: refused.clone().into(),
+            });
+        }
+    }
+
+    fn observe(&self, make: impl FnOnce() -> Observed) {
+        if let Some(history) = &self.history
+            && history.queue.try_send(make()).is_err()
+        {
+            self.stats.history_lost.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -173,6 +254,8 @@ async fn watch(
         for tapped in batch.drain(..) {
             match (tapped, &mut spans) {
                 (Tapped::Message(at, trace), spans) => {
+                    let mut trace = Arc::unwrap_or_clone(trace);
+                    trace.data = without_digits(&trace.data);
                     let message = sip::parse(trace.data.clone(), &Limits::default()).ok();
                     if let Some(hep) = &mut hep {
                         hep.send(at, &trace, message.as_ref());
@@ -224,7 +307,6 @@ mod tests {
         ExportTraceServiceRequest, ExportTraceServiceResponse,
     };
     use sbc_core::contract::Direction;
-    use sbc_core::media::Side;
     use sbc_core::net::Transport;
     use tokio::sync::Semaphore;
     use tokio_stream::wrappers::TcpListenerStream;
@@ -283,7 +365,7 @@ mod tests {
             key_file: None,
         };
         let trace = TraceConfig { endpoint, ca: None, share: Share::of(1.0) };
-        let tap = Tap::start("n1", Some(&hep), Some(&trace), &runtime).unwrap().unwrap();
+        let tap = Tap::start("n1", Some(&hep), Some(&trace), None, &runtime).unwrap().unwrap();
 
         tap.message(&message(1));
         homer.recv(&mut [0; 1_500]).unwrap();
@@ -300,6 +382,20 @@ mod tests {
             std::thread::yield_now();
         }
         assert_eq!(count(&tap.stats.spans_lost), 0, "HEP did not wait for the export to time out");
+    }
+
+    #[test]
+    fn history_gets_all_calls_and_its_full_queue_is_counted() {
+        let runtime = Runtime::new().unwrap();
+        let (queue, observed) = std_mpsc::sync_channel(1);
+        let feed = HistoryFeed { queue, ladders: true };
+        let tap = Tap::start("n1", None, None, Some(feed), &runtime).unwrap().unwrap();
+        assert_eq!(tap.share(), Share::of(1.0));
+        tap.message(&message(u64::MAX));
+        tap.message(&message(2));
+        assert!(matches!(observed.try_recv(), Ok(Observed::Message(m)) if m.call.0 == u64::MAX));
+        assert_eq!(tap.stats.history_lost.load(Ordering::Relaxed), 1);
+        assert_eq!(tap.stats.lost.load(Ordering::Relaxed), 0);
     }
 
     #[test]

@@ -28,25 +28,25 @@ struct Position {
 
 /// Records to deliver together, as they stand in the file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Batch {
-    pub(super) records: Vec<String>,
+pub struct Batch {
+    pub records: Vec<String>,
     /// They were read before, and may have been delivered.
     pub(super) repeated: bool,
 }
 
-/// Reads the files of call records for one sink, and stores its position.
+/// Reads the files of call records for one sink, or for history.
 ///
-/// Call [`Follower::next`], deliver the batch, then call [`Follower::done`].
+/// Call [`Follower::next_batch`], deliver the batch, then call [`Follower::done`].
 #[derive(Debug)]
-pub(super) struct Follower {
+pub struct Follower {
     file: PathBuf,
-    /// The file that stores the position.
-    mark: PathBuf,
+    /// The file that stores the position; `None` if the reader stores it.
+    mark: Option<PathBuf>,
     position: Position,
     /// The current file was not found at the last attempt. It may just have been renamed.
     missing: bool,
     /// Files that were removed before they had been read to their end.
-    pub(super) lost_files: u64,
+    pub lost_files: u64,
 }
 
 impl Follower {
@@ -55,17 +55,11 @@ impl Follower {
         let mut mark = file.as_os_str().to_owned();
         mark.push(format!(".sink-{name}"));
         let mark = PathBuf::from(mark);
-        let mut follower = Follower {
-            file: file.to_owned(),
-            mark,
-            position: Position::default(),
-            missing: false,
-            lost_files: 0,
-        };
-        match fs::read(&follower.mark) {
+        let mut follower = Follower { mark: Some(mark.clone()), ..Follower::resume(file, None) };
+        match fs::read(&mark) {
             Ok(text) => {
                 let bad = |error| {
-                    let text = format!("{}: {error}", follower.mark.display());
+                    let text = format!("{}: {error}", mark.display());
                     io::Error::new(io::ErrorKind::InvalidData, text)
                 };
                 follower.position = serde_json::from_slice(&text).map_err(bad)?;
@@ -82,8 +76,27 @@ impl Follower {
         Ok(follower)
     }
 
+    /// For a reader that stores [`Follower::position_after_batch`] together with the records. Without a
+    /// position that can be read, it begins with the oldest record.
+    pub fn resume(file: &Path, position: Option<&[u8]>) -> Follower {
+        let position = position.and_then(|bytes| serde_json::from_slice(bytes).ok());
+        Follower {
+            file: file.to_owned(),
+            mark: None,
+            position: position.unwrap_or_default(),
+            missing: false,
+            lost_files: 0,
+        }
+    }
+
+    /// The position that [`Follower::done`] will lead to.
+    pub fn position_after_batch(&self) -> io::Result<Vec<u8>> {
+        let Position { head, offset, until } = self.position.clone();
+        Ok(serde_json::to_vec(&Position { head, offset: until.unwrap_or(offset), until: None })?)
+    }
+
     /// The next records, or the last ones again if they were never [`done`](Follower::done).
-    pub(super) fn next(&mut self) -> io::Result<Option<Batch>> {
+    pub fn next_batch(&mut self) -> io::Result<Option<Batch>> {
         loop {
             let files = self.files()?;
             if self.position.head.is_empty() {
@@ -115,7 +128,7 @@ impl Follower {
     }
 
     /// The last batch has been delivered.
-    pub(super) fn done(&mut self) -> io::Result<()> {
+    pub fn done(&mut self) -> io::Result<()> {
         if let Some(until) = self.position.until.take() {
             self.position.offset = until;
         }
@@ -168,10 +181,11 @@ impl Follower {
     }
 
     fn save(&self) -> io::Result<()> {
-        let mut fresh = self.mark.clone().into_os_string();
+        let Some(mark) = &self.mark else { return Ok(()) };
+        let mut fresh = mark.clone().into_os_string();
         fresh.push(".new");
         fs::write(&fresh, serde_json::to_vec(&self.position)?)?;
-        fs::rename(fresh, &self.mark)
+        fs::rename(fresh, mark)
     }
 }
 
@@ -207,22 +221,34 @@ mod tests {
         append(&file, &[1]);
         let open = || Follower::open(&file, "x").unwrap();
         let mut sink = open();
-        assert_eq!(sink.next().unwrap(), None, "a new sink begins now");
+        assert_eq!(sink.next_batch().unwrap(), None, "a new sink begins now");
         append(&file, &[2, 3]);
-        assert_eq!(calls(sink.next().unwrap()), [2, 3]);
+        assert_eq!(calls(sink.next_batch().unwrap()), [2, 3]);
         // The node dies before it knows that the batch has arrived, and more calls end.
         append(&file, &[4]);
         let mut sink = open();
-        assert_eq!(calls(sink.next().unwrap()), [2, 3], "the same batch again");
+        assert_eq!(calls(sink.next_batch().unwrap()), [2, 3], "the same batch again");
         sink.done().unwrap();
         fs::rename(&file, dir.path().join("cdr.jsonl.20261221T100000")).unwrap();
         append(&file, &[5]);
         let mut sink = open();
-        assert_eq!(calls(sink.next().unwrap()), [4]);
+        assert_eq!(calls(sink.next_batch().unwrap()), [4]);
         sink.done().unwrap();
-        assert_eq!(calls(sink.next().unwrap()), [5]);
+        assert_eq!(calls(sink.next_batch().unwrap()), [5]);
         sink.done().unwrap();
-        assert_eq!((sink.next().unwrap(), sink.lost_files), (None, 0));
+        assert_eq!((sink.next_batch().unwrap(), sink.lost_files), (None, 0));
+    }
+
+    #[test]
+    fn a_reader_with_a_position_of_its_own_begins_with_the_oldest_record() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("cdr.jsonl");
+        append(&file, &[1, 2]);
+        let mut reader = Follower::resume(&file, Some(b"damaged"));
+        assert_eq!(calls(reader.next_batch().unwrap()), [1, 2]);
+        let position = reader.position_after_batch().unwrap();
+        append(&file, &[3]);
+        assert_eq!(calls(Follower::resume(&file, Some(&position)).next_batch().unwrap()), [3]);
     }
 
     #[test]
@@ -231,11 +257,11 @@ mod tests {
         let file = dir.path().join("cdr.jsonl");
         let mut sink = Follower::open(&file, "x").unwrap();
         append(&file, &[1]);
-        assert_eq!(calls(sink.next().unwrap()), [1]);
+        assert_eq!(calls(sink.next_batch().unwrap()), [1]);
         fs::remove_file(&file).unwrap();
         append(&file, &[2]);
-        assert_eq!(sink.next().unwrap(), None, "it may have been renamed");
-        assert_eq!(calls(sink.next().unwrap()), [2]);
+        assert_eq!(sink.next_batch().unwrap(), None, "it may have been renamed");
+        assert_eq!(calls(sink.next_batch().unwrap()), [2]);
         assert_eq!(sink.lost_files, 1);
     }
 
@@ -246,9 +272,9 @@ mod tests {
         let mut sink = Follower::open(&file, "x").unwrap();
         let half = format!("{{\"call\":\"0000000000000001\",\"x\":\"{}", "x".repeat(64));
         fs::write(&file, &half).unwrap();
-        assert_eq!(sink.next().unwrap(), None);
+        assert_eq!(sink.next_batch().unwrap(), None);
         fs::write(&file, half + "\n").unwrap();
         append(&file, &[2]);
-        assert_eq!(calls(sink.next().unwrap()), [2]);
+        assert_eq!(calls(sink.next_batch().unwrap()), [2]);
     }
 }

@@ -30,7 +30,7 @@ use tokio::task::JoinSet;
 
 use crate::database::DatabaseConfig;
 use deliver::Delivery;
-use follow::{Batch, Follower};
+pub use follow::{Batch, Follower};
 pub use radius::AccountingConfig;
 use radius::Starts;
 use refused::Refused;
@@ -116,7 +116,7 @@ impl Sink {
     /// The next records; blocks for the disk.
     fn next(&self) -> io::Result<Option<Batch>> {
         let mut follower = lock(&self.follower);
-        let batch = follower.next();
+        let batch = follower.next_batch();
         self.stats.lost_files.store(follower.lost_files, Relaxed);
         batch
     }

@@ -1,0 +1,132 @@
+//! Hides what people must not read in a traced message. The length stays, so that `Content-Length`
+//! remains right. The core has removed the keys of media before.
+
+use bytes::Bytes;
+use sbc_core::sip::{self, HeaderName, Limits};
+
+/// Parts of the content types that carry pressed keys: `application/dtmf-relay`, `application/dtmf`,
+/// `application/kpml-response+xml` (RFC 4730), `audio/telephone-event` and their relatives.
+const KEY_TYPES: [&str; 3] = ["dtmf", "kpml-response", "telephone-event"];
+
+/// A message with `x` in place of the keys that somebody pressed: they may be a PIN.
+pub fn without_digits(message: &Bytes) -> Bytes {
+    if !message.starts_with(b"INFO ") && !message.starts_with(b"NOTIFY ") {
+        return message.clone();
+    }
+    let Ok(parsed) = sip::parse(message.clone(), &Limits::NONE) else { return message.clone() };
+    let kind = parsed.header(HeaderName::ContentType).unwrap_or_default().to_ascii_lowercase();
+    let body = parsed.body();
+    // The parts of a multipart body name their own types.
+    let parts = match kind.starts_with("multipart/") {
+        true => String::from_utf8_lossy(body).to_ascii_lowercase(),
+        false => String::new(),
+    };
+    if body.is_empty() || !KEY_TYPES.iter().any(|key| kind.contains(key) || parts.contains(key)) {
+        return message.clone();
+    }
+    let mut masked = message.to_vec();
+    let start = body_start(message);
+    for line in masked.get_mut(start..).unwrap_or_default().split_mut(|byte| *byte == b'\n') {
+        let shown = shown_bytes(line);
+        hide(line.get_mut(shown..).unwrap_or_default());
+    }
+    masked.into()
+}
+
+/// Where the body begins: after the first empty line.
+fn body_start(message: &[u8]) -> usize {
+    let lines = message.split_inclusive(|byte| *byte == b'\n');
+    let mut start = 0;
+    for line in lines {
+        start += line.len();
+        if line == b"\r\n" || line == b"\n" {
+            break;
+        }
+    }
+    start
+}
+
+/// How much of a line of such a body is known to hold no key.
+fn shown_bytes(line: &[u8]) -> usize {
+    let begins = |word: &[u8]| line.get(..word.len()).is_some_and(|s| s.eq_ignore_ascii_case(word));
+    if begins(b"signal=") {
+        b"signal=".len()
+    } else if begins(b"duration=") && line.iter().skip(9).all(|b| b" \r0123456789".contains(b)) {
+        line.len()
+    } else {
+        0
+    }
+}
+
+fn hide(text: &mut [u8]) {
+    text.iter_mut().filter(|byte| **byte != b'\r').for_each(|byte| *byte = b'x');
+}
+
+/// A message with `x` in place of digest responses: they allow guessing the password at leisure.
+pub fn without_digests(message: &Bytes) -> Bytes {
+    const START: &[u8] = b"response=";
+    let mut masked = message.to_vec();
+    let mut rest = masked.as_mut_slice();
+    while let Some(at) = rest.windows(START.len()).position(|w| w.eq_ignore_ascii_case(START)) {
+        rest = rest.get_mut(at + START.len()..).unwrap_or_default();
+        let value = rest.iter_mut().skip_while(|byte| matches!(byte, b'"' | b' '));
+        value.take_while(|byte| byte.is_ascii_hexdigit()).for_each(|byte| *byte = b'x');
+    }
+    masked.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(method: &str, kind: &str, body: &str) -> Bytes {
+        let length = body.len();
+        format!(
+            "{method} sip:a SIP/2.0\r\nVia: SIP/2.0/UDP a;branch=z9hG4bK1\r\nCall-ID: a\r\n\
+             CSeq: 5 {method}\r\n{kind}\r\nContent-Length: {length}\r\n\r\n{body}"
+        )
+        .into()
+    }
+
+    #[test]
+    fn pressed_keys_are_hidden_in_every_kind_of_body() {
+        let relay = "Content-Type: application/dtmf-relay";
+        let part = "--b\r\nContent-Type: application/dtmf\r\n\r\n7";
+        let hidden_part = part.replace(|c| c != '\r' && c != '\n', "x");
+        for (method, kind, body, wanted) in [
+            ("INFO", relay, "Signal=5\r\nDuration=160\r\n", "Signal=x\r\nDuration=160\r\n"),
+            ("INFO", relay, "signal = #\r\n", "xxxxxxxxxx\r\n"),
+            ("INFO", relay, "Duration=9;Signal=1", "xxxxxxxxxxxxxxxxxxx"),
+            ("INFO", "c: Application/DTMF", "*", "x"),
+            ("INFO", "Content-Type: multipart/mixed;boundary=b", part, &hidden_part),
+            (
+                "NOTIFY",
+                "c: application/kpml-response+xml",
+                "<k digits=\"12\"/>",
+                "xxxxxxxxxxxxxxxx",
+            ),
+            ("INFO", "Content-Type: text/plain", "5 dtmf", "5 dtmf"),
+            ("NOTIFY", "c: message/sipfrag", "SIP/2.0 200 OK", "SIP/2.0 200 OK"),
+        ] {
+            assert_eq!(without_digits(&request(method, kind, body)), request(method, kind, wanted));
+        }
+    }
+
+    #[test]
+    fn digest_responses_are_hidden() {
+        let with = |value: &str| {
+            let header = format!("Authorization: Digest nonce=\"ab\", Response=\"{value}\", nc=01");
+            request("INVITE", &header, "")
+        };
+        assert_eq!(without_digests(&with("09afAF")), with("xxxxxx"));
+    }
+
+    #[test]
+    fn every_beginning_of_a_message_keeps_its_length() {
+        let whole =
+            request("INFO", "c: application/dtmf-relay;response=\"a\"", "Signal=5\r\nDuration=");
+        for length in 0..=whole.len() {
+            assert_eq!(without_digests(&without_digits(&whole.slice(..length))).len(), length);
+        }
+    }
+}
