@@ -1,0 +1,14 @@
+//! The keys of a keypad, as telephone events (RFC 4733) and as tones (ITU-T Q.23).
+
+mod detector;
+mod event_reader;
+mod filter;
+mod key;
+#[cfg(test)]
+mod tone_tests;
+mod writer;
+
+pub use self::event_reader::EventReader;
+pub(crate) use self::filter::ToneFilter;
+pub use self::key::Key;
+pub use self::writer::{KeyPacket, KeyWriter};
