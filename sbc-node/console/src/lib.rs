@@ -1,3 +1,45 @@
 //! The web console: pages about the whole cluster, served by each node.
+//!
+//! The crate knows the cluster only through [`Cluster`] and the gRPC services of `sbc-proto`. A
+//! request passes `listener`, then `routes` and the checks in `access`. Its handler in `pages` puts
+//! questions to the nodes through `ask`, and fills a template with the parts in `show`.
 
+mod access;
+pub mod accounts;
+mod ask;
+mod assets;
+mod cluster;
+mod listener;
 pub mod oidc;
+mod pages;
+mod role;
+mod routes;
+mod secret;
+mod settings;
+mod show;
+mod visit;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+pub use futures_util::future::BoxFuture;
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+
+pub use cluster::{ACCOUNT_KEY, Cluster, Node, ROLE_KEY, SOURCE_KEY};
+pub use role::{Role, UnknownRole};
+pub use settings::{Settings, SingleSignOn};
+
+/// Serves the console on the current runtime, and returns the address that it listens on.
+///
+/// # Errors
+/// The address cannot be bound, or `url` or the settings of single sign-on cannot be used.
+pub async fn start(settings: Settings, cluster: Arc<dyn Cluster>) -> io::Result<SocketAddr> {
+    let gate = access::gate::Gate::new(&settings, cluster)?;
+    let listener = TcpListener::bind(settings.listen).await?;
+    let address = listener.local_addr()?;
+    let tls = settings.tls.map(TlsAcceptor::from);
+    tokio::spawn(listener::serve(listener, tls, routes::router(Arc::new(gate))));
+    Ok(address)
+}

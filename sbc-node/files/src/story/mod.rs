@@ -5,6 +5,8 @@ mod finding;
 
 use serde_json::Value;
 
+use crate::time::Utc;
+
 pub use circumstances::{RegistrationEnd, banned, offline};
 pub use finding::{Finding, finding};
 
@@ -15,18 +17,38 @@ const LOSS_PERCENT: u64 = 1;
 
 /// The cause of a failure, if there was one, and the story of the call, line by line.
 pub fn describe(record: &Value) -> String {
-    let mut story = Story(String::new());
     let text = |key: &str| record[key].as_str();
     let started = text("started").unwrap_or_default();
-    story.0 = format!(
+    let mut lines = format!(
         "Call {}, {} (UTC), node {}\n\n",
         text("call").unwrap_or("?"),
         started.split('T').next().unwrap_or_default(),
         text("node").unwrap_or("?")
     );
     if let Some(finding) = finding(record) {
-        story.0.push_str(&format!("Cause: {}\nTo do: {}\n\n", finding.what, finding.advice));
+        lines.push_str(&format!("Cause: {}\nTo do: {}\n\n", finding.what, finding.advice));
     }
+    for step in steps(record) {
+        let time = step.at_ms.map(|ms| Utc(ms).to_string()).unwrap_or_default();
+        let time = time.split_once('T').map_or("", |(_, time)| time.trim_end_matches('Z'));
+        lines.push_str(&format!("{time:TIME_WIDTH$}{}\n", step.text));
+    }
+    lines
+}
+
+/// One line of the story of a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// Unix time; `None` if the line belongs to the one before.
+    pub at_ms: Option<u64>,
+    pub text: String,
+}
+
+/// The story of a call, from the number that was dialled to its end.
+pub fn steps(record: &Value) -> Vec<Step> {
+    let mut story = Story(Vec::new());
+    let text = |key: &str| record[key].as_str();
+    let started = text("started").unwrap_or_default();
     let dialled = text("dialled_number").filter(|number| !number.is_empty());
     let dialled = dialled.or(text("dialled")).unwrap_or("?");
     let caller = user(text("from").unwrap_or_default());
@@ -64,13 +86,12 @@ pub fn describe(record: &Value) -> String {
     story.0
 }
 
-struct Story(String);
+struct Story(Vec<Step>);
 
 impl Story {
-    /// A line with the time of day of a time such as `2026-12-21T10:00:00.120Z`.
+    /// A line with a time such as `2026-12-21T10:00:00.120Z`.
     fn at(&mut self, time: &str, text: &str) {
-        let time = time.split_once('T').map_or("", |(_, time)| time.trim_end_matches('Z'));
-        self.0.push_str(&format!("{time:TIME_WIDTH$}{text}\n"));
+        self.0.push(Step { at_ms: Utc::parse(time).map(|at| at.0), text: text.to_owned() });
     }
 
     /// A line that belongs to the one before.

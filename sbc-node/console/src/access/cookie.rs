@@ -1,0 +1,65 @@
+//! The cookies of the console. Scripts can read none of them.
+
+use axum::http::{HeaderMap, HeaderValue, header};
+use axum::response::Response;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Cookie {
+    Session,
+    /// The state of a single sign-on while the browser is at the provider.
+    SignOn,
+    /// The outcome of a change, on the way to the next page.
+    Outcome,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Cookies {
+    /// Whether browsers reach the console by HTTPS.
+    pub(crate) secure: bool,
+}
+
+impl Cookies {
+    pub(crate) fn read(self, headers: &HeaderMap, cookie: Cookie) -> Option<&str> {
+        let name = self.name(cookie);
+        let lines = headers.get_all(header::COOKIE).into_iter();
+        // Another application on the same host may have set a cookie that is not ASCII.
+        let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        let mut pairs = pairs.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
+        pairs.find(|(own, _)| *own == name).map(|(_, value)| value)
+    }
+
+    pub(crate) fn set(self, response: &mut Response, cookie: Cookie, value: &str) {
+        let lifetime = match cookie {
+            Cookie::Session => "",
+            Cookie::SignOn => "; Max-Age=600",
+            Cookie::Outcome => "; Max-Age=30",
+        };
+        self.write(response, cookie, value, lifetime);
+    }
+
+    pub(crate) fn clear(self, response: &mut Response, cookie: Cookie) {
+        self.write(response, cookie, "", "; Max-Age=0");
+    }
+
+    fn write(self, response: &mut Response, cookie: Cookie, value: &str, lifetime: &str) {
+        let secure = if self.secure { "; Secure" } else { "" };
+        // With `Strict`, a link from a chat would lead to the login page.
+        let name = self.name(cookie);
+        let line = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}{lifetime}");
+        match HeaderValue::try_from(line) {
+            Ok(line) => drop(response.headers_mut().append(header::SET_COOKIE, line)),
+            Err(error) => tracing::error!(%error, name, "a cookie cannot be written"),
+        }
+    }
+
+    /// The prefix `__Host-` keeps other hosts of the domain from setting the cookie.
+    fn name(self, cookie: Cookie) -> String {
+        let prefix = if self.secure { "__Host-" } else { "" };
+        let name = match cookie {
+            Cookie::Session => "sbc-session",
+            Cookie::SignOn => "sbc-sign-on",
+            Cookie::Outcome => "sbc-outcome",
+        };
+        format!("{prefix}{name}")
+    }
+}

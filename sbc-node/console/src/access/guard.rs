@@ -1,0 +1,177 @@
+//! The checks before each page, and the headers after it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::{FromRequest as _, Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::{Extension, Form};
+use data_encoding::BASE64URL_NOPAD;
+use sbc_files::time::unix_ms;
+use serde::Deserialize;
+
+use super::cookie::Cookie;
+use super::gate::{Gate, PAGES_MAX};
+use crate::ask::{Ask, Person};
+use crate::role::Role;
+use crate::secret;
+use crate::show::address;
+use crate::show::inline::prose;
+use crate::show::table::Note;
+use crate::show::tone::Tone;
+use crate::visit::{Outcome, Visit};
+
+/// Enough for a configuration that is pasted to be checked.
+const FORM_BYTES_MAX: usize = 1 << 20;
+pub(super) const FORM_WITHIN: Duration = Duration::from_secs(15);
+/// The outcome has to fit into a cookie.
+const OUTCOME_CHARS_MAX: usize = 450;
+/// The script sets this header when it refreshes a page. That is not use of the session.
+const REFRESH: &str = "sbc-refresh";
+
+const HEADERS: [(&str, &str); 5] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+         connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    // With `no-referrer`, browsers would not name the origin of a form.
+    ("referrer-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+/// Adds the headers that a response has not set itself.
+pub(crate) async fn harden(mut response: Response) -> Response {
+    for (name, value) in HEADERS {
+        response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// Passes on the requests of people with the role `needed`, with a [`Visit`] as an extension.
+pub(crate) async fn guard(
+    State((gate, needed)): State<(Arc<Gate>, Role)>,
+    Extension(remote): Extension<SocketAddr>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (mut parts, mut body) = request.into_parts();
+    let Some(visit) = identify(&gate, &parts, remote).await else {
+        return to_login(&gate, &parts);
+    };
+    if !visit.may(needed) {
+        let Person { account, role, .. } = &visit.ask.person;
+        tracing::info!(account, %role, path = parts.uri.path(), "the console refused a change");
+        return refuse(&visit, &format!("This needs the role {needed}, and yours is {role}."));
+    }
+    let Ok(_permit) = gate.pages.try_acquire() else {
+        let what = format!("This node is making {PAGES_MAX} pages at once, which is its limit.");
+        let note = Note::new(Tone::Warn, what).advice("Try again, or use another node.");
+        return visit.problem(StatusCode::SERVICE_UNAVAILABLE, "Busy", note);
+    };
+    if !is_reading(&parts) {
+        match check_change(&gate, &visit, &parts.headers, body).await {
+            Ok(form) => body = Body::from(form),
+            Err(why) => return refuse(&visit, &why),
+        }
+    }
+    let shows_outcome = visit.outcome.is_some();
+    parts.extensions.insert(Arc::new(visit));
+    let mut response = next.run(Request::from_parts(parts, body)).await;
+    if let Some(outcome) = response.extensions_mut().remove::<Outcome>() {
+        gate.cookies.set(&mut response, Cookie::Outcome, &encode(outcome));
+    } else if shows_outcome {
+        gate.cookies.clear(&mut response, Cookie::Outcome);
+    }
+    response
+}
+
+async fn identify(gate: &Gate, parts: &Parts, remote: SocketAddr) -> Option<Visit> {
+    let now_ms = unix_ms();
+    let cookie = gate.cookies.read(&parts.headers, Cookie::Session)?;
+    let session = gate.sessions.find(now_ms, cookie)?;
+    let role = gate.role_of(&session).await?;
+    let mut outcome = None;
+    if !parts.headers.contains_key(REFRESH) {
+        gate.sessions.note_use(now_ms, cookie, &session);
+        outcome = gate.cookies.read(&parts.headers, Cookie::Outcome).and_then(decode);
+    }
+    let person = Person { account: session.account, role, source: remote.ip().to_canonical() };
+    Some(Visit {
+        ask: Ask::new(gate.cluster.nodes(), person),
+        token: secret::hash("form", cookie),
+        address: page_of(gate, parts),
+        outcome,
+    })
+}
+
+fn is_reading(parts: &Parts) -> bool {
+    [Method::GET, Method::HEAD].contains(&parts.method)
+}
+
+/// The page that is asked for, or the one that has sent a form.
+fn page_of(gate: &Gate, parts: &Parts) -> String {
+    let page = if is_reading(parts) {
+        parts.uri.path_and_query().map(|page| page.as_str())
+    } else {
+        let referrer = parts.headers.get(header::REFERER).and_then(|value| value.to_str().ok());
+        referrer.and_then(|referrer| referrer.strip_prefix(&gate.origin(&parts.headers)))
+    };
+    address::local(page.unwrap_or_default()).to_owned()
+}
+
+fn to_login(gate: &Gate, parts: &Parts) -> Response {
+    let had_session = gate.cookies.read(&parts.headers, Cookie::Session).is_some();
+    let page = page_of(gate, parts);
+    let next = if page == "/" { "" } else { &page };
+    let ended = if had_session { "yes" } else { "" };
+    Redirect::to(&address::with_query("/login", &[("next", next), ("ended", ended)]))
+        .into_response()
+}
+
+fn refuse(visit: &Visit, why: &str) -> Response {
+    let note = Note::new(Tone::Bad, prose(why)).advice("Nothing was changed.");
+    visit.problem(StatusCode::FORBIDDEN, "Not allowed", note)
+}
+
+#[derive(Deserialize)]
+struct Proof {
+    token: String,
+}
+
+/// Returns the form if a page of this session has sent it.
+async fn check_change(
+    gate: &Gate,
+    visit: &Visit,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Bytes, String> {
+    gate.check_origin(headers)?;
+    let form = tokio::time::timeout(FORM_WITHIN, to_bytes(body, FORM_BYTES_MAX)).await;
+    let Ok(Ok(form)) = form else {
+        return Err("The form is larger than 1 MiB, or did not arrive completely.".to_owned());
+    };
+    let mut copy = Request::new(Body::from(form.clone()));
+    *copy.method_mut() = Method::POST;
+    *copy.headers_mut() = headers.clone();
+    match Form::<Proof>::from_request(copy, &()).await {
+        Ok(Form(proof)) if secret::same(&proof.token, &visit.token) => Ok(form),
+        _ => Err("The form belongs to another session. Load its page again.".to_owned()),
+    }
+}
+
+fn encode(outcome: Outcome) -> String {
+    let text = outcome.text.chars().take(OUTCOME_CHARS_MAX).collect();
+    BASE64URL_NOPAD.encode(&serde_json::to_vec(&Outcome { text, ..outcome }).unwrap_or_default())
+}
+
+fn decode(cookie: &str) -> Option<Outcome> {
+    serde_json::from_slice(&BASE64URL_NOPAD.decode(cookie.as_bytes()).ok()?).ok()
+}

@@ -1,0 +1,8 @@
+//! Who may use the console: signing in, sessions, and the checks before each page.
+
+pub(crate) mod cookie;
+pub(crate) mod gate;
+pub(crate) mod guard;
+pub(crate) mod login;
+pub(crate) mod sessions;
+mod throttle;

@@ -1,0 +1,270 @@
+//! Asks the nodes in the name of a person, and notes what a page therefore lacks.
+
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use sbc_proto::admin::v1 as pb;
+use tonic::metadata::MetadataValue;
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+use crate::cluster::{ACCOUNT_KEY, Node, ROLE_KEY, SOURCE_KEY};
+use crate::role::Role;
+
+/// For what a node has in memory.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// For the history, where this node itself waits for the others.
+const HISTORY_WITHIN: Duration = Duration::from_secs(8);
+/// For a change, which may need a majority or read large files.
+const CHANGE_WITHIN: Duration = Duration::from_secs(30);
+/// A history that is further behind is mentioned.
+const BEHIND_MS: u64 = 10_000;
+pub(crate) const REPLY_BYTES_MAX: usize = 32 << 20;
+
+/// The way to one node, for a generated client.
+pub(crate) type Link = InterceptedService<Channel, Person>;
+
+/// One method with its request, as [`Ask`] takes it: `rpc!(CallsClient.list(request))`.
+macro_rules! rpc {
+    ($client:ident.$method:ident($request:expr)) => {{
+        let request = $request;
+        move |link: $crate::ask::Link| {
+            let request = Clone::clone(&request);
+            let mut client =
+                $client::new(link).max_decoding_message_size($crate::ask::REPLY_BYTES_MAX);
+            async move { client.$method(request).await }
+        }
+    }};
+}
+pub(crate) use rpc;
+
+/// A request that can be sent to any node.
+pub(crate) trait Question<T>: Send + Sync {
+    fn send(&self, link: Link) -> impl Future<Output = Result<Response<T>, Status>> + Send;
+}
+
+impl<T, F, R> Question<T> for F
+where
+    F: Fn(Link) -> R + Send + Sync,
+    R: Future<Output = Result<Response<T>, Status>> + Send,
+{
+    fn send(&self, link: Link) -> impl Future<Output = Result<Response<T>, Status>> + Send {
+        self(link)
+    }
+}
+
+/// Who asks.
+#[derive(Clone)]
+pub(crate) struct Person {
+    pub(crate) account: String,
+    pub(crate) role: Role,
+    pub(crate) source: IpAddr,
+}
+
+impl Interceptor for Person {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        let metadata = request.metadata_mut();
+        metadata.insert(ROLE_KEY, MetadataValue::from_static(self.role.as_str()));
+        metadata.insert_bin(ACCOUNT_KEY, MetadataValue::from_bytes(self.account.as_bytes()));
+        if let Ok(source) = self.source.to_string().parse() {
+            metadata.insert(SOURCE_KEY, source);
+        }
+        Ok(request)
+    }
+}
+
+/// Something that a page lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Gap {
+    Node { name: String, reason: String },
+    History(String),
+    Behind { ms: u64 },
+    CoveredFrom { ms: u64 },
+}
+
+/// The questions of one page.
+pub(crate) struct Ask {
+    nodes: Vec<Node>,
+    pub(crate) person: Person,
+    gaps: Mutex<Vec<Gap>>,
+}
+
+impl Ask {
+    pub(crate) fn new(mut nodes: Vec<Node>, person: Person) -> Ask {
+        nodes.sort_by(|one, other| one.name.cmp(&other.name));
+        Ask { nodes, person, gaps: Mutex::default() }
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.nodes.iter().map(|node| node.name.as_str())
+    }
+
+    /// The name of the node that serves the page.
+    pub(crate) fn here(&self) -> &str {
+        self.nodes.iter().find(|node| node.local).map_or("", |node| &node.name)
+    }
+
+    /// The replies of all nodes, by name. A node that fails is noted as missing; one that only
+    /// lacks the thing asked for is left out.
+    pub(crate) async fn each<T>(&self, question: impl Question<T>) -> Vec<(&str, T)> {
+        let mut replies = Vec::new();
+        for (name, result) in self.send_to_all(&question, ANSWER_WITHIN).await {
+            replies.extend(self.reply(name, result).map(|reply| (name, reply)));
+        }
+        replies
+    }
+
+    /// The reply of one node, as in [`Ask::each`].
+    pub(crate) async fn one<T>(&self, name: &str, question: impl Question<T>) -> Option<T> {
+        self.reply(name, self.send(name, &question, ANSWER_WITHIN).await)
+    }
+
+    /// Asks this node's history, which answers for the whole cluster.
+    pub(crate) async fn history<T: Covered>(&self, question: impl Question<T>) -> Option<T> {
+        match self.send(self.here(), &question, HISTORY_WITHIN).await {
+            Ok(reply) => {
+                reply.coverage().into_iter().for_each(|coverage| self.note_coverage(coverage));
+                Some(reply)
+            }
+            Err(status) => {
+                self.note(Gap::History(format!("The history gave no answer: {}.", words(&status))));
+                None
+            }
+        }
+    }
+
+    /// Sends a change to one node.
+    ///
+    /// # Errors
+    /// Why the node did not make it, in words.
+    pub(crate) async fn change<T>(
+        &self,
+        name: &str,
+        change: impl Question<T>,
+    ) -> Result<T, String> {
+        let result = self.send(name, &change, CHANGE_WITHIN).await;
+        result.map_err(|status| format!("Node {name}: {}.", words(&status)))
+    }
+
+    /// Sends a change to all nodes. Returns the replies, and a sentence for each node that failed.
+    pub(crate) async fn change_all<T>(&self, change: impl Question<T>) -> (Vec<T>, Vec<String>) {
+        let mut replies = Vec::new();
+        let mut failures = Vec::new();
+        for (name, result) in self.send_to_all(&change, CHANGE_WITHIN).await {
+            match result {
+                Ok(reply) => replies.push(reply),
+                Err(status) => failures.push(format!("Node {name}: {}.", words(&status))),
+            }
+        }
+        (replies, failures)
+    }
+
+    pub(crate) fn gaps(&self) -> Vec<Gap> {
+        self.gaps.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn reply<T>(&self, name: &str, result: Result<T, Status>) -> Option<T> {
+        let status = match result {
+            Ok(reply) => return Some(reply),
+            Err(status) => status,
+        };
+        // No such call, an id of another form, or a node without a cluster or registrar.
+        let absent = [Code::NotFound, Code::InvalidArgument, Code::FailedPrecondition];
+        if !absent.contains(&status.code()) {
+            self.note(Gap::Node { name: name.to_owned(), reason: words(&status) });
+        }
+        None
+    }
+
+    async fn send_to_all<T>(
+        &self,
+        question: &impl Question<T>,
+        limit: Duration,
+    ) -> Vec<(&str, Result<T, Status>)> {
+        let mut sent = Vec::new();
+        for name in self.names() {
+            sent.push(self.send(name, question, limit));
+        }
+        let results = join_all(sent).await;
+        self.names().zip(results).collect()
+    }
+
+    async fn send<T>(
+        &self,
+        name: &str,
+        question: &impl Question<T>,
+        limit: Duration,
+    ) -> Result<T, Status> {
+        let node = self.nodes.iter().find(|node| node.name == name);
+        let node = node.ok_or_else(|| Status::unavailable("is not a member of this cluster"))?;
+        let channel = node.channel.clone().map_err(Status::unavailable)?;
+        let reply = question.send(InterceptedService::new(channel, self.person.clone()));
+        match tokio::time::timeout(limit, reply).await {
+            Ok(reply) => reply.map(Response::into_inner),
+            Err(_) => Err(Status::deadline_exceeded(format!(
+                "did not answer within {} s",
+                limit.as_secs()
+            ))),
+        }
+    }
+
+    fn note_coverage(&self, coverage: &pb::Coverage) {
+        for missing in &coverage.missing {
+            self.note(Gap::Node { name: missing.node.clone(), reason: missing.reason.clone() });
+        }
+        for problem in &coverage.problems {
+            self.note(Gap::History(problem.clone()));
+        }
+        if coverage.behind_ms >= BEHIND_MS {
+            self.note(Gap::Behind { ms: coverage.behind_ms });
+        }
+        if coverage.covered_from_ms > 0 {
+            self.note(Gap::CoveredFrom { ms: coverage.covered_from_ms });
+        }
+    }
+
+    /// Several questions of a page meet the same gap; the first one describes it.
+    fn note(&self, gap: Gap) {
+        let mut gaps = self.gaps.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_known = gaps.iter().any(|known| match (known, &gap) {
+            (Gap::Node { name: one, .. }, Gap::Node { name: other, .. }) => one == other,
+            (Gap::Behind { .. }, Gap::Behind { .. }) => true,
+            _ => *known == gap,
+        });
+        if !is_known {
+            gaps.push(gap);
+        }
+    }
+}
+
+fn words(status: &Status) -> String {
+    // Only errors of the transport have a source; their own text is "transport error".
+    let is_transport = std::error::Error::source(status).is_some();
+    match status.code() {
+        Code::Unimplemented => "does not answer this question yet (an earlier release)".to_owned(),
+        _ if is_transport => "cannot be reached".to_owned(),
+        code if status.message().is_empty() => code.description().to_owned(),
+        _ => status.message().trim_end_matches('.').to_owned(),
+    }
+}
+
+/// A reply of the history.
+pub(crate) trait Covered {
+    fn coverage(&self) -> Option<&pb::Coverage>;
+}
+
+macro_rules! covered {
+    ($($reply:ident),*) => {$(
+        impl Covered for pb::$reply {
+            fn coverage(&self) -> Option<&pb::Coverage> {
+                self.coverage.as_ref()
+            }
+        }
+    )*};
+}
+covered!(SearchCallsReply, PastCallReply, CurvesReply, TrunkSumsReply, AlarmsReply);
+covered!(RegistrationChangesReply, AuditReply);

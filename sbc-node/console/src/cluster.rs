@@ -1,0 +1,45 @@
+//! What the console needs from the node that serves it.
+
+use futures_util::future::BoxFuture;
+use tonic::transport::Channel;
+
+/// The gRPC metadata with the role of the person who asks. The node that answers checks it again.
+pub const ROLE_KEY: &str = "sbc-role";
+/// The binary gRPC metadata with the name of the person who asks, in UTF-8.
+pub const ACCOUNT_KEY: &str = "sbc-account-bin";
+/// The gRPC metadata with the IP address of the person's browser.
+pub const SOURCE_KEY: &str = "sbc-source";
+
+/// A member of the cluster.
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub name: String,
+    /// Whether this node serves the console.
+    pub local: bool,
+    /// The way to its admin services, or why there is none, such as `is down`.
+    pub channel: Result<Channel, String>,
+}
+
+/// The members of the cluster, and its table of sessions.
+///
+/// The key of a session is the hash of its cookie in 64 hexadecimal digits. Its value is text of
+/// less than 1 KiB.
+pub trait Cluster: Send + Sync + 'static {
+    /// All members, this node included. It is called for each page and must not wait.
+    fn nodes(&self) -> Vec<Node>;
+
+    /// Reads a session from this node's copy of the table.
+    fn session(&self, key: &str) -> Option<String>;
+
+    /// Stores or replaces a session, which may be dropped after the Unix time `until_ms`.
+    ///
+    /// If this fails for a new session, the console keeps the session in its own memory.
+    fn put_session(
+        &self,
+        key: String,
+        value: String,
+        until_ms: u64,
+    ) -> BoxFuture<'static, Result<(), String>>;
+
+    fn remove_session(&self, key: String) -> BoxFuture<'static, Result<(), String>>;
+}

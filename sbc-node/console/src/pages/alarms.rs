@@ -1,0 +1,128 @@
+//! Current and past alarms of all nodes, and what operators have changed.
+
+use askama::Template;
+use axum::extract::Query;
+use axum::http::StatusCode;
+use axum::response::Response;
+use sbc_files::time::unix_ms;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::history_client::HistoryClient;
+use sbc_proto::admin::v1::node_client::NodeClient;
+use serde::Deserialize;
+
+use super::period::Period;
+use crate::ask::{Ask, rpc};
+use crate::show::inline::{Inline, badge, code, prose, state, text};
+use crate::show::table::{Choices, Table};
+use crate::show::time::Time;
+use crate::show::tone::Tone;
+use crate::show::{respond, words};
+use crate::visit::{Frame, Visitor};
+
+const ROWS_MAX: u32 = 200;
+
+#[derive(Template)]
+#[template(path = "alarms.html")]
+struct Page {
+    frame: Frame,
+    periods: Choices,
+    current: Table,
+    past: Table,
+    changes: Table,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Filter {
+    period: Option<String>,
+}
+
+pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Response {
+    let ask = &visit.ask;
+    let period = Period::new(filter.period.as_deref().unwrap_or("24h"));
+    let from_ms = period.from_ms;
+    let past = pb::AlarmsRequest { from_ms, limit: ROWS_MAX, ..Default::default() };
+    let changes = pb::PastEventsRequest { from_ms, limit: ROWS_MAX, ..Default::default() };
+    let (current, past, changes) = tokio::join!(
+        current(ask),
+        ask.history(rpc!(HistoryClient.alarms(past))),
+        ask.history(rpc!(HistoryClient.audit(changes)))
+    );
+    let past = match past {
+        Some(past) => {
+            let ended = past.alarms.iter().filter(|alarm| alarm.ended_ms > 0);
+            table(ended, "No alarm has ended in this period.")
+        }
+        None => table([], "").unknown(),
+    };
+    let page = Page {
+        periods: period.choices("/alarms", &[]),
+        current: table(&current, "No node has an alarm."),
+        past,
+        changes: changes.map_or(audit(&[]).unknown(), |changes| audit(&changes.entries)),
+        frame: visit.frame("/alarms", "Alarms"),
+    };
+    respond(StatusCode::OK, &page)
+}
+
+/// The alarms that last. A node whose history does not answer still names them in its status.
+pub(super) async fn current(ask: &Ask) -> Vec<pb::AlarmEntry> {
+    let request = pb::AlarmsRequest { current: true, limit: ROWS_MAX, ..Default::default() };
+    let (stored, statuses) = tokio::join!(
+        ask.history(rpc!(HistoryClient.alarms(request))),
+        ask.each(rpc!(NodeClient.status(pb::StatusRequest {})))
+    );
+    let mut alarms = stored.unwrap_or_default().alarms;
+    for (node, status) in statuses {
+        if alarms.iter().any(|alarm| alarm.node == node) {
+            continue;
+        }
+        alarms.extend(status.alarms.into_iter().map(|text| pb::AlarmEntry {
+            node: node.to_owned(),
+            severity: "warning".to_owned(),
+            text,
+            ..Default::default()
+        }));
+    }
+    alarms
+}
+
+fn table<'a>(alarms: impl IntoIterator<Item = &'a pb::AlarmEntry>, empty: &'static str) -> Table {
+    let titles = ["Severity", "Alarm", "Node", "Began", "Ended", "For"];
+    let mut table = Table::new(&titles, empty).wide(1).numbers(5..6);
+    let time = |ms| if ms == 0 { Inline::default() } else { Time::short(ms).into() };
+    for alarm in alarms {
+        let until_ms = if alarm.ended_ms == 0 { unix_ms() } else { alarm.ended_ms };
+        let lasted = match alarm.began_ms {
+            0 => String::new(),
+            began_ms => words::span(until_ms.saturating_sub(began_ms)),
+        };
+        table.row([
+            state(&alarm.severity),
+            prose(&words::sentence(&alarm.text)),
+            text(&alarm.node),
+            time(alarm.began_ms),
+            time(alarm.ended_ms),
+            text(lasted),
+        ]);
+    }
+    table
+}
+
+fn audit(entries: &[pb::AuditEntry]) -> Table {
+    let titles = ["Time", "Who", "From", "Node", "What", "Outcome"];
+    let mut table = Table::new(&titles, "Nobody has changed anything in this period.").wide(4);
+    for entry in entries {
+        table.row([
+            Time::short(entry.at_ms).into(),
+            text(&entry.account),
+            code(&entry.source),
+            text(&entry.node),
+            text(&entry.action) + " " + code(&entry.subject),
+            match entry.error.as_str() {
+                "" => badge(Tone::Good, "done"),
+                error => state("failed").detail(error),
+            },
+        ]);
+    }
+    table
+}

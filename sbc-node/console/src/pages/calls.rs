@@ -1,0 +1,112 @@
+//! Lists of calls, live and past, as several views show them.
+
+use sbc_files::time::unix_ms;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::calls_client::CallsClient;
+
+use super::sums;
+use crate::ask::{Ask, rpc};
+use crate::show::inline::{Inline, join, prose, state, text};
+use crate::show::table::Table;
+use crate::show::time::Time;
+use crate::show::{address, words};
+use crate::visit::Visit;
+
+/// Calls in progress that each node is asked for.
+pub(super) const LIVE_MAX: u32 = 200;
+
+#[derive(Default)]
+pub(super) struct LiveCalls {
+    /// With their node, the latest first.
+    pub(super) calls: Vec<(String, pb::CallSummary)>,
+    /// All calls, whatever the filter.
+    pub(super) total: u64,
+    /// Whether a node has more calls that fit.
+    pub(super) is_cut: bool,
+}
+
+/// The calls of all nodes whose id, parties or trunks contain `filter`.
+pub(super) async fn live(ask: &Ask, filter: &str) -> LiveCalls {
+    let request = pb::ListCallsRequest { limit: LIVE_MAX, filter: filter.to_owned() };
+    let mut live = LiveCalls::default();
+    for (node, reply) in ask.each(rpc!(CallsClient.list(request))).await {
+        live.total += reply.total;
+        live.is_cut |= reply.calls.len() >= LIVE_MAX as usize;
+        live.calls.extend(reply.calls.into_iter().map(|call| (node.to_owned(), call)));
+    }
+    live.calls.sort_by_key(|(_, call)| std::cmp::Reverse(call.started_ms));
+    live
+}
+
+/// The part of a telephone number that all of its forms contain. Other text stays as it is.
+pub(super) fn significant(query: &str) -> String {
+    if !query.chars().all(|c| c.is_ascii_digit() || " +-/()".contains(c)) {
+        return query.to_owned();
+    }
+    let digits: String = query.chars().filter(char::is_ascii_digit).collect();
+    match digits.trim_start_matches('0') {
+        "" => query.to_owned(),
+        digits => digits.to_owned(),
+    }
+}
+
+pub(super) fn live_table(visit: &Visit, calls: &[(String, pb::CallSummary)]) -> Table {
+    let titles = ["Began", "Caller", "Called", "Trunks", "State", "Node", "For", ""];
+    let mut table = Table::new(&titles, "No such call is in progress.").numbers(6..8);
+    for (node, call) in calls {
+        let cells = [
+            Time::short(call.started_ms).into(),
+            text(words::user(&call.from)),
+            text(words::user(&call.dialled)),
+            trunks(&call.trunk_a, &call.trunk_b),
+            state(&call.state),
+            text(node),
+            text(words::span(live_ms(call))),
+            hang_up(visit, node, call),
+        ];
+        table.linked_row(address::call(&call.id), cells);
+    }
+    table
+}
+
+/// For how long a call has been up, or has been waiting for its answer.
+pub(super) fn live_ms(call: &pb::CallSummary) -> u64 {
+    match call.answered_ms {
+        0 => unix_ms().saturating_sub(call.started_ms),
+        _ => call.duration_ms,
+    }
+}
+
+pub(super) fn hang_up(visit: &Visit, node: &str, call: &pb::CallSummary) -> Inline {
+    let caller = words::user(&call.from);
+    let question = format!("Hang up the call of {caller} to {}?", words::user(&call.dialled));
+    let fields = [("node", node), ("id", &call.id), ("action", "hangup")];
+    visit.button("/change/call", "Hang up", &fields, &question)
+}
+
+pub(super) fn past_table(calls: &[pb::PastCall], empty: &'static str) -> Table {
+    let titles = ["Began", "Caller", "Called", "Trunks", "Outcome", "Why", "Talked", "Score"];
+    let mut table = Table::new(&titles, empty).wide(5).numbers(6..8);
+    for call in calls {
+        let is_answered = call.outcome == "answered";
+        let cells = [
+            Time::short(call.started_ms).into(),
+            text(&call.caller),
+            text(&call.called),
+            trunks(&call.trunk_a, &call.trunk_b),
+            state(&call.outcome),
+            match call.finding.as_str() {
+                "" => text(words::sentence(&call.hangup)),
+                finding => prose(finding),
+            },
+            if is_answered { text(words::span(call.duration_ms)) } else { Inline::default() },
+            sums::score_badge((call.score > 0.0).then_some(call.score)),
+        ];
+        table.linked_row(address::call(&call.id), cells);
+    }
+    table
+}
+
+fn trunks(from: &str, to: &str) -> Inline {
+    join([text(if from.is_empty() { "unknown" } else { from }), text(to)], " → ")
+}

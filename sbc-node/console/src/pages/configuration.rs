@@ -1,0 +1,136 @@
+//! The configuration that a node runs with; the check of a new one, and its reload.
+
+use askama::Template;
+use axum::Form;
+use axum::extract::Query;
+use axum::http::StatusCode;
+use axum::response::Response;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::config_client::ConfigClient;
+use serde::Deserialize;
+
+use crate::ask::{Ask, rpc};
+use crate::role::Role;
+use crate::show::inline::{Inline, code, prose, text};
+use crate::show::table::{Choice, Choices, Note, Table};
+use crate::show::time::Time;
+use crate::show::tone::Tone;
+use crate::show::{address, respond, words};
+use crate::visit::{Frame, Visit, Visitor, back_to};
+
+#[derive(Template)]
+#[template(path = "configuration.html")]
+struct Page<'a> {
+    frame: Frame,
+    nodes: Choices,
+    node: &'a str,
+    may_reload: bool,
+    /// The text that was checked instead of the node's file.
+    draft: &'a str,
+    check: Option<Check>,
+    source: Inline,
+    running: Option<String>,
+}
+
+struct Check {
+    verdict: Note,
+    problems: Table,
+    changes: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Choosing {
+    node: String,
+    draft: String,
+}
+
+impl Choosing {
+    fn node<'a>(&'a self, ask: &'a Ask) -> &'a str {
+        if self.node.is_empty() { ask.here() } else { &self.node }
+    }
+}
+
+pub(crate) async fn show(visit: Visitor, Query(chosen): Query<Choosing>) -> Response {
+    page(&visit, chosen.node(&visit.ask), "", None).await
+}
+
+/// Says what a reload would change, with the node's file or with a pasted text. Changes nothing.
+pub(crate) async fn check(visit: Visitor, Form(chosen): Form<Choosing>) -> Response {
+    let node = chosen.node(&visit.ask);
+    let draft = if chosen.draft.trim().is_empty() { "" } else { &chosen.draft };
+    // Browsers send the lines of a text area with CRLF.
+    let request = pb::DiffConfigRequest { path: String::new(), toml: draft.replace("\r\n", "\n") };
+    let reply = visit.ask.change(node, rpc!(ConfigClient.diff(request))).await;
+    let subject = if draft.is_empty() { "The file" } else { "The text" };
+    let verdict = match &reply {
+        Err(why) => Note::new(Tone::Bad, why.as_str()),
+        Ok(reply) if !reply.ok => {
+            Note::new(Tone::Bad, format!("{subject} has mistakes. A reload would refuse it."))
+        }
+        Ok(reply) => {
+            let changes = words::several(reply.changes.len() as u64, "change");
+            Note::new(Tone::Good, format!("{subject} is valid, and would make {changes}."))
+        }
+    };
+    let reply = reply.unwrap_or_default();
+    let mut problems = Table::new(&["Line", "Mistake"], "").wide(1);
+    for problem in &reply.problems {
+        let line = if problem.line == 0 { String::new() } else { problem.line.to_string() };
+        problems.row([text(line), prose(&problem.message)]);
+    }
+    page(&visit, node, draft, Some(Check { verdict, problems, changes: reply.changes })).await
+}
+
+async fn page(visit: &Visit, node: &str, draft: &str, check: Option<Check>) -> Response {
+    let running = visit.ask.one(node, rpc!(ConfigClient.show(pb::ShowConfigRequest {}))).await;
+    let choices = visit.ask.names().map(|name| Choice {
+        label: name.to_owned(),
+        address: address_of(name),
+        is_current: name == node,
+    });
+    let source =
+        running.as_ref().map(|own| code(&own.path) + ", loaded " + Time::short(own.loaded_ms));
+    let page = Page {
+        frame: visit.frame("/configuration", "Configuration").still(),
+        nodes: Choices { name: "Node", choices: choices.collect() },
+        node,
+        may_reload: visit.may(Role::Administer),
+        draft,
+        check,
+        source: source.unwrap_or_default(),
+        running: running.map(|running| running.toml),
+    };
+    respond(StatusCode::OK, &page)
+}
+
+fn address_of(node: &str) -> String {
+    address::with_query("/configuration", &[("node", node)])
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Reload {
+    node: String,
+    /// `all` for the whole cluster.
+    scope: String,
+}
+
+pub(crate) async fn reload(visit: Visitor, Form(reload): Form<Reload>) -> Response {
+    let node = &reload.node;
+    let cluster = reload.scope == "all";
+    let request = pb::ReloadConfigRequest { cluster };
+    let result =
+        visit.ask.change(node, rpc!(ConfigClient.reload(request))).await.and_then(|reply| {
+            if !reply.applied {
+                let first = reply.problems.first().map_or("", |problem| &problem.message);
+                return Err(format!(
+                    "Node {node} has refused its file, and runs as before: {first}"
+                ));
+            }
+            let changes = words::several(reply.changes.len() as u64, "change");
+            let others = if cluster { " The other nodes now reload theirs." } else { "" };
+            Ok(format!("Node {node} has reloaded its file, with {changes}.{others}"))
+        });
+    back_to(&address_of(node), result)
+}

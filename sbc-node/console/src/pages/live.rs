@@ -1,0 +1,84 @@
+//! The calls in progress on all nodes, and changes to them.
+
+use askama::Template;
+use axum::Form;
+use axum::extract::Query;
+use axum::http::StatusCode;
+use axum::response::Response;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::calls_client::CallsClient;
+use serde::Deserialize;
+
+use super::calls;
+use crate::ask::{Ask, rpc};
+use crate::show::table::Table;
+use crate::show::{respond, words};
+use crate::visit::{Frame, Visitor, back_to};
+
+#[derive(Template)]
+#[template(path = "live.html")]
+struct Page<'a> {
+    frame: Frame,
+    filter: &'a str,
+    summary: String,
+    calls: Table,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Filter {
+    filter: String,
+}
+
+pub(crate) async fn show(visit: Visitor, Query(query): Query<Filter>) -> Response {
+    let filter = query.filter.trim();
+    let live = calls::live(&visit.ask, &calls::significant(filter)).await;
+    let mut summary = format!("{} in progress", words::several(live.total, "call"));
+    if live.is_cut {
+        summary += &format!("; at most {} of each node are shown", calls::LIVE_MAX);
+    }
+    let calls = calls::live_table(&visit, &live.calls);
+    let frame = visit.frame("/calls", "Live calls");
+    respond(StatusCode::OK, &Page { frame, filter, summary, calls })
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Change {
+    back: String,
+    node: String,
+    id: String,
+    action: String,
+    side: String,
+    to: String,
+}
+
+pub(crate) async fn change(visit: Visitor, Form(change): Form<Change>) -> Response {
+    back_to(&change.back, carry_out(&visit.ask, &change).await)
+}
+
+async fn carry_out(ask: &Ask, change: &Change) -> Result<String, String> {
+    let Change { node, id, action, side, to, .. } = change;
+    if action == "hangup" {
+        let request = pb::HangupRequest { id: id.clone() };
+        return match ask.change(node, rpc!(CallsClient.hangup(request))).await?.found {
+            true => Ok("The call is being hung up.".to_owned()),
+            false => Err(format!("Node {node} no longer has this call.")),
+        };
+    }
+    let done = match action.as_str() {
+        "hold" => "The call is being put on hold.".to_owned(),
+        "resume" => "The call is being resumed.".to_owned(),
+        "transfer" => format!("The {side} is being transferred to {to}."),
+        _ => return Err(format!("There is no action {action:?} for a call.")),
+    };
+    let request = pb::ChangeCallRequest {
+        id: id.clone(),
+        action: action.clone(),
+        side: side.clone(),
+        to: to.trim().to_owned(),
+        ..Default::default()
+    };
+    ask.change(node, rpc!(CallsClient.change(request))).await?;
+    Ok(done)
+}

@@ -1,0 +1,31 @@
+//! The views, one file for each. A handler asks the nodes, and then fills its template.
+//!
+//! `calls`, `period` and `sums` hold what several views show alike.
+
+pub(crate) mod alarms;
+pub(crate) mod call;
+mod calls;
+pub(crate) mod configuration;
+pub(crate) mod curves;
+pub(crate) mod live;
+pub(crate) mod nodes;
+pub(crate) mod overview;
+mod period;
+pub(crate) mod quality;
+mod record;
+pub(crate) mod registrations;
+pub(crate) mod search;
+mod sums;
+pub(crate) mod trunks;
+
+use axum::http::StatusCode;
+use axum::response::Response;
+
+use crate::show::table::Note;
+use crate::show::tone::Tone;
+use crate::visit::Visitor;
+
+pub(crate) async fn not_found(visit: Visitor) -> Response {
+    let note = Note::new(Tone::Warn, "The console has no page at this address.");
+    visit.problem(StatusCode::NOT_FOUND, "No such page", note)
+}

@@ -1,0 +1,252 @@
+//! The nodes and their floating addresses, and the drain of a node.
+
+use askama::Template;
+use axum::Form;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::Response;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::cluster_client::ClusterClient;
+use sbc_proto::admin::v1::node_client::NodeClient;
+use serde::Deserialize;
+
+use crate::ask::{Ask, rpc};
+use crate::show::inline::{Inline, code, join, link, prose, state, text};
+use crate::show::table::{Facts, Note, Table};
+use crate::show::time::Time;
+use crate::show::tone::Tone;
+use crate::show::{address, respond, words};
+use crate::visit::{Frame, Visitor, back_to};
+
+/// What the cluster and the nodes themselves say about the nodes.
+pub(super) struct Members<'a> {
+    pub(super) names: Vec<&'a str>,
+    /// `None` on a node without a cluster.
+    pub(super) cluster: Option<pb::ClusterStatusReply>,
+    pub(super) statuses: Vec<(&'a str, pb::StatusReply)>,
+}
+
+impl Members<'_> {
+    pub(super) async fn ask(ask: &Ask) -> Members<'_> {
+        let (cluster, statuses) = tokio::join!(
+            ask.one(ask.here(), rpc!(ClusterClient.status(pb::ClusterStatusRequest {}))),
+            ask.each(rpc!(NodeClient.status(pb::StatusRequest {})))
+        );
+        Members { names: ask.names().collect(), cluster, statuses }
+    }
+
+    fn member(&self, name: &str) -> Option<&pb::ClusterNode> {
+        self.cluster.as_ref()?.nodes.iter().find(|node| node.name == name)
+    }
+
+    fn status(&self, name: &str) -> Option<&pb::StatusReply> {
+        self.statuses.iter().find(|(node, _)| *node == name).map(|(_, status)| status)
+    }
+
+    /// The cluster's word for a node; if that is `up`, the node's own.
+    pub(super) fn state(&self, name: &str) -> &str {
+        match (self.member(name), self.status(name)) {
+            (Some(member), _) if member.state != "up" => &member.state,
+            (_, Some(status)) if status.state == "running" => "up",
+            (_, Some(status)) => &status.state,
+            (_, None) => "missing",
+        }
+    }
+
+    fn addresses(&self, name: &str) -> Vec<&str> {
+        let id = self.member(name).map(|member| member.id);
+        let all = self.cluster.iter().flat_map(|cluster| &cluster.addresses);
+        all.filter(|own| Some(own.holder) == id).map(|own| own.address.as_str()).collect()
+    }
+
+    /// The nodes that take the calls of `name` when it is drained. That needs a majority.
+    fn heirs(&self, name: &str) -> Vec<&str> {
+        let nodes = self.cluster.iter().filter(|cluster| cluster.quorum).flat_map(|c| &c.nodes);
+        let others = nodes.filter(|node| node.name != name && node.state == "up");
+        others.map(|node| node.name.as_str()).collect()
+    }
+
+    pub(super) fn table(&self) -> Table {
+        let titles = ["Node", "State", "Role", "Floating addresses", "Calls", "Up for", "Release"];
+        let mut table = Table::new(&titles, "").wide(3).numbers(4..7);
+        for name in &self.names {
+            let status = self.status(name);
+            let said =
+                |words: fn(&pb::StatusReply) -> String| text(status.map_or(String::new(), words));
+            let cells = [
+                text(*name),
+                state(self.state(name)),
+                text(self.member(name).map_or("", |member| &member.role)),
+                join(self.addresses(name).into_iter().map(code), ", "),
+                said(|status| words::count(status.calls)),
+                said(|status| words::span(status.uptime_ms)),
+                said(|status| status.version.clone()),
+            ];
+            table.linked_row(address::node(name), cells);
+        }
+        table
+    }
+
+    /// What a drain of this node would do now.
+    fn consequences(&self, name: &str) -> Note {
+        let calls = words::several(self.status(name).map_or(0, |status| status.calls), "call");
+        let heirs = self.heirs(name);
+        if heirs.is_empty() {
+            let what = "No other node can take over: new calls to this node would fail with 503.";
+            let advice = format!("Calls in progress ({calls}) stay here until they end.");
+            return Note::new(Tone::Warn, what).advice(advice);
+        }
+        let what = match self.addresses(name).join(", ").as_str() {
+            "" => format!("{calls} would move to {}.", heirs.join(" or ")),
+            addresses => format!("{calls} and {addresses} would move to {}.", heirs.join(" or ")),
+        };
+        let advice = "The node then refuses new calls with 503, until the drain is ended.";
+        Note::new(Tone::Info, what).advice(advice)
+    }
+}
+
+#[derive(Template)]
+#[template(path = "nodes.html")]
+struct ListPage {
+    frame: Frame,
+    nodes: Table,
+    addresses: Table,
+    cluster: Option<Facts>,
+}
+
+pub(crate) async fn list(visit: Visitor) -> Response {
+    let members = Members::ask(&visit.ask).await;
+    let mut addresses = Table::new(&["Address", "Group", "Held by"], "").wide(2);
+    let cluster = members.cluster.as_ref().map(|cluster| {
+        let node = |id| match cluster.nodes.iter().find(|node| node.id == id) {
+            Some(node) => link(address::node(&node.name), &node.name),
+            None => state("missing"),
+        };
+        for own in &cluster.addresses {
+            addresses.row([code(&own.address), text(own.group.to_string()), node(own.holder)]);
+        }
+        let mut facts = Facts::default();
+        facts.add("Majority", state(if cluster.quorum { "up" } else { "missing" }));
+        facts.add("Leader", node(cluster.leader));
+        facts.add("Term", words::count(cluster.term));
+        facts.add("Protected calls", words::count(cluster.dialogs));
+        facts
+    });
+    let frame = visit.frame("/nodes", "Nodes");
+    respond(StatusCode::OK, &ListPage { frame, nodes: members.table(), addresses, cluster })
+}
+
+#[derive(Template)]
+#[template(path = "node.html")]
+struct NodePage {
+    frame: Frame,
+    facts: Facts,
+    listeners: Table,
+    drain: Note,
+    button: Inline,
+}
+
+pub(crate) async fn show(visit: Visitor, Path(name): Path<String>) -> Response {
+    let members = Members::ask(&visit.ask).await;
+    if !members.names.contains(&name.as_str()) {
+        let note = Note::new(Tone::Warn, format!("The cluster has no node {name}."));
+        return visit.problem(StatusCode::NOT_FOUND, "No such node", note);
+    }
+    let button = |label, action, question: &str| {
+        visit.button("/change/node", label, &[("name", &name), ("action", action)], question)
+    };
+    let (drain, button) = match members.state(&name) {
+        "up" => (members.consequences(&name), button("Drain", "drain", &format!("Drain {name}?"))),
+        word @ ("draining" | "drained") => {
+            let note = Note::new(Tone::Warn, format!("The node is {word}: it refuses new calls."));
+            (note, button("End the drain", "undo", ""))
+        }
+        word => {
+            let what = format!("The node is {word}, and cannot be drained.");
+            (Note::new(Tone::Plain, what), Inline::default())
+        }
+    };
+    let page = NodePage {
+        facts: facts(&members, &name),
+        listeners: listeners(members.status(&name)),
+        drain,
+        button,
+        frame: visit.frame("/nodes", format!("Node {name}")),
+    };
+    respond(StatusCode::OK, &page)
+}
+
+fn facts(members: &Members<'_>, name: &str) -> Facts {
+    let mut facts = Facts::default();
+    facts.add("State", state(members.state(name)));
+    if let Some(member) = members.member(name) {
+        facts.add("In the cluster", text(format!("{} at ", member.role)) + code(&member.address));
+    }
+    facts.add("Floating addresses", join(members.addresses(name).into_iter().map(code), ", "));
+    let Some(status) = members.status(name) else { return facts };
+    facts.add("Release", status.version.as_str());
+    facts.add("Up for", words::span(status.uptime_ms));
+    facts.add("Calls", words::count(status.calls));
+    facts.add("Media sessions", words::count(status.media_sessions));
+    facts.add("Connections", words::count(status.connections));
+    facts.add("Kernel relay", text(&status.kernel_way).detail(prose(&status.kernel_reason)));
+    let configuration = address::with_query("/configuration", &[("node", name)]);
+    let loaded = text("loaded ") + Time::short(status.config_loaded_ms);
+    facts.add("Configuration", link(configuration, &status.config_path).detail(loaded));
+    for alarm in &status.alarms {
+        facts.add("Alarm", prose(alarm));
+    }
+    facts
+}
+
+fn listeners(status: Option<&pb::StatusReply>) -> Table {
+    let titles = ["Interface", "Transport", "Address", "Advertised as"];
+    let mut table = Table::new(&titles, "The node has no listener.").wide(3);
+    let Some(status) = status else { return table.unknown() };
+    for listener in &status.listeners {
+        let retired = if listener.retired { "closes when its calls have ended" } else { "" };
+        table.row([
+            text(&listener.interface),
+            text(&listener.transport),
+            code(&listener.local),
+            code(&listener.advertise).detail(retired),
+        ]);
+    }
+    table
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Drain {
+    back: String,
+    name: String,
+    action: String,
+}
+
+pub(crate) async fn drain(visit: Visitor, Form(drain): Form<Drain>) -> Response {
+    let result = match drain.action.as_str() {
+        "drain" => begin_drain(&visit.ask, &drain.name).await,
+        "undo" => end_drain(&visit.ask, &drain.name).await,
+        action => Err(format!("There is no action {action:?} for a node.")),
+    };
+    back_to(&drain.back, result)
+}
+
+async fn begin_drain(ask: &Ask, name: &str) -> Result<String, String> {
+    let members = Members::ask(ask).await;
+    ask.change(name, rpc!(NodeClient.drain(pb::DrainRequest { undo: false }))).await?;
+    if members.heirs(name).is_empty() {
+        return Ok(format!("Node {name} refuses new calls. Its calls stay until they end."));
+    }
+    let itself = pb::ClusterDrainRequest { node: 0, undo: false };
+    match ask.change(name, rpc!(ClusterClient.drain(itself))).await {
+        Ok(_) => Ok(format!("Node {name} hands its calls and addresses to the others.")),
+        Err(why) => Err(format!("Node {name} refuses new calls, but its calls cannot move. {why}")),
+    }
+}
+
+async fn end_drain(ask: &Ask, name: &str) -> Result<String, String> {
+    // The node also takes its drain back in the cluster.
+    ask.change(name, rpc!(NodeClient.drain(pb::DrainRequest { undo: true }))).await?;
+    Ok(format!("Node {name} takes calls again."))
+}

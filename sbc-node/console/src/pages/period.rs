@@ -1,0 +1,139 @@
+//! The period that a page looks back over, divided into the steps of its charts.
+
+use sbc_files::time::unix_ms;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::history_client::HistoryClient;
+
+use super::sums;
+use crate::ask::{Ask, rpc};
+use crate::show::address;
+use crate::show::chart::Step;
+use crate::show::table::{Choice, Choices};
+use crate::show::time::Time;
+
+pub(super) const MINUTE_MS: u64 = 60_000;
+const HOUR_MS: u64 = 60 * MINUTE_MS;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+#[derive(Clone, Copy)]
+struct Length {
+    /// Stands in addresses.
+    key: &'static str,
+    label: &'static str,
+    step_ms: u64,
+    step_name: &'static str,
+    steps: u64,
+}
+
+const HOUR: Length =
+    Length { key: "1h", label: "1 hour", step_ms: MINUTE_MS, step_name: "minute", steps: 60 };
+const LENGTHS: [Length; 6] = [
+    Length { key: "15m", label: "15 minutes", steps: 15, ..HOUR },
+    HOUR,
+    Length {
+        key: "6h",
+        label: "6 hours",
+        step_ms: 5 * MINUTE_MS,
+        step_name: "5 minutes",
+        steps: 72,
+    },
+    Length { key: "24h", label: "24 hours", step_ms: HOUR_MS, step_name: "hour", steps: 24 },
+    Length { key: "7d", label: "7 days", step_ms: 3 * HOUR_MS, step_name: "3 hours", steps: 56 },
+    Length { key: "30d", label: "30 days", step_ms: DAY_MS, step_name: "day (UTC)", steps: 30 },
+];
+
+/// Its last step is the one that is running now.
+#[derive(Clone, Copy)]
+pub(super) struct Period {
+    length: Length,
+    pub(super) from_ms: u64,
+    pub(super) to_ms: u64,
+}
+
+impl Period {
+    /// An unknown key means an hour.
+    pub(super) fn new(key: &str) -> Period {
+        let length = LENGTHS.into_iter().find(|length| length.key == key).unwrap_or(HOUR);
+        let to_ms = (unix_ms() / length.step_ms + 1) * length.step_ms;
+        Period { length, from_ms: to_ms.saturating_sub(length.steps * length.step_ms), to_ms }
+    }
+
+    pub(super) fn key(&self) -> &'static str {
+        self.length.key
+    }
+
+    pub(super) fn label(&self) -> &'static str {
+        self.length.label
+    }
+
+    pub(super) fn step_name(&self) -> &'static str {
+        self.length.step_name
+    }
+
+    /// Links to the page at `path` with each period, which keep its `filters`.
+    pub(super) fn choices(&self, path: &str, filters: &[(&str, &str)]) -> Choices {
+        let choices = LENGTHS.iter().map(|length| Choice {
+            label: length.label.to_owned(),
+            address: address::with_query(path, &[filters, &[("period", length.key)]].concat()),
+            is_current: length.key == self.key(),
+        });
+        Choices { name: "Period", choices: choices.collect() }
+    }
+
+    /// The search for the calls of this period.
+    pub(super) fn search(&self, filters: &[(&str, &str)]) -> String {
+        address::search(&[filters, &[("from", &address::minute(self.from_ms))]].concat())
+    }
+
+    /// The columns of a chart. Each leads to those of its calls that fit `filters`.
+    pub(super) fn steps(&self, filters: &[(&str, &str)]) -> Vec<Step> {
+        let step = |index| {
+            let at_ms = self.from_ms + index * self.length.step_ms;
+            let from = address::minute(at_ms);
+            let to = address::minute(at_ms + self.length.step_ms);
+            let is_long = self.length.step_ms > HOUR_MS;
+            Step {
+                label: if is_long { Time::day(at_ms) } else { Time::minute(at_ms) },
+                address: address::search(&[filters, &[("from", &from), ("to", &to)]].concat()),
+            }
+        };
+        (0..self.length.steps).map(step).collect()
+    }
+
+    /// Asks for the points of this period. `request` says which trunks.
+    pub(super) async fn points(
+        &self,
+        ask: &Ask,
+        request: pb::CurvesRequest,
+    ) -> Vec<pb::CurvePoint> {
+        let fits = |step_ms: &u64| self.length.step_ms.is_multiple_of(*step_ms);
+        let step_ms = [DAY_MS, HOUR_MS].into_iter().find(fits).unwrap_or(MINUTE_MS);
+        let request =
+            pb::CurvesRequest { from_ms: self.from_ms, to_ms: self.to_ms, step_ms, ..request };
+        let reply = ask.history(rpc!(HistoryClient.curves(request))).await;
+        reply.map(|reply| reply.points).unwrap_or_default()
+    }
+
+    /// The sums of each step, from the points of one trunk; `""` stands for all calls.
+    pub(super) fn curve(&self, points: &[pb::CurvePoint], trunk: &str) -> Vec<pb::CallSums> {
+        let mut curve: Vec<_> = (0..self.length.steps).map(|_| pb::CallSums::default()).collect();
+        for point in points.iter().filter(|point| trunk.is_empty() || point.trunk == trunk) {
+            let index = point.at_ms.checked_sub(self.from_ms).map(|ms| ms / self.length.step_ms);
+            let step = index.and_then(|index| curve.get_mut(usize::try_from(index).ok()?));
+            if let (Some(step), Some(more)) = (step, &point.sums) {
+                *step = sums::total([&*step, more]);
+            }
+        }
+        curve
+    }
+
+    pub(super) async fn trunk_sums(&self, ask: &Ask, trunk: &str) -> Option<pb::TrunkSumsReply> {
+        let request = pb::TrunkSumsRequest {
+            from_ms: self.from_ms,
+            to_ms: self.to_ms,
+            trunk: trunk.to_owned(),
+            ..Default::default()
+        };
+        ask.history(rpc!(HistoryClient.trunks(request))).await
+    }
+}

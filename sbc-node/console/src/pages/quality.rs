@@ -1,0 +1,123 @@
+//! Score, loss and jitter by trunk and over time, and the calls that sounded bad.
+
+use askama::Template;
+use axum::extract::Query;
+use axum::http::StatusCode;
+use axum::response::Response;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::history_client::HistoryClient;
+use serde::Deserialize;
+
+use super::period::Period;
+use super::sums::{self, BAD_SCORE, series};
+use super::{calls, trunks};
+use crate::ask::rpc;
+use crate::show::chart::{Chart, Strip};
+use crate::show::inline::text;
+use crate::show::table::{Choices, Table};
+use crate::show::tone::Tone;
+use crate::show::words::{self, measure};
+use crate::show::{address, respond};
+use crate::visit::{Frame, Visitor};
+
+const BAD_CALLS_SHOWN: u32 = 10;
+const BEST_SCORE: f64 = 5.0;
+
+#[derive(Template)]
+#[template(path = "quality.html")]
+struct Page<'a> {
+    frame: Frame,
+    filter: &'a Filter,
+    trunks: Vec<String>,
+    periods: Choices,
+    charts: [Chart; 3],
+    by_trunk: Table,
+    bad_calls: Table,
+    all_bad_calls: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Filter {
+    period: String,
+    trunk: String,
+}
+
+pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Response {
+    let ask = &visit.ask;
+    let period = Period::new(&filter.period);
+    let trunk = &filter.trunk;
+    let bad = pb::SearchCallsRequest {
+        from_ms: period.from_ms,
+        trunk: trunk.clone(),
+        score_below: BAD_SCORE,
+        limit: BAD_CALLS_SHOWN,
+        ..Default::default()
+    };
+    let (chosen, each, bad, trunks) = tokio::join!(
+        period.points(ask, pb::CurvesRequest { trunk: trunk.clone(), ..Default::default() }),
+        period.points(ask, pb::CurvesRequest { each_trunk: true, ..Default::default() }),
+        ask.history(rpc!(HistoryClient.search(bad))),
+        trunks::names(ask, trunk)
+    );
+    let curve = period.curve(&chosen, "");
+    let chart = |title, unit, top, tone, value: fn(&pb::CallSums) -> Option<f64>| {
+        let steps = period.steps(&[("trunk", trunk), ("outcome", "answered")]);
+        Chart::lines(title, unit, top, steps, vec![series("mean", tone, &curve, value)])
+    };
+    let by_trunk = by_trunk(&period, &each);
+    let (by_trunk, bad_calls) = match bad {
+        Some(bad) => (by_trunk, calls::past_table(&bad.calls, "No call had a bad score.")),
+        None => (by_trunk.unknown(), calls::past_table(&[], "").unknown()),
+    };
+    let page = Page {
+        filter: &filter,
+        trunks,
+        periods: period.choices("/quality", &[("trunk", trunk)]),
+        charts: [
+            chart("Score", "", BEST_SCORE, Tone::Good, sums::score),
+            chart("Loss", "%", 2.0, Tone::Bad, sums::loss),
+            chart("Jitter", "ms", 20.0, Tone::Info, sums::jitter_ms),
+        ],
+        by_trunk,
+        bad_calls,
+        all_bad_calls: period.search(&[("trunk", trunk), ("score", &BAD_SCORE.to_string())]),
+        frame: visit.frame("/quality", "Quality"),
+    };
+    respond(StatusCode::OK, &page)
+}
+
+/// The trunks that sent media, the worst first.
+fn by_trunk(period: &Period, points: &[pb::CurvePoint]) -> Table {
+    let mut names: Vec<_> = points.iter().map(|point| point.trunk.as_str()).collect();
+    names.sort_unstable();
+    names.dedup();
+    let mut trunks = Vec::new();
+    for name in names.into_iter().filter(|name| !name.is_empty()) {
+        let curve = period.curve(points, name);
+        let total = sums::total(&curve);
+        if total.packets > 0 {
+            trunks.push((name, total, curve));
+        }
+    }
+    trunks.sort_by_key(|(_, total, _)| {
+        total.score_hundredths.checked_div(total.scores).unwrap_or(u64::MAX)
+    });
+    let titles = ["Trunk", "Score", "Over time", "Scored calls", "Bad calls", "Loss", "Jitter"];
+    let mut table = Table::new(&titles, "No call had media in this period.").numbers(3..7);
+    for (name, total, curve) in trunks {
+        let bar = |step| sums::score(step).map(|own| (own / BEST_SCORE, sums::score_tone(own)));
+        let cells = [
+            text(name),
+            sums::score_badge(sums::score(&total)),
+            Strip::new("Score over the period", &curve.iter().map(bar).collect::<Vec<_>>()).into(),
+            text(words::count(total.scores)),
+            text(words::count(total.bad_scores)),
+            text(measure(sums::loss(&total), 1, "%")),
+            text(measure(sums::jitter_ms(&total), 1, "ms")),
+        ];
+        let page = address::with_query("/quality", &[("trunk", name), ("period", period.key())]);
+        table.linked_row(page, cells);
+    }
+    table
+}

@@ -1,0 +1,337 @@
+//! The search among live and past calls. One box takes a number, a user, a trunk, an address or
+//! the id of a call.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use askama::Template;
+use axum::Form;
+use axum::extract::Query;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Redirect, Response};
+use sbc_files::story;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::bans_client::BansClient;
+use sbc_proto::admin::v1::history_client::HistoryClient;
+use sbc_proto::admin::v1::node_client::NodeClient;
+use serde::Deserialize;
+
+use super::{calls, trunks};
+use crate::ask::{Ask, rpc};
+use crate::show::inline::{code, prose, text};
+use crate::show::table::{Note, Table};
+use crate::show::time::Time;
+use crate::show::tone::Tone;
+use crate::show::{address, respond, words};
+use crate::visit::{Frame, Visit, Visitor, back_to};
+
+const PAGE_CALLS: u32 = 50;
+const LIVE_SHOWN: usize = 20;
+const REFUSALS_SHOWN: usize = 20;
+/// Shorter text is not looked up as the id or Call-ID of a call.
+const ID_BYTES_MIN: usize = 8;
+const SAMPLED: &str = "At times there were more calls than `history.rate`. All failed calls were \
+                       kept, but only a share of the others.";
+
+#[derive(Template)]
+#[template(path = "search.html")]
+struct Page<'a> {
+    frame: Frame,
+    filters: &'a Filters,
+    trunks: Vec<String>,
+    notes: Vec<Note>,
+    live: Table,
+    /// The address of all live calls that fit, if only some are shown.
+    more_live: String,
+    past: Table,
+    /// The address of the next page; empty if this is the last one.
+    older: String,
+    refusals: Table,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Filters {
+    q: String,
+    trunk: String,
+    user: String,
+    outcome: String,
+    cause: String,
+    status: String,
+    score: String,
+    from: String,
+    to: String,
+    page: String,
+}
+
+/// What the text in the search box stands for.
+#[derive(Debug, PartialEq)]
+enum Subject<'a> {
+    Address(IpAddr),
+    Trunk(&'a str),
+    User(&'a str),
+    Number(&'a str),
+}
+
+impl<'a> Subject<'a> {
+    fn of(query: &'a str, trunks: &[String]) -> Subject<'a> {
+        let with_port = query.parse::<SocketAddr>().map(|address| address.ip());
+        if let Ok(address) = query.parse().or(with_port) {
+            Subject::Address(address)
+        } else if trunks.iter().any(|trunk| trunk == query) {
+            Subject::Trunk(query)
+        } else if query.contains('@') && !query.contains(':') {
+            Subject::User(query)
+        } else {
+            Subject::Number(words::user(query))
+        }
+    }
+}
+
+impl Filters {
+    /// The request for the history, or a sentence about the field that cannot be read.
+    fn request(&self, subject: &Subject<'_>) -> Result<pb::SearchCallsRequest, String> {
+        let time = "a time such as 2026-01-31T23:59";
+        let status = |text: &str| text.trim_end_matches('x').parse().ok();
+        let score = |text: &str| text.parse().ok().filter(|score| (1.0..=5.0).contains(score));
+        let mut request = pb::SearchCallsRequest {
+            from_ms: read("From", &self.from, time, address::parse_minute)?,
+            to_ms: read("Until", &self.to, time, address::parse_minute)?,
+            status: read("Status", &self.status, "a status such as 503 or 5xx", status)?,
+            score_below: read("Score below", &self.score, "a number from 1 to 5", score)?,
+            trunk: self.trunk.clone(),
+            user: self.user.trim().to_owned(),
+            outcome: self.outcome.clone(),
+            cause: self.cause.trim().to_owned(),
+            limit: PAGE_CALLS,
+            page: self.page.clone(),
+            ..Default::default()
+        };
+        match *subject {
+            Subject::Address(address) => request.address = address.to_string(),
+            Subject::Trunk(trunk) if request.trunk.is_empty() => request.trunk = trunk.to_owned(),
+            Subject::User(user) if request.user.is_empty() => request.user = user.to_owned(),
+            Subject::Trunk(text) | Subject::User(text) | Subject::Number(text) => {
+                request.number = text.to_owned();
+            }
+        }
+        Ok(request)
+    }
+
+    /// Whether a filter is set that only ended calls can fit.
+    fn is_about_the_past(&self) -> bool {
+        let Filters { user, outcome, cause, status, score, to, page, .. } = self;
+        [user, outcome, cause, status, score, to, page].iter().any(|filter| !filter.is_empty())
+    }
+
+    /// Whether one of the filters is set that the page shows only on request.
+    fn has_details(&self) -> bool {
+        let Filters { user, cause, status, score, from, to, .. } = self;
+        [user, cause, status, score, from, to].iter().any(|filter| !filter.is_empty())
+    }
+
+    fn address_of_page(&self, page: &str) -> String {
+        address::search(&[
+            ("q", &self.q),
+            ("trunk", &self.trunk),
+            ("user", &self.user),
+            ("outcome", &self.outcome),
+            ("cause", &self.cause),
+            ("status", &self.status),
+            ("score", &self.score),
+            ("from", &self.from),
+            ("to", &self.to),
+            ("page", page),
+        ])
+    }
+}
+
+fn read<T: Default>(
+    field: &str,
+    text: &str,
+    expected: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<T, String> {
+    match text.trim() {
+        "" => Ok(T::default()),
+        text => parse(text).ok_or_else(|| format!("{field}: {text:?} is not {expected}.")),
+    }
+}
+
+pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Response {
+    let ask = &visit.ask;
+    let query = filters.q.trim();
+    let (call, trunks) = tokio::join!(call_by_id(ask, query), trunks::names(ask, &filters.trunk));
+    if let Some(id) = call {
+        return Redirect::to(&address::call(&id)).into_response();
+    }
+    let subject = Subject::of(query, &trunks);
+    let request = filters.request(&subject);
+    let past = async { ask.history(rpc!(HistoryClient.search(request.clone().ok()?))).await };
+    let (past, mut live, mut notes, refusals) = tokio::join!(
+        past,
+        live(ask, &filters, &subject),
+        bans(&visit, &subject),
+        refusals(ask, &subject)
+    );
+    let mut status = StatusCode::OK;
+    if let Err(why) = &request {
+        status = StatusCode::BAD_REQUEST;
+        notes.insert(0, Note::new(Tone::Bad, why.as_str()));
+    }
+    let mut older = String::new();
+    let mut table = calls::past_table(&[], "").unknown();
+    if let Some(past) = past {
+        table = calls::past_table(&past.calls, "No call in the history fits.");
+        if !past.next_page.is_empty() {
+            older = filters.address_of_page(&past.next_page);
+        }
+        if let Some(finding) = past.finding.filter(|_| notes.is_empty()) {
+            notes.push(Note::new(Tone::Bad, prose(&finding.what)).advice(prose(&finding.advice)));
+        }
+        if past.sampled {
+            notes.push(Note::new(Tone::Info, prose(SAMPLED)));
+        }
+    }
+    let mut more_live = String::new();
+    if live.len() > LIVE_SHOWN {
+        live.truncate(LIVE_SHOWN);
+        let filter = if query.is_empty() { &filters.trunk } else { query };
+        more_live = address::with_query("/calls", &[("filter", filter)]);
+    }
+    let live = calls::live_table(&visit, &live);
+    // A search may be expensive, and its rows should not move while somebody reads them.
+    let frame = Frame { query: query.to_owned(), ..visit.frame("/search", "Search").still() };
+    let filters = &filters;
+    let page =
+        Page { frame, filters, trunks, notes, live, more_live, past: table, older, refusals };
+    respond(status, &page)
+}
+
+/// The ended call that has `query` as its id, or as the Call-ID of a leg.
+async fn call_by_id(ask: &Ask, query: &str) -> Option<String> {
+    if query.len() < ID_BYTES_MIN || query.parse::<IpAddr>().is_ok() {
+        return None;
+    }
+    let request = pb::PastCallRequest { id: query.to_owned(), ..Default::default() };
+    Some(ask.history(rpc!(HistoryClient.call(request))).await?.summary?.id)
+}
+
+async fn live(
+    ask: &Ask,
+    filters: &Filters,
+    subject: &Subject<'_>,
+) -> Vec<(String, pb::CallSummary)> {
+    if filters.is_about_the_past() {
+        return Vec::new();
+    }
+    let filter = match *subject {
+        Subject::Number("") => filters.trunk.clone(),
+        Subject::Number(number) => calls::significant(number),
+        Subject::Address(address) => address.to_string(),
+        Subject::Trunk(text) | Subject::User(text) => text.to_owned(),
+    };
+    let trunk = &filters.trunk;
+    let from_ms = address::parse_minute(&filters.from).unwrap_or(0);
+    let mut calls = calls::live(ask, &filter).await.calls;
+    calls.retain(|(_, call)| trunk.is_empty() || [&call.trunk_a, &call.trunk_b].contains(&trunk));
+    calls.retain(|(_, call)| call.started_ms >= from_ms);
+    calls
+}
+
+/// A banned source leaves no calls, so the ban is the answer to the search. Some bans are known to one
+/// node only.
+async fn bans(visit: &Visit, subject: &Subject<'_>) -> Vec<Note> {
+    let Subject::Address(address) = subject else { return Vec::new() };
+    let request = pb::ListBansRequest { address: address.to_string(), limit: 1 };
+    let replies = visit.ask.each(rpc!(BansClient.list(request))).await;
+    let mut bans: Vec<_> = replies.into_iter().flat_map(|(_, reply)| reply.bans).collect();
+    bans.sort_by(|one, other| one.net.cmp(&other.net));
+    bans.dedup_by(|one, other| one.net == other.net);
+    let note = |ban: pb::BanInfo| {
+        let pb::BanInfo { net, reason, by, left_ms, .. } = ban;
+        let left = (left_ms > 0).then(|| Duration::from_millis(left_ms));
+        let finding = story::banned(&address.to_string(), &net, &reason, &by, left);
+        let question = format!("Lift the ban of {net}?");
+        let lift = visit.button("/change/ban", "Lift the ban", &[("net", &net)], &question);
+        Note::new(Tone::Bad, prose(&finding.what)).advice(prose(&finding.advice) + " " + lift)
+    };
+    bans.into_iter().map(note).collect()
+}
+
+/// Requests that were refused lately, such as REGISTERs with a wrong password.
+async fn refusals(ask: &Ask, subject: &Subject<'_>) -> Table {
+    let filter = match *subject {
+        Subject::Number("") | Subject::Trunk(_) => return refusals_table(Vec::new()),
+        Subject::Address(address) => address.to_string(),
+        Subject::User(text) | Subject::Number(text) => words::user(text).to_owned(),
+    };
+    let mut refusals = refused(ask, &filter).await;
+    // The nodes match by text: 192.0.2.1 also finds 192.0.2.10.
+    if let Subject::Address(address) = subject {
+        let is_other = |source: SocketAddr| source.ip() != *address;
+        refusals.retain(|refusal| !refusal.source.parse().is_ok_and(is_other));
+    }
+    refusals_table(refusals)
+}
+
+/// What all nodes have refused from users or sources that contain `filter`.
+pub(super) async fn refused(ask: &Ask, filter: &str) -> Vec<pb::Refusal> {
+    let request = pb::RefusalsRequest { filter: filter.to_owned() };
+    let replies = ask.each(rpc!(NodeClient.refusals(request))).await;
+    replies.into_iter().flat_map(|(_, reply)| reply.refusals).collect()
+}
+
+pub(super) fn refusals_table(mut refusals: Vec<pb::Refusal>) -> Table {
+    refusals.sort_by_key(|refusal| std::cmp::Reverse(refusal.at_ms));
+    let mut table = Table::new(&["Last time", "Request", "From", "Source", "Why"], "").wide(4);
+    for refusal in refusals.into_iter().take(REFUSALS_SHOWN) {
+        table.row([
+            Time::short(refusal.at_ms).into(),
+            text(refusal.method),
+            text(refusal.from),
+            code(refusal.source),
+            text(words::sentence(&refusal.reason)),
+        ]);
+    }
+    table
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Ban {
+    back: String,
+    net: String,
+}
+
+pub(crate) async fn lift_ban(visit: Visitor, Form(ban): Form<Ban>) -> Response {
+    let request = pb::RemoveBansRequest { nets: vec![ban.net.clone()] };
+    let (replies, failures) = visit.ask.change_all(rpc!(BansClient.remove(request))).await;
+    let failures = failures.join(" ");
+    let result = match replies.iter().any(|reply| reply.removed > 0) {
+        true => Ok(format!("The ban of {} is lifted. {failures}", ban.net)),
+        false => Err(format!("No ban of {} was lifted. {failures}", ban.net)),
+    };
+    back_to(&ban.back, result)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_search_box_tells_addresses_trunks_users_and_numbers_apart() {
+        let address = |text: &str| Subject::Address(text.parse().unwrap());
+        for (query, subject) in [
+            ("192.0.2.1", address("192.0.2.1")),
+            ("[2001:db8::1]:5060", address("2001:db8::1")),
+            ("alpha", Subject::Trunk("alpha")),
+            ("alice@example.net", Subject::User("alice@example.net")),
+            ("sipho@example.net", Subject::User("sipho@example.net")),
+            ("sip:+4930123@example.net", Subject::Number("+4930123")),
+            ("030 123", Subject::Number("030 123")),
+        ] {
+            assert_eq!(Subject::of(query, &["alpha".to_owned()]), subject);
+        }
+    }
+}

@@ -1,0 +1,335 @@
+//! The trunks as all nodes see them, with their ratios and last errors.
+
+use std::collections::BTreeMap;
+
+use askama::Template;
+use axum::Form;
+use axum::extract::{Path, Query};
+use axum::http::StatusCode;
+use axum::response::Response;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::trunks_client::TrunksClient;
+use serde::Deserialize;
+
+use super::period::Period;
+use super::sums;
+use crate::ask::{Ask, rpc};
+use crate::show::chart::{Chart, Strip};
+use crate::show::inline::{Inline, code, join, state, text};
+use crate::show::table::{Choices, Facts, Note, Table};
+use crate::show::time::Time;
+use crate::show::tone::Tone;
+use crate::show::words::{self, measure};
+use crate::show::{address, respond};
+use crate::visit::{Frame, Visit, Visitor, back_to};
+
+/// A step of a strip is red if more than this share of its calls failed, and yellow above the second.
+const FAILED_BAD: f64 = 0.5;
+const FAILED_WARN: f64 = 0.1;
+
+/// One trunk as each node sees it.
+pub(super) struct Trunk<'a> {
+    views: Vec<(&'a str, pb::TrunkStatus)>,
+}
+
+impl Trunk<'_> {
+    /// Each state, and the nodes that see it if they do not agree.
+    fn state(&self) -> Inline {
+        states(self.views.iter().map(|(node, trunk)| (*node, state_word(trunk))))
+    }
+
+    pub(super) fn disabled_on(&self) -> Vec<&str> {
+        self.views.iter().filter(|(_, trunk)| !trunk.enabled).map(|(node, _)| *node).collect()
+    }
+
+    fn calls(&self) -> String {
+        let calls = words::count(self.views.iter().map(|(_, trunk)| trunk.calls).sum());
+        match self.views.iter().map(|(_, trunk)| trunk.max_calls).max() {
+            None | Some(0) => calls,
+            Some(limit) => format!("{calls} of {}", words::count(limit)),
+        }
+    }
+}
+
+fn state_word(trunk: &pb::TrunkStatus) -> &str {
+    if trunk.enabled { probed(&trunk.state) } else { "disabled" }
+}
+
+/// Without probes, a node cannot know whether a peer is there.
+fn probed(state: &str) -> &str {
+    if state == "unknown" { "not probed" } else { state }
+}
+
+fn states<'a>(seen: impl Iterator<Item = (&'a str, &'a str)>) -> Inline {
+    let mut nodes_by_state = BTreeMap::<_, Vec<_>>::new();
+    for (node, word) in seen {
+        nodes_by_state.entry(word).or_default().push(node);
+    }
+    let agree = nodes_by_state.len() == 1;
+    let one = |(word, nodes): (&str, Vec<&str>)| match agree {
+        true => state(word),
+        false => state(word) + format!(" on {}", nodes.join(", ")),
+    };
+    join(nodes_by_state.into_iter().map(one), "; ")
+}
+
+pub(super) async fn all(ask: &Ask) -> BTreeMap<String, Trunk<'_>> {
+    let mut trunks = BTreeMap::new();
+    for (node, reply) in ask.each(rpc!(TrunksClient.list(pb::ListTrunksRequest {}))).await {
+        for trunk in reply.trunks {
+            let known = trunks.entry(trunk.name.clone()).or_insert(Trunk { views: Vec::new() });
+            known.views.push((node, trunk));
+        }
+    }
+    trunks
+}
+
+/// The names for a list to choose from. `chosen` is among them even if it is no longer configured.
+pub(super) async fn names(ask: &Ask, chosen: &str) -> Vec<String> {
+    let reply = ask.one(ask.here(), rpc!(TrunksClient.list(pb::ListTrunksRequest {}))).await;
+    let trunks = reply.into_iter().flat_map(|reply| reply.trunks);
+    let mut names: Vec<_> = trunks.map(|trunk| trunk.name).chain([chosen.to_owned()]).collect();
+    names.retain(|name| !name.is_empty());
+    names.sort();
+    names.dedup();
+    names
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Filter {
+    period: String,
+}
+
+#[derive(Template)]
+#[template(path = "trunks.html")]
+struct ListPage {
+    frame: Frame,
+    periods: Choices,
+    trunks: Table,
+}
+
+pub(crate) async fn list(visit: Visitor, Query(filter): Query<Filter>) -> Response {
+    let ask = &visit.ask;
+    let period = Period::new(&filter.period);
+    let each_trunk = pb::CurvesRequest { each_trunk: true, ..Default::default() };
+    let (trunks, past, points) =
+        tokio::join!(all(ask), period.trunk_sums(ask, ""), period.points(ask, each_trunk));
+    let past = past.unwrap_or_default().trunks;
+    let titles =
+        ["Trunk", "State", "Traffic", "Now", "In", "Out", "ASR", "NER", "Delay", "Last error"];
+    let mut table = Table::new(&titles, "No trunk is configured.").numbers(3..9).wide(9);
+    for (name, trunk) in &trunks {
+        let own = past.iter().find(|sums| sums.trunk == *name).cloned().unwrap_or_default();
+        let inbound = own.inbound.unwrap_or_default();
+        let outbound = own.outbound.unwrap_or_default();
+        let both = sums::total([&inbound, &outbound]);
+        let cells = [
+            text(name),
+            trunk.state(),
+            traffic(&period.curve(&points, name)).into(),
+            text(trunk.calls()),
+            text(words::count(inbound.attempts)),
+            text(words::count(outbound.attempts)),
+            text(measure(sums::asr(&both), 0, "%")),
+            text(measure(sums::ner(&both), 0, "%")),
+            text(measure(sums::delay_ms(&both), 0, "ms")),
+            own.errors.first().map(|error| text(words::sentence(&error.text))).unwrap_or_default(),
+        ];
+        let page = address::with_query(&address::trunk(name), &[("period", &filter.period)]);
+        table.linked_row(page, cells);
+    }
+    let periods = period.choices("/trunks", &[]);
+    let frame = visit.frame("/trunks", "Trunks");
+    respond(StatusCode::OK, &ListPage { frame, periods, trunks: table })
+}
+
+fn traffic(curve: &[pb::CallSums]) -> Strip {
+    let most = curve.iter().map(|sums| sums.attempts).max().unwrap_or(0);
+    let bar = |sums: &pb::CallSums| {
+        let tone = match words::quotient(sums::failed(sums), sums.attempts)? {
+            FAILED_BAD.. => Tone::Bad,
+            FAILED_WARN.. => Tone::Warn,
+            _ => Tone::Good,
+        };
+        Some((words::quotient(sums.attempts, most)?, tone))
+    };
+    Strip::new("Calls over the period", &curve.iter().map(bar).collect::<Vec<_>>())
+}
+
+#[derive(Template)]
+#[template(path = "trunk.html")]
+struct TrunkPage {
+    frame: Frame,
+    periods: Choices,
+    buttons: Inline,
+    facts: Facts,
+    peers: Table,
+    registrations: Table,
+    ratios: Table,
+    charts: [Chart; 2],
+    errors: Table,
+    failed_calls: String,
+    curves: String,
+}
+
+pub(crate) async fn show(
+    visit: Visitor,
+    Path(name): Path<String>,
+    Query(filter): Query<Filter>,
+) -> Response {
+    let ask = &visit.ask;
+    let period = Period::new(&filter.period);
+    let own = pb::CurvesRequest { trunk: name.clone(), ..Default::default() };
+    let (trunks, past, points) =
+        tokio::join!(all(ask), period.trunk_sums(ask, &name), period.points(ask, own));
+    let Some(trunk) = trunks.get(&name) else {
+        let note = Note::new(Tone::Warn, format!("No node has a trunk {name}."));
+        return visit.problem(StatusCode::NOT_FOUND, "No such trunk", note);
+    };
+    let is_known = past.is_some();
+    let past = past.and_then(|past| past.trunks.into_iter().next()).unwrap_or_default();
+    let errors = errors(&past.errors);
+    let curve = period.curve(&points, "");
+    let by_trunk = [("trunk", name.as_str())];
+    let page = TrunkPage {
+        periods: period.choices(&address::trunk(&name), &[]),
+        buttons: buttons(&visit, &name, trunk),
+        facts: facts(trunk),
+        peers: peers(trunk),
+        registrations: registrations(trunk),
+        ratios: ratios(&past),
+        charts: [
+            sums::calls_chart(period.step_name(), period.steps(&by_trunk), &curve),
+            sums::ratios_chart(period.steps(&by_trunk), &curve),
+        ],
+        errors: if is_known { errors } else { errors.unknown() },
+        failed_calls: period.search(&[("trunk", &name), ("outcome", "failed")]),
+        curves: address::with_query("/curves", &[("trunk", &name), ("period", period.key())]),
+        frame: visit.frame("/trunks", format!("Trunk {name}")),
+    };
+    respond(StatusCode::OK, &page)
+}
+
+fn buttons(visit: &Visit, name: &str, trunk: &Trunk<'_>) -> Inline {
+    let button = |label, action, question: &str| {
+        visit.button("/change/trunk", label, &[("name", name), ("action", action)], question)
+    };
+    let disabled = trunk.disabled_on().len();
+    let mut buttons = button("Probe now", "probe", "");
+    if disabled > 0 {
+        buttons = buttons + button("Enable", "enable", "");
+    }
+    if disabled < trunk.views.len() {
+        let question = format!("Disable {name}? It then carries no new calls, in or out.");
+        buttons = buttons + button("Disable", "disable", &question);
+    }
+    buttons
+}
+
+fn facts(trunk: &Trunk<'_>) -> Facts {
+    let mut facts = Facts::default();
+    facts.add("State", trunk.state());
+    facts.add("Calls now", trunk.calls());
+    if let Some((_, status)) = trunk.views.first() {
+        if status.max_calls_per_second > 0.0 {
+            facts.add("New calls", format!("at most {} a second", status.max_calls_per_second));
+        }
+        facts.add("Interface", status.interface.as_str());
+        facts.add("Realm", status.realm.as_str());
+    }
+    facts
+}
+
+fn peers(trunk: &Trunk<'_>) -> Table {
+    let mut by_address = BTreeMap::<_, Vec<_>>::new();
+    for (node, status) in &trunk.views {
+        for peer in &status.peers {
+            by_address.entry(&peer.address).or_default().push((*node, peer));
+        }
+    }
+    let mut table = Table::new(&["Peer", "State", "Problem"], "The trunk has no peers.").wide(2);
+    for (address, views) in by_address {
+        let problem = views.iter().map(|(_, peer)| &peer.problem).find(|text| !text.is_empty());
+        table.row([
+            code(address),
+            states(views.iter().map(|(node, peer)| (*node, probed(&peer.state)))),
+            problem.map(text).unwrap_or_default(),
+        ]);
+    }
+    table
+}
+
+fn registrations(trunk: &Trunk<'_>) -> Table {
+    let mut table = Table::new(&["Address", "State", "Registrar", "Node", "Problem"], "").wide(4);
+    for (node, status) in &trunk.views {
+        // One node registers for the cluster.
+        for own in status.registrations.iter().filter(|own| own.state != "standby") {
+            let problem = match own.failure {
+                status @ 1.. if own.problem.is_empty() => format!("refused with {status}"),
+                _ => own.problem.clone(),
+            };
+            let registrar = code(&own.registrar);
+            table.row([code(&own.aor), state(&own.state), registrar, text(*node), text(problem)]);
+        }
+    }
+    table
+}
+
+fn ratios(past: &pb::TrunkSums) -> Table {
+    let titles = ["Direction", "Calls", "Failed", "ASR", "NER", "Delay", "Mean duration", "Score"];
+    let mut table = Table::new(&titles, "").numbers(1..8);
+    for (direction, own) in [("From the trunk", past.inbound), ("To the trunk", past.outbound)] {
+        let own = own.unwrap_or_default();
+        table.row([
+            text(direction),
+            text(words::count(own.attempts)),
+            text(words::count(sums::failed(&own))),
+            text(measure(sums::asr(&own), 1, "%")),
+            text(measure(sums::ner(&own), 1, "%")),
+            text(measure(sums::delay_ms(&own), 0, "ms")),
+            text(measure(sums::duration_s(&own), 0, "s")),
+            sums::score_badge(sums::score(&own)),
+        ]);
+    }
+    table
+}
+
+fn errors(errors: &[pb::TrunkError]) -> Table {
+    let none = "No call failed on its way to this trunk.";
+    let mut table = Table::new(&["Time", "Status", "Peer", "What happened"], none).wide(3);
+    for error in errors {
+        let cells = [
+            Time::short(error.at_ms).into(),
+            text(error.status.to_string()),
+            code(&error.peer),
+            text(words::sentence(&error.text)),
+        ];
+        table.linked_row(address::call(&error.call), cells);
+    }
+    table
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Change {
+    back: String,
+    name: String,
+    action: String,
+}
+
+/// Each node keeps the state of a trunk for itself, so all of them get the change.
+pub(crate) async fn change(visit: Visitor, Form(change): Form<Change>) -> Response {
+    let Change { back, name, action } = change;
+    let ask = &visit.ask;
+    let request = pb::TrunkRequest { name: name.clone() };
+    let (done, (replies, failures)) = match action.as_str() {
+        "enable" => ("enabled", ask.change_all(rpc!(TrunksClient.enable(request))).await),
+        "disable" => ("disabled", ask.change_all(rpc!(TrunksClient.disable(request))).await),
+        "probe" => ("being probed", ask.change_all(rpc!(TrunksClient.probe(request))).await),
+        _ => return back_to(&back, Err(format!("There is no action {action:?} for a trunk."))),
+    };
+    let nodes = words::several(replies.len() as u64, "node");
+    let text = format!("Trunk {name} is {done} on {nodes}. {}", failures.join(" "));
+    back_to(&back, if failures.is_empty() { Ok(text) } else { Err(text) })
+}

@@ -1,0 +1,58 @@
+//! Every address of the console, with the role that it needs.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::middleware::{from_fn_with_state, map_response};
+use axum::routing::{get, post};
+
+use crate::access::gate::Gate;
+use crate::access::{guard, login};
+use crate::assets;
+use crate::pages::{
+    self, alarms, call, configuration, curves, live, nodes, overview, quality, registrations,
+    search, trunks,
+};
+use crate::role::Role;
+
+const LOGIN_BYTES_MAX: usize = 16 * 1024;
+
+pub(crate) fn router(gate: Arc<Gate>) -> Router {
+    let needs = |role| from_fn_with_state((Arc::clone(&gate), role), guard::guard);
+    let open = Router::new()
+        .route("/login", get(login::show).post(login::with_password))
+        .route("/login/sso", get(login::begin_sign_on))
+        .route(login::CALLBACK, get(login::finish_sign_on))
+        .route_layer(DefaultBodyLimit::max(LOGIN_BYTES_MAX));
+    let view = Router::new()
+        .route("/", get(overview::show))
+        .route("/search", get(search::show))
+        .route("/calls", get(live::show))
+        .route("/calls/{id}", get(call::show))
+        .route("/trunks", get(trunks::list))
+        .route("/trunks/{name}", get(trunks::show))
+        .route("/registrations", get(registrations::show))
+        .route("/curves", get(curves::show))
+        .route("/quality", get(quality::show))
+        .route("/alarms", get(alarms::show))
+        .route("/nodes", get(nodes::list))
+        .route("/nodes/{name}", get(nodes::show))
+        .route("/configuration", get(configuration::show))
+        .route("/logout", post(login::sign_out))
+        .route("/{*unknown}", get(pages::not_found))
+        .route_layer(needs(Role::View));
+    let operate = Router::new()
+        .route("/change/call", post(live::change))
+        .route("/change/trunk", post(trunks::change))
+        .route("/change/registration", post(registrations::remove))
+        .route("/change/ban", post(search::lift_ban))
+        .route("/change/node", post(nodes::drain))
+        .route_layer(needs(Role::Operate));
+    let administer = Router::new()
+        .route("/configuration/check", post(configuration::check))
+        .route("/change/configuration", post(configuration::reload))
+        .route_layer(needs(Role::Administer));
+    let pages = open.merge(view).merge(operate).merge(administer).with_state(gate);
+    assets::router().merge(pages).layer(map_response(guard::harden))
+}

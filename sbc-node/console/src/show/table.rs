@@ -1,0 +1,158 @@
+//! Tables, lists of facts, large figures, and notes.
+
+use std::ops::Range;
+
+use askama::Template;
+use askama::filters::HtmlSafe;
+
+use super::inline::Inline;
+use super::tone::Tone;
+
+/// On a narrow screen each row becomes a card.
+#[derive(Template)]
+#[template(path = "parts/table.html")]
+pub(crate) struct Table {
+    columns: Vec<Column>,
+    rows: Vec<Row>,
+    /// Stands in the place of a table without rows.
+    empty: &'static str,
+}
+
+struct Column {
+    title: &'static str,
+    class: &'static str,
+}
+
+struct Row {
+    /// Where a click on the row leads; empty if nowhere.
+    address: String,
+    cells: Vec<Inline>,
+}
+
+impl Row {
+    fn filled(&self, column: &usize) -> Option<&Inline> {
+        self.cells.get(*column).filter(|cell| !cell.is_empty())
+    }
+}
+
+impl Table {
+    pub(crate) fn new(titles: &[&'static str], empty: &'static str) -> Table {
+        let columns = titles.iter().map(|title| Column { title, class: "" }).collect();
+        Table { columns, rows: Vec::new(), empty }
+    }
+
+    /// Aligns these columns to the right.
+    pub(crate) fn numbers(self, columns: Range<usize>) -> Table {
+        self.with_class(columns, "number")
+    }
+
+    /// Gives the room that is left to this column.
+    pub(crate) fn wide(self, column: usize) -> Table {
+        self.with_class(column..column + 1, "wide")
+    }
+
+    /// Says that the rows are unknown, instead of saying that there are none.
+    pub(crate) fn unknown(mut self) -> Table {
+        self.empty = "Not known: see the note at the top of the page.";
+        self
+    }
+
+    fn with_class(mut self, columns: Range<usize>, class: &'static str) -> Table {
+        for column in self.columns.get_mut(columns).unwrap_or_default() {
+            column.class = class;
+        }
+        self
+    }
+
+    pub(crate) fn row(&mut self, cells: impl Into<Vec<Inline>>) {
+        self.linked_row(String::new(), cells);
+    }
+
+    /// The first cell becomes the link, so it must not contain one.
+    pub(crate) fn linked_row(&mut self, address: String, cells: impl Into<Vec<Inline>>) {
+        let cells = cells.into();
+        debug_assert_eq!(cells.len(), self.columns.len());
+        self.rows.push(Row { address, cells });
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// A column in which all cells are empty is left out.
+    fn is_used(&self, column: usize) -> bool {
+        self.rows.iter().any(|row| row.filled(&column).is_some())
+    }
+
+    fn used_columns(&self) -> Vec<(usize, &Column)> {
+        self.columns.iter().enumerate().filter(|(index, _)| self.is_used(*index)).collect()
+    }
+}
+
+/// Names with their values.
+#[derive(Default, Template)]
+#[template(path = "parts/facts.html")]
+pub(crate) struct Facts {
+    facts: Vec<(String, Inline)>,
+}
+
+impl Facts {
+    /// Leaves out an empty value.
+    pub(crate) fn add(&mut self, name: &str, value: impl Into<Inline>) {
+        let value = value.into();
+        if !value.is_empty() {
+            self.facts.push((name.to_owned(), value));
+        }
+    }
+}
+
+/// A row of large figures.
+#[derive(Template)]
+#[template(path = "parts/figures.html")]
+pub(crate) struct Figures(pub(crate) Vec<Figure>);
+
+pub(crate) struct Figure {
+    pub(crate) name: &'static str,
+    pub(crate) value: String,
+    pub(crate) detail: String,
+    pub(crate) address: String,
+}
+
+/// A statement in a coloured box, with what to do about it.
+#[derive(Clone, Template)]
+#[template(path = "parts/note.html")]
+pub(crate) struct Note {
+    pub(crate) tone: Tone,
+    pub(crate) what: Inline,
+    pub(crate) advice: Inline,
+}
+
+impl Note {
+    pub(crate) fn new(tone: Tone, what: impl Into<Inline>) -> Note {
+        Note { tone, what: what.into(), advice: Inline::default() }
+    }
+
+    pub(crate) fn advice(self, advice: impl Into<Inline>) -> Note {
+        Note { advice: advice.into(), ..self }
+    }
+}
+
+/// Links of which one is the current page.
+#[derive(Template)]
+#[template(path = "parts/choices.html")]
+pub(crate) struct Choices {
+    pub(crate) name: &'static str,
+    pub(crate) choices: Vec<Choice>,
+}
+
+pub(crate) struct Choice {
+    pub(crate) label: String,
+    pub(crate) address: String,
+    pub(crate) is_current: bool,
+}
+
+impl HtmlSafe for Table {}
+impl HtmlSafe for Facts {}
+impl HtmlSafe for Figures {}
+impl HtmlSafe for Note {}
+impl HtmlSafe for Choices {}

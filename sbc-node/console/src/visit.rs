@@ -1,0 +1,153 @@
+//! One request of a person who is signed in, and the frame around the page that answers it.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::Extension;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Redirect, Response};
+use sbc_files::time::unix_ms;
+use serde::{Deserialize, Serialize};
+
+use crate::ask::{Ask, Gap};
+use crate::role::Role;
+use crate::show::inline::{Button, Inline, text};
+use crate::show::table::Note;
+use crate::show::time::Time;
+use crate::show::tone::Tone;
+use crate::show::{address, respond, words};
+
+/// The menu: address and name.
+const VIEWS: [(&str, &str); 10] = [
+    ("/", "Overview"),
+    ("/search", "Search"),
+    ("/calls", "Live calls"),
+    ("/trunks", "Trunks"),
+    ("/registrations", "Registrations"),
+    ("/curves", "Curves"),
+    ("/quality", "Quality"),
+    ("/alarms", "Alarms"),
+    ("/nodes", "Nodes"),
+    ("/configuration", "Configuration"),
+];
+
+/// How a handler gets the visit.
+pub(crate) type Visitor = Extension<Arc<Visit>>;
+
+pub(crate) struct Visit {
+    pub(crate) ask: Ask,
+    /// Every change has to show it.
+    pub(crate) token: String,
+    /// Path and query of the page.
+    pub(crate) address: String,
+    /// The outcome of the change that led to this page.
+    pub(crate) outcome: Option<Outcome>,
+}
+
+/// What became of a change. The next page shows it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Outcome {
+    pub(crate) is_done: bool,
+    pub(crate) text: String,
+}
+
+/// Answers a change by leading back to a page, so that a reload does not repeat it.
+pub(crate) fn back_to(page: &str, result: Result<String, String>) -> Response {
+    let is_done = result.is_ok();
+    let (Ok(text) | Err(text)) = result;
+    (Extension(Outcome { is_done, text }), Redirect::to(address::local(page))).into_response()
+}
+
+impl Visit {
+    pub(crate) fn may(&self, role: Role) -> bool {
+        self.ask.person.role >= role
+    }
+
+    /// A button for a change by an operator; nothing for a person who may only look.
+    pub(crate) fn button(
+        &self,
+        path: &'static str,
+        label: &'static str,
+        fields: &[(&'static str, &str)],
+        question: &str,
+    ) -> Inline {
+        if !self.may(Role::Operate) {
+            return Inline::default();
+        }
+        let own = [("token", self.token.as_str()), ("back", self.address.as_str())];
+        let fields = own.iter().chain(fields).map(|(name, value)| (*name, (*value).to_owned()));
+        Button { path, label, fields: fields.collect(), question: question.to_owned() }.into()
+    }
+
+    /// Call it after the last question, because it names what the answers lacked. `view` is the
+    /// address of the entry in the menu.
+    pub(crate) fn frame(&self, view: &'static str, title: impl Into<String>) -> Frame {
+        let outcome = self.outcome.as_ref().map(|outcome| {
+            let tone = if outcome.is_done { Tone::Good } else { Tone::Bad };
+            Note::new(tone, outcome.text.as_str())
+        });
+        Frame {
+            views: VIEWS,
+            view,
+            title: title.into(),
+            account: self.ask.person.account.clone(),
+            role: self.ask.person.role,
+            node: self.ask.here().to_owned(),
+            token: self.token.clone(),
+            address: self.address.clone(),
+            outcome,
+            gaps: self.ask.gaps().into_iter().map(describe).collect(),
+            now: Time::short(unix_ms()).into(),
+            query: String::new(),
+            is_live: true,
+        }
+    }
+
+    /// A page that says only why there is nothing else to show.
+    pub(crate) fn problem(&self, status: StatusCode, title: &str, note: Note) -> Response {
+        respond(status, &ProblemPage { frame: self.frame("", title).still(), note })
+    }
+}
+
+/// What `base.html` shows around every page.
+pub(crate) struct Frame {
+    pub(crate) views: [(&'static str, &'static str); 10],
+    pub(crate) view: &'static str,
+    pub(crate) title: String,
+    pub(crate) account: String,
+    pub(crate) role: Role,
+    pub(crate) node: String,
+    pub(crate) token: String,
+    pub(crate) address: String,
+    pub(crate) outcome: Option<Note>,
+    pub(crate) gaps: Vec<Inline>,
+    pub(crate) now: Inline,
+    /// The text in the search box.
+    pub(crate) query: String,
+    /// Whether the script keeps the page up to date.
+    pub(crate) is_live: bool,
+}
+
+impl Frame {
+    pub(crate) fn still(self) -> Frame {
+        Frame { is_live: false, ..self }
+    }
+}
+
+#[derive(Template)]
+#[template(path = "problem.html")]
+struct ProblemPage {
+    frame: Frame,
+    note: Note,
+}
+
+fn describe(gap: Gap) -> Inline {
+    match gap {
+        Gap::Node { name, reason } => text(format!("Node {name} is left out: {reason}.")),
+        Gap::History(problem) => text(words::sentence(&problem)),
+        Gap::Behind { ms } => text(format!("The history is {} behind the calls.", words::span(ms))),
+        Gap::CoveredFrom { ms } => {
+            text("Time ran out. This page reaches back only to ") + Time::full(ms) + "."
+        }
+    }
+}
