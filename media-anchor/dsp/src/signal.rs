@@ -52,9 +52,12 @@ pub(crate) fn to_single(value: f64) -> f32 {
     value as f32
 }
 
-/// The amplitude of a sine wave at this level. A wave at full scale has +3.14 dBm0 (G.711).
+/// The level of a sine wave at full scale, between the values of A-law and µ-law (G.711 §4).
+const FULL_SCALE_DBM0: f64 = 3.15;
+
+/// The amplitude of a sine wave at this level.
 pub(crate) fn amplitude(dbm0: f64) -> f64 {
-    FULL_SCALE * 10_f64.powf((dbm0 - 3.14) / 20.0)
+    FULL_SCALE * 10_f64.powf((dbm0 - FULL_SCALE_DBM0) / 20.0)
 }
 
 /// The mean of the squares of the samples.

@@ -256,3 +256,13 @@ impl fmt::Debug for Encoder {
         f.debug_tuple("Encoder").field(&self.codec).field(&self.rate).finish()
     }
 }
+
+#[cfg(test)]
+impl Encoder {
+    /// Makes each Opus packet repeat the one before it.
+    pub(crate) fn expect_loss(&mut self) {
+        if let Encoding::Opus(encoder) = &mut self.state {
+            encoder.expect_loss();
+        }
+    }
+}

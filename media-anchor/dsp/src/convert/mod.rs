@@ -388,6 +388,9 @@ impl Converter {
         let longest = codecs.rate.samples(self.conversions.packet_ms_max());
         let size = (codecs.waiting.len() / step * step).clamp(step, longest);
         let count = codecs.waiting.len() / size;
+        if size != codecs.waiting.len() {
+            source.numbering.depart(header);
+        }
         let to = codecs.conversion.to;
         let mut sent = Header {
             payload_type: to.payload_type,

@@ -60,14 +60,18 @@ impl Numbering {
         order
     }
 
+    /// Gives the stream its own SSRC, from a packet on that does not become exactly one packet.
+    pub(super) fn depart(&mut self, header: Header) {
+        if self.is_unchanged() {
+            // Never zero, and different for each packet of a source that a node may begin with.
+            let change = (header.timestamp.wrapping_mul(0x9e37_79b1) << 1) | 1;
+            self.sent_ssrc = self.received_ssrc ^ change;
+        }
+    }
+
     /// The header of the first of the `count` packets that a received one becomes. The others have
     /// the following sequence numbers.
     pub(super) fn number(&mut self, header: Header, count: u16) -> Header {
-        if count != 1 && self.is_unchanged() {
-            // Never zero, and different for each packet of a source that a node may begin with.
-            let change = header.timestamp.wrapping_mul(0x9e37_79b1) | 1;
-            self.sent_ssrc = self.received_ssrc ^ change;
-        }
         let sequence = header.sequence.wrapping_add(self.offset);
         self.offset = self.offset.wrapping_add(count).wrapping_sub(1);
         Header { sequence, ssrc: self.sent_ssrc, ..header }

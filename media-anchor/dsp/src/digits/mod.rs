@@ -2,6 +2,8 @@
 
 mod detector;
 mod event_reader;
+#[cfg(test)]
+mod event_tests;
 mod filter;
 mod key;
 #[cfg(test)]

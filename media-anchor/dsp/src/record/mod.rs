@@ -144,7 +144,7 @@ impl<M: Medium> Recording<M> {
     pub fn finish(mut self, now_ms: u64) -> RecordedFile {
         self.pause(now_ms, false);
         let end = self.frame_at(now_ms);
-        let rest = self.write_until(end).map_err(fault);
+        let rest = self.write_until(now_ms, end).map_err(fault);
         if let Err(fault) = rest {
             self.note(self.written, end, Some(fault));
         }
@@ -207,10 +207,7 @@ impl<M: Medium> Recording<M> {
     }
 
     fn write_settled(&mut self, now_ms: u64) -> io::Result<()> {
-        if self.header_at_ms.is_none() {
-            self.write_header(now_ms)?;
-        }
-        self.write_until(self.frame_at(now_ms.saturating_sub(LATE_MS_MAX)))?;
+        self.write_until(now_ms, self.frame_at(now_ms.saturating_sub(LATE_MS_MAX)))?;
         if self.header_at_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) >= HEADER_INTERVAL_MS)
         {
             self.write_header(now_ms)?;
@@ -225,9 +222,12 @@ impl<M: Medium> Recording<M> {
     }
 
     /// Lengthens the file to `end` frames.
-    fn write_until(&mut self, end: u64) -> io::Result<()> {
+    fn write_until(&mut self, now_ms: u64, end: u64) -> io::Result<()> {
         if end > FRAMES_MAX {
             return Err(ErrorKind::FileTooLarge.into());
+        }
+        if self.header_at_ms.is_none() {
+            self.write_header(now_ms)?;
         }
         while self.written < end {
             let offset = wav::offset(self.written);
