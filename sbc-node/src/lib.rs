@@ -3,9 +3,12 @@
 //! Protocol logic belongs in `sbc-core`, sockets in `sbc-edge`, and what connects the operator's other
 //! systems in `sbc-policy`.
 
+pub mod account;
 pub mod admin;
 pub mod anchor;
+mod console;
 pub mod guard;
+pub mod history;
 pub mod init;
 pub mod node;
 pub mod process;

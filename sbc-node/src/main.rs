@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use sbc_node::account::{self, Account};
 use sbc_node::config::Problem;
 use sbc_node::init::{self, Init};
 
@@ -35,6 +36,9 @@ enum Command {
     /// Play the calls of a file through a configuration, without a server: prints where each goes
     /// and what differs from the file, exits 1 if anything does.
     Test { file: PathBuf },
+    /// Add, remove or list the accounts of the console.
+    #[command(subcommand)]
+    Account(Account),
     /// Print the JSON Schema of the configuration, with which editors complete and check it.
     Schema,
     /// Write the manual pages into a folder.
@@ -53,6 +57,7 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Command::Init(options) => done(init::run(&options)),
+        Command::Account(command) => done(account::run(&command).map_err(|e| e.to_string())),
         Command::Man { folder } => done(manual(&folder)),
     }
 }

@@ -53,7 +53,19 @@ pub(super) fn convert(cx: &mut Context<'_>, raw: &Control) -> ControlConfig {
         let message = format!("the token has fewer than {TOKEN_MIN} characters");
         cx.problem(raw.token.span(), message);
     }
-    let tls = match (&raw.certificate, &raw.key) {
+    let tls = tls(cx, "control", &raw.listen, raw.certificate.as_ref(), raw.key.as_ref());
+    ControlConfig { listen: *raw.listen.get_ref(), token: Secret::new(raw.token.get_ref()), tls }
+}
+
+/// The certificate and key of the web server of `section`. Only one on a loopback address may have none.
+pub(super) fn tls(
+    cx: &mut Context<'_>,
+    section: &str,
+    listen: &Spanned<SocketAddr>,
+    certificate: Option<&Spanned<PathBuf>>,
+    key: Option<&Spanned<PathBuf>>,
+) -> Option<(PathBuf, PathBuf)> {
+    match (certificate, key) {
         (Some(certificate), Some(key)) => {
             let paths = (cx.path(certificate.get_ref()), cx.path(key.get_ref()));
             if let Err(error) = web_server(&paths.0, &paths.1) {
@@ -66,13 +78,13 @@ pub(super) fn convert(cx: &mut Context<'_>, raw: &Control) -> ControlConfig {
             None
         }
         (None, None) => {
-            if !raw.listen.get_ref().ip().is_loopback() {
-                let message =
-                    "control over the network needs certificate and key: it is never served bare";
-                cx.problem(raw.listen.span(), message);
+            if !listen.get_ref().ip().is_loopback() {
+                let message = format!(
+                    "{section} over the network needs certificate and key: it is never served bare"
+                );
+                cx.problem(listen.span(), message);
             }
             None
         }
-    };
-    ControlConfig { listen: *raw.listen.get_ref(), token: Secret::new(raw.token.get_ref()), tls }
+    }
 }

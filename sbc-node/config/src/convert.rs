@@ -21,9 +21,9 @@ use super::platform;
 use super::value::{Span, swallowed_port};
 use super::{
     AdminConfig, CdrConfig, ClusterConfig, Config, FloatingConfig, JoinConfig, JoinToken,
-    LogConfig, NodeConfig, Problem, Share, Surroundings, TlsFiles, TransportConfig, control, diff,
-    floating, guard, interface, lookup, mentioned, place, presence, raw, reach, registrar, route,
-    rule, secure, services, sinks, stir, stun, trunk,
+    LogConfig, NodeConfig, Problem, Share, Surroundings, TlsFiles, TransportConfig, console,
+    control, diff, floating, guard, history, interface, lookup, mentioned, place, presence, raw,
+    reach, registrar, route, rule, secure, services, sinks, stir, stun, trunk,
 };
 use sbc_edge::floating::Lifetime;
 use sbc_edge::resolve::dns as resolver;
@@ -302,6 +302,8 @@ fn file_config(cx: &mut Context<'_>, file: &raw::File, document: toml::Table) ->
         hep: file.hep.as_ref().map(|h| hep(cx, h.get_ref())),
         admin: admin(cx, &file.admin),
         control: file.control.as_ref().map(|c| control::convert(cx, c.get_ref())),
+        console: file.console.as_ref().map(|c| console::convert(cx, c)),
+        history: history::convert(cx, file),
         cluster,
         node,
         document,
@@ -454,7 +456,7 @@ fn cdr(cx: &mut Context<'_>, cdr: &raw::Cdr) -> Option<CdrConfig> {
 }
 
 /// The share of the calls to sample, from 0 to 1.
-fn share(cx: &mut Context<'_>, value: Option<&Spanned<f64>>, default: f64) -> Share {
+pub(super) fn share(cx: &mut Context<'_>, value: Option<&Spanned<f64>>, default: f64) -> Share {
     let Some(value) = value else { return Share::of(default) };
     if !(0.0..=1.0).contains(value.get_ref()) {
         cx.problem(value.span(), "a share of the calls is from 0 to 1");

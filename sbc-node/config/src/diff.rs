@@ -13,11 +13,11 @@ use super::Config;
 use sbc_policy::users::lookup::LookupConfig;
 
 /// Keys whose values are never shown.
-pub(super) const SECRET_KEYS: [&str; 7] =
-    ["password", "database", "token", "ha1-md5", "ha1-sha256", "secret", "server"];
+pub(super) const SECRET_KEYS: [&str; 8] =
+    ["password", "database", "token", "ha1-md5", "ha1-sha256", "secret", "server", "client-secret"];
 
 /// Keys that only a restart changes, with everything below them.
-const NEEDS_RESTART: [&str; 29] = [
+const NEEDS_RESTART: [&str; 31] = [
     "node.name",
     "node.shards",
     "media.relay-threads",
@@ -44,6 +44,8 @@ const NEEDS_RESTART: [&str; 29] = [
     "metrics.listen",
     "admin",
     "control",
+    "console",
+    "history",
     "trace",
     "hep",
     "cluster",
@@ -119,6 +121,10 @@ fn files(old: &Config, new: &Config) -> Vec<Change> {
     let sinks = |c: &Config| c.cdr.as_ref().map(|cdr| cdr.sinks.clone()).unwrap_or_default();
     if sinks(old) != sinks(new) && old.document.get("cdr") == new.document.get("cdr") {
         changes.push(change("secrets of cdr sinks".to_owned()));
+    }
+    if old.console != new.console && old.document.get("console") == new.document.get("console") {
+        let (place, what) = ("console oidc client-secret".to_owned(), "changed".to_owned());
+        changes.push(Change { place, what, restart: true });
     }
     for trunk in &new.routing.trunks {
         let before = old.routing.trunks.iter().find(|t| t.name == trunk.name);

@@ -9,11 +9,13 @@
 
 mod captures;
 pub mod combine;
+mod console;
 mod control;
 mod convert;
 mod diff;
 mod floating;
 mod guard;
+mod history;
 mod interface;
 mod lookup;
 mod mentioned;
@@ -55,8 +57,10 @@ use sbc_core::registrar::GruuKey;
 use sbc_core::routing::{BuildError, RouteTarget, Table};
 use sbc_files::tables::Text;
 
+pub use console::{ConsoleConfig, OidcConfig};
 pub use control::ControlConfig;
 pub use diff::{Change, diff};
+pub use history::HistoryConfig;
 pub use mentioned::{Mentioned, warnings};
 pub use parse::Problem;
 pub use raw::{FailoverMode, LogFormat, OnQuorumLoss};
@@ -122,6 +126,10 @@ pub struct Config {
     pub admin: AdminConfig,
     /// The HTTP API for applications, if there is one.
     pub control: Option<ControlConfig>,
+    /// The web console, if the node serves it.
+    pub console: Option<ConsoleConfig>,
+    /// `None` if the node keeps no history.
+    pub history: Option<HistoryConfig>,
     /// `None` for a node on its own.
     pub cluster: Option<ClusterConfig>,
     /// The file with variables filled in and without secrets, for `config show` and [`diff`].

@@ -55,6 +55,8 @@ pub(super) struct File {
     pub(super) hep: Option<Spanned<Hep>>,
     pub(super) admin: Admin,
     pub(super) control: Option<Spanned<super::control::Control>>,
+    pub(super) console: Option<Spanned<super::console::Console>>,
+    pub(super) history: Option<Spanned<super::history::History>>,
     pub(super) cluster: Option<Spanned<Cluster>>,
 }
 

@@ -6,6 +6,7 @@ use super::Config;
 use sbc_edge::telemetry::cdr;
 use sbc_edge::transport;
 use sbc_edge::transport::connection_policy::ConnectionPolicies;
+use sbc_edge::transport::peer_certificates::PeerCertificates;
 use sbc_edge::transport::shared::SharedConnections;
 use sbc_edge::transport::sources::Sources;
 use sbc_edge::transport::unfinished::Total;
@@ -33,6 +34,7 @@ impl Config {
             handshakes_per_source_max: from.max_handshakes_per_source,
             handshakes: Sources::default(),
             shared: SharedConnections::default(),
+            certificates: PeerCertificates::default(),
             refusals: Arc::default(),
             first_message_timeout: from.first_message_timeout,
             unfinished_bytes_max: from.unfinished_bytes,
@@ -46,7 +48,10 @@ impl Config {
     /// How call records are written.
     pub fn cdr_settings(&self) -> cdr::Settings {
         let Some(cdr) = &self.cdr else {
-            return cdr::Settings { path: None, ..cdr::Settings::default() };
+            // History is filled from records. These need to last only until it has read them.
+            let path = self.history.as_ref().map(|h| h.directory.join("records/cdr.jsonl"));
+            let rotate_bytes = Some(32 << 20);
+            return cdr::Settings { path, rotate_bytes, keep: Some(3), ..cdr::Settings::default() };
         };
         cdr::Settings {
             path: Some(cdr.file.clone()),

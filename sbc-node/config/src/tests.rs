@@ -5,6 +5,7 @@ use sbc_core::routing::{RouteTarget, Strategy};
 
 use super::*;
 
+mod console;
 mod platforms;
 mod rules;
 mod users;

@@ -3,13 +3,12 @@
 use std::time::Instant;
 
 use sbc_core::b2bua::{CallState, CallSummary, LegSummary};
-use sbc_core::contract::{Direction, Trace};
-use sbc_core::media::{Side, SideStats, StreamStats};
+use sbc_core::media::{SideStats, StreamStats};
 use sbc_core::routing::{PeerHealth, Registration, Trunk};
-use sbc_core::sip::{self, Limits, StartLine};
 use sbc_proto::admin::v1 as pb;
 
 use crate::config::Problem;
+pub use crate::history::events::trace;
 
 /// One call as a row.
 pub fn call(shard: usize, call: &CallSummary, now_ms: u64) -> pb::CallSummary {
@@ -132,46 +131,6 @@ fn health_word(health: PeerHealth) -> &'static str {
         PeerHealth::Unknown => "unknown",
         PeerHealth::Up => "up",
         PeerHealth::Down => "down",
-    }
-}
-
-/// One message of a call's ladder.
-pub fn trace(trace: &Trace) -> pb::TraceEvent {
-    pb::TraceEvent {
-        at_ms: trace.at_ms,
-        call: trace.call.to_string(),
-        side: match trace.side {
-            Side::A => "A",
-            Side::B => "B",
-        }
-        .to_owned(),
-        inbound: trace.direction == Direction::Received,
-        local: trace.local.map(|a| a.to_string()).unwrap_or_default(),
-        remote: trace.remote.to_string(),
-        transport: trace.transport.to_string(),
-        summary: summary(trace),
-        message: trace.data.clone(),
-        note: String::new(),
-        rules: trace.rules.iter().map(ToString::to_string).collect(),
-    }
-}
-
-/// `INVITE (SDP)`, `200 OK (INVITE, SDP)`.
-fn summary(trace: &Trace) -> String {
-    let Ok(message) = sip::parse(trace.data.clone(), &Limits::default()) else {
-        return "unreadable".to_owned();
-    };
-    let sdp = if message.body().starts_with(b"v=0") { "SDP" } else { "" };
-    match message.start_line() {
-        StartLine::Request { method, .. } => {
-            let method = method.as_str();
-            if sdp.is_empty() { method.to_owned() } else { format!("{method} ({sdp})") }
-        }
-        StartLine::Response { status, reason } => {
-            let method = message.cseq().map(|c| c.method.to_string()).unwrap_or_default();
-            let comma = if sdp.is_empty() { "" } else { ", " };
-            format!("{status} {reason} ({method}{comma}{sdp})")
-        }
     }
 }
 

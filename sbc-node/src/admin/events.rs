@@ -7,10 +7,12 @@ use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::events_server::Events;
 use tokio::sync::mpsc;
+use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Request, Status};
 
-use super::service::{Replies, service};
+use super::access;
+use super::service::{Answer, Api, Replies};
 use crate::node::Context;
 use sbc_edge::telemetry::events::{Happening, Seen, Watcher};
 
@@ -20,11 +22,39 @@ const ON_THE_WAY: usize = 256;
 
 type Sender = mpsc::Sender<Result<pb::NodeEvent, Status>>;
 
-service! {
-    Events {
-        type WatchStream = Replies<pb::NodeEvent>;
-        fn watch(pb::WatchEventsRequest) -> Replies<pb::NodeEvent>;
+/// The kinds of events that hold the keys that somebody pressed. They are for applications, and no
+/// console gets them.
+const WITH_KEYS: [&str; 2] = ["call.digit", "call.gathered"];
+
+// Written without `service!`, because the answer depends on who asks.
+impl Events for Api {
+    type WatchStream = Replies<pb::NodeEvent>;
+
+    fn watch<'s, 'f>(
+        &'s self,
+        request: Request<pb::WatchEventsRequest>,
+    ) -> Answer<'f, Self::WatchStream>
+    where
+        's: 'f,
+        Self: 'f,
+    {
+        watch_as_allowed(self, request)
     }
+}
+
+fn watch_as_allowed(
+    api: &Api,
+    request: Request<pb::WatchEventsRequest>,
+) -> Answer<'static, Replies<pb::NodeEvent>> {
+    let hides_keys = access::is_restricted(api.door, request.metadata());
+    let is_shown = move |event: &Result<pb::NodeEvent, Status>| {
+        !hides_keys || !event.as_ref().is_ok_and(|event| WITH_KEYS.contains(&event.kind.as_str()))
+    };
+    api.answer(("Events", "watch"), request, move |context, wanted| async move {
+        let events: Replies<pb::NodeEvent> =
+            Box::pin(watch(context, wanted).await?.filter(is_shown));
+        Ok(events)
+    })
 }
 
 pub(super) async fn watch(

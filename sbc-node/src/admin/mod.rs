@@ -1,8 +1,11 @@
-//! The management API: gRPC on a private unix socket, and on TCP with mutual TLS.
+//! The management API: gRPC on a private unix socket, on TCP with mutual TLS, and on the cluster's port
+//! for the consoles of all members.
 //!
 //! One file per service: its `service!` lists the methods, and a function of the same name handles
-//! each. `server.rs` listens, and `convert.rs` builds messages that several services use.
+//! each. `access.rs` has the role that each method needs, `server.rs` listens, and
+//! `convert.rs` builds messages that several services use.
 
+mod access;
 mod authority;
 mod bans;
 mod calls;
@@ -10,12 +13,14 @@ mod cluster;
 mod configuration;
 pub mod convert;
 mod events;
+pub mod history;
 mod media;
 mod nodes;
 mod registrations;
 mod routes;
 pub mod server;
 mod service;
+mod takeover;
 mod trunks;
 mod users;
 pub mod web;

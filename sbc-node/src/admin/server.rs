@@ -1,4 +1,5 @@
-//! Listens for management: a unix socket that only its owner may use, TCP with mutual TLS.
+//! Listens for management: a unix socket that only its owner may use, TCP with mutual TLS, the
+//! cluster's port for members, and a pipe for the node's own console.
 
 use std::io;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
@@ -7,16 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use hyper_util::rt::TokioIo;
 use sbc_files::tls;
 use sbc_proto::admin::v1::bans_server::BansServer;
 use sbc_proto::admin::v1::calls_server::CallsServer;
 use sbc_proto::admin::v1::cluster_server::ClusterServer;
 use sbc_proto::admin::v1::config_server::ConfigServer;
 use sbc_proto::admin::v1::events_server::EventsServer;
+use sbc_proto::admin::v1::history_server::HistoryServer;
 use sbc_proto::admin::v1::media_server::MediaServer;
 use sbc_proto::admin::v1::node_server::NodeServer;
 use sbc_proto::admin::v1::registrations_server::RegistrationsServer;
 use sbc_proto::admin::v1::routes_server::RoutesServer;
+use sbc_proto::admin::v1::takeover_server::TakeoverServer;
 use sbc_proto::admin::v1::trunks_server::TrunksServer;
 use sbc_proto::admin::v1::users_server::UsersServer;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
@@ -26,9 +30,10 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
-use tonic::transport::Server;
 use tonic::transport::server::Router;
+use tonic::transport::{Channel, Endpoint, Server};
 
+use super::access::Door;
 use super::authority::Mended;
 use super::service::Api;
 use crate::config::AdminConfig;
@@ -38,6 +43,12 @@ use crate::node::Context;
 const HANDSHAKES_MAX: usize = 16;
 /// Longest time for a TLS handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
+/// How often the connection of a member must prove that it is alive.
+const PING_EVERY: Duration = Duration::from_secs(10);
+/// The buffer of each direction between the console and its own node.
+const PIPE_BYTES: usize = 64 * 1024;
+/// The largest batch of history that another node may send.
+const COPY_BYTES_MAX: usize = 16 << 20;
 
 /// Starts the configured endpoints.
 ///
@@ -50,7 +61,7 @@ pub fn start(
 ) -> anyhow::Result<()> {
     let path = &config.socket;
     let listener = private_socket(path).with_context(|| format!("socket {}", path.display()))?;
-    let router = router(context)?;
+    let router = router(context, Door::Operator)?;
     let incoming = UnixListenerStream::new(listener).map(|accepted| accepted.map(Mended::new));
     runtime.spawn(async move {
         if let Err(error) = router.serve_with_incoming(incoming).await {
@@ -64,24 +75,61 @@ pub fn start(
             .with_context(|| format!("management on {address}"))?;
         let (sender, incoming) = mpsc::channel(1);
         runtime.spawn(accept(listener, TlsAcceptor::from(tls), sender));
-        let router = self::router(context)?;
+        let router = self::router(context, Door::Operator)?;
         runtime.spawn(async move {
             if let Err(error) = router.serve_with_incoming(ReceiverStream::new(incoming)).await {
                 tracing::error!(%error, "the management endpoint failed");
             }
         });
     }
+    if let Some(connections) = context.cluster.as_ref().and_then(|c| c.handle.service_connections())
+    {
+        let router = self::router(context, Door::Members)?;
+        let incoming = ReceiverStream::new(connections).map(io::Result::Ok);
+        runtime.spawn(async move {
+            if let Err(error) = router.serve_with_incoming(incoming).await {
+                tracing::error!(%error, "management for the members of the cluster failed");
+            }
+        });
+    }
     Ok(())
 }
 
-fn router(context: &Arc<Context>) -> anyhow::Result<Router> {
+/// A channel to this node's services that never leaves the process, for its console.
+///
+/// # Errors
+/// When the descriptors of the services are damaged.
+pub fn own_channel(context: &Arc<Context>, runtime: &Runtime) -> anyhow::Result<Channel> {
+    let (sender, incoming) = mpsc::channel(1);
+    let router = router(context, Door::OwnConsole)?;
+    runtime.spawn(async move {
+        if let Err(error) = router.serve_with_incoming(ReceiverStream::new(incoming)).await {
+            tracing::error!(%error, "management for the console failed");
+        }
+    });
+    let connector = tower::service_fn(move |_| {
+        let sender = sender.clone();
+        async move {
+            let (near, far) = tokio::io::duplex(PIPE_BYTES);
+            sender.send(io::Result::Ok(far)).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
+            io::Result::Ok(TokioIo::new(near))
+        }
+    });
+    let _inside = runtime.enter();
+    Ok(Endpoint::from_static("http://node").connect_with_connector_lazy(connector))
+}
+
+fn router(context: &Arc<Context>, door: Door) -> anyhow::Result<Router> {
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(sbc_proto::DESCRIPTORS)
         .build_v1()?;
     // Health only says that the API answers. `Node.Status` and /readyz say whether calls are taken.
     let (_, health) = tonic_health::server::health_reporter();
-    let api = Api(Arc::clone(context));
+    let api = Api { context: Arc::clone(context), door };
+    // A member that has died closes no connection.
+    let ping = (door == Door::Members).then_some(PING_EVERY);
     Ok(Server::builder()
+        .http2_keepalive_interval(ping)
         .add_service(health)
         .add_service(reflection)
         .add_service(NodeServer::new(api.clone()))
@@ -89,6 +137,8 @@ fn router(context: &Arc<Context>) -> anyhow::Result<Router> {
         .add_service(CallsServer::new(api.clone()))
         .add_service(ClusterServer::new(api.clone()))
         .add_service(EventsServer::new(api.clone()))
+        .add_service(HistoryServer::new(api.clone()).max_decoding_message_size(COPY_BYTES_MAX))
+        .add_service(TakeoverServer::new(api.clone()).max_decoding_message_size(COPY_BYTES_MAX))
         .add_service(RoutesServer::new(api.clone()))
         .add_service(TrunksServer::new(api.clone()))
         .add_service(RegistrationsServer::new(api.clone()))

@@ -4,14 +4,61 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use serde::Serialize;
 use tokio_stream::Stream;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
+use super::access::{self, Door};
 use crate::node::Context;
 
 /// Implements every service of the API.
 #[derive(Clone)]
-pub(super) struct Api(pub(super) Arc<Context>);
+pub(super) struct Api {
+    pub(super) context: Arc<Context>,
+    pub(super) door: Door,
+}
+
+impl Api {
+    /// Runs `handler` if the caller may use the method. Notes what a console's account has changed.
+    pub(super) fn answer<Q, R, F>(
+        &self,
+        method: (&'static str, &'static str),
+        request: Request<Q>,
+        handler: impl FnOnce(Arc<Context>, Q) -> F,
+    ) -> Answer<'static, R>
+    where
+        Q: Serialize,
+        R: Send + 'static,
+        F: Future<Output = Result<R, Status>> + Send + 'static,
+    {
+        let subject =
+            || access::subject(serde_json::to_value(request.get_ref()).unwrap_or_default());
+        let action = match access::admit(
+            self.door,
+            &self.context,
+            method,
+            request.metadata(),
+            request.extensions(),
+            &subject,
+        ) {
+            Ok(action) => action,
+            Err(status) => return Box::pin(std::future::ready(Err(status))),
+        };
+        let work: BoxFuture<'static, _> =
+            Box::pin(handler(Arc::clone(&self.context), request.into_inner()));
+        let Some(action) = action else {
+            return Box::pin(async move { work.await.map(Response::new) });
+        };
+        // In a task of its own, so that the action is noted even if the caller goes away.
+        let context = Arc::clone(&self.context);
+        let task = tokio::spawn(async move {
+            let result = work.await;
+            access::note(&context, action, result.as_ref().err());
+            result.map(Response::new)
+        });
+        Box::pin(async move { task.await.map_err(|error| Status::internal(error.to_string()))? })
+    }
+}
 
 /// The reply of a method that answers with a stream.
 pub(super) type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -20,7 +67,8 @@ pub(super) type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send
 pub(super) type Answer<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
 
 /// Implements a service trait for [`Api`]. Each method calls the handler of the same name in the
-/// module: `async fn method(context: Arc<Context>, request: Request) -> Result<Reply, Status>`.
+/// module: `async fn method(context: Arc<Context>, request: Request) -> Result<Reply, Status>`. It needs
+/// a role in `access.rs`.
 ///
 /// In a method with lifetime parameters, as `#[tonic::async_trait]` writes them, the compiler has
 /// to prove again that all of [`Context`] is `Send` and `Sync`, which takes seconds per method. The
@@ -42,14 +90,12 @@ macro_rules! service {
                     Self: 'f,
                 {
                     fn answer(
-                        context: std::sync::Arc<$crate::node::Context>,
-                        request: $request,
+                        api: &$crate::admin::service::Api,
+                        request: tonic::Request<$request>,
                     ) -> $crate::admin::service::Answer<'static, $reply> {
-                        Box::pin(async move {
-                            $method(context, request).await.map(tonic::Response::new)
-                        })
+                        api.answer((stringify!($service), stringify!($method)), request, $method)
                     }
-                    answer(std::sync::Arc::clone(&self.0), request.into_inner())
+                    answer(self, request)
                 }
             )+
         }

@@ -10,6 +10,7 @@ use toml::{Table, Value};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::Context;
+use crate::history::History;
 use sbc_edge::telemetry::metrics::{Sample, samples};
 
 /// A certificate that expires within this time raises an alarm.
@@ -27,7 +28,7 @@ macro_rules! kinds {
         impl AlarmKind {
             const ALL: &[AlarmKind] = &[$(AlarmKind::$kind),+];
 
-            fn name(self) -> &'static str {
+            pub(super) fn name(self) -> &'static str {
                 match self {
                     $(AlarmKind::$kind => $name,)+
                 }
@@ -69,6 +70,8 @@ kinds! {
     Renewal = "renewal", "SbcAlarm";
     /// A revocation list, or the OCSP response for a certificate of the node.
     Revocation = "revocation", "SbcAlarm";
+    /// History cannot be written or copied, or is behind.
+    History = "history", "SbcAlarm";
     /// A shard that does not answer.
     Shard = "shard", "SbcAlarm";
 }
@@ -89,6 +92,7 @@ impl Context {
         };
         add(AlarmKind::Records, self.cdrs.alarm().map(str::to_owned).into_iter().collect());
         add(AlarmKind::Billing, self.sinks.alarms());
+        add(AlarmKind::History, self.history.iter().flat_map(History::alarms).collect());
         if let Some(cluster) = &self.cluster {
             add(AlarmKind::Quorum, cluster.quorum_alarm().into_iter().collect());
             add(AlarmKind::Link, cluster.link_alarm().into_iter().collect());
@@ -168,9 +172,10 @@ fn down(trunk: &TrunkStatus) -> Option<String> {
 }
 
 /// Where the certificates stand that a reload does not read again.
-const OTHER_CERTIFICATES: [&[&str]; 4] = [
+const OTHER_CERTIFICATES: [&[&str]; 5] = [
     &["admin", "tls", "certificate"],
     &["control", "certificate"],
+    &["console", "certificate"],
     &["cluster", "register", "certificate"],
     &["cluster", "join", "etcd", "certificate"],
 ];

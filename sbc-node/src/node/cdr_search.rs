@@ -1,15 +1,20 @@
-//! Looks for the record of a call that is over: in the files of this node, then on the other nodes.
+//! Looks for the record of a call that is over: in the history and the files of this node, then on the other nodes.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use sbc_core::call_id::CallId;
 use sbc_files::call_records;
+use sbc_proto::admin::v1::PastCallRequest;
 use sbc_proto::record::v1 as wire;
 use sbc_proto::record::v1::cdr_answer::Found;
 use sbc_proto::record::v1::link::Body;
 
 use super::Context;
 use crate::store::cdr_search::{Outcome, encode};
+
+/// How long the search in history may take.
+const HISTORY_TIME: Duration = Duration::from_secs(2);
 
 /// Looks for a call, by its id or by the Call-ID of a leg: here first, then on the other nodes.
 pub async fn find(context: &Context, call: &str) -> Outcome {
@@ -23,6 +28,9 @@ pub async fn find(context: &Context, call: &str) -> Outcome {
 }
 
 async fn find_here(context: &Context, call: &str) -> Option<Found> {
+    if let Some(record) = find_in_history(context, call).await {
+        return Some(Found::Record(record));
+    }
     let problem = match context.cdrs.file() {
         Some(file) => {
             let id = call.to_owned();
@@ -43,6 +51,16 @@ async fn find_here(context: &Context, call: &str) -> Option<Found> {
         }
     }
     problem.map(Found::Problem)
+}
+
+/// History is faster than the files, and has the calls of nodes that are gone. It may lack a call that
+/// the files have.
+async fn find_in_history(context: &Context, call: &str) -> Option<String> {
+    let reader = context.history.as_ref()?.reader();
+    let request = PastCallRequest { local: true, id: call.to_owned() };
+    let read = move || reader.call(&request, Instant::now() + HISTORY_TIME);
+    let reply = tokio::task::spawn_blocking(read).await.ok()?.ok()?;
+    (!reply.record.is_empty()).then_some(reply.record)
 }
 
 /// Answers the questions of other nodes, one after the other.

@@ -10,12 +10,14 @@ use futures_util::future::BoxFuture;
 use media_anchor::MediaAnchor;
 use media_anchor::kernel::Report;
 use sbc_files::time::unix_ms;
+use sbc_proto::admin::v1::AlarmEntry;
 use tokio::sync::Mutex;
 
 use super::alarms;
 use super::reload::{Reloads, Running};
 use super::replication::Replication;
 use crate::guard::Border;
+use crate::history::History;
 use sbc_edge::resolve::unresolved::Unresolved;
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::cdr::CdrSink;
@@ -28,6 +30,7 @@ use sbc_edge::telemetry::refusals::Refusals;
 use sbc_edge::telemetry::trace::TraceHub;
 use sbc_edge::telemetry::{media_metrics, routing_metrics};
 use sbc_edge::transport::connection_policy::ConnectionPolicies;
+use sbc_edge::transport::peer_certificates::PeerCertificates;
 use sbc_policy::accounting::Sinks;
 use sbc_policy::script::Shared;
 use sbc_policy::services::Services;
@@ -65,6 +68,8 @@ pub struct Components {
     /// Host names that do not resolve.
     pub unresolved: Unresolved,
     pub cdrs: CdrSink,
+    /// `None` on a node that keeps no history.
+    pub history: Option<History>,
     pub(crate) sinks: Arc<Sinks>,
     pub(crate) services: Arc<Services>,
     /// The state that the scripts of all shards share.
@@ -73,6 +78,7 @@ pub struct Components {
     pub log: LogControl,
     /// The policy for new connections.
     pub(crate) policies: Arc<ConnectionPolicies>,
+    pub(crate) peer_certificates: PeerCertificates,
     /// `None` on a node without a cluster.
     pub cluster: Option<Arc<Replication>>,
     /// The guard of this node, with its lists and bans.
@@ -87,6 +93,7 @@ pub struct Context {
     pub started_ms: u64,
     pub(crate) reloading: Mutex<()>,
     pub(crate) reloads: Arc<Reloads>,
+    pub(super) open_alarms: std::sync::Mutex<Vec<AlarmEntry>>,
     state: AtomicU8,
     fetched: Fetched,
 }
@@ -108,6 +115,7 @@ impl Context {
             started_ms,
             reloading: Mutex::new(()),
             reloads: components.metrics.with(Arc::default()),
+            open_alarms: std::sync::Mutex::default(),
             state: AtomicU8::new(0),
             fetched: components.metrics.with(Fetched::default()),
             components,
@@ -153,6 +161,7 @@ impl Context {
         }
         let core = Arc::clone(&self.running.load().core);
         routing_metrics::samples(&core.routing, &mut samples);
+        self.peer_certificates.samples(&core.routing, &mut samples);
         routing_metrics::rules(&core.rules, &mut samples);
         media_metrics::samples(&self.anchor, |id| self.interface_name(id), &mut samples);
         self.fetched.set(samples);

@@ -21,6 +21,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
 use crate::config;
+use crate::history::copies;
 use crate::node::{Context, NodeState};
 use sbc_edge::shard::command::Command;
 use sbc_edge::telemetry::log::{self, LogControl};
@@ -41,7 +42,7 @@ const HANGUP_TIME: Duration = Duration::from_secs(5);
 const WITHDRAW_TIME: Duration = Duration::from_secs(2);
 /// How long the other nodes of a cluster may take to take over this node's calls before a stop.
 const MOVE_TIME: Duration = Duration::from_secs(10);
-/// How long the shards, the cluster node and the CDR writer may take to end.
+/// How long the shards, history, the cluster node and the CDR writer may take to end.
 const END_TIME: Duration = Duration::from_secs(5);
 /// How often the shards' clocks are synchronised with the system's.
 const CLOCK_EVERY: Duration = Duration::from_secs(60);
@@ -129,6 +130,10 @@ fn start_and_supervise(
         }
     }
     context.border.stop();
+    if let Some(history) = &context.history {
+        let cluster = context.cluster.as_ref().map(|cluster| &cluster.handle);
+        runtime.block_on(copies::flush(history, cluster));
+    }
     if let Some(cluster) = &context.cluster {
         cluster.stop(&runtime);
     }

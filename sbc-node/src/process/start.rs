@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use super::shards::{self, ShardEnd, ShardParts};
 use crate::config::{Config, Keys};
 use crate::guard::{Border, load};
+use crate::history::{History, copies};
 use crate::node::users::add_shared;
 use crate::node::{
     Components, Context, Made, Running, cdr_search, core_config, media, replication, standby,
@@ -24,7 +25,7 @@ use crate::node::{
 use sbc_edge::resolve;
 use sbc_policy::decks;
 
-use crate::{admin, store};
+use crate::{admin, console, store};
 use sbc_edge::resolve::Answer;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::commit::{Standalone, Store};
@@ -82,7 +83,12 @@ pub(super) fn start(
     let sinks = metrics.with(Arc::new(sinks));
     let kernel = media::open_kernel(&config)?;
     metrics.register(Arc::clone(&kernel.report));
-    let tap = Tap::start(name, config.hep.as_ref(), config.trace.as_ref(), None, runtime)
+    let history = config.history.as_ref().zip(cdrs.sink().file()).map(|(history, records)| {
+        History::start(history, name, &records, config.cluster.is_some()).context("history")
+    });
+    let (history, feed) = history.transpose()?.unzip();
+    let history = history.map(|history| metrics.with(history));
+    let tap = Tap::start(name, config.hep.as_ref(), config.trace.as_ref(), feed, runtime)
         .context("HEP and traces")?;
     if let Some(tap) = &tap {
         metrics.register(Arc::clone(&tap.stats));
@@ -110,6 +116,7 @@ pub(super) fn start(
     };
     if let Some(cluster) = &cluster {
         add_shared(&mut config, cluster);
+        history.iter().for_each(|history| copies::start(history, &cluster.handle));
     }
     let keys = match &cluster {
         Some(cluster) => replication::keys(&cluster.handle)?,
@@ -148,6 +155,7 @@ pub(super) fn start(
     let services = metrics.with(Arc::new(services));
     let (resolver, unresolved) = resolve::start(dns, deliver_names(handles.clone()));
     let policies = Arc::clone(&transport.policies);
+    let peer_certificates = transport.certificates.clone();
     let (settings, changed_settings) = mpsc::channel(SETTINGS_MAX);
     let shared = ShardParts {
         core: Arc::clone(&core),
@@ -183,12 +191,14 @@ pub(super) fn start(
         refusals,
         unresolved,
         cdrs: cdrs.sink(),
+        history,
         sinks,
         services,
         scripts,
         signatures,
         log,
         policies,
+        peer_certificates,
         cluster,
         border: Arc::clone(&border),
         metrics,
@@ -208,6 +218,9 @@ pub(super) fn start(
     runtime.spawn(Arc::clone(&context).follow_reloads());
     runtime.spawn(cdr_search::serve(Arc::clone(&context)));
     let (threads, ends) = shards::spawn(built)?;
+    if let Some(history) = &context.history {
+        runtime.spawn(Arc::clone(&context).log_alarms(history.clone()));
+    }
     tracing::info!(
         node = %context.node(),
         shards = threads.len(),
@@ -236,7 +249,7 @@ fn built(config: &Config, keys: &Keys, made: Made) -> anyhow::Result<sbc_core::c
     core_config(config, None, keys, made).map_err(|e| anyhow::anyhow!(e.join("; ")))
 }
 
-/// Starts the management server and the metrics page.
+/// Starts the management server, the console and the metrics page.
 fn serve(context: &Arc<Context>, runtime: &Runtime) -> anyhow::Result<()> {
     let running = context.running.load_full();
     if let Some(address) = running.config.metrics {
@@ -247,6 +260,9 @@ fn serve(context: &Arc<Context>, runtime: &Runtime) -> anyhow::Result<()> {
     }
     if let Some(control) = &running.config.control {
         admin::web::start(context, control, runtime)?;
+    }
+    if let Some(config) = &running.config.console {
+        console::start(context, config, runtime)?;
     }
     admin::server::start(context, &running.config.admin, runtime)
 }

@@ -12,6 +12,7 @@ pub mod holders;
 pub mod items;
 pub mod link;
 pub mod links;
+pub mod members;
 mod rate_limit;
 pub mod registrants;
 pub mod replicated_call;

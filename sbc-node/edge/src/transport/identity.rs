@@ -14,6 +14,8 @@ pub struct Identities {
     sip: Vec<Box<str>>,
     dns: Vec<Box<str>>,
     addresses: Vec<IpAddr>,
+    /// When the certificate expires, Unix time.
+    pub(super) expires_s: u64,
 }
 
 impl Identities {
@@ -21,6 +23,7 @@ impl Identities {
     pub fn of(certificate: &CertificateDer<'_>) -> Identities {
         let mut all = Identities::default();
         let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return all };
+        all.expires_s = u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0);
         let Ok(Some(names)) = parsed.subject_alternative_name() else { return all };
         for name in &names.value.general_names {
             match name {

@@ -7,6 +7,7 @@ mod conn;
 pub mod connection_policy;
 pub mod identity;
 pub mod mmsg;
+pub mod peer_certificates;
 pub mod proxy;
 pub mod remote_flow;
 pub mod revocation;
@@ -72,6 +73,8 @@ pub struct Settings {
     pub handshakes: sources::Sources,
     /// The connections by which all shards send.
     pub shared: shared::SharedConnections,
+    /// The certificates that servers have shown.
+    pub certificates: peer_certificates::PeerCertificates,
     /// Limits the log lines about refused connections.
     pub refusals: Arc<RefusalLog>,
     /// How long an accepted connection may take to bring its first complete message; `None` for no
@@ -110,6 +113,7 @@ impl Default for Settings {
             handshakes_per_source_max: 32,
             handshakes: sources::Sources::default(),
             shared: shared::SharedConnections::default(),
+            certificates: peer_certificates::PeerCertificates::default(),
             refusals: Arc::default(),
             first_message_timeout: Some(Duration::from_secs(30)),
             unfinished_bytes_max: 64 << 20,

@@ -498,6 +498,9 @@ impl Tcp {
                 let policy = self.settings.policies.of(conn.flow.interface);
                 let profile = policy.as_ref().and_then(|d| d.tls.as_ref());
                 let identities = conn.identities.as_deref().unwrap_or(&none);
+                if !conn.accepted {
+                    self.settings.certificates.note(&conn.flow, identities);
+                }
                 let admitted = !conn.accepted
                     || profile.is_some_and(|p| p.admits(conn.flow.remote.ip(), identities));
                 if !admitted {

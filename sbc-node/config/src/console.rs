@@ -1,0 +1,163 @@
+//! `[console]`: the web console, and who may log in.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use sbc_core::routing::Secret;
+use serde::Deserialize;
+use toml::Spanned;
+
+use super::control;
+use super::convert::Context;
+
+/// `[console]`
+///
+/// Web pages about the whole cluster ([console.md](console.md)). Any node may serve them. They show
+/// the past of the nodes that keep `[history]`, which this section turns on.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct Console {
+    /// `"ADDR:PORT"`. Any address but that of the machine itself (`127.0.0.1`, `::1`) needs
+    /// `certificate` and `key`.
+    listen: Spanned<SocketAddr>,
+    /// PEM file with the certificate and its chain.
+    certificate: Option<Spanned<PathBuf>>,
+    /// PEM file with its private key.
+    key: Option<Spanned<PathBuf>>,
+    /// How browsers reach the console through a proxy, such as `"https://sbc.example.net"`. Default:
+    /// the `Host` of each request.
+    url: Option<Spanned<String>>,
+    /// The file of accounts, which `sbc-node account add` writes. A change needs no reload.
+    accounts: Option<PathBuf>,
+    /// Single sign-on, beside or instead of `accounts`.
+    oidc: Option<Spanned<Oidc>>,
+}
+
+/// `[console.oidc]`
+///
+/// Single sign-on by OpenID Connect. The provider must accept `/login/sso/done` of the console as
+/// redirect URI. People get the highest role among their groups, and are refused without one.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct Oidc {
+    /// The provider's address, without `/.well-known/openid-configuration`.
+    issuer: Spanned<String>,
+    /// The name of the console at the provider.
+    client_id: String,
+    /// Its secret there; `${file:…}` keeps it out of this file. A public client has none.
+    client_secret: Option<String>,
+    /// The scopes to ask for besides `openid`. Default: `["profile", "email"]`.
+    scopes: Option<Vec<String>>,
+    /// The claim that lists a person's groups. Default: `"groups"`.
+    groups_claim: Option<String>,
+    /// PEM file with the authorities of the provider's certificate. Default: those of the system.
+    ca: Option<Spanned<PathBuf>>,
+    /// The name of the provider on the login page. Default: `"single sign-on"`.
+    label: Option<String>,
+    /// Groups that may see everything.
+    #[serde(default)]
+    view: Vec<String>,
+    /// Groups that may also change calls, trunks, registrations and bans, and drain nodes.
+    #[serde(default)]
+    operate: Vec<String>,
+    /// Groups that may also check and reload the configuration.
+    #[serde(default)]
+    administer: Vec<String>,
+}
+
+impl std::fmt::Debug for Oidc {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Oidc").field("issuer", &self.issuer).finish_non_exhaustive()
+    }
+}
+
+/// `[console]`; values only.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsoleConfig {
+    pub listen: SocketAddr,
+    /// Certificate and key; `None` for HTTP on a loopback address.
+    pub tls: Option<(PathBuf, PathBuf)>,
+    /// Scheme, host and port, without a slash at the end.
+    pub url: Option<String>,
+    pub accounts: Option<PathBuf>,
+    pub oidc: Option<OidcConfig>,
+}
+
+/// `[console.oidc]`; values only.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OidcConfig {
+    pub issuer: String,
+    pub client_id: String,
+    pub client_secret: Option<Secret>,
+    pub scopes: Vec<String>,
+    pub groups_claim: String,
+    pub ca: Option<PathBuf>,
+    pub label: String,
+    /// The groups of each role.
+    pub view: Vec<String>,
+    pub operate: Vec<String>,
+    pub administer: Vec<String>,
+}
+
+pub(super) fn convert(cx: &mut Context<'_>, section: &Spanned<Console>) -> ConsoleConfig {
+    let raw = section.get_ref();
+    if raw.accounts.is_none() && raw.oidc.is_none() {
+        cx.dependent(section.span(), "nobody can log in: set accounts, or add [console.oidc]");
+    }
+    ConsoleConfig {
+        listen: *raw.listen.get_ref(),
+        tls: control::tls(cx, "a console", &raw.listen, raw.certificate.as_ref(), raw.key.as_ref()),
+        url: raw.url.as_ref().map(|url| origin(cx, url)),
+        accounts: raw.accounts.as_ref().map(|file| cx.path(file)),
+        oidc: raw.oidc.as_ref().map(|raw| oidc(cx, raw)),
+    }
+}
+
+/// Host and port of an `http://` or `https://` address, and what follows them.
+fn split(url: &str) -> Option<(&str, &str)> {
+    let rest = url.strip_prefix("https://").or(url.strip_prefix("http://"))?;
+    let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
+    (!host.is_empty()).then_some((host, path))
+}
+
+fn origin(cx: &mut Context<'_>, url: &Spanned<String>) -> String {
+    if !split(url.get_ref()).is_some_and(|(_, path)| path.is_empty()) {
+        cx.problem(url.span(), "url is https://HOST or https://HOST:PORT, without a path");
+    }
+    url.get_ref().trim_end_matches('/').to_owned()
+}
+
+fn oidc(cx: &mut Context<'_>, section: &Spanned<Oidc>) -> OidcConfig {
+    let raw = section.get_ref();
+    let issuer = raw.issuer.get_ref();
+    let is_secure =
+        split(issuer).is_some_and(|(host, _)| issuer.starts_with("https://") || is_local(host));
+    if !is_secure {
+        cx.problem(raw.issuer.span(), "the issuer is an https:// address, or one of this machine");
+    }
+    if raw.view.is_empty() && raw.operate.is_empty() && raw.administer.is_empty() {
+        cx.dependent(section.span(), "no group has a role: set view, operate or administer");
+    }
+    let scopes = || vec!["profile".to_owned(), "email".to_owned()];
+    OidcConfig {
+        issuer: issuer.clone(),
+        client_id: raw.client_id.clone(),
+        client_secret: raw.client_secret.as_deref().map(Secret::new),
+        scopes: raw.scopes.clone().unwrap_or_else(scopes),
+        groups_claim: raw.groups_claim.as_deref().unwrap_or("groups").to_owned(),
+        ca: raw.ca.as_ref().and_then(|ca| cx.text(ca).map(|_| cx.path(ca.get_ref()))),
+        label: raw.label.as_deref().unwrap_or("single sign-on").to_owned(),
+        view: raw.view.clone(),
+        operate: raw.operate.clone(),
+        administer: raw.administer.clone(),
+    }
+}
+
+/// Whether a host, with or without port, is this machine.
+fn is_local(host: &str) -> bool {
+    let is_port =
+        |rest: &str| rest.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
+    let mut rests =
+        ["127.0.0.1", "[::1]", "localhost"].into_iter().filter_map(|own| host.strip_prefix(own));
+    rests.any(|rest| rest.is_empty() || is_port(rest))
+}

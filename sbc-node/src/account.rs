@@ -1,0 +1,70 @@
+//! `sbc-node account`: edits the file with the accounts of the console. A running node reads it again
+//! by itself.
+
+use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use sbc_console::{Role, accounts};
+
+/// A change of the file, or a look at it.
+#[derive(Subcommand)]
+pub enum Account {
+    /// Add an account, or replace the one of this name.
+    ///
+    /// The password is the first line of standard input. If that is a terminal, a random password is
+    /// printed instead.
+    Add {
+        name: String,
+        /// view, operate or administer.
+        #[arg(long)]
+        role: Role,
+        /// Print a random password instead of reading one.
+        #[arg(long)]
+        random: bool,
+        /// The file that `accounts` in [console] names.
+        #[arg(long)]
+        file: PathBuf,
+    },
+    /// Remove an account.
+    Remove {
+        name: String,
+        /// The file that `accounts` in [console] names.
+        #[arg(long)]
+        file: PathBuf,
+    },
+    /// Print the names and roles.
+    List {
+        /// The file that `accounts` in [console] names.
+        #[arg(long)]
+        file: PathBuf,
+    },
+}
+
+/// Carries the command out.
+///
+/// # Errors
+/// When the file cannot be used, or name or password are not acceptable.
+pub fn run(command: &Account) -> anyhow::Result<()> {
+    let mut out = std::io::stdout();
+    match command {
+        Account::Add { name, role, random, file } if *random || std::io::stdin().is_terminal() => {
+            let password = accounts::random_password();
+            accounts::add(file, name, *role, &password)?;
+            writeln!(out, "{password}")?;
+        }
+        Account::Add { name, role, file, .. } => {
+            let password = std::io::stdin().lock().lines().next().transpose()?;
+            accounts::add(file, name, *role, &password.unwrap_or_default())?;
+        }
+        Account::Remove { name, file } => {
+            anyhow::ensure!(accounts::remove(file, name)?, "there is no account {name:?}");
+        }
+        Account::List { file } => {
+            for account in accounts::list(file)? {
+                writeln!(out, "{}\t{}", account.name, account.role)?;
+            }
+        }
+    }
+    Ok(())
+}

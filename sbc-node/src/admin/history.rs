@@ -1,0 +1,338 @@
+//! `History`: asks the history of every node, and merges the replies.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::{BoxFuture, join, join_all};
+use sbc_files::story::{self, Finding, RegistrationEnd};
+use sbc_files::time::Utc;
+use sbc_history::{Error, Reader, merge};
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::history_client::HistoryClient;
+use sbc_proto::admin::v1::history_server::History;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::service::service;
+use crate::history;
+use crate::node::Context;
+use crate::store::members::{self, Member};
+
+/// How long a node has to answer.
+const ANSWER_TIME: Duration = Duration::from_secs(2);
+/// How long it reads. Then it answers with what it has found so far.
+const READ_TIME: Duration = Duration::from_millis(1_500);
+/// The largest reply of another node.
+const REPLY_BYTES_MAX: usize = 64 << 20;
+
+/// The questions that this node reads its files for at a time. Further ones are refused.
+static READERS: Semaphore = Semaphore::const_new(32);
+
+service! {
+    History {
+        fn search(pb::SearchCallsRequest) -> pb::SearchCallsReply;
+        fn call(pb::PastCallRequest) -> pb::PastCallReply;
+        fn curves(pb::CurvesRequest) -> pb::CurvesReply;
+        fn trunks(pb::TrunkSumsRequest) -> pb::TrunkSumsReply;
+        fn alarms(pb::AlarmsRequest) -> pb::AlarmsReply;
+        fn registrations(pb::PastEventsRequest) -> pb::RegistrationChangesReply;
+        fn audit(pb::PastEventsRequest) -> pb::AuditReply;
+        fn copy(pb::HistoryCopy) -> pb::HistoryCopyReply;
+    }
+}
+
+/// The ways to answer one kind of question.
+struct Question<Q, R> {
+    request: Q,
+    /// Whether only this node's history is asked for.
+    is_local: bool,
+    read: fn(&Reader, &Q, Instant) -> Result<R, Error>,
+    /// Adds what this node has in memory only.
+    complete: fn(&Context, &Q, &mut R),
+    /// Asks another node for its own history.
+    ask: fn(HistoryClient<Channel>, Q) -> BoxFuture<'static, Result<R, Status>>,
+    merge: fn(&Q, Vec<R>) -> R,
+    coverage: fn(&mut R) -> &mut pb::Coverage,
+}
+
+/// The [`Question`] of a method that has the same name in the reader, the client and `merge`.
+macro_rules! question {
+    ($method:ident, $request:ident) => {
+        Question {
+            is_local: $request.local,
+            request: $request,
+            read: |reader, request, deadline| reader.$method(request, deadline),
+            complete: |_, _, _| {},
+            ask: |mut client, mut request| {
+                request.local = true;
+                Box::pin(async move { Ok(client.$method(request).await?.into_inner()) })
+            },
+            merge: merge::$method,
+            coverage: |reply| reply.coverage.get_or_insert_default(),
+        }
+    };
+}
+
+impl<Q: Clone + Send + Sync + 'static, R: Send + 'static> Question<Q, R> {
+    /// Fails only if the question is wrong, or no node answers it.
+    async fn answer(self, context: &Context) -> Result<R, Status> {
+        if self.is_local {
+            return self.answer_here(context).await;
+        }
+        let others = context.cluster.as_ref().map(|cluster| members::others(&cluster.handle));
+        let others = others.unwrap_or_default();
+        let asked = join_all(others.iter().map(|member| self.ask_member(member)));
+        let (own, answers) = join(self.answer_here(context), asked).await;
+        let mut replies = Vec::new();
+        let mut missing = Vec::new();
+        for (member, answer) in others.into_iter().zip(answers) {
+            match answer {
+                Ok(reply) => replies.push(reply),
+                Err(reason) => missing.push(pb::UnsearchedNode { node: member.name, reason }),
+            }
+        }
+        match own {
+            Ok(reply) => replies.push(reply),
+            Err(status) if replies.is_empty() => return Err(status),
+            Err(status) => {
+                let reason = status.message().to_owned();
+                missing.push(pb::UnsearchedNode { node: context.node().to_string(), reason });
+            }
+        }
+        let mut merged = (self.merge)(&self.request, replies);
+        (self.coverage)(&mut merged).missing.extend(missing);
+        Ok(merged)
+    }
+
+    async fn answer_here(&self, context: &Context) -> Result<R, Status> {
+        let history = kept(context)?;
+        let permit = READERS.try_acquire();
+        let permit = permit.map_err(|_| Status::unavailable("has too many searches at once"))?;
+        let (reader, request, read) = (history.reader(), self.request.clone(), self.read);
+        let reading = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            read(&reader, &request, Instant::now() + READ_TIME)
+        });
+        let mut reply = match timeout(ANSWER_TIME, reading).await {
+            Ok(Ok(Ok(reply))) => reply,
+            Ok(Ok(Err(Error::Request(why)))) => return Err(Status::invalid_argument(why)),
+            Ok(Ok(Err(error))) => return Err(Status::unavailable(error.to_string())),
+            Ok(Err(error)) => return Err(Status::internal(error.to_string())),
+            Err(_) => return Err(Status::unavailable("did not read its history in time")),
+        };
+        (self.complete)(context, &self.request, &mut reply);
+        (self.coverage)(&mut reply).behind_ms = history.behind_ms();
+        Ok(reply)
+    }
+
+    /// The reply of a member, or the reason why there is none.
+    async fn ask_member(&self, member: &Member) -> Result<R, String> {
+        let client =
+            HistoryClient::new(member.channel.clone()?).max_decoding_message_size(REPLY_BYTES_MAX);
+        match timeout(ANSWER_TIME, (self.ask)(client, self.request.clone())).await {
+            Ok(answer) => answer.map_err(|status| members::why_unanswered(&status)),
+            Err(_) => Err("did not answer in time".to_owned()),
+        }
+    }
+}
+
+pub(super) fn kept(context: &Context) -> Result<&history::History, Status> {
+    let history = context.history.as_ref();
+    history.ok_or_else(|| {
+        Status::failed_precondition("keeps no history: its configuration has no [history]")
+    })
+}
+
+pub(super) async fn search(
+    context: Arc<Context>,
+    request: pb::SearchCallsRequest,
+) -> Result<pb::SearchCallsReply, Status> {
+    Question { complete: add_ban, ..question!(search, request) }.answer(&context).await
+}
+
+/// A search by address finds no calls of a banned one, so it names the ban.
+fn add_ban(context: &Context, request: &pb::SearchCallsRequest, reply: &mut pb::SearchCallsReply) {
+    let now = Instant::now();
+    let ban =
+        request.address.parse().ok().and_then(|address| context.border.guard.find(now, address));
+    reply.finding = ban.map(|ban| {
+        let left = ban.until.map(|until| until.saturating_duration_since(now));
+        let Finding { kind, what, advice } = story::banned(
+            &request.address,
+            &ban.net.to_string(),
+            ban.reason.as_str(),
+            &ban.by,
+            left,
+        );
+        pb::Finding { kind: kind.to_owned(), what, advice }
+    });
+}
+
+async fn call(
+    context: Arc<Context>,
+    request: pb::PastCallRequest,
+) -> Result<pb::PastCallReply, Status> {
+    let question = |request: pb::PastCallRequest| Question {
+        complete: add_unstored_ladder,
+        ..question!(call, request)
+    };
+    let mut reply = question(request.clone()).answer(&context).await?;
+    if request.local {
+        return Ok(reply);
+    }
+    // A node that has only a part of the ladder does not know the Call-IDs of the legs.
+    if let Some(summary) = reply.summary.as_ref().filter(|summary| summary.id != request.id) {
+        let request = pb::PastCallRequest { id: summary.id.clone(), ..request };
+        reply = question(request).answer(&context).await?;
+    }
+    explain_offline(context, &mut reply).await;
+    Ok(reply)
+}
+
+fn add_unstored_ladder(
+    context: &Context,
+    request: &pb::PastCallRequest,
+    reply: &mut pb::PastCallReply,
+) {
+    let id = reply.summary.as_ref().map_or(&request.id, |summary| &summary.id);
+    if let (Some(history), Ok(call)) = (&context.history, id.parse()) {
+        let mut unstored = history.unstored_ladder(call);
+        // The ladder may have been stored just now.
+        unstored.retain(|event| !reply.ladder.contains(event));
+        reply.ladder.extend(unstored);
+        reply.ladder.sort_by_key(|event| event.at_ms);
+    }
+}
+
+/// Adds to the finding of a call to a phone that was offline when and why its registration had ended.
+async fn explain_offline(context: Arc<Context>, reply: &mut pb::PastCallReply) {
+    let Some(summary) = reply.summary.as_mut().filter(|call| call.cause == "offline") else {
+        return;
+    };
+    let record: Value = serde_json::from_str(&reply.record).unwrap_or_default();
+    let Some(user) = record["called_user"].as_str() else { return };
+    let request = pb::PastEventsRequest {
+        filter: user.to_owned(),
+        to_ms: summary.started_ms + 1,
+        ..pb::PastEventsRequest::default()
+    };
+    let Ok(past) = registrations(context, request).await else { return };
+    if let Some(last) = past.changes.iter().find(|change| change.aor == user)
+        && let Some(end) = RegistrationEnd::named(&last.change)
+    {
+        let before_ms = summary.started_ms.saturating_sub(last.at_ms);
+        let finding = story::offline(user, end, &last.reason, before_ms);
+        summary.finding = finding.what;
+        summary.advice = finding.advice;
+    }
+}
+
+async fn curves(
+    context: Arc<Context>,
+    request: pb::CurvesRequest,
+) -> Result<pb::CurvesReply, Status> {
+    question!(curves, request).answer(&context).await
+}
+
+async fn trunks(
+    context: Arc<Context>,
+    request: pb::TrunkSumsRequest,
+) -> Result<pb::TrunkSumsReply, Status> {
+    question!(trunks, request).answer(&context).await
+}
+
+async fn alarms(
+    context: Arc<Context>,
+    request: pb::AlarmsRequest,
+) -> Result<pb::AlarmsReply, Status> {
+    Question { complete: add_open_alarms, ..question!(alarms, request) }.answer(&context).await
+}
+
+/// The alarms that last have their present text, and are shown even if history cannot be written.
+fn add_open_alarms(context: &Context, request: &pb::AlarmsRequest, reply: &mut pb::AlarmsReply) {
+    let mut open = context.open_alarms();
+    open.retain(|alarm| request.to_ms == 0 || alarm.began_ms < request.to_ms);
+    let same = |a: &pb::AlarmEntry, b: &pb::AlarmEntry| {
+        (&a.node, &a.id, a.began_ms) == (&b.node, &b.id, b.began_ms)
+    };
+    reply.alarms.retain(|stored| !open.iter().any(|alarm| same(alarm, stored)));
+    reply.alarms.splice(..0, open);
+}
+
+async fn registrations(
+    context: Arc<Context>,
+    request: pb::PastEventsRequest,
+) -> Result<pb::RegistrationChangesReply, Status> {
+    question!(registrations, request).answer(&context).await
+}
+
+async fn audit(
+    context: Arc<Context>,
+    request: pb::PastEventsRequest,
+) -> Result<pb::AuditReply, Status> {
+    question!(audit, request).answer(&context).await
+}
+
+async fn copy(
+    context: Arc<Context>,
+    copy: pb::HistoryCopy,
+) -> Result<pb::HistoryCopyReply, Status> {
+    kept(&context)?.add_copy(copy).await.map_err(Status::failed_precondition)?;
+    Ok(pb::HistoryCopyReply {})
+}
+
+/// The parameters of `GET /v1/history`: the filters of a search, with times as in call records.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
+pub struct Query {
+    from: Option<String>,
+    to: Option<String>,
+    number: String,
+    caller: String,
+    called: String,
+    trunk: String,
+    user: String,
+    address: String,
+    outcome: String,
+    status: u32,
+    cause: String,
+    score_below: f64,
+    limit: u32,
+    page: String,
+}
+
+impl TryFrom<Query> for pb::SearchCallsRequest {
+    type Error = Status;
+
+    fn try_from(query: Query) -> Result<Self, Status> {
+        let time = |text: Option<String>| match text {
+            None => Ok(0),
+            Some(text) => Utc::parse(&text).map(|at| at.0).ok_or_else(|| {
+                Status::invalid_argument(format!(
+                    "{text:?} is not a time such as 2026-12-21T10:00:00.000Z"
+                ))
+            }),
+        };
+        Ok(pb::SearchCallsRequest {
+            local: false,
+            from_ms: time(query.from)?,
+            to_ms: time(query.to)?,
+            number: query.number,
+            caller: query.caller,
+            called: query.called,
+            trunk: query.trunk,
+            user: query.user,
+            address: query.address,
+            outcome: query.outcome,
+            status: query.status,
+            cause: query.cause,
+            score_below: query.score_below,
+            limit: query.limit,
+            page: query.page,
+        })
+    }
+}

@@ -1,0 +1,139 @@
+//! Starts the web console, and gives it what it needs of the node: the way to each member, and the
+//! cluster's table for its sessions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use futures_util::future::BoxFuture;
+use sbc_cluster::Command;
+use sbc_console::{Role, Settings, SingleSignOn, oidc};
+use sbc_files::time::unix_ms;
+use sbc_files::tls;
+use tokio::runtime::Runtime;
+use tonic::transport::Channel;
+
+use crate::admin;
+use crate::config::{ConsoleConfig, OidcConfig};
+use crate::node::Context;
+use crate::store::items::ClusterItems;
+use crate::store::members;
+
+/// The names of the items that are sessions begin with this. The hash of the cookie follows.
+const SESSIONS: &str = "console/session/";
+/// The most sessions in the cluster's table. Further ones live on the node that began them.
+const SESSIONS_MAX: usize = 1_000;
+
+/// Starts the console.
+///
+/// # Errors
+/// When its address cannot be bound, or its certificate cannot be used.
+pub(crate) fn start(
+    context: &Arc<Context>,
+    config: &ConsoleConfig,
+    runtime: &Runtime,
+) -> anyhow::Result<()> {
+    let tls = config.tls.as_ref().map(|(certificate, key)| tls::web_server(certificate, key));
+    let settings = Settings {
+        listen: config.listen,
+        tls: tls.transpose()?,
+        accounts: config.accounts.clone(),
+        url: config.url.clone(),
+        oidc: config.oidc.as_ref().map(single_sign_on),
+    };
+    let host =
+        Host { context: Arc::clone(context), own: admin::server::own_channel(context, runtime)? };
+    let started = runtime.block_on(sbc_console::start(settings, Arc::new(host)));
+    let address = started.with_context(|| format!("console on {}", config.listen))?;
+    let scheme = if config.tls.is_some() { "https" } else { "http" };
+    tracing::info!("console at {scheme}://{address}/");
+    Ok(())
+}
+
+fn single_sign_on(config: &OidcConfig) -> SingleSignOn {
+    let groups = [
+        (&config.view, Role::View),
+        (&config.operate, Role::Operate),
+        (&config.administer, Role::Administer),
+    ];
+    let roles = groups
+        .into_iter()
+        .flat_map(|(groups, role)| groups.iter().map(move |group| (group.clone(), role)));
+    SingleSignOn {
+        provider: oidc::Settings {
+            issuer: config.issuer.clone(),
+            client_id: config.client_id.clone(),
+            client_secret: config.client_secret.as_ref().map(|secret| secret.expose().to_owned()),
+            scopes: config.scopes.clone(),
+            groups_claim: config.groups_claim.clone(),
+            ca: config.ca.clone(),
+        },
+        label: config.label.clone(),
+        roles: roles.collect(),
+    }
+}
+
+/// The node that serves the console.
+struct Host {
+    context: Arc<Context>,
+    /// Leads to its own admin services.
+    own: Channel,
+}
+
+impl Host {
+    fn items(&self) -> Option<&ClusterItems> {
+        self.context.cluster.as_ref().map(|cluster| &cluster.items)
+    }
+}
+
+fn item_name(key: &str) -> Vec<u8> {
+    format!("{SESSIONS}{key}").into_bytes()
+}
+
+impl sbc_console::Cluster for Host {
+    fn nodes(&self) -> Vec<sbc_console::Node> {
+        let name = self.context.node().to_string();
+        let mut nodes =
+            vec![sbc_console::Node { name, local: true, channel: Ok(self.own.clone()) }];
+        if let Some(cluster) = &self.context.cluster {
+            nodes.extend(members::others(&cluster.handle).into_iter().map(|member| {
+                sbc_console::Node { name: member.name, local: false, channel: member.channel }
+            }));
+        }
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        nodes
+    }
+
+    fn session(&self, key: &str) -> Option<String> {
+        let value = self.items()?.get(&item_name(key))?;
+        String::from_utf8(value.to_vec()).ok()
+    }
+
+    fn put_session(
+        &self,
+        key: String,
+        value: String,
+        until_ms: u64,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let items = self.items().cloned();
+        Box::pin(async move {
+            let items = items.ok_or("this node has no cluster")?;
+            let name = item_name(&key);
+            if items.get(&name).is_none() && items.list(SESSIONS.as_bytes()).len() >= SESSIONS_MAX {
+                return Err(format!("the cluster has {SESSIONS_MAX} sessions already"));
+            }
+            let ttl = Duration::from_millis(until_ms.saturating_sub(unix_ms()));
+            let written = items.write(Command::put_item(&name, Some(ttl), value.into())).await;
+            written.map_err(|error| error.to_string())
+        })
+    }
+
+    fn remove_session(&self, key: String) -> BoxFuture<'static, Result<(), String>> {
+        let items = self.items().cloned();
+        Box::pin(async move {
+            let Some(items) = items else { return Ok(()) };
+            let written = items.write(Command::delete_item(&item_name(&key))).await;
+            written.map_err(|error| error.to_string())
+        })
+    }
+}

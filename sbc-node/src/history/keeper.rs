@@ -1,0 +1,338 @@
+//! The thread that writes history. It reads new call records, decides which ladders are kept, and does
+//! the jobs of the other threads.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use sbc_core::call_id::CallId;
+use sbc_edge::telemetry::tap::{Observed, Share};
+use sbc_files::story;
+use sbc_files::time::{Utc, unix_ms};
+use sbc_history::{Outcome, Settings, Writer};
+use sbc_policy::accounting::Follower;
+use sbc_proto::admin::v1 as pb;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::ladders::{self, Rung};
+use super::{JOBS_MAX, Job, OBSERVED_MAX, Shared, events, lock};
+
+/// How often the thread looks for records and messages while it keeps up.
+const TURN: Duration = Duration::from_millis(200);
+/// How long it leaves the call records alone after a failure.
+const RETRY: Duration = Duration::from_secs(2);
+const MAINTAIN_EVERY: Duration = Duration::from_secs(10);
+/// The most ladders of one write.
+const LADDERS_MAX: usize = 200;
+/// Ladders are due at this time when the node stops.
+const END_OF_TIME_MS: u64 = u64::MAX / 2;
+
+pub(super) struct Keeper {
+    shared: Arc<Shared>,
+    records: PathBuf,
+    observed: Receiver<Observed>,
+    /// `None` while the directory cannot be opened.
+    files: Option<Files>,
+    /// Why the call records are not being stored, and when that is tried again.
+    failure: Option<(String, Instant)>,
+    maintained: Option<Instant>,
+}
+
+/// The files of history, and the place in the call records that they have reached.
+struct Files {
+    writer: Writer,
+    follower: Follower,
+}
+
+/// The part of a call record that names its call.
+#[derive(Deserialize)]
+struct Named<'a> {
+    call: &'a str,
+}
+
+impl Keeper {
+    pub(super) fn new(shared: Arc<Shared>, records: &Path, observed: Receiver<Observed>) -> Keeper {
+        let records = records.to_owned();
+        Keeper { shared, records, observed, files: None, failure: None, maintained: None }
+    }
+
+    /// Runs until no [`History`](super::History) is left.
+    pub(super) fn run(mut self, jobs: &Receiver<Job>) {
+        loop {
+            let pause = if self.turn() { Duration::ZERO } else { TURN };
+            match jobs.recv_timeout(pause) {
+                Ok(first) => {
+                    let waiting = std::iter::once(first).chain(jobs.try_iter().take(JOBS_MAX));
+                    waiting.for_each(|job| self.work(job));
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    }
+
+    /// Does a bounded piece of each duty. Returns whether more is waiting.
+    fn turn(&mut self) -> bool {
+        let records = self.store_records_unless_failing();
+        // The messages of a call were queued before its record was written, so they are all here now.
+        self.take_observed();
+        self.end_calls(&records);
+        let more_ladders = self.store_ladders(unix_ms());
+        self.maintain();
+        more_ladders || !records.is_empty()
+    }
+
+    fn store_records_unless_failing(&mut self) -> Vec<String> {
+        if self.failure.as_ref().is_some_and(|(_, retry)| Instant::now() < *retry) {
+            return Vec::new();
+        }
+        match self.store_records() {
+            Ok(records) => {
+                if self.failure.take().is_some() {
+                    tracing::info!("history stores calls again");
+                    self.maintained = None;
+                }
+                records
+            }
+            Err(error) => {
+                self.shared.errors.fetch_add(1, Ordering::Relaxed);
+                if self.failure.is_none() {
+                    tracing::error!(%error, "history cannot store calls");
+                    self.maintained = None;
+                }
+                self.failure =
+                    Some((format!("calls are not stored: {error}"), Instant::now() + RETRY));
+                Vec::new()
+            }
+        }
+    }
+
+    /// Stores the next batch of call records, and returns it.
+    fn store_records(&mut self) -> anyhow::Result<Vec<String>> {
+        let now_ms = unix_ms();
+        let files = match self.files.take() {
+            Some(files) => files,
+            None => self.open(now_ms)?,
+        };
+        let Files { writer, follower } = self.files.insert(files);
+        let batch = follower.next_batch()?;
+        if std::mem::take(&mut follower.lost_files) > 0 {
+            self.shared.errors.fetch_add(1, Ordering::Relaxed);
+            tracing::warn!("a file of call records was removed before history had read it");
+        }
+        let Some(batch) = batch else {
+            self.shared.complete_until_ms.store(now_ms, Ordering::Relaxed);
+            return Ok(Vec::new());
+        };
+        writer.add_records(now_ms, &batch.records, &follower.position_after_batch()?)?;
+        follower.done()?;
+        self.shared.calls.fetch_add(batch.records.len() as u64, Ordering::Relaxed);
+        let last = batch.records.last().and_then(|line| serde_json::from_str(line).ok());
+        if let Some(ended_ms) = last.as_ref().and_then(ended_ms) {
+            self.shared.complete_until_ms.store(ended_ms, Ordering::Relaxed);
+        }
+        Ok(batch.records)
+    }
+
+    fn open(&self, now_ms: u64) -> anyhow::Result<Files> {
+        let config = &self.shared.config;
+        let settings = Settings {
+            directory: config.directory.clone(),
+            node: self.shared.node.clone(),
+            days: config.days,
+            max_bytes: config.max_bytes,
+            rate: config.rate,
+            copies: config.copies > 1,
+        };
+        let mut writer = Writer::open(settings, now_ms)?;
+        writer.end_open_alarms(now_ms)?;
+        *lock(&self.shared.reader) = writer.reader();
+        let follower = Follower::resume(&self.records, writer.position());
+        Ok(Files { writer, follower })
+    }
+
+    fn take_observed(&mut self) {
+        let now_ms = unix_ms();
+        let node = &self.shared.node;
+        let mut registrations = Vec::new();
+        for observed in self.observed.try_iter().take(OBSERVED_MAX) {
+            match observed {
+                Observed::Message(trace) => {
+                    lock(&self.shared.own).push(now_ms, trace.call, Rung::message(trace));
+                }
+                Observed::Digit { at_ms, call, side } => {
+                    let note =
+                        events::note(at_ms, call, Some(side), "A key was pressed".to_owned());
+                    lock(&self.shared.own).push(now_ms, call, Rung::Event(Box::new(note)));
+                }
+                Observed::Registration { at_ms, changed } => {
+                    registrations.push(events::registration(at_ms, node, &changed));
+                }
+                Observed::RegistrationRefused { at_ms, refused } => {
+                    registrations.push(events::refused_registration(at_ms, node, &refused));
+                }
+            }
+        }
+        if !registrations.is_empty() {
+            self.add(&pb::HistoryCopy { registrations, ..pb::HistoryCopy::default() });
+        }
+    }
+
+    /// Decides for each of these records whether the ladder of its call is kept.
+    fn end_calls(&self, records: &[String]) {
+        let Some(share) = self.shared.config.ladders else { return };
+        let now_ms = unix_ms();
+        for line in records {
+            let Ok(record) = serde_json::from_str::<Value>(line) else { continue };
+            let Some(call) = record["call"].as_str().and_then(|id| id.parse().ok()) else {
+                continue;
+            };
+            let is_kept = is_kept(call, &record, share);
+            let mut own = lock(&self.shared.own);
+            if !is_kept {
+                own.close(now_ms, call);
+                continue;
+            }
+            if own.is_in_progress(call) && record["answered"].is_string() {
+                for note in events::media_notes(ended_ms(&record).unwrap_or(now_ms), call, &record)
+                {
+                    own.push(now_ms, call, Rung::Event(Box::new(note)));
+                }
+            }
+            own.end(now_ms, call);
+        }
+    }
+
+    /// Stores some of the ladders that are due at `due_ms`. Returns whether there may be more.
+    fn store_ladders(&mut self, due_ms: u64) -> bool {
+        let shared = Arc::clone(&self.shared);
+        let mut more = false;
+        for table in [&shared.own, &shared.held] {
+            let due = lock(table).due(due_ms, LADDERS_MAX);
+            if !due.is_empty() {
+                let ladders = due.iter().map(ladders::stored).collect();
+                if self.add(&pb::HistoryCopy { ladders, ..pb::HistoryCopy::default() }) {
+                    shared.ladders.fetch_add(due.len() as u64, Ordering::Relaxed);
+                }
+            }
+            let now_ms = unix_ms();
+            let mut table = lock(table);
+            due.iter().for_each(|(call, _)| table.close(now_ms, *call));
+            table.forget_closed(now_ms);
+            more |= due.len() == LADDERS_MAX;
+        }
+        more
+    }
+
+    /// Removes old days, and says what is wrong with the files.
+    fn maintain(&mut self) {
+        if self.maintained.is_some_and(|at| at.elapsed() < MAINTAIN_EVERY) {
+            return;
+        }
+        self.maintained = Some(Instant::now());
+        let mut problems: Vec<String> = self.failure.iter().map(|(why, _)| why.clone()).collect();
+        if let Some(Files { writer, .. }) = &mut self.files {
+            let now_ms = unix_ms();
+            if let Err(error) = writer.maintain(now_ms) {
+                self.shared.errors.fetch_add(1, Ordering::Relaxed);
+                problems.push(format!("old days are not removed: {error}"));
+            }
+            problems.extend(writer.problems(now_ms));
+            self.shared.bytes.store(writer.bytes(), Ordering::Relaxed);
+        }
+        *lock(&self.shared.problems) = problems;
+    }
+
+    /// Whoever asked may have stopped waiting, so no reply is sure to arrive.
+    fn work(&mut self, job: Job) {
+        match job {
+            Job::Add(entries) => _ = self.add(&entries),
+            Job::AddCopy(copy, reply) => {
+                self.release_held(&copy);
+                drop(reply.send(self.write(|writer| writer.add_copy(unix_ms(), &copy))));
+            }
+            Job::Outgoing(holders, reply) => {
+                drop(reply.send(self.write(|writer| writer.outgoing(&holders))))
+            }
+            Job::Confirm(receipt, reply) => {
+                drop(reply.send(self.write(|writer| writer.confirm(receipt))))
+            }
+            Job::Flush(reply) => {
+                while !reply.is_closed() && (self.turn() || self.store_ladders(END_OF_TIME_MS)) {}
+                drop(reply.send(Ok(())));
+            }
+        }
+    }
+
+    /// Drops the ladders held for calls that their own node has ended: it has stored them if need be.
+    fn release_held(&self, copy: &pb::HistoryCopy) {
+        let named =
+            copy.records.iter().filter_map(|line| serde_json::from_str::<Named<'_>>(line).ok());
+        let now_ms = unix_ms();
+        for call in named.filter_map(|named| named.call.parse().ok()) {
+            let mut held = lock(&self.shared.held);
+            if held.is_in_progress(call) {
+                held.close(now_ms, call);
+            }
+        }
+    }
+
+    /// Stores entries of this node; false if they are lost.
+    fn add(&mut self, entries: &pb::HistoryCopy) -> bool {
+        self.write(|writer| writer.add(unix_ms(), entries)).is_ok()
+    }
+
+    fn write<T, E: Display>(
+        &mut self,
+        write: impl FnOnce(&mut Writer) -> Result<T, E>,
+    ) -> Result<T, String> {
+        let result = match &mut self.files {
+            Some(files) => write(&mut files.writer).map_err(|error| error.to_string()),
+            None => Err("its history cannot be opened".to_owned()),
+        };
+        if let Err(error) = &result {
+            self.shared.errors.fetch_add(1, Ordering::Relaxed);
+            tracing::debug!(%error, "history is not written");
+        }
+        result
+    }
+}
+
+fn ended_ms(record: &Value) -> Option<u64> {
+    Utc::parse(record["ended"].as_str()?).map(|at| at.0)
+}
+
+/// Whether somebody is likely to ask for the messages of this call.
+fn is_kept(call: CallId, record: &Value, share: Share) -> bool {
+    share.holds(call)
+        || Outcome::of(record) == Outcome::Failed
+        || record["takeovers"].as_array().is_some_and(|times| !times.is_empty())
+        || story::finding(record).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn ladders_of_failed_bad_and_moved_calls_are_kept_and_a_share_of_the_others() {
+        let good = json!({
+            "answered": "2026-12-21T10:00:05.000Z", "status": 200, "ended_by": "caller",
+            "media": [{ "a": { "packets": 9 }, "b": { "packets": 9 } }],
+        });
+        let kept = |record: &Value, share| is_kept(CallId(7), record, Share::of(share));
+        assert!(!kept(&good, 0.0) && kept(&good, 1.0));
+        let mut one_way = good.clone();
+        one_way["media"][0]["b"]["packets"] = 0.into();
+        let mut moved = good;
+        moved["takeovers"] = json!(["2026-12-21T10:00:09.000Z"]);
+        let refused = json!({ "status": 400, "ended_by": "sbc", "cause": "refused" });
+        assert!(kept(&one_way, 0.0) && kept(&moved, 0.0) && kept(&refused, 0.0));
+    }
+}
