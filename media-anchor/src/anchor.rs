@@ -14,18 +14,20 @@ use crate::address::{Addresses, TooManyAddresses};
 use crate::config::Config;
 use crate::dormant::Dormant;
 use crate::driver::Driver;
-use crate::engine::Engine;
+use crate::engine::{Engine, Insight};
 use crate::events::EventSink;
 use crate::handle::Handle;
 use crate::links::Links;
 use crate::offload::Offload;
 use crate::ports::PortCounts;
+use crate::record::{self, Notify, Recorders};
 use crate::relay::{Mailbox, Message, Relay, ThreadTotals};
 use crate::services::{ServiceTotals, Services};
 use crate::shared::{Dormants, Shared};
 use crate::standby::Standby;
 use crate::stats::DropReason;
 use crate::steer::{SteeredSockets, Steering};
+use crate::workers::{self, Queues};
 
 /// Why the anchor did not start.
 #[derive(Debug, thiserror::Error)]
@@ -69,11 +71,15 @@ impl Totals {
     }
 }
 
-/// The running anchor. Dropping it stops its threads and closes every media socket.
+/// The running anchor. Dropping it stops its threads, closes every media socket and finishes
+/// every recording.
 pub struct MediaAnchor {
     shared: Arc<Shared>,
     totals: Vec<Arc<ThreadTotals>>,
     threads: Vec<JoinHandle<()>>,
+    recorders: Arc<Recorders>,
+    /// The threads of recordings, which end after the others.
+    recording_threads: Vec<JoinHandle<()>>,
     kernel: Option<&'static str>,
     standby: Option<Standby>,
     own_sockets: Option<String>,
@@ -81,7 +87,8 @@ pub struct MediaAnchor {
 }
 
 impl MediaAnchor {
-    /// Starts `config.relay_threads` relay threads, and the kernel driver if there is an `offload`.
+    /// Starts the relay threads, the workers, the writers of recordings, and the kernel driver if
+    /// there is an `offload`.
     pub fn start(
         config: Config,
         offload: Option<Box<dyn Offload>>,
@@ -115,25 +122,33 @@ impl MediaAnchor {
             relays: relays.clone(),
         });
         let (standby, standby_calls) = Standby::new(addresses.clone(), config.offload);
+        let copies = offload.as_ref().and_then(|offload| offload.copies());
+        let insight = if copies.is_some() { Insight::Packets } else { Insight::Counts };
         let mut anchor = MediaAnchor {
             shared,
             totals: Vec::new(),
             threads: Vec::new(),
+            recorders: Arc::new(Recorders::new(config.workers, copies)),
+            recording_threads: Vec::new(),
             kernel,
             standby: kernel.map(|_| standby),
             own_sockets,
             fingerprint: identity.fingerprint(),
         };
+        anchor.start_recorders()?;
+        let queues = anchor.start_workers()?;
         let mut sockets = sockets.into_iter().flatten();
         for (index, mailbox) in relays.iter().enumerate() {
             let totals = Arc::new(ThreadTotals::default());
             anchor.totals.push(totals.clone());
             let engine =
                 Engine::new(addresses.clone(), config.learning, config.offload, kernel.is_some())
-                    .with_identity(identity.clone());
+                    .with_identity(identity.clone())
+                    .with_services(services.clone(), insight);
             let driver = kernel.map(|_| changes.clone());
             let (mailbox, steered) = (mailbox.clone(), sockets.next());
-            let relay = Relay::new(engine, mailbox, totals, driver, config.coalesce, steered)?;
+            let relay = Relay::new(engine, mailbox, totals, driver, config.coalesce, steered)?
+                .with_helpers(queues.for_relay(index), anchor.recorders.clone());
             anchor.spawn(format!("media-{index}"), move || relay.run())?;
         }
         drop(changes);
@@ -148,6 +163,35 @@ impl MediaAnchor {
             anchor.spawn("media-kernel".to_owned(), move || driver.run())?;
         }
         Ok(anchor)
+    }
+
+    fn start_workers(&mut self) -> Result<Queues, StartError> {
+        let (queues, workers) = workers::workers(&self.shared.services);
+        for (index, worker) in workers.into_iter().enumerate() {
+            let relays = self.shared.relays.clone();
+            let hand_back = move |relay: usize, results| relays[relay].post(Message::Done(results));
+            self.spawn(format!("media-codec-{index}"), move || worker.run(hand_back))?;
+        }
+        Ok(queues)
+    }
+
+    fn start_recorders(&mut self) -> Result<(), StartError> {
+        let shared = self.shared.clone();
+        let notify: Notify = Arc::new(move |session, shard, event| {
+            if let Some(relay) = shared.relay(session) {
+                relay.post(Message::Event { shard, event });
+            }
+        });
+        let services = self.shared.services.clone();
+        for (name, run) in self.recorders.threads(&services, &notify) {
+            self.recording_threads.push(std::thread::Builder::new().name(name).spawn(run)?);
+        }
+        if let Some(directory) = services.directory() {
+            // The search of a large directory must delay neither the start nor the end.
+            let recover = move || record::recover(&directory, &services);
+            std::thread::Builder::new().name("media-recover".to_owned()).spawn(recover)?;
+        }
+        Ok(())
     }
 
     /// The handle of one signalling shard. Events of its sessions go to `sink`. Create one per
@@ -257,10 +301,16 @@ impl Drop for MediaAnchor {
         for relay in &self.shared.relays {
             relay.post(Message::Stop);
         }
-        for thread in self.threads.drain(..) {
-            if thread.join().is_err() {
-                tracing::error!("a media thread had panicked");
-            }
+        join(&mut self.threads);
+        self.recorders.stop();
+        join(&mut self.recording_threads);
+    }
+}
+
+fn join(threads: &mut Vec<JoinHandle<()>>) {
+    for thread in threads.drain(..) {
+        if thread.join().is_err() {
+            tracing::error!("a media thread had panicked");
         }
     }
 }

@@ -7,10 +7,11 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use media_types::Side;
+use media_types::{Interval, Side};
 
 use crate::ids::Component;
 use crate::offload::{FlowCounters, Path, Stay};
+use crate::quality::{Meter, Reading};
 use crate::stats::{DropReason, SideStats, StreamStats};
 
 /// Shared counters of one stream.
@@ -36,6 +37,7 @@ pub(crate) struct SideCell {
     paths: [AtomicU8; 2],
     /// Written when an endpoint is latched, not for each packet.
     latched: Mutex<Option<SocketAddr>>,
+    pub(crate) meter: Meter,
 }
 
 fn add64(cell: &AtomicU64, n: u64) {
@@ -103,6 +105,19 @@ impl SideCell {
         self.ssrc.store(ssrc, Relaxed);
     }
 
+    pub(crate) fn ssrc(&self) -> u32 {
+        self.ssrc.load(Relaxed)
+    }
+
+    /// Ends the interval of the side's audio, unless it has too few packets.
+    pub(crate) fn finish_interval(&self, unix_ms: u64) -> Option<Interval> {
+        self.meter.finish(self.reading(), unix_ms)
+    }
+
+    fn reading(&self) -> Reading {
+        Reading { lost: self.lost.load(Relaxed), jitter_us: self.jitter_us.load(Relaxed) }
+    }
+
     /// Sets the total that the kernel relayed, over all installations of the flow.
     pub(crate) fn kernel(&self, component: Component, total: FlowCounters) {
         match component {
@@ -148,7 +163,7 @@ impl SideCell {
             ssrc: self.ssrc.load(Relaxed),
             latched: *self.lock_latched(),
             kernel_packets,
-            quality: None,
+            quality: self.meter.quality(self.reading()),
         }
     }
 }
@@ -211,7 +226,10 @@ mod tests {
         side.media(172);
         side.unsent(Component::Rtp, 172);
         side.rtcp();
-        side.kernel(Component::Rtp, FlowCounters { packets: 10, bytes: 1720 });
+        side.kernel(
+            Component::Rtp,
+            FlowCounters { packets: 10, bytes: 1720, ..FlowCounters::default() },
+        );
         side.set_path(Component::Rtp, Path::Kernel);
         let stats = cell.stats();
         assert_eq!((stats.b.packets, stats.b.bytes, stats.b.kernel_packets), (11, 1892, 10));

@@ -2,16 +2,22 @@
 //!
 //! `sbc-node` converts its configuration file into these types.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use media_crypto::dtls;
+pub use media_dsp::Sound;
 use media_types::{InterfaceId, StreamKind};
 
 /// Maximum number of streams (`m=` lines) in a session.
 pub const MAX_STREAMS: usize = 8;
+
+/// The sounds that endpoints may hear, by name.
+pub type Sounds = BTreeMap<Arc<str>, Sound>;
 
 /// One media address of an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,6 +155,7 @@ pub struct Config {
     pub identity: Option<dtls::Identity>,
     /// Seeds the order of ports; must be random outside tests.
     pub seed: u64,
+    pub sounds: Sounds,
     /// The directory of recordings. Without it no file is written.
     pub recordings: Option<PathBuf>,
     /// With this many converted sessions, [`crate::Handle::can_convert`] is false.
@@ -175,6 +182,7 @@ impl Config {
             steer: true,
             identity: None,
             seed: 0,
+            sounds: Sounds::new(),
             recordings: None,
             transcode_max: 50_000,
             workers: 1,

@@ -14,15 +14,18 @@
 //! driver.rs      the thread that talks to the kernel
 //! standby.rs     kernel flows for the calls of other nodes
 //! relay/         the relay thread: epoll, sockets, clock
-//! engine/        the sessions of a relay thread, sans-IO: latching, verdicts, flows, silence
+//! workers.rs     the threads that run codecs
+//! engine/        the sessions of a relay thread, sans-IO: latching, verdicts, flows, processing
+//! record/        the threads that write recordings
+//! services.rs    sounds, limits and counters of processing, for all threads
 //! address.rs     the addresses on which media ports are opened, with their pools (ports.rs)
 //! links.rs       sessions that are joined inside this node
 //! steer/         one socket per relay thread for all media ports, if the kernel allows it
 //! kernel/        kernel relays (nftables, TC eBPF); bans
-//! events, stats, cells   what the anchor reports and counts
+//! events, stats, cells, quality   what the anchor reports, counts and scores
 //! offload.rs     the interface to the kernel relay: flows and the Offload trait
 //! port_socket.rs the sockets of ports that are not steered
-//! config, ids            settings, identifiers
+//! config, ids, clock     settings, identifiers, Unix time
 //! ```
 //!
 //! Entry points: `MediaAnchor::start`, then one `Handle` per signalling shard.
@@ -30,6 +33,7 @@
 mod address;
 mod anchor;
 mod cells;
+mod clock;
 pub mod config;
 mod dormant;
 mod driver;
@@ -45,6 +49,8 @@ mod policy;
 mod port_pair;
 mod port_socket;
 mod ports;
+mod quality;
+mod record;
 mod relay;
 mod rfc3550;
 mod rtp;
@@ -54,6 +60,7 @@ mod shared;
 mod standby;
 mod stats;
 mod steer;
+mod workers;
 
 /// Entry points for fuzzing. The product does not use them.
 pub mod fuzz {

@@ -10,6 +10,8 @@
 //! ```
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
 
 use media_types::{InterfaceId, Side, StreamKind};
 
@@ -64,6 +66,27 @@ pub struct Flow {
     pub egress: InterfaceId,
     /// DSCP of the relayed packet (0..=63); `None` stands for 0.
     pub dscp: Option<u8>,
+    /// The flow is recorded: its RTP packets are copied under this number, which is not 0. Set only
+    /// for a kernel relay that has [`Offload::copies`].
+    pub tap: Option<u32>,
+}
+
+/// An RTP packet of a recorded flow.
+#[derive(Clone, Copy, Debug)]
+pub struct Copied<'a> {
+    /// See [`Flow::tap`].
+    pub tap: u32,
+    /// The time of its arrival.
+    pub at: Instant,
+    /// The kernel had no room for the packet before it.
+    pub follows_gap: bool,
+    pub packet: &'a [u8],
+}
+
+/// The packets that a kernel relay has copied.
+pub trait Copies: Send + Sync {
+    /// Passes the waiting packets to `each`, oldest first.
+    fn drain(&self, each: &mut dyn FnMut(Copied<'_>));
 }
 
 /// A change that the relay requests. The changes of a batch are applied in order and, where the
@@ -81,6 +104,11 @@ pub struct FlowCounters {
     pub packets: u64,
     /// UDP payload bytes, without IP and UDP headers.
     pub bytes: u64,
+    /// Gaps in the sequence numbers of audio. 0 unless the relay has [`Offload::copies`], like the
+    /// jitter.
+    pub lost: u64,
+    /// The jitter now, if the clock is 8 kHz for static payload types and 48 kHz for dynamic ones.
+    pub jitter_us: u32,
 }
 
 /// Why a flow is relayed in userspace.
@@ -199,6 +227,12 @@ impl FlowOutcome {
 pub trait Offload: Send {
     /// The name shown in the status: `nftables` or `ebpf`.
     fn name(&self) -> &'static str;
+
+    /// The copies of recorded flows, if the relay can look into packets. It then measures the loss
+    /// and jitter of audio, too.
+    fn copies(&self) -> Option<Arc<dyn Copies>> {
+        None
+    }
 
     /// Applies `changes` and appends one outcome for each, in order.
     fn apply(&mut self, changes: &[FlowChange], outcomes: &mut Vec<FlowOutcome>);

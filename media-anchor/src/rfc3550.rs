@@ -1,6 +1,7 @@
 //! Loss and jitter of RTP sources, computed as in RFC 3550 §A.1, §A.3 and §A.8.
 //!
-//! While the kernel relays the packets, both values come from the reports of the far receiver.
+//! While the kernel relays the packets, both values come from the kernel or from the reports of the
+//! far receiver.
 //!
 //! The code only computes on header fields and arrival times. Signalling does not pass the clock
 //! rate of dynamic payload types on, so it is estimated over the first second.
@@ -25,6 +26,8 @@ const RATES_HZ: [u32; 6] = [8_000, 16_000, 24_000, 32_000, 48_000, 90_000];
 pub(crate) struct Reception {
     current: Option<Source>,
     lost_before: u64,
+    /// The gaps that the kernel has counted.
+    lost_in_kernel: u64,
     away: Option<Away>,
 }
 
@@ -34,6 +37,8 @@ struct Away {
     ssrc: u32,
     rate_hz: Option<u32>,
     jitter_us: u32,
+    /// The far receiver has reported on it.
+    reported: bool,
 }
 
 /// The `source` structure of RFC 3550 §A.1.
@@ -52,6 +57,10 @@ struct Source {
     last: (Instant, u32),
     /// Jitter in timestamp units times 16, the integer form of §A.8.
     jitter_q4: u32,
+    /// The difference between the timestamps of the last two packets in a row; 0 if unknown.
+    step: u32,
+    /// The timestamp of the last packet was more than a second away from its arrival.
+    jumped: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,24 +71,26 @@ enum Clock {
 }
 
 impl Reception {
-    /// Counts one packet.
-    pub(crate) fn packet(&mut self, now: Instant, header: &RtpHeader) {
+    /// Counts one packet. Returns true if the clock of its source has jumped.
+    pub(crate) fn packet(&mut self, now: Instant, header: &RtpHeader) -> bool {
         match &mut self.current {
             Some(source) if source.ssrc == header.ssrc => {
                 if let Some(lost) = source.packet(now, header) {
                     self.lost_before += lost;
                 }
+                std::mem::take(&mut source.jumped)
             }
             other => {
                 self.lost_before += other.as_ref().map_or(0, Source::lost);
                 *other = Some(Source::new(now, header));
+                false
             }
         }
     }
 
     /// Packets expected minus packets received over all sources, at least 0 for each (§A.3).
     pub(crate) fn lost(&self) -> u64 {
-        self.lost_before + self.current.as_ref().map_or(0, Source::lost)
+        self.lost_before + self.lost_in_kernel + self.current.as_ref().map_or(0, Source::lost)
     }
 
     /// Interarrival jitter of the current source in microseconds (§A.8). 0 while the clock rate is
@@ -92,15 +103,40 @@ impl Reception {
     /// Forgets sequence numbers and timing, because the kernel takes over or returns the packets.
     /// Keeps the losses.
     pub(crate) fn interrupt(&mut self) {
-        self.lost_before = self.lost();
         if let Some(source) = self.current.take() {
+            self.lost_before += source.lost();
             let rate_hz = match source.clock {
                 Clock::Known(rate) => Some(rate),
                 Clock::Estimating(..) => None,
             };
             let jitter_us = source.jitter_us();
-            self.away = Some(Away { ssrc: source.ssrc, rate_hz, jitter_us });
+            self.away = Some(Away { ssrc: source.ssrc, rate_hz, jitter_us, reported: false });
         }
+    }
+
+    /// The time between two packets of the current source. `clock_hz` is that of its codec.
+    pub(crate) fn packet_time(&self, clock_hz: Option<u32>) -> Option<Duration> {
+        let source = self.current.as_ref()?;
+        let rate = match source.clock {
+            Clock::Known(rate) => rate,
+            Clock::Estimating(..) => clock_hz?,
+        };
+        let us = u64::from(source.step) * 1_000_000 / u64::from(rate.max(1));
+        (us > 0).then(|| Duration::from_micros(us))
+    }
+
+    /// Takes what the kernel has measured: its losses over all installations, and the jitter.
+    pub(crate) fn kernel(&mut self, lost: u64, jitter_us: Option<u32>) {
+        self.lost_in_kernel = lost;
+        // After a takeover, userspace may have seen no source.
+        let unseen = Away { ssrc: 0, rate_hz: None, jitter_us: 0, reported: false };
+        let away = self.away.get_or_insert(unseen);
+        away.jitter_us = jitter_us.unwrap_or(away.jitter_us);
+    }
+
+    /// Whether the far receiver reports on the source that the kernel relays.
+    pub(crate) fn is_reported(&self) -> bool {
+        self.away.is_some_and(|away| away.reported)
     }
 
     /// Takes loss and jitter from a report of the far receiver, which includes losses before and
@@ -112,6 +148,7 @@ impl Reception {
         if self.current.is_some() {
             return false;
         }
+        away.reported = true;
         self.lost_before = self.lost_before.max(u64::from(report.lost));
         if let Some(rate) = away.rate_hz.filter(|rate| *rate > 0) {
             let us = u64::from(report.jitter) * 1_000_000 / u64::from(rate);
@@ -135,6 +172,8 @@ impl Source {
             payload_type: header.payload_type,
             last: (now, header.timestamp),
             jitter_q4: 0,
+            step: 0,
+            jumped: false,
         }
     }
 
@@ -156,6 +195,9 @@ impl Source {
             return None;
         }
         self.received += 1;
+        if delta == 1 && header.payload_type == self.payload_type {
+            self.step = header.timestamp.wrapping_sub(self.last.1);
+        }
         self.arrival(now, header);
         None
     }
@@ -184,7 +226,8 @@ impl Source {
         let d = u32::try_from((elapsed - stamped).unsigned_abs().min(u64::from(rate) * 60))
             .unwrap_or(u32::MAX);
         // A jump of more than a second is a gap (silence, hold), not jitter.
-        if d < rate {
+        self.jumped = d >= rate;
+        if !self.jumped {
             self.jitter_q4 = self.jitter_q4 + d - ((self.jitter_q4 + 8) >> 4);
         }
     }

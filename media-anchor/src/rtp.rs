@@ -1,7 +1,20 @@
 //! Parses the RTP and RTCP headers that the relay needs (RFC 3550 §5.1, §6.4, RFC 5761 §4, RFC
 //! 7983).
 //!
-//! Nothing here reads payloads or changes packets.
+//! It also writes the headers of packets that the relay makes or changes. Nothing here reads
+//! payloads.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use media_crypto::srtp::GROWTH_MAX;
+use media_dsp::Header;
+use media_types::{AudioCodec, AudioFormat};
+
+const FIXED_HEADER: usize = 12;
+const SENDER_REPORT: u8 = 200;
+const RECEIVER_REPORT: u8 = 201;
+const BLOCK: usize = 24;
 
 /// The fields of the fixed RTP header that statistics and latching need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +43,51 @@ fn header_len(data: &[u8]) -> Option<usize> {
     Some(len + 4 + usize::from(u16::from_be_bytes([*hi, *lo])) * 4)
 }
 
+/// The header of an RTP packet, and its payload without padding.
+pub(crate) fn split(packet: &[u8]) -> Option<(Header, &[u8])> {
+    let Packet::Rtp(RtpHeader { payload_type, sequence, timestamp, ssrc }) = classify(packet)
+    else {
+        return None;
+    };
+    let [flags, kind] = packet.first_chunk()?;
+    let padding = if flags & 0x20 == 0 { 0 } else { usize::from(*packet.last()?) };
+    let payload = packet.get(header_len(packet)?..packet.len().checked_sub(padding)?)?;
+    Some((Header { marker: kind & 0x80 != 0, payload_type, sequence, timestamp, ssrc }, payload))
+}
+
+/// A new RTP packet, with room for its encryption.
+pub(crate) fn build(header: Header, payload: &[u8]) -> Vec<u8> {
+    let mut packet = Vec::with_capacity(FIXED_HEADER + payload.len() + GROWTH_MAX);
+    packet.resize(FIXED_HEADER, 0x80);
+    set_header(&mut packet, header);
+    packet.extend_from_slice(payload);
+    packet
+}
+
+/// A copy of a packet, with room for its encryption.
+pub(crate) fn copy(packet: &[u8]) -> Vec<u8> {
+    let mut copy = Vec::with_capacity(packet.len() + GROWTH_MAX);
+    copy.extend_from_slice(packet);
+    copy
+}
+
+/// Overwrites the fields of a packet's fixed header.
+pub(crate) fn set_header(packet: &mut [u8], header: Header) {
+    if let Some(fixed) = packet.first_chunk_mut::<FIXED_HEADER>() {
+        fixed[1] = u8::from(header.marker) << 7 | header.payload_type & 0x7f;
+        fixed[2..4].copy_from_slice(&header.sequence.to_be_bytes());
+        fixed[4..8].copy_from_slice(&header.timestamp.to_be_bytes());
+        fixed[8..].copy_from_slice(&header.ssrc.to_be_bytes());
+    }
+}
+
+/// The codec of a payload type: one of `formats`, or a static one (RFC 3551 §6).
+pub(crate) fn codec_of(formats: &[AudioFormat], payload_type: u8) -> Option<AudioCodec> {
+    let agreed = formats.iter().find(|format| format.payload_type == payload_type);
+    let is_static = |codec: &AudioCodec| codec.static_payload_type() == Some(payload_type);
+    agreed.map(|format| format.codec).or_else(|| AudioCodec::ALL.into_iter().find(is_static))
+}
+
 /// The type of a datagram on a media port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Packet {
@@ -50,36 +108,88 @@ pub(crate) struct Report {
     pub(crate) jitter: u32,
 }
 
-/// The report blocks in all sender and receiver reports of a compound RTCP packet. Encrypted
-/// packets (RFC 3711) give random blocks: the caller must compare the SSRC.
+/// A receiver's answer to a sender report (RFC 3550 §6.4.1, LSR and DLSR).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Echo {
+    /// See [`sender_stamp`].
+    pub(crate) stamp: u32,
+    /// How long the receiver had the report before it answered.
+    pub(crate) delay: Duration,
+}
+
+/// The part of a compound RTCP packet that begins at `at`: its type, where its report blocks lie,
+/// and its end.
+fn part(data: &[u8], at: usize) -> Option<(u8, Range<usize>, usize)> {
+    let fixed = data.get(at..)?.first_chunk::<4>()?;
+    let end = at + (usize::from(u16::from_be_bytes([fixed[2], fixed[3]])) + 1) * 4;
+    let first = match fixed[1] {
+        SENDER_REPORT => at + 28,
+        RECEIVER_REPORT => at + 8,
+        _ => end,
+    };
+    let blocks = first..end.min(first + usize::from(fixed[0] & 0x1f) * BLOCK);
+    (end <= data.len()).then_some((fixed[1], blocks, end))
+}
+
+/// The report blocks in all sender and receiver reports of a compound RTCP packet.
+fn blocks(data: &[u8]) -> impl Iterator<Item = &[u8; BLOCK]> {
+    let parts = std::iter::successors(part(data, 0), |(_, _, end)| part(data, *end));
+    parts.flat_map(|(_, blocks, _)| data.get(blocks).unwrap_or_default().as_chunks().0)
+}
+
+/// What the report blocks of a compound RTCP packet say about sources. Encrypted packets (RFC 3711)
+/// give random blocks: the caller must compare the SSRC.
 pub(crate) fn reports(data: &[u8]) -> impl Iterator<Item = Report> {
-    const SENDER: u8 = 200;
-    const RECEIVER: u8 = 201;
-    let mut rest = data;
-    let parts = std::iter::from_fn(move || {
-        let fixed = rest.first_chunk::<4>()?;
-        let len = (usize::from(u16::from_be_bytes([fixed[2], fixed[3]])) + 1) * 4;
-        let (part, next) = rest.split_at_checked(len)?;
-        rest = next;
-        Some((fixed[0] & 0x1f, fixed[1], part))
-    });
-    parts.flat_map(|(count, kind, part)| {
-        let blocks = match kind {
-            SENDER => part.get(28..),
-            RECEIVER => part.get(8..),
-            _ => None,
-        };
-        let (blocks, _) = blocks.unwrap_or_default().as_chunks::<24>();
-        blocks.iter().take(usize::from(count)).map(|b| Report {
-            ssrc: u32::from_be_bytes([b[0], b[1], b[2], b[3]]),
-            // A signed 24-bit number.
-            lost: match b[5] {
-                0x80.. => 0,
-                high => u32::from_be_bytes([0, high, b[6], b[7]]),
-            },
-            jitter: u32::from_be_bytes([b[12], b[13], b[14], b[15]]),
-        })
+    blocks(data).map(|b| Report {
+        ssrc: u32::from_be_bytes([b[0], b[1], b[2], b[3]]),
+        // A signed 24-bit number.
+        lost: match b[5] {
+            0x80.. => 0,
+            high => u32::from_be_bytes([0, high, b[6], b[7]]),
+        },
+        jitter: u32::from_be_bytes([b[12], b[13], b[14], b[15]]),
     })
+}
+
+/// The answers to sender reports in a compound RTCP packet.
+pub(crate) fn echoes(data: &[u8]) -> impl Iterator<Item = Echo> {
+    let echoes = blocks(data).map(|b| Echo {
+        stamp: u32::from_be_bytes([b[16], b[17], b[18], b[19]]),
+        delay: Duration::from_secs(u32::from_be_bytes([b[20], b[21], b[22], b[23]]).into())
+            / 65_536,
+    });
+    // A receiver that has had no sender report writes 0.
+    echoes.filter(|echo| echo.stamp != 0)
+}
+
+/// The middle 32 bits of the NTP time, if the packet begins with a sender report.
+pub(crate) fn sender_stamp(data: &[u8]) -> Option<u32> {
+    let (SENDER_REPORT, _, 28..) = part(data, 0)? else { return None };
+    Some(u32::from_be_bytes(*data.get(10..)?.first_chunk()?))
+}
+
+/// Changes the numbers of a compound RTCP packet that count at the rate of its sender's codec: the
+/// timestamp of a sender report, and the jitter in report blocks.
+pub(crate) fn scale_reports(
+    data: &mut [u8],
+    mut timestamp: impl FnMut(u32) -> u32,
+    mut jitter: impl FnMut(u32) -> u32,
+) {
+    fn change(field: Option<&mut [u8]>, by: &mut impl FnMut(u32) -> u32) {
+        if let Some(field) = field.and_then(<[u8]>::first_chunk_mut) {
+            *field = by(u32::from_be_bytes(*field)).to_be_bytes();
+        }
+    }
+    let mut at = 0;
+    while let Some((kind, blocks, end)) = part(data, at) {
+        if kind == SENDER_REPORT {
+            change(data.get_mut(at + 16..end), &mut timestamp);
+        }
+        for block in data.get_mut(blocks).unwrap_or_default().chunks_exact_mut(BLOCK) {
+            change(block.get_mut(12..), &mut jitter);
+        }
+        at = end;
+    }
 }
 
 /// Determines whether a datagram is RTP, RTCP or something else.
@@ -192,6 +302,15 @@ mod tests {
             data in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..64)
         ) {
             proptest::prop_assert!(reports(&data).count() <= data.len() / 24);
+            proptest::prop_assert!(echoes(&data).count() <= data.len() / 24);
+            proptest::prop_assert!(sender_stamp(&data).is_none() || data.len() >= 28);
+            let mut scaled = data.clone();
+            scale_reports(&mut scaled, |same| same, |same| same);
+            proptest::prop_assert_eq!(&scaled, &data);
+            if let Some((header, payload)) = split(&data) {
+                let built = build(header, payload);
+                proptest::prop_assert_eq!(split(&built), Some((header, payload)));
+            }
             match classify(&data) {
                 Packet::Rtp(header) => {
                     proptest::prop_assert!(data.len() >= 12 && data[0] >> 6 == 2);

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use media_dsp::Sound;
 use media_types::RecordingFault;
 
-use crate::config::Config;
+use crate::config::{Config, Sounds};
 
 /// Above this load of the workers, no further call is converted.
 const LOAD_MAX_PERCENT: u64 = 80;
@@ -114,6 +115,7 @@ pub(crate) struct Services {
     pub(crate) counts: Counts,
     /// The load of each worker, in percent.
     pub(crate) loads: Vec<Count>,
+    sounds: ArcSwap<Sounds>,
     directory: ArcSwapOption<PathBuf>,
     transcode_max: AtomicUsize,
     files: AtomicU32,
@@ -131,8 +133,13 @@ impl Services {
 
     /// Applies a reloaded configuration. Sounds that play and files that are open go on unchanged.
     pub(crate) fn update(&self, config: &Config) {
+        self.sounds.store(Arc::new(config.sounds.clone()));
         self.directory.store(config.recordings.clone().map(Arc::new));
         self.transcode_max.store(config.transcode_max, Relaxed);
+    }
+
+    pub(crate) fn sound(&self, name: &str) -> Option<Sound> {
+        self.sounds.load().get(name).cloned()
     }
 
     /// The directory of recordings.
@@ -157,6 +164,22 @@ impl Services {
     /// Why recordings fail, and when that was seen last.
     pub(crate) fn fault(&self) -> MutexGuard<'_, Option<(RecordingFault, Instant)>> {
         self.fault.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Recordings fail.
+    pub(crate) fn fail(&self, fault: RecordingFault) {
+        let former = self.fault().replace((fault, Instant::now()));
+        if former.is_none() {
+            tracing::error!(%fault, "recordings fail");
+        }
+    }
+
+    /// Recordings can be written.
+    pub(crate) fn recover(&self) {
+        let former = self.fault().take();
+        if former.is_some() {
+            tracing::info!("recordings can be written again");
+        }
     }
 
     fn load_percent(&self) -> u64 {

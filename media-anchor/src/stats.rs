@@ -88,9 +88,9 @@ impl DropReason {
 
 /// Counters of the packets *received from* one side of one stream.
 ///
-/// `packets`, `bytes` and `rtcp_packets` include what the kernel relayed. While the kernel relays,
-/// `lost` and `jitter_us` come from the other side's RTCP reports about the last source that
-/// userspace saw.
+/// `packets`, `bytes` and `rtcp_packets` include what the kernel relayed. eBPF measures `lost`
+/// and `jitter_us` of audio. While the kernel relays otherwise, both come from the other side's RTCP
+/// reports about the last source that userspace saw.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SideStats {
     /// RTP or raw datagrams that were received from the side and relayed.

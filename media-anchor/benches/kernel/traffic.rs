@@ -67,6 +67,7 @@ pub(crate) fn flow(n: usize) -> Flow {
         ingress: InterfaceId(0),
         egress: InterfaceId(0),
         dscp: Some(46),
+        tap: None,
     }
 }
 

@@ -37,22 +37,22 @@ impl Converter {
         self.formats
     }
 
-    /// Rewrites an RTP packet if it carries an event.
-    pub(super) fn convert(&mut self, header: &RtpHeader, packet: &mut [u8]) {
+    /// Rewrites an RTP packet if it carries an event. Returns by how much its timestamp is later than
+    /// the beginning of the event.
+    pub(super) fn convert(&mut self, header: &RtpHeader, packet: &mut [u8]) -> Option<u32> {
         let Dtmf { from, to } = self.formats;
         if header.payload_type != from.payload_type {
-            return;
+            return None;
         }
-        let Some(payload) = header.payload_at(packet) else { return };
-        let Some([code, _, high, low]) = packet.get(payload..).and_then(|p| p.first_chunk()) else {
-            return;
-        };
+        let payload = header.payload_at(packet)?;
+        let [code, _, high, low] = packet.get(payload..)?.first_chunk()?;
         let (code, duration) = (*code, u16::from_be_bytes([*high, *low]));
         let event = self.event(code, header.timestamp);
         let length = u64::from(event.segment.wrapping_sub(event.began)) + u64::from(duration);
         let length = length * u64::from(to.clock_hz) / u64::from(from.clock_hz.max(1));
         let whole = length.saturating_sub(1) / u64::from(SEGMENT) * u64::from(SEGMENT);
-        let timestamp = event.began.wrapping_add(u32::try_from(whole).unwrap_or(0));
+        let later = u32::try_from(whole).unwrap_or(0);
+        let timestamp = event.began.wrapping_add(later);
         let duration = u16::try_from(length - whole).unwrap_or(u16::MAX);
         if let Some(fixed) = packet.first_chunk_mut::<8>() {
             fixed[1] = fixed[1] & 0x80 | to.payload_type;
@@ -61,6 +61,7 @@ impl Converter {
         if let Some(place) = packet.get_mut(payload + 2..payload + 4) {
             place.copy_from_slice(&duration.to_be_bytes());
         }
+        Some(later)
     }
 
     /// The event that a packet belongs to. A segment begins where the longest one before it ends.

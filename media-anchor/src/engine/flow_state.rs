@@ -72,6 +72,11 @@ impl FlowState {
         FlowCounters {
             packets: self.before.packets + self.since.packets,
             bytes: self.before.bytes + self.since.bytes,
+            lost: self.before.lost + self.since.lost,
+            jitter_us: match self.since.packets {
+                0 => self.before.jitter_us,
+                _ => self.since.jitter_us,
+            },
         }
     }
 

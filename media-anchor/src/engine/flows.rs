@@ -9,6 +9,7 @@ use media_types::Side;
 
 use super::flow_state::FlowState;
 use super::session::{SideState, Stream};
+use super::work::Work;
 use super::{Engine, NO_SHARD, Output};
 use crate::config::OffloadConfig;
 use crate::ids::{Component, SessionId, rtcp_of};
@@ -75,20 +76,31 @@ impl Engine {
     pub(crate) fn outcome(&mut self, now: Instant, outcome: &FlowOutcome) {
         let flow_id = outcome.id();
         let retry_after = self.offload.retry_after;
+        let (unix_ms, insight) = (self.clock.unix_ms_at(now), self.insight);
         let Some(session) = self.session_mut(flow_id.session) else { return };
         let Some(stream) = session.stream_mut(flow_id.stream) else { return };
         let cell = stream.cell.clone();
-        let side = stream.side_mut(flow_id.from);
-        let flow = side.flow_mut(flow_id.component);
+        let flow = stream.side_mut(flow_id.from).flow_mut(flow_id.component);
+        let before = flow.total();
         let path = flow.outcome(outcome, now + retry_after);
         let counted = flow.owner().unwrap_or(&cell);
         counted.side(flow_id.from).kernel(flow_id.component, flow.total());
+        if flow.owner().is_none() && flow_id.component == Component::Rtp {
+            stream.read_kernel(now, unix_ms, flow_id.from, before, insight);
+            if path == Some(Path::Kernel) {
+                stream.enter_kernel(now, flow_id.from, insight);
+            }
+        }
         let Some(path) = path else { return };
+        let side = stream.side_mut(flow_id.from);
+        let flow = side.flow_mut(flow_id.component);
         if flow.owner().is_some() && !flow.is_in_kernel() {
             *flow = FlowState::default();
         }
         cell.side(flow_id.from).set_path(flow_id.component, path);
-        side.reception.interrupt();
+        if flow_id.component == Component::Rtp {
+            side.reception.interrupt();
+        }
         if path != Path::Kernel {
             session.active_at = now;
         }
@@ -128,16 +140,19 @@ impl Engine {
 
     /// Handles the counters of a flow, which count from its installation.
     pub(crate) fn counters(&mut self, now: Instant, id: FlowId, counters: FlowCounters) {
+        let (unix_ms, insight) = (self.clock.unix_ms_at(now), self.insight);
         let Some(session) = self.session_mut(id.session) else { return };
         let Some(stream) = session.stream_mut(id.stream) else { return };
         let cell = stream.cell.clone();
         let flow = stream.side_mut(id.from).flow_mut(id.component);
+        let before = flow.total();
         if !flow.count(counters) {
             return;
         }
         cell.side(id.from).kernel(id.component, flow.total());
         if id.component == Component::Rtp {
             stream.side_mut(id.from).latch.confirm();
+            stream.read_kernel(now, unix_ms, id.from, before, insight);
         }
         session.active_at = now;
     }
@@ -153,6 +168,9 @@ pub(super) fn wanted(
 ) -> Result<Flow, Stay> {
     let (from, to) = (stream.side(id.from), stream.side(id.from.other()));
     let bound = from.bound.ok_or(Stay::NoPeer)?;
+    if let Some(stay) = stream.audio_work().and_then(Work::stay) {
+        return Err(stay);
+    }
     if from.is_internal() || to.is_internal() {
         return Err(Stay::Internal);
     }
@@ -181,6 +199,10 @@ pub(super) fn wanted(
         Component::Rtp => bound.rtp,
         Component::Rtcp => rtcp_of(bound.rtp),
     };
+    let tap = match id.component {
+        Component::Rtp => stream.audio_work().and_then(|work| work.tap(id.from)),
+        Component::Rtcp => None,
+    };
     Ok(Flow {
         id,
         kind: stream.kind,
@@ -189,6 +211,7 @@ pub(super) fn wanted(
         ingress: bound.interface,
         egress: egress.interface,
         dscp: egress.dscp,
+        tap,
     })
 }
 

@@ -5,13 +5,16 @@
 //! engine.command(now, command)            from signalling
 //! engine.packet(now, at, src, buffer, len)  → Verdict
 //! engine.outcome / counters               from the kernel driver
-//! engine.tick(now)                        every TICK
+//! engine.done(now, done)                  from a worker
+//! engine.set_clock(clock), tick(now)      every TICK
+//! engine.pace(now)                        at engine.deadline()
 //! while let Some(output) = engine.poll()  events, flow changes, ports to close
 //! ```
 //!
 //! - `packet.rs`, `protection.rs`, `negotiate.rs`: datagrams; their encryption; those that agree on
 //!   addresses and keys
 //! - `flows.rs`: what the kernel relays; `standby.rs`: the same for calls of other nodes
+//! - `process.rs`, `work/`: conversion, digits, sounds and recording; `scores.rs`: quality
 //! - `checks.rs`, `fax.rs`: what we send by ourselves
 //! - `session.rs`: the state of sessions, made of `secure.rs`, `forks.rs`, `handshake.rs`, `srtp.rs`,
 //!   `flow_state.rs` and `dtmf.rs`
@@ -31,7 +34,9 @@ mod handshake;
 mod model_tests;
 mod negotiate;
 mod packet;
+mod process;
 mod protection;
+mod scores;
 mod secure;
 #[cfg(test)]
 mod secure_tests;
@@ -40,9 +45,13 @@ mod srtp;
 mod standby;
 #[cfg(test)]
 mod tests;
+mod work;
+#[cfg(test)]
+mod work_tests;
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -54,15 +63,20 @@ use slab::Slab;
 
 use crate::address::Addresses;
 use crate::cells::StreamCell;
+use crate::clock::Clock;
 use crate::config::{Learning, OffloadConfig};
 use crate::events::Event;
 use crate::ids::{Component, SessionId};
 use crate::offload::FlowChange;
+use crate::record::Order;
+use crate::services::Services;
 use crate::stats::DropReason;
 
+pub(crate) use scores::Insight;
 use session::{Session, SideState, Stream};
 pub(crate) use standby::standby_flows;
 pub use standby::{StandbySide, StandbyStream};
+pub(crate) use work::{Done, Job};
 
 /// The period in which `tick` must be called.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
@@ -230,7 +244,7 @@ impl Command {
 }
 
 /// An action for the relay thread.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Output {
     Event {
         shard: usize,
@@ -247,6 +261,19 @@ pub(crate) enum Output {
         to: SocketAddr,
         data: Cow<'static, [u8]>,
     },
+    /// Send what the processing has made of a packet that arrived at `at`.
+    Relay {
+        at: At,
+        by: Token,
+        to: SocketAddr,
+        data: Vec<u8>,
+    },
+    /// Count a packet that the processing has dropped.
+    Dropped(DropReason),
+    /// Let a worker run a job, and give its result to [`Engine::done`].
+    Job(Job),
+    /// Pass an order to the writer of a recording.
+    Record(Order),
 }
 
 /// The decision on one datagram.
@@ -263,7 +290,7 @@ pub(crate) enum Verdict {
     Answer {
         len: usize,
     },
-    /// The datagram was for us.
+    /// The datagram was for us, or the processing has taken it.
     Consumed,
     Drop(DropReason),
 }
@@ -282,9 +309,14 @@ pub(crate) struct Engine {
     retrying: VecDeque<(Instant, SessionId)>,
     /// T.38 streams whose fax machines may wait for each other, by time.
     prompts: VecDeque<fax::Prompt>,
+    /// Streams with sounds or keys, by the time of their next packet.
+    timers: BinaryHeap<Reverse<(Instant, SessionId, u8)>>,
     scan_at: usize,
+    clock: Clock,
+    services: Arc<Services>,
     /// Whether there is a kernel relay.
     kernel: bool,
+    insight: Insight,
     learning: Learning,
     offload: OffloadConfig,
     addresses: Arc<Addresses>,
@@ -308,8 +340,12 @@ impl Engine {
             settling: VecDeque::new(),
             retrying: VecDeque::new(),
             prompts: VecDeque::new(),
+            timers: BinaryHeap::new(),
             scan_at: 0,
+            clock: Clock::now(),
+            services: Arc::default(),
             kernel,
+            insight: Insight::Counts,
             learning,
             offload,
             addresses,
@@ -321,6 +357,17 @@ impl Engine {
     /// Sets our certificate. Without it there is no DTLS.
     pub(crate) fn with_identity(self, identity: Identity) -> Engine {
         Engine { identity: Some(identity), ..self }
+    }
+
+    /// Sets what the processing of audio needs: the shared sounds and counters, and what the kernel
+    /// relay can do.
+    pub(crate) fn with_services(self, services: Arc<Services>, insight: Insight) -> Engine {
+        Engine { services, insight, ..self }
+    }
+
+    /// Sets the Unix time, which the position in sounds and the ends of intervals follow.
+    pub(crate) fn set_clock(&mut self, clock: Clock) {
+        self.clock = clock;
     }
 
     /// The next action, oldest first.
@@ -374,13 +421,16 @@ impl Engine {
             Command::Protect { id, stream, side, mut protect } => {
                 self.protect(now, id, stream, side, &mut protect);
             }
-            Command::Process { .. } | Command::Digit { .. } => {}
+            Command::Process { id, stream, side, process } => {
+                self.process(now, id, stream, side, *process);
+            }
+            Command::Digit { id, stream, side, digit } => self.press(now, id, stream, side, digit),
             Command::Settle { id } => {
                 let streams = self.session_mut(id).into_iter().flat_map(Session::streams_mut);
                 streams.for_each(Stream::settle);
             }
-            Command::DropStream { id, stream } => self.drop_stream(id, stream),
-            Command::Close { id } => self.close(id),
+            Command::DropStream { id, stream } => self.drop_stream(now, id, stream),
+            Command::Close { id } => self.close(now, id),
         }
     }
 
@@ -483,7 +533,8 @@ impl Engine {
         self.changed(now, id);
     }
 
-    fn drop_stream(&mut self, id: SessionId, index: u8) {
+    fn drop_stream(&mut self, now: Instant, id: SessionId, index: u8) {
+        self.end_work(now, id, Some(index));
         self.withdraw(id, Some(index));
         let Some(stream) = self.session_mut(id).and_then(|s| s.stream_mut(index)) else { return };
         stream.dropped = true;
@@ -494,7 +545,8 @@ impl Engine {
         }
     }
 
-    fn close(&mut self, id: SessionId) {
+    fn close(&mut self, now: Instant, id: SessionId) {
+        self.end_work(now, id, None);
         self.withdraw(id, None);
         let Some(session) = self.session_mut(id) else { return };
         session.closing = true;
@@ -548,14 +600,17 @@ impl Engine {
         self.sessions.get_mut(slot as usize)
     }
 
-    /// Checks the next part of the sessions for silence, and reports it.
+    /// Checks the next part of the sessions for silence and for the end of an interval, and reports
+    /// both.
     fn scan(&mut self, now: Instant) {
         let capacity = self.sessions.capacity();
         let part = capacity.div_ceil(SCAN_TICKS).max(64);
         let from = if self.scan_at >= capacity { 0 } else { self.scan_at };
         self.scan_at = from + part;
+        let unix_ms = self.clock.unix_ms_at(now);
         for slot in from..(from + part).min(capacity) {
             let Some(session) = self.sessions.get_mut(slot) else { continue };
+            session.score(now, unix_ms, &mut self.outputs);
             if let Some(silent) = session.silent(now) {
                 let event = Event::Timeout { session: session.id, silent };
                 self.outputs.push_back(Output::Event { shard: session.shard, event });

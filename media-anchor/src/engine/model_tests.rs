@@ -265,6 +265,9 @@ impl World {
                 | Output::Release(_)
                 | Output::SetDscp(..)
                 | Output::Send { .. } => {}
+                Output::Relay { .. } | Output::Dropped(_) | Output::Job(_) | Output::Record(_) => {
+                    panic!("processing that nobody asked for");
+                }
             }
         }
     }

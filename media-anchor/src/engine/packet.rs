@@ -3,15 +3,16 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use media_types::{Side, StreamKind};
+use media_types::{COPY_STREAMS, StreamKind};
 
 use super::feedback::without_feedback;
+use super::scores::Insight;
 use super::session::Stream;
 use super::{At, Engine, Output, Verdict};
 use crate::events::Event;
 use crate::ids::Component;
 use crate::latch::{Ident, Judgement};
-use crate::rtp::{Packet, RtpHeader, classify, reports};
+use crate::rtp::{Packet, RtpHeader, classify};
 use crate::stats::DropReason;
 
 /// The content of a datagram, given the kind of its stream.
@@ -41,13 +42,17 @@ impl Engine {
         if stream.side(at.side).negotiates(data) {
             return self.negotiate(now, at, src, buffer, len);
         }
+        // A recorder has nothing to say, and shows no sign of life of the call.
+        if COPY_STREAMS.contains(&usize::from(at.stream)) {
+            return Verdict::Consumed;
+        }
         let content = match content(stream, at, data) {
             Some(content) => content,
             None => return stream.refuse(at, DropReason::Garbage),
         };
         let header = match content {
             Content::Rtcp => {
-                let verdict = rtcp(stream, at, src, buffer, len);
+                let verdict = rtcp(stream, now, at, src, buffer, len, self.insight);
                 // An endpoint that is muted or holds the call may send nothing but reports.
                 if matches!(verdict, Verdict::Relay { .. }) {
                     session.active_at = now;
@@ -78,13 +83,23 @@ impl Engine {
             Judgement::Probation => return stream.refuse(at, DropReason::Learning),
             Judgement::Stranger => return stream.refuse(at, DropReason::Source),
         };
-        let verdict = media(stream, now, at, header, buffer, len);
+        // The time of the last tick is exact enough for the end of an interval.
+        let jumped = header.is_some_and(|h| stream.receive(now, self.clock.unix_ms, at.side, &h));
+        let processed = stream.takes_packets();
+        let verdict =
+            if processed { Verdict::Consumed } else { media(stream, at, header, buffer, len) };
         if !audio && matches!(verdict, Verdict::Relay { .. }) {
             stream.side_mut(at.side.other()).unprompted = false;
         }
         session.active_at = now;
         if newly {
             self.latched(now, at, src);
+        }
+        if processed {
+            if jumped {
+                self.services.counts.clock_jumps.add(1);
+            }
+            self.process_packet(now, at, buffer.get(..len).unwrap_or_default());
         }
         verdict
     }
@@ -151,18 +166,11 @@ fn content(stream: &Stream, at: At, data: &[u8]) -> Option<Content> {
 /// Relays media from the endpoint if the direction is on.
 fn media(
     stream: &mut Stream,
-    now: Instant,
     at: At,
     header: Option<RtpHeader>,
     buffer: &mut [u8],
     len: usize,
 ) -> Verdict {
-    let from = stream.side_mut(at.side);
-    if let Some(header) = header.filter(|_| !from.flow(Component::Rtp).is_installed()) {
-        from.reception.packet(now, &header);
-        let (lost, jitter_us) = (from.reception.lost(), from.reception.jitter_us());
-        stream.cell.side(at.side).reception(lost, jitter_us, header.ssrc);
-    }
     let (from, to) = (stream.side(at.side), stream.side(at.side.other()));
     if !from.sends_to(to) {
         return stream.refuse(at, DropReason::Direction);
@@ -183,7 +191,15 @@ fn media(
 }
 
 /// Relays RTCP in both directions, even on hold (RFC 3264 §5.1). RTCP never latches a host.
-fn rtcp(stream: &mut Stream, at: At, src: SocketAddr, buffer: &mut [u8], len: usize) -> Verdict {
+fn rtcp(
+    stream: &mut Stream,
+    now: Instant,
+    at: At,
+    src: SocketAddr,
+    buffer: &mut [u8],
+    len: usize,
+    insight: Insight,
+) -> Verdict {
     let from = stream.side_mut(at.side);
     let accepted = match (from.agent(at.component), at.component) {
         (Some(agent), _) => agent.is_checked(src),
@@ -202,7 +218,11 @@ fn rtcp(stream: &mut Stream, at: At, src: SocketAddr, buffer: &mut [u8], len: us
         from.learn_rtcp(src);
     }
     let feedback = from.feedback;
-    read_reports(stream, at.side.other(), buffer.get(..len).unwrap_or_default());
+    let packet = buffer.get_mut(..len).unwrap_or_default();
+    stream.read_rtcp(now, at.side, packet, insight);
+    if let Some(work) = &mut stream.work {
+        work.scale_reports(at.side, packet);
+    }
     let to = stream.side_mut(at.side.other());
     if feedback && !to.feedback {
         len = without_feedback(buffer.get_mut(..len).unwrap_or_default());
@@ -220,20 +240,5 @@ fn rtcp(stream: &mut Stream, at: At, src: SocketAddr, buffer: &mut [u8], len: us
             Verdict::Relay { by, to: addr, component: Component::Rtcp, len }
         }
         Err(reason) => stream.refuse(at, reason),
-    }
-}
-
-/// Reads the far end's reports about RTP of `side` while the kernel relays that RTP.
-fn read_reports(stream: &mut Stream, side: Side, data: &[u8]) {
-    let from = stream.side_mut(side);
-    if !from.flow(Component::Rtp).is_installed() {
-        return;
-    }
-    for report in reports(data) {
-        if from.reception.report(&report) {
-            let (lost, jitter_us) = (from.reception.lost(), from.reception.jitter_us());
-            stream.cell.side(side).reception(lost, jitter_us, report.ssrc);
-            return;
-        }
     }
 }

@@ -10,10 +10,13 @@ use media_types::{Remote, Side, StreamKind};
 use super::dtmf::Converter;
 use super::flow_state::FlowState;
 use super::secure::Secure;
+use super::work::Work;
 use super::{At, Bound, Output, Token, Verdict};
 use crate::cells::StreamCell;
+use crate::config::MAX_STREAMS;
 use crate::ids::{Component, SessionId, rtcp_of};
 use crate::latch::{Mode, SideLatch};
+use crate::quality::{Estimate, INTERVAL, RoundTrip};
 use crate::rfc3550::Reception;
 use crate::stats::{DropReason, StreamStats};
 
@@ -24,8 +27,13 @@ pub(super) struct Session {
     /// The time of the last packet from any endpoint or of the last signalling.
     pub(super) active_at: Instant,
     reported_at: Option<Instant>,
-    /// Streams by `m=` line; `None` if a stream was never bound or has ended.
+    /// The end of the current interval of its audio.
+    pub(super) score_at: Instant,
+    /// Streams by `m=` line, and behind these the streams of copies; `None` if a stream was never
+    /// bound or has ended.
     streams: Vec<Option<Box<Stream>>>,
+    /// Number of `m=` lines.
+    lines: u8,
     pub(super) closing: bool,
     pub(super) had_kernel_flows: bool,
 }
@@ -38,6 +46,8 @@ pub(super) struct Stream {
     pub(super) dropped: bool,
     /// The stream is in the queue of `fax.rs`.
     pub(super) prompting: bool,
+    /// `None` if signalling has asked for no processing.
+    pub(super) work: Option<Box<Work>>,
 }
 
 #[derive(Default)]
@@ -61,6 +71,12 @@ pub(super) struct SideState {
     /// The learnt RTCP source, always on the host of the endpoint.
     pub(super) rtcp_learnt: Option<SocketAddr>,
     pub(super) reception: Reception,
+    /// That of the endpoint's last packet in userspace.
+    pub(super) payload_type: Option<u8>,
+    /// `None` until the other side sends a sender report.
+    pub(super) round_trip: Option<Box<RoundTrip>>,
+    /// The endpoint's losses while a kernel relay only counts its packets.
+    pub(super) estimate: Option<Box<Estimate>>,
     flows: [FlowState; 2],
 }
 
@@ -77,7 +93,9 @@ impl Session {
             timeout,
             active_at: now,
             reported_at: None,
+            score_at: now + INTERVAL,
             streams: Vec::new(),
+            lines: 0,
             closing: false,
             had_kernel_flows: false,
         }
@@ -98,11 +116,19 @@ impl Session {
         index: u8,
         make: impl FnOnce() -> Stream,
     ) -> &mut Stream {
+        if usize::from(index) < MAX_STREAMS {
+            self.lines = self.lines.max(index + 1);
+        }
         let index = usize::from(index);
         if self.streams.len() <= index {
             self.streams.resize_with(index + 1, || None);
         }
         self.streams[index].get_or_insert_with(|| Box::new(make()))
+    }
+
+    /// Number of `m=` lines.
+    pub(super) fn lines(&self) -> u8 {
+        self.lines
     }
 
     pub(super) fn streams_mut(&mut self) -> impl Iterator<Item = &mut Stream> {
@@ -122,6 +148,7 @@ impl Session {
     pub(super) fn stats(&self) -> Vec<StreamStats> {
         self.streams
             .iter()
+            .take(self.lines.into())
             .map(|stream| stream.as_ref().map_or_else(StreamStats::default, |s| s.cell.stats()))
             .collect()
     }
@@ -174,7 +201,17 @@ impl Session {
 impl Stream {
     pub(super) fn new(kind: StreamKind, cell: Arc<StreamCell>) -> Stream {
         let side = || SideState { unprompted: kind == StreamKind::Image, ..SideState::default() };
-        Stream { kind, sides: [side(), side()], cell, dropped: false, prompting: false }
+        Stream { kind, sides: [side(), side()], cell, dropped: false, prompting: false, work: None }
+    }
+
+    /// The processing, unless the stream has changed to another kind than audio.
+    pub(super) fn audio_work(&self) -> Option<&Work> {
+        if self.kind == StreamKind::Audio { self.work.as_deref() } else { None }
+    }
+
+    /// Whether RTP packets in userspace go through the processing.
+    pub(super) fn takes_packets(&self) -> bool {
+        self.audio_work().is_some_and(Work::takes_packets)
     }
 
     /// Changes the kind. The endpoints of a new T.38 stream have received nothing yet.
@@ -347,8 +384,15 @@ impl SideState {
 
     /// Whether media from this side may be relayed to `other`.
     pub(super) fn sends_to(&self, other: &SideState) -> bool {
+        self.sends() && other.receives()
+    }
+
+    pub(super) fn sends(&self) -> bool {
         self.remote.is_some_and(|remote| remote.sends)
-            && other.remote.is_some_and(|remote| remote.receives)
+    }
+
+    pub(super) fn receives(&self) -> bool {
+        self.remote.is_some_and(|remote| remote.receives)
     }
 
     pub(super) fn rtcp_mux(&self) -> bool {

@@ -24,8 +24,11 @@ pub(super) struct Bench {
     pub(super) released: Vec<Token>,
     pub(super) marks: Vec<(Token, Option<u8>)>,
     pub(super) said: Vec<(Token, SocketAddr)>,
-    /// DTLS records.
+    /// DTLS records, and the packets of the processing.
     pub(super) records: Vec<(Token, SocketAddr, Vec<u8>)>,
+    pub(super) orders: Vec<Order>,
+    /// Jobs wait here while `Some`; otherwise they are run at once.
+    pub(super) jobs: Option<VecDeque<Job>>,
 }
 
 pub(super) fn local(side: Side) -> SocketAddr {
@@ -67,6 +70,8 @@ impl Bench {
             marks: Vec::new(),
             said: Vec::new(),
             records: Vec::new(),
+            orders: Vec::new(),
+            jobs: None,
         }
     }
 
@@ -141,7 +146,7 @@ impl Bench {
         self.outputs();
     }
 
-    fn outcome(&mut self, outcome: FlowOutcome) {
+    pub(super) fn outcome(&mut self, outcome: FlowOutcome) {
         self.engine.outcome(self.now, &outcome);
         self.outputs();
     }
@@ -203,7 +208,7 @@ impl Bench {
         }
     }
 
-    fn outputs(&mut self) {
+    pub(super) fn outputs(&mut self) {
         while let Some(output) = self.engine.poll() {
             match output {
                 Output::Event { shard, event } => {
@@ -215,6 +220,13 @@ impl Bench {
                 Output::SetDscp(token, dscp) => self.marks.push((token, dscp)),
                 Output::Send { by, to, data } if data.len() == 6 => self.said.push((by, to)),
                 Output::Send { by, to, data } => self.records.push((by, to, data.into_owned())),
+                Output::Relay { by, to, data, .. } => self.records.push((by, to, data)),
+                Output::Dropped(_) => {}
+                Output::Job(job) => match &mut self.jobs {
+                    Some(jobs) => jobs.push_back(job),
+                    None => self.engine.done(self.now, job.run()),
+                },
+                Output::Record(order) => self.orders.push(order),
             }
         }
     }
@@ -248,6 +260,7 @@ fn both_directions_go_to_the_kernel_together_once_settled() {
         ingress: InterfaceId(ingress),
         egress: InterfaceId(egress),
         dscp: Some(46),
+        tap: None,
     };
     let wanted = [flow(Side::A, 0, 1), flow(Side::B, 1, 0)].map(FlowChange::Install);
     assert_eq!(bench.changes, wanted);
@@ -296,7 +309,7 @@ fn a_moved_endpoint_leaves_the_kernel_at_once_and_returns_when_latched() {
     let removes = [Side::A, Side::B].map(|side| FlowChange::Remove(flow_id(side)));
     assert_eq!(bench.changes, removes);
     bench.changes.clear();
-    let last = FlowCounters { packets: 100, bytes: 17_200 };
+    let last = FlowCounters { packets: 100, bytes: 17_200, ..FlowCounters::default() };
     for side in [Side::A, Side::B] {
         bench.outcome(FlowOutcome::Removed(flow_id(side), last));
     }
@@ -418,8 +431,12 @@ fn a_refused_flow_is_asked_for_again_after_a_while() {
 #[test]
 fn an_evicted_flow_keeps_its_counters_and_is_asked_for_again() {
     let mut bench = Bench::in_kernel();
-    let last = FlowCounters { packets: 50, bytes: 8_600 };
-    bench.engine.counters(bench.now, flow_id(Side::A), FlowCounters { packets: 40, bytes: 6_880 });
+    let last = FlowCounters { packets: 50, bytes: 8_600, ..FlowCounters::default() };
+    bench.engine.counters(
+        bench.now,
+        flow_id(Side::A),
+        FlowCounters { packets: 40, bytes: 6_880, ..FlowCounters::default() },
+    );
     assert_eq!(bench.cell.stats().a.packets, 41);
     bench.outcome(FlowOutcome::Evicted(flow_id(Side::A), Stay::NoRoute, last));
     assert_eq!(bench.paths(), [Path::Userspace(Stay::NoRoute), Path::Kernel]);
@@ -454,7 +471,7 @@ fn a_closed_session_ends_with_the_last_kernel_counters() {
     assert_eq!(bench.released, [10, 11, 20, 21]);
     assert_eq!(bench.changes.len(), 2);
     assert_eq!(bench.events, []);
-    let last = |packets| FlowCounters { packets, bytes: packets * 172 };
+    let last = |packets| FlowCounters { packets, bytes: packets * 172, ..FlowCounters::default() };
     bench.outcome(FlowOutcome::Removed(flow_id(Side::A), last(7)));
     bench.outcome(FlowOutcome::Removed(flow_id(Side::B), last(9)));
     let [Event::Final { session, streams }] = &bench.events[..] else {
@@ -527,7 +544,7 @@ fn kernel_counters_that_run_are_not_silence_and_those_that_stand_are() {
     for _ in 0..10 {
         bench.pass(5_000);
         packets += 250;
-        let counters = FlowCounters { packets, bytes: packets * 172 };
+        let counters = FlowCounters { packets, bytes: packets * 172, ..FlowCounters::default() };
         bench.engine.counters(bench.now, flow_id(Side::A), counters);
     }
     assert_eq!(bench.events, []);
@@ -607,7 +624,11 @@ fn rtcp_comes_from_the_endpoints_host_or_the_signalled_address_only() {
 #[test]
 fn when_the_kernel_is_gone_everything_is_in_userspace_and_nothing_waits() {
     let mut bench = Bench::in_kernel();
-    bench.engine.counters(bench.now, flow_id(Side::A), FlowCounters { packets: 5, bytes: 860 });
+    bench.engine.counters(
+        bench.now,
+        flow_id(Side::A),
+        FlowCounters { packets: 5, bytes: 860, ..FlowCounters::default() },
+    );
     let mut held = remote(endpoint(Side::A), Latch::Auto);
     held.receives = false;
     bench.signal(Side::A, &held);

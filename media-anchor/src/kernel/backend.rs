@@ -3,9 +3,12 @@
 //! There are two implementations of [`Backend`]: nftables (`nft/`) and TC eBPF (`ebpf/`). The tests
 //! have a third one that fails on command. `apply.rs` does retries, splits and repairs.
 
+use std::sync::Arc;
+
 use nix::errno::Errno;
 
 use super::element::{Counters, Element, Key};
+use crate::offload::Copies;
 
 /// One change of the kernel's table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +75,11 @@ pub(crate) trait Backend: Send {
 
     /// Whether packets longer than [`super::element::Action::mtu`] are left to userspace.
     fn checks_length(&self) -> bool;
+
+    /// See [`crate::offload::Offload::copies`].
+    fn copies(&self) -> Option<Arc<dyn Copies>> {
+        None
+    }
 
     /// Creates an empty table without devices. Replaces a table that a dead process left.
     fn reset(&mut self) -> Result<(), Fault>;

@@ -117,6 +117,10 @@ pub(crate) struct Action {
     pub(crate) dscp: u8,
     /// Maximum length of a relayed IP packet. Longer ones go to userspace, which may fragment them.
     pub(crate) mtu: u32,
+    /// The packets are RTP with audio. Only eBPF uses this and the next field.
+    pub(crate) is_audio: bool,
+    /// See [`crate::offload::Flow::tap`]; 0 for none.
+    pub(crate) tap: u32,
 }
 
 /// One flow in the kernel.
@@ -134,13 +138,19 @@ pub(crate) const TTL: u8 = 64;
 pub(crate) struct Counters {
     pub(crate) packets: u64,
     pub(crate) bytes: u64,
+    /// Of audio with eBPF; otherwise 0, like the jitter.
+    pub(crate) lost: u64,
+    pub(crate) jitter_us: u32,
 }
 
 impl Counters {
+    /// The sum with the counters of a later element.
     pub(crate) fn plus(self, other: Counters) -> Counters {
         Counters {
             packets: self.packets.saturating_add(other.packets),
             bytes: self.bytes.saturating_add(other.bytes),
+            lost: self.lost.saturating_add(other.lost),
+            jitter_us: if other.packets > 0 { other.jitter_us } else { self.jitter_us },
         }
     }
 
@@ -187,7 +197,7 @@ mod tests {
 
     #[test]
     fn payload_bytes_take_the_headers_off() {
-        let counters = Counters { packets: 3, bytes: 3 * 200 };
+        let counters = Counters { packets: 3, bytes: 3 * 200, ..Counters::default() };
         assert_eq!(counters.payload_bytes(false), 3 * 172);
         assert_eq!(counters.payload_bytes(true), 3 * 152);
     }

@@ -4,8 +4,11 @@
 
 use std::net::IpAddr;
 
+use media_types::StreamKind;
+
 use super::backend::Op;
 use super::element::{Action, Element, Key, Quad};
+use crate::ids::Component;
 use crate::offload::{Flow, Stay};
 
 /// The next hop of packets to a destination.
@@ -148,6 +151,8 @@ pub(crate) fn element(
         // A datagram of our own socket has 0 if no DSCP is set, so both ways look the same.
         dscp: flow.dscp.unwrap_or(0) & 0x3f,
         mtu: hop.mtu,
+        is_audio: flow.kind == StreamKind::Audio && flow.id.component == Component::Rtp,
+        tap: flow.tap.unwrap_or(0),
     };
     Ok(Element { key, action })
 }

@@ -15,7 +15,7 @@ use super::element::{Counters, Element, Key};
 use super::network::Network;
 use super::plan::{self, Reason};
 use super::report::{Report, Totals};
-use crate::offload::{Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Offload};
+use crate::offload::{Copies, Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Offload};
 
 /// Limits and periods.
 #[derive(Clone, Debug)]
@@ -55,6 +55,8 @@ impl Installed {
         FlowCounters {
             packets: total.packets,
             bytes: total.payload_bytes(self.element.key.is_v6()),
+            lost: total.lost,
+            jitter_us: total.jitter_us,
         }
     }
 }
@@ -406,6 +408,10 @@ pub(super) fn reason_of(fault: Fault) -> Reason {
 impl Offload for Relay {
     fn name(&self) -> &'static str {
         self.backend.name()
+    }
+
+    fn copies(&self) -> Option<Arc<dyn Copies>> {
+        self.backend.copies()
     }
 
     fn apply(&mut self, changes: &[FlowChange], outcomes: &mut Vec<FlowOutcome>) {

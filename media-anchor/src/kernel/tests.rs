@@ -196,6 +196,7 @@ fn flow(n: u16) -> Flow {
         ingress: InterfaceId(0),
         egress: InterfaceId(1),
         dscp: None,
+        tap: None,
     }
 }
 
@@ -228,11 +229,11 @@ fn installed(flows: std::ops::Range<u16>) -> Vec<FlowOutcome> {
 }
 
 fn packets(packets: u64) -> Counters {
-    Counters { packets, bytes: packets * 200 }
+    Counters { packets, bytes: packets * 200, ..Counters::default() }
 }
 
 fn counted(n: u64) -> FlowCounters {
-    FlowCounters { packets: n, bytes: n * 172 }
+    FlowCounters { packets: n, bytes: n * 172, ..FlowCounters::default() }
 }
 
 #[test]
@@ -281,7 +282,15 @@ fn one_refused_flow_takes_its_call_and_no_other() {
 #[test]
 fn a_stale_element_is_replaced_and_a_missing_one_not_missed() {
     let (mut relay, fake, report) = relay(1000);
-    let old = Action { leaves: key(9), oif: 3, via: [10, 9, 9, 9].into(), dscp: 0, mtu: 1500 };
+    let old = Action {
+        leaves: key(9),
+        oif: 3,
+        via: [10, 9, 9, 9].into(),
+        dscp: 0,
+        mtu: 1500,
+        is_audio: true,
+        tap: 0,
+    };
     fake.world().table.insert(key(1), (old, packets(77)));
     assert_eq!(install(&mut relay, 0..2), installed(0..2));
     assert_eq!(fake.world().table[&key(1)].0.oif, 7, "the stale one was replaced");

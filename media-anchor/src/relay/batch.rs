@@ -88,11 +88,10 @@ impl Batch {
         self.used = 0;
     }
 
-    /// Copies a datagram into the batch. Returns its slot and length.
+    /// Copies a datagram into the batch. Returns its slot and length; `None` if it does not fit.
     pub(crate) fn put(&mut self, data: &[u8]) -> Option<(usize, usize)> {
         let slot = self.used;
-        let from = slot * SLOT_BYTES + HEADROOM;
-        self.data.get_mut(from..from + data.len())?.copy_from_slice(data);
+        self.buffer(slot)?.get_mut(..data.len())?.copy_from_slice(data);
         self.used += 1;
         Some((slot, data.len()))
     }

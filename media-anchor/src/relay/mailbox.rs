@@ -1,4 +1,4 @@
-//! The mailbox through which handles and the kernel driver send messages to a relay thread.
+//! The mailbox through which handles and other threads send messages to a relay thread.
 //!
 //! Messages are collected in a vector that the thread swaps out, so the lock is held only for one
 //! push or one swap. An urgent message wakes a thread that sleeps in epoll; a thread that rests
@@ -14,8 +14,8 @@ use media_sockets::Waker;
 use media_types::{InterfaceId, Side, StreamKind};
 
 use crate::cells::StreamCell;
-use crate::engine::Command;
-use crate::events::EventSink;
+use crate::engine::{Command, Done};
+use crate::events::{Event, EventSink};
 use crate::ids::SessionId;
 use crate::offload::{FlowCounters, FlowId, FlowOutcome};
 
@@ -32,6 +32,13 @@ pub(crate) enum Message {
     },
     Outcomes(Vec<FlowOutcome>),
     Counters(Vec<(FlowId, FlowCounters)>),
+    /// Results from a worker.
+    Done(Vec<Done>),
+    /// An event from the writer of a recording.
+    Event {
+        shard: usize,
+        event: Event,
+    },
     /// The kernel driver has ended.
     KernelGone,
     Stop,

@@ -23,13 +23,16 @@ use std::time::{Duration, Instant};
 use media_sockets::{Events, Interest, Poller};
 use slab::Slab;
 
+use crate::clock::Clock;
 use crate::engine::{At, Bound, Command, Engine, Output, TICK, Token, Verdict};
 use crate::events::Sinks;
 use crate::ids::{Component, SessionId, rtcp_of};
 use crate::offload::FlowChange;
 use crate::port_socket;
+use crate::record::Recorders;
 use crate::stats::DropReason;
 use crate::steer::SteeredSockets;
+use crate::workers::Queues;
 use batch::{BATCH, Batch, MAX_DATAGRAM, Received, Transmit};
 pub(crate) use mailbox::{Mailbox, Message, NewSide, Sockets};
 use steered_ports::SteeredPorts;
@@ -77,7 +80,7 @@ struct Port {
 /// The port that a datagram is sent from, and the side that it is counted for.
 struct Outgoing {
     by: Token,
-    /// `None` for our own answers.
+    /// `None` for our own datagrams.
     relayed: Option<(At, Component)>,
 }
 
@@ -100,6 +103,10 @@ pub(crate) struct Relay {
     transmits: Vec<Transmit>,
     /// Parallel to `transmits`.
     outgoing: Vec<Outgoing>,
+    /// Buffers for the datagrams that the engine makes, from the first one on.
+    made: Option<Batch>,
+    workers: Queues,
+    recorders: Option<Arc<Recorders>>,
     mailbox: Arc<Mailbox>,
     counts: Counts,
     totals: Arc<ThreadTotals>,
@@ -134,6 +141,9 @@ impl Relay {
             steered_ports: SteeredPorts::default(),
             transmits: Vec::with_capacity(BATCH),
             outgoing: Vec::with_capacity(BATCH),
+            made: None,
+            workers: Queues::default(),
+            recorders: None,
             mailbox,
             counts: Counts::default(),
             totals,
@@ -144,6 +154,11 @@ impl Relay {
         })
     }
 
+    /// Sets the threads that convert and record audio.
+    pub(crate) fn with_helpers(self, workers: Queues, recorders: Arc<Recorders>) -> Relay {
+        Relay { workers, recorders: Some(recorders), ..self }
+    }
+
     /// Runs until a `Stop` message arrives.
     pub(crate) fn run(mut self) {
         let mut events = Events::new(EVENTS);
@@ -152,16 +167,20 @@ impl Relay {
         loop {
             let now = Instant::now();
             if now >= next_tick {
+                self.engine.set_clock(Clock::now());
                 self.engine.tick(now);
                 self.sinks.retry();
                 next_tick = now + TICK;
             }
+            self.engine.pace(now);
             self.outputs();
             self.publish();
-            let idle_for = next_tick.saturating_duration_since(now);
+            let wake_at = self.engine.deadline().map_or(next_tick, |at| at.min(next_tick));
+            let idle_for = wake_at.saturating_duration_since(now);
             match self.drain(&mut events, &mut batch, idle_for) {
                 Drained::Nothing | Drained::MoreWaits => {}
-                Drained::Stop => return,
+                // Sessions that were closed last may have files to finish.
+                Drained::Stop => return self.outputs(),
                 Drained::All => {
                     self.outputs();
                     std::thread::sleep(self.coalesce);
@@ -342,6 +361,12 @@ impl Relay {
                         self.engine.counters(now, id, counters);
                     }
                 }
+                Message::Done(results) => {
+                    for done in results {
+                        self.engine.done(now, done);
+                    }
+                }
+                Message::Event { shard, event } => self.sinks.push(shard, event),
                 Message::KernelGone => self.kernel_gone(now),
                 Message::Stop => return true,
             }
@@ -406,17 +431,38 @@ impl Relay {
     /// Executes the outputs of the engine.
     fn outputs(&mut self) {
         while let Some(output) = self.engine.poll() {
-            match output {
-                Output::Event { shard, event } => self.sinks.push(shard, event),
-                Output::Flow(change) => self.flow_changes.push(change),
-                Output::Release(token) => self.unwatch(token),
-                Output::SetDscp(token, dscp) => self.set_dscp(token, dscp),
-                Output::Send { by, to, data } => self.send_datagram(by, to, &data),
-            }
+            self.output(output);
+        }
+        self.send_made();
+        for job in self.workers.flush() {
+            self.engine.done(job.queued, job.refuse());
         }
         self.sinks.flush();
         if !self.flow_changes.is_empty() {
             self.send_flow_changes();
+        }
+    }
+
+    fn output(&mut self, output: Output) {
+        match output {
+            Output::Event { shard, event } => self.sinks.push(shard, event),
+            Output::Flow(change) => self.flow_changes.push(change),
+            Output::Release(token) => {
+                self.send_made();
+                self.unwatch(token);
+            }
+            Output::SetDscp(token, dscp) => self.set_dscp(token, dscp),
+            Output::Send { by, to, data } => self.queue(to, &data, Outgoing { by, relayed: None }),
+            Output::Relay { at, by, to, data } => {
+                self.queue(to, &data, Outgoing { by, relayed: Some((at, Component::Rtp)) });
+            }
+            Output::Dropped(reason) => self.count_drop(reason),
+            Output::Job(job) => self.workers.push(job),
+            Output::Record(order) => {
+                if let Some(recorders) = &self.recorders {
+                    recorders.order(order);
+                }
+            }
         }
     }
 
@@ -431,28 +477,27 @@ impl Relay {
         }
     }
 
-    /// Sends a datagram made by the engine. A failure is only counted.
-    fn send_datagram(&mut self, by: Token, to: SocketAddr, data: &[u8]) {
-        let Some(port) = self.ports.get(by as usize) else { return };
-        let sent = match (&port.socket, &self.steered) {
-            (Some(socket), _) => socket.send_to(data, to).is_ok(),
-            (None, Some(steered)) => {
-                let mut batch = Batch::new(1);
-                let transmit = batch.put(data).map(|(slot, len)| Transmit {
-                    slot,
-                    len,
-                    from: port.local,
-                    to,
-                    dscp: port.dscp,
-                });
-                let mut sent = transmit.is_some();
-                batch.send(&steered.raw, transmit.as_slice(), |_| sent = false);
-                sent
-            }
-            (None, None) => false,
+    /// Adds a datagram that the engine has made to those that leave together.
+    fn queue(&mut self, to: SocketAddr, data: &[u8], outgoing: Outgoing) {
+        if self.transmits.len() >= BATCH {
+            self.send_made();
+        }
+        let Some(port) = self.ports.get(outgoing.by as usize) else { return };
+        let batch = self.made.get_or_insert_with(|| Batch::new(BATCH));
+        let Some((slot, len)) = batch.put(data) else {
+            return self.count_drop(DropReason::Oversize);
         };
-        if !sent {
-            self.count_drop(DropReason::Send);
+        self.transmits.push(Transmit { slot, len, from: port.local, to, dscp: port.dscp });
+        self.outgoing.push(outgoing);
+    }
+
+    /// Sends the datagrams that the engine has made.
+    fn send_made(&mut self) {
+        if !self.transmits.is_empty()
+            && let Some(mut batch) = self.made.take()
+        {
+            self.send(&mut batch);
+            self.made = Some(batch);
         }
     }
 

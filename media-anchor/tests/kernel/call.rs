@@ -51,6 +51,7 @@ pub(crate) fn flow(
         ingress: InterfaceId(0),
         egress: InterfaceId(0),
         dscp: Some(46),
+        tap: None,
     }
 }
 

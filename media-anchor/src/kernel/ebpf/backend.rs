@@ -5,6 +5,7 @@
 use std::error::Error;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
+use std::sync::Arc;
 
 use aya::maps::{Map as AyaMap, MapData};
 use aya::programs::tc::{self, SchedClassifierLinkId};
@@ -17,6 +18,8 @@ use nix::errno::Errno;
 use super::super::backend::{Backend, CommitError, Device, Fault, Op};
 use super::super::element::{Counters, Element, Key, QUAD4, QUAD6, Quad};
 use super::map::Map;
+use super::ring::Ring;
+use crate::offload::Copies;
 
 static OBJECT: &[u8] = include_bytes_aligned!(concat!(env!("OUT_DIR"), "/relay.bpf.o"));
 
@@ -25,8 +28,10 @@ const PROGRAM: &str = "sbc_relay";
 /// Number of keys in one part of a listing.
 const LISTED: usize = 512;
 
-const VALUE4: usize = 16 + QUAD4 + 4 + 4 + 4;
-const VALUE6: usize = 16 + QUAD6 + 4 + 16 + 8;
+/// Size of `struct audio`, with which both kinds of values end.
+const AUDIO: usize = 16;
+const VALUE4: usize = 16 + QUAD4 + 4 + 4 + 4 + AUDIO;
+const VALUE6: usize = 16 + QUAD6 + 4 + 16 + 8 + AUDIO;
 
 /// Why the program cannot be used, as shown in the status.
 #[derive(Debug, thiserror::Error)]
@@ -51,6 +56,7 @@ struct Loaded {
 pub(crate) struct Ebpf {
     size: u32,
     loaded: Option<Loaded>,
+    ring: Arc<Ring>,
     walk: Walk,
     /// [`Backend::inexact`] of former maps.
     inexact: u64,
@@ -66,8 +72,9 @@ enum Walk {
 impl Ebpf {
     /// Loads the program. Each of its maps can hold `size` elements.
     pub(crate) fn open(size: u32) -> Result<Self, LoadError> {
-        let loaded = Some(load(size)?);
-        Ok(Ebpf { size, loaded, walk: Walk::V4(None), inexact: 0 })
+        let ring = Arc::default();
+        let loaded = Some(load(size, &ring)?);
+        Ok(Ebpf { size, loaded, ring, walk: Walk::V4(None), inexact: 0 })
     }
 
     fn loaded(&self) -> Result<&Loaded, Fault> {
@@ -75,7 +82,7 @@ impl Ebpf {
     }
 }
 
-fn load(size: u32) -> Result<Loaded, LoadError> {
+fn load(size: u32, ring: &Ring) -> Result<Loaded, LoadError> {
     if OBJECT.is_empty() {
         return Err(LoadError::NotBuilt);
     }
@@ -94,6 +101,7 @@ fn load(size: u32) -> Result<Loaded, LoadError> {
     program.load().map_err(|error| refused(&error))?;
     let m4 = Map::new(descriptor(&mut ebpf, "m4")?);
     let m6 = Map::new(descriptor(&mut ebpf, "m6")?);
+    ring.replace(ebpf.take_map("copies").ok_or(LoadError::NotBuilt)?);
     if !m4.takes_at_once {
         tracing::info!("last packets of a flow may not be counted (needs Linux 5.14)");
     }
@@ -178,6 +186,8 @@ fn value4(element: &Element) -> [u8; VALUE4] {
     value[32..36].copy_from_slice(&via::<4>(element));
     value[36..38].copy_from_slice(&mtu(element));
     value[38] = element.action.dscp << 2;
+    value[39] = element.action.is_audio.into();
+    value[44..48].copy_from_slice(&element.action.tap.to_ne_bytes());
     value
 }
 
@@ -189,16 +199,22 @@ fn value6(element: &Element) -> [u8; VALUE6] {
     value[56..72].copy_from_slice(&via::<16>(element));
     value[72..74].copy_from_slice(&mtu(element));
     value[74] = element.action.dscp << 2;
+    value[75] = element.action.is_audio.into();
+    value[84..88].copy_from_slice(&element.action.tap.to_ne_bytes());
     value
 }
 
-/// The counters at the beginning of a value.
+/// The counters at the beginning of a value, and those of `struct audio` at its end.
 fn counters(value: &[u8]) -> Counters {
     let word = |at: usize| {
         let raw = value.get(at..at + 8).and_then(|w| w.try_into().ok());
         raw.map_or(0, u64::from_ne_bytes)
     };
-    Counters { packets: word(0), bytes: word(8) }
+    let audio = value.last_chunk::<AUDIO>().unwrap_or(&[0; AUDIO]);
+    let lost = u32::from_ne_bytes([audio[0], audio[1], audio[2], audio[3]]);
+    let jitter = u16::from_ne_bytes([audio[12], audio[13]]);
+    let jitter_us = u32::from(jitter) * 125 / 16;
+    Counters { packets: word(0), bytes: word(8), lost: lost.into(), jitter_us }
 }
 
 /// A deleted element, kept until the rest of its commit has succeeded.
@@ -258,11 +274,15 @@ impl Backend for Ebpf {
         true
     }
 
+    fn copies(&self) -> Option<Arc<dyn Copies>> {
+        Some(self.ring.clone())
+    }
+
     fn reset(&mut self) -> Result<(), Fault> {
         self.walk = Walk::V4(None);
         self.inexact = self.inexact();
         self.loaded = None;
-        self.loaded = Some(load(self.size).map_err(|error| {
+        self.loaded = Some(load(self.size, &self.ring).map_err(|error| {
             tracing::warn!(%error, "eBPF program can't be loaded");
             match error {
                 LoadError::Permission => Fault::Permission,
@@ -436,7 +456,15 @@ mod tests {
         let via = IpAddr::from([10, 0, 0, 9]);
         Element {
             key: quad(port),
-            action: Action { leaves: quad(9), oif: 1, via, dscp: 0, mtu: 1500 },
+            action: Action {
+                leaves: quad(9),
+                oif: 1,
+                via,
+                dscp: 0,
+                mtu: 1500,
+                is_audio: true,
+                tap: 0,
+            },
         }
     }
 
@@ -462,7 +490,10 @@ mod tests {
             let refused = ebpf.commit(&[Op::Delete(quad(1)), Op::Delete(quad(2))], &mut done);
             assert_eq!(refused, Err(CommitError { at: Some(1), fault: Fault::Missing }));
             ebpf.commit(&[Op::Delete(quad(1)), Op::Add(element(2))], &mut done).unwrap();
-            assert_eq!(done, [Some(Counters { packets: 3, bytes: 180 }), None]);
+            assert_eq!(
+                done,
+                [Some(Counters { packets: 3, bytes: 180, ..Counters::default() }), None]
+            );
             let mut left = Vec::new();
             ebpf.list(&mut left).unwrap();
             assert_eq!(left, [quad(2)]);

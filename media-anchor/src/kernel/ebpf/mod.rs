@@ -4,6 +4,7 @@
 //! ```text
 //! relay.bpf.c  the program, compiled by build.rs
 //! map.rs       access to the maps by bpf(2)
+//! ring.rs      the copies of recorded packets
 //! backend.rs   the implementation of `Backend`: loading (with aya) and attaching
 //! ```
 //!
@@ -11,5 +12,6 @@
 
 mod backend;
 mod map;
+mod ring;
 
 pub(crate) use backend::{Ebpf, LoadError, refused};

@@ -4,6 +4,9 @@
 // with new ones, through the device and the neighbour in the map. All other packets pass unchanged to
 // the network stack. build.rs compiles this file with `clang -target bpf`; map.rs fills the maps.
 //
+// Of audio it also measures loss and jitter, and it copies the packets of recorded flows into a ring
+// buffer (ring.rs).
+//
 // Helpers and maps are declared here, so that the build needs only the kernel's headers.
 
 #include <linux/bpf.h>
@@ -17,8 +20,10 @@
 
 #if __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
 #define BE16(x) ((__u16)__builtin_bswap16(x))
+#define BE32(x) ((__u32)__builtin_bswap32(x))
 #else
 #define BE16(x) ((__u16)(x))
+#define BE32(x) ((__u32)(x))
 #endif
 
 static void *(*map_lookup)(void *map, const void *key) = (void *)BPF_FUNC_map_lookup_elem;
@@ -29,6 +34,11 @@ static __s64 (*csum_diff)(const void *from, __u32 from_size, const void *to, __u
 static long (*pull_data)(struct __sk_buff *skb, __u32 len) = (void *)BPF_FUNC_skb_pull_data;
 static long (*redirect_neigh)(__u32 ifindex, struct bpf_redir_neigh *params, int len,
 			      __u64 flags) = (void *)BPF_FUNC_redirect_neigh;
+static long (*load_bytes)(const struct __sk_buff *skb, __u32 offset, void *to,
+			  __u32 len) = (void *)BPF_FUNC_skb_load_bytes;
+static __u64 (*ktime_get_ns)(void) = (void *)BPF_FUNC_ktime_get_ns;
+static void *(*ringbuf_reserve)(void *map, __u64 size, __u64 flags) = (void *)BPF_FUNC_ringbuf_reserve;
+static void (*ringbuf_submit)(void *data, __u64 flags) = (void *)BPF_FUNC_ringbuf_submit;
 
 #define NEXT (-1) /* TC_ACT_UNSPEC, TCX_NEXT: pass the packet to the stack */
 #define AF_INET 2
@@ -38,6 +48,9 @@ static long (*redirect_neigh)(__u32 ifindex, struct bpf_redir_neigh *params, int
 #define L4_4 (ETH_LEN + 20)
 #define L4_6 (ETH_LEN + 40)
 #define UDP_CSUM 6
+#define MAX_DROPOUT 3000 /* RFC 3550, A.1 */
+#define MAX_MISORDER 100
+#define JITTER_MAX 4000 /* half a second at 8 kHz; a longer delay is a pause */
 
 struct ports {
 	__u16 source;
@@ -55,6 +68,27 @@ struct key6 {
 	struct ports ports;
 };
 
+/* The RTP of an audio flow. With it an IPv4 element just fits into 128 bytes. The packets of a flow
+ * arrive on one CPU, so nothing here is atomic. */
+struct audio {
+	__u32 lost;
+	__u32 tap; /* not 0 if the flow is recorded */
+	__u16 sequence; /* the highest one */
+	__u16 transit; /* arrival minus timestamp of the last packet */
+	__u16 jitter; /* in 1/16 of 125 microseconds */
+	__u8 source; /* a hash of the SSRC; 0 before the first packet */
+	__u8 missed; /* the ring had no room for the last packet */
+};
+
+/* One record in the ring. */
+struct copy {
+	__u64 arrived_ns;
+	__u32 tap;
+	__u16 len;
+	__u16 missed;
+	__u8 packet[];
+};
+
 struct value4 {
 	__u64 packets;
 	__u64 bytes; /* of IP packets */
@@ -63,7 +97,8 @@ struct value4 {
 	__u32 via;
 	__u16 mtu;
 	__u8 tos;
-	__u8 pad;
+	__u8 is_audio;
+	struct audio audio;
 };
 
 struct value6 {
@@ -74,7 +109,9 @@ struct value6 {
 	__u32 via[4];
 	__u16 mtu;
 	__u8 tos;
-	__u8 pad[5];
+	__u8 is_audio;
+	__u8 pad[4];
+	struct audio audio;
 };
 
 struct {
@@ -92,6 +129,12 @@ struct {
 	__uint(max_entries, 1);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
 } m6 SEC(".maps");
+
+/* Holds 0.2 s of 2,000 calls with G.711. */
+struct {
+	__uint(type, BPF_MAP_TYPE_RINGBUF);
+	__uint(max_entries, 8 << 20);
+} copies SEC(".maps");
 
 struct iphdr4 {
 	__u16 version_tos;
@@ -117,6 +160,94 @@ struct udphdr {
 	__u16 checksum;
 } __attribute__((packed, aligned(2)));
 
+struct rtphdr {
+	__u8 flags;
+	__u8 type;
+	__u16 sequence;
+	__u32 timestamp;
+	__u32 ssrc;
+};
+
+/* Counts the gaps in the sequence numbers and follows the jitter (RFC 3550, A.3 and A.8). */
+INLINE void measure(struct audio *audio, const struct rtphdr *rtp, __u32 len, __u64 now_ns)
+{
+	__u32 folded = rtp->ssrc ^ rtp->ssrc >> 16;
+	__u8 source = (__u8)(folded ^ folded >> 8) ?: 1;
+	__u16 sequence = BE16(rtp->sequence);
+	__s16 advance = sequence - audio->sequence;
+	/* The clock of a dynamic payload type is taken for that of Opus. */
+	__u32 khz = (rtp->type & 0x7f) < 96 ? 8 : 48;
+	__u16 transit = now_ns * khz / 1000000 - BE32(rtp->timestamp);
+	__s16 change = transit - audio->transit;
+	__u32 delay = (__u32)(change < 0 ? -change : change) * 8 / khz;
+
+	if (source != audio->source || advance >= MAX_DROPOUT || advance < -MAX_MISORDER) {
+		audio->source = source;
+		audio->sequence = sequence;
+		audio->transit = transit;
+		return;
+	}
+	if (advance > 0) {
+		audio->lost += advance - 1;
+		audio->sequence = sequence;
+	} else if (advance < 0 && audio->lost) {
+		audio->lost--;
+	}
+	/* A telephone event (RFC 4733) has four bytes, and its timestamp stands still. */
+	if (len == sizeof(*rtp) + 4)
+		return;
+	audio->transit = transit;
+	if (delay < JITTER_MAX)
+		audio->jitter += delay - ((audio->jitter + 8) >> 4);
+}
+
+/* Copies a packet of at most `room` bytes into the ring. Its reader comes by itself, so nobody is
+ * woken. */
+INLINE void copy(struct __sk_buff *skb, struct audio *audio, __u32 at, __u64 len, __u64 now_ns,
+		 const __u32 room)
+{
+	struct copy *copy = ringbuf_reserve(&copies, sizeof(*copy) + room, 0);
+
+	if (!copy) {
+		audio->missed = 1;
+		return;
+	}
+	copy->arrived_ns = now_ns;
+	copy->tap = audio->tap;
+	copy->missed = audio->missed;
+	copy->len = 0;
+	audio->missed = 0;
+	/* Keep the compiler from dropping the check that the verifier needs. */
+	asm volatile("" : "+r"(len));
+	if (len > 0 && len <= room && load_bytes(skb, at, copy->packet, len) == 0)
+		copy->len = len;
+	ringbuf_submit(copy, BPF_RB_NO_WAKEUP);
+}
+
+/* Looks at the UDP payload of an audio flow, which has `len` bytes from `at` on. */
+INLINE void inspect(struct __sk_buff *skb, struct audio *audio, __u32 at, __u32 len)
+{
+	struct rtphdr rtp;
+	__u64 now_ns;
+
+	if (len < sizeof(rtp) || load_bytes(skb, at, &rtp, sizeof(rtp)) != 0)
+		return;
+	/* Version 2, and not RTCP on the same port (RFC 5761, 4). */
+	if (rtp.flags >> 6 != 2 || (rtp.type >= 192 && rtp.type <= 223))
+		return;
+	now_ns = ktime_get_ns();
+	measure(audio, &rtp, len, now_ns);
+	if (!audio->tap)
+		return;
+	/* The size of a record must be a constant. The smallest one takes 20 ms of G.711. */
+	if (len <= 176)
+		copy(skb, audio, at, len, now_ns, 176);
+	else if (len <= 512)
+		copy(skb, audio, at, len, now_ns, 512);
+	else
+		copy(skb, audio, at, len, now_ns, 2048);
+}
+
 INLINE __u32 differ(__u32 sum, __u16 from, __u16 to)
 {
 	return sum + (__u16)~from + to;
@@ -136,7 +267,7 @@ INLINE int relay4(struct __sk_buff *skb)
 	struct udphdr *udp = data + L4_4;
 	struct value4 *v;
 	struct key4 old;
-	__u16 version_tos, ttl_protocol;
+	__u16 version_tos, ttl_protocol, payload_len;
 	__u32 sum;
 
 	if ((void *)(udp + 1) > end)
@@ -172,6 +303,7 @@ INLINE int relay4(struct __sk_buff *skb)
 	udp->ports = v->leaves.ports;
 	__sync_fetch_and_add(&v->packets, 1);
 	__sync_fetch_and_add(&v->bytes, BE16(ip->len));
+	payload_len = BE16(udp->len) - sizeof(*udp);
 	if (udp->checksum) {
 		/* If the device finishes the checksum, it adds the ports itself, but not the addresses. */
 		__s64 addrs = csum_diff(old.addr, 8, v->leaves.addr, 8, 0);
@@ -180,6 +312,8 @@ INLINE int relay4(struct __sk_buff *skb)
 				BPF_F_PSEUDO_HDR | BPF_F_MARK_MANGLED_0);
 		l4_csum_replace(skb, L4_4 + UDP_CSUM, 0, ports, BPF_F_MARK_MANGLED_0);
 	}
+	if (v->is_audio)
+		inspect(skb, &v->audio, L4_4 + sizeof(*udp), payload_len);
 
 	struct bpf_redir_neigh nh = { .nh_family = AF_INET };
 
@@ -195,6 +329,7 @@ INLINE int relay6(struct __sk_buff *skb)
 	struct udphdr *udp = data + L4_6;
 	struct value6 *v;
 	struct key6 old;
+	__u16 payload_len;
 	__u32 len;
 
 	if ((void *)(udp + 1) > end)
@@ -217,6 +352,7 @@ INLINE int relay6(struct __sk_buff *skb)
 	udp->ports = v->leaves.ports;
 	__sync_fetch_and_add(&v->packets, 1);
 	__sync_fetch_and_add(&v->bytes, len);
+	payload_len = BE16(udp->len) - sizeof(*udp);
 	if (udp->checksum) {
 		__s64 addrs = csum_diff(old.addr, 32, v->leaves.addr, 32, 0);
 		__s64 ports = csum_diff(&old.ports, 4, &v->leaves.ports, 4, 0);
@@ -224,6 +360,8 @@ INLINE int relay6(struct __sk_buff *skb)
 				BPF_F_PSEUDO_HDR | BPF_F_MARK_MANGLED_0);
 		l4_csum_replace(skb, L4_6 + UDP_CSUM, 0, ports, BPF_F_MARK_MANGLED_0);
 	}
+	if (v->is_audio)
+		inspect(skb, &v->audio, L4_6 + sizeof(*udp), payload_len);
 
 	struct bpf_redir_neigh nh = { .nh_family = AF_INET6 };
 

@@ -524,7 +524,7 @@ fn each_element(message: &NlMsgView<'_>, mut each: impl FnMut(Key, Counters)) {
         let counter = expr.and_then(|e| e.nested(EXPR_DATA));
         let number = |kind| counter.and_then(|c| c.find(kind)).and_then(be64).unwrap_or(0);
         let (packets, bytes) = (number(COUNTER_PACKETS), number(COUNTER_BYTES));
-        each(key, Counters { packets, bytes });
+        each(key, Counters { packets, bytes, ..Counters::default() });
     }
 }
 

@@ -1,0 +1,28 @@
+//! Translates the steady time of the anchor into Unix time.
+
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+/// One moment on both clocks. Times that are computed from it never step back.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Clock {
+    pub(crate) at: Instant,
+    pub(crate) unix_ms: u64,
+}
+
+impl Clock {
+    pub(crate) fn now() -> Clock {
+        let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Clock { at: Instant::now(), unix_ms: u64::try_from(unix.as_millis()).unwrap_or(u64::MAX) }
+    }
+
+    /// The Unix time of an earlier or later moment.
+    pub(crate) fn unix_ms_at(self, at: Instant) -> u64 {
+        let later = self.unix_ms.saturating_add(ms_between(self.at, at));
+        later.saturating_sub(ms_between(at, self.at))
+    }
+}
+
+/// The milliseconds from one moment to another; 0 if that is the earlier one.
+pub(crate) fn ms_between(from: Instant, to: Instant) -> u64 {
+    u64::try_from(to.saturating_duration_since(from).as_millis()).unwrap_or(u64::MAX)
+}

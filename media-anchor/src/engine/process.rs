@@ -1,0 +1,143 @@
+//! Joins the processing of audio (`work/`) to the engine: commands, packets, results of workers,
+//! and the timers of sounds and keys.
+
+use std::cmp::Reverse;
+use std::time::Instant;
+
+use media_types::{Digit, Processing, Side};
+
+use super::scores::Insight;
+use super::session::Stream;
+use super::work::{Done, Site, Work};
+use super::{At, Engine, NO_SHARD, Output, Process};
+use crate::ids::{Component, SessionId};
+use crate::offload::{FlowChange, FlowId};
+
+impl Engine {
+    /// When [`Engine::pace`] must be called next.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.timers.peek().map(|Reverse((at, _, _))| *at)
+    }
+
+    /// Sends the packets of sounds and keys that are due.
+    pub(crate) fn pace(&mut self, now: Instant) {
+        while let Some(&Reverse((at, id, index))) = self.timers.peek().filter(|t| t.0.0 <= now) {
+            self.timers.pop();
+            let Some(slot) = self.slot(id) else { continue };
+            self.work(now, slot, index, |work, _| {
+                work.timer.take_if(|timer| *timer == at);
+            });
+        }
+    }
+
+    /// Takes the result of an [`Output::Job`].
+    pub(crate) fn done(&mut self, now: Instant, done: Done) {
+        if let Some(slot) = self.slot(done.place.session) {
+            self.work(now, slot, done.place.stream, |work, site| work.done(site, done));
+        }
+    }
+
+    pub(super) fn process(
+        &mut self,
+        now: Instant,
+        id: SessionId,
+        index: u8,
+        side: Side,
+        process: Process,
+    ) {
+        let Process { processing, kind, cell, taken, seed } = process;
+        let Some(slot) = self.slot(id) else { return };
+        let Some(session) = self.sessions.get_mut(slot as usize) else { return };
+        let stream = session.stream_or_insert(index, || Stream::new(kind, cell.clone()));
+        stream.bind(kind, cell);
+        if stream.work.is_none() && processing == Processing::default() {
+            return;
+        }
+        stream.name_codec(side, &processing.formats);
+        stream.work.get_or_insert_with(|| Box::new(Work::new(now, seed)));
+        self.work(now, slot, index, |work, site| work.set(site, side, processing, taken));
+        let stream = self.session_mut(id).and_then(|session| session.stream_mut(index));
+        if taken && stream.is_some_and(|stream| stream.takes_packets()) {
+            self.end_standby(id, index);
+        }
+    }
+
+    /// Removes the standby flows of a stream that was taken over. They would relay its packets
+    /// unprocessed for some seconds.
+    fn end_standby(&mut self, session: SessionId, stream: u8) {
+        if !self.kernel || self.session_mut(session).is_none_or(|known| known.shard == NO_SHARD) {
+            return;
+        }
+        for from in Side::BOTH {
+            let id = FlowId { session, stream, from, component: Component::Rtp };
+            self.outputs.push_back(Output::Flow(FlowChange::Remove(id.standby())));
+        }
+    }
+
+    pub(super) fn press(
+        &mut self,
+        now: Instant,
+        id: SessionId,
+        index: u8,
+        side: Side,
+        digit: Digit,
+    ) {
+        let Some(slot) = self.slot(id) else { return };
+        if !self.work(now, slot, index, |work, site| work.press(site, side, digit)) {
+            self.services.counts.digits_dropped.add(1);
+        }
+    }
+
+    /// Processes a decrypted RTP packet.
+    pub(super) fn process_packet(&mut self, now: Instant, at: At, packet: &[u8]) {
+        self.work(now, at.slot, at.stream, |work, site| work.packet(site, at.side, packet));
+    }
+
+    /// Ends the processing of all streams of a session, or of one.
+    pub(super) fn end_work(&mut self, now: Instant, id: SessionId, only: Option<u8>) {
+        let Some(slot) = self.slot(id) else { return };
+        let Some(session) = self.sessions.get_mut(slot as usize) else { return };
+        for index in (0..session.lines()).filter(|index| only.is_none_or(|only| only == *index)) {
+            let Some(mut work) = session.stream_mut(index).and_then(|s| s.work.take()) else {
+                continue;
+            };
+            let (clock, outputs, services) = (self.clock, &mut self.outputs, &*self.services);
+            work.end(&mut Site { now, clock, slot, session, index, outputs, services });
+        }
+    }
+
+    /// Lets the processing of a stream act. Then sends what is due, sets its timer, and plans its
+    /// flows if they are affected. Returns false if the stream has no processing.
+    fn work(
+        &mut self,
+        now: Instant,
+        slot: u32,
+        index: u8,
+        act: impl FnOnce(&mut Work, &mut Site),
+    ) -> bool {
+        let Some(session) = self.sessions.get_mut(slot as usize) else { return false };
+        let Some(mut work) = session.stream_mut(index).and_then(|stream| stream.work.take()) else {
+            return false;
+        };
+        let id = session.id;
+        let flows = |work: &Work| (work.stay(), Side::BOTH.map(|side| work.tap(side)));
+        let before = flows(&work);
+        let (clock, outputs, services) = (self.clock, &mut self.outputs, &*self.services);
+        let mut site = Site { now, clock, slot, session, index, outputs, services };
+        act(&mut work, &mut site);
+        work.pace(&mut site);
+        work.review(self.insight == Insight::Packets);
+        if let Some(at) = work.deadline().filter(|at| work.timer.is_none_or(|timer| *at < timer)) {
+            work.timer = Some(at);
+            self.timers.push(Reverse((at, id, index)));
+        }
+        let affects_flows = flows(&work) != before;
+        if let Some(stream) = session.stream_mut(index) {
+            stream.work = Some(work);
+        }
+        if affects_flows {
+            self.changed(now, id);
+        }
+        true
+    }
+}

@@ -1,0 +1,316 @@
+//! What happens to the packets of one endpoint before they go to the other side: its keys are read,
+//! and its audio is converted.
+
+use std::time::Instant;
+
+use media_dsp::{Conversions, EventReader, Key, TimestampScale, Tones};
+use media_types::{
+    AudioCodec, AudioFormat, Conversion, Digit, DigitForm, DigitUse, Dtmf, EventFormat, Processing,
+    Side,
+};
+use smallvec::{SmallVec, smallvec};
+
+use super::super::{Output, dtmf};
+use super::lane::{Input, Lane, Piece, Pieces};
+use super::site::Site;
+use crate::events::Event;
+use crate::links::SideId;
+use crate::rtp::{self, Packet};
+use crate::stats::DropReason;
+
+/// So many packets in a row that cannot be converted are reported.
+const BAD_IN_A_ROW: u32 = 50;
+
+/// What happens to the keys of an endpoint.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct KeyRule {
+    /// Signalling gets them.
+    pub(super) reports: bool,
+    /// They are written in the form of the other side.
+    pub(super) rewrites: bool,
+    /// They are taken out of the media.
+    removes: bool,
+    /// The form in which they are read; `None` if nobody needs to know them.
+    reads: Option<DigitForm>,
+}
+
+impl KeyRule {
+    fn new(from: &Processing, to: &Processing) -> KeyRule {
+        let collects = from.digit_use == DigitUse::Collect;
+        let differs = from.digit_form != to.digit_form;
+        let to_signalling = to.digit_form == DigitForm::Signalled;
+        let reports = from.digit_use != DigitUse::Pass || to_signalling;
+        let removes = collects || differs;
+        let in_media = match from.digit_form {
+            DigitForm::Events => from.events.is_some() || !from.events_sent.is_empty(),
+            DigitForm::Inband => true,
+            DigitForm::Signalled => false,
+        };
+        KeyRule {
+            reports,
+            rewrites: differs && !collects && !to_signalling,
+            removes,
+            reads: (in_media && (reports || removes)).then_some(from.digit_form),
+        }
+    }
+
+    fn tones(self) -> Tones {
+        match (self.reads, self.removes) {
+            (Some(DigitForm::Inband), true) => Tones::Remove,
+            (Some(DigitForm::Inband), false) => Tones::Detect,
+            (Some(DigitForm::Events | DigitForm::Signalled) | None, _) => Tones::Pass,
+        }
+    }
+}
+
+/// How telephone events reach the other side if they are not removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Passage {
+    /// As `Protection::dtmf` says.
+    #[default]
+    Protected,
+    /// The stream is converted. They get the other side's format, if it has one.
+    Converted(Option<EventFormat>),
+}
+
+#[derive(Default)]
+pub(super) struct Inlet {
+    /// When this node took the call over.
+    pub(super) taken_at: Option<Instant>,
+    rule: KeyRule,
+    passage: Passage,
+    lane: Option<Box<Lane>>,
+    lanes: u32,
+    /// The reader with the clock rate of its events.
+    reader: Option<Box<(u32, EventReader)>>,
+    rewriter: Option<Box<dtmf::Converter>>,
+    /// The key that is down.
+    held: Option<Digit>,
+    /// The conversion of the last packet. Its timestamps pass here too, so that those in RTCP are
+    /// scaled alike after a wrap.
+    scale: Option<(Conversion, TimestampScale)>,
+    bad_in_a_row: u32,
+}
+
+impl Inlet {
+    /// Ends the key that is down if `set` would lose track of it.
+    pub(super) fn release_if_changed(&mut self, from: &Processing, to: &Processing) -> Option<Key> {
+        let rule = KeyRule::new(from, to);
+        let keeps_tones = rule.tones() == Tones::Pass || self.has(&conversions(from, to, rule));
+        if rule.reads == self.rule.reads && rule.rewrites == self.rule.rewrites && keeps_tones {
+            return None;
+        }
+        self.held.map(Key::Up)
+    }
+
+    /// Takes the processing of its own side and of the other one.
+    pub(super) fn set(&mut self, from: &Processing, to: &Processing) {
+        self.rule = KeyRule::new(from, to);
+        if self.rule.reads != Some(DigitForm::Events) {
+            self.reader = None;
+        }
+        let converts = !from.convert.is_empty() || !to.convert.is_empty();
+        self.passage = if converts { Passage::Converted(to.events) } else { Passage::Protected };
+        let conversions = conversions(from, to, self.rule);
+        if !self.has(&conversions) {
+            self.lanes = self.lanes.wrapping_add(1);
+            self.lane = conversions.map(|conversions| Box::new(Lane::new(self.lanes, conversions)));
+            self.scale = from.convert.first().map(|conversion| scale(*conversion));
+        }
+    }
+
+    fn has(&self, conversions: &Option<Conversions>) -> bool {
+        self.lane.as_ref().map(|lane| &lane.conversions) == conversions.as_ref()
+    }
+
+    pub(super) fn has_lane(&self, number: u32) -> bool {
+        self.lane.as_ref().is_some_and(|lane| lane.number == number)
+    }
+
+    pub(super) fn reads_keys(&self) -> bool {
+        self.rule.reads.is_some()
+    }
+
+    /// Takes a packet that is not a telephone event.
+    pub(super) fn audio(
+        &mut self,
+        site: &mut Site,
+        side: Side,
+        processing: &Processing,
+        packet: &[u8],
+    ) -> Pieces {
+        let unchanged = || smallvec![Piece::Audio(rtp::copy(packet))];
+        let (Some(lane), Some((header, payload))) = (&self.lane, rtp::split(packet)) else {
+            return unchanged();
+        };
+        // A packet without a payload only keeps a NAT open (RFC 6263).
+        if payload.is_empty() {
+            return self.enter(site, side, Input::Removed(header));
+        }
+        let is_its = |format: &AudioFormat| format.payload_type == header.payload_type;
+        let conversion = lane.conversions.formats.iter().find(|c| is_its(&c.from)).copied();
+        let is_noise = processing.comfort_noise == Some(header.payload_type);
+        if conversion.is_none() && !is_noise {
+            let is_shared = processing.convert.is_empty() || processing.formats.iter().any(is_its);
+            return if is_shared { unchanged() } else { smallvec![Piece::Bad(None)] };
+        }
+        if let (Some(conversion), Some(known)) = (conversion, &mut self.scale) {
+            if known.0 != conversion {
+                *known = scale(conversion);
+            }
+            known.1.scale(header.timestamp);
+        }
+        self.enter(site, side, Input::Audio(packet.to_vec()))
+    }
+
+    /// Takes a telephone event.
+    pub(super) fn event(
+        &mut self,
+        site: &mut Site,
+        side: Side,
+        format: EventFormat,
+        packet: &[u8],
+    ) -> Pieces {
+        let Some((header, payload)) = rtp::split(packet) else { return Pieces::new() };
+        let mut keys = Pieces::new();
+        if self.rule.reads == Some(DigitForm::Events) {
+            let reader = self.reader(format.clock_hz);
+            if reader.read(site.now, header, payload, |key| keys.push(Piece::Key(key))).is_err() {
+                keys.push(Piece::Bad(None));
+            }
+        }
+        let rewritten =
+            if self.rule.removes { None } else { self.rewrite(site, side, format, packet) };
+        let mut pieces = self.enter(site, side, rewritten.unwrap_or(Input::Removed(header)));
+        pieces.append(&mut keys);
+        pieces
+    }
+
+    fn reader(&mut self, clock_hz: u32) -> &mut EventReader {
+        self.reader.take_if(|known| known.0 != clock_hz);
+        let new = || match self.taken_at {
+            Some(at) => EventReader::after_takeover(clock_hz, at),
+            None => EventReader::new(clock_hz),
+        };
+        &mut self.reader.get_or_insert_with(|| Box::new((clock_hz, new()))).1
+    }
+
+    /// An event in the format of the other side; `None` if that has none.
+    fn rewrite(
+        &mut self,
+        site: &mut Site,
+        side: Side,
+        from: EventFormat,
+        packet: &[u8],
+    ) -> Option<Input> {
+        let Packet::Rtp(header) = rtp::classify(packet) else { return None };
+        let rewriter = match self.passage {
+            Passage::Protected => site.stream()?.side_mut(side).dtmf.as_mut(),
+            Passage::Converted(to) => {
+                let formats = Dtmf { from, to: to? };
+                self.rewriter.take_if(|known| known.formats() != formats);
+                Some(self.rewriter.get_or_insert_with(|| Box::new(dtmf::Converter::new(formats))))
+            }
+        };
+        let mut packet = rtp::copy(packet);
+        let later = rewriter.and_then(|rewriter| rewriter.convert(&header, &mut packet));
+        Some(Input::Event { packet, later: later.unwrap_or(0) })
+    }
+
+    /// Passes a packet through the lane. The pieces of a worker's job come back later.
+    fn enter(&mut self, site: &mut Site, side: Side, input: Input) -> Pieces {
+        let Some(lane) = &self.lane else { return smallvec![input.unchanged()] };
+        let place = SideId { session: site.session.id, stream: site.index, side };
+        let job = lane.job(site.now, place, input);
+        if lane.conversions.is_light() {
+            return job.run().pieces;
+        }
+        site.outputs.push_back(Output::Job(job));
+        Pieces::new()
+    }
+
+    /// Notes which key is down. Returns what must happen to it: nothing to the end of a key that
+    /// was released already.
+    pub(super) fn note(&mut self, key: Key) -> Option<KeyRule> {
+        match key {
+            Key::Down(digit) => self.held = Some(digit),
+            Key::Up(_) if self.held.take().is_none() => return None,
+            Key::Up(_) => {}
+        }
+        Some(self.rule)
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.reader.as_ref()?.1.deadline()
+    }
+
+    /// Ends a key whose last packets were lost.
+    pub(super) fn expire(&mut self, now: Instant) -> Option<Key> {
+        self.reader.as_mut()?.1.expire(now)
+    }
+
+    /// A packet was converted.
+    pub(super) fn accept(&mut self) {
+        self.bad_in_a_row = 0;
+    }
+
+    /// Counts a packet that cannot be converted.
+    pub(super) fn reject(&mut self, site: &mut Site, side: Side, codec: Option<AudioCodec>) {
+        site.services.counts.bad_payloads.add(1);
+        site.refuse(side, DropReason::Payload);
+        self.bad_in_a_row = self.bad_in_a_row.saturating_add(1);
+        if self.bad_in_a_row == BAD_IN_A_ROW {
+            site.report(|session, stream| Event::BadPayload { session, stream, side, codec });
+        }
+    }
+
+    /// Changes an RTCP packet of the endpoint to the clock of the other side's codec.
+    pub(super) fn scale_reports(&mut self, packet: &mut [u8]) {
+        let Some((Conversion { from, to }, timestamps)) = &self.scale else { return };
+        let (from_hz, to_hz) = (u64::from(from.codec.clock_hz()), u64::from(to.codec.clock_hz()));
+        rtp::scale_reports(
+            packet,
+            |timestamp| timestamps.clone().scale(timestamp),
+            |jitter| u32::try_from(u64::from(jitter) * to_hz / from_hz).unwrap_or(u32::MAX),
+        );
+    }
+}
+
+fn scale(conversion: Conversion) -> (Conversion, TimestampScale) {
+    let Conversion { from, to } = conversion;
+    (conversion, TimestampScale::new(from.codec.clock_hz(), to.codec.clock_hz()))
+}
+
+/// The format of an endpoint's telephone events, if they have this payload type.
+pub(super) fn event_format(processing: &Processing, payload_type: u8) -> Option<EventFormat> {
+    if processing.convert.iter().any(|c| c.from.payload_type == payload_type) {
+        return None;
+    }
+    let mut formats = processing.events_sent.iter().chain(&processing.events);
+    formats.find(|format| format.payload_type == payload_type).copied()
+}
+
+/// What the lane of a direction must do; `None` if it needs none.
+fn conversions(from: &Processing, to: &Processing, rule: KeyRule) -> Option<Conversions> {
+    let mut formats = from.convert.clone();
+    if rule.tones() != Tones::Pass {
+        let is_new = |kept: &Conversion| from.convert.iter().all(|c| c.from != kept.from);
+        formats.extend(unconverted(from).into_iter().filter(is_new));
+    }
+    (!formats.is_empty()).then(|| Conversions {
+        formats,
+        comfort_noise_from: from.comfort_noise,
+        comfort_noise_to: to.comfort_noise,
+        max_packet_ms: to.max_packet_ms,
+        tones: rule.tones(),
+    })
+}
+
+/// The formats of an endpoint that can carry tones, each converted to itself.
+pub(super) fn unconverted(processing: &Processing) -> SmallVec<[Conversion; 1]> {
+    let carries_tones = |format: &&AudioFormat| {
+        matches!(format.codec, AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722)
+    };
+    let formats = processing.formats.iter().filter(carries_tones);
+    formats.map(|format| Conversion { from: *format, to: *format }).collect()
+}

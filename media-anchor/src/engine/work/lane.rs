@@ -1,0 +1,146 @@
+//! The converter of one direction, and the jobs that a worker runs with it.
+//!
+//! Telephone events take the same lane as the audio around them, so that they keep their order.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use media_dsp::{Conversions, Converted, Converter, Header, Key};
+use media_types::AudioCodec;
+use smallvec::{SmallVec, smallvec};
+
+use crate::ids::slot;
+use crate::links::SideId;
+use crate::rtp;
+
+/// What enters a lane.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Input {
+    /// A packet of audio or comfort noise.
+    Audio(Vec<u8>),
+    /// A telephone event in the format of the other side. Its timestamp is that of its beginning,
+    /// plus `later` ticks of the other side's clock.
+    Event { packet: Vec<u8>, later: u32 },
+    /// A packet that the other side does not get.
+    Removed(Header),
+}
+
+/// What becomes of a packet.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Piece {
+    Audio(Vec<u8>),
+    Event(Vec<u8>),
+    Removed(Header),
+    /// A key has gone down or up.
+    Key(Key),
+    /// The packet is damaged, or its codec is unknown.
+    Bad(Option<AudioCodec>),
+    /// Its worker was behind.
+    Late,
+}
+
+pub(super) type Pieces = SmallVec<[Piece; 2]>;
+
+impl Input {
+    /// What becomes of the packet without a lane.
+    pub(super) fn unchanged(self) -> Piece {
+        match self {
+            Input::Audio(packet) => Piece::Audio(packet),
+            Input::Event { packet, .. } => Piece::Event(packet),
+            Input::Removed(header) => Piece::Removed(header),
+        }
+    }
+}
+
+/// A converter. Only one thread ever locks it: the relay thread if it is light, else its worker.
+#[derive(Debug)]
+pub(super) struct Lane {
+    /// Differs from those of the former lanes of the direction.
+    pub(super) number: u32,
+    pub(super) conversions: Conversions,
+    converter: Arc<Mutex<Converter>>,
+}
+
+impl Lane {
+    pub(super) fn new(number: u32, conversions: Conversions) -> Lane {
+        let converter = Arc::new(Mutex::new(Converter::new(conversions.clone())));
+        Lane { number, conversions, converter }
+    }
+
+    pub(super) fn job(&self, now: Instant, place: SideId, input: Input) -> Job {
+        Job { queued: now, place, lane: self.number, converter: self.converter.clone(), input }
+    }
+}
+
+/// One packet with its converter.
+#[derive(Debug)]
+pub(crate) struct Job {
+    pub(crate) queued: Instant,
+    place: SideId,
+    lane: u32,
+    converter: Arc<Mutex<Converter>>,
+    input: Input,
+}
+
+/// The result of a [`Job`].
+#[derive(Debug)]
+pub(crate) struct Done {
+    /// The side that the packet came from.
+    pub(in crate::engine) place: SideId,
+    pub(super) lane: u32,
+    pub(super) pieces: Pieces,
+}
+
+impl Job {
+    /// A number that is the same for all jobs of a direction, and differs between directions.
+    pub(crate) fn spread(&self) -> usize {
+        let mixed = self.place.session.0.wrapping_mul(0xd6e8_feb8_6659_fd93) >> 40;
+        usize::try_from(mixed).unwrap_or(0) + slot(self.place.side)
+    }
+
+    /// Whether the job needs a codec.
+    pub(crate) fn is_audio(&self) -> bool {
+        matches!(self.input, Input::Audio(_))
+    }
+
+    pub(crate) fn run(self) -> Done {
+        let mut converter = self.converter.lock().unwrap_or_else(PoisonError::into_inner);
+        let pieces = match self.input {
+            Input::Audio(packet) => convert(&mut converter, &packet),
+            Input::Event { mut packet, later } => {
+                if let Some((header, _)) = rtp::split(&packet) {
+                    let timestamp = header.timestamp.wrapping_sub(later);
+                    let began = converter.pass(Header { timestamp, ..header });
+                    let timestamp = began.timestamp.wrapping_add(later);
+                    rtp::set_header(&mut packet, Header { timestamp, ..began });
+                }
+                smallvec![Piece::Event(packet)]
+            }
+            Input::Removed(header) => smallvec![Piece::Removed(converter.pass(header))],
+        };
+        Done { place: self.place, lane: self.lane, pieces }
+    }
+
+    /// Drops the packet, because its worker is behind.
+    pub(crate) fn refuse(self) -> Done {
+        Done { place: self.place, lane: self.lane, pieces: smallvec![Piece::Late] }
+    }
+}
+
+/// Converts a packet of audio or comfort noise.
+pub(super) fn convert(converter: &mut Converter, packet: &[u8]) -> Pieces {
+    let Some((header, payload)) = rtp::split(packet) else { return smallvec![Piece::Bad(None)] };
+    let mut pieces = Pieces::new();
+    let result = converter.convert(header, payload, |converted| {
+        pieces.push(match converted {
+            Converted::Packet(header, payload) => Piece::Audio(rtp::build(header, payload)),
+            Converted::Key(key) => Piece::Key(key),
+        });
+    });
+    if result.is_err() {
+        let mut formats = converter.conversions().formats.iter().map(|c| c.from);
+        let format = formats.find(|format| format.payload_type == header.payload_type);
+        pieces.push(Piece::Bad(format.map(|format| format.codec)));
+    }
+    pieces
+}

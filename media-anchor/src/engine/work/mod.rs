@@ -1,0 +1,249 @@
+//! Audio that does more than pass: conversion, digits, sounds and recording.
+//!
+//! ```text
+//!             inlet of the sender                     outlet of the receiver
+//! packet ─▶ taps ─▶ keys ─▶ lane (here or a worker) ─▶ numbering ─▶ encrypt, send
+//!             └ file, recorders                           ▲ player, key writer
+//! ```
+//!
+//! - `inlet.rs`, `lane.rs`: what happens to the packets of an endpoint
+//! - `outlet.rs`, `numbering.rs`, `player.rs`, `keys.rs`: what an endpoint gets
+//! - `taps.rs`: files and copies for recorders
+//! - `site.rs`: the session and the engine's outputs, as all of these see them
+
+mod inlet;
+mod keys;
+mod lane;
+mod numbering;
+mod outlet;
+mod player;
+mod site;
+mod taps;
+
+use std::time::Instant;
+
+use media_dsp::Key;
+use media_types::{AudioFormat, Digit, Processing, Side};
+
+use crate::events::Event;
+use crate::ids::slot;
+use crate::offload::Stay;
+use crate::rtp;
+use crate::stats::DropReason;
+use inlet::Inlet;
+use lane::Piece;
+pub(crate) use lane::{Done, Job};
+use outlet::Outlet;
+pub(super) use site::Site;
+use taps::Taps;
+
+/// The processing of both sides of a stream.
+pub(super) struct Work {
+    ends: [End; 2],
+    taps: Taps,
+    /// Why the packets need userspace for as long as the processing stays the same.
+    lasting: Option<Stay>,
+    /// Why they need it now.
+    stay: Option<Stay>,
+    /// The earliest time for which the stream is in the engine's timers.
+    pub(super) timer: Option<Instant>,
+}
+
+/// The processing of one side.
+struct End {
+    processing: Processing,
+    inlet: Inlet,
+    outlet: Outlet,
+}
+
+impl Work {
+    pub(super) fn new(now: Instant, seed: [u64; 2]) -> Work {
+        let end = |seed| End {
+            processing: Processing::default(),
+            inlet: Inlet::default(),
+            outlet: Outlet::new(now, seed),
+        };
+        Work { ends: seed.map(end), taps: Taps::default(), lasting: None, stay: None, timer: None }
+    }
+
+    /// Why the stream's packets cannot be relayed by the kernel.
+    pub(super) fn stay(&self) -> Option<Stay> {
+        self.stay
+    }
+
+    /// The number under which the kernel must copy the packets of a side.
+    pub(super) fn tap(&self, side: Side) -> Option<u32> {
+        self.taps.file(side).map(|file| file.tap(side))
+    }
+
+    /// Whether packets in userspace must be given to `packet`.
+    pub(super) fn takes_packets(&self) -> bool {
+        let owes_marker = self.ends.iter().any(|end| end.outlet.was_interrupted());
+        self.stay.is_some() || self.taps.has_file() || owes_marker
+    }
+
+    pub(super) fn formats(&self, side: Side) -> &[AudioFormat] {
+        &self.ends[slot(side)].processing.formats
+    }
+
+    /// When `pace` must be called next.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let deadlines = self.ends.iter().flat_map(|e| [e.inlet.deadline(), e.outlet.deadline()]);
+        deadlines.flatten().min()
+    }
+
+    /// Sets the processing of a side. `taken` says that another node had the call before.
+    pub(super) fn set(&mut self, site: &mut Site, side: Side, processing: Processing, taken: bool) {
+        let end = &mut self.ends[slot(side)];
+        let former = std::mem::replace(&mut end.processing, processing);
+        if former == end.processing {
+            return;
+        }
+        if taken {
+            end.inlet.taken_at.get_or_insert(site.now);
+        }
+        if former.play != end.processing.play {
+            end.outlet.play(site, side, &end.processing);
+        }
+        end.outlet.expect(&end.processing);
+        for side in Side::BOTH {
+            let (from, to) = self.pair(side);
+            // A key that is down would never go up in a new reader.
+            if let Some(released) = from.inlet.release_if_changed(&from.processing, &to.processing)
+            {
+                self.key(site, side, released);
+            }
+            let (from, to) = self.pair(side);
+            from.inlet.set(&from.processing, &to.processing);
+        }
+        let [a, b] = &self.ends;
+        self.taps.set(site, [&a.processing, &b.processing]);
+        self.lasting = if self.ends.iter().any(|end| !end.processing.convert.is_empty()) {
+            Some(Stay::Convert)
+        } else if self.ends.iter().any(|end| end.inlet.reads_keys()) {
+            Some(Stay::Digits)
+        } else {
+            None
+        };
+        if self.lasting.is_none() {
+            self.ends.iter_mut().for_each(|end| end.outlet.reopen_gaps());
+        }
+    }
+
+    /// The stream ends: its sounds stop, and its files are finished.
+    pub(super) fn end(&mut self, site: &mut Site) {
+        for side in Side::BOTH {
+            self.set(site, side, Processing::default(), false);
+        }
+    }
+
+    /// Decides again whether the stream needs userspace. Call it after anything has happened.
+    pub(super) fn review(&mut self, kernel_copies: bool) {
+        let outlets = self.ends.iter().find_map(|end| end.outlet.stay());
+        let tapped = self.taps.has_copies() || (self.taps.has_file() && !kernel_copies);
+        self.stay = self.lasting.or(outlets).or(tapped.then_some(Stay::Tap));
+        if self.stay.is_none() {
+            // Packets may pass unseen from now on.
+            self.ends.iter_mut().for_each(|end| end.outlet.forget_source());
+        }
+    }
+
+    /// Takes a decrypted RTP packet from the endpoint of a side.
+    pub(super) fn packet(&mut self, site: &mut Site, side: Side, packet: &[u8]) {
+        let Some((header, payload)) = rtp::split(packet) else {
+            return site.refuse(side, DropReason::Garbage);
+        };
+        if !site.sends(side) {
+            return site.refuse(side, DropReason::Direction);
+        }
+        let processing = &self.ends[slot(side)].processing;
+        let event = inlet::event_format(processing, header.payload_type);
+        self.taps.packet(site, side, processing, packet, event.is_some());
+        let (from, to) = self.pair(side);
+        let codec = rtp::codec_of(&from.processing.formats, header.payload_type);
+        let is_noise = from.processing.comfort_noise == Some(header.payload_type);
+        to.outlet.hear(site, side.other(), codec, if is_noise { &[] } else { payload });
+        let pieces = match event {
+            Some(format) => from.inlet.event(site, side, format, packet),
+            None => from.inlet.audio(site, side, &from.processing, packet),
+        };
+        self.deliver(site, side, pieces);
+    }
+
+    /// Takes what a worker has made of a packet.
+    pub(super) fn done(&mut self, site: &mut Site, done: Done) {
+        let side = done.place.side;
+        // The conversion may have changed meanwhile.
+        if self.ends[slot(side)].inlet.has_lane(done.lane) {
+            self.deliver(site, side, done.pieces);
+        }
+    }
+
+    /// Sends the packets of sounds and keys that are due, and ends keys whose end was lost.
+    pub(super) fn pace(&mut self, site: &mut Site) {
+        for side in Side::BOTH {
+            if let Some(key) = self.ends[slot(side)].inlet.expire(site.now) {
+                self.key(site, side, key);
+            }
+        }
+        for (side, end) in Side::BOTH.into_iter().zip(&mut self.ends) {
+            end.outlet.pace(site, side, &end.processing);
+        }
+    }
+
+    /// Writes a key towards the endpoint of a side.
+    pub(super) fn press(&mut self, site: &mut Site, side: Side, digit: Digit) {
+        self.ends[slot(side)].outlet.press(site, digit);
+    }
+
+    /// Adapts an RTCP packet from the endpoint of a side to the clock of the other side's codec.
+    pub(super) fn scale_reports(&mut self, side: Side, packet: &mut [u8]) {
+        self.ends[slot(side)].inlet.scale_reports(packet);
+    }
+
+    /// Brings what became of a packet of `side` to the other side.
+    fn deliver(&mut self, site: &mut Site, side: Side, pieces: impl IntoIterator<Item = Piece>) {
+        // A stream that will return to the kernel must keep the numbers of its packets.
+        let closes_gaps = self.lasting.is_some();
+        for piece in pieces {
+            let (from, to) = self.pair(side);
+            match piece {
+                Piece::Audio(packet) => {
+                    from.inlet.accept();
+                    to.outlet.relay(site, side, packet, true, closes_gaps);
+                }
+                Piece::Event(packet) => to.outlet.relay(site, side, packet, false, closes_gaps),
+                Piece::Removed(header) => to.outlet.remove(site.now, header, closes_gaps),
+                Piece::Key(key) => self.key(site, side, key),
+                Piece::Bad(codec) => from.inlet.reject(site, side, codec),
+                Piece::Late => {
+                    site.services.counts.worker_drops.add(1);
+                    site.refuse(side, DropReason::Overload);
+                }
+            }
+        }
+    }
+
+    /// A key of the endpoint of `side` has gone down or up.
+    fn key(&mut self, site: &mut Site, side: Side, key: Key) {
+        let (from, to) = self.pair(side);
+        let Some(rule) = from.inlet.note(key) else { return };
+        if rule.rewrites && site.relays(side) {
+            to.outlet.follow(site, key);
+        }
+        let Key::Up(digit) = key else { return };
+        site.services.counts.digits.add(1);
+        if rule.reports {
+            site.report(|session, stream| Event::Digit { session, stream, side, digit });
+        }
+    }
+
+    /// The end of a side, and the other one.
+    fn pair(&mut self, side: Side) -> (&mut End, &mut End) {
+        let [a, b] = &mut self.ends;
+        match side {
+            Side::A => (a, b),
+            Side::B => (b, a),
+        }
+    }
+}

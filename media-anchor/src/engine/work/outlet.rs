@@ -1,0 +1,280 @@
+//! What one endpoint gets: the packets of the other side, sounds and keys.
+//!
+//! A sound is an RTP source of its own. So the other side's packets keep their numbers, however long
+//! it plays, and can return to the kernel afterwards. Keys are inserted into the source that the
+//! endpoint hears, in place of its audio.
+
+use std::time::{Duration, Instant};
+
+use media_dsp::{Header, Key, KeyWriter};
+use media_types::{AudioCodec, Digit, Processing, Side};
+
+use super::keys::{KeyFormat, Keys};
+use super::numbering::{Own, Relayed};
+use super::player::{Frame, Player};
+use super::site::Site;
+use crate::events::Event;
+use crate::offload::Stay;
+use crate::rtp;
+use crate::stats::DropReason;
+
+/// If a key had more packets than the audio that it replaced, audio is left out for at most this
+/// time after it, until the numbers agree again.
+const EVEN_OUT: Duration = Duration::from_millis(200);
+
+pub(super) struct Outlet {
+    relayed: Option<Relayed>,
+    own: Own,
+    player: Option<Box<Player>>,
+    key_format: Option<KeyFormat>,
+    keys: Option<Box<Keys>>,
+    /// When the last packet of a key was sent.
+    key_sent_at: Option<Instant>,
+    /// The endpoint has heard something else since the last audio of the other side.
+    interrupted: bool,
+}
+
+impl Outlet {
+    pub(super) fn new(now: Instant, random: u64) -> Outlet {
+        Outlet {
+            relayed: None,
+            own: Own::new(now, random),
+            player: None,
+            key_format: None,
+            keys: None,
+            key_sent_at: None,
+            interrupted: false,
+        }
+    }
+
+    /// Why the packets to the endpoint need userspace.
+    pub(super) fn stay(&self) -> Option<Stay> {
+        if self.player.is_some() {
+            return Some(Stay::Play);
+        }
+        let has_keys = self.keys.as_ref().is_some_and(|keys| !keys.is_idle());
+        let is_ahead = self.relayed.as_ref().is_some_and(Relayed::is_ahead);
+        (has_keys || is_ahead).then_some(Stay::Digits)
+    }
+
+    pub(super) fn was_interrupted(&self) -> bool {
+        self.interrupted
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let keys = self.keys.as_ref().and_then(|keys| keys.deadline());
+        keys.into_iter().chain(self.player.as_ref().map(|player| player.deadline())).min()
+    }
+
+    /// Takes the form in which the endpoint expects keys. Those in another form are dropped.
+    pub(super) fn expect(&mut self, processing: &Processing) {
+        let format = KeyFormat::of(processing);
+        if std::mem::replace(&mut self.key_format, format) != format {
+            self.keys = None;
+        }
+    }
+
+    pub(super) fn reopen_gaps(&mut self) {
+        self.relayed.iter_mut().for_each(Relayed::reopen_gaps);
+    }
+
+    pub(super) fn forget_source(&mut self) {
+        self.relayed = None;
+    }
+
+    /// Begins the sound of `processing`, in place of any other.
+    pub(super) fn play(&mut self, site: &mut Site, side: Side, processing: &Processing) {
+        self.stop(site);
+        let Some(play) = processing.play.clone() else { return };
+        let Some(sound) = site.services.sound(&play.sound) else {
+            return played(site, side, play.began_ms);
+        };
+        let unix_ms = site.clock.unix_ms_at(site.now);
+        self.player = Some(Box::new(Player::new(site.now, unix_ms, play, sound)));
+        site.services.counts.players.add(1);
+    }
+
+    fn stop(&mut self, site: &mut Site) -> Option<Box<Player>> {
+        let player = self.player.take()?;
+        site.services.counts.players.subtract(1);
+        Some(player)
+    }
+
+    /// The other side has sent a packet. The payload of comfort noise is left out.
+    pub(super) fn hear(
+        &mut self,
+        site: &mut Site,
+        side: Side,
+        codec: Option<AudioCodec>,
+        payload: &[u8],
+    ) {
+        if self.player.as_mut().is_some_and(|player| !player.hear(site.now, codec, payload))
+            && let Some(player) = self.stop(site)
+            && !player.play.repeat
+        {
+            played(site, side, player.play.began_ms);
+        }
+    }
+
+    /// Sends a packet from the endpoint of `from`, unless a sound or a key takes its place.
+    pub(super) fn relay(
+        &mut self,
+        site: &mut Site,
+        from: Side,
+        mut packet: Vec<u8>,
+        is_audio: bool,
+        closes_gaps: bool,
+    ) {
+        if !site.relays(from) {
+            return site.refuse(from, DropReason::Direction);
+        }
+        let Some((header, _)) = rtp::split(&packet) else { return };
+        let now = site.now;
+        let is_playing = self.is_playing(now);
+        let is_keying = self.is_keying();
+        let follows_key = self.key_sent_at.is_some_and(|at| now < at + EVEN_OUT);
+        let source = self.source(now, header);
+        if is_audio {
+            source.note_audio(now, header.timestamp);
+        }
+        let evens_out = is_audio && follows_key && !closes_gaps && source.is_ahead();
+        if is_playing || is_keying || evens_out {
+            return source.remove(header.sequence, closes_gaps && !is_playing);
+        }
+        let Some(sequence) = source.forward(header.sequence) else { return };
+        // RFC 3551 §4.1: the marker lets the receiver adjust its buffer.
+        let resumes = is_audio && std::mem::take(&mut self.interrupted);
+        rtp::set_header(
+            &mut packet,
+            Header { sequence, marker: header.marker || resumes, ..header },
+        );
+        site.relay(from, packet);
+    }
+
+    /// A packet of the other side is left out.
+    pub(super) fn remove(&mut self, now: Instant, header: Header, closes_gap: bool) {
+        self.source(now, header).remove(header.sequence, closes_gap);
+    }
+
+    fn source(&mut self, now: Instant, header: Header) -> &mut Relayed {
+        self.relayed.take_if(|source| source.ssrc != header.ssrc);
+        self.relayed.get_or_insert_with(|| Relayed::new(now, header))
+    }
+
+    fn is_playing(&self, now: Instant) -> bool {
+        self.player.as_ref().is_some_and(|player| player.is_audible(now))
+    }
+
+    fn is_keying(&self) -> bool {
+        self.keys.as_ref().is_some_and(|keys| keys.writer.is_busy())
+    }
+
+    /// Queues a whole key.
+    pub(super) fn press(&mut self, site: &mut Site, digit: Digit) {
+        if !self.keys().is_some_and(|keys| keys.push(site.now, digit)) {
+            site.services.counts.digits_dropped.add(1);
+        }
+    }
+
+    /// Writes a key while the other endpoint holds it.
+    pub(super) fn follow(&mut self, site: &mut Site, key: Key) {
+        let now = site.now;
+        let taken = self.writer(now).is_some_and(|writer| writer.follow(now, key));
+        if !taken && matches!(key, Key::Down(_)) {
+            site.services.counts.digits_dropped.add(1);
+        }
+    }
+
+    fn keys(&mut self) -> Option<&mut Keys> {
+        let format = self.key_format?;
+        Some(self.keys.get_or_insert_with(|| Box::new(Keys::new(format))))
+    }
+
+    /// The writer for a new key. Keys in a row stay in one source.
+    fn writer(&mut self, now: Instant) -> Option<&mut KeyWriter> {
+        let uses_own_source = self.relayed.is_none() || self.is_playing(now);
+        let keys = self.keys()?;
+        if !keys.writer.is_busy() {
+            keys.uses_own_source = uses_own_source;
+        }
+        Some(&mut keys.writer)
+    }
+
+    /// Sends what is due.
+    pub(super) fn pace(&mut self, site: &mut Site, side: Side, processing: &Processing) {
+        self.release_keys(site);
+        self.send_keys(site, side, processing);
+        self.send_sound(site, side, processing);
+    }
+
+    /// Passes the waiting keys to the writer when their source is known.
+    fn release_keys(&mut self, site: &mut Site) {
+        let now = site.now;
+        let knows_source = self.relayed.is_some() || self.is_playing(now);
+        let Some(keys) = &mut self.keys else { return };
+        for digit in keys.release(now, knows_source) {
+            if !self.writer(now).is_some_and(|writer| writer.press(now, digit)) {
+                site.services.counts.digits_dropped.add(1);
+            }
+        }
+    }
+
+    fn send_keys(&mut self, site: &mut Site, side: Side, processing: &Processing) {
+        let (Some(keys), Some(format)) = (&mut self.keys, self.key_format) else { return };
+        let now = site.now;
+        let audio = processing.formats.first();
+        let clock_hz = audio.map_or(format.clock_hz(), |audio| audio.codec.clock_hz());
+        let mut relayed = if keys.uses_own_source { None } else { self.relayed.as_mut() };
+        let timestamp = match &relayed {
+            Some(source) => source.timestamp(now, clock_hz),
+            None => self.own.timestamp(now, clock_hz),
+        };
+        while let Some(packet) = keys.writer.poll(now, timestamp) {
+            let (ssrc, sequence) = match &mut relayed {
+                Some(source) => (source.ssrc, source.insert()),
+                None => (self.own.ssrc, self.own.next_sequence()),
+            };
+            let header = Header {
+                marker: packet.marker,
+                payload_type: packet.payload_type,
+                sequence,
+                timestamp: packet.timestamp,
+                ssrc,
+            };
+            site.send(site.index, side, rtp::build(header, packet.payload));
+            self.key_sent_at = Some(now);
+            self.interrupted = true;
+        }
+    }
+
+    fn send_sound(&mut self, site: &mut Site, side: Side, processing: &Processing) {
+        let is_keying = self.is_keying();
+        let Some(player) = &mut self.player else { return };
+        // Without a format, the sound ends as if it were over.
+        while let Some(format) = processing.formats.first() {
+            let marker = !player.continues;
+            player.continues = match player.poll(site.now, format.codec) {
+                None => return,
+                Some(Frame::End) => break,
+                Some(Frame::Audio { due, payload }) if !is_keying => {
+                    let header = Header {
+                        marker,
+                        payload_type: format.payload_type,
+                        sequence: self.own.next_sequence(),
+                        timestamp: self.own.timestamp(due, format.codec.clock_hz()),
+                        ssrc: self.own.ssrc,
+                    };
+                    self.interrupted = true;
+                    site.send(site.index, side, rtp::build(header, payload))
+                }
+                Some(Frame::Audio { .. } | Frame::Yielded) => false,
+            };
+        }
+        played(site, side, player.play.began_ms);
+        self.stop(site);
+    }
+}
+
+fn played(site: &mut Site, side: Side, began_ms: u64) {
+    site.report(|session, stream| Event::Played { session, stream, side, began_ms });
+}

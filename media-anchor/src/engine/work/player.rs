@@ -1,0 +1,93 @@
+//! The position in a sound that an endpoint hears.
+
+use std::time::{Duration, Instant};
+
+use media_dsp::{SilenceDetector, Sound};
+use media_types::{AudioCodec, Play, PlayMode};
+
+use super::numbering::PACKET_TIME;
+
+/// A sound that began less long ago is played from its beginning.
+const FROM_BEGINNING_MS: u64 = 200;
+
+/// After a delay of the relay thread, at most this many late frames are still sent.
+const CATCH_UP_FRAMES: u32 = 5;
+
+/// With [`PlayMode::Fill`], the sound returns after this much silence of the other side.
+const HANG_OVER: Duration = Duration::from_secs(1);
+
+pub(super) struct Player {
+    pub(super) play: Play,
+    sound: Sound,
+    /// The next frame, counted over all repeats, and its time.
+    frame: u64,
+    due: Instant,
+    /// The other side is heard instead until then.
+    yields_until: Option<Instant>,
+    silence: SilenceDetector,
+    /// The frame before the next one was sent.
+    pub(super) continues: bool,
+}
+
+/// What a player has for one packet time.
+pub(super) enum Frame<'a> {
+    Audio {
+        due: Instant,
+        payload: &'a [u8],
+    },
+    /// The other side is heard instead.
+    Yielded,
+    End,
+}
+
+impl Player {
+    /// A player at the position that the clock gives.
+    pub(super) fn new(now: Instant, unix_ms: u64, play: Play, sound: Sound) -> Player {
+        let late_ms = unix_ms.saturating_sub(play.began_ms);
+        let frame = if late_ms < FROM_BEGINNING_MS { 0 } else { late_ms / Sound::FRAME_MS };
+        let silence = SilenceDetector::new();
+        Player { play, sound, frame, due: now, yields_until: None, silence, continues: false }
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
+        self.due
+    }
+
+    /// Whether the endpoint hears the sound, and not the other side.
+    pub(super) fn is_audible(&self, now: Instant) -> bool {
+        self.yields_until.is_none_or(|until| until <= now)
+    }
+
+    /// Takes the payload of a packet from the other side. Returns false if the sound ends with it.
+    pub(super) fn hear(&mut self, now: Instant, codec: Option<AudioCodec>, payload: &[u8]) -> bool {
+        match self.play.mode {
+            PlayMode::Replace => true,
+            PlayMode::Until => false,
+            PlayMode::Fill => {
+                let is_silence = payload.is_empty()
+                    || codec.is_some_and(|codec| self.silence.is_silence(codec, payload));
+                if !is_silence {
+                    self.yields_until = Some(now + HANG_OVER);
+                }
+                true
+            }
+        }
+    }
+
+    /// The next frame, if it is due.
+    pub(super) fn poll(&mut self, now: Instant, codec: AudioCodec) -> Option<Frame<'_>> {
+        let late = now.checked_duration_since(self.due)?.as_micros() / PACKET_TIME.as_micros();
+        let skipped = u32::try_from(late).unwrap_or(u32::MAX).saturating_sub(CATCH_UP_FRAMES);
+        self.continues &= skipped == 0;
+        let frame = self.frame + u64::from(skipped);
+        let due = self.due + PACKET_TIME * skipped;
+        self.frame = frame + 1;
+        self.due = due + PACKET_TIME;
+        let index = if self.play.repeat { frame % self.sound.frames().max(1) } else { frame };
+        Some(match self.sound.frame(codec, index) {
+            None => Frame::End,
+            Some(payload) if self.is_audible(now) => Frame::Audio { due, payload },
+            Some(_) => Frame::Yielded,
+        })
+    }
+}

@@ -1,0 +1,154 @@
+//! Copies of what the endpoints of a stream send: for files, and for recorders.
+
+use std::sync::Arc;
+
+use media_dsp::{Conversions, Converter, Tones};
+use media_types::{AudioCodec, COPY_STREAMS, DigitForm, DigitUse, Processing, Side};
+use smallvec::SmallVec;
+
+use super::super::Output;
+use super::inlet::unconverted;
+use super::lane::{self, Piece};
+use super::site::Site;
+use crate::ids::slot;
+use crate::record::{FileId, Order, Step};
+use crate::rtp;
+
+#[derive(Default)]
+pub(super) struct Taps {
+    /// While the sides change from one file to another, there are two.
+    files: SmallVec<[OpenFile; 1]>,
+    sides: [SideTap; 2],
+}
+
+struct OpenFile {
+    id: FileId,
+    name: Arc<str>,
+    paused: bool,
+}
+
+#[derive(Default)]
+struct SideTap {
+    file: Option<FileId>,
+    has_copies: bool,
+    /// Removes the tones of keys that only signalling may get.
+    filter: Option<Box<Converter>>,
+}
+
+impl Taps {
+    /// The file that the audio of a side goes to.
+    pub(super) fn file(&self, side: Side) -> Option<FileId> {
+        self.sides[slot(side)].file
+    }
+
+    pub(super) fn has_file(&self) -> bool {
+        !self.files.is_empty()
+    }
+
+    pub(super) fn has_copies(&self) -> bool {
+        self.sides.iter().any(|side| side.has_copies)
+    }
+
+    /// Opens, pauses and finishes files as the processing of sides A and B says.
+    pub(super) fn set(&mut self, site: &mut Site, processing: [&Processing; 2]) {
+        for (side, processing) in Side::BOTH.into_iter().zip(processing) {
+            let file =
+                processing.tap.file.as_ref().map(|file| self.open(site, &file.name, processing));
+            if let Some(file) = file {
+                let mut formats = processing.formats.clone();
+                formats.extend(processing.convert.iter().map(|conversion| conversion.from));
+                let comfort_noise = processing.comfort_noise;
+                order(site, file, Step::Formats { side, formats, comfort_noise });
+            }
+            let tap = &mut self.sides[slot(side)];
+            tap.file = file;
+            tap.has_copies = !processing.tap.copies.is_empty();
+            let filter = filter(processing);
+            if tap.filter.as_ref().map(|known| known.conversions()) != filter.as_ref() {
+                tap.filter = filter.map(|filter| Box::new(Converter::new(filter)));
+            }
+        }
+        self.files.retain(|open| {
+            let named = processing.iter().filter_map(|processing| processing.tap.file.as_ref());
+            let pauses = named.filter(|file| file.name == open.name).map(|file| file.paused);
+            match pauses.reduce(|a, b| a || b) {
+                Some(paused) if paused == open.paused => {}
+                Some(paused) => {
+                    open.paused = paused;
+                    order(site, open.id, Step::Pause(paused));
+                }
+                None => {
+                    order(site, open.id, Step::Finish);
+                    return false;
+                }
+            }
+            true
+        });
+    }
+
+    /// The file of this name, which is opened if it is new.
+    fn open(&mut self, site: &mut Site, name: &Arc<str>, processing: &Processing) -> FileId {
+        if let Some(open) = self.files.iter().find(|open| open.name == *name) {
+            return open.id;
+        }
+        let id = FileId::new(site.services.next_file());
+        let (session, shard) = (site.session.id, site.session.shard);
+        let codec = processing.formats.first().map_or(AudioCodec::Pcmu, |format| format.codec);
+        order(site, id, Step::Open { session, shard, name: name.clone(), codec });
+        self.files.push(OpenFile { id, name: name.clone(), paused: false });
+        id
+    }
+
+    /// Takes a packet from the endpoint of a side.
+    pub(super) fn packet(
+        &mut self,
+        site: &mut Site,
+        side: Side,
+        processing: &Processing,
+        packet: &[u8],
+        is_event: bool,
+    ) {
+        let tap = &mut self.sides[slot(side)];
+        if is_event && processing.digit_use == DigitUse::Collect {
+            return;
+        }
+        let file = if is_event { None } else { tap.file };
+        let mut copy = |packet: &[u8]| {
+            if let Some(file) = file {
+                order(site, file, Step::Tapped { side, packet: packet.to_vec() });
+            }
+            let copies = processing.tap.copies.iter().copied();
+            for index in copies.filter(|index| COPY_STREAMS.contains(&usize::from(*index))) {
+                site.send(index, Side::B, rtp::copy(packet));
+            }
+        };
+        let Some(filter) = &mut tap.filter else { return copy(packet) };
+        for piece in lane::convert(filter, packet) {
+            match piece {
+                Piece::Audio(filtered) => copy(&filtered),
+                // Its codec cannot carry tones.
+                Piece::Bad(None) => copy(packet),
+                Piece::Bad(Some(_)) | Piece::Key(_) => {}
+                Piece::Event(_) | Piece::Removed(_) | Piece::Late => {}
+            }
+        }
+    }
+}
+
+/// What removes tones from the copies of a side, if they must not have them.
+fn filter(processing: &Processing) -> Option<Conversions> {
+    let is_tapped = processing.tap.file.is_some() || !processing.tap.copies.is_empty();
+    let has_secret_tones =
+        processing.digit_form == DigitForm::Inband && processing.digit_use == DigitUse::Collect;
+    (is_tapped && has_secret_tones).then(|| Conversions {
+        formats: unconverted(processing),
+        comfort_noise_from: processing.comfort_noise,
+        comfort_noise_to: processing.comfort_noise,
+        max_packet_ms: None,
+        tones: Tones::Remove,
+    })
+}
+
+fn order(site: &mut Site, file: FileId, step: Step) {
+    site.outputs.push_back(Output::Record(Order { file, at: site.now, step }));
+}

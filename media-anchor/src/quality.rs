@@ -1,0 +1,191 @@
+//! The quality of the audio from one endpoint: its intervals and their scores, the round trip to
+//! it, and an estimate of loss where the kernel only counts packets.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use media_dsp::Impairments;
+use media_types::{AudioCodec, Interval, Mos, Quality};
+
+use crate::rtp::Echo;
+
+/// The length of an interval.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(10);
+
+/// An interval with fewer packets is joined with the next one: a single loss would ruin its score.
+const PACKETS_MIN: u64 = 50;
+
+/// A call without a whole interval is scored from this many packets on.
+const PACKETS_MIN_ALONE: u64 = 5;
+
+/// A longer round trip is taken for a wrong report.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
+
+/// Loss since the beginning of a stream, and its jitter now.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Reading {
+    pub(crate) lost: u64,
+    pub(crate) jitter_us: u32,
+}
+
+/// The intervals of one side. The relay thread writes them, and the signalling shard can score the
+/// unfinished one at any time.
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
+    /// Packets for which it is known how many others were lost between them.
+    received: AtomicU64,
+    /// Unix time of the last of them.
+    heard_ms: AtomicU64,
+    /// Not locked for each packet.
+    history: Mutex<History>,
+}
+
+#[derive(Debug, Default)]
+struct History {
+    codec: Option<AudioCodec>,
+    /// Between the SBC and this side's endpoint, and between both endpoints as far as it is known.
+    round_trip_ms: Option<u32>,
+    whole_round_trip_ms: Option<u32>,
+    /// The losses by [`Estimate`].
+    estimated: u64,
+    /// Packets that were received and lost in the finished intervals.
+    received: u64,
+    lost: u64,
+    /// The sum of their scores, each times the packets that its interval should have had.
+    weighted: u64,
+    worst: Option<Interval>,
+}
+
+impl Meter {
+    pub(crate) fn receive(&self, packets: u64, unix_ms: u64) {
+        self.received.store(self.received.load(Relaxed) + packets, Relaxed);
+        self.heard_ms.store(unix_ms, Relaxed);
+    }
+
+    pub(crate) fn estimate_lost(&self, packets: u64) {
+        self.lock().estimated += packets;
+    }
+
+    pub(crate) fn codec(&self) -> Option<AudioCodec> {
+        self.lock().codec
+    }
+
+    pub(crate) fn set_codec(&self, codec: AudioCodec) {
+        self.lock().codec = Some(codec);
+    }
+
+    /// Sets the round trips to this side's endpoint and to the other one. Both delay the audio.
+    pub(crate) fn set_round_trips(&self, own_ms: Option<u32>, other_ms: Option<u32>) {
+        let mut history = self.lock();
+        history.round_trip_ms = own_ms;
+        history.whole_round_trip_ms = own_ms.into_iter().chain(other_ms).reduce(|a, b| a + b);
+    }
+
+    /// Ends the interval, unless it has too few packets.
+    pub(crate) fn finish(&self, reading: Reading, unix_ms: u64) -> Option<Interval> {
+        self.lock().finish(self.received.load(Relaxed), reading, unix_ms, PACKETS_MIN)
+    }
+
+    /// The quality so far, as if the interval ended with its last packet.
+    pub(crate) fn quality(&self, reading: Reading) -> Option<Quality> {
+        let mut history = History { ..*self.lock() };
+        let least = if history.worst.is_some() { PACKETS_MIN } else { PACKETS_MIN_ALONE };
+        history.finish(self.received.load(Relaxed), reading, self.heard_ms.load(Relaxed), least);
+        let weight = history.received + history.lost;
+        let mean = (history.weighted + weight / 2).checked_div(weight)?;
+        Some(Quality {
+            mean: Mos(u16::try_from(mean).ok()?),
+            worst: history.worst?,
+            round_trip_ms: history.round_trip_ms,
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl History {
+    fn finish(&mut self, total: u64, reading: Reading, at_ms: u64, least: u64) -> Option<Interval> {
+        let received = total.saturating_sub(self.received);
+        if received < least {
+            return None;
+        }
+        // A late packet lowers the total; the interval that had missed it keeps its loss.
+        let lost = reading.lost.max(self.estimated).saturating_sub(self.lost);
+        let expected = received + lost;
+        let loss = u16::try_from(lost * 10_000 / expected).unwrap_or(10_000);
+        let jitter_us = reading.jitter_us;
+        let impairments = Impairments { loss, jitter_us, round_trip_ms: self.whole_round_trip_ms };
+        let mos = media_dsp::mos(self.codec, impairments);
+        let interval = Interval { at_ms, loss, jitter_us, round_trip_ms: self.round_trip_ms, mos };
+        self.received += received;
+        self.lost += lost;
+        self.weighted += u64::from(mos.0) * expected;
+        if self.worst.is_none_or(|worst| mos < worst.mos) {
+            self.worst = Some(interval);
+        }
+        Some(interval)
+    }
+}
+
+/// The round trip between the SBC and an endpoint, from the other side's sender reports and the
+/// endpoint's answers to them (RFC 3550 §6.4.1).
+#[derive(Debug, Default)]
+pub(crate) struct RoundTrip {
+    /// The last two reports that passed, because an answer may cross the next report.
+    passed: [Option<(u32, Instant)>; 2],
+    pub(crate) ms: Option<u32>,
+}
+
+impl RoundTrip {
+    /// A sender report passes on its way to the endpoint.
+    pub(crate) fn report(&mut self, now: Instant, stamp: u32) {
+        let [last, _] = self.passed;
+        self.passed = [Some((stamp, now)), last];
+    }
+
+    /// Reads a report block of the endpoint. Returns true if it gave a round trip.
+    pub(crate) fn echo(&mut self, now: Instant, echo: Echo) -> bool {
+        let mut passed = self.passed.iter().flatten();
+        let Some((_, sent)) = passed.find(|(stamp, _)| *stamp == echo.stamp) else { return false };
+        let round_trip = now.saturating_duration_since(*sent).saturating_sub(echo.delay);
+        if round_trip > ROUND_TRIP_MAX {
+            return false;
+        }
+        self.ms = u32::try_from(round_trip.as_millis()).ok();
+        true
+    }
+}
+
+/// Estimates loss from the number of packets alone: an endpoint that sends one every 20 ms should
+/// have sent 250 in 5 s.
+#[derive(Debug)]
+pub(crate) struct Estimate {
+    packet_time: Duration,
+    since: Instant,
+    received: u64,
+    lost: u64,
+}
+
+impl Estimate {
+    /// Jitter and the moment of a reading shift this many packets.
+    const TOLERANCE: u64 = 3;
+
+    pub(crate) fn new(now: Instant, packet_time: Duration) -> Estimate {
+        Estimate { packet_time, since: now, received: 0, lost: 0 }
+    }
+
+    /// The losses beside `packets` more packets. `None` if more than a fifth is missing: an endpoint
+    /// that sends nothing during silence looks the same, so its count says nothing about loss.
+    pub(crate) fn lost(&mut self, now: Instant, packets: u64) -> Option<u64> {
+        let elapsed = now.saturating_duration_since(self.since);
+        let expected = elapsed.as_micros().checked_div(self.packet_time.as_micros())?;
+        self.received += packets;
+        let known = self.received + self.lost + Estimate::TOLERANCE;
+        let lost = u64::try_from(expected).ok()?.saturating_sub(known);
+        self.lost += lost;
+        (lost * 4 <= packets).then_some(lost)
+    }
+}

@@ -1,0 +1,79 @@
+//! The queue of a writer. Its lock is held only for one push or one swap, and a packet wakes no
+//! thread.
+
+use std::ops::Range;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use hashbrown::HashMap;
+
+use super::order::{FileId, Order, Step};
+
+/// The most memory for waiting packets: 3 s of 1,000 calls with G.711.
+pub(super) const BYTES_MAX: usize = 64 << 20;
+
+/// What waits for a writer.
+#[derive(Debug, Default)]
+pub(super) struct Waiting {
+    pub(super) orders: Vec<Order>,
+    /// For each file, the time in which its packets found the inbox full.
+    pub(super) missed: HashMap<FileId, Range<Instant>>,
+    /// No further order will come.
+    pub(super) closed: bool,
+    bytes: usize,
+    has_new_file: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    waiting: Mutex<Waiting>,
+    changed: Condvar,
+}
+
+impl Inbox {
+    /// Queues an order. Only packets are ever dropped; signalling bounds the number of the others.
+    pub(super) fn put(&self, order: Order) {
+        let mut waiting = self.lock();
+        match &order.step {
+            Step::Tapped { packet, .. } | Step::Copied { packet, .. } => {
+                if waiting.bytes >= BYTES_MAX {
+                    waiting.missed.entry(order.file).or_insert(order.at..order.at).end = order.at;
+                    return;
+                }
+                waiting.bytes += packet.len() + size_of::<Order>();
+            }
+            Step::Open { .. } => {
+                waiting.has_new_file = true;
+                self.changed.notify_one();
+            }
+            Step::Formats { .. } | Step::Pause(_) | Step::Finish => {}
+        }
+        waiting.orders.push(order);
+    }
+
+    pub(super) fn close(&self) {
+        self.lock().closed = true;
+        self.changed.notify_one();
+    }
+
+    /// Waits for `time`, or without it for a new file. Ends early when the inbox is closed.
+    pub(super) fn wait(&self, time: Option<Duration>) {
+        let waiting = self.lock();
+        match time {
+            Some(time) => drop(self.changed.wait_timeout_while(waiting, time, |w| !w.closed)),
+            None => drop(self.changed.wait_while(waiting, |w| !w.closed && !w.has_new_file)),
+        }
+    }
+
+    pub(super) fn take(&self) -> Waiting {
+        let mut waiting = self.lock();
+        // As much is likely to come again, and growing would copy it under the lock.
+        let orders = Vec::with_capacity(waiting.orders.len().min(8_192));
+        let closed = waiting.closed;
+        std::mem::replace(&mut waiting, Waiting { orders, closed, ..Waiting::default() })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

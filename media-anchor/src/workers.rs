@@ -1,0 +1,123 @@
+//! The threads that run codecs. A relay thread hands them packets and never waits for them.
+//!
+//! All packets of one direction of a stream go to the same worker, so they keep their order.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
+use std::time::{Duration, Instant};
+
+use crate::engine::{Done, Job};
+use crate::services::Services;
+
+/// Maximum number of batches that wait for a worker. A relay thread sends one per wake-up.
+const BATCHES_MAX: usize = 256;
+
+/// A packet that has waited this long would come too late for its receiver.
+const WAIT_MAX: Duration = Duration::from_millis(100);
+
+/// The period over which the load is measured.
+const LOAD_PERIOD: Duration = Duration::from_secs(1);
+
+/// Added to the workers' nice value: a relay thread gets three times their share of a busy core.
+const NICENESS: i32 = 5;
+
+/// Jobs of one relay thread.
+struct Batch {
+    relay: usize,
+    jobs: Vec<Job>,
+}
+
+/// The queues of all workers, as one relay thread holds them.
+#[derive(Default)]
+pub(crate) struct Queues {
+    relay: usize,
+    /// Each queue with the jobs that were not sent yet.
+    queues: Vec<(SyncSender<Batch>, Vec<Job>)>,
+}
+
+impl Queues {
+    /// The same queues for the relay thread with this index.
+    pub(crate) fn for_relay(&self, relay: usize) -> Queues {
+        let queues = self.queues.iter().map(|(queue, _)| (queue.clone(), Vec::new())).collect();
+        Queues { relay, queues }
+    }
+
+    /// Collects a job until the next `flush`.
+    pub(crate) fn push(&mut self, job: Job) {
+        let index = job.spread() % self.queues.len().max(1);
+        if let Some((_, jobs)) = self.queues.get_mut(index) {
+            jobs.push(job);
+        }
+    }
+
+    /// Sends the collected jobs. Returns those whose worker has no room.
+    pub(crate) fn flush(&mut self) -> Vec<Job> {
+        let mut refused = Vec::new();
+        for (queue, jobs) in self.queues.iter_mut().filter(|(_, jobs)| !jobs.is_empty()) {
+            let batch = Batch { relay: self.relay, jobs: std::mem::take(jobs) };
+            if let Err(TrySendError::Full(batch) | TrySendError::Disconnected(batch)) =
+                queue.try_send(batch)
+            {
+                refused.extend(batch.jobs);
+            }
+        }
+        refused
+    }
+}
+
+/// One worker.
+pub(crate) struct Worker {
+    index: usize,
+    queue: Receiver<Batch>,
+    services: Arc<Services>,
+}
+
+/// Creates the workers, one for each load in `services`, and their queues.
+pub(crate) fn workers(services: &Arc<Services>) -> (Queues, Vec<Worker>) {
+    let mut queues = Queues::default();
+    let mut workers = Vec::new();
+    for index in 0..services.loads.len() {
+        let (sender, queue) = sync_channel(BATCHES_MAX);
+        queues.queues.push((sender, Vec::new()));
+        workers.push(Worker { index, queue, services: services.clone() });
+    }
+    (queues, workers)
+}
+
+impl Worker {
+    /// Runs until all relay threads are gone. `hand_back` brings results to the relay thread with
+    /// the given index.
+    pub(crate) fn run(self, hand_back: impl Fn(usize, Vec<Done>)) {
+        lower_priority();
+        let mut since = Instant::now();
+        // This includes the time in which other threads had the core: it is not ours to use.
+        let mut busy = Duration::ZERO;
+        loop {
+            match self.queue.recv_timeout(LOAD_PERIOD) {
+                Ok(Batch { relay, jobs }) => {
+                    let began = Instant::now();
+                    hand_back(relay, jobs.into_iter().map(work).collect());
+                    busy += began.elapsed();
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+            let period = since.elapsed();
+            if period >= LOAD_PERIOD {
+                let percent = std::mem::take(&mut busy).as_micros() * 100 / period.as_micros();
+                self.services.loads[self.index].set(u64::try_from(percent).unwrap_or(100));
+                since += period;
+            }
+        }
+    }
+}
+
+fn work(job: Job) -> Done {
+    if job.is_audio() && job.queued.elapsed() > WAIT_MAX { job.refuse() } else { job.run() }
+}
+
+/// Lowers the priority of the calling thread; on Linux, `nice` leaves other threads alone.
+fn lower_priority() {
+    // SAFETY: the call takes a number and touches no memory. Raising the nice value cannot fail.
+    unsafe { libc::nice(NICENESS) };
+}
