@@ -1,0 +1,8 @@
+//! The console as a browser meets it, over HTTP, in front of nodes with fake admin services.
+
+mod access;
+mod browser;
+mod changes;
+mod fake;
+mod sample;
+mod views;

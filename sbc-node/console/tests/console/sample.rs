@@ -1,0 +1,260 @@
+//! What the fake nodes know: one of everything. All text that a stranger could choose is hostile.
+
+use sbc_files::time::{Utc, unix_ms};
+use sbc_proto::admin::v1 as pb;
+use serde_json::json;
+use tonic::Status;
+
+use crate::fake::FakeNode;
+
+/// Breaks out of text, of an attribute, and of an SVG, unless it is escaped.
+pub(crate) const HOSTILE: &str = "\"'></svg><script>alert(1)</script>";
+pub(crate) const PAST_CALL: &str = "8a3f5c0e9b1d2746";
+/// It is up on the second node.
+pub(crate) const LIVE_CALL: &str = "00000000000000aa";
+
+fn hostile(text: &str) -> String {
+    format!("{text}{HOSTILE}")
+}
+
+pub(crate) fn teach(node: &FakeNode) {
+    teach_state(node);
+    teach_calls(node);
+    teach_history(node);
+    teach_changes(node);
+}
+
+fn teach_state(node: &FakeNode) {
+    node.on("Node/Status", |_: pb::StatusRequest| {
+        Ok(pb::StatusReply {
+            state: "running".into(),
+            calls: 7,
+            version: hostile("1.0"),
+            ..Default::default()
+        })
+    });
+    node.on("Cluster/Status", |_: pb::ClusterStatusRequest| {
+        let member = |id, name: &str| pb::ClusterNode {
+            id,
+            name: name.into(),
+            state: "up".into(),
+            ..Default::default()
+        };
+        Ok(pb::ClusterStatusReply {
+            quorum: true,
+            leader: 1,
+            nodes: vec![member(1, "n1"), member(2, "n2")],
+            addresses: vec![pb::FloatingAddress {
+                address: "192.0.2.100".into(),
+                group: 0,
+                holder: 2,
+            }],
+            ..Default::default()
+        })
+    });
+    node.on("Trunks/List", |_: pb::ListTrunksRequest| {
+        let peer =
+            pb::TrunkPeer { address: "192.0.2.7".into(), state: "up".into(), problem: hostile("") };
+        let trunk = |name| pb::TrunkStatus {
+            name,
+            state: "up".into(),
+            enabled: true,
+            calls: 2,
+            peers: vec![peer.clone()],
+            ..Default::default()
+        };
+        Ok(pb::ListTrunksReply { trunks: vec![trunk("alpha".into()), trunk(hostile("beta"))] })
+    });
+    node.on("Node/Refusals", |_: pb::RefusalsRequest| {
+        let refusal = pb::Refusal {
+            method: "REGISTER".into(),
+            from: hostile("mallory"),
+            source: "192.0.2.66:5060".into(),
+            reason: "wrong password".into(),
+            ..Default::default()
+        };
+        Ok(pb::RefusalsReply { refusals: vec![refusal] })
+    });
+    node.on("Bans/List", |request: pb::ListBansRequest| {
+        let ban = pb::BanInfo {
+            net: "192.0.2.66".into(),
+            reason: "scanner".into(),
+            ..Default::default()
+        };
+        let bans = if request.address == ban.net { vec![ban] } else { Vec::new() };
+        Ok(pb::ListBansReply { bans, ..Default::default() })
+    });
+    let connected = node.name == "n2";
+    node.on("Registrations/List", move |_: pb::ListRegistrationsRequest| {
+        let contacts = vec![pb::RegisteredContact {
+            uri: hostile("sip:a@x"),
+            connected,
+            ..Default::default()
+        }];
+        let user = pb::Registration { aor: hostile("alice@example.net"), shard: 0, contacts };
+        Ok(pb::ListRegistrationsReply { total: 1, registrations: vec![user] })
+    });
+    node.on("Config/Show", |_: pb::ShowConfigRequest| {
+        Ok(pb::ShowConfigReply { toml: hostile("[node]\n# "), ..Default::default() })
+    });
+}
+
+fn teach_calls(node: &FakeNode) {
+    let call = (node.name == "n2").then(|| pb::CallSummary {
+        id: LIVE_CALL.into(),
+        state: "up".into(),
+        from: hostile("sip:carol"),
+        dialled: hostile("sip:4711"),
+        answered_ms: 1,
+        ..Default::default()
+    });
+    let calls: Vec<_> = call.clone().into_iter().collect();
+    node.on("Calls/List", move |_: pb::ListCallsRequest| {
+        Ok(pb::ListCallsReply { total: calls.len() as u64, calls: calls.clone() })
+    });
+    node.on("Calls/Show", move |request: pb::ShowCallRequest| {
+        let call = call.clone().filter(|call| call.id == request.id);
+        Ok(pb::ShowCallReply {
+            summary: Some(call.ok_or_else(|| Status::not_found("no such call"))?),
+            legs: vec![pb::LegInfo { call_id: hostile("id"), ..Default::default() }],
+            ..Default::default()
+        })
+    });
+    node.on("Calls/Explain", |_: pb::ExplainCallRequest| Ok(pb::ExplainCallReply::default()));
+}
+
+fn past_call() -> pb::PastCall {
+    pb::PastCall {
+        id: PAST_CALL.into(),
+        started_ms: unix_ms(),
+        caller: hostile("bob"),
+        called: "+4930123".into(),
+        outcome: "failed".into(),
+        cause: hostile("forbidden"),
+        finding: hostile("Trunk alpha does not allow this call. It said: `"),
+        advice: "Ask its operator.".into(),
+        ..Default::default()
+    }
+}
+
+fn past_reply() -> pb::PastCallReply {
+    let at = |ms: u64| Utc(1_800_000_000_000 + ms).to_string();
+    let record = json!({
+        "call": PAST_CALL, "started": at(0), "answered": at(900), "ended": at(60_000),
+        "from": hostile("sip:bob"), "dialled": "sip:+4930123@x", "reason": hostile("OK"), "status": 200,
+        "a": { "trunk": "pbx", "peer": "192.0.2.1:5060", "call_id": hostile("id") },
+        "b": { "trunk": "alpha", "peer": "192.0.2.7:5060" },
+        "codecs": [hostile("PCMA")], "takeovers": [at(30_000)],
+        "media": [{ "a": { "packets": 2_900, "lost": 100, "mos": 3.1 }, "b": { "packets": 0 } }],
+        "recordings": [{ "file": "2027/call.wav", "node": "n1", "from": at(900), "to": at(60_000) }],
+        hostile("later"): { "release": [17] },
+    });
+    let invite = |side: &str, remote: &str| pb::TraceEvent {
+        at_ms: 1_800_000_000_000,
+        side: side.into(),
+        inbound: side == "A",
+        remote: remote.into(),
+        summary: hostile("INVITE"),
+        message: hostile("INVITE sip:x SIP/2.0\r\nFrom: ").into(),
+        ..Default::default()
+    };
+    pb::PastCallReply {
+        record: record.to_string(),
+        summary: Some(past_call()),
+        ladder: vec![invite("A", "192.0.2.1:5060"), invite("B", "192.0.2.7:5060")],
+        linked: vec![pb::PastCall { id: "00000000000000bb".into(), ..past_call() }],
+        coverage: None,
+    }
+}
+
+/// Of ten calls, six were answered and two failed.
+fn sums() -> pb::CallSums {
+    pb::CallSums {
+        attempts: 10,
+        answered: 6,
+        effective: 8,
+        status_5xx: 2,
+        score_hundredths: 2_520,
+        scores: 6,
+        packets: 990,
+        lost: 10,
+        ..Default::default()
+    }
+}
+
+fn teach_history(node: &FakeNode) {
+    node.on("History/Search", |_: pb::SearchCallsRequest| {
+        Ok(pb::SearchCallsReply {
+            calls: vec![past_call()],
+            next_page: "7.1".into(),
+            ..Default::default()
+        })
+    });
+    node.on("History/Call", |request: pb::PastCallRequest| {
+        Ok(if request.id == PAST_CALL { past_reply() } else { pb::PastCallReply::default() })
+    });
+    node.on("History/Curves", |request: pb::CurvesRequest| {
+        let trunks = if request.each_trunk {
+            vec!["alpha".into(), hostile("beta")]
+        } else {
+            vec![request.trunk]
+        };
+        let point = |trunk| pb::CurvePoint {
+            at_ms: request.to_ms - request.step_ms,
+            trunk,
+            sums: Some(sums()),
+        };
+        Ok(pb::CurvesReply {
+            points: trunks.into_iter().map(point).collect(),
+            ..Default::default()
+        })
+    });
+    node.on("History/Trunks", |_: pb::TrunkSumsRequest| {
+        let errors = vec![pb::TrunkError { text: hostile("it said: "), ..Default::default() }];
+        let alpha =
+            pb::TrunkSums { trunk: "alpha".into(), inbound: None, outbound: Some(sums()), errors };
+        Ok(pb::TrunkSumsReply { trunks: vec![alpha], ..Default::default() })
+    });
+    node.on("History/Alarms", |_: pb::AlarmsRequest| {
+        let alarm = |node: &str| pb::AlarmEntry {
+            node: node.into(),
+            severity: "critical".into(),
+            text: hostile("trunk gamma: all peers are down"),
+            began_ms: 1,
+            ..Default::default()
+        };
+        Ok(pb::AlarmsReply { alarms: vec![alarm("n1"), alarm("n2")], coverage: None })
+    });
+    node.on("History/Registrations", |_: pb::PastEventsRequest| {
+        let change = pb::RegistrationChange { user_agent: hostile("phone"), ..Default::default() };
+        Ok(pb::RegistrationChangesReply { changes: vec![change], coverage: None })
+    });
+    node.on("History/Audit", |_: pb::PastEventsRequest| {
+        let entry = pb::AuditEntry { account: hostile("ada"), ..Default::default() };
+        Ok(pb::AuditReply { entries: vec![entry], coverage: None })
+    });
+}
+
+fn teach_changes(node: &FakeNode) {
+    node.on("Calls/Hangup", |_: pb::HangupRequest| Ok(pb::HangupReply { found: true }));
+    node.on("Calls/Change", |_: pb::ChangeCallRequest| Ok(pb::ChangeCallReply::default()));
+    node.on("Trunks/Disable", |_: pb::TrunkRequest| Ok(pb::TrunkReply::default()));
+    node.on("Bans/Remove", |_: pb::RemoveBansRequest| {
+        Ok(pb::RemoveBansReply { removed: 1, unknown: Vec::new() })
+    });
+    node.on("Registrations/Remove", |_: pb::RemoveRegistrationRequest| {
+        Ok(pb::RemoveRegistrationReply { removed: 1 })
+    });
+    node.on("Node/Drain", |_: pb::DrainRequest| Ok(pb::DrainReply::default()));
+    node.on("Cluster/Drain", |_: pb::ClusterDrainRequest| Ok(pb::ClusterDone {}));
+    node.on("Config/Diff", |_: pb::DiffConfigRequest| {
+        Ok(pb::DiffConfigReply {
+            ok: true,
+            changes: vec![hostile("trunk added: ")],
+            ..Default::default()
+        })
+    });
+    node.on("Config/Reload", |_: pb::ReloadConfigRequest| {
+        Ok(pb::ReloadConfigReply { applied: true, ..Default::default() })
+    });
+}
