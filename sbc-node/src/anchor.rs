@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use media_anchor::{self as relay, EventSink, Handle, MediaAnchor};
-use sbc_core::contract::Input;
+use sbc_core::contract::{Input, MediaReport};
 use sbc_core::media::{
-    Anchor, Fingerprint, Local, MediaError, MediaId, Protection, Remote, Side, SideSpec, SideStats,
-    StreamKind, StreamStats, Taken,
+    Anchor, Digit, Fingerprint, Local, MediaError, MediaId, Processing, Protection, Remote, Side,
+    SideSpec, SideStats, StreamKind, StreamStats, Taken,
 };
 #[cfg(test)]
 use sbc_core::{media::Latch, net::InterfaceId};
@@ -52,15 +52,22 @@ impl MediaEvents {
             relay::Event::Latched { session, .. } => {
                 MediaEvent::Input(Input::MediaLatched { session: MediaId(session.0) })
             }
+            relay::Event::Digit { session, side, digit, .. } => {
+                report(session, MediaReport::Digit { side, digit })
+            }
+            relay::Event::Played { session, side, began_ms, .. } => {
+                report(session, MediaReport::Played { side, began_ms })
+            }
+            relay::Event::Quality { session, a, b, .. } => {
+                report(session, MediaReport::Quality([a, b]))
+            }
+            relay::Event::BadPayload { session, side, codec, .. } => {
+                report(session, MediaReport::BadPayload { side, codec })
+            }
             relay::Event::Final { session, streams } => {
                 MediaEvent::Final(MediaId(session.0), streams.iter().map(stats).collect())
             }
-            relay::Event::Digit { .. }
-            | relay::Event::Played { .. }
-            | relay::Event::Quality { .. }
-            | relay::Event::Recorded { .. }
-            | relay::Event::RecordingLost { .. }
-            | relay::Event::BadPayload { .. } => return None,
+            relay::Event::Recorded { .. } | relay::Event::RecordingLost { .. } => return None,
         })
     }
 }
@@ -159,6 +166,34 @@ impl Anchor for ShardAnchor {
         self.handle.protect(session(id), index, side, protection)
     }
 
+    fn process(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+        processing: &Processing,
+    ) -> Result<(), MediaError> {
+        self.handle.process(session(id), index, side, processing)
+    }
+
+    fn send_digit(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+        digit: Digit,
+    ) -> Result<(), MediaError> {
+        self.handle.send_digit(session(id), index, side, digit)
+    }
+
+    fn can_convert(&self) -> bool {
+        self.handle.can_convert()
+    }
+
+    fn can_record(&self) -> bool {
+        self.handle.can_record()
+    }
+
     fn fingerprint(&self) -> Option<Fingerprint> {
         Some(self.fingerprint.clone())
     }
@@ -204,6 +239,10 @@ impl Anchor for ShardAnchor {
     }
 }
 
+fn report(session: relay::SessionId, report: MediaReport) -> MediaEvent {
+    MediaEvent::Input(Input::MediaReport { session: MediaId(session.0), report })
+}
+
 fn session(id: MediaId) -> relay::SessionId {
     relay::SessionId(id.0)
 }
@@ -219,6 +258,8 @@ fn stats(stats: &relay::StreamStats) -> StreamStats {
         latched: side.latched,
         way: side.path.label(),
         encryption: None,
+        quality: side.quality,
+        converted: None,
     };
     StreamStats { a: side(&stats.a), b: side(&stats.b), kernel: stats.kernel }
 }

@@ -95,6 +95,13 @@ pub struct Conversion {
     pub to: AudioFormat,
 }
 
+/// The codecs in words: `opus to PCMA`.
+impl std::fmt::Display for Conversion {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} to {}", self.from.codec.name(), self.to.codec.name())
+    }
+}
+
 /// How an endpoint sends and expects the keys of a keypad. Where the forms of two sides differ,
 /// the relay removes a key from the media of one side and writes it in the form of the other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -170,6 +170,8 @@ pub(super) enum Calls {
         #[arg(long, value_enum, default_value_t = Party::Caller)]
         side: Party,
     },
+    #[command(flatten)]
+    Prompts(super::prompts::Prompts),
     /// The live ladder of a call, or of all that begin from now on.
     Trace {
         id: Option<String>,
@@ -183,6 +185,16 @@ pub(super) enum Calls {
 pub(super) enum Party {
     Caller,
     Callee,
+}
+
+impl Party {
+    /// The name of the side in requests.
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Party::Caller => "caller",
+            Party::Callee => "callee",
+        }
+    }
 }
 
 #[derive(Subcommand)]

@@ -22,6 +22,7 @@ mod fleet;
 mod kube;
 mod ladder;
 mod output;
+mod prompts;
 mod registrations;
 mod run;
 mod shell;

@@ -131,8 +131,9 @@ pub(super) fn show<T: serde::Serialize>(json: bool, reply: &T, table: impl Fn(&T
 }
 
 async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
-    let mut client = CallsClient::new(channel);
+    let mut client = CallsClient::new(channel.clone());
     match command {
+        Calls::Prompts(command) => super::prompts::run(channel, command, json).await,
         Calls::Explain { id, .. } => explain::run(client, &id, json).await,
         Calls::List { filter, limit } => {
             let request = pb::ListCallsRequest { limit, filter };
@@ -187,12 +188,9 @@ async fn change(
     action: &str,
     party: Option<(Party, String)>,
 ) -> Done {
-    let (side, to) = party.map_or(("", String::new()), |(side, to)| match side {
-        Party::Caller => ("caller", to),
-        Party::Callee => ("callee", to),
-    });
+    let (side, to) = party.map_or(("", String::new()), |(side, to)| (side.word(), to));
     let (action, side) = (action.to_owned(), side.to_owned());
-    client.change(pb::ChangeCallRequest { id, action, side, to }).await?;
+    client.change(pb::ChangeCallRequest { id, action, side, to, ..Default::default() }).await?;
     Ok(())
 }
 

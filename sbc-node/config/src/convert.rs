@@ -269,7 +269,7 @@ fn file_config(cx: &mut Context<'_>, file: &raw::File, document: toml::Table) ->
         connection_policies,
         product: product(cx, &file.node),
         interfaces: interfaces.into_iter().map(|d| d.interface).collect(),
-        calls: calls(cx, &file.calls, cluster.as_ref()),
+        calls: calls(cx, file, cluster.as_ref()),
         routing,
         rules: rule::convert(cx, file),
         script: services::script(cx, file),
@@ -381,9 +381,11 @@ fn sip_limits(cx: &mut Context<'_>, sip: &raw::Sip) -> sbc_core::sip::Limits {
     }
 }
 
-fn calls(cx: &mut Context<'_>, calls: &raw::Calls, cluster: Option<&ClusterConfig>) -> CallPolicy {
+fn calls(cx: &mut Context<'_>, file: &raw::File, cluster: Option<&ClusterConfig>) -> CallPolicy {
+    let calls = &file.calls;
     let default = CallPolicy::default();
     CallPolicy {
+        route_announcements: super::audio::of_routes(cx, file),
         max_duration: calls.max_duration.map_or(default.max_duration, |d| d.0),
         media_timeout: calls.media_timeout.map_or(default.media_timeout, |d| d.0),
         anchor_media: calls.anchor_media.unwrap_or(default.anchor_media),

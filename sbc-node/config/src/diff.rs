@@ -17,10 +17,11 @@ pub(super) const SECRET_KEYS: [&str; 8] =
     ["password", "database", "token", "ha1-md5", "ha1-sha256", "secret", "server", "client-secret"];
 
 /// Keys that only a restart changes, with everything below them.
-const NEEDS_RESTART: [&str; 31] = [
+const NEEDS_RESTART: [&str; 32] = [
     "node.name",
     "node.shards",
     "media.relay-threads",
+    "media.codec-threads",
     "media.max-sessions",
     "media.kernel",
     "media.kernel-devices",
@@ -93,6 +94,11 @@ fn files(old: &Config, new: &Config) -> Vec<Change> {
             && a != b
         {
             changes.push(change(format!("prefixes of route \"{}\"", route.name)));
+        }
+    }
+    for (name, sound) in &new.media.sounds {
+        if old.media.sounds.get(name).is_some_and(|before| before != sound) {
+            changes.push(change(format!("sound \"{name}\"")));
         }
     }
     for list in &new.ban_set.lists {

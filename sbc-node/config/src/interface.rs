@@ -245,6 +245,9 @@ pub(super) fn media(
         relay_threads: cx.bounded(m.relay_threads.as_ref(), cores, 1..=256),
         shards,
         max_sessions: cx.bounded(m.max_sessions.as_ref(), base.max_sessions, 1..=1_000_000),
+        workers: cx.bounded(m.codec_threads.as_ref(), cores, 1..=256),
+        transcode_max: cx.bounded(m.transcode_max.as_ref(), 10_000, 0..=1_000_000),
+        sounds: super::audio::sounds(cx, file),
         quarantine: m.quarantine.map_or(base.quarantine, |s| s.0),
         coalesce: coalesce(cx, file, base.coalesce),
         learning: Learning {

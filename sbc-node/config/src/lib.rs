@@ -7,6 +7,7 @@
 //! Every problem of a file is reported together, with its line. A component is given only its own
 //! part of [`Config`], in its own types. Applying a configuration never happens here.
 
+mod audio;
 mod captures;
 pub mod combine;
 mod console;

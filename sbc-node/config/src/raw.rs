@@ -38,6 +38,7 @@ pub(super) struct File {
     pub(super) registrar: Option<Spanned<super::registrar::Registrar>>,
     pub(super) user: Vec<Spanned<super::users::UserText>>,
     pub(super) presence: Option<Spanned<super::presence::Presence>>,
+    pub(super) sound: Vec<Spanned<super::audio::SoundText>>,
     pub(super) group: Vec<Spanned<Group>>,
     pub(super) route: Vec<Spanned<Route>>,
     pub(super) rule: Vec<Spanned<super::rule::Rule>>,
@@ -172,6 +173,11 @@ pub(super) struct Media {
     pub(super) relay_threads: Option<Spanned<usize>>,
     /// Maximum number of calls with media; further ones get 503. Default: `50000`.
     pub(super) max_sessions: Option<Spanned<usize>>,
+    /// Threads that convert codecs. Default: one per core.
+    pub(super) codec_threads: Option<Spanned<usize>>,
+    /// Maximum number of calls whose codecs are converted. Further offers get no added codecs, and
+    /// neither do any while those threads are more than 80 % busy. Default: `10000`.
+    pub(super) transcode_max: Option<Spanned<usize>>,
     /// A released port is not used again for this long, or only for 1 s where the range would be
     /// exhausted. Default: `"10s"`.
     pub(super) quarantine: Option<Span>,

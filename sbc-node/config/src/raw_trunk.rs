@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use sbc_core::media::Latch;
 use sbc_core::routing::{
-    Diversions, Field, Hold, MediaSecurity, Redirects, SessionTimerMode, Strategy, Transfers,
+    Diversions, DtmfMode, Field, Hold, MediaSecurity, Redirects, SessionTimerMode, Strategy,
+    Transfers,
 };
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
@@ -125,6 +126,22 @@ pub(super) struct Trunk {
     /// Default: `"pass"`.
     #[serde(default)]
     pub(super) hold: Hold,
+    /// The form of keys: `"auto"` (as its descriptions say), `"rfc4733"`, `"info"` or `"inband"`. With
+    /// any but the first, the SBC converts ([audio.md](audio.md#keys)). Default: `"auto"`.
+    #[serde(default)]
+    pub(super) dtmf: DtmfMode,
+    /// The `[[sound]]` that its callers hear before a refusal, by status or by the words `busy`,
+    /// `declined`, `unavailable`, `unknown` and `other`: `{ unknown = "no-such-number" }`. Default:
+    /// none.
+    #[serde(default)]
+    pub(super) announce: super::audio::AnnounceText,
+    /// The `[[sound]]` that its callers hear while the target rings. Default: none.
+    pub(super) ringback: Option<Spanned<String>>,
+    /// The `[[sound]]` that it hears while the other side holds the call. Default: none.
+    pub(super) hold_music: Option<Spanned<String>>,
+    /// If the mean score of the audio from it is below this for a minute, there is an event
+    /// ([audio.md](audio.md#quality)). Default: `3.6`.
+    pub(super) min_mos: Option<Spanned<f64>>,
     /// Every INVITE and re-INVITE to it has an offer, also if the other side has made none. The SBC
     /// then offers G.711, and the codecs that `codecs` of either trunk names among G722, G729 and
     /// opus. Default: `false`.
@@ -282,6 +299,9 @@ pub(super) struct Codecs {
     pub(super) deny: Vec<Box<str>>,
     /// These first, in this order.
     pub(super) prefer: Vec<Box<str>>,
+    /// Offers to the trunk get these, if they lack them, and the SBC converts if one is chosen: PCMU,
+    /// PCMA, G722, G729, opus ([audio.md](audio.md#codecs)). Default: `[]`.
+    pub(super) transcode: Vec<Spanned<String>>,
 }
 
 /// `[[trunk.translate-in]]`
@@ -506,6 +526,8 @@ pub(super) struct Route {
     pub(super) strip: usize,
     /// Text to put in front after that. Default: `""`.
     pub(super) prepend: Box<str>,
+    /// As `announce` of a trunk, and before that. Default: none.
+    pub(super) announce: super::audio::AnnounceText,
     /// An `[[application]]` that decides where each call goes. If it does not, the route's own
     /// target applies. Emergency calls do not ask it. Default: none.
     pub(super) control: Option<Spanned<String>>,

@@ -105,13 +105,20 @@ fn group(cx: &mut Context<'_>, raw: &raw::Group) -> GroupConfig {
     }
 }
 
+/// The name of a route, or one after its place in the file.
+pub(super) fn name(index: usize, raw: &raw::Route) -> Arc<str> {
+    match &raw.name {
+        Some(name) => name.get_ref().as_str().into(),
+        None => format!("route-{}", index + 1).into(),
+    }
+}
+
 fn route(cx: &mut Context<'_>, index: usize, raw: &Spanned<raw::Route>) -> RouteConfig {
     let span = raw.span();
     let raw = raw.get_ref();
     if let Some(name) = &raw.name {
         cx.name(name);
     }
-    let name = raw.name.as_ref().map(|n| n.get_ref().clone());
     let names =
         |list: &[Spanned<String>]| list.iter().map(|n| Arc::from(n.get_ref().as_str())).collect();
     let matches = RouteMatch {
@@ -127,7 +134,7 @@ fn route(cx: &mut Context<'_>, index: usize, raw: &Spanned<raw::Route>) -> Route
         schedule: schedule(cx, raw),
     };
     RouteConfig {
-        name: name.unwrap_or_else(|| format!("route-{}", index + 1)).into(),
+        name: name(index, raw),
         matches,
         target: target(cx, raw, span),
         strip: raw.strip,

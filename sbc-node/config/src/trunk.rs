@@ -7,8 +7,8 @@ use std::time::Duration;
 use sbc_core::media::Latch;
 use sbc_core::net::{Host, InterfaceId, Listener, Transport};
 use sbc_core::routing::{
-    CodecPolicy, Credential, Deck, FailoverPolicy, HeaderPolicy, Peer, ProbePolicy, RegisterConfig,
-    Secret, SessionTimerPolicy, Transfers, Translation, TrunkConfig,
+    AudioPolicy, CodecPolicy, Credential, Deck, FailoverPolicy, HeaderPolicy, Peer, ProbePolicy,
+    RegisterConfig, Secret, SessionTimerPolicy, Transfers, Translation, TrunkConfig,
 };
 use sbc_core::stir::Attestation;
 use toml::Spanned;
@@ -27,6 +27,7 @@ pub(super) fn convert(
     let one = |trunk: &Spanned<raw::Trunk>| {
         let trunk = trunk.get_ref();
         let mut config = one(cx, trunk, interfaces, registrar::domain(file, trunk.name.get_ref()));
+        config.audio = super::audio::of_trunk(cx, file, trunk);
         if config.users && trunk.latch == Latch::Auto {
             // Most phones are behind NAT, and the address in their SDP is then wrong.
             config.latch = Latch::Force;
@@ -91,6 +92,7 @@ fn one(
             deny: raw.codecs.deny.clone(),
             prefer: raw.codecs.prefer.clone(),
         },
+        audio: AudioPolicy::default(),
         translate_in: raw.translate_in.iter().map(|t| translation(cx, t)).collect(),
         translate_out: raw.translate_out.iter().map(|t| translation(cx, t)).collect(),
         latch: raw.latch,

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 pub use media_crypto::{Fingerprint, Suite};
 pub use media_types::{
-    InterfaceId, Keys, Latch, Local, MediaError, Protection, Remote, Side, SideSpec, SrtpKeys,
-    StreamKind,
+    AudioCodec, Conversion, Digit, InterfaceId, Interval, Keys, Latch, Local, MediaError, Mos,
+    Play, PlayMode, Processing, Protection, Quality, RecordingFault, Remote, Side, SideSpec,
+    SrtpKeys, StreamKind,
 };
 
 #[cfg(test)]
@@ -91,6 +92,10 @@ pub struct SideStats {
     pub way: &'static str,
     /// Added by the call; `None` until it is answered.
     pub encryption: Option<Encryption>,
+    /// `None` without audio from the side.
+    pub quality: Option<Quality>,
+    /// How the side's codec was converted last; added by the call.
+    pub converted: Option<Conversion>,
 }
 
 /// Counters of one stream.
@@ -158,6 +163,39 @@ pub trait Anchor {
         side: Side,
         protection: &Protection,
     ) -> Result<(), MediaError>;
+
+    /// Sets what happens to the audio of a side. What has not changed keeps its state. A relay without
+    /// media services refuses.
+    fn process(
+        &mut self,
+        _id: MediaId,
+        _index: usize,
+        _side: Side,
+        _processing: &Processing,
+    ) -> Result<(), MediaError> {
+        Err(MediaError::Unknown)
+    }
+
+    /// Writes a key into the audio for a side, in the form that [`Anchor::process`] has set.
+    fn send_digit(
+        &mut self,
+        _id: MediaId,
+        _index: usize,
+        _side: Side,
+        _digit: Digit,
+    ) -> Result<(), MediaError> {
+        Err(MediaError::Unknown)
+    }
+
+    /// Whether the relay has the capacity to convert the codecs of another call.
+    fn can_convert(&self) -> bool {
+        false
+    }
+
+    /// Whether the relay can begin a recording in a file.
+    fn can_record(&self) -> bool {
+        false
+    }
 
     /// The fingerprint of our DTLS certificate; `None` if the relay does not support DTLS.
     fn fingerprint(&self) -> Option<Fingerprint>;

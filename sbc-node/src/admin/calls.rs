@@ -47,22 +47,24 @@ fn call_id(id: &str) -> Result<CallId, Status> {
 }
 
 /// The change of a call that a request asks for.
-fn control(request: &pb::ChangeCallRequest) -> Result<Control, Status> {
+fn control(context: &Context, request: &pb::ChangeCallRequest) -> Result<Control, Status> {
     let side = match request.side.as_str() {
         "caller" => Some(Side::A),
         "callee" => Some(Side::B),
         _ => None,
     };
     let side = side.ok_or_else(|| Status::invalid_argument("side is \"caller\" or \"callee\""));
+    let running = context.running.load();
+    if let Some(prompt) = super::prompts::prompt(request, &running.config.media.sounds)? {
+        return Ok(Control::Prompt(side?, prompt));
+    }
     let to = request.to.as_str().into();
     match request.action.as_str() {
         "hold" => Ok(Control::Hold),
         "resume" => Ok(Control::Resume),
         "transfer" => Ok(Control::Connect { stays: side?, to }),
         "replace" => Ok(Control::Connect { stays: side?.other(), to }),
-        "play" | "gather" | "record" => {
-            Err(Status::unimplemented("this SBC does not play, collect digits or record yet"))
-        }
+        "record" => Err(Status::unimplemented("this SBC does not record yet")),
         other => Err(Status::invalid_argument(format!("there is no action {other:?}"))),
     }
 }
@@ -71,11 +73,11 @@ fn refused(obstacle: Obstacle) -> Status {
     let text = obstacle.to_string();
     match obstacle {
         Obstacle::Unknown => Status::not_found(text),
-        Obstacle::NotUp | Obstacle::Busy | Obstacle::Unanchored => {
+        Obstacle::NotUp | Obstacle::Busy | Obstacle::Unanchored | Obstacle::Unreadable => {
             Status::failed_precondition(text)
         }
         Obstacle::NoMajority => Status::unavailable(text),
-        Obstacle::Target => Status::invalid_argument(text),
+        Obstacle::Target | Obstacle::Keys => Status::invalid_argument(text),
     }
 }
 
@@ -131,7 +133,7 @@ pub(super) async fn show(
         .ask(move |core, _, anchor| {
             let call = core.call(id)?;
             let mut streams = call.media.map(|media| anchor.stats(media)).unwrap_or_default();
-            call.note_encryptions(&mut streams);
+            call.describe_streams(&mut streams);
             Some((call, streams))
         })
         .await;
@@ -187,7 +189,7 @@ pub(super) async fn change(
     context: Arc<Context>,
     request: pb::ChangeCallRequest,
 ) -> Result<pb::ChangeCallReply, Status> {
-    let (id, change) = (call_id(&request.id)?, control(&request)?);
+    let (id, change) = (call_id(&request.id)?, control(&context, &request)?);
     let answers =
         context.shards.ask(move |core, now, anchor| core.control(now, anchor, id, &change)).await;
     let answers = answers.into_iter().map(|(_, answer)| answer);

@@ -34,7 +34,7 @@ async fn list(
             let with_media = core.calls().filter_map(|call| Some((call.media?, call)));
             let stats = |(media, call): (_, CallSummary)| {
                 let mut streams = anchor.stats(media);
-                call.note_encryptions(&mut streams);
+                call.describe_streams(&mut streams);
                 (call.id, streams)
             };
             with_media.take(limit).map(stats).collect::<Vec<_>>()

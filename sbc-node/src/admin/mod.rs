@@ -16,6 +16,7 @@ mod events;
 pub mod history;
 mod media;
 mod nodes;
+mod prompts;
 mod registrations;
 mod routes;
 pub mod server;

@@ -220,10 +220,16 @@ async fn show(
 }
 
 #[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct Change {
     side: String,
     to: String,
+    sound: String,
+    repeat: bool,
+    count: u32,
+    end_key: String,
+    timeout_ms: u32,
+    keys: String,
 }
 
 async fn change(
@@ -238,8 +244,20 @@ async fn change(
             false => Err(Status::not_found("there is no such call").into()),
         };
     }
-    let Change { side, to } = read(&body)?;
-    calls::change(context, pb::ChangeCallRequest { id, action, side, to }).await?;
+    let Change { side, to, sound, repeat, count, end_key, timeout_ms, keys } = read(&body)?;
+    let request = pb::ChangeCallRequest {
+        id,
+        action,
+        side,
+        to,
+        sound,
+        repeat,
+        count,
+        end_key,
+        timeout_ms,
+        keys,
+    };
+    calls::change(context, request).await?;
     Ok(StatusCode::ACCEPTED)
 }
 

@@ -72,6 +72,8 @@ kinds! {
     Revocation = "revocation", "SbcAlarm";
     /// History cannot be written or copied, or is behind.
     History = "history", "SbcAlarm";
+    /// The files of recordings.
+    Recording = "recording", "SbcAlarm";
     /// A shard that does not answer.
     Shard = "shard", "SbcAlarm";
 }
@@ -97,6 +99,9 @@ impl Context {
             add(AlarmKind::Quorum, cluster.quorum_alarm().into_iter().collect());
             add(AlarmKind::Link, cluster.link_alarm().into_iter().collect());
         }
+        let fault = self.anchor.totals().services.recording_fault;
+        let failing = fault.map(|fault| format!("recording-failing: {fault}"));
+        add(AlarmKind::Recording, failing.into_iter().collect());
         add(AlarmKind::Service, self.services.alarms());
         add(AlarmKind::Rates, sbc_policy::decks::alarms());
         add(AlarmKind::Revocation, sbc_edge::transport::revocation::alarms());

@@ -16,7 +16,7 @@ use media_anchor::{
 };
 use sbc_cluster::{ChangePlace, Dialog, DialogKey, Handle};
 use sbc_core::contract::{ReplicatedCall, ReplicatedStream, ReplicatedStreamSide};
-use sbc_core::media::{Keys, Protection};
+use sbc_core::media::{Keys, Processing, Protection};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::Context;
@@ -46,7 +46,7 @@ struct DialogFollower {
     standby: Standby,
     dormant: Option<Dormant>,
     /// Encrypted calls of other nodes that have sessions here.
-    prepared: HashMap<DialogKey, Vec<Option<SecuredStream>>>,
+    prepared: HashMap<DialogKey, ChangedStreams>,
     /// Calls that this node has or had. Their sessions cannot be opened a second time.
     ours: HashSet<DialogKey>,
     /// Address groups whose calls are prepared here.
@@ -172,10 +172,10 @@ impl DialogFollower {
         match seen {
             Seen::Theirs(row) => match replicated_call::read(&self.handle, row.value()) {
                 Ok(record) => {
-                    let protections = record.protections();
-                    self.standby.put(call, &streams(config, &record, &protections))?;
+                    let (plain, changed) = streams(config, &record);
+                    self.standby.put(call, &plain)?;
                     self.on_standby.insert(key);
-                    self.prepare(config, key, &record, protections);
+                    self.prepare(key, changed);
                 }
                 // Logged for debugging only; the takeover reports an error if it needs the record.
                 Err(error) => {
@@ -212,61 +212,59 @@ impl DialogFollower {
         Ok(())
     }
 
-    /// Opens sessions for the encrypted streams of a call, or changes them.
-    fn prepare(
-        &mut self,
-        config: &Config,
-        key: DialogKey,
-        record: &ReplicatedCall,
-        protections: Vec<[Protection; 2]>,
-    ) {
+    /// Opens sessions for the encrypted and converted streams of a call, or changes them.
+    fn prepare(&mut self, key: DialogKey, changed: ChangedStreams) {
         let Some(dormant) = &mut self.dormant else { return };
-        let streams = secured(config, record, protections);
-        let known = self.prepared.get(&key);
-        if known.map_or_else(|| streams.iter().all(Option::is_none), |known| *known == streams)
-            || self.ours.contains(&key)
-        {
+        let is_known = match self.prepared.get(&key) {
+            Some(known) => *known == changed,
+            None => changed.streams.iter().all(Option::is_none),
+        };
+        if is_known || self.ours.contains(&key) {
             return;
         }
         let call = call_of(key);
+        let ChangedStreams { streams, processings } = &changed;
         // Without a prepared session, media stops until this node has taken the call over.
-        if let Err(error) = dormant.prepare(SessionId(call.0), &streams) {
+        if let Err(error) = dormant.prepare_processed(SessionId(call.0), streams, processings) {
             tracing::debug!(%call, %error, "no session is prepared for this call of another node");
         }
-        self.prepared.insert(key, streams);
+        self.prepared.insert(key, changed);
     }
 }
 
-/// The streams of a record for the anchor; `None` for one whose interface is not configured here,
-/// or whose packets have to be decrypted or encrypted.
+/// The streams of a call whose packets the relay has to change, by `m=` line.
+#[derive(Default, PartialEq, Eq)]
+struct ChangedStreams {
+    streams: Vec<Option<SecuredStream>>,
+    processings: Vec<[Processing; 2]>,
+}
+
+/// The streams of a record that the kernel can relay, and the others. A stream is in neither list if its
+/// interface is not configured here, or if its DTLS handshake is incomplete: only the call can use the
+/// new keys.
 fn streams(
     config: &Config,
     record: &ReplicatedCall,
-    protections: &[[Protection; 2]],
-) -> Vec<Option<StandbyStream>> {
-    let plain = <[Protection; 2]>::default();
-    let all = record.streams.iter().zip(protections);
-    let groups = [record.a.group, record.b.group];
-    all.map(|(record, how)| stream(config, record, groups).filter(|_| *how == plain)).collect()
-}
-
-/// The other streams. A stream whose DTLS handshake is incomplete is left out: its session opens at
-/// the takeover, because only the call can use the new keys.
-fn secured(
-    config: &Config,
-    record: &ReplicatedCall,
-    protections: Vec<[Protection; 2]>,
-) -> Vec<Option<SecuredStream>> {
+) -> (Vec<Option<StandbyStream>>, ChangedStreams) {
     let has_keys =
         |protection: &Protection| !matches!(protection.keys, Keys::Dtls { agreed: None, .. });
-    let all = record.streams.iter().zip(protections);
     let groups = [record.a.group, record.b.group];
-    let secured = all.map(|(record, protections)| {
-        let is_plain = protections == <[Protection; 2]>::default();
-        let stream = stream(config, record, groups).filter(|_| !is_plain)?;
-        protections.iter().all(has_keys).then_some(SecuredStream { stream, protections })
-    });
-    secured.collect()
+    let mut plain = Vec::new();
+    let mut changed = ChangedStreams::default();
+    let how = record.protections().into_iter().zip(record.conversions());
+    for (record, (protections, conversions)) in record.streams.iter().zip(how) {
+        let stream = stream(config, record, groups);
+        if protections == <[Protection; 2]>::default() && conversions.is_none() {
+            plain.push(stream);
+            changed.streams.push(None);
+        } else {
+            plain.push(None);
+            let stream = if protections.iter().all(has_keys) { stream } else { None };
+            changed.streams.push(stream.map(|stream| SecuredStream { stream, protections }));
+        }
+        changed.processings.push(conversions.unwrap_or_default());
+    }
+    (plain, changed)
 }
 
 /// One stream, whose sides have ports at addresses of these groups.

@@ -34,6 +34,7 @@ use sbc_edge::telemetry::metrics::CallMetrics;
 use sbc_edge::telemetry::refusals::Refusals;
 use sbc_edge::telemetry::tap::Tap;
 use sbc_edge::telemetry::trace::{TraceHub, Watched};
+use sbc_files::time::unix_ms;
 use sbc_policy::services::PendingQuestion;
 use sbc_policy::users::lookup;
 
@@ -98,6 +99,12 @@ impl NodeHandle for ShardNodeHandle {
                 tracing::info!(user = %aor, "a user has changed its settings by a code");
                 if let Err(error) = self.settings.try_send((aor, settings)) {
                     tracing::warn!(%error, "settings of a user are lost at the next restart");
+                }
+            }
+            Event::Audio(event) => self.events.audio(&event),
+            Event::Quality { trunk, mos, limit } => {
+                if let Some(turn) = self.calls.scores.add(unix_ms(), trunk.clone(), mos, limit) {
+                    self.events.trunk_quality(&trunk, turn);
                 }
             }
             Event::Drained => tracing::info!(shard = self.shard, "drained"),

@@ -5,6 +5,7 @@
 
 mod early;
 mod sealed;
+mod services;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Deref;
@@ -97,6 +98,8 @@ fn encode(call: &ReplicatedCall, seal: impl FnOnce(&[u8], Vec<u8>) -> Option<Vec
             .map(|(name, value)| (name.to_string(), value.to_string()))
             .collect(),
         sealed: Bytes::new(),
+        services: services::services_out(&call.services),
+        takeovers_ms: call.billing.takeovers.clone(),
         nas: address_out(call.billing.nas.map(|ip| (ip, 0).into())),
     };
     if sealed::seal(&mut call, seal) {
@@ -147,7 +150,9 @@ fn call_in(call: wire::Call) -> Result<ReplicatedCall, RecordError> {
             transfer_of: Some(CallId(call.transfer_of)).filter(|call| call.0 != 0),
             fields: call.fields.into_iter().map(|(name, v)| (name.into(), v.into())).collect(),
             nas: address_in(&call.nas, "address for RADIUS")?.map(|nas| nas.ip()),
+            takeovers: call.takeovers_ms,
         },
+        services: services::services_in(call.services),
     })
 }
 
@@ -562,48 +567,50 @@ mod tests {
     }
 
     prop_compose! {
-        fn call()(
-            numbers in any::<[u64; 3]>(),
-            shard_hash in any::<u32>(),
-            ends_by_ms in proptest::option::of(any::<u64>()),
-            a in leg(),
-            b in leg(),
-            streams in proptest::collection::vec(
-                (0..4_u8, side(), side()).prop_map(|(kind, a, b)| ReplicatedStream {
-                    kind: [StreamKind::Audio, StreamKind::Video, StreamKind::Image, StreamKind::Application]
-                        [usize::from(kind)],
-                    a,
-                    b,
-                }), 0..3),
-            dialled in "[ -~]{0,60}",
-            answer in proptest::option::of(
-                ("[ -~]{0,60}", address(), any::<u32>())
-                    .prop_map(|(head, source, seq)| ReplicatedAnswer { head: head.into(), source, seq })),
-            revision in any::<u32>(),
-            early in proptest::option::of(early()),
-            billing in ("[ -~]{0,9}", "[ -~]{0,9}", proptest::option::of("[ -~]{1,9}")),
-            transfer_of in proptest::option::of(1u64..),
-            nas in proptest::option::of(any::<IpAddr>()),
-        ) -> ReplicatedCall {
-            ReplicatedCall {
-                id: CallId(numbers[0]),
-                shard_hash, a, b, streams,
-                started_ms: numbers[1],
-                answered_ms: numbers[2],
-                ends_by_ms, dialled, answer, revision,
-                early: early.map(Box::new),
-                billing: Billing {
-                    route: billing.0.into(),
-                    number: billing.1.into(),
-                    user: billing.2.map(Into::into),
-                    called_user: Some("anna@example.com".into()),
-                    transfer_of: transfer_of.map(CallId),
-                    fields: [("account".into(), "7".into())].into(),
-                    nas,
-                },
+            fn call()(
+                numbers in any::<[u64; 3]>(),
+                shard_hash in any::<u32>(),
+                ends_by_ms in proptest::option::of(any::<u64>()),
+                a in leg(),
+                b in leg(),
+                streams in proptest::collection::vec(
+                    (0..4_u8, side(), side()).prop_map(|(kind, a, b)| ReplicatedStream {
+                        kind: [StreamKind::Audio, StreamKind::Video, StreamKind::Image, StreamKind::Application]
+                            [usize::from(kind)],
+                        a,
+                        b,
+                    }), 0..3),
+                dialled in "[ -~]{0,60}",
+                answer in proptest::option::of(
+                    ("[ -~]{0,60}", address(), any::<u32>())
+                        .prop_map(|(head, source, seq)| ReplicatedAnswer { head: head.into(), source, seq })),
+                revision in any::<u32>(),
+                early in proptest::option::of(early()),
+                billing in ("[ -~]{0,9}", "[ -~]{0,9}", proptest::option::of("[ -~]{1,9}")),
+                transfer_of in proptest::option::of(1u64..),
+                nas in proptest::option::of(any::<IpAddr>()),
+            ) -> ReplicatedCall {
+                ReplicatedCall {
+    services: Default::default(),
+                    id: CallId(numbers[0]),
+                    shard_hash, a, b, streams,
+                    started_ms: numbers[1],
+                    answered_ms: numbers[2],
+                    ends_by_ms, dialled, answer, revision,
+                    early: early.map(Box::new),
+                    billing: Billing {
+    takeovers: vec![7, 9],
+                        route: billing.0.into(),
+                        number: billing.1.into(),
+                        user: billing.2.map(Into::into),
+                        called_user: Some("anna@example.com".into()),
+                        transfer_of: transfer_of.map(CallId),
+                        fields: [("account".into(), "7".into())].into(),
+                        nas,
+                    },
+                }
             }
         }
-    }
 
     proptest! {
         #[test]

@@ -15,7 +15,7 @@ use super::stray::hang_up_stray;
 use crate::b2bua::calls::Calls;
 use crate::b2bua::demands;
 use crate::call_id::CallId;
-use crate::contract::{Command, EndCause, EndedBy, ResolveError, ResolveId, StoreId};
+use crate::contract::{Command, EndCause, EndedBy, GatherEnd, ResolveError, ResolveId, StoreId};
 use crate::media::{MediaId, Side, SrtpKeys};
 use crate::net::{ConnId, Flow, SendError, Target};
 use crate::registrar::LocatedContact;
@@ -250,6 +250,8 @@ impl Calls {
             CallTimer::Retry(side) => call.retry_reinvite(cx, side),
             CallTimer::FlowRecovery(side) => call.recover_flow(cx, side),
             CallTimer::Reinvite(side) => call.reinvite_timer(cx, side),
+            CallTimer::Announcement => call.announced(cx),
+            CallTimer::Gather(side) => call.finish_gather(cx, side, GatherEnd::Timeout),
             CallTimer::Subscription => {}
         });
     }
@@ -461,7 +463,8 @@ impl Call {
             Method::Invite => {
                 self.refuse_offer_now(cx, side, &pending, OpenOffer::of(Side::A, side))
             }
-            Method::Info | Method::Message | Method::Notify | Method::Subscribe => {
+            Method::Info => self.info(cx, dialog, pending),
+            Method::Message | Method::Notify | Method::Subscribe => {
                 self.pass_on(cx, dialog, pending);
             }
             Method::Refer if up && let Some(referral) = referral => {

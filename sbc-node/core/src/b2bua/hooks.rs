@@ -300,6 +300,8 @@ impl Cx<'_> {
                 }
             }
             Event::Answered(_)
+            | Event::Audio(_)
+            | Event::Quality { .. }
             | Event::Trace(_)
             | Event::Refused(_)
             | Event::UserSettings { .. }

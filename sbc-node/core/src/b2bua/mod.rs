@@ -33,6 +33,7 @@ mod inbound;
 mod message;
 mod outside;
 mod restore;
+mod restore_services;
 pub(crate) mod served;
 mod setup;
 mod summary;
@@ -40,21 +41,28 @@ mod takeover;
 mod waiting;
 
 // Within `b2bua`, files are imported without their folder.
-use description::{answer, demand, dtmf, early_offer, encryption, ice, passing, streams};
+use description::{
+    answer, demand, dtmf, early_offer, encryption, formats, hold_music, ice, passing, processing,
+    streams, transcode,
+};
 use env::names;
 use in_dialog::control;
 pub(crate) use inbound::refused;
 use inbound::{demands, query, refusal};
 pub(crate) use message::{auth, secure};
-use message::{body, emergency, gate, hide, identity, numbers, reason, refer_to, uas, wire};
+use message::{
+    body, dtmf_relay, emergency, gate, hide, identity, numbers, reason, refer_to, uas, wire,
+};
 pub(crate) use outside::cache;
 pub(crate) use setup::users;
 use setup::{answered, attempt, candidate, failure, invite, outgoing, progress, redirect, stray};
 use takeover::{peers, rebind};
 pub(crate) use waiting::{admission, dialog_lookup, user_lookup};
 
-pub use control::{Control, Obstacle};
+pub use control::Control;
 pub use env::{CacheStats, Stats, WallClock};
+pub use in_dialog::obstacle::Obstacle;
+pub use in_dialog::prompts::{KEYS_MAX, Prompt};
 pub use setup::dial::{Dial, NotDialled};
 pub use summary::*;
 

@@ -19,7 +19,7 @@ use super::wire;
 use crate::b2bua::calls::Calls;
 use crate::contract::{
     AdoptMode, Record, ReplicatedAnswer, ReplicatedCall, ReplicatedLeg, ReplicatedSessionTimer,
-    ReplicatedStream, ReplicatedStreamSide, Written,
+    ReplicatedStream, ReplicatedStreamSide, TAKEOVERS_MAX, Written,
 };
 use crate::dialog::{Dialog, SessionTimer};
 use crate::ids::ShardHint;
@@ -36,6 +36,7 @@ impl Call {
     pub(crate) fn record(&mut self, cx: &mut Cx<'_>, b: ReplicatedLeg) -> ReplicatedCall {
         let a = leg_record(cx, &self.a);
         let streams = self.stream_records(cx);
+        let services = self.services_record(cx, &b);
         self.revision += 1;
         ReplicatedCall {
             id: self.key.id,
@@ -49,6 +50,7 @@ impl Call {
             ends_by_ms: self.facts.ends_by_ms,
             dialled: str::to_owned(&self.facts.dialled),
             billing: self.facts.billing.clone(),
+            services,
             answer: None,
             revision: self.revision,
         }
@@ -218,6 +220,7 @@ fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg,
         replicated: true,
         written: Written::Committed,
         billing: record.billing.clone(),
+        refused: None,
     };
     let mut up = Established::new(b);
     if let Some(ends_by_ms) = record.ends_by_ms {
@@ -377,6 +380,9 @@ impl Call {
         mode: AdoptMode,
     ) -> [bool; 2] {
         let mut moved = [false; 2];
+        if self.facts.billing.takeovers.len() < TAKEOVERS_MAX {
+            self.facts.billing.takeovers.push(cx.unix_ms());
+        }
         if record.streams.is_empty() || !cx.env.config.calls.anchor_media {
             return moved;
         }
@@ -401,7 +407,8 @@ impl Call {
         }
         self.media.secured = [&record.a, &record.b].into_iter().any(is_secured);
         self.media.protect_again(cx, &self.a, self.phase.b());
-        // Only now, so that no packet passes unprotected.
+        self.restore_services(cx, &record.services);
+        // Only now, so that no packet passes unprotected or in the wrong codec.
         for (index, side, remote, relearn) in remotes {
             if cx.anchor.remote(id, index, side, &remote, relearn).is_err() {
                 cx.env.stats.media_errors += 1;
@@ -427,6 +434,7 @@ impl Call {
             *now = StreamSide { remote: now.remote, ..bound };
         }
         self.media.protect_again(cx, &self.a, self.phase.b());
+        self.media.stale = true;
         for (index, remote, relearn) in remotes {
             if cx.anchor.remote(id, index, side, &remote, relearn).is_err() {
                 cx.env.stats.media_errors += 1;
@@ -479,11 +487,10 @@ fn turn(cx: &mut Cx<'_>) -> Instant {
 }
 
 fn anchor_of(stream: &StreamState, side: Side) -> StreamAnchor {
-    let side = match side {
-        Side::A => &stream.a,
-        Side::B => &stream.b,
-    };
-    side.local.map_or(StreamAnchor::Off, |l| StreamAnchor::Relay { rtp: l.rtp, rtcp: l.rtcp })
+    stream
+        .of(side)
+        .local
+        .map_or(StreamAnchor::Off, |l| StreamAnchor::Relay { rtp: l.rtp, rtcp: l.rtcp })
 }
 
 impl ReplicatedCall {

@@ -5,9 +5,10 @@ use std::net::IpAddr;
 use super::call::{Call, Leg, Phase, Trying};
 use super::encryption::note_encryptions;
 use super::env::WallClock;
+use super::processing::note_conversions;
 use crate::call_id::CallId;
 use crate::contract::CdrLeg;
-use crate::media::{Encryption, MediaId, StreamStats};
+use crate::media::{Conversion, Encryption, MediaId, StreamStats};
 
 /// The state of a call, as it is shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -54,6 +55,8 @@ pub struct CallSummary {
     pub replicated: bool,
     /// How each stream is encrypted on both legs; empty until the call is answered.
     pub encryptions: Vec<[Encryption; 2]>,
+    /// How the codec from each side of each stream is converted.
+    pub conversions: Vec<[Option<Conversion>; 2]>,
 }
 
 impl CallSummary {
@@ -85,12 +88,14 @@ impl CallSummary {
             media: call.media.open.then_some(call.media.id),
             replicated: call.facts.replicated,
             encryptions: call.encryptions(),
+            conversions: call.media.conversions().collect(),
         }
     }
 
-    /// Adds how the streams are encrypted to their counters.
-    pub fn note_encryptions(&self, streams: &mut [StreamStats]) {
+    /// Adds how the streams are encrypted and converted to their counters.
+    pub fn describe_streams(&self, streams: &mut [StreamStats]) {
         note_encryptions(&self.encryptions, streams);
+        note_conversions(self.conversions.iter().copied(), streams);
     }
 }
 

@@ -304,6 +304,9 @@ pub struct CdrAttempt {
     pub said: Option<Box<str>>,
 }
 
+/// Most takeovers that the record of a call names.
+pub const TAKEOVERS_MAX: usize = 16;
+
 /// What billing needs besides times and addresses. It moves with the call to other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Billing {
@@ -322,6 +325,8 @@ pub struct Billing {
     pub fields: Vars,
     /// Address of the node that answered the call, if this one has taken it over.
     pub nas: Option<IpAddr>,
+    /// When other nodes took the call over, in Unix milliseconds; the first [`TAKEOVERS_MAX`].
+    pub takeovers: Vec<u64>,
 }
 
 /// What the replicated state knows about a call. This decides which node reports its end.

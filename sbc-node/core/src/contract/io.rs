@@ -13,11 +13,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::{
-    Cdr, Config, DialogName, RefusedRequest, Replaced, ReplicatedCall, ReplicatedSubscription,
+    AudioEvent, Cdr, Config, DialogName, MediaReport, RefusedRequest, Replaced, ReplicatedCall,
+    ReplicatedSubscription,
 };
 use crate::call_id::CallId;
 use crate::consult::{Question, Reply};
-use crate::media::{MediaId, Side, SrtpKeys};
+use crate::media::{MediaId, Mos, Side, SrtpKeys};
 pub use crate::net::{Destination, ResolveQuery, SendError, SendToken, Transmit};
 use crate::net::{Flow, InterfaceId, Target, Transport};
 use crate::presence;
@@ -60,6 +61,8 @@ pub enum Input {
     MediaSecured { session: MediaId, stream: usize, side: Side, keys: Box<SrtpKeys> },
     /// The media of an endpoint cannot be protected as agreed.
     MediaInsecure { session: MediaId, reason: &'static str },
+    /// Something has happened in the audio of a session.
+    MediaReport { session: MediaId, report: MediaReport },
     /// The outcome of [`Output::Store`]. `replicated` is false when the bounded wait ran out or
     /// there is no quorum: the call goes on, counted as unreplicated.
     Stored { id: StoreId, replicated: bool },
@@ -340,6 +343,10 @@ pub enum Event {
     Trace(Box<Trace>),
     /// A request was refused that leaves no call record.
     Refused(Box<RefusedRequest>),
+    /// A key was pressed, a sound is over, or audio cannot be decoded.
+    Audio(Box<AudioEvent>),
+    /// The score of 10 s of audio that a trunk has sent in one call, and the trunk's limit.
+    Quality { trunk: Arc<str>, mos: Mos, limit: Mos },
     /// The shard drains and has no calls left.
     Drained,
     /// A user's bindings appeared, disappeared or moved.

@@ -7,12 +7,14 @@
 //! | `record.rs` | what the replicated state holds about a call |
 //! | `cdr.rs` | what is written about a call that is over |
 //! | `refused_request.rs` | a refused request that leaves no call record |
+//! | `media_report.rs` | keys, sounds and quality of a call |
 //! | `dialog_name.rs` | how messages name a dialog of another call |
 
 mod cdr;
 mod config;
 mod dialog_name;
 mod io;
+mod media_report;
 mod policy;
 mod refused_request;
 mod replicated_call;
@@ -22,6 +24,7 @@ pub use cdr::*;
 pub use config::*;
 pub use dialog_name::*;
 pub use io::*;
+pub use media_report::*;
 pub use policy::*;
 pub use refused_request::*;
 pub use replicated_call::*;

@@ -1,6 +1,9 @@
 //! Settings of calls that do not depend on a trunk. Those of a trunk are in `routing`.
 
+use std::sync::Arc;
 use std::time::Duration;
+
+use crate::routing::Announcements;
 
 /// Settings of all calls of a node.
 #[derive(Clone, Debug)]
@@ -39,6 +42,8 @@ pub struct CallPolicy {
     pub max_forks: usize,
     /// Requests that may cross inside one call at a time; beyond that they get 503.
     pub max_exchanges: usize,
+    /// The announcements of the routes that have their own, by the name of the route.
+    pub route_announcements: Vec<(Arc<str>, Announcements)>,
 }
 
 impl Default for CallPolicy {
@@ -60,6 +65,7 @@ impl Default for CallPolicy {
             max_attempts: 8,
             max_forks: 12,
             max_exchanges: 16,
+            route_announcements: Vec::new(),
         }
     }
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use super::cdr::Billing;
 use crate::call_id::CallId;
 use crate::dialog::Dialog;
-use crate::media::{Remote, SrtpKeys, StreamKind};
+use crate::media::{Play, Remote, SrtpKeys, StreamKind};
 use crate::net::Transport;
 
 /// A call as it is replicated. [`ReplicatedCall::early`] is set while it has no final response.
@@ -39,6 +39,7 @@ pub struct ReplicatedCall {
     /// Request-URI of the INVITE as the caller sent it, for the CDR.
     pub dialled: String,
     pub billing: Billing,
+    pub services: ReplicatedServices,
     /// How to repeat the 2xx to the caller; only in the first record of an answered call.
     pub answer: Option<ReplicatedAnswer>,
     /// Counts the writes of this call; a higher one replaces a lower one.
@@ -51,6 +52,25 @@ impl ReplicatedCall {
     pub fn group(&self) -> u32 {
         if self.a.group == 0 { self.b.group } else { self.a.group }
     }
+}
+
+/// What happens to the audio of a call, as far as its descriptions do not say it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicatedServices {
+    /// The relay converts if the legs have different codecs.
+    pub converts: bool,
+    /// Of sides A and B.
+    pub sides: [ReplicatedSideServices; 2],
+}
+
+/// The services for one side of a call.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicatedSideServices {
+    pub play: Option<Play>,
+    /// An application gets each key.
+    pub listens: bool,
+    /// An application waits for keys. The keys themselves are not replicated.
+    pub gathers: bool,
 }
 
 /// The 2xx to the caller's INVITE.

@@ -9,6 +9,7 @@
 
 mod addresses;
 mod admission;
+mod audio;
 mod callers;
 mod destination;
 mod explain;
@@ -42,6 +43,7 @@ use crate::servers::Servers;
 use crate::sip::Method;
 
 pub use admission::{CallLimits, Permit, Share, Use};
+pub use audio::{Announcements, AudioPolicy, DtmfMode};
 pub use callers::{Caller, CallerLimit, CallerStatus, CallsBy, NamedLimit};
 pub use destination::Destination;
 pub use explain::Explanation;

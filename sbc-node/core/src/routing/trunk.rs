@@ -13,6 +13,7 @@ use crate::net::{InterfaceId, ResolveQuery, Transport};
 use crate::stir::Attestation;
 
 use super::admission::{CallLimits, Gate, Share, Use};
+use super::audio::AudioPolicy;
 use super::health::{Health, PeerHealth, ProbePolicy};
 use super::number::{Numbers, Translation};
 use super::policy::{
@@ -103,6 +104,7 @@ pub struct TrunkConfig {
     /// The prices of calls to the trunk.
     pub deck: Option<Arc<Deck>>,
     pub codecs: CodecPolicy,
+    pub audio: AudioPolicy,
     pub translate_in: Vec<Translation>,
     pub translate_out: Vec<Translation>,
     pub latch: Latch,
@@ -174,6 +176,7 @@ impl TrunkConfig {
             foreign_callers: false,
             deck: None,
             codecs: CodecPolicy::default(),
+            audio: AudioPolicy::default(),
             translate_in: Vec::new(),
             translate_out: Vec::new(),
             latch: Latch::Auto,

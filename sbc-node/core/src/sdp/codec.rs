@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use media_types::EventFormat;
+use media_types::{AudioCodec, EventFormat};
 use smallvec::SmallVec;
 
 use super::line::Line;
@@ -31,6 +31,23 @@ impl Codec<'_> {
     /// Whether this is the codec `name`, in any spelling.
     pub fn is_called(&self, name: &str) -> bool {
         self.name.eq_ignore_ascii_case(name) || usual_name(self.name) == usual_name(name)
+    }
+
+    /// Whether two formats carry the same codec, whatever their payload types and parameters.
+    pub fn is_same(&self, other: &Codec<'_>) -> bool {
+        if self.name.is_empty() || other.name.is_empty() {
+            return self.payload == other.payload;
+        }
+        self.is_called(other.name) && self.clock_hz == other.clock_hz
+    }
+
+    /// The codec, if the SBC can decode and encode it.
+    pub fn audio_codec(&self) -> Option<AudioCodec> {
+        AudioCodec::ALL.into_iter().find(|codec| {
+            // Opus always says two channels (RFC 7587 §7).
+            let is_mono = self.channels == 1 || *codec == AudioCodec::Opus;
+            is_mono && self.clock_hz == codec.clock_hz() && self.is_called(codec.name())
+        })
     }
 
     fn is(&self, pattern: &str) -> bool {
@@ -144,6 +161,62 @@ impl Media<'_> {
             return Vec::new();
         }
         self.formats().filter_map(|f| self.codec(f.parse().ok()?)).collect()
+    }
+
+    /// The codecs that carry media of their own, in order.
+    pub fn media_codecs(&self) -> Vec<Codec<'_>> {
+        let mut codecs = self.codecs();
+        codecs.retain(|codec| !codec.is_auxiliary());
+        codecs
+    }
+
+    /// The codecs that the SBC can decode and encode, in order.
+    pub fn audio_codecs(&self) -> SmallVec<[AudioCodec; 4]> {
+        self.codecs().iter().filter_map(Codec::audio_codec).collect()
+    }
+
+    pub fn has_format(&self, payload_type: u8) -> bool {
+        self.formats().any(|format| format.parse() == Ok(payload_type))
+    }
+
+    /// Adds a codec behind the others, with `parameters` as its `fmtp`.
+    pub fn add_codec(&mut self, payload_type: u8, codec: AudioCodec, parameters: Option<&str>) {
+        self.insert_codec(payload_type);
+        let channels = if codec == AudioCodec::Opus { "/2" } else { "" };
+        let map = format!("{payload_type} {}/{}{channels}", codec.name(), codec.clock_hz());
+        self.push_attribute("rtpmap", &map);
+        if let Some(parameters) = parameters {
+            self.push_attribute("fmtp", &format!("{payload_type} {parameters}"));
+        }
+    }
+
+    /// Moves a codec behind the others, if the stream has it.
+    pub fn demote_codec(&mut self, payload_type: u8) {
+        if self.has_format(payload_type) {
+            self.formats.retain(|format| format.parse() != Ok(payload_type));
+            self.insert_codec(payload_type);
+        }
+    }
+
+    /// Lists a format after the last codec: some gateways stop reading at the telephone events.
+    fn insert_codec(&mut self, payload_type: u8) {
+        let last = self.media_codecs().last().map(|codec| codec.payload);
+        let last = self.formats().position(|format| format.parse().ok() == last);
+        self.formats.insert(last.map_or(0, |at| at + 1), Cow::Owned(payload_type.to_string()));
+    }
+
+    /// Removes all formats with their attributes. The stream needs a new one.
+    pub fn remove_formats(&mut self) {
+        self.lines.retain(|line| format_of(line).is_none());
+        self.formats.clear();
+    }
+
+    /// Removes telephone events, unless the stream has nothing else.
+    pub fn remove_events(&mut self) {
+        let events = self.events();
+        if events.len() < self.formats.len() {
+            events.iter().for_each(|event| self.remove_format(event.payload_type));
+        }
     }
 
     /// The name of the first format that has one.

@@ -129,6 +129,11 @@ impl Sdp<'_> {
         }
     }
 
+    /// Removes the attributes of the session. Those of its streams stay.
+    pub fn remove_session_attributes(&mut self) {
+        self.session.retain(|line| line.kind != b'a');
+    }
+
     /// Switches all streams on in both directions.
     pub fn resume(&mut self) {
         for media in self.media.iter_mut().filter(|media| media.port != 0) {

@@ -207,6 +207,9 @@ impl Core {
                 }
             }
             Input::MediaTimeout { session } => self.calls.media_timeout(&mut cx, session),
+            Input::MediaReport { session, report } => {
+                self.calls.media_report(&mut cx, session, report);
+            }
             Input::MediaLatched { session } => self.calls.media_latched(&mut cx, session),
             Input::MediaSecured { session, stream, side, keys } => {
                 self.calls.media_secured(&mut cx, session, (stream, side), keys);

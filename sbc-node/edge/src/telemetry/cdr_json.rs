@@ -10,7 +10,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 
 use sbc_core::contract::{Cdr, CdrAttempt, CdrLeg, EndedBy};
-use sbc_core::media::{SideStats, StreamStats};
+use sbc_core::media::{Mos, SideStats, StreamStats};
 use sbc_core::text::Dotted;
 use sbc_files::time::Utc;
 
@@ -56,6 +56,7 @@ use sbc_files::time::Utc;
 /// - `attempts`: The targets in the order in which they were tried, see below.
 /// - `nas`: Address of the node that answered the call, if the node that wrote the record had taken
 ///   it over. It is NAS-IP-Address in RADIUS.
+/// - `takeovers`: When other nodes took the call over.
 /// - `protected`: Whether the cluster held the call before its answer went to the caller.
 ///
 /// Each of `attempts` has:
@@ -96,6 +97,10 @@ use sbc_files::time::Utc;
 /// - `encryption`: How the packets between this side and the SBC were encrypted: `none`, or the
 ///   scheme and the suite, as in `dtls AEAD_AES_128_GCM`. The schemes are `sdes`, `dtls` and
 ///   `end-to-end` (the SBC relayed the packets unchanged). `null` if the call was not answered.
+/// - `mos`, `mos_worst`, `mos_worst_at`: The [score](audio.md#quality) of the audio from this side: its
+///   mean, that of the worst 10 s, and when these ended. `null` without audio.
+/// - `round_trip_ms`: Between the SBC and this side; `null` without RTCP.
+/// - `converted`: How the SBC converted this side's codec, as in `opus to PCMA`; `null` if it did not.
 pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str) {
     let (ended_by, cause) = match cdr.ended_by {
         EndedBy::Caller => ("caller", None),
@@ -169,6 +174,8 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str) {
     json.maybe(cdr.refused.as_ref().map(|refused| refused.cause.as_str()), Json::text);
     json.raw(",\"transfer_of\":");
     json.maybe(cdr.billing.transfer_of, |json, call| json.text(&call.to_string()));
+    json.raw(",\"takeovers\":");
+    json.list(&cdr.billing.takeovers, |json, at_ms| json.time(*at_ms));
     json.raw(",\"nas\":");
     json.maybe(cdr.billing.nas, |json, ip| json.text(&ip.to_string()));
     json.raw(",\"fields\":{");
@@ -304,6 +311,12 @@ impl Json<'_> {
         self.raw(if stats.kernel { ",\"kernel\":true}" } else { ",\"kernel\":false}" });
     }
 
+    fn score(&mut self, Mos(hundredths): Mos) {
+        self.number(hundredths / 100);
+        self.raw(if hundredths % 100 < 10 { ".0" } else { "." });
+        self.number(hundredths % 100);
+    }
+
     fn side(&mut self, stats: &SideStats) {
         for (key, value) in [
             ("{\"packets\":", stats.packets),
@@ -320,6 +333,17 @@ impl Json<'_> {
         self.maybe(stats.latched, Json::address);
         self.raw(",\"encryption\":");
         self.maybe(stats.encryption, |json, encryption| json.text(&encryption.to_string()));
+        let quality = stats.quality;
+        self.raw(",\"mos\":");
+        self.maybe(quality.map(|quality| quality.mean), Json::score);
+        self.raw(",\"mos_worst\":");
+        self.maybe(quality.map(|quality| quality.worst.mos), Json::score);
+        self.raw(",\"mos_worst_at\":");
+        self.maybe(quality.map(|quality| quality.worst.at_ms), Json::time);
+        self.raw(",\"round_trip_ms\":");
+        self.maybe(quality.and_then(|quality| quality.round_trip_ms), Json::number);
+        self.raw(",\"converted\":");
+        self.maybe(stats.converted, |json, conversion| json.text(&conversion.to_string()));
         self.raw("}");
     }
 }

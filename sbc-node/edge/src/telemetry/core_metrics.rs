@@ -67,6 +67,10 @@ impl CoreStats {
             counter "sbc_calls_early_too_large" {shard} = calls.early_too_large;
             /// Calls ended because neither side sent media.
             counter "sbc_call_media_timeouts" {shard} = calls.media_timeouts;
+            /// Offers that got no codecs of `transcode`, because no more calls could be converted.
+            counter "sbc_call_transcoding_limited" {shard} = calls.transcoding_limited;
+            /// Keys that were not sent to a side: too many waited, or it could not be reached.
+            counter "sbc_call_keys_dropped" {shard} = calls.digits_dropped;
             /// Calls ended by session timer.
             counter "sbc_call_session_timeouts" {shard} = calls.session_timeouts;
             /// Calls whose 2xx was never ACKed.

@@ -1,7 +1,8 @@
 //! Metrics of the media relay, in userspace and in the kernel.
 
-use media_anchor::MediaAnchor;
 use media_anchor::kernel::{Reason, Report};
+use media_anchor::{MediaAnchor, ServiceTotals};
+use sbc_core::media::RecordingFault;
 
 use super::metrics::{Sample, Source, samples};
 
@@ -18,6 +19,7 @@ pub fn samples(anchor: &MediaAnchor, interface: impl Fn(u16) -> String, out: &mu
         /// Media ports open.
         gauge "sbc_media_sockets" = totals.sockets;
     }
+    services(&totals.services, out);
     let reasons = media_anchor::DropReason::ALL.map(|r| (r.label(), totals.dropped_for(r)));
     for (reason, dropped) in reasons.into_iter().chain([("flood", totals.flooded)]) {
         samples! { out;
@@ -33,6 +35,48 @@ pub fn samples(anchor: &MediaAnchor, interface: impl Fn(u16) -> String, out: &mu
                 /// Media port pairs.
                 gauge "sbc_media_port_pairs" {interface, address, state} = pairs;
             }
+        }
+    }
+}
+
+/// Adds the metrics of codecs, sounds, keys and recordings.
+fn services(totals: &ServiceTotals, out: &mut Vec<Sample>) {
+    samples! { out;
+        /// Calls whose codecs are being converted.
+        gauge "sbc_media_converted_sessions" = totals.converted_sessions;
+        /// How busy the threads that convert codecs were in the last second.
+        gauge "sbc_media_codec_load_percent" = totals.worker_load_percent;
+        /// Packets dropped because those threads were too slow.
+        counter "sbc_media_codec_drops" = totals.worker_drops;
+        /// Packets that could not be decoded.
+        counter "sbc_media_bad_payloads" = totals.bad_payloads;
+        /// Jumps of a sender's clock in converted or recorded audio.
+        counter "sbc_media_clock_jumps" = totals.clock_jumps;
+        /// Sounds that are being played.
+        gauge "sbc_media_players" = totals.players;
+        /// Keys found in the media.
+        counter "sbc_media_keys" = totals.digits;
+        /// Keys that were not written into the media, because too many waited.
+        counter "sbc_media_keys_dropped" = totals.digits_dropped;
+        /// Files of recordings that are being written.
+        gauge "sbc_recording_files_open" = totals.recordings_open;
+        /// Files of recordings that were finished.
+        counter "sbc_recording_files_finished" = totals.recordings_finished;
+        /// Files of recordings that a crash had left, and that were finished at the start.
+        counter "sbc_recording_files_recovered" = totals.recordings_recovered;
+        /// Audio that did not reach its file, in milliseconds.
+        counter "sbc_recording_dropped_audio_ms" = totals.dropped_audio_ms;
+    }
+    for (fault, count) in totals.recordings_failed {
+        let fault = match fault {
+            RecordingFault::DiskFull => "disk-full",
+            RecordingFault::TooSlow => "too-slow",
+            RecordingFault::Unwritable => "unwritable",
+            RecordingFault::Codec => "codec",
+        };
+        samples! { out;
+            /// Files of recordings that lack audio, by the cause.
+            counter "sbc_recording_files_failed" {fault} = count;
         }
     }
 }

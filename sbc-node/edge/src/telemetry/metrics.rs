@@ -134,6 +134,12 @@ struct Encrypted {
     encryption: &'static str,
 }
 
+/// The trunk that has sent some audio.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct AudioFrom {
+    trunk: String,
+}
+
 /// The label of an exemplar: the trace of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Traced {
@@ -148,6 +154,9 @@ pub struct CallMetrics {
     setup_seconds: HistogramWithExemplars<Traced>,
     duration_seconds: Histogram,
     trunks: TrunkMetrics,
+    mos: Family<AudioFrom, Histogram, fn() -> Histogram>,
+    /// The scores of calls in progress.
+    pub scores: super::audio_events::TrunkScores,
 }
 
 impl Default for CallMetrics {
@@ -160,11 +169,23 @@ impl Default for CallMetrics {
             setup_seconds: HistogramWithExemplars::new(setup.into_iter()),
             duration_seconds: Histogram::new(duration),
             trunks: TrunkMetrics::default(),
+            mos: Family::new_with_constructor(|| Histogram::new([2.0, 2.6, 3.1, 3.6, 4.0, 4.3])),
+            scores: Default::default(),
         }
     }
 }
 
 impl CallMetrics {
+    fn count_scores(&self, cdr: &Cdr) {
+        let a = cdr.media.iter().find_map(|stream| stream.a.quality);
+        let b = cdr.media.iter().find_map(|stream| stream.b.quality);
+        for (leg, quality) in [a.map(|q| (&cdr.a, q)), cdr.b.as_ref().zip(b)].into_iter().flatten()
+        {
+            let label = AudioFrom { trunk: leg.trunk.to_string() };
+            self.mos.get_or_create(&label).observe(quality.mean.value());
+        }
+    }
+
     /// Counts a call attempt that has ended. `trace_id` names its trace, if it has one.
     pub fn ended(&self, cdr: &Cdr, trace_id: Option<String>) {
         let (ended_by, cause) = match cdr.ended_by {
@@ -190,6 +211,7 @@ impl CallMetrics {
                 let label = Encrypted { encryption: encryption.scheme() };
                 self.legs.get_or_create(&label).inc();
             }
+            self.count_scores(cdr);
         }
     }
 }
@@ -251,6 +273,8 @@ impl Metrics {
             counter "sbc_trunk_talked_seconds" {trunk} = calls.trunks.talked_seconds;
             /// From INVITE to the first ringing or the answer, by the trunk that the call left by.
             histogram "sbc_trunk_post_dial_delay_seconds" {trunk} = calls.trunks.delay_seconds;
+            /// Legs of answered calls that have ended, by the mean score of the audio from them.
+            histogram "sbc_call_mos" {trunk} = calls.mos;
         }
         let sources = Sources::default();
         registry.register_collector(Box::new(sources.clone()));

@@ -2,6 +2,7 @@
 //!
 //! Calls work without any of it, and no shard ever waits for it.
 
+pub mod audio_events;
 pub mod cdr;
 pub mod cdr_json;
 pub mod core_metrics;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use smallvec::SmallVec;
 
-use crate::contract::{Billing, CdrAttempt, CdrLeg, EndedBy, Written};
+use crate::contract::{Billing, CdrAttempt, CdrLeg, EndedBy, Refused, Written};
 
 /// What is collected for the CDR.
 #[derive(Debug)]
@@ -24,6 +24,8 @@ pub(crate) struct Facts {
     pub(crate) replicated: bool,
     pub(crate) written: Written,
     pub(crate) billing: Billing,
+    /// Why the call was refused before any target was tried; it exists only for its announcement.
+    pub(crate) refused: Option<Box<Refused>>,
 }
 
 impl Facts {
@@ -43,6 +45,7 @@ impl Facts {
             replicated: false,
             written: Written::Never,
             billing,
+            refused: None,
         }
     }
 }

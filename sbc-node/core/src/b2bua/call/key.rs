@@ -51,6 +51,10 @@ pub(crate) enum CallTimer {
     FlowRecovery(Side),
     /// A re-INVITE to this side had a provisional response and no final one (timer C).
     Reinvite(Side),
+    /// The announcement before a refusal has lasted too long.
+    Announcement,
+    /// A side has not pressed the next key that an application waits for.
+    Gather(Side),
     /// Not a call's timer: a subscription, named by its index and number, has expired.
     Subscription,
 }

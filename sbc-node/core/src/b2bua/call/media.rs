@@ -5,7 +5,10 @@ use media_crypto::Role;
 use media_crypto::ice::Credentials;
 use smallvec::SmallVec;
 
-use crate::media::{Fingerprint, Local, MediaId, Remote, Side, SideSpec, SrtpKeys, StreamKind};
+use super::services::Services;
+use crate::media::{
+    Fingerprint, Local, MediaId, Processing, Remote, Side, SideSpec, SrtpKeys, StreamKind,
+};
 use crate::sdp::StreamAnchor;
 
 /// The media session of a call.
@@ -24,6 +27,13 @@ pub(crate) struct Media {
     pub(crate) before: Option<Box<FormerSession>>,
     /// The codecs of the last answer, one per line; `None` until one has passed here.
     pub(crate) codecs: Option<Box<str>>,
+    /// The fork whose answer is in force while the call is being set up.
+    pub(crate) fork: u8,
+    /// The relay may have to process the audio differently.
+    pub(crate) stale: bool,
+    /// The sides have heard each other, so a stream that is one-way now is on hold.
+    pub(crate) was_two_way: bool,
+    pub(crate) services: Option<Box<Services>>,
 }
 
 impl Media {
@@ -38,6 +48,10 @@ impl Media {
             offer: None,
             before: None,
             codecs: None,
+            fork: 0,
+            stale: false,
+            was_two_way: false,
+            services: None,
         }
     }
 }
@@ -61,6 +75,13 @@ impl StreamState {
         known(&self.a) && known(&self.b)
     }
 
+    pub(crate) fn of(&self, side: Side) -> &StreamSide {
+        match side {
+            Side::A => &self.a,
+            Side::B => &self.b,
+        }
+    }
+
     pub(crate) fn side(&mut self, side: Side) -> &mut StreamSide {
         match side {
             Side::A => &mut self.a,
@@ -79,6 +100,8 @@ pub(crate) struct StreamSide {
     pub(crate) agreed: Option<Box<SrtpKeys>>,
     /// The fingerprints of the endpoint's certificate, to which `agreed` belongs.
     pub(crate) certificate: SmallVec<[Fingerprint; 1]>,
+    /// What the relay does with the side's audio; `None` until it needs to know.
+    pub(crate) processing: Option<Box<Processing>>,
 }
 
 impl StreamSide {
@@ -102,6 +125,7 @@ pub(crate) struct Offer {
     /// The side that made it.
     pub(crate) from: Side,
     pub(crate) lines: SmallVec<[Offered; 1]>,
+    pub(crate) is_answered: bool,
 }
 
 /// One `m=` line of an offer, as it was sent on.

@@ -11,6 +11,7 @@ mod media;
 mod phase;
 mod recipient;
 mod redirections;
+mod services;
 mod setup;
 mod transfer;
 
@@ -23,6 +24,7 @@ pub(crate) use media::*;
 pub(crate) use phase::*;
 pub(crate) use recipient::*;
 pub(crate) use redirections::*;
+pub(crate) use services::*;
 pub(crate) use setup::*;
 pub(crate) use transfer::*;
 

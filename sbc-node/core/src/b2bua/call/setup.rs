@@ -1,5 +1,6 @@
 //! The data of a call that has no final response yet: its targets, attempts and early dialogs.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use smallvec::SmallVec;
 use super::leg::Leg;
 use super::redirections::Redirections;
 use super::transfer::Referred;
-use crate::contract::{AttemptCause, Replaced, StoreId};
+use crate::contract::{AttemptCause, EndedBy, Replaced, StoreId};
 use crate::dialog::{Dialog, Outgoing};
 use crate::net::{Flow, Target};
 use crate::registrar::{LocatedContact, Unreached};
@@ -229,6 +230,27 @@ pub(crate) struct Setup {
     /// No further early dialog may have `a_tag`: a response with it has carried a description, or
     /// the caller has ended its dialog.
     pub(crate) a_tag_spent: bool,
+    /// The refusal that waits for the end of its announcement.
+    pub(crate) refusal: Option<Box<PendingRefusal>>,
+}
+
+/// The final failure for the caller.
+#[derive(Debug)]
+pub(crate) struct FinalRefusal {
+    pub(crate) status: u16,
+    /// Empty for the usual phrase.
+    pub(crate) reason: Cow<'static, str>,
+    /// The target's response, if it sent one.
+    pub(crate) message: Option<Message>,
+    pub(crate) retry_after_s: Option<u32>,
+    pub(crate) by: EndedBy,
+}
+
+/// A refusal while the caller hears its announcement.
+#[derive(Debug)]
+pub(crate) struct PendingRefusal {
+    pub(crate) refusal: FinalRefusal,
+    pub(crate) timer: Option<TimerKey>,
 }
 
 impl Attempt {
@@ -276,6 +298,7 @@ impl Setup {
             settled: false,
             early_writes: 0,
             a_tag_spent: false,
+            refusal: None,
         }
     }
 }

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::b2bua::call::{Leg, Media, Offer, SdpState};
-use crate::b2bua::dtmf;
 use crate::b2bua::encryption::{self, LegSdp};
 use crate::b2bua::env::Cx;
 use crate::b2bua::passing::{AnsweredStream, Passing, Refusal, Rewrite, Role, not_acceptable};
 use crate::b2bua::streams::{is_ipv6, remote_of, side_spec};
+use crate::b2bua::{dtmf, hold_music, transcode};
 use crate::media::{Local, Remote, Side};
-use crate::routing::{CodecPolicy, Hold};
+use crate::routing::Hold;
 use crate::sdp::{Anchoring, Sdp, Stream, StreamAnchor};
 
 impl Media {
@@ -63,6 +63,11 @@ impl Media {
         self.fit_answer(sdp, p, offer.as_deref())?;
         self.open_session(cx)?;
         let mut answered = self.secure_answer(cx, sdp, p, offer.as_deref())?;
+        if transcode::may_convert(p.writer, p.reader)
+            || transcode::translates_digits(p.writer, p.reader)
+        {
+            transcode::answer(sdp, p, &answered);
+        }
         let mut rewrite = Rewrite::default();
         for (index, stream) in sdp.streams().enumerate() {
             let line = offer.as_mut().and_then(|offer| offer.lines.get_mut(index));
@@ -85,7 +90,12 @@ impl Media {
             rewrite.anchors.push(anchor);
             rewrite.securities.push(security);
         }
+        if let Some(offer) = &mut offer {
+            offer.is_answered = true;
+        }
         self.offer = offer;
+        self.stale = true;
+        hold_music::answer(sdp, p);
         Ok(rewrite)
     }
 
@@ -204,6 +214,7 @@ impl Media {
             self.set_remote(cx, index, side, remote, false)?;
         }
         self.relearn(cx, side);
+        self.stale = true;
         Ok(())
     }
 
@@ -242,20 +253,6 @@ fn codecs<'m>(media: &'m [crate::sdp::Media<'_>]) -> impl Iterator<Item = &'m st
     live.filter_map(|m| m.first_codec().or_else(|| m.formats().next()))
 }
 
-/// Applies a codec policy, and declines streams without an allowed codec.
-pub(super) fn apply_codecs(sdp: &mut Sdp<'_>, policy: &CodecPolicy) {
-    if policy.is_open() {
-        return;
-    }
-    let list = |names: &[Box<str>]| names.iter().map(|n| n.to_string()).collect();
-    sdp.filter_codecs(&crate::sdp::CodecFilter {
-        allow: list(&policy.allow),
-        deny: list(&policy.deny),
-        prefer: list(&policy.prefer),
-        telephone_event: true,
-    });
-}
-
 /// The protection of an answer's streams.
 fn answered_security(
     cx: &mut Cx<'_>,
@@ -283,7 +280,12 @@ fn answered_security(
 
 /// Writes a description with our addresses. The version goes up only if the text differs from the
 /// last one on that leg (RFC 3264 §8).
-fn write(sdp: &mut Sdp<'_>, rewrite: &Rewrite, hold: Hold, state: &mut SdpState) -> Bytes {
+pub(super) fn write(
+    sdp: &mut Sdp<'_>,
+    rewrite: &Rewrite,
+    hold: Hold,
+    state: &mut SdpState,
+) -> Bytes {
     let streams = &rewrite.anchors;
     let first = streams.iter().find_map(|s| match s {
         StreamAnchor::Relay { rtp, .. } => Some(rtp.ip()),

@@ -22,7 +22,7 @@ use crate::b2bua::passing::{AnsweredStream, Refusal, Securities};
 use crate::b2bua::{dtmf, ice};
 use crate::media::{Encryption, StreamStats};
 use crate::routing::MediaSecurity;
-use crate::sdp::{Media, Scheme, Sdp, Security, Setup, StreamAnchor, has_keys};
+use crate::sdp::{Direction, Media, Scheme, Sdp, Security, Setup, StreamAnchor, has_keys};
 
 /// The suites that we offer by SDES, the preferred one first. Some peers support only this one, and
 /// take the first line without looking further.
@@ -54,10 +54,15 @@ impl<'s> LegSdp<'s> {
     }
 
     /// The `m=` section of stream `index` in both descriptions.
-    fn stream(&self, index: usize) -> Option<dtmf::Stream<'_, 's>> {
+    pub(crate) fn stream(&self, index: usize) -> Option<dtmf::Stream<'_, 's>> {
         let ours = self.local.as_ref()?;
         let theirs = self.remote.as_ref()?;
         Some((ours.media().get(index)?, theirs.media().get(index)?))
+    }
+
+    /// The direction of stream `index` in our last description.
+    pub(crate) fn our_direction(&self, index: usize) -> Option<Direction> {
+        Some(self.local.as_ref()?.stream(index)?.direction)
     }
 
     /// Whether connectivity checks find the address of the peer's stream `index`.
@@ -100,6 +105,8 @@ pub(crate) fn is_plain(sdp: &Sdp<'_>, writer: &Leg, reader: &Leg) -> bool {
 pub(crate) struct Way<'w, 's> {
     /// The protection that the writer must use.
     pub(crate) demanded: Option<MediaSecurity>,
+    /// The relay has to read the audio, so keys do not pass unless a trunk demands it.
+    pub(crate) reads_audio: bool,
     pub(crate) reader: &'w Leg,
     pub(crate) writer_sdp: &'w LegSdp<'s>,
     pub(crate) reader_sdp: &'w LegSdp<'s>,
@@ -137,7 +144,7 @@ pub(crate) fn offer(
         // A session keeps its protection.
         Some(_) if passed && scheme != Scheme::Dtls => None,
         Some(former) => Some(in_force(former)),
-        None => wanted(way.demanded, to_offer(way.reader), scheme)?,
+        None => wanted(way, scheme)?,
     };
     let Some(wanted) = wanted else { return Ok(None) };
     match scheme {
@@ -175,6 +182,11 @@ fn in_force(former: &Security) -> MediaSecurity {
     }
 }
 
+/// Checks an offered stream against what the trunk of its writer demands.
+pub(crate) fn check_offered(writer: &Leg, offered: &Security) -> Result<(), Refusal> {
+    accepted(demanded(writer), offered).map(|_| ())
+}
+
 /// The scheme of an offer, if the trunk's setting accepts it.
 fn accepted(from: Option<MediaSecurity>, offered: &Security) -> Result<Scheme, Refusal> {
     let optional = offered.scheme == Scheme::Plain && !offered.keys.is_empty();
@@ -196,18 +208,17 @@ fn accepted(from: Option<MediaSecurity>, offered: &Security) -> Result<Scheme, R
 }
 
 /// How a first offer goes to its reader; `None` for unchanged.
-fn wanted(
-    from: Option<MediaSecurity>,
-    to: Option<MediaSecurity>,
-    scheme: Scheme,
-) -> Result<Option<MediaSecurity>, Refusal> {
-    let ends = !matches!(from, None | Some(MediaSecurity::EndToEnd));
-    match (to, scheme) {
+fn wanted(way: &Way<'_, '_>, scheme: Scheme) -> Result<Option<MediaSecurity>, Refusal> {
+    let ends = !matches!(way.demanded, None | Some(MediaSecurity::EndToEnd));
+    match (to_offer(way.reader), scheme) {
         (Some(MediaSecurity::EndToEnd), Scheme::Dtls) => {
             Err(refuse("DTLS Does Not Pass End To End"))
         }
         (None | Some(MediaSecurity::EndToEnd), Scheme::Plain) => Ok(None),
         (Some(MediaSecurity::EndToEnd), Scheme::Sdes) => Ok(None),
+        (None, Scheme::Sdes) if way.reads_audio && way.demanded.is_none() => {
+            Ok(Some(MediaSecurity::Sdes))
+        }
         (None, Scheme::Sdes) if !ends => Ok(None),
         (None, Scheme::Sdes | Scheme::Dtls) => Ok(Some(MediaSecurity::Plain)),
         (Some(to), _) => Ok(Some(to)),
@@ -452,13 +463,23 @@ pub(crate) fn protection(ours: &Security, theirs: Option<&Security>) -> Protecti
     Protection { ice: ice::of_relay(ours, theirs), keys, feedback, dtmf: None }
 }
 
-/// What the relay does with the packets of stream `index`, for both legs.
-pub(crate) fn protections(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> [Protection; 2] {
+/// Whether stream `index` passes with the protection that its endpoints have given it.
+fn is_unchanged(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> bool {
     let through = |from: &LegSdp<'_>, to: &LegSdp<'_>| {
         from.remote(index).zip(to.local(index)).is_some_and(|(asked, sent)| passes(&sent, &asked))
     };
     // An answer may pass one of the keys that its offer did not have.
-    let unchanged = through(a, b) && through(b, a);
+    through(a, b) && through(b, a)
+}
+
+/// Whether stream `index` is encrypted with the keys of its endpoints, so that the relay cannot read it.
+pub(crate) fn is_end_to_end(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> bool {
+    a.local(index).is_some_and(|ours| !ours.keys.is_empty()) && is_unchanged(a, b, index)
+}
+
+/// What the relay does with the packets of stream `index`, for both legs.
+pub(crate) fn protections(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> [Protection; 2] {
+    let unchanged = is_unchanged(a, b, index);
     let ours = |leg: &LegSdp<'_>| leg.local(index).unwrap_or_default();
     let mut protections = match unchanged {
         true if !ours(a).keys.is_empty() => return <[Protection; 2]>::default(),

@@ -3,13 +3,14 @@
 use media_types::Protection;
 use smallvec::SmallVec;
 
-use crate::b2bua::answer::apply_codecs;
 use crate::b2bua::call::{FormerSecurity, Media, Offer, Offered, StreamState};
 use crate::b2bua::encryption::{self, LegSdp, Way};
 use crate::b2bua::env::Cx;
-use crate::b2bua::passing::{Passing, Refusal, Rewrite, Role, Securities, not_acceptable};
+use crate::b2bua::passing::{
+    Passing, Refusal, Rewrite, Role, Securities, apply_codecs, not_acceptable,
+};
 use crate::b2bua::streams::{remote_of, side_spec};
-use crate::b2bua::{demand, dtmf, ice};
+use crate::b2bua::{demand, dtmf, hold_music, ice, processing, transcode};
 use crate::media::{Local, MAX_STREAMS, MediaError, Remote};
 use crate::sdp::{Sdp, StreamAnchor};
 
@@ -67,8 +68,19 @@ impl Media {
         }
         sdp.decline_unrelayed();
         apply_codecs(sdp, &p.writer.trunk.config.codecs);
+        let added = self.add_codecs(cx, sdp, p);
         apply_codecs(sdp, &p.reader.trunk.config.codecs);
-        let Secured { securities, answers, refused } = self.secure_offer(cx, sdp, p);
+        let Secured { securities, answers, mut refused } = self.secure_offer(cx, sdp, p);
+        match added {
+            Ok(added) => {
+                transcode::put_last(sdp, &added);
+                transcode::withdraw_unreadable(sdp, &added, &securities);
+            }
+            Err(limit) => refused = refused.or(Some(limit)),
+        }
+        if transcode::translates_digits(p.writer, p.reader) {
+            transcode::offer_events(sdp, p.reader, &securities);
+        }
         dtmf::offer(sdp, p, &securities);
         let nothing_left = asked.contains(&true) && !sdp.has_active_stream();
         if nothing_left || self.loses_stream(sdp, &asked) {
@@ -98,8 +110,30 @@ impl Media {
             lines.push(line);
         }
         let anchors = lines.iter().map(|line: &Offered| line.anchor).collect();
-        self.offer = Some(Box::new(Offer { from: p.from, lines }));
+        self.offer = Some(Box::new(Offer { from: p.from, lines, is_answered: false }));
+        if self.before.is_some() {
+            hold_music::offer(sdp, p.reader);
+        }
         Ok(Rewrite { anchors, securities })
+    }
+
+    /// Adds the codecs that the SBC may convert to. If the relay has no capacity for that, returns the
+    /// refusal for an offer that is not acceptable without them.
+    fn add_codecs(
+        &self,
+        cx: &mut Cx<'_>,
+        sdp: &mut Sdp<'_>,
+        p: &Passing<'_>,
+    ) -> Result<transcode::Added, Refusal> {
+        let converted = self.before.is_some() && self.is_converted();
+        if !converted && p.reader.trunk.config.audio.transcode.is_empty() {
+            return Ok(transcode::Added::new());
+        }
+        if !converted && !cx.anchor.can_convert() {
+            cx.env.stats.transcoding_limited += 1;
+            return Err(not_acceptable("Transcoding Limit"));
+        }
+        Ok(transcode::add_codecs(sdp, p.reader, converted))
     }
 
     /// Whether we had to decline a stream that runs now. Its peer would lose it by a refused change.
@@ -155,6 +189,7 @@ impl Media {
         let way = Way {
             // What the writer should have offered does not matter if the offer is ours.
             demanded: demand::demanded(p.writer).filter(|_| p.role != Role::OurOffer),
+            reads_audio: processing::reads_audio(p.writer, p.reader),
             reader: p.reader,
             writer_sdp: &writer_sdp,
             reader_sdp: &reader_sdp,

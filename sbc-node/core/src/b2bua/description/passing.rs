@@ -5,7 +5,8 @@ use smallvec::SmallVec;
 
 use crate::b2bua::call::Leg;
 use crate::media::{MediaError, Side};
-use crate::sdp::{Security, StreamAnchor};
+use crate::routing::CodecPolicy;
+use crate::sdp::{Sdp, Security, StreamAnchor};
 
 /// A description that cannot be carried on, and the answer for its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,4 +73,18 @@ pub(crate) struct AnsweredStream {
     pub(crate) security: Option<Box<Security>>,
     /// What the relay does with the packets of the writer and of the reader.
     pub(crate) protections: [Protection; 2],
+}
+
+/// Applies a codec policy, and declines streams without an allowed codec.
+pub(super) fn apply_codecs(sdp: &mut Sdp<'_>, policy: &CodecPolicy) {
+    if policy.is_open() {
+        return;
+    }
+    let list = |names: &[Box<str>]| names.iter().map(|n| n.to_string()).collect();
+    sdp.filter_codecs(&crate::sdp::CodecFilter {
+        allow: list(&policy.allow),
+        deny: list(&policy.deny),
+        prefer: list(&policy.prefer),
+        telephone_event: true,
+    });
 }

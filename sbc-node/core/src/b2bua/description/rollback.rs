@@ -58,6 +58,7 @@ impl Media {
         }
         self.streams.truncate(streams.len());
         self.protect_again(cx, a, b.as_deref());
+        self.stale = true;
     }
 
     /// Restores a stream. The anchor still has its ports.

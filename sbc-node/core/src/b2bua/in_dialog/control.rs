@@ -3,14 +3,16 @@
 
 use bytes::Bytes;
 
+use super::obstacle::Obstacle;
+use super::prompts::Prompt;
 use crate::b2bua::call::{Begin, Call, Leg};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
-use crate::b2bua::rebind;
+use crate::b2bua::{hold_music, rebind};
 use crate::call_id::CallId;
 use crate::media::Side;
 use crate::net::Flow;
-use crate::sdp::{Direction, Sdp};
+use crate::sdp::{Direction, Media, Sdp};
 use crate::sip::{MAX_FORWARDS, Scheme, UriRef};
 use crate::transaction::ServerId;
 
@@ -28,23 +30,8 @@ pub enum Control {
         /// A number, a user, or a `sip:`, `sips:` or `tel:` URI.
         to: Box<str>,
     },
-}
-
-/// Why a call cannot be changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
-    #[error("there is no such call")]
-    Unknown,
-    #[error("the call is not up")]
-    NotUp,
-    #[error("the call is being changed at this moment")]
-    Busy,
-    #[error("no majority of the cluster confirms this node, so another one may have the call")]
-    NoMajority,
-    #[error("the media of the call does not pass the SBC")]
-    Unanchored,
-    #[error("the target is neither a number nor a SIP URI")]
-    Target,
+    /// Plays a sound to a side, or handles its keys.
+    Prompt(Side, Prompt),
 }
 
 impl Calls {
@@ -67,10 +54,12 @@ impl Call {
         if cx.env.no_majority {
             return Err(Obstacle::NoMajority);
         }
-        if up.transfer.is_some() || self.pending_offer(Side::A, true).is_some() {
-            return Err(Obstacle::Busy);
-        }
+        let is_busy = up.transfer.is_some() || self.pending_offer(Side::A, true).is_some();
         match control {
+            Control::Prompt(side, prompt) => self.prompt(cx, *side, prompt),
+            Control::Hold | Control::Resume | Control::Connect { .. } if is_busy => {
+                Err(Obstacle::Busy)
+            }
             Control::Hold => self.hold(cx, true),
             Control::Resume => self.hold(cx, false),
             Control::Connect { stays, to } => self.connect_to(cx, *stays, to),
@@ -89,6 +78,7 @@ impl Call {
             leg.sdp.local = Some(local);
             // The re-INVITE is repeated until the peer knows the new description.
             leg.moved = true;
+            self.media.stale = true;
             self.retry_reinvite(cx, side);
         }
         Ok(())
@@ -142,13 +132,14 @@ impl Call {
 /// The last description that a leg got, with all media off or on. `None` if that is how it is.
 fn turned(leg: &Leg, off: bool) -> Option<Bytes> {
     let mut sdp = Sdp::parse(leg.sdp.local.as_ref()?).ok()?;
-    let wanted = if off { Direction::Inactive } else { Direction::SendRecv };
-    if sdp.streams().all(|stream| !stream.active || stream.direction == wanted) {
+    let wanted =
+        |media: &Media<'_>| if off { hold_music::held(leg, media) } else { Direction::SendRecv };
+    if sdp.streams().zip(sdp.media()).all(|(s, media)| !s.active || s.direction == wanted(media)) {
         return None;
     }
     let address = sdp.origin()?.address.parse().ok()?;
     for media in sdp.media_mut().iter_mut().filter(|media| media.port() != 0) {
-        media.set_direction(wanted);
+        media.set_direction(wanted(media));
     }
     sdp.set_origin("-", leg.sdp.session, leg.sdp.version + 1, address);
     Some(sdp.to_bytes())

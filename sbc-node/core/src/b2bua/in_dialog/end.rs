@@ -4,12 +4,13 @@ use bytes::Bytes;
 
 use crate::b2bua::attempt::forget_attempt;
 use crate::b2bua::call::{
-    Call, Ending, Established, EstablishedTimers, Exchange, ExchangeKind, Facts, Phase, PutOff,
-    Referred, Request, Setup, Step,
+    Call, Ending, Established, EstablishedTimers, Exchange, ExchangeKind, Facts, PendingRefusal,
+    Phase, PutOff, Referred, Request, Setup, Step,
 };
 use crate::b2bua::encryption::note_encryptions;
 use crate::b2bua::env::Cx;
 use crate::b2bua::hide::{self, Crossing};
+use crate::b2bua::processing::note_conversions;
 use crate::b2bua::progress::end_forks;
 use crate::b2bua::reason::EndHeaders;
 use crate::b2bua::{failure, redirect, secure, wire};
@@ -66,6 +67,15 @@ impl Call {
                 cx.respond(self.recipient(Side::A), &setup.flow, setup.server, status, data);
             }
         }
+        // A caller that hangs up during an announcement has been refused all the same.
+        let mut announced = setup.refusal.take();
+        let (status, reason, by) = match announced.as_deref_mut() {
+            Some(PendingRefusal { refusal, timer }) => {
+                cx.disarm(timer);
+                (refusal.status, &*refusal.reason, refusal.by)
+            }
+            None => (status, reason, by),
+        };
         self.facts.status = status;
         self.facts.reason = match reason {
             "" => crate::sip::reason_phrase(status).into(),
@@ -417,6 +427,8 @@ impl Call {
     pub(crate) fn release(&mut self, cx: &mut Cx<'_>) -> Vec<crate::media::StreamStats> {
         let mut media = if self.media.open { cx.anchor.close(self.media.id) } else { Vec::new() };
         note_encryptions(&self.encryptions(), &mut media);
+        note_conversions(self.media.conversions(), &mut media);
+        self.end_services(cx);
         self.media.open = false;
         self.media.streams.clear();
         self.permits.clear();
@@ -505,7 +517,7 @@ impl Call {
             replicated: facts.replicated,
             written: facts.written,
             billing: facts.billing.clone(),
-            refused: None,
+            refused: facts.refused.as_deref().cloned(),
         }
     }
 

@@ -100,7 +100,8 @@ impl Call {
         let relayed = cx.env.config.calls.anchor_media;
         let other = self.leg_at(side.other(), fork).filter(|_| relayed);
         let known = other.and_then(|leg| leg.sdp.remote.clone());
-        let Some(known) = known.filter(|known| shares_codecs(offer, known)) else {
+        let fits = |known: &Bytes| self.media.is_converted() || shares_codecs(offer, known);
+        let Some(known) = known.filter(fits) else {
             return self.answer(cx, side, pending, 488, &[]);
         };
         self.media.begin_offer(&self.a, self.phase.b_at(fork));
@@ -355,6 +356,7 @@ impl Call {
             Side::A => (a, b),
             Side::B => (b, a),
         };
+        media.fork = fork;
         media.pass(cx, Passing { from, role, sdp, writer, reader })
     }
 

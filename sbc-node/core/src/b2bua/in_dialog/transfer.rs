@@ -191,6 +191,8 @@ impl Call {
         let Some(transfer) = self.phase.transfer_mut() else { return };
         // Several phones that ring are no news.
         let is_known = std::mem::replace(&mut transfer.notified, status) == status;
+        // The other side may hear ringback.
+        self.media.stale = true;
         if is_known || transfer.is_silent {
             return;
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod auth;
 pub(crate) mod body;
+pub(crate) mod dtmf_relay;
 pub(crate) mod emergency;
 pub(crate) mod gate;
 pub(crate) mod hide;

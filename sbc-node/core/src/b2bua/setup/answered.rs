@@ -50,6 +50,7 @@ impl Call {
     fn win(&mut self, cx: &mut Cx<'_>, number: u16, message: &Message) -> Result<(), Refusal> {
         let mut winner = self.settle_on(cx, number, message)?;
         self.set_identity(Side::B, message);
+        self.stop_ringback();
         let sdp = self.final_description(cx, &mut winner, message)?;
         self.start_session_timers(cx, message, &mut winner.leg);
         let Winner { leg, offer_answer, offered } = winner;
@@ -338,6 +339,7 @@ impl Call {
         let Phase::Setup(setup) = std::mem::replace(&mut self.phase, up) else { return None };
         self.facts.status = status;
         self.facts.reason = crate::sip::reason_phrase(status).into();
+        self.media.stale = true;
         cx.env.stats.answered += 1;
         cx.env.stats.calls_up += 1;
         cx.script_answered(self);

@@ -14,7 +14,8 @@ use super::progress::end_forks;
 use super::redirect::Next;
 use crate::b2bua::auth::why_unanswered;
 use crate::b2bua::call::{
-    Attempt, Call, CallTimer, DialogRef, Failure, Leg, Peer, Phase, Scripted, SdpState,
+    Attempt, Call, CallTimer, DialogRef, Failure, FinalRefusal, Leg, Peer, Phase, Scripted,
+    SdpState,
 };
 use crate::b2bua::demand::may_demand_srtp;
 use crate::b2bua::early_offer::{offers_early, our_offer};
@@ -502,7 +503,10 @@ impl Call {
             Verdict::Routed => self.try_next(cx),
             Verdict::Ends(status) => {
                 let by = EndedBy::Sbc(EndCause::Refused);
-                self.fail(cx, status, "", None, None, by);
+                let reason = "".into();
+                let refusal =
+                    FinalRefusal { status, reason, message: None, retry_after_s: None, by };
+                self.refuse(cx, refusal);
             }
             Verdict::Waits => {}
             // The next contact of a redirection is tried whatever the last one answered
@@ -558,9 +562,13 @@ impl Call {
             setup.plan.targets = smallvec![hop];
             setup.next_hop = 1;
         }
-        let retry = failure.retry.then_some(cx.env.config.calls.retry_after_s);
+        let retry_after_s = failure.retry.then_some(cx.env.config.calls.retry_after_s);
         // We never pass on the target's own phrase, which may name its side.
-        self.fail(cx, status, failure.reason, failure.message.as_ref(), retry, by);
+        let reason = failure.reason.into();
+        self.refuse(
+            cx,
+            FinalRefusal { status, reason, message: failure.message, retry_after_s, by },
+        );
     }
 
     /// Answers a 422 by sending the INVITE again with the interval that the target insists on

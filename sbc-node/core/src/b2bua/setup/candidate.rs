@@ -166,7 +166,7 @@ impl Calls {
         loop {
             match invite::accept(cx, &candidate, self.len()) {
                 Ok(accepted) => return self.begin(cx, *candidate, accepted),
-                Err(NotYet::Refused(refuse)) => return candidate.refuse(cx, refuse),
+                Err(NotYet::Refused(refuse)) => return self.refuse_audibly(cx, &candidate, refuse),
                 Err(NotYet::Capacity(place)) => {
                     candidate.has_waited = true;
                     match wait_for_capacity(cx, Waiting::Invite(candidate), place) {

@@ -4,16 +4,17 @@
 use bytes::Bytes;
 
 use super::forward::settings_of;
-use super::invite::{self, Accepted};
+use super::invite;
 use crate::b2bua::call::{Answered, Call, Leg, Phase};
 use crate::b2bua::calls::Calls;
-use crate::b2bua::env::{Candidate, Cx, Purpose, Refuse};
+use crate::b2bua::env::{Candidate, Cx, Refuse};
 use crate::b2bua::reason::EndHeaders;
 use crate::b2bua::{body, wire};
 use crate::contract::{EndCause, EndedBy, Event};
 use crate::dialog::Dialog;
 use crate::media::{Side, StreamKind};
 use crate::registrar::Wish;
+use crate::routing::Permit;
 use crate::sdp::{Protocol, Sdp};
 use crate::sip::HeaderName;
 
@@ -34,16 +35,7 @@ impl Calls {
         if let Err(refuse) = checked.and_then(|()| change(cx, candidate, wish)) {
             return candidate.refuse(cx, refuse);
         }
-        let accepted = Accepted::unrouted(candidate);
-        let made =
-            self.insert(cx, candidate.id, |cx, key| invite::make(cx, candidate, accepted, key));
-        let Some(key) = made else { return };
-        cx.own_server(candidate.request.server, Purpose::Invite { call: key, attempt: 0 });
-        let flow = candidate.request.flow;
-        self.with(cx, key, |call, cx| {
-            call.trace_received(cx, Side::A, &flow, &candidate.received, candidate.rules.clone());
-            call.confirm(cx);
-        });
+        self.begin_unrouted(cx, candidate, Permit::none(), Call::confirm);
     }
 }
 

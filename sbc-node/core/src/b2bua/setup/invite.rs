@@ -154,11 +154,11 @@ pub(crate) fn check(
 
 impl Accepted {
     /// What an INVITE needs that the SBC answers itself.
-    pub(crate) fn unrouted(candidate: &Candidate) -> Accepted {
+    pub(crate) fn unrouted(candidate: &Candidate, permit: Permit) -> Accepted {
         Accepted {
             trunk: candidate.sender.trunk.clone(),
             plan: Plan::default(),
-            permit: Permit::none(),
+            permit,
             fraud_entry: None,
             user: candidate.sender.owner(&candidate.named),
             replaced: None,

@@ -1,5 +1,6 @@
 //! From the INVITE that starts a call to its final response.
 
+mod announce;
 pub(crate) mod answered;
 pub(crate) mod attempt;
 pub(crate) mod cancel;
@@ -16,5 +17,6 @@ pub(crate) mod progress;
 pub(crate) mod redirect;
 pub(crate) mod signature;
 pub(crate) mod stray;
+mod unrouted;
 pub(crate) mod users;
 pub(crate) mod verstat;

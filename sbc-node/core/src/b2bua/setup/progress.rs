@@ -45,6 +45,9 @@ impl Call {
         let answer = self.early_answer(cx, fork, message, rseq.is_some());
         let news = self.fork_count() > known || answer.is_some() || rseq.is_some();
         self.relay_progress(cx, fork, message, answer, rseq);
+        if status == 180 {
+            self.ring_back(cx);
+        }
         if news {
             self.store_early(cx);
         }
@@ -145,6 +148,7 @@ impl Call {
         let passing = Passing { from: Side::B, role, sdp: &sdp, writer: &mut fork.leg, reader: a };
         match media.pass(cx, passing) {
             Ok(text) => {
+                media.fork = fork.number;
                 setup.a_tag_spent |= fork.a_tag == setup.a_tag;
                 fork.offer_answer.described = true;
                 Some(text)

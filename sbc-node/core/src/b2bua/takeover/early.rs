@@ -86,6 +86,7 @@ impl Call {
         };
         let a = lean(leg_record(cx, &self.a), received.as_ref(), None);
         let streams = self.stream_records(cx);
+        let services = self.services_record(cx, &b);
         self.revision += 1;
         Some(ReplicatedCall {
             id: self.key.id,
@@ -99,6 +100,7 @@ impl Call {
             ends_by_ms: None,
             dialled: str::to_owned(&self.facts.dialled),
             billing: self.facts.billing.clone(),
+            services,
             answer: None,
             revision: self.revision,
         })
@@ -435,6 +437,7 @@ fn restored_call(
         replicated: false,
         written: Written::Committed,
         billing: record.billing.clone(),
+        refused: None,
     };
     // These count the call but never refuse it: it was admitted where it began.
     let source = cx.env.routing.admit(cx.now, &found.a.trunk, true).ok();

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::world::INSIDE;
 use crate::media::{
-    Anchor, Fingerprint, Local, MediaError, MediaId, Protection, Remote, Side, SideSpec,
-    StreamKind, StreamStats, Taken,
+    Anchor, Digit, Fingerprint, Local, MediaError, MediaId, Processing, Protection, Remote, Side,
+    SideSpec, StreamKind, StreamStats, Taken,
 };
 
 /// An anchor that counts ports and remembers its calls. `media/contract.rs` checks that it behaves
@@ -18,6 +18,11 @@ pub(super) struct FakeAnchor {
     pub(super) next_port: u16,
     pub(super) no_ports: bool,
     pub(super) log: Vec<String>,
+    /// No further call can be converted, or recorded.
+    pub(super) busy: bool,
+    pub(super) cannot_record: bool,
+    /// The keys that were written into the audio for each side.
+    pub(super) keys: Vec<(Side, char)>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -27,6 +32,7 @@ pub(super) struct SideState {
     pub(super) local: Option<Local>,
     pub(super) remote: Option<Remote>,
     pub(super) protection: Protection,
+    pub(super) processing: Processing,
     /// Ports of other interfaces or address families, open until the offer has its final answer.
     pub(super) spares: Vec<(SideSpec, Local)>,
 }
@@ -162,6 +168,37 @@ impl Anchor for FakeAnchor {
         let state = session.get_mut(&(index, is_b(side))).ok_or(MediaError::Unknown)?;
         state.protection = protection.clone();
         Ok(())
+    }
+
+    fn process(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+        processing: &Processing,
+    ) -> Result<(), MediaError> {
+        let session = self.sessions.get_mut(&id).ok_or(MediaError::Unknown)?;
+        session.entry((index, is_b(side))).or_default().processing = processing.clone();
+        Ok(())
+    }
+
+    fn send_digit(
+        &mut self,
+        _id: MediaId,
+        _index: usize,
+        side: Side,
+        digit: Digit,
+    ) -> Result<(), MediaError> {
+        self.keys.push((side, digit.key()));
+        Ok(())
+    }
+
+    fn can_convert(&self) -> bool {
+        !self.busy
+    }
+
+    fn can_record(&self) -> bool {
+        !self.cannot_record
     }
 
     fn fingerprint(&self) -> Option<Fingerprint> {

@@ -130,6 +130,8 @@ pub(super) struct World {
     pub(super) traces: Vec<String>,
     pub(super) refused: Vec<RefusedRequest>,
     pub(super) drained: bool,
+    pub(super) audio: Vec<crate::contract::AudioEvent>,
+    pub(super) scores: Vec<(Arc<str>, crate::media::Mos)>,
     /// Settings that users have changed.
     pub(super) settings: Vec<(Box<str>, crate::registrar::UserSettings)>,
     /// Connections to keep open, and until when.
@@ -396,6 +398,8 @@ impl World {
             traces: Vec::new(),
             refused: Vec::new(),
             drained: false,
+            audio: Vec::new(),
+            scores: Vec::new(),
             settings: Vec::new(),
             kept: Vec::new(),
             resolves: VecDeque::new(),
@@ -481,6 +485,8 @@ impl World {
                     self.traces.push(traced);
                 }
                 Output::Event(Event::Refused(refused)) => self.refused.push(*refused),
+                Output::Event(Event::Audio(event)) => self.audio.push(*event),
+                Output::Event(Event::Quality { trunk, mos, .. }) => self.scores.push((trunk, mos)),
                 Output::Event(Event::Drained) => self.drained = true,
                 Output::Event(Event::UserSettings { aor, settings }) => {
                     self.settings.push((aor, *settings));

@@ -1,0 +1,127 @@
+//! `sbcctl calls play`, `gather`, `keys` and `stop`: sounds and keys of a call that is up.
+
+use clap::Subcommand;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::calls_client::CallsClient;
+use sbc_proto::admin::v1::events_client::EventsClient;
+use tonic::transport::Channel;
+
+use super::args::Party;
+use super::{Failure, output};
+
+#[derive(Subcommand)]
+pub(super) enum Prompts {
+    /// Play a sound of the configuration to one side, instead of the other side's audio.
+    Play {
+        #[command(flatten)]
+        whom: Whom,
+        /// The name of a `[[sound]]`.
+        sound: String,
+        /// Repeat it until `calls stop`.
+        #[arg(long)]
+        repeat: bool,
+    },
+    /// Collect the keys that one side presses, and print them. The other side does not get them.
+    Gather {
+        #[command(flatten)]
+        whom: Whom,
+        /// A sound to play first; the first key ends it.
+        #[arg(long)]
+        sound: Option<String>,
+        /// Stop after this many keys.
+        #[arg(long, default_value_t = 32)]
+        count: u32,
+        /// Stop at this key.
+        #[arg(long, default_value = "#")]
+        end_key: String,
+        /// Seconds to wait for each key.
+        #[arg(long, default_value_t = 5)]
+        timeout: u32,
+    },
+    /// Send keys to one side, in the form that it takes.
+    Keys {
+        #[command(flatten)]
+        whom: Whom,
+        /// Up to 32 of 0-9, *, # and A-D.
+        keys: String,
+    },
+    /// End the sound of one side, and the collection of its keys.
+    Stop {
+        #[command(flatten)]
+        whom: Whom,
+    },
+}
+
+/// One side of a call.
+#[derive(clap::Args)]
+pub(super) struct Whom {
+    id: String,
+    /// The side of the call.
+    #[arg(long, value_enum, default_value_t = Party::Caller)]
+    side: Party,
+}
+
+impl Whom {
+    fn request(self, action: &str) -> pb::ChangeCallRequest {
+        let side = self.side.word().to_owned();
+        pb::ChangeCallRequest { id: self.id, action: action.to_owned(), side, ..Default::default() }
+    }
+}
+
+pub(super) async fn run(channel: Channel, command: Prompts, json: bool) -> Result<(), Failure> {
+    let request = match command {
+        Prompts::Play { whom, sound, repeat } => {
+            pb::ChangeCallRequest { sound, repeat, ..whom.request("play") }
+        }
+        Prompts::Keys { whom, keys } => pb::ChangeCallRequest { keys, ..whom.request("keys") },
+        Prompts::Stop { whom } => whom.request("stop"),
+        Prompts::Gather { whom, sound, count, end_key, timeout } => {
+            let request = pb::ChangeCallRequest {
+                sound: sound.unwrap_or_default(),
+                count,
+                end_key,
+                timeout_ms: timeout.saturating_mul(1_000),
+                ..whom.request("gather")
+            };
+            return gather(channel, request, json).await;
+        }
+    };
+    CallsClient::new(channel).change(request).await?;
+    Ok(())
+}
+
+async fn gather(
+    channel: Channel,
+    request: pb::ChangeCallRequest,
+    json: bool,
+) -> Result<(), Failure> {
+    let mut calls = CallsClient::new(channel.clone());
+    // The result of an earlier collection must not pass for this one.
+    calls.change(pb::ChangeCallRequest { action: "stop".to_owned(), ..request.clone() }).await?;
+    let watch = pb::WatchEventsRequest {
+        kinds: vec!["call.gathered".to_owned()],
+        subject: request.id.clone(),
+        ..Default::default()
+    };
+    let mut events = EventsClient::new(channel).watch(watch).await?.into_inner();
+    let side = request.side.clone();
+    calls.change(request).await?;
+    while let Some(event) = events.message().await? {
+        if event.missed > 0 {
+            break;
+        }
+        if event.details.get("side") != Some(&side) {
+            continue;
+        }
+        if json {
+            return output::json(&event.details);
+        }
+        let detail = |name: &str| event.details.get(name).map_or("", String::as_str);
+        if matches!(detail("end"), "interrupted" | "stopped") || detail("keys").is_empty() {
+            return Err(Failure::Refused(format!("no keys were collected: {}", detail("end"))));
+        }
+        println!("{}", detail("keys"));
+        return Ok(());
+    }
+    Err(Failure::Refused("the node did not report the keys".to_owned()))
+}

@@ -1,0 +1,164 @@
+//! `[[sound]]`, and the keys of trunks and routes that use sounds or convert audio.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use media_anchor::config::{Sound, Sounds};
+use sbc_core::media::{AudioCodec, Mos};
+use sbc_core::routing::{Announcements, AudioPolicy, DtmfMode};
+use sbc_core::sdp::Codec;
+use serde::Deserialize;
+use toml::Spanned;
+
+use super::convert::Context;
+use super::raw;
+
+/// Memory for all sounds, each encoded for every codec.
+const SOUNDS_BYTES_MAX: usize = 256 << 20;
+const FILE_BYTES_MAX: u64 = 512 << 20;
+
+/// Words for the statuses that mean the same to a caller.
+const STATUS_WORDS: [(&str, &[u16]); 4] = [
+    ("busy", &[486, 600]),
+    ("declined", &[603]),
+    ("unavailable", &[408, 480]),
+    ("unknown", &[404, 410, 484, 604]),
+];
+
+/// Sounds by status, as `announce` lists them.
+pub(super) type AnnounceText = BTreeMap<String, Spanned<String>>;
+
+/// `[[sound]]`
+///
+/// A sound for `announce`, `ringback`, `hold-music` and applications; see [audio.md](audio.md#sounds).
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct SoundText {
+    /// Its name.
+    name: Spanned<String>,
+    /// A WAV file. A reload reads it again. Default: none.
+    file: Option<Spanned<PathBuf>>,
+    /// Instead of a file: tones as hertz and milliseconds, `"425/1000,0/4000"` or
+    /// `"440+480/2000,0/4000"`. Default: none.
+    tones: Option<Spanned<String>>,
+}
+
+/// Reads and encodes all sounds.
+pub(super) fn sounds(cx: &mut Context<'_>, file: &raw::File) -> Sounds {
+    let mut sounds = Sounds::new();
+    let mut bytes = 0;
+    for raw in &file.sound {
+        let name = &raw.get_ref().name;
+        cx.name(name);
+        let Some(sound) = sound(cx, raw) else { continue };
+        bytes += sound.size();
+        if bytes > SOUNDS_BYTES_MAX {
+            cx.problem(raw.span(), "the sounds need more than 256 MiB, which is 2.5 hours");
+            break;
+        }
+        if sounds.insert(name.get_ref().as_str().into(), sound).is_some() {
+            cx.problem(name.span(), format!("there are two sounds \"{}\"", name.get_ref()));
+        }
+    }
+    sounds
+}
+
+fn sound(cx: &mut Context<'_>, raw: &Spanned<SoundText>) -> Option<Sound> {
+    let (read, span) = match (&raw.get_ref().file, &raw.get_ref().tones) {
+        (Some(path), None) => {
+            let read = Sound::from_wav(&cx.bytes(path, FILE_BYTES_MAX)?);
+            (read.map_err(|error| format!("{}: {error}", path.get_ref().display())), path.span())
+        }
+        (None, Some(tones)) => {
+            (Sound::from_tones(tones.get_ref()).map_err(|error| error.to_string()), tones.span())
+        }
+        (_, _) => (Err("a sound has either file or tones".to_owned()), raw.span()),
+    };
+    read.map_err(|why| cx.problem(span, why)).ok()
+}
+
+/// The media services of a trunk.
+pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk) -> AudioPolicy {
+    let policy = AudioPolicy {
+        transcode: raw.codecs.transcode.iter().filter_map(|name| codec(cx, name)).collect(),
+        dtmf: raw.dtmf,
+        announce: announcements(cx, file, &raw.announce),
+        ringback: raw.ringback.as_ref().map(|name| sound_name(cx, file, name)),
+        hold_music: raw.hold_music.as_ref().map(|name| sound_name(cx, file, name)),
+        min_mos: raw.min_mos.as_ref().and_then(|limit| score(cx, limit)),
+    };
+    let is_used = policy.reads_audio() || policy.announce != Announcements::default();
+    if is_used && file.calls.anchor_media == Some(false) {
+        let why = "transcode, dtmf and sounds need the media to pass the SBC: anchor-media is off";
+        cx.problem(raw.name.span(), why);
+    }
+    let lacks_tones = |codec: &AudioCodec| matches!(codec, AudioCodec::G729 | AudioCodec::Opus);
+    if policy.dtmf == DtmfMode::Inband && policy.transcode.iter().any(lacks_tones) {
+        cx.warning(raw.name.span(), "tones do not survive G729 and opus: such calls use SIP INFO");
+    }
+    policy
+}
+
+/// The announcements of the routes that have their own.
+pub(super) fn of_routes(cx: &mut Context<'_>, file: &raw::File) -> Vec<(Arc<str>, Announcements)> {
+    let mut all = Vec::new();
+    for (index, route) in file.route.iter().map(Spanned::get_ref).enumerate() {
+        if !route.announce.is_empty() {
+            all.push((super::route::name(index, route), announcements(cx, file, &route.announce)));
+        }
+    }
+    all
+}
+
+fn codec(cx: &mut Context<'_>, name: &Spanned<String>) -> Option<AudioCodec> {
+    let written = name.get_ref().split('/').next().unwrap_or_default().trim();
+    let written = Codec { payload: 0, name: written, clock_hz: 0, channels: 1 };
+    let codec = AudioCodec::ALL.into_iter().find(|codec| written.is_called(codec.name()));
+    if codec.is_none() {
+        let known = AudioCodec::ALL.map(AudioCodec::name).join(", ");
+        cx.problem(name.span(), format!("the SBC cannot convert {}, only {known}", name.get_ref()));
+    }
+    codec
+}
+
+fn score(cx: &mut Context<'_>, limit: &Spanned<f64>) -> Option<Mos> {
+    let score = (100..=450).map(Mos).find(|mos| (mos.value() - limit.get_ref()).abs() <= 0.005);
+    if score.is_none() {
+        cx.problem(limit.span(), "a score is between 1 and 4.5");
+    }
+    score
+}
+
+fn sound_name(cx: &mut Context<'_>, file: &raw::File, name: &Spanned<String>) -> Arc<str> {
+    if !file.sound.iter().any(|sound| sound.get_ref().name.get_ref() == name.get_ref()) {
+        cx.dependent(name.span(), format!("there is no [[sound]] \"{}\"", name.get_ref()));
+    }
+    name.get_ref().as_str().into()
+}
+
+fn announcements(cx: &mut Context<'_>, file: &raw::File, raw: &AnnounceText) -> Announcements {
+    let mut announcements = Announcements::default();
+    // Digits sort before letters, so a status comes before a word that includes it.
+    for (key, name) in raw {
+        let sound = sound_name(cx, file, name);
+        let of_word = STATUS_WORDS.iter().find(|(word, _)| key.eq_ignore_ascii_case(word));
+        match (key.parse::<u16>(), of_word) {
+            (Ok(status), _) if Announcements::is_for_people(status) => {
+                announcements.by_status.push((status, sound));
+            }
+            (Ok(status), _) => {
+                cx.problem(name.span(), format!("{status} is not a refusal that a caller hears"));
+            }
+            (_, Some((_, statuses))) => {
+                announcements.by_status.extend(statuses.iter().map(|s| (*s, sound.clone())));
+            }
+            (_, None) if key.eq_ignore_ascii_case("other") => announcements.other = Some(sound),
+            (_, None) => {
+                let words = "busy, declined, unavailable, unknown or other";
+                cx.problem(name.span(), format!("\"{key}\" is neither a status nor {words}"));
+            }
+        }
+    }
+    announcements
+}

@@ -1,0 +1,57 @@
+//! The sounds that the sides of a call hear, and what happens to their keys.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use super::leg::slot;
+use crate::contract::PressedKeys;
+use crate::media::{Digit, Play, Side};
+use crate::timer::TimerKey;
+
+/// The media services of a call. Most calls have none.
+#[derive(Debug, Default)]
+pub(crate) struct Services([SideServices; 2]);
+
+impl Services {
+    pub(crate) fn of(&self, side: Side) -> &SideServices {
+        &self.0[slot(side)]
+    }
+
+    pub(crate) fn of_mut(&mut self, side: Side) -> &mut SideServices {
+        &mut self.0[slot(side)]
+    }
+}
+
+/// The services for one side.
+#[derive(Debug, Default)]
+pub(crate) struct SideServices {
+    /// An announcement, ringback, or the sound of an application. Music on hold follows from the
+    /// descriptions instead.
+    pub(crate) play: Option<Play>,
+    /// An application gets an event for each key.
+    pub(crate) listens: bool,
+    pub(crate) gather: Option<Gathering>,
+    /// The last key, for phones that send each one in two forms.
+    pub(crate) last_key: Option<LastKey>,
+    /// Keys for the side that wait for the response to our last INFO.
+    pub(crate) unsent: VecDeque<Digit>,
+}
+
+/// Keys that are being collected for an application.
+#[derive(Debug)]
+pub(crate) struct Gathering {
+    pub(crate) keys: PressedKeys,
+    pub(crate) count: usize,
+    pub(crate) end_key: Option<char>,
+    /// How long to wait for each key.
+    pub(crate) timeout: Duration,
+    pub(crate) timer: Option<TimerKey>,
+}
+
+/// A key, and how and when it came.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LastKey {
+    pub(crate) digit: Digit,
+    pub(crate) by_info: bool,
+    pub(crate) at: Instant,
+}

@@ -1,0 +1,52 @@
+//! Directions for music on hold: a side that is held with `inactive` would not listen to it.
+
+use crate::b2bua::call::Leg;
+use crate::b2bua::passing::Passing;
+use crate::media::StreamKind;
+use crate::routing::Hold;
+use crate::sdp::{Direction, Media, Sdp};
+
+fn hears_music(leg: &Leg) -> bool {
+    leg.trunk.config.audio.hold_music.is_some() && leg.trunk.config.hold == Hold::Pass
+}
+
+/// The direction that holds a stream of `leg`.
+pub(crate) fn held(leg: &Leg, media: &Media<'_>) -> Direction {
+    if hears_music(leg) && media.kind() == StreamKind::Audio {
+        Direction::SendOnly
+    } else {
+        Direction::Inactive
+    }
+}
+
+/// The indexes of the streams that are on and have no direction.
+fn inactive(sdp: &Sdp<'_>) -> Vec<usize> {
+    let streams = sdp.streams().enumerate();
+    let inactive = streams.filter(|(_, s)| s.active && s.direction == Direction::Inactive);
+    inactive.map(|(index, _)| index).collect()
+}
+
+/// Lets the reader of an offer that holds it hear its music.
+pub(super) fn offer(sdp: &mut Sdp<'_>, reader: &Leg) {
+    if !hears_music(reader) {
+        return;
+    }
+    for index in inactive(sdp) {
+        if let Some(media) = sdp.media_mut().get_mut(index) {
+            media.set_direction(held(reader, media));
+        }
+    }
+}
+
+/// The answer to `inactive` is `inactive` (RFC 3264 §6.1), although its writer was offered music.
+pub(super) fn answer(sdp: &mut Sdp<'_>, p: &Passing<'_>) {
+    if !hears_music(p.writer) {
+        return;
+    }
+    let Some(Ok(asked)) = p.reader.sdp.remote.as_deref().map(Sdp::parse) else { return };
+    for index in inactive(&asked) {
+        if let Some(media) = sdp.media_mut().get_mut(index).filter(|media| media.port() != 0) {
+            media.set_direction(Direction::Inactive);
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! Why an application cannot change a call.
+
+/// Why a call cannot be changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    #[error("there is no such call")]
+    Unknown,
+    #[error("the call is not up")]
+    NotUp,
+    #[error("the call is being changed at this moment")]
+    Busy,
+    #[error("no majority of the cluster confirms this node, so another one may have the call")]
+    NoMajority,
+    #[error("the media of the call does not pass the SBC")]
+    Unanchored,
+    #[error("the target is neither a number nor a SIP URI")]
+    Target,
+    #[error(
+        "the call has no audio that the SBC can read: it has another codec, or is encrypted from end to end"
+    )]
+    Unreadable,
+    #[error("keys are 1 to 32 of 0-9, *, # and A-D")]
+    Keys,
+}

@@ -1,0 +1,168 @@
+//! What an application plays to one side of a call, and the keys that it collects from it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::digits::UNSENT_MAX;
+use super::obstacle::Obstacle;
+use crate::b2bua::call::{Call, CallTimer, Gathering};
+use crate::b2bua::env::Cx;
+use crate::contract::{AudioEvent, AudioNews, Event, GatherEnd, PressedKeys};
+use crate::media::{Digit, Play, PlayMode, Side};
+
+/// Most keys that are collected or sent at once.
+pub const KEYS_MAX: usize = 32;
+/// The duration of a key that an application sends.
+const KEY_MS: u16 = 120;
+/// How long the end of a prompt is waited for, should the relay's report be lost.
+const PROMPT_MAX: Duration = Duration::from_secs(600);
+
+const _: () = assert!(KEYS_MAX <= UNSENT_MAX);
+
+/// What an application does with the audio of one side.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Prompt {
+    /// The side hears a sound instead of the other side.
+    Play { sound: Arc<str>, repeat: bool },
+    /// Collects keys, which the other side does not get. The first key ends the sound.
+    Gather { sound: Option<Arc<str>>, count: usize, end_key: Option<char>, timeout: Duration },
+    /// Reports each key, which the other side gets too.
+    Listen,
+    /// Sends keys to the side.
+    Send(PressedKeys),
+    /// Ends the sound, the collection and the reports.
+    Stop,
+}
+
+impl Call {
+    pub(super) fn prompt(
+        &mut self,
+        cx: &mut Cx<'_>,
+        side: Side,
+        prompt: &Prompt,
+    ) -> Result<(), Obstacle> {
+        if !self.media.open {
+            return Err(Obstacle::Unanchored);
+        }
+        // The relay learns the formats of a plain call only now.
+        self.media.services_mut(side);
+        self.process_media(cx);
+        if self.media.audio(side).is_none() {
+            return Err(Obstacle::Unreadable);
+        }
+        match prompt {
+            Prompt::Play { sound, repeat } => self.play(cx, side, sound, *repeat),
+            Prompt::Gather { sound, count, end_key, timeout } => {
+                self.end_gather(cx, side, GatherEnd::Stopped);
+                let keys = PressedKeys::default();
+                let count = (*count).clamp(1, KEYS_MAX);
+                let gathering =
+                    Gathering { keys, count, end_key: *end_key, timeout: *timeout, timer: None };
+                self.media.services_mut(side).gather = Some(gathering);
+                if let Some(sound) = sound {
+                    self.play(cx, side, sound, false);
+                }
+                self.wait_for_key(cx, side, sound.is_some());
+            }
+            Prompt::Listen => self.media.services_mut(side).listens = true,
+            Prompt::Send(keys) => return self.send_keys(cx, side, keys),
+            Prompt::Stop => {
+                self.end_gather(cx, side, GatherEnd::Stopped);
+                let services = self.media.services_mut(side);
+                services.play = None;
+                services.listens = false;
+            }
+        }
+        self.store_change(cx);
+        Ok(())
+    }
+
+    fn play(&mut self, cx: &Cx<'_>, side: Side, sound: &Arc<str>, repeat: bool) {
+        let sound = sound.clone();
+        let play = Play { sound, began_ms: cx.unix_ms(), repeat, mode: PlayMode::Replace };
+        self.media.services_mut(side).play = Some(play);
+    }
+
+    fn send_keys(
+        &mut self,
+        cx: &mut Cx<'_>,
+        side: Side,
+        keys: &PressedKeys,
+    ) -> Result<(), Obstacle> {
+        let digits: Option<Vec<Digit>> = keys.0.chars().map(|k| Digit::new(k, KEY_MS)).collect();
+        let digits = digits.filter(|digits| (1..=KEYS_MAX).contains(&digits.len()));
+        for digit in digits.ok_or(Obstacle::Keys)? {
+            self.send_key(cx, side, digit);
+        }
+        Ok(())
+    }
+
+    /// The relay has played the sound of a side to its end.
+    pub(super) fn played(&mut self, cx: &mut Cx<'_>, side: Side, began_ms: u64) {
+        let playing = self.media.services(side).and_then(|services| services.play.as_ref());
+        // Another sound may have replaced it since. Ringback that has ended must not begin again.
+        if playing.is_none_or(|play| play.began_ms != began_ms || play.mode == PlayMode::Until) {
+            return;
+        }
+        if self.up().is_none() {
+            return self.announced(cx);
+        }
+        if let Some(play) = self.media.services_mut(side).play.take() {
+            self.tell(cx, side, AudioNews::Played(play.sound));
+        }
+        self.wait_for_key(cx, side, false);
+        self.store_change(cx);
+    }
+
+    /// Starts the time for the next key, which does not run while the prompt `plays`.
+    fn wait_for_key(&mut self, cx: &mut Cx<'_>, side: Side, plays: bool) {
+        let key = self.key;
+        let Some(gathering) = &mut self.media.services_mut(side).gather else { return };
+        let wait = if plays { PROMPT_MAX } else { gathering.timeout };
+        cx.disarm(&mut gathering.timer);
+        gathering.timer = Some(cx.arm(cx.now + wait, key, CallTimer::Gather(side)));
+    }
+
+    /// Adds a key to those that are being collected.
+    pub(crate) fn gather_key(&mut self, cx: &mut Cx<'_>, side: Side, digit: Digit) {
+        let services = self.media.services_mut(side);
+        let Some(gathering) = &mut services.gather else { return };
+        services.play = None;
+        if gathering.end_key == Some(digit.key()) {
+            return self.finish_gather(cx, side, GatherEnd::EndKey);
+        }
+        gathering.keys.0.push(digit.key());
+        if gathering.keys.0.len() >= gathering.count {
+            return self.finish_gather(cx, side, GatherEnd::Complete);
+        }
+        self.wait_for_key(cx, side, false);
+    }
+
+    /// Ends the collection in a call that goes on.
+    pub(crate) fn finish_gather(&mut self, cx: &mut Cx<'_>, side: Side, end: GatherEnd) {
+        self.end_gather(cx, side, end);
+        self.store_change(cx);
+    }
+
+    /// Gives the application the keys so far, if any are being collected.
+    fn end_gather(&mut self, cx: &mut Cx<'_>, side: Side, end: GatherEnd) {
+        let Some(mut gathering) = self.media.services_mut(side).gather.take() else { return };
+        cx.disarm(&mut gathering.timer);
+        self.tell(cx, side, AudioNews::Gathered { keys: gathering.keys, end });
+    }
+
+    /// Ends all services, because the call ends or leaves this node.
+    pub(crate) fn end_services(&mut self, cx: &mut Cx<'_>) {
+        if self.media.services.is_none() {
+            return;
+        }
+        for side in Side::BOTH {
+            self.end_gather(cx, side, GatherEnd::Interrupted);
+        }
+        self.media.services = None;
+    }
+
+    pub(crate) fn tell(&self, cx: &mut Cx<'_>, side: Side, what: AudioNews) {
+        cx.event(Event::Audio(Box::new(AudioEvent { call: self.key.id, side, what })));
+    }
+}

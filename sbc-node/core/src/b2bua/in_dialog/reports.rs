@@ -1,0 +1,35 @@
+//! What the relay reports about the audio of a call: keys, ends of sounds, quality, damaged packets.
+
+use crate::b2bua::calls::Calls;
+use crate::b2bua::env::Cx;
+use crate::call_id::CallId;
+use crate::contract::{AudioNews, Event, MediaReport};
+use crate::media::{MediaId, Side};
+
+impl Calls {
+    pub(crate) fn media_report(&mut self, cx: &mut Cx<'_>, session: MediaId, report: MediaReport) {
+        let Some(key) = self.key_of(CallId(session.0)) else { return };
+        self.with(cx, key, |call, cx| {
+            // The report was under way when the call ended.
+            if !call.media.open {
+                return;
+            }
+            match report {
+                MediaReport::Digit { side, digit } => call.key_in_media(cx, side, digit),
+                MediaReport::Played { side, began_ms } => call.played(cx, side, began_ms),
+                MediaReport::BadPayload { side, codec } => {
+                    call.tell(cx, side, AudioNews::BadPayload(codec));
+                }
+                MediaReport::Quality(intervals) => {
+                    for (side, interval) in Side::BOTH.into_iter().zip(intervals) {
+                        if let (Some(interval), Some(trunk)) = (interval, call.trunk(side)) {
+                            let limit = trunk.config.audio.mos_limit();
+                            let trunk = trunk.name().clone();
+                            cx.event(Event::Quality { trunk, mos: interval.mos, limit });
+                        }
+                    }
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,56 @@
+//! The sounds and keys of a call in its record, and on the node that takes it over.
+
+use super::call::{Call, Phase, Trying};
+use super::env::Cx;
+use crate::contract::{
+    AudioNews, GatherEnd, PressedKeys, ReplicatedLeg, ReplicatedServices, ReplicatedSideServices,
+};
+use crate::media::Side;
+
+impl Call {
+    /// The services for the record of a call whose leg B is `b`.
+    pub(crate) fn services_record(&self, cx: &Cx<'_>, b: &ReplicatedLeg) -> ReplicatedServices {
+        let of_b = cx.env.routing.table().trunk_by_name(&b.trunk);
+        let mut trunks = of_b.into_iter().chain([&self.a.trunk]);
+        let converts = trunks.any(|trunk| !trunk.config.audio.transcode.is_empty());
+        let side = |side| match self.media.services(side) {
+            Some(services) => ReplicatedSideServices {
+                play: services.play.clone(),
+                listens: services.listens,
+                gathers: services.gather.is_some(),
+            },
+            None => ReplicatedSideServices::default(),
+        };
+        ReplicatedServices {
+            converts: converts || self.media.is_converted(),
+            sides: Side::BOTH.map(side),
+        }
+    }
+
+    /// Goes on with the services of another node. The keys that it had collected are lost, so the
+    /// application has to ask again.
+    pub(super) fn restore_services(&mut self, cx: &mut Cx<'_>, record: &ReplicatedServices) {
+        for (side, record) in Side::BOTH.into_iter().zip(&record.sides) {
+            if record.gathers {
+                let keys = PressedKeys::default();
+                self.tell(cx, side, AudioNews::Gathered { keys, end: GatherEnd::Interrupted });
+            }
+            let play = if record.gathers { None } else { record.play.clone() };
+            if play.is_some() || record.listens {
+                let services = self.media.services_mut(side);
+                services.play = play;
+                services.listens = record.listens;
+            }
+        }
+        match &self.phase {
+            Phase::Setup(setup) => {
+                let forks = setup.trying.iter().flat_map(Trying::forks);
+                let described = forks.filter(|fork| fork.offer_answer.described).last();
+                self.media.fork = described.map_or(0, |fork| fork.number);
+            }
+            Phase::Up(_) | Phase::Ending(_) => self.media.was_two_way = true,
+        }
+        self.media.stale = true;
+        self.process_media(cx);
+    }
+}

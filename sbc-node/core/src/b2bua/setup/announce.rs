@@ -1,0 +1,137 @@
+//! Sounds for a caller that has no final response yet: ringback, and the announcement before a refusal.
+//!
+//! Both go out as early media (RFC 3960), in an early dialog of our own unless a target has answered the
+//! offer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::b2bua::call::{
+    Call, CallTimer, DialogRef, FORK_OVER, FinalRefusal, PendingRefusal, Phase,
+};
+use crate::b2bua::env::Cx;
+use crate::b2bua::{body, wire};
+use crate::media::{Play, PlayMode, Side};
+use crate::routing::Trunk;
+use crate::sip::HeaderName;
+
+/// The longest announcement. Proxies give up after three minutes without a response (RFC 3261 §16.6).
+const ANNOUNCEMENT_MAX: Duration = Duration::from_secs(120);
+
+/// The sound for a refusal to a caller of `trunk`. That of the call's route comes first.
+pub(super) fn announcement(
+    cx: &Cx<'_>,
+    trunk: &Trunk,
+    route: &str,
+    status: u16,
+) -> Option<Arc<str>> {
+    let of_routes = &cx.env.config.calls.route_announcements;
+    let of_route = of_routes.iter().find(|(name, _)| **name == *route);
+    let of_route = of_route.and_then(|(_, announcements)| announcements.sound(status));
+    of_route.or_else(|| trunk.config.audio.announce.sound(status)).cloned()
+}
+
+impl Call {
+    /// Gives the caller a final failure, after the announcement for it if there is one.
+    pub(super) fn refuse(&mut self, cx: &mut Cx<'_>, refusal: FinalRefusal) {
+        let sound = announcement(cx, &self.a.trunk, &self.facts.billing.route, refusal.status);
+        let Some(sound) = sound else { return self.send_refusal(cx, &refusal) };
+        let Some(answer) = self.own_answer(cx) else { return self.send_refusal(cx, &refusal) };
+        let Phase::Setup(setup) = &self.phase else { return };
+        // An early dialog has only one answer (RFC 3261 §13.2.1).
+        let tag = if setup.a_tag_spent { self.new_early_tag(cx) } else { setup.a_tag.clone() };
+        cx.env.tags.insert(tag.clone(), DialogRef { call: self.key, side: Side::A, fork: 0 });
+        self.send_early_media(cx, &tag, &answer);
+        let play = Play { sound, began_ms: cx.unix_ms(), repeat: false, mode: PlayMode::Replace };
+        self.media.services_mut(Side::A).play = Some(play);
+        let timer = Some(cx.arm(cx.now + ANNOUNCEMENT_MAX, self.key, CallTimer::Announcement));
+        if let Some(setup) = self.setup_mut() {
+            setup.refusal = Some(Box::new(PendingRefusal { refusal, timer }));
+        }
+    }
+
+    /// The announcement is over, so the caller gets its refusal.
+    pub(crate) fn announced(&mut self, cx: &mut Cx<'_>) {
+        let Some(mut pending) = self.setup_mut().and_then(|setup| setup.refusal.take()) else {
+            return;
+        };
+        cx.disarm(&mut pending.timer);
+        self.send_refusal(cx, &pending.refusal);
+    }
+
+    fn send_refusal(&mut self, cx: &mut Cx<'_>, refusal: &FinalRefusal) {
+        let FinalRefusal { status, reason, message, retry_after_s, by } = refusal;
+        self.fail(cx, *status, reason, message.as_ref(), *retry_after_s, *by);
+    }
+
+    /// A target rings. The caller hears its trunk's ringback until the target sends media.
+    pub(super) fn ring_back(&mut self, cx: &mut Cx<'_>) {
+        let Some(sound) = self.a.trunk.config.audio.ringback.clone() else { return };
+        if self.media.services(Side::A).is_some_and(|services| services.play.is_some()) {
+            return;
+        }
+        let Phase::Setup(setup) = &self.phase else { return };
+        if !setup.offered || setup.referred.is_some() {
+            return;
+        }
+        if self.a.sdp.local.is_none() {
+            let Some(answer) = self.own_answer(cx) else { return };
+            let tag = self.new_early_tag(cx);
+            let dialog = DialogRef { call: self.key, side: Side::A, fork: FORK_OVER };
+            cx.env.tags.insert(tag.clone(), dialog);
+            self.send_early_media(cx, &tag, &answer);
+        }
+        let play = Play { sound, began_ms: cx.unix_ms(), repeat: true, mode: PlayMode::Until };
+        self.media.services_mut(Side::A).play = Some(play);
+    }
+
+    /// Ends ringback, because a target has answered.
+    pub(super) fn stop_ringback(&mut self) {
+        self.media.services = None;
+        self.media.stale = true;
+    }
+
+    /// Our answer to the caller's offer; `None` if the caller cannot hear a sound of ours.
+    fn own_answer(&mut self, cx: &mut Cx<'_>) -> Option<Bytes> {
+        let Phase::Setup(setup) = &self.phase else { return None };
+        // Only one reliable response may be outstanding (RFC 3262 §3).
+        let is_blocked = setup.requires_100rel && setup.reliable.waiting.is_some();
+        if !cx.env.config.calls.anchor_media || setup.referred.is_some() || is_blocked {
+            return None;
+        }
+        let offer = body::sdp(&setup.invite)?;
+        self.media.answer_alone(cx, &mut self.a, &offer).ok()
+    }
+
+    fn new_early_tag(&mut self, cx: &mut Cx<'_>) -> Arc<str> {
+        let tag: Arc<str> = cx.ids().tag(self.hint).as_str().into();
+        self.keep_tag(cx, tag.clone());
+        tag
+    }
+
+    /// Sends 183 with our answer.
+    fn send_early_media(&mut self, cx: &mut Cx<'_>, tag: &str, answer: &Bytes) {
+        let Phase::Setup(setup) = &mut self.phase else { return };
+        let mut out = cx.response(&setup.received, &setup.flow, 183, "", Some(tag));
+        wire::write_dialog(cx, &mut out, &setup.invite, &self.a.hop, self.a.dialog.secure);
+        // Networks of the IMS pass early media only with this header (RFC 5009).
+        if setup.invite.has(HeaderName::PEarlyMedia) {
+            out.header(HeaderName::PEarlyMedia, "sendonly");
+        }
+        let rseq = setup.requires_100rel.then(|| setup.reliable.next_rseq());
+        if let Some(rseq) = rseq {
+            out.header(HeaderName::Require, "100rel").header(HeaderName::RSeq, rseq);
+        }
+        let data = out.finish_with("application/sdp", answer);
+        if let Some(rseq) = rseq {
+            let t1 = cx.env.txn.config().timers.t1;
+            setup.reliable.wait_for(rseq, 183, (data.clone(), true), cx.now, t1);
+            setup.reliable_timer = Some(cx.arm(cx.now + t1, self.key, CallTimer::Reliable));
+        }
+        let flow = setup.flow;
+        let server = setup.server;
+        cx.respond(self.recipient(Side::A), &flow, server, 183, data);
+    }
+}

@@ -1,0 +1,92 @@
+//! What the SBC does to the audio of a trunk's calls: codecs that it converts, the form of digits,
+//! and sounds.
+
+use std::sync::Arc;
+
+use serde::Deserialize;
+
+use crate::media::{AudioCodec, Mos};
+
+/// The media services of a trunk. `Default` leaves its audio alone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AudioPolicy {
+    /// Codecs that offers to the trunk get if they lack them. The SBC converts if one is chosen.
+    pub transcode: Vec<AudioCodec>,
+    pub dtmf: DtmfMode,
+    /// Sounds for callers of the trunk whose calls are refused.
+    pub announce: Announcements,
+    /// The sound for callers of the trunk while the target rings.
+    pub ringback: Option<Arc<str>>,
+    /// The sound for the trunk while the other side holds the call.
+    pub hold_music: Option<Arc<str>>,
+    /// The score below which the audio from the trunk counts as bad; `None` for the usual one.
+    pub min_mos: Option<Mos>,
+}
+
+impl AudioPolicy {
+    /// The score below which the audio from the trunk counts as bad. Below 3.6, many users are
+    /// dissatisfied (ITU-T G.107, annex B).
+    pub fn mos_limit(&self) -> Mos {
+        self.min_mos.unwrap_or(Mos(360))
+    }
+
+    /// Whether the SBC may have to read or write the audio of the trunk's calls between both sides.
+    pub fn reads_audio(&self) -> bool {
+        !self.transcode.is_empty()
+            || self.dtmf != DtmfMode::Auto
+            || self.ringback.is_some()
+            || self.hold_music.is_some()
+    }
+}
+
+/// The form in which a trunk sends and takes the keys of a keypad.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DtmfMode {
+    /// Telephone events if its description has them, otherwise tones.
+    #[default]
+    Auto,
+    /// Like `Auto`, but offers to the trunk always have telephone events, and the SBC converts the
+    /// other side's keys.
+    Rfc4733,
+    /// SIP INFO with `application/dtmf-relay`.
+    Info,
+    /// Tones in the audio.
+    Inband,
+}
+
+impl DtmfMode {
+    /// Whether our descriptions for the trunk may have telephone events.
+    pub fn takes_events(self) -> bool {
+        match self {
+            DtmfMode::Auto | DtmfMode::Rfc4733 => true,
+            DtmfMode::Info | DtmfMode::Inband => false,
+        }
+    }
+}
+
+/// The sounds for refused calls, by the status of the refusal.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Announcements {
+    /// The first entry of a status counts.
+    pub by_status: Vec<(u16, Arc<str>)>,
+    pub other: Option<Arc<str>>,
+}
+
+impl Announcements {
+    /// The sound for a refusal. Redirections, challenges and refusals that the caller's device
+    /// answers with a better request have none.
+    pub fn sound(&self, status: u16) -> Option<&Arc<str>> {
+        if !Announcements::is_for_people(status) {
+            return None;
+        }
+        let listed = self.by_status.iter().find(|(listed, _)| *listed == status);
+        listed.map(|(_, sound)| sound).or(self.other.as_ref())
+    }
+
+    /// Whether a final response ends the attempt of the person who calls.
+    pub fn is_for_people(status: u16) -> bool {
+        let is_retried = matches!(status, 401 | 407 | 413 | 415 | 416 | 420..=423 | 491);
+        (400..700).contains(&status) && !is_retried && status != 487
+    }
+}
