@@ -16,6 +16,7 @@ use serde::Deserialize;
 pub use error::MediaError;
 pub use processing::{
     AudioCodec, AudioFormat, Conversion, Digit, DigitForm, DigitUse, Play, PlayMode, Processing,
+    T38,
 };
 pub use protection::{Dtmf, EventFormat, Ice, Keys, Protection, SrtpKeys};
 pub use quality::{Interval, Mos, Quality};

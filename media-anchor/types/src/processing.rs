@@ -23,12 +23,24 @@ pub struct Processing {
     pub max_packet_ms: Option<u16>,
     /// One for each payload type that the endpoint may send and the other side does not know.
     pub convert: SmallVec<[Conversion; 1]>,
+    /// The endpoint sends and takes a fax as T.38 over UDPTL at its RTP port, and the other side as
+    /// G.711 in the first of its `formats`. The relay is the gateway between them.
+    pub t38: Option<T38>,
     pub digit_form: DigitForm,
     pub digit_use: DigitUse,
     /// A sound for the endpoint.
     pub play: Option<Play>,
     /// Where copies of the endpoint's audio go.
     pub tap: Tap,
+}
+
+/// What the descriptions of a fax stream agree on (ITU-T T.38, annex D). The SBC speaks version 0, passes
+/// the training check on, and protects packets by redundancy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct T38 {
+    pub max_bit_rate: u16,
+    /// The longest UDPTL packet that the endpoint accepts.
+    pub max_datagram: u16,
 }
 
 /// The codecs that the SBC can decode and encode.

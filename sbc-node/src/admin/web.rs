@@ -31,7 +31,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
-use super::{calls, events, registrations, server, users};
+use super::{calls, events, history, registrations, server, users};
 use crate::config::ControlConfig;
 use crate::node::Context;
 
@@ -99,6 +99,7 @@ fn router(context: &Arc<Context>, token: &Secret) -> Router {
         .route("/v1/calls/{id}", get(show))
         .route("/v1/calls/{id}/{action}", post(change))
         .route("/v1/users/{name}", get(user).post(set_user))
+        .route("/v1/history", get(search_history))
         .route("/v1/events", get(events))
         .route("/v1/users/{name}/credentials", post(credentials))
         .route("/v1/users/{name}/waiting", post(waiting))
@@ -154,6 +155,13 @@ async fn list(
 ) -> Result<Json<pb::ListCallsReply>, Fault> {
     let request = pb::ListCallsRequest { limit: 0, filter };
     Ok(Json(calls::list(context, request).await?))
+}
+
+async fn search_history(
+    State(context): State<Arc<Context>>,
+    Query(query): Query<history::Query>,
+) -> Result<Json<pb::SearchCallsReply>, Fault> {
+    Ok(Json(history::search(context, query.try_into()?).await?))
 }
 
 /// A call to start.

@@ -14,7 +14,8 @@ use hashbrown::HashMap;
 use sbc_core::call_id::CallId;
 use sbc_core::consult::Question;
 use sbc_core::contract::{
-    Cdr, DialogName, Event, Input, Record, RefusedRequest, Replaced, ResolveId, StoreId, Wanted,
+    Cdr, DialogName, Event, Input, MediaReport, Record, RefusedRequest, Replaced, ResolveId,
+    StoreId, Wanted,
 };
 use sbc_core::media::StreamStats;
 use sbc_core::net::Flow;
@@ -94,7 +95,12 @@ impl NodeHandle for ShardNodeHandle {
                     self.traces.publish(Watched::Message(trace));
                 }
             }
-            Event::Registration(changed) => self.events.registration(&changed),
+            Event::Registration(changed) => {
+                if let Some(tap) = &self.tap {
+                    tap.registration(&changed);
+                }
+                self.events.registration(&changed);
+            }
             Event::UserSettings { aor, settings } => {
                 tracing::info!(user = %aor, "a user has changed its settings by a code");
                 if let Err(error) = self.settings.try_send((aor, settings)) {
@@ -115,6 +121,9 @@ impl NodeHandle for ShardNodeHandle {
                     left_out => format!("; {left_out} more refusals were not logged"),
                 };
                 tracing::warn!(%method, %from, %source, status, "refused: {why}{others}");
+                if let Some(tap) = &self.tap {
+                    tap.refused(&refused);
+                }
                 self.refusals.add(&refused);
                 self.events.refused(&refused);
             }
@@ -195,7 +204,15 @@ impl NodeHandle for ShardNodeHandle {
     fn next_input(&mut self) -> Option<Input> {
         loop {
             match self.media.next_event()? {
-                MediaEvent::Input(input) => return Some(input),
+                MediaEvent::Input(input) => {
+                    if let Some(tap) = &self.tap
+                        && let Input::MediaReport { session, report } = &input
+                        && let MediaReport::Digit { side, .. } = report
+                    {
+                        tap.digit(CallId(session.0), *side);
+                    }
+                    return Some(input);
+                }
                 MediaEvent::Final(session, streams) => {
                     if let Some(cdr) = self.pending.complete(CallId(session.0), &streams) {
                         self.store.ended(cdr, &self.cdrs);
