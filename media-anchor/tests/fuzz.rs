@@ -3,7 +3,8 @@
 use media_anchor::fuzz::fuzz_ports;
 use proptest::prelude::*;
 
-/// A nominating check, the beginning of a ClientHello, an RTP packet and a report on both sides.
+/// A nominating check, the beginning of a ClientHello, an RTP packet and a report on both sides,
+/// and packets of every payload type that is processed.
 fn seeds() -> Vec<Vec<u8>> {
     let check = vec![4, 0, 0, 0, 1, 4, 0, 0, 0, 9];
     let mut hello =
@@ -16,6 +17,11 @@ fn seeds() -> Vec<Vec<u8>> {
     let sized =
         |data: &Vec<u8>| [&[0, u8::try_from(data.len()).expect("short")], &data[..]].concat();
     let mut seeds: Vec<Vec<u8>> = datagrams.iter().map(sized).collect();
+    for (sequence, payload_type) in (2..).zip([0, 9, 13, 18, 101, 111]) {
+        let header = [sequence % 2, 0x80, payload_type, 0, sequence, 0, 0, sequence, 0, 0, 0, 0, 7];
+        let payload = if payload_type == 101 { &[5, 10, 0, 160][..] } else { &[8; 20] };
+        seeds.push(sized(&[&header, payload].concat()));
+    }
     seeds.push(seeds.concat());
     seeds
 }
@@ -32,12 +38,14 @@ proptest! {
     fn damaged_seeds_keep_the_properties(
         seeds in prop::collection::vec(prop::sample::select(seeds()), 1..5),
         damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..8),
+        processing: [u8; 2],
     ) {
         let mut data = seeds.concat();
         for (at, with) in damage {
             let at = at.index(data.len());
             data[at] ^= with;
         }
+        data.extend(processing);
         fuzz_ports(&data);
     }
 }

@@ -1,1 +1,217 @@
-//! x
+//! Tests of a writer in virtual time, with real files.
+
+use std::path::Path;
+use std::sync::Mutex;
+use std::sync::mpsc::Receiver;
+
+use media_dsp::Header;
+use media_types::{AudioCodec, Gap, RecordedFile, RecordingFault, Side};
+
+use super::file::File;
+use super::*;
+use crate::config::Config;
+use crate::rtp;
+
+/// Silence in A-law.
+const SILENCE: u8 = 0xd5;
+
+struct Bench {
+    writer: Writer,
+    inbox: Inbox,
+    finished: Receiver<Box<File>>,
+    faults: Arc<Mutex<Vec<RecordingFault>>>,
+    services: Arc<Services>,
+    file: FileId,
+    began: Instant,
+    /// Packet times since the beginning.
+    packets: u16,
+}
+
+impl Bench {
+    fn new(directory: &Path, name: &str) -> Bench {
+        let config = Config { recordings: Some(directory.into()), ..Config::new(Vec::new()) };
+        let services = Arc::new(Services::new(&config));
+        let faults = Arc::new(Mutex::new(Vec::new()));
+        let reported = faults.clone();
+        let notify: Notify = Arc::new(move |_, _, event| match event {
+            Event::RecordingLost { fault, .. } => reported.lock().unwrap().push(fault),
+            other => panic!("{other:?}"),
+        });
+        let (finisher, finished) = sync_channel(1);
+        let mut bench = Bench {
+            writer: Writer::new(services.clone(), notify, finisher),
+            inbox: Inbox::default(),
+            finished,
+            faults,
+            services,
+            file: FileId::new(0),
+            began: Instant::now() + Duration::from_secs(3_600),
+            packets: 0,
+        };
+        bench.open(name);
+        bench
+    }
+
+    fn open(&mut self, name: &str) {
+        let (session, codec) = (SessionId(1), AudioCodec::Pcma);
+        self.order(Step::Open { session, shard: 0, name: name.into(), codec });
+        self.round();
+    }
+
+    fn now(&self) -> Instant {
+        self.began + ROUND * u32::from(self.packets)
+    }
+
+    fn order(&self, step: Step) {
+        self.inbox.put(Order { file: self.file, at: self.now(), step });
+    }
+
+    fn round(&mut self) {
+        self.writer.round(self.now(), self.inbox.take());
+    }
+
+    /// A packet of this moment whose payload repeats one byte.
+    fn packet(&self, payload_type: u8, byte: u8) -> Vec<u8> {
+        let (sequence, timestamp) = (self.packets, u32::from(self.packets) * 160);
+        let header = Header { marker: false, payload_type, sequence, timestamp, ssrc: 1 };
+        rtp::build(header, &[byte; 160])
+    }
+
+    /// Side A sends bytes of 1 in a payload type, and side B bytes of 2 through the kernel.
+    fn talk(&mut self, seconds: u16, payload_type: u8) {
+        for _ in 0..seconds * 50 {
+            self.order(Step::Tapped { side: Side::A, packet: self.packet(payload_type, 1) });
+            let packet = self.packet(8, 2);
+            self.order(Step::Copied { side: Side::B, packet, follows_gap: false });
+            self.packets += 1;
+            self.round();
+        }
+    }
+
+    fn finish(&mut self) -> RecordedFile {
+        self.order(Step::Finish);
+        self.round();
+        self.round();
+        assert!(self.writer.is_idle());
+        self.finished.try_recv().unwrap().finish()
+    }
+
+    fn faults(&self) -> Vec<RecordingFault> {
+        self.faults.lock().unwrap().clone()
+    }
+}
+
+/// The samples of both channels in the middle of each second.
+fn seconds(path: &Path) -> Vec<[u8; 2]> {
+    let file = std::fs::read(path).unwrap();
+    let data = file.windows(4).position(|tag| tag == b"data").unwrap() + 8;
+    file[data..].as_chunks::<2>().0.iter().skip(4_000).step_by(8_000).copied().collect()
+}
+
+#[test]
+fn a_pause_leaves_silence_at_its_place() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut bench = Bench::new(directory.path(), "day/a.wav");
+    for paused in [false, true, false] {
+        bench.order(Step::Pause(paused));
+        bench.talk(1, 8);
+    }
+    let file = bench.finish();
+    assert_eq!(seconds(&directory.path().join("day/a.wav")), [[1, 2], [SILENCE; 2], [1, 2]]);
+    assert_eq!(file.gaps, [Gap { at_ms: 1_000, duration_ms: 1_000, fault: None }]);
+    assert!(file.digest.is_ok() && file.to_ms - file.from_ms == 3_000);
+}
+
+#[test]
+fn a_name_outside_the_directory_fails_alone() {
+    let outer = tempfile::tempdir().unwrap();
+    let outside = outer.path().join("a.wav");
+    for name in ["../a.wav", outside.to_str().unwrap(), ""] {
+        let mut bench = Bench::new(&outer.path().join("recordings"), name);
+        bench.talk(1, 8);
+        assert_eq!(bench.finish().digest, Err(RecordingFault::Unwritable));
+        assert_eq!(bench.faults(), [RecordingFault::Unwritable]);
+        assert!(bench.services.can_record());
+        assert_eq!(std::fs::read_dir(outer.path()).unwrap().count(), 1);
+    }
+}
+
+#[test]
+fn a_directory_that_returns_gets_the_audio_that_has_waited() {
+    let outer = tempfile::tempdir().unwrap();
+    let directory = outer.path().join("recordings");
+    std::fs::write(&directory, "in the way").unwrap();
+    let mut bench = Bench::new(&directory, "a.wav");
+    bench.talk(3, 8);
+    assert_eq!(bench.services.totals().recording_fault, Some(RecordingFault::Unwritable));
+    assert!(!bench.services.can_record());
+    std::fs::remove_file(&directory).unwrap();
+    bench.talk(9, 8);
+    assert!(directory.join("a.wav.part").exists(), "it is tried again after 10 s");
+    finisher::probe(&bench.services);
+    assert!(bench.services.can_record());
+    assert_eq!(bench.finish().gaps, []);
+    assert_eq!(seconds(&directory.join("a.wav")), [[1, 2]; 12]);
+    assert_eq!(bench.faults(), [RecordingFault::Unwritable]);
+}
+
+#[test]
+fn an_unknown_codec_is_a_named_gap_in_its_channel() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut bench = Bench::new(directory.path(), "a.wav");
+    bench.talk(1, 8);
+    bench.talk(2, 97);
+    let fault = Some(RecordingFault::Codec);
+    assert_eq!(bench.finish().gaps, [Gap { at_ms: 980, duration_ms: 2_000, fault }]);
+    assert_eq!(seconds(&directory.path().join("a.wav")), [[1, 2], [SILENCE, 2], [SILENCE, 2]]);
+    assert_eq!(bench.faults(), [RecordingFault::Codec]);
+    assert!(bench.services.can_record());
+}
+
+#[test]
+fn a_full_inbox_and_a_full_ring_leave_named_gaps() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut bench = Bench::new(directory.path(), "a.wav");
+    bench.talk(1, 8);
+    // The writer hangs for two seconds, while other calls fill its inbox.
+    let step = Step::Tapped { side: Side::A, packet: vec![0; inbox::BYTES_MAX] };
+    bench.inbox.put(Order { file: FileId::new(1), at: bench.now(), step });
+    for _ in 0..100 {
+        bench.order(Step::Tapped { side: Side::A, packet: bench.packet(8, 1) });
+        bench.packets += 1;
+    }
+    bench.round();
+    assert_eq!(bench.faults(), [RecordingFault::TooSlow]);
+    assert!(!bench.services.can_record());
+    bench.talk(1, 8);
+    bench.packets += 10;
+    bench.order(Step::Copied { side: Side::B, packet: bench.packet(8, 2), follows_gap: true });
+    let gap = |at_ms, duration_ms| Gap { at_ms, duration_ms, fault: Some(RecordingFault::TooSlow) };
+    assert_eq!(bench.finish().gaps, [gap(1_000, 1_980), gap(3_980, 220)]);
+}
+
+#[test]
+fn files_wait_for_a_finisher_that_is_behind() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut bench = Bench::new(directory.path(), "a.wav");
+    bench.order(Step::Finish);
+    bench.file = FileId::new(1);
+    bench.open("b.wav");
+    bench.order(Step::Finish);
+    for name in ["a.wav", "b.wav"] {
+        bench.round();
+        bench.round();
+        assert_eq!(&*bench.finished.try_recv().unwrap().finish().name, name);
+    }
+    assert_eq!(bench.services.totals().recording_fault, Some(RecordingFault::TooSlow));
+}
+
+#[test]
+fn the_number_of_a_tap_names_file_and_side() {
+    for file in [0, 1, u32::MAX >> 1, u32::MAX].map(FileId::new) {
+        for side in Side::BOTH {
+            assert_ne!(file.tap(side), 0);
+            assert_eq!(FileId::of_tap(file.tap(side)), (file, side));
+        }
+    }
+}

@@ -18,19 +18,19 @@ use media_anchor::{
 use crate::call::{opened, waits};
 use crate::netns::{Net, available};
 
-const ID: SessionId = SessionId(1);
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const ID: SessionId = SessionId(1);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
-struct Bench {
+pub(crate) struct Bench {
     net: Net,
-    anchor: MediaAnchor,
-    handle: Handle,
-    events: Receiver<Event>,
+    pub(crate) anchor: MediaAnchor,
+    pub(crate) handle: Handle,
+    pub(crate) events: Receiver<Event>,
     /// The anchor's addresses for a and b.
     to: [SocketAddr; 2],
     a: UdpSocket,
     b: UdpSocket,
-    sequence: u16,
+    pub(crate) sequence: u16,
 }
 
 fn interface(id: u16, ip: &str) -> MediaInterface {
@@ -71,6 +71,17 @@ impl Bench {
         ips: [&str; 2],
         peers: [&str; 2],
     ) -> Option<Bench> {
+        Bench::with(kind, way, test, ips, peers, None)
+    }
+
+    pub(crate) fn with(
+        kind: StreamKind,
+        way: Way,
+        test: &str,
+        ips: [&str; 2],
+        peers: [&str; 2],
+        recordings: Option<&std::path::Path>,
+    ) -> Option<Bench> {
         if !available(test) {
             return None;
         }
@@ -79,6 +90,7 @@ impl Bench {
         let started = net.sbc.run(|| {
             let (offload, _) = opened(way, test)?;
             let mut config = Config::new(vec![interface(0, ips[0]), interface(1, ips[1])]);
+            config.recordings = recordings.map(Into::into);
             config.offload.settle = Duration::from_millis(50);
             config.offload.counters_every = Duration::from_millis(200);
             Some(MediaAnchor::start(config, Some(offload)).expect("starts"))
@@ -100,7 +112,7 @@ impl Bench {
         Some(Bench { net, anchor, handle, events, to, a, b, sequence: 0 })
     }
 
-    fn v4(way: Way, test: &str) -> Option<Bench> {
+    pub(crate) fn v4(way: Way, test: &str) -> Option<Bench> {
         Bench::v4_of(StreamKind::Audio, way, test)
     }
 
@@ -120,12 +132,12 @@ impl Bench {
     }
 
     /// Sends one packet in each direction, one after the other.
-    fn exchange(&mut self) {
+    pub(crate) fn exchange(&mut self) {
         let data = [self.packet().1, self.packet().1];
         self.exchange_of(&data);
     }
 
-    fn exchange_of(&mut self, data: &[Vec<u8>; 2]) {
+    pub(crate) fn exchange_of(&mut self, data: &[Vec<u8>; 2]) {
         for (from, to, into) in [(0, self.to[0], 1), (1, self.to[1], 0)] {
             let data = &data[from];
             let sockets = [&self.a, &self.b];
@@ -136,13 +148,13 @@ impl Bench {
         }
     }
 
-    fn paths(&self) -> [Path; 2] {
+    pub(crate) fn paths(&self) -> [Path; 2] {
         let stream = self.handle.streams(ID).remove(0);
         [stream.a, stream.b].map(|side| side.expect("is bound").rtp)
     }
 
     /// Sends packets until both directions are in the kernel.
-    fn until_in_kernel(&mut self) {
+    pub(crate) fn until_in_kernel(&mut self) {
         let deadline = Instant::now() + PATIENCE;
         while self.paths() != [Path::Kernel; 2] {
             assert!(Instant::now() < deadline, "stays: {:?}", self.paths());

@@ -8,5 +8,6 @@ mod frame;
 mod moves;
 mod netns;
 mod privileges;
+mod recorded;
 mod rewrite;
 mod takeover;

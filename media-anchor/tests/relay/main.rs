@@ -5,6 +5,7 @@ mod cases;
 mod dormant;
 mod joined;
 mod secured;
+mod services;
 #[path = "../support/mod.rs"]
 mod support;
 

@@ -1,7 +1,7 @@
 //! What happens to the packets of one endpoint before they go to the other side: its keys are read,
 //! and its audio is converted.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use media_dsp::{Conversions, EventReader, Key, TimestampScale, Tones};
 use media_types::{
@@ -20,6 +20,9 @@ use crate::stats::DropReason;
 
 /// So many packets in a row that cannot be converted are reported.
 const BAD_IN_A_ROW: u32 = 50;
+
+/// An endpoint repeats the end of an event within this time (RFC 4733 §2.5.1.4).
+const EVENT_REST: Duration = Duration::from_millis(300);
 
 /// What happens to the keys of an endpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -86,6 +89,9 @@ pub(super) struct Inlet {
     rewriter: Option<Box<dtmf::Converter>>,
     /// The key that is down.
     held: Option<Digit>,
+    /// The timestamp of the last event that was removed, and until when more of it may come. All of
+    /// it is removed even if the rule changes: signalling stops collecting with its last key.
+    removed: Option<(u32, Instant)>,
     /// The conversion of the last packet. Its timestamps pass here too, so that those in RTCP are
     /// scaled alike after a wrap.
     scale: Option<(Conversion, TimestampScale)>,
@@ -129,6 +135,11 @@ impl Inlet {
 
     pub(super) fn reads_keys(&self) -> bool {
         self.rule.reads.is_some()
+    }
+
+    /// Whether packets of an event that was removed may still come.
+    pub(super) fn awaits_rest(&self) -> bool {
+        self.removed.is_some()
     }
 
     /// Takes a packet that is not a telephone event.
@@ -179,8 +190,12 @@ impl Inlet {
                 keys.push(Piece::Bad(None));
             }
         }
-        let rewritten =
-            if self.rule.removes { None } else { self.rewrite(site, side, format, packet) };
+        let removes =
+            self.rule.removes || self.removed.is_some_and(|(of, _)| of == header.timestamp);
+        if removes {
+            self.removed = Some((header.timestamp, site.now + EVENT_REST));
+        }
+        let rewritten = if removes { None } else { self.rewrite(site, side, format, packet) };
         let mut pieces = self.enter(site, side, rewritten.unwrap_or(Input::Removed(header)));
         pieces.append(&mut keys);
         pieces
@@ -241,11 +256,13 @@ impl Inlet {
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.reader.as_ref()?.1.deadline()
+        let reader = self.reader.as_ref().and_then(|reader| reader.1.deadline());
+        reader.into_iter().chain(self.removed.map(|(_, until)| until)).min()
     }
 
     /// Ends a key whose last packets were lost.
     pub(super) fn expire(&mut self, now: Instant) -> Option<Key> {
+        self.removed.take_if(|(_, until)| *until <= now);
         self.reader.as_mut()?.1.expire(now)
     }
 

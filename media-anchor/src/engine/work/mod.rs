@@ -141,7 +141,8 @@ impl Work {
     pub(super) fn review(&mut self, kernel_copies: bool) {
         let outlets = self.ends.iter().find_map(|end| end.outlet.stay());
         let tapped = self.taps.has_copies() || (self.taps.has_file() && !kernel_copies);
-        self.stay = self.lasting.or(outlets).or(tapped.then_some(Stay::Tap));
+        let inlets = self.ends.iter().any(|end| end.inlet.awaits_rest()).then_some(Stay::Digits);
+        self.stay = self.lasting.or(outlets).or(inlets).or(tapped.then_some(Stay::Tap));
         if self.stay.is_none() {
             // Packets may pass unseen from now on.
             self.ends.iter_mut().for_each(|end| end.outlet.forget_source());

@@ -1,1 +1,289 @@
-//! x
+//! Tests of conversion, digits, sounds, recording and scores in virtual time. Endpoints send real
+//! audio, and what they hear is compared by signal.
+
+mod convert;
+mod digits;
+mod scores;
+mod sounds;
+mod taps;
+
+use std::f64::consts::TAU;
+
+use media_dsp::{Decoder, Encoder, Header, Rate, Sound};
+use media_types::{AudioCodec, AudioFormat, Conversion, EventFormat, Latch};
+
+use super::tests::{Bench, endpoint, remote};
+use super::*;
+use crate::config::Config;
+use crate::ids::slot;
+use crate::offload::{Flow, FlowCounters, FlowOutcome, Path, Stay};
+use crate::rtp;
+
+const STEP: Duration = Duration::from_millis(10);
+const UNIX_MS: u64 = 1_700_000_000_000;
+
+const PCMU: AudioFormat = AudioFormat { payload_type: 0, codec: AudioCodec::Pcmu };
+const PCMA: AudioFormat = AudioFormat { payload_type: 8, codec: AudioCodec::Pcma };
+const G722: AudioFormat = AudioFormat { payload_type: 9, codec: AudioCodec::G722 };
+const G729: AudioFormat = AudioFormat { payload_type: 18, codec: AudioCodec::G729 };
+const OPUS: AudioFormat = AudioFormat { payload_type: 111, codec: AudioCodec::Opus };
+const EVENTS: EventFormat = EventFormat { payload_type: 101, clock_hz: 8_000 };
+
+/// An endpoint with one format and telephone events.
+fn speaking(format: AudioFormat) -> Processing {
+    let events = match format.codec {
+        AudioCodec::Opus => EventFormat { payload_type: 110, clock_hz: 48_000 },
+        _ => EVENTS,
+    };
+    let formats = [format].into_iter().collect();
+    Processing { formats, events: Some(events), ..Processing::default() }
+}
+
+fn converting(from: AudioFormat, to: AudioFormat) -> Processing {
+    Processing { convert: [Conversion { from, to }].into_iter().collect(), ..speaking(from) }
+}
+
+/// An endpoint that sends a packet every 20 ms.
+struct Talker {
+    format: AudioFormat,
+    encoder: Encoder,
+    /// The header of its next packet.
+    header: Header,
+    /// The tones that it sends; without any, silence.
+    hz: Vec<f64>,
+    samples: u32,
+    /// Each packet whose number is a multiple of this is lost.
+    loses_every: Option<u16>,
+}
+
+impl Talker {
+    fn new(format: AudioFormat, ssrc: u32, hz: f64) -> Talker {
+        let payload_type = format.payload_type;
+        Talker {
+            format,
+            encoder: Encoder::new(format.codec, Rate::Narrow),
+            header: Header {
+                marker: false,
+                payload_type,
+                sequence: 65_501,
+                timestamp: 6_000,
+                ssrc,
+            },
+            hz: vec![hz],
+            samples: 0,
+            loses_every: None,
+        }
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "the amplitude fits")]
+    fn packet(&mut self) -> Option<Vec<u8>> {
+        let wave = |n: u32, hz: &f64| 6_000.0 * (TAU * hz * f64::from(n) / 8_000.0).sin();
+        let sample = |n| self.hz.iter().map(|hz| wave(n, hz)).sum::<f64>() as i16;
+        let samples: Vec<i16> = (self.samples..self.samples + 160).map(sample).collect();
+        self.samples += 160;
+        let mut payload = Vec::new();
+        self.encoder.encode(&samples, &mut payload);
+        let header = self.advance();
+        let lost = self.loses_every.is_some_and(|every| header.sequence.is_multiple_of(every));
+        (!lost).then(|| rtp::build(header, &payload))
+    }
+
+    /// Takes the header of the next packet.
+    fn advance(&mut self) -> Header {
+        let header = self.header;
+        self.header.sequence = header.sequence.wrapping_add(1);
+        self.header.timestamp = header.timestamp.wrapping_add(self.format.codec.clock_hz() / 50);
+        header
+    }
+}
+
+/// A call with two endpoints, and a kernel that takes every flow.
+struct Call {
+    bench: Bench,
+    services: Arc<Services>,
+    began: Instant,
+    talkers: [Option<Talker>; 2],
+    /// The packets that each endpoint has received.
+    heard: [Vec<Vec<u8>>; 2],
+    /// The flows of sides A and B in the kernel.
+    kernel: [Option<(Flow, FlowCounters)>; 2],
+}
+
+impl Call {
+    fn new(insight: Insight) -> Call {
+        let mut call = Call::unsignalled(insight);
+        call.bench.open();
+        for side in Side::BOTH {
+            call.bench.signal(side, &remote(endpoint(side), Latch::Auto));
+        }
+        call
+    }
+
+    fn unsignalled(insight: Insight) -> Call {
+        let mut config = Config::new(Vec::new());
+        let sound = |pattern| Sound::from_tones(pattern).unwrap();
+        config.sounds.insert("beep".into(), sound("1000/400"));
+        config.sounds.insert("scale".into(), sound("500/1000,1500/1000"));
+        let services = Arc::new(Services::new(&config));
+        let mut bench = Bench::new();
+        bench.engine.services = services.clone();
+        bench.engine.insight = insight;
+        bench.engine.set_clock(Clock { at: bench.now, unix_ms: UNIX_MS });
+        let (talkers, heard) = Default::default();
+        Call { began: bench.now, bench, services, talkers, heard, kernel: [None; 2] }
+    }
+
+    /// A call in which A sends 440 Hz and B 700 Hz, each in the first of its formats.
+    fn talking(a: Processing, b: Processing) -> Call {
+        let mut call = Call::new(Insight::Packets);
+        call.talk(Side::A, a.formats[0]);
+        call.talk(Side::B, b.formats[0]);
+        call.process(Side::A, a);
+        call.process(Side::B, b);
+        call
+    }
+
+    fn talk(&mut self, side: Side, format: AudioFormat) {
+        let (ssrc, hz) = if side == Side::A { (0xa, 440.0) } else { (0xb, 700.0) };
+        self.talkers[slot(side)] = Some(Talker::new(format, ssrc, hz));
+    }
+
+    fn talker(&mut self, side: Side) -> &mut Talker {
+        self.talkers[slot(side)].as_mut().unwrap()
+    }
+
+    fn process(&mut self, side: Side, processing: Processing) {
+        let (kind, cell) = (StreamKind::Audio, self.bench.cell.clone());
+        let seed = [0x5a5a_0001_1111_2222, 0x5b5b_0002_3333_4444];
+        let process = Box::new(Process { processing, kind, cell, taken: false, seed });
+        self.bench.command(Command::Process { id: self.bench.id(), stream: 0, side, process });
+        self.collect();
+    }
+
+    fn unix_ms(&self) -> u64 {
+        self.bench.engine.clock.unix_ms_at(self.bench.now)
+    }
+
+    /// Lets the endpoints talk for a time.
+    fn run(&mut self, ms: u64) {
+        for _ in 0..ms / 10 {
+            if (self.bench.now - self.began).as_millis().is_multiple_of(20) {
+                for side in Side::BOTH {
+                    let packet = self.talkers[slot(side)].as_mut().and_then(Talker::packet);
+                    packet.into_iter().for_each(|packet| self.send(side, &packet));
+                }
+            }
+            self.bench.now += STEP;
+            if (self.bench.now - self.began).as_millis().is_multiple_of(TICK.as_millis()) {
+                self.bench.engine.tick(self.bench.now);
+            }
+            if self.bench.engine.deadline().is_some_and(|at| at <= self.bench.now) {
+                self.bench.engine.pace(self.bench.now);
+            }
+            self.bench.outputs();
+            self.collect();
+        }
+    }
+
+    /// The endpoint of a side sends an RTP packet.
+    fn send(&mut self, side: Side, packet: &[u8]) {
+        if let Some((_, counters)) = &mut self.kernel[slot(side)] {
+            counters.packets += 1;
+            return self.heard[slot(side.other())].push(packet.to_vec());
+        }
+        let (verdict, sent) = self.bench.pass_on(side, Component::Rtp, endpoint(side), packet);
+        if matches!(verdict, Verdict::Relay { .. }) {
+            self.heard[slot(side.other())].push(sent);
+        }
+        self.collect();
+    }
+
+    /// Delivers the engine's packets, and lets the kernel answer.
+    fn collect(&mut self) {
+        for side in Side::BOTH {
+            let sent = self.bench.records.extract_if(.., |(_, to, _)| *to == endpoint(side));
+            self.heard[slot(side)].extend(sent.map(|(_, _, packet)| packet));
+        }
+        for change in std::mem::take(&mut self.bench.changes) {
+            match change {
+                FlowChange::Install(flow) => {
+                    self.kernel[slot(flow.id.from)] = Some((flow, FlowCounters::default()));
+                    self.bench.outcome(FlowOutcome::Installed(flow.id));
+                }
+                FlowChange::Remove(id) => {
+                    let (_, counters) = self.kernel[slot(id.from)].take().unwrap();
+                    self.bench.outcome(FlowOutcome::Removed(id, counters));
+                }
+            }
+        }
+    }
+
+    /// Takes what the endpoint of a side has received.
+    fn heard(&mut self, side: Side) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.heard[slot(side)])
+    }
+
+    /// Takes the events that `pick` gives a value for.
+    fn events<T>(&mut self, pick: impl Fn(&Event) -> Option<T>) -> Vec<T> {
+        let picked = self.bench.events.extract_if(.., |event| pick(event).is_some());
+        picked.filter_map(|event| pick(&event)).collect()
+    }
+
+    fn stays(&self, stay: Stay) -> bool {
+        self.bench.paths() == [Path::Userspace(stay); 2]
+    }
+
+    fn is_in_kernel(&self) -> bool {
+        self.bench.paths() == [Path::Kernel; 2]
+    }
+
+    fn dropped(&self, side: Side, reason: DropReason) -> u32 {
+        self.bench.cell.stats().side(side).dropped[reason.index()]
+    }
+}
+
+fn headers(packets: &[Vec<u8>]) -> Vec<Header> {
+    packets.iter().map(|packet| rtp::split(packet).unwrap().0).collect()
+}
+
+/// The audio in the packets of a format, at 8 kHz.
+fn decoded(packets: &[Vec<u8>], format: AudioFormat) -> Vec<i16> {
+    let mut decoder = Decoder::new(format.codec, Rate::Narrow);
+    let mut samples = Vec::new();
+    for (header, payload) in packets.iter().map(|packet| rtp::split(packet).unwrap()) {
+        if header.payload_type == format.payload_type {
+            decoder.decode(payload, &mut samples).unwrap();
+        }
+    }
+    samples
+}
+
+/// The share of a tone in the power of each 20 ms.
+fn shares(samples: &[i16], hz: f64) -> Vec<f64> {
+    let share = |frame: &[i16]| {
+        let (mut sine, mut cosine, mut power) = (0.0, 0.0, 1.0);
+        for (n, sample) in (0..).zip(frame.iter().map(|sample| f64::from(*sample))) {
+            let phase = TAU * hz * f64::from(n) / 8_000.0;
+            sine += sample * phase.sin();
+            cosine += sample * phase.cos();
+            power += sample * sample;
+        }
+        (sine * sine + cosine * cosine) / 80.0 / power
+    };
+    samples.chunks_exact(160).map(share).collect()
+}
+
+/// For how many milliseconds the packets have this tone and little else.
+fn tone_ms(packets: &[Vec<u8>], format: AudioFormat, hz: f64) -> usize {
+    shares(&decoded(packets, format), hz).into_iter().filter(|share| *share > 0.8).count() * 20
+}
+
+/// Checks that each packet follows the one before it in number and time.
+#[track_caller]
+fn assert_continuous(headers: &[Header], ticks: u32) {
+    for pair in headers.windows(2) {
+        let expected =
+            (pair[0].ssrc, pair[0].sequence.wrapping_add(1), pair[0].timestamp.wrapping_add(ticks));
+        assert_eq!((pair[1].ssrc, pair[1].sequence, pair[1].timestamp), expected);
+    }
+}

@@ -1,0 +1,166 @@
+//! What the engine hands to the writer of a file, and sends to recorders.
+
+use media_types::{DigitForm, DigitUse, RecordingFile, Tap};
+
+use super::digits::{five_ms, with};
+use super::*;
+use crate::record::Step;
+
+const RECORDER: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 9)), 7_000);
+
+fn to_file(name: &str, paused: bool) -> Processing {
+    let file = Some(RecordingFile { name: name.into(), paused });
+    Processing { tap: Tap { file, ..Tap::default() }, ..speaking(PCMA) }
+}
+
+impl Call {
+    /// Takes the orders for writers. Returns what happened to files, and the packets of side A.
+    fn orders(&mut self) -> (Vec<String>, Vec<Vec<u8>>) {
+        let (mut steps, mut packets) = (Vec::new(), Vec::new());
+        for order in self.bench.orders.drain(..) {
+            match order.step {
+                Step::Open { name, .. } => steps.push(format!("open {name}")),
+                Step::Pause(paused) => steps.push(format!("pause {paused}")),
+                Step::Finish => steps.push("finish".to_owned()),
+                Step::Tapped { side: Side::A, packet } => packets.push(packet),
+                Step::Formats { .. } | Step::Tapped { .. } | Step::Copied { .. } => {}
+            }
+        }
+        (steps, packets)
+    }
+
+    /// Opens stream 8 to a recorder.
+    fn add_recorder(&mut self) {
+        let (id, stream, side) = (self.bench.id(), 8, Side::B);
+        let rtp = SocketAddr::from(([192, 0, 2, 2], 10_002));
+        let bound =
+            Bound { interface: InterfaceId(1), rtp, dscp: None, rtp_token: 80, rtcp_token: None };
+        let (kind, cell) = (StreamKind::Audio, Arc::default());
+        self.bench.command(Command::Bind { id, stream, kind, side, bound, cell });
+        let remote = Remote { sends: false, ..remote(RECORDER, Latch::Off) };
+        self.bench.command(Command::Remote {
+            id,
+            stream,
+            side,
+            remote,
+            linked: false,
+            relearn: true,
+        });
+    }
+
+    fn copies(&mut self) -> Vec<Vec<u8>> {
+        let sent = self.bench.records.drain(..);
+        sent.inspect(|(by, to, _)| assert_eq!((*by, *to), (80, RECORDER)))
+            .map(|sent| sent.2)
+            .collect()
+    }
+}
+
+#[test]
+fn a_recorded_call_stays_in_a_kernel_that_copies_and_a_pause_changes_no_flow() {
+    let mut call = Call::talking(to_file("a.wav", false), to_file("a.wav", false));
+    call.run(1_000);
+    assert!(call.is_in_kernel());
+    let file = call.bench.orders[0].file;
+    let taps = call.kernel.map(|flow| flow.unwrap().0.tap);
+    assert_eq!(taps, Side::BOTH.map(|side| Some(file.tap(side))));
+    let (steps, packets) = call.orders();
+    assert_eq!(steps, ["open a.wav"]);
+    assert_eq!(packets.len() as u64 + call.kernel[0].unwrap().1.packets, 50, "none is missed");
+    for paused in [true, false] {
+        Side::BOTH.into_iter().for_each(|side| call.process(side, to_file("a.wav", paused)));
+        assert!(call.is_in_kernel());
+    }
+    call.process(Side::A, speaking(PCMA));
+    assert_eq!(call.orders().0, ["pause true", "pause false"]);
+    call.process(Side::B, speaking(PCMA));
+    assert_eq!(call.orders().0, ["finish"]);
+    call.run(500);
+    assert_eq!(call.kernel.map(|flow| flow.unwrap().0.tap), [None; 2]);
+}
+
+#[test]
+fn userspace_taps_if_the_kernel_cannot_copy() {
+    let mut call = Call::new(Insight::Counts);
+    call.talk(Side::A, PCMA);
+    Side::BOTH.into_iter().for_each(|side| call.process(side, to_file("a.wav", false)));
+    call.run(1_000);
+    assert!(call.stays(Stay::Tap));
+    assert_eq!(call.orders().1, call.heard(Side::B));
+    let held = Remote { sends: false, ..remote(endpoint(Side::A), Latch::Auto) };
+    call.bench.signal(Side::A, &held);
+    call.run(100);
+    assert_eq!(call.orders().1.len(), 0, "what nobody hears is not recorded");
+}
+
+#[test]
+fn each_file_is_finished_once_however_it_ends() {
+    let id = SessionId(1);
+    for end in [Command::Close { id }, Command::DropStream { id, stream: 0 }] {
+        let mut call = Call::talking(to_file("a.wav", false), to_file("a.wav", false));
+        Side::BOTH.into_iter().for_each(|side| call.process(side, to_file("b.wav", false)));
+        call.run(500);
+        call.bench.command(end);
+        call.bench.command(Command::Close { id });
+        assert_eq!(call.orders().0, ["open a.wav", "open b.wav", "finish", "finish"]);
+    }
+}
+
+#[test]
+fn a_recorder_gets_the_packets_as_they_came_and_keeps_no_call_alive() {
+    let mut a = converting(PCMA, G729);
+    a.tap.copies.push(8);
+    let mut call = Call::talking(a, converting(G729, PCMA));
+    call.add_recorder();
+    call.run(200);
+    let mut same = Talker::new(PCMA, 0xa, 440.0);
+    let sent: Vec<Vec<u8>> = (0..10).filter_map(|_| same.packet()).collect();
+    assert_eq!(call.copies(), sent);
+    assert_eq!(call.bench.engine.session_mut(SessionId(1)).unwrap().stats().len(), 1);
+
+    call.talkers = [None, None];
+    let at = At { slot: 0, stream: 8, side: Side::B, component: Component::Rtp };
+    for _ in 0..31 {
+        let mut packet = same.packet().unwrap();
+        let verdict = call.bench.engine.packet(call.bench.now, at, RECORDER, &mut packet, 172);
+        assert_eq!(verdict, Verdict::Consumed);
+        call.run(1_000);
+    }
+    assert_eq!(call.events(|event| matches!(event, Event::Timeout { .. }).then_some(())).len(), 1);
+}
+
+#[test]
+fn collected_keys_reach_neither_file_nor_recorder() {
+    for form in [DigitForm::Events, DigitForm::Inband] {
+        for (digit_use, heard) in [(DigitUse::Report, true), (DigitUse::Collect, false)] {
+            let mut a = Processing { tap: to_file("a.wav", false).tap, ..with(form, digit_use) };
+            a.tap.copies.push(8);
+            let mut call = Call::talking(a, with(form, DigitUse::Pass));
+            call.add_recorder();
+            call.run(100);
+            match form {
+                DigitForm::Events => call.press_event(Side::A, EVENTS, 0),
+                _ => call.press_tones(Side::A),
+            }
+            call.run(300);
+            assert_eq!(call.reported(), [(Side::A, '5')]);
+            let (copies, (_, in_file)) = (call.copies(), call.orders());
+            let has_event = headers(&copies).iter().any(|header| header.payload_type == 101);
+            assert_eq!(has_event || five_ms(&copies) > 0, heard, "{form:?} {digit_use:?}");
+            assert_eq!(five_ms(&in_file) > 0, heard && form == DigitForm::Inband);
+            assert!(tone_ms(&in_file, PCMA, 440.0) >= 300);
+        }
+    }
+}
+
+#[test]
+fn standby_flows_end_when_a_recorded_call_is_taken_over() {
+    let mut call = Call::new(Insight::Counts);
+    let (id, kind, cell) = (call.bench.id(), StreamKind::Audio, call.bench.cell.clone());
+    let processing = to_file("a.wav", false);
+    let process = Box::new(Process { processing, kind, cell, taken: true, seed: [1, 2] });
+    call.bench.command(Command::Process { id, stream: 0, side: Side::A, process });
+    let removed = |change: &FlowChange| matches!(change, FlowChange::Remove(id) if id.is_standby());
+    assert!(call.bench.changes.len() == 2 && call.bench.changes.iter().all(removed));
+}
