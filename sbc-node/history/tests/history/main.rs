@@ -1,0 +1,8 @@
+//! The history through its public interface, with real files.
+
+mod copies;
+mod events;
+mod files;
+mod node;
+mod search;
+mod sums;
