@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::bans::Bans;
 use super::call::Call;
 use super::cluster::Cluster;
+use super::history::{Period, Search};
 use super::kube::Kube;
 use super::registrations::Registrations;
 use super::users::Users;
@@ -29,7 +30,8 @@ pub(crate) struct Args {
     /// Our private key (PEM).
     #[arg(long, global = true)]
     pub(super) key: Option<PathBuf>,
-    /// All clusters that this file lists instead: `status`, `calls list` and `registrations list`.
+    /// All clusters that this file lists instead: `status`, `calls list`, `calls search` and
+    /// `registrations list`.
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint")]
     pub(super) fleet: Option<PathBuf>,
     /// Tables for people, JSON for scripts.
@@ -49,7 +51,15 @@ pub(super) enum Format {
 pub(super) enum Command {
     /// The node at a glance.
     Status,
-    /// Calls in progress.
+    /// The alarms of the cluster: those that last, then past ones.
+    Alarms {
+        /// Only those that last.
+        #[arg(long)]
+        current: bool,
+        #[command(flatten)]
+        period: Period,
+    },
+    /// Calls in progress, and past ones.
     #[command(subcommand)]
     Calls(Calls),
     /// Trunks: the peers that calls come from and go to.
@@ -140,13 +150,21 @@ pub(super) enum Calls {
     },
     /// One call with both legs and its media.
     Show { id: String },
-    /// Explain a call that is over, from the call records of the cluster.
+    /// Find calls that are over in the history of the cluster, the latest first.
+    Search(Box<Search>),
+    /// Explain a call that is over, from the history or the call records of the cluster.
     Explain {
         /// The call's id, or the Call-ID of one of its legs.
         id: String,
         /// Search this file of call records instead of asking the node.
         #[arg(long)]
         file: Option<PathBuf>,
+        /// Also show the messages of both legs, if the history has kept them.
+        #[arg(long, conflicts_with = "file")]
+        ladder: bool,
+        /// Whole messages, not only their first lines.
+        #[arg(long, short, requires = "ladder")]
+        full: bool,
     },
     /// Call the phones of a user, and then another party for it.
     Start {

@@ -21,7 +21,7 @@ use super::args::{Calls, Command};
 use super::client;
 use super::registrations::Registrations;
 use super::run::{Done, show};
-use super::{Failure, output};
+use super::{Failure, history, output};
 
 /// How long a node may take for its answer, connecting included.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -97,8 +97,8 @@ struct Nodes {
 }
 
 #[derive(Serialize)]
-struct CallRows {
-    calls: Vec<Answer<pb::CallSummary>>,
+struct CallRows<T> {
+    calls: Vec<Answer<T>>,
 }
 
 #[derive(Serialize)]
@@ -112,11 +112,13 @@ pub(super) async fn run(file: &Path, command: Command, json: bool) -> Done {
     match command {
         Command::Status => status(places, json).await,
         Command::Calls(Calls::List { filter, limit }) => calls(places, filter, limit, json).await,
+        Command::Calls(Calls::Search(search)) => past_calls(places, (*search).into(), json).await,
         Command::Registrations(Registrations::List { filter, limit }) => {
             registrations(places, filter, limit, json).await
         }
         _ => Err(Failure::Refused(
-            "--fleet works with `status`, `calls list` and `registrations list`".to_owned(),
+            "--fleet works with `status`, `calls list`, `calls search` and `registrations list`"
+                .to_owned(),
         )),
     }
 }
@@ -281,6 +283,38 @@ async fn calls(places: Vec<Place>, filter: String, limit: u32, json: bool) -> Do
         }
         println!("{rows}");
         println!("{} of {} calls", merged.rows.calls.len(), merged.total);
+    })?;
+    report(&cells, &there, &merged.silent)
+}
+
+/// Every node searches the history of its whole cell.
+async fn past_calls(places: Vec<Place>, request: pb::SearchCallsRequest, json: bool) -> Done {
+    let cells = names(&places);
+    let limit = request.limit as usize;
+    let (answers, silent) =
+        ask(places, false, move |channel| history::ask(channel, request.clone())).await;
+    let there = answered(&answers);
+    let mut calls = Vec::new();
+    let mut has_more = false;
+    for (cell, reply) in answers {
+        for remark in history::remarks(&reply) {
+            eprintln!("{cell}: {remark}");
+        }
+        has_more |= !reply.next_page.is_empty();
+        calls.extend(reply.calls.into_iter().map(|reply| Answer { cell: cell.clone(), reply }));
+    }
+    if has_more || calls.len() > limit {
+        eprintln!("There may be more calls: --until finds earlier ones.");
+    }
+    calls.sort_by_key(|call| std::cmp::Reverse(call.reply.started_ms));
+    calls.truncate(limit);
+    let merged = Merged { total: calls.len() as u64, rows: CallRows { calls }, silent };
+    show(json, &merged, |merged| {
+        let mut rows = history::call_table(&["cell"]);
+        for Answer { cell, reply } in &merged.rows.calls {
+            rows.add_row([cell.clone()].into_iter().chain(history::call_row(reply)));
+        }
+        println!("{}", rows.trim_fmt());
     })?;
     report(&cells, &there, &merged.silent)
 }

@@ -1,4 +1,4 @@
-//! The live ladder of a call: caller on the left, the SBC in the middle, callee on the right.
+//! The ladder of a call: caller on the left, the SBC in the middle, callee on the right.
 //!
 //! ```text
 //! 12:00:00.123  A 192.0.2.1:5060      ── INVITE (SDP) ──────────▶ SBC
@@ -7,6 +7,8 @@
 
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
+
+use super::output::printable;
 
 /// Width of an arrow with its label.
 const ARROW: usize = 34;
@@ -18,7 +20,7 @@ pub(super) fn line(event: &pb::TraceEvent, full: bool) -> String {
     let clock = Utc(event.at_ms).to_string();
     let clock = clock.get(11..23).unwrap_or(&clock).to_owned();
     if !event.note.is_empty() {
-        return format!("{clock}  {} -- {}", event.call, event.note);
+        return format!("{clock}  {} -- {}", event.call, printable(&event.note));
     }
     // On the left side an inbound message goes right, on the right side it goes left.
     let rightwards = (event.side == "A") == event.inbound;
@@ -35,16 +37,21 @@ pub(super) fn line(event: &pb::TraceEvent, full: bool) -> String {
     if full {
         for row in String::from_utf8_lossy(&event.message).lines() {
             text.push_str("\n    ");
-            // Text of a peer must not control the terminal.
-            text.extend(row.chars().map(|c| if c.is_control() { '.' } else { c }));
+            text.push_str(&printable(row));
         }
     }
     text
 }
 
+/// One event as JSON, with its message as text.
+pub(super) fn json(event: &pb::TraceEvent) -> serde_json::Value {
+    let mut value = serde_json::json!(event);
+    value["message"] = String::from_utf8_lossy(&event.message).into();
+    value
+}
+
 fn arrow(label: &str, rightwards: bool) -> String {
-    let label: String =
-        label.chars().map(|c| if c.is_control() { '.' } else { c }).take(ARROW - 6).collect();
+    let label: String = printable(label).chars().take(ARROW - 6).collect();
     let dashes = "─".repeat(ARROW.saturating_sub(label.chars().count() + 5));
     if rightwards {
         format!("── {label} {dashes}▶")

@@ -19,6 +19,7 @@ mod cluster;
 mod drain;
 mod explain;
 mod fleet;
+mod history;
 mod kube;
 mod ladder;
 mod output;

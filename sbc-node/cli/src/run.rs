@@ -13,14 +13,13 @@ use sbc_proto::admin::v1::media_client::MediaClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
 use sbc_proto::admin::v1::routes_client::RoutesClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
-use serde_json::json;
 use tonic::transport::Channel;
 
 use super::args::{Args, Calls, Command, Config, Format, Log, Media, Node, Party, Route, Trunks};
 use super::drain::{self, Order};
 use super::{
-    Failure, bans, call, client, cluster, explain, fleet, kube, ladder, output, registrations,
-    shell, users,
+    Failure, bans, call, client, cluster, explain, fleet, history, kube, ladder, output,
+    registrations, shell, users,
 };
 
 pub(super) type Done = Result<(), Failure>;
@@ -56,7 +55,7 @@ pub(super) async fn run(args: Args) -> Done {
     {
         return done;
     }
-    if let Command::Calls(Calls::Explain { id, file: Some(file) }) = &args.command {
+    if let Command::Calls(Calls::Explain { id, file: Some(file), .. }) = &args.command {
         return explain::from_file(id, file, json);
     }
     let channel = client::connect(&args).await?;
@@ -69,6 +68,9 @@ pub(super) async fn run(args: Args) -> Done {
             let request = pb::RefusalsRequest { filter };
             let reply = NodeClient::new(channel).refusals(request).await?.into_inner();
             show(json, &reply, output::refusals)
+        }
+        Command::Alarms { current, period } => {
+            history::alarms(channel, period, current, json).await
         }
         Command::Calls(command) => calls(channel, command, json).await,
         Command::Trunks(command) => trunks(channel, command, json).await,
@@ -134,7 +136,11 @@ async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
     let mut client = CallsClient::new(channel.clone());
     match command {
         Calls::Prompts(command) => super::prompts::run(channel, command, json).await,
-        Calls::Explain { id, .. } => explain::run(client, &id, json).await,
+        Calls::Search(search) => history::search(channel, *search, json).await,
+        Calls::Explain { id, ladder: true, full, .. } => {
+            explain::with_ladder(channel, &id, full, json).await
+        }
+        Calls::Explain { id, .. } => explain::run(channel, &id, json).await,
         Calls::List { filter, limit } => {
             let request = pb::ListCallsRequest { limit, filter };
             let reply = client.list(request).await?.into_inner();
@@ -166,13 +172,7 @@ async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
             let mut events = client.trace(request).await?.into_inner();
             while let Some(event) = events.message().await? {
                 if json {
-                    let mut value = serde_json::to_value(&event)
-                        .map_err(|e| Failure::Refused(e.to_string()))?;
-                    if let Some(map) = value.as_object_mut() {
-                        let text = String::from_utf8_lossy(&event.message);
-                        map.insert("message".to_owned(), json!(text));
-                    }
-                    output::json_line(&value)?;
+                    output::json_line(&ladder::json(&event))?;
                 } else {
                     println!("{}", ladder::line(&event, full));
                 }

@@ -1,0 +1,294 @@
+//! `sbcctl calls search` and `sbcctl alarms`: questions to the history of the cluster.
+
+use clap::builder::PossibleValuesParser;
+use sbc_files::time::{Utc, unix_ms};
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::history_client::HistoryClient;
+use tonic::transport::Channel;
+
+use super::run::{Done, show};
+use super::{Failure, output};
+
+#[derive(clap::Args)]
+pub(super) struct Period {
+    /// From this time on: `90m`, `2h` or `7d` ago, or in UTC `2026-12-21` or `2026-12-21T10:30`.
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| time(text, unix_ms()))]
+    since: Option<u64>,
+    /// Before this time.
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| time(text, unix_ms()))]
+    until: Option<u64>,
+    /// Maximum number of rows.
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    limit: u32,
+}
+
+#[derive(clap::Args)]
+pub(super) struct Search {
+    /// The number of either party, or its last digits.
+    number: Option<String>,
+    /// The caller's number, or its last digits.
+    #[arg(long)]
+    caller: Option<String>,
+    /// The called number, or its last digits.
+    #[arg(long)]
+    called: Option<String>,
+    /// A trunk by which the call came, left, or was tried.
+    #[arg(long)]
+    trunk: Option<String>,
+    /// A registered user on either side.
+    #[arg(long)]
+    user: Option<String>,
+    /// The IP address of a peer.
+    #[arg(long)]
+    address: Option<String>,
+    /// Missed calls met a busy or absent party, or were given up; unanswered ones missed or failed.
+    #[arg(long, value_parser = PossibleValuesParser::new(["answered", "missed", "failed", "unanswered"]))]
+    outcome: Option<String>,
+    /// The caller's final status; 3 to 6 for a whole class.
+    #[arg(long)]
+    status: Option<u32>,
+    /// A word of the column CAUSE, or of `cause` or `refusal` in call records.
+    #[arg(long)]
+    cause: Option<String>,
+    /// Only calls whose mean opinion score is below this, such as 3.5.
+    #[arg(long, value_name = "SCORE")]
+    score_below: Option<f64>,
+    #[command(flatten)]
+    period: Period,
+    /// Go on where an earlier search has stopped.
+    #[arg(long)]
+    page: Option<String>,
+}
+
+impl From<Search> for pb::SearchCallsRequest {
+    fn from(search: Search) -> pb::SearchCallsRequest {
+        pb::SearchCallsRequest {
+            local: false,
+            from_ms: search.period.since.unwrap_or_default(),
+            to_ms: search.period.until.unwrap_or_default(),
+            number: search.number.unwrap_or_default(),
+            caller: search.caller.unwrap_or_default(),
+            called: search.called.unwrap_or_default(),
+            trunk: search.trunk.unwrap_or_default(),
+            user: search.user.unwrap_or_default(),
+            address: search.address.unwrap_or_default(),
+            outcome: search.outcome.unwrap_or_default(),
+            status: search.status.unwrap_or_default(),
+            cause: search.cause.unwrap_or_default(),
+            score_below: search.score_below.unwrap_or_default(),
+            limit: search.period.limit,
+            page: search.page.unwrap_or_default(),
+        }
+    }
+}
+
+/// Reads a time as Unix milliseconds.
+fn time(text: &str, now_ms: u64) -> Result<u64, String> {
+    for (unit, unit_ms) in [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)] {
+        if let Some(Ok(count)) = text.strip_suffix(unit).map(str::parse::<u64>) {
+            // 0 would leave the end of the period open.
+            return Ok(now_ms.saturating_sub(count.saturating_mul(unit_ms)).max(1));
+        }
+    }
+    let given = text.trim_end_matches('Z').replace(' ', "T");
+    let rest = "0000-00-00T00:00:00.000Z".get(given.len()..).unwrap_or_default();
+    let whole = format!("{given}{rest}");
+    // Writing it again shows a 31st of February, and an offset that would be ignored.
+    match Utc::parse(&whole) {
+        Some(time) if time.to_string() == whole => Ok(time.0),
+        _ => Err("write 2h or 7d for a time ago, or 2026-12-21T10:30 in UTC".to_owned()),
+    }
+}
+
+/// A node of an earlier release answers without a reason.
+pub(super) fn failure(status: tonic::Status) -> Failure {
+    if status.code() == tonic::Code::Unimplemented && status.message().is_empty() {
+        return Failure::Refused("this release of the node has no history".to_owned());
+    }
+    status.into()
+}
+
+pub(super) async fn ask(
+    channel: Channel,
+    request: pb::SearchCallsRequest,
+) -> Result<pb::SearchCallsReply, Failure> {
+    Ok(HistoryClient::new(channel).search(request).await.map_err(failure)?.into_inner())
+}
+
+pub(super) async fn search(channel: Channel, search: Search, json: bool) -> Done {
+    let reply = ask(channel, search.into()).await?;
+    show(json, &reply, |reply| {
+        let mut rows = call_table(&[]);
+        for call in &reply.calls {
+            rows.add_row(call_row(call));
+        }
+        println!("{}", rows.trim_fmt());
+        for remark in remarks(reply) {
+            eprintln!("{remark}");
+        }
+        if !reply.next_page.is_empty() {
+            eprintln!("There may be more calls: --page {}", reply.next_page);
+        }
+    })
+}
+
+/// A table of past calls, with other columns before theirs.
+pub(super) fn call_table(before: &[&str]) -> comfy_table::Table {
+    let own =
+        ["started (utc)", "id", "from", "to", "trunks", "status", "duration", "score", "cause"];
+    output::table(&[before, &own].concat())
+}
+
+pub(super) fn call_row(call: &pb::PastCall) -> [String; 9] {
+    let is_answered = call.outcome == "answered";
+    let cause = match (call.finding.as_str(), is_answered) {
+        ("", true) => String::new(),
+        ("", false) => call.hangup.clone(),
+        (finding, _) => format!("{}: {finding}", call.cause),
+    };
+    let cells = [
+        seconds(call.started_ms),
+        call.id.clone(),
+        call.caller.clone(),
+        call.called.clone(),
+        format!("{} > {}", output::or_dash(&call.trunk_a), output::or_dash(&call.trunk_b)),
+        call.status.to_string(),
+        if is_answered { output::duration(call.duration_ms) } else { "-".to_owned() },
+        if call.score > 0.0 { format!("{:.1}", call.score) } else { "-".to_owned() },
+        cause,
+    ];
+    cells.map(|cell| output::printable(&cell))
+}
+
+/// `2026-12-21 10:00:00`.
+fn seconds(at_ms: u64) -> String {
+    Utc(at_ms).to_string().replace('T', " ").chars().take(19).collect()
+}
+
+/// Sentences about the calls that a search may not show.
+pub(super) fn remarks(reply: &pb::SearchCallsReply) -> Vec<String> {
+    let mut remarks = gaps(reply.coverage.as_ref());
+    if reply.sampled {
+        remarks.push("Some calls of these days were only counted: see `[history]`.".to_owned());
+    }
+    if let Some(finding) = &reply.finding {
+        remarks.push(output::printable(&format!("{} {}", finding.what, finding.advice)));
+    }
+    remarks
+}
+
+/// Sentences about what an answer lacks.
+fn gaps(coverage: Option<&pb::Coverage>) -> Vec<String> {
+    /// A follower is always a moment behind.
+    const BEHIND_MS: u64 = 5_000;
+    let Some(coverage) = coverage else { return Vec::new() };
+    let mut gaps = coverage.problems.clone();
+    for node in &coverage.missing {
+        gaps.push(format!("{} was not searched: {}", node.node, node.reason));
+    }
+    if coverage.behind_ms >= BEHIND_MS {
+        gaps.push(format!("The history is {} behind.", output::duration(coverage.behind_ms)));
+    }
+    if coverage.covered_from_ms > 0 {
+        let from = seconds(coverage.covered_from_ms);
+        gaps.push(format!("Time ran out: nothing before {from} was searched."));
+    }
+    gaps
+}
+
+pub(super) async fn alarms(channel: Channel, period: Period, current: bool, json: bool) -> Done {
+    let request = pb::AlarmsRequest {
+        local: false,
+        from_ms: period.since.unwrap_or_default(),
+        to_ms: period.until.unwrap_or_default(),
+        current,
+        limit: period.limit,
+    };
+    let reply = HistoryClient::new(channel).alarms(request).await.map_err(failure)?.into_inner();
+    show(json, &reply, |reply| {
+        let mut rows = output::table(&["began (utc)", "ended", "node", "severity", "alarm"]);
+        for alarm in &reply.alarms {
+            let ended = if alarm.ended_ms == 0 { "-".to_owned() } else { seconds(alarm.ended_ms) };
+            let text = output::printable(&alarm.text);
+            rows.add_row([&seconds(alarm.began_ms), &ended, &alarm.node, &alarm.severity, &text]);
+        }
+        println!("{}", rows.trim_fmt());
+        for gap in gaps(reply.coverage.as_ref()) {
+            eprintln!("{gap}");
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::args::{Args, Calls, Command};
+
+    /// The beginning of 2026-12-21.
+    const DAY_MS: u64 = 1_797_811_200_000;
+
+    #[test]
+    fn a_time_is_an_age_or_a_moment_in_utc() {
+        assert_eq!(time("90m", DAY_MS), Ok(DAY_MS - 5_400_000));
+        assert_eq!(time("99999999999999999d", DAY_MS), Ok(1));
+        assert_eq!(time("2026-12-21", 0), Ok(DAY_MS));
+        assert_eq!(time("2026-12-21 00:01", 0), Ok(DAY_MS + 60_000));
+        assert_eq!(time("2026-12-21T00:00:01.500Z", 0), Ok(DAY_MS + 1_500));
+        for wrong in ["", "h", "10:30", "2026-02-31", "2026-12-21T10:30+01:00", "2026-12-2ü"] {
+            assert!(time(wrong, DAY_MS).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn options_become_the_filters_of_the_request() {
+        let words = "sbcctl calls search 4567 --trunk pbx --outcome failed --since 2026-12-21";
+        let Command::Calls(Calls::Search(search)) = Args::parse_from(words.split(' ')).command
+        else {
+            panic!("another command");
+        };
+        let expected = pb::SearchCallsRequest {
+            number: "4567".into(),
+            trunk: "pbx".into(),
+            outcome: "failed".into(),
+            from_ms: DAY_MS,
+            limit: 50,
+            ..Default::default()
+        };
+        assert_eq!(pb::SearchCallsRequest::from(*search), expected);
+    }
+
+    #[test]
+    fn the_row_of_a_failed_call_has_its_finding_and_no_control_characters() {
+        let call = pb::PastCall {
+            id: "8a".into(),
+            started_ms: DAY_MS + 1_999,
+            caller: "\u{1b}[2J".into(),
+            called: "112".into(),
+            trunk_a: "pbx".into(),
+            status: 404,
+            cause: "no-route".into(),
+            finding: "No route.".into(),
+            ..Default::default()
+        };
+        let row = "2026-12-21 00:00:01|8a|.[2J|112|pbx > -|404|-|-|no-route: No route.";
+        assert_eq!(call_row(&call).join("|"), row);
+    }
+
+    #[test]
+    fn what_an_answer_lacks_is_said() {
+        let coverage = pb::Coverage {
+            missing: vec![pb::UnsearchedNode { node: "sbc2".into(), reason: "it is down".into() }],
+            behind_ms: 61_000,
+            covered_from_ms: DAY_MS,
+            problems: Vec::new(),
+        };
+        let expected = [
+            "sbc2 was not searched: it is down",
+            "The history is 00:01:01 behind.",
+            "Time ran out: nothing before 2026-12-21 00:00:00 was searched.",
+        ];
+        assert_eq!(gaps(Some(&coverage)), expected);
+    }
+}
