@@ -96,14 +96,14 @@ fn fill(writer: &mut Writer, calls: u64) {
         let started_ms = NOW_MS - DAY_MS + call * DAY_MS / calls;
         lines.push(record(&mut random, started_ms));
         if lines.len() == BATCH || call + 1 == calls {
-            let began = Instant::now();
+            let before = cpu_time();
             writer.add_records(started_ms, &lines, b"").expect("room for the calls");
-            spent += began.elapsed();
+            spent += cpu_time() - before;
             lines.clear();
         }
     }
     let micros = spent.as_secs_f64() * 1e6 / calls as f64;
-    println!("{calls} calls a day, each stored in {micros:.0} µs");
+    println!("{calls} calls a day, each stored in {micros:.0} µs of CPU");
 }
 
 /// Copies the file of the last day to the days before it. Only sums name their day.
@@ -121,16 +121,33 @@ fn repeat_last_day(directory: &Path) {
     println!("{DAYS} days of {} MB", bytes / 1_000_000);
 }
 
-/// Prints the median and the slowest of five runs.
-fn measure(name: &str, mut rows: impl FnMut(Instant) -> usize) {
-    let mut runs = [0; 5].map(|_| {
+/// The time that this thread has run, which other programs do not lengthen.
+fn cpu_time() -> Duration {
+    // The kernel brings the figure up to date when the thread gives way.
+    std::thread::yield_now();
+    let figures = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
+    Duration::from_nanos(
+        figures.split(' ').next().and_then(|ns| ns.parse().ok()).expect("a number"),
+    )
+}
+
+/// Prints the medians of five runs.
+fn measure(name: &str, mut search: impl FnMut(Instant) -> usize) {
+    let mut rows = 0;
+    let mut elapsed = Vec::new();
+    let mut cpu = Vec::new();
+    for _ in 0..5 {
+        let cpu_before = cpu_time();
         let began = Instant::now();
-        let rows = rows(began + Duration::from_secs(600));
-        (began.elapsed(), rows)
+        rows = search(began + Duration::from_secs(600));
+        elapsed.push(began.elapsed());
+        cpu.push(cpu_time() - cpu_before);
+    }
+    let [elapsed, cpu] = [elapsed, cpu].map(|mut times| {
+        times.sort();
+        times[2].as_secs_f64() * 1e3
     });
-    runs.sort();
-    let [median, slowest] = [runs[2].0, runs[4].0].map(|time| time.as_secs_f64() * 1e3);
-    println!("{name:<52}{:>6} rows {median:>8.1} ms {slowest:>8.1} ms", runs[0].1);
+    println!("{name:<52}{rows:>6} rows {elapsed:>8.1} ms {cpu:>8.1} ms of CPU");
 }
 
 fn searches(reader: &Reader) {
@@ -152,6 +169,9 @@ fn searches(reader: &Reader) {
     search("a trunk and a cause", |r| (r.trunk, r.cause) = ("pbx4".into(), "number".into()));
     search("a trunk's calls with a bad score", |r| (r.trunk, r.score_below) = ("pbx4".into(), 2.1));
     search("failed calls of 4 digits", |r| (r.number, r.status) = ("4567".into(), 5));
+    search("the busiest caller and its address", |r| {
+        (r.caller, r.address) = ("5550000".into(), "10.0.0.0".into());
+    });
     search("none: a cause", |r| r.cause = "certificate".into());
     search("none: a trunk, failed and a score", |r| {
         (r.trunk, r.outcome, r.score_below) = ("pbx0".into(), "failed".into(), 4.0);

@@ -21,14 +21,14 @@ const EXTENSION: &str = "sqlite";
 const LOCK_WAIT: Duration = Duration::from_secs(1);
 
 const TABLES: &str = "
-    -- `id` is a `Key`, so that every index is in the order of time.
+    -- `id` is a `Key`, so that calls are in the order of time.
     CREATE TABLE call (id INTEGER PRIMARY KEY, shape INTEGER, terms TEXT, record BLOB);
     CREATE INDEX call_by_shape ON call (shape);
     -- The combinations of those properties of calls that have few values.
     CREATE TABLE shape (id INTEGER PRIMARY KEY, outcome TEXT, status INTEGER, score INTEGER,
         trunks TEXT, causes TEXT, UNIQUE (outcome, status, score, trunks, causes));
-    -- The properties that have many values.
-    CREATE TABLE term (term TEXT, call INTEGER, shape INTEGER, PRIMARY KEY (term, call))
+    -- The properties that have many values. Terms that only link calls have the shape 0.
+    CREATE TABLE term (term TEXT, shape INTEGER, call INTEGER, PRIMARY KEY (term, shape, call))
         WITHOUT ROWID;
     -- Calls that are only in the sums.
     CREATE TABLE omitted (id INTEGER PRIMARY KEY);

@@ -121,7 +121,7 @@ fn with_record<T>(
     }
 }
 
-/// The row ids of the last calls that have a term.
+/// The row ids of the last calls that have a linking term.
 fn last_with_term(
     file: &Connection,
     term: &str,
@@ -129,7 +129,8 @@ fn last_with_term(
     limit: usize,
 ) -> Result<Vec<u64>, Error> {
     let mut find = file.prepare_cached(
-        "SELECT call FROM term WHERE term = ? AND call >= ? AND call < ? ORDER BY call DESC LIMIT ?",
+        "SELECT call FROM term WHERE term = ? AND shape = 0 AND call >= ? AND call < ?
+         ORDER BY call DESC LIMIT ?",
     )?;
     let found = find.query_map((term, ids.start, ids.end, limit), |row| row.get(0))?;
     Ok(found.collect::<Result<_, _>>()?)

@@ -6,6 +6,7 @@
 //!
 //! SQL is put together from fixed pieces; every value of a request is a bound parameter.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::{ControlFlow, Range};
 use std::time::Instant;
@@ -25,6 +26,8 @@ use crate::term::{self, END, Party};
 
 /// Up to this many calls of a day are counted to choose the filter that leads.
 const FEW: u64 = 500;
+/// A filter that fits more different numbers than this is read as one range of the index.
+const WHOLE_TERMS_MAX: usize = 64;
 
 impl Reader {
     /// # Errors
@@ -85,7 +88,7 @@ fn has_omitted_calls(file: &Connection) -> Result<bool, Error> {
 }
 
 /// A statement with its parameters.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Sql {
     text: String,
     values: Vec<Value>,
@@ -100,6 +103,13 @@ impl Sql {
     fn append(&mut self, more: &Sql) {
         self.text.push_str(&more.text);
         self.values.extend_from_slice(&more.values);
+    }
+
+    fn only(&mut self, shapes: &Shapes) {
+        if let Some(shapes) = shapes {
+            let list = serde_json::json!(shapes).to_string();
+            self.push(" AND shape IN (SELECT value FROM json_each(?))", [list.into()]);
+        }
     }
 
     fn numbers(&self, file: &Connection) -> Result<Vec<u64>, Error> {
@@ -137,31 +147,13 @@ impl Filters {
 
     /// The row ids of the last calls among `ids` that fit.
     fn find(&self, file: &Connection, ids: &Range<u64>, limit: usize) -> Result<Vec<u64>, Error> {
-        let mut shapes = Sql::default();
-        if !self.shape.text.is_empty() {
-            let mut fitting = Sql::default();
-            fitting.push("SELECT id FROM shape WHERE 1", []);
-            fitting.append(&self.shape);
-            let fitting = fitting.numbers(file)?;
-            if fitting.is_empty() {
-                return Ok(Vec::new());
-            }
-            let list = serde_json::Value::from(fitting).to_string();
-            shapes.push(" AND shape IN (SELECT value FROM json_each(?))", [list.into()]);
-        }
-        let leader = self.leader(file, &shapes, ids)?;
-        let selects = match leader {
-            Some(leader) => {
-                let beginnings = self.terms[leader].iter();
-                beginnings.map(|beginning| by_term(beginning, &shapes, ids)).collect()
-            }
-            None => vec![by_shape(&shapes, ids)],
-        };
+        let Some(plan) = self.plan(file, ids)? else { return Ok(Vec::new()) };
         let mut found = Vec::new();
-        for mut select in selects {
-            for (_, beginnings) in
-                self.terms.iter().enumerate().filter(|(at, _)| Some(*at) != leader)
-            {
+        for mut select in plan.selects {
+            for (at, beginnings) in self.terms.iter().enumerate() {
+                if plan.answered == Some(at) {
+                    continue;
+                }
                 select.push(" AND EXISTS (SELECT 1 FROM call WHERE id = found AND (0", []);
                 for beginning in beginnings {
                     select.push(" OR instr(terms, ?)", [format!("{END}{beginning}").into()]);
@@ -178,55 +170,132 @@ impl Filters {
         Ok(found)
     }
 
-    /// Which of `terms` leads; `None` for the shapes.
-    fn leader(
-        &self,
-        file: &Connection,
-        shapes: &Sql,
-        ids: &Range<u64>,
-    ) -> Result<Option<usize>, Error> {
-        if self.terms.is_empty() {
+    /// Chooses the filter that leads; `None` if no call of the day can fit.
+    fn plan(&self, file: &Connection, ids: &Range<u64>) -> Result<Option<Plan>, Error> {
+        let mut shapes = self.fitting_shapes(file)?;
+        let is_hopeless = |shapes: &Shapes| shapes.as_ref().is_some_and(BTreeSet::is_empty);
+        if is_hopeless(&shapes) {
             return Ok(None);
         }
-        if self.terms.len() == 1 && shapes.text.is_empty() {
-            return Ok(Some(0));
-        }
+        let led_by = |at: usize, beginnings: &[String], shapes: &Shapes| Plan {
+            selects: beginnings.iter().map(|beginning| by_term(beginning, shapes, ids)).collect(),
+            answered: Some(at),
+        };
         for (at, beginnings) in self.terms.iter().enumerate() {
-            let counts = beginnings.iter().map(|b| by_term(b, &Sql::default(), ids).count(file));
+            let counts = beginnings.iter().map(|b| by_term(b, &None, ids).count(file));
             if counts.sum::<Result<u64, Error>>()? < FEW {
-                return Ok(Some(at));
+                return Ok(Some(led_by(at, beginnings, &shapes)));
             }
         }
-        if !shapes.text.is_empty() && by_shape(shapes, ids).count(file)? < FEW {
+        // A busy number or address belongs to certain trunks, and so rules out most shapes.
+        let mut busy = None;
+        for (at, beginnings) in self.terms.iter().enumerate() {
+            if let Some(terms) = whole_terms(file, beginnings)? {
+                let mut own = shapes_of(file, &terms)?;
+                own.retain(|shape| shapes.as_ref().is_none_or(|shapes| shapes.contains(shape)));
+                shapes = Some(own);
+                busy.get_or_insert((at, terms));
+            }
+        }
+        if is_hopeless(&shapes) {
             return Ok(None);
         }
-        // A term carries the shape of its call, so that no call has to be read for it.
-        Ok(Some(0))
+        if let Some((at, terms)) = busy {
+            return Ok(Some(led_by(at, &terms, &shapes)));
+        }
+        let select = by_shape(&shapes, ids);
+        match self.terms.first() {
+            Some(beginnings) if select.count(file)? == FEW => {
+                Ok(Some(led_by(0, beginnings, &shapes)))
+            }
+            _ => Ok(Some(Plan { selects: vec![select], answered: None })),
+        }
+    }
+
+    fn fitting_shapes(&self, file: &Connection) -> Result<Shapes, Error> {
+        if self.shape.text.is_empty() {
+            return Ok(None);
+        }
+        let mut select = Sql::default();
+        select.push("SELECT id FROM shape WHERE 1", []);
+        select.append(&self.shape);
+        Ok(Some(select.numbers(file)?.into_iter().collect()))
     }
 }
 
-fn by_shape(shapes: &Sql, ids: &Range<u64>) -> Sql {
+/// The shapes that a call may have; `None` for all.
+type Shapes = Option<BTreeSet<u64>>;
+
+/// How the calls of a day are found.
+struct Plan {
+    /// Together they give the candidates, in the column `found`.
+    selects: Vec<Sql>,
+    /// The filter among `terms` that all candidates fit.
+    answered: Option<usize>,
+}
+
+/// Above all terms with this beginning.
+fn after(beginning: &str) -> String {
+    format!("{beginning}{}", char::MAX)
+}
+
+/// The terms with these beginnings; `None` if there are more than [`WHOLE_TERMS_MAX`].
+fn whole_terms(file: &Connection, beginnings: &[String]) -> Result<Option<Vec<String>>, Error> {
+    let mut first =
+        file.prepare_cached("SELECT min(term) FROM term WHERE term >= ? AND term < ?")?;
+    let mut terms = Vec::new();
+    for beginning in beginnings {
+        let end = after(beginning);
+        let mut from = beginning.clone();
+        while let Some(term) =
+            first.query_row((&from, &end), |row| row.get::<_, Option<String>>(0))?
+        {
+            if terms.len() == WHOLE_TERMS_MAX {
+                return Ok(None);
+            }
+            from = after(&term);
+            terms.push(term);
+        }
+    }
+    Ok(Some(terms))
+}
+
+/// The shapes of the calls that have one of these terms. It jumps from shape to shape in the index.
+fn shapes_of(file: &Connection, terms: &[String]) -> Result<BTreeSet<u64>, Error> {
+    let mut next =
+        file.prepare_cached("SELECT min(shape) FROM term WHERE term = ? AND shape > ?")?;
+    let mut shapes = BTreeSet::new();
+    for term in terms {
+        let mut last = 0;
+        while let Some(shape) = next.query_row((term, last), |row| row.get::<_, Option<u64>>(0))? {
+            shapes.insert(shape);
+            last = shape;
+        }
+    }
+    Ok(shapes)
+}
+
+fn by_shape(shapes: &Shapes, ids: &Range<u64>) -> Sql {
     let mut select = Sql::default();
     select.push("SELECT id AS found FROM call AS candidate", []);
-    if !shapes.text.is_empty() {
+    if shapes.is_some() {
         select.push(" INDEXED BY call_by_shape", []);
     }
     select.push(" WHERE id >= ? AND id < ?", [integer(ids.start), integer(ids.end)]);
-    select.append(shapes);
+    select.only(shapes);
     select
 }
 
-fn by_term(beginning: &str, shapes: &Sql, ids: &Range<u64>) -> Sql {
+fn by_term(beginning: &str, shapes: &Shapes, ids: &Range<u64>) -> Sql {
     let mut select = Sql::default();
     select.push("SELECT call AS found FROM term", []);
     let first = Value::from(beginning.to_owned());
     if beginning.ends_with(END) {
         select.push(" WHERE term = ?", [first]);
     } else {
-        let last = format!("{beginning}{}", char::MAX);
-        select.push(" WHERE term >= ? AND term < ?", [first, last.into()]);
+        select.push(" WHERE term >= ? AND term < ?", [first, after(beginning).into()]);
     }
-    select.append(shapes);
+    select.only(shapes);
     select.push(" AND call >= ? AND call < ?", [integer(ids.start), integer(ids.end)]);
     select
 }

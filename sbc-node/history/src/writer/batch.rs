@@ -81,8 +81,11 @@ impl<'a> Batch<'a> {
         let mut insert = self.file.prepare_cached("INSERT INTO call VALUES (?, ?, ?, ?)")?;
         insert.execute(params![id, shape, list, packed])?;
         let mut insert = self.file.prepare_cached("INSERT INTO term VALUES (?, ?, ?)")?;
-        for term in terms.iter().chain(&record.link_terms()) {
-            insert.execute(params![term, id, shape])?;
+        for term in terms {
+            insert.execute(params![term, shape, id])?;
+        }
+        for term in record.link_terms() {
+            insert.execute(params![term, 0, id])?;
         }
         self.copy(Table::Call, id)
     }

@@ -108,6 +108,16 @@ fn filters_that_each_fit_many_calls_find_the_few_that_fit_all() {
     assert_eq!(found(&[&node], |r| (r.number, r.status) = ("67".into(), 503)), ["rare"]);
     let by_terms = found(&[&node], |r| (r.number, r.address) = ("67".into(), "192.0.2.2".into()));
     assert_eq!(by_terms, ["both"]);
+    assert_eq!(found(&[&node], |r| (r.number, r.status) = ("110".into(), 503)), [""; 0]);
+
+    // An ending that many different numbers have.
+    let numbered =
+        |n| with(answered(&format!("c{n}"), NOW + n), json!({ "from": format!("sip:{n}9@x") }));
+    node.add(&(1_000..1_600).map(numbered).collect::<Vec<_>>());
+    node.add(&[with(refused("nine", NOW, 503), json!({ "from": "sip:9@x" }))]);
+    assert_eq!(found(&[&node], |r| (r.number, r.status) = ("9".into(), 503)), ["nine"]);
+    let last = found(&[&node], |r| (r.number, r.status, r.limit) = ("9".into(), 200, 2));
+    assert_eq!(last, ["c1599", "c1598"]);
 }
 
 #[test]
