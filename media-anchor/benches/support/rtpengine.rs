@@ -4,6 +4,8 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use media_types::{AudioCodec, AudioFormat};
+
 /// A running rtpengine.
 pub(crate) struct Rtpengine {
     child: Child,
@@ -14,6 +16,8 @@ pub(crate) struct Rtpengine {
     cookie: u32,
     /// Encrypts what the endpoint on side A sends, in Base64. Without it, both sides are plain.
     pub(crate) key: Option<String>,
+    /// The format of side A, which is converted to A-law for side B. Without it, both speak A-law.
+    pub(crate) converted: Option<AudioFormat>,
 }
 
 impl Rtpengine {
@@ -47,7 +51,8 @@ impl Rtpengine {
         let ng = SocketAddr::new(sides[0], 22_222);
         let control = UdpSocket::bind((sides[0], 0)).expect("binds");
         control.set_read_timeout(Some(Duration::from_millis(200))).expect("takes it");
-        let mut relay = Rtpengine { child, control, ng, sides, cookie: 0, key: None };
+        let mut relay =
+            Rtpengine { child, control, ng, sides, cookie: 0, key: None, converted: None };
         let deadline = Instant::now() + Duration::from_secs(10);
         while relay.ask("7:command4:ping").is_none() {
             assert!(Instant::now() < deadline, "rtpengine does not answer");
@@ -93,9 +98,14 @@ impl Rtpengine {
             }
             None => ("RTP/AVP", String::new()),
         };
+        let converted = self.converted.filter(|_| command == "offer");
+        let AudioFormat { payload_type, codec } =
+            converted.unwrap_or(AudioFormat { payload_type: 8, codec: AudioCodec::Pcma });
+        let channels = if codec == AudioCodec::Opus { "/2" } else { "" };
+        let rtpmap = format!("{payload_type} {}/{}{channels}", codec.name(), codec.clock_hz());
         let sdp = format!(
             "v=0\r\no=- 1 1 IN IP4 {ip}\r\ns=-\r\nc=IN IP4 {ip}\r\nt=0 0\r\n\
-             m=audio {port} {protocol} 8\r\na=rtpmap:8 PCMA/8000\r\na=sendrecv\r\n{crypto}",
+             m=audio {port} {protocol} {payload_type}\r\na=rtpmap:{rtpmap}\r\na=sendrecv\r\n{crypto}",
             ip = rtp.ip(),
             port = rtp.port()
         );
@@ -117,6 +127,9 @@ impl Rtpengine {
             fields.iter().map(|(key, value)| bencode(key) + &bencode(value)).collect();
         if command == "offer" {
             request += "9:directionl1:a1:be";
+        }
+        if converted.is_some() {
+            request += "5:codecd9:transcodel4:PCMAee";
         }
         let answer = self.ask(&request)?;
         answer.split("m=audio ").nth(1)?.split(' ').next()?.parse().ok().filter(|port| *port != 0)
