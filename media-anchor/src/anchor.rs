@@ -128,7 +128,7 @@ impl MediaAnchor {
             shared,
             totals: Vec::new(),
             threads: Vec::new(),
-            recorders: Arc::new(Recorders::new(config.workers, copies)),
+            recorders: Arc::new(Recorders::new(config.workers, copies, services.clone())),
             recording_threads: Vec::new(),
             kernel,
             standby: kernel.map(|_| standby),
@@ -183,7 +183,7 @@ impl MediaAnchor {
             }
         });
         let services = self.shared.services.clone();
-        for (name, run) in self.recorders.threads(&services, &notify) {
+        for (name, run) in self.recorders.threads(&notify) {
             self.recording_threads.push(std::thread::Builder::new().name(name).spawn(run)?);
         }
         if let Some(directory) = services.directory() {

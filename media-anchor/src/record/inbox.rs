@@ -12,6 +12,9 @@ use super::order::{FileId, Order, Step};
 /// The most memory for waiting packets: 3 s of 1,000 calls with G.711.
 pub(super) const BYTES_MAX: usize = 64 << 20;
 
+/// A writer that leaves its orders for this long hangs.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+
 /// What waits for a writer.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
@@ -21,7 +24,11 @@ pub(super) struct Waiting {
     /// No further order will come.
     pub(super) closed: bool,
     bytes: usize,
+    /// The writer has no files, and waits for a new one.
+    is_idle: bool,
     has_new_file: bool,
+    /// The time of the oldest order that the writer should have taken.
+    since: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -32,13 +39,15 @@ pub(super) struct Inbox {
 
 impl Inbox {
     /// Queues an order. Only packets are ever dropped; signalling bounds the number of the others.
-    pub(super) fn put(&self, order: Order) {
+    /// Returns false if the writer hangs.
+    pub(super) fn put(&self, order: Order) -> bool {
         let mut waiting = self.lock();
+        let hangs = waiting.since.is_some_and(|since| order.at > since + STALLED_AFTER);
         match &order.step {
             Step::Tapped { packet, .. } | Step::Copied { packet, .. } => {
                 if waiting.bytes >= BYTES_MAX {
                     waiting.missed.entry(order.file).or_insert(order.at..order.at).end = order.at;
-                    return;
+                    return !hangs;
                 }
                 waiting.bytes += packet.len() + size_of::<Order>();
             }
@@ -48,7 +57,11 @@ impl Inbox {
             }
             Step::Formats { .. } | Step::Pause(_) | Step::Finish => {}
         }
+        if waiting.has_new_file || !waiting.is_idle {
+            waiting.since.get_or_insert(order.at);
+        }
         waiting.orders.push(order);
+        !hangs
     }
 
     pub(super) fn close(&self) {
@@ -58,7 +71,11 @@ impl Inbox {
 
     /// Waits for `time`, or without it for a new file. Ends early when the inbox is closed.
     pub(super) fn wait(&self, time: Option<Duration>) {
-        let waiting = self.lock();
+        let mut waiting = self.lock();
+        waiting.is_idle = time.is_none();
+        if waiting.is_idle && !waiting.has_new_file {
+            waiting.since = None;
+        }
         match time {
             Some(time) => drop(self.changed.wait_timeout_while(waiting, time, |w| !w.closed)),
             None => drop(self.changed.wait_while(waiting, |w| !w.closed && !w.has_new_file)),

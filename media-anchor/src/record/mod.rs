@@ -21,6 +21,8 @@ use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
+use media_types::RecordingFault;
+
 use crate::events::Event;
 use crate::ids::SessionId;
 use crate::offload::Copies;
@@ -47,19 +49,22 @@ pub(crate) type Thread = (String, Box<dyn FnOnce() + Send>);
 pub(crate) struct Recorders {
     inboxes: Vec<Inbox>,
     kernel: Option<Arc<dyn Copies>>,
+    services: Arc<Services>,
 }
 
 impl Recorders {
-    pub(crate) fn new(writers: usize, kernel: Option<Arc<dyn Copies>>) -> Recorders {
-        Recorders { inboxes: (0..writers.max(1)).map(|_| Inbox::default()).collect(), kernel }
+    pub(crate) fn new(
+        writers: usize,
+        kernel: Option<Arc<dyn Copies>>,
+        services: Arc<Services>,
+    ) -> Recorders {
+        let inboxes = (0..writers.max(1)).map(|_| Inbox::default()).collect();
+        Recorders { inboxes, kernel, services }
     }
 
     /// The threads that must run. They end after `stop`, when all files are finished.
-    pub(crate) fn threads(
-        self: &Arc<Self>,
-        services: &Arc<Services>,
-        notify: &Notify,
-    ) -> Vec<Thread> {
+    pub(crate) fn threads(self: &Arc<Self>, notify: &Notify) -> Vec<Thread> {
+        let services = &self.services;
         let (finished, queue) = sync_channel(FINISHING_MAX);
         let finisher = Finisher::new(queue, services.clone(), notify.clone());
         let mut threads: Vec<Thread> = vec![("media-finish".into(), Box::new(|| finisher.run()))];
@@ -74,8 +79,9 @@ impl Recorders {
 
     /// Passes an order to the writer of its file. Never waits.
     pub(crate) fn order(&self, order: Order) {
-        if let Some(inbox) = self.inboxes.get(order.file.number() % self.inboxes.len()) {
-            inbox.put(order);
+        let inbox = &self.inboxes[order.file.number() % self.inboxes.len()];
+        if !inbox.put(order) {
+            self.services.fail(RecordingFault::TooSlow);
         }
     }
 

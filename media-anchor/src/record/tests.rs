@@ -35,6 +35,7 @@ impl Bench {
         let reported = faults.clone();
         let notify: Notify = Arc::new(move |_, _, event| match event {
             Event::RecordingLost { fault, .. } => reported.lock().unwrap().push(fault),
+            Event::Recorded { file, .. } => reported.lock().unwrap().push(file.digest.unwrap_err()),
             other => panic!("{other:?}"),
         });
         let (finisher, finished) = sync_channel(1);
@@ -204,6 +205,33 @@ fn files_wait_for_a_finisher_that_is_behind() {
         assert_eq!(&*bench.finished.try_recv().unwrap().finish().name, name);
     }
     assert_eq!(bench.services.totals().recording_fault, Some(RecordingFault::TooSlow));
+}
+
+#[test]
+fn a_new_file_fails_at_once_when_too_many_wait_for_the_finisher() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut bench = Bench::new(directory.path(), "");
+    // Files without a name need no descriptor. One is in the finisher's queue, and the last two
+    // have not ended yet.
+    for nth in (1..).take(writer::ENDED_MAX + 3) {
+        bench.order(Step::Finish);
+        bench.file = FileId::new(nth);
+        bench.open(if nth as usize <= writer::ENDED_MAX + 2 { "" } else { "a.wav" });
+    }
+    assert!(bench.faults().ends_with(&[RecordingFault::TooSlow; 2]), "lost, and recorded");
+    assert!(!directory.path().join("a.wav.part").exists());
+}
+
+#[test]
+fn a_writer_that_hangs_is_noticed_by_those_who_give_it_orders() {
+    let services = Arc::new(Services::default());
+    let recorders = Recorders::new(1, None, services.clone());
+    let began = Instant::now();
+    for (seconds, fault) in [(0, None), (5, None), (6, Some(RecordingFault::TooSlow))] {
+        let at = began + Duration::from_secs(seconds);
+        recorders.order(Order { file: FileId::new(0), at, step: Step::Pause(true) });
+        assert_eq!(services.totals().recording_fault, fault);
+    }
 }
 
 #[test]

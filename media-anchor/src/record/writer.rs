@@ -7,18 +7,23 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
-use media_types::RecordingFault;
+use media_types::{RecordedFile, RecordingFault};
 
 use super::Notify;
 use super::file::File;
 use super::finisher::probe;
 use super::inbox::Waiting;
 use super::order::{FileId, Order, Step};
+use crate::clock::Clock;
 use crate::events::Event;
+use crate::ids::SessionId;
 use crate::services::Services;
 
 /// How often each file is written.
 const WRITE_EVERY: Duration = Duration::from_secs(1);
+
+/// With so many files that wait for the finisher, a new file fails at once.
+pub(super) const ENDED_MAX: usize = 1_024;
 
 pub(super) struct Writer {
     files: HashMap<FileId, Box<File>>,
@@ -90,6 +95,9 @@ impl Writer {
 
     fn order(&mut self, Order { file: id, at, step }: Order) {
         let fault = match (step, self.files.get_mut(&id)) {
+            (Step::Open { session, shard, name, .. }, _) if self.ended.len() >= ENDED_MAX => {
+                return self.refuse(session, shard, name);
+            }
             (Step::Open { session, shard, name, codec }, _) => {
                 let directory = self.services.directory();
                 let directory = directory.as_deref().map(PathBuf::as_path);
@@ -117,6 +125,17 @@ impl Writer {
             }
         };
         self.report(id, fault);
+    }
+
+    /// Reports a file that is not even begun, because the disk is far behind.
+    fn refuse(&self, session: SessionId, shard: usize, name: Arc<str>) {
+        let fault = RecordingFault::TooSlow;
+        self.services.counts.recording_failed(fault);
+        let at_ms = Clock::now().unix_ms;
+        let (from_ms, to_ms, gaps) = (at_ms, at_ms, Vec::new());
+        let file = Box::new(RecordedFile { name, from_ms, to_ms, gaps, digest: Err(fault) });
+        (self.notify)(session, shard, Event::RecordingLost { session, fault });
+        (self.notify)(session, shard, Event::Recorded { session, file });
     }
 
     fn write(&mut self, now: Instant, id: FileId) {

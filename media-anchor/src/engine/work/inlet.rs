@@ -35,6 +35,8 @@ pub(super) struct KeyRule {
     removes: bool,
     /// The form in which they are read; `None` if nobody needs to know them.
     reads: Option<DigitForm>,
+    /// Telephone events are kept from the other side, even if they are not the endpoint's form.
+    hides_events: bool,
 }
 
 impl KeyRule {
@@ -44,8 +46,9 @@ impl KeyRule {
         let to_signalling = to.digit_form == DigitForm::Signalled;
         let reports = from.digit_use != DigitUse::Pass || to_signalling;
         let removes = collects || differs;
+        let has_events = from.events.is_some() || !from.events_sent.is_empty();
         let in_media = match from.digit_form {
-            DigitForm::Events => from.events.is_some() || !from.events_sent.is_empty(),
+            DigitForm::Events => has_events,
             DigitForm::Inband => true,
             DigitForm::Signalled => false,
         };
@@ -54,6 +57,7 @@ impl KeyRule {
             rewrites: differs && !collects && !to_signalling,
             removes,
             reads: (in_media && (reports || removes)).then_some(from.digit_form),
+            hides_events: collects && has_events,
         }
     }
 
@@ -133,8 +137,9 @@ impl Inlet {
         self.lane.as_ref().is_some_and(|lane| lane.number == number)
     }
 
-    pub(super) fn reads_keys(&self) -> bool {
-        self.rule.reads.is_some()
+    /// Whether keys must be found in the media.
+    pub(super) fn watches_keys(&self) -> bool {
+        self.rule.reads.is_some() || self.rule.hides_events
     }
 
     /// Whether packets of an event that was removed may still come.

@@ -120,7 +120,7 @@ impl Work {
         self.taps.set(site, [&a.processing, &b.processing]);
         self.lasting = if self.ends.iter().any(|end| !end.processing.convert.is_empty()) {
             Some(Stay::Convert)
-        } else if self.ends.iter().any(|end| end.inlet.reads_keys()) {
+        } else if self.ends.iter().any(|end| end.inlet.watches_keys()) {
             Some(Stay::Digits)
         } else {
             None

@@ -256,6 +256,15 @@ fn the_rest_of_a_collected_key_is_not_passed_on_when_collecting_ends() {
 }
 
 #[test]
+fn an_endpoint_that_sends_events_beside_sip_info_keeps_its_collected_keys_secret() {
+    let both = Processing { events: Some(EVENTS), ..with(DigitForm::Signalled, DigitUse::Collect) };
+    let mut call = Call::talking(both, passing(DigitForm::Signalled));
+    call.run(500);
+    call.press_event(Side::A, EVENTS, 0);
+    assert_eq!((events(&call.heard(Side::B), EVENTS), call.reported()), (vec![], vec![]));
+}
+
+#[test]
 fn events_of_a_converted_stream_follow_the_clock_of_its_audio() {
     let mut call = Call::talking(converting(OPUS, PCMA), converting(PCMA, OPUS));
     let browser = speaking(OPUS).events.unwrap();
