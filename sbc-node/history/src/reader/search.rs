@@ -154,11 +154,12 @@ impl Filters {
                 if plan.answered == Some(at) {
                     continue;
                 }
-                select.push(" AND EXISTS (SELECT 1 FROM call WHERE id = found AND (0", []);
+                // SQLite would make a join of EXISTS, and then read on after the page is full.
+                select.push(" AND (SELECT 0", []);
                 for beginning in beginnings {
                     select.push(" OR instr(terms, ?)", [format!("{END}{beginning}").into()]);
                 }
-                select.push("))", []);
+                select.push(" FROM call WHERE id = found)", []);
             }
             // Both forms of the called number of a call may fit.
             select.push(" ORDER BY found DESC LIMIT ?", [integer(2 * limit as u64)]);
