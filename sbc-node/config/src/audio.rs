@@ -83,6 +83,7 @@ pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk)
     let policy = AudioPolicy {
         transcode: raw.codecs.transcode.iter().filter_map(|name| codec(cx, name)).collect(),
         dtmf: raw.dtmf,
+        fax: raw.fax,
         announce: announcements(cx, file, &raw.announce),
         ringback: raw.ringback.as_ref().map(|name| sound_name(cx, file, name)),
         hold_music: raw.hold_music.as_ref().map(|name| sound_name(cx, file, name)),

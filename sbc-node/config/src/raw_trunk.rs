@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use sbc_core::media::Latch;
 use sbc_core::routing::{
-    Diversions, DtmfMode, Field, Hold, MediaSecurity, Redirects, SessionTimerMode, Strategy,
-    Transfers,
+    Diversions, DtmfMode, FaxMode, Field, Hold, MediaSecurity, Redirects, SessionTimerMode,
+    Strategy, Transfers,
 };
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
@@ -130,6 +130,10 @@ pub(super) struct Trunk {
     /// any but the first, the SBC converts ([audio.md](audio.md#keys)). Default: `"auto"`.
     #[serde(default)]
     pub(super) dtmf: DtmfMode,
+    /// `"g711"`: it has no T.38, so the SBC is the gateway if the other side asks for that
+    /// ([audio.md](audio.md#fax)). Default: `"pass"`.
+    #[serde(default)]
+    pub(super) fax: FaxMode,
     /// The `[[sound]]` that its callers hear before a refusal, by status or by the words `busy`,
     /// `declined`, `unavailable`, `unknown` and `other`: `{ unknown = "no-such-number" }`. Default:
     /// none.

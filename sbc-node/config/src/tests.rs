@@ -5,6 +5,7 @@ use sbc_core::routing::{RouteTarget, Strategy};
 
 use super::*;
 
+mod audio;
 mod console;
 mod platforms;
 mod rules;

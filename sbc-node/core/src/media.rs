@@ -192,6 +192,11 @@ pub trait Anchor {
         false
     }
 
+    /// Whether the relay has a gateway between T.38 and G.711.
+    fn can_fax(&self) -> bool {
+        false
+    }
+
     /// Whether the relay can begin a recording in a file.
     fn can_record(&self) -> bool {
         false

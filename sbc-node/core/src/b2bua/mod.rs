@@ -42,8 +42,8 @@ mod waiting;
 
 // Within `b2bua`, files are imported without their folder.
 use description::{
-    answer, demand, dtmf, early_offer, encryption, formats, hold_music, ice, passing, processing,
-    streams, transcode,
+    answer, demand, dtmf, early_offer, encryption, fax, formats, hold_music, ice, passing,
+    processing, streams, transcode,
 };
 use env::names;
 use in_dialog::control;

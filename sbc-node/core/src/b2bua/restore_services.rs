@@ -6,13 +6,17 @@ use crate::contract::{
     AudioNews, GatherEnd, PressedKeys, ReplicatedLeg, ReplicatedServices, ReplicatedSideServices,
 };
 use crate::media::Side;
+use crate::routing::FaxMode;
 
 impl Call {
     /// The services for the record of a call whose leg B is `b`.
     pub(crate) fn services_record(&self, cx: &Cx<'_>, b: &ReplicatedLeg) -> ReplicatedServices {
         let of_b = cx.env.routing.table().trunk_by_name(&b.trunk);
         let mut trunks = of_b.into_iter().chain([&self.a.trunk]);
-        let converts = trunks.any(|trunk| !trunk.config.audio.transcode.is_empty());
+        let converts = trunks.any(|trunk| {
+            let audio = &trunk.config.audio;
+            !audio.transcode.is_empty() || audio.fax != FaxMode::Pass
+        });
         let side = |side| match self.media.services(side) {
             Some(services) => ReplicatedSideServices {
                 play: services.play.clone(),

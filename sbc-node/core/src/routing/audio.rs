@@ -13,6 +13,7 @@ pub struct AudioPolicy {
     /// Codecs that offers to the trunk get if they lack them. The SBC converts if one is chosen.
     pub transcode: Vec<AudioCodec>,
     pub dtmf: DtmfMode,
+    pub fax: FaxMode,
     /// Sounds for callers of the trunk whose calls are refused.
     pub announce: Announcements,
     /// The sound for callers of the trunk while the target rings.
@@ -63,6 +64,17 @@ impl DtmfMode {
             DtmfMode::Info | DtmfMode::Inband => false,
         }
     }
+}
+
+/// The form in which a trunk takes faxes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FaxMode {
+    /// Whatever the other side offers.
+    #[default]
+    Pass,
+    /// Only as audio. The SBC is the gateway for an other side with T.38.
+    G711,
 }
 
 /// The sounds for refused calls, by the status of the refusal.

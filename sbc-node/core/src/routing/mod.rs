@@ -43,7 +43,7 @@ use crate::servers::Servers;
 use crate::sip::Method;
 
 pub use admission::{CallLimits, Permit, Share, Use};
-pub use audio::{Announcements, AudioPolicy, DtmfMode};
+pub use audio::{Announcements, AudioPolicy, DtmfMode, FaxMode};
 pub use callers::{Caller, CallerLimit, CallerStatus, CallsBy, NamedLimit};
 pub use destination::Destination;
 pub use explain::Explanation;

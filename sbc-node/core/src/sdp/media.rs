@@ -239,6 +239,19 @@ impl<'a> Media<'a> {
         self.lines.insert(at, Line::new(b'a', direction.as_str()));
     }
 
+    /// Makes this a stream of another kind at the same address. It needs a new format.
+    pub fn change_to(&mut self, kind: &'static str, protocol: &'static str) {
+        self.kind = Cow::Borrowed(kind);
+        self.proto = Cow::Borrowed(protocol);
+        self.formats.clear();
+        self.lines.retain(|line| line.kind == b'c');
+    }
+
+    /// Adds a format that is not a payload type.
+    pub fn add_format(&mut self, format: &'static str) {
+        self.formats.push(Cow::Borrowed(format));
+    }
+
     /// Refuses the stream (RFC 3264 §6): port 0, attributes gone, at least one format kept.
     pub fn reject(&mut self) {
         self.set_port(0);

@@ -12,7 +12,7 @@ use crate::b2bua::encryption::{self, LegSdp};
 use crate::b2bua::env::Cx;
 use crate::b2bua::passing::{AnsweredStream, Passing, Refusal, Rewrite, Role, not_acceptable};
 use crate::b2bua::streams::{is_ipv6, remote_of, side_spec};
-use crate::b2bua::{dtmf, hold_music, transcode};
+use crate::b2bua::{dtmf, fax, hold_music, transcode};
 use crate::media::{Local, Remote, Side};
 use crate::routing::Hold;
 use crate::sdp::{Anchoring, Sdp, Stream, StreamAnchor};
@@ -96,6 +96,7 @@ impl Media {
         self.offer = offer;
         self.stale = true;
         hold_music::answer(sdp, p);
+        fax::answer_as_t38(sdp, p)?;
         Ok(rewrite)
     }
 

@@ -7,7 +7,7 @@
 //! | `passing.rs` | what a description becomes for the other side, or why it is refused |
 //! | `encryption.rs`, `ice.rs` | keys and connectivity checks of each leg |
 //! | `dtmf.rs`, `early_offer.rs` | telephone events; offers that we make |
-//! | `transcode.rs`, `hold_music.rs`, `own_answer.rs` | codecs, directions and answers for the media services |
+//! | `transcode.rs`, `fax.rs`, `hold_music.rs`, `own_answer.rs` | codecs, directions and answers for the media services |
 //! | `formats.rs`, `processing.rs` | what the relay does with the audio |
 //! | `streams.rs`, `rollback.rs` | what the relay has of a call; a refused offer changes nothing |
 
@@ -16,6 +16,7 @@ pub(super) mod demand;
 pub(super) mod dtmf;
 pub(super) mod early_offer;
 pub(super) mod encryption;
+pub(super) mod fax;
 pub(super) mod formats;
 pub(super) mod hold_music;
 pub(super) mod ice;

@@ -10,7 +10,7 @@ use crate::b2bua::passing::{
     Passing, Refusal, Rewrite, Role, Securities, apply_codecs, not_acceptable,
 };
 use crate::b2bua::streams::{remote_of, side_spec};
-use crate::b2bua::{demand, dtmf, hold_music, ice, processing, transcode};
+use crate::b2bua::{demand, dtmf, fax, hold_music, ice, processing, transcode};
 use crate::media::{Local, MAX_STREAMS, MediaError, Remote};
 use crate::sdp::{Sdp, StreamAnchor};
 
@@ -69,6 +69,13 @@ impl Media {
         sdp.decline_unrelayed();
         apply_codecs(sdp, &p.writer.trunk.config.codecs);
         let added = self.add_codecs(cx, sdp, p);
+        if let Some(index) = fax::unwanted_t38(sdp, p.reader)
+            && !self.secured
+            && encryption::is_plain(sdp, p.writer, p.reader)
+            && cx.anchor.can_fax()
+        {
+            fax::offer_as_audio(sdp, index);
+        }
         apply_codecs(sdp, &p.reader.trunk.config.codecs);
         let Secured { securities, answers, mut refused } = self.secure_offer(cx, sdp, p);
         match added {

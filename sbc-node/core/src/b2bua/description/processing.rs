@@ -10,8 +10,8 @@ use media_types::{DigitForm, DigitUse};
 use crate::b2bua::call::{Call, Leg, Media, Phase, Services, SideServices, slot};
 use crate::b2bua::encryption::{self, LegSdp};
 use crate::b2bua::env::Cx;
-use crate::b2bua::formats;
 use crate::b2bua::transcode::{may_convert, translates_digits};
+use crate::b2bua::{fax, formats};
 use crate::contract::ReplicatedCall;
 use crate::media::{Conversion, Play, PlayMode, Processing, Side, StreamKind, StreamStats};
 use crate::sdp::Direction;
@@ -84,7 +84,7 @@ impl Call {
             if stream.kind == StreamKind::Audio {
                 sides = of_descriptions(&sdps, index, converts);
             }
-            if is_first && !sides[0].formats.is_empty() {
+            if is_first && !sides[0].formats.is_empty() && sides[1].t38.is_none() {
                 is_first = false;
                 self.add_digits(b, &mut sides);
                 self.add_sounds(b, &sdps, index, &mut sides);
@@ -100,11 +100,11 @@ impl Call {
 
     /// Whether the relay needs to know nothing about the audio. It knows static payload types itself.
     fn is_plain_audio(&self, b: Option<&Leg>) -> bool {
-        let is_static = |names: &str| !names.lines().any(|name| name.eq_ignore_ascii_case("opus"));
+        let is_special = |name: &str| name.eq_ignore_ascii_case("opus") || name == "t38";
         self.media.services.is_none()
             && !b.is_some_and(|b| reads_audio(&self.a, b))
-            && self.media.codecs.as_deref().is_some_and(is_static)
-            && self.media.audio(Side::A).is_none()
+            && self.media.codecs.as_deref().is_some_and(|names| !names.lines().any(is_special))
+            && Side::BOTH.iter().all(|side| self.media.audio(*side).is_none())
     }
 
     fn add_digits(&self, b: Option<&Leg>, sides: &mut [Processing; 2]) {
@@ -207,7 +207,10 @@ fn of_descriptions(sdps: &[LegSdp<'_>; 2], index: usize, converts: bool) -> [Pro
     }
     let streams = [a.stream(index), b.stream(index)];
     let mut sides = streams.map(|stream| stream.map(formats::endpoint).unwrap_or_default());
-    if converts && let [Some(a), Some(b)] = streams {
+    let [Some(a), Some(b)] = streams else { return sides };
+    sides[0].t38 = fax::gateway(a, b);
+    sides[1].t38 = fax::gateway(b, a);
+    if converts {
         sides[0].convert = formats::conversions(a, b);
         sides[1].convert = formats::conversions(b, a);
     }
@@ -223,7 +226,8 @@ impl ReplicatedCall {
         let sdps = [&self.a, &self.b].map(|leg| LegSdp::of(&leg.sdp_local, &leg.sdp_remote));
         let converted = |index| {
             let sides = of_descriptions(&sdps, index, true);
-            sides.iter().any(|side| !side.convert.is_empty()).then_some(sides)
+            let is_changed = |side: &Processing| !side.convert.is_empty() || side.t38.is_some();
+            sides.iter().any(is_changed).then_some(sides)
         };
         (0..self.streams.len()).map(converted).collect()
     }

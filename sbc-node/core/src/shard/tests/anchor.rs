@@ -197,6 +197,10 @@ impl Anchor for FakeAnchor {
         !self.busy
     }
 
+    fn can_fax(&self) -> bool {
+        !self.busy
+    }
+
     fn can_record(&self) -> bool {
         !self.cannot_record
     }

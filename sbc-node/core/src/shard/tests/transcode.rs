@@ -7,7 +7,7 @@ use super::world::*;
 use crate::contract::{AdoptMode, Input, MediaReport};
 use crate::media::AudioCodec::{self, G722, G729, Opus, Pcma, Pcmu};
 use crate::media::{Interval, Keys, Mos, Processing, Side};
-use crate::routing::{AudioPolicy, MediaSecurity};
+use crate::routing::{AudioPolicy, FaxMode, MediaSecurity};
 
 fn settings(transcode: &[AudioCodec]) -> Settings {
     let of_b = AudioPolicy { transcode: transcode.to_vec(), ..AudioPolicy::default() };
@@ -138,6 +138,50 @@ fn a_fax_ends_the_conversion() {
     let fax = |who| audio(who, "t38", "").replace("audio 40000 RTP/AVP", "image 40000 udptl");
     b_offers(&mut w, &call, 1, (&fax(Who::B), &fax(Who::A)));
     assert_eq!(Side::BOTH.map(|side| processing(&w, side)), <[Processing; 2]>::default());
+}
+
+/// A's offer of T.38 in a call whose side B has only G.711. Returns the offer as B gets it.
+fn t38_offered(w: &mut World, call: &UpCall) -> crate::sip::Message {
+    let t38 = audio(Who::A, "t38", "a=T38MaxBitRate:33600\na=T38FaxMaxDatagram:200\n");
+    let t38 = t38.replace("audio 40000 RTP/AVP", "image 40000 udptl");
+    let text = a_request(w, &call.ok, "INVITE", 102, &t38);
+    w.says(Who::A, &text);
+    w.expect(Who::B, "INVITE")
+}
+
+fn without_t38() -> World {
+    let of_b = AudioPolicy { fax: FaxMode::G711, ..AudioPolicy::default() };
+    with_audio(AudioPolicy::default(), of_b).begin()
+}
+
+#[test]
+fn t38_reaches_a_trunk_without_it_as_g711_until_the_call_is_audio_again() {
+    let mut w = without_t38();
+    let call = set_up(&mut w, "", "");
+    let invite = t38_offered(&mut w, &call);
+    assert!(body(&invite).contains(" RTP/AVP 8 0\n") && !body(&invite).contains("T38"));
+    w.answer(Who::B, &invite, 200, "", &audio(Who::B, "0", ""));
+    let ok = body(&w.expect(Who::A, "200"));
+    assert!(ok.contains(" udptl t38\n") && ok.contains("a=T38MaxBitRate:14400\n"), "{ok}");
+    let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
+    w.says(Who::A, &ack);
+    w.expect(Who::B, "ACK");
+    let t38 = media_types::T38 { max_bit_rate: 14_400, max_datagram: 200 };
+    assert_eq!(processing(&w, Side::A).t38, Some(t38));
+    assert_eq!(processing(&w, Side::B).formats[0].codec, Pcmu);
+    assert!(w.records.last().unwrap().conversions()[0].is_some(), "not for the standby kernel");
+
+    b_offers(&mut w, &call, 1, (&sdp(SDP_B), &sdp(SDP_A)));
+    assert_eq!(processing(&w, Side::A).t38, None);
+    hang_up(&mut w, &call);
+}
+
+#[test]
+fn without_a_gateway_t38_crosses_as_it_is() {
+    let mut w = without_t38();
+    let call = set_up(&mut w, "", "");
+    w.anchor.busy = true;
+    assert_eq!(formats(&t38_offered(&mut w, &call)), "t38");
 }
 
 #[test]

@@ -1,0 +1,95 @@
+//! T.38 for a side whose other side has only G.711 (`fax = "g711"`).
+//!
+//! The offer of T.38 goes on as an offer of audio, and its answer comes back as T.38. For the relay the
+//! stream stays audio, and one side of it has [`T38`].
+
+use media_types::T38;
+
+use crate::b2bua::call::Leg;
+use crate::b2bua::dtmf::Stream;
+use crate::b2bua::passing::{Passing, Refusal, not_acceptable};
+use crate::media::{AudioCodec, StreamKind};
+use crate::routing::FaxMode;
+use crate::sdp::{Media, Protocol, Sdp};
+
+/// The rate of V.17. Faster modems need version 3.
+const BIT_RATE_MAX: u16 = 14_400;
+/// The longest packet that we accept, and the one that we assume where a peer names none.
+const DATAGRAM_MAX: u16 = 400;
+
+fn is_t38(media: &Media<'_>) -> bool {
+    media.port() != 0 && media.protocol() == Protocol::Udptl && !media.is_raw_dtls()
+}
+
+fn is_g711(codec: &AudioCodec) -> bool {
+    matches!(codec, AudioCodec::Pcma | AudioCodec::Pcmu)
+}
+
+/// The stream of an offer that has T.38 and no audio beside it, if its reader cannot take that.
+pub(super) fn unwanted_t38(sdp: &Sdp<'_>, reader: &Leg) -> Option<usize> {
+    if reader.trunk.config.audio.fax != FaxMode::G711 {
+        return None;
+    }
+    if sdp.streams().any(|stream| stream.active && stream.kind == StreamKind::Audio) {
+        return None;
+    }
+    sdp.media().iter().position(is_t38)
+}
+
+/// Offers G.711 in the place of the T.38 of stream `index`.
+pub(super) fn offer_as_audio(sdp: &mut Sdp<'_>, index: usize) {
+    let Some(media) = sdp.media_mut().get_mut(index) else { return };
+    media.change_to("audio", "RTP/AVP");
+    media.add_codec(8, AudioCodec::Pcma, None);
+    media.add_codec(0, AudioCodec::Pcmu, None);
+    // A fax needs its pauses (RFC 3108 §5.6.3.2).
+    media.push_attribute("silenceSupp", "off - - - -");
+}
+
+/// Answers T.38 where the reader has offered that and the writer has answered with audio.
+pub(super) fn answer_as_t38(sdp: &mut Sdp<'_>, p: &Passing<'_>) -> Result<(), Refusal> {
+    if p.writer.trunk.config.audio.fax != FaxMode::G711 {
+        return Ok(());
+    }
+    let Some(Ok(asked)) = p.reader.sdp.remote.as_deref().map(Sdp::parse) else { return Ok(()) };
+    for (media, asked) in sdp.media_mut().iter_mut().zip(asked.media()) {
+        if !is_t38(asked) || media.kind() != StreamKind::Audio {
+            continue;
+        }
+        if media.port() != 0 && !media.audio_codecs().first().is_some_and(is_g711) {
+            return Err(not_acceptable("Fax Needs G.711"));
+        }
+        media.change_to("image", "udptl");
+        media.add_format("t38");
+        if media.port() == 0 {
+            continue;
+        }
+        media.push_attribute("T38FaxVersion", "0");
+        media.push_attribute("T38MaxBitRate", &bit_rate(asked).to_string());
+        media.push_attribute("T38FaxRateManagement", "transferredTCF");
+        media.push_attribute("T38FaxMaxDatagram", &DATAGRAM_MAX.to_string());
+        media.push_attribute("T38FaxUdpEC", "t38UDPRedundancy");
+    }
+    Ok(())
+}
+
+/// Whether we have written T.38 for the reader of a description that its writer has as audio.
+pub(super) fn gateway(of_t38: Stream<'_, '_>, of_audio: Stream<'_, '_>) -> Option<T38> {
+    let (ours, theirs) = of_t38;
+    let is_audio = |media: &Media<'_>| media.port() != 0 && media.kind() == StreamKind::Audio;
+    if !(is_t38(ours) && is_t38(theirs) && is_audio(of_audio.0) && is_audio(of_audio.1)) {
+        return None;
+    }
+    let max_datagram = number(theirs, "T38FaxMaxDatagram").unwrap_or(DATAGRAM_MAX);
+    Some(T38 { max_bit_rate: bit_rate(theirs), max_datagram })
+}
+
+fn bit_rate(media: &Media<'_>) -> u16 {
+    // Some gateways write hundreds of bits a second.
+    let rate = number(media, "T38MaxBitRate").filter(|rate| *rate >= 2_400);
+    rate.unwrap_or(BIT_RATE_MAX).min(BIT_RATE_MAX)
+}
+
+fn number(media: &Media<'_>, attribute: &str) -> Option<u16> {
+    media.attribute(attribute)?.trim().parse().ok()
+}
