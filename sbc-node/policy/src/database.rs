@@ -178,13 +178,16 @@ impl Database {
         let client = self.busy().await?;
         let Some(connection) = &client.client else { return Ok(None) };
         let values: Vec<Text<'_>> = values.iter().map(|value| Text(value)).collect();
-        let mut rows = pin!(connection.query_typed_raw(query, typed(query, &values)).await?);
-        let first = rows.try_next().await?;
-        // The next user of the connection would have to wait for the other rows. A stream that has
-        // ended must not be polled.
-        while first.is_some() && rows.try_next().await?.is_some() {}
-        client.done();
-        Ok(first)
+        let first = async {
+            let mut rows = pin!(connection.query_typed_raw(query, typed(query, &values)).await?);
+            let first = rows.try_next().await?;
+            // The next user of the connection would have to wait for the other rows. A stream that
+            // has ended must not be polled.
+            while first.is_some() && rows.try_next().await?.is_some() {}
+            Ok(first)
+        };
+        let first = first.await;
+        client.done(first)
     }
 
     /// Runs a query and returns all rows.
@@ -195,9 +198,8 @@ impl Database {
         let client = self.busy().await?;
         let Some(connection) = &client.client else { return Ok(Vec::new()) };
         let values: Vec<Text<'_>> = values.iter().map(|value| Text(value)).collect();
-        let rows = connection.query_typed(query, &typed(query, &values)).await?;
-        client.done();
-        Ok(rows)
+        let rows = connection.query_typed(query, &typed(query, &values)).await;
+        client.done(rows)
     }
 
     /// Runs a statement. Returns the number of rows that it has changed.
@@ -208,9 +210,8 @@ impl Database {
         let client = self.busy().await?;
         let Some(connection) = &client.client else { return Ok(0) };
         let values: Vec<Text<'_>> = values.iter().map(|value| Text(value)).collect();
-        let rows = connection.execute_typed(statement, &typed(statement, &values)).await?;
-        client.done();
-        Ok(rows)
+        let rows = connection.execute_typed(statement, &typed(statement, &values)).await;
+        client.done(rows)
     }
 
     async fn busy(&self) -> anyhow::Result<Busy> {
@@ -231,8 +232,14 @@ struct Busy {
 }
 
 impl Busy {
-    fn done(mut self) {
-        self.client = None;
+    /// The query is over, also if the server has refused it. A cancel request would then hit whatever
+    /// runs next on that connection, which behind PgBouncer is the query of another client.
+    fn done<T>(mut self, result: Result<T, tokio_postgres::Error>) -> anyhow::Result<T> {
+        let is_answered = result.as_ref().err().is_none_or(|error| error.as_db_error().is_some());
+        if is_answered {
+            self.client = None;
+        }
+        Ok(result?)
     }
 }
 

@@ -3,6 +3,10 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use sbc_core::routing::Secret;
+use sbc_policy::database::{Database, DatabaseConfig};
 
 use crate::ports::free_local;
 use crate::postgres::Postgres;
@@ -76,6 +80,24 @@ fn a_missing_partition_holds_up_only_its_own_records_until_it_is_there() {
     eventually("no alarm", || {
         (!node.json("status").to_string().contains("cdr sink")).then_some(())
     });
+}
+
+/// A cancel request for a statement that is over can end PgBouncer 1.18, or another client's query.
+#[tokio::test]
+async fn a_refused_statement_is_not_cancelled_and_keeps_its_connection() {
+    let postgres = Postgres::start();
+    let address = format!("host={} user=sbc dbname=postgres", postgres.at().display());
+    let wait = Duration::from_secs(20);
+    let config = DatabaseConfig { address: Secret::new(&address), ca: None, connections: 1, wait };
+    let database = Database::new(&config).unwrap();
+    let backend = async || -> i32 {
+        database.row("select pg_backend_pid()", &[]).await.unwrap().unwrap().get(0)
+    };
+    let first = backend().await;
+    assert!(database.execute("select 1 / 0", &[]).await.is_err());
+    assert!(database.rows("select 1 / 0", &[]).await.is_err());
+    assert!(database.row("select 1 / 0", &[]).await.is_err());
+    assert_eq!(backend().await, first);
 }
 
 #[test]
