@@ -1,0 +1,171 @@
+//! Faxes between two machines, through two gateways, in virtual time. One gateway turns the pages
+//! into T.38, and the other turns them back.
+//!
+//! ```text
+//! machine ─ A-law ─ gateway ─ UDPTL ─ gateway ─ µ-law ─ machine
+//! ```
+
+use media_types::T38;
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::machine::{Machine, Page, page, pages_in, tiff};
+use super::*;
+
+const FAST: T38 = T38 { max_bit_rate: 14_400, max_datagram: 400 };
+
+/// What the networks do to a fax.
+#[derive(Clone, Copy)]
+struct Path {
+    t38: T38,
+    corrects_errors: bool,
+    /// Of this many datagrams, two in a row are lost.
+    datagram_loss: Option<u32>,
+    /// Of this many packets from a machine, one is lost.
+    audio_loss: Option<u32>,
+    /// The machines send no silence, and every packet twice.
+    suppresses_and_repeats: bool,
+}
+
+const CLEAN: Path = Path {
+    t38: FAST,
+    corrects_errors: false,
+    datagram_loss: None,
+    audio_loss: None,
+    suppresses_and_repeats: false,
+};
+
+/// A machine and its gateway.
+struct Site {
+    machine: Machine,
+    gateway: Gateway,
+    codec: AudioCodec,
+    header: Header,
+    datagrams: u32,
+}
+
+impl Site {
+    fn new(machine: Machine, t38: T38, codec: AudioCodec) -> Site {
+        let gateway = Gateway::new(Settings { t38, codec }).expect("the package libspandsp2");
+        let header = Header { sequence: 65_000, timestamp: u32::MAX - 50_000, ..Header::default() };
+        Site { machine, gateway, codec, header, datagrams: 0 }
+    }
+
+    /// Lets 20 ms pass. Returns the datagrams that reach the other site.
+    fn step(&mut self, turn: u32, path: Path, received: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        let mut samples = [0; FRAME];
+        self.machine.speak(&mut samples);
+        let mut payload = Vec::new();
+        Encoder::new(self.codec, Rate::Narrow).encode(&samples, &mut payload);
+        let mut inputs = Vec::from_iter(received.iter().map(|datagram| Input::Udptl(datagram)));
+        self.header.timestamp = self.header.timestamp.wrapping_add(160);
+        if !path.suppresses_and_repeats || samples != [0; FRAME] {
+            self.header.sequence = self.header.sequence.wrapping_add(1);
+            let is_lost = path.audio_loss.is_some_and(|every| turn.is_multiple_of(every));
+            let times = usize::from(!is_lost) + usize::from(path.suppresses_and_repeats);
+            inputs.extend(vec![Input::Audio(self.codec, self.header, &payload); times]);
+        }
+        let mut sent = Vec::new();
+        let mut out = |output: Output<'_>| match output {
+            Output::Audio(payload) => {
+                let mut samples = Vec::new();
+                Decoder::new(self.codec, Rate::Narrow).decode(payload, &mut samples).unwrap();
+                self.machine.hear(&mut samples);
+            }
+            Output::Udptl(datagram) => {
+                assert!(datagram.len() <= usize::from(path.t38.max_datagram));
+                self.datagrams += 1;
+                if path.datagram_loss.is_none_or(|every| self.datagrams % every >= 2) {
+                    sent.push(datagram.to_vec());
+                }
+            }
+        };
+        inputs.into_iter().for_each(|input| self.gateway.handle(input, &mut out));
+        self.gateway.tick(&mut out);
+        sent
+    }
+}
+
+/// Sends pages, asserts that each dot arrives, and returns the seconds that it took.
+#[track_caller]
+fn assert_passes(pages: u32, path: Path) -> u32 {
+    let directory = tempfile::tempdir().unwrap();
+    let [original, copy] = ["original.tif", "copy.tif"].map(|name| directory.path().join(name));
+    let pages: Vec<Page> = (0..pages).map(page).collect();
+    std::fs::write(&original, tiff(&pages)).unwrap();
+    let machine = |sends, file| Machine::new(sends, file, path.corrects_errors);
+    let mut sender = Site::new(machine(true, &original), path.t38, AudioCodec::Pcma);
+    let mut receiver = Site::new(machine(false, &copy), path.t38, AudioCodec::Pcmu);
+    let mut answers = Vec::new();
+    let mut turn = 0;
+    while sender.machine.is_in_call() || receiver.machine.is_in_call() {
+        turn += 1;
+        assert!(turn < 50 * 600, "the fax takes more than ten minutes");
+        answers = receiver.step(turn, path, &sender.step(turn, path, &answers));
+    }
+    drop(receiver);
+    let received = pages_in(&copy);
+    assert_eq!(received.len(), pages.len());
+    assert!(received == pages, "the pages differ");
+    turn / 50
+}
+
+#[test]
+fn ten_pages_pass_with_and_without_error_correction() {
+    assert_passes(10, CLEAN);
+    assert_passes(10, Path { corrects_errors: true, ..CLEAN });
+}
+
+#[test]
+fn ten_pages_pass_although_a_tenth_of_the_datagrams_is_lost() {
+    let lossy = Path { datagram_loss: Some(20), ..CLEAN };
+    assert_passes(10, lossy);
+    assert_passes(10, Path { corrects_errors: true, ..lossy });
+}
+
+#[test]
+fn error_correction_makes_up_for_lost_audio() {
+    assert_passes(3, Path { corrects_errors: true, audio_loss: Some(333), ..CLEAN });
+}
+
+#[test]
+fn suppressed_silence_and_duplicates_do_no_harm() {
+    assert_passes(2, Path { suppresses_and_repeats: true, ..CLEAN });
+}
+
+#[test]
+fn the_bit_rate_and_datagram_size_of_the_peer_are_kept() {
+    let seconds = [14_400, 9_600, 4_800].map(|max_bit_rate| {
+        assert_passes(3, Path { t38: T38 { max_bit_rate, max_datagram: 72 }, ..CLEAN })
+    });
+    assert!(seconds[0] < seconds[1] && seconds[1] < seconds[2], "{seconds:?}");
+}
+
+proptest! {
+    #[test]
+    fn any_packets_leave_the_audio_even(
+        steps in vec((0..4_u8, any::<u32>(), vec(any::<u8>(), 1..60)), 1..40),
+    ) {
+        let mut gateway = Gateway::new(Settings { t38: FAST, codec: AudioCodec::Pcma }).unwrap();
+        let mut peer = Sender::new(400);
+        let mut audio = Vec::new();
+        let mut out = |output: Output<'_>| match output {
+            Output::Audio(payload) => audio.push(payload.len()),
+            Output::Udptl(datagram) => assert!(crate::udptl::is_udptl(datagram)),
+        };
+        for (sequence, (kind, number, bytes)) in (0..).zip(&steps) {
+            let header = Header { sequence, timestamp: number >> (number % 32), ..Header::default() };
+            let len = u8::try_from(bytes.len() - 1).unwrap();
+            let datagram = match kind {
+                0 => peer.send(bytes),
+                // An indicator, and data of any modem with any type of field.
+                1 => peer.send(&[bytes[0] & 0x1e]),
+                _ => peer.send(&[&[0xc0 | bytes[0] & 0x1e, 1, 0x80 | len << 4, 0, len], &bytes[..]].concat()),
+            };
+            gateway.handle(Input::Udptl(&datagram), &mut out);
+            gateway.handle(Input::Audio(AudioCodec::Pcmu, header, bytes), &mut out);
+            gateway.tick(&mut out);
+        }
+        prop_assert_eq!(audio, vec![FRAME; steps.len()]);
+    }
+}
