@@ -148,7 +148,7 @@ impl MediaAnchor {
             let driver = kernel.map(|_| changes.clone());
             let (mailbox, steered) = (mailbox.clone(), sockets.next());
             let relay = Relay::new(engine, mailbox, totals, driver, config.coalesce, steered)?
-                .with_helpers(queues.for_relay(index), anchor.recorders.clone());
+                .with_helpers(queues.for_relay(index), anchor.recorders.clone(), services.clone());
             anchor.spawn(format!("media-{index}"), move || relay.run())?;
         }
         drop(changes);

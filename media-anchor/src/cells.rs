@@ -169,7 +169,7 @@ impl SideCell {
 }
 
 /// The position of a reason is its code; new streams have code 0.
-const STAYS: [Stay; 16] = [
+const STAYS: [Stay; 17] = [
     Stay::Off,
     Stay::NotLatched,
     Stay::NoPeer,
@@ -183,6 +183,7 @@ const STAYS: [Stay; 16] = [
     Stay::Refused,
     Stay::Internal,
     Stay::Convert,
+    Stay::Fax,
     Stay::Play,
     Stay::Digits,
     Stay::Tap,

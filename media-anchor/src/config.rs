@@ -3,6 +3,7 @@
 //! `sbc-node` converts its configuration file into these types.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -162,6 +163,9 @@ pub struct Config {
     pub transcode_max: usize,
     /// Number of threads for codecs, and of threads that write recordings.
     pub workers: usize,
+    /// The command line of a program that calls `media_fax::serve`. Each relay thread starts it with
+    /// its first fax.
+    pub fax_program: Option<Vec<OsString>>,
 }
 
 impl Config {
@@ -186,6 +190,7 @@ impl Config {
             recordings: None,
             transcode_max: 50_000,
             workers: 1,
+            fax_program: None,
         }
     }
 }

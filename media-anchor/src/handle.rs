@@ -497,6 +497,12 @@ impl Handle {
         self.shared.services.can_record()
     }
 
+    /// Whether a fax can be converted between T.38 and G.711: a program is set, and its library is
+    /// installed.
+    pub fn can_fax(&self) -> bool {
+        self.shared.services.fax_program.is_some() && media_fax::is_installed()
+    }
+
     /// Counts a session that has begun or ceased to convert. Dormant sessions do not count.
     fn count_converted(&self, before: bool, after: bool) {
         if self.shard == NO_SHARD || before == after {

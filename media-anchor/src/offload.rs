@@ -131,6 +131,8 @@ pub enum Stay {
     Transform,
     /// We convert the audio to another codec.
     Convert,
+    /// We convert a fax between T.38 and G.711.
+    Fax,
     /// An endpoint hears a sound.
     Play,
     /// We read or write the keys of a keypad.
@@ -161,6 +163,7 @@ impl Stay {
             Stay::Rtcp => "rtcp",
             Stay::Transform => "srtp",
             Stay::Convert => "transcoding",
+            Stay::Fax => "fax gateway",
             Stay::Play => "sound",
             Stay::Digits => "digits",
             Stay::Tap => "recording",

@@ -1,6 +1,7 @@
 //! What the threads of the anchor share about conversion, sounds, digits and recording: the
 //! settings that a reload changes, the state that decides on new calls, and counters.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -51,6 +52,14 @@ pub struct ServiceTotals {
     pub recordings_failed: [(RecordingFault, u64); 4],
     /// Audio that is missing in finished files because of a fault.
     pub dropped_audio_ms: u64,
+    /// Gateways between T.38 and G.711 that are open now.
+    pub fax_gateways: u64,
+    /// Gateways that could not be opened: their relay thread had too many, or there is no program.
+    pub fax_refused: u64,
+    /// How often the process of the gateways died or hung.
+    pub fax_crashes: u64,
+    /// Packets that did not reach their gateway.
+    pub fax_dropped: u64,
     /// Why recordings fail now.
     pub recording_fault: Option<RecordingFault>,
 }
@@ -97,6 +106,10 @@ pub(crate) struct Counts {
     pub(crate) recordings_finished: Count,
     pub(crate) recordings_recovered: Count,
     pub(crate) dropped_audio_ms: Count,
+    pub(crate) fax_gateways: Count,
+    pub(crate) fax_refused: Count,
+    pub(crate) fax_crashes: Count,
+    pub(crate) fax_dropped: Count,
     recordings_failed: [Count; FAULTS.len()],
 }
 
@@ -115,6 +128,7 @@ pub(crate) struct Services {
     pub(crate) counts: Counts,
     /// The load of each worker, in percent.
     pub(crate) loads: Vec<Count>,
+    pub(crate) fax_program: Option<Vec<OsString>>,
     sounds: ArcSwap<Sounds>,
     directory: ArcSwapOption<PathBuf>,
     transcode_max: AtomicUsize,
@@ -126,7 +140,8 @@ pub(crate) struct Services {
 impl Services {
     pub(crate) fn new(config: &Config) -> Services {
         let loads = (0..config.workers.max(1)).map(|_| Count::default()).collect();
-        let services = Services { loads, ..Services::default() };
+        let fax_program = config.fax_program.clone();
+        let services = Services { loads, fax_program, ..Services::default() };
         services.update(config);
         services
     }
@@ -205,6 +220,10 @@ impl Services {
                 (FAULTS[n], counts.recordings_failed[n].get())
             }),
             dropped_audio_ms: counts.dropped_audio_ms.get(),
+            fax_gateways: counts.fax_gateways.get(),
+            fax_refused: counts.fax_refused.get(),
+            fax_crashes: counts.fax_crashes.get(),
+            fax_dropped: counts.fax_dropped.get(),
             recording_fault: self.fault().map(|(fault, _)| fault),
         }
     }

@@ -5,7 +5,7 @@
 //! engine.command(now, command)            from signalling
 //! engine.packet(now, at, src, buffer, len)  → Verdict
 //! engine.outcome / counters               from the kernel driver
-//! engine.done(now, done)                  from a worker
+//! engine.done / fax                       from a worker, from a fax gateway
 //! engine.set_clock(clock), tick(now)      every TICK
 //! engine.pace(now)                        at engine.deadline()
 //! while let Some(output) = engine.poll()  events, flow changes, ports to close
@@ -76,7 +76,7 @@ pub(crate) use scores::Insight;
 use session::{Session, SideState, Stream};
 pub(crate) use standby::standby_flows;
 pub use standby::{StandbySide, StandbyStream};
-pub(crate) use work::{Done, Job};
+pub(crate) use work::{Done, FaxOrder, FaxStep, Job};
 
 /// The period in which `tick` must be called.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
@@ -228,14 +228,15 @@ pub(crate) enum Command {
 
 impl Command {
     /// Whether the command may begin something that waits for no datagram: a handshake, a sound, a
-    /// file or a key.
+    /// file, a fax or a key.
     pub(crate) fn begins(&self) -> bool {
         match self {
             Command::Protect { protect, .. } => {
                 matches!(protect.protection.keys, Keys::Dtls { .. })
             }
             Command::Process { process, .. } => {
-                process.processing.play.is_some() || process.processing.tap.file.is_some()
+                let Processing { play, tap, t38, .. } = &process.processing;
+                play.is_some() || tap.file.is_some() || t38.is_some()
             }
             Command::Digit { .. } => true,
             _ => false,
@@ -274,6 +275,8 @@ pub(crate) enum Output {
     Job(Job),
     /// Pass an order to the writer of a recording.
     Record(Order),
+    /// Pass an order to a fax gateway, and give what that makes to [`Engine::fax`].
+    Fax(FaxOrder),
 }
 
 /// The decision on one datagram.

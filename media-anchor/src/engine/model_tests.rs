@@ -265,7 +265,11 @@ impl World {
                 | Output::Release(_)
                 | Output::SetDscp(..)
                 | Output::Send { .. } => {}
-                Output::Relay { .. } | Output::Dropped(_) | Output::Job(_) | Output::Record(_) => {
+                Output::Relay { .. }
+                | Output::Dropped(_)
+                | Output::Job(_)
+                | Output::Record(_)
+                | Output::Fax(_) => {
                     panic!("processing that nobody asked for");
                 }
             }

@@ -8,6 +8,7 @@ use media_types::{COPY_STREAMS, StreamKind};
 use super::feedback::without_feedback;
 use super::scores::Insight;
 use super::session::Stream;
+use super::work::Work;
 use super::{At, Engine, Output, Verdict};
 use crate::events::Event;
 use crate::ids::Component;
@@ -64,7 +65,8 @@ impl Engine {
         let ident: Ident = header.map(|h| (h.ssrc, h.sequence));
         // The sender may continue with audio until it receives the answer. No fax endpoint is
         // learnt from such packets.
-        let audio = stream.kind == StreamKind::Image && classify(data) != Packet::Other;
+        let is_fax = stream.kind == StreamKind::Image || stream.has_t38(at.side);
+        let audio = is_fax && classify(data) != Packet::Other;
         if audio && !stream.side(at.side).latch.is_known(src) {
             return stream.refuse(at, DropReason::Learning);
         }
@@ -147,6 +149,9 @@ impl Engine {
 
 /// The content of a datagram; `None` if it does not fit the stream's kind.
 fn content(stream: &Stream, at: At, data: &[u8]) -> Option<Content> {
+    if at.component == Component::Rtp && stream.has_t38(at.side) {
+        return media_fax::is_udptl(data).then_some(Content::Media(None));
+    }
     if !stream.kind.is_rtp() {
         return Some(match at.component {
             Component::Rtp => Content::Media(None),
@@ -220,6 +225,10 @@ fn rtcp(
     let feedback = from.feedback;
     let packet = buffer.get_mut(..len).unwrap_or_default();
     stream.read_rtcp(now, at.side, packet, insight);
+    // T.38 has no RTCP.
+    if stream.audio_work().is_some_and(Work::is_fax) {
+        return Verdict::Consumed;
+    }
     if let Some(work) = &mut stream.work {
         work.scale_reports(at.side, packet);
     }

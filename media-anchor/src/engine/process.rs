@@ -37,6 +37,13 @@ impl Engine {
         }
     }
 
+    /// Takes what the fax gateway of a stream has made.
+    pub(crate) fn fax(&mut self, now: Instant, id: SessionId, index: u8, made: media_fax::Output) {
+        if let Some(slot) = self.slot(id) {
+            self.work(now, slot, index, |work, site| work.fax(site, made));
+        }
+    }
+
     pub(super) fn process(
         &mut self,
         now: Instant,
@@ -88,7 +95,7 @@ impl Engine {
         }
     }
 
-    /// Processes a decrypted RTP packet.
+    /// Processes a decrypted packet of media.
     pub(super) fn process_packet(&mut self, now: Instant, at: At, packet: &[u8]) {
         self.work(now, at.slot, at.stream, |work, site| work.packet(site, at.side, packet));
     }

@@ -209,6 +209,11 @@ impl Stream {
         if self.kind == StreamKind::Audio { self.work.as_deref() } else { None }
     }
 
+    /// Whether the endpoint of a side sends UDPTL to a fax gateway.
+    pub(super) fn has_t38(&self, side: Side) -> bool {
+        self.audio_work().is_some_and(|work| work.has_t38(side))
+    }
+
     /// Whether RTP packets in userspace go through the processing.
     pub(super) fn takes_packets(&self) -> bool {
         self.audio_work().is_some_and(Work::takes_packets)

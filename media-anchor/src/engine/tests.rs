@@ -27,6 +27,7 @@ pub(super) struct Bench {
     /// DTLS records, and the packets of the processing.
     pub(super) records: Vec<(Token, SocketAddr, Vec<u8>)>,
     pub(super) orders: Vec<Order>,
+    pub(super) fax_orders: Vec<FaxOrder>,
     /// Jobs wait here while `Some`; otherwise they are run at once.
     pub(super) jobs: Option<VecDeque<Job>>,
 }
@@ -71,6 +72,7 @@ impl Bench {
             said: Vec::new(),
             records: Vec::new(),
             orders: Vec::new(),
+            fax_orders: Vec::new(),
             jobs: None,
         }
     }
@@ -226,6 +228,7 @@ impl Bench {
                     Some(jobs) => jobs.push_back(job),
                     None => self.engine.done(self.now, job.run()),
                 },
+                Output::Fax(order) => self.fax_orders.push(order),
                 Output::Record(order) => self.orders.push(order),
             }
         }

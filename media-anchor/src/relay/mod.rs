@@ -8,6 +8,7 @@
 //! gives the reasons.
 
 mod batch;
+mod gateways;
 mod mailbox;
 mod steered_ports;
 #[cfg(test)]
@@ -30,10 +31,12 @@ use crate::ids::{Component, SessionId, rtcp_of};
 use crate::offload::FlowChange;
 use crate::port_socket;
 use crate::record::Recorders;
+use crate::services::Services;
 use crate::stats::DropReason;
 use crate::steer::SteeredSockets;
 use crate::workers::Queues;
 use batch::{BATCH, Batch, MAX_DATAGRAM, Received, Transmit};
+use gateways::{FAX, Gateways};
 pub(crate) use mailbox::{Mailbox, Message, NewSide, Sockets};
 use steered_ports::SteeredPorts;
 
@@ -107,6 +110,7 @@ pub(crate) struct Relay {
     made: Option<Batch>,
     workers: Queues,
     recorders: Option<Arc<Recorders>>,
+    gateways: Gateways,
     mailbox: Arc<Mailbox>,
     counts: Counts,
     totals: Arc<ThreadTotals>,
@@ -144,6 +148,7 @@ impl Relay {
             made: None,
             workers: Queues::default(),
             recorders: None,
+            gateways: Gateways::default(),
             mailbox,
             counts: Counts::default(),
             totals,
@@ -154,9 +159,14 @@ impl Relay {
         })
     }
 
-    /// Sets the threads that convert and record audio.
-    pub(crate) fn with_helpers(self, workers: Queues, recorders: Arc<Recorders>) -> Relay {
-        Relay { workers, recorders: Some(recorders), ..self }
+    /// Sets who converts and records audio, and converts faxes.
+    pub(crate) fn with_helpers(
+        self,
+        workers: Queues,
+        recorders: Arc<Recorders>,
+        services: Arc<Services>,
+    ) -> Relay {
+        Relay { workers, recorders: Some(recorders), gateways: Gateways::new(services), ..self }
     }
 
     /// Runs until a `Stop` message arrives.
@@ -170,6 +180,7 @@ impl Relay {
                 self.engine.set_clock(Clock::now());
                 self.engine.tick(now);
                 self.sinks.retry();
+                self.gateways.tick(now);
                 next_tick = now + TICK;
             }
             self.engine.pace(now);
@@ -220,6 +231,7 @@ impl Relay {
             match STEERED.iter().position(|key| *key == event.token) {
                 Some(family) => self.receive_steered(now, family, batch),
                 None if event.token == WAKER => {}
+                None if event.token == FAX => self.gateways.receive(now, &mut self.engine),
                 None => self.receive(now, event.token, batch),
             }
         }
@@ -458,6 +470,7 @@ impl Relay {
             }
             Output::Dropped(reason) => self.count_drop(reason),
             Output::Job(job) => self.workers.push(job),
+            Output::Fax(order) => self.gateways.order(order, &self.poller),
             Output::Record(order) => {
                 if let Some(recorders) = &self.recorders {
                     recorders.order(order);

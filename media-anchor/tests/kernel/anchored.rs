@@ -215,7 +215,7 @@ fn the_last_word_of_a_closed_call_is_exact() {
         let last = loop {
             match bench.events.recv_timeout(PATIENCE).expect("the last word") {
                 Event::Final { streams, .. } => break streams[0],
-                Event::Latched { .. } => {}
+                Event::Latched { .. } | Event::Quality { .. } => {}
                 other => panic!("{other:?}"),
             }
         };

@@ -164,8 +164,10 @@ fn a_call_is_recorded_in_ebpf_and_leaves_nftables_for_it() {
         let (from, to) = (media_types::AudioCodec::Pcma, media_types::AudioCodec::Pcmu);
         assert!(media_dsp::change_law(from, to, &mut expected));
         let wav = std::fs::read(directory.path().join("a.wav")).expect("has its name");
-        let frames = wav.as_chunks::<2>().0.iter().filter(|frame| **frame == expected).count();
-        assert!((10 * 160..=25 * 160).contains(&frames), "{way:?}: {frames} frames");
+        for (channel, expected) in expected.into_iter().enumerate() {
+            let samples = wav.iter().skip(channel).step_by(2).filter(|s| **s == expected).count();
+            assert!((10 * 160..26 * 160).contains(&samples), "{way:?}: {samples} samples");
+        }
     }
 }
 

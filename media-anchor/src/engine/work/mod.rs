@@ -9,8 +9,10 @@
 //! - `inlet.rs`, `lane.rs`: what happens to the packets of an endpoint
 //! - `outlet.rs`, `numbering.rs`, `player.rs`, `keys.rs`: what an endpoint gets
 //! - `taps.rs`: files and copies for recorders
+//! - `gateway.rs`: T.38 on one side, G.711 on the other
 //! - `site.rs`: the session and the engine's outputs, as all of these see them
 
+mod gateway;
 mod inlet;
 mod keys;
 mod lane;
@@ -30,6 +32,8 @@ use crate::ids::slot;
 use crate::offload::Stay;
 use crate::rtp;
 use crate::stats::DropReason;
+use gateway::Gateway;
+pub(crate) use gateway::{FaxOrder, FaxStep};
 use inlet::Inlet;
 use lane::Piece;
 pub(crate) use lane::{Done, Job};
@@ -41,6 +45,7 @@ use taps::Taps;
 pub(super) struct Work {
     ends: [End; 2],
     taps: Taps,
+    gateway: Gateway,
     /// Why the packets need userspace for as long as the processing stays the same.
     lasting: Option<Stay>,
     /// Why they need it now.
@@ -63,7 +68,14 @@ impl Work {
             inlet: Inlet::default(),
             outlet: Outlet::new(now, seed),
         };
-        Work { ends: seed.map(end), taps: Taps::default(), lasting: None, stay: None, timer: None }
+        Work {
+            ends: seed.map(end),
+            taps: Taps::default(),
+            gateway: Gateway::default(),
+            lasting: None,
+            stay: None,
+            timer: None,
+        }
     }
 
     /// Why the stream's packets cannot be relayed by the kernel.
@@ -86,6 +98,16 @@ impl Work {
         &self.ends[slot(side)].processing.formats
     }
 
+    /// Whether the endpoint of a side sends UDPTL in place of RTP.
+    pub(super) fn has_t38(&self, side: Side) -> bool {
+        self.ends[slot(side)].processing.t38.is_some()
+    }
+
+    /// Whether the endpoints speak different protocols, because one of them has T.38.
+    pub(super) fn is_fax(&self) -> bool {
+        self.lasting == Some(Stay::Fax)
+    }
+
     /// When `pace` must be called next.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let deadlines = self.ends.iter().flat_map(|e| [e.inlet.deadline(), e.outlet.deadline()]);
@@ -94,8 +116,11 @@ impl Work {
 
     /// Sets the processing of a side. `taken` says that another node had the call before.
     pub(super) fn set(&mut self, site: &mut Site, side: Side, processing: Processing, taken: bool) {
+        let former = std::mem::replace(&mut self.ends[slot(side)].processing, processing);
+        // A dormant session that is adopted gets the processing that it has.
+        let [a, b] = &self.ends;
+        self.gateway.set(site, [&a.processing, &b.processing]);
         let end = &mut self.ends[slot(side)];
-        let former = std::mem::replace(&mut end.processing, processing);
         if former == end.processing {
             return;
         }
@@ -118,7 +143,9 @@ impl Work {
         }
         let [a, b] = &self.ends;
         self.taps.set(site, [&a.processing, &b.processing]);
-        self.lasting = if self.ends.iter().any(|end| !end.processing.convert.is_empty()) {
+        self.lasting = if Side::BOTH.into_iter().any(|side| self.has_t38(side)) {
+            Some(Stay::Fax)
+        } else if self.ends.iter().any(|end| !end.processing.convert.is_empty()) {
             Some(Stay::Convert)
         } else if self.ends.iter().any(|end| end.inlet.watches_keys()) {
             Some(Stay::Digits)
@@ -149,17 +176,23 @@ impl Work {
         }
     }
 
-    /// Takes a decrypted RTP packet from the endpoint of a side.
+    /// Takes a decrypted packet from the endpoint of a side.
     pub(super) fn packet(&mut self, site: &mut Site, side: Side, packet: &[u8]) {
-        let Some((header, payload)) = rtp::split(packet) else {
-            return site.refuse(side, DropReason::Garbage);
-        };
         if !site.sends(side) {
             return site.refuse(side, DropReason::Direction);
         }
         let processing = &self.ends[slot(side)].processing;
+        if processing.t38.is_some() {
+            return self.gateway.packet(site, side, &[], packet);
+        }
+        let Some((header, payload)) = rtp::split(packet) else {
+            return site.refuse(side, DropReason::Garbage);
+        };
         let event = inlet::event_format(processing, header.payload_type);
         self.taps.packet(site, side, processing, packet, event.is_some());
+        if self.is_fax() {
+            return self.gateway.packet(site, side, &processing.formats, packet);
+        }
         let (from, to) = self.pair(side);
         let codec = rtp::codec_of(&from.processing.formats, header.payload_type);
         let is_noise = from.processing.comfort_noise == Some(header.payload_type);
@@ -175,8 +208,15 @@ impl Work {
     pub(super) fn done(&mut self, site: &mut Site, done: Done) {
         let side = done.place.side;
         // The conversion may have changed meanwhile.
-        if self.ends[slot(side)].inlet.has_lane(done.lane) {
+        if self.ends[slot(side)].inlet.has_lane(done.lane) && !self.is_fax() {
             self.deliver(site, side, done.pieces);
+        }
+    }
+
+    /// Takes what the fax gateway has made.
+    pub(super) fn fax(&mut self, site: &mut Site, made: media_fax::Output<'_>) {
+        if let Some(side) = self.gateway.audio_side() {
+            self.gateway.send(site, self.ends[slot(side)].outlet.interrupt(), made);
         }
     }
 

@@ -57,6 +57,12 @@ impl Outlet {
         (has_keys || is_ahead).then_some(Stay::Digits)
     }
 
+    /// Our own source, for audio that takes the place of the other side's.
+    pub(super) fn interrupt(&mut self) -> &mut Own {
+        self.interrupted = true;
+        &mut self.own
+    }
+
     pub(super) fn was_interrupted(&self) -> bool {
         self.interrupted
     }

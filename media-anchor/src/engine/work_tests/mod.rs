@@ -3,6 +3,7 @@
 
 mod convert;
 mod digits;
+mod fax;
 mod scores;
 mod sounds;
 mod taps;

@@ -1,0 +1,134 @@
+//! A stream that carries a fax as T.38 on one side and as G.711 on the other. The gateway between
+//! them runs in another process; the relay thread passes these orders on to it.
+
+use media_dsp::Header;
+use media_fax::Settings;
+use media_types::{AudioCodec, AudioFormat, Processing, Side};
+
+use super::super::{NO_SHARD, Output};
+use super::numbering::{Own, PACKET_TIME};
+use super::site::Site;
+use crate::ids::SessionId;
+use crate::rtp;
+use crate::stats::DropReason;
+
+/// What the gateway of a stream is asked to do.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct FaxOrder {
+    pub(crate) session: SessionId,
+    pub(crate) stream: u8,
+    pub(crate) step: FaxStep,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum FaxStep {
+    Open(Settings),
+    Audio { codec: AudioCodec, header: Header, payload: Vec<u8> },
+    Udptl(Vec<u8>),
+    Close,
+}
+
+/// The sides of a fax.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Sides {
+    t38: Side,
+    /// The format of the other side.
+    audio: AudioFormat,
+    settings: Settings,
+}
+
+impl Sides {
+    /// `None` unless one side has T.38 and the other one G.711.
+    fn of([a, b]: [&Processing; 2]) -> Option<Sides> {
+        let (side, t38, other) = match (a.t38, b.t38) {
+            (Some(t38), None) => (Side::A, t38, b),
+            (None, Some(t38)) => (Side::B, t38, a),
+            (Some(_), Some(_)) | (None, None) => return None,
+        };
+        let audio = *other.formats.first().filter(|format| is_g711(format.codec))?;
+        Some(Sides { t38: side, audio, settings: Settings { t38, codec: audio.codec } })
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Gateway {
+    /// `Some` while the gateway is open.
+    sides: Option<Sides>,
+    /// The timestamp of its last audio.
+    timestamp: Option<u32>,
+}
+
+impl Gateway {
+    /// Opens or closes the gateway as the processing of sides A and B says. A dormant session has
+    /// none, because a gateway sends by itself.
+    pub(super) fn set(&mut self, site: &mut Site, processing: [&Processing; 2]) {
+        let wanted = if site.session.shard == NO_SHARD { None } else { Sides::of(processing) };
+        if wanted == self.sides {
+            return;
+        }
+        if self.sides.is_some() {
+            order(site, FaxStep::Close);
+        }
+        if let Some(sides) = wanted {
+            order(site, FaxStep::Open(sides.settings));
+        }
+        *self = Gateway { sides: wanted, timestamp: None };
+    }
+
+    /// Takes a datagram from the endpoint of a side.
+    pub(super) fn packet(&self, site: &mut Site, side: Side, formats: &[AudioFormat], data: &[u8]) {
+        let Some(sides) = self.sides else { return site.refuse(side, DropReason::NoPeer) };
+        let step = if side == sides.t38 {
+            FaxStep::Udptl(data.to_vec())
+        } else {
+            let Some((header, payload)) = rtp::split(data) else { return };
+            // Events and comfort noise mean nothing to a fax.
+            let codec = rtp::codec_of(formats, header.payload_type);
+            let Some(codec) = codec.filter(|codec| is_g711(*codec)) else { return };
+            FaxStep::Audio { codec, header, payload: payload.to_vec() }
+        };
+        if let Some(stream) = site.stream() {
+            stream.cell.side(side).media(data.len());
+        }
+        order(site, step);
+    }
+
+    /// The side that gets the gateway's audio.
+    pub(super) fn audio_side(&self) -> Option<Side> {
+        Some(self.sides?.t38.other())
+    }
+
+    /// Sends what the gateway has made. Its audio leaves under `source`.
+    pub(super) fn send(&mut self, site: &mut Site, source: &mut Own, made: media_fax::Output<'_>) {
+        let Some(Sides { t38, audio, .. }) = self.sides else { return };
+        let (to, packet) = match made {
+            media_fax::Output::Udptl(datagram) => (t38, rtp::copy(datagram)),
+            media_fax::Output::Audio(payload) => {
+                // A modem needs every sample in its place, whenever its packet leaves.
+                let clock_hz = audio.codec.clock_hz();
+                let timestamp = match self.timestamp {
+                    Some(last) => last.wrapping_add(clock_hz * PACKET_TIME.subsec_millis() / 1_000),
+                    None => source.timestamp(site.now, clock_hz),
+                };
+                let header = Header {
+                    marker: self.timestamp.replace(timestamp).is_none(),
+                    payload_type: audio.payload_type,
+                    sequence: source.next_sequence(),
+                    timestamp,
+                    ssrc: source.ssrc,
+                };
+                (t38.other(), rtp::build(header, payload))
+            }
+        };
+        site.send(site.index, to, packet);
+    }
+}
+
+fn is_g711(codec: AudioCodec) -> bool {
+    matches!(codec, AudioCodec::Pcma | AudioCodec::Pcmu)
+}
+
+fn order(site: &mut Site, step: FaxStep) {
+    let order = FaxOrder { session: site.session.id, stream: site.index, step };
+    site.outputs.push_back(Output::Fax(order));
+}
