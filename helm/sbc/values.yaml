@@ -65,7 +65,7 @@ interfaces:
 
 # The rest of the configuration (trunks, groups, routes, guard, ...), TOML as in docs/configuration.md. The chart
 # writes [[interface]], [cluster.join], [[cluster.address]] and some keys of [node], [admin], [metrics], [log], [cdr],
-# [media], [trace], [hep] and [cluster]; other keys of these sections may stand here.
+# [history], [console], [recording], [media], [trace], [hep] and [cluster]; other keys of these sections may stand here.
 config: |
   # No trunk, no route: every call is refused until there are some.
 
@@ -126,6 +126,33 @@ cdr:
   # In the pod's data volume.
   file: /var/lib/sbc/cdr/cdr.jsonl
 
+# Past calls for `sbcctl calls search` and the console, in the pod's data volume. The console turns it on, too.
+history:
+  enabled: false
+  days: 30
+  # Leave room in the volume: the state of the cluster and the call records are there as well.
+  maxMebibytes: 512
+
+# The web console, by HTTPS behind the Service NAME-console.
+console:
+  enabled: false
+  port: 8443
+  # A Secret of the type kubernetes.io/tls, for the name that browsers use. Needed.
+  tlsSecret: ""
+  # A Secret with the key `accounts`: the file that `sbc-node account add` writes. Without it, `config` needs
+  # [console.oidc].
+  accountsSecret: ""
+  # How browsers reach it through an Ingress or another proxy, such as https://sbc.example.net.
+  url: ""
+  service: {type: ClusterIP, annotations: {}, loadBalancerSourceRanges: []}
+
+# A directory for the files of recorded calls; `record` of trunks and routes in `config` chooses the calls.
+recording:
+  enabled: false
+  # A PersistentVolumeClaim that all pods can write (ReadWriteMany). Where empty, the files go to each pod's data
+  # volume, and you have to remove them before it is full.
+  existingClaim: ""
+
 metrics:
   port: 9090
   serviceMonitor: {enabled: false, interval: 15s, labels: {}}
@@ -182,6 +209,8 @@ networkPolicy:
   sipFrom: []
   # Who may scrape; empty: everyone inside the Kubernetes cluster.
   metricsFrom: []
+  # Who may reach the console; empty: everyone.
+  consoleFrom: []
   # More rules, such as for the ports of [control] and [admin].
   extraIngress: []
 

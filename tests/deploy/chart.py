@@ -334,6 +334,42 @@ def encrypted():
     refused("tls without a certificate", "needs a certificate", "--set", "interfaces[1].listen={tls:5061}")
 
 
+def console():
+    """Console, history and recordings are off by default, and complete when they are on."""
+    _, manifests = template_of("pod")
+    toml = tomllib.loads(one(manifests, "ConfigMap", "voice-sbc")["data"]["sbc.toml"])
+    check("console: off by default", not {"console", "history", "recording"} & set(toml), toml)
+    check("console: and has no Service then", one(manifests, "Service", "voice-sbc-console") is None)
+    on = "console.enabled=true,console.tlsSecret=web,console.accountsSecret=people"
+    template, manifests = template_of("pod", "--set", on, "--set", "recording.enabled=true,recording.existingClaim=calls",
+                                      "--set", "networkPolicy.consoleFrom[0].ipBlock.cidr=10.0.0.0/8")
+    for manifest in manifests:
+        if manifest["kind"] not in CUSTOM:
+            kubernetes_validate.validate(manifest, KUBERNETES[-1], strict=True)
+    configuration("console", manifests)
+    toml = tomllib.loads(one(manifests, "ConfigMap", "voice-sbc")["data"]["sbc.toml"])
+    check("console: its history leaves room in the volume", toml["history"]["max-bytes"] == 512 << 20, toml)
+    container, volumes = template["spec"]["containers"][0], {v["name"]: v for v in template["spec"]["volumes"]}
+    paths = {i["path"] for s in volumes["config"]["projected"]["sources"] if "secret" in s for i in s["secret"]["items"]}
+    check("console: its files are there", {toml["console"][k] for k in ("accounts", "certificate", "key")} <= paths, paths)
+    target = one(manifests, "Service", "voice-sbc-console")["spec"]["ports"][0]["targetPort"]
+    port = [p["containerPort"] for p in container["ports"] if p["name"] == target]
+    check("console: the Service leads to it", port == [8443] and toml["console"]["listen"] == "0.0.0.0:8443", port)
+    rules = [r["from"] for r in one(manifests, "NetworkPolicy")["spec"]["ingress"] if r["ports"][0]["port"] == target]
+    check("console: the policy lets the list in", rules == [[{"ipBlock": {"cidr": "10.0.0.0/8"}}]], rules)
+    mount = [m["name"] for m in container["volumeMounts"] if m["mountPath"] == toml["recording"]["directory"]]
+    check("recordings: in their claim", volumes[mount[0]]["persistentVolumeClaim"] == {"claimName": "calls"}, volumes)
+    oidc = 'config=[console.oidc]\nissuer = "https://id.example"\nclient-id = "sbc"\nview = ["noc"]'
+    _, manifests = template_of("host", "--set", "console.enabled=true,console.tlsSecret=web", "--set-string", oidc)
+    configuration("console with single sign-on", manifests)
+    toml = tomllib.loads(one(manifests, "ConfigMap", "voice-sbc")["data"]["sbc.toml"])
+    check("console: in the node's network on one address", toml["console"]["listen"] == "${POD_IP}:8443", toml)
+    refused("a console without a certificate", "console.tlsSecret", "--set", "console.enabled=true")
+    refused("a console without accounts", "nobody could sign in", "--set", "console.enabled=true,console.tlsSecret=web")
+    refused("a console at a SIP port", "or the console", "--set", on + ",console.port=5060")
+    refused("a console at the port of the metrics", "console.port is", "--set", on + ",console.port=9090")
+
+
 def allowed():
     """With a list of sources, the pod of `helm test` may still call."""
     _, manifests = template_of("pod", "--set", "networkPolicy.sipFrom[0].ipBlock.cidr=198.51.100.0/24")
@@ -404,6 +440,8 @@ def configuration(mode, manifests, pod_ip="10.1.2.3"):
             file.write("x" * 64)
         for name in re.findall(r"tls/([a-z.-]+)/tls.crt", data):
             certificate(os.path.join(place, "tls", name))
+        os.mkdir(os.path.join(place, "console"))
+        open(os.path.join(place, "console", "accounts"), "w").close()
         files = one(manifests, "ConfigMap", "voice-sbc-files")["data"] or {}
         os.mkdir(os.path.join(place, "files"))
         for name, text in files.items():
@@ -537,6 +575,7 @@ def main():
         merged()
         same_ports()
         encrypted()
+        console()
         allowed()
         roles()
         manual()

@@ -109,6 +109,11 @@ class Upgrades:
         manifest = self.helm("get", "manifest", "voice").stdout
         for part in ["replicas: 5", "automountServiceAccountToken: true", "--statefulset=voice-sbc"]:
             self.check(f"{what}: {part}", part in manifest, manifest)
+        done = self.helm("upgrade", "--disable-openapi-validation", "voice", self.chart, "--reuse-values", "--set",
+                         "console.enabled=true,console.tlsSecret=web,console.accountsSecret=people")
+        self.check(f"{what}: and with a console", done.returncode == 0, done.stderr)
+        found = self.ports("console")
+        self.check(f"{what}: which has its default port", found == {"voice-sbc-console": {(8443, "TCP")}}, found)
         self.helm("uninstall", "voice")
 
     def between_values(self, steps, seed):

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use sbc_tests::net::{Net, nft};
 use sbc_tests::{can_make_namespaces, root, skip_tool};
+use serde_json::{Value, json};
 
 use super::{have, run};
 
@@ -49,11 +50,11 @@ fn every_alert_has_its_entry_and_its_metrics() {
     }
     for text in [&alerts, &runbook, &read("helm/sbc/files/dashboard.json")] {
         for metric in named(text).iter().filter(|m| *m != "up") {
-            let plain = metric.trim_end_matches("_bucket");
-            assert!(
-                metrics.contains(&format!("| `{plain}` |")),
-                "{plain} is not in docs/metrics.md"
-            );
+            let suffixes = ["_bucket", "_sum", "_count"].into_iter();
+            let mut histograms = suffixes.filter_map(|suffix| metric.strip_suffix(suffix));
+            let is_listed = metrics.contains(&format!("| `{metric}` |"))
+                || histograms.any(|name| metrics.contains(&format!("| `{name}` | histogram |")));
+            assert!(is_listed, "{metric} is not in docs/metrics.md");
         }
     }
 }
@@ -71,6 +72,62 @@ fn prometheus_fires_the_alerts_when_it_should() {
     let (alerts, cases) = (read("helm/sbc/files/alerts.yaml"), read(cases));
     for (alert, _) in rules(&alerts) {
         assert!(cases.contains(&format!("alertname=\"{alert}\"")), "{alert} is tried by no case");
+    }
+}
+
+/// Prometheus parses every query of the dashboard, and computes the panels of a trunk as expected.
+#[test]
+fn the_dashboard_shows_the_ratios_and_the_quality_of_a_trunk() {
+    if !have("promtool") {
+        return skip_tool("dashboard", "no promtool here: make deps installs it with prometheus");
+    }
+    let dashboard = read("helm/sbc/files/dashboard.json").replace("$namespace", ".*");
+    let dashboard: Value = serde_json::from_str(&dashboard).expect("JSON");
+    let panels = dashboard["panels"].as_array().expect("panels");
+    let targets = panels.iter().flat_map(|panel| panel["targets"].as_array().expect("targets"));
+    let rules: Vec<Value> =
+        targets.map(|target| json!({ "record": "panel", "expr": target["expr"] })).collect();
+
+    let per_minute = [
+        ("sbc_trunk_attempts_total", "", 120),
+        ("sbc_trunk_answered_total", "", 60),
+        ("sbc_trunk_effective_total", "", 90),
+        ("sbc_trunk_talked_seconds_total", "", 7_200),
+        ("sbc_trunk_post_dial_delay_seconds_bucket", "2", 60),
+        ("sbc_trunk_post_dial_delay_seconds_bucket", "+Inf", 60),
+        ("sbc_call_mos_sum", "", 240),
+        ("sbc_call_mos_count", "", 60),
+        ("sbc_call_mos_bucket", "3", 0),
+        ("sbc_call_mos_bucket", "5", 60),
+        ("sbc_call_mos_bucket", "+Inf", 60),
+    ];
+    let series = per_minute.map(|(name, le, step)| {
+        let series = format!(r#"{name}{{trunk="carrier",le="{le}"}}"#);
+        json!({ "series": series, "values": format!("0+{step}x10") })
+    });
+    let hundredths = [
+        ("Trunks: answered (ASR)", 50),
+        ("Trunks: effective (NER)", 75),
+        ("Trunks: post-dial delay, 95 %", 190),
+        ("Trunks: mean duration (ACD)", 12_000),
+        ("Quality: mean score (MOS)", 400),
+        ("Quality: score of the worst 5 %", 310),
+    ];
+    let cases = hundredths.map(|(title, value)| {
+        let panel = panels.iter().find(|panel| panel["title"] == title).expect(title);
+        let query = panel["targets"][0]["expr"].as_str().expect("a query");
+        let samples = json!([{ "labels": r#"{trunk="carrier"}"#, "value": value }]);
+        json!({ "expr": format!("round(100 * {query})"), "eval_time": "10m", "exp_samples": samples })
+    });
+    let tests = json!([{ "interval": "1m", "input_series": series, "promql_expr_test": cases }]);
+
+    // JSON is YAML.
+    let dir = tempfile::tempdir().expect("tempdir");
+    let rules = json!({ "groups": [{ "name": "panels", "rules": rules }] });
+    for (verb, content) in [("check", rules), ("test", json!({ "tests": tests }))] {
+        let file = dir.path().join(verb);
+        std::fs::write(&file, content.to_string()).expect("write");
+        run(Command::new("promtool").args([verb, "rules"]).arg(file));
     }
 }
 

@@ -6,16 +6,40 @@ the chart adds its keys there, because TOML allows each section only once.
 {{/* The chart's keys by section, as lines of JSON. `fixed` says which value sets what `config` may not. */}}
 {{- define "sbc.keys" -}}
 {{- $peers := printf "%s-peers.%s.svc.%s" (include "sbc.fullname" .) .Release.Namespace .Values.clusterDomain -}}
-{{- $metrics := include "sbc.bracketed" (dict "family" .Values.ipFamily "address" "${POD_IP}") -}}
+{{- $podAddress := include "sbc.bracketed" (dict "family" .Values.ipFamily "address" "${POD_IP}") -}}
 {{/* In the node's network the host name is not the pod's. */}}
 {{- $node := list
   (dict "key" "name" "value" ("${POD_NAME}" | quote) "fixed" "the pod's name")
   (dict "key" "drain-time" "value" (printf "%ds" (int .Values.drain.hangupAfterSeconds) | quote) "fixed" "drain.hangupAfterSeconds") -}}
 {{- $admin := list (dict "key" "socket" "value" ("/run/sbc/admin.sock" | quote) "fixed" "the chart") -}}
-{{- $scraped := list (dict "key" "listen" "value" (printf "%s:%d" $metrics (int .Values.metrics.port) | quote) "fixed" "metrics.port") -}}
+{{- $scraped := list (dict "key" "listen" "value" (printf "%s:%d" $podAddress (int .Values.metrics.port) | quote) "fixed" "metrics.port") -}}
 {{- $log := list (dict "key" "level" "value" (quote .Values.log.level)) (dict "key" "format" "value" (quote .Values.log.format)) -}}
 {{- $cdr := list -}}
 {{- if .Values.cdr.enabled }}{{ $cdr = list (dict "key" "file" "value" (quote .Values.cdr.file)) }}{{ end -}}
+{{- $any := ternary "[::]" "0.0.0.0" (eq .Values.ipFamily "IPv6") -}}
+{{/* `kubectl port-forward` connects to the pod's loopback address. In the other modes, further addresses may be public. */}}
+{{- $consoleAddress := ternary $podAddress $any (ne .Values.network.mode "pod") -}}
+{{- $console := list -}}
+{{- with include "sbc.console" . | fromJson -}}
+{{- $console = list
+  (dict "key" "listen" "value" (printf "%s:%d" $consoleAddress (int .port) | quote) "fixed" "console.port")
+  (dict "key" "certificate" "value" (printf "tls/%s/tls.crt" .tlsSecret | quote) "fixed" "console.tlsSecret")
+  (dict "key" "key" "value" (printf "tls/%s/tls.key" .tlsSecret | quote) "fixed" "console.tlsSecret") -}}
+{{- if .accountsSecret }}{{ $console = append $console (dict "key" "accounts" "value" (quote "console/accounts") "fixed" "console.accountsSecret") }}{{ end -}}
+{{- if .url }}{{ $console = append $console (dict "key" "url" "value" (quote .url)) }}{{ end -}}
+{{- end -}}
+{{- $history := list -}}
+{{- $kept := default dict .Values.history -}}
+{{- if or $kept.enabled $console -}}
+{{- $history = list
+  (dict "key" "directory" "value" (quote "/var/lib/sbc/history"))
+  (dict "key" "days" "value" (toString (int (default 30 $kept.days))))
+  (dict "key" "max-bytes" "value" (toString (mul (int (default 512 $kept.maxMebibytes)) 1048576))) -}}
+{{- end -}}
+{{- $recording := list -}}
+{{- if (default dict .Values.recording).enabled -}}
+{{- $recording = list (dict "key" "directory" "value" (quote "/var/lib/sbc/recordings")) -}}
+{{- end -}}
 {{- $media := list -}}
 {{- if not .Values.kernelMedia.enabled }}{{ $media = list (dict "key" "kernel" "value" (quote "off")) }}{{ end -}}
 {{- $trace := list -}}
@@ -34,14 +58,13 @@ the chart adds its keys there, because TOML allows each section only once.
   (dict "key" "capture-id" "value" (toString (int .captureId))) -}}
 {{- end -}}
 {{- end -}}
-{{- $any := ternary "[::]" "0.0.0.0" (eq .Values.ipFamily "IPv6") -}}
 {{- $cluster := list
   (dict "key" "data" "value" (quote "/var/lib/sbc/cluster") "fixed" "the chart")
   (dict "key" "listen" "value" (printf "%s:%d" $any (int .Values.cluster.port) | quote) "fixed" "cluster.port")
   (dict "key" "advertise" "value" (printf "${POD_NAME}.%s" $peers | quote) "fixed" "the chart")
   (dict "key" "failover" "value" (quote .Values.cluster.failover) "fixed" "cluster.failover")
   (dict "key" "on-quorum-loss" "value" (quote .Values.cluster.onQuorumLoss) "fixed" "cluster.onQuorumLoss") -}}
-{{ dict "node" $node "admin" $admin "metrics" $scraped "log" $log "cdr" $cdr "media" $media "trace" $trace "hep" $hep "cluster" $cluster | toJson }}
+{{ dict "node" $node "admin" $admin "metrics" $scraped "log" $log "cdr" $cdr "history" $history "console" $console "recording" $recording "media" $media "trace" $trace "hep" $hep "cluster" $cluster | toJson }}
 {{- end -}}
 
 {{/* The chart's sections, and `config` with the chart's keys in those that both have; in JSON. */}}
@@ -49,7 +72,7 @@ the chart adds its keys there, because TOML allows each section only once.
 {{- $config := .Values.config -}}
 {{- $own := list -}}
 {{- $keys := include "sbc.keys" . | fromJson -}}
-{{- range $section := list "node" "admin" "metrics" "log" "cdr" "media" "trace" "hep" "cluster" -}}
+{{- range $section := list "node" "admin" "metrics" "log" "cdr" "history" "console" "recording" "media" "trace" "hep" "cluster" -}}
 {{- $header := printf `(?m)^[ \t]*\[[ \t]*%s[ \t]*\][ \t\r]*(#.*)?$` $section -}}
 {{- $given := regexFind (printf `(?ms)^[ \t]*\[[ \t]*%s[ \t]*\].*?(^[ \t]*\[|\z)` $section) $config -}}
 {{- $lines := list (printf "[%s]" $section) -}}

@@ -46,6 +46,24 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- default (printf "%s-join" (include "sbc.fullname" .)) .Values.cluster.existingSecret -}}
 {{- end -}}
 
+{{/*
+The value `console` in JSON, or nothing if it is off. `helm upgrade --reuse-values` from an earlier chart brings no defaults
+for it.
+*/}}
+{{- define "sbc.console" -}}
+{{- $given := default dict .Values.console -}}
+{{- if $given.enabled -}}
+{{- merge (deepCopy $given) (dict "port" 8443 "service" (dict "type" "ClusterIP")) | toJson -}}
+{{- else -}}
+{}
+{{- end -}}
+{{- end -}}
+
+{{/* The claim for recordings; empty if they are off or in the data volume. */}}
+{{- define "sbc.recordingsClaim" -}}
+{{- with .Values.recording }}{{ if .enabled }}{{ default "" .existingClaim }}{{ end }}{{ end -}}
+{{- end -}}
+
 {{/* Whether the API is of a release of Kubernetes or newer: (list . "1.27"). */}}
 {{- define "sbc.since" -}}
 {{- $root := index . 0 -}}
@@ -130,6 +148,7 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 */}}
 {{- define "sbc.hostPorts" -}}
 {{- $taken := list (toString (int .Values.metrics.port)) (toString (int .Values.cluster.port)) -}}
+{{- with include "sbc.console" . | fromJson }}{{ $taken = append $taken (toString (int .port)) }}{{ end -}}
 {{- $ports := list -}}
 {{- if eq .Values.network.mode "hostNetwork" -}}
 {{- range .Values.interfaces -}}
@@ -194,6 +213,19 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 {{- $taken := list -}}
 {{- $ranges := list -}}
 {{- $services := list (printf "%s-peers" (include "sbc.fullname" .)) (printf "%s-metrics" (include "sbc.fullname" .)) -}}
+{{- with include "sbc.console" . | fromJson -}}
+{{- if not .tlsSecret -}}
+{{- fail "console: it needs a certificate: name its Secret in console.tlsSecret" -}}
+{{- end -}}
+{{- if not (or .accountsSecret (regexMatch `(?m)^[ \t]*(\[[ \t]*console\.oidc[ \t]*\]|oidc[ \t]*[.=]|accounts[ \t]*=)` $.Values.config)) -}}
+{{- fail "console: nobody could sign in: set console.accountsSecret, or [console.oidc] in config" -}}
+{{- end -}}
+{{- if has (int .port) (list (int $.Values.cluster.port) (int $.Values.metrics.port)) -}}
+{{- fail "console.port is the port of the cluster or of the metrics" -}}
+{{- end -}}
+{{- $taken = append $taken (printf "pod TCP %d" (int .port)) -}}
+{{- $services = append $services (printf "%s-console" (include "sbc.fullname" $)) -}}
+{{- end -}}
 {{- range $interface := .Values.interfaces -}}
 {{- $bind := default "pod" .bind -}}
 {{- if has .name $names -}}
@@ -212,7 +244,7 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 {{- end -}}
 {{- range include "sbc.places" . | fromJsonArray -}}
 {{- if has . $taken -}}
-{{- fail (printf "interface %s: another one has the same address and port (%s)" $interface.name .) -}}
+{{- fail (printf "interface %s: another one, or the console, has the same address and port (%s)" $interface.name .) -}}
 {{- end -}}
 {{- if has (last (splitList " TCP " .)) (list (toString (int $.Values.cluster.port)) (toString (int $.Values.metrics.port))) -}}
 {{- fail (printf "interface %s: %s is the port of the cluster or of the metrics" $interface.name .) -}}

@@ -52,6 +52,14 @@ spec:
         {{- else }}
         - namespaceSelector: {}
         {{- end }}
+    {{- if include "sbc.console" . | fromJson }}
+    - ports:
+        - {port: console, protocol: TCP}
+      {{- with .Values.networkPolicy.consoleFrom }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
     {{- with .Values.networkPolicy.extraIngress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -33,6 +33,36 @@ spec:
     {{- include "sbc.selector" . | nindent 4 }}
   ports:
     - {name: metrics, port: {{ int .Values.metrics.port }}, targetPort: metrics, protocol: TCP}
+{{- with include "sbc.console" . | fromJson }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "sbc.fullname" $ }}-console
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "sbc.labels" $ | nindent 4 }}
+    app.kubernetes.io/component: console
+  {{- with .service.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ .service.type }}
+  ipFamilies: [{{ $.Values.ipFamily }}]
+  {{- if ne .service.type "ClusterIP" }}
+  # Wrong passwords are counted by address, and the audit names it.
+  externalTrafficPolicy: Local
+  {{- end }}
+  {{- with .service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  selector:
+    {{- include "sbc.selector" $ | nindent 4 }}
+  ports:
+    - {name: https, port: {{ int .port }}, targetPort: console, protocol: TCP, appProtocol: https}
+{{- end }}
 {{- range $interface := .Values.interfaces }}
 {{- with .service }}
 {{- if .enabled }}

@@ -1,4 +1,5 @@
 {{- $name := include "sbc.fullname" . }}
+{{- $console := include "sbc.console" . | fromJson }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -162,6 +163,9 @@ spec:
           ports:
             - {name: metrics, containerPort: {{ int .Values.metrics.port }}, protocol: TCP}
             - {name: cluster, containerPort: {{ int .Values.cluster.port }}, protocol: TCP}
+            {{- with $console }}
+            - {name: console, containerPort: {{ int .port }}, protocol: TCP}
+            {{- end }}
             {{- range include "sbc.hostPorts" . | fromJsonArray }}
             - {name: {{ .name }}, containerPort: {{ .port }}, protocol: {{ .protocol }}}
             {{- end }}
@@ -218,6 +222,9 @@ spec:
             {{- end }}
             - {name: run, mountPath: /run/sbc}
             - {name: data, mountPath: /var/lib/sbc}
+            {{- if include "sbc.recordingsClaim" . }}
+            - {name: recordings, mountPath: /var/lib/sbc/recordings}
+            {{- end }}
       volumes:
         - name: config
           projected:
@@ -237,7 +244,12 @@ spec:
               - secret:
                   name: {{ include "sbc.joinSecret" . }}
                   items: [{key: join-key, path: join/join-key}]
-              {{- $certificates := list }}
+              {{- with $console.accountsSecret }}
+              - secret:
+                  name: {{ . }}
+                  items: [{key: accounts, path: console/accounts}]
+              {{- end }}
+              {{- $certificates := compact (list $console.tlsSecret) }}
               {{- range .Values.interfaces }}
               {{- $certificates = concat $certificates (default list .tlsSecrets) }}
               {{- end }}
@@ -249,6 +261,10 @@ spec:
         {{- with .Values.existingSecret }}
         - name: secrets
           secret: {secretName: {{ . }}, defaultMode: 0440}
+        {{- end }}
+        {{- with include "sbc.recordingsClaim" . }}
+        - name: recordings
+          persistentVolumeClaim: {claimName: {{ . }}}
         {{- end }}
         - name: run
           emptyDir: {medium: Memory, sizeLimit: 16Mi}
