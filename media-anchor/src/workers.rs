@@ -121,3 +121,46 @@ fn lower_priority() {
     // SAFETY: the call takes a number and touches no memory. Raising the nice value cannot fail.
     unsafe { libc::nice(NICENESS) };
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    fn services(workers: usize) -> Arc<Services> {
+        Arc::new(Services::new(&Config { workers, ..Config::new(Vec::new()) }))
+    }
+
+    #[test]
+    fn a_full_queue_returns_its_jobs_at_once() {
+        let (mut queues, _workers) = workers(&services(1));
+        for nth in 0..=BATCHES_MAX {
+            queues.push(Job::example(Instant::now(), 1));
+            assert_eq!(queues.flush().len(), usize::from(nth == BATCHES_MAX));
+        }
+    }
+
+    #[test]
+    fn a_packet_that_has_waited_too_long_is_not_converted() {
+        let now = Instant::now();
+        assert!(work(Job::example(now - WAIT_MAX * 2, 1)).is_late());
+        assert!(!work(Job::example(now + Duration::from_secs(3_600), 1)).is_late());
+    }
+
+    #[test]
+    fn consecutive_sessions_spread_over_workers() {
+        let (mut queues, _workers) = workers(&services(4));
+        (0..400).for_each(|session| queues.push(Job::example(Instant::now(), session)));
+        assert!(queues.queues.iter().all(|(_, jobs)| (80..120).contains(&jobs.len())));
+    }
+
+    #[test]
+    fn no_call_is_converted_above_a_mean_load_of_80_percent() {
+        let services = services(2);
+        services.loads[0].set(100);
+        for (load, can_convert) in [(60, true), (62, false)] {
+            services.loads[1].set(load);
+            assert_eq!(services.can_convert(), can_convert);
+        }
+    }
+}

@@ -144,3 +144,25 @@ pub(super) fn convert(converter: &mut Converter, packet: &[u8]) -> Pieces {
     }
     pieces
 }
+
+#[cfg(test)]
+impl Job {
+    /// A packet of A-law for G.729, from side A of a session.
+    pub(crate) fn example(queued: Instant, session: u64) -> Job {
+        use media_types::{AudioFormat, Conversion, Side};
+        let from = AudioFormat { payload_type: 8, codec: AudioCodec::Pcma };
+        let to = AudioFormat { payload_type: 18, codec: AudioCodec::G729 };
+        let formats = smallvec![Conversion { from, to }];
+        let lane = Lane::new(0, Conversions { formats, ..Conversions::default() });
+        let header = Header { marker: false, payload_type: 8, sequence: 0, timestamp: 0, ssrc: 1 };
+        let place = SideId { session: crate::ids::SessionId(session), stream: 0, side: Side::A };
+        lane.job(queued, place, Input::Audio(rtp::build(header, &[0xd5; 160])))
+    }
+}
+
+#[cfg(test)]
+impl Done {
+    pub(crate) fn is_late(&self) -> bool {
+        self.pieces.contains(&Piece::Late)
+    }
+}
