@@ -11,7 +11,7 @@ const LIBRARY: &CStr = c"libspandsp.so.2";
 
 const V27TER: c_int = 0x01;
 const V29: c_int = 0x02;
-const V17: c_int = 0x04;
+const NO_SIGNAL: c_int = 0;
 /// The training check is passed on, as T.38 §8.2 demands for UDP.
 const TRANSFERRED_TCF: c_int = 2;
 
@@ -28,6 +28,7 @@ struct Functions {
     tx: unsafe extern "C" fn(State, *mut i16, c_int) -> c_int,
     core: unsafe extern "C" fn(State) -> State,
     rx_ifp_packet: unsafe extern "C" fn(State, *const u8, c_int, u16) -> c_int,
+    send_indicator: unsafe extern "C" fn(State, c_int) -> c_int,
     set_transmit_on_idle: Setter,
     set_ecm_capability: Setter,
     set_supported_modems: Setter,
@@ -46,6 +47,7 @@ static FUNCTIONS: LazyLock<Option<Functions>> = LazyLock::new(|| {
             tx: function(c"t38_gateway_tx")?,
             core: function(c"t38_gateway_get_t38_core_state")?,
             rx_ifp_packet: function(c"t38_core_rx_ifp_packet")?,
+            send_indicator: function(c"t38_core_send_indicator")?,
             set_transmit_on_idle: function(c"t38_gateway_set_transmit_on_idle")?,
             set_ecm_capability: function(c"t38_gateway_set_ecm_capability")?,
             set_supported_modems: function(c"t38_gateway_set_supported_modems")?,
@@ -118,11 +120,8 @@ impl Modems {
     pub(crate) fn new(max_bit_rate: u16) -> Option<Modems> {
         let functions = FUNCTIONS.as_ref()?;
         let packets = Rc::new(Packets::default());
-        let modems = match max_bit_rate {
-            14_400.. => V27TER | V29 | V17,
-            9_600.. => V27TER | V29,
-            _ => V27TER,
-        };
+        // Not V.17 (14,400 bit/s): with the faintest noise, the library misses some of its pages.
+        let modems = if max_bit_rate >= 9_600 { V27TER | V29 } else { V27TER };
         // SAFETY: with a null pointer the library allocates the state, which the others then get.
         let state = unsafe {
             let user_data = Rc::as_ptr(&packets).cast_mut().cast();
@@ -144,6 +143,18 @@ impl Modems {
         unsafe {
             (self.functions.rx)(self.state.as_ptr(), samples.as_mut_ptr(), length(samples.len()))
         };
+    }
+
+    /// Makes the modems forget the signal that they hear, and the packets that it has caused.
+    pub(crate) fn listen_again(&mut self) {
+        // The loss of the carrier restarts the receivers.
+        self.hear(&mut [0; 160]);
+        // The library does not repeat the last indicator, so it must not remember this one.
+        // SAFETY: the state is alive.
+        unsafe {
+            (self.functions.send_indicator)((self.functions.core)(self.state.as_ptr()), NO_SIGNAL)
+        };
+        self.packets.take();
     }
 
     /// Keeps the modems in step across samples that were lost.

@@ -4,12 +4,14 @@
 mod machine;
 #[cfg(test)]
 mod tests;
+mod training;
 
 use media_dsp::{Decoder, Encoder, Header, Rate};
 use media_types::AudioCodec;
 
+use self::training::is_false_training;
 use crate::message::{Input, Output, Settings};
-use crate::spandsp::Modems;
+use crate::spandsp::{Modems, Packet};
 use crate::udptl::{Receiver, Sender};
 
 /// The samples between two calls of [`Gateway::tick`]: 20 ms.
@@ -23,6 +25,8 @@ const QUIET_TICKS: u32 = 25;
 /// Call [`Gateway::handle`] for each input, and [`Gateway::tick`] every 20 ms.
 pub(crate) struct Gateway {
     modems: Modems,
+    /// What the modems have produced and is not sent yet.
+    packets: Vec<Packet>,
     encoder: Encoder,
     receiver: Receiver,
     sender: Sender,
@@ -38,6 +42,7 @@ impl Gateway {
             if settings.codec == AudioCodec::Pcma { settings.codec } else { AudioCodec::Pcmu };
         Some(Gateway {
             modems: Modems::new(settings.t38.max_bit_rate)?,
+            packets: Vec::new(),
             encoder: Encoder::new(codec, Rate::Narrow),
             receiver: Receiver::default(),
             sender: Sender::new(settings.t38.max_datagram),
@@ -103,11 +108,20 @@ impl Gateway {
 
     /// The modems change their state only between calls, so a call must not span two signals.
     fn hear(&mut self, samples: &mut [i16]) {
-        samples.chunks_mut(FRAME).for_each(|frame| self.modems.hear(frame));
+        for frame in samples.chunks_mut(FRAME) {
+            self.modems.hear(frame);
+            let packets = self.modems.packets();
+            if packets.iter().any(|packet| is_false_training(&packet.bytes, frame)) {
+                // The preamble lasts a second, so its message is still to come.
+                self.modems.listen_again();
+            } else {
+                self.packets.extend(packets);
+            }
+        }
     }
 
     fn send_packets(&mut self, out: &mut impl FnMut(Output<'_>)) {
-        for packet in self.modems.packets() {
+        for packet in self.packets.drain(..).chain(self.modems.packets()) {
             let datagram = self.sender.send(&packet.bytes);
             (0..packet.times).for_each(|_| out(Output::Udptl(&datagram)));
         }
