@@ -74,6 +74,7 @@ fn cdr(n: u64, ended_by: EndedBy) -> Box<Cdr> {
         written: Written::Never,
         billing: Billing::default(),
         refused: None,
+        recordings: Vec::new(),
     })
 }
 

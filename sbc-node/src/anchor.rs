@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use media_anchor::{self as relay, EventSink, Handle, MediaAnchor};
-use sbc_core::contract::{Input, MediaReport};
+use sbc_core::contract::{Input, MediaReport, RecordedFile};
 use sbc_core::media::{
     Anchor, Digit, Fingerprint, Local, MediaError, MediaId, Processing, Protection, Remote, Side,
     SideSpec, SideStats, StreamKind, StreamStats, Taken,
@@ -26,6 +26,8 @@ pub enum MediaEvent {
     /// The final counters of a session that was closed while some of its
     /// streams were in the kernel.
     Final(MediaId, Vec<StreamStats>),
+    /// A file is finished. Its call may have ended.
+    Recorded(MediaId, Box<RecordedFile>),
 }
 
 /// The relay threads' events for one shard.
@@ -34,11 +36,16 @@ pub struct MediaEvents(Receiver<relay::Event>);
 impl MediaEvents {
     /// The next event.
     pub fn next_event(&self) -> Option<MediaEvent> {
-        self.0.try_iter().find_map(MediaEvents::translate)
+        self.0.try_recv().ok().map(MediaEvents::translate)
     }
 
-    fn translate(event: relay::Event) -> Option<MediaEvent> {
-        Some(match event {
+    /// Waits for the next event, at most `within`.
+    pub fn wait(&self, within: Duration) -> Option<MediaEvent> {
+        self.0.recv_timeout(within).ok().map(MediaEvents::translate)
+    }
+
+    fn translate(event: relay::Event) -> MediaEvent {
+        match event {
             relay::Event::Secured { session, stream, side, keys } => {
                 let session = MediaId(session.0);
                 MediaEvent::Input(Input::MediaSecured { session, stream, side, keys })
@@ -67,8 +74,13 @@ impl MediaEvents {
             relay::Event::Final { session, streams } => {
                 MediaEvent::Final(MediaId(session.0), streams.iter().map(stats).collect())
             }
-            relay::Event::Recorded { .. } | relay::Event::RecordingLost { .. } => return None,
-        })
+            relay::Event::Recorded { session, file } => {
+                MediaEvent::Recorded(MediaId(session.0), file)
+            }
+            relay::Event::RecordingLost { session, fault } => {
+                MediaEvent::Input(Input::RecordingLost { session: MediaId(session.0), fault })
+            }
+        }
     }
 }
 

@@ -46,9 +46,10 @@ fn addresses_left(three: &Three, victim: usize) {
 
 type Fault = fn(&mut Three, u64) -> Row;
 
-const MATRIX: [(&str, &str, Fault); 23] = [
+const MATRIX: [(&str, &str, Fault); 24] = [
     ("owner killed", "address", |three, calls| death(three, calls, false)),
     ("owner and leader killed", "address", |three, calls| death(three, calls, true)),
+    ("recorded, converted: owner killed", "address", recorded),
     ("leader killed, not owner", "address", leader_dies),
     ("owner killed, then the next owner", "address", in_turn),
     ("power of the owner cut", "address", power),
@@ -187,7 +188,10 @@ fn row(name: &str, failover: &'static str, calls: u64, fault: Fault) -> bool {
         let own_disks = name.contains("power") || name.contains("disk");
         let early = name.contains("ringing");
         let media_timeout_s = if name.contains("long cut") { 5 } else { 30 };
-        let plan = Plan { failover, own_disks, early, media_timeout_s, ..Plan::default() };
+        let mut plan = Plan { failover, own_disks, early, media_timeout_s, ..Plan::default() };
+        if name.contains("recorded") {
+            plan.edit = |_, config| recorded_and_converted(&config);
+        }
         let mut three = Three::with(plan);
         fault(&mut three, calls)
     }));
@@ -248,6 +252,38 @@ fn death(three: &mut Three, calls: u64, leads: bool) -> Row {
     let survivor = three.survivor(owner);
     three.wait_carried(&[survivor], load.total());
     finish(three, load, Some(new_calls), String::new())
+}
+
+/// Records every call. The caller's trunk takes only µ-law and the callee sends only A-law, so every call is
+/// converted too.
+fn recorded_and_converted(config: &str) -> String {
+    let outside = "name = \"outside\"\n";
+    let inside = "name = \"inside\"\n";
+    let only_ulaw = "record = \"required\"\ncodecs = { allow = [\"PCMU\"] }\n";
+    let config = config.replacen(outside, &format!("{outside}{only_ulaw}"), 1);
+    let config =
+        config.replacen(inside, &format!("{inside}codecs = {{ transcode = [\"PCMA\"] }}\n"), 1);
+    config + "\n[recording]\ndirectory = \"@DIR@/recordings\"\n"
+}
+
+fn recorded(three: &mut Three, calls: u64) -> Row {
+    let owner = three.holder();
+    let row = death(three, calls, false);
+    let next = three.node(three.survivor(owner));
+    let mut cdrs = next.cdrs();
+    cdrs.retain(|cdr| cdr["status"] == 200);
+    assert_eq!(cdrs.len() as u64, row.total);
+    for cdr in &cdrs {
+        let [first, second] = &cdr["recordings"].as_array().expect("recordings")[..] else {
+            panic!("not two parts: {cdr}")
+        };
+        assert!(first["cause"] == "takeover" && second["digest"].is_string(), "{cdr}");
+        assert!(
+            next.dir.join("recordings").join(second["file"].as_str().expect("a file")).exists()
+        );
+        assert!(cdr["media"][0]["a"]["converted"].is_string(), "{cdr}");
+    }
+    Row { note: "each record names two files".to_owned(), ..row }
 }
 
 fn leader_dies(three: &mut Three, calls: u64) -> Row {

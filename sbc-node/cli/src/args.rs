@@ -190,6 +190,8 @@ pub(super) enum Calls {
     },
     #[command(flatten)]
     Prompts(super::prompts::Prompts),
+    /// Start, pause, resume or stop the recording of a call.
+    Record(super::recording::Record),
     /// The live ladder of a call, or of all that begin from now on.
     Trace {
         id: Option<String>,

@@ -24,6 +24,7 @@ mod kube;
 mod ladder;
 mod output;
 mod prompts;
+mod recording;
 mod registrations;
 mod run;
 mod shell;

@@ -135,6 +135,7 @@ pub(super) fn show<T: serde::Serialize>(json: bool, reply: &T, table: impl Fn(&T
 async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
     let mut client = CallsClient::new(channel.clone());
     match command {
+        Calls::Record(record) => super::recording::run(channel, record).await,
         Calls::Prompts(command) => super::prompts::run(channel, command, json).await,
         Calls::Search(search) => history::search(channel, *search, json).await,
         Calls::Explain { id, ladder: true, full, .. } => {

@@ -241,7 +241,7 @@ fn file_config(cx: &mut Context<'_>, file: &raw::File, document: toml::Table) ->
         trunk.translate_in.iter().any(|rule| rule.replace.get_ref().starts_with('+'))
     });
     cx.with_plus = with_plus.map(|trunk| trunk.name.get_ref().clone()).collect();
-    let routing = sbc_core::routing::RoutingConfig {
+    let mut routing = sbc_core::routing::RoutingConfig {
         trunks,
         admission: AdmissionConfig {
             node: cx.limits(file.admission.max_calls, file.admission.max_cps.as_ref()),
@@ -252,6 +252,7 @@ fn file_config(cx: &mut Context<'_>, file: &raw::File, document: toml::Table) ->
         zone: guard::zone(cx, &file.guard),
         ..route::convert(cx, file)
     };
+    let recording = super::recording::convert(cx, file, &node.name, &mut routing).into();
     route::check(cx, file, &routing);
     reach::check(cx, file, &interfaces, &routing);
     floating::check_routes(cx, file, &interfaces, &routing);
@@ -269,7 +270,7 @@ fn file_config(cx: &mut Context<'_>, file: &raw::File, document: toml::Table) ->
         connection_policies,
         product: product(cx, &file.node),
         interfaces: interfaces.into_iter().map(|d| d.interface).collect(),
-        calls: calls(cx, file, cluster.as_ref()),
+        calls: CallPolicy { recording, ..calls(cx, file, cluster.as_ref()) },
         routing,
         rules: rule::convert(cx, file),
         script: services::script(cx, file),

@@ -259,6 +259,7 @@ pub(super) fn media(
             allow_local: m.allow_local,
             deny: m.deny.iter().map(|n| (n.0.addr(), n.0.prefix_len())).collect(),
         },
+        recordings: super::recording::directory(cx, file),
         steer: m.sockets == raw::MediaSockets::Auto,
         ..base
     }

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use sbc_core::media::Latch;
 use sbc_core::routing::{
-    Diversions, DtmfMode, FaxMode, Field, Hold, MediaSecurity, Redirects, SessionTimerMode,
-    Strategy, Transfers,
+    Diversions, DtmfMode, FaxMode, Field, Hold, MediaSecurity, RecordMode, Redirects,
+    SessionTimerMode, Strategy, Transfers,
 };
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
@@ -203,6 +203,13 @@ pub(super) struct Trunk {
     /// Session timer of its calls.
     #[serde(default)]
     pub(super) session_timer: SessionTimer,
+    /// Whether calls from and to it are recorded: `"always"`; `"offered"`, if an application or one of the
+    /// two sides asks for it; or `"required"`, which refuses or ends a call that cannot be recorded. See
+    /// [recording.md](recording.md). Default: none.
+    pub(super) record: Option<Spanned<RecordMode>>,
+    /// Where its recordings go: `"file"`, and names of recorders. Default: all that `[recording]` has.
+    #[serde(default)]
+    pub(super) record_to: Vec<Spanned<String>>,
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
     pub(super) max_duration: Option<Span>,
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
@@ -535,4 +542,8 @@ pub(super) struct Route {
     /// An `[[application]]` that decides where each call goes. If it does not, the route's own
     /// target applies. Emergency calls do not ask it. Default: none.
     pub(super) control: Option<Spanned<String>>,
+    /// As for a trunk, for the calls of this route. Default: none.
+    pub(super) record: Option<Spanned<RecordMode>>,
+    /// As for a trunk. Default: all that `[recording]` has.
+    pub(super) record_to: Vec<Spanned<String>>,
 }

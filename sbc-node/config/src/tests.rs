@@ -8,6 +8,7 @@ use super::*;
 mod audio;
 mod console;
 mod platforms;
+mod recording;
 mod rules;
 mod users;
 

@@ -14,6 +14,16 @@ pub struct NoZone(String);
 /// No time zone is further from UTC.
 const OFFSET_MAX_S: i32 = 14 * 3_600;
 
+/// Year, month, day, hour, minute and second in UTC.
+pub(crate) fn utc(unix_ms: u64) -> [i32; 6] {
+    let seconds = i64::try_from(unix_ms / 1_000).unwrap_or(0);
+    // No clock shows a year beyond what the type holds.
+    let Ok(at) = tz::UtcDateTime::from_timespec(seconds, 0) else { return [1970, 1, 1, 0, 0, 0] };
+    let [month, day, hour, minute, second] =
+        [at.month(), at.month_day(), at.hour(), at.minute(), at.second()].map(i32::from);
+    [at.year(), month, day, hour, minute, second]
+}
+
 impl Default for Zone {
     fn default() -> Zone {
         Zone(tz::TimeZone::utc())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sbc_core::b2bua::{CallState, Control, Dial, NotDialled, Obstacle};
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Command as CoreCommand, Input};
+use sbc_core::contract::{Command as CoreCommand, Input, RecordingAction};
 use sbc_core::media::Side;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
@@ -25,6 +25,8 @@ use sbc_edge::telemetry::trace::Watched;
 const ROWS_MAX: usize = 10_000;
 /// Maximum number of messages of a ladder that wait for one watcher's connection.
 const RUNGS_MAX: usize = 1_024;
+/// The longest name of who changes a recording.
+const BY_BYTES_MAX: usize = 128;
 
 /// How long a ladder goes on after the call's end, for the last answers.
 const LAST_RUNGS: Duration = Duration::from_secs(1);
@@ -64,18 +66,35 @@ fn control(context: &Context, request: &pb::ChangeCallRequest) -> Result<Control
         "resume" => Ok(Control::Resume),
         "transfer" => Ok(Control::Connect { stays: side?, to }),
         "replace" => Ok(Control::Connect { stays: side?.other(), to }),
-        "record" => Err(Status::unimplemented("this SBC does not record yet")),
+        "record" => record(RecordingAction::Start, &request.by),
+        "record-pause" => record(RecordingAction::Pause, &request.by),
+        "record-resume" => record(RecordingAction::Resume, &request.by),
+        "record-stop" => record(RecordingAction::Stop, &request.by),
         other => Err(Status::invalid_argument(format!("there is no action {other:?}"))),
     }
+}
+
+fn record(action: RecordingAction, by: &str) -> Result<Control, Status> {
+    if by.len() > BY_BYTES_MAX || by.contains(char::is_control) {
+        return Err(Status::invalid_argument(format!(
+            "by is one line of {BY_BYTES_MAX} bytes at most"
+        )));
+    }
+    let by = if by.is_empty() { "application" } else { by };
+    Ok(Control::Record { action, by: by.into() })
 }
 
 fn refused(obstacle: Obstacle) -> Status {
     let text = obstacle.to_string();
     match obstacle {
         Obstacle::Unknown => Status::not_found(text),
-        Obstacle::NotUp | Obstacle::Busy | Obstacle::Unanchored | Obstacle::Unreadable => {
-            Status::failed_precondition(text)
-        }
+        Obstacle::NotUp
+        | Obstacle::Busy
+        | Obstacle::Unanchored
+        | Obstacle::Unreadable
+        | Obstacle::Unrecordable(_)
+        | Obstacle::NotRecorded
+        | Obstacle::RecordingRequired => Status::failed_precondition(text),
         Obstacle::NoMajority => Status::unavailable(text),
         Obstacle::Target | Obstacle::Keys => Status::invalid_argument(text),
     }
@@ -146,6 +165,7 @@ pub(super) async fn show(
         legs: legs.collect(),
         streams: convert::streams(&streams),
         protected: call.replicated,
+        recording: call.recording.as_str().to_owned(),
     })
 }
 

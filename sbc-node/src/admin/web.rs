@@ -238,6 +238,7 @@ struct Change {
     end_key: String,
     timeout_ms: u32,
     keys: String,
+    by: String,
 }
 
 async fn change(
@@ -252,7 +253,7 @@ async fn change(
             false => Err(Status::not_found("there is no such call").into()),
         };
     }
-    let Change { side, to, sound, repeat, count, end_key, timeout_ms, keys } = read(&body)?;
+    let Change { side, to, sound, repeat, count, end_key, timeout_ms, keys, by } = read(&body)?;
     let request = pb::ChangeCallRequest {
         id,
         action,
@@ -264,6 +265,7 @@ async fn change(
         end_key,
         timeout_ms,
         keys,
+        by,
     };
     calls::change(context, request).await?;
     Ok(StatusCode::ACCEPTED)

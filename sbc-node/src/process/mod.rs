@@ -4,6 +4,7 @@
 //! connects a shard to the other components.
 
 mod node_handle;
+mod pending_cdrs;
 mod privilege;
 mod shards;
 mod start;

@@ -1,29 +1,24 @@
 //! Connects a shard to the rest of the node: CDRs go to the writer, traced messages to the
 //! watchers, name lookups to the resolver and replicated records to the store.
-//!
-//! The kernel's last counters come a moment after the end of a call. Its CDR waits for them, but
-//! only for a limited time (`PendingCdrs`).
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 use sbc_core::call_id::CallId;
 use sbc_core::consult::Question;
 use sbc_core::contract::{
-    Cdr, DialogName, Event, Input, MediaReport, Record, RefusedRequest, Replaced, ResolveId,
-    StoreId, Wanted,
+    DialogName, Event, Input, MediaReport, Record, RecordingEvent, RefusedRequest, Replaced,
+    ResolveId, StoreId, Wanted,
 };
-use sbc_core::media::StreamStats;
 use sbc_core::net::Flow;
 use sbc_core::registrar::AskUser;
 use sbc_core::routing::{RegistrationState, UserLimitKey};
 use sbc_core::sip::reason_phrase;
 use tokio::sync::mpsc;
 
+use super::pending_cdrs::PendingCdrs;
 use crate::anchor::{MediaEvent, MediaEvents};
 use crate::node::ChangedByUser;
 use sbc_edge::resolve::Request;
@@ -39,10 +34,8 @@ use sbc_files::time::unix_ms;
 use sbc_policy::services::PendingQuestion;
 use sbc_policy::users::lookup;
 
-/// How long a CDR waits for the kernel's last counters.
-const FINAL_WAIT: Duration = Duration::from_secs(1);
-/// Maximum number of CDRs of one shard that wait for them; further ones are written without.
-const PENDING_MAX: usize = 8_192;
+/// How long a shard that ends waits for the last files of its calls.
+const LAST_FILES_WAIT: Duration = Duration::from_secs(3);
 
 /// The connections of one shard to the rest of the node.
 pub(super) struct ShardNodeHandle {
@@ -63,6 +56,36 @@ pub(super) struct ShardNodeHandle {
     pub(super) refusals: Refusals,
     /// `None` without HEP and traces.
     pub(super) tap: Option<Tap>,
+}
+
+impl ShardNodeHandle {
+    /// Completes a waiting CDR by an event of the relay, or returns the input for the core.
+    fn media_event(&mut self, event: MediaEvent) -> Option<Input> {
+        let complete = match event {
+            MediaEvent::Input(input) => {
+                if let Some(tap) = &self.tap
+                    && let Input::MediaReport { session, report } = &input
+                    && let MediaReport::Digit { side, .. } = report
+                {
+                    tap.digit(CallId(session.0), *side);
+                }
+                return Some(input);
+            }
+            MediaEvent::Final(session, streams) => {
+                self.pending.complete(CallId(session.0), &streams)
+            }
+            MediaEvent::Recorded(session, file) => {
+                let call = CallId(session.0);
+                self.events.recorded(call, &file);
+                if !self.pending.has(call) {
+                    return Some(Input::Recorded { session, file });
+                }
+                self.pending.recorded(call, &file)
+            }
+        };
+        self.store.ended(complete?, &self.cdrs);
+        None
+    }
 }
 
 impl NodeHandle for ShardNodeHandle {
@@ -112,6 +135,12 @@ impl NodeHandle for ShardNodeHandle {
                 if let Some(turn) = self.calls.scores.add(unix_ms(), trunk.clone(), mos, limit) {
                     self.events.trunk_quality(&trunk, turn);
                 }
+            }
+            Event::Recording(event) => {
+                if let RecordingEvent::Failed { call, failure, .. } = &*event {
+                    tracing::warn!(%call, "a recording has failed: {failure}");
+                }
+                self.events.recording(&event);
             }
             Event::Drained => tracing::info!(shard = self.shard, "drained"),
             Event::Refused(refused) => {
@@ -203,21 +232,9 @@ impl NodeHandle for ShardNodeHandle {
 
     fn next_input(&mut self) -> Option<Input> {
         loop {
-            match self.media.next_event()? {
-                MediaEvent::Input(input) => {
-                    if let Some(tap) = &self.tap
-                        && let Input::MediaReport { session, report } = &input
-                        && let MediaReport::Digit { side, .. } = report
-                    {
-                        tap.digit(CallId(session.0), *side);
-                    }
-                    return Some(input);
-                }
-                MediaEvent::Final(session, streams) => {
-                    if let Some(cdr) = self.pending.complete(CallId(session.0), &streams) {
-                        self.store.ended(cdr, &self.cdrs);
-                    }
-                }
+            let event = self.media.next_event()?;
+            if let Some(input) = self.media_event(event) {
+                return Some(input);
             }
         }
     }
@@ -237,130 +254,17 @@ impl NodeHandle for ShardNodeHandle {
 impl Drop for ShardNodeHandle {
     /// Writes the waiting CDRs, also when the shard panics.
     fn drop(&mut self) {
+        let until = Instant::now() + LAST_FILES_WAIT;
+        while self.pending.awaits_files()
+            && let Some(left) = until.checked_duration_since(Instant::now())
+            && let Some(event) = self.media.wait(left)
+        {
+            // The core takes no more inputs.
+            drop(self.media_event(event));
+        }
         for cdr in self.pending.due(None) {
             self.cdrs.stats.incomplete.fetch_add(1, Ordering::Relaxed);
             self.store.ended(cdr, &self.cdrs);
         }
-    }
-}
-
-/// CDRs that wait for the kernel's last counters.
-#[derive(Debug, Default)]
-pub(super) struct PendingCdrs {
-    cdrs: HashMap<CallId, Box<Cdr>>,
-    /// Deadlines in order. Those of records that are gone are skipped.
-    times: VecDeque<(Instant, CallId)>,
-}
-
-impl PendingCdrs {
-    /// Holds a CDR that lacks the kernel's last counters. Returns a complete one, and any if too
-    /// many wait.
-    fn take(&mut self, cdr: Box<Cdr>, now: Instant) -> Option<Box<Cdr>> {
-        if !cdr.media.iter().any(|stream| stream.kernel) || self.times.len() >= PENDING_MAX {
-            return Some(cdr);
-        }
-        self.times.push_back((now + FINAL_WAIT, cdr.call));
-        self.cdrs.insert(cdr.call, cdr);
-        None
-    }
-
-    /// Puts a call's last counters into its record and returns it.
-    fn complete(&mut self, call: CallId, streams: &[StreamStats]) -> Option<Box<Cdr>> {
-        let mut cdr = self.cdrs.remove(&call)?;
-        while self.times.front().is_some_and(|(_, call)| !self.cdrs.contains_key(call)) {
-            self.times.pop_front();
-        }
-        for (shown, last) in cdr.media.iter_mut().zip(streams) {
-            for (shown, last) in [(&mut shown.a, &last.a), (&mut shown.b, &last.b)] {
-                shown.packets = shown.packets.max(last.packets);
-                shown.bytes = shown.bytes.max(last.bytes);
-                shown.dropped = shown.dropped.max(last.dropped);
-            }
-        }
-        Some(cdr)
-    }
-
-    fn deadline(&self) -> Option<Instant> {
-        self.times.front().map(|(at, _)| *at)
-    }
-
-    /// Removes the records whose time is up; without `now`, all of them.
-    #[expect(clippy::vec_box, reason = "each is given on as the box it is")]
-    fn due(&mut self, now: Option<Instant>) -> Vec<Box<Cdr>> {
-        let mut due = Vec::new();
-        while let Some((_, call)) =
-            self.times.pop_front_if(|(at, _)| now.is_none_or(|now| *at <= now))
-        {
-            due.extend(self.cdrs.remove(&call));
-        }
-        due
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use sbc_core::contract::{Billing, CdrLeg, EndedBy, Written};
-
-    use super::*;
-
-    fn cdr(call: u64, kernel: bool) -> Box<Cdr> {
-        let mut media = StreamStats { kernel, ..StreamStats::default() };
-        media.a.packets = 10;
-        Box::new(Cdr {
-            call: CallId(call),
-            started_ms: 1_000,
-            ringing_ms: None,
-            answered_ms: Some(2_000),
-            ended_ms: 5_000,
-            dialled: String::new(),
-            from: String::new(),
-            to: String::new(),
-            a: CdrLeg::default(),
-            b: None,
-            attempts: Vec::new(),
-            status: 200,
-            reason: "OK".to_owned(),
-            ended_by: EndedBy::Caller,
-            end_reason: None,
-            codecs: Vec::new(),
-            media: vec![media],
-            replicated: false,
-            written: Written::Never,
-            billing: Billing::default(),
-            refused: None,
-        })
-    }
-
-    #[test]
-    fn only_a_record_of_a_call_in_the_kernel_waits_for_counters() {
-        let now = Instant::now();
-        let mut pending = PendingCdrs::default();
-        assert!(pending.take(cdr(1, false), now).is_some(), "nothing was in the kernel");
-        assert!(pending.take(cdr(2, true), now).is_none());
-        assert!(pending.take(cdr(3, true), now + FINAL_WAIT / 2).is_none());
-        let mut last = StreamStats::default();
-        (last.a.packets, last.a.bytes) = (250, 43_000);
-        let completed = pending.complete(CallId(2), &[last]).unwrap();
-        assert_eq!((completed.media[0].a.packets, completed.media[0].a.bytes), (250, 43_000));
-        assert!(completed.media[0].kernel, "it still says that the kernel relayed it");
-        assert_eq!(pending.complete(CallId(2), &[last]), None);
-        // The last counters of the other call never come.
-        assert_eq!(pending.deadline(), Some(now + FINAL_WAIT / 2 + FINAL_WAIT));
-        assert!(pending.due(Some(now + FINAL_WAIT)).is_empty());
-        let late = pending.due(Some(now + FINAL_WAIT * 2));
-        assert_eq!(late.iter().map(|c| c.media[0].a.packets).collect::<Vec<_>>(), [10]);
-        assert_eq!(pending.deadline(), None);
-    }
-
-    #[test]
-    fn waiting_records_are_bounded_and_written_at_the_end() {
-        let now = Instant::now();
-        let mut pending = PendingCdrs::default();
-        let taken = |n: usize| u64::try_from(n).unwrap();
-        for n in 0..PENDING_MAX {
-            assert!(pending.take(cdr(taken(n), true), now).is_none());
-        }
-        assert!(pending.take(cdr(taken(PENDING_MAX), true), now).is_some());
-        assert_eq!(pending.due(None).len(), PENDING_MAX);
     }
 }

@@ -12,7 +12,8 @@ use sbc_core::net::Transport;
 use sbc_core::shard::Core;
 use tokio::sync::mpsc;
 
-use super::node_handle::{PendingCdrs, ShardNodeHandle};
+use super::node_handle::ShardNodeHandle;
+use super::pending_cdrs::PendingCdrs;
 use crate::anchor::ShardAnchor;
 use crate::node::ChangedByUser;
 use crate::store::registrants::PROBING_SHARD;

@@ -4,6 +4,7 @@
 //! names the faulty part; it never becomes an incomplete call.
 
 mod early;
+mod recording;
 mod sealed;
 mod services;
 
@@ -97,6 +98,7 @@ fn encode(call: &ReplicatedCall, seal: impl FnOnce(&[u8], Vec<u8>) -> Option<Vec
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string()))
             .collect(),
+        recording: call.recording.as_deref().map(recording::recording_out),
         sealed: Bytes::new(),
         services: services::services_out(&call.services),
         takeovers_ms: call.billing.takeovers.clone(),
@@ -142,6 +144,7 @@ fn call_in(call: wire::Call) -> Result<ReplicatedCall, RecordError> {
         revision: call.revision,
         answer: call.answer.map(answer_in).transpose()?,
         early: call.early.map(early::early_in).transpose()?.map(Box::new),
+        recording: call.recording.map(recording::recording_in).transpose()?.map(Box::new),
         billing: Billing {
             route: call.route.into(),
             number: call.number.into(),
@@ -433,7 +436,7 @@ mod tests {
     }
 
     prop_compose! {
-        fn leg()(
+        pub(super) fn leg()(
             words in proptest::collection::vec("[ -~é]{0,40}", 9),
             routes in proptest::collection::vec("<sip:[a-z.]{1,20};lr>", 0..3),
             transport in transport(),
@@ -539,7 +542,7 @@ mod tests {
     }
 
     prop_compose! {
-        fn side()(
+        pub(super) fn side()(
             local in proptest::option::of((address(), address())),
             interface in "[a-z]{0,8}",
             ipv6 in any::<bool>(),
@@ -584,7 +587,7 @@ mod tests {
                 answer in proptest::option::of(
                     ("[ -~]{0,60}", address(), any::<u32>())
                         .prop_map(|(head, source, seq)| ReplicatedAnswer { head: head.into(), source, seq })),
-                revision in any::<u32>(),
+                (revision, recording) in (any::<u32>(), proptest::option::of(recording::strategies::recording())),
                 early in proptest::option::of(early()),
                 billing in ("[ -~]{0,9}", "[ -~]{0,9}", proptest::option::of("[ -~]{1,9}")),
                 transfer_of in proptest::option::of(1u64..),
@@ -598,6 +601,7 @@ mod tests {
                     answered_ms: numbers[2],
                     ends_by_ms, dialled, answer, revision,
                     early: early.map(Box::new),
+                recording: recording.map(Box::new),
                     billing: Billing {
     takeovers: vec![7, 9],
                         route: billing.0.into(),

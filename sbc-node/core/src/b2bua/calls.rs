@@ -57,6 +57,7 @@ impl Calls {
             let reason = "SIP;cause=500;text=\"Internal error\"";
             call.end(cx, EndedBy::Sbc(EndCause::InternalError), None, Some(reason));
         }
+        call.update_recording(cx);
         call.process_media(cx);
         call.send_unsent_keys(cx);
         call.hand_over_if_free(cx);

@@ -53,6 +53,9 @@ impl Calls {
                 call.set_identity(Side::A, &candidate.request.message);
                 // Later requests are compared with what the caller has written.
                 call.set_asserted(Side::A, &candidate.named);
+                if let Some(route) = &candidate.controlled_route {
+                    call.demand_recording_of_route(cx, route);
+                }
                 call.try_next(cx);
             });
         }
@@ -79,6 +82,9 @@ impl Calls {
         let dialog = self.dialog_of(cx, &message);
         let mut pending = PendingRequest { server, request: message, flow };
         let Some(dialog) = dialog else {
+            if self.recorder_request(cx, &pending) {
+                return;
+            }
             let Err(pending) = self.relays.subscriptions.request(cx, pending) else { return };
             let Err(pending) = served::in_dialog(cx, pending) else { return };
             if cx.may_be_on_another_node() {
@@ -104,6 +110,9 @@ impl Calls {
     /// Handles an ACK: it is for our 2xx, or for nothing.
     pub(crate) fn ack(&mut self, cx: &mut Cx<'_>, flow: &Flow, message: &Message) {
         let Some(dialog) = self.dialog_of(cx, message) else {
+            if self.recorder_ack(cx, message) {
+                return;
+            }
             if cx.may_be_on_another_node() && message.to_tag().is_some() {
                 return cx.find_node_of_dialog(*flow, message);
             }
@@ -195,6 +204,7 @@ impl Calls {
             Some(dialog) => {
                 self.with(cx, dialog.call, |call, cx| call.ok_again(cx, dialog.side, message));
             }
+            None if self.recorder_ok_again(cx, message) => {}
             None => hang_up_stray(cx, message, flow),
         }
     }
@@ -218,6 +228,7 @@ impl Calls {
             Purpose::Exchange { call, number } => {
                 self.with(cx, call, |call, cx| call.exchange_failed(cx, number, status));
             }
+            Purpose::Recorder(id) => self.recorder_unreached(cx, id, error.is_some()),
             Purpose::Relay { index, number } => self.relays.failed(cx, index, number),
             Purpose::Subscription { index, number, exchange } => {
                 let key = SubKey { index, number };
@@ -252,6 +263,7 @@ impl Calls {
             CallTimer::Reinvite(side) => call.reinvite_timer(cx, side),
             CallTimer::Announcement => call.announced(cx),
             CallTimer::Gather(side) => call.finish_gather(cx, side, GatherEnd::Timeout),
+            CallTimer::Recording => call.recording_timer(),
             CallTimer::Subscription => {}
         });
     }
@@ -273,6 +285,7 @@ impl Calls {
             ResolveFor::Relay { index, number } => {
                 self.relays.resolved(cx, index, number, result);
             }
+            ResolveFor::Recorder { call } => self.recorder_resolved(cx, call, id, result),
             ResolveFor::Lost { .. } => {}
             ResolveFor::Subscription { key, side } => {
                 self.relays.subscriptions.resolved(key, side, result);
@@ -295,7 +308,7 @@ impl Calls {
             Some(ResolveFor::Subscription { key, side }) => {
                 self.relays.subscriptions.located(cx, key, side, &found);
             }
-            Some(ResolveFor::Leg { .. }) | None => {}
+            Some(ResolveFor::Leg { .. } | ResolveFor::Recorder { .. }) | None => {}
         }
     }
 

@@ -305,6 +305,7 @@ impl Cx<'_> {
             | Event::Trace(_)
             | Event::Refused(_)
             | Event::UserSettings { .. }
+            | Event::Recording(_)
             | Event::Drained => {}
         }
     }

@@ -8,6 +8,7 @@
 //! | file or folder | |
 //! |---|---|
 //! | `dispatch.rs` | finds the call that an event belongs to |
+//! | `recording` | files and recorders of a call |
 //! | `outside` | requests that belong to no call, subscriptions, and forwarded registrations |
 //! | `in_dialog` | requests of a call that is up, and its end |
 //! | `takeover` | calls that move to this node, and legs that have lost their connection |
@@ -32,6 +33,7 @@ mod in_dialog;
 mod inbound;
 mod message;
 mod outside;
+mod recording;
 mod restore;
 mod restore_services;
 pub(crate) mod served;

@@ -50,6 +50,7 @@ impl Call {
             ends_by_ms: self.facts.ends_by_ms,
             dialled: str::to_owned(&self.facts.dialled),
             billing: self.facts.billing.clone(),
+            recording: self.recording_record(cx),
             services,
             answer: None,
             revision: self.revision,
@@ -174,6 +175,9 @@ impl Calls {
                     call.lose_connection(cx, side);
                 }
             }
+            if let Some(recording) = &record.recording {
+                call.restore_recording(cx, recording, mode);
+            }
             if mode == AdoptMode::End {
                 return call.end_keyless(cx, record.early.is_some());
             }
@@ -291,7 +295,7 @@ fn interface_by_name(cx: &Cx<'_>, name: &str) -> Option<InterfaceId> {
 
 /// Whether the Contact that a leg's peer knows leads to this node. Records of earlier releases do
 /// not say; for them this is `true`, and only the media decides.
-fn knows_our_contact(cx: &Cx<'_>, record: &ReplicatedLeg) -> bool {
+pub(crate) fn knows_our_contact(cx: &Cx<'_>, record: &ReplicatedLeg) -> bool {
     let Some(id) = interface_by_name(cx, &record.interface) else { return false };
     record.contact.is_empty() || listener_of(cx, id, record).is_some()
 }
@@ -333,7 +337,7 @@ fn listener_of<'a>(
 /// Binds one side of a stream of another node's call. If its address moved here, it uses the port
 /// that the peer sends to, or another one if that is taken. Also returns whether the relay has to learn
 /// the peer's address again.
-fn bind_side(
+pub(crate) fn bind_side(
     cx: &mut Cx<'_>,
     (id, index, kind): (MediaId, usize, StreamKind),
     (side, group): (Side, u32),
@@ -478,7 +482,7 @@ impl Call {
 
 /// When the re-INVITEs of one more call may be sent. Calls that move with a floating address arrive
 /// all at once, so their re-INVITEs are spread over time.
-fn turn(cx: &mut Cx<'_>) -> Instant {
+pub(crate) fn turn(cx: &mut Cx<'_>) -> Instant {
     let (_, shards) = cx.env.place;
     let step = Duration::from_secs(1) * shards.max(1) / cx.env.config.calls.reinvite_rate.max(1);
     let at = cx.env.next_move.map_or(cx.now, |next| next.max(cx.now));

@@ -7,7 +7,7 @@ use super::encryption::note_encryptions;
 use super::env::WallClock;
 use super::processing::note_conversions;
 use crate::call_id::CallId;
-use crate::contract::CdrLeg;
+use crate::contract::{CdrLeg, RecordingState};
 use crate::media::{Conversion, Encryption, MediaId, StreamStats};
 
 /// The state of a call, as it is shown to operators.
@@ -53,6 +53,7 @@ pub struct CallSummary {
     /// Names the session whose counters the anchor has; `None` without media.
     pub media: Option<MediaId>,
     pub replicated: bool,
+    pub recording: RecordingState,
     /// How each stream is encrypted on both legs; empty until the call is answered.
     pub encryptions: Vec<[Encryption; 2]>,
     /// How the codec from each side of each stream is converted.
@@ -87,6 +88,7 @@ impl CallSummary {
             b: call.phase.b().or(trying).map(leg),
             media: call.media.open.then_some(call.media.id),
             replicated: call.facts.replicated,
+            recording: call.recording.as_ref().map(|recording| recording.state).unwrap_or_default(),
             encryptions: call.encryptions(),
             conversions: call.media.conversions().collect(),
         }

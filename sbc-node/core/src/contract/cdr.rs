@@ -5,6 +5,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use super::recording::{RecordingFailure, RecordingPart};
 use crate::call_id::CallId;
 use crate::media::{Side, StreamStats};
 use crate::net::{SendError, TlsFault};
@@ -70,6 +71,10 @@ pub enum EndCause {
     Crash,
     /// The caller dialled a feature code, and the SBC has carried it out.
     FeatureCode,
+    /// The call must be recorded, and its recording could not begin: the caller got 503.
+    NotRecorded,
+    /// The call must be recorded, and its recording broke off.
+    RecordingLost,
     /// An error in the SBC itself: the log names its place.
     InternalError,
 }
@@ -93,6 +98,8 @@ impl EndCause {
             EndCause::Transferred => "the call was transferred",
             EndCause::Crash => "the node died during the call",
             EndCause::FeatureCode => "a feature code was carried out",
+            EndCause::NotRecorded => "the required recording could not begin",
+            EndCause::RecordingLost => "the required recording broke off",
             EndCause::InternalError => "an error in the SBC itself ended the call",
         }
     }
@@ -115,6 +122,8 @@ impl EndCause {
             EndCause::Transferred => "transferred",
             EndCause::Crash => "crash",
             EndCause::FeatureCode => "feature-code",
+            EndCause::NotRecorded => "not-recorded",
+            EndCause::RecordingLost => "recording-lost",
             EndCause::InternalError => "internal-error",
         }
     }
@@ -156,7 +165,21 @@ impl Cdr {
                     (_, None) => cause.words().to_owned(),
                 }
             }
+            (EndedBy::Sbc(cause @ (EndCause::NotRecorded | EndCause::RecordingLost)), _) => {
+                match self.recording_failure() {
+                    Some(failure) => format!("{}: {failure}", cause.words()),
+                    None => cause.words().to_owned(),
+                }
+            }
             (EndedBy::Sbc(cause), _) => cause.words().to_owned(),
+        }
+    }
+
+    /// The last reason why the call was not recorded.
+    fn recording_failure(&self) -> Option<RecordingFailure> {
+        match self.last_cause() {
+            Some(AttemptCause::NotRecorded(failure)) => Some(*failure),
+            Some(_) | None => self.recordings.iter().rev().find_map(RecordingPart::last_failure),
         }
     }
 
@@ -233,6 +256,8 @@ pub enum AttemptCause {
     DoNotDisturb,
     /// The registered user forwards its calls.
     Forwarded,
+    /// The call must be recorded, and no file or recorder can take it.
+    NotRecorded(RecordingFailure),
 }
 
 impl CdrAttempt {
@@ -265,6 +290,7 @@ impl AttemptCause {
             AttemptCause::Offline => "the user has no registered contact",
             AttemptCause::DoNotDisturb => "the user does not want to be disturbed",
             AttemptCause::Forwarded => "the user forwards its calls",
+            AttemptCause::NotRecorded(why) => return format!("it cannot be recorded: {why}"),
         };
         words.to_owned()
     }
@@ -287,6 +313,7 @@ impl AttemptCause {
             AttemptCause::Offline => "offline",
             AttemptCause::DoNotDisturb => "do-not-disturb",
             AttemptCause::Forwarded => "forwarded",
+            AttemptCause::NotRecorded(_) => "not-recorded",
         }
     }
 }
@@ -368,6 +395,8 @@ pub struct Cdr {
     /// Codec names of the last answer, per `m=` line.
     pub codecs: Vec<String>,
     pub media: Vec<StreamStats>,
+    /// What was recorded of the call, and what could not be.
+    pub recordings: Vec<RecordingPart>,
     /// Whether the dialog was committed to the replicated state before its 2xx left.
     pub replicated: bool,
     pub written: Written,

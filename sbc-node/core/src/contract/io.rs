@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::{
-    AudioEvent, Cdr, Config, DialogName, MediaReport, RefusedRequest, Replaced, ReplicatedCall,
-    ReplicatedSubscription,
+    AudioEvent, Cdr, Config, DialogName, MediaReport, RecordedFile, RecordingEvent, RecordingFault,
+    RefusedRequest, Replaced, ReplicatedCall, ReplicatedSubscription,
 };
 use crate::call_id::CallId;
 use crate::consult::{Question, Reply};
@@ -63,6 +63,10 @@ pub enum Input {
     MediaInsecure { session: MediaId, reason: &'static str },
     /// Something has happened in the audio of a session.
     MediaReport { session: MediaId, report: MediaReport },
+    /// The relay has finished a file of a call that goes on.
+    Recorded { session: MediaId, file: Box<RecordedFile> },
+    /// Audio does not reach the file of a call.
+    RecordingLost { session: MediaId, fault: RecordingFault },
     /// The outcome of [`Output::Store`]. `replicated` is false when the bounded wait ran out or
     /// there is no quorum: the call goes on, counted as unreplicated.
     Stored { id: StoreId, replicated: bool },
@@ -347,6 +351,8 @@ pub enum Event {
     Audio(Box<AudioEvent>),
     /// The score of 10 s of audio that a trunk has sent in one call, and the trunk's limit.
     Quality { trunk: Arc<str>, mos: Mos, limit: Mos },
+    /// The recording of a call has changed its state, or has failed.
+    Recording(Box<RecordingEvent>),
     /// The shard drains and has no calls left.
     Drained,
     /// A user's bindings appeared, disappeared or moved.

@@ -6,6 +6,7 @@
 //! | `config.rs`, `policy.rs` | the configuration, as the edge converts it |
 //! | `record.rs` | what the replicated state holds about a call |
 //! | `cdr.rs` | what is written about a call that is over |
+//! | `recording.rs` | recordings of calls |
 //! | `refused_request.rs` | a refused request that leaves no call record |
 //! | `media_report.rs` | keys, sounds and quality of a call |
 //! | `dialog_name.rs` | how messages name a dialog of another call |
@@ -16,6 +17,7 @@ mod dialog_name;
 mod io;
 mod media_report;
 mod policy;
+mod recording;
 mod refused_request;
 mod replicated_call;
 mod replicated_subscription;
@@ -26,6 +28,7 @@ pub use dialog_name::*;
 pub use io::*;
 pub use media_report::*;
 pub use policy::*;
+pub use recording::*;
 pub use refused_request::*;
 pub use replicated_call::*;
 pub use replicated_subscription::*;

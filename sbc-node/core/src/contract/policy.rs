@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::routing::RecordingConfig;
+
 use crate::routing::Announcements;
 
 /// Settings of all calls of a node.
@@ -42,6 +44,7 @@ pub struct CallPolicy {
     pub max_forks: usize,
     /// Requests that may cross inside one call at a time; beyond that they get 503.
     pub max_exchanges: usize,
+    pub recording: Arc<RecordingConfig>,
     /// The announcements of the routes that have their own, by the name of the route.
     pub route_announcements: Vec<(Arc<str>, Announcements)>,
 }
@@ -65,6 +68,7 @@ impl Default for CallPolicy {
             max_attempts: 8,
             max_forks: 12,
             max_exchanges: 16,
+            recording: Arc::default(),
             route_announcements: Vec::new(),
         }
     }

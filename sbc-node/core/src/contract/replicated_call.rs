@@ -13,10 +13,12 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use super::cdr::Billing;
+use super::recording::{Participant, RecordingPart, RecordingState};
 use crate::call_id::CallId;
 use crate::dialog::Dialog;
 use crate::media::{Play, Remote, SrtpKeys, StreamKind};
 use crate::net::Transport;
+use crate::routing::RecordPolicy;
 
 /// A call as it is replicated. [`ReplicatedCall::early`] is set while it has no final response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +42,8 @@ pub struct ReplicatedCall {
     pub dialled: String,
     pub billing: Billing,
     pub services: ReplicatedServices,
+    /// `None` if nothing is or may be recorded, and while the call has no final response.
+    pub recording: Option<Box<ReplicatedRecording>>,
     /// How to repeat the 2xx to the caller; only in the first record of an answered call.
     pub answer: Option<ReplicatedAnswer>,
     /// Counts the writes of this call; a higher one replaces a lower one.
@@ -206,4 +210,33 @@ pub struct ReplicatedStreamSide {
     pub latched: Option<SocketAddr>,
     /// The keys of the last DTLS handshake with the endpoint.
     pub agreed: Option<Box<SrtpKeys>>,
+}
+
+/// The recording of a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicatedRecording {
+    /// The call with which the recording began, and the Unix time of that.
+    pub id: CallId,
+    pub began_ms: u64,
+    pub policy: RecordPolicy,
+    pub state: RecordingState,
+    /// Recorders get side B as their first stream.
+    pub is_swapped: bool,
+    /// The senders of the two streams, then the person who left last.
+    pub participants: Vec<Participant>,
+    /// How many files were begun.
+    pub files: u32,
+    pub parts: Vec<RecordingPart>,
+    pub recorders: Vec<ReplicatedRecorder>,
+}
+
+/// A dialog that a recorder has accepted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicatedRecorder {
+    pub name: String,
+    /// Without descriptions, and so without keys: the next node agrees on new ones.
+    pub leg: ReplicatedLeg,
+    pub streams: [ReplicatedStreamSide; 2],
+    /// The digest of the streams and the metadata that the recorder has accepted.
+    pub known: u64,
 }

@@ -36,7 +36,7 @@ mod stats;
 mod tests;
 mod waiting;
 mod watcher;
-mod xml;
+pub(crate) mod xml;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

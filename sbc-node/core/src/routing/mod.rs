@@ -21,6 +21,7 @@ mod policy;
 mod prefix;
 mod quality;
 mod rates;
+mod recording;
 mod registration;
 mod route;
 mod schedule;
@@ -60,6 +61,7 @@ pub use prefix::{
     MAX_PREFIX_LEN, PrefixEntry, PrefixError, PrefixErrorReason, PrefixTable, PrefixTarget,
 };
 pub use rates::{Deck, Price, Rate, RateError, RateTable};
+pub use recording::{RECORDERS_MAX, RecordMode, RecordPolicy, RecorderConfig, RecordingConfig};
 pub use registration::{
     Account, RegisterConfig, Registration, RegistrationState, RegistrationStatus,
 };

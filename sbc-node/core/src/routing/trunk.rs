@@ -22,6 +22,7 @@ use super::policy::{
 };
 use super::quality::Quality;
 use super::rates::{Deck, Price};
+use super::recording::RecordPolicy;
 use super::registration::{Account, RegisterConfig, Registration};
 
 /// Identifies a trunk while the process runs: a trunk keeps its id across reloads, by name.
@@ -144,6 +145,8 @@ pub struct TrunkConfig {
     pub register: Vec<RegisterConfig>,
     pub failover: FailoverPolicy,
     pub session_timer: SessionTimerPolicy,
+    /// `None` if the trunk does not ask for its calls to be recorded.
+    pub record: Option<RecordPolicy>,
     /// Maximum duration of a call; then both sides get a BYE.
     pub max_duration: Option<Duration>,
     /// Maximum time that an INVITE to the trunk may ring. Then it is cancelled, and the call fails
@@ -201,6 +204,7 @@ impl TrunkConfig {
             register: Vec::new(),
             failover: FailoverPolicy::default(),
             session_timer: SessionTimerPolicy::default(),
+            record: None,
             max_duration: None,
             ring_timeout: None,
         }

@@ -89,6 +89,13 @@ impl<'a> Sdp<'a> {
         line::attribute(&self.session, name)
     }
 
+    /// Sets a session-level attribute, and removes it from all streams.
+    pub fn set_attribute(&mut self, name: &str, value: &str) {
+        self.session.retain(|line| !line.is_attribute(name));
+        self.media.iter_mut().for_each(|media| media.remove_attribute(name));
+        self.session.push(Line::new(b'a', format!("{name}:{value}")));
+    }
+
     /// The sections, in `m=` order.
     pub fn media(&self) -> &[Media<'a>] {
         &self.media

@@ -76,6 +76,7 @@ impl Core {
             timers: TimerWheel::new(now),
             out: VecDeque::new(),
             tags: HashMap::new(),
+            recorders: HashMap::new(),
             conns: HashMap::new(),
             peers: Default::default(),
             resolves: HashMap::new(),
@@ -216,6 +217,10 @@ impl Core {
             }
             Input::MediaInsecure { session, reason } => {
                 self.calls.media_insecure(&mut cx, session, reason);
+            }
+            Input::Recorded { session, file } => self.calls.recorded(&mut cx, session, &file),
+            Input::RecordingLost { session, fault } => {
+                self.calls.recording_lost(&mut cx, session, fault);
             }
             Input::Stored { id, replicated } => self.calls.stored(&mut cx, id, replicated),
             Input::Adopt { record, mode } => self.calls.adopt(&mut cx, &record, mode),
@@ -406,6 +411,7 @@ impl Core {
             && self.env.txn.is_idle()
             && self.env.timers.is_empty()
             && self.env.tags.is_empty()
+            && self.env.recorders.is_empty()
             && self.env.conns.is_empty()
             && self.env.stores.is_empty()
             && self.env.lookups.is_empty()
@@ -605,6 +611,7 @@ fn dispatch(cx: &mut Cx<'_>, calls: &mut Calls, event: transaction::Event<Purpos
             Purpose::Exchange { call, number } => {
                 calls.exchange_response(cx, call, number, &message);
             }
+            Purpose::Recorder(id) => calls.recorder_response(cx, id, &message),
             Purpose::Relay { index, number } => {
                 calls.relays.response(cx, index, number, &message);
             }

@@ -466,6 +466,7 @@ pub(crate) mod tests {
             written: Written::Never,
             billing: Billing { route: "gold".into(), number: "+1".into(), ..Billing::default() },
             refused: None,
+            recordings: Vec::new(),
         })
     }
 

@@ -9,7 +9,9 @@
 use std::io::Write;
 use std::net::SocketAddr;
 
-use sbc_core::contract::{Cdr, CdrAttempt, CdrLeg, EndedBy};
+use sbc_core::contract::{
+    Cdr, CdrAttempt, CdrLeg, EndedBy, Gap, RecordingFailure, RecordingPart, RecordingTarget,
+};
 use sbc_core::media::{Mos, SideStats, StreamStats};
 use sbc_core::text::Dotted;
 use sbc_files::time::Utc;
@@ -101,6 +103,23 @@ use sbc_files::time::Utc;
 ///   mean, that of the worst 10 s, and when these ended. `null` without audio.
 /// - `round_trip_ms`: Between the SBC and this side; `null` without RTCP.
 /// - `converted`: How the SBC converted this side's codec, as in `opus to PCMA`; `null` if it did not.
+///
+/// ## Recordings
+///
+/// `recordings` has an entry for each file and each dialog with a recorder, and for each that could not
+/// begin ([recording.md](recording.md)). A takeover, or a start after a stop, begins further ones.
+///
+/// - `file`: The path below `recording.directory`; `null` for a recorder.
+/// - `recorder`, `trunk`, `call_id`: The recorder, the trunk that was used for it, and the Call-ID of the
+///   dialog; `null` for a file.
+/// - `node`: The node that recorded this part, and that has the file.
+/// - `from`, `to`: When the part began and ended. `to` is `null` if another node took the call over.
+/// - `gaps`: Where audio is missing: `at_ms` from the beginning of the part, `duration_ms`, and `cause`,
+///   which is `pause` or one of the words of a part's `cause`.
+/// - `digest`: The SHA-256 of the file in hexadecimal digits; `null` if the file was not finished in time.
+/// - `cause`, `failure`: Why the part did not begin or ended early, as [one word](recording.md#failures) and
+///   as a sentence.
+/// - `status`: The response with which a recorder refused.
 pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str) {
     let (ended_by, cause) = match cdr.ended_by {
         EndedBy::Caller => ("caller", None),
@@ -178,6 +197,8 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str) {
     json.list(&cdr.billing.takeovers, |json, at_ms| json.time(*at_ms));
     json.raw(",\"nas\":");
     json.maybe(cdr.billing.nas, |json, ip| json.text(&ip.to_string()));
+    json.raw(",\"recordings\":");
+    json.list(&cdr.recordings, Json::recording);
     json.raw(",\"fields\":{");
     for (place, (name, value)) in cdr.billing.fields.iter().enumerate() {
         json.raw(if place == 0 { "" } else { "," });
@@ -190,6 +211,11 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str) {
 
 fn known(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
+}
+
+/// A digest as `sha256sum` shows it.
+pub(super) fn hex(digest: &[u8; 32]) -> String {
+    digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The number in a Request-URI: `+4930` of `sip:+4930;npdi@example.com` and of `tel:+4930;npdi`.
@@ -303,6 +329,49 @@ impl Json<'_> {
         self.raw("}");
     }
 
+    fn recording(&mut self, part: &RecordingPart) {
+        let (file, [recorder, trunk, call_id]) = match &part.target {
+            RecordingTarget::File(name) => (&**name, [""; 3]),
+            RecordingTarget::Recorder { name, trunk, call_id } => ("", [&**name, trunk, call_id]),
+            RecordingTarget::Nowhere => ("", [""; 3]),
+        };
+        for (key, text) in [
+            ("{\"file\":", file),
+            (",\"recorder\":", recorder),
+            (",\"trunk\":", trunk),
+            (",\"call_id\":", call_id),
+            (",\"node\":", &part.node),
+        ] {
+            self.raw(key);
+            self.maybe(known(text), Json::text);
+        }
+        self.raw(",\"from\":");
+        self.time(part.from_ms);
+        self.raw(",\"to\":");
+        self.maybe(part.to_ms, Json::time);
+        self.raw(",\"gaps\":");
+        self.list(&part.gaps, Json::gap);
+        self.raw(",\"digest\":");
+        self.maybe(part.digest, |json, digest| json.text(&hex(&digest)));
+        self.raw(",\"cause\":");
+        self.maybe(part.failure.map(RecordingFailure::as_str), Json::text);
+        self.raw(",\"failure\":");
+        self.maybe(part.failure, |json, failure| json.text(&failure.to_string()));
+        self.raw(",\"status\":");
+        self.maybe(part.status, Json::number);
+        self.raw("}");
+    }
+
+    fn gap(&mut self, gap: &Gap) {
+        self.raw("{\"at_ms\":");
+        self.number(gap.at_ms);
+        self.raw(",\"duration_ms\":");
+        self.number(gap.duration_ms);
+        self.raw(",\"cause\":");
+        self.text(gap.fault.map_or("pause", |fault| RecordingFailure::from(fault).as_str()));
+        self.raw("}");
+    }
+
     fn stream(&mut self, stats: &StreamStats) {
         self.raw("{\"a\":");
         self.side(&stats.a);
@@ -408,12 +477,51 @@ mod tests {
                 "refusal": null,
                 "transfer_of": null,
                 "nas": null,
+                "recordings": [],
                 "fields": {},
             });
             let text = written(&cdr);
             assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), expected);
             assert!(!text.contains('\n'), "one line: {text}");
         }
+    }
+
+    #[test]
+    fn recordings_name_their_place_gaps_and_failure() {
+        let mut cdr = *crate::telemetry::cdr::tests::cdr(1);
+        let file = RecordingPart {
+            target: RecordingTarget::File("a/1.wav".into()),
+            node: "n1".into(),
+            from_ms: 2_000,
+            to_ms: Some(5_000),
+            gaps: vec![Gap { at_ms: 500, duration_ms: 250, fault: None }],
+            digest: Some([0x0a; 32]),
+            failure: None,
+            status: None,
+        };
+        let refused = RecordingPart {
+            target: RecordingTarget::Recorder {
+                name: "archive".into(),
+                trunk: "srs".into(),
+                call_id: "c".into(),
+            },
+            gaps: Vec::new(),
+            digest: None,
+            failure: Some(RecordingFailure::RecorderRefused),
+            status: Some(403),
+            ..file.clone()
+        };
+        cdr.recordings = vec![file, refused];
+        let (from, to) = ("1970-01-01T00:00:02.000Z", "1970-01-01T00:00:05.000Z");
+        let expected = json!([
+            {"file": "a/1.wav", "recorder": null, "trunk": null, "call_id": null, "node": "n1",
+                "from": from, "to": to, "gaps": [{"at_ms": 500, "duration_ms": 250, "cause": "pause"}],
+                "digest": "0a".repeat(32), "cause": null, "failure": null, "status": null},
+            {"file": null, "recorder": "archive", "trunk": "srs", "call_id": "c", "node": "n1",
+                "from": from, "to": to, "gaps": [], "digest": null, "cause": "recorder-refused",
+                "failure": "the recorder refuses the recording", "status": 403},
+        ]);
+        assert_eq!(serde_json::from_str::<Value>(&written(&cdr)).unwrap()["recordings"], expected);
     }
 
     #[test]
@@ -448,7 +556,7 @@ mod tests {
              \"status\":486,\"reason\":\"Busy Here\",\"ended_by\":\"callee\",\"cause\":null,\"end_reason\":null,\
              \"codecs\":[],\"media\":[],\"protected\":true,\"dialled_number\":\"12\",\
              \"called_number\":\"+1\",\"route\":\"gold\",\"trunk\":\"pbx\",\"user\":null,\"called_user\":null,\"billable_s\":0,\
-             \"hangup\":\"the called side is busy\",\"refusal\":null,\"transfer_of\":null,\"nas\":null,\"fields\":{}}"
+             \"hangup\":\"the called side is busy\",\"refusal\":null,\"transfer_of\":null,\"nas\":null,\"recordings\":[],\"fields\":{}}"
         );
     }
 }

@@ -31,6 +31,7 @@ impl CoreStats {
         self.users(shard, out);
         self.upstream(shard, out);
         self.presence(shard, out);
+        super::recording_metrics::of_shard(&self.calls.recording, shard, out);
     }
 
     fn calls(&self, shard: usize, out: &mut Vec<Sample>) {

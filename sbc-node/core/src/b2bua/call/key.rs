@@ -55,6 +55,8 @@ pub(crate) enum CallTimer {
     Announcement,
     /// A side has not pressed the next key that an application waits for.
     Gather(Side),
+    /// Something is due for the file or a recorder.
+    Recording,
     /// Not a call's timer: a subscription, named by its index and number, has expired.
     Subscription,
 }

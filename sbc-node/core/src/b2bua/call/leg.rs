@@ -21,16 +21,27 @@ pub(crate) struct Peer {
     pub(crate) rel100: bool,
     pub(crate) timer: bool,
     pub(crate) replaces: bool,
+    /// It wants to know whether the call is recorded (RFC 7866 §6.3).
+    pub(crate) record_aware: bool,
 }
 
 impl Peer {
     /// The flags as a number, for the call's record.
     pub(crate) fn bits(&self) -> u32 {
-        u32::from(self.rel100) | u32::from(self.timer) << 1 | u32::from(self.replaces) << 2
+        u32::from(self.rel100)
+            | u32::from(self.timer) << 1
+            | u32::from(self.replaces) << 2
+            | u32::from(self.record_aware) << 3
     }
 
     pub(crate) fn from_bits(allow: u32, bits: u32) -> Self {
-        Peer { allow, rel100: bits & 1 != 0, timer: bits & 2 != 0, replaces: bits & 4 != 0 }
+        Peer {
+            allow,
+            rel100: bits & 1 != 0,
+            timer: bits & 2 != 0,
+            replaces: bits & 4 != 0,
+            record_aware: bits & 8 != 0,
+        }
     }
 }
 

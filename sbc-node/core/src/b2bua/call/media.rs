@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use media_crypto::Role;
 use media_crypto::ice::Credentials;
+use media_types::Tap;
 use smallvec::SmallVec;
 
 use super::services::Services;
+use crate::contract::RecordingState;
 use crate::media::{
     Fingerprint, Local, MediaId, Processing, Remote, Side, SideSpec, SrtpKeys, StreamKind,
 };
@@ -27,6 +29,11 @@ pub(crate) struct Media {
     pub(crate) before: Option<Box<FormerSession>>,
     /// The codecs of the last answer, one per line; `None` until one has passed here.
     pub(crate) codecs: Option<Box<str>>,
+    /// The call is recorded or may be, so the relay has to read its audio.
+    pub(crate) may_be_recorded: bool,
+    /// What descriptions tell recording-aware sides; `None` if the call has no recording.
+    pub(crate) indication: Option<RecordingState>,
+    pub(crate) taps: Option<Box<Taps>>,
     /// The fork whose answer is in force while the call is being set up.
     pub(crate) fork: u8,
     /// The relay may have to process the audio differently.
@@ -48,12 +55,22 @@ impl Media {
             offer: None,
             before: None,
             codecs: None,
+            may_be_recorded: false,
+            indication: None,
+            taps: None,
             fork: 0,
             stale: false,
             was_two_way: false,
             services: None,
         }
     }
+}
+
+/// Where the relay sends copies of what sides A and B send in a stream.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Taps {
+    pub(crate) stream: usize,
+    pub(crate) sides: [Tap; 2],
 }
 
 /// One `m=` line.

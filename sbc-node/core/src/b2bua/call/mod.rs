@@ -10,6 +10,7 @@ mod leg;
 mod media;
 mod phase;
 mod recipient;
+mod recording;
 mod redirections;
 mod services;
 mod setup;
@@ -23,6 +24,7 @@ pub(crate) use leg::*;
 pub(crate) use media::*;
 pub(crate) use phase::*;
 pub(crate) use recipient::*;
+pub(crate) use recording::*;
 pub(crate) use redirections::*;
 pub(crate) use services::*;
 pub(crate) use setup::*;
@@ -49,6 +51,8 @@ pub(crate) struct Call {
     pub(crate) phase: Phase,
     pub(crate) a: Leg,
     pub(crate) media: Media,
+    /// `None` unless a trunk, a route or an application asks for one.
+    pub(crate) recording: Option<Box<Recording>>,
     pub(crate) exchanges: SmallVec<[Box<Exchange>; 1]>,
     pub(crate) next_exchange: u16,
     pub(crate) owed_prack: Option<OwedPrack>,
@@ -94,6 +98,7 @@ impl Call {
             phase,
             a,
             media: Media::new(MediaId(key.id.0)),
+            recording: None,
             exchanges: SmallVec::new(),
             next_exchange: 0,
             owed_prack: None,

@@ -307,7 +307,7 @@ impl Setup {
 /// will be connected to.
 #[derive(Debug)]
 pub(crate) struct Committing {
-    /// `None` for a transfer target.
+    /// `None` for a transfer target, and while a recording begins.
     pub(crate) store: Option<StoreId>,
     /// The leg of the fork that answered.
     pub(crate) b: Leg,

@@ -13,6 +13,7 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::passing::{AnsweredStream, Passing, Refusal, Rewrite, Role, not_acceptable};
 use crate::b2bua::streams::{is_ipv6, remote_of, side_spec};
 use crate::b2bua::{dtmf, fax, hold_music, transcode};
+use crate::contract::RecordingState;
 use crate::media::{Local, Remote, Side};
 use crate::routing::Hold;
 use crate::sdp::{Anchoring, Sdp, Stream, StreamAnchor};
@@ -36,6 +37,12 @@ impl Media {
         if p.role != Role::OurOffer {
             p.writer.sdp.ipv6 = is_ipv6(&sdp).or(p.writer.sdp.ipv6);
             p.writer.sdp.remote = Some(Bytes::copy_from_slice(p.sdp));
+        }
+        if let Some(state) = self.indication
+            && p.reader.peer.record_aware
+        {
+            let state = indicated(state, p.sdp);
+            sdp.set_attribute("record", state.as_str());
         }
         let body = write(&mut sdp, &rewrite, hold, &mut p.reader.sdp);
         p.reader.sdp.local = Some(body.clone());
@@ -240,6 +247,15 @@ impl Media {
             Some(names) => names.lines().map(str::to_owned).collect(),
             None => codecs_of(description),
         }
+    }
+}
+
+/// The state of recording that a side is told (RFC 7866 §7.1.2). The other side may record the call, too, and
+/// says so in its description `theirs`.
+pub(crate) fn indicated(ours: RecordingState, theirs: &[u8]) -> RecordingState {
+    match memchr::memmem::find(theirs, b"\na=record:on") {
+        Some(_) => RecordingState::On,
+        None => ours,
     }
 }
 

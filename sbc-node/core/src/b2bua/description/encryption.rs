@@ -119,6 +119,11 @@ impl Way<'_, '_> {
         self.writer_sdp.remote(index).is_some_and(|theirs| passes(ours, &theirs))
     }
 
+    /// Whether keys end at the SBC although neither trunk has a setting.
+    fn ends_keys(&self) -> bool {
+        self.reads_audio && self.demanded.is_none() && to_offer(self.reader).is_none()
+    }
+
     /// Whether we encrypt what the reader gets now.
     fn encrypts(&self) -> bool {
         let streams = self.reader_sdp.local.as_ref().map_or(0, |sdp| sdp.media().len());
@@ -144,6 +149,10 @@ pub(crate) fn offer(
         // A session keeps its protection.
         Some(_) if passed && scheme != Scheme::Dtls => None,
         Some(former) => Some(in_force(former)),
+        // RFC 8643: keys beside plain RTP would encrypt the stream from end to end.
+        None if scheme == Scheme::Plain && !offered.keys.is_empty() && way.ends_keys() => {
+            Some(MediaSecurity::Optional)
+        }
         None => wanted(way, scheme)?,
     };
     let Some(wanted) = wanted else { return Ok(None) };
@@ -216,9 +225,7 @@ fn wanted(way: &Way<'_, '_>, scheme: Scheme) -> Result<Option<MediaSecurity>, Re
         }
         (None | Some(MediaSecurity::EndToEnd), Scheme::Plain) => Ok(None),
         (Some(MediaSecurity::EndToEnd), Scheme::Sdes) => Ok(None),
-        (None, Scheme::Sdes) if way.reads_audio && way.demanded.is_none() => {
-            Ok(Some(MediaSecurity::Sdes))
-        }
+        (None, Scheme::Sdes) if way.ends_keys() => Ok(Some(MediaSecurity::Sdes)),
         (None, Scheme::Sdes) if !ends => Ok(None),
         (None, Scheme::Sdes | Scheme::Dtls) => Ok(Some(MediaSecurity::Plain)),
         (Some(to), _) => Ok(Some(to)),
@@ -226,7 +233,7 @@ fn wanted(way: &Way<'_, '_>, scheme: Scheme) -> Result<Option<MediaSecurity>, Re
 }
 
 /// What we offer on a leg. Keys and credentials of the former description stay.
-fn offered_by_us(
+pub(crate) fn offered_by_us(
     cx: &mut Cx<'_>,
     wanted: MediaSecurity,
     former: Option<&Security>,

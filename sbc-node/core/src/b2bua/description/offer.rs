@@ -196,7 +196,7 @@ impl Media {
         let way = Way {
             // What the writer should have offered does not matter if the offer is ours.
             demanded: demand::demanded(p.writer).filter(|_| p.role != Role::OurOffer),
-            reads_audio: processing::reads_audio(p.writer, p.reader),
+            reads_audio: self.may_be_recorded || processing::reads_audio(p.writer, p.reader),
             reader: p.reader,
             writer_sdp: &writer_sdp,
             reader_sdp: &reader_sdp,

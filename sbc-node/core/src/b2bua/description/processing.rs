@@ -89,6 +89,11 @@ impl Call {
                 self.add_digits(b, &mut sides);
                 self.add_sounds(b, &sdps, index, &mut sides);
             }
+            if let Some(taps) = self.media.taps.as_ref().filter(|taps| taps.stream == index) {
+                for (processing, tap) in sides.iter_mut().zip(&taps.sides) {
+                    processing.tap = tap.clone();
+                }
+            }
             all.push(sides);
         }
         for (index, sides) in all.into_iter().enumerate() {
@@ -102,6 +107,7 @@ impl Call {
     fn is_plain_audio(&self, b: Option<&Leg>) -> bool {
         let is_special = |name: &str| name.eq_ignore_ascii_case("opus") || name == "t38";
         self.media.services.is_none()
+            && !self.media.may_be_recorded
             && !b.is_some_and(|b| reads_audio(&self.a, b))
             && self.media.codecs.as_deref().is_some_and(|names| !names.lines().any(is_special))
             && Side::BOTH.iter().all(|side| self.media.audio(*side).is_none())

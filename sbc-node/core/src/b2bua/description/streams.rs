@@ -169,7 +169,7 @@ impl Media {
 
 /// Where a leg's media is: the interface of its signalling, the family that its trunk or its own
 /// description asks for, and the address group of the call.
-pub(super) fn side_spec(leg: &Leg) -> SideSpec {
+pub(crate) fn side_spec(leg: &Leg) -> SideSpec {
     let ipv6 = leg.trunk.config.media_ipv6.or(leg.sdp.ipv6);
     SideSpec {
         interface: leg.hop.interface,
@@ -190,7 +190,7 @@ pub(super) fn is_ipv6(sdp: &Sdp<'_>) -> Option<bool> {
 }
 
 /// What a description says about the writer's address. With `by_checks`, ICE finds it instead.
-pub(super) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> Remote {
+pub(crate) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> Remote {
     let real = |addr: &SocketAddr| !addr.ip().is_unspecified() && !by_checks;
     Remote {
         rtp: stream.rtp.filter(real),

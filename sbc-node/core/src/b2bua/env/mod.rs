@@ -38,7 +38,8 @@ use smallvec::SmallVec;
 use names::{Names, OurNames};
 
 use super::call::{
-    CallKey, CallTimer, DialogRef, PeerPath, PendingRequest, Recipient, Step, SubKey, Traced,
+    CallKey, CallTimer, DialogRef, PeerPath, PendingRequest, Recipient, RecorderId, Step, SubKey,
+    Traced,
 };
 use crate::call_id::CallId;
 use crate::contract::{
@@ -82,6 +83,8 @@ pub(crate) enum Purpose {
     Notify { index: u32, number: u32 },
     /// A message that has waited for its user.
     Kept(u64),
+    /// A request to a recorder.
+    Recorder(RecorderId),
     /// BYE for a dialog that belongs to no call; its outcome does not matter.
     Stray,
 }
@@ -120,6 +123,10 @@ pub(crate) enum ResolveFor {
     Relay {
         index: u32,
         number: u32,
+    },
+    /// The peer of a recorder is a name.
+    Recorder {
+        call: CallKey,
     },
     /// The next hop of a subscription's leg is a name.
     Subscription {
@@ -173,6 +180,8 @@ pub(crate) struct Env {
     pub(crate) out: VecDeque<Output>,
     /// Our tag → dialog. Every in-dialog request of a peer has one of these as its To tag.
     pub(crate) tags: HashMap<Arc<str>, DialogRef>,
+    /// The call of each dialog with a recorder.
+    pub(crate) recorders: HashMap<RecorderId, CallKey>,
     /// Calls whose INVITE came by a connection.
     pub(crate) conns: HashMap<ConnId, SmallVec<[CallKey; 1]>>,
     pub(crate) peers: Peers,

@@ -1,5 +1,6 @@
 //! Counters of one shard's calls. The edge turns them into metrics.
 
+use crate::contract::RecordingStats;
 use crate::sip::Defect;
 
 /// Counters since the shard started, and a few gauges.
@@ -76,6 +77,7 @@ pub struct Stats {
     pub move_refusals: u64,
     /// Legs that lost their connection and found another.
     pub legs_rebound: u64,
+    pub recording: RecordingStats,
 }
 
 impl Stats {

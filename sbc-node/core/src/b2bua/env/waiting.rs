@@ -42,8 +42,8 @@ pub(crate) struct Candidate {
     pub(crate) vars: Vars,
     /// Fields of the script in the call record.
     pub(crate) fields: Vars,
-    /// The application of its route has been asked.
-    pub(crate) is_controlled: bool,
+    /// The route whose application has been asked.
+    pub(crate) controlled_route: Option<std::sync::Arc<str>>,
     /// It has waited for the cluster to check a limit.
     pub(crate) has_waited: bool,
 }

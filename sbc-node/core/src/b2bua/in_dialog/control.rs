@@ -10,6 +10,7 @@ use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
 use crate::b2bua::{hold_music, rebind};
 use crate::call_id::CallId;
+use crate::contract::RecordingAction;
 use crate::media::Side;
 use crate::net::Flow;
 use crate::sdp::{Direction, Media, Sdp};
@@ -32,6 +33,8 @@ pub enum Control {
     },
     /// Plays a sound to a side, or handles its keys.
     Prompt(Side, Prompt),
+    /// Starts, pauses, resumes or stops the recording. `by` names who asks, for the event.
+    Record { action: RecordingAction, by: Box<str> },
 }
 
 impl Calls {
@@ -57,6 +60,7 @@ impl Call {
         let is_busy = up.transfer.is_some() || self.pending_offer(Side::A, true).is_some();
         match control {
             Control::Prompt(side, prompt) => self.prompt(cx, *side, prompt),
+            Control::Record { action, by } => self.control_recording(cx, *action, by),
             Control::Hold | Control::Resume | Control::Connect { .. } if is_busy => {
                 Err(Obstacle::Busy)
             }

@@ -379,6 +379,7 @@ impl Call {
 
     /// The last steps of every end: releases resources, counts the call and writes its CDR.
     fn close(&mut self, cx: &mut Cx<'_>, by: EndedBy) {
+        self.end_recording(cx, by);
         let media = self.release(cx);
         self.facts.ended_by = Some(by);
         if matches!(self.facts.status, 401 | 407) && self.facts.written == Written::Never {
@@ -407,6 +408,7 @@ impl Call {
     /// Gives up a call that another node carries on, without BYE and CDR. Requests that wait for an
     /// answer are refused, so that no transaction is left.
     pub(crate) fn leave(&mut self, cx: &mut Cx<'_>) {
+        self.leave_recording(cx);
         match &self.phase {
             Phase::Setup(_) => return self.leave_early(cx),
             Phase::Ending(_) => return,
@@ -513,6 +515,7 @@ impl Call {
             ended_by: by,
             end_reason: facts.end_reason.as_deref().map(str::to_owned),
             codecs: self.media.codecs(self.a.sdp.local.as_ref()),
+            recordings: self.recording_parts(),
             media,
             replicated: facts.replicated,
             written: facts.written,

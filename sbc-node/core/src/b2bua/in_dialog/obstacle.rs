@@ -1,5 +1,7 @@
 //! Why an application cannot change a call.
 
+use crate::contract::RecordingFailure;
+
 /// Why a call cannot be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
@@ -21,4 +23,10 @@ pub enum Obstacle {
     Unreadable,
     #[error("keys are 1 to 32 of 0-9, *, # and A-D")]
     Keys,
+    #[error("the call cannot be recorded: {0}")]
+    Unrecordable(RecordingFailure),
+    #[error("the call is not being recorded")]
+    NotRecorded,
+    #[error("the call must be recorded: its recording can be paused, but not stopped")]
+    RecordingRequired,
 }

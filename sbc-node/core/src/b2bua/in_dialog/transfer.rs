@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use crate::b2bua::call::{
     Begin, Call, CallKey, DialogRef, ExchangeKind, Facts, Leg, Peer, PendingRequest, Phase,
-    Redirections, Referral, Referred, Request, SdpState, Setup, Step, Transfer, slot,
+    Recording, Redirections, Referral, Referred, Request, SdpState, Setup, Step, Transfer, slot,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, new_call_id};
@@ -58,6 +58,7 @@ impl Referred {
 struct Moving {
     leg: Leg,
     streams: Vec<ReplicatedStreamSide>,
+    recording: Option<Box<Recording>>,
 }
 
 impl Call {
@@ -314,7 +315,8 @@ impl Call {
             Side::A => stream.a,
             Side::B => stream.b,
         });
-        let moving = Moving { leg, streams: streams.collect() };
+        let streams = streams.collect();
+        let moving = Moving { leg, streams, recording: self.hand_over_recording(cx, transferee) };
         self.hang_up(
             cx,
             EndedBy::Sbc(EndCause::Transferred),
@@ -326,7 +328,7 @@ impl Call {
 
     /// Connects the leg that another call has handed over with the target that has answered.
     fn connect(&mut self, cx: &mut Cx<'_>, moving: Moving) {
-        let Moving { leg, streams } = moving;
+        let Moving { leg, streams, recording } = moving;
         let sdp = SdpState {
             version: leg.sdp.version.max(self.a.sdp.version),
             local: self.a.sdp.local.take(),
@@ -344,6 +346,7 @@ impl Call {
         // It was admitted when it began.
         self.permits.extend(cx.env.routing.admit(cx.now, &self.a.trunk, true).ok());
         self.take_side(cx, Side::A, &streams);
+        self.take_recording(cx, recording);
         self.arm_session(cx, Side::A);
         self.retry_reinvite(cx, Side::A);
         let Some(wait) = cx.env.config.calls.commit_wait else { return self.report_answered(cx) };
@@ -406,7 +409,15 @@ impl Calls {
                 transfer.call = Some(key);
             }
         });
-        self.with(cx, key, |call, cx| call.try_next(cx));
+        // The recording goes on in the new call.
+        let recording = self.get(by).and_then(|call| call.recording.as_ref());
+        let policy = recording.map(|recording| recording.policy.clone());
+        self.with(cx, key, |call, cx| {
+            if let Some(policy) = &policy {
+                call.demand_recording(policy);
+            }
+            call.try_next(cx);
+        });
     }
 }
 

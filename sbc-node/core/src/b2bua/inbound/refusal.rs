@@ -99,6 +99,7 @@ pub(crate) fn record_refused(
         end_reason: None,
         codecs: Vec::new(),
         media: Vec::new(),
+        recordings: Vec::new(),
         replicated: false,
         written: Written::Never,
         billing: Billing { user, fields: why.fields.clone(), ..Billing::default() },

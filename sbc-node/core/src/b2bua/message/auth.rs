@@ -87,7 +87,7 @@ fn readable(text: &str) -> String {
 
 /// Whether a request on this leg reaches the trunk itself. This is an address that is configured,
 /// that the trunk's name resolved to, or that the leg's first request went to or came from.
-fn reaches_trunk(cx: &Cx<'_>, leg: &Leg) -> bool {
+pub(crate) fn reaches_trunk(cx: &Cx<'_>, leg: &Leg) -> bool {
     let ip = match wire::destination(&leg.hop) {
         Destination::Flow(flow) => flow.remote.ip(),
         Destination::Target { target, .. } => target.addr.ip(),

@@ -179,8 +179,9 @@ pub(crate) fn read_peer(message: &Message, peer: &mut Peer) {
     let rel100 = says("100rel");
     let timer = says("timer");
     let replaces = says("replaces");
+    let record_aware = says("record-aware");
     if message.is_request() || message.has(HeaderName::Supported) {
-        *peer = Peer { allow: peer.allow, rel100, timer, replaces };
+        *peer = Peer { allow: peer.allow, rel100, timer, replaces, record_aware };
     }
 }
 

@@ -51,6 +51,7 @@ impl Call {
         let mut winner = self.settle_on(cx, number, message)?;
         self.set_identity(Side::B, message);
         self.stop_ringback();
+        self.plan_recording(cx, &winner.leg);
         let sdp = self.final_description(cx, &mut winner, message)?;
         self.start_session_timers(cx, message, &mut winner.leg);
         let Winner { leg, offer_answer, offered } = winner;
@@ -67,7 +68,13 @@ impl Call {
         answered.ok = self.ok_text(cx, message, &leg, sdp).ok_or(LOST)?;
         // Without an offer in the INVITE, the first reliable response carries it (RFC 3261 §13.2.1).
         answered.offer_in_ok = !offered && !offer_answer.acknowledged;
-        self.commit(cx, leg, answered);
+        match (&self.recording, &mut self.phase) {
+            // The recording begins first, and then commits the answer (`recording/update.rs`).
+            (Some(_), Phase::Setup(setup)) => {
+                setup.committing = Some(Committing { store: None, b: leg, answered });
+            }
+            (_, _) => self.commit(cx, leg, answered),
+        }
         Ok(())
     }
 
@@ -251,7 +258,7 @@ impl Call {
     }
 
     /// Holds the 2xx back until the dialog is replicated, if that is configured.
-    fn commit(&mut self, cx: &mut Cx<'_>, b: Leg, answered: Answered) {
+    pub(crate) fn commit(&mut self, cx: &mut Cx<'_>, b: Leg, answered: Answered) {
         let now_ms = cx.unix_ms();
         self.facts.answered_ms = Some(now_ms);
         let Some(wait) = cx.env.config.calls.commit_wait else {

@@ -172,6 +172,9 @@ impl Call {
         let Some(leg) = self.new_b_leg(cx, number, target) else {
             return self.attempt_failed(cx, number, 503, None);
         };
+        if let Err(failure) = self.prepare_recording(cx, &leg) {
+            return self.end_attempt(cx, number, *failure);
+        }
         match self.send_invite(cx, number, leg) {
             Ok(()) => {}
             Err(refusal) => {

@@ -55,7 +55,7 @@ impl Calls {
             decision: Decision::None,
             vars: Vars::new(),
             fields: Vars::new(),
-            is_controlled: false,
+            controlled_route: None,
             has_waited: false,
         });
         if let Some(wish) = codes::dialled(cx, &candidate) {
@@ -175,7 +175,7 @@ impl Calls {
                     }
                 }
                 Err(NotYet::Control { application, route }) => {
-                    candidate.is_controlled = true;
+                    candidate.controlled_route = Some(route.clone());
                     let subject = candidate.subject();
                     let question = Question::Control { application, subject, route };
                     match wait(cx, candidate, question, None) {

@@ -88,6 +88,7 @@ impl Failure {
                 AttemptCause::Unresolved(_) | AttemptCause::Unreachable | AttemptCause::Tls(_),
             ) => EndCause::Unreachable,
             Some(AttemptCause::Codec(_) | AttemptCause::Media) => EndCause::Media,
+            Some(AttemptCause::NotRecorded(_)) => EndCause::NotRecorded,
             Some(
                 AttemptCause::Full
                 | AttemptCause::Closed
@@ -133,6 +134,7 @@ pub(super) fn problem_of(cause: &AttemptCause) -> Option<PeerProblem> {
         | AttemptCause::Media
         | AttemptCause::DoNotDisturb
         | AttemptCause::Forwarded
+        | AttemptCause::NotRecorded(_)
         | AttemptCause::Offline => None,
     }
 }

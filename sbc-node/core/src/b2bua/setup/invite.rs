@@ -92,7 +92,7 @@ pub(crate) fn accept(
         }
     };
     // An application decides once, and neither about emergencies nor after the script.
-    let may_control = !candidate.is_controlled && !plan.emergency;
+    let may_control = candidate.controlled_route.is_none() && !plan.emergency;
     if may_control
         && candidate.decision == Decision::None
         && let Some(application) = plan.control.clone()

@@ -100,6 +100,7 @@ impl Call {
             ends_by_ms: None,
             dialled: str::to_owned(&self.facts.dialled),
             billing: self.facts.billing.clone(),
+            recording: None,
             services,
             answer: None,
             revision: self.revision,

@@ -130,6 +130,7 @@ pub(super) struct World {
     pub(super) traces: Vec<String>,
     pub(super) refused: Vec<RefusedRequest>,
     pub(super) drained: bool,
+    pub(super) recording: Vec<crate::contract::RecordingEvent>,
     pub(super) audio: Vec<crate::contract::AudioEvent>,
     pub(super) scores: Vec<(Arc<str>, crate::media::Mos)>,
     /// Settings that users have changed.
@@ -398,6 +399,7 @@ impl World {
             traces: Vec::new(),
             refused: Vec::new(),
             drained: false,
+            recording: Vec::new(),
             audio: Vec::new(),
             scores: Vec::new(),
             settings: Vec::new(),
@@ -487,6 +489,7 @@ impl World {
                 Output::Event(Event::Refused(refused)) => self.refused.push(*refused),
                 Output::Event(Event::Audio(event)) => self.audio.push(*event),
                 Output::Event(Event::Quality { trunk, mos, .. }) => self.scores.push((trunk, mos)),
+                Output::Event(Event::Recording(event)) => self.recording.push(*event),
                 Output::Event(Event::Drained) => self.drained = true,
                 Output::Event(Event::UserSettings { aor, settings }) => {
                     self.settings.push((aor, *settings));

@@ -1,0 +1,40 @@
+//! `sbcctl calls record`: starts, pauses, resumes or stops the recording of a call.
+
+use clap::ValueEnum;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::calls_client::CallsClient;
+use tonic::transport::Channel;
+
+use super::Failure;
+
+#[derive(clap::Args)]
+pub(super) struct Record {
+    id: String,
+    #[arg(value_enum, default_value_t = Action::Start)]
+    action: Action,
+    /// Who asks, for the event.
+    #[arg(long, default_value = "sbcctl")]
+    by: String,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Action {
+    Start,
+    /// Files get silence, and recorders get nothing.
+    Pause,
+    Resume,
+    Stop,
+}
+
+pub(super) async fn run(channel: Channel, record: Record) -> Result<(), Failure> {
+    let Record { id, action, by } = record;
+    let action = match action {
+        Action::Start => "record",
+        Action::Pause => "record-pause",
+        Action::Resume => "record-resume",
+        Action::Stop => "record-stop",
+    };
+    let request = pb::ChangeCallRequest { id, action: action.to_owned(), by, ..Default::default() };
+    CallsClient::new(channel).change(request).await?;
+    Ok(())
+}

@@ -1,0 +1,225 @@
+//! The recording of a call: its policy, its file, and its dialogs with recorders. The folder `recording`
+//! has the operations.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::leg::{Leg, slot};
+use super::media::StreamSide;
+use crate::call_id::CallId;
+use crate::contract::{
+    AdoptMode, Participant, RecordingAction, RecordingFailure, RecordingPart, RecordingState,
+    ReplicatedStreamSide, ResolveId,
+};
+use crate::media::Side;
+use crate::net::{Flow, Target};
+use crate::routing::{Hop, Permit, RecordPolicy, TrunkId};
+use crate::sip::Method;
+use crate::timer::TimerKey;
+use crate::transaction::{ClientId, OkRetransmit, ServerId};
+
+/// The recording of a call, or the plan for one. Pairs are indexed by track: a recorder gets what each side
+/// sends as a stream of its own.
+#[derive(Debug)]
+pub(crate) struct Recording {
+    /// The call with which the recording began, and the Unix time of that. Both outlast transfers.
+    pub(crate) id: CallId,
+    pub(crate) began_ms: u64,
+    pub(crate) policy: RecordPolicy,
+    pub(crate) stage: RecordingStage,
+    pub(crate) state: RecordingState,
+    /// What each side has asked for last by `a=recordpref`; indexed by side.
+    pub(crate) preferences: [Option<RecordingAction>; 2],
+    /// The index of the stream that is recorded, or why there is none.
+    pub(crate) audio: Result<usize, RecordingFailure>,
+    /// Side B is the first track. A person keeps its track when a transfer changes its side.
+    pub(crate) is_swapped: bool,
+    pub(crate) tracks: [Track; 2],
+    pub(crate) participants: [Option<Participant>; 2],
+    /// The person who left last.
+    pub(crate) former: Option<Participant>,
+    pub(crate) file: FileState,
+    /// How many files were begun.
+    pub(crate) files: u32,
+    pub(crate) recorders: Vec<Recorder>,
+    pub(crate) parts: Vec<RecordingPart>,
+    pub(crate) last_failure: Option<RecordingFailure>,
+    /// One timer for the file and all recorders.
+    pub(crate) timer: Option<(Instant, TimerKey)>,
+    /// The replicated call lacks a change.
+    pub(crate) is_changed: bool,
+}
+
+impl Recording {
+    /// The plan for a call that is not answered yet.
+    pub(crate) fn new(id: CallId, policy: RecordPolicy) -> Recording {
+        Recording {
+            id,
+            began_ms: 0,
+            policy,
+            stage: RecordingStage::Planned,
+            state: RecordingState::Off,
+            preferences: [None; 2],
+            audio: Err(RecordingFailure::NoAudio),
+            is_swapped: false,
+            tracks: Default::default(),
+            participants: Default::default(),
+            former: None,
+            file: FileState::Idle,
+            files: 0,
+            recorders: Vec::new(),
+            parts: Vec::new(),
+            last_failure: None,
+            timer: None,
+            is_changed: false,
+        }
+    }
+
+    /// The track with what a side sends.
+    pub(crate) fn track_of(&self, side: Side) -> usize {
+        slot(if self.is_swapped { side.other() } else { side })
+    }
+}
+
+/// How far the call of a recording is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecordingStage {
+    /// The two sides are not connected yet.
+    Planned,
+    /// They have just been connected, and the policy has yet to be applied.
+    Answered,
+    Connected,
+}
+
+/// What one side sends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Track {
+    /// The payload types, each after a space.
+    pub(crate) formats: String,
+    /// Their `a=rtpmap` and `a=fmtp` lines.
+    pub(crate) attributes: String,
+    /// `false` while the side is on hold.
+    pub(crate) is_active: bool,
+}
+
+/// The file of a recording.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum FileState {
+    Idle,
+    Writing {
+        name: Arc<str>,
+        stream: usize,
+        /// The relay has reported that audio does not reach the file.
+        is_lost: bool,
+    },
+    /// The relay could not begin a file.
+    Failed {
+        retry_at: Instant,
+    },
+}
+
+/// One configured recorder in a call. Its trunks and their peers are tried in turn.
+#[derive(Debug)]
+pub(crate) struct Recorder {
+    pub(crate) name: Arc<str>,
+    /// Selects its two streams for copies.
+    pub(crate) place: u8,
+    /// The peers that have failed in this round.
+    pub(crate) tried: SmallVec<[(TrunkId, usize); 2]>,
+    /// Further addresses of the peer that was tried last, the best last.
+    pub(crate) addresses: Vec<(Hop, Target)>,
+    /// One of the failures of this round may pass, so another round follows.
+    pub(crate) may_recover: bool,
+    pub(crate) state: RecorderState,
+}
+
+#[derive(Debug)]
+pub(crate) enum RecorderState {
+    /// The next peer is to be tried.
+    Idle,
+    Resolving {
+        id: ResolveId,
+        hop: Hop,
+    },
+    Session(Box<RecorderSession>),
+    /// All peers have failed.
+    Failed {
+        retry_at: Option<Instant>,
+    },
+}
+
+/// Names a dialog with a recorder within a shard. It is the end of our tag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct RecorderId(u64);
+
+impl RecorderId {
+    /// `None` if we cannot have made this tag.
+    pub(crate) fn of_tag(tag: &str) -> Option<RecorderId> {
+        let end = tag.get(tag.len().checked_sub(16)?..)?;
+        u64::from_str_radix(end, 16).ok().map(RecorderId)
+    }
+}
+
+/// A dialog with a recorder: the recording session of RFC 7866.
+#[derive(Debug)]
+pub(crate) struct RecorderSession {
+    pub(crate) id: RecorderId,
+    pub(crate) leg: Leg,
+    /// Counts the dialog in the limits of its trunk.
+    pub(crate) _permit: Option<Permit>,
+    pub(crate) streams: [StreamSide; 2],
+    /// The ports that the dialog had on another node or in another call, until they are bound here.
+    pub(crate) carried: Option<Box<([ReplicatedStreamSide; 2], AdoptMode)>>,
+    /// When the recorder accepted the dialog.
+    pub(crate) confirmed_at: Option<Instant>,
+    /// The tracks of the session in force; `None` if this node has not seen them agreed.
+    pub(crate) agreed: Option<[Track; 2]>,
+    /// Digests of the snapshots that the recorder has accepted and refused last.
+    pub(crate) known: Option<u64>,
+    pub(crate) refused: Option<u64>,
+    /// Our one request without a final response.
+    pub(crate) request: Option<RecorderRequest>,
+    pub(crate) ok_wait: Option<RecorderOk>,
+    /// No re-INVITE leaves before this time.
+    pub(crate) not_before: Option<Instant>,
+    pub(crate) keepalive_at: Instant,
+}
+
+/// A request to a recorder.
+#[derive(Debug)]
+pub(crate) struct RecorderRequest {
+    pub(crate) method: Method,
+    pub(crate) seq: u32,
+    pub(crate) client: ClientId,
+    /// The request as sent, for a challenge, and how many of those were answered.
+    pub(crate) sent: Bytes,
+    pub(crate) challenges: u8,
+    pub(crate) give_up_at: Instant,
+    /// `None` for OPTIONS.
+    pub(crate) offer: Option<RecorderOffer>,
+}
+
+/// What an INVITE to a recorder offers.
+#[derive(Debug)]
+pub(crate) struct RecorderOffer {
+    pub(crate) sdp: Bytes,
+    pub(crate) tracks: [Track; 2],
+    pub(crate) digest: u64,
+    /// A transfer has made its ports or keys useless since it was sent.
+    pub(crate) is_outdated: bool,
+}
+
+/// Our 2xx to a recorder's re-INVITE, until its ACK.
+#[derive(Debug)]
+pub(crate) struct RecorderOk {
+    pub(crate) server: ServerId,
+    pub(crate) flow: Flow,
+    pub(crate) seq: u32,
+    pub(crate) ok: Bytes,
+    pub(crate) schedule: OkRetransmit,
+    /// Our offer in the 2xx, if the re-INVITE had none.
+    pub(crate) offer: Option<Bytes>,
+}

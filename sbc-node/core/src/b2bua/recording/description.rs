@@ -1,0 +1,201 @@
+//! The session descriptions of a dialog with a recorder: one stream with a label for each track, which we
+//! only send (RFC 7866 §7.1.1).
+
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use media_types::{COPY_STREAMS, Keys, Protection};
+
+use super::metadata::label;
+use super::parts::Scope;
+use crate::b2bua::call::{FormerSecurity, Leg, RecorderSession, Track};
+use crate::b2bua::encryption::{self, LegSdp};
+use crate::b2bua::env::Cx;
+use crate::b2bua::streams::{remote_of, side_spec};
+use crate::contract::RecordingFailure;
+use crate::media::{Latch, Local, Remote, Side, StreamKind};
+use crate::routing::MediaSecurity;
+use crate::sdp::{Direction, Media, Scheme, Sdp, Security, StreamAnchor};
+
+/// The relay's stream for the copies of a track.
+pub(super) fn copy_stream(place: u8, track: usize) -> usize {
+    COPY_STREAMS.start + 2 * usize::from(place) + track
+}
+
+/// How a recorder's trunk wants its media encrypted; `None` for plain RTP.
+pub(super) fn demanded(leg: &Leg) -> Option<MediaSecurity> {
+    match leg.trunk.config.media_security? {
+        MediaSecurity::Plain | MediaSecurity::EndToEnd => None,
+        MediaSecurity::Optional => Some(MediaSecurity::Optional),
+        MediaSecurity::Sdes | MediaSecurity::Dtls => Some(MediaSecurity::Sdes),
+    }
+}
+
+impl RecorderSession {
+    /// Gives both tracks their ports.
+    pub(super) fn bind(
+        &mut self,
+        cx: &mut Cx<'_>,
+        scope: Scope,
+        place: u8,
+    ) -> Result<(), RecordingFailure> {
+        let spec = side_spec(&self.leg);
+        for (track, stream) in self.streams.iter_mut().enumerate() {
+            let index = copy_stream(place, track);
+            let bound = cx.anchor.bind(scope.media, index, StreamKind::Audio, Side::B, spec);
+            stream.local = Some(bound.map_err(|_| RecordingFailure::NoPorts)?);
+            stream.spec = Some(spec);
+        }
+        Ok(())
+    }
+
+    /// Writes our offer, or our answer to the recorder's offer `asked`.
+    pub(super) fn describe(
+        &mut self,
+        cx: &mut Cx<'_>,
+        tracks: &[Track; 2],
+        asked: Option<&Sdp<'_>>,
+    ) -> Result<Bytes, RecordingFailure> {
+        let [Some(first), Some(second)] = self.streams.each_ref().map(|stream| stream.local) else {
+            return Err(RecordingFailure::NoPorts);
+        };
+        let ports = [first, second];
+        let address = first.rtp.ip();
+        let text = plain_text(address, ports, tracks);
+        let mut sdp = Sdp::parse(text.as_bytes()).map_err(|_| RecordingFailure::RecorderMedia)?;
+        let securities = [self.security(cx, 0, asked)?, self.security(cx, 1, asked)?];
+        let anchors = ports.map(|Local { rtp, rtcp }| StreamAnchor::Relay { rtp, rtcp });
+        sdp.secure(&securities, &anchors);
+        // RFC 3264 §6.1: an answer sends only what the offerer receives.
+        for (media, theirs) in
+            sdp.media_mut().iter_mut().zip(asked.iter().flat_map(|a| a.streams()))
+        {
+            if !theirs.active {
+                media.reject();
+            } else if !theirs.direction.receives() {
+                media.set_direction(Direction::Inactive);
+            }
+        }
+        // RFC 3264 §8: the version goes up with every change.
+        let state = &mut self.leg.sdp;
+        sdp.set_origin("-", state.session, state.version, address);
+        if state.local.as_ref() != Some(&sdp.to_bytes()) {
+            state.version += 1;
+            sdp.set_origin("-", state.session, state.version, address);
+        }
+        Ok(sdp.to_bytes())
+    }
+
+    /// The protection of a track in our description; `None` for plain RTP.
+    fn security(
+        &self,
+        cx: &mut Cx<'_>,
+        track: usize,
+        asked: Option<&Sdp<'_>>,
+    ) -> Result<Option<Box<Security>>, RecordingFailure> {
+        let wanted = demanded(&self.leg);
+        // A relay that begins again would count packets again under the old keys (RFC 3711 §9.1).
+        let former = if self.leg.moved { None } else { LegSdp::new(&self.leg.sdp).local(track) };
+        let security = match (wanted, asked.map(|asked| asked.security(track))) {
+            (_, Some(None)) | (None, None) => return Ok(None),
+            (Some(wanted), None) => {
+                let reader = (&self.leg, track);
+                encryption::offered_by_us(cx, wanted, former.as_ref(), reader, &mut None)
+            }
+            (_, Some(Some(asked))) => {
+                let fits = match asked.scheme {
+                    Scheme::Plain => wanted != Some(MediaSecurity::Sdes) || !asked.keys.is_empty(),
+                    Scheme::Sdes => wanted.is_some(),
+                    Scheme::Dtls => false,
+                };
+                if !fits {
+                    return Err(RecordingFailure::RecorderMedia);
+                }
+                let before = FormerSecurity::default();
+                encryption::answered_by_us(cx, &asked, former.as_ref(), &self.leg, before)
+            }
+        };
+        security.map(|ours| Some(Box::new(ours))).map_err(|_| RecordingFailure::RecorderMedia)
+    }
+
+    /// Puts an offer and its answer into force. Nothing changes if they do not fit.
+    pub(super) fn agree(
+        &mut self,
+        cx: &mut Cx<'_>,
+        scope: Scope,
+        place: u8,
+        ours: &Bytes,
+        theirs: &[u8],
+    ) -> Result<(), RecordingFailure> {
+        let unusable = RecordingFailure::RecorderMedia;
+        let our_sdp = Sdp::parse(ours).map_err(|_| unusable)?;
+        let their_sdp = Sdp::parse(theirs).map_err(|_| unusable)?;
+        if their_sdp.media().len() != self.streams.len() || !their_sdp.has_active_stream() {
+            return Err(unusable);
+        }
+        let [first, second] = [0, 1].map(|track| agreed(&self.leg, &our_sdp, &their_sdp, track));
+        let tracks = [first.ok_or(unusable)?, second.ok_or(unusable)?];
+        for (remote, _) in &tracks {
+            cx.anchor.check(scope.media, remote).map_err(|_| unusable)?;
+        }
+        for (track, (remote, protection)) in tracks.into_iter().enumerate() {
+            let index = copy_stream(place, track);
+            // Before the address, so that no packet leaves unprotected.
+            cx.anchor.protect(scope.media, index, Side::B, &protection).map_err(|_| unusable)?;
+            cx.anchor.remote(scope.media, index, Side::B, &remote, true).map_err(|_| unusable)?;
+            self.streams[track].remote = Some(remote);
+        }
+        self.leg.sdp.local = Some(ours.clone());
+        Ok(())
+    }
+}
+
+/// Our description for plain RTP, with an origin that has yet to be set.
+fn plain_text(address: IpAddr, ports: [Local; 2], tracks: &[Track; 2]) -> String {
+    let family = if address.is_ipv6() { "IP6" } else { "IP4" };
+    let mut text = format!(
+        "v=0\r\no=- 0 0 IN {family} {address}\r\ns=-\r\nc=IN {family} {address}\r\nt=0 0\r\n"
+    );
+    for (index, (track, local)) in tracks.iter().zip(ports).enumerate() {
+        let direction = Direction::new(track.is_active, false).as_str();
+        text.push_str(&format!("m=audio {} RTP/AVP{}\r\n", local.rtp.port(), track.formats));
+        text.push_str(&track.attributes);
+        text.push_str(&format!("a={direction}\r\na=label:{}\r\n", label(index)));
+    }
+    text
+}
+
+/// Where and how the copies of a track are sent; `None` if the recorder could not read them.
+fn agreed(
+    leg: &Leg,
+    ours: &Sdp<'_>,
+    theirs: &Sdp<'_>,
+    track: usize,
+) -> Option<(Remote, Protection)> {
+    let stream = theirs.stream(track)?;
+    // A recorder sends no media from which its address could be learned.
+    let remote = Remote {
+        sends: false,
+        latch: Latch::Off,
+        rtcp_mux: false,
+        ..remote_of(&stream, leg, false)
+    };
+    if !stream.active {
+        let declined = Remote { rtp: None, rtcp: None, receives: false, ..remote };
+        return Some((declined, Protection::default()));
+    }
+    if !shares_codec(ours.media().get(track)?, theirs.media().get(track)?) {
+        return None;
+    }
+    let our_security = ours.security(track)?;
+    let their_security = theirs.security(track)?;
+    let protection = encryption::protection(&our_security, Some(&their_security));
+    let is_plain = our_security.scheme == Scheme::Plain && their_security.scheme == Scheme::Plain;
+    (is_plain || matches!(protection.keys, Keys::Sdes(_))).then_some((remote, protection))
+}
+
+fn shares_codec(ours: &Media<'_>, theirs: &Media<'_>) -> bool {
+    let theirs = theirs.codecs();
+    let mut ours = ours.codecs().into_iter().filter(|codec| !codec.is_auxiliary());
+    ours.any(|codec| theirs.iter().any(|their| their.is_called(codec.name)))
+}

@@ -1,0 +1,159 @@
+//! The metadata of a recording (RFC 7865): who takes part, and who sends which stream.
+//!
+//! Every document is a complete snapshot. Its identifiers follow from the recording, so that each node
+//! writes the same ones.
+
+use std::hash::Hasher as _;
+
+use data_encoding::BASE64;
+use sha2::{Digest as _, Sha256};
+use siphasher::sip::SipHasher24;
+
+use crate::b2bua::call::{Recording, Track};
+use crate::call_id::CallId;
+use crate::contract::{Participant, RecordingState};
+use crate::presence::xml::{attribute, element};
+use crate::zone::utc;
+
+/// The headers of the body part with the metadata (RFC 7866 §9.1).
+pub(super) const HEAD: &str =
+    "Content-Type: application/rs-metadata+xml\r\nContent-Disposition: recording-session\r\n";
+
+/// What a recorder should know now.
+pub(super) struct Snapshot {
+    pub(super) tracks: [Track; 2],
+    pub(super) metadata: String,
+}
+
+impl Snapshot {
+    /// `is_trusted`: the recorder may know people who withhold their identity.
+    pub(super) fn of(recording: &Recording, call: CallId, is_trusted: bool) -> Snapshot {
+        let mut tracks = recording.tracks.clone();
+        for track in &mut tracks {
+            track.is_active &= recording.state == RecordingState::On && recording.audio.is_ok();
+        }
+        let metadata = write(recording, call, &tracks, is_trusted);
+        Snapshot { tracks, metadata }
+    }
+
+    /// Tells snapshots apart, on every node alike. The metadata says which tracks are active.
+    pub(super) fn digest(&self) -> u64 {
+        let mut hasher = SipHasher24::new();
+        for track in &self.tracks {
+            hasher.write(track.attributes.as_bytes());
+            hasher.write(b"\0");
+        }
+        hasher.write(self.metadata.as_bytes());
+        hasher.finish()
+    }
+}
+
+/// The label of a track in the description and in the metadata (RFC 4574).
+pub(super) fn label(track: usize) -> usize {
+    track + 1
+}
+
+/// The elements stand in the order of the schema (RFC 7865 §9).
+fn write(recording: &Recording, call: CallId, tracks: &[Track; 2], is_trusted: bool) -> String {
+    let session = id(recording, "session");
+    let streams = [0, 1].map(|track| id(recording, &format!("stream {track}")));
+    let people = || recording.participants.iter().chain([&recording.former]).flatten();
+    let mut out = String::with_capacity(2_048);
+    out.push_str("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\r\n");
+    out.push_str("<recording xmlns=\"urn:ietf:params:xml:ns:recording:1\">");
+    element(&mut out, "datamode", "complete");
+    nested(&mut out, "session", &[("session_id", &session)], |out| {
+        element(out, "start-time", &time(recording.began_ms));
+        nested(out, "call", &[("xmlns", "urn:x-sbc:recording:1")], |out| {
+            out.push_str(&call.to_string());
+        });
+    });
+    for person in people() {
+        let ids = [("participant_id", &*participant_id(recording, person))];
+        nested(&mut out, "participant", &ids, |out| name(out, person, is_trusted));
+    }
+    for (track, stream) in streams.iter().enumerate() {
+        nested(&mut out, "stream", &[("stream_id", stream), ("session_id", &session)], |out| {
+            element(out, "label", &label(track).to_string());
+        });
+    }
+    nested(&mut out, "sessionrecordingassoc", &[("session_id", &session)], |out| {
+        element(out, "associate-time", &time(recording.began_ms));
+    });
+    for person in people() {
+        let participant = participant_id(recording, person);
+        let ids = [("participant_id", &*participant), ("session_id", &*session)];
+        nested(&mut out, "participantsessionassoc", &ids, |out| {
+            element(out, "associate-time", &time(person.from_ms));
+            if let Some(to_ms) = person.to_ms {
+                element(out, "disassociate-time", &time(to_ms));
+            }
+        });
+    }
+    for (own, other) in [(0, 1), (1, 0)] {
+        let Some(person) = &recording.participants[own] else { continue };
+        let ids = [("participant_id", &*participant_id(recording, person))];
+        nested(&mut out, "participantstreamassoc", &ids, |out| {
+            if tracks[own].is_active {
+                element(out, "send", &streams[own]);
+            }
+            if tracks[other].is_active {
+                element(out, "recv", &streams[other]);
+            }
+        });
+    }
+    out.push_str("</recording>\r\n");
+    out
+}
+
+fn name(out: &mut String, person: &Participant, is_trusted: bool) {
+    if person.is_private && !is_trusted {
+        return nested(out, "nameID", &[("aor", "sip:anonymous@anonymous.invalid")], |_| {});
+    }
+    nested(out, "nameID", &[("aor", &person.uri)], |out| {
+        if !person.name.is_empty() {
+            element(out, "name", &person.name);
+        }
+    });
+}
+
+/// Appends an element with attributes and children.
+fn nested(
+    out: &mut String,
+    name: &str,
+    attributes: &[(&str, &str)],
+    children: impl FnOnce(&mut String),
+) {
+    out.push('<');
+    out.push_str(name);
+    for (name, value) in attributes {
+        attribute(out, name, value);
+    }
+    out.push('>');
+    children(out);
+    out.push_str("</");
+    out.push_str(name);
+    out.push('>');
+}
+
+/// Does not depend on the person's URI, which could be guessed from it.
+fn participant_id(recording: &Recording, person: &Participant) -> String {
+    id(recording, &format!("participant {}", person.number))
+}
+
+/// A UUID in base64 (RFC 7865 §6.9) for one thing of a recording.
+fn id(recording: &Recording, thing: &str) -> String {
+    let digest = Sha256::new().chain_update(recording.id.text()).chain_update(thing).finalize();
+    let mut uuid = [0; 16];
+    uuid.iter_mut().zip(digest).for_each(|(to, from)| *to = from);
+    // Version and variant (RFC 4122 §4.4).
+    uuid[6] = uuid[6] & 0x0f | 0x40;
+    uuid[8] = uuid[8] & 0x3f | 0x80;
+    BASE64.encode(&uuid)
+}
+
+/// A time as RFC 3339 writes it.
+fn time(unix_ms: u64) -> String {
+    let [year, month, day, hour, minute, second] = utc(unix_ms);
+    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+}

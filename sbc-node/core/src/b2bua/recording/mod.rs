@@ -1,0 +1,30 @@
+//! Recording of calls, to files and to recorders (SIPREC, RFC 7865 and RFC 7866).
+//!
+//! Other operations do not tell the recording what they have changed. After every event of a recorded
+//! call, `update.rs` compares the call with what the relay, the recorders and the two sides know, and sends
+//! what is missing. So no way to hold, transfer or renegotiate a call can leave its recording behind.
+//!
+//! | file | |
+//! |---|---|
+//! | `events.rs` | finds the recording that a message, a name or a report of the relay belongs to |
+//! | `moving.rs` | a recording goes on in another call or on another node |
+//! | `update.rs` | brings the recording up to date; what a required recording does to its call |
+//! | `policy.rs` | which calls are recorded; start, pause, resume and stop |
+//! | `sides.rs` | what the two sides send, who they are, and what they ask for |
+//! | `recorder.rs` | tries the peers of a recorder in turn |
+//! | `requests.rs`, `session.rs` | requests of a recorder; our requests to it |
+//! | `description.rs`, `metadata.rs` | the two bodies of an INVITE to a recorder |
+//! | `file.rs`, `parts.rs` | the file; what the call record says |
+
+mod description;
+mod events;
+mod file;
+mod metadata;
+mod moving;
+mod parts;
+mod policy;
+mod recorder;
+mod requests;
+mod session;
+mod sides;
+mod update;

@@ -1,0 +1,252 @@
+//! Recordings of calls, as call records, events and the replicated state show them.
+
+use std::sync::Arc;
+
+pub use media_types::{Gap, RecordedFile, RecordingFault};
+
+use crate::call_id::CallId;
+
+/// Whether a call is being recorded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RecordingState {
+    #[default]
+    Off,
+    On,
+    /// Since this Unix time, files get silence and recorders get nothing.
+    Paused {
+        since_ms: u64,
+    },
+}
+
+impl RecordingState {
+    /// The state as `a=record` names it (RFC 7866 §7.1.2).
+    pub fn as_str(self) -> &'static str {
+        match self {
+            RecordingState::Off => "off",
+            RecordingState::On => "on",
+            RecordingState::Paused { .. } => "paused",
+        }
+    }
+}
+
+/// What an application or a side of a call asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordingAction {
+    Start,
+    Pause,
+    Resume,
+    Stop,
+}
+
+/// Why a call is not recorded, or a part of its recording ended early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+pub enum RecordingFailure {
+    /// `anchor-media` is off.
+    #[error("the media of the call does not pass the SBC")]
+    Unanchored,
+    /// The two sides share their SRTP keys, and the SBC cannot read the media.
+    #[error("the media is encrypted from end to end")]
+    Encrypted,
+    /// The call has no audio stream, as during a fax by T.38.
+    #[error("the call has no audio")]
+    NoAudio,
+    /// `[recording]` names no directory and no recorder.
+    #[error("there is neither a directory nor a recorder for recordings")]
+    NoDestination,
+    /// The disk of the directory is full.
+    #[error("the disk is full")]
+    DiskFull,
+    /// The disk or the writer does not keep up.
+    #[error("the disk or the writer is too slow")]
+    TooSlow,
+    /// The directory or the file cannot be written.
+    #[error("the file cannot be written")]
+    Unwritable,
+    /// A file needs a codec that the SBC can decode.
+    #[error("the SBC cannot decode the call's codec")]
+    Codec,
+    /// Every trunk of the recorder is down, disabled, full or unreachable.
+    #[error("the recorder cannot be reached")]
+    RecorderUnreachable,
+    /// The recorder did not answer within `recording.timeout`.
+    #[error("the recorder does not answer")]
+    RecorderSilent,
+    /// The recorder refused a request: `status` has its response.
+    #[error("the recorder refuses the recording")]
+    RecorderRefused,
+    /// The recorder sent a BYE, or no longer knows the dialog.
+    #[error("the recorder has ended the recording")]
+    RecorderLeft,
+    /// The recorder's description has no usable address, codec or key.
+    #[error("the recorder does not accept the media")]
+    RecorderMedia,
+    /// There is no media port or address on the recorder's interface.
+    #[error("there is no media port for the recorder")]
+    NoPorts,
+    /// Another node took the call over, and began the next part.
+    #[error("another node took the call over")]
+    Takeover,
+}
+
+impl RecordingFailure {
+    pub const ALL: [RecordingFailure; 15] = [
+        RecordingFailure::Unanchored,
+        RecordingFailure::Encrypted,
+        RecordingFailure::NoAudio,
+        RecordingFailure::NoDestination,
+        RecordingFailure::DiskFull,
+        RecordingFailure::TooSlow,
+        RecordingFailure::Unwritable,
+        RecordingFailure::Codec,
+        RecordingFailure::RecorderUnreachable,
+        RecordingFailure::RecorderSilent,
+        RecordingFailure::RecorderRefused,
+        RecordingFailure::RecorderLeft,
+        RecordingFailure::RecorderMedia,
+        RecordingFailure::NoPorts,
+        RecordingFailure::Takeover,
+    ];
+
+    /// The failure as a stable word for call records, events and metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            RecordingFailure::Unanchored => "unanchored",
+            RecordingFailure::Encrypted => "encrypted",
+            RecordingFailure::NoAudio => "no-audio",
+            RecordingFailure::NoDestination => "no-destination",
+            RecordingFailure::DiskFull => "disk-full",
+            RecordingFailure::TooSlow => "too-slow",
+            RecordingFailure::Unwritable => "unwritable",
+            RecordingFailure::Codec => "codec",
+            RecordingFailure::RecorderUnreachable => "recorder-unreachable",
+            RecordingFailure::RecorderSilent => "recorder-silent",
+            RecordingFailure::RecorderRefused => "recorder-refused",
+            RecordingFailure::RecorderLeft => "recorder-left",
+            RecordingFailure::RecorderMedia => "recorder-media",
+            RecordingFailure::NoPorts => "no-ports",
+            RecordingFailure::Takeover => "takeover",
+        }
+    }
+}
+
+impl From<RecordingFault> for RecordingFailure {
+    fn from(fault: RecordingFault) -> Self {
+        match fault {
+            RecordingFault::DiskFull => RecordingFailure::DiskFull,
+            RecordingFault::TooSlow => RecordingFailure::TooSlow,
+            RecordingFault::Unwritable => RecordingFailure::Unwritable,
+            RecordingFault::Codec => RecordingFailure::Codec,
+        }
+    }
+}
+
+/// Where a part of a recording went.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RecordingTarget {
+    /// The path below the directory of recordings.
+    File(Arc<str>),
+    /// A recorder, the trunk that was used for it, and the Call-ID of that dialog. The last two are empty
+    /// if no INVITE was sent.
+    Recorder { name: Arc<str>, trunk: Arc<str>, call_id: Arc<str> },
+    /// Nothing could be recorded.
+    Nowhere,
+}
+
+/// What one node recorded of a call to one file or recorder, or failed to. Times are Unix milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordingPart {
+    pub target: RecordingTarget,
+    pub node: Arc<str>,
+    pub from_ms: u64,
+    /// `None` while the part goes on, and if another node took the call over.
+    pub to_ms: Option<u64>,
+    pub gaps: Vec<Gap>,
+    /// The SHA-256 of a finished file.
+    pub digest: Option<[u8; 32]>,
+    pub failure: Option<RecordingFailure>,
+    /// The status with which a recorder refused.
+    pub status: Option<u16>,
+}
+
+impl RecordingPart {
+    /// Whether audio still goes into this part.
+    pub fn is_open(&self) -> bool {
+        self.to_ms.is_none() && self.failure.is_none()
+    }
+
+    /// Whether this is a file that the relay has yet to finish.
+    pub fn awaits_file(&self) -> bool {
+        let is_file = matches!(self.target, RecordingTarget::File(_));
+        is_file && self.digest.is_none() && self.failure.is_none()
+    }
+
+    /// Why the part ended early, or else why audio is missing in it.
+    pub fn last_failure(&self) -> Option<RecordingFailure> {
+        let fault = self.gaps.iter().rev().find_map(|gap| gap.fault);
+        self.failure.or(fault.map(RecordingFailure::from))
+    }
+
+    /// Enters what the relay reports about a finished file. Returns `false` if this part is not that file.
+    pub fn finish(&mut self, file: &RecordedFile) -> bool {
+        if !matches!(&self.target, RecordingTarget::File(name) if *name == file.name) {
+            return false;
+        }
+        self.from_ms = file.from_ms;
+        self.to_ms = Some(file.to_ms);
+        self.gaps.clone_from(&file.gaps);
+        self.digest = file.digest.ok();
+        self.failure = file.digest.err().map(RecordingFailure::from);
+        true
+    }
+}
+
+/// A person in a recording, as recorders get to know it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Participant {
+    /// Counts the people of the recording.
+    pub number: u32,
+    pub uri: Box<str>,
+    /// The display name; may be empty.
+    pub name: Box<str>,
+    /// Only trusted recorders get URI and name (RFC 3325).
+    pub is_private: bool,
+    /// Unix times at which the person joined and left.
+    pub from_ms: u64,
+    pub to_ms: Option<u64>,
+}
+
+/// A change of the recording of a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RecordingEvent {
+    /// `by` is `policy`, `caller`, `callee`, or the name that an application gave.
+    Changed { call: CallId, action: RecordingAction, by: Box<str> },
+    /// A part could not begin, or has broken off.
+    Failed { call: CallId, target: RecordingTarget, failure: RecordingFailure, status: Option<u16> },
+}
+
+/// Counters of one shard's recordings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecordingStats {
+    /// Parts that began: files, and dialogs that a recorder accepted.
+    pub files: u64,
+    pub sessions: u64,
+    /// In the order of [`RecordingFailure::ALL`].
+    pub failures: [u64; RecordingFailure::ALL.len()],
+    /// Re-INVITEs that a recorder refused.
+    pub changes_refused: u64,
+    /// Calls that were refused, and calls that were ended, because their recording is required.
+    pub calls_refused: u64,
+    pub calls_ended: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_are_listed_in_the_order_of_their_counters() {
+        for (index, failure) in RecordingFailure::ALL.into_iter().enumerate() {
+            assert_eq!(failure as usize, index);
+        }
+    }
+}

@@ -1,0 +1,381 @@
+//! Which calls are recorded, their files, and what applications and the two sides may ask for.
+
+use std::sync::Arc;
+
+use media_types::Tap;
+
+use super::basic::*;
+use super::session::hang_up;
+use super::world::*;
+use crate::b2bua::{Control, Obstacle};
+use crate::call_id::CallId;
+use crate::consult::{Decision, Reply};
+use crate::contract::{
+    EndCause, EndedBy, Gap, Input, RecordedFile, RecordingAction, RecordingEvent, RecordingFailure,
+    RecordingFault, RecordingTarget,
+};
+use crate::media::{Keys, MediaId, Side};
+use crate::routing::{Destination, MediaSecurity, RecordMode, RecordPolicy, RecordingConfig};
+use crate::sip::{HeaderName, Message};
+
+pub(super) const KEY: &str = "d0RmdmcmVCspeEc3QGZiNWpVLFJhQX1cfHAwJSoj";
+const OTHER_KEY: &str = "WVNfX19zZW1jdGwgKCkgewkyMjA7fQp9CnVubGVz";
+
+/// A node with a directory. With a mode, the calls of trunk `pbx` are recorded to files.
+pub(super) fn to_files(mode: Option<RecordMode>) -> Settings {
+    let mut settings = Settings::new();
+    let config = RecordingConfig { node: "n1".into(), files: true, ..RecordingConfig::default() };
+    settings.pbx.record = mode.map(|mode| config.everywhere(mode));
+    settings.calls.recording = Arc::new(config);
+    settings
+}
+
+pub(super) fn call_id(w: &World) -> CallId {
+    w.core.calls().next().unwrap().id
+}
+
+pub(super) fn record(w: &mut World, action: RecordingAction) -> Result<(), Obstacle> {
+    w.control(call_id(w), &Control::Record { action, by: "anna".into() })
+}
+
+pub(super) fn taps(w: &World) -> [Tap; 2] {
+    Side::BOTH.map(|side| w.anchor.side(0, side).processing.tap)
+}
+
+/// The file that both sides are tapped for, and whether it is paused.
+pub(super) fn file(w: &World) -> Option<(String, bool)> {
+    let [a, b] = taps(w);
+    assert_eq!(a.file, b.file);
+    a.file.map(|file| (file.name.to_string(), file.paused))
+}
+
+pub(super) fn text(message: &Message) -> String {
+    String::from_utf8_lossy(message.body()).replace('\r', "")
+}
+
+/// The events so far, one word or two each.
+pub(super) fn events(w: &mut World) -> Vec<String> {
+    let words = |event| match event {
+        RecordingEvent::Changed { action, by, .. } => format!("{action:?} {by}"),
+        RecordingEvent::Failed { failure, .. } => failure.as_str().to_owned(),
+    };
+    w.recording.drain(..).map(words).collect()
+}
+
+fn sdes(sdp: &str, key: &str) -> String {
+    format!(
+        "{}a=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:{key}\n",
+        sdp.replace("RTP/AVP", "RTP/SAVP")
+    )
+}
+
+/// Sets a call up with further headers of A and these descriptions.
+fn set_up_with(w: &mut World, headers: &str, offer: &str, answer: &str) -> UpCall {
+    let invite = invite_text(w, &format!("{headers}{}", sdp(offer)));
+    w.says(Who::A, &invite);
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(answer));
+    let ok = w.expect(Who::A, "200");
+    a_acks(w, &ok);
+    w.expect(Who::B, "ACK");
+    UpCall { invite, ok }
+}
+
+/// A makes a new offer, which B answers.
+pub(super) fn renegotiate(w: &mut World, call: &UpCall, seq: u32, offer: &str, answer: &str) {
+    let reinvite = a_request(w, &call.ok, "INVITE", seq, offer);
+    w.says(Who::A, &reinvite);
+    let reinvite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &reinvite, 200, "", &sdp(answer));
+    w.expect(Who::A, "200");
+    let ack = a_request(w, &call.ok, "ACK", seq, "");
+    w.says(Who::A, &ack);
+    w.expect(Who::B, "ACK");
+}
+
+#[test]
+fn a_call_is_recorded_from_its_answer_to_its_end() {
+    let mut w = to_files(Some(RecordMode::Always)).begin();
+    let call = set_up(&mut w, "", "");
+    let name = format!("1970/01/01/001641-{}-1.wav", call_id(&w));
+    assert_eq!(file(&w), Some((name.clone(), false)));
+    assert_eq!(events(&mut w), ["Start policy"]);
+    assert_eq!(w.records.len(), 1, "the answer waits for one write, which has the part");
+    assert_eq!(w.records[0].recording.as_ref().unwrap().parts.len(), 1);
+    w.ms(5_000);
+    hang_up(&mut w, &call);
+    let [part] = &w.cdrs[0].recordings[..] else { panic!("{:?}", w.cdrs[0].recordings) };
+    assert_eq!((&part.target, &*part.node), (&RecordingTarget::File(name.into()), "n1"));
+    assert_eq!((part.from_ms, part.to_ms), (1_001_020, Some(1_006_020)));
+    assert!(part.awaits_file());
+}
+
+#[test]
+fn only_the_trunk_that_answers_has_its_calls_recorded() {
+    let mut settings = to_files(None);
+    settings.one.record = Some(settings.calls.recording.everywhere(RecordMode::Always));
+    let mut w = settings.begin();
+    let invite = invite_text(&mut w, &sdp(SDP_A));
+    w.says(Who::A, &invite);
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 503, "x", "");
+    let invite = w.expect(Who::C, "INVITE");
+    w.answer(Who::C, &invite, 200, "caroltag", &sdp(SDP_B));
+    w.expect(Who::A, "200");
+    assert_eq!(file(&w), None);
+}
+
+#[test]
+fn a_route_records_also_where_its_application_sends_the_call() {
+    let mut settings = to_files(None);
+    let config = Arc::make_mut(&mut settings.calls.recording);
+    config.routes.insert("out".into(), config.everywhere(RecordMode::Always));
+    settings.control = Some("crm".into());
+    let mut w = settings.begin();
+    let invite = invite_text(&mut w, &sdp(SDP_A));
+    w.says(Who::A, &invite);
+    let (id, _) = w.questions.pop_front().unwrap();
+    let decision =
+        Decision::Route(vec![Destination { to: "two".into(), ..Destination::default() }]);
+    w.input(Input::Answered { id, reply: Reply::Controlled(decision) });
+    let invite = w.expect(Who::C, "INVITE");
+    w.answer(Who::C, &invite, 200, "caroltag", &sdp(SDP_B));
+    assert!(file(&w).is_some());
+}
+
+#[test]
+fn an_offer_adds_no_destination_to_a_recording_that_is_demanded() {
+    let policy = |mode, file, name: &str| RecordPolicy { mode, file, recorders: vec![name.into()] };
+    let mut joined = policy(RecordMode::Offered, true, "a");
+    joined.join(&policy(RecordMode::Always, false, "b"));
+    joined.join(&policy(RecordMode::Offered, true, "c"));
+    assert_eq!(joined, policy(RecordMode::Always, false, "b"));
+    joined.join(&policy(RecordMode::Required, true, "b"));
+    assert_eq!(joined, policy(RecordMode::Required, true, "b"));
+}
+
+#[test]
+fn an_application_starts_pauses_resumes_and_stops() {
+    let mut w = to_files(None).begin();
+    let call = set_up(&mut w, "", "");
+    assert_eq!(record(&mut w, RecordingAction::Pause), Err(Obstacle::NotRecorded));
+    assert_eq!(record(&mut w, RecordingAction::Start), Ok(()));
+    let (name, _) = file(&w).unwrap();
+    for (action, paused) in [(RecordingAction::Pause, true), (RecordingAction::Resume, false)] {
+        w.ms(1_000);
+        assert_eq!([record(&mut w, action), record(&mut w, action)], [Ok(()), Ok(())]);
+        assert_eq!(file(&w), Some((name.clone(), paused)));
+    }
+    assert_eq!(record(&mut w, RecordingAction::Stop), Ok(()));
+    assert_eq!(file(&w), None);
+    let stored = &w.records.last().unwrap().recording.as_ref().unwrap().parts[0];
+    assert_eq!(stored.gaps, [Gap { at_ms: 1_000, duration_ms: 1_000, fault: None }]);
+    let finished = RecordedFile {
+        name: name.into(),
+        from_ms: 1,
+        to_ms: 2,
+        gaps: Vec::new(),
+        digest: Ok([7; 32]),
+    };
+    w.input(Input::Recorded { session: MediaId(call_id(&w).0), file: Box::new(finished) });
+    assert_eq!(record(&mut w, RecordingAction::Start), Ok(()));
+    assert!(file(&w).unwrap().0.ends_with("-2.wav"));
+    assert_eq!(
+        events(&mut w),
+        ["Start anna", "Pause anna", "Resume anna", "Stop anna", "Start anna"]
+    );
+    hang_up(&mut w, &call);
+    let digests: Vec<_> = w.cdrs[0].recordings.iter().map(|part| part.digest).collect();
+    assert_eq!(digests, [Some([7; 32]), None]);
+}
+
+#[test]
+fn the_parts_of_a_call_are_bounded() {
+    let mut w = to_files(None).begin();
+    let call = set_up(&mut w, "", "");
+    for _ in 0..40 {
+        assert_eq!(record(&mut w, RecordingAction::Stop), Ok(()));
+        assert_eq!(record(&mut w, RecordingAction::Start), Ok(()));
+    }
+    let (name, _) = file(&w).unwrap();
+    hang_up(&mut w, &call);
+    assert_eq!(w.cdrs[0].recordings.len(), 32);
+    assert_eq!(w.cdrs[0].recordings[31].target, RecordingTarget::File(name.into()));
+}
+
+#[test]
+fn an_application_learns_why_a_call_cannot_be_recorded() {
+    let start = |w: &mut World| match record(w, RecordingAction::Start) {
+        Err(Obstacle::Unrecordable(failure)) => failure,
+        other => panic!("{other:?}"),
+    };
+    let mut w = World::new();
+    set_up(&mut w, "", "");
+    assert_eq!(start(&mut w), RecordingFailure::NoDestination);
+
+    let mut w = to_files(None).begin();
+    set_up_with(&mut w, "", &sdes(SDP_A, KEY), &sdes(SDP_B, OTHER_KEY));
+    assert_eq!(start(&mut w), RecordingFailure::Encrypted);
+}
+
+#[test]
+fn keys_end_at_the_sbc_if_a_call_may_be_recorded() {
+    let mut w = to_files(Some(RecordMode::Offered)).begin();
+    let call = set_up_with(&mut w, "", &sdes(SDP_A, KEY), &sdes(SDP_B, OTHER_KEY));
+    assert!(text(&call.invite).contains("RTP/SAVP") && !text(&call.invite).contains(KEY));
+    assert!(matches!(w.anchor.side(0, Side::A).protection.keys, Keys::Sdes(_)));
+    assert_eq!(file(&w), None);
+    assert_eq!(record(&mut w, RecordingAction::Start), Ok(()));
+    assert!(file(&w).is_some());
+}
+
+#[test]
+fn rfc8643_keys_beside_plain_rtp_do_not_pass_in_a_recorded_call() {
+    let optional = |sdp, key| sdes(sdp, key).replace("RTP/SAVP", "RTP/AVP");
+    let mut w = to_files(Some(RecordMode::Required)).begin();
+    let call = set_up_with(&mut w, "", &optional(SDP_A, KEY), &optional(SDP_B, OTHER_KEY));
+    assert!(!text(&call.invite).contains(KEY) && !text(&call.ok).contains(OTHER_KEY));
+    assert!(file(&w).is_some());
+}
+
+#[test]
+fn a_trunk_that_demands_end_to_end_keys_is_not_recorded_and_the_record_says_so() {
+    let mut settings = to_files(Some(RecordMode::Always));
+    settings.one.media_security = Some(MediaSecurity::EndToEnd);
+    let mut w = settings.begin();
+    let call = set_up_with(&mut w, "", &sdes(SDP_A, KEY), &sdes(SDP_B, OTHER_KEY));
+    assert_eq!(events(&mut w), ["Start policy", "encrypted"]);
+    hang_up(&mut w, &call);
+    let [part] = &w.cdrs[0].recordings[..] else { panic!("{:?}", w.cdrs[0].recordings) };
+    assert_eq!(
+        (&part.target, part.failure),
+        (&RecordingTarget::Nowhere, Some(RecordingFailure::Encrypted))
+    );
+}
+
+#[test]
+fn a_required_recording_without_a_disk_refuses_the_call_before_it_rings() {
+    let mut w = to_files(Some(RecordMode::Required)).begin();
+    w.anchor.cannot_record = true;
+    let invite = invite_text(&mut w, &sdp(SDP_A));
+    w.says(Who::A, &invite);
+    assert!(w.expect(Who::A, "503 Recording Unavailable").has(HeaderName::RetryAfter));
+    w.nothing(Who::B);
+    assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::NotRecorded));
+    assert_eq!(
+        w.cdrs[0].hangup(),
+        "the required recording could not begin: the file cannot be written"
+    );
+    assert_eq!(w.core.stats().recording.calls_refused, 1);
+    w.assert_clean();
+}
+
+#[test]
+fn an_emergency_call_needs_no_recording() {
+    let mut settings = to_files(Some(RecordMode::Required));
+    settings.admission.emergency = vec!["+4930123".into()];
+    let mut w = settings.begin();
+    w.anchor.cannot_record = true;
+    let call = set_up(&mut w, "", "");
+    hang_up(&mut w, &call);
+    assert_eq!(w.cdrs[0].ended_by, EndedBy::Caller);
+}
+
+#[test]
+fn a_file_that_breaks_off_ends_only_a_call_that_requires_it() {
+    for mode in [RecordMode::Always, RecordMode::Required] {
+        let mut w = to_files(Some(mode)).begin();
+        let call = set_up(&mut w, "", "");
+        if mode == RecordMode::Required {
+            assert_eq!(record(&mut w, RecordingAction::Stop), Err(Obstacle::RecordingRequired));
+        }
+        let session = MediaId(call_id(&w).0);
+        w.input(Input::RecordingLost { session, fault: RecordingFault::DiskFull });
+        assert_eq!(events(&mut w), ["Start policy", "disk-full"]);
+        if mode == RecordMode::Always {
+            hang_up(&mut w, &call);
+            continue;
+        }
+        w.expect(Who::A, "BYE");
+        w.expect(Who::B, "BYE");
+        assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::RecordingLost));
+        assert_eq!(w.core.stats().recording.calls_ended, 1);
+        w.assert_clean();
+    }
+}
+
+#[test]
+fn a_file_begins_once_the_disk_is_back() {
+    let mut w = to_files(Some(RecordMode::Always)).begin();
+    w.anchor.cannot_record = true;
+    let call = set_up(&mut w, "", "");
+    w.ms(65_000);
+    assert_eq!(file(&w), None);
+    w.anchor.cannot_record = false;
+    w.ms(30_000);
+    assert!(file(&w).is_some());
+    hang_up(&mut w, &call);
+    let failures: Vec<_> = w.cdrs[0].recordings.iter().map(|part| part.failure).collect();
+    assert_eq!(failures, [Some(RecordingFailure::Unwritable), None], "one entry for three tries");
+}
+
+#[test]
+fn a_late_offer_is_recorded_from_its_answer_in_the_ack() {
+    let mut w = to_files(Some(RecordMode::Required)).begin();
+    let invite = invite_text(&mut w, "");
+    w.says(Who::A, &invite);
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    let ok = w.expect(Who::A, "200");
+    let ack = a_request(&mut w, &ok, "ACK", 101, &sdp(SDP_A));
+    w.says(Who::A, &ack);
+    w.expect(Who::B, "ACK");
+    assert!(file(&w).is_some());
+    hang_up(&mut w, &UpCall { invite, ok });
+}
+
+#[test]
+fn a_fax_ends_the_file_but_not_a_call_that_must_be_recorded() {
+    let fax = |sdp: &str| format!("{}m=image 40100 udptl t38\n", &sdp[..sdp.find("m=").unwrap()]);
+    let mut w = to_files(Some(RecordMode::Required)).begin();
+    let call = set_up(&mut w, "", "");
+    renegotiate(&mut w, &call, 102, &sdp(&fax(SDP_A)), &fax(SDP_B));
+    assert_eq!(file(&w), None);
+    renegotiate(&mut w, &call, 103, &sdp(SDP_A), SDP_B);
+    assert!(file(&w).unwrap().0.ends_with("-2.wav"));
+    hang_up(&mut w, &call);
+}
+
+#[test]
+fn rfc7866_7_1_3_a_side_controls_an_offered_recording_and_is_told_its_state() {
+    let aware = "Supported: record-aware\n";
+    let wish = |wish: &str| format!("{SDP_A}a=recordpref:{wish}\n");
+    let mut w = to_files(Some(RecordMode::Offered)).begin();
+    let call = set_up_with(&mut w, aware, &wish("on"), SDP_B);
+    assert!(text(&call.ok).contains("a=record:on\n"), "{}", text(&call.ok));
+    assert!(!text(&call.invite).contains("a=record:"), "B is not recording-aware");
+    assert_eq!(file(&w).map(|(_, paused)| paused), Some(false));
+    w.nothing(Who::A);
+    for (seq, asked, told, paused) in
+        [(102, "pause", "paused", Some(true)), (103, "off", "off", None)]
+    {
+        renegotiate(&mut w, &call, seq, &format!("{aware}{}", sdp(&wish(asked))), SDP_B);
+        assert_eq!(file(&w).map(|(_, paused)| paused), paused);
+        let reinvite = w.expect(Who::A, "INVITE");
+        assert!(text(&reinvite).contains(&format!("a=record:{told}\n")), "{}", text(&reinvite));
+        w.answer(Who::A, &reinvite, 200, "", &sdp(&wish(asked)));
+        w.expect(Who::A, "ACK");
+        w.nothing(Who::B);
+    }
+    assert_eq!(events(&mut w), ["Start caller", "Pause caller", "Stop caller"]);
+    hang_up(&mut w, &call);
+}
+
+#[test]
+fn a_side_cannot_switch_off_a_recording_that_is_demanded() {
+    let mut w = to_files(Some(RecordMode::Always)).begin();
+    let offer = format!("{SDP_A}a=recordpref:off\n");
+    let call = set_up_with(&mut w, "Supported: record-aware\n", &offer, SDP_B);
+    assert!(text(&call.ok).contains("a=record:on\n"));
+    assert!(file(&w).is_some());
+}
