@@ -5,8 +5,9 @@ use nix::libc;
 
 /// The nice value of threads that nothing may delay.
 const FIRST: libc::c_int = -15;
-/// The nice value of threads that may always wait. They still get a tenth of a busy processor.
-const LAST: libc::c_int = 10;
+/// The nice value of threads that may always wait. They still get a quarter of a processor that
+/// another thread wants all the time.
+const LAST: libc::c_int = 5;
 
 /// Lets the present thread run before the other threads of the process. Without the privilege
 /// (`CAP_SYS_NICE` or a limit such as systemd's `LimitNICE=`) it keeps its priority. Returns

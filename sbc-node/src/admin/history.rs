@@ -51,7 +51,7 @@ struct Question<Q, R> {
     /// Whether only this node's history is asked for.
     is_local: bool,
     read: fn(&Reader, &Q, Instant) -> Result<R, Error>,
-    /// Adds what this node has in memory only.
+    /// Adds what this node has in memory only. It may block.
     complete: fn(&Context, &Q, &mut R),
     /// Asks another node for its own history.
     ask: fn(HistoryClient<Channel>, Q) -> BoxFuture<'static, Result<R, Status>>,
@@ -77,9 +77,9 @@ macro_rules! question {
     };
 }
 
-impl<Q: Clone + Send + Sync + 'static, R: Send + 'static> Question<Q, R> {
+impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> Question<Q, R> {
     /// Fails only if the question is wrong, or no node answers it.
-    async fn answer(self, context: &Context) -> Result<R, Status> {
+    async fn answer(self, context: &Arc<Context>) -> Result<R, Status> {
         if self.is_local {
             return self.answer_here(context).await;
         }
@@ -108,23 +108,33 @@ impl<Q: Clone + Send + Sync + 'static, R: Send + 'static> Question<Q, R> {
         Ok(merged)
     }
 
-    async fn answer_here(&self, context: &Context) -> Result<R, Status> {
+    async fn answer_here(&self, context: &Arc<Context>) -> Result<R, Status> {
         let history = kept(context)?;
         let permit = READERS.try_acquire();
         let permit = permit.map_err(|_| Status::unavailable("has too many searches at once"))?;
-        let (reader, request, read) = (history.reader(), self.request.clone(), self.read);
+        let (reader, request, node) = (history.reader(), self.request.clone(), Arc::clone(context));
+        let Question { read, complete, coverage, .. } = *self;
         let reading = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            read(&reader, &request, Instant::now() + READ_TIME)
+            let mut reply = match read(&reader, &request, Instant::now() + READ_TIME) {
+                Ok(reply) => reply,
+                Err(Error::Request(why)) => return Err(Status::invalid_argument(why)),
+                // What is in memory is still worth showing, above all the alarm about these files.
+                Err(error) => {
+                    let mut reply = R::default();
+                    let problem = format!("The history of {} cannot be read: {error}", node.node());
+                    coverage(&mut reply).problems.push(problem);
+                    reply
+                }
+            };
+            complete(&node, &request, &mut reply);
+            Ok(reply)
         });
         let mut reply = match timeout(ANSWER_TIME, reading).await {
-            Ok(Ok(Ok(reply))) => reply,
-            Ok(Ok(Err(Error::Request(why)))) => return Err(Status::invalid_argument(why)),
-            Ok(Ok(Err(error))) => return Err(Status::unavailable(error.to_string())),
+            Ok(Ok(reply)) => reply?,
             Ok(Err(error)) => return Err(Status::internal(error.to_string())),
             Err(_) => return Err(Status::unavailable("did not read its history in time")),
         };
-        (self.complete)(context, &self.request, &mut reply);
         (self.coverage)(&mut reply).behind_ms = history.behind_ms();
         Ok(reply)
     }

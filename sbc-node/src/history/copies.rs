@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::ladders::{self, Rung};
-use super::{History, Job, events, lock};
+use super::{History, Job, Shared, events, lock};
 use crate::store::cluster::call_of;
 use crate::store::members;
 
@@ -189,41 +189,47 @@ async fn share_ladders(mut sender: Sender) {
     }
 }
 
-/// Notes in ladders when calls change their node, and has the parts stored that nobody will continue.
 async fn follow_takeovers(history: History, cluster: Handle, mut changes: sbc_cluster::Events) {
-    let shared = &history.shared;
     while let Some(change) = changes.next().await {
-        let now_ms = unix_ms();
-        match change {
-            Event::AdoptDialogs { from, dialogs } => {
-                let before = cluster.read(|tables| tables.node(from).map(|node| node.name.clone()));
-                let text = match before {
-                    _ if from == cluster.id() => {
-                        format!("Node {} carries the call on after a restart", shared.node)
-                    }
-                    Some(name) => {
-                        format!("Node {} took the call over from node {name}", shared.node)
-                    }
-                    None => format!("Node {} took the call over", shared.node),
-                };
-                let mut own = lock(&shared.own);
-                for call in dialogs.into_iter().map(call_of) {
-                    // The call may have been here before.
-                    own.reopen(call);
-                    let note = events::note(now_ms, call, None, text.clone());
-                    own.push(now_ms, call, Rung::Event(Box::new(note)));
-                }
-            }
-            Event::DialogsLost { dialogs, .. } => {
-                let mut own = lock(&shared.own);
-                dialogs.into_iter().for_each(|key| own.end(now_ms, call_of(key)));
-            }
-            Event::MembersChanged | Event::TableChanged(_) | Event::Reloaded => {}
-            _ => continue,
+        let (history, cluster) = (history.clone(), cluster.clone());
+        let apply = move || follow_takeover(&history.shared, &cluster, change);
+        if tokio::task::spawn_blocking(apply).await.is_err() {
+            return;
         }
-        let live: Vec<NodeId> = cluster.read(|tables| {
-            tables.nodes().filter(|(_, node)| node.state.is_live()).map(|(id, _)| id).collect()
-        });
-        lock(&shared.held).end_orphans(now_ms, &live);
+    }
+}
+
+/// Notes in ladders when calls change their node, and has the parts stored that nobody will continue.
+fn follow_takeover(shared: &Shared, cluster: &Handle, change: Event) {
+    let now_ms = unix_ms();
+    match change {
+        Event::AdoptDialogs { from, dialogs } => {
+            let node = &shared.node;
+            let text = match cluster.read(|tables| tables.node(from).map(|row| row.name.clone())) {
+                _ if from == cluster.id() => {
+                    format!("Node {node} carries the call on after a restart")
+                }
+                Some(name) => format!("Node {node} took the call over from node {name}"),
+                None => format!("Node {node} took the call over"),
+            };
+            let mut own = lock(&shared.own);
+            for call in dialogs.into_iter().map(call_of) {
+                // The call may have been here before.
+                own.reopen(call);
+                let note = events::note(now_ms, call, None, text.clone());
+                own.push(now_ms, call, Rung::Event(Box::new(note)));
+            }
+        }
+        Event::DialogsLost { dialogs, .. } => {
+            let mut own = lock(&shared.own);
+            dialogs.into_iter().for_each(|key| own.end(now_ms, call_of(key)));
+        }
+        Event::MembersChanged | Event::TableChanged(_) | Event::Reloaded => {
+            let live: Vec<NodeId> = cluster.read(|tables| {
+                tables.nodes().filter(|(_, node)| node.state.is_live()).map(|(id, _)| id).collect()
+            });
+            lock(&shared.held).end_orphans(now_ms, &live);
+        }
+        _ => {}
     }
 }

@@ -82,6 +82,9 @@ impl Keeper {
         self.take_observed();
         self.end_calls(&records);
         let more_ladders = self.store_ladders(unix_ms());
+        let (bytes, evicted) = lock(&self.shared.own).figures();
+        self.shared.ladder_bytes.store(bytes as u64, Ordering::Relaxed);
+        self.shared.evicted_ladders.store(evicted, Ordering::Relaxed);
         self.maintain();
         more_ladders || !records.is_empty()
     }
@@ -268,12 +271,13 @@ impl Keeper {
         }
     }
 
-    /// Drops the ladders held for calls that their own node has ended: it has stored them if need be.
+    /// Drops the ladders held for calls that have ended at their own node: it has stored them if need be.
     fn release_held(&self, copy: &pb::HistoryCopy) {
         let named =
             copy.records.iter().filter_map(|line| serde_json::from_str::<Named<'_>>(line).ok());
         let now_ms = unix_ms();
-        for call in named.filter_map(|named| named.call.parse().ok()) {
+        let stored = copy.ladders.iter().map(|ladder| ladder.call.as_str());
+        for call in named.map(|named| named.call).chain(stored).filter_map(|id| id.parse().ok()) {
             let mut held = lock(&self.shared.held);
             if held.is_in_progress(call) {
                 held.close(now_ms, call);

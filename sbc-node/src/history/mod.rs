@@ -57,7 +57,8 @@ struct Shared {
     config: HistoryConfig,
     node: String,
     reader: Mutex<Reader>,
-    /// The ladders of this node's calls that are not stored yet.
+    /// The ladders of this node's calls that are not stored yet. The thread may be kept waiting while it
+    /// holds this lock or the next, so no task of the runtime takes them.
     own: Mutex<Ladders>,
     /// The ladders of other nodes' calls in progress, in case these nodes die.
     held: Mutex<Ladders>,
@@ -70,6 +71,8 @@ struct Shared {
     copied_until_ms: AtomicU64,
     calls: AtomicU64,
     ladders: AtomicU64,
+    evicted_ladders: AtomicU64,
+    ladder_bytes: AtomicU64,
     copies: AtomicU64,
     errors: AtomicU64,
     bytes: AtomicU64,
@@ -125,6 +128,8 @@ impl History {
             copied_until_ms: AtomicU64::default(),
             calls: AtomicU64::default(),
             ladders: AtomicU64::default(),
+            evicted_ladders: AtomicU64::default(),
+            ladder_bytes: AtomicU64::default(),
             copies: AtomicU64::default(),
             errors: AtomicU64::default(),
             bytes: AtomicU64::default(),
@@ -165,7 +170,7 @@ impl History {
         result.await.map_err(|_| "its history has stopped")?
     }
 
-    /// Holds messages of another node's calls until [`copies`] knows what became of them.
+    /// Holds messages of another node's calls until [`copies`] knows what became of them. Blocks.
     pub fn hold_ladders(&self, node: NodeId, ladders: Vec<pb::StoredLadder>) {
         let mut held = lock(&self.shared.held);
         for ladder in ladders {
@@ -177,7 +182,7 @@ impl History {
         }
     }
 
-    /// The messages of a call that are still in memory: it is in progress, or has just ended.
+    /// The messages of a call that are still in memory: it is in progress, or has just ended. Blocks.
     pub fn unstored_ladder(&self, call: CallId) -> Vec<pb::TraceEvent> {
         let own = lock(&self.shared.own).rungs(call);
         let held = lock(&self.shared.held).rungs(call);
@@ -208,7 +213,6 @@ impl History {
 impl Source for History {
     fn samples(&self, out: &mut Vec<Sample>) {
         let shared = &self.shared;
-        let (ladder_bytes, evicted) = lock(&shared.own).figures();
         let copied_until =
             Duration::from_millis(shared.copied_until_ms.load(Ordering::Relaxed)).as_secs_f64();
         samples! { out;
@@ -217,9 +221,9 @@ impl Source for History {
             /// Ladders that history has stored.
             counter "sbc_history_ladders" = &shared.ladders;
             /// Ladders of calls in progress that were dropped, oldest first, to make room for others.
-            counter "sbc_history_evicted_ladders" = evicted;
+            counter "sbc_history_evicted_ladders" = &shared.evicted_ladders;
             /// Memory that the ladders of calls in progress take.
-            gauge "sbc_history_ladder_bytes" = ladder_bytes;
+            gauge "sbc_history_ladder_bytes" = &shared.ladder_bytes;
             /// Batches of history that other nodes have confirmed.
             counter "sbc_history_copies" = &shared.copies;
             /// Other nodes have a copy of the calls that ended here before this Unix time, with their
