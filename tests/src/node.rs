@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -132,6 +132,14 @@ impl Node {
             let cdrs = self.cdrs();
             (cdrs.len() >= n).then_some(cdrs)
         })
+    }
+
+    /// Waits until another node has a copy of all that this node has seen of calls so far.
+    pub fn wait_copied(&self) {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_secs_f64();
+        wait_for("history to be copied", Duration::from_secs(60), || {
+            (self.stat("sbc_history_copied_until_seconds", "") >= now).then_some(())
+        });
     }
 
     /// Sends SIGTERM; the node must exit with status 0.

@@ -1,4 +1,5 @@
-//! Frames that a member may not send, and the renewal of certificates, over real TLS on loopback.
+//! Frames that a member may not send, callers of services, and the renewal of certificates, over
+//! real TLS on loopback.
 
 #[path = "../../tests/ports/mod.rs"]
 mod ports;
@@ -12,10 +13,12 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use sbc_proto::cluster::v1 as pb;
+use sbc_proto::cluster::v1::membership_client::MembershipClient;
 use sbc_proto::cluster::v1::peer_frame::Body;
 use sbc_proto::cluster::v1::replication_client::ReplicationClient;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
+use tonic::transport::server::Connected as _;
 use until::until;
 
 use super::auth::{self, CurrentCertificates};
@@ -212,5 +215,39 @@ fn connections_that_say_nothing_keep_no_member_out() {
         let last = last.expect_err("it is open, as its time is not up yet");
         assert_eq!(last.kind(), std::io::ErrorKind::WouldBlock);
     });
+    a.stop();
+}
+
+#[test]
+fn only_members_reach_the_services_of_the_edge() {
+    let dir = tempfile::tempdir().expect("directory");
+    let (a, a_config, mut b_config, b) = two(dir.path());
+    b_config.origin = Origin::New;
+    let again = Cluster::start(b_config).expect("b again");
+    let mut connections = a.service_connections().expect("the queue");
+    until(WAIT, "a quorum", || a.lease_valid() && again.lease_valid());
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    runtime.expect("runtime").block_on(async {
+        // While a token exists, a caller without a certificate passes the handshake.
+        a.create_join_token(WAIT).await.expect("token");
+        let ca = Files::new(&a_config.dir).load(&tls::provider()).expect("certificates").ca;
+        let mut stranger = auth::joiner_config(super::pki::sha256(&ca)).expect("TLS");
+        stranger.alpn_protocols = tls::alpn_with_services();
+        let address = a_config.listen.expect("listens").to_string();
+        if let Ok(channel) = peer::connect(a.id(), address, Arc::new(stranger)).await {
+            MembershipClient::new(channel)
+                .ask(pb::AskRequest::default())
+                .await
+                .expect_err("closed");
+        }
+        assert!(connections.try_recv().is_err(), "the stranger was passed on");
+
+        until(WAIT, "a way to the services", || again.service_channel(a.id()).is_ok());
+        let channel = again.service_channel(a.id()).expect("a channel");
+        tokio::spawn(async { MembershipClient::new(channel).ask(pb::AskRequest::default()).await });
+        let connection = tokio::time::timeout(WAIT, connections.recv()).await.expect("in time");
+        assert_eq!(connection.expect("a connection").connect_info().node, Some(b));
+    });
+    again.stop();
     a.stop();
 }

@@ -103,7 +103,7 @@ fn sighup_applies_the_file_or_changes_nothing() {
     assert_eq!(limit(), Some(7));
 }
 
-async fn channel(node: &Node) -> Channel {
+pub(crate) async fn channel(node: &Node) -> Channel {
     let path = node.socket.clone();
     let connector = tower::service_fn(move |_| {
         let path = path.clone();

@@ -9,6 +9,7 @@ mod common;
 mod database;
 mod floating;
 mod fuzz;
+mod history;
 mod mistakes;
 mod node;
 mod operate;
