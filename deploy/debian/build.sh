@@ -63,7 +63,7 @@ Architecture: $arch
 Maintainer: The sbc authors <sbc@localhost>
 Installed-Size: $size
 Depends: ${depends:-libc6}, systemd (>= 250) | systemd-standalone-sysusers | adduser
-Recommends: ca-certificates, nftables
+Recommends: ca-certificates, libspandsp2, nftables
 Section: comm
 Priority: optional
 Description: clustered Session Border Controller

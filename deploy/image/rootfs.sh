@@ -15,8 +15,12 @@ for name in sbc-node sbcctl; do
     install -m 0755 "$bin/$name" "$out/usr/bin/$name"
     [ -n "${SBC_IMAGE_UNSTRIPPED:-}" ] || strip --strip-debug "$out/usr/bin/$name"
 done
-# Every library that the binaries ask for, and the loader, where the loader looks for them.
-ldd "$out"/usr/bin/* | awk '/=> \//{print $3} /^\t\/.*ld-/{print $1}' | sort -u | while read -r library; do
+# The fax gateway loads this library at run time.
+spandsp=$(/sbin/ldconfig -p | awk '$1 == "libspandsp.so.2" && !found++ {print $NF}')
+[ -n "$spandsp" ] || echo "rootfs: libspandsp2 is not installed: the image has no fax gateway" >&2
+[ -z "$spandsp" ] || install -D -m 0755 "$(readlink -f "$spandsp")" "$out$spandsp"
+# Every library that these ask for, and the loader, where the loader looks for them.
+ldd "$out"/usr/bin/* ${spandsp:+"$spandsp"} | awk '/=> \//{print $3} /^\t\/.*ld-/{print $1}' | sort -u | while read -r library; do
     install -D -m 0755 "$(readlink -f "$library")" "$out$library"
 done
 install -m 0644 "$root/LICENSE" "$out/usr/share/doc/sbc/LICENSE"

@@ -202,6 +202,10 @@ impl Anchor for ShardAnchor {
         self.handle.can_convert()
     }
 
+    fn can_fax(&self) -> bool {
+        self.handle.can_fax()
+    }
+
     fn can_record(&self) -> bool {
         self.handle.can_record()
     }

@@ -44,6 +44,9 @@ enum Command {
     /// Write the manual pages into a folder.
     #[command(hide = true)]
     Man { folder: PathBuf },
+    /// Convert faxes for the node that has started this process.
+    #[command(hide = true)]
+    FaxGateway,
 }
 
 fn main() -> ExitCode {
@@ -58,6 +61,7 @@ fn main() -> ExitCode {
         }
         Command::Init(options) => done(init::run(&options)),
         Command::Account(command) => done(account::run(&command).map_err(|e| e.to_string())),
+        Command::FaxGateway => done(media_fax::serve().map_err(|e| e.to_string())),
         Command::Man { folder } => done(manual(&folder)),
     }
 }

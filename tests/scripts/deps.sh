@@ -12,10 +12,10 @@ set -euo pipefail
 build=(gcc libc6-dev pkg-config libnftnl-dev libmnl-dev protobuf-compiler libprotobuf-dev clang libbpf-dev libopus-dev)
 calls=(sip-tester sox socat nftables iproute2)
 phones=(baresip-core chromium openssl)
-images=(buildah libcap2-bin python3)
+images=(buildah libcap2-bin libspandsp2 python3)
 packages=(dpkg-dev)
 containers=(podman runc containernetworking-plugins mmdebstrap python3-venv docker.io docker-compose)
-tests=("${phones[@]}" libspandsp2 tshark tcpdump ethtool python3-pip kamailio kamailio-presence-modules postgresql etcd-server dnsmasq-base logrotate freeradius linphone-cli prometheus pgbouncer redis-server redis-sentinel)
+tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-presence-modules postgresql etcd-server dnsmasq-base logrotate freeradius linphone-cli prometheus pgbouncer redis-server redis-sentinel)
 # Any kubectl will do: others than Debian's have the same path.
 command -v kubectl >/dev/null || tests+=(kubernetes-client)
 peers=(valgrind kamailio-extra-modules)

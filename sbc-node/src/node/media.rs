@@ -26,6 +26,8 @@ pub(crate) fn settings(config: &Config) -> media_anchor::config::Config {
     media_anchor::config::Config {
         shards: config.node.shards,
         seed: rand::rng().next_u64(),
+        // This path leads to the running binary also after an update has replaced its file.
+        fax_program: Some(vec!["/proc/self/exe".into(), "fax-gateway".into()]),
         free_bind: config.has_floating_addresses(),
         ..config.media.clone()
     }

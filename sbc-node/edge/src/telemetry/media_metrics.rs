@@ -58,6 +58,14 @@ fn services(totals: &ServiceTotals, out: &mut Vec<Sample>) {
         counter "sbc_media_keys" = totals.digits;
         /// Keys that were not written into the media, because too many waited.
         counter "sbc_media_keys_dropped" = totals.digits_dropped;
+        /// Faxes that are being converted between T.38 and G.711.
+        gauge "sbc_fax_gateways" = totals.fax_gateways;
+        /// Faxes for which no gateway could be opened.
+        counter "sbc_fax_refused" = totals.fax_refused;
+        /// Times that the process of the fax gateways has died.
+        counter "sbc_fax_crashes" = totals.fax_crashes;
+        /// Packets that did not reach their fax gateway.
+        counter "sbc_fax_dropped" = totals.fax_dropped;
         /// Files of recordings that are being written.
         gauge "sbc_recording_files_open" = totals.recordings_open;
         /// Files of recordings that were finished.
