@@ -288,6 +288,8 @@ fn put(handle: &Handle, call: &ReplicatedCall) -> (Command, usize) {
     let forks = attempts.flat_map(|attempt| &attempt.forks).map(|fork| &*fork.a_tag);
     let names = legs.iter().map(|leg| &*leg.dialog.call_id);
     let names = names.chain(legs.iter().map(|leg| &*leg.dialog.local_tag)).chain(forks);
+    let recorders = call.recording.iter().flat_map(|recording| &recording.recorders);
+    let names = names.chain(recorders.map(|recorder| &*recorder.leg.dialog.local_tag));
     let mut lookups: Vec<u64> = Vec::with_capacity(LOOKUPS_MAX);
     for name in names.filter(|name| !name.is_empty()) {
         let hash = lookup(name);

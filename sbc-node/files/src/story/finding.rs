@@ -367,6 +367,16 @@ fn ended_here(record: &Value) -> Option<Finding> {
             "The sound could not be encrypted as the two sides had agreed.",
             "One phone showed another certificate than it had announced. Update or restart that phone.",
         ),
+        "not-recorded" => (
+            "not-recorded",
+            "The call has to be recorded, and the recording could not begin.",
+            "`sbcctl status` shows a disk that is full or not writable, `sbcctl trunks list` a recorder that is down.",
+        ),
+        "recording-lost" => (
+            "recording-lost",
+            "The call has to be recorded, and its recording broke off.",
+            "`sbcctl status` shows a disk that is full or too slow, `sbcctl trunks list` a recorder that is down.",
+        ),
         "duration-limit" => (
             "duration-limit",
             "The call reached the longest time that is allowed.",

@@ -12,8 +12,8 @@ use crate::media::{AudioCodec, StreamKind};
 use crate::routing::FaxMode;
 use crate::sdp::{Media, Protocol, Sdp};
 
-/// The rate of V.17. Faster modems need version 3.
-const BIT_RATE_MAX: u16 = 14_400;
+/// The rate of V.29. With V.17, the gateway loses pages on a noisy line.
+const BIT_RATE_MAX: u16 = 9_600;
 /// The longest packet that we accept, and the one that we assume where a peer names none.
 const DATAGRAM_MAX: u16 = 400;
 
@@ -73,7 +73,7 @@ pub(super) fn answer_as_t38(sdp: &mut Sdp<'_>, p: &Passing<'_>) -> Result<(), Re
     Ok(())
 }
 
-/// Whether we have written T.38 for the reader of a description that its writer has as audio.
+/// The parameters of a stream that is T.38 on one leg and audio on the other.
 pub(super) fn gateway(of_t38: Stream<'_, '_>, of_audio: Stream<'_, '_>) -> Option<T38> {
     let (ours, theirs) = of_t38;
     let is_audio = |media: &Media<'_>| media.port() != 0 && media.kind() == StreamKind::Audio;

@@ -162,11 +162,11 @@ fn t38_reaches_a_trunk_without_it_as_g711_until_the_call_is_audio_again() {
     assert!(body(&invite).contains(" RTP/AVP 8 0\n") && !body(&invite).contains("T38"));
     w.answer(Who::B, &invite, 200, "", &audio(Who::B, "0", ""));
     let ok = body(&w.expect(Who::A, "200"));
-    assert!(ok.contains(" udptl t38\n") && ok.contains("a=T38MaxBitRate:14400\n"), "{ok}");
+    assert!(ok.contains(" udptl t38\n") && ok.contains("a=T38MaxBitRate:9600\n"), "{ok}");
     let ack = a_request(&mut w, &call.ok, "ACK", 102, "");
     w.says(Who::A, &ack);
     w.expect(Who::B, "ACK");
-    let t38 = media_types::T38 { max_bit_rate: 14_400, max_datagram: 200 };
+    let t38 = media_types::T38 { max_bit_rate: 9_600, max_datagram: 200 };
     assert_eq!(processing(&w, Side::A).t38, Some(t38));
     assert_eq!(processing(&w, Side::B).formats[0].codec, Pcmu);
     assert!(w.records.last().unwrap().conversions()[0].is_some(), "not for the standby kernel");
