@@ -190,6 +190,7 @@ fn row(name: &str, failover: &'static str, calls: u64, fault: Fault) -> bool {
         let media_timeout_s = if name.contains("long cut") { 5 } else { 30 };
         let mut plan = Plan { failover, own_disks, early, media_timeout_s, ..Plan::default() };
         if name.contains("recorded") {
+            plan.converted = true;
             plan.edit = |_, config| recorded_and_converted(&config);
         }
         let mut three = Three::with(plan);

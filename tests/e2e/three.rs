@@ -40,6 +40,8 @@ pub(crate) struct Plan {
     pub(crate) media_timeout_s: u64,
     /// Everything uses IPv6: `fd00:M::H` for each `10.M.0.H` in the picture.
     pub(crate) ipv6: bool,
+    /// The callers send µ-law, the callees A-law.
+    pub(crate) converted: bool,
     /// Configuration of further routes, tried before the others.
     pub(crate) routes: &'static str,
     /// Changes the configuration of a node. The folder is that of all nodes, the parent of `@DIR@`.
@@ -55,6 +57,7 @@ impl Default for Plan {
             early: false,
             media_timeout_s: 30,
             ipv6: false,
+            converted: false,
             routes: "",
             edit: |_, config| config,
         }
@@ -533,6 +536,9 @@ impl Load {
             [end("out", "10.1.0.10:40000", caller.log()), end("in", "10.2.0.10:40000", &ports)];
         let close = usize::try_from(count).expect("a few").min(50);
         let talk = Talk::start(ends, close);
+        if three.plan.converted {
+            talk.first_sends_ulaw();
+        }
         let load = Load { caller, callee, talk, count, close, before, bare: None };
         wait_for("every call's ports to be known", LONG, || {
             load.talk.learn();

@@ -41,6 +41,7 @@ struct Side {
     /// The destination of each call's packets, with SIPp's number of the call.
     targets: Mutex<Vec<(u32, SocketAddr)>>,
     heard: Mutex<HashMap<u32, Heard>>,
+    sends_ulaw: AtomicBool,
 }
 
 /// Sends audio in both directions until dropped.
@@ -82,6 +83,11 @@ impl Talk {
             talk.threads.push(std::thread::spawn(move || speak(&socket, &side, close, &stop)));
         }
         talk
+    }
+
+    /// Lets the first end send µ-law from now on. Otherwise both ends send A-law.
+    pub fn first_sends_ulaw(&self) {
+        self.sides[0].sends_ulaw.store(true, Ordering::Relaxed);
     }
 
     /// Reads the logs again, for new calls and changed ports.
@@ -196,7 +202,7 @@ fn speak(socket: &UdpSocket, side: &Side, close: usize, stop: &AtomicBool) {
             }
             let count = u32::try_from(turn).unwrap_or(u32::MAX);
             packet[0] = 0x80;
-            packet[1] = 8;
+            packet[1] = if side.sends_ulaw.load(Ordering::Relaxed) { 0 } else { 8 };
             packet[2..4].copy_from_slice(&count.to_be_bytes()[2..4]);
             packet[4..8].copy_from_slice(&count.wrapping_mul(160).to_be_bytes());
             packet[8..12].copy_from_slice(&call.to_be_bytes());

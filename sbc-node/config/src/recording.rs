@@ -33,6 +33,7 @@ pub(super) struct Recording {
     timeout: Option<Spanned<Span>>,
     /// How often each dialog with a recorder is checked by OPTIONS. Default: `"30s"`.
     keepalive: Option<Spanned<Span>>,
+    /// The recording servers.
     recorder: Vec<Spanned<Recorder>>,
 }
 
