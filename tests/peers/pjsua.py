@@ -1,6 +1,7 @@
-"""A phone with pjsip: calls with mandatory SRTP, plays a tone and records what it hears.
+"""A phone with pjsip: calls, plays a tone and records what it hears.
 
-Arguments: ADDRESS PORT TARGET KEYS TONE HEARD. KEYS is `sdes` or `dtls`. SIGTERM hangs up.
+Arguments: ADDRESS PORT TARGET MEDIA TONE HEARD. MEDIA is `sdes` or `dtls` for mandatory SRTP, or the
+name of the only codec for plain RTP. SIGUSR1 presses the keys `1155#`, and SIGTERM hangs up.
 """
 
 import signal
@@ -8,8 +9,9 @@ import sys
 
 import pjsua2 as pj
 
-address, port, target, keys, tone, heard = sys.argv[1:]
+address, port, target, media_kind, tone, heard = sys.argv[1:]
 stopped = False
+presses = []
 
 
 def stop(*_):
@@ -32,6 +34,7 @@ class Call(pj.Call):
 
 
 signal.signal(signal.SIGTERM, stop)
+signal.signal(signal.SIGUSR1, lambda *_: presses.append("1155#"))
 endpoint = pj.Endpoint()
 endpoint.libCreate()
 config = pj.EpConfig()
@@ -53,10 +56,14 @@ recorder.createRecorder(heard)
 
 settings = pj.AccountConfig()
 settings.idUri = f"sip:pjsua@{address}"
-settings.mediaConfig.srtpUse = pj.PJMEDIA_SRTP_MANDATORY
-settings.mediaConfig.srtpSecureSignaling = 0
 kinds = {"sdes": pj.PJMEDIA_SRTP_KEYING_SDES, "dtls": pj.PJMEDIA_SRTP_KEYING_DTLS_SRTP}
-settings.mediaConfig.srtpOpt.keyings = pj.IntVector([kinds[keys]])
+if media_kind in kinds:
+    settings.mediaConfig.srtpUse = pj.PJMEDIA_SRTP_MANDATORY
+    settings.mediaConfig.srtpSecureSignaling = 0
+    settings.mediaConfig.srtpOpt.keyings = pj.IntVector([kinds[media_kind]])
+else:
+    for codec in [codec.codecId for codec in endpoint.codecEnum2()]:
+        endpoint.codecSetPriority(codec, 128 if codec.startswith(f"{media_kind}/") else 0)
 settings.mediaConfig.transportConfig.boundAddress = address
 account = pj.Account()
 account.create(settings)
@@ -64,6 +71,8 @@ call = Call(account)
 call.makeCall(target, pj.CallOpParam(True))
 while not stopped:
     endpoint.libHandleEvents(20)
+    if presses:
+        call.dialDtmf(presses.pop())
 endpoint.hangupAllCalls()
 while call.isActive():
     endpoint.libHandleEvents(20)

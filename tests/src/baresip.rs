@@ -29,13 +29,40 @@ pub struct Phone<'a> {
     pub quit_after_s: u32,
 }
 
+/// The one codec of a phone.
+#[derive(Clone, Copy, Debug)]
+pub struct Codec {
+    name: &'static str,
+    module: &'static str,
+    rate_hz: u32,
+    channels: u8,
+    /// The level of the tone, below full scale.
+    gain_db: i8,
+}
+
+impl Codec {
+    /// For calls that the SBC does not convert. Other codecs would overload at full scale.
+    const LOUD_PCMA: Codec = Codec { gain_db: 0, ..Codec::PCMA };
+    pub const PCMA: Codec =
+        Codec { name: "PCMA", module: "g711", rate_hz: 8_000, channels: 1, gain_db: -10 };
+    pub const PCMU: Codec = Codec { name: "PCMU", ..Codec::PCMA };
+    pub const G722: Codec = Codec { name: "G722", module: "g722", rate_hz: 16_000, ..Codec::PCMA };
+    pub const OPUS: Codec =
+        Codec { name: "opus", module: "opus", rate_hz: 48_000, channels: 2, ..Codec::PCMA };
+}
+
 impl Baresip {
-    /// Starts a phone that does not register.
+    /// Starts a phone with PCMA that does not register.
     pub fn start(ns: &str, dir: &Path, phone: &Phone) -> Baresip {
+        Baresip::start_with(ns, dir, phone, Codec::LOUD_PCMA)
+    }
+
+    /// Starts a phone with the given codec that does not register.
+    pub fn start_with(ns: &str, dir: &Path, phone: &Phone, codec: Codec) -> Baresip {
         let host = phone.listen.rsplit_once(':').map_or(phone.listen, |(host, _)| host);
         let (user, transport, params) = (phone.user, phone.transport, phone.params);
         let account = format!("<sip:{user}@{host};transport={transport}>;regint=0{params}");
-        Baresip::start_as(ns, dir, phone, &account, "")
+        Baresip::launch(ns, dir, phone, &account, "", codec)
     }
 
     /// Starts a phone with the given account line and more configuration lines.
@@ -46,25 +73,38 @@ impl Baresip {
         account: &str,
         config_lines: &str,
     ) -> Baresip {
+        Baresip::launch(ns, dir, phone, account, config_lines, Codec::LOUD_PCMA)
+    }
+
+    fn launch(
+        ns: &str,
+        dir: &Path,
+        phone: &Phone,
+        account: &str,
+        config_lines: &str,
+        Codec { name, module, rate_hz, channels, gain_db }: Codec,
+    ) -> Baresip {
         let dir = dir.join(phone.user);
         // An earlier phone of this name has left its recording.
         let _absent = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).expect("phone directory");
         let path = dir.to_string_lossy().into_owned();
         let tone = phone.tone_hz;
-        run("sox", &format!("-n -r 8000 -c 1 -b 16 {path}/in.wav synth 60 sine {tone}"));
+        let format = format!("-r {rate_hz} -c {channels} -b 16");
+        run("sox", &format!("-n {format} {path}/in.wav synth 60 sine {tone} gain {gain_db}"));
         let config = format!(
             "poll_method epoll\nsip_listen {listen}\nsip_trans_def {transport}\n\
              audio_source aufile,{path}/in.wav\naudio_player aubridge,nobody\n\
              audio_buffer 20-160\nrtp_ports 10000-10100\nrtcp_mux no\n\
-             module_path /usr/lib/baresip/modules\nmodule g711.so\nmodule aufile.so\n\
+             module_path /usr/lib/baresip/modules\nmodule {module}.so\nmodule aufile.so\n\
              module aubridge.so\nmodule sndfile.so\nsnd_path {path}\n\
              module_app account.so\nmodule_app menu.so\n{config_lines}",
             listen = phone.listen,
             transport = phone.transport,
         );
         std::fs::write(dir.join("config"), config).expect("config");
-        let account = format!("{account};answermode=auto;audio_codecs=PCMA/8000/1\n");
+        let account =
+            format!("{account};answermode=auto;audio_codecs={name}/{rate_hz}/{channels}\n");
         std::fs::write(dir.join("accounts"), account).expect("accounts");
         std::fs::write(dir.join("contacts"), "").expect("contacts");
         let mut args = vec!["-f".to_owned(), path, "-t".to_owned(), phone.quit_after_s.to_string()];
@@ -77,7 +117,7 @@ impl Baresip {
     }
 
     /// The file with the received audio, once there is any.
-    fn recording(&self) -> Option<PathBuf> {
+    pub fn recording(&self) -> Option<PathBuf> {
         let files = std::fs::read_dir(&self.dir).expect("phone directory");
         let mut paths = files.filter_map(|e| Some(e.ok()?.path()));
         paths.find(|p| p.to_string_lossy().ends_with("-dec.wav"))

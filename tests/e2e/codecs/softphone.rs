@@ -1,0 +1,308 @@
+//! A phone with one codec, real audio and keys in every form. The test drives its signalling.
+//!
+//! It speaks UDP and repeats nothing, as the namespaces lose no packets.
+
+use std::collections::HashSet;
+use std::net::{SocketAddr, UdpSocket};
+use std::time::{Duration, Instant};
+
+use media_types::{AudioCodec, AudioFormat, EventFormat};
+use sbc_tests::agent::media_of;
+use sbc_tests::net::socket_in;
+
+use super::LONG;
+use super::handset::{Agreed, Handset};
+
+const SDP: &str = "application/sdp";
+
+pub(crate) struct Softphone {
+    pub(crate) handset: Handset,
+    /// Whether its descriptions have telephone events.
+    pub(crate) has_events: bool,
+    /// The keys of the INFO requests that it has answered.
+    pub(crate) keys_in_info: String,
+    codec: AudioCodec,
+    sip: UdpSocket,
+    address: SocketAddr,
+    sbc: SocketAddr,
+    dialog: Dialog,
+    /// The requests that it has seen, by Call-ID and CSeq.
+    seen: HashSet<String>,
+    /// The INVITE that waits for its final response.
+    invite: String,
+    /// The number of descriptions that it has written.
+    version: u32,
+}
+
+#[derive(Default)]
+struct Dialog {
+    call_id: String,
+    /// From and To of its own requests.
+    local: String,
+    remote: String,
+    target: String,
+    cseq: u32,
+}
+
+fn header<'a>(message: &'a str, name: &str) -> &'a str {
+    let value = message.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+    value.unwrap_or_else(|| panic!("no {name} in:\n{message}"))
+}
+
+fn contact(message: &str) -> String {
+    header(message, "Contact").split(['<', '>']).nth(1).expect("a URI in brackets").to_owned()
+}
+
+/// The payload type of an encoding in the description of a message.
+fn payload_type(message: &str, name: &str, clock_hz: u32) -> Option<u8> {
+    let mut maps = message.lines().filter_map(|l| l.strip_prefix("a=rtpmap:")?.split_once(' '));
+    let (number, _) =
+        maps.find(|(_, encoding)| encoding.starts_with(&format!("{name}/{clock_hz}")))?;
+    number.parse().ok()
+}
+
+impl Softphone {
+    /// A phone that has its signalling at `address`, and its media two ports above.
+    pub(crate) fn new(
+        ns: &str,
+        address: SocketAddr,
+        sbc: SocketAddr,
+        codec: AudioCodec,
+        tone_hz: u32,
+    ) -> Softphone {
+        let sip = socket_in(ns, &address.to_string());
+        sip.set_read_timeout(Some(Duration::from_millis(20))).expect("timeout");
+        let media = socket_in(ns, &format!("{}:{}", address.ip(), address.port() + 2));
+        Softphone {
+            handset: Handset::new(media, codec, tone_hz),
+            has_events: true,
+            keys_in_info: String::new(),
+            codec,
+            sip,
+            address,
+            sbc,
+            dialog: Dialog::default(),
+            seen: HashSet::new(),
+            invite: String::new(),
+            version: 0,
+        }
+    }
+
+    pub(crate) fn call(&mut self, number: &str) {
+        let Softphone { address, sbc, version, .. } = *self;
+        self.dialog = Dialog {
+            call_id: format!("{}-{version}-{}", address.port(), self.codec.name()),
+            local: format!("<sip:phone@{address}>;tag=caller"),
+            remote: format!("<sip:{number}@{sbc}>"),
+            target: format!("sip:{number}@{sbc}"),
+            cseq: 0,
+        };
+        self.offer("sendrecv");
+    }
+
+    /// Sends an INVITE with this direction.
+    pub(crate) fn offer(&mut self, direction: &str) {
+        let payload_type = self.codec.static_payload_type().unwrap_or(96);
+        let events = EventFormat { payload_type: 100, clock_hz: self.codec.clock_hz() };
+        let offer = self.description(payload_type, Some(events), direction);
+        self.request("INVITE", SDP, &offer);
+    }
+
+    /// Waits for a response to its INVITE, follows its description, and acknowledges a final one.
+    pub(crate) fn expect(&mut self, status: u16) -> String {
+        let response = self.response(status, "INVITE");
+        if response.contains("\r\nm=audio ") {
+            self.handset.state().agreed = Some(self.agreed(&response));
+        }
+        if status >= 200 {
+            self.dialog.remote = header(&response, "To").to_owned();
+            if status == 200 {
+                self.dialog.target = contact(&response);
+            }
+            // RFC 3261 §17.1.1.3: the ACK of a failure belongs to the INVITE's transaction.
+            self.send_request("ACK", if status == 200 { "ACK" } else { "INVITE" }, "", "");
+        }
+        response
+    }
+
+    /// Waits for an INVITE, of a new call or within one, and returns it.
+    pub(crate) fn invited(&mut self) -> String {
+        self.invite = self.wait("an INVITE", |message| message.starts_with("INVITE "));
+        let to = header(&self.invite, "To");
+        if !to.contains(";tag=") {
+            self.dialog = Dialog {
+                call_id: header(&self.invite, "Call-ID").to_owned(),
+                local: format!("{to};tag=callee"),
+                remote: header(&self.invite, "From").to_owned(),
+                target: contact(&self.invite),
+                cseq: 0,
+            };
+        }
+        self.invite.clone()
+    }
+
+    /// Responds to that INVITE without a description.
+    pub(crate) fn respond(&self, status: &str) {
+        self.reply(&self.invite, status, "");
+    }
+
+    /// Answers the offer of that INVITE, and begins to send.
+    pub(crate) fn answer(&mut self) {
+        let agreed = self.agreed(&self.invite);
+        let direction = if self.invite.contains("a=sendonly") { "recvonly" } else { "sendrecv" };
+        let answer = self.description(agreed.format.payload_type, agreed.events, direction);
+        self.reply(&self.invite, "200 OK", &answer);
+        self.handset.state().agreed = Some(agreed);
+    }
+
+    /// Waits for the ACK of its answer. Until then, the SBC would refuse a new offer.
+    pub(crate) fn acknowledged(&mut self) {
+        self.wait("an ACK", |message| message.starts_with("ACK "));
+    }
+
+    /// Offers T.38 instead of the audio.
+    pub(crate) fn offer_fax(&mut self, udptl: SocketAddr) {
+        self.handset.state().agreed = None;
+        self.version += 1;
+        let (ip, port) = (udptl.ip(), udptl.port());
+        let offer = format!(
+            "v=0\r\no=- 1 {} IN IP4 {ip}\r\ns=-\r\nc=IN IP4 {ip}\r\nt=0 0\r\n\
+             m=image {port} udptl t38\r\na=T38FaxVersion:0\r\na=T38MaxBitRate:14400\r\n\
+             a=T38FaxRateManagement:transferredTCF\r\na=T38FaxUdpEC:t38UDPRedundancy\r\n",
+            self.version
+        );
+        self.request("INVITE", SDP, &offer);
+    }
+
+    pub(crate) fn press_as_info(&mut self, keys: &str) {
+        for key in keys.chars() {
+            let body = format!("Signal={key}\r\nDuration=100\r\n");
+            self.request("INFO", "application/dtmf-relay", &body);
+            self.response(200, "INFO");
+        }
+    }
+
+    /// Sends BYE. The other phone must answer it before [`Softphone::hung_up`] can return.
+    pub(crate) fn hang_up(&mut self) {
+        self.request("BYE", "", "");
+    }
+
+    pub(crate) fn hung_up(&mut self) {
+        self.response(200, "BYE");
+    }
+
+    /// Waits for the BYE of the other side, and answers it.
+    pub(crate) fn gone(&mut self) {
+        let bye = self.wait("a BYE", |message| message.starts_with("BYE "));
+        self.reply(&bye, "200 OK", "");
+    }
+
+    /// The next message, if one comes within 20 ms. It answers INFO, and skips repeated requests.
+    pub(crate) fn receive(&mut self) -> Option<String> {
+        let mut data = [0; 8_192];
+        let len = self.sip.recv(&mut data).ok()?;
+        let message = String::from_utf8_lossy(&data[..len]).into_owned();
+        let id = format!("{} {}", header(&message, "Call-ID"), header(&message, "CSeq"));
+        if !message.starts_with("SIP/2.0 ") && !self.seen.insert(id) {
+            return None;
+        }
+        if message.starts_with("INFO ") {
+            let (_, signal) = message.split_once("Signal=").expect("a key");
+            self.keys_in_info.extend(signal.trim_start().chars().next());
+            self.reply(&message, "200 OK", "");
+        }
+        Some(message)
+    }
+
+    fn wait(&mut self, what: &str, fits: impl Fn(&str) -> bool) -> String {
+        let end = Instant::now() + LONG;
+        let mut last = String::new();
+        while Instant::now() < end {
+            match self.receive() {
+                Some(message) if fits(&message) => return message,
+                Some(message) => last = message,
+                None => {}
+            }
+        }
+        panic!("{} waited in vain for {what}; the last other message:\n{last}", self.address)
+    }
+
+    fn response(&mut self, status: u16, method: &str) -> String {
+        let start = format!("SIP/2.0 {status} ");
+        let cseq = format!("{} {method}", self.dialog.cseq);
+        let call_id = self.dialog.call_id.clone();
+        self.wait(&format!("{status} for {cseq}"), |m| {
+            m.starts_with(&start) && header(m, "CSeq") == cseq && header(m, "Call-ID") == call_id
+        })
+    }
+
+    /// What the description in a message means for this phone.
+    fn agreed(&self, message: &str) -> Agreed {
+        let codec = self.codec;
+        let number = payload_type(message, codec.name(), codec.clock_hz());
+        let number = number.unwrap_or_else(|| panic!("no {} in:\n{message}", codec.name()));
+        let events = [codec.clock_hz(), 8_000].into_iter().find_map(|clock_hz| {
+            let payload_type = payload_type(message, "telephone-event", clock_hz)?;
+            Some(EventFormat { payload_type, clock_hz })
+        });
+        Agreed {
+            to: media_of(message),
+            format: AudioFormat { payload_type: number, codec },
+            events: events.filter(|_| self.has_events),
+        }
+    }
+
+    fn description(&mut self, number: u8, events: Option<EventFormat>, direction: &str) -> String {
+        self.version += 1;
+        let (ip, port) = (self.handset.address.ip(), self.handset.address.port());
+        let channels = if self.codec == AudioCodec::Opus { "/2" } else { "" };
+        let (name, clock_hz) = (self.codec.name(), self.codec.clock_hz());
+        let mut numbers = number.to_string();
+        let mut maps = format!("a=rtpmap:{number} {name}/{clock_hz}{channels}\r\n");
+        if let Some(EventFormat { payload_type, clock_hz }) = events.filter(|_| self.has_events) {
+            numbers += &format!(" {payload_type}");
+            maps += &format!("a=rtpmap:{payload_type} telephone-event/{clock_hz}\r\n");
+        }
+        format!(
+            "v=0\r\no=- 1 {} IN IP4 {ip}\r\ns=-\r\nc=IN IP4 {ip}\r\nt=0 0\r\n\
+             m=audio {port} RTP/AVP {numbers}\r\n{maps}a={direction}\r\n",
+            self.version
+        )
+    }
+
+    fn request(&mut self, method: &str, kind: &str, body: &str) {
+        self.dialog.cseq += 1;
+        self.send_request(method, method, kind, body);
+    }
+
+    /// `transaction` is the method of the request whose branch it has.
+    fn send_request(&self, method: &str, transaction: &str, kind: &str, body: &str) {
+        let Dialog { call_id, local, remote, target, cseq } = &self.dialog;
+        let head = format!(
+            "{method} {target} SIP/2.0\r\n\
+             Via: SIP/2.0/UDP {};branch=z9hG4bK{}{transaction}{cseq}\r\nMax-Forwards: 70\r\n\
+             From: {local}\r\nTo: {remote}\r\nCall-ID: {call_id}\r\nCSeq: {cseq} {method}\r\n",
+            self.address,
+            call_id.replace('@', "")
+        );
+        self.send(&head, kind, body);
+    }
+
+    fn reply(&self, request: &str, status: &str, description: &str) {
+        let copied = ["Via", "From", "Call-ID", "CSeq"];
+        let copied = copied.map(|name| format!("{name}: {}\r\n", header(request, name))).concat();
+        let head = format!("SIP/2.0 {status}\r\n{copied}To: {}\r\n", self.dialog.local);
+        self.send(&head, SDP, description);
+    }
+
+    fn send(&self, head: &str, kind: &str, body: &str) {
+        let kind =
+            if body.is_empty() { String::new() } else { format!("Content-Type: {kind}\r\n") };
+        let message = format!(
+            "{head}Contact: <sip:phone@{}>\r\n{kind}Content-Length: {}\r\n\r\n{body}",
+            self.address,
+            body.len()
+        );
+        self.sip.send_to(message.as_bytes(), self.sbc).expect("send");
+    }
+}
