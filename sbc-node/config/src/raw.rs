@@ -340,7 +340,8 @@ pub(super) struct Dns {
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Cdr {
     /// JSON lines, one per call attempt: [call records](call-records.md) has every field. Without
-    /// this key none are written. A record that comes alone is written at once. Records within 10
+    /// this key none are written, except that `[history]` keeps the latest ones for itself.
+    /// A record that comes alone is written at once. Records within 10
     /// ms of the last write are written together at the end of that time, and a crash can lose
     /// those. Without `[cluster]`, answered calls are also noted in `FILE.answered`: if the process
     /// dies, the next one writes their records, with cause `crash` and the time of the last note as

@@ -43,11 +43,7 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Bans", OPERATE, &["add", "remove", "flush"]),
     ("Calls", VIEW, &["list", "show", "explain"]),
     // A live trace shows digest responses.
-    (
-        "Calls",
-        OPERATE,
-        &["trace", "hangup", "change", "start", "play", "gather", "record", "digits"],
-    ),
+    ("Calls", OPERATE, &["trace", "hangup", "change", "start"]),
     ("Cluster", VIEW, &["status"]),
     ("Cluster", OPERATE, &["drain", "move_addresses"]),
     ("Cluster", ADMINISTER, &["create_token", "remove", "transfer_leader", "snapshot"]),
@@ -243,7 +239,7 @@ mod tests {
     fn a_subject_has_no_secrets_and_no_line_ends() {
         let request = json!({
             "id": "8a\n3f", "side": "", "nets": ["192.0.2.1", "192.0.2.2"], "undo": true, "cluster": false,
-            "user": { "name": "alice", "ha1": "secret" }, "digits": "1234", "toml": "password",
+            "user": { "name": "alice", "ha1": "secret" }, "keys": "1234", "toml": "password",
         });
         assert_eq!(subject(request), "id=8a3f user=alice nets=192.0.2.1,192.0.2.2 undo");
     }

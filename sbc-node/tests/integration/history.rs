@@ -1,8 +1,12 @@
 //! History and the roles of the console on a node by itself, through its gRPC services.
 
+use std::time::Duration;
+
 use sbc_console::{ACCOUNT_KEY, ROLE_KEY};
 use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::calls_client::CallsClient;
 use sbc_proto::admin::v1::config_client::ConfigClient;
+use sbc_proto::admin::v1::events_client::EventsClient;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::admin::v1::takeover_client::TakeoverClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
@@ -12,7 +16,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request};
 
 use crate::admin::channel;
-use crate::process::{Node, Phone, eventually, sbc_node};
+use crate::process::{Answered, Node, Phone, eventually, sbc_node};
 
 /// A node, and a client of its services.
 struct Asked {
@@ -71,6 +75,41 @@ fn with_role<T>(role: &str, message: T) -> Request<T> {
     request
 }
 
+/// The INFO by which the caller presses the key 7.
+fn key_press(caller: &Phone, call: &Answered) -> String {
+    let body = "Content-Type: application/dtmf-relay\r\nContent-Length: 10\r\n\r\nSignal=7\r\n";
+    let info = caller.in_dialog("INFO", &call.invite, &call.answered, 2);
+    info.replace("Content-Length: 0\r\n\r\n", body)
+}
+
+#[test]
+fn pressed_keys_reach_applications_but_no_console() {
+    let asked = Asked::connect(Node::start());
+    let node = &asked.node;
+    let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
+    let call = caller.call_with(&callee, node.inside, "keys");
+    let id = node.json("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
+    let mut events = EventsClient::new(asked.channel.clone());
+    let watchers = asked.runtime.block_on(async {
+        let (action, side) = ("listen".to_owned(), "caller".to_owned());
+        let listen = pb::ChangeCallRequest { id, action, side, ..pb::ChangeCallRequest::default() };
+        CallsClient::new(asked.channel.clone()).change(listen).await.unwrap();
+        let kinds = vec!["call.digit".to_owned(), "call.ended".to_owned()];
+        let wanted = pb::WatchEventsRequest { kinds, ..pb::WatchEventsRequest::default() };
+        [events.watch(wanted.clone()).await, events.watch(with_role("administer", wanted)).await]
+    });
+    caller.send(node.inside, &key_press(&caller, &call));
+    callee.answer(&callee.receive("INFO "), 200, "OK", false);
+    caller.send(node.inside, &caller.in_dialog("BYE", &call.invite, &call.answered, 3));
+    let first_kinds = watchers.map(|watcher| {
+        let mut watcher = watcher.unwrap().into_inner();
+        let first =
+            async { tokio::time::timeout(Duration::from_secs(60), watcher.message()).await };
+        asked.runtime.block_on(first).unwrap().unwrap().unwrap().kind
+    });
+    assert_eq!(first_kinds, ["call.digit", "call.ended"]);
+}
+
 #[test]
 fn calls_and_their_ladders_outlast_a_restart_without_a_file_of_call_records() {
     let asked = Asked::start(|text| {
@@ -81,9 +120,7 @@ fn calls_and_their_ladders_outlast_a_restart_without_a_file_of_call_records() {
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     // A call without sound, in which the caller presses a key.
     let call = caller.call_with(&callee, node.inside, "silent");
-    let body = "Content-Type: application/dtmf-relay\r\nContent-Length: 10\r\n\r\nSignal=7\r\n";
-    let info = caller.in_dialog("INFO", &call.invite, &call.answered, 2);
-    caller.send(node.inside, &info.replace("Content-Length: 0\r\n\r\n", body));
+    caller.send(node.inside, &key_press(&caller, &call));
     callee.answer(&callee.receive("INFO "), 200, "OK", false);
     let mut takeover = TakeoverClient::new(asked.channel.clone());
     let preview = asked.runtime.block_on(takeover.preview_drain(pb::PreviewDrainRequest {}));
