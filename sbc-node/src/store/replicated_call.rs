@@ -491,7 +491,7 @@ mod tests {
         fn fork()(
             number in any::<u8>(),
             a_tag in "[a-z0-9]{0,20}",
-            leg in leg(),
+            leg in leg().boxed(),
             rseq in proptest::option::of(any::<u32>()),
             reliable in proptest::option::of(any::<(u32, u32)>()),
             described in any::<bool>(),
@@ -502,7 +502,7 @@ mod tests {
 
     prop_compose! {
         fn attempt()(
-            leg in leg(),
+            leg in leg().boxed(),
             request in bytes(),
             proceeding in any::<bool>(),
             challenges in any::<u8>(),
@@ -570,51 +570,53 @@ mod tests {
     }
 
     prop_compose! {
-            fn call()(
-                numbers in any::<[u64; 3]>(),
-                shard_hash in any::<u32>(),
-                ends_by_ms in proptest::option::of(any::<u64>()),
-                a in leg(),
-                b in leg(),
-                streams in proptest::collection::vec(
-                    (0..4_u8, side(), side()).prop_map(|(kind, a, b)| ReplicatedStream {
-                        kind: [StreamKind::Audio, StreamKind::Video, StreamKind::Image, StreamKind::Application]
-                            [usize::from(kind)],
-                        a,
-                        b,
-                    }), 0..3),
-                dialled in "[ -~]{0,60}",
-                answer in proptest::option::of(
-                    ("[ -~]{0,60}", address(), any::<u32>())
-                        .prop_map(|(head, source, seq)| ReplicatedAnswer { head: head.into(), source, seq })),
-                (revision, recording) in (any::<u32>(), proptest::option::of(recording::strategies::recording())),
-                early in proptest::option::of(early()),
-                billing in ("[ -~]{0,9}", "[ -~]{0,9}", proptest::option::of("[ -~]{1,9}")),
-                transfer_of in proptest::option::of(1u64..),
-                nas in proptest::option::of(any::<IpAddr>()),
-            ) -> ReplicatedCall {
-                ReplicatedCall {
-    services: Default::default(),
-                    id: CallId(numbers[0]),
-                    shard_hash, a, b, streams,
-                    started_ms: numbers[1],
-                    answered_ms: numbers[2],
-                    ends_by_ms, dialled, answer, revision,
-                    early: early.map(Box::new),
+        fn call()(
+            numbers in any::<[u64; 3]>(),
+            shard_hash in any::<u32>(),
+            ends_by_ms in proptest::option::of(any::<u64>()),
+            a in leg().boxed(),
+            b in leg().boxed(),
+            streams in proptest::collection::vec(
+                (0..4_u8, side(), side()).prop_map(|(kind, a, b)| ReplicatedStream {
+                    kind: [StreamKind::Audio, StreamKind::Video, StreamKind::Image, StreamKind::Application]
+                        [usize::from(kind)],
+                    a,
+                    b,
+                }), 0..3),
+            dialled in "[ -~]{0,60}",
+            answer in proptest::option::of(
+                ("[ -~]{0,60}", address(), any::<u32>())
+                    .prop_map(|(head, source, seq)| ReplicatedAnswer { head: head.into(), source, seq })),
+            // Boxed, or the value trees overflow the stack of a test thread.
+            (revision, recording) in
+                (any::<u32>(), proptest::option::of(recording::strategies::recording().boxed())),
+            early in proptest::option::of(early().boxed()),
+            billing in ("[ -~]{0,9}", "[ -~]{0,9}", proptest::option::of("[ -~]{1,9}")),
+            transfer_of in proptest::option::of(1u64..),
+            nas in proptest::option::of(any::<IpAddr>()),
+        ) -> ReplicatedCall {
+            ReplicatedCall {
+                services: Default::default(),
+                id: CallId(numbers[0]),
+                shard_hash, a, b, streams,
+                started_ms: numbers[1],
+                answered_ms: numbers[2],
+                ends_by_ms, dialled, answer, revision,
+                early: early.map(Box::new),
                 recording: recording.map(Box::new),
-                    billing: Billing {
-    takeovers: vec![7, 9],
-                        route: billing.0.into(),
-                        number: billing.1.into(),
-                        user: billing.2.map(Into::into),
-                        called_user: Some("anna@example.com".into()),
-                        transfer_of: transfer_of.map(CallId),
-                        fields: [("account".into(), "7".into())].into(),
-                        nas,
-                    },
-                }
+                billing: Billing {
+                    takeovers: vec![7, 9],
+                    route: billing.0.into(),
+                    number: billing.1.into(),
+                    user: billing.2.map(Into::into),
+                    called_user: Some("anna@example.com".into()),
+                    transfer_of: transfer_of.map(CallId),
+                    fields: [("account".into(), "7".into())].into(),
+                    nas,
+                },
             }
         }
+    }
 
     proptest! {
         #[test]

@@ -453,7 +453,8 @@ mod tests {
             let side = |packets: u64, jitter: u32, ssrc: u32, latched: Value, encryption: Value| {
                 json!({"packets": packets, "bytes": 0, "dropped": 0, "lost": 0,
                     "jitter_us": jitter, "ssrc": ssrc, "latched": latched,
-                    "encryption": encryption})
+                    "encryption": encryption, "mos": null, "mos_worst": null, "mos_worst_at": null,
+                    "round_trip_ms": null, "converted": null})
             };
             let expected = json!({
                 "call": "0123456789abcdef", "node": "n\"1",
@@ -476,6 +477,7 @@ mod tests {
                 "called_user": null,
                 "refusal": null,
                 "transfer_of": null,
+                "takeovers": [],
                 "nas": null,
                 "recordings": [],
                 "fields": {},
@@ -556,7 +558,8 @@ mod tests {
              \"status\":486,\"reason\":\"Busy Here\",\"ended_by\":\"callee\",\"cause\":null,\"end_reason\":null,\
              \"codecs\":[],\"media\":[],\"protected\":true,\"dialled_number\":\"12\",\
              \"called_number\":\"+1\",\"route\":\"gold\",\"trunk\":\"pbx\",\"user\":null,\"called_user\":null,\"billable_s\":0,\
-             \"hangup\":\"the called side is busy\",\"refusal\":null,\"transfer_of\":null,\"nas\":null,\"recordings\":[],\"fields\":{}}"
+             \"hangup\":\"the called side is busy\",\"refusal\":null,\"transfer_of\":null,\
+             \"takeovers\":[],\"nas\":null,\"recordings\":[],\"fields\":{}}"
         );
     }
 }
