@@ -39,7 +39,8 @@ const EXIT_START: u8 = 1;
 const EXIT_PANIC: u8 = 70;
 /// How long BYEs may take to be answered at the end of the drain time.
 const HANGUP_TIME: Duration = Duration::from_secs(5);
-/// How long trunks may take to confirm the removal of our registrations.
+/// How long trunks may take to confirm the removal of our registrations, and the disk to take
+/// the last recordings.
 const WITHDRAW_TIME: Duration = Duration::from_secs(2);
 /// How long the other nodes of a cluster may take to take over this node's calls before a stop.
 const MOVE_TIME: Duration = Duration::from_secs(10);
@@ -250,10 +251,26 @@ async fn stop(context: &Context) {
             tracing::error!(calls = context.shards.call_count().await, "calls left behind");
         }
     }
-    if !context.shards.registrations_gone(Instant::now() + WITHDRAW_TIME).await {
+    let until = Instant::now() + WITHDRAW_TIME;
+    if !context.shards.registrations_gone(until).await {
         tracing::warn!(
             "trunks did not confirm in time that our registrations are removed: they will expire"
         );
+    }
+    finish_recordings(context, until).await;
+}
+
+/// Waits for the last files of recordings, so that their call records get the digests.
+async fn finish_recordings(context: &Context, until: Instant) {
+    let mut look = tokio::time::interval(Duration::from_millis(50));
+    look.tick().await;
+    loop {
+        let is_done = context.anchor.totals().services.recordings_open == 0;
+        // The report of a file reaches its shard a moment after the file is closed.
+        look.tick().await;
+        if is_done || Instant::now() >= until {
+            return;
+        }
     }
 }
 
