@@ -36,15 +36,15 @@ pub struct Codec {
     module: &'static str,
     rate_hz: u32,
     channels: u8,
-    /// The level of the tone, below full scale.
-    gain_db: i8,
+    /// What sox does to the tone.
+    effects: &'static str,
 }
 
 impl Codec {
-    /// For calls that the SBC does not convert. Other codecs would overload at full scale.
-    const LOUD_PCMA: Codec = Codec { gain_db: 0, ..Codec::PCMA };
+    /// For calls that the SBC does not convert. So loud a tone would overload G.722.
+    const LOUD_PCMA: Codec = Codec { effects: "", ..Codec::PCMA };
     pub const PCMA: Codec =
-        Codec { name: "PCMA", module: "g711", rate_hz: 8_000, channels: 1, gain_db: -10 };
+        Codec { name: "PCMA", module: "g711", rate_hz: 8_000, channels: 1, effects: "gain -10" };
     pub const PCMU: Codec = Codec { name: "PCMU", ..Codec::PCMA };
     pub const G722: Codec = Codec { name: "G722", module: "g722", rate_hz: 16_000, ..Codec::PCMA };
     pub const OPUS: Codec =
@@ -82,7 +82,7 @@ impl Baresip {
         phone: &Phone,
         account: &str,
         config_lines: &str,
-        Codec { name, module, rate_hz, channels, gain_db }: Codec,
+        Codec { name, module, rate_hz, channels, effects }: Codec,
     ) -> Baresip {
         let dir = dir.join(phone.user);
         // An earlier phone of this name has left its recording.
@@ -91,7 +91,7 @@ impl Baresip {
         let path = dir.to_string_lossy().into_owned();
         let tone = phone.tone_hz;
         let format = format!("-r {rate_hz} -c {channels} -b 16");
-        run("sox", &format!("-n {format} {path}/in.wav synth 60 sine {tone} gain {gain_db}"));
+        run("sox", &format!("-n {format} {path}/in.wav synth 60 sine {tone} {effects}"));
         let config = format!(
             "poll_method epoll\nsip_listen {listen}\nsip_trans_def {transport}\n\
              audio_source aufile,{path}/in.wav\naudio_player aubridge,nobody\n\
