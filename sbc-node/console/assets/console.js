@@ -75,7 +75,7 @@ document.addEventListener('keydown', (event) => {
 // Whether new content would take away what somebody is reading, typing or about to press.
 function isInUse() {
   const isFilled = all('input:not([type=hidden])', content).some((field) => field.value);
-  const isHeld = content.querySelector('details[open], .step:focus, form:focus-within, form:hover, tr:hover button');
+  const isHeld = content.querySelector(':active, details[open], .step:focus, form:focus-within, form:hover, tr:hover button');
   return isFilled || isHeld || !getSelection().isCollapsed;
 }
 

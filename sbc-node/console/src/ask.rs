@@ -80,10 +80,21 @@ impl Interceptor for Person {
 /// Something that a page lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Gap {
-    Node { name: String, reason: String },
+    Node {
+        name: String,
+        reason: String,
+    },
+    NoHistory {
+        reason: String,
+    },
+    /// A problem of a history that has answered.
     History(String),
-    Behind { ms: u64 },
-    CoveredFrom { ms: u64 },
+    Behind {
+        ms: u64,
+    },
+    CoveredFrom {
+        ms: u64,
+    },
 }
 
 /// The questions of one page.
@@ -131,7 +142,7 @@ impl Ask {
                 Some(reply)
             }
             Err(status) => {
-                self.note(Gap::History(format!("The history gave no answer: {}.", words(&status))));
+                self.note(Gap::NoHistory { reason: words(&status) });
                 None
             }
         }
@@ -165,6 +176,11 @@ impl Ask {
 
     pub(crate) fn gaps(&self) -> Vec<Gap> {
         self.gaps.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether the history has failed to answer. Its sums are then unknown, not zero.
+    pub(crate) fn lacks_history(&self) -> bool {
+        self.gaps().iter().any(|gap| matches!(gap, Gap::NoHistory { .. }))
     }
 
     fn reply<T>(&self, name: &str, result: Result<T, Status>) -> Option<T> {

@@ -98,7 +98,6 @@ impl Visit {
             outcome,
             gaps: self.ask.gaps().into_iter().map(describe).collect(),
             now: Time::short(unix_ms()).into(),
-            query: String::new(),
             is_live: true,
         }
     }
@@ -122,8 +121,6 @@ pub(crate) struct Frame {
     pub(crate) outcome: Option<Note>,
     pub(crate) gaps: Vec<Inline>,
     pub(crate) now: Inline,
-    /// The text in the search box.
-    pub(crate) query: String,
     /// Whether the script keeps the page up to date.
     pub(crate) is_live: bool,
 }
@@ -141,9 +138,23 @@ struct ProblemPage {
     note: Note,
 }
 
+/// Most reasons say what their subject does, such as `is down`. Others are whole sentences.
+fn why(reason: &str) -> String {
+    let verbs = ["is ", "has ", "does ", "did ", "cannot ", "keeps "];
+    match verbs.iter().any(|verb| reason.starts_with(verb)) {
+        true => format!(", which {reason}"),
+        false => format!(": {reason}"),
+    }
+}
+
 fn describe(gap: Gap) -> Inline {
     match gap {
-        Gap::Node { name, reason } => text(format!("Node {name} is left out: {reason}.")),
+        Gap::Node { name, reason } => {
+            text(format!("This page is without node {name}{}.", why(&reason)))
+        }
+        Gap::NoHistory { reason } => {
+            text(format!("This page is without the history{}.", why(&reason)))
+        }
         Gap::History(problem) => text(words::sentence(&problem)),
         Gap::Behind { ms } => text(format!("The history is {} behind the calls.", words::span(ms))),
         Gap::CoveredFrom { ms } => {

@@ -106,7 +106,7 @@ fn finding(record: &Value, summary: Option<&pb::PastCall>) -> Note {
         (false, true) => Tone::Plain,
         (false, false) => Tone::Bad,
     };
-    Note::new(tone, prose(&what)).advice(prose(&advice))
+    Note::new(tone, prose(&words::sentence(&what))).advice(prose(&advice))
 }
 
 #[derive(Template)]

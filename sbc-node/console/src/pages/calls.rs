@@ -97,7 +97,7 @@ pub(super) fn past_table(calls: &[pb::PastCall], empty: &'static str) -> Table {
             state(&call.outcome),
             match call.finding.as_str() {
                 "" => text(words::sentence(&call.hangup)),
-                finding => prose(finding),
+                finding => prose(&words::sentence(finding)),
             },
             if is_answered { text(words::span(call.duration_ms)) } else { Inline::default() },
             sums::score_badge((call.score > 0.0).then_some(call.score)),

@@ -48,11 +48,15 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
     };
     let (points, trunks) = tokio::join!(period.points(ask, request), trunks::names(ask, trunk));
     let curve = period.curve(&points, "");
+    let mut figures = figures(&period, trunk, &sums::total(&curve));
+    if ask.lacks_history() {
+        figures.forget(0..figures.0.len());
+    }
     let page = Page {
         filter: &filter,
         trunks,
         periods: period.choices("/curves", &[("trunk", trunk), ("direction", direction)]),
-        figures: figures(&period, trunk, &sums::total(&curve)),
+        figures,
         charts: charts(&period, trunk, &curve),
         frame: visit.frame("/curves", "Curves"),
     };

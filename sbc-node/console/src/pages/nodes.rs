@@ -8,6 +8,7 @@ use axum::response::Response;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_client::ClusterClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
+use sbc_proto::admin::v1::takeover_client::TakeoverClient;
 use serde::Deserialize;
 
 use crate::ask::{Ask, rpc};
@@ -59,11 +60,10 @@ impl Members<'_> {
         all.filter(|own| Some(own.holder) == id).map(|own| own.address.as_str()).collect()
     }
 
-    /// The nodes that take the calls of `name` when it is drained. That needs a majority.
-    fn heirs(&self, name: &str) -> Vec<&str> {
-        let nodes = self.cluster.iter().filter(|cluster| cluster.quorum).flat_map(|c| &c.nodes);
-        let others = nodes.filter(|node| node.name != name && node.state == "up");
-        others.map(|node| node.name.as_str()).collect()
+    /// Whether another node can take the calls of `name`. That needs a majority.
+    fn has_heir(&self, name: &str) -> bool {
+        let Some(cluster) = &self.cluster else { return false };
+        cluster.quorum && cluster.nodes.iter().any(|node| node.name != name && node.state == "up")
     }
 
     pub(super) fn table(&self) -> Table {
@@ -85,23 +85,6 @@ impl Members<'_> {
             table.linked_row(address::node(name), cells);
         }
         table
-    }
-
-    /// What a drain of this node would do now.
-    fn consequences(&self, name: &str) -> Note {
-        let calls = words::several(self.status(name).map_or(0, |status| status.calls), "call");
-        let heirs = self.heirs(name);
-        if heirs.is_empty() {
-            let what = "No other node can take over: new calls to this node would fail with 503.";
-            let advice = format!("Calls in progress ({calls}) stay here until they end.");
-            return Note::new(Tone::Warn, what).advice(advice);
-        }
-        let what = match self.addresses(name).join(", ").as_str() {
-            "" => format!("{calls} would move to {}.", heirs.join(" or ")),
-            addresses => format!("{calls} and {addresses} would move to {}.", heirs.join(" or ")),
-        };
-        let advice = "The node then refuses new calls with 503, until the drain is ended.";
-        Note::new(Tone::Info, what).advice(advice)
     }
 }
 
@@ -142,7 +125,7 @@ struct NodePage {
     frame: Frame,
     facts: Facts,
     listeners: Table,
-    drain: Note,
+    drain: Vec<Note>,
     button: Inline,
 }
 
@@ -156,14 +139,17 @@ pub(crate) async fn show(visit: Visitor, Path(name): Path<String>) -> Response {
         visit.button("/change/node", label, &[("name", &name), ("action", action)], question)
     };
     let (drain, button) = match members.state(&name) {
-        "up" => (members.consequences(&name), button("Drain", "drain", &format!("Drain {name}?"))),
+        "up" => {
+            let question = format!("Drain {name}?");
+            (consequences(&visit.ask, &name).await, button("Drain", "drain", &question))
+        }
         word @ ("draining" | "drained") => {
             let note = Note::new(Tone::Warn, format!("The node is {word}: it refuses new calls."));
-            (note, button("End the drain", "undo", ""))
+            (vec![note], button("End the drain", "undo", ""))
         }
         word => {
             let what = format!("The node is {word}, and cannot be drained.");
-            (Note::new(Tone::Plain, what), Inline::default())
+            (vec![Note::new(Tone::Plain, what)], Inline::default())
         }
     };
     let page = NodePage {
@@ -174,6 +160,17 @@ pub(crate) async fn show(visit: Visitor, Path(name): Path<String>) -> Response {
         frame: visit.frame("/nodes", format!("Node {name}")),
     };
     respond(StatusCode::OK, &page)
+}
+
+/// What a drain of this node would do now.
+async fn consequences(ask: &Ask, name: &str) -> Vec<Note> {
+    let preview = ask.one(name, rpc!(TakeoverClient.preview_drain(pb::PreviewDrainRequest {})));
+    let Some(preview) = preview.await else {
+        return vec![Note::new(Tone::Warn, "The node does not say what a drain would do.")];
+    };
+    let plan = Note::new(Tone::Info, "If you drain it now");
+    let warnings = preview.warnings.iter().map(|warning| Note::new(Tone::Warn, prose(warning)));
+    [plan.advice(prose(&preview.consequences.join(" ")))].into_iter().chain(warnings).collect()
 }
 
 fn facts(members: &Members<'_>, name: &str) -> Facts {
@@ -235,7 +232,7 @@ pub(crate) async fn drain(visit: Visitor, Form(drain): Form<Drain>) -> Response 
 async fn begin_drain(ask: &Ask, name: &str) -> Result<String, String> {
     let members = Members::ask(ask).await;
     ask.change(name, rpc!(NodeClient.drain(pb::DrainRequest { undo: false }))).await?;
-    if members.heirs(name).is_empty() {
+    if !members.has_heir(name) {
         return Ok(format!("Node {name} refuses new calls. Its calls stay until they end."));
     }
     let itself = pb::ClusterDrainRequest { node: 0, undo: false };

@@ -15,7 +15,7 @@ use super::trunks::{self, Trunk};
 use super::{alarms, sums};
 use crate::ask::rpc;
 use crate::show::chart::Chart;
-use crate::show::inline::{Inline, link, prose, text};
+use crate::show::inline::{link, prose, text};
 use crate::show::table::{Figure, Figures, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
@@ -63,10 +63,14 @@ pub(crate) async fn show(visit: Visitor) -> Response {
         Some(failed) if !failed.next_page.is_empty() => format!("the last {}", failed.calls.len()),
         _ => "last hour".to_owned(),
     };
+    let mut figures = figures(&period, &members, &curve);
+    if ask.lacks_history() {
+        figures.forget(1..4);
+    }
     let page = Page {
         troubles: troubles(&members, &alarms, &trunks),
-        figures: figures(&period, &members, &curve),
-        chart: sums::calls_chart(period.step_name(), period.steps(&[]), &curve),
+        figures,
+        chart: chart(&period, &points),
         causes: failed.map_or(causes(&period, &[]).unknown(), |own| causes(&period, &own.calls)),
         counted,
         failed_calls: period.search(&[("outcome", "failed")]),
@@ -74,6 +78,14 @@ pub(crate) async fn show(visit: Visitor) -> Response {
         frame: visit.frame("/", "Overview"),
     };
     respond(StatusCode::OK, &page)
+}
+
+/// The last hour, or only its last quarter if that has all the calls, as on a new cluster.
+fn chart(hour: &Period, points: &[pb::CurvePoint]) -> Chart {
+    let quarter = Period::new("15m");
+    let is_young = points.iter().all(|point| point.at_ms >= quarter.from_ms);
+    let period = if is_young { &quarter } else { hour };
+    sums::calls_chart(period.step_name(), period.steps(&[]), &period.curve(points, ""))
 }
 
 /// The worst first.
@@ -181,7 +193,10 @@ fn figures(period: &Period, members: &Members<'_>, curve: &[pb::CallSums]) -> Fi
         figure(
             "Sound score",
             measure(sums::score(&total), 1, ""),
-            format!("{} sounded bad", words::several(total.bad_scores, "call")),
+            match total.scores {
+                0 => "no call has one yet".to_owned(),
+                _ => format!("{} sounded bad", words::several(total.bad_scores, "call")),
+            },
             "/quality",
         ),
         figure(
@@ -210,9 +225,9 @@ fn causes(period: &Period, calls: &[pb::PastCall]) -> Table {
     let titles = ["Cause", "Latest example", "At", "Calls"];
     let mut table = Table::new(&titles, "No call failed in the last hour.").wide(1).numbers(2..4);
     for (latest, count) in causes.into_iter().take(CAUSES_SHOWN) {
-        let (cause, example): (_, Inline) = match latest.cause.as_str() {
+        let (cause, example) = match latest.cause.as_str() {
             "" => ("other", text(words::sentence(&latest.hangup))),
-            cause => (cause, prose(&latest.finding)),
+            cause => (cause, prose(&words::sentence(&latest.finding))),
         };
         let at = Time::short(latest.started_ms).into();
         let search = period.search(&[("outcome", "failed"), ("cause", &latest.cause)]);

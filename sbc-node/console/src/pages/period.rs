@@ -23,24 +23,32 @@ struct Length {
     step_ms: u64,
     step_name: &'static str,
     steps: u64,
+    /// Steps from one label on the axis to the next.
+    mark_every: u64,
 }
 
-const HOUR: Length =
-    Length { key: "1h", label: "1 hour", step_ms: MINUTE_MS, step_name: "minute", steps: 60 };
+const HOUR: Length = Length::new("1h", "1 hour", MINUTE_MS, "minute", 60, 15);
 const LENGTHS: [Length; 6] = [
-    Length { key: "15m", label: "15 minutes", steps: 15, ..HOUR },
+    Length::new("15m", "15 minutes", MINUTE_MS, "minute", 15, 5),
     HOUR,
-    Length {
-        key: "6h",
-        label: "6 hours",
-        step_ms: 5 * MINUTE_MS,
-        step_name: "5 minutes",
-        steps: 72,
-    },
-    Length { key: "24h", label: "24 hours", step_ms: HOUR_MS, step_name: "hour", steps: 24 },
-    Length { key: "7d", label: "7 days", step_ms: 3 * HOUR_MS, step_name: "3 hours", steps: 56 },
-    Length { key: "30d", label: "30 days", step_ms: DAY_MS, step_name: "day (UTC)", steps: 30 },
+    Length::new("6h", "6 hours", 5 * MINUTE_MS, "5 minutes", 72, 12),
+    Length::new("24h", "24 hours", HOUR_MS, "hour", 24, 6),
+    Length::new("7d", "7 days", 3 * HOUR_MS, "3 hours", 56, 16),
+    Length::new("30d", "30 days", DAY_MS, "day (UTC)", 30, 7),
 ];
+
+impl Length {
+    const fn new(
+        key: &'static str,
+        label: &'static str,
+        step_ms: u64,
+        step_name: &'static str,
+        steps: u64,
+        mark_every: u64,
+    ) -> Length {
+        Length { key, label, step_ms, step_name, steps, mark_every }
+    }
+}
 
 /// Its last step is the one that is running now.
 #[derive(Clone, Copy)]
@@ -94,6 +102,7 @@ impl Period {
             let is_long = self.length.step_ms > HOUR_MS;
             Step {
                 label: if is_long { Time::day(at_ms) } else { Time::minute(at_ms) },
+                is_marked: (at_ms / self.length.step_ms).is_multiple_of(self.length.mark_every),
                 address: address::search(&[filters, &[("from", &from), ("to", &to)]].concat()),
             }
         };

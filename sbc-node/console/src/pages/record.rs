@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::sums;
 use crate::show::address;
-use crate::show::inline::{Inline, code, join, link, state, text};
+use crate::show::inline::{Inline, badge, code, join, link, state, text};
 use crate::show::ladder::{Flow, Ladder};
 use crate::show::table::{Facts, Table};
 use crate::show::time::Time;
@@ -55,7 +55,7 @@ pub(super) fn facts(record: &Value) -> Facts {
     let mut facts = Facts::default();
     if let Some(ms) = time_ms(&record["started"]) {
         let utc = Time::minute(ms).text();
-        facts.add("Began", Inline::from(Time::full(ms)) + format!(" ({utc} UTC)"));
+        facts.add("Began", Inline::from(Time::full(ms)).detail(format!("{utc} UTC")));
     }
     facts.add("Caller", party_link(string(record, "from")).detail(leg("a")));
     facts.add("Called", party_link(string(record, "dialled")).detail(leg("b")));
@@ -84,6 +84,10 @@ pub(super) fn ladder(record: &Value, events: &[pb::TraceEvent]) -> Ladder {
     let ended_ms = time_ms(&record["ended"]).unwrap_or(u64::MAX);
     let mut events = events.to_vec();
     events.retain(|own| own.note.is_empty() || own.side.is_empty() || own.at_ms < ended_ms);
+    // Two nodes may have noted the same takeover.
+    events.dedup_by(|own, before| {
+        !own.note.is_empty() && own.side.is_empty() && own.note == before.note
+    });
     let mut ladder = Ladder::new(&events, trunk_at);
     for at_ms in list(record, "takeovers").iter().filter_map(time_ms) {
         let mut notes = events.iter().filter(|own| !own.note.is_empty() && own.side.is_empty());
@@ -102,7 +106,10 @@ pub(super) fn ladder(record: &Value, events: &[pb::TraceEvent]) -> Ladder {
             let (label, tone) = match number(&stream[side], "packets") {
                 0 => (format!("{codec}: nothing came"), Tone::Bad),
                 packets => (
-                    format!("{codec}, {}", words::several(packets, "packet")),
+                    match number(&stream[side], "lost") {
+                        0 => format!("{codec}, {}", words::several(packets, "packet")),
+                        lost => format!("{codec}, {} lost", loss(packets, lost)),
+                    },
                     stream[side]["mos"].as_f64().map_or(Tone::Good, sums::score_tone),
                 ),
             };
@@ -158,12 +165,12 @@ pub(super) fn media(record: &Value) -> Table {
 /// The mean, and the worst interval if it was worse.
 fn score(side: &Value) -> Inline {
     let mean = side["mos"].as_f64();
-    let badge = sums::score_badge(mean);
+    let shown = sums::score_badge(mean);
     let worst = side["mos_worst"].as_f64();
     if worst.is_none() || measure(worst, 1, "") == measure(mean, 1, "") {
-        return badge;
+        return shown;
     }
-    badge.detail(join([text(measure(worst, 1, "")), time(&side["mos_worst_at"])], " at "))
+    shown.detail(join([text(measure(worst, 1, "")), time(&side["mos_worst_at"])], " at "))
 }
 
 pub(super) fn loss(packets: u64, lost: u64) -> String {
@@ -176,22 +183,19 @@ pub(super) fn jitter(us: u64) -> String {
 }
 
 pub(super) fn recordings(record: &Value) -> Table {
-    let mut table = Table::new(&["From", "To", "Node", "File", "State"], "").wide(3);
+    let mut table = Table::new(&["From", "To", "Node", "File or recorder", "State"], "").wide(3);
     for part in list(record, "recordings") {
-        let gaps = list(part, "gaps").len() as u64;
-        let gaps = if gaps == 0 { String::new() } else { words::several(gaps, "gap") };
-        let outcome = match string(part, "fault") {
-            "" => text(if gaps.is_empty() { "complete" } else { &gaps }),
-            fault => state("failed").detail(fault),
+        let outcome = match (string(part, "failure"), list(part, "gaps").len()) {
+            ("", 0) => badge(Tone::Good, "no gaps"),
+            ("", gaps) => badge(Tone::Warn, words::several(gaps as u64, "gap")),
+            (failure, _) => state("failed").detail(words::sentence(failure)),
         };
-        let file = code(string(part, "file")).detail(code(string(part, "sha256")));
-        table.row([
-            time(&part["from"]),
-            time(&part["to"]),
-            text(string(part, "node")),
-            file,
-            outcome,
-        ]);
+        let place = match string(part, "recorder") {
+            "" => code(string(part, "file")).detail(code(string(part, "digest"))),
+            recorder => text(recorder).detail(code(string(part, "call_id"))),
+        };
+        let node = text(string(part, "node"));
+        table.row([time(&part["from"]), time(&part["to"]), node, place, outcome]);
     }
     table
 }

@@ -26,10 +26,10 @@ use crate::show::{address, respond, words};
 use crate::visit::{Frame, Visit, Visitor, back_to};
 
 const PAGE_CALLS: u32 = 50;
-const LIVE_SHOWN: usize = 20;
+const LIVE_SHOWN: usize = 5;
 const REFUSALS_SHOWN: usize = 20;
-/// Shorter text is not looked up as the id or Call-ID of a call.
-const ID_BYTES_MIN: usize = 8;
+/// Telephone numbers have at most 15 digits (E.164); the id of a call has 16.
+const NUMBER_BYTES_MAX: usize = 15;
 const SAMPLED: &str = "At times there were more calls than `history.rate`. All failed calls were \
                        kept, but only a share of the others.";
 
@@ -161,10 +161,7 @@ fn read<T: Default>(
 pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Response {
     let ask = &visit.ask;
     let query = filters.q.trim();
-    let (call, trunks) = tokio::join!(call_by_id(ask, query), trunks::names(ask, &filters.trunk));
-    if let Some(id) = call {
-        return Redirect::to(&address::call(&id)).into_response();
-    }
+    let trunks = trunks::names(ask, &filters.trunk).await;
     let subject = Subject::of(query, &trunks);
     let request = filters.request(&subject);
     let past = async { ask.history(rpc!(HistoryClient.search(request.clone().ok()?))).await };
@@ -174,6 +171,11 @@ pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Resp
         bans(&visit, &subject),
         refusals(ask, &subject)
     );
+    // Callers choose their Call-IDs, so one must not hide the calls of a number or user.
+    let fits_nothing = live.is_empty() && past.as_ref().is_some_and(|past| past.calls.is_empty());
+    if fits_nothing && let Some(id) = call_by_id(ask, query).await {
+        return Redirect::to(&address::call(&id)).into_response();
+    }
     let mut status = StatusCode::OK;
     if let Err(why) = &request {
         status = StatusCode::BAD_REQUEST;
@@ -201,7 +203,7 @@ pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Resp
     }
     let live = calls::live_table(&visit, &live);
     // A search may be expensive, and its rows should not move while somebody reads them.
-    let frame = Frame { query: query.to_owned(), ..visit.frame("/search", "Search").still() };
+    let frame = visit.frame("/search", "Search").still();
     let filters = &filters;
     let page =
         Page { frame, filters, trunks, notes, live, more_live, past: table, older, refusals };
@@ -210,7 +212,9 @@ pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Resp
 
 /// The ended call that has `query` as its id, or as the Call-ID of a leg.
 async fn call_by_id(ask: &Ask, query: &str) -> Option<String> {
-    if query.len() < ID_BYTES_MIN || query.parse::<IpAddr>().is_ok() {
+    let is_number =
+        query.len() <= NUMBER_BYTES_MAX && query.bytes().all(|byte| byte.is_ascii_digit());
+    if is_number || query.parse::<IpAddr>().is_ok() {
         return None;
     }
     let request = pb::PastCallRequest { id: query.to_owned(), ..Default::default() };

@@ -7,7 +7,9 @@ use axum::Form;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::Response;
+use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::node_client::NodeClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
 use serde::Deserialize;
 
@@ -15,7 +17,7 @@ use super::period::Period;
 use super::sums;
 use crate::ask::{Ask, rpc};
 use crate::show::chart::{Chart, Strip};
-use crate::show::inline::{Inline, code, join, state, text};
+use crate::show::inline::{Inline, badge, code, join, state, text};
 use crate::show::table::{Choices, Facts, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
@@ -26,6 +28,8 @@ use crate::visit::{Frame, Visit, Visitor, back_to};
 /// A step of a strip is red if more than this share of its calls failed, and yellow above the second.
 const FAILED_BAD: f64 = 0.5;
 const FAILED_WARN: f64 = 0.1;
+const CERTIFICATE_METRIC: &str = "sbc_trunk_certificate_expiry_seconds";
+const CERTIFICATE_WARN_DAYS: f64 = 30.0;
 
 /// One trunk as each node sees it.
 pub(super) struct Trunk<'a> {
@@ -115,6 +119,8 @@ pub(crate) async fn list(visit: Visitor, Query(filter): Query<Filter>) -> Respon
     let each_trunk = pb::CurvesRequest { each_trunk: true, ..Default::default() };
     let (trunks, past, points) =
         tokio::join!(all(ask), period.trunk_sums(ask, ""), period.points(ask, each_trunk));
+    let is_known = past.is_some();
+    let count = |calls| if is_known { text(words::count(calls)) } else { text(words::UNKNOWN) };
     let past = past.unwrap_or_default().trunks;
     let titles =
         ["Trunk", "State", "Traffic", "Now", "In", "Out", "ASR", "NER", "Delay", "Last error"];
@@ -129,8 +135,8 @@ pub(crate) async fn list(visit: Visitor, Query(filter): Query<Filter>) -> Respon
             trunk.state(),
             traffic(&period.curve(&points, name)).into(),
             text(trunk.calls()),
-            text(words::count(inbound.attempts)),
-            text(words::count(outbound.attempts)),
+            count(inbound.attempts),
+            count(outbound.attempts),
             text(measure(sums::asr(&both), 0, "%")),
             text(measure(sums::ner(&both), 0, "%")),
             text(measure(sums::delay_ms(&both), 0, "ms")),
@@ -181,8 +187,14 @@ pub(crate) async fn show(
     let ask = &visit.ask;
     let period = Period::new(&filter.period);
     let own = pb::CurvesRequest { trunk: name.clone(), ..Default::default() };
-    let (trunks, past, points) =
-        tokio::join!(all(ask), period.trunk_sums(ask, &name), period.points(ask, own));
+    let expiries = pb::StatsRequest { filter: CERTIFICATE_METRIC.to_owned() };
+    let (trunks, past, points, expiries) = tokio::join!(
+        all(ask),
+        period.trunk_sums(ask, &name),
+        period.points(ask, own),
+        ask.each(rpc!(NodeClient.stats(expiries)))
+    );
+    let expiries: Vec<_> = expiries.into_iter().flat_map(|(_, reply)| reply.stats).collect();
     let Some(trunk) = trunks.get(&name) else {
         let note = Note::new(Tone::Warn, format!("No node has a trunk {name}."));
         return visit.problem(StatusCode::NOT_FOUND, "No such trunk", note);
@@ -196,9 +208,9 @@ pub(crate) async fn show(
         periods: period.choices(&address::trunk(&name), &[]),
         buttons: buttons(&visit, &name, trunk),
         facts: facts(trunk),
-        peers: peers(trunk),
+        peers: peers(&name, trunk, &expiries),
         registrations: registrations(trunk),
-        ratios: ratios(&past),
+        ratios: if is_known { ratios(&past) } else { Table::new(&[], "").unknown() },
         charts: [
             sums::calls_chart(period.step_name(), period.steps(&by_trunk), &curve),
             sums::ratios_chart(period.steps(&by_trunk), &curve),
@@ -241,23 +253,40 @@ fn facts(trunk: &Trunk<'_>) -> Facts {
     facts
 }
 
-fn peers(trunk: &Trunk<'_>) -> Table {
+fn peers(name: &str, trunk: &Trunk<'_>, expiries: &[pb::Stat]) -> Table {
     let mut by_address = BTreeMap::<_, Vec<_>>::new();
     for (node, status) in &trunk.views {
         for peer in &status.peers {
             by_address.entry(&peer.address).or_default().push((*node, peer));
         }
     }
-    let mut table = Table::new(&["Peer", "State", "Problem"], "The trunk has no peers.").wide(2);
+    let mut table =
+        Table::new(&["Peer", "State", "Certificate", "Problem"], "The trunk has no peers.").wide(3);
     for (address, views) in by_address {
         let problem = views.iter().map(|(_, peer)| &peer.problem).find(|text| !text.is_empty());
         table.row([
             code(address),
             states(views.iter().map(|(node, peer)| (*node, probed(&peer.state)))),
+            certificate(name, address, expiries),
             problem.map(text).unwrap_or_default(),
         ]);
     }
     table
+}
+
+/// How long the certificate is valid that a peer has shown. Nodes may have seen an earlier one.
+fn certificate(trunk: &str, peer: &str, expiries: &[pb::Stat]) -> Inline {
+    let labels = [format!("trunk={trunk:?}"), format!("peer={peer:?}")];
+    let own = expiries.iter().filter(|stat| labels.iter().all(|label| stat.labels.contains(label)));
+    let Some(expires_s) = own.map(|stat| stat.value).reduce(f64::max) else {
+        return Inline::default();
+    };
+    let days = (expires_s - unix_ms() as f64 / 1_000.0) / 86_400.0;
+    if days < 0.0 {
+        return badge(Tone::Bad, "expired");
+    }
+    let tone = if days < CERTIFICATE_WARN_DAYS { Tone::Warn } else { Tone::Good };
+    badge(tone, format!("{days:.0} days left"))
 }
 
 fn registrations(trunk: &Trunk<'_>) -> Table {

@@ -15,11 +15,12 @@ const STRIP_HEIGHT: f64 = 22.0;
 const BAR_HEIGHT_MIN: f64 = 1.5;
 /// The part of its column that a bar fills.
 const BAR_SHARE: f64 = 0.76;
-const TIME_LABELS: usize = 5;
 
 /// One column of a chart.
 pub(crate) struct Step {
     pub(crate) label: Time,
+    /// Whether the axis shows the label.
+    pub(crate) is_marked: bool,
     /// The search for the calls of this step.
     pub(crate) address: String,
 }
@@ -48,7 +49,6 @@ struct Column {
     x: f64,
     width: f64,
     step: Step,
-    has_label: bool,
     /// The values, for a tooltip; empty if there are none.
     values: String,
 }
@@ -121,7 +121,6 @@ impl Chart {
         series: Vec<Series>,
     ) -> Chart {
         let width = 100.0 / steps.len().max(1) as f64;
-        let label_every = steps.len().div_ceil(TIME_LABELS).max(1);
         let mut columns = Vec::new();
         for (index, step) in steps.into_iter().enumerate() {
             let values = series.iter().filter_map(|series| {
@@ -131,7 +130,6 @@ impl Chart {
                 x: index as f64 * width,
                 width,
                 step,
-                has_label: index % label_every == label_every / 2,
                 values: values.collect::<Vec<_>>().join(", "),
             });
         }
@@ -211,7 +209,9 @@ mod tests {
     use super::*;
 
     fn steps(count: u64) -> Vec<Step> {
-        (0..count).map(|n| Step { label: Time::minute(n), address: format!("/{n}") }).collect()
+        (0..count)
+            .map(|n| Step { label: Time::minute(n), is_marked: false, address: format!("/{n}") })
+            .collect()
     }
 
     #[test]

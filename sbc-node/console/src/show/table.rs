@@ -7,6 +7,7 @@ use askama::filters::HtmlSafe;
 
 use super::inline::Inline;
 use super::tone::Tone;
+use super::words::UNKNOWN;
 
 /// On a narrow screen each row becomes a card.
 #[derive(Template)]
@@ -116,6 +117,16 @@ pub(crate) struct Figure {
     pub(crate) value: String,
     pub(crate) detail: String,
     pub(crate) address: String,
+}
+
+impl Figures {
+    /// Empties these figures, because their source did not answer.
+    pub(crate) fn forget(&mut self, figures: Range<usize>) {
+        for figure in self.0.get_mut(figures).unwrap_or_default() {
+            figure.value = UNKNOWN.to_owned();
+            figure.detail = "not known".to_owned();
+        }
+    }
 }
 
 /// A statement in a coloured box, with what to do about it.

@@ -65,6 +65,15 @@ fn teach_state(node: &FakeNode) {
         };
         Ok(pb::ListTrunksReply { trunks: vec![trunk("alpha".into()), trunk(hostile("beta"))] })
     });
+    node.on("Node/Stats", |request: pb::StatsRequest| {
+        let labels = r#"trunk="alpha",peer="192.0.2.7""#.into();
+        let value = (unix_ms() / 1_000 + 12 * 86_400) as f64;
+        Ok(pb::StatsReply { stats: vec![pb::Stat { name: request.filter, labels, value }] })
+    });
+    node.on("Takeover/PreviewDrain", |_: pb::PreviewDrainRequest| {
+        let consequences = vec!["7 calls move to n1.".into()];
+        Ok(pb::PreviewDrainReply { consequences, ..Default::default() })
+    });
     node.on("Node/Refusals", |_: pb::RefusalsRequest| {
         let refusal = pb::Refusal {
             method: "REGISTER".into(),
@@ -146,7 +155,10 @@ fn past_reply() -> pb::PastCallReply {
         "b": { "trunk": "alpha", "peer": "192.0.2.7:5060" },
         "codecs": [hostile("PCMA")], "takeovers": [at(30_000)],
         "media": [{ "a": { "packets": 2_900, "lost": 100, "mos": 3.1 }, "b": { "packets": 0 } }],
-        "recordings": [{ "file": "2027/call.wav", "node": "n1", "from": at(900), "to": at(60_000) }],
+        "recordings": [
+            { "file": "2027/call.wav", "digest": "ab12", "node": "n1", "from": at(900), "gaps": [{}] },
+            { "recorder": "vault", "node": "n2", "failure": "the recorder refused" },
+        ],
         hostile("later"): { "release": [17] },
     });
     let invite = |side: &str, remote: &str| pb::TraceEvent {

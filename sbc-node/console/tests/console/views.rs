@@ -9,7 +9,7 @@ use crate::browser::Site;
 use crate::sample::{HOSTILE, PAST_CALL};
 
 /// Each view, with words that it makes of the sample.
-const VIEWS: [(&str, &str); 15] = [
+const VIEWS: [(&str, &str); 16] = [
     ("/", "Calls now 14"),
     ("/search?q=4930123", "Trunk alpha does not allow this call."),
     ("/search?q=192.0.2.66", "192.0.2.66 is banned: it behaved like a scanner."),
@@ -18,12 +18,13 @@ const VIEWS: [(&str, &str); 15] = [
     ("/calls/8a3f5c0e9b1d2746", "Ask its operator."),
     ("/trunks", "4 0 10 60 % 80 %"),
     ("/trunks/alpha", "To the trunk 10 2 60.0 % 80.0 %"),
+    ("/trunks/alpha?period=24h", "192.0.2.7 up 12 days left"),
     ("/registrations", "connected to n2"),
     ("/curves?period=7d", "Failed 2 NER 80.0 %"),
     ("/quality?period=30d", "alpha 4.2 6 0 1.0 %"),
     ("/alarms", "Trunk gamma: all peers are down"),
     ("/nodes", "192.0.2.100 0 n2"),
-    ("/nodes/n2", "7 calls and 192.0.2.100 would move to n1."),
+    ("/nodes/n2", "If you drain it now 7 calls move to n1."),
     ("/configuration?node=n2", "In force on n2"),
 ];
 
@@ -66,16 +67,23 @@ async fn hostile_addresses_stay_text() {
 async fn a_call_shows_both_legs_media_takeovers_links_and_fields_of_later_releases() {
     let site = Site::start().await;
     let mut browser = site.signed_in(Role::View).await;
-    let found = browser.get(&format!("/search?q={PAST_CALL}")).await;
+    // A Call-ID leads straight to its call, unless it is also a party of other calls.
+    let search = format!("/search?q={PAST_CALL}");
+    browser.get(&search).await.says(200, "Ended calls");
+    site.node(0)
+        .on("History/Search", |_: pb::SearchCallsRequest| Ok(pb::SearchCallsReply::default()));
+    site.node(1).on("Calls/List", |_: pb::ListCallsRequest| Ok(pb::ListCallsReply::default()));
+    let found = browser.get(&search).await;
     let page = browser.get(found.header("location")).await;
     for words in [
         "pbx 192.0.2.1:5060 SBC alpha 192.0.2.7:5060",
         "INVITE sip:x SIP/2.0 From:",
-        "2,900 packets",
+        "3.3 % lost",
         "nothing came",
         "08:00:30.000 Another node took the call over",
         "Caller 3.1",
-        "2027/call.wav",
+        "2027/call.wavab12 1 gap",
+        "vault failedThe recorder refused.",
         ".release.017",
     ] {
         page.says(200, words);
@@ -121,16 +129,16 @@ async fn nodes_that_are_down_silent_or_old_are_named() {
     let site = Site::start().await;
     let mut browser = site.signed_in(Role::View).await;
     site.node(1).hang("Calls/List");
-    browser.get("/calls").await.says(200, "Node n2 is left out: did not answer within 2 s.");
+    browser.get("/calls").await.says(200, "without node n2, which did not answer within 2 s.");
     site.node(1).forget_all_methods();
     browser
         .get("/trunks")
         .await
-        .says(200, "Node n2 is left out: does not answer this question yet");
+        .says(200, "without node n2, which does not answer this question yet");
     *site.node(1).channel.lock().unwrap() = Err("is down".to_owned());
     let page = browser.get("/").await;
     page.says(200, "Node n2 does not answer.");
-    assert_eq!(page.text().matches("Node n2 is left out: is down.").count(), 1);
+    assert_eq!(page.text().matches("without node n2, which is down.").count(), 1);
 }
 
 #[tokio::test]
@@ -141,7 +149,9 @@ async fn no_page_is_empty_when_nothing_answers() {
     for (path, _) in VIEWS {
         let text = browser.get(path).await.text();
         assert!(text.contains("does not answer this question yet"), "{path}: {text}");
-        for claim in ["Nothing needs a hand", "No call in the history", "No call failed"] {
+        for claim in
+            ["Nothing needs a hand", "No call in the history", "No call failed", "Failed 0"]
+        {
             assert!(!text.contains(claim), "{path}: {text}");
         }
     }
@@ -162,7 +172,7 @@ async fn a_search_says_what_it_does_not_cover() {
     });
     let page = browser.get("/search").await;
     for words in [
-        "Node n3 is left out: is down.",
+        "without node n3, which is down.",
         "The history is 1 min 30 s behind",
         "reaches back only to 1970-01-02 00:00:00.",
         "The file of a day is damaged.",
