@@ -133,7 +133,7 @@ say "Three phones register, and five calls fail, each for another reason"
 sipp_in in phones uac-register "" -inf phones.csv -key expires 3600 -i 10.2.0.30 -p 5060 -m 3 -timeout 30 -timeout_error 10.2.0.100:5060
 wait "$started" || { echo "demo: the phones did not register"; head "$dir/phones.log"; exit 1; }
 fail_calls <<<"$failures"
-all_found() { [ "$(ctl "$viewer" calls search | grep -cE ' (failed|missed) ')" = 5 ]; }
+all_found() { [ "$(ctl "$viewer" --output json calls search | grep -o '"outcome"' | wc -l)" = 5 ]; }
 until_true 60 all_found
 ctl "$viewer" calls search
 
