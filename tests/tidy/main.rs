@@ -129,6 +129,8 @@ fn modules_import_only_what_lies_below_them() {
         ("cluster", ""),
         ("media-anchor", ""),
         ("media-anchor/crypto", ""),
+        ("media-anchor/dsp", ""),
+        ("media-anchor/fax", ""),
         ("media-anchor/sockets", ""),
         ("sbc-node", ""),
         ("sbc-node/core", ""),
@@ -140,11 +142,14 @@ fn modules_import_only_what_lies_below_them() {
         ("sbc-node/core", "b2bua/inbound"),
         ("sbc-node/core", "b2bua/message"),
         ("sbc-node/core", "b2bua/outside"),
+        ("sbc-node/core", "b2bua/recording"),
         ("sbc-node/core", "b2bua/served"),
         ("sbc-node/core", "b2bua/setup"),
         ("sbc-node/core", "b2bua/takeover"),
         ("sbc-node/core", "b2bua/waiting"),
+        ("sbc-node/console", ""),
         ("sbc-node/edge", ""),
+        ("sbc-node/history", ""),
         ("sbc-node/policy", ""),
     ];
     let mut bad = Vec::new();

@@ -27,7 +27,7 @@ const STATUS_WORDS: [(&str, &[u16]); 4] = [
 ];
 
 /// Sounds by status, as `announce` lists them.
-pub(super) type AnnounceText = BTreeMap<String, Spanned<String>>;
+type AnnounceText = BTreeMap<String, Spanned<String>>;
 
 /// `[[sound]]`
 ///

@@ -138,7 +138,7 @@ pub(super) struct Trunk {
     /// `declined`, `unavailable`, `unknown` and `other`: `{ unknown = "no-such-number" }`. Default:
     /// none.
     #[serde(default)]
-    pub(super) announce: super::audio::AnnounceText,
+    pub(super) announce: BTreeMap<String, Spanned<String>>,
     /// The `[[sound]]` that its callers hear while the target rings. Default: none.
     pub(super) ringback: Option<Spanned<String>>,
     /// The `[[sound]]` that it hears while the other side holds the call. Default: none.
@@ -538,7 +538,7 @@ pub(super) struct Route {
     /// Text to put in front after that. Default: `""`.
     pub(super) prepend: Box<str>,
     /// As `announce` of a trunk, and before that. Default: none.
-    pub(super) announce: super::audio::AnnounceText,
+    pub(super) announce: BTreeMap<String, Spanned<String>>,
     /// An `[[application]]` that decides where each call goes. If it does not, the route's own
     /// target applies. Emergency calls do not ask it. Default: none.
     pub(super) control: Option<Spanned<String>>,

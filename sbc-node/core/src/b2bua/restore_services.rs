@@ -1,5 +1,6 @@
 //! The sounds and keys of a call in its record, and on the node that takes it over.
 
+use super::answer::codecs_of;
 use super::call::{Call, Phase, Trying};
 use super::env::Cx;
 use crate::contract::{
@@ -52,7 +53,11 @@ impl Call {
                 let described = forks.filter(|fork| fork.offer_answer.described).last();
                 self.media.fork = described.map_or(0, |fork| fork.number);
             }
-            Phase::Up(_) | Phase::Ending(_) => self.media.was_two_way = true,
+            Phase::Up(_) | Phase::Ending(_) => {
+                self.media.was_two_way = true;
+                // With its codecs known, a plain call costs the relay no further command.
+                self.media.codecs = Some(codecs_of(self.a.sdp.local.as_ref()).join("\n").into());
+            }
         }
         self.media.stale = true;
         self.process_media(cx);

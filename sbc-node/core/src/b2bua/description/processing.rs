@@ -14,6 +14,7 @@ use crate::b2bua::transcode::{may_convert, translates_digits};
 use crate::b2bua::{fax, formats};
 use crate::contract::ReplicatedCall;
 use crate::media::{Conversion, Play, PlayMode, Processing, Side, StreamKind, StreamStats};
+use crate::routing::FaxMode;
 use crate::sdp::Direction;
 
 impl Media {
@@ -105,11 +106,12 @@ impl Call {
 
     /// Whether the relay needs to know nothing about the audio. It knows static payload types itself.
     fn is_plain_audio(&self, b: Option<&Leg>) -> bool {
-        let is_special = |name: &str| name.eq_ignore_ascii_case("opus") || name == "t38";
+        let is_dynamic = |name: &str| name.eq_ignore_ascii_case("opus");
+        let may_fax = |leg: &Leg| leg.trunk.config.audio.fax != FaxMode::Pass;
         self.media.services.is_none()
             && !self.media.may_be_recorded
-            && !b.is_some_and(|b| reads_audio(&self.a, b))
-            && self.media.codecs.as_deref().is_some_and(|names| !names.lines().any(is_special))
+            && !b.is_some_and(|b| reads_audio(&self.a, b) || may_fax(&self.a) || may_fax(b))
+            && self.media.codecs.as_deref().is_some_and(|names| !names.lines().any(is_dynamic))
             && Side::BOTH.iter().all(|side| self.media.audio(*side).is_none())
     }
 

@@ -257,4 +257,9 @@ fn the_relay_hears_nothing_of_a_plain_call_and_its_scores_name_their_trunks() {
     let interval = Interval { at_ms: 1, loss: 0, jitter_us: 0, round_trip_ms: None, mos: Mos(300) };
     report(&mut w, MediaReport::Quality([None, Some(interval)]));
     assert_eq!(w.scores, [("one".into(), Mos(300))]);
+
+    let record = Box::new(w.records[0].clone());
+    let mut w = Settings { seed: 2, ..Settings::new() }.begin();
+    w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    assert_eq!(processing(&w, Side::A), Processing::default(), "nor on the next node");
 }
