@@ -254,7 +254,7 @@ fn links_in_the_manual_work() {
             let target = if file.is_empty() { path.clone() } else { folder.join(file) };
             let works = match std::fs::read_to_string(&target) {
                 Ok(page) => anchor.is_empty() || anchors(&page).iter().any(|known| known == anchor),
-                Err(_) => target.is_dir(),
+                Err(_) => target.exists(),
             };
             if !works {
                 bad.push(format!("{}: {link} leads nowhere", path.display()));

@@ -54,7 +54,7 @@ pub(super) fn sounds(cx: &mut Context<'_>, file: &raw::File) -> Sounds {
         let Some(sound) = sound(cx, raw) else { continue };
         bytes += sound.size();
         if bytes > SOUNDS_BYTES_MAX {
-            cx.problem(raw.span(), "the sounds need more than 256 MiB, which is 2.5 hours");
+            cx.problem(raw.span(), "the sounds need more than 256 MiB, which is over two hours");
             break;
         }
         if sounds.insert(name.get_ref().as_str().into(), sound).is_some() {
@@ -80,6 +80,7 @@ fn sound(cx: &mut Context<'_>, raw: &Spanned<SoundText>) -> Option<Sound> {
 
 /// The media services of a trunk.
 pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk) -> AudioPolicy {
+    let min_mos = raw.min_mos.as_ref().and_then(|limit| score(cx, limit));
     let policy = AudioPolicy {
         transcode: raw.codecs.transcode.iter().filter_map(|name| codec(cx, name)).collect(),
         dtmf: raw.dtmf,
@@ -87,7 +88,7 @@ pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk)
         announce: announcements(cx, file, &raw.announce),
         ringback: raw.ringback.as_ref().map(|name| sound_name(cx, file, name)),
         hold_music: raw.hold_music.as_ref().map(|name| sound_name(cx, file, name)),
-        min_mos: raw.min_mos.as_ref().and_then(|limit| score(cx, limit)),
+        min_mos: min_mos.unwrap_or(AudioPolicy::default().min_mos),
     };
     let is_used = policy.reads_audio() || policy.announce != Announcements::default();
     if is_used && file.calls.anchor_media == Some(false) {

@@ -144,7 +144,7 @@ pub(super) struct Trunk {
     /// The `[[sound]]` that it hears while the other side holds the call. Default: none.
     pub(super) hold_music: Option<Spanned<String>>,
     /// If the mean score of the audio from it is below this for a minute, there is an event
-    /// ([audio.md](audio.md#quality)). Default: `3.6`.
+    /// ([audio.md](audio.md#quality)). Default: `3.5`.
     pub(super) min_mos: Option<Spanned<f64>>,
     /// Every INVITE and re-INVITE to it has an offer, also if the other side has made none. The SBC
     /// then offers G.711, and the codecs that `codecs` of either trunk names among G722, G729 and

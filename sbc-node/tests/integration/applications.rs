@@ -195,7 +195,11 @@ fn applications_follow_and_change_live_calls() {
         }
     }
     assert_eq!(post("dance", r#"{"side": "caller"}"#).0, 400);
-    assert_eq!(post("play", "").0, 501);
+    let (status, error) = post("play", r#"{"side": "caller", "sound": "jazz"}"#);
+    assert!(status == 400 && error.to_string().contains("no [[sound]]"), "{status} {error}");
+    assert_eq!(post("gather", r#"{"side": "caller", "count": 33}"#).0, 400);
+    assert_eq!(post("keys", r#"{"side": "callee", "keys": "x"}"#).0, 400);
+    assert_eq!(post("stop", r#"{"side": "caller"}"#).0, 202);
     assert_eq!(post("transfer", r#"{"side": "caller", "to": "a b"}"#).0, 400);
     assert_eq!(ask(control, TOKEN, "POST /v1/calls/00000000000000ff/hold", "").0, 404);
 

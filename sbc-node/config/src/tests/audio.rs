@@ -21,7 +21,7 @@ fn a_trunk_gets_its_codecs_form_of_keys_and_sounds() {
     ));
     let audio = &config.routing.trunks[0].audio;
     assert_eq!(audio.transcode, [AudioCodec::G729, AudioCodec::Pcma, AudioCodec::Opus]);
-    assert_eq!((audio.dtmf, audio.mos_limit()), (DtmfMode::Info, Mos(310)));
+    assert_eq!((audio.dtmf, audio.min_mos), (DtmfMode::Info, Mos(310)));
     assert_eq!(config.media.sounds[audio.ringback.as_ref().unwrap()].duration_ms(), 5_000);
 }
 

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::media::{AudioCodec, Mos};
 
 /// The media services of a trunk. `Default` leaves its audio alone.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AudioPolicy {
     /// Codecs that offers to the trunk get if they lack them. The SBC converts if one is chosen.
     pub transcode: Vec<AudioCodec>,
@@ -20,17 +20,26 @@ pub struct AudioPolicy {
     pub ringback: Option<Arc<str>>,
     /// The sound for the trunk while the other side holds the call.
     pub hold_music: Option<Arc<str>>,
-    /// The score below which the audio from the trunk counts as bad; `None` for the usual one.
-    pub min_mos: Option<Mos>,
+    /// The score below which the audio from the trunk counts as bad.
+    pub min_mos: Mos,
+}
+
+impl Default for AudioPolicy {
+    fn default() -> Self {
+        AudioPolicy {
+            transcode: Vec::new(),
+            dtmf: DtmfMode::default(),
+            fax: FaxMode::default(),
+            announce: Announcements::default(),
+            ringback: None,
+            hold_music: None,
+            // Many users are dissatisfied with such audio (ITU-T G.107, annex B).
+            min_mos: Mos(350),
+        }
+    }
 }
 
 impl AudioPolicy {
-    /// The score below which the audio from the trunk counts as bad. Below 3.6, many users are
-    /// dissatisfied (ITU-T G.107, annex B).
-    pub fn mos_limit(&self) -> Mos {
-        self.min_mos.unwrap_or(Mos(360))
-    }
-
     /// Whether the SBC may have to read or write the audio of the trunk's calls between both sides.
     pub fn reads_audio(&self) -> bool {
         !self.transcode.is_empty()

@@ -23,7 +23,7 @@ impl Calls {
                 MediaReport::Quality(intervals) => {
                     for (side, interval) in Side::BOTH.into_iter().zip(intervals) {
                         if let (Some(interval), Some(trunk)) = (interval, call.trunk(side)) {
-                            let limit = trunk.config.audio.mos_limit();
+                            let limit = trunk.config.audio.min_mos;
                             let trunk = trunk.name().clone();
                             cx.event(Event::Quality { trunk, mos: interval.mos, limit });
                         }
