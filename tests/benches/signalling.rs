@@ -38,6 +38,8 @@ impl Drop for Sut {
 
 struct Row {
     cpu_us: f64,
+    /// The part of it that the signalling threads of an SBC took.
+    shards_us: f64,
     done: u64,
     failed: u64,
     p50_ms: f64,
@@ -51,7 +53,7 @@ fn main() {
     let seconds: u64 = env("BENCH_SECONDS", "10").parse().expect("SECONDS");
     let rates: Vec<u64> =
         env("RATES", "200,500,1000,2000").split(',').map(|r| r.parse().expect("RATES")).collect();
-    let only = env("SYSTEMS", "sbc,sbc-script,sbc-media,kamailio,kamailio-rtpengine");
+    let only = env("SYSTEMS", "sbc,sbc-script,sbc-history,sbc-media,kamailio,kamailio-rtpengine");
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut table: BTreeMap<(String, u64), Vec<Row>> = BTreeMap::new();
     for _ in 0..rounds {
@@ -71,13 +73,14 @@ fn main() {
         }
     }
     println!(
-        "| system | calls/s | CPU us per call | x SIPp's caller | done | failed | answer p50 ms | p99 ms |"
+        "| system | calls/s | CPU us per call | in the shards | x SIPp's caller | done | failed | answer p50 ms | p99 ms |"
     );
-    println!("|---|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|---|");
     for ((system, rate), rows) in &table {
         println!(
-            "| {system} | {rate} | {:.0} | {:.2} | {} | {} | {:.1} | {:.1} |",
+            "| {system} | {rate} | {:.0} | {:.0} | {:.2} | {} | {} | {:.1} | {:.1} |",
             median(rows.iter().map(|r| r.cpu_us)),
+            median(rows.iter().map(|r| r.shards_us)),
             median(rows.iter().map(|r| r.cpu_us / r.caller_us)),
             rows.iter().map(|r| r.done).sum::<u64>(),
             rows.iter().map(|r| r.failed).sum::<u64>(),
@@ -96,6 +99,18 @@ fn reaped() -> f64 {
     time.num_microseconds() as f64 / 1e6
 }
 
+/// The CPU seconds of the threads that are named as shards; none in other software.
+fn shards_cpu(sut: &Sut) -> f64 {
+    let tasks = sut.processes.iter().map(|child| format!("/proc/{}/task", child.id()));
+    let threads = tasks.flat_map(std::fs::read_dir).flatten().flatten();
+    let nanoseconds = threads.filter_map(|thread| {
+        let read = |name: &str| std::fs::read_to_string(thread.path().join(name)).ok();
+        read("comm").filter(|name| name.starts_with("shard-"))?;
+        read("schedstat")?.split(' ').next()?.parse::<f64>().ok()
+    });
+    nanoseconds.sum::<f64>() / 1e9
+}
+
 fn installed(program: &str) -> bool {
     Command::new(program).arg("-v").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
 }
@@ -103,7 +118,7 @@ fn installed(program: &str) -> bool {
 fn start(system: &str, dir: &Path) -> Option<Sut> {
     let mut processes = Vec::new();
     let (name, port) = match system {
-        "sbc" | "sbc-script" | "sbc-media" => {
+        "sbc" | "sbc-script" | "sbc-history" | "sbc-media" => {
             let file = if system == "sbc-media" { "sbc-media.toml" } else { "sbc.toml" };
             let source = root().join("tests/peers").join(file);
             let mut config = std::fs::read_to_string(source).expect("bench configuration");
@@ -111,12 +126,17 @@ fn start(system: &str, dir: &Path) -> Option<Sut> {
                 std::fs::write(dir.join("policy.lua"), SCRIPT).expect("write");
                 config += "[script]\nfile = \"policy.lua\"\n";
             }
+            if system == "sbc-history" {
+                // History follows the records from their beginning.
+                drop(std::fs::remove_file(dir.join("cdr.jsonl")));
+                config += "[history]\n";
+            }
             let file = dir.join("sbc.toml");
             std::fs::write(&file, config.replace("@DIR@", &dir.to_string_lossy())).expect("write");
             let node = binary("sbc-node");
             let args = ["run", "--config", &file.to_string_lossy()];
             processes.push(pinned(0, &node.to_string_lossy(), &args, dir));
-            let names = ["sbc", "sbc-script", "sbc-media"];
+            let names = ["sbc", "sbc-script", "sbc-history", "sbc-media"];
             (names.into_iter().find(|name| *name == system)?, 5080)
         }
         "kamailio" | "kamailio-rtpengine" => {
@@ -193,6 +213,7 @@ fn load(sut: &Sut, rate: u64, seconds: u64, dir: &Path) -> Row {
     let uac_file = scenarios.join("uac-load.xml");
     let remote = format!("127.0.0.1:{}", sut.port);
     let (before, caller_before) = (cpu(&sut.processes), reaped());
+    let shards_before = shards_cpu(sut);
     let begin = Instant::now();
     let mut uac = pinned(
         1,
@@ -240,6 +261,7 @@ fn load(sut: &Sut, rate: u64, seconds: u64, dir: &Path) -> Row {
     let pid = uac.id();
     uac.wait().expect("sipp");
     let (spent, caller) = (cpu(&sut.processes) - before, reaped() - caller_before);
+    let in_shards = shards_cpu(sut) - shards_before;
     eprintln!("  ({} calls in {:.1} s)", calls, begin.elapsed().as_secs_f64());
     end(&mut uas);
     let (done, failed) = outcome(&dir.join("stat.csv"));
@@ -248,5 +270,5 @@ fn load(sut: &Sut, rate: u64, seconds: u64, dir: &Path) -> Row {
     drop(std::fs::remove_file(dir.join("stat.csv")));
     let per_call = |seconds: f64| seconds * 1e6 / done.max(1) as f64;
     let (cpu_us, caller_us) = (per_call(spent), per_call(caller));
-    Row { cpu_us, done, failed, p50_ms, p99_ms, caller_us }
+    Row { cpu_us, shards_us: per_call(in_shards), done, failed, p50_ms, p99_ms, caller_us }
 }

@@ -41,7 +41,8 @@ installed() {
 }
 # `apt-cache show` also succeeds for a name that other packages only mention.
 offered() {
-    LC_ALL=C apt-cache policy "$1" | grep -q '^  Candidate: [^(]'
+    # Not a pipe: grep would end it early, and pipefail would take that for a no.
+    grep -q '^  Candidate: [^(]' <<<"$(LC_ALL=C apt-cache policy "$1")"
 }
 
 missing=()
