@@ -230,10 +230,10 @@ fn numbered(way: &'static str, plan: Plan) {
     talk.end();
 }
 
-/// The callee's report on the caller's audio (RFC 3550 §6.4.2) passes through. While the kernel
-/// relays, status and CDR show its values; in userspace they show those measured by the relay.
+/// The callee's report on the caller's audio (RFC 3550 §6.4.2) passes through. While nftables
+/// relays, status and CDR show its values. Userspace and eBPF show what they measure themselves.
 #[test]
-fn loss_and_jitter_are_as_the_far_end_reports_while_the_kernel_relays() {
+fn loss_and_jitter_are_as_the_far_end_reports_only_where_the_relay_cannot_measure_them() {
     each_way("receiver report", |way| {
         let mut talk = Talk::new(way, Setup::default());
         talk.settle();
@@ -253,19 +253,20 @@ fn loss_and_jitter_are_as_the_far_end_reports_while_the_kernel_relays() {
         assert_eq!((&heard[..len], from.port()), (&report[..], port), "{way}");
         let caller = |of: &Value| (of["lost"].as_u64(), of["jitter_us"].as_u64());
         let list = || talk.bed.node().ctl("media list")["sessions"][0]["streams"][0]["a"].clone();
-        if talk.kernel() {
+        let is_reported = way == "nftables";
+        if is_reported {
             wait_for("the report to be shown", LONG, || {
                 (caller(&list()) == (Some(7), Some(5_000))).then_some(())
             });
         }
         let before = caller(&list());
-        assert_eq!(before.0, Some(if talk.kernel() { 7 } else { 0 }), "{way}: {}", list());
+        assert_eq!(before.0, Some(if is_reported { 7 } else { 0 }), "{way}: {}", list());
         talk.exchange();
         assert_eq!(talk.flows(), if talk.kernel() { 2 } else { 0 }, "{way}: its audio stays there");
         let cdr = talk.end();
         let written = caller(&cdr["media"][0]["a"]);
         assert_eq!(written.0, before.0, "{way}: {cdr}");
-        if way != "off" {
+        if is_reported {
             assert_eq!(written, before, "{way}: {cdr}");
         }
     });
