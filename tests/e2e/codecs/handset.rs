@@ -27,6 +27,7 @@ pub(crate) struct Agreed {
 
 /// What one packet time carries instead of the tone.
 #[derive(Clone, Copy)]
+#[expect(clippy::large_enum_variant, reason = "a short queue of values that are copied")]
 enum Special {
     Tones(char),
     /// The packet with this number of a telephone event.
