@@ -94,7 +94,8 @@ impl fmt::Display for Method {
 /// - 483: Max-Forwards is used up
 /// - 487: the INVITE was cancelled
 /// - 488: a session description that cannot be read or has a forbidden address; no codec that any
-///   target allows; encryption that the trunk does not accept
+///   target allows, or `Transcoding Limit` if one could have been [converted](audio.md#codecs);
+///   encryption that the trunk does not accept
 ///   ([media.md](media.md#encrypted-media)); only streams over TCP; live streams after the eighth
 ///   `m=` line; a re-INVITE that would lose a running stream for one of these reasons (the call
 ///   goes on)
@@ -106,7 +107,8 @@ impl fmt::Display for Method {
 ///   port is left), the caller is over its rate, the user database does not answer, or the node
 ///   drains or stops
 /// - 503 without Retry-After: the trunk or group that the call goes to, or the prefix that it
-///   calls, is at its limit; the name of the target does not resolve. Without Retry-After, the
+///   calls, is at its limit; the name of the target does not resolve; a [required
+///   recording](recording.md#required-recordings) cannot begin. Without Retry-After, the
 ///   status is about this call only (RFC 3261 §21.5.4)
 /// - 504: no final response to a request other than INVITE, or no PRACK
 /// - 505: a SIP version that is not 2.0
