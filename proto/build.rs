@@ -1,10 +1,7 @@
-//! Compiles all files in `proto/` with protox, which needs no protoc, and saves the descriptors for
-//! gRPC reflection.
+//! Compiles all files in `proto/` with protoc, and saves the descriptors for gRPC reflection.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
-
-use prost::Message as _;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dir = Path::new("proto");
@@ -13,10 +10,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         fs::read_dir(dir)?.map(|entry| entry.map(|e| e.path())).collect::<Result<Vec<_>, _>>()?;
     files.retain(|path| path.extension().is_some_and(|ext| ext == "proto"));
     files.sort();
-    let descriptors = protox::compile(&files, [dir])?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
-    fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     tonic_prost_build::configure()
+        .file_descriptor_set_path(out.join("descriptors.bin"))
         // Use `Bytes` for all byte fields, so that Raft messages are not copied.
         .bytes(".")
         // `sbcctl --output json` prints the replies of the management API unchanged.
@@ -24,6 +20,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .field_attribute("TraceEvent.message", "#[serde(skip)]")
         // `lib.rs` implements it without the secret.
         .skip_debug(["sbc.cluster.v1.SealKey"])
-        .compile_fds(descriptors)?;
+        .compile_protos(&files, &[dir.to_owned()])?;
     Ok(())
 }
