@@ -23,7 +23,7 @@ use crate::mailbox::Mailbox;
 use crate::raft_node::{Committed, Counters, Input, LeaseCell, ProposeError, RaftNodeStatus};
 use crate::seal::{SealError, SealKeys};
 use crate::state::{Node, SEALED, Tables};
-use crate::types::{NodeId, Outcome, Rejection};
+use crate::types::{CommandResult, NodeId, Rejection};
 
 /// The running cluster node. It stops when the last clone is dropped, or by [`Handle::stop`].
 #[derive(Clone)]
@@ -226,9 +226,9 @@ impl Handle {
         let hash = Bytes::copy_from_slice(&hash);
         let command = Command::new(Op::PutToken(pb::PutToken { hash, ttl_ms }));
         match self.propose(command).await?.outcome {
-            Outcome::Done { .. } => Ok(token),
-            Outcome::Node(_) => Err(Rejection::Malformed.into()),
-            Outcome::Rejected(why) => Err(why.into()),
+            CommandResult::Done { .. } => Ok(token),
+            CommandResult::Node(_) => Err(Rejection::Malformed.into()),
+            CommandResult::Rejected(why) => Err(why.into()),
         }
     }
 

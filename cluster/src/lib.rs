@@ -58,4 +58,4 @@ pub use state::{
     ITEMS, Item, ItemKey, Next, Node, NodeState, SnapshotError, Tables,
 };
 pub use store::StoreError;
-pub use types::{AorKey, BindingChange, DialogKey, NodeId, Outcome, Rejection, Table};
+pub use types::{AorKey, BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};

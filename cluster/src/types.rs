@@ -49,7 +49,7 @@ pub enum Table {
 
 /// The result of a committed command, the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CommandResult {
     /// Applied. `changed` is false if there was nothing to change, such as a delete of a missing
     /// row. The node whose delete changed something owns the end of the call, and writes its CDR.
     Done { changed: bool },
@@ -59,11 +59,11 @@ pub enum Outcome {
     Rejected(Rejection),
 }
 
-impl Outcome {
+impl CommandResult {
     pub fn is_applied(self) -> bool {
         match self {
-            Outcome::Done { .. } | Outcome::Node(_) => true,
-            Outcome::Rejected(_) => false,
+            CommandResult::Done { .. } | CommandResult::Node(_) => true,
+            CommandResult::Rejected(_) => false,
         }
     }
 }

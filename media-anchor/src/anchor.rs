@@ -14,7 +14,7 @@ use crate::address::{Addresses, TooManyAddresses};
 use crate::config::Config;
 use crate::dormant::Dormant;
 use crate::driver::Driver;
-use crate::engine::{Engine, Insight};
+use crate::engine::{Engine, KernelStats};
 use crate::events::EventSink;
 use crate::handle::Handle;
 use crate::links::Links;
@@ -123,7 +123,7 @@ impl MediaAnchor {
         });
         let (standby, standby_calls) = Standby::new(addresses.clone(), config.offload);
         let copies = offload.as_ref().and_then(|offload| offload.copies());
-        let insight = if copies.is_some() { Insight::Packets } else { Insight::Counts };
+        let insight = if copies.is_some() { KernelStats::Packets } else { KernelStats::Counts };
         let mut anchor = MediaAnchor {
             shared,
             totals: Vec::new(),

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use media_types::{Interval, Side};
 
 use crate::ids::Component;
-use crate::offload::{FlowCounters, Path, Stay};
+use crate::offload::{FlowCounters, Path, UserspaceReason};
 use crate::quality::{Meter, Reading};
 use crate::stats::{DropReason, SideStats, StreamStats};
 
@@ -169,24 +169,24 @@ impl SideCell {
 }
 
 /// The position of a reason is its code; new streams have code 0.
-const STAYS: [Stay; 17] = [
-    Stay::Off,
-    Stay::NotLatched,
-    Stay::NoPeer,
-    Stay::Direction,
-    Stay::Family,
-    Stay::Rtcp,
-    Stay::Transform,
-    Stay::Pending,
-    Stay::NoRoute,
-    Stay::Full,
-    Stay::Refused,
-    Stay::Internal,
-    Stay::Convert,
-    Stay::Fax,
-    Stay::Play,
-    Stay::Digits,
-    Stay::Tap,
+const STAYS: [UserspaceReason; 17] = [
+    UserspaceReason::Off,
+    UserspaceReason::NotLatched,
+    UserspaceReason::NoPeer,
+    UserspaceReason::Direction,
+    UserspaceReason::Family,
+    UserspaceReason::Rtcp,
+    UserspaceReason::Transform,
+    UserspaceReason::Pending,
+    UserspaceReason::NoRoute,
+    UserspaceReason::Full,
+    UserspaceReason::Refused,
+    UserspaceReason::Internal,
+    UserspaceReason::Transcode,
+    UserspaceReason::Fax,
+    UserspaceReason::Play,
+    UserspaceReason::Dtmf,
+    UserspaceReason::Tap,
 ];
 const KERNEL: u8 = 255;
 
@@ -204,7 +204,9 @@ fn path_code(path: Path) -> u8 {
 fn path_of(code: u8) -> Path {
     match code {
         KERNEL => Path::Kernel,
-        code => Path::Userspace(STAYS.get(usize::from(code)).copied().unwrap_or(Stay::Off)),
+        code => {
+            Path::Userspace(STAYS.get(usize::from(code)).copied().unwrap_or(UserspaceReason::Off))
+        }
     }
 }
 

@@ -159,7 +159,7 @@ pub struct Config {
     pub sounds: Sounds,
     /// The directory of recordings. Without it no file is written.
     pub recordings: Option<PathBuf>,
-    /// With this many converted sessions, [`crate::Handle::can_convert`] is false.
+    /// With this many converted sessions, [`crate::Handle::can_transcode`] is false.
     pub transcode_max: usize,
     /// Number of threads for codecs, and of threads that write recordings.
     pub workers: usize,

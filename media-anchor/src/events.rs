@@ -30,7 +30,7 @@ pub enum Event {
     /// kernel when it was closed.
     Final { session: SessionId, streams: Vec<StreamStats> },
     /// The endpoint of `side` has released a key, or the end of the key was lost. Reported if the
-    /// side's `digit_use` asks for it, or the other side takes its keys by signalling.
+    /// side's `dtmf_use` asks for it, or the other side takes its keys by signalling.
     Digit { session: SessionId, stream: usize, side: Side, digit: Digit },
     /// A sound that does not repeat is over. Also reported, at once, for a sound that is unknown or
     /// for which the endpoint has no format.

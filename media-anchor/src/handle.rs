@@ -72,7 +72,7 @@ impl Handle {
             return posted;
         }
         let entry = dormant.unwrap_or_default();
-        self.count_converted(false, entry.converts());
+        self.count_transcoded(false, entry.converts());
         self.sessions.insert(id, entry);
         Ok(())
     }
@@ -464,7 +464,7 @@ impl Handle {
         let ports = entry.stream_or_insert(index, kind, cell);
         ports.converted[slot(side)] = !processing.convert.is_empty();
         let converts = entry.converts();
-        self.count_converted(converted, converts);
+        self.count_transcoded(converted, converts);
         Ok(())
     }
 
@@ -488,8 +488,8 @@ impl Handle {
 
     /// Whether another call may be converted: the workers were busy for at most 80 % of the last
     /// second, and fewer than `transcode_max` sessions convert.
-    pub fn can_convert(&self) -> bool {
-        self.shared.services.can_convert()
+    pub fn can_transcode(&self) -> bool {
+        self.shared.services.can_transcode()
     }
 
     /// Whether a call can be recorded to a file: a directory is set, and writing does not fail.
@@ -504,11 +504,11 @@ impl Handle {
     }
 
     /// Counts a session that has begun or ceased to convert. Dormant sessions do not count.
-    fn count_converted(&self, before: bool, after: bool) {
+    fn count_transcoded(&self, before: bool, after: bool) {
         if self.shard == NO_SHARD || before == after {
             return;
         }
-        let count = &self.shared.services.counts.converted_sessions;
+        let count = &self.shared.services.counts.transcoded_sessions;
         if after { count.add(1) } else { count.subtract(1) }
     }
 
@@ -519,7 +519,7 @@ impl Handle {
         let converted = entry.converts();
         let stream = entry.streams.get_mut(index).and_then(Option::take);
         let converts = entry.converts();
-        self.count_converted(converted, converts);
+        self.count_transcoded(converted, converts);
         let (Some(stream), Ok(index)) = (stream, u8::try_from(index)) else { return };
         self.release_stream(id, index, &stream);
         self.post(id, Message::Command(Command::DropStream { id, stream: index }), urgent);
@@ -544,7 +544,7 @@ impl Handle {
     pub(crate) fn end(&mut self, id: SessionId) -> Vec<StreamStats> {
         let urgent = self.is_urgent(id);
         let Some(entry) = self.sessions.remove(&id) else { return Vec::new() };
-        self.count_converted(entry.converts(), false);
+        self.count_transcoded(entry.converts(), false);
         let stats = entry.stats();
         for (index, stream) in (0u8..).zip(&entry.streams) {
             if let Some(stream) = stream {

@@ -113,7 +113,7 @@ pub struct FlowCounters {
 
 /// Why a flow is relayed in userspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Stay {
+pub enum UserspaceReason {
     /// There is no kernel relay (`kernel = "off"`, or a missing capability).
     Off,
     /// The source is not latched yet, or its learning window is open.
@@ -130,13 +130,13 @@ pub enum Stay {
     /// We encrypt or decrypt the packets, or answer connectivity checks (ICE).
     Transform,
     /// We convert the audio to another codec.
-    Convert,
+    Transcode,
     /// We convert a fax between T.38 and G.711.
     Fax,
     /// An endpoint hears a sound.
     Play,
     /// We read or write the keys of a keypad.
-    Digits,
+    Dtmf,
     /// We send copies to a recorder, or write a file and the kernel relay cannot copy packets.
     Tap,
     /// The other end is another session of this node, reached through the host's own network.
@@ -151,27 +151,27 @@ pub enum Stay {
     Refused,
 }
 
-impl Stay {
+impl UserspaceReason {
     /// The text that `sbcctl media list` shows.
     pub fn label(self) -> &'static str {
         match self {
-            Stay::Off => "kernel relay off",
-            Stay::NotLatched => "not latched",
-            Stay::NoPeer => "peer unknown",
-            Stay::Direction => "direction off",
-            Stay::Family => "ipv4/ipv6",
-            Stay::Rtcp => "rtcp",
-            Stay::Transform => "srtp",
-            Stay::Convert => "transcoding",
-            Stay::Fax => "fax gateway",
-            Stay::Play => "sound",
-            Stay::Digits => "digits",
-            Stay::Tap => "recording",
-            Stay::Internal => "another call here",
-            Stay::Pending => "pending",
-            Stay::NoRoute => "no route",
-            Stay::Full => "kernel table full",
-            Stay::Refused => "kernel refused",
+            UserspaceReason::Off => "kernel relay off",
+            UserspaceReason::NotLatched => "not latched",
+            UserspaceReason::NoPeer => "peer unknown",
+            UserspaceReason::Direction => "direction off",
+            UserspaceReason::Family => "ipv4/ipv6",
+            UserspaceReason::Rtcp => "rtcp",
+            UserspaceReason::Transform => "srtp",
+            UserspaceReason::Transcode => "transcoding",
+            UserspaceReason::Fax => "fax gateway",
+            UserspaceReason::Play => "sound",
+            UserspaceReason::Dtmf => "digits",
+            UserspaceReason::Tap => "recording",
+            UserspaceReason::Internal => "another call here",
+            UserspaceReason::Pending => "pending",
+            UserspaceReason::NoRoute => "no route",
+            UserspaceReason::Full => "kernel table full",
+            UserspaceReason::Refused => "kernel refused",
         }
     }
 }
@@ -179,7 +179,7 @@ impl Stay {
 /// Where a flow is relayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Path {
-    Userspace(Stay),
+    Userspace(UserspaceReason),
     Kernel,
 }
 
@@ -196,7 +196,7 @@ impl Path {
 impl Default for Path {
     /// The state of a new stream.
     fn default() -> Path {
-        Path::Userspace(Stay::Off)
+        Path::Userspace(UserspaceReason::Off)
     }
 }
 
@@ -205,11 +205,11 @@ impl Default for Path {
 pub enum FlowOutcome {
     Installed(FlowId),
     /// Not installed. The relay continues in userspace and tries again later.
-    Refused(FlowId, Stay),
+    Refused(FlowId, UserspaceReason),
     /// Removed, with its last counters (zero if it was not installed).
     Removed(FlowId, FlowCounters),
     /// Removed without a request, because a route or device was lost. Contains the last counters.
-    Evicted(FlowId, Stay, FlowCounters),
+    Evicted(FlowId, UserspaceReason, FlowCounters),
 }
 
 impl FlowOutcome {

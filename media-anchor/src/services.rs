@@ -27,7 +27,7 @@ const FAULTS: [RecordingFault; 4] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceTotals {
     /// Sessions that convert audio now.
-    pub converted_sessions: u64,
+    pub transcoded_sessions: u64,
     /// The share of the last second in which the workers were busy, on average.
     pub worker_load_percent: u64,
     /// Packets that were dropped because their worker was behind.
@@ -95,7 +95,7 @@ impl Count {
 /// The counters behind [`ServiceTotals`].
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
-    pub(crate) converted_sessions: Count,
+    pub(crate) transcoded_sessions: Count,
     pub(crate) worker_drops: Count,
     pub(crate) bad_payloads: Count,
     pub(crate) clock_jumps: Count,
@@ -167,9 +167,9 @@ impl Services {
         self.files.fetch_add(1, Relaxed)
     }
 
-    pub(crate) fn can_convert(&self) -> bool {
+    pub(crate) fn can_transcode(&self) -> bool {
         let max = self.transcode_max.load(Relaxed) as u64;
-        self.counts.converted_sessions.get() < max && self.load_percent() <= LOAD_MAX_PERCENT
+        self.counts.transcoded_sessions.get() < max && self.load_percent() <= LOAD_MAX_PERCENT
     }
 
     pub(crate) fn can_record(&self) -> bool {
@@ -205,7 +205,7 @@ impl Services {
     pub(crate) fn totals(&self) -> ServiceTotals {
         let counts = &self.counts;
         ServiceTotals {
-            converted_sessions: counts.converted_sessions.get(),
+            transcoded_sessions: counts.transcoded_sessions.get(),
             worker_load_percent: self.load_percent(),
             worker_drops: counts.worker_drops.get(),
             bad_payloads: counts.bad_payloads.get(),

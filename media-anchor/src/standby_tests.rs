@@ -7,7 +7,7 @@ use media_types::{InterfaceId, Latch, Remote, Side, SideSpec, StreamKind};
 use super::*;
 use crate::config::{Config, Dscp, MediaAddr, MediaInterface};
 use crate::engine::StandbySide;
-use crate::offload::{FlowCounters, Stay};
+use crate::offload::{FlowCounters, UserspaceReason};
 
 const CALL: SessionId = SessionId(7);
 
@@ -126,11 +126,11 @@ fn refused_flows_are_tried_again_and_the_end_removes_what_is_there() {
         })
         .collect();
     book.outcome(now, &FlowOutcome::Installed(ids[0]));
-    book.outcome(now, &FlowOutcome::Refused(ids[1], Stay::NoRoute));
+    book.outcome(now, &FlowOutcome::Refused(ids[1], UserspaceReason::NoRoute));
     assert_eq!(polled(&mut book, now), []);
     let again = polled(&mut book, now + RETRY_AFTER);
     assert!(matches!(&again[..], [FlowChange::Install(f)] if f.id == ids[1]), "{again:?}");
-    book.outcome(now, &FlowOutcome::Refused(ids[1], Stay::NoRoute));
+    book.outcome(now, &FlowOutcome::Refused(ids[1], UserspaceReason::NoRoute));
     // The same record again changes nothing.
     standby.put(CALL, &[Some(audio())]).expect("taken");
     assert_eq!(polled(&mut book, now), []);

@@ -158,9 +158,9 @@ mod tests {
     fn no_call_is_converted_above_a_mean_load_of_80_percent() {
         let services = services(2);
         services.loads[0].set(100);
-        for (load, can_convert) in [(60, true), (62, false)] {
+        for (load, can_transcode) in [(60, true), (62, false)] {
             services.loads[1].set(load);
-            assert_eq!(services.can_convert(), can_convert);
+            assert_eq!(services.can_transcode(), can_transcode);
         }
     }
 }

@@ -198,8 +198,8 @@ impl Anchor for ShardAnchor {
         self.handle.send_digit(session(id), index, side, digit)
     }
 
-    fn can_convert(&self) -> bool {
-        self.handle.can_convert()
+    fn can_transcode(&self) -> bool {
+        self.handle.can_transcode()
     }
 
     fn can_fax(&self) -> bool {

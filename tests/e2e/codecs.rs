@@ -1,10 +1,10 @@
 //! Calls between sides that share no codec or no form of keys, and the scores of calls. Audio is
 //! compared by its frequency.
 
+pub(crate) mod dtmf;
 pub(crate) mod ear;
 mod fax;
 mod handset;
-pub(crate) mod keys;
 pub(crate) mod lines;
 mod peers;
 pub(crate) mod softphone;
@@ -25,7 +25,7 @@ pub(crate) const LONG: Duration = Duration::from_secs(40);
 
 /// Asserts that a call record names the conversion of each side.
 #[track_caller]
-fn assert_converted(record: &Value, [caller, callee]: [AudioCodec; 2]) {
+fn assert_transcoded(record: &Value, [caller, callee]: [AudioCodec; 2]) {
     let stream = &record["media"][0];
     let (caller, callee) = (caller.name(), callee.name());
     assert_eq!(stream["a"]["converted"], format!("{caller} to {callee}"), "{record}");
@@ -62,7 +62,7 @@ fn each_codec_calls_each_other_one_and_both_sides_hear_an_even_stream() {
             call.end();
             assert_even(&call.caller, from);
             assert_even(&call.callee, to);
-            assert_converted(&lines.record(ended), [from, to]);
+            assert_transcoded(&lines.record(ended), [from, to]);
             ended += 1;
         }
     }
@@ -88,7 +88,7 @@ fn a_shared_codec_is_not_converted_and_a_converted_call_survives_hold() {
     call.change_by_callee("sendrecv");
     call.wait_both_hear();
     call.end();
-    assert_converted(&lines.record(1), [G729, Opus]);
+    assert_transcoded(&lines.record(1), [G729, Opus]);
     lines.bed.finish();
 }
 
@@ -121,7 +121,7 @@ fn a_converted_call_goes_on_without_a_jump_when_its_node_is_killed() {
     call.end();
     assert_even(&call.caller, Opus);
     assert_even(&call.callee, G729);
-    assert_converted(&three.node(next).wait_cdrs(1)[0], [Opus, G729]);
+    assert_transcoded(&three.node(next).wait_cdrs(1)[0], [Opus, G729]);
 }
 
 /// The caller loses every fifth packet, which the E-model scores with 2.6.

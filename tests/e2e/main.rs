@@ -1,5 +1,6 @@
 //! End-to-end tests: a real node between two networks, real peers on both sides.
 
+mod announcements;
 mod bad_disks;
 mod bad_input;
 mod bans;
@@ -37,7 +38,6 @@ mod shared;
 mod sides;
 mod sips;
 mod soak;
-mod sounds;
 mod stacks;
 mod standby;
 mod storm;

@@ -136,7 +136,7 @@ fn modules_import_only_what_lies_below_them() {
         ("sbc-node/core", ""),
         ("sbc-node/core", "b2bua"),
         ("sbc-node/core", "b2bua/call"),
-        ("sbc-node/core", "b2bua/description"),
+        ("sbc-node/core", "b2bua/offer_answer"),
         ("sbc-node/core", "b2bua/env"),
         ("sbc-node/core", "b2bua/in_dialog"),
         ("sbc-node/core", "b2bua/inbound"),

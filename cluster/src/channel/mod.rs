@@ -389,7 +389,7 @@ impl Local {
     }
 
     /// Proposes a command of the channel itself.
-    async fn propose(&self, op: Op) -> Result<crate::Outcome, crate::ProposeError> {
+    async fn propose(&self, op: Op) -> Result<crate::CommandResult, crate::ProposeError> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let command = pb::Command { op: Some(op) };
         let reply = Box::new(move |result| {

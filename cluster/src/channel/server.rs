@@ -34,7 +34,7 @@ use super::{FRAME_BYTES_MAX, Local, REMOVED_RECEIVE, snapshot};
 use crate::clock;
 use crate::raft_node::Input;
 use crate::seal::{BadKeys, Keys};
-use crate::types::{NodeId, Outcome, Rejection};
+use crate::types::{CommandResult, NodeId, Rejection};
 
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
 /// How long a node that holds the join key may take to come up.
@@ -288,13 +288,13 @@ impl Service {
         }
         let hash = bytes::Bytes::copy_from_slice(&hash);
         match self.commit(Op::PutToken(pb::PutToken { hash, ttl_ms: KEY_TOKEN_MS })).await? {
-            Outcome::Done { .. } => Ok(()),
-            Outcome::Rejected(why) => Err(Status::failed_precondition(why.to_string())),
-            Outcome::Node(_) => Err(Status::internal("no token was made")),
+            CommandResult::Done { .. } => Ok(()),
+            CommandResult::Rejected(why) => Err(Status::failed_precondition(why.to_string())),
+            CommandResult::Node(_) => Err(Status::internal("no token was made")),
         }
     }
 
-    async fn commit(&self, op: Op) -> Result<Outcome, Status> {
+    async fn commit(&self, op: Op) -> Result<CommandResult, Status> {
         self.local.propose(op).await.map_err(|e| Status::unavailable(e.to_string()))
     }
 }
@@ -361,15 +361,17 @@ impl Membership for Service {
             joiner: bytes::Bytes::copy_from_slice(&joiner),
         };
         let id = match self.commit(Op::AddNode(add)).await? {
-            Outcome::Node(id) => id,
-            Outcome::Rejected(Rejection::Token) => {
+            CommandResult::Node(id) => id,
+            CommandResult::Rejected(Rejection::Token) => {
                 return Err(Status::permission_denied("token"));
             }
-            Outcome::Rejected(why @ Rejection::Format) => {
+            CommandResult::Rejected(why @ Rejection::Format) => {
                 return Err(Status::unimplemented(why.to_string()));
             }
-            Outcome::Rejected(why) => return Err(Status::failed_precondition(why.to_string())),
-            Outcome::Done { .. } => return Err(Status::internal("no id was given")),
+            CommandResult::Rejected(why) => {
+                return Err(Status::failed_precondition(why.to_string()));
+            }
+            CommandResult::Done { .. } => return Err(Status::internal("no id was given")),
         };
         let (certificate, ca) = self.sign(&join.csr, id)?;
         let tables = self.local.tables.read().unwrap_or_else(PoisonError::into_inner);

@@ -42,7 +42,7 @@ use sbc_proto::cluster::v1 as pb;
 
 use crate::event::Event;
 use crate::state::{Frozen, Position, Tables, UnsupportedVersion};
-use crate::types::{NodeId, Outcome};
+use crate::types::{CommandResult, NodeId};
 
 pub(crate) use leadership::REMOVAL_NOTICE;
 pub(crate) use lease::LeaseCell;
@@ -185,7 +185,7 @@ pub(crate) struct Persist {
 pub struct Committed {
     /// Its log index.
     pub index: u64,
-    pub outcome: Outcome,
+    pub outcome: CommandResult,
 }
 
 /// Why a command is not known to be committed. Except for `Overloaded` it may still be committed

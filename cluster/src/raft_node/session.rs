@@ -14,7 +14,7 @@ use sbc_proto::cluster::v1::command::Op;
 
 use super::{Committed, Output, ProposeError, RaftNode, Time};
 use crate::state::Origin;
-use crate::types::{DialogKey, NodeId, Outcome, Rejection};
+use crate::types::{CommandResult, DialogKey, NodeId, Rejection};
 
 /// Identifies the caller that waits for an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -98,7 +98,7 @@ impl RaftNode {
             false => self.is_fenced(&command).then_some(Rejection::Fenced),
         };
         if let Some(why) = refused {
-            let outcome = Outcome::Rejected(why);
+            let outcome = CommandResult::Rejected(why);
             self.reply(Some(id), Ok(Committed { index: 0, outcome }));
             return;
         }
@@ -229,7 +229,7 @@ impl RaftNode {
         self.step_batch(vec![entry])
     }
 
-    pub(super) fn answer(&mut self, index: u64, origin: Origin, outcome: Option<Outcome>) {
+    pub(super) fn answer(&mut self, index: u64, origin: Origin, outcome: Option<CommandResult>) {
         if origin.node != self.config.id || origin.boot != self.config.boot {
             return;
         }

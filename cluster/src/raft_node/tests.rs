@@ -177,7 +177,7 @@ fn a_call_that_is_given_away_is_not_written_any_more() {
     // Once at the same moment, and once after the other node has the call.
     say(&mut core, now, put());
     let refused = |core: &mut RaftNode| {
-        let fenced = Outcome::Rejected(Rejection::Fenced);
+        let fenced = CommandResult::Rejected(Rejection::Fenced);
         std::iter::from_fn(|| core.poll()).any(|output| match output {
             Output::Reply { result: Ok(committed), .. } => committed.outcome == fenced,
             _ => false,

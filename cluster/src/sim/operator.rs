@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
 use crate::raft_node::{Committed, ProposeError, ReplyId};
-use crate::types::{NodeId, Outcome};
+use crate::types::{CommandResult, NodeId};
 
 /// How many changes of each kind were completed.
 #[derive(Clone, Copy, Debug, Default)]
@@ -81,7 +81,7 @@ impl Operator {
         let Some(requested) = self.requests.remove(&reply) else {
             return;
         };
-        if let Ok(Committed { outcome: Outcome::Node(id), .. }) = result
+        if let Ok(Committed { outcome: CommandResult::Node(id), .. }) = result
             && let Some(Change::Join { token, admitted, .. }) = &mut self.change
             && *token == requested
         {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::ADDRESSES;
 use crate::raft_node::{Committed, ProposeError, ReplyId};
-use crate::types::{DialogKey, NodeId, Outcome};
+use crate::types::{CommandResult, DialogKey, NodeId};
 
 /// What the clients did and the nodes answered.
 #[derive(Default)]
@@ -73,7 +73,7 @@ impl Record {
             }
             return Ok(());
         };
-        let Ok(Committed { outcome: Outcome::Done { changed }, .. }) = result else {
+        let Ok(Committed { outcome: CommandResult::Done { changed }, .. }) = result else {
             return Ok(());
         };
         self.count += 1;

@@ -10,7 +10,7 @@ use super::cow::CHUNKS;
 use super::record::{Ban, BanKey, Binding, BindingKey, Count, Dialog, Token};
 use super::tables::{RESERVED, Tables};
 use super::{Effect, Writer};
-use crate::types::{AorKey, BindingChange, DialogKey, NodeId, Outcome, Rejection, Table};
+use crate::types::{AorKey, BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};
 
 const VALUE_BYTES_MAX: usize = 256 * 1024;
 const BAN_KEY_BYTES_MAX: usize = 256;
@@ -21,12 +21,12 @@ const COUNTS_MAX: usize = 1_024;
 /// Chunks that one clock command checks for expired rows: a sixteenth of the table.
 const SWEEP_CHUNKS: usize = CHUNKS / 16;
 
-type Result<T = Outcome> = std::result::Result<T, Rejection>;
+type Result<T = CommandResult> = std::result::Result<T, Rejection>;
 
-const CHANGED: Outcome = Outcome::Done { changed: true };
+const CHANGED: CommandResult = CommandResult::Done { changed: true };
 
-fn done(changed: bool) -> Outcome {
-    Outcome::Done { changed }
+fn done(changed: bool) -> CommandResult {
+    CommandResult::Done { changed }
 }
 
 fn key16(bytes: &[u8]) -> Result<[u8; 16]> {
@@ -301,7 +301,7 @@ impl Tables {
         Ok(CHANGED)
     }
 
-    fn exec_clock(&mut self, op: &pb::Clock, effects: &mut Vec<Effect>) -> Outcome {
+    fn exec_clock(&mut self, op: &pb::Clock, effects: &mut Vec<Effect>) -> CommandResult {
         if op.now_ms <= self.rows.clock_ms {
             return done(false);
         }

@@ -6,12 +6,12 @@ use super::changes::ChangePlace;
 use super::record::{Item, ItemKey};
 use super::tables::Tables;
 use super::{ITEMS, Writer};
-use crate::types::{Outcome, Rejection, Table};
+use crate::types::{CommandResult, Rejection, Table};
 
 const KEY_BYTES_MAX: usize = 128;
 const VALUE_BYTES_MAX: usize = 64 * 1024;
 
-type Result = std::result::Result<Outcome, Rejection>;
+type Result = std::result::Result<CommandResult, Rejection>;
 
 impl Tables {
     /// An item that has not expired.
@@ -62,7 +62,7 @@ impl Tables {
             ttl_ms => self.rows.clock_ms.saturating_add(ttl_ms),
         };
         self.put_item(key, Item { expires_ms, value: (&*op.value).into() });
-        Ok(Outcome::Done { changed: true })
+        Ok(CommandResult::Done { changed: true })
     }
 
     pub(super) fn exec_delete_item(&mut self, writer: Writer, op: &pb::DeleteItem) -> Result {
@@ -70,7 +70,7 @@ impl Tables {
             return Err(Rejection::Unknown);
         }
         let changed = self.remove_item(&ItemKey((&*op.key).into()));
-        Ok(Outcome::Done { changed })
+        Ok(CommandResult::Done { changed })
     }
 
     pub(super) fn put_item(&mut self, key: ItemKey, item: Item) {

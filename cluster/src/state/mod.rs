@@ -46,7 +46,7 @@ pub use snapshot::SnapshotError;
 pub(crate) use snapshot::{Frozen, Position};
 pub use tables::{BindingRows, Tables};
 
-use crate::types::{BindingChange, DialogKey, NodeId, Outcome, Rejection, Table};
+use crate::types::{BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};
 
 /// The highest version of commands and snapshots that this build reads. It writes the highest one
 /// that every member reads ([`Tables::format`]).
@@ -103,7 +103,7 @@ pub(crate) struct Applied {
     pub(crate) origin: Option<Origin>,
     /// `None` if the entry was a repetition, or came before its turn. Nothing was done then, and
     /// the proposer must check its session.
-    pub(crate) outcome: Option<Outcome>,
+    pub(crate) outcome: Option<CommandResult>,
     pub(crate) effects: Vec<Effect>,
 }
 
@@ -131,7 +131,7 @@ impl Tables {
     pub(crate) fn apply(&mut self, index: u64, data: Bytes) -> Result<Applied, UnsupportedVersion> {
         let mut applied = Applied {
             origin: None,
-            outcome: Some(Outcome::Rejected(Rejection::Malformed)),
+            outcome: Some(CommandResult::Rejected(Rejection::Malformed)),
             effects: Vec::new(),
         };
         let Ok(proposal) = pb::Proposal::decode(data) else {
@@ -164,7 +164,7 @@ impl Tables {
             Some(op) => self.execute(writer, op, &mut applied.effects),
             None => Err(Rejection::Unknown),
         };
-        applied.outcome = Some(result.unwrap_or_else(Outcome::Rejected));
+        applied.outcome = Some(result.unwrap_or_else(CommandResult::Rejected));
         Ok(applied)
     }
 

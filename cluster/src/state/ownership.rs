@@ -22,15 +22,15 @@ use super::digest::spread;
 use super::record::{Address, Next, Node, NodeState, node_id};
 use super::tables::Tables;
 use super::{Effect, ITEMS, JOINER_KEPT, Writer};
-use crate::types::{DialogKey, NodeId, Outcome, Rejection, Table};
+use crate::types::{CommandResult, DialogKey, NodeId, Rejection, Table};
 
-type Result<T = Outcome> = std::result::Result<T, Rejection>;
+type Result<T = CommandResult> = std::result::Result<T, Rejection>;
 
-const CHANGED: Outcome = Outcome::Done { changed: true };
+const CHANGED: CommandResult = CommandResult::Done { changed: true };
 /// How long the share of a dead node is kept for the nodes that carry on its calls.
 const SHARE_HELD_MS: u64 = 10_000;
 
-const UNCHANGED: Outcome = Outcome::Done { changed: false };
+const UNCHANGED: CommandResult = CommandResult::Done { changed: false };
 
 /// The key with which a node asks to join. Entries have it since [`JOINER_KEPT`]. In older entries
 /// it is ignored, as nodes of that version ignore it too.
@@ -56,7 +56,7 @@ impl Tables {
         let token: [u8; 32] = (&*op.token).try_into().map_err(|_| Rejection::Malformed)?;
         let joiner = joiner(writer, &op)?;
         if let Some(id) = self.check_token(&token, &op.name, joiner)? {
-            return Ok(Outcome::Node(id));
+            return Ok(CommandResult::Node(id));
         }
         if self.len(Table::Nodes) >= Table::Nodes.rows_max() {
             return Err(Rejection::Full);
@@ -91,7 +91,7 @@ impl Tables {
             (token.used_by, token.joiner) = (Some(id), joiner);
         }
         effects.push(Effect::Nodes);
-        Ok(Outcome::Node(id))
+        Ok(CommandResult::Node(id))
     }
 
     /// Checks a token, which admits one node. The same node, recognised by its key, may ask again

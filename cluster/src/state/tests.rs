@@ -17,10 +17,10 @@ use sbc_proto::cluster::v1::command::Op;
 
 use super::*;
 use crate::command::Command;
-use crate::types::{AorKey, DialogKey, NodeId, Outcome, Rejection};
+use crate::types::{AorKey, CommandResult, DialogKey, NodeId, Rejection};
 
-const DONE: Outcome = Outcome::Done { changed: true };
-const NOTHING: Outcome = Outcome::Done { changed: false };
+const DONE: CommandResult = CommandResult::Done { changed: true };
+const NOTHING: CommandResult = CommandResult::Done { changed: false };
 
 fn node(n: u64) -> Node {
     Node::founder(format!("n{n}"), format!("192.0.2.{n}:7000"), 1)
@@ -69,7 +69,7 @@ impl Machine {
         self.tables.apply(self.index, data).unwrap()
     }
 
-    fn write(&mut self, writer: u64, command: Command) -> Outcome {
+    fn write(&mut self, writer: u64, command: Command) -> CommandResult {
         let data = self.entry(writer, 1, command);
         self.apply(data).outcome.unwrap()
     }
@@ -121,7 +121,7 @@ fn dialogs_are_found_by_their_lookups_and_end_once() {
 #[test]
 fn only_the_owner_writes_and_only_in_its_epoch() {
     let mut m = Machine::new();
-    let fenced = Outcome::Rejected(Rejection::Fenced);
+    let fenced = CommandResult::Rejected(Rejection::Fenced);
     m.write(1, put(7, 0));
     assert_eq!(m.write(2, put(7, 0)), fenced);
     assert_eq!(m.write(2, Command::delete_dialog(key(7))), fenced);
@@ -185,7 +185,7 @@ fn a_living_holder_lets_go_first() {
     assert_eq!(m.tables.dialog(&key(1)).unwrap().owner, NodeId(2));
     m.write(1, Command::delete_address("sip"));
     let again = m.write(1, Command::put_address("sip", 1, None));
-    assert_eq!(again, Outcome::Rejected(Rejection::Conflict), "it is still held");
+    assert_eq!(again, CommandResult::Rejected(Rejection::Conflict), "it is still held");
 }
 
 #[test]
@@ -222,7 +222,7 @@ fn a_release_belongs_to_its_move() {
     m.write(1, Command::move_addresses(1, NodeId(3)));
     let late = pb::ReleaseAddresses { group: 1, node: 1, asked: first };
     let late = m.system(Op::ReleaseAddresses(late));
-    assert_eq!(late.outcome, Some(Outcome::Done { changed: false }));
+    assert_eq!(late.outcome, Some(CommandResult::Done { changed: false }));
     assert_eq!(m.holder("sip"), Some(1));
     let now = pb::ReleaseAddresses { group: 1, node: 1, asked: m.asked("sip") };
     assert_eq!(m.system(Op::ReleaseAddresses(now)).outcome, Some(DONE));
@@ -239,7 +239,7 @@ fn a_hand_over_belongs_to_its_drain() {
         assert_eq!(m.write(2, Command::drain(NodeId(1), undo)), DONE);
     }
     let late = m.system(Op::HandOver(pb::HandOver { id: 1, drain: 1 }));
-    assert_eq!(late.outcome, Some(Outcome::Rejected(Rejection::Conflict)));
+    assert_eq!(late.outcome, Some(CommandResult::Rejected(Rejection::Conflict)));
     assert_eq!(m.holder("sip"), Some(1));
     let now = m.system(Op::HandOver(pb::HandOver { id: 1, drain: 2 }));
     assert_eq!(now.outcome, Some(DONE));
@@ -377,17 +377,21 @@ fn tokens_let_one_node_in() {
         })
     };
     let in_use = m.system(add("n1", &token)).outcome;
-    assert_eq!(in_use, Some(Outcome::Rejected(Rejection::Conflict)), "a living node's name");
-    assert_eq!(m.system(add("n4", &token)).outcome, Some(Outcome::Node(NodeId(4))));
-    assert_eq!(m.system(add("n4", &token)).outcome, Some(Outcome::Node(NodeId(4))), "asked again");
-    let refused = Some(Outcome::Rejected(Rejection::Token));
+    assert_eq!(in_use, Some(CommandResult::Rejected(Rejection::Conflict)), "a living node's name");
+    assert_eq!(m.system(add("n4", &token)).outcome, Some(CommandResult::Node(NodeId(4))));
+    assert_eq!(
+        m.system(add("n4", &token)).outcome,
+        Some(CommandResult::Node(NodeId(4))),
+        "asked again"
+    );
+    let refused = Some(CommandResult::Rejected(Rejection::Token));
     assert_eq!(m.system(add("n5", &token)).outcome, refused);
     // A node that lost its disk comes back under another id.
     m.down(1);
     let second = Bytes::copy_from_slice(&[8; 32]);
     let hash = second.clone();
     m.system(Op::PutToken(pb::PutToken { hash, ttl_ms: 1_000 }));
-    assert_eq!(m.system(add("n1", &second)).outcome, Some(Outcome::Node(NodeId(5))));
+    assert_eq!(m.system(add("n1", &second)).outcome, Some(CommandResult::Node(NodeId(5))));
     assert!(m.tables.node(NodeId(1)).is_none());
 }
 
@@ -398,14 +402,14 @@ fn secrets_of_the_cluster_are_not_settings() {
     assert_eq!(m.tables.setting("cluster/ca-key"), None);
     assert_eq!(m.tables.settings("").count(), 0);
     let stolen = m.write(1, Command::put_setting("cluster/ca-key", Bytes::new()));
-    assert_eq!(stolen, Outcome::Rejected(Rejection::Malformed));
+    assert_eq!(stolen, CommandResult::Rejected(Rejection::Malformed));
 }
 
 #[test]
 fn a_later_version_stops_and_rubbish_does_not() {
     let mut m = Machine::new();
     let rubbish = m.apply(Bytes::from_static(b"\xff\xff\xff"));
-    assert_eq!(rubbish.outcome, Some(Outcome::Rejected(Rejection::Malformed)));
+    assert_eq!(rubbish.outcome, Some(CommandResult::Rejected(Rejection::Malformed)));
     let proposal = pb::Proposal { version: FORMAT_VERSION + 1, ..pb::Proposal::default() };
     assert!(m.tables.apply(9, proposal.encode_to_vec().into()).is_err());
 }
@@ -604,7 +608,7 @@ fn an_entry_of_a_later_release_is_refused_with_its_version() {
     let command = [0x9a, 0x06, 0];
     let entry = |version: u8| Bytes::from([&[0x08, version, 0x3a, 3][..], &command].concat());
     let unknown = m.apply(entry(1)).outcome;
-    assert_eq!(unknown, Some(Outcome::Rejected(Rejection::Unknown)));
+    assert_eq!(unknown, Some(CommandResult::Rejected(Rejection::Unknown)));
     let later = u8::try_from(FORMAT_VERSION + 1).unwrap();
     let error = m.tables.apply(9, entry(later)).unwrap_err();
     let text =
@@ -672,10 +676,10 @@ fn the_written_format_is_the_lowest_that_members_read() {
             ..pb::AddNode::default()
         })
     };
-    assert_eq!(m.system(add(0)).outcome, Some(Outcome::Rejected(Rejection::Format)));
-    assert_eq!(m.system(add(3)).outcome, Some(Outcome::Node(NodeId(4))));
+    assert_eq!(m.system(add(0)).outcome, Some(CommandResult::Rejected(Rejection::Format)));
+    assert_eq!(m.system(add(3)).outcome, Some(CommandResult::Node(NodeId(4))));
     assert_eq!(m.tables.format(), 2);
-    assert_eq!(m.system(set(9, 2)).outcome, Some(Outcome::Rejected(Rejection::NotFound)));
+    assert_eq!(m.system(set(9, 2)).outcome, Some(CommandResult::Rejected(Rejection::NotFound)));
 }
 
 #[test]
@@ -688,7 +692,7 @@ fn the_last_voter_stays_and_a_token_said_twice_lets_one_in() {
     m.write(1, Command::drain(NodeId(1), false));
     m.system(Op::HandOver(pb::HandOver { id: 1, drain: 1 }));
     let last = m.system(Op::RemoveNode(pb::RemoveNode { id: 1 })).outcome;
-    assert_eq!(last, Some(Outcome::Rejected(Rejection::Last)));
+    assert_eq!(last, Some(CommandResult::Rejected(Rejection::Last)));
 
     let hash = Bytes::copy_from_slice(&[9; 32]);
     let add = |name: &str| {
@@ -703,7 +707,7 @@ fn the_last_voter_stays_and_a_token_said_twice_lets_one_in() {
     };
     let put = Op::PutToken(pb::PutToken { hash: hash.clone(), ttl_ms: 1_000 });
     m.system(put.clone());
-    assert_eq!(m.system(add("n4")).outcome, Some(Outcome::Node(NodeId(4))));
+    assert_eq!(m.system(add("n4")).outcome, Some(CommandResult::Node(NodeId(4))));
     assert_eq!(m.system(put).outcome, Some(NOTHING));
-    assert_eq!(m.system(add("n5")).outcome, Some(Outcome::Rejected(Rejection::Token)));
+    assert_eq!(m.system(add("n5")).outcome, Some(CommandResult::Rejected(Rejection::Token)));
 }

@@ -6,7 +6,7 @@ use std::process::Command as Process;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_cluster::{Cluster, Command, Config, DialogKey, Event, Outcome, ProposeError};
+use sbc_cluster::{Cluster, Command, CommandResult, Config, DialogKey, Event, ProposeError};
 
 const WAIT: Duration = Duration::from_secs(30);
 fn mount(dir: &Path, size: &str) {
@@ -43,7 +43,7 @@ fn a_full_disk_ends_the_nodes_part_and_loses_nothing() {
             let put = Command::put_dialog(key(acknowledged), 0, &[], value);
             match node.propose_within(put, WAIT).await {
                 Ok(committed) => {
-                    assert_eq!(committed.outcome, Outcome::Done { changed: true });
+                    assert_eq!(committed.outcome, CommandResult::Done { changed: true });
                     acknowledged += 1;
                 }
                 Err(error) => break error,
@@ -73,7 +73,7 @@ fn a_full_disk_ends_the_nodes_part_and_loses_nothing() {
     let node = Cluster::start(config).expect("starts again");
     let put = Command::put_dialog(key(u64::MAX), 0, &[], Bytes::from_static(b"x"));
     let again = runtime.block_on(node.propose_within(put, WAIT)).expect("commit");
-    assert_eq!(again.outcome, Outcome::Done { changed: true });
+    assert_eq!(again.outcome, CommandResult::Done { changed: true });
     // All earlier writes are applied by now, as the log keeps the order.
     let found =
         (0..acknowledged).filter(|n| node.read(|tables| tables.dialog(&key(*n)).is_some())).count();

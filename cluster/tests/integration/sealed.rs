@@ -7,7 +7,7 @@ use crate::nodes::{config, joins, runtime};
 use crate::until::until;
 use bytes::Bytes;
 use sbc_cluster::{
-    Cluster, Command, DialogKey, FORMAT_VERSION, Handle, Origin, Outcome, SealError,
+    Cluster, Command, CommandResult, DialogKey, FORMAT_VERSION, Handle, Origin, SealError,
 };
 
 const WAIT: Duration = Duration::from_secs(30);
@@ -19,7 +19,7 @@ fn put(node: &Handle, n: u8) {
     // A node that has just joined may not own calls yet.
     until(WAIT, "a commit", || {
         let committed = runtime().block_on(node.propose_within(command.clone(), WAIT));
-        committed.expect("commit").outcome == Outcome::Done { changed: true }
+        committed.expect("commit").outcome == CommandResult::Done { changed: true }
     });
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use sbc_cluster::{Cluster, Command, Config, DialogKey, Event, Outcome};
+use sbc_cluster::{Cluster, Command, CommandResult, Config, DialogKey, Event};
 
 const WAIT: Duration = Duration::from_secs(10);
 
@@ -21,7 +21,7 @@ fn commits_and_keeps_over_a_restart() {
         let mut events = node.subscribe();
         let put = Command::put_dialog(key, 0, &[11, 12], Bytes::from_static(b"call"));
         let committed = node.propose_within(put, WAIT).await.expect("commit");
-        assert_eq!(committed.outcome, Outcome::Done { changed: true });
+        assert_eq!(committed.outcome, CommandResult::Done { changed: true });
         let found = node.read(|tables| tables.find_dialog(12).map(|(key, _)| key));
         assert_eq!(found, Some(key));
 
@@ -50,8 +50,8 @@ fn commits_and_keeps_over_a_restart() {
         let value = node.read(|tables| tables.dialog(&key).map(|dialog| dialog.value().to_vec()));
         assert_eq!(value.as_deref(), Some(b"call".as_slice()));
         let gone = node.propose_within(Command::delete_dialog(key), WAIT).await.expect("commit");
-        assert_eq!(gone.outcome, Outcome::Done { changed: true });
+        assert_eq!(gone.outcome, CommandResult::Done { changed: true });
         let gone = node.propose_within(Command::delete_dialog(key), WAIT).await.expect("commit");
-        assert_eq!(gone.outcome, Outcome::Done { changed: false });
+        assert_eq!(gone.outcome, CommandResult::Done { changed: false });
     });
 }

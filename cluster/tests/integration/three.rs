@@ -8,8 +8,8 @@ use crate::ports::free_local;
 use crate::until::until;
 use bytes::Bytes;
 use sbc_cluster::{
-    Cluster, Command, Config, DialogKey, Discovery, Event, Handle, NodeId, NodeState, Origin,
-    Outcome, Rejection, StartError,
+    Cluster, Command, CommandResult, Config, DialogKey, Discovery, Event, Handle, NodeId,
+    NodeState, Origin, Rejection, StartError,
 };
 
 const WAIT: Duration = Duration::from_secs(30);
@@ -36,7 +36,7 @@ async fn put(node: &Handle, n: u8, group: u32) {
     let value = Bytes::from(vec![n; 1_200]);
     let command = Command::put_dialog(key(n), group, &[u64::from(n)], value);
     let committed = node.propose_within(command, WAIT).await.expect("commit");
-    assert_eq!(committed.outcome, Outcome::Done { changed: true });
+    assert_eq!(committed.outcome, CommandResult::Done { changed: true });
 }
 
 fn has(node: &Handle, n: u8) -> bool {
@@ -155,7 +155,7 @@ fn a_node_that_leaves_is_informed_and_the_last_cannot_leave() {
         b.propose_within(Command::drain(b.id(), false), WAIT).await.expect("commit");
         b.hand_over(1).await.expect("commit");
         let left = b.propose_within(Command::remove_node(b.id()), Duration::from_secs(10)).await;
-        assert_eq!(left.expect("told").outcome, Outcome::Done { changed: true });
+        assert_eq!(left.expect("told").outcome, CommandResult::Done { changed: true });
         until(WAIT, "one voter", || a.status().core.voters.len() == 1);
         until(WAIT, "nobody is sent anything", || a.status().peers.is_empty());
         b.stop();
@@ -163,7 +163,7 @@ fn a_node_that_leaves_is_informed_and_the_last_cannot_leave() {
         a.propose_within(Command::drain(a.id(), false), WAIT).await.expect("commit");
         a.hand_over(1).await.expect("commit");
         let last = a.propose_within(Command::remove_node(a.id()), WAIT).await.expect("commit");
-        assert_eq!(last.outcome, Outcome::Rejected(Rejection::Last));
+        assert_eq!(last.outcome, CommandResult::Rejected(Rejection::Last));
     });
 }
 

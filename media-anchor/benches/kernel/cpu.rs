@@ -8,7 +8,7 @@
 //! For nftables there are also rows in which packets are marked on the way, or are unmarked.
 //! `user.rs` measures the userspace ways.
 
-use media_anchor::kernel::{KernelConfig, Way, open};
+use media_anchor::kernel::{KernelConfig, KernelMode, open};
 use media_anchor::offload::Offload;
 
 use crate::clock;
@@ -44,7 +44,12 @@ struct Bed {
 
 impl Bed {
     /// Prepares the frames, and the kernel relay if there is one.
-    fn new(name: &'static str, frames: Vec<Frame>, way: Option<Way>, mark: Option<u8>) -> Bed {
+    fn new(
+        name: &'static str,
+        frames: Vec<Frame>,
+        way: Option<KernelMode>,
+        mark: Option<u8>,
+    ) -> Bed {
         let net = traffic::net(true);
         let sender = Sender::open(&net.a, "eth0");
         let offload = way.map(|way| {
@@ -104,11 +109,11 @@ pub(crate) fn run(flows: &[usize]) {
 fn beds(flows: usize) -> [Bed; 7] {
     let (unmarked, forwarded) = (traffic::to_relay(flows), traffic::to_sink(flows));
     let (relayed, forwarded) = (traffic::marked(&unmarked), traffic::marked(&forwarded));
-    let nft = Some(Way::Nftables);
+    let nft = Some(KernelMode::Nftables);
     let beds = [
         Bed::new("drop", relayed.clone(), None, None),
         Bed::new("ip_forward", forwarded, None, None),
-        Bed::new("eBPF", relayed.clone(), Some(Way::Ebpf), Some(46)),
+        Bed::new("eBPF", relayed.clone(), Some(KernelMode::Ebpf), Some(46)),
         Bed::new("nftables", relayed.clone(), nft, Some(46)),
         Bed::new("nft by wire", relayed, nft, Some(46)),
         Bed::new("nft marking", unmarked.clone(), nft, Some(46)),
@@ -155,11 +160,11 @@ pub(crate) fn with_drop(net: &Net, body: impl FnOnce() -> f64) -> f64 {
     result
 }
 
-pub(crate) fn opened(sbc: &Ns, way: Way) -> Box<dyn Offload> {
+pub(crate) fn opened(sbc: &Ns, way: KernelMode) -> Box<dyn Offload> {
     opened_by(sbc, way, Vec::new())
 }
 
-fn opened_by(sbc: &Ns, way: Way, wires: Vec<String>) -> Box<dyn Offload> {
+fn opened_by(sbc: &Ns, way: KernelMode, wires: Vec<String>) -> Box<dyn Offload> {
     sbc.run(|| {
         let opened = open(&KernelConfig { way, wires, ..KernelConfig::default() });
         opened.offload.unwrap_or_else(|| panic!("{}", opened.report.status().reason))

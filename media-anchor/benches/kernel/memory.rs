@@ -7,7 +7,7 @@
 
 use std::fs;
 
-use media_anchor::kernel::Way;
+use media_anchor::kernel::KernelMode;
 
 use crate::cpu::opened;
 use crate::footprint::{each, resident, slab};
@@ -21,18 +21,18 @@ const AT_ONCE: usize = 64;
 pub(crate) fn run() {
     println!("bytes per flow, from {} to {} flows", 2 * CALLS[0], 2 * CALLS[1]);
     let (_, [slabs, counters, process]) =
-        grown(Way::Nftables, || [elements(), per_cpu(), resident()]);
+        grown(KernelMode::Nftables, || [elements(), per_cpu(), resident()]);
     println!(
         "nftables    {slabs:.0} in slab caches, {counters:.0} in the per-CPU area, {process:.0} resident"
     );
-    let (empty, [in_maps]) = grown(Way::Ebpf, || [maps()]);
+    let (empty, [in_maps]) = grown(KernelMode::Ebpf, || [maps()]);
     let kib = empty[0] / 1024;
     println!("eBPF        {in_maps:.0} in its maps, {kib} KiB of buckets from the start");
 }
 
 /// The memory before the first flow, and the growth per flow.
 fn grown<const N: usize>(
-    way: Way,
+    way: KernelMode,
     measure: impl Fn() -> [usize; N] + Sync,
 ) -> ([usize; N], [f64; N]) {
     let net = traffic::net(true);

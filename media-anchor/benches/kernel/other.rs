@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use media_anchor::kernel::{Ban, BanConfig, BanSet, BanTarget, Way};
+use media_anchor::kernel::{Ban, BanConfig, BanSet, BanTarget, KernelMode};
 use media_anchor::offload::{Flow, FlowChange, Offload};
 use nix::sys::resource::{UsageWho, getrusage};
 
@@ -12,7 +12,7 @@ use crate::cpu::{cost, opened};
 use crate::netns::Net;
 use crate::traffic::{self, Frame, Sender};
 
-const WAYS: [Way; 2] = [Way::Ebpf, Way::Nftables];
+const WAYS: [KernelMode; 2] = [KernelMode::Ebpf, KernelMode::Nftables];
 const CALLS: usize = 10_000;
 const AT_ONCE: usize = 64;
 const ROUNDS: usize = 5;
@@ -72,8 +72,8 @@ pub(crate) fn latency() {
     for _ in 0..3 {
         for (name, samples) in &mut ways {
             let way = match *name {
-                "ebpf" => Way::Ebpf,
-                "nftables" => Way::Nftables,
+                "ebpf" => KernelMode::Ebpf,
+                "nftables" => KernelMode::Nftables,
                 _ => {
                     net.sbc.sysctl("ipv4/ip_forward", "1");
                     measure(&net, "10.2.0.2:40000", SAMPLES, samples);
@@ -143,7 +143,7 @@ pub(crate) fn bans() {
         net.a.run(|| {
             clock::pin(0);
             let sender = Sender::open(&net.a, "eth0");
-            let mut offload = opened(&net.sbc, Way::Nftables);
+            let mut offload = opened(&net.sbc, KernelMode::Nftables);
             net.sbc.run(|| traffic::install(offload.as_mut(), 1000));
             for _ in 0..ROUNDS {
                 let set = net.sbc.run(|| {

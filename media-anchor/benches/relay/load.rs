@@ -29,14 +29,14 @@ const SEALED: usize = LENGTH + 10;
 const WARM_UP: Duration = Duration::from_millis(1200);
 
 /// The result of one run.
-pub(crate) struct Outcome {
+pub(crate) struct LoadResult {
     pub(crate) sent: u64,
     pub(crate) received: u64,
     cpu: Duration,
     latencies_us: Vec<u32>,
 }
 
-impl Outcome {
+impl LoadResult {
     #[expect(clippy::cast_precision_loss, reason = "a figure to print")]
     pub(crate) fn cpu_per_million(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.received.max(1) as f64
@@ -66,7 +66,7 @@ pub(crate) struct Load {
 
 impl Load {
     /// Sets up `count` calls and sends their media for `time`.
-    pub(crate) fn run(relay: &mut dyn Relay, count: usize, time: Duration) -> Outcome {
+    pub(crate) fn run(relay: &mut dyn Relay, count: usize, time: Duration) -> LoadResult {
         let sockets = |host| -> Vec<UdpSocket> {
             (0..SOCKETS)
                 .map(|_| {
@@ -105,7 +105,12 @@ impl Load {
         load.talk(time);
         let cpu = relay.cpu() - before;
         load.latencies_us.sort_unstable();
-        Outcome { sent: load.sent, received: load.received, cpu, latencies_us: load.latencies_us }
+        LoadResult {
+            sent: load.sent,
+            received: load.received,
+            cpu,
+            latencies_us: load.latencies_us,
+        }
     }
 
     fn talk(&mut self, time: Duration) {

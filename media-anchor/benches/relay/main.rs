@@ -22,7 +22,7 @@ mod theirs;
 
 use std::time::Duration;
 
-use load::{Call, Load, Outcome};
+use load::{Call, Load, LoadResult};
 
 /// A relay under test.
 pub(crate) trait Relay {
@@ -135,7 +135,7 @@ fn main() {
 }
 
 /// Prints the round with the median cost.
-fn report(calls: usize, name: &str, outcomes: &mut [Outcome]) -> Option<f64> {
+fn report(calls: usize, name: &str, outcomes: &mut [LoadResult]) -> Option<f64> {
     outcomes.sort_by(|a, b| a.cpu_per_million().total_cmp(&b.cpu_per_million()));
     let median = outcomes.get(outcomes.len() / 2)?;
     println!(

@@ -21,7 +21,7 @@ const WARM_UP: Duration = Duration::from_secs(1);
 const PACKETS: usize = 100;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Outcome {
+pub(crate) struct LoadResult {
     /// CPU time for one second of one call.
     pub(crate) us_per_call_second: f64,
     pub(crate) lost_percent: f64,
@@ -50,7 +50,7 @@ pub(crate) fn run(
     service: Service,
     calls: usize,
     time: Duration,
-) -> Option<Outcome> {
+) -> Option<LoadResult> {
     let mut relay = start(net, service)?;
     let [a, b] = service.codecs();
     let mut sides =
@@ -68,7 +68,7 @@ pub(crate) fn run(
     if service == Service::RecordInKernel {
         cpu += counts.sending;
     }
-    (counts.received > 0).then(|| Outcome {
+    (counts.received > 0).then(|| LoadResult {
         us_per_call_second: cpu.as_secs_f64() * 1e6 * 100.0 / f64::from(counts.received),
         lost_percent: (100.0 - 100.0 * f64::from(counts.received) / f64::from(counts.sent))
             .max(0.0),

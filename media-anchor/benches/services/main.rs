@@ -31,17 +31,17 @@ use media_types::AudioCodec::{self, G722, G729, Opus, Pcma, Pcmu};
 pub(crate) enum Service {
     Plain,
     /// Side A speaks this codec.
-    Convert(AudioCodec),
+    Transcode(AudioCodec),
     Record,
     RecordInKernel,
 }
 
 const ROWS: [(&str, Service); 7] = [
     ("plain, userspace", Service::Plain),
-    ("PCMU and PCMA", Service::Convert(Pcmu)),
-    ("G.722 and PCMA", Service::Convert(G722)),
-    ("G.729 and PCMA", Service::Convert(G729)),
-    ("Opus and PCMA", Service::Convert(Opus)),
+    ("PCMU and PCMA", Service::Transcode(Pcmu)),
+    ("G.722 and PCMA", Service::Transcode(G722)),
+    ("G.729 and PCMA", Service::Transcode(G729)),
+    ("Opus and PCMA", Service::Transcode(Opus)),
     ("recorded, userspace", Service::Record),
     ("recorded, eBPF", Service::RecordInKernel),
 ];
@@ -50,7 +50,7 @@ impl Service {
     /// The codecs of sides A and B.
     pub(crate) fn codecs(self) -> [AudioCodec; 2] {
         match self {
-            Service::Convert(codec) => [codec, Pcma],
+            Service::Transcode(codec) => [codec, Pcma],
             Service::Plain | Service::Record | Service::RecordInKernel => [Pcma; 2],
         }
     }
@@ -61,7 +61,7 @@ fn option(name: &str, default: usize) -> usize {
     std::env::args().find_map(value).unwrap_or(default)
 }
 
-fn median(mut outcomes: Vec<load::Outcome>) -> Option<load::Outcome> {
+fn median(mut outcomes: Vec<load::LoadResult>) -> Option<load::LoadResult> {
     outcomes.sort_by(|a, b| a.us_per_call_second.total_cmp(&b.us_per_call_second));
     outcomes.get(outcomes.len() / 2).copied()
 }
@@ -102,7 +102,7 @@ fn main() {
             ours.lost_percent
         );
         match theirs {
-            Some(load::Outcome { us_per_call_second: theirs, lost_percent }) => {
+            Some(load::LoadResult { us_per_call_second: theirs, lost_percent }) => {
                 println!("{:>10.0} {lost_percent:>7.1} {:>15.2}", 1e6 / theirs, cost / theirs);
             }
             None => println!("{:>10}", "-"),

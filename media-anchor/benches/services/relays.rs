@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use media_anchor::config::{Config, Dscp, MediaAddr, MediaInterface};
-use media_anchor::kernel::{KernelConfig, Way, open};
+use media_anchor::kernel::{KernelConfig, KernelMode, open};
 use media_anchor::{
     EventSink, Handle, InterfaceId, Latch, MediaAnchor, Processing, Remote, SessionId, Side,
     SideSpec, StreamKind,
 };
-use media_types::{AudioCodec, AudioFormat, Conversion, RecordingFile};
+use media_types::{AudioCodec, AudioFormat, RecordingFile, Transcoding};
 
 use crate::netns::Net;
 use crate::rtpengine::Rtpengine;
@@ -52,10 +52,10 @@ pub(crate) fn ours(net: &Net, service: Service) -> Option<Box<dyn Relay>> {
     config.recordings = Some(recordings.path().into());
     let anchor = net.sbc.run(|| {
         let offload = match service {
-            Service::RecordInKernel => {
-                Some(open(&KernelConfig { way: Way::Ebpf, ..KernelConfig::default() }).offload?)
-            }
-            Service::Plain | Service::Convert(_) | Service::Record => None,
+            Service::RecordInKernel => Some(
+                open(&KernelConfig { way: KernelMode::Ebpf, ..KernelConfig::default() }).offload?,
+            ),
+            Service::Plain | Service::Transcode(_) | Service::Record => None,
         };
         Some(MediaAnchor::start(config, offload).expect("starts"))
     })?;
@@ -69,7 +69,7 @@ impl Ours {
         processing.formats.push(from);
         match self.service {
             Service::Plain => {}
-            Service::Convert(_) => processing.convert.push(Conversion { from, to }),
+            Service::Transcode(_) => processing.convert.push(Transcoding { from, to }),
             Service::Record | Service::RecordInKernel => {
                 let name = format!("{index}.wav").into();
                 processing.tap.file = Some(RecordingFile { name, paused: false });
@@ -108,7 +108,7 @@ impl Relay for Ours {
 pub(crate) fn theirs(net: &Net, service: Service) -> Option<Box<dyn Relay>> {
     let codec = match service {
         Service::Plain => None,
-        Service::Convert(codec) => Some(format(codec)),
+        Service::Transcode(codec) => Some(format(codec)),
         Service::Record | Service::RecordInKernel => return None,
     };
     let child = Rtpengine::spawn(SIDES, Some(&net.sbc.path()))?;

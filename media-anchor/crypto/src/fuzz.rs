@@ -12,7 +12,7 @@ use std::time::Instant;
 use crate::Role;
 #[cfg(feature = "dtls")]
 use crate::dtls::{Association, Identity};
-use crate::ice::{Agent, Credentials, Mode, Outcome};
+use crate::ice::{Agent, CheckResult, Credentials, Mode};
 use crate::sdes::Crypto;
 use crate::srtp::{GROWTH_MAX, Receiver, Sender};
 use crate::stun::{self, Message, Writer};
@@ -79,7 +79,8 @@ pub fn fuzz_ice(data: &[u8]) {
     for (port, message) in [(1, data), (2, &check)] {
         let before = agent.target();
         let authentic = Message::parse(message).is_some_and(|read| read.is_authentic(ICE.1));
-        if let Outcome::Answer { data: answer, moved } = agent.handle(now, peer(port), message) {
+        if let CheckResult::Answer { data: answer, moved } = agent.handle(now, peer(port), message)
+        {
             let request = Message::parse(message).expect("only a request is answered");
             let answer = Message::parse(&answer).map(|read| (read, answer.len()));
             let (read, len) = answer.expect("an answer of ours parses");

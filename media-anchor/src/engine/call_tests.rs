@@ -6,7 +6,7 @@ use media_types::Latch;
 
 use super::tests::{Bench, endpoint, local, remote};
 use super::*;
-use crate::offload::{Path, Stay};
+use crate::offload::{Path, UserspaceReason};
 use crate::stats::DropReason;
 
 fn at(port: u16) -> SocketAddr {
@@ -149,7 +149,7 @@ fn media_of_another_session_of_ours_stays_out_of_the_kernel() {
     }
     bench.talk();
     bench.pass(1_000);
-    assert_eq!(bench.paths(), [Path::Userspace(Stay::Internal); 2]);
+    assert_eq!(bench.paths(), [Path::Userspace(UserspaceReason::Internal); 2]);
     let stranger = SocketAddr::new(endpoint(Side::A).ip(), 4_444);
     assert_eq!(bench.packet_from(Side::A, stranger), Verdict::Drop(DropReason::Source));
 }

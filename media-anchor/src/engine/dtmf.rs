@@ -14,7 +14,7 @@ const SEGMENT: u32 = 0xffff;
 
 /// Converts the events that an endpoint sends.
 #[derive(Debug)]
-pub(super) struct Converter {
+pub(super) struct EventTranslator {
     formats: Dtmf,
     current: Option<Event>,
 }
@@ -28,9 +28,9 @@ struct Event {
     segment: u32,
 }
 
-impl Converter {
-    pub(super) fn new(formats: Dtmf) -> Converter {
-        Converter { formats, current: None }
+impl EventTranslator {
+    pub(super) fn new(formats: Dtmf) -> EventTranslator {
+        EventTranslator { formats, current: None }
     }
 
     pub(super) fn formats(&self) -> Dtmf {
@@ -97,20 +97,20 @@ mod tests {
         packet
     }
 
-    fn converted(converter: &mut Converter, mut packet: Vec<u8>) -> Vec<u8> {
+    fn converted(transcoder: &mut EventTranslator, mut packet: Vec<u8>) -> Vec<u8> {
         let Packet::Rtp(header) = classify(&packet) else { panic!("no RTP") };
-        converter.convert(&header, &mut packet);
+        transcoder.convert(&header, &mut packet);
         packet
     }
 
     #[test]
     fn rfc4733_durations_follow_the_clock_rate() {
-        let mut down = Converter::new(Dtmf { from: BROWSER, to: PHONE });
+        let mut down = EventTranslator::new(Dtmf { from: BROWSER, to: PHONE });
         for duration in [960, 4_800] {
             let sent = converted(&mut down, packet(BROWSER, 500, 5, duration));
             assert_eq!(sent, packet(PHONE, 500, 5, duration / 6));
         }
-        let mut up = Converter::new(Dtmf { from: PHONE, to: BROWSER });
+        let mut up = EventTranslator::new(Dtmf { from: PHONE, to: BROWSER });
         assert_eq!(converted(&mut up, packet(PHONE, 9, 11, 160)), packet(BROWSER, 9, 11, 960));
         let speech = packet(EventFormat { payload_type: 111, ..PHONE }, 9, 1, 1);
         assert_eq!(converted(&mut up, speech.clone()), speech);
@@ -119,10 +119,10 @@ mod tests {
     #[test]
     fn rfc4733_2_5_1_3_long_events_have_segments_of_the_other_clock() {
         // Two seconds: 96,000 ticks for the browser, 16,000 for the phone.
-        let mut up = Converter::new(Dtmf { from: PHONE, to: BROWSER });
+        let mut up = EventTranslator::new(Dtmf { from: PHONE, to: BROWSER });
         let sent = converted(&mut up, packet(PHONE, 100, 1, 16_000));
         assert_eq!(sent, packet(BROWSER, 100 + 65_535, 1, 30_465));
-        let mut down = Converter::new(Dtmf { from: BROWSER, to: PHONE });
+        let mut down = EventTranslator::new(Dtmf { from: BROWSER, to: PHONE });
         converted(&mut down, packet(BROWSER, 100, 1, 65_535));
         let sent = converted(&mut down, packet(BROWSER, 100 + 65_535, 1, 30_465));
         assert_eq!(sent, packet(PHONE, 100, 1, 16_000), "one event, not two");
@@ -133,12 +133,12 @@ mod tests {
 
     #[test]
     fn short_packets_are_left_alone() {
-        let mut converter = Converter::new(Dtmf { from: PHONE, to: BROWSER });
+        let mut transcoder = EventTranslator::new(Dtmf { from: PHONE, to: BROWSER });
         let whole = packet(PHONE, 1, 1, 1);
         for len in 0..whole.len() {
             let mut cut = whole[..len].to_vec();
             if let Packet::Rtp(header) = classify(&cut) {
-                converter.convert(&header, &mut cut);
+                transcoder.convert(&header, &mut cut);
                 assert_eq!(cut, whole[..len]);
             }
         }

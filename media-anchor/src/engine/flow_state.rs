@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::cells::StreamCell;
-use crate::offload::{Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Path, Stay};
+use crate::offload::{Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Path, UserspaceReason};
 
 /// The state of one direction of one component.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ enum Stage {
     #[default]
     Userspace,
     Refused {
-        stay: Stay,
+        stay: UserspaceReason,
         until: Instant,
     },
     Requested(Box<Flow>),
@@ -91,10 +91,10 @@ impl FlowState {
         &mut self,
         now: Instant,
         id: FlowId,
-        wanted: Result<Flow, Stay>,
+        wanted: Result<Flow, UserspaceReason>,
         install: bool,
     ) -> (Option<FlowChange>, Path) {
-        let pending = Path::Userspace(Stay::Pending);
+        let pending = Path::Userspace(UserspaceReason::Pending);
         match (&self.stage, wanted) {
             (Stage::Userspace, Err(stay)) => (None, Path::Userspace(stay)),
             (Stage::Refused { stay, until }, Ok(_)) if now < *until => {
@@ -115,11 +115,11 @@ impl FlowState {
                 self.stage = Stage::Leaving;
                 (
                     Some(FlowChange::Remove(id)),
-                    Path::Userspace(wanted.err().unwrap_or(Stay::Pending)),
+                    Path::Userspace(wanted.err().unwrap_or(UserspaceReason::Pending)),
                 )
             }
             (Stage::Leaving, wanted) => {
-                (None, Path::Userspace(wanted.err().unwrap_or(Stay::Pending)))
+                (None, Path::Userspace(wanted.err().unwrap_or(UserspaceReason::Pending)))
             }
         }
     }
@@ -142,7 +142,7 @@ impl FlowState {
             }
             (Stage::Leaving, FlowOutcome::Removed(_, last)) => {
                 self.finish(*last);
-                (Stage::Userspace, Some(Path::Userspace(Stay::Pending)))
+                (Stage::Userspace, Some(Path::Userspace(UserspaceReason::Pending)))
             }
             (Stage::Leaving, FlowOutcome::Evicted(_, _, last)) => {
                 self.finish(*last);
@@ -195,7 +195,7 @@ impl FlowState {
         match self.stage {
             Stage::Userspace | Stage::Refused { .. } => None,
             Stage::Requested(_) | Stage::Kernel(_) => {
-                Some(FlowOutcome::Evicted(id, Stay::Off, self.since))
+                Some(FlowOutcome::Evicted(id, UserspaceReason::Off, self.since))
             }
             Stage::Leaving => Some(FlowOutcome::Removed(id, self.since)),
         }

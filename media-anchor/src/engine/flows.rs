@@ -13,7 +13,9 @@ use super::work::Work;
 use super::{Engine, NO_SHARD, Output};
 use crate::config::OffloadConfig;
 use crate::ids::{Component, SessionId, rtcp_of};
-use crate::offload::{Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Path, Stay, Tuple};
+use crate::offload::{
+    Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Path, Tuple, UserspaceReason,
+};
 
 const DIRECTIONS: [(Side, Component); 4] = [
     (Side::A, Component::Rtp),
@@ -133,7 +135,7 @@ impl Engine {
             self.outcome(now, outcome);
             let FlowId { session, stream, from, component } = outcome.id();
             if let Some(stream) = self.session_mut(session).and_then(|s| s.stream_mut(stream)) {
-                stream.cell.side(from).set_path(component, Path::Userspace(Stay::Off));
+                stream.cell.side(from).set_path(component, Path::Userspace(UserspaceReason::Off));
             }
         }
     }
@@ -165,35 +167,35 @@ pub(super) fn wanted(
     stream: &Stream,
     id: FlowId,
     config: &OffloadConfig,
-) -> Result<Flow, Stay> {
+) -> Result<Flow, UserspaceReason> {
     let (from, to) = (stream.side(id.from), stream.side(id.from.other()));
-    let bound = from.bound.ok_or(Stay::NoPeer)?;
+    let bound = from.bound.ok_or(UserspaceReason::NoPeer)?;
     if let Some(stay) = stream.audio_work().and_then(Work::stay) {
         return Err(stay);
     }
     if from.is_internal() || to.is_internal() {
-        return Err(Stay::Internal);
+        return Err(UserspaceReason::Internal);
     }
     // Events may come in both directions, and both flows of a stream should take the same path.
     let changes = |side: &SideState| side.secure.is_some() || side.dtmf.is_some();
     if changes(from) || changes(to) {
-        return Err(Stay::Transform);
+        return Err(UserspaceReason::Transform);
     }
     let src = match id.component {
         Component::Rtp => rtp_source(now, from, to)?,
         // The kernel cannot remove feedback.
-        Component::Rtcp if from.feedback && !to.feedback => return Err(Stay::Rtcp),
+        Component::Rtcp if from.feedback && !to.feedback => return Err(UserspaceReason::Rtcp),
         Component::Rtcp => rtcp_source(now, from, config)?,
     };
     let endpoint = match id.component {
         Component::Rtp => to.latch.destination(),
         Component::Rtcp => to.rtcp_destination(),
     }
-    .ok_or(Stay::NoPeer)?;
-    let (_, local) = to.sending_port(id.component).ok_or(Stay::NoPeer)?;
-    let egress = to.bound.ok_or(Stay::NoPeer)?;
+    .ok_or(UserspaceReason::NoPeer)?;
+    let (_, local) = to.sending_port(id.component).ok_or(UserspaceReason::NoPeer)?;
+    let egress = to.bound.ok_or(UserspaceReason::NoPeer)?;
     if src.is_ipv4() != endpoint.is_ipv4() {
-        return Err(Stay::Family);
+        return Err(UserspaceReason::Family);
     }
     let entry = match id.component {
         Component::Rtp => bound.rtp,
@@ -215,20 +217,28 @@ pub(super) fn wanted(
     })
 }
 
-fn rtp_source(now: Instant, from: &SideState, to: &SideState) -> Result<SocketAddr, Stay> {
+fn rtp_source(
+    now: Instant,
+    from: &SideState,
+    to: &SideState,
+) -> Result<SocketAddr, UserspaceReason> {
     if !from.sends_to(to) {
-        return Err(Stay::Direction);
+        return Err(UserspaceReason::Direction);
     }
     // The kernel cannot distinguish RTCP from RTP, and would send both to the RTP port.
     if from.rtcp_mux() && !to.rtcp_mux() {
-        return Err(Stay::Rtcp);
+        return Err(UserspaceReason::Rtcp);
     }
-    from.latch.settled(now).ok_or(Stay::NotLatched)
+    from.latch.settled(now).ok_or(UserspaceReason::NotLatched)
 }
 
-fn rtcp_source(now: Instant, from: &SideState, config: &OffloadConfig) -> Result<SocketAddr, Stay> {
+fn rtcp_source(
+    now: Instant,
+    from: &SideState,
+    config: &OffloadConfig,
+) -> Result<SocketAddr, UserspaceReason> {
     if config.rtcp_in_userspace || from.rtcp_mux() {
-        return Err(Stay::Rtcp);
+        return Err(UserspaceReason::Rtcp);
     }
-    from.latch.settled(now).and(from.rtcp_learnt).ok_or(Stay::NotLatched)
+    from.latch.settled(now).and(from.rtcp_learnt).ok_or(UserspaceReason::NotLatched)
 }

@@ -8,8 +8,8 @@ use media_crypto::ice::{Credentials, Mode, Peer};
 use media_crypto::srtp::GROWTH_MAX;
 use media_crypto::{Fingerprint, Role, fuzz, stun};
 use media_types::{
-    AudioCodec, AudioFormat, Conversion, DigitForm, DigitUse, EventFormat, Ice, InterfaceId, Keys,
-    Latch, Processing, Protection, RecordingFile, Remote, Side, StreamKind, Tap,
+    AudioCodec, AudioFormat, DtmfForm, DtmfUse, EventFormat, Ice, InterfaceId, Keys, Latch,
+    Processing, Protection, RecordingFile, Remote, Side, StreamKind, Tap, Transcoding,
 };
 
 use super::{At, Bound, Command, Engine, Output, Process, Protect, TICK, Verdict};
@@ -76,17 +76,17 @@ fn process(engine: &mut Engine, now: Instant, choices: [u8; 2]) {
     let [a, b] = choices;
     for (side, own, other) in [(Side::A, a, b), (Side::B, b, a)] {
         let (from, to) = (format(own), format(other));
-        let forms = [DigitForm::Events, DigitForm::Inband, DigitForm::Signalled];
-        let uses = [DigitUse::Pass, DigitUse::Report, DigitUse::Collect];
+        let forms = [DtmfForm::Events, DtmfForm::Inband, DtmfForm::Signalled];
+        let uses = [DtmfUse::Pass, DtmfUse::Report, DtmfUse::Collect];
         let file = Some(RecordingFile { name: "fuzz.wav".into(), paused: false });
         let processing = Processing {
             formats: [from].into_iter().collect(),
             events: Some(EventFormat { payload_type: 101, clock_hz: from.codec.clock_hz() }),
             comfort_noise: (own < 128).then_some(13),
             max_packet_ms: (own % 7 == 0).then_some(10),
-            convert: (from != to).then_some(Conversion { from, to }).into_iter().collect(),
-            digit_form: forms[usize::from(own / 5 % 3)],
-            digit_use: uses[usize::from(own / 15 % 3)],
+            convert: (from != to).then_some(Transcoding { from, to }).into_iter().collect(),
+            dtmf_form: forms[usize::from(own / 5 % 3)],
+            dtmf_use: uses[usize::from(own / 15 % 3)],
             tap: Tap { file, ..Tap::default() },
             ..Processing::default()
         };

@@ -14,7 +14,7 @@
 //! - `packet.rs`, `protection.rs`, `negotiate.rs`: datagrams; their encryption; those that agree on
 //!   addresses and keys
 //! - `flows.rs`: what the kernel relays; `standby.rs`: the same for calls of other nodes
-//! - `process.rs`, `work/`: conversion, digits, sounds and recording; `scores.rs`: quality
+//! - `process.rs`, `work/`: conversion, digits, sounds and recording; `mos.rs`: quality
 //! - `checks.rs`, `fax.rs`: what we send by ourselves
 //! - `session.rs`: the state of sessions, made of `secure.rs`, `forks.rs`, `handshake.rs`, `srtp.rs`,
 //!   `flow_state.rs` and `dtmf.rs`
@@ -32,11 +32,11 @@ pub(crate) mod fuzz;
 mod handshake;
 #[cfg(test)]
 mod model_tests;
+mod mos;
 mod negotiate;
 mod packet;
 mod process;
 mod protection;
-mod scores;
 mod secure;
 #[cfg(test)]
 mod secure_tests;
@@ -72,7 +72,7 @@ use crate::record::Order;
 use crate::services::Services;
 use crate::stats::DropReason;
 
-pub(crate) use scores::Insight;
+pub(crate) use mos::KernelStats;
 use session::{Session, SideState, Stream};
 pub(crate) use standby::standby_flows;
 pub use standby::{StandbySide, StandbyStream};
@@ -319,7 +319,7 @@ pub(crate) struct Engine {
     services: Arc<Services>,
     /// Whether there is a kernel relay.
     kernel: bool,
-    insight: Insight,
+    insight: KernelStats,
     learning: Learning,
     offload: OffloadConfig,
     addresses: Arc<Addresses>,
@@ -348,7 +348,7 @@ impl Engine {
             clock: Clock::now(),
             services: Arc::default(),
             kernel,
-            insight: Insight::Counts,
+            insight: KernelStats::Counts,
             learning,
             offload,
             addresses,
@@ -364,7 +364,7 @@ impl Engine {
 
     /// Sets what the processing of audio needs: the shared sounds and counters, and what the kernel
     /// relay can do.
-    pub(crate) fn with_services(self, services: Arc<Services>, insight: Insight) -> Engine {
+    pub(crate) fn with_services(self, services: Arc<Services>, insight: KernelStats) -> Engine {
         Engine { services, insight, ..self }
     }
 

@@ -13,7 +13,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::config::Config;
-use crate::offload::{Flow, FlowCounters, FlowId, FlowOutcome, Stay};
+use crate::offload::{Flow, FlowCounters, FlowId, FlowOutcome, UserspaceReason};
 
 const ID: SessionId = SessionId(1);
 
@@ -140,7 +140,7 @@ impl World {
             Step::Evict(from) => {
                 let id = FlowId { session: ID, stream: 0, from, component: Component::Rtp };
                 if let Some((_, last)) = self.kernel.flows.remove(&id) {
-                    let outcome = FlowOutcome::Evicted(id, Stay::NoRoute, last);
+                    let outcome = FlowOutcome::Evicted(id, UserspaceReason::NoRoute, last);
                     self.engine.outcome(self.now, &outcome);
                     self.kernel.asked.entry(id).and_modify(|asked| {
                         // A pending removal still gets its outcome.
@@ -231,7 +231,7 @@ impl World {
             FlowChange::Install(flow) => {
                 let still = self.kernel.queue.iter().any(|c| removes(c, flow.id));
                 self.kernel.asked.insert(flow.id, still);
-                FlowOutcome::Refused(flow.id, Stay::Full)
+                FlowOutcome::Refused(flow.id, UserspaceReason::Full)
             }
             FlowChange::Remove(id) => {
                 self.kernel.asked.insert(id, false);

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use media_crypto::Role;
 use media_crypto::dtls::{self, Error};
-use media_crypto::ice::{Agent, Outcome};
+use media_crypto::ice::{Agent, CheckResult};
 use media_types::{Keys, Side, SrtpKeys};
 
 use super::handshake::{Early, Handshake};
@@ -84,9 +84,9 @@ impl Engine {
             return self.record(now, at, src, data);
         }
         let (answer, moved) = match self.check(now, at, src, data) {
-            Outcome::Answer { data, moved } => (data, moved),
-            Outcome::Checked { moved } => (Vec::new(), moved),
-            Outcome::Ignored => return self.refuse(at, DropReason::Garbage),
+            CheckResult::Answer { data, moved } => (data, moved),
+            CheckResult::Checked { moved } => (Vec::new(), moved),
+            CheckResult::Ignored => return self.refuse(at, DropReason::Garbage),
         };
         if moved {
             self.note_target(now, at);
@@ -104,13 +104,13 @@ impl Engine {
     }
 
     /// Handles a connectivity check, or the answer to one.
-    fn check(&mut self, now: Instant, at: At, src: SocketAddr, data: &[u8]) -> Outcome {
+    fn check(&mut self, now: Instant, at: At, src: SocketAddr, data: &[u8]) -> CheckResult {
         let usable = self.addresses.usable(src);
         let secure = self.stream(at).and_then(|stream| stream.side_mut(at.side).secure.as_mut());
         let agent = secure.and_then(|secure| secure.port_mut(at.component).agent.as_mut());
         match agent.filter(|_| usable) {
             Some(agent) => agent.handle(now, src, data),
-            None => Outcome::Ignored,
+            None => CheckResult::Ignored,
         }
     }
 

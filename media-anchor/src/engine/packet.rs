@@ -6,7 +6,7 @@ use std::time::Instant;
 use media_types::{COPY_STREAMS, StreamKind};
 
 use super::feedback::without_feedback;
-use super::scores::Insight;
+use super::mos::KernelStats;
 use super::session::Stream;
 use super::work::Work;
 use super::{At, Engine, Output, Verdict};
@@ -183,8 +183,8 @@ fn media(
     let (Some(addr), Some((by, _))) = (to.destination(), to.sending_port(Component::Rtp)) else {
         return stream.refuse(at, DropReason::NoPeer);
     };
-    if let (Some(header), Some(converter)) = (header, &mut stream.side_mut(at.side).dtmf) {
-        converter.convert(&header, buffer.get_mut(..len).unwrap_or_default());
+    if let (Some(header), Some(transcoder)) = (header, &mut stream.side_mut(at.side).dtmf) {
+        transcoder.convert(&header, buffer.get_mut(..len).unwrap_or_default());
     }
     match stream.side_mut(at.side.other()).seal(Component::Rtp, buffer, len) {
         Ok(len) => {
@@ -203,7 +203,7 @@ fn rtcp(
     src: SocketAddr,
     buffer: &mut [u8],
     len: usize,
-    insight: Insight,
+    insight: KernelStats,
 ) -> Verdict {
     let from = stream.side_mut(at.side);
     let accepted = match (from.agent(at.component), at.component) {

@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use media_types::{Digit, Processing, Side};
 
-use super::scores::Insight;
+use super::mos::KernelStats;
 use super::session::Stream;
-use super::work::{Done, Site, Work};
+use super::work::{Done, StreamContext, Work};
 use super::{At, Engine, NO_SHARD, Output, Process};
 use crate::ids::{Component, SessionId};
 use crate::offload::{FlowChange, FlowId};
@@ -109,7 +109,7 @@ impl Engine {
                 continue;
             };
             let (clock, outputs, services) = (self.clock, &mut self.outputs, &*self.services);
-            work.end(&mut Site { now, clock, slot, session, index, outputs, services });
+            work.end(&mut StreamContext { now, clock, slot, session, index, outputs, services });
         }
     }
 
@@ -120,7 +120,7 @@ impl Engine {
         now: Instant,
         slot: u32,
         index: u8,
-        act: impl FnOnce(&mut Work, &mut Site),
+        act: impl FnOnce(&mut Work, &mut StreamContext),
     ) -> bool {
         let Some(session) = self.sessions.get_mut(slot as usize) else { return false };
         let Some(mut work) = session.stream_mut(index).and_then(|stream| stream.work.take()) else {
@@ -130,10 +130,10 @@ impl Engine {
         let flows = |work: &Work| (work.stay(), Side::BOTH.map(|side| work.tap(side)));
         let before = flows(&work);
         let (clock, outputs, services) = (self.clock, &mut self.outputs, &*self.services);
-        let mut site = Site { now, clock, slot, session, index, outputs, services };
+        let mut site = StreamContext { now, clock, slot, session, index, outputs, services };
         act(&mut work, &mut site);
         work.pace(&mut site);
-        work.review(self.insight == Insight::Packets);
+        work.review(self.insight == KernelStats::Packets);
         if let Some(at) = work.deadline().filter(|at| work.timer.is_none_or(|timer| *at < timer)) {
             work.timer = Some(at);
             self.timers.push(Reverse((at, id, index)));

@@ -8,7 +8,7 @@ use std::time::Instant;
 use media_crypto::{dtls, stun};
 use media_types::{Keys, Protection, Side};
 
-use super::dtmf::Converter;
+use super::dtmf::EventTranslator;
 use super::secure::{PeerChange, reason};
 use super::session::SideState;
 use super::{Engine, Output, Protect};
@@ -23,8 +23,8 @@ impl SideState {
     fn protect(&mut self, protect: &Protect) -> Option<PeerChange> {
         let Protection { ice, keys, feedback, dtmf } = &protect.protection;
         self.feedback = *feedback;
-        if self.dtmf.as_ref().map(|converter| converter.formats()) != *dtmf {
-            self.dtmf = dtmf.map(|formats| Box::new(Converter::new(formats)));
+        if self.dtmf.as_ref().map(|transcoder| transcoder.formats()) != *dtmf {
+            self.dtmf = dtmf.map(|formats| Box::new(EventTranslator::new(formats)));
         }
         if ice.is_none() && *keys == Keys::None {
             self.secure = None;

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::tests::{Bench, endpoint, remote};
 use super::*;
-use crate::offload::{Path, Stay};
+use crate::offload::{Path, UserspaceReason};
 use crate::stats::DropReason;
 
 fn nat() -> SocketAddr {
@@ -118,7 +118,7 @@ fn a_side_with_sdes_keys_talks_to_a_plain_one() {
         let stats = bench.cell.stats();
         assert_eq!((stats.a.packets, stats.a.lost, stats.b.packets), (4, 0, 4));
         bench.pass(1_000);
-        assert_eq!(bench.paths(), [Path::Userspace(Stay::Transform); 2]);
+        assert_eq!(bench.paths(), [Path::Userspace(UserspaceReason::Transform); 2]);
         assert_eq!(bench.changes, []);
     }
 }
@@ -146,7 +146,7 @@ fn events_change_their_format_between_an_encrypted_side_and_a_plain_one() {
     // Between plain sides this alone keeps the stream out of the kernel.
     bench.protect(Side::A, Protection::default());
     bench.pass(1_000);
-    assert_eq!(bench.paths(), [Path::Userspace(Stay::Transform); 2]);
+    assert_eq!(bench.paths(), [Path::Userspace(UserspaceReason::Transform); 2]);
 }
 
 #[test]

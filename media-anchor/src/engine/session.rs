@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use media_crypto::ice::Agent;
 use media_types::{Remote, Side, StreamKind};
 
-use super::dtmf::Converter;
+use super::dtmf::EventTranslator;
 use super::flow_state::FlowState;
 use super::secure::Secure;
 use super::work::Work;
@@ -28,7 +28,7 @@ pub(super) struct Session {
     pub(super) active_at: Instant,
     reported_at: Option<Instant>,
     /// The end of the current interval of its audio.
-    pub(super) score_at: Instant,
+    pub(super) mos_at: Instant,
     /// Streams by `m=` line, and behind these the streams of copies; `None` if a stream was never
     /// bound or has ended.
     streams: Vec<Option<Box<Stream>>>,
@@ -64,7 +64,7 @@ pub(super) struct SideState {
     /// The endpoint understands RTCP feedback (RFC 4585).
     pub(super) feedback: bool,
     /// Changes the format of the endpoint's telephone events for the other side.
-    pub(super) dtmf: Option<Box<Converter>>,
+    pub(super) dtmf: Option<Box<EventTranslator>>,
     /// A fax endpoint that has received nothing since T.38 was signalled, and may be waiting for a
     /// packet.
     pub(super) unprompted: bool,
@@ -93,7 +93,7 @@ impl Session {
             timeout,
             active_at: now,
             reported_at: None,
-            score_at: now + INTERVAL,
+            mos_at: now + INTERVAL,
             streams: Vec::new(),
             lines: 0,
             closing: false,

@@ -7,7 +7,7 @@ use media_types::Latch;
 
 use super::*;
 use crate::config::{AddressPolicy, Config};
-use crate::offload::{Flow, FlowCounters, FlowId, FlowOutcome, Path, Stay, Tuple};
+use crate::offload::{Flow, FlowCounters, FlowId, FlowOutcome, Path, Tuple, UserspaceReason};
 use crate::stats::DropReason;
 
 const ID: SessionId = SessionId(1);
@@ -251,7 +251,7 @@ impl Bench {
 fn both_directions_go_to_the_kernel_together_once_settled() {
     let mut bench = Bench::call(Latch::Auto);
     bench.talk();
-    assert_eq!(bench.paths(), [Path::Userspace(Stay::Pending); 2]);
+    assert_eq!(bench.paths(), [Path::Userspace(UserspaceReason::Pending); 2]);
     bench.pass(200);
     assert_eq!(bench.changes, [], "not before it has settled");
     bench.pass(200);
@@ -268,7 +268,7 @@ fn both_directions_go_to_the_kernel_together_once_settled() {
     let wanted = [flow(Side::A, 0, 1), flow(Side::B, 1, 0)].map(FlowChange::Install);
     assert_eq!(bench.changes, wanted);
     bench.outcome(FlowOutcome::Installed(flow_id(Side::A)));
-    assert_eq!(bench.paths(), [Path::Kernel, Path::Userspace(Stay::Pending)]);
+    assert_eq!(bench.paths(), [Path::Kernel, Path::Userspace(UserspaceReason::Pending)]);
     assert!(bench.cell.stats().kernel);
     bench.pass(5_000);
     assert_eq!(bench.changes.len(), 2, "asked for once");
@@ -284,7 +284,7 @@ fn without_a_kernel_nothing_is_asked_for() {
     bench.talk();
     bench.pass(5_000);
     assert_eq!(bench.installs(), []);
-    assert_eq!(bench.paths(), [Path::Userspace(Stay::Off); 2]);
+    assert_eq!(bench.paths(), [Path::Userspace(UserspaceReason::Off); 2]);
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn a_provisional_latch_stays_until_its_window_closes() {
     assert_eq!(bench.cell.stats().a.latched, Some(nat));
     bench.pass(1_000);
     assert_eq!(bench.installs(), [flow_id(Side::B)], "towards the learnt address at once");
-    assert_eq!(bench.paths()[0], Path::Userspace(Stay::NotLatched));
+    assert_eq!(bench.paths()[0], Path::Userspace(UserspaceReason::NotLatched));
     bench.pass(2_500);
     assert_eq!(bench.installs(), [flow_id(Side::A)]);
 }
@@ -316,7 +316,7 @@ fn a_moved_endpoint_leaves_the_kernel_at_once_and_returns_when_latched() {
     for side in [Side::A, Side::B] {
         bench.outcome(FlowOutcome::Removed(flow_id(side), last));
     }
-    assert_eq!(bench.paths()[0], Path::Userspace(Stay::NotLatched));
+    assert_eq!(bench.paths()[0], Path::Userspace(UserspaceReason::NotLatched));
     assert_eq!(bench.packet_from(Side::A, endpoint(Side::A)), Verdict::Drop(DropReason::Learning));
     assert!(matches!(bench.packet_from(Side::A, moved), Verdict::Relay { .. }));
     bench.pass(500);
@@ -344,7 +344,7 @@ fn hold_takes_only_its_direction_out_of_the_kernel() {
     });
     assert_eq!(bench.changes, [FlowChange::Remove(flow_id(Side::A))]);
     bench.outcome(FlowOutcome::Removed(flow_id(Side::A), FlowCounters::default()));
-    assert_eq!(bench.paths(), [Path::Userspace(Stay::Direction), Path::Kernel]);
+    assert_eq!(bench.paths(), [Path::Userspace(UserspaceReason::Direction), Path::Kernel]);
     assert_eq!(bench.packet_from(Side::A, endpoint(Side::A)), Verdict::Drop(DropReason::Direction));
 }
 
@@ -356,14 +356,18 @@ fn what_cannot_leave_userspace_says_why() {
     bench.signal(Side::A, &remote(endpoint(Side::A), Latch::Off));
     bench.signal(Side::B, &remote(v6, Latch::Off));
     bench.pass(500);
-    assert_eq!(bench.paths(), [Path::Userspace(Stay::Family); 2]);
+    assert_eq!(bench.paths(), [Path::Userspace(UserspaceReason::Family); 2]);
     let mut mux = remote(endpoint(Side::A), Latch::Off);
     mux.rtcp_mux = true;
     bench.signal(Side::A, &mux);
     bench.signal(Side::B, &remote(endpoint(Side::B), Latch::Off));
-    assert_eq!(bench.paths()[0], Path::Userspace(Stay::Rtcp), "RTCP must leave by another port");
+    assert_eq!(
+        bench.paths()[0],
+        Path::Userspace(UserspaceReason::Rtcp),
+        "RTCP must leave by another port"
+    );
     let rtcp = bench.cell.side(Side::B).path(Component::Rtcp);
-    assert_eq!(rtcp, Path::Userspace(Stay::Rtcp), "kept by policy");
+    assert_eq!(rtcp, Path::Userspace(UserspaceReason::Rtcp), "kept by policy");
     assert!(bench.engine.sessions.iter().all(|(_, session)| !session.has_kernel_flows()));
 }
 
@@ -423,8 +427,8 @@ fn a_refused_flow_is_asked_for_again_after_a_while() {
     bench.talk();
     bench.pass(500);
     bench.changes.clear();
-    bench.outcome(FlowOutcome::Refused(flow_id(Side::A), Stay::NoRoute));
-    assert_eq!(bench.paths()[0], Path::Userspace(Stay::NoRoute));
+    bench.outcome(FlowOutcome::Refused(flow_id(Side::A), UserspaceReason::NoRoute));
+    assert_eq!(bench.paths()[0], Path::Userspace(UserspaceReason::NoRoute));
     bench.pass(9_000);
     assert_eq!(bench.installs(), []);
     bench.pass(2_000);
@@ -441,8 +445,8 @@ fn an_evicted_flow_keeps_its_counters_and_is_asked_for_again() {
         FlowCounters { packets: 40, bytes: 6_880, ..FlowCounters::default() },
     );
     assert_eq!(bench.cell.stats().a.packets, 41);
-    bench.outcome(FlowOutcome::Evicted(flow_id(Side::A), Stay::NoRoute, last));
-    assert_eq!(bench.paths(), [Path::Userspace(Stay::NoRoute), Path::Kernel]);
+    bench.outcome(FlowOutcome::Evicted(flow_id(Side::A), UserspaceReason::NoRoute, last));
+    assert_eq!(bench.paths(), [Path::Userspace(UserspaceReason::NoRoute), Path::Kernel]);
     assert!(matches!(bench.packet_from(Side::A, endpoint(Side::A)), Verdict::Relay { .. }));
     let stats = bench.cell.stats().a;
     assert_eq!((stats.packets, stats.kernel_packets, stats.lost), (52, 50, 0));
@@ -459,9 +463,9 @@ fn answers_that_a_removal_has_overtaken_change_nothing() {
     bench.signal(Side::A, &remote(SocketAddr::from(([198, 51, 100, 9], 1_000)), Latch::Auto));
     assert_eq!(bench.changes.len(), 2, "taken back before the kernel has answered");
     bench.outcome(FlowOutcome::Installed(flow_id(Side::A)));
-    assert_eq!(bench.paths()[0], Path::Userspace(Stay::NotLatched));
+    assert_eq!(bench.paths()[0], Path::Userspace(UserspaceReason::NotLatched));
     bench.outcome(FlowOutcome::Removed(flow_id(Side::A), FlowCounters::default()));
-    bench.outcome(FlowOutcome::Refused(flow_id(Side::B), Stay::Full));
+    bench.outcome(FlowOutcome::Refused(flow_id(Side::B), UserspaceReason::Full));
     bench.outcome(FlowOutcome::Removed(flow_id(Side::B), FlowCounters::default()));
     bench.pass(500);
     assert_eq!(bench.installs()[0], flow_id(Side::B), "towards the signalled address");
@@ -637,7 +641,7 @@ fn when_the_kernel_is_gone_everything_is_in_userspace_and_nothing_waits() {
     bench.signal(Side::A, &held);
     bench.engine.kernel_gone(bench.now);
     bench.outputs();
-    assert_eq!(bench.paths()[0], Path::Userspace(Stay::Off));
+    assert_eq!(bench.paths()[0], Path::Userspace(UserspaceReason::Off));
     assert_eq!(bench.cell.stats().a.packets, 6);
     bench.changes.clear();
     bench.pass(30_000);

@@ -38,6 +38,6 @@ pub(crate) use ebpf::{LoadError, refused};
 
 pub use bans::{BanStatus, Bans, NotTaken};
 pub use nft::{Ban, BanConfig, BanError, BanSet, BanTarget};
-pub use open::{KernelConfig, Opened, Way, open};
+pub use open::{KernelConfig, KernelMode, Opened, open};
 pub use plan::Reason;
 pub use report::{KernelStatus, Report, Totals};

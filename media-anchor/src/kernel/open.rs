@@ -18,7 +18,7 @@ use crate::offload::Offload;
 /// The value of `kernel = "…"` in the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Way {
+pub enum KernelMode {
     /// TC eBPF if it works, else nftables, else userspace.
     #[default]
     Auto,
@@ -32,7 +32,7 @@ pub enum Way {
 /// The configuration of the kernel relay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KernelConfig {
-    pub way: Way,
+    pub way: KernelMode,
     /// Name of the nftables table in the netdev family. An existing table of this name is replaced.
     pub table: String,
     /// Maximum number of flows (a flow is one direction of one component), for each address family.
@@ -50,7 +50,7 @@ pub struct KernelConfig {
 impl Default for KernelConfig {
     fn default() -> Self {
         KernelConfig {
-            way: Way::Auto,
+            way: KernelMode::Auto,
             table: "sbc_media".to_owned(),
             flows_max: 262_144,
             devices: Vec::new(),
@@ -103,16 +103,16 @@ pub fn open(config: &KernelConfig) -> Opened {
 /// The first kernel relay that works, with the reason for the choice.
 fn choose(config: &KernelConfig) -> (Option<Box<dyn Backend>>, String) {
     match config.way {
-        Way::Off => (None, "switched off in the configuration".to_owned()),
-        Way::Nftables => match nftables(config) {
+        KernelMode::Off => (None, "switched off in the configuration".to_owned()),
+        KernelMode::Nftables => match nftables(config) {
             Ok(backend) => (Some(backend), "asked for in the configuration".to_owned()),
             Err(fault) => (None, format!("nftables: {fault}")),
         },
-        Way::Ebpf => match ebpf(config) {
+        KernelMode::Ebpf => match ebpf(config) {
             Ok(backend) => (Some(backend), "asked for in the configuration".to_owned()),
             Err(why) => (None, format!("ebpf: {why}")),
         },
-        Way::Auto | Way::Required => match ebpf(config) {
+        KernelMode::Auto | KernelMode::Required => match ebpf(config) {
             Ok(backend) => (Some(backend), "the fastest way that works here".to_owned()),
             Err(why) => match nftables(config) {
                 Ok(backend) => (Some(backend), format!("ebpf does not work here: {why}")),

@@ -9,7 +9,7 @@ use media_types::StreamKind;
 use super::backend::Op;
 use super::element::{Action, Element, Key, Quad};
 use crate::ids::Component;
-use crate::offload::{Flow, Stay};
+use crate::offload::{Flow, UserspaceReason};
 
 /// The next hop of packets to a destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(crate) struct NextHop {
 }
 
 /// Why the kernel cannot relay a flow. Reasons that the relay knows itself (not latched, SRTP, …)
-/// are only in [`Stay`].
+/// are only in [`UserspaceReason`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, thiserror::Error)]
 pub enum Reason {
     #[error("the address families differ")]
@@ -96,19 +96,19 @@ impl Reason {
     }
 
     /// The corresponding reason for the relay's status.
-    pub fn stay(self) -> Stay {
+    pub fn stay(self) -> UserspaceReason {
         match self {
-            Reason::Family => Stay::Family,
+            Reason::Family => UserspaceReason::Family,
             Reason::NoRoute
             | Reason::LocalDestination
             | Reason::Blocked
             | Reason::GatewayFamily
             | Reason::DeviceDown
             | Reason::DeviceKind
-            | Reason::Mtu => Stay::NoRoute,
-            Reason::Full => Stay::Full,
-            Reason::Down => Stay::Off,
-            Reason::Address | Reason::KeyTaken | Reason::Refused => Stay::Refused,
+            | Reason::Mtu => UserspaceReason::NoRoute,
+            Reason::Full => UserspaceReason::Full,
+            Reason::Down => UserspaceReason::Off,
+            Reason::Address | Reason::KeyTaken | Reason::Refused => UserspaceReason::Refused,
         }
     }
 }

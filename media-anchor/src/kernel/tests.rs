@@ -17,7 +17,9 @@ use super::plan::{self, NextHop, Reason};
 use super::relay::{Relay, Settings};
 use super::report::Report;
 use crate::ids::{Component, SessionId};
-use crate::offload::{Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Offload, Stay, Tuple};
+use crate::offload::{
+    Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Offload, Tuple, UserspaceReason,
+};
 
 /// The contents and the behaviour of the fake kernel.
 #[derive(Default)]
@@ -252,7 +254,7 @@ fn a_call_that_never_fits_fails_alone() {
     let (mut relay, fake, _) = relay(1000);
     fake.world().space = Some(1);
     let refused: Vec<FlowOutcome> =
-        (0..2).map(|n| FlowOutcome::Refused(flow(n).id, Stay::Refused)).collect();
+        (0..2).map(|n| FlowOutcome::Refused(flow(n).id, UserspaceReason::Refused)).collect();
     assert_eq!(install(&mut relay, 0..2), refused);
     assert_eq!(install(&mut relay, 2..3), installed(2..3));
 }
@@ -267,7 +269,7 @@ fn one_refused_flow_takes_its_call_and_no_other() {
         for (n, outcome) in (0..10).zip(&outcomes) {
             let id = flow(n).id;
             let want = if n == 4 || n == 5 {
-                FlowOutcome::Refused(id, Stay::Refused)
+                FlowOutcome::Refused(id, UserspaceReason::Refused)
             } else {
                 FlowOutcome::Installed(id)
             };
@@ -311,11 +313,13 @@ fn a_full_table_refuses_by_name() {
     fake.world().size = Some(4);
     let outcomes = install(&mut relay, 0..6);
     assert_eq!(outcomes[..4], installed(0..4));
-    assert!(outcomes[4..].iter().all(|o| matches!(o, FlowOutcome::Refused(_, Stay::Full))));
+    assert!(
+        outcomes[4..].iter().all(|o| matches!(o, FlowOutcome::Refused(_, UserspaceReason::Full)))
+    );
     let (mut small, _, _) = self::relay(2);
     let outcomes = install(&mut small, 0..3);
     assert_eq!(outcomes[..2], installed(0..2));
-    assert_eq!(outcomes[2], FlowOutcome::Refused(flow(2).id, Stay::Full));
+    assert_eq!(outcomes[2], FlowOutcome::Refused(flow(2).id, UserspaceReason::Full));
 }
 
 #[test]
@@ -348,10 +352,10 @@ fn a_lost_permission_sends_everything_back_and_comes_up_again() {
     install(&mut relay, 0..4);
     fake.world().table.get_mut(&key(3)).expect("there").1 = packets(9);
     fake.world().permission_lost = true;
-    assert_eq!(install(&mut relay, 4..5), [FlowOutcome::Refused(flow(4).id, Stay::Off)]);
+    assert_eq!(install(&mut relay, 4..5), [FlowOutcome::Refused(flow(4).id, UserspaceReason::Off)]);
     let mut outcomes = poll(&mut relay);
     outcomes.sort_by_key(FlowOutcome::id);
-    assert_eq!(outcomes[3], FlowOutcome::Evicted(flow(3).id, Stay::Off, counted(9)));
+    assert_eq!(outcomes[3], FlowOutcome::Evicted(flow(3).id, UserspaceReason::Off, counted(9)));
     assert_eq!(outcomes.len(), 4);
     assert_eq!(report.status().way, "off");
     fake.world().permission_lost = false;
@@ -397,7 +401,11 @@ fn a_route_change_moves_what_it_touches_and_keeps_the_count() {
     fake.world().hops.insert(dst, Err(Reason::NoRoute));
     fake.world().changes.all = true;
     let outcomes = poll(&mut relay);
-    assert!(outcomes.contains(&FlowOutcome::Evicted(flow(0).id, Stay::NoRoute, counted(7))));
+    assert!(outcomes.contains(&FlowOutcome::Evicted(
+        flow(0).id,
+        UserspaceReason::NoRoute,
+        counted(7)
+    )));
     assert_eq!((fake.world().table.len(), report.status().totals.replanned), (0, 2));
 }
 
@@ -410,7 +418,10 @@ fn two_flows_never_share_a_key() {
     relay.apply(&changes, &mut outcomes);
     assert_eq!(
         outcomes,
-        [FlowOutcome::Installed(flow(0).id), FlowOutcome::Refused(other.id, Stay::Refused)]
+        [
+            FlowOutcome::Installed(flow(0).id),
+            FlowOutcome::Refused(other.id, UserspaceReason::Refused)
+        ]
     );
     // In one batch, a flow may take the key of another one that is removed.
     outcomes.clear();
@@ -610,5 +621,5 @@ fn what_stood_by_otherwise_gives_way_to_the_session() {
     let mut outcomes = Vec::new();
     relay
         .apply(&[FlowChange::Install(Flow { id: flow(0).id.standby(), ..flow(0) })], &mut outcomes);
-    assert_eq!(outcomes, [FlowOutcome::Refused(flow(0).id.standby(), Stay::Refused)]);
+    assert_eq!(outcomes, [FlowOutcome::Refused(flow(0).id.standby(), UserspaceReason::Refused)]);
 }

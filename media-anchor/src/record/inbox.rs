@@ -17,7 +17,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// What waits for a writer.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
+pub(super) struct Backlog {
     pub(super) orders: Vec<Order>,
     /// For each file, the time in which its packets found the inbox full.
     pub(super) missed: HashMap<FileId, Range<Instant>>,
@@ -33,7 +33,7 @@ pub(super) struct Waiting {
 
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<Backlog>,
     changed: Condvar,
 }
 
@@ -82,15 +82,15 @@ impl Inbox {
         }
     }
 
-    pub(super) fn take(&self) -> Waiting {
+    pub(super) fn take(&self) -> Backlog {
         let mut waiting = self.lock();
         // As much is likely to come again, and growing would copy it under the lock.
         let orders = Vec::with_capacity(waiting.orders.len().min(8_192));
         let closed = waiting.closed;
-        std::mem::replace(&mut waiting, Waiting { orders, closed, ..Waiting::default() })
+        std::mem::replace(&mut waiting, Backlog { orders, closed, ..Backlog::default() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
+    fn lock(&self) -> MutexGuard<'_, Backlog> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -12,7 +12,7 @@ use media_types::{RecordedFile, RecordingFault};
 use super::Notify;
 use super::file::File;
 use super::finisher::probe;
-use super::inbox::Waiting;
+use super::inbox::Backlog;
 use super::order::{FileId, Order, Step};
 use crate::clock::Clock;
 use crate::events::Event;
@@ -61,7 +61,7 @@ impl Writer {
 
     /// Carries out what has waited, which includes all audio from before `now`, and writes the files
     /// that are due.
-    pub(super) fn round(&mut self, now: Instant, waiting: Waiting) {
+    pub(super) fn round(&mut self, now: Instant, waiting: Backlog) {
         let ending = std::mem::take(&mut self.ending);
         for order in waiting.orders {
             self.order(order);

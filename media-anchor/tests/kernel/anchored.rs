@@ -8,7 +8,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use media_anchor::config::{Config, Dscp, MediaAddr, MediaInterface};
-use media_anchor::kernel::Way;
+use media_anchor::kernel::KernelMode;
 use media_anchor::offload::Path;
 use media_anchor::{
     DropReason, Event, EventSink, Handle, InterfaceId, Latch, MediaAnchor, Remote, SessionId, Side,
@@ -60,13 +60,13 @@ fn remote(rtp: SocketAddr) -> Remote {
 
 impl Bench {
     /// A call between a and b, both signalled.
-    fn new(way: Way, test: &str, ips: [&str; 2], peers: [&str; 2]) -> Option<Bench> {
+    fn new(way: KernelMode, test: &str, ips: [&str; 2], peers: [&str; 2]) -> Option<Bench> {
         Bench::of(StreamKind::Audio, way, test, ips, peers)
     }
 
     fn of(
         kind: StreamKind,
-        way: Way,
+        way: KernelMode,
         test: &str,
         ips: [&str; 2],
         peers: [&str; 2],
@@ -76,7 +76,7 @@ impl Bench {
 
     pub(crate) fn with(
         kind: StreamKind,
-        way: Way,
+        way: KernelMode,
         test: &str,
         ips: [&str; 2],
         peers: [&str; 2],
@@ -112,11 +112,11 @@ impl Bench {
         Some(Bench { net, anchor, handle, events, to, a, b, sequence: 0 })
     }
 
-    pub(crate) fn v4(way: Way, test: &str) -> Option<Bench> {
+    pub(crate) fn v4(way: KernelMode, test: &str) -> Option<Bench> {
         Bench::v4_of(StreamKind::Audio, way, test)
     }
 
-    fn v4_of(kind: StreamKind, way: Way, test: &str) -> Option<Bench> {
+    fn v4_of(kind: StreamKind, way: KernelMode, test: &str) -> Option<Bench> {
         let (ips, peers) = (["10.1.0.1", "10.2.0.1"], ["10.1.0.2:5000", "10.2.0.2:6000"]);
         Bench::of(kind, way, test, ips, peers)
     }
@@ -174,9 +174,9 @@ impl Bench {
     }
 }
 
-fn both(test: impl Fn(Way)) {
-    test(Way::Nftables);
-    test(Way::Ebpf);
+fn both(test: impl Fn(KernelMode)) {
+    test(KernelMode::Nftables);
+    test(KernelMode::Ebpf);
 }
 
 #[test]

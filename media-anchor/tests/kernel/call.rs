@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
-use media_anchor::kernel::{KernelConfig, Report, Way, open};
+use media_anchor::kernel::{KernelConfig, KernelMode, Report, open};
 use media_anchor::offload::{Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Offload, Tuple};
 use media_anchor::{Component, InterfaceId, SessionId, Side, StreamKind};
 
@@ -11,7 +11,7 @@ use crate::netns::Net;
 
 /// Opens a kernel relay for a test. `None`, with a message, if it does not work on this machine; in
 /// CI that is a failure.
-pub(crate) fn opened(way: Way, test: &str) -> Option<(Box<dyn Offload>, Arc<Report>)> {
+pub(crate) fn opened(way: KernelMode, test: &str) -> Option<(Box<dyn Offload>, Arc<Report>)> {
     opened_with(KernelConfig { way, ..KernelConfig::default() }, test)
 }
 

@@ -4,13 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use media_anchor::Side;
-use media_anchor::kernel::{KernelConfig, Way};
-use media_anchor::offload::{FlowChange, FlowOutcome, Offload, Stay};
+use media_anchor::kernel::{KernelConfig, KernelMode};
+use media_anchor::offload::{FlowChange, FlowOutcome, Offload, UserspaceReason};
 
 use crate::call::{Call, addr, apply, count, flow, flow_id, opened, opened_with, receive, waits};
 use crate::netns::{Net, Ns, available};
 
-const WAYS: [Way; 2] = [Way::Nftables, Way::Ebpf];
+const WAYS: [KernelMode; 2] = [KernelMode::Nftables, KernelMode::Ebpf];
 
 fn each_way(test: &str, body: fn(&Net, &mut dyn Offload)) {
     if !available(test) {
@@ -69,7 +69,7 @@ fn a_gateway_is_the_next_hop_and_may_move() {
         // Without a route, the flow returns to userspace with its counters.
         net.sbc.ip("route del 10.9.0.0/24\n");
         let outcomes = poll(offload);
-        let [FlowOutcome::Evicted(id, Stay::NoRoute, counters)] = outcomes[..] else {
+        let [FlowOutcome::Evicted(id, UserspaceReason::NoRoute, counters)] = outcomes[..] else {
             panic!("{outcomes:?}");
         };
         assert_eq!((id, counters.packets), (flow_id(1, Side::A), 2));
@@ -124,7 +124,9 @@ fn a_device_that_goes_down_is_not_used() {
         net.sbc.ip("link set sb down\n");
         let outcomes = poll_until(offload, || false);
         assert!(
-            outcomes.iter().any(|o| matches!(o, FlowOutcome::Evicted(id, Stay::NoRoute, _)
+            outcomes
+                .iter()
+                .any(|o| matches!(o, FlowOutcome::Evicted(id, UserspaceReason::NoRoute, _)
                 if *id == flow_id(4, Side::A))),
             "{outcomes:?}"
         );
@@ -138,7 +140,9 @@ fn a_table_deleted_by_somebody_is_made_again() {
     }
     let net = Net::new();
     net.sbc.run(|| {
-        let Some((mut offload, report)) = opened(Way::Nftables, "table deleted") else { return };
+        let Some((mut offload, report)) = opened(KernelMode::Nftables, "table deleted") else {
+            return;
+        };
         let offload = offload.as_mut();
         let call = Call::v4(&net, 5);
         call.install(offload);
@@ -176,7 +180,7 @@ fn elements_that_are_missing_are_put_back() {
     let net = Net::new();
     net.sbc.run(|| {
         let config = KernelConfig {
-            way: Way::Nftables,
+            way: KernelMode::Nftables,
             audit_every: Duration::ZERO,
             ..KernelConfig::default()
         };
@@ -201,13 +205,13 @@ fn what_a_dead_process_left_is_replaced_and_nothing_stays() {
     }
     let net = Net::new();
     net.sbc.run(|| {
-        let Some((mut first, _)) = opened(Way::Nftables, "left over") else { return };
+        let Some((mut first, _)) = opened(KernelMode::Nftables, "left over") else { return };
         let call = Call::v4(&net, 8);
         call.install(first.as_mut());
         // Simulate a crash: nothing is removed.
         std::mem::forget(first);
         assert_eq!(call.a_to_b(b"one").0, b"one", "media goes on without the daemon");
-        let Some((mut second, _)) = opened(Way::Nftables, "left over") else { return };
+        let Some((mut second, _)) = opened(KernelMode::Nftables, "left over") else { return };
         call.a.send_to(b"two", addr("10.1.0.1:40008")).expect("send");
         assert_eq!(receive(&call.sa).0, b"two", "the new daemon knows nothing of it");
         call.install(second.as_mut());
@@ -245,7 +249,7 @@ fn an_egress_with_a_smaller_mtu_gets_no_overlong_packet() {
         let [towards_b, _] = call.flows();
         let outcome = apply(offload, &[FlowChange::Install(towards_b)]);
         if offload.name() == "nftables" {
-            assert_eq!(outcome, [FlowOutcome::Refused(towards_b.id, Stay::NoRoute)]);
+            assert_eq!(outcome, [FlowOutcome::Refused(towards_b.id, UserspaceReason::NoRoute)]);
             return;
         }
         assert_eq!(outcome, [FlowOutcome::Installed(towards_b.id)]);
@@ -364,8 +368,10 @@ fn without_any_capability_the_reason_is_told() {
             "ebpf: not permitted (CAP_BPF and CAP_NET_ADMIN); nftables: not permitted \
              (CAP_NET_ADMIN is missing or was taken away)"
         );
-        let off =
-            media_anchor::kernel::open(&KernelConfig { way: Way::Off, ..KernelConfig::default() });
+        let off = media_anchor::kernel::open(&KernelConfig {
+            way: KernelMode::Off,
+            ..KernelConfig::default()
+        });
         assert_eq!(off.report.status().reason, "switched off in the configuration");
     });
 }

@@ -7,8 +7,8 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use media_anchor::config::{Config, Dscp, MediaAddr, MediaInterface, OffloadConfig};
-use media_anchor::kernel::Way;
-use media_anchor::offload::{Path, Stay};
+use media_anchor::kernel::KernelMode;
+use media_anchor::offload::{Path, UserspaceReason};
 use media_anchor::{
     Event, EventSink, Handle, InterfaceId, Latch, MediaAnchor, Remote, SessionId, Side, SideSpec,
     StreamKind,
@@ -38,7 +38,7 @@ fn each_way(test: &str, body: fn(Anchored<'_>)) {
     if !available(test) {
         return;
     }
-    for way in [Way::Nftables, Way::Ebpf] {
+    for way in [KernelMode::Nftables, KernelMode::Ebpf] {
         let net = Net::new();
         net.sbc.run(|| {
             if let Some((offload, _)) = opened(way, test) {
@@ -248,7 +248,7 @@ fn hold_and_resume() {
             assert!(begun.elapsed() < LIMIT);
             std::thread::yield_now();
         }
-        let stays = [Path::Userspace(Stay::Direction); 2];
+        let stays = [Path::Userspace(UserspaceReason::Direction); 2];
         assert_eq!(call.rtp_paths(), stays);
         // A packet may still pass until the element leaves the kernel.
         let begun = Instant::now();
@@ -306,7 +306,7 @@ fn a_lost_route_sends_a_call_back_until_it_returns() {
             assert!(begun.elapsed() < LIMIT);
             std::thread::yield_now();
         }
-        assert!(call.rtp_paths().contains(&Path::Userspace(Stay::NoRoute)));
+        assert!(call.rtp_paths().contains(&Path::Userspace(UserspaceReason::NoRoute)));
         call.net.sbc.ip("route del unreachable 10.2.0.2/32\n");
         call.until_kernel();
         let peer = addr("10.2.0.2:6000");

@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
 use media_anchor::Side;
-use media_anchor::kernel::{KernelConfig, Way, open};
+use media_anchor::kernel::{KernelConfig, KernelMode, open};
 use media_anchor::offload::{Flow, FlowChange, FlowOutcome};
 
 use crate::call::{Call, addr, apply, flow, waits};
@@ -30,7 +30,7 @@ fn child() {
     if std::env::var_os(CHILD).is_none() {
         return;
     }
-    let opened = open(&KernelConfig { way: Way::Auto, ..KernelConfig::default() });
+    let opened = open(&KernelConfig { way: KernelMode::Auto, ..KernelConfig::default() });
     let status = opened.report.status();
     println!("WAY {} {}", status.way, status.reason);
     let mut offload = opened.offload.expect("a kernel way");

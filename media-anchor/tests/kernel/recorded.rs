@@ -6,8 +6,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use media_anchor::kernel::Way;
-use media_anchor::offload::{self, Flow, FlowChange, Stay};
+use media_anchor::kernel::KernelMode;
+use media_anchor::offload::{self, Flow, FlowChange, UserspaceReason};
 use media_anchor::{Event, Processing, Side, StreamKind};
 use media_types::{RecordedFile, RecordingFault, RecordingFile, Tap};
 use nix::sched::{CloneFlags, unshare};
@@ -27,7 +27,7 @@ fn packet(sequence: u16, timestamp: u32, byte: u8, len: usize) -> Vec<u8> {
 }
 
 impl Bench {
-    fn recording(way: Way, test: &str, directory: &Path) -> Option<Bench> {
+    fn recording(way: KernelMode, test: &str, directory: &Path) -> Option<Bench> {
         let (ips, peers) = (["10.1.0.1", "10.2.0.1"], ["10.1.0.2:5000", "10.2.0.2:6000"]);
         let mut bench = Bench::with(StreamKind::Audio, way, test, ips, peers, Some(directory))?;
         let file = Some(RecordingFile { name: "a.wav".into(), paused: false });
@@ -67,7 +67,7 @@ fn ebpf_counts_gaps_and_copies_the_packets_of_recorded_flows() {
         return;
     }
     let net = Net::new();
-    let Some((mut offload, _)) = net.sbc.run(|| opened(Way::Ebpf, "gaps and copies")) else {
+    let Some((mut offload, _)) = net.sbc.run(|| opened(KernelMode::Ebpf, "gaps and copies")) else {
         return;
     };
     let copies = offload.copies().expect("eBPF copies");
@@ -105,7 +105,7 @@ fn ebpf_follows_the_jitter_and_marks_what_a_full_ring_has_missed() {
         return;
     }
     let net = Net::new();
-    let opened = net.sbc.run(|| opened(Way::Ebpf, "jitter and a full ring"));
+    let opened = net.sbc.run(|| opened(KernelMode::Ebpf, "jitter and a full ring"));
     let Some((mut offload, _)) = opened else { return };
     let call = Call::v4(&net, 1);
     let flow = Flow { tap: Some(2), ..call.flows()[0] };
@@ -127,7 +127,7 @@ fn ebpf_follows_the_jitter_and_marks_what_a_full_ring_has_missed() {
 
 #[test]
 fn a_call_in_the_kernel_has_a_score_without_rtcp() {
-    let Some(mut bench) = Bench::v4(Way::Ebpf, "a score without RTCP") else { return };
+    let Some(mut bench) = Bench::v4(KernelMode::Ebpf, "a score without RTCP") else { return };
     bench.until_in_kernel();
     let lost_before = bench.handle.stats(ID)[0].a.lost;
     for _ in 0..100 {
@@ -147,7 +147,9 @@ fn a_call_in_the_kernel_has_a_score_without_rtcp() {
 #[test]
 fn a_call_is_recorded_in_ebpf_and_leaves_nftables_for_it() {
     use offload::Path::{Kernel, Userspace};
-    for (way, path) in [(Way::Ebpf, Kernel), (Way::Nftables, Userspace(Stay::Tap))] {
+    for (way, path) in
+        [(KernelMode::Ebpf, Kernel), (KernelMode::Nftables, Userspace(UserspaceReason::Tap))]
+    {
         let directory = tempfile::tempdir().expect("a directory");
         let Some(mut bench) = Bench::recording(way, "recorded", directory.path()) else { return };
         let began = Instant::now();
@@ -193,7 +195,8 @@ fn a_full_disk_is_named_and_the_call_goes_on() {
     let directory = tempfile::tempdir().expect("a directory");
     let test = || {
         mount_small(directory.path());
-        let Some(mut bench) = Bench::recording(Way::Ebpf, "full disk", directory.path()) else {
+        let Some(mut bench) = Bench::recording(KernelMode::Ebpf, "full disk", directory.path())
+        else {
             return;
         };
         let began = Instant::now();

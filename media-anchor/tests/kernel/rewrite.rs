@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use media_anchor::kernel::{KernelConfig, Way};
-use media_anchor::offload::{Flow, FlowChange, FlowOutcome, Offload, Stay};
+use media_anchor::kernel::{KernelConfig, KernelMode};
+use media_anchor::offload::{Flow, FlowChange, FlowOutcome, Offload, UserspaceReason};
 use media_anchor::{Side, StreamKind};
 use nix::sys::socket::{setsockopt, sockopt};
 
@@ -16,10 +16,10 @@ use crate::netns::{MAC_A, MAC_SA, Net, available};
 macro_rules! for_each_way {
     ($($name:ident),* $(,)?) => {
         mod nft {
-            $(#[test] fn $name() { super::run(super::Way::Nftables, stringify!($name), super::$name); })*
+            $(#[test] fn $name() { super::run(super::KernelMode::Nftables, stringify!($name), super::$name); })*
         }
         mod ebpf {
-            $(#[test] fn $name() { super::run(super::Way::Ebpf, stringify!($name), super::$name); })*
+            $(#[test] fn $name() { super::run(super::KernelMode::Ebpf, stringify!($name), super::$name); })*
         }
     };
 }
@@ -38,7 +38,7 @@ for_each_way!(
     counters_are_exact_over_the_transition,
 );
 
-fn run(way: Way, name: &str, body: fn(&Net, &mut dyn Offload)) {
+fn run(way: KernelMode, name: &str, body: fn(&Net, &mut dyn Offload)) {
     if !available(name) {
         return;
     }
@@ -130,7 +130,7 @@ fn nftables_rewrites_what_comes_by_a_wire() {
     }
     net.sbc.run(|| {
         let wires = vec!["sa".to_owned(), "sb".to_owned()];
-        let config = KernelConfig { way: Way::Nftables, wires, ..KernelConfig::default() };
+        let config = KernelConfig { way: KernelMode::Nftables, wires, ..KernelConfig::default() };
         let Some((mut offload, _)) = opened_with(config, name) else { return };
         both_directions_are_rewritten(&net, offload.as_mut());
         each_mark(&net, offload.as_mut());
@@ -148,7 +148,7 @@ fn nftables_lets_long_datagrams_be_fragmented_later() {
     }
     let net = Net::new();
     net.sbc.run(|| {
-        let Some((mut offload, _)) = opened(Way::Nftables, name) else { return };
+        let Some((mut offload, _)) = opened(KernelMode::Nftables, name) else { return };
         let call = Call::v4(&net, 14);
         call.install(offload.as_mut());
         let (inject, tap) = (Tap::open(&net.a, "eth0"), Tap::open(&net.b, "eth0"));
@@ -178,7 +178,7 @@ fn nftables_relays_more_than_its_first_map_holds() {
     }
     let net = Net::new();
     net.sbc.run(|| {
-        let Some((mut offload, report)) = opened(Way::Nftables, name) else { return };
+        let Some((mut offload, report)) = opened(KernelMode::Nftables, name) else { return };
         let offload = offload.as_mut();
         let at = |ip: [u8; 4], port: u16| SocketAddr::from((ip, port));
         let filler = |n: u16| {
@@ -376,7 +376,9 @@ fn what_the_kernel_cannot_do_is_refused_by_name() {
     }
     let net = Net::new();
     net.sbc.run(|| {
-        let Some((mut offload, report)) = opened(Way::Nftables, "refused_by_name") else { return };
+        let Some((mut offload, report)) = opened(KernelMode::Nftables, "refused_by_name") else {
+            return;
+        };
         let case = |session, leaves: (&str, &str), stay| {
             let flow = Flow {
                 kind: StreamKind::Video,
@@ -390,11 +392,11 @@ fn what_the_kernel_cannot_do_is_refused_by_name() {
             (flow, FlowOutcome::Refused(flow.id, stay))
         };
         for (flow, want) in [
-            case(1, ("[fd02::1]:1", "[fd02::2]:2"), Stay::Family),
-            case(2, ("10.2.0.1:1", "198.51.100.1:2"), Stay::NoRoute),
-            case(3, ("10.2.0.1:1", "10.1.0.1:2"), Stay::NoRoute),
-            case(4, ("10.2.0.1:1", "224.0.0.1:2"), Stay::Refused),
-            case(5, ("10.2.0.1:1", "10.2.0.2:0"), Stay::Refused),
+            case(1, ("[fd02::1]:1", "[fd02::2]:2"), UserspaceReason::Family),
+            case(2, ("10.2.0.1:1", "198.51.100.1:2"), UserspaceReason::NoRoute),
+            case(3, ("10.2.0.1:1", "10.1.0.1:2"), UserspaceReason::NoRoute),
+            case(4, ("10.2.0.1:1", "224.0.0.1:2"), UserspaceReason::Refused),
+            case(5, ("10.2.0.1:1", "10.2.0.2:0"), UserspaceReason::Refused),
         ] {
             assert_eq!(apply(offload.as_mut(), &[FlowChange::Install(flow)]), [want]);
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use media_anchor::config::{Config, Dscp, MediaAddr, MediaInterface};
-use media_anchor::kernel::{KernelConfig, Report, Way};
+use media_anchor::kernel::{KernelConfig, KernelMode, Report};
 use media_anchor::offload::Path;
 use media_anchor::{
     EventSink, InterfaceId, Latch, MediaAnchor, Remote, SessionId, Side, SideSpec, StandbySide,
@@ -60,7 +60,7 @@ fn recorded() -> StandbyStream {
     StandbyStream { kind: StreamKind::Audio, a: side(0), b: side(1) }
 }
 
-fn start(way: Way, test: &str) -> Option<(MediaAnchor, Arc<Report>)> {
+fn start(way: KernelMode, test: &str) -> Option<(MediaAnchor, Arc<Report>)> {
     let devices = vec!["sa".to_owned(), "sb".to_owned()];
     let (offload, report) =
         opened_with(KernelConfig { way, devices, ..KernelConfig::default() }, test)?;
@@ -85,7 +85,7 @@ fn start(way: Way, test: &str) -> Option<(MediaAnchor, Arc<Report>)> {
 
 #[test]
 fn media_of_a_call_taken_over_never_leaves_the_kernel() {
-    for way in [Way::Nftables, Way::Ebpf] {
+    for way in [KernelMode::Nftables, KernelMode::Ebpf] {
         if !available("media_of_a_call_taken_over") {
             return;
         }
@@ -94,7 +94,7 @@ fn media_of_a_call_taken_over_never_leaves_the_kernel() {
     }
 }
 
-fn taken_over(net: &Net, way: Way) {
+fn taken_over(net: &Net, way: KernelMode) {
     let Some((mut anchor, report)) = start(way, "a call taken over") else { return };
     let standby = anchor.take_standby().expect("there is a kernel way");
     let (a, b) = (net.a.udp(HEARD[0]), net.b.udp(HEARD[1]));
@@ -161,7 +161,7 @@ fn taken_over(net: &Net, way: Way) {
 
 #[test]
 fn the_end_of_another_nodes_call_removes_what_stood_by() {
-    for way in [Way::Nftables, Way::Ebpf] {
+    for way in [KernelMode::Nftables, KernelMode::Ebpf] {
         if !available("the_end_of_another_nodes_call") {
             return;
         }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use media_anchor::config::{MediaAddr, MediaInterface};
-use media_anchor::offload::{Path, Stay};
+use media_anchor::offload::{Path, UserspaceReason};
 use media_anchor::{
     DropReason, Event, InterfaceId, Latch, MediaError, SessionId, Side, SideSpec, StreamKind,
 };
@@ -28,7 +28,7 @@ fn rtp_is_relayed_both_ways_byte_for_byte_from_the_ports_we_told() {
     let streams = bench.handle.streams(ID);
     let b = streams[0].b.expect("is bound");
     assert_eq!((b.local, b.signalled, b.stats.packets), (to_b, Some(bob.addr()), 20));
-    assert_eq!(b.rtp, Path::Userspace(Stay::Off));
+    assert_eq!(b.rtp, Path::Userspace(UserspaceReason::Off));
     let stats = bench.handle.close(ID)[0];
     assert_eq!((stats.a.packets, stats.a.bytes), (20, 20 * 172));
     assert_eq!((stats.b.packets, stats.b.bytes), (20, 20 * 172));
@@ -497,7 +497,7 @@ fn calls_outlive_a_kernel_driver_that_died() {
     until("userspace has it again", || {
         let sent = alice.send(to_a.rtp);
         assert_eq!(bob.receive(), (sent, to_b.rtp));
-        bench.handle.streams(ID)[0].a.expect("bound").rtp == Path::Userspace(Stay::Off)
+        bench.handle.streams(ID)[0].a.expect("bound").rtp == Path::Userspace(UserspaceReason::Off)
     });
     bench.handle.close(ID);
     until("nothing waits for the dead", || bench.anchor.totals().sessions == 0);

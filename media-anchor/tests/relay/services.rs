@@ -11,8 +11,8 @@ use media_anchor::{
     StandbySide, StandbyStream, StreamKind,
 };
 use media_types::{
-    AudioCodec, AudioFormat, Conversion, Digit, EventFormat, Play, PlayMode, RecordedFile,
-    RecordingFile, Tap,
+    AudioCodec, AudioFormat, Digit, EventFormat, Play, PlayMode, RecordedFile, RecordingFile, Tap,
+    Transcoding,
 };
 
 use crate::support::{Bench, Endpoint, ID, PATIENCE, config, remote, until};
@@ -28,7 +28,7 @@ fn speaking(format: AudioFormat) -> Processing {
 }
 
 fn converting() -> Processing {
-    let convert = [Conversion { from: PCMU, to: G729 }].into_iter().collect();
+    let convert = [Transcoding { from: PCMU, to: G729 }].into_iter().collect();
     Processing { convert, ..speaking(PCMU) }
 }
 
@@ -74,19 +74,19 @@ fn workers_convert_up_to_the_limit_of_sessions() {
     let mut bench = Bench::with(50, settings.clone());
     let (alice, bob) = (bench.endpoint(2), bench.endpoint(3));
     let [to_a, _] = bench.call(StreamKind::Audio, (&alice, Latch::Auto), (&bob, Latch::Auto));
-    assert!(bench.handle.can_convert() && !bench.handle.can_record());
+    assert!(bench.handle.can_transcode() && !bench.handle.can_record());
     for side in Side::BOTH {
         bench.handle.process(ID, 0, side, &converting()).expect("takes it");
     }
-    assert!(!bench.handle.can_convert());
+    assert!(!bench.handle.can_transcode());
     let packet = first_through(&alice, to_a.rtp, &bob);
     assert_eq!((packet[1], packet.len()), (18, 12 + 20));
     until("it counts as relayed", || bench.anchor.totals().relayed > 0);
-    assert_eq!(bench.anchor.totals().services.converted_sessions, 1);
+    assert_eq!(bench.anchor.totals().services.transcoded_sessions, 1);
     bench.anchor.update(&Config { transcode_max: 2, ..settings }).expect("reloads");
-    until("the new limit counts", || bench.handle.can_convert());
+    until("the new limit counts", || bench.handle.can_transcode());
     bench.handle.close(ID);
-    assert_eq!(bench.anchor.totals().services.converted_sessions, 0);
+    assert_eq!(bench.anchor.totals().services.transcoded_sessions, 0);
 }
 
 #[test]
@@ -192,12 +192,12 @@ fn a_dormant_session_converts_and_records_nothing_before_the_takeover() {
     let to_a = SocketAddr::from(([127, 77, 54, 1], 23_580));
     assert_eq!(first_through(&alice, to_a, &bob)[1], 18);
     let totals = bench.anchor.totals().services;
-    assert_eq!((totals.converted_sessions, totals.recordings_open), (0, 0));
+    assert_eq!((totals.transcoded_sessions, totals.recordings_open), (0, 0));
 
     bench.handle.open(ID, None).expect("opens");
-    assert_eq!(bench.anchor.totals().services.converted_sessions, 1);
+    assert_eq!(bench.anchor.totals().services.transcoded_sessions, 1);
     bench.handle.process(ID, 0, Side::A, &processing[0]).expect("takes it");
     bench.handle.close(ID);
     assert!(bench.recorded().digest.is_ok());
-    assert_eq!(bench.anchor.totals().services.converted_sessions, 0);
+    assert_eq!(bench.anchor.totals().services.transcoded_sessions, 0);
 }

@@ -15,8 +15,7 @@ use serde::Deserialize;
 
 pub use error::MediaError;
 pub use processing::{
-    AudioCodec, AudioFormat, Conversion, Digit, DigitForm, DigitUse, Play, PlayMode, Processing,
-    T38,
+    AudioCodec, AudioFormat, Digit, DtmfForm, DtmfUse, Play, PlayMode, Processing, T38, Transcoding,
 };
 pub use protection::{Dtmf, EventFormat, Ice, Keys, Protection, SrtpKeys};
 pub use quality::{Interval, Mos, Quality};

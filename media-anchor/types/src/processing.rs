@@ -22,12 +22,12 @@ pub struct Processing {
     /// The longest packet that the endpoint accepts (`a=maxptime`).
     pub max_packet_ms: Option<u16>,
     /// One for each payload type that the endpoint may send and the other side does not know.
-    pub convert: SmallVec<[Conversion; 1]>,
+    pub convert: SmallVec<[Transcoding; 1]>,
     /// The endpoint sends and takes a fax as T.38 over UDPTL at its RTP port, and the other side as
     /// G.711 in the first of its `formats`. The relay is the gateway between them.
     pub t38: Option<T38>,
-    pub digit_form: DigitForm,
-    pub digit_use: DigitUse,
+    pub dtmf_form: DtmfForm,
+    pub dtmf_use: DtmfUse,
     /// A sound for the endpoint.
     pub play: Option<Play>,
     /// Where copies of the endpoint's audio go.
@@ -102,13 +102,13 @@ pub struct AudioFormat {
 
 /// Packets that the endpoint sends as `from` reach the other side as `to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Conversion {
+pub struct Transcoding {
     pub from: AudioFormat,
     pub to: AudioFormat,
 }
 
 /// The codecs in words: `opus to PCMA`.
-impl std::fmt::Display for Conversion {
+impl std::fmt::Display for Transcoding {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} to {}", self.from.codec.name(), self.to.codec.name())
     }
@@ -117,7 +117,7 @@ impl std::fmt::Display for Conversion {
 /// How an endpoint sends and expects the keys of a keypad. Where the forms of two sides differ,
 /// the relay removes a key from the media of one side and writes it in the form of the other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum DigitForm {
+pub enum DtmfForm {
     /// Telephone events (RFC 4733).
     #[default]
     Events,
@@ -129,7 +129,7 @@ pub enum DigitForm {
 
 /// Who gets the keys that an endpoint presses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum DigitUse {
+pub enum DtmfUse {
     /// The other side.
     #[default]
     Pass,

@@ -81,19 +81,19 @@ async fn bind_towards(peer: SocketAddr) -> std::io::Result<UdpSocket> {
 }
 
 /// How a request ended.
-enum Outcome {
+enum RequestEnd {
     Final(Box<Message>),
     /// There were only provisional responses.
     Ringing,
     Silence,
 }
 
-impl Outcome {
+impl RequestEnd {
     fn message(self) -> Result<Message, Failure> {
         match self {
-            Outcome::Final(message) => Ok(*message),
-            Outcome::Ringing => Err(Failure::Unreachable("no final answer".to_owned())),
-            Outcome::Silence => Err(Failure::Unreachable("no answer".to_owned())),
+            RequestEnd::Final(message) => Ok(*message),
+            RequestEnd::Ringing => Err(Failure::Unreachable("no final answer".to_owned())),
+            RequestEnd::Silence => Err(Failure::Unreachable("no answer".to_owned())),
         }
     }
 }
@@ -158,7 +158,7 @@ impl Leg {
         request: &Bytes,
         method: &Method,
         within: Duration,
-    ) -> Result<Outcome, Failure> {
+    ) -> Result<RequestEnd, Failure> {
         let end = Instant::now() + within;
         let invite = *method == Method::Invite;
         let (mut pause, mut ringing) = (T1, false);
@@ -170,12 +170,12 @@ impl Leg {
             pause = if invite { pause * 2 } else { (pause * 2).min(T2) };
             while let Some(answer) = self.answer(method, again).await? {
                 if answer.status().is_some_and(|status| status >= 200) {
-                    return Ok(Outcome::Final(Box::new(answer)));
+                    return Ok(RequestEnd::Final(Box::new(answer)));
                 }
                 ringing = true;
             }
             if Instant::now() >= end {
-                return Ok(if ringing { Outcome::Ringing } else { Outcome::Silence });
+                return Ok(if ringing { RequestEnd::Ringing } else { RequestEnd::Silence });
             }
         }
     }
@@ -207,7 +207,7 @@ impl Leg {
         let request = self.request(&Method::Invite, &self.uri, &branch, &self.to);
         let request = request.finish_with("application/sdp", sdp.as_bytes());
         let outcome = self.exchange(&request, &Method::Invite, within).await?;
-        if matches!(outcome, Outcome::Ringing) {
+        if matches!(outcome, RequestEnd::Ringing) {
             self.cancel(&branch).await?;
         }
         outcome.message()

@@ -59,7 +59,7 @@ struct Cell {
 }
 
 /// The nodes of a cell, and how to reach them.
-struct Place {
+struct CellAccess {
     cell: String,
     nodes: Vec<String>,
     tls: Tls,
@@ -75,7 +75,7 @@ struct Silent {
 
 /// One answer of a cell.
 #[derive(Serialize)]
-struct Answer<T> {
+struct CellReply<T> {
     cell: String,
     #[serde(flatten)]
     reply: T,
@@ -93,17 +93,17 @@ struct Merged<T> {
 
 #[derive(Serialize)]
 struct Nodes {
-    nodes: Vec<Answer<pb::StatusReply>>,
+    nodes: Vec<CellReply<pb::StatusReply>>,
 }
 
 #[derive(Serialize)]
 struct CallRows<T> {
-    calls: Vec<Answer<T>>,
+    calls: Vec<CellReply<T>>,
 }
 
 #[derive(Serialize)]
 struct Users {
-    registrations: Vec<Answer<pb::Registration>>,
+    registrations: Vec<CellReply<pb::Registration>>,
 }
 
 /// Runs a command for all cells in `file`.
@@ -123,7 +123,7 @@ pub(super) async fn run(file: &Path, command: Command, json: bool) -> Done {
     }
 }
 
-fn read(file: &Path) -> Result<Vec<Place>, Failure> {
+fn read(file: &Path) -> Result<Vec<CellAccess>, Failure> {
     let refused = |why: String| Failure::Refused(format!("{}: {why}", file.display()));
     let text = std::fs::read(file).map_err(|e| refused(e.to_string()))?;
     let fleet = parse(&Text::certain(text).map_err(|e| refused(e.to_string()))?);
@@ -149,7 +149,7 @@ fn parse(text: &str) -> Result<Fleet, String> {
     Ok(fleet)
 }
 
-fn places(fleet: Fleet, folder: &Path) -> Vec<Place> {
+fn places(fleet: Fleet, folder: &Path) -> Vec<CellAccess> {
     let Fleet { ca, cert, key, cell: cells } = fleet;
     let file = |own: Option<PathBuf>, common: &Option<PathBuf>| {
         own.or_else(|| common.clone()).map(|file| folder.join(file))
@@ -157,7 +157,7 @@ fn places(fleet: Fleet, folder: &Path) -> Vec<Place> {
     let place = |cell: Cell| {
         let tls =
             Tls { ca: file(cell.ca, &ca), cert: file(cell.cert, &cert), key: file(cell.key, &key) };
-        Place { cell: cell.name, nodes: cell.nodes, tls }
+        CellAccess { cell: cell.name, nodes: cell.nodes, tls }
     };
     cells.into_iter().map(place).collect()
 }
@@ -175,17 +175,21 @@ async fn connect(node: &str, tls: &Tls) -> Result<Channel, Failure> {
 /// Asks the nodes of all cells: every node if `each`, else one after the other until one answers.
 /// Answers and failures come in the order of the file.
 async fn ask<T: Send + 'static, F: Future<Output = Result<T, Failure>> + Send>(
-    places: Vec<Place>,
+    places: Vec<CellAccess>,
     each: bool,
     request: impl Fn(Channel) -> F + Clone + Send + Sync + 'static,
 ) -> (Vec<(String, T)>, Vec<Silent>) {
     let slots = Arc::new(Semaphore::new(AT_ONCE));
     let mut asked = JoinSet::new();
     let split = places.into_iter().flat_map(|place| {
-        let Place { cell, nodes, tls } = place;
+        let CellAccess { cell, nodes, tls } = place;
         let sets =
             if each { nodes.into_iter().map(|node| vec![node]).collect() } else { vec![nodes] };
-        sets.into_iter().map(move |nodes| Place { cell: cell.clone(), nodes, tls: tls.clone() })
+        sets.into_iter().map(move |nodes| CellAccess {
+            cell: cell.clone(),
+            nodes,
+            tls: tls.clone(),
+        })
     });
     for (at, place) in split.enumerate() {
         let (slots, request) = (Arc::clone(&slots), request.clone());
@@ -228,7 +232,7 @@ fn report(cells: &[String], answered: &BTreeSet<String>, silent: &[Silent]) -> D
     }
 }
 
-fn names(places: &[Place]) -> Vec<String> {
+fn names(places: &[CellAccess]) -> Vec<String> {
     places.iter().map(|place| place.cell.clone()).collect()
 }
 
@@ -236,7 +240,7 @@ fn answered<T>(answers: &[(String, T)]) -> BTreeSet<String> {
     answers.iter().map(|(cell, _)| cell.clone()).collect()
 }
 
-async fn status(places: Vec<Place>, json: bool) -> Done {
+async fn status(places: Vec<CellAccess>, json: bool) -> Done {
     let cells = names(&places);
     let (answers, silent) = ask(places, true, |channel| async move {
         Ok(NodeClient::new(channel).status(pb::StatusRequest {}).await?.into_inner())
@@ -244,11 +248,11 @@ async fn status(places: Vec<Place>, json: bool) -> Done {
     .await;
     let there = answered(&answers);
     let total = answers.iter().map(|(_, reply)| reply.calls).sum();
-    let nodes = answers.into_iter().map(|(cell, reply)| Answer { cell, reply }).collect();
+    let nodes = answers.into_iter().map(|(cell, reply)| CellReply { cell, reply }).collect();
     let merged = Merged { total, rows: Nodes { nodes }, silent };
     show(json, &merged, |merged| {
         let mut rows = output::table(&["cell", "node", "state", "calls", "up", "alarms"]);
-        for Answer { cell, reply } in &merged.rows.nodes {
+        for CellReply { cell, reply } in &merged.rows.nodes {
             let (calls, up) = (reply.calls.to_string(), output::duration(reply.uptime_ms));
             let alarms = reply.alarms.join("; ");
             rows.add_row([cell, &reply.node, &reply.state, &calls, &up, &alarms]);
@@ -260,7 +264,7 @@ async fn status(places: Vec<Place>, json: bool) -> Done {
 }
 
 /// Each node knows only the calls that it carries, so all are asked.
-async fn calls(places: Vec<Place>, filter: String, limit: u32, json: bool) -> Done {
+async fn calls(places: Vec<CellAccess>, filter: String, limit: u32, json: bool) -> Done {
     let cells = names(&places);
     let (answers, silent) = ask(places, true, move |channel| {
         let request = pb::ListCallsRequest { limit, filter: filter.clone() };
@@ -270,15 +274,15 @@ async fn calls(places: Vec<Place>, filter: String, limit: u32, json: bool) -> Do
     let there = answered(&answers);
     let total = answers.iter().map(|(_, reply)| reply.total).sum();
     let all = answers.into_iter().flat_map(|(cell, reply)| {
-        reply.calls.into_iter().map(move |reply| Answer { cell: cell.clone(), reply })
+        reply.calls.into_iter().map(move |reply| CellReply { cell: cell.clone(), reply })
     });
-    let mut calls: Vec<Answer<pb::CallSummary>> = all.collect();
+    let mut calls: Vec<CellReply<pb::CallSummary>> = all.collect();
     calls.sort_by_key(|call| call.reply.started_ms);
     calls.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
     let merged = Merged { total, rows: CallRows { calls }, silent };
     show(json, &merged, |merged| {
         let mut rows = output::call_table(&["cell"]);
-        for Answer { cell, reply } in &merged.rows.calls {
+        for CellReply { cell, reply } in &merged.rows.calls {
             rows.add_row([cell.clone()].into_iter().chain(output::call_row(reply)));
         }
         println!("{rows}");
@@ -288,7 +292,7 @@ async fn calls(places: Vec<Place>, filter: String, limit: u32, json: bool) -> Do
 }
 
 /// Every node searches the history of its whole cell.
-async fn past_calls(places: Vec<Place>, request: pb::SearchCallsRequest, json: bool) -> Done {
+async fn past_calls(places: Vec<CellAccess>, request: pb::SearchCallsRequest, json: bool) -> Done {
     let cells = names(&places);
     let limit = request.limit as usize;
     let (answers, silent) =
@@ -301,7 +305,7 @@ async fn past_calls(places: Vec<Place>, request: pb::SearchCallsRequest, json: b
             eprintln!("{cell}: {remark}");
         }
         has_more |= !reply.next_page.is_empty();
-        calls.extend(reply.calls.into_iter().map(|reply| Answer { cell: cell.clone(), reply }));
+        calls.extend(reply.calls.into_iter().map(|reply| CellReply { cell: cell.clone(), reply }));
     }
     if has_more || calls.len() > limit {
         eprintln!("There may be more calls: --until finds earlier ones.");
@@ -311,7 +315,7 @@ async fn past_calls(places: Vec<Place>, request: pb::SearchCallsRequest, json: b
     let merged = Merged { total: calls.len() as u64, rows: CallRows { calls }, silent };
     show(json, &merged, |merged| {
         let mut rows = history::call_table(&["cell"]);
-        for Answer { cell, reply } in &merged.rows.calls {
+        for CellReply { cell, reply } in &merged.rows.calls {
             rows.add_row([cell.clone()].into_iter().chain(history::call_row(reply)));
         }
         println!("{}", rows.trim_fmt());
@@ -320,7 +324,7 @@ async fn past_calls(places: Vec<Place>, request: pb::SearchCallsRequest, json: b
 }
 
 /// Every node knows all users of its cell, so one answer for each cell is enough.
-async fn registrations(places: Vec<Place>, filter: String, limit: u32, json: bool) -> Done {
+async fn registrations(places: Vec<CellAccess>, filter: String, limit: u32, json: bool) -> Done {
     let cells = names(&places);
     let (answers, silent) = ask(places, false, move |channel| {
         let request = pb::ListRegistrationsRequest { limit, filter: filter.clone() };
@@ -330,15 +334,15 @@ async fn registrations(places: Vec<Place>, filter: String, limit: u32, json: boo
     let there = answered(&answers);
     let total = answers.iter().map(|(_, reply)| reply.total).sum();
     let all = answers.into_iter().flat_map(|(cell, reply)| {
-        reply.registrations.into_iter().map(move |reply| Answer { cell: cell.clone(), reply })
+        reply.registrations.into_iter().map(move |reply| CellReply { cell: cell.clone(), reply })
     });
-    let mut registrations: Vec<Answer<pb::Registration>> = all.collect();
+    let mut registrations: Vec<CellReply<pb::Registration>> = all.collect();
     registrations.sort_by(|a, b| a.reply.aor.cmp(&b.reply.aor));
     registrations.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
     let merged = Merged { total, rows: Users { registrations }, silent };
     show(json, &merged, |merged| {
         let mut rows = output::table(&["cell", "user", "contact", "from", "expires"]);
-        for Answer { cell, reply } in &merged.rows.registrations {
+        for CellReply { cell, reply } in &merged.rows.registrations {
             for contact in &reply.contacts {
                 let expires = format!("{}s", contact.expires_s);
                 rows.add_row([cell, &reply.aor, &contact.uri, &contact.remote, &expires]);
@@ -361,7 +365,7 @@ mod tests {
             [[cell]]\nname = \"west\"\nnodes = [\"/run/sbc/admin.sock\"]\nca = \"west.pem\"\n";
         let Ok(fleet) = parse(text) else { panic!("it is right") };
         let places = places(fleet, Path::new("/etc/sbc"));
-        let files = |place: &Place| {
+        let files = |place: &CellAccess| {
             [&place.tls.ca, &place.tls.cert, &place.tls.key].map(|file| file.clone().unwrap())
         };
         let all = ["/etc/sbc/ca.pem", "/etc/sbc/me.pem", "/keys/me.key"].map(PathBuf::from);

@@ -10,7 +10,7 @@ use sbc_proto::admin::v1::registrations_client::RegistrationsClient;
 use serde::Deserialize;
 use tonic::transport::Channel;
 
-use super::run::{Done, Wanted, events, show};
+use super::run::{Done, EventFilter, events, show};
 use super::{Failure, output};
 
 /// Maximum number of users in one request.
@@ -102,8 +102,12 @@ pub(super) async fn run(channel: Channel, command: Registrations, json: bool) ->
         }
         Registrations::Watch { filter, count } => {
             let kinds = vec!["registration.".to_owned()];
-            events(channel, Wanted { kinds, subject: filter, count, ..Wanted::default() }, json)
-                .await
+            events(
+                channel,
+                EventFilter { kinds, subject: filter, count, ..EventFilter::default() },
+                json,
+            )
+            .await
         }
     }
 }

@@ -106,7 +106,8 @@ pub(super) async fn run(args: Args) -> Done {
             show(json, &reply, output::stats)
         }
         Command::Events { kinds, count, after } => {
-            events(channel, Wanted { kinds, count, after, ..Wanted::default() }, json).await
+            events(channel, EventFilter { kinds, count, after, ..EventFilter::default() }, json)
+                .await
         }
         Command::Top { interval, count } => top(channel, interval, count, json).await,
         Command::Cluster(command) => cluster::run(channel, command, json).await,
@@ -197,7 +198,7 @@ async fn change(
 
 /// The events to show, and their number.
 #[derive(Default)]
-pub(super) struct Wanted {
+pub(super) struct EventFilter {
     pub(super) kinds: Vec<String>,
     /// Only of subjects that contain this.
     pub(super) subject: String,
@@ -206,8 +207,8 @@ pub(super) struct Wanted {
     pub(super) after: String,
 }
 
-pub(super) async fn events(channel: Channel, wanted: Wanted, json: bool) -> Done {
-    let Wanted { kinds, subject, after, .. } = wanted;
+pub(super) async fn events(channel: Channel, wanted: EventFilter, json: bool) -> Done {
+    let EventFilter { kinds, subject, after, .. } = wanted;
     let request = pb::WatchEventsRequest { kinds, subject, after, calls: false };
     let mut events = EventsClient::new(channel).watch(request).await?.into_inner();
     let mut shown = 0;

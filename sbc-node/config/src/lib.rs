@@ -107,7 +107,7 @@ pub struct Config {
     /// Limits of the SIP parser.
     pub sip_limits: sbc_core::sip::Limits,
     pub media: media_anchor::config::Config,
-    pub kernel: media_anchor::kernel::Way,
+    pub kernel: media_anchor::kernel::KernelMode,
     /// Network devices for the kernel relay, besides those that have the media addresses.
     pub kernel_devices: Vec<String>,
     /// Maximum number of flows in the kernel relay. A flow is one direction of one stream

@@ -7,7 +7,7 @@
 
 use std::path::PathBuf;
 
-use media_anchor::kernel::Way;
+use media_anchor::kernel::KernelMode;
 use sbc_core::routing::UnknownSource;
 use serde::Deserialize;
 use toml::Spanned;
@@ -187,7 +187,7 @@ pub(super) struct Media {
     /// Whether the kernel relays media. `"auto"`: by the fastest way that works; `"ebpf"`,
     /// `"nftables"`: by that way or not at all; `"off"`: never; `"required"`: as `"auto"`, but the
     /// node does not start without it. Default: `"auto"`.
-    pub(super) kernel: Way,
+    pub(super) kernel: KernelMode,
     /// Network devices that the kernel relay uses from the start, besides those of the media
     /// addresses and `[[cluster.address]]`. Default: `[]`.
     pub(super) kernel_devices: Vec<Spanned<String>>,

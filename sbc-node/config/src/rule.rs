@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sbc_core::routing::HeaderPolicy;
-use sbc_core::rules::{self, Action, Attributes, Field, Kind, Rules, Template, Way};
+use sbc_core::rules::{self, Action, Attributes, Field, Kind, RuleDirection, Rules, Template};
 use sbc_core::sip::{Method, is_token};
 use serde::Deserialize;
 use toml::Spanned;
@@ -31,7 +31,7 @@ pub(super) struct Rule {
     trunk: Vec<Spanned<String>>,
     /// `"in"`: messages that come from the trunk, before they are routed; `"out"`: messages that go
     /// to it.
-    direction: Way,
+    direction: RuleDirection,
     /// Methods of requests (`"INVITE"`) and statuses of responses (`"183"`, `"4xx"`). Default: all
     /// messages.
     #[serde(default)]

@@ -11,7 +11,7 @@ use crate::access::gate::Gate;
 use crate::access::{guard, login};
 use crate::assets;
 use crate::pages::{
-    self, alarms, call, configuration, curves, live, nodes, overview, quality, registrations,
+    self, alarms, call, charts, configuration, live, nodes, overview, quality, registrations,
     search, trunks,
 };
 use crate::role::Role;
@@ -33,7 +33,7 @@ pub(crate) fn router(gate: Arc<Gate>) -> Router {
         .route("/trunks", get(trunks::list))
         .route("/trunks/{name}", get(trunks::show))
         .route("/registrations", get(registrations::show))
-        .route("/curves", get(curves::show))
+        .route("/curves", get(charts::show))
         .route("/quality", get(quality::show))
         .route("/alarms", get(alarms::show))
         .route("/nodes", get(nodes::list))

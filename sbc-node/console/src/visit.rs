@@ -41,12 +41,12 @@ pub(crate) struct Visit {
     /// Path and query of the page.
     pub(crate) address: String,
     /// The outcome of the change that led to this page.
-    pub(crate) outcome: Option<Outcome>,
+    pub(crate) outcome: Option<ChangeNotice>,
 }
 
 /// What became of a change. The next page shows it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Outcome {
+pub(crate) struct ChangeNotice {
     pub(crate) is_done: bool,
     pub(crate) text: String,
 }
@@ -55,7 +55,7 @@ pub(crate) struct Outcome {
 pub(crate) fn back_to(page: &str, result: Result<String, String>) -> Response {
     let is_done = result.is_ok();
     let (Ok(text) | Err(text)) = result;
-    (Extension(Outcome { is_done, text }), Redirect::to(address::local(page))).into_response()
+    (Extension(ChangeNotice { is_done, text }), Redirect::to(address::local(page))).into_response()
 }
 
 impl Visit {

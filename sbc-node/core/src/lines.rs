@@ -25,7 +25,7 @@ pub(crate) struct Lines<'a> {
 
 /// One line, without its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct LineSpan {
     /// Position of its CRLF or LF.
     pub(crate) end: usize,
     /// Start of the next line.
@@ -49,7 +49,7 @@ impl<'a> Lines<'a> {
 
     /// The next line; `None` when no LF is left.
     #[inline]
-    pub(crate) fn next_line(&mut self) -> Option<Found> {
+    pub(crate) fn next_line(&mut self) -> Option<LineSpan> {
         loop {
             while self.controls != 0 {
                 let end = self.block + self.controls.trailing_zeros() as usize;
@@ -68,7 +68,7 @@ impl<'a> Lines<'a> {
                     }
                 };
                 self.next = next;
-                return Some(Found { end, next });
+                return Some(LineSpan { end, next });
             }
             self.block += BLOCK;
             let rest = self.data.get(self.block..).filter(|rest| !rest.is_empty())?;
@@ -296,7 +296,7 @@ fn filled([low, high]: [u64; 2]) -> [u8; CHUNK] {
 mod tests {
     use super::*;
 
-    fn all(data: &[u8], begin: usize) -> (Vec<Found>, bool) {
+    fn all(data: &[u8], begin: usize) -> (Vec<LineSpan>, bool) {
         let mut lines = Lines::new(data, begin);
         let mut found = Vec::new();
         while let Some(line) = lines.next_line() {
@@ -309,12 +309,12 @@ mod tests {
     }
 
     /// Finds the same lines by looking at every byte.
-    fn slowly(data: &[u8], begin: usize) -> Vec<Found> {
+    fn slowly(data: &[u8], begin: usize) -> Vec<LineSpan> {
         let mut found = Vec::new();
         let mut start = begin;
         while let Some(lf) = data[start..].iter().position(|b| *b == b'\n').map(|at| start + at) {
             let end = if lf > start && data[lf - 1] == b'\r' { lf - 1 } else { lf };
-            found.push(Found { end, next: lf + 1 });
+            found.push(LineSpan { end, next: lf + 1 });
             start = lf + 1;
         }
         found

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 pub use media_crypto::{Fingerprint, Suite};
 pub use media_types::{
-    AudioCodec, Conversion, Digit, InterfaceId, Interval, Keys, Latch, Local, MediaError, Mos,
-    Play, PlayMode, Processing, Protection, Quality, RecordingFault, Remote, Side, SideSpec,
-    SrtpKeys, StreamKind,
+    AudioCodec, Digit, InterfaceId, Interval, Keys, Latch, Local, MediaError, Mos, Play, PlayMode,
+    Processing, Protection, Quality, RecordingFault, Remote, Side, SideSpec, SrtpKeys, StreamKind,
+    Transcoding,
 };
 
 #[cfg(test)]
@@ -95,7 +95,7 @@ pub struct SideStats {
     /// `None` without audio from the side.
     pub quality: Option<Quality>,
     /// How the side's codec was converted last; added by the call.
-    pub converted: Option<Conversion>,
+    pub converted: Option<Transcoding>,
 }
 
 /// Counters of one stream.
@@ -188,7 +188,7 @@ pub trait Anchor {
     }
 
     /// Whether the relay has the capacity to convert the codecs of another call.
-    fn can_convert(&self) -> bool {
+    fn can_transcode(&self) -> bool {
         false
     }
 

@@ -106,7 +106,7 @@ impl Scene {
 
 /// The result of a hook.
 #[derive(Debug)]
-pub enum Outcome {
+pub enum HookResult {
     Done(Box<Scene>, Decision),
     /// The hook goes on with [`Script::resume`] and this ticket.
     Waits(u64, LookUp),
@@ -117,9 +117,9 @@ pub enum Outcome {
 /// A script on one shard.
 pub trait Script: Send {
     fn has(&self, hook: Hook) -> bool;
-    fn run(&mut self, hook: Hook, scene: Scene) -> Outcome;
+    fn run(&mut self, hook: Hook, scene: Scene) -> HookResult;
     /// Continues a hook with the answer to its look-up.
-    fn resume(&mut self, ticket: u64, found: Result<Option<Box<str>>, Box<str>>) -> Outcome;
+    fn resume(&mut self, ticket: u64, found: Result<Option<Box<str>>, Box<str>>) -> HookResult;
     /// Ends a hook that waits: its call is gone.
     fn forget(&mut self, ticket: u64);
     /// Tells the script what has happened.

@@ -11,7 +11,7 @@ use sbc_core::sip::{self, Builder, HeaderName, Limits, Message, Method, StartLin
 
 /// The outcome of a message before any policy applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
+enum ParseResult {
     /// Accepted, and unchanged in meaning when written again.
     Accepted,
     /// Answered with this status.
@@ -19,7 +19,7 @@ enum Outcome {
     /// A response that must be ignored.
     Dropped,
 }
-use Outcome::{Accepted, Answered, Dropped};
+use ParseResult::{Accepted, Answered, Dropped};
 
 /// Defines one test per message, named after its section, and the list of all files.
 macro_rules! messages {
@@ -117,7 +117,7 @@ fn source() -> SocketAddr {
 }
 
 /// Handles a datagram as the edge does. Returns the outcome and the response.
-fn receive(data: Bytes) -> (Outcome, Option<Bytes>) {
+fn receive(data: Bytes) -> (ParseResult, Option<Bytes>) {
     let limits = Limits::default();
     match sip::parse(data.clone(), &limits) {
         Err(error) => match sip::malformed_response(data, &error, &limits, source()) {
@@ -188,7 +188,7 @@ fn same_meaning(name: &str, a: &Message, b: &Message) {
     assert_eq!(a.cseq().ok(), b.cseq().ok(), "{name}");
 }
 
-fn check(rfc: &str, name: &str, expected: Outcome) {
+fn check(rfc: &str, name: &str, expected: ParseResult) {
     let (outcome, answer) = receive(load(rfc, name));
     assert_eq!(outcome, expected, "{name}");
     match outcome {

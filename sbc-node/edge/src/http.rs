@@ -49,18 +49,18 @@ pub struct Service {
 
 /// The answer of a service.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     /// The value of `Cache-Control`.
     pub cache_control: Option<Box<str>>,
     pub body: Vec<u8>,
 }
 
-impl Answer {
-    fn new(response: &reqwest::Response, body: Vec<u8>) -> Answer {
+impl HttpResponse {
+    fn new(response: &reqwest::Response, body: Vec<u8>) -> HttpResponse {
         let cache_control = response.headers().get("Cache-Control");
         let cache_control = cache_control.and_then(|value| value.to_str().ok()).map(Into::into);
-        Answer { status: response.status().as_u16(), cache_control, body }
+        HttpResponse { status: response.status().as_u16(), cache_control, body }
     }
 }
 
@@ -101,7 +101,7 @@ impl Service {
     ///
     /// # Errors
     /// The service has not answered. The caller bounds the time.
-    pub async fn get(&self, url: &str) -> anyhow::Result<Answer> {
+    pub async fn get(&self, url: &str) -> anyhow::Result<HttpResponse> {
         let url = Url::parse(url)?;
         let configured = Url::parse(&self.endpoint.url)?;
         if url.origin() != configured.origin() {
@@ -118,7 +118,7 @@ impl Service {
     ///
     /// # Errors
     /// The service has not answered. The caller bounds the time.
-    pub async fn post(&self, key: &str, body: Vec<u8>) -> anyhow::Result<Answer> {
+    pub async fn post(&self, key: &str, body: Vec<u8>) -> anyhow::Result<HttpResponse> {
         let request = self
             .client
             .post(&self.endpoint.url)
@@ -133,7 +133,7 @@ impl Service {
     ///
     /// # Errors
     /// The service has not answered. The caller bounds the time.
-    pub async fn deliver(&self, key: &str, body: Vec<u8>) -> anyhow::Result<Answer> {
+    pub async fn deliver(&self, key: &str, body: Vec<u8>) -> anyhow::Result<HttpResponse> {
         let request = self
             .client
             .post(&self.endpoint.url)
@@ -151,14 +151,14 @@ impl Service {
         };
         // A body that does not end changes nothing about the status.
         let _ = tokio::time::timeout(BODY_TIME, reading).await;
-        Ok(Answer::new(&response, body))
+        Ok(HttpResponse::new(&response, body))
     }
 
     async fn send(
         &self,
         request: reqwest::RequestBuilder,
         signed: &[u8],
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<HttpResponse> {
         let mut response = self.begin(request, signed).await?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(reqwest::Error::without_url)? {
@@ -167,7 +167,7 @@ impl Service {
             }
             body.extend_from_slice(&chunk);
         }
-        Ok(Answer::new(&response, body))
+        Ok(HttpResponse::new(&response, body))
     }
 
     /// Sends a request with its credentials, and waits for the head of the answer.

@@ -41,7 +41,7 @@ const FORM: Form = Form {
 
 /// The result of applying a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outcome {
+pub struct BanListResult {
     pub added: u64,
     /// Networks that were not taken, and why.
     pub refused: Vec<(Cidr, String)>,
@@ -132,8 +132,14 @@ fn network(cell: &str) -> Result<Cidr, String> {
 }
 
 /// Bans the networks of a list. With `own`, the bans are not proposed to the cluster.
-pub fn apply(guard: &Guard, nets: &[Cidr], by: &str, until: Option<Instant>, own: bool) -> Outcome {
-    let mut outcome = Outcome::default();
+pub fn apply(
+    guard: &Guard,
+    nets: &[Cidr],
+    by: &str,
+    until: Option<Instant>,
+    own: bool,
+) -> BanListResult {
+    let mut outcome = BanListResult::default();
     for net in nets {
         let ban = Ban { net: *net, reason: BanReason::Manual, by: by.into(), until, shared: own };
         match guard.ban(ban) {

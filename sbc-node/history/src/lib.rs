@@ -12,13 +12,13 @@ pub mod merge;
 mod pack;
 mod reader;
 mod record;
-mod sums;
 mod term;
+mod totals;
 mod writer;
 
 pub use error::Error;
 pub use reader::Reader;
-pub use record::Outcome;
+pub use record::Disposition;
 pub use writer::{Added, Outgoing, Receipt, Settings, Writer};
 
 /// The number of rows that a request asks for, with its default and its bound.

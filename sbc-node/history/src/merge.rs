@@ -11,7 +11,7 @@ use sbc_proto::admin::v1 as pb;
 
 use crate::event::Event;
 use crate::key::{Key, hash};
-use crate::sums::{self, INBOUND, OUTBOUND};
+use crate::totals::{self, INBOUND, OUTBOUND};
 
 /// The errors that are shown for a trunk.
 pub(crate) const ERRORS_MAX: usize = 5;
@@ -97,14 +97,14 @@ pub fn call(_: &pb::PastCallRequest, mut replies: Vec<pb::PastCallReply>) -> pb:
 }
 
 /// Time, trunk and direction.
-type Place = (u64, String, String);
+type TotalsKey = (u64, String, String);
 
 /// The newest sums of each node, from the time on that all replies cover.
 fn newest(
     parts: impl Iterator<Item = pb::SumsPart>,
     coverage: &pb::Coverage,
-) -> impl Iterator<Item = (Place, pb::CallSums)> {
-    let mut newest: BTreeMap<(Place, String), pb::CallSums> = BTreeMap::new();
+) -> impl Iterator<Item = (TotalsKey, pb::CallSums)> {
+    let mut newest: BTreeMap<(TotalsKey, String), pb::CallSums> = BTreeMap::new();
     for part in parts.filter(|part| part.at_ms >= coverage.covered_from_ms) {
         let sums = part.sums.unwrap_or_default();
         let known =
@@ -121,7 +121,7 @@ pub fn curves(_: &pb::CurvesRequest, mut replies: Vec<pb::CurvesReply>) -> pb::C
     let parts = replies.into_iter().flat_map(|reply| reply.parts);
     let mut totals: BTreeMap<(u64, String), pb::CallSums> = BTreeMap::new();
     for ((at_ms, trunk, _), sums) in newest(parts, &coverage) {
-        sums::add(totals.entry((at_ms, trunk)).or_default(), &sums);
+        totals::add(totals.entry((at_ms, trunk)).or_default(), &sums);
     }
     let points = totals.into_iter();
     let points =
@@ -143,7 +143,7 @@ pub fn trunks(
             OUTBOUND => trunks.entry(trunk).or_default().outbound.get_or_insert_default(),
             _ => &mut total,
         };
-        sums::add(sum, &sums);
+        totals::add(sum, &sums);
     }
     for reported in replies.into_iter().flat_map(|reply| reply.trunks) {
         if let Some(trunk) = trunks.get_mut(&reported.trunk) {

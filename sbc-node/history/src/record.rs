@@ -10,58 +10,58 @@ use serde_json::Value;
 
 use crate::key::Key;
 use crate::pack::UNPACKED_MAX;
-use crate::sums::{INBOUND, OUTBOUND};
 use crate::term::{self, Party};
+use crate::totals::{INBOUND, OUTBOUND};
 
 /// Scores below this are bad, in hundredths.
-const BAD_SCORE: u64 = 350;
+const BAD_MOS: u64 = 350;
 
 /// How a call went. ASR counts the answered calls; NER also the missed ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum Disposition {
     Answered,
     /// The called party was busy, declined or did not answer, or the caller gave up.
     Missed,
     Failed,
 }
 
-impl Outcome {
+impl Disposition {
     /// The outcome of a call by its record.
-    pub fn of(record: &Value) -> Outcome {
+    pub fn of(record: &Value) -> Disposition {
         if record["answered"].is_string() {
-            return Outcome::Answered;
+            return Disposition::Answered;
         }
         if record["cause"] == "refused" {
-            return Outcome::Failed;
+            return Disposition::Failed;
         }
         if record["ended_by"] == "caller" {
-            return Outcome::Missed;
+            return Disposition::Missed;
         }
         let mut attempts = attempts(record).iter().rev();
         match attempts.find(|attempt| attempt["cause"] != "cancelled") {
-            Some(attempt) if attempt["failure"].is_string() => Outcome::of_unanswered(attempt),
+            Some(attempt) if attempt["failure"].is_string() => Disposition::of_unanswered(attempt),
             // The SBC has ended the call while it rang.
             _ if record["cause"] == "setup-timeout" && record["ringing"].is_string() => {
-                Outcome::Missed
+                Disposition::Missed
             }
-            _ => Outcome::of_unanswered(record),
+            _ => Disposition::of_unanswered(record),
         }
     }
 
     /// The outcome by `cause` and `status` of an attempt or a call.
-    fn of_unanswered(attempt: &Value) -> Outcome {
+    fn of_unanswered(attempt: &Value) -> Disposition {
         match (text(attempt, "cause"), status(attempt)) {
             ("no-answer" | "cancelled" | "do-not-disturb" | "forwarded" | "feature-code", _)
-            | ("", 480 | 486 | 487 | 600 | 603 | 607 | 608) => Outcome::Missed,
-            _ => Outcome::Failed,
+            | ("", 480 | 486 | 487 | 600 | 603 | 607 | 608) => Disposition::Missed,
+            _ => Disposition::Failed,
         }
     }
 
     pub fn as_str(self) -> &'static str {
         match self {
-            Outcome::Answered => "answered",
-            Outcome::Missed => "missed",
-            Outcome::Failed => "failed",
+            Disposition::Answered => "answered",
+            Disposition::Missed => "missed",
+            Disposition::Failed => "failed",
         }
     }
 }
@@ -114,7 +114,7 @@ pub(crate) struct Record<'a> {
     pub(crate) json: &'a str,
     pub(crate) key: Key,
     value: Value,
-    outcome: Outcome,
+    outcome: Disposition,
     finding: Option<Finding>,
 }
 
@@ -126,7 +126,7 @@ impl<'a> Record<'a> {
         let json = str::from_utf8(line).ok()?.trim();
         let value: Value = serde_json::from_str(json).ok()?;
         let key = Key::new(time(&value, "started")?, value["call"].as_str()?);
-        let outcome = Outcome::of(&value);
+        let outcome = Disposition::of(&value);
         let finding = story::finding(&value);
         Some(Record { json, key, value, outcome, finding })
     }
@@ -138,9 +138,9 @@ impl<'a> Record<'a> {
     /// Whether somebody is likely to ask what went wrong.
     pub(crate) fn had_trouble(&self) -> bool {
         match self.outcome {
-            Outcome::Answered => self.finding.is_some(),
-            Outcome::Missed => false,
-            Outcome::Failed => true,
+            Disposition::Answered => self.finding.is_some(),
+            Disposition::Missed => false,
+            Disposition::Failed => true,
         }
     }
 
@@ -218,7 +218,8 @@ impl<'a> Record<'a> {
 
     fn failed_attempts(&self) -> impl Iterator<Item = &Value> {
         attempts(&self.value).iter().filter(|attempt| {
-            attempt["failure"].is_string() && Outcome::of_unanswered(attempt) == Outcome::Failed
+            attempt["failure"].is_string()
+                && Disposition::of_unanswered(attempt) == Disposition::Failed
         })
     }
 
@@ -250,7 +251,7 @@ impl<'a> Record<'a> {
         for attempt in attempts(record) {
             let trunk = text(attempt, "trunk");
             if !trunk.is_empty() && attempt["cause"] != "forwarded" {
-                let outcome = Outcome::of_unanswered(attempt);
+                let outcome = Disposition::of_unanswered(attempt);
                 sums.insert((trunk, OUTBOUND), counted(outcome, status(attempt)));
             }
         }
@@ -258,7 +259,7 @@ impl<'a> Record<'a> {
         if !target.is_empty() {
             let whole = self.sums_with_media(&["b"]);
             let tried = sums.entry((target, OUTBOUND)).or_insert(whole);
-            if self.outcome == Outcome::Answered {
+            if self.outcome == Disposition::Answered {
                 *tried = whole;
             } else {
                 tried.delay_ms = whole.delay_ms;
@@ -280,7 +281,7 @@ impl<'a> Record<'a> {
         if let Some(score) = self.score(sides) {
             sums.score_hundredths = score;
             sums.scores = 1;
-            sums.bad_scores = u64::from(score < BAD_SCORE);
+            sums.bad_scores = u64::from(score < BAD_MOS);
         }
         for sent in sides.iter().map(|side| self.media(side)) {
             sums.packets = sums.packets.saturating_add(count(sent, "packets"));
@@ -325,12 +326,12 @@ fn distinct<'a>(words: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'a str> {
     words.into_iter().filter(|word| !word.is_empty()).collect()
 }
 
-fn counted(outcome: Outcome, status: u32) -> pb::CallSums {
+fn counted(outcome: Disposition, status: u32) -> pb::CallSums {
     let class = |class: u32| u64::from(status / 100 == class);
     pb::CallSums {
         attempts: 1,
-        answered: u64::from(outcome == Outcome::Answered),
-        effective: u64::from(outcome != Outcome::Failed),
+        answered: u64::from(outcome == Disposition::Answered),
+        effective: u64::from(outcome != Disposition::Failed),
         status_3xx: class(3),
         status_4xx: class(4),
         status_5xx: class(5),

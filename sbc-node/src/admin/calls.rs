@@ -18,7 +18,7 @@ use tonic::Status;
 use super::convert;
 use super::service::{Replies, service};
 use crate::node::{Context, cdr_search};
-use crate::store::cdr_search::Outcome;
+use crate::store::cdr_search::CdrSearchResult;
 use sbc_edge::telemetry::trace::Watched;
 
 /// Maximum number of rows of a list.
@@ -177,7 +177,7 @@ async fn explain(
     if id.is_empty() {
         return Err(Status::invalid_argument("an id is needed"));
     }
-    let Outcome { found, unsearched } = cdr_search::find(&context, &id).await;
+    let CdrSearchResult { found, unsearched } = cdr_search::find(&context, &id).await;
     let unsearched = unsearched.into_iter();
     let mut reply = pb::ExplainCallReply {
         unsearched: unsearched.map(|(node, reason)| pb::UnsearchedNode { node, reason }).collect(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_cluster::{Command, Handle, NodeId, Outcome, ProposeError, Rejection, Table};
+use sbc_cluster::{Command, CommandResult, Handle, NodeId, ProposeError, Rejection, Table};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_server::Cluster;
 use tokio::time::Instant;
@@ -39,9 +39,9 @@ fn handle(context: &Context) -> Result<&Handle, Status> {
 async fn propose(context: &Context, command: Command) -> Result<pb::ClusterDone, Status> {
     match handle(context)?.propose_within(command, WAIT).await {
         Ok(committed) => match committed.outcome {
-            Outcome::Done { .. } | Outcome::Node(_) => Ok(pb::ClusterDone {}),
-            Outcome::Rejected(Rejection::NotFound) => Err(Status::not_found("no such node")),
-            Outcome::Rejected(why) => Err(Status::failed_precondition(why.to_string())),
+            CommandResult::Done { .. } | CommandResult::Node(_) => Ok(pb::ClusterDone {}),
+            CommandResult::Rejected(Rejection::NotFound) => Err(Status::not_found("no such node")),
+            CommandResult::Rejected(why) => Err(Status::failed_precondition(why.to_string())),
         },
         Err(error) => Err(unavailable(&error)),
     }

@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status};
 
 use super::access;
-use super::service::{Answer, Api, Replies};
+use super::service::{Api, MethodFuture, Replies};
 use crate::node::Context;
 use sbc_edge::telemetry::events::{Happening, Seen, Watcher};
 
@@ -33,7 +33,7 @@ impl Events for Api {
     fn watch<'s, 'f>(
         &'s self,
         request: Request<pb::WatchEventsRequest>,
-    ) -> Answer<'f, Self::WatchStream>
+    ) -> MethodFuture<'f, Self::WatchStream>
     where
         's: 'f,
         Self: 'f,
@@ -45,7 +45,7 @@ impl Events for Api {
 fn watch_as_allowed(
     api: &Api,
     request: Request<pb::WatchEventsRequest>,
-) -> Answer<'static, Replies<pb::NodeEvent>> {
+) -> MethodFuture<'static, Replies<pb::NodeEvent>> {
     let hides_keys = access::is_restricted(api.door, request.metadata());
     let is_shown = move |event: &Result<pb::NodeEvent, Status>| {
         !hides_keys || !event.as_ref().is_ok_and(|event| WITH_KEYS.contains(&event.kind.as_str()))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use media_anchor::config::Sounds;
-use sbc_core::b2bua::{KEYS_MAX, Prompt};
+use sbc_core::b2bua::{DIGITS_MAX, Prompt};
 use sbc_core::contract::PressedKeys;
 use sbc_core::media::Digit;
 use sbc_proto::admin::v1 as pb;
@@ -36,9 +36,9 @@ fn sound(name: &str, sounds: &Sounds) -> Result<Arc<str>, Status> {
 
 fn gather(request: &pb::ChangeCallRequest, sounds: &Sounds) -> Result<Prompt, Status> {
     let count = match usize::try_from(request.count) {
-        Ok(0) => KEYS_MAX,
-        Ok(count) if count <= KEYS_MAX => count,
-        _ => return Err(Status::invalid_argument(format!("count is {KEYS_MAX} at most"))),
+        Ok(0) => DIGITS_MAX,
+        Ok(count) if count <= DIGITS_MAX => count,
+        _ => return Err(Status::invalid_argument(format!("count is {DIGITS_MAX} at most"))),
     };
     let end_key = match request.end_key.as_str() {
         "" => None,

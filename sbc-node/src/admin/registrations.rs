@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sbc_core::media::Anchor;
-use sbc_core::presence::Waiting;
+use sbc_core::presence::Mwi;
 use sbc_core::registrar::{AorRecord, BindingRecord, Registration};
 use sbc_files::time::{Utc, unix_ms};
 use sbc_proto::admin::v1 as pb;
@@ -262,7 +262,7 @@ pub(super) async fn set_waiting(
         .ask(move |core, now, anchor| {
             let owned = found.iter().filter(|aor| core.owns_aor(aor)).collect::<Vec<_>>();
             for aor in owned {
-                core.set_waiting(now, anchor, aor, Waiting { new, old });
+                core.set_waiting(now, anchor, aor, Mwi { new, old });
             }
         })
         .await;

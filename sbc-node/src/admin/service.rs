@@ -25,7 +25,7 @@ impl Api {
         method: (&'static str, &'static str),
         request: Request<Q>,
         handler: impl FnOnce(Arc<Context>, Q) -> F,
-    ) -> Answer<'static, R>
+    ) -> MethodFuture<'static, R>
     where
         Q: Serialize,
         R: Send + 'static,
@@ -64,7 +64,7 @@ impl Api {
 pub(super) type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The result of a method of a service trait.
-pub(super) type Answer<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
+pub(super) type MethodFuture<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
 
 /// Implements a service trait for [`Api`]. Each method calls the handler of the same name in the
 /// module: `async fn method(context: Arc<Context>, request: Request) -> Result<Reply, Status>`. It needs
@@ -84,7 +84,7 @@ macro_rules! service {
                 fn $method<'s, 'f>(
                     &'s self,
                     request: tonic::Request<$request>,
-                ) -> $crate::admin::service::Answer<'f, $reply>
+                ) -> $crate::admin::service::MethodFuture<'f, $reply>
                 where
                     's: 'f,
                     Self: 'f,
@@ -92,7 +92,7 @@ macro_rules! service {
                     fn answer(
                         api: &$crate::admin::service::Api,
                         request: tonic::Request<$request>,
-                    ) -> $crate::admin::service::Answer<'static, $reply> {
+                    ) -> $crate::admin::service::MethodFuture<'static, $reply> {
                         api.answer((stringify!($service), stringify!($method)), request, $method)
                     }
                     answer(self, request)

@@ -314,7 +314,7 @@ fn read<T: Default + serde::de::DeserializeOwned>(body: &Bytes) -> Result<T, Fau
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct EventQuery {
     /// Prefixes of kinds, separated by commas.
     #[serde(default)]
     kinds: String,
@@ -325,7 +325,7 @@ struct Wanted {
 /// The events of the node. A client that reconnects names the last one in `Last-Event-ID`.
 async fn events(
     State(context): State<Arc<Context>>,
-    Query(wanted): Query<Wanted>,
+    Query(wanted): Query<EventQuery>,
     headers: HeaderMap,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Fault> {
     let last = headers.get("last-event-id").and_then(|value| value.to_str().ok());

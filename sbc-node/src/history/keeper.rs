@@ -12,7 +12,7 @@ use sbc_core::call_id::CallId;
 use sbc_edge::telemetry::tap::{Observed, Share};
 use sbc_files::story;
 use sbc_files::time::{Utc, unix_ms};
-use sbc_history::{Outcome, Settings, Writer};
+use sbc_history::{Disposition, Settings, Writer};
 use sbc_policy::accounting::Follower;
 use sbc_proto::admin::v1 as pb;
 use serde::Deserialize;
@@ -313,7 +313,7 @@ fn ended_ms(record: &Value) -> Option<u64> {
 /// Whether somebody is likely to ask for the messages of this call.
 fn is_kept(call: CallId, record: &Value, share: Share) -> bool {
     share.holds(call)
-        || Outcome::of(record) == Outcome::Failed
+        || Disposition::of(record) == Disposition::Failed
         || record["takeovers"].as_array().is_some_and(|times| !times.is_empty())
         || story::finding(record).is_some()
 }

@@ -11,14 +11,14 @@ use sbc_proto::record::v1::cdr_answer::Found;
 use sbc_proto::record::v1::link::Body;
 
 use super::Context;
-use crate::store::cdr_search::{Outcome, encode};
+use crate::store::cdr_search::{CdrSearchResult, encode};
 
 /// How long the search in history may take.
 const HISTORY_TIME: Duration = Duration::from_secs(2);
 
 /// Looks for a call, by its id or by the Call-ID of a leg: here first, then on the other nodes.
-pub async fn find(context: &Context, call: &str) -> Outcome {
-    let mut outcome = Outcome::default();
+pub async fn find(context: &Context, call: &str) -> CdrSearchResult {
+    let mut outcome = CdrSearchResult::default();
     if !outcome.note(context.node().to_string(), find_here(context, call).await)
         && let Some(cluster) = &context.cluster
     {

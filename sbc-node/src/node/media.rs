@@ -46,7 +46,7 @@ pub(crate) fn open_kernel(config: &Config) -> anyhow::Result<kernel::Opened> {
         devices: kernel_devices(config),
         ..kernel::KernelConfig::default()
     });
-    if config.kernel == kernel::Way::Required && opened.offload.is_none() {
+    if config.kernel == kernel::KernelMode::Required && opened.offload.is_none() {
         anyhow::bail!("media.kernel is required: {}", opened.report.status().reason);
     }
     Ok(opened)

@@ -36,13 +36,13 @@ pub struct Running {
 
 /// The result of a reload.
 #[derive(Clone, Debug, Default)]
-pub struct Outcome {
+pub struct ReloadResult {
     pub applied: bool,
     pub problems: Vec<Problem>,
     pub changes: Vec<String>,
 }
 
-impl Outcome {
+impl ReloadResult {
     /// Writes the result to the log.
     pub fn log(&self) {
         for problem in &self.problems {
@@ -67,7 +67,7 @@ pub(crate) struct Reloads {
 }
 
 impl Reloads {
-    fn count(&self, outcome: &Outcome) {
+    fn count(&self, outcome: &ReloadResult) {
         let counter = if outcome.applied { &self.applied } else { &self.refused };
         counter.fetch_add(1, Ordering::Relaxed);
     }
@@ -119,13 +119,13 @@ pub fn core_config(
 impl Context {
     /// Reads the file and applies it completely or not at all. No call is dropped: existing calls
     /// keep the settings they were set up with.
-    pub async fn reload(&self) -> Outcome {
+    pub async fn reload(&self) -> ReloadResult {
         let outcome = self.read_and_apply().await;
         self.reloads.count(&outcome);
         outcome
     }
 
-    async fn read_and_apply(&self) -> Outcome {
+    async fn read_and_apply(&self) -> ReloadResult {
         let _one_at_a_time = self.reloading.lock().await;
         let running = self.running.load_full();
         let path = running.path.clone();
@@ -134,15 +134,15 @@ impl Context {
         let loaded = tokio::task::spawn_blocking(move || config::load_known(&path, &names)).await;
         let mut new = match loaded {
             Ok(Ok(new)) => new,
-            Ok(Err(problems)) => return Outcome { problems, ..Outcome::default() },
-            Err(error) => return Outcome::refused(error.to_string()),
+            Ok(Err(problems)) => return ReloadResult { problems, ..ReloadResult::default() },
+            Err(error) => return ReloadResult::refused(error.to_string()),
         };
         if let Some(cluster) = &self.cluster {
             add_shared(&mut new, cluster);
         }
         let mistakes = new.new_mistakes(&running.config);
         if !mistakes.is_empty() {
-            return Outcome { problems: mistakes, ..Outcome::default() };
+            return ReloadResult { problems: mistakes, ..ReloadResult::default() };
         }
         let changes = config::diff(&running.config, &new);
         let restart: Vec<Problem> = changes
@@ -151,35 +151,35 @@ impl Context {
             .map(|change| Problem { line: 0, message: change.to_string() })
             .collect();
         if !restart.is_empty() {
-            return Outcome { problems: restart, ..Outcome::default() };
+            return ReloadResult { problems: restart, ..ReloadResult::default() };
         }
         let changes = changes.iter().map(ToString::to_string).collect();
         let made = match self.made(&running, &new) {
             Ok(made) => made,
-            Err(error) => return Outcome::refused(error),
+            Err(error) => return ReloadResult::refused(error),
         };
         let core = match core_config(&new, Some(&running.core), &running.keys, made) {
             Ok(core) => core,
-            Err(errors) => return Outcome::refused(errors.join("; ")),
+            Err(errors) => return ReloadResult::refused(errors.join("; ")),
         };
         let opened = match self.prepare(&running, &new, &core) {
             Ok(opened) => opened,
-            Err(error) => return Outcome::refused(format!("{error:#}")),
+            Err(error) => return ReloadResult::refused(format!("{error:#}")),
         };
         if new.log.level != running.config.log.level
             && let Err(error) = self.log.set(&new.log.level)
         {
-            return Outcome::refused(error.to_string());
+            return ReloadResult::refused(error.to_string());
         }
         if let Err(error) = self.anchor.update(&media::settings(&new)) {
-            return Outcome::refused(error.to_string());
+            return ReloadResult::refused(error.to_string());
         }
         if let Err(error) = self.services.configure(&new.services) {
-            return Outcome::refused(format!("{error:#}"));
+            return ReloadResult::refused(format!("{error:#}"));
         }
         let sinks = new.cdr.as_ref().map_or(&[][..], |cdr| &cdr.sinks);
         if let Err(error) = self.sinks.configure(sinks) {
-            return Outcome::refused(format!("{error:#}"));
+            return ReloadResult::refused(format!("{error:#}"));
         }
         // This also applies renewed certificates, whose files are read at every reload.
         self.policies.replace(new.connection_policies.clone());
@@ -200,7 +200,7 @@ impl Context {
             keys: running.keys.clone(),
             retiring,
         }));
-        Outcome { applied: true, problems: Vec::new(), changes }
+        ReloadResult { applied: true, problems: Vec::new(), changes }
     }
 }
 
@@ -237,8 +237,8 @@ impl Context {
     }
 }
 
-impl Outcome {
-    fn refused(message: String) -> Outcome {
-        Outcome { problems: vec![Problem { line: 0, message }], ..Outcome::default() }
+impl ReloadResult {
+    fn refused(message: String) -> ReloadResult {
+        ReloadResult { problems: vec![Problem { line: 0, message }], ..ReloadResult::default() }
     }
 }

@@ -251,7 +251,7 @@ fn streams(
     let groups = [record.a.group, record.b.group];
     let mut plain = Vec::new();
     let mut changed = ChangedStreams::default();
-    let how = record.protections().into_iter().zip(record.conversions());
+    let how = record.protections().into_iter().zip(record.transcodings());
     for (record, (protections, conversions)) in record.streams.iter().zip(how) {
         let stream = stream(config, record, groups);
         if protections == <[Protection; 2]>::default() && conversions.is_none() {

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use sbc_core::call_id::CallId;
 use sbc_core::consult::Question;
 use sbc_core::contract::{
-    DialogName, Event, Input, MediaReport, Record, RecordingEvent, RefusedRequest, Replaced,
-    ResolveId, StoreId, Wanted,
+    DialogName, Event, Input, MediaReport, MessageOwner, Record, RecordingEvent, RefusedRequest,
+    Replaced, ResolveId, StoreId,
 };
 use sbc_core::net::Flow;
 use sbc_core::registrar::AskUser;
@@ -214,7 +214,7 @@ impl NodeHandle for ShardNodeHandle {
         self.store.request_capacity(self.shard, id, place)
     }
 
-    fn forward(&mut self, wanted: &Wanted, flow: &Flow, data: &Bytes) -> Forwarding {
+    fn forward(&mut self, wanted: &MessageOwner, flow: &Flow, data: &Bytes) -> Forwarding {
         self.store.forward(wanted, flow, data)
     }
 

@@ -26,7 +26,7 @@ use sbc_edge::resolve;
 use sbc_policy::decks;
 
 use crate::{admin, console, store};
-use sbc_edge::resolve::Answer;
+use sbc_edge::resolve::DnsAnswer;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::commit::{Standalone, Store};
 use sbc_edge::shard::queue::{Handle, mailbox};
@@ -233,7 +233,7 @@ pub(super) fn start(
 /// Brings the answers of the resolver to the shards that asked.
 fn deliver_names(
     shards: Vec<Handle<Core>>,
-) -> impl Fn(usize, Answer) -> BoxFuture<'static, ()> + Clone + Send + 'static {
+) -> impl Fn(usize, DnsAnswer) -> BoxFuture<'static, ()> + Clone + Send + 'static {
     move |shard, answer| {
         let handle = shards.get(shard).cloned();
         Box::pin(async move {

@@ -13,7 +13,7 @@ use sbc_core::sip::reason_phrase;
 use serde::Deserialize;
 
 use crate::config::{self, Config};
-use stage::{Outcome, Stage};
+use stage::{CallResult, Stage};
 
 /// The whole file.
 #[derive(Debug, Deserialize)]
@@ -146,12 +146,12 @@ pub fn run(path: &Path) -> Result<Report, String> {
     Ok(Report { text, failed })
 }
 
-fn play(config: &Config, call: &Call) -> Result<Outcome, String> {
+fn play(config: &Config, call: &Call) -> Result<CallResult, String> {
     Stage::new(config, call)?.play()
 }
 
 /// Where a call went and how it ended, in a line.
-fn way(outcome: &Outcome) -> String {
+fn way(outcome: &CallResult) -> String {
     let answer = match outcome.status {
         0 => "no answer".to_owned(),
         status => format!("{status} {}", reason_phrase(status)),
@@ -166,7 +166,7 @@ fn way(outcome: &Outcome) -> String {
     }
 }
 
-fn compare(expect: &Expect, outcome: &Outcome) -> Vec<String> {
+fn compare(expect: &Expect, outcome: &CallResult) -> Vec<String> {
     let mut faults = Vec::new();
     let mut differ = |what: &str, found: &str, wanted: &str| {
         if found != wanted {

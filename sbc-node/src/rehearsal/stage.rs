@@ -13,7 +13,7 @@ use sbc_core::fuzz::Ports;
 use sbc_core::guard::Guard;
 use sbc_core::media::SideSpec;
 use sbc_core::net::{ConnId, Flow, Interface, InterfaceId, ResolveQuery, Target, Transport};
-use sbc_core::registrar::Found;
+use sbc_core::registrar::DirectoryReply;
 use sbc_core::routing::{MediaSecurity, Trunk};
 use sbc_core::script::Source;
 use sbc_core::shard::Core;
@@ -38,7 +38,7 @@ const CONN: ConnId = ConnId(1);
 
 /// The result of a call.
 #[derive(Default)]
-pub(super) struct Outcome {
+pub(super) struct CallResult {
     pub(super) status: u16,
     pub(super) targets: Vec<String>,
     pub(super) called: String,
@@ -160,7 +160,7 @@ impl<'c> Stage<'c> {
     ///
     /// # Errors
     /// The call cannot be made as the file describes it.
-    pub(super) fn play(mut self) -> Result<Outcome, String> {
+    pub(super) fn play(mut self) -> Result<CallResult, String> {
         let table = Arc::clone(self.core.routing().table());
         let trunk = table.trunk_by_name(&self.call.from);
         let trunk = trunk.ok_or_else(|| format!("there is no trunk \"{}\"", self.call.from))?;
@@ -197,7 +197,7 @@ impl<'c> Stage<'c> {
         (self.cdr, self.last_request) = (None, None);
         self.asked.clear();
         let Some((cseq, reply)) = self.ask(&flow, &request, &self.call.caller)? else {
-            return Ok(Outcome { errors: self.script.errors(), ..Outcome::default() });
+            return Ok(CallResult { errors: self.script.errors(), ..CallResult::default() });
         };
         let status = reply.status().unwrap_or_default();
         if is_call {
@@ -207,7 +207,8 @@ impl<'c> Stage<'c> {
             self.run(|stage| stage.cdr.is_some());
         }
         let errors = self.script.errors();
-        let mut outcome = Outcome { status, reply: Some(reply), errors, ..Outcome::default() };
+        let mut outcome =
+            CallResult { status, reply: Some(reply), errors, ..CallResult::default() };
         if let Some(cdr) = &self.cdr {
             let mut record = Vec::new();
             cdr_json::write(&mut record, cdr, &self.config.node.name);
@@ -368,7 +369,9 @@ impl<'c> Stage<'c> {
             }
             Output::Shard { input, .. } => Some(*input),
             Output::FindNode { flow, data, .. } => Some(Input::Here { flow, data }),
-            Output::FindUser { id, .. } => Some(Input::UserFound { id, found: Found::Nobody }),
+            Output::FindUser { id, .. } => {
+                Some(Input::UserFound { id, found: DirectoryReply::Nobody })
+            }
             Output::RequestCapacity { id, .. } => Some(Input::CapacityAnswered { id }),
             Output::Event(Event::Cdr(cdr)) => {
                 self.cdr = Some(*cdr);

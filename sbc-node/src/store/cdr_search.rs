@@ -38,14 +38,14 @@ pub struct CdrSearch {
 
 /// The result of a search.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct CdrSearchResult {
     /// The node that knows the call, by name, and what it knows.
     pub found: Option<(String, Found)>,
     /// The nodes that could not search, each with the reason.
     pub unsearched: BTreeMap<String, String>,
 }
 
-impl Outcome {
+impl CdrSearchResult {
     /// Notes what a node has found; true if that ends the search.
     pub fn note(&mut self, node: String, found: Option<Found>) -> bool {
         match found {
@@ -84,7 +84,7 @@ impl CdrSearch {
     }
 
     /// Asks the other nodes, until one of them knows the call.
-    pub async fn search_other_nodes(&self, call: &str, outcome: &mut Outcome) {
+    pub async fn search_other_nodes(&self, call: &str, outcome: &mut CdrSearchResult) {
         let own = self.handle.id();
         let mut others: BTreeMap<NodeId, String> = self.handle.read(|tables| {
             let others = tables.nodes().filter(|(id, _)| *id != own);

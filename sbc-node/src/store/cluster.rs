@@ -8,11 +8,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use sbc_cluster::{Command, Dialog, DialogKey, Handle, NodeId, Outcome, ProposeError, Tables};
+use sbc_cluster::{
+    Command, CommandResult, Dialog, DialogKey, Handle, NodeId, ProposeError, Tables,
+};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
-    AdoptMode, Cdr, DialogName, Input, Record, Replaced, ReplicatedCall, ResolveId, StoreId,
-    Wanted, Written,
+    AdoptMode, Cdr, DialogName, Input, MessageOwner, Record, Replaced, ReplicatedCall, ResolveId,
+    StoreId, Written,
 };
 use sbc_core::net::Flow;
 use sbc_core::presence::Row;
@@ -195,10 +197,10 @@ impl ClusterStore {
             let aor = aor.aor.clone();
             self.handle.submit(command, BACKGROUND, move |result| {
                 match result.map(|committed| committed.outcome) {
-                    Ok(Outcome::Done { .. } | Outcome::Node(_)) => {
+                    Ok(CommandResult::Done { .. } | CommandResult::Node(_)) => {
                         stats.bindings.fetch_add(1, Ordering::Relaxed);
                     }
-                    Ok(Outcome::Rejected(_)) | Err(_) => {
+                    Ok(CommandResult::Rejected(_)) | Err(_) => {
                         stats.bindings_failed.fetch_add(1, Ordering::Relaxed);
                         delivery.deliver(shard, Input::BindingsUnstored(aor));
                     }
@@ -348,11 +350,11 @@ impl Store for ClusterStore {
         };
         self.handle.submit(command, patience.unwrap_or(BACKGROUND), move |result| {
             let replicated = match result.map(|committed| committed.outcome) {
-                Ok(Outcome::Done { .. } | Outcome::Node(_)) => {
+                Ok(CommandResult::Done { .. } | CommandResult::Node(_)) => {
                     stats.committed.fetch_add(1, Ordering::Relaxed);
                     true
                 }
-                Ok(Outcome::Rejected(why)) => {
+                Ok(CommandResult::Rejected(why)) => {
                     stats.fenced.fetch_add(1, Ordering::Relaxed);
                     tracing::warn!(%why, "a call was not written");
                     false
@@ -374,9 +376,9 @@ impl Store for ClusterStore {
         self.reservations.try_send(ReservationRequest { place, shard, id }).is_ok()
     }
 
-    fn forward(&self, wanted: &Wanted, flow: &Flow, data: &Bytes) -> Forwarding {
+    fn forward(&self, wanted: &MessageOwner, flow: &Flow, data: &Bytes) -> Forwarding {
         match wanted {
-            Wanted::Dialog(call_id) => match self.find(call_id, data) {
+            MessageOwner::Dialog(call_id) => match self.find(call_id, data) {
                 Found::There(owner) => self.pass_on(owner, flow, data),
                 // This node owns the call but has not adopted it yet: adopt it now.
                 Found::Ours(row) => {
@@ -393,7 +395,7 @@ impl Store for ClusterStore {
                     Forwarding::Local(record.map(Input::AdoptSubscription).map(Box::new))
                 }
             },
-            Wanted::Node(number) => {
+            MessageOwner::Node(number) => {
                 let own = self.handle.id();
                 let there = self.handle.read(|tables| link::node(tables, *number));
                 match there.filter(|node| *node != own) {

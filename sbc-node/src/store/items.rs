@@ -97,9 +97,11 @@ impl ClusterItems {
     pub async fn write(&self, command: Command) -> Result<(), ItemError> {
         let result = match self.handle.propose_within(command, BACKGROUND).await {
             Ok(committed) => match committed.outcome {
-                sbc_cluster::Outcome::Rejected(Rejection::Unknown) => Err(ItemError::NotYet),
-                sbc_cluster::Outcome::Rejected(why) => Err(ItemError::Refused(why)),
-                sbc_cluster::Outcome::Done { .. } | sbc_cluster::Outcome::Node(_) => Ok(()),
+                sbc_cluster::CommandResult::Rejected(Rejection::Unknown) => Err(ItemError::NotYet),
+                sbc_cluster::CommandResult::Rejected(why) => Err(ItemError::Refused(why)),
+                sbc_cluster::CommandResult::Done { .. } | sbc_cluster::CommandResult::Node(_) => {
+                    Ok(())
+                }
             },
             Err(error) => Err(ItemError::Unanswered(error)),
         };

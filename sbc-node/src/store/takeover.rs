@@ -72,7 +72,7 @@ pub struct TakeoverStats {
 }
 
 /// A floating address as this node is configured.
-struct Place {
+struct FloatingAddress {
     placed: Placed,
     group: u32,
     /// The name of the node that its group prefers.
@@ -93,7 +93,7 @@ pub struct Takeover {
     kept_by: Instant,
     /// Addresses that this node owns and will take at the next fresh confirmation.
     wanted: Vec<String>,
-    places: HashMap<String, Place>,
+    places: HashMap<String, FloatingAddress>,
     /// Whether the cluster knows the floating addresses and the nodes that they prefer.
     declared: bool,
     mode: FailoverMode,
@@ -143,7 +143,10 @@ impl Takeover {
         };
         let places = config.addresses.iter().map(|a| {
             let placed = Placed { address: a.address, device: a.device.clone() };
-            (a.address.to_string(), Place { placed, group: a.group, prefer: a.prefer.clone() })
+            (
+                a.address.to_string(),
+                FloatingAddress { placed, group: a.group, prefer: a.prefer.clone() },
+            )
         });
         Ok(Takeover {
             events: handle.subscribe(),
@@ -306,7 +309,7 @@ impl Takeover {
     /// Declares the floating addresses to the cluster, with the nodes that they prefer. Repeating it
     /// changes nothing.
     async fn declare(&self) -> bool {
-        for (address, Place { group, prefer, .. }) in &self.places {
+        for (address, FloatingAddress { group, prefer, .. }) in &self.places {
             let (known, prefer) = self.handle.read(|tables| {
                 let named =
                     |(_, node): &(NodeId, &sbc_cluster::Node)| Some(&node.name) == prefer.as_ref();
@@ -451,7 +454,7 @@ impl Takeover {
         let Some(floating) = &mut self.floating else { return true };
         let mut all = true;
         for address in addresses {
-            let Some(Place { placed, .. }) = self.places.get(address) else { continue };
+            let Some(FloatingAddress { placed, .. }) = self.places.get(address) else { continue };
             match floating.release(placed).await {
                 Ok(true) => {
                     self.stats.addresses_released.fetch_add(1, Ordering::Relaxed);

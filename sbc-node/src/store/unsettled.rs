@@ -15,7 +15,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
-use sbc_cluster::{Command, Committed, Handle, Outcome, ProposeError};
+use sbc_cluster::{Command, CommandResult, Committed, Handle, ProposeError};
 use sbc_core::call_id::CallId;
 
 use super::cluster::{StoreStats, dialog_key};
@@ -51,7 +51,7 @@ enum Job {
 
 /// The cluster's answer to a delete: whether this node writes the CDR; `None` if the cluster did
 /// not answer.
-type Answer = (CallId, Option<bool>);
+type DeleteResult = (CallId, Option<bool>);
 
 /// Calls that have ended here but are still in the tables.
 pub type EndedCalls = Arc<RwLock<HashSet<CallId>>>;
@@ -122,7 +122,7 @@ struct Task {
     deleting: HashSet<CallId>,
     /// The cluster's answers. They have a queue of their own that holds a whole batch: a lost
     /// answer would be a lost CDR.
-    answers: (SyncSender<Answer>, Receiver<Answer>),
+    answers: (SyncSender<DeleteResult>, Receiver<DeleteResult>),
 }
 
 impl Task {
@@ -176,7 +176,7 @@ impl Task {
         }
     }
 
-    fn answered(&mut self, (call, ours): Answer) {
+    fn answered(&mut self, (call, ours): DeleteResult) {
         self.deleting.remove(&call);
         let Some(ours) = ours else { return };
         if let Some(end) = self.ends.waiting.get(&call).filter(|_| ours) {
@@ -195,8 +195,10 @@ impl Task {
 pub(super) fn writes_cdr(answer: &Result<Committed, ProposeError>, before: bool) -> Option<bool> {
     match answer {
         // Without a row, the earlier delete may have found it: two CDRs are better than none.
-        Ok(Committed { outcome: Outcome::Done { changed }, .. }) => Some(*changed || before),
-        Ok(Committed { outcome: Outcome::Node(_) | Outcome::Rejected(_), .. }) => Some(false),
+        Ok(Committed { outcome: CommandResult::Done { changed }, .. }) => Some(*changed || before),
+        Ok(Committed { outcome: CommandResult::Node(_) | CommandResult::Rejected(_), .. }) => {
+            Some(false)
+        }
         // The delete was applied, but its answer was lost in a snapshot: two CDRs are better than
         // none.
         Err(ProposeError::Timeout) => Some(true),
@@ -389,7 +391,7 @@ mod tests {
         assert!(!ends.note_delete(CallId(1)));
         let mut ends = Ends::open(path).expect("readable");
         assert_eq!([1, 2, 3].map(|id| ends.note_delete(CallId(id))), [true, true, false]);
-        let no_row = Ok(Committed { index: 9, outcome: Outcome::Done { changed: false } });
+        let no_row = Ok(Committed { index: 9, outcome: CommandResult::Done { changed: false } });
         assert_eq!(
             [true, false].map(|before| writes_cdr(&no_row, before)),
             [Some(true), Some(false)]
@@ -424,7 +426,7 @@ mod tests {
         let mut task = Task::new(handle.clone(), cdrs.sink(), Arc::default(), ends, Arc::default());
         task.propose_deletes();
         // Answers stay in their queue while the thread is busy with the disk.
-        let answers: Vec<Answer> = (0..BATCH)
+        let answers: Vec<DeleteResult> = (0..BATCH)
             .map(|_| task.answers.1.recv_timeout(Duration::from_secs(60)).expect("an answer"))
             .collect();
         answers.into_iter().for_each(|answer| task.answered(answer));

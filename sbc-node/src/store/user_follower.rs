@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use sbc_cluster::{Event, Handle, ItemKey, NodeId, Table, Tables};
 use sbc_core::contract::Input;
 use sbc_core::ids::HintKey;
-use sbc_core::presence::{News, Value, Written};
+use sbc_core::presence::{PresenceUpdate, Value, Written};
 
 use super::binding::{Names, aor_key};
 use super::delivery::Delivery;
@@ -127,7 +127,7 @@ impl UserFollower {
         }
         let written = Written { row: decoded.row, node: decoded.node, orphan: gone && heir, gone };
         let shard = self.delivery.shard_of(self.hints.hash(aor.to_ascii_lowercase().as_bytes()).0);
-        let news = Box::new(News::Written(Box::new(written)));
+        let news = Box::new(PresenceUpdate::Written(Box::new(written)));
         self.delivery.deliver(shard, Input::News { aor: (*aor).into(), news });
     }
 }

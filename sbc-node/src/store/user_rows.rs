@@ -6,8 +6,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use sbc_core::net::{ConnId, Flow};
 use sbc_core::presence::{
-    CallPhase, Document, HeldDocument, HeldWatcher, Kept, Package, Row, Tuple, UserCall, Value,
-    Waiting, Way,
+    CallPhase, Document, HeldDocument, HeldWatcher, Mwi, Package, Row, StoredMessage, Tuple,
+    UserCall, Value, WatcherRoute,
 };
 use sbc_proto::record::v1 as wire;
 
@@ -60,7 +60,7 @@ pub fn encode(row: &Row, (node, boot): (u64, u64), names: &Names) -> Encoded {
             out.publication = Some(wire::Publication { id: id.to_string(), document });
             format!("pub/d/{id}")
         }
-        Value::Waiting(Waiting { new, old }) => {
+        Value::Mwi(Mwi { new, old }) => {
             out.waiting = Some(wire::MailWaiting { new: *new, old: *old });
             format!("msg/w/{:?}", aor_key(&row.aor))
         }
@@ -89,7 +89,7 @@ fn until_ms(value: &Value) -> u64 {
         Value::Watcher { held, .. } => held.as_ref().map(|held| held.until_ms),
         Value::Publication { held, .. } => held.as_ref().map(|held| held.until_ms),
         Value::Message { held, .. } => held.as_ref().map(|held| held.until_ms),
-        Value::Calls(_) | Value::Waiting(_) => None,
+        Value::Calls(_) | Value::Mwi(_) => None,
     };
     until_ms.unwrap_or(0)
 }
@@ -113,7 +113,7 @@ pub fn decode(value: &[u8], names: &Names) -> Result<Decoded, RecordError> {
         let held = publication.document.map(|d| Box::new(document_in(d, row.until_ms)));
         Value::Publication { id: publication.id.into(), held }
     } else if let Some(wire::MailWaiting { new, old }) = row.waiting {
-        Value::Waiting(Waiting { new, old })
+        Value::Mwi(Mwi { new, old })
     } else if let Some(message) = row.message {
         Value::Message { id: message.id, held: message_in(message, row.until_ms) }
     } else {
@@ -171,7 +171,7 @@ fn watcher_in(
         package,
         event: state.event.into(),
         dialog: dialog_in(&d),
-        way: Way { flow, natted: state.natted },
+        way: WatcherRoute { flow, natted: state.natted },
         version: state.version,
         until_ms,
     })
@@ -248,7 +248,7 @@ fn document_in(document: wire::PresenceDocument, until_ms: u64) -> HeldDocument 
     }
 }
 
-fn message_out(kept: &Kept) -> wire::KeptMessage {
+fn message_out(kept: &StoredMessage) -> wire::KeptMessage {
     wire::KeptMessage {
         id: 0,
         from: kept.from.to_string(),
@@ -258,10 +258,10 @@ fn message_out(kept: &Kept) -> wire::KeptMessage {
     }
 }
 
-fn message_in(message: wire::KeptMessage, until_ms: u64) -> Option<Box<Kept>> {
+fn message_in(message: wire::KeptMessage, until_ms: u64) -> Option<Box<StoredMessage>> {
     let wire::KeptMessage { from, content_type, body, sent_ms, .. } = message;
     let (from, content_type) = (from.into(), content_type.into());
-    let kept = Kept { from, content_type, body, sent_ms, until_ms };
+    let kept = StoredMessage { from, content_type, body, sent_ms, until_ms };
     (sent_ms > 0).then(|| Box::new(kept))
 }
 
@@ -306,7 +306,7 @@ mod tests {
                 routes: vec!["<sip:p;lr>".into()],
                 secure: false,
             },
-            way: Way {
+            way: WatcherRoute {
                 flow: Flow {
                     interface: InterfaceId(1),
                     transport: Transport::Tcp,
@@ -344,7 +344,7 @@ mod tests {
             published_ms: 5,
             until_ms: 1_060_000,
         };
-        let kept = Kept {
+        let kept = StoredMessage {
             from: "<sip:al@x>".into(),
             content_type: "text/plain".into(),
             body: "hi".into(),
@@ -360,7 +360,7 @@ mod tests {
             ("watch/c/", Value::Calls(Vec::new())),
             ("pub/d/p", Value::Publication { id: "p".into(), held: Some(Box::new(document)) }),
             ("pub/d/p", Value::Publication { id: "p".into(), held: None }),
-            ("msg/w/", Value::Waiting(Waiting { new: 1, old: 2 })),
+            ("msg/w/", Value::Mwi(Mwi { new: 1, old: 2 })),
             ("msg/m/", Value::Message { id: 3, held: Some(Box::new(kept)) }),
             ("msg/m/", Value::Message { id: 3, held: None }),
         ] {

@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use sbc_core::contract::{ResolveError, ResolveQuery};
 use sbc_core::net::{InterfaceId, Target, Transport};
 use sbc_edge::resolve::unresolved::Unresolved;
-use sbc_edge::resolve::{Answer, Key, Usable, dns};
+use sbc_edge::resolve::{DnsAnswer, Key, Usable, dns};
 use sbc_edge::shard::command::Command;
 
 /// The type of an IPv6 address record (RFC 3596 §2.1).
@@ -40,12 +40,12 @@ fn settings(server: SocketAddr) -> dns::Settings {
     }
 }
 
-fn ask(zone: &Zone, key: Key) -> Answer {
+fn ask(zone: &Zone, key: Key) -> DnsAnswer {
     ask_with(&settings(zone.serve()), [key]).remove(0)
 }
 
 /// Looks up one name after the other with the same client.
-fn ask_with(settings: &dns::Settings, keys: impl IntoIterator<Item = Key>) -> Vec<Answer> {
+fn ask_with(settings: &dns::Settings, keys: impl IntoIterator<Item = Key>) -> Vec<DnsAnswer> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let client = dns::client(settings).unwrap();
@@ -57,7 +57,7 @@ fn ask_with(settings: &dns::Settings, keys: impl IntoIterator<Item = Key>) -> Ve
     })
 }
 
-fn targets(answer: &Answer) -> Vec<String> {
+fn targets(answer: &DnsAnswer) -> Vec<String> {
     let plan = answer.result.as_ref().unwrap();
     let targets = plan.targets(&mut StdRng::seed_from_u64(1));
     targets.iter().map(|t: &Target| format!("{} {}", t.transport, t.addr)).collect()

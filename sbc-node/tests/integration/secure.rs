@@ -16,7 +16,7 @@ use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, Str
 use sbc_core::contract::{ResolveId, ResolveQuery};
 use sbc_core::net::{InterfaceId, Target, Transport};
 use sbc_edge::resolve::plan::{Candidate, Plan};
-use sbc_edge::resolve::{Answer, Request};
+use sbc_edge::resolve::{DnsAnswer, Request};
 use sbc_edge::shard::command::Command;
 use sbc_edge::transport::Settings;
 use sbc_edge::transport::connection_policy::{ConnectionPolicies, ConnectionPolicy};
@@ -313,7 +313,7 @@ fn target(
         addresses: vec![addr.ip()],
     };
     let result = Ok(Plan { candidates: vec![candidate] });
-    let answer = Answer { key: request.key, result, ttl: Duration::from_secs(60) };
+    let answer = DnsAnswer { key: request.key, result, ttl: Duration::from_secs(60) };
     bench.handles[0].command(Command::Resolved(answer)).unwrap();
     eventually("the targets", || {
         bench.ask(0, move |m| {

@@ -12,11 +12,11 @@ use sbc_tests::net::run;
 use sbc_tests::proc::Proc;
 use sbc_tests::{can_make_namespaces, skip_tool, wait_for};
 
+use super::dtmf::{Form, KEYS};
 use super::ear::{frames_of, has_tone};
-use super::keys::{Form, KEYS};
 use super::lines::{ANY_CODEC, CALLEE_HZ, CALLER_HZ, Lines, port};
 use super::softphone::Softphone;
-use super::{LONG, assert_converted};
+use super::{LONG, assert_transcoded};
 use crate::bed::V4;
 use crate::edge::{Edge, chromium, tone};
 
@@ -97,7 +97,7 @@ fn baresip_is_heard_and_hears_in_each_pair_of_codecs() {
             quit(caller.proc);
             quit(callee.proc);
         }
-        assert_converted(&lines.record(line), [from, to]);
+        assert_transcoded(&lines.record(line), [from, to]);
     }
     assert_eq!(lines.node().metric("sbc_media_bad_payloads", ""), 0);
     lines.bed.finish();
@@ -148,7 +148,7 @@ fn pjsip_with_g722_talks_to_opus_and_its_keys_become_tones() {
     wait_recorded(|| callee.recording(), CALLER_HZ);
     wait_recorded(|| Some(heard.clone()), CALLEE_HZ);
     quit(caller);
-    assert_converted(&lines.record(0), [G722, Opus]);
+    assert_transcoded(&lines.record(0), [G722, Opus]);
 
     let mut gateway = lines.callee(1, Pcma);
     let (caller, _) = pjsip(&lines, 1);
@@ -194,7 +194,7 @@ fn a_browser_with_opus_calls_a_carrier_with_g729() {
     carrier.hung_up();
     alice.wait_output("call ended", LONG);
     quit(alice);
-    assert_converted(&edge.node.wait_cdrs(1)[0], [Opus, G729]);
+    assert_transcoded(&edge.node.wait_cdrs(1)[0], [Opus, G729]);
     assert_eq!(edge.node.metric("sbc_media_bad_payloads", ""), 0);
     edge.node.stop();
 }

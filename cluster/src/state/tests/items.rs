@@ -6,7 +6,7 @@ fn names<'a>(items: impl Iterator<Item = (&'a [u8], &'a Item)>) -> Vec<&'a str> 
     items.map(|(name, _)| std::str::from_utf8(name).unwrap()).collect()
 }
 
-fn put(m: &mut Machine, name: &str, ttl: Option<Duration>) -> Outcome {
+fn put(m: &mut Machine, name: &str, ttl: Option<Duration>) -> CommandResult {
     m.write(1, Command::put_item(name.as_bytes(), ttl, Bytes::from_static(b"x")))
 }
 
@@ -56,7 +56,7 @@ fn items_expire_and_a_reader_sees_each_change() {
 #[test]
 fn names_and_values_have_limits() {
     let mut m = Machine::of(ITEMS);
-    let malformed = Outcome::Rejected(Rejection::Malformed);
+    let malformed = CommandResult::Rejected(Rejection::Malformed);
     assert_eq!(put(&mut m, "", None), malformed);
     assert_eq!(put(&mut m, &"n".repeat(129), None), malformed);
     let long = Bytes::from(vec![0; 64 * 1024 + 1]);
@@ -67,7 +67,7 @@ fn names_and_values_have_limits() {
 #[test]
 fn items_exist_only_while_all_members_read_them() {
     let mut m = Machine::of(ITEMS - 1);
-    assert_eq!(put(&mut m, "sub/a", None), Outcome::Rejected(Rejection::Unknown));
+    assert_eq!(put(&mut m, "sub/a", None), CommandResult::Rejected(Rejection::Unknown));
     let mut m = Machine::of(ITEMS);
     let before = m.tables.len(Table::Items);
     put(&mut m, "sub/a", None);

@@ -5,14 +5,14 @@ use super::*;
 const TOKEN: [u8; 32] = [9; 32];
 const KEY: [u8; 32] = [1; 32];
 const OTHER: [u8; 32] = [2; 32];
-const REFUSED: Option<Outcome> = Some(Outcome::Rejected(Rejection::Token));
+const REFUSED: Option<CommandResult> = Some(CommandResult::Rejected(Rejection::Token));
 
-fn four() -> Option<Outcome> {
-    Some(Outcome::Node(NodeId(4)))
+fn four() -> Option<CommandResult> {
+    Some(CommandResult::Node(NodeId(4)))
 }
 
 /// An entry in the given format version.
-fn say(m: &mut Machine, version: u32, op: Op) -> Option<Outcome> {
+fn say(m: &mut Machine, version: u32, op: Op) -> Option<CommandResult> {
     let command = Some(pb::Command { op: Some(op) });
     let proposal = pb::Proposal { version, command, ..pb::Proposal::default() };
     m.apply(proposal.encode_to_vec().into()).outcome
@@ -75,7 +75,7 @@ fn a_joiner_is_forgotten_with_its_token() {
     // A token that was created again counts as a new one. A node that uses it replaces the node of
     // the same name that never came up.
     put_token(&mut m);
-    assert_eq!(say(&mut m, 2, add("n4", &OTHER)), Some(Outcome::Node(NodeId(5))));
+    assert_eq!(say(&mut m, 2, add("n4", &OTHER)), Some(CommandResult::Node(NodeId(5))));
     assert!(m.tables.node(NodeId(4)).is_none());
 }
 
@@ -84,7 +84,7 @@ fn a_joiner_without_a_key_is_malformed_and_uses_nothing_up() {
     let mut m = present();
     for key in [&[][..], &[1; 31], &[1; 33]] {
         let outcome = say(&mut m, 2, add("n4", key));
-        assert_eq!(outcome, Some(Outcome::Rejected(Rejection::Malformed)));
+        assert_eq!(outcome, Some(CommandResult::Rejected(Rejection::Malformed)));
     }
     assert_eq!(say(&mut m, 2, add("n4", &KEY)), four());
 }

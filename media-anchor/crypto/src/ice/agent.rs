@@ -6,7 +6,7 @@ use std::time::Instant;
 use smallvec::SmallVec;
 
 use super::checks::Checks;
-use super::description::Credentials;
+use super::sdp::Credentials;
 use crate::stun::{self, Message, Writer};
 
 /// Number of checked addresses that are remembered, the latest last.
@@ -26,7 +26,7 @@ pub enum Mode {
 
 /// The result of handling a STUN message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CheckResult {
     /// Send `data` back to the source of the message. `moved`: the destination for media has
     /// changed.
     Answer { data: Vec<u8>, moved: bool },
@@ -169,7 +169,7 @@ impl Agent {
     }
 
     /// Handles a datagram that [`stun::is_stun`] recognised.
-    pub fn handle(&mut self, now: Instant, from: SocketAddr, data: &[u8]) -> Outcome {
+    pub fn handle(&mut self, now: Instant, from: SocketAddr, data: &[u8]) -> CheckResult {
         match Message::parse(data) {
             Some(message) if message.kind == stun::BINDING_REQUEST => {
                 self.answer(now, from, &message)
@@ -179,16 +179,16 @@ impl Agent {
             {
                 self.checked(now, from, &message)
             }
-            _ => Outcome::Ignored,
+            _ => CheckResult::Ignored,
         }
     }
 
     /// Handles an answer to one of our checks.
-    fn checked(&mut self, now: Instant, from: SocketAddr, message: &Message<'_>) -> Outcome {
+    fn checked(&mut self, now: Instant, from: SocketAddr, message: &Message<'_>) -> CheckResult {
         let before = self.target();
         let checks = self.checks.as_mut();
         let answered = checks.and_then(|c| c.answered(now, from, message, &self.ours, before));
-        let Some(nominated) = answered else { return Outcome::Ignored };
+        let Some(nominated) = answered else { return CheckResult::Ignored };
         let ufrag = self.peers.last().cloned().unwrap_or_default();
         if message.kind == stun::BINDING_SUCCESS {
             self.note(from, &ufrag);
@@ -196,14 +196,14 @@ impl Agent {
         if nominated {
             self.nominate(now, from, &ufrag);
         }
-        Outcome::Checked { moved: self.target() != before }
+        CheckResult::Checked { moved: self.target() != before }
     }
 
     /// Answers a connectivity check.
-    fn answer(&mut self, now: Instant, from: SocketAddr, message: &Message<'_>) -> Outcome {
+    fn answer(&mut self, now: Instant, from: SocketAddr, message: &Message<'_>) -> CheckResult {
         let error = |code, reason, password| {
             let data = Writer::error(message.transaction, code, reason).finish(password);
-            Outcome::Answer { data, moved: false }
+            CheckResult::Answer { data, moved: false }
         };
         let username = message.get(stun::USERNAME).and_then(|name| std::str::from_utf8(name).ok());
         let Some((ours, theirs)) = username.and_then(|name| name.split_once(':')) else {
@@ -218,7 +218,7 @@ impl Agent {
             return error(401, "Unauthenticated", None);
         };
         if let Some(refusal) = message.refusal(is_understood) {
-            return Outcome::Answer { data: refusal.finish(Some(&password)), moved: false };
+            return CheckResult::Answer { data: refusal.finish(Some(&password)), moved: false };
         }
         let is_present = self.is_present(theirs);
         let conflicts = match &mut self.checks {
@@ -246,7 +246,7 @@ impl Agent {
             }
         }
         let answer = Writer::new(stun::BINDING_SUCCESS, message.transaction).mapped(from);
-        Outcome::Answer { data: answer.finish(Some(&password)), moved: self.target() != before }
+        CheckResult::Answer { data: answer.finish(Some(&password)), moved: self.target() != before }
     }
 
     /// Records that an address of the peer `ufrag` passed a check.
@@ -300,8 +300,8 @@ mod tests {
         request.finish(Some(password))
     }
 
-    fn code(outcome: &Outcome) -> Option<(u8, u8)> {
-        let Outcome::Answer { data, .. } = outcome else { return None };
+    fn code(outcome: &CheckResult) -> Option<(u8, u8)> {
+        let CheckResult::Answer { data, .. } = outcome else { return None };
         let value = Message::parse(data)?.get(stun::ERROR_CODE)?.to_vec();
         Some((value[2], value[3]))
     }
@@ -314,7 +314,7 @@ mod tests {
         let plain = check("abcd:wxyz", &password, &[(stun::PRIORITY, &[0; 4])]);
         let nominating = check("abcd:wxyz", &password, &[(stun::USE_CANDIDATE, &[])]);
         assert_eq!(agent.target(), None);
-        let Outcome::Answer { data, moved: true } =
+        let CheckResult::Answer { data, moved: true } =
             agent.handle(Instant::now(), address(1), &plain)
         else {
             panic!()
@@ -348,7 +348,7 @@ mod tests {
             code(&agent.handle(Instant::now(), address(1), &check("abcd", &password, uses))),
             Some((4, 0))
         );
-        assert_eq!(agent.handle(Instant::now(), address(1), b"garbage"), Outcome::Ignored);
+        assert_eq!(agent.handle(Instant::now(), address(1), b"garbage"), CheckResult::Ignored);
         assert_eq!(agent.target(), None);
     }
 

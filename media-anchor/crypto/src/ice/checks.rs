@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use hmac::{Hmac, KeyInit, Mac};
 use sha1::Sha1;
 
-use super::description::Credentials;
+use super::sdp::Credentials;
 use crate::stun::{self, Message, TransactionId, Writer};
 
 /// Number of the peer's addresses that a full agent checks.

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::ice::{Agent, CANDIDATES_MAX, Credentials, Mode, Outcome};
+use crate::ice::{Agent, CANDIDATES_MAX, CheckResult, Credentials, Mode};
 
 const TICK: Duration = Duration::from_millis(100);
 const CONTROLLING: Mode = Mode::Full { controls: true };
@@ -82,7 +82,7 @@ impl Network {
         if to != other.public || !passes || self.cut {
             return;
         }
-        if let Outcome::Answer { data, .. } = other.agent.handle(self.now, from, data) {
+        if let CheckResult::Answer { data, .. } = other.agent.handle(self.now, from, data) {
             self.carry(1 - n, from, &data);
         }
     }
@@ -210,13 +210,13 @@ fn an_answer_from_elsewhere_or_without_the_password_proves_nothing() {
     let (to, check) = network.hosts[0].agent.poll(network.now).unwrap();
     let other = &mut network.hosts[1];
     let answer = other.agent.handle(network.now, address(HOSTS[0]), &check);
-    let Outcome::Answer { data, .. } = answer else { panic!("{answer:?}") };
+    let CheckResult::Answer { data, .. } = answer else { panic!("{answer:?}") };
     let mut forged = data.clone();
     *forged.last_mut().unwrap() ^= 1;
     let agent = &mut network.hosts[0].agent;
-    assert_eq!(agent.handle(network.now, address("203.0.113.66:1"), &data), Outcome::Ignored);
-    assert_eq!(agent.handle(network.now, to, &forged), Outcome::Ignored);
+    assert_eq!(agent.handle(network.now, address("203.0.113.66:1"), &data), CheckResult::Ignored);
+    assert_eq!(agent.handle(network.now, to, &forged), CheckResult::Ignored);
     assert_eq!(agent.target(), None);
     let outcome = agent.handle(network.now, to, &data);
-    assert_eq!((outcome, agent.target()), (Outcome::Checked { moved: true }, Some(to)));
+    assert_eq!((outcome, agent.target()), (CheckResult::Checked { moved: true }, Some(to)));
 }

@@ -11,8 +11,8 @@ mod agent;
 mod checks;
 #[cfg(test)]
 mod checks_tests;
-mod description;
+mod sdp;
 
-pub use agent::{Agent, Mode, Outcome};
+pub use agent::{Agent, CheckResult, Mode};
 pub use checks::CANDIDATES_MAX;
-pub use description::{Candidate, Credentials, Peer, candidate};
+pub use sdp::{Candidate, Credentials, Peer, candidate};

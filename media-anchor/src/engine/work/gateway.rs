@@ -6,8 +6,8 @@ use media_fax::Settings;
 use media_types::{AudioCodec, AudioFormat, Processing, Side};
 
 use super::super::{NO_SHARD, Output};
+use super::context::StreamContext;
 use super::numbering::{Own, PACKET_TIME};
-use super::site::Site;
 use crate::ids::SessionId;
 use crate::rtp;
 use crate::stats::DropReason;
@@ -61,7 +61,7 @@ pub(super) struct Gateway {
 impl Gateway {
     /// Opens or closes the gateway as the processing of sides A and B says. A dormant session has
     /// none, because a gateway sends by itself.
-    pub(super) fn set(&mut self, site: &mut Site, processing: [&Processing; 2]) {
+    pub(super) fn set(&mut self, site: &mut StreamContext, processing: [&Processing; 2]) {
         let wanted = if site.session.shard == NO_SHARD { None } else { Sides::of(processing) };
         if wanted == self.sides {
             return;
@@ -76,7 +76,13 @@ impl Gateway {
     }
 
     /// Takes a datagram from the endpoint of a side.
-    pub(super) fn packet(&self, site: &mut Site, side: Side, formats: &[AudioFormat], data: &[u8]) {
+    pub(super) fn packet(
+        &self,
+        site: &mut StreamContext,
+        side: Side,
+        formats: &[AudioFormat],
+        data: &[u8],
+    ) {
         let Some(sides) = self.sides else { return site.refuse(side, DropReason::NoPeer) };
         let step = if side == sides.t38 {
             FaxStep::Udptl(data.to_vec())
@@ -99,7 +105,12 @@ impl Gateway {
     }
 
     /// Sends what the gateway has made. Its audio leaves under `source`.
-    pub(super) fn send(&mut self, site: &mut Site, source: &mut Own, made: media_fax::Output<'_>) {
+    pub(super) fn send(
+        &mut self,
+        site: &mut StreamContext,
+        source: &mut Own,
+        made: media_fax::Output<'_>,
+    ) {
         let Some(Sides { t38, audio, .. }) = self.sides else { return };
         let (to, packet) = match made {
             media_fax::Output::Udptl(datagram) => (t38, rtp::copy(datagram)),
@@ -128,7 +139,7 @@ fn is_g711(codec: AudioCodec) -> bool {
     matches!(codec, AudioCodec::Pcma | AudioCodec::Pcmu)
 }
 
-fn order(site: &mut Site, step: FaxStep) {
+fn order(site: &mut StreamContext, step: FaxStep) {
     let order = FaxOrder { session: site.session.id, stream: site.index, step };
     site.outputs.push_back(Output::Fax(order));
 }

@@ -3,16 +3,16 @@
 
 use std::time::{Duration, Instant};
 
-use media_dsp::{Conversions, EventReader, Key, TimestampScale, Tones};
+use media_dsp::{DtmfEvent, EventReader, TimestampScale, Tones, TranscodingPlan};
 use media_types::{
-    AudioCodec, AudioFormat, Conversion, Digit, DigitForm, DigitUse, Dtmf, EventFormat, Processing,
-    Side,
+    AudioCodec, AudioFormat, Digit, Dtmf, DtmfForm, DtmfUse, EventFormat, Processing, Side,
+    Transcoding,
 };
 use smallvec::{SmallVec, smallvec};
 
 use super::super::{Output, dtmf};
+use super::context::StreamContext;
 use super::lane::{Input, Lane, Piece, Pieces};
-use super::site::Site;
 use crate::events::Event;
 use crate::links::SideId;
 use crate::rtp::{self, Packet};
@@ -26,7 +26,7 @@ const EVENT_REST: Duration = Duration::from_millis(300);
 
 /// What happens to the keys of an endpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct KeyRule {
+pub(super) struct DtmfRule {
     /// Signalling gets them.
     pub(super) reports: bool,
     /// They are written in the form of the other side.
@@ -34,38 +34,38 @@ pub(super) struct KeyRule {
     /// They are taken out of the media.
     removes: bool,
     /// The form in which they are read; `None` if nobody needs to know them.
-    reads: Option<DigitForm>,
+    reads: Option<DtmfForm>,
     /// Telephone events are kept from the other side, even if they are not the endpoint's form.
     hides_events: bool,
 }
 
-impl KeyRule {
-    fn new(from: &Processing, to: &Processing) -> KeyRule {
-        let collects = from.digit_use == DigitUse::Collect;
-        let differs = from.digit_form != to.digit_form;
-        let to_signalling = to.digit_form == DigitForm::Signalled;
-        let reports = from.digit_use != DigitUse::Pass || to_signalling;
+impl DtmfRule {
+    fn new(from: &Processing, to: &Processing) -> DtmfRule {
+        let collects = from.dtmf_use == DtmfUse::Collect;
+        let differs = from.dtmf_form != to.dtmf_form;
+        let to_signalling = to.dtmf_form == DtmfForm::Signalled;
+        let reports = from.dtmf_use != DtmfUse::Pass || to_signalling;
         let removes = collects || differs;
         let has_events = from.events.is_some() || !from.events_sent.is_empty();
-        let in_media = match from.digit_form {
-            DigitForm::Events => has_events,
-            DigitForm::Inband => true,
-            DigitForm::Signalled => false,
+        let in_media = match from.dtmf_form {
+            DtmfForm::Events => has_events,
+            DtmfForm::Inband => true,
+            DtmfForm::Signalled => false,
         };
-        KeyRule {
+        DtmfRule {
             reports,
             rewrites: differs && !collects && !to_signalling,
             removes,
-            reads: (in_media && (reports || removes)).then_some(from.digit_form),
+            reads: (in_media && (reports || removes)).then_some(from.dtmf_form),
             hides_events: collects && has_events,
         }
     }
 
     fn tones(self) -> Tones {
         match (self.reads, self.removes) {
-            (Some(DigitForm::Inband), true) => Tones::Remove,
-            (Some(DigitForm::Inband), false) => Tones::Detect,
-            (Some(DigitForm::Events | DigitForm::Signalled) | None, _) => Tones::Pass,
+            (Some(DtmfForm::Inband), true) => Tones::Remove,
+            (Some(DtmfForm::Inband), false) => Tones::Detect,
+            (Some(DtmfForm::Events | DtmfForm::Signalled) | None, _) => Tones::Pass,
         }
     }
 }
@@ -84,13 +84,13 @@ enum Passage {
 pub(super) struct Inlet {
     /// When this node took the call over.
     pub(super) taken_at: Option<Instant>,
-    rule: KeyRule,
+    rule: DtmfRule,
     passage: Passage,
     lane: Option<Box<Lane>>,
     lanes: u32,
     /// The reader with the clock rate of its events.
     reader: Option<Box<(u32, EventReader)>>,
-    rewriter: Option<Box<dtmf::Converter>>,
+    rewriter: Option<Box<dtmf::EventTranslator>>,
     /// The key that is down.
     held: Option<Digit>,
     /// The timestamp of the last event that was removed, and until when more of it may come. All of
@@ -98,39 +98,44 @@ pub(super) struct Inlet {
     removed: Option<(u32, Instant)>,
     /// The conversion of the last packet. Its timestamps pass here too, so that those in RTCP are
     /// scaled alike after a wrap.
-    scale: Option<(Conversion, TimestampScale)>,
+    scale: Option<(Transcoding, TimestampScale)>,
     bad_in_a_row: u32,
 }
 
 impl Inlet {
     /// Ends the key that is down if `set` would lose track of it.
-    pub(super) fn release_if_changed(&mut self, from: &Processing, to: &Processing) -> Option<Key> {
-        let rule = KeyRule::new(from, to);
-        let keeps_tones = rule.tones() == Tones::Pass || self.has(&conversions(from, to, rule));
+    pub(super) fn release_if_changed(
+        &mut self,
+        from: &Processing,
+        to: &Processing,
+    ) -> Option<DtmfEvent> {
+        let rule = DtmfRule::new(from, to);
+        let keeps_tones = rule.tones() == Tones::Pass || self.has(&transcodings(from, to, rule));
         if rule.reads == self.rule.reads && rule.rewrites == self.rule.rewrites && keeps_tones {
             return None;
         }
-        self.held.map(Key::Up)
+        self.held.map(DtmfEvent::Up)
     }
 
     /// Takes the processing of its own side and of the other one.
     pub(super) fn set(&mut self, from: &Processing, to: &Processing) {
-        self.rule = KeyRule::new(from, to);
-        if self.rule.reads != Some(DigitForm::Events) {
+        self.rule = DtmfRule::new(from, to);
+        if self.rule.reads != Some(DtmfForm::Events) {
             self.reader = None;
         }
         let converts = !from.convert.is_empty() || !to.convert.is_empty();
         self.passage = if converts { Passage::Converted(to.events) } else { Passage::Protected };
-        let conversions = conversions(from, to, self.rule);
-        if !self.has(&conversions) {
+        let transcodings = transcodings(from, to, self.rule);
+        if !self.has(&transcodings) {
             self.lanes = self.lanes.wrapping_add(1);
-            self.lane = conversions.map(|conversions| Box::new(Lane::new(self.lanes, conversions)));
-            self.scale = from.convert.first().map(|conversion| scale(*conversion));
+            self.lane =
+                transcodings.map(|transcodings| Box::new(Lane::new(self.lanes, transcodings)));
+            self.scale = from.convert.first().map(|transcoding| scale(*transcoding));
         }
     }
 
-    fn has(&self, conversions: &Option<Conversions>) -> bool {
-        self.lane.as_ref().map(|lane| &lane.conversions) == conversions.as_ref()
+    fn has(&self, transcodings: &Option<TranscodingPlan>) -> bool {
+        self.lane.as_ref().map(|lane| &lane.transcodings) == transcodings.as_ref()
     }
 
     pub(super) fn has_lane(&self, number: u32) -> bool {
@@ -150,7 +155,7 @@ impl Inlet {
     /// Takes a packet that is not a telephone event.
     pub(super) fn audio(
         &mut self,
-        site: &mut Site,
+        site: &mut StreamContext,
         side: Side,
         processing: &Processing,
         packet: &[u8],
@@ -164,15 +169,15 @@ impl Inlet {
             return self.enter(site, side, Input::Removed(header));
         }
         let is_its = |format: &AudioFormat| format.payload_type == header.payload_type;
-        let conversion = lane.conversions.formats.iter().find(|c| is_its(&c.from)).copied();
+        let transcoding = lane.transcodings.formats.iter().find(|c| is_its(&c.from)).copied();
         let is_noise = processing.comfort_noise == Some(header.payload_type);
-        if conversion.is_none() && !is_noise {
+        if transcoding.is_none() && !is_noise {
             let is_shared = processing.convert.is_empty() || processing.formats.iter().any(is_its);
             return if is_shared { unchanged() } else { smallvec![Piece::Bad(None)] };
         }
-        if let (Some(conversion), Some(known)) = (conversion, &mut self.scale) {
-            if known.0 != conversion {
-                *known = scale(conversion);
+        if let (Some(transcoding), Some(known)) = (transcoding, &mut self.scale) {
+            if known.0 != transcoding {
+                *known = scale(transcoding);
             }
             known.1.scale(header.timestamp);
         }
@@ -182,14 +187,14 @@ impl Inlet {
     /// Takes a telephone event.
     pub(super) fn event(
         &mut self,
-        site: &mut Site,
+        site: &mut StreamContext,
         side: Side,
         format: EventFormat,
         packet: &[u8],
     ) -> Pieces {
         let Some((header, payload)) = rtp::split(packet) else { return Pieces::new() };
         let mut keys = Pieces::new();
-        if self.rule.reads == Some(DigitForm::Events) {
+        if self.rule.reads == Some(DtmfForm::Events) {
             let reader = self.reader(format.clock_hz);
             if reader.read(site.now, header, payload, |key| keys.push(Piece::Key(key))).is_err() {
                 keys.push(Piece::Bad(None));
@@ -218,7 +223,7 @@ impl Inlet {
     /// An event in the format of the other side; `None` if that has none.
     fn rewrite(
         &mut self,
-        site: &mut Site,
+        site: &mut StreamContext,
         side: Side,
         from: EventFormat,
         packet: &[u8],
@@ -229,7 +234,10 @@ impl Inlet {
             Passage::Converted(to) => {
                 let formats = Dtmf { from, to: to? };
                 self.rewriter.take_if(|known| known.formats() != formats);
-                Some(self.rewriter.get_or_insert_with(|| Box::new(dtmf::Converter::new(formats))))
+                Some(
+                    self.rewriter
+                        .get_or_insert_with(|| Box::new(dtmf::EventTranslator::new(formats))),
+                )
             }
         };
         let mut packet = rtp::copy(packet);
@@ -238,11 +246,11 @@ impl Inlet {
     }
 
     /// Passes a packet through the lane. The pieces of a worker's job come back later.
-    fn enter(&mut self, site: &mut Site, side: Side, input: Input) -> Pieces {
+    fn enter(&mut self, site: &mut StreamContext, side: Side, input: Input) -> Pieces {
         let Some(lane) = &self.lane else { return smallvec![input.unchanged()] };
         let place = SideId { session: site.session.id, stream: site.index, side };
         let job = lane.job(site.now, place, input);
-        if lane.conversions.is_light() {
+        if lane.transcodings.is_light() {
             return job.run().pieces;
         }
         site.outputs.push_back(Output::Job(job));
@@ -251,11 +259,11 @@ impl Inlet {
 
     /// Notes which key is down. Returns what must happen to it: nothing to the end of a key that
     /// was released already.
-    pub(super) fn note(&mut self, key: Key) -> Option<KeyRule> {
+    pub(super) fn note(&mut self, key: DtmfEvent) -> Option<DtmfRule> {
         match key {
-            Key::Down(digit) => self.held = Some(digit),
-            Key::Up(_) if self.held.take().is_none() => return None,
-            Key::Up(_) => {}
+            DtmfEvent::Down(digit) => self.held = Some(digit),
+            DtmfEvent::Up(_) if self.held.take().is_none() => return None,
+            DtmfEvent::Up(_) => {}
         }
         Some(self.rule)
     }
@@ -266,7 +274,7 @@ impl Inlet {
     }
 
     /// Ends a key whose last packets were lost.
-    pub(super) fn expire(&mut self, now: Instant) -> Option<Key> {
+    pub(super) fn expire(&mut self, now: Instant) -> Option<DtmfEvent> {
         self.removed.take_if(|(_, until)| *until <= now);
         self.reader.as_mut()?.1.expire(now)
     }
@@ -277,7 +285,12 @@ impl Inlet {
     }
 
     /// Counts a packet that cannot be converted.
-    pub(super) fn reject(&mut self, site: &mut Site, side: Side, codec: Option<AudioCodec>) {
+    pub(super) fn reject(
+        &mut self,
+        site: &mut StreamContext,
+        side: Side,
+        codec: Option<AudioCodec>,
+    ) {
         site.services.counts.bad_payloads.add(1);
         site.refuse(side, DropReason::Payload);
         self.bad_in_a_row = self.bad_in_a_row.saturating_add(1);
@@ -288,7 +301,7 @@ impl Inlet {
 
     /// Changes an RTCP packet of the endpoint to the clock of the other side's codec.
     pub(super) fn scale_reports(&mut self, packet: &mut [u8]) {
-        let Some((Conversion { from, to }, timestamps)) = &self.scale else { return };
+        let Some((Transcoding { from, to }, timestamps)) = &self.scale else { return };
         let (from_hz, to_hz) = (u64::from(from.codec.clock_hz()), u64::from(to.codec.clock_hz()));
         rtp::scale_reports(
             packet,
@@ -298,9 +311,9 @@ impl Inlet {
     }
 }
 
-fn scale(conversion: Conversion) -> (Conversion, TimestampScale) {
-    let Conversion { from, to } = conversion;
-    (conversion, TimestampScale::new(from.codec.clock_hz(), to.codec.clock_hz()))
+fn scale(transcoding: Transcoding) -> (Transcoding, TimestampScale) {
+    let Transcoding { from, to } = transcoding;
+    (transcoding, TimestampScale::new(from.codec.clock_hz(), to.codec.clock_hz()))
 }
 
 /// The format of an endpoint's telephone events, if they have this payload type.
@@ -313,13 +326,13 @@ pub(super) fn event_format(processing: &Processing, payload_type: u8) -> Option<
 }
 
 /// What the lane of a direction must do; `None` if it needs none.
-fn conversions(from: &Processing, to: &Processing, rule: KeyRule) -> Option<Conversions> {
+fn transcodings(from: &Processing, to: &Processing, rule: DtmfRule) -> Option<TranscodingPlan> {
     let mut formats = from.convert.clone();
     if rule.tones() != Tones::Pass {
-        let is_new = |kept: &Conversion| from.convert.iter().all(|c| c.from != kept.from);
+        let is_new = |kept: &Transcoding| from.convert.iter().all(|c| c.from != kept.from);
         formats.extend(unconverted(from).into_iter().filter(is_new));
     }
-    (!formats.is_empty()).then(|| Conversions {
+    (!formats.is_empty()).then(|| TranscodingPlan {
         formats,
         comfort_noise_from: from.comfort_noise,
         comfort_noise_to: to.comfort_noise,
@@ -329,10 +342,10 @@ fn conversions(from: &Processing, to: &Processing, rule: KeyRule) -> Option<Conv
 }
 
 /// The formats of an endpoint that can carry tones, each converted to itself.
-pub(super) fn unconverted(processing: &Processing) -> SmallVec<[Conversion; 1]> {
+pub(super) fn unconverted(processing: &Processing) -> SmallVec<[Transcoding; 1]> {
     let carries_tones = |format: &&AudioFormat| {
         matches!(format.codec, AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722)
     };
     let formats = processing.formats.iter().filter(carries_tones);
-    formats.map(|format| Conversion { from: *format, to: *format }).collect()
+    formats.map(|format| Transcoding { from: *format, to: *format }).collect()
 }

@@ -5,7 +5,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use media_dsp::{Conversions, Converted, Converter, Header, Key};
+use media_dsp::{DtmfEvent, Header, Transcoded, Transcoder, TranscodingPlan};
 use media_types::AudioCodec;
 use smallvec::{SmallVec, smallvec};
 
@@ -32,7 +32,7 @@ pub(super) enum Piece {
     Event(Vec<u8>),
     Removed(Header),
     /// A key has gone down or up.
-    Key(Key),
+    Key(DtmfEvent),
     /// The packet is damaged, or its codec is unknown.
     Bad(Option<AudioCodec>),
     /// Its worker was behind.
@@ -57,18 +57,18 @@ impl Input {
 pub(super) struct Lane {
     /// Differs from those of the former lanes of the direction.
     pub(super) number: u32,
-    pub(super) conversions: Conversions,
-    converter: Arc<Mutex<Converter>>,
+    pub(super) transcodings: TranscodingPlan,
+    transcoder: Arc<Mutex<Transcoder>>,
 }
 
 impl Lane {
-    pub(super) fn new(number: u32, conversions: Conversions) -> Lane {
-        let converter = Arc::new(Mutex::new(Converter::new(conversions.clone())));
-        Lane { number, conversions, converter }
+    pub(super) fn new(number: u32, transcodings: TranscodingPlan) -> Lane {
+        let transcoder = Arc::new(Mutex::new(Transcoder::new(transcodings.clone())));
+        Lane { number, transcodings, transcoder }
     }
 
     pub(super) fn job(&self, now: Instant, place: SideId, input: Input) -> Job {
-        Job { queued: now, place, lane: self.number, converter: self.converter.clone(), input }
+        Job { queued: now, place, lane: self.number, transcoder: self.transcoder.clone(), input }
     }
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Job {
     pub(crate) queued: Instant,
     place: SideId,
     lane: u32,
-    converter: Arc<Mutex<Converter>>,
+    transcoder: Arc<Mutex<Transcoder>>,
     input: Input,
 }
 
@@ -104,19 +104,19 @@ impl Job {
     }
 
     pub(crate) fn run(self) -> Done {
-        let mut converter = self.converter.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut transcoder = self.transcoder.lock().unwrap_or_else(PoisonError::into_inner);
         let pieces = match self.input {
-            Input::Audio(packet) => convert(&mut converter, &packet),
+            Input::Audio(packet) => convert(&mut transcoder, &packet),
             Input::Event { mut packet, later } => {
                 if let Some((header, _)) = rtp::split(&packet) {
                     let timestamp = header.timestamp.wrapping_sub(later);
-                    let began = converter.pass(Header { timestamp, ..header });
+                    let began = transcoder.pass(Header { timestamp, ..header });
                     let timestamp = began.timestamp.wrapping_add(later);
                     rtp::set_header(&mut packet, Header { timestamp, ..began });
                 }
                 smallvec![Piece::Event(packet)]
             }
-            Input::Removed(header) => smallvec![Piece::Removed(converter.pass(header))],
+            Input::Removed(header) => smallvec![Piece::Removed(transcoder.pass(header))],
         };
         Done { place: self.place, lane: self.lane, pieces }
     }
@@ -128,17 +128,17 @@ impl Job {
 }
 
 /// Converts a packet of audio or comfort noise.
-pub(super) fn convert(converter: &mut Converter, packet: &[u8]) -> Pieces {
+pub(super) fn convert(transcoder: &mut Transcoder, packet: &[u8]) -> Pieces {
     let Some((header, payload)) = rtp::split(packet) else { return smallvec![Piece::Bad(None)] };
     let mut pieces = Pieces::new();
-    let result = converter.convert(header, payload, |converted| {
+    let result = transcoder.convert(header, payload, |converted| {
         pieces.push(match converted {
-            Converted::Packet(header, payload) => Piece::Audio(rtp::build(header, payload)),
-            Converted::Key(key) => Piece::Key(key),
+            Transcoded::Packet(header, payload) => Piece::Audio(rtp::build(header, payload)),
+            Transcoded::Key(key) => Piece::Key(key),
         });
     });
     if result.is_err() {
-        let mut formats = converter.conversions().formats.iter().map(|c| c.from);
+        let mut formats = transcoder.transcodings().formats.iter().map(|c| c.from);
         let format = formats.find(|format| format.payload_type == header.payload_type);
         pieces.push(Piece::Bad(format.map(|format| format.codec)));
     }
@@ -149,11 +149,11 @@ pub(super) fn convert(converter: &mut Converter, packet: &[u8]) -> Pieces {
 impl Job {
     /// A packet of A-law for G.729, from side A of a session.
     pub(crate) fn example(queued: Instant, session: u64) -> Job {
-        use media_types::{AudioFormat, Conversion, Side};
+        use media_types::{AudioFormat, Side, Transcoding};
         let from = AudioFormat { payload_type: 8, codec: AudioCodec::Pcma };
         let to = AudioFormat { payload_type: 18, codec: AudioCodec::G729 };
-        let formats = smallvec![Conversion { from, to }];
-        let lane = Lane::new(0, Conversions { formats, ..Conversions::default() });
+        let formats = smallvec![Transcoding { from, to }];
+        let lane = Lane::new(0, TranscodingPlan { formats, ..TranscodingPlan::default() });
         let header = Header { marker: false, payload_type: 8, sequence: 0, timestamp: 0, ssrc: 1 };
         let place = SideId { session: crate::ids::SessionId(session), stream: 0, side: Side::A };
         lane.job(queued, place, Input::Audio(rtp::build(header, &[0xd5; 160])))

@@ -7,38 +7,38 @@
 //! ```
 //!
 //! - `inlet.rs`, `lane.rs`: what happens to the packets of an endpoint
-//! - `outlet.rs`, `numbering.rs`, `player.rs`, `keys.rs`: what an endpoint gets
+//! - `outlet.rs`, `numbering.rs`, `player.rs`, `dtmf.rs`: what an endpoint gets
 //! - `taps.rs`: files and copies for recorders
 //! - `gateway.rs`: T.38 on one side, G.711 on the other
-//! - `site.rs`: the session and the engine's outputs, as all of these see them
+//! - `context.rs`: the session and the engine's outputs, as all of these see them
 
+mod context;
+mod dtmf;
 mod gateway;
 mod inlet;
-mod keys;
 mod lane;
 mod numbering;
 mod outlet;
 mod player;
-mod site;
 mod taps;
 
 use std::time::Instant;
 
-use media_dsp::Key;
+use media_dsp::DtmfEvent;
 use media_types::{AudioFormat, Digit, Processing, Side};
 
 use crate::events::Event;
 use crate::ids::slot;
-use crate::offload::Stay;
+use crate::offload::UserspaceReason;
 use crate::rtp;
 use crate::stats::DropReason;
+pub(super) use context::StreamContext;
 use gateway::Gateway;
 pub(crate) use gateway::{FaxOrder, FaxStep};
 use inlet::Inlet;
 use lane::Piece;
 pub(crate) use lane::{Done, Job};
 use outlet::Outlet;
-pub(super) use site::Site;
 use taps::Taps;
 
 /// The processing of both sides of a stream.
@@ -47,9 +47,9 @@ pub(super) struct Work {
     taps: Taps,
     gateway: Gateway,
     /// Why the packets need userspace for as long as the processing stays the same.
-    lasting: Option<Stay>,
+    lasting: Option<UserspaceReason>,
     /// Why they need it now.
-    stay: Option<Stay>,
+    stay: Option<UserspaceReason>,
     /// The earliest time for which the stream is in the engine's timers.
     pub(super) timer: Option<Instant>,
 }
@@ -79,7 +79,7 @@ impl Work {
     }
 
     /// Why the stream's packets cannot be relayed by the kernel.
-    pub(super) fn stay(&self) -> Option<Stay> {
+    pub(super) fn stay(&self) -> Option<UserspaceReason> {
         self.stay
     }
 
@@ -105,7 +105,7 @@ impl Work {
 
     /// Whether the endpoints speak different protocols, because one of them has T.38.
     pub(super) fn is_fax(&self) -> bool {
-        self.lasting == Some(Stay::Fax)
+        self.lasting == Some(UserspaceReason::Fax)
     }
 
     /// When `pace` must be called next.
@@ -115,7 +115,13 @@ impl Work {
     }
 
     /// Sets the processing of a side. `taken` says that another node had the call before.
-    pub(super) fn set(&mut self, site: &mut Site, side: Side, processing: Processing, taken: bool) {
+    pub(super) fn set(
+        &mut self,
+        site: &mut StreamContext,
+        side: Side,
+        processing: Processing,
+        taken: bool,
+    ) {
         let former = std::mem::replace(&mut self.ends[slot(side)].processing, processing);
         // A dormant session that is adopted gets the processing that it has.
         let [a, b] = &self.ends;
@@ -144,11 +150,11 @@ impl Work {
         let [a, b] = &self.ends;
         self.taps.set(site, [&a.processing, &b.processing]);
         self.lasting = if Side::BOTH.into_iter().any(|side| self.has_t38(side)) {
-            Some(Stay::Fax)
+            Some(UserspaceReason::Fax)
         } else if self.ends.iter().any(|end| !end.processing.convert.is_empty()) {
-            Some(Stay::Convert)
+            Some(UserspaceReason::Transcode)
         } else if self.ends.iter().any(|end| end.inlet.watches_keys()) {
-            Some(Stay::Digits)
+            Some(UserspaceReason::Dtmf)
         } else {
             None
         };
@@ -158,7 +164,7 @@ impl Work {
     }
 
     /// The stream ends: its sounds stop, and its files are finished.
-    pub(super) fn end(&mut self, site: &mut Site) {
+    pub(super) fn end(&mut self, site: &mut StreamContext) {
         for side in Side::BOTH {
             self.set(site, side, Processing::default(), false);
         }
@@ -168,8 +174,9 @@ impl Work {
     pub(super) fn review(&mut self, kernel_copies: bool) {
         let outlets = self.ends.iter().find_map(|end| end.outlet.stay());
         let tapped = self.taps.has_copies() || (self.taps.has_file() && !kernel_copies);
-        let inlets = self.ends.iter().any(|end| end.inlet.awaits_rest()).then_some(Stay::Digits);
-        self.stay = self.lasting.or(outlets).or(inlets).or(tapped.then_some(Stay::Tap));
+        let inlets =
+            self.ends.iter().any(|end| end.inlet.awaits_rest()).then_some(UserspaceReason::Dtmf);
+        self.stay = self.lasting.or(outlets).or(inlets).or(tapped.then_some(UserspaceReason::Tap));
         if self.stay.is_none() {
             // Packets may pass unseen from now on.
             self.ends.iter_mut().for_each(|end| end.outlet.forget_source());
@@ -177,7 +184,7 @@ impl Work {
     }
 
     /// Takes a decrypted packet from the endpoint of a side.
-    pub(super) fn packet(&mut self, site: &mut Site, side: Side, packet: &[u8]) {
+    pub(super) fn packet(&mut self, site: &mut StreamContext, side: Side, packet: &[u8]) {
         if !site.sends(side) {
             return site.refuse(side, DropReason::Direction);
         }
@@ -205,7 +212,7 @@ impl Work {
     }
 
     /// Takes what a worker has made of a packet.
-    pub(super) fn done(&mut self, site: &mut Site, done: Done) {
+    pub(super) fn done(&mut self, site: &mut StreamContext, done: Done) {
         let side = done.place.side;
         // The conversion may have changed meanwhile.
         if self.ends[slot(side)].inlet.has_lane(done.lane) && !self.is_fax() {
@@ -214,14 +221,14 @@ impl Work {
     }
 
     /// Takes what the fax gateway has made.
-    pub(super) fn fax(&mut self, site: &mut Site, made: media_fax::Output<'_>) {
+    pub(super) fn fax(&mut self, site: &mut StreamContext, made: media_fax::Output<'_>) {
         if let Some(side) = self.gateway.audio_side() {
             self.gateway.send(site, self.ends[slot(side)].outlet.interrupt(), made);
         }
     }
 
     /// Sends the packets of sounds and keys that are due, and ends keys whose end was lost.
-    pub(super) fn pace(&mut self, site: &mut Site) {
+    pub(super) fn pace(&mut self, site: &mut StreamContext) {
         for side in Side::BOTH {
             if let Some(key) = self.ends[slot(side)].inlet.expire(site.now) {
                 self.key(site, side, key);
@@ -233,7 +240,7 @@ impl Work {
     }
 
     /// Writes a key towards the endpoint of a side.
-    pub(super) fn press(&mut self, site: &mut Site, side: Side, digit: Digit) {
+    pub(super) fn press(&mut self, site: &mut StreamContext, side: Side, digit: Digit) {
         self.ends[slot(side)].outlet.press(site, digit);
     }
 
@@ -243,7 +250,12 @@ impl Work {
     }
 
     /// Brings what became of a packet of `side` to the other side.
-    fn deliver(&mut self, site: &mut Site, side: Side, pieces: impl IntoIterator<Item = Piece>) {
+    fn deliver(
+        &mut self,
+        site: &mut StreamContext,
+        side: Side,
+        pieces: impl IntoIterator<Item = Piece>,
+    ) {
         // A stream that will return to the kernel must keep the numbers of its packets.
         let closes_gaps = self.lasting.is_some();
         for piece in pieces {
@@ -266,13 +278,13 @@ impl Work {
     }
 
     /// A key of the endpoint of `side` has gone down or up.
-    fn key(&mut self, site: &mut Site, side: Side, key: Key) {
+    fn key(&mut self, site: &mut StreamContext, side: Side, key: DtmfEvent) {
         let (from, to) = self.pair(side);
         let Some(rule) = from.inlet.note(key) else { return };
         if rule.rewrites && site.relays(side) {
             to.outlet.follow(site, key);
         }
-        let Key::Up(digit) = key else { return };
+        let DtmfEvent::Up(digit) = key else { return };
         site.services.counts.digits.add(1);
         if rule.reports {
             site.report(|session, stream| Event::Digit { session, stream, side, digit });

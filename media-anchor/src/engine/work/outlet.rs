@@ -6,15 +6,15 @@
 
 use std::time::{Duration, Instant};
 
-use media_dsp::{Header, Key, KeyWriter};
+use media_dsp::{DtmfEvent, DtmfWriter, Header};
 use media_types::{AudioCodec, Digit, Processing, Side};
 
-use super::keys::{KeyFormat, Keys};
+use super::context::StreamContext;
+use super::dtmf::{DtmfFormat, DtmfSender};
 use super::numbering::{Own, Relayed};
 use super::player::{Frame, Player};
-use super::site::Site;
 use crate::events::Event;
-use crate::offload::Stay;
+use crate::offload::UserspaceReason;
 use crate::rtp;
 use crate::stats::DropReason;
 
@@ -26,8 +26,8 @@ pub(super) struct Outlet {
     relayed: Option<Relayed>,
     own: Own,
     player: Option<Box<Player>>,
-    key_format: Option<KeyFormat>,
-    keys: Option<Box<Keys>>,
+    key_format: Option<DtmfFormat>,
+    keys: Option<Box<DtmfSender>>,
     /// When the last packet of a key was sent.
     key_sent_at: Option<Instant>,
     /// The endpoint has heard something else since the last audio of the other side.
@@ -48,13 +48,13 @@ impl Outlet {
     }
 
     /// Why the packets to the endpoint need userspace.
-    pub(super) fn stay(&self) -> Option<Stay> {
+    pub(super) fn stay(&self) -> Option<UserspaceReason> {
         if self.player.is_some() {
-            return Some(Stay::Play);
+            return Some(UserspaceReason::Play);
         }
         let has_keys = self.keys.as_ref().is_some_and(|keys| !keys.is_idle());
         let is_ahead = self.relayed.as_ref().is_some_and(Relayed::is_ahead);
-        (has_keys || is_ahead).then_some(Stay::Digits)
+        (has_keys || is_ahead).then_some(UserspaceReason::Dtmf)
     }
 
     /// Our own source, for audio that takes the place of the other side's.
@@ -74,7 +74,7 @@ impl Outlet {
 
     /// Takes the form in which the endpoint expects keys. Those in another form are dropped.
     pub(super) fn expect(&mut self, processing: &Processing) {
-        let format = KeyFormat::of(processing);
+        let format = DtmfFormat::of(processing);
         if std::mem::replace(&mut self.key_format, format) != format {
             self.keys = None;
         }
@@ -89,7 +89,7 @@ impl Outlet {
     }
 
     /// Begins the sound of `processing`, in place of any other.
-    pub(super) fn play(&mut self, site: &mut Site, side: Side, processing: &Processing) {
+    pub(super) fn play(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
         self.stop(site);
         let Some(play) = processing.play.clone() else { return };
         let Some(sound) = site.services.sound(&play.sound) else {
@@ -100,7 +100,7 @@ impl Outlet {
         site.services.counts.players.add(1);
     }
 
-    fn stop(&mut self, site: &mut Site) -> Option<Box<Player>> {
+    fn stop(&mut self, site: &mut StreamContext) -> Option<Box<Player>> {
         let player = self.player.take()?;
         site.services.counts.players.subtract(1);
         Some(player)
@@ -109,7 +109,7 @@ impl Outlet {
     /// The other side has sent a packet. The payload of comfort noise is left out.
     pub(super) fn hear(
         &mut self,
-        site: &mut Site,
+        site: &mut StreamContext,
         side: Side,
         codec: Option<AudioCodec>,
         payload: &[u8],
@@ -125,7 +125,7 @@ impl Outlet {
     /// Sends a packet from the endpoint of `from`, unless a sound or a key takes its place.
     pub(super) fn relay(
         &mut self,
-        site: &mut Site,
+        site: &mut StreamContext,
         from: Side,
         mut packet: Vec<u8>,
         is_audio: bool,
@@ -176,28 +176,28 @@ impl Outlet {
     }
 
     /// Queues a whole key.
-    pub(super) fn press(&mut self, site: &mut Site, digit: Digit) {
+    pub(super) fn press(&mut self, site: &mut StreamContext, digit: Digit) {
         if !self.keys().is_some_and(|keys| keys.push(site.now, digit)) {
             site.services.counts.digits_dropped.add(1);
         }
     }
 
     /// Writes a key while the other endpoint holds it.
-    pub(super) fn follow(&mut self, site: &mut Site, key: Key) {
+    pub(super) fn follow(&mut self, site: &mut StreamContext, key: DtmfEvent) {
         let now = site.now;
         let taken = self.writer(now).is_some_and(|writer| writer.follow(now, key));
-        if !taken && matches!(key, Key::Down(_)) {
+        if !taken && matches!(key, DtmfEvent::Down(_)) {
             site.services.counts.digits_dropped.add(1);
         }
     }
 
-    fn keys(&mut self) -> Option<&mut Keys> {
+    fn keys(&mut self) -> Option<&mut DtmfSender> {
         let format = self.key_format?;
-        Some(self.keys.get_or_insert_with(|| Box::new(Keys::new(format))))
+        Some(self.keys.get_or_insert_with(|| Box::new(DtmfSender::new(format))))
     }
 
     /// The writer for a new key. Keys in a row stay in one source.
-    fn writer(&mut self, now: Instant) -> Option<&mut KeyWriter> {
+    fn writer(&mut self, now: Instant) -> Option<&mut DtmfWriter> {
         let uses_own_source = self.relayed.is_none() || self.is_playing(now);
         let keys = self.keys()?;
         if !keys.writer.is_busy() {
@@ -207,14 +207,14 @@ impl Outlet {
     }
 
     /// Sends what is due.
-    pub(super) fn pace(&mut self, site: &mut Site, side: Side, processing: &Processing) {
+    pub(super) fn pace(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
         self.release_keys(site);
         self.send_keys(site, side, processing);
         self.send_sound(site, side, processing);
     }
 
     /// Passes the waiting keys to the writer when their source is known.
-    fn release_keys(&mut self, site: &mut Site) {
+    fn release_keys(&mut self, site: &mut StreamContext) {
         let now = site.now;
         let knows_source = self.relayed.is_some() || self.is_playing(now);
         let Some(keys) = &mut self.keys else { return };
@@ -225,7 +225,7 @@ impl Outlet {
         }
     }
 
-    fn send_keys(&mut self, site: &mut Site, side: Side, processing: &Processing) {
+    fn send_keys(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
         let (Some(keys), Some(format)) = (&mut self.keys, self.key_format) else { return };
         let now = site.now;
         let audio = processing.formats.first();
@@ -253,7 +253,7 @@ impl Outlet {
         }
     }
 
-    fn send_sound(&mut self, site: &mut Site, side: Side, processing: &Processing) {
+    fn send_sound(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
         let is_keying = self.is_keying();
         let Some(player) = &mut self.player else { return };
         // Without a format, the sound ends as if it were over.
@@ -281,6 +281,6 @@ impl Outlet {
     }
 }
 
-fn played(site: &mut Site, side: Side, began_ms: u64) {
+fn played(site: &mut StreamContext, side: Side, began_ms: u64) {
     site.report(|session, stream| Event::Played { session, stream, side, began_ms });
 }

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use media_dsp::{Conversions, Converter, Tones};
-use media_types::{AudioCodec, COPY_STREAMS, DigitForm, DigitUse, Processing, Side};
+use media_dsp::{Tones, Transcoder, TranscodingPlan};
+use media_types::{AudioCodec, COPY_STREAMS, DtmfForm, DtmfUse, Processing, Side};
 use smallvec::SmallVec;
 
 use super::super::Output;
+use super::context::StreamContext;
 use super::inlet::unconverted;
 use super::lane::{self, Piece};
-use super::site::Site;
 use crate::ids::slot;
 use crate::record::{FileId, Order, Step};
 use crate::rtp;
@@ -32,7 +32,7 @@ struct SideTap {
     file: Option<FileId>,
     has_copies: bool,
     /// Removes the tones of keys that only signalling may get.
-    filter: Option<Box<Converter>>,
+    filter: Option<Box<Transcoder>>,
 }
 
 impl Taps {
@@ -50,13 +50,13 @@ impl Taps {
     }
 
     /// Opens, pauses and finishes files as the processing of sides A and B says.
-    pub(super) fn set(&mut self, site: &mut Site, processing: [&Processing; 2]) {
+    pub(super) fn set(&mut self, site: &mut StreamContext, processing: [&Processing; 2]) {
         for (side, processing) in Side::BOTH.into_iter().zip(processing) {
             let file =
                 processing.tap.file.as_ref().map(|file| self.open(site, &file.name, processing));
             if let Some(file) = file {
                 let mut formats = processing.formats.clone();
-                formats.extend(processing.convert.iter().map(|conversion| conversion.from));
+                formats.extend(processing.convert.iter().map(|transcoding| transcoding.from));
                 let comfort_noise = processing.comfort_noise;
                 order(site, file, Step::Formats { side, formats, comfort_noise });
             }
@@ -64,8 +64,8 @@ impl Taps {
             tap.file = file;
             tap.has_copies = !processing.tap.copies.is_empty();
             let filter = filter(processing);
-            if tap.filter.as_ref().map(|known| known.conversions()) != filter.as_ref() {
-                tap.filter = filter.map(|filter| Box::new(Converter::new(filter)));
+            if tap.filter.as_ref().map(|known| known.transcodings()) != filter.as_ref() {
+                tap.filter = filter.map(|filter| Box::new(Transcoder::new(filter)));
             }
         }
         self.files.retain(|open| {
@@ -87,7 +87,12 @@ impl Taps {
     }
 
     /// The file of this name, which is opened if it is new.
-    fn open(&mut self, site: &mut Site, name: &Arc<str>, processing: &Processing) -> FileId {
+    fn open(
+        &mut self,
+        site: &mut StreamContext,
+        name: &Arc<str>,
+        processing: &Processing,
+    ) -> FileId {
         if let Some(open) = self.files.iter().find(|open| open.name == *name) {
             return open.id;
         }
@@ -102,14 +107,14 @@ impl Taps {
     /// Takes a packet from the endpoint of a side.
     pub(super) fn packet(
         &mut self,
-        site: &mut Site,
+        site: &mut StreamContext,
         side: Side,
         processing: &Processing,
         packet: &[u8],
         is_event: bool,
     ) {
         let tap = &mut self.sides[slot(side)];
-        if is_event && processing.digit_use == DigitUse::Collect {
+        if is_event && processing.dtmf_use == DtmfUse::Collect {
             return;
         }
         let file = if is_event { None } else { tap.file };
@@ -136,11 +141,11 @@ impl Taps {
 }
 
 /// What removes tones from the copies of a side, if they must not have them.
-fn filter(processing: &Processing) -> Option<Conversions> {
+fn filter(processing: &Processing) -> Option<TranscodingPlan> {
     let is_tapped = processing.tap.file.is_some() || !processing.tap.copies.is_empty();
     let has_secret_tones =
-        processing.digit_form == DigitForm::Inband && processing.digit_use == DigitUse::Collect;
-    (is_tapped && has_secret_tones).then(|| Conversions {
+        processing.dtmf_form == DtmfForm::Inband && processing.dtmf_use == DtmfUse::Collect;
+    (is_tapped && has_secret_tones).then(|| TranscodingPlan {
         formats: unconverted(processing),
         comfort_noise_from: processing.comfort_noise,
         comfort_noise_to: processing.comfort_noise,
@@ -149,6 +154,6 @@ fn filter(processing: &Processing) -> Option<Conversions> {
     })
 }
 
-fn order(site: &mut Site, file: FileId, step: Step) {
+fn order(site: &mut StreamContext, file: FileId, step: Step) {
     site.outputs.push_back(Output::Record(Order { file, at: site.now, step }));
 }

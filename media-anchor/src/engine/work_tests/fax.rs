@@ -48,7 +48,7 @@ fn a_call_changes_to_a_fax_through_the_gateway_and_back() {
     call.make(media_fax::Output::Udptl(&NO_SIGNAL));
     (0..3).for_each(|_| call.make(media_fax::Output::Audio(&[0xd5; 160])));
     call.run(1_000);
-    assert!(call.stays(Stay::Fax));
+    assert!(call.stays(UserspaceReason::Fax));
     assert_eq!(call.bench.said, [(10, endpoint(Side::A))]);
     assert_eq!(call.heard(Side::A).len(), 0, "no RTP for a T.38 endpoint");
     let heard = headers(&call.heard(Side::B));
@@ -64,7 +64,7 @@ fn a_call_changes_to_a_fax_through_the_gateway_and_back() {
 
 #[test]
 fn a_gateway_waits_for_g711_and_ends_with_its_call() {
-    let mut call = Call::new(Insight::Packets);
+    let mut call = Call::new(KernelStats::Packets);
     call.process(Side::B, faxing());
     call.process(Side::A, speaking(G729));
     call.send(Side::B, &NO_SIGNAL);
@@ -77,7 +77,7 @@ fn a_gateway_waits_for_g711_and_ends_with_its_call() {
 
 #[test]
 fn the_gateway_of_a_dormant_session_begins_with_the_takeover() {
-    let mut call = Call::unsignalled(Insight::Packets);
+    let mut call = Call::unsignalled(KernelStats::Packets);
     let id = call.bench.id();
     call.bench.command(Command::Open { id, shard: NO_SHARD, timeout: None });
     call.process(Side::A, faxing());

@@ -1,23 +1,23 @@
 //! Tests of conversion, digits, sounds, recording and scores in virtual time. Endpoints send real
 //! audio, and what they hear is compared by signal.
 
-mod convert;
-mod digits;
+mod announcements;
+mod dtmf;
 mod fax;
-mod scores;
-mod sounds;
+mod mos;
 mod taps;
+mod transcode;
 
 use std::f64::consts::TAU;
 
 use media_dsp::{Decoder, Encoder, Header, Rate, Sound};
-use media_types::{AudioCodec, AudioFormat, Conversion, EventFormat, Latch};
+use media_types::{AudioCodec, AudioFormat, EventFormat, Latch, Transcoding};
 
 use super::tests::{Bench, endpoint, remote};
 use super::*;
 use crate::config::Config;
 use crate::ids::slot;
-use crate::offload::{Flow, FlowCounters, FlowOutcome, Path, Stay};
+use crate::offload::{Flow, FlowCounters, FlowOutcome, Path, UserspaceReason};
 use crate::rtp;
 
 const STEP: Duration = Duration::from_millis(10);
@@ -41,7 +41,7 @@ fn speaking(format: AudioFormat) -> Processing {
 }
 
 fn converting(from: AudioFormat, to: AudioFormat) -> Processing {
-    Processing { convert: [Conversion { from, to }].into_iter().collect(), ..speaking(from) }
+    Processing { convert: [Transcoding { from, to }].into_iter().collect(), ..speaking(from) }
 }
 
 /// An endpoint that sends a packet every 20 ms.
@@ -111,7 +111,7 @@ struct Call {
 }
 
 impl Call {
-    fn new(insight: Insight) -> Call {
+    fn new(insight: KernelStats) -> Call {
         let mut call = Call::unsignalled(insight);
         call.bench.open();
         for side in Side::BOTH {
@@ -120,7 +120,7 @@ impl Call {
         call
     }
 
-    fn unsignalled(insight: Insight) -> Call {
+    fn unsignalled(insight: KernelStats) -> Call {
         let mut config = Config::new(Vec::new());
         let sound = |pattern| Sound::from_tones(pattern).unwrap();
         config.sounds.insert("beep".into(), sound("1000/400"));
@@ -136,7 +136,7 @@ impl Call {
 
     /// A call in which A sends 440 Hz and B 700 Hz, each in the first of its formats.
     fn talking(a: Processing, b: Processing) -> Call {
-        let mut call = Call::new(Insight::Packets);
+        let mut call = Call::new(KernelStats::Packets);
         call.talk(Side::A, a.formats[0]);
         call.talk(Side::B, b.formats[0]);
         call.process(Side::A, a);
@@ -230,7 +230,7 @@ impl Call {
         picked.filter_map(|event| pick(&event)).collect()
     }
 
-    fn stays(&self, stay: Stay) -> bool {
+    fn stays(&self, stay: UserspaceReason) -> bool {
         self.bench.paths() == [Path::Userspace(stay); 2]
     }
 

@@ -1,8 +1,8 @@
 //! What the engine hands to the writer of a file, and sends to recorders.
 
-use media_types::{DigitForm, DigitUse, RecordingFile, Tap};
+use media_types::{DtmfForm, DtmfUse, RecordingFile, Tap};
 
-use super::digits::{five_ms, with};
+use super::dtmf::{five_ms, with};
 use super::*;
 use crate::record::Step;
 
@@ -82,11 +82,11 @@ fn a_recorded_call_stays_in_a_kernel_that_copies_and_a_pause_changes_no_flow() {
 
 #[test]
 fn userspace_taps_if_the_kernel_cannot_copy() {
-    let mut call = Call::new(Insight::Counts);
+    let mut call = Call::new(KernelStats::Counts);
     call.talk(Side::A, PCMA);
     Side::BOTH.into_iter().for_each(|side| call.process(side, to_file("a.wav", false)));
     call.run(1_000);
-    assert!(call.stays(Stay::Tap));
+    assert!(call.stays(UserspaceReason::Tap));
     assert_eq!(call.orders().1, call.heard(Side::B));
     let held = Remote { sends: false, ..remote(endpoint(Side::A), Latch::Auto) };
     call.bench.signal(Side::A, &held);
@@ -132,23 +132,23 @@ fn a_recorder_gets_the_packets_as_they_came_and_keeps_no_call_alive() {
 
 #[test]
 fn collected_keys_reach_neither_file_nor_recorder() {
-    for form in [DigitForm::Events, DigitForm::Inband] {
-        for (digit_use, heard) in [(DigitUse::Report, true), (DigitUse::Collect, false)] {
-            let mut a = Processing { tap: to_file("a.wav", false).tap, ..with(form, digit_use) };
+    for form in [DtmfForm::Events, DtmfForm::Inband] {
+        for (dtmf_use, heard) in [(DtmfUse::Report, true), (DtmfUse::Collect, false)] {
+            let mut a = Processing { tap: to_file("a.wav", false).tap, ..with(form, dtmf_use) };
             a.tap.copies.push(8);
-            let mut call = Call::talking(a, with(form, DigitUse::Pass));
+            let mut call = Call::talking(a, with(form, DtmfUse::Pass));
             call.add_recorder();
             call.run(100);
             match form {
-                DigitForm::Events => call.press_event(Side::A, EVENTS, 0),
+                DtmfForm::Events => call.press_event(Side::A, EVENTS, 0),
                 _ => call.press_tones(Side::A),
             }
             call.run(300);
             assert_eq!(call.reported(), [(Side::A, '5')]);
             let (copies, (_, in_file)) = (call.copies(), call.orders());
             let has_event = headers(&copies).iter().any(|header| header.payload_type == 101);
-            assert_eq!(has_event || five_ms(&copies) > 0, heard, "{form:?} {digit_use:?}");
-            assert_eq!(five_ms(&in_file) > 0, heard && form == DigitForm::Inband);
+            assert_eq!(has_event || five_ms(&copies) > 0, heard, "{form:?} {dtmf_use:?}");
+            assert_eq!(five_ms(&in_file) > 0, heard && form == DtmfForm::Inband);
             assert!(tone_ms(&in_file, PCMA, 440.0) >= 300);
         }
     }
@@ -156,7 +156,7 @@ fn collected_keys_reach_neither_file_nor_recorder() {
 
 #[test]
 fn standby_flows_end_when_a_recorded_call_is_taken_over() {
-    let mut call = Call::new(Insight::Counts);
+    let mut call = Call::new(KernelStats::Counts);
     let (id, kind, cell) = (call.bench.id(), StreamKind::Audio, call.bench.cell.clone());
     let processing = to_file("a.wav", false);
     let process = Box::new(Process { processing, kind, cell, taken: true, seed: [1, 2] });

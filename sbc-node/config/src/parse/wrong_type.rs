@@ -9,7 +9,7 @@ use crate::diff::SECRET_KEYS;
 
 /// The type that a key expects, according to serde's message.
 #[derive(Clone, Copy)]
-enum Wanted<'a> {
+enum ExpectedType<'a> {
     Whole,
     Number,
     Switch,
@@ -21,63 +21,68 @@ enum Wanted<'a> {
     One(&'a str),
 }
 
-impl<'a> Wanted<'a> {
-    fn of(expected: &'a str) -> Wanted<'a> {
+impl<'a> ExpectedType<'a> {
+    fn of(expected: &'a str) -> ExpectedType<'a> {
         match expected {
-            "u8" | "u16" | "u32" | "u64" | "usize" | "i64" => Wanted::Whole,
-            "f32" | "f64" => Wanted::Number,
-            "a boolean" => Wanted::Switch,
-            "a string" | "path string" | "a path" => Wanted::Text("a text"),
-            _ if expected.starts_with("a duration") => Wanted::Duration(expected.contains("off")),
-            _ if expected.starts_with("struct ") || expected == "a map" => Wanted::Table,
-            _ if expected.contains('"') && !expected.contains('{') => Wanted::Text(expected),
-            _ => Wanted::One(expected),
+            "u8" | "u16" | "u32" | "u64" | "usize" | "i64" => ExpectedType::Whole,
+            "f32" | "f64" => ExpectedType::Number,
+            "a boolean" => ExpectedType::Switch,
+            "a string" | "path string" | "a path" => ExpectedType::Text("a text"),
+            _ if expected.starts_with("a duration") => {
+                ExpectedType::Duration(expected.contains("off"))
+            }
+            _ if expected.starts_with("struct ") || expected == "a map" => ExpectedType::Table,
+            _ if expected.contains('"') && !expected.contains('{') => ExpectedType::Text(expected),
+            _ => ExpectedType::One(expected),
         }
     }
 
     fn describe(self) -> &'a str {
         match self {
-            Wanted::Whole => "a whole number",
-            Wanted::Number => "a number",
-            Wanted::Switch => "true or false",
-            Wanted::Duration(_) => "a duration with its unit",
-            Wanted::Text(text) | Wanted::One(text) => text,
-            Wanted::Table => "a table, { KEY = VALUE }",
+            ExpectedType::Whole => "a whole number",
+            ExpectedType::Number => "a number",
+            ExpectedType::Switch => "true or false",
+            ExpectedType::Duration(_) => "a duration with its unit",
+            ExpectedType::Text(text) | ExpectedType::One(text) => text,
+            ExpectedType::Table => "a table, { KEY = VALUE }",
         }
     }
 
     /// The corrected form of `value`, if it is clear what was meant.
     fn rewritten(self, value: &DeValue<'_>) -> Option<String> {
         match (self, value) {
-            (Wanted::Whole, DeValue::String(text)) => {
+            (ExpectedType::Whole, DeValue::String(text)) => {
                 let digits = text.trim().replace([' ', '_', '\''], "");
                 digits.parse::<u64>().ok().map(|n| n.to_string())
             }
-            (Wanted::Whole, DeValue::Float(x)) => {
+            (ExpectedType::Whole, DeValue::Float(x)) => {
                 let whole = x.as_str().strip_suffix(".0")?;
                 whole.parse::<u64>().ok().map(|n| n.to_string())
             }
-            (Wanted::Number, DeValue::String(text)) => {
+            (ExpectedType::Number, DeValue::String(text)) => {
                 let text = text.trim().replace(',', ".");
                 text.parse::<f64>().ok().filter(|x| x.is_finite()).map(|_| text)
             }
-            (Wanted::Switch, DeValue::String(text)) => {
+            (ExpectedType::Switch, DeValue::String(text)) => {
                 match text.trim().to_ascii_lowercase().as_str() {
                     "true" | "yes" | "on" | "1" => Some("true".to_owned()),
                     "false" | "no" | "off" | "0" => Some("false".to_owned()),
                     _ => None,
                 }
             }
-            (Wanted::Switch, DeValue::Integer(n)) => match n.as_str() {
+            (ExpectedType::Switch, DeValue::Integer(n)) => match n.as_str() {
                 "1" => Some("true".to_owned()),
                 "0" => Some("false".to_owned()),
                 _ => None,
             },
-            (Wanted::Duration(_), DeValue::Integer(n)) => Some(format!("\"{}s\"", n.as_str())),
-            (Wanted::Duration(true), DeValue::Boolean(false)) => Some("\"off\"".to_owned()),
-            (Wanted::Text(_), DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_)) => {
-                Some(format!("\"{}\"", written(value)))
+            (ExpectedType::Duration(_), DeValue::Integer(n)) => {
+                Some(format!("\"{}s\"", n.as_str()))
             }
+            (ExpectedType::Duration(true), DeValue::Boolean(false)) => Some("\"off\"".to_owned()),
+            (
+                ExpectedType::Text(_),
+                DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_),
+            ) => Some(format!("\"{}\"", written(value))),
             (_, _) => None,
         }
     }
@@ -92,16 +97,16 @@ pub(super) fn message(said: &str, key: &str, value: &DeValue<'_>) -> Option<Stri
         return None;
     }
     let (_, expected) = said.rsplit_once(", expected ")?;
-    let wanted = Wanted::of(expected);
+    let wanted = ExpectedType::of(expected);
     if SECRET_KEYS.contains(&key) {
         return Some(format!("{key} is {}: write it in quotes", wanted.describe()));
     }
-    if wrong_value && matches!(wanted, Wanted::Whole) {
+    if wrong_value && matches!(wanted, ExpectedType::Whole) {
         let number = written(value);
         let how = if number.starts_with('-') { "below 0" } else { "too large" };
         return Some(format!("{key}: {number} is {how}"));
     }
-    if let (DeValue::Array(items), false) = (value, matches!(wanted, Wanted::Table)) {
+    if let (DeValue::Array(items), false) = (value, matches!(wanted, ExpectedType::Table)) {
         let first = items.iter().next().map(|item| written(item.get_ref()));
         let first =
             first.map_or(String::new(), |first| format!(": write {first} without brackets"));

@@ -43,7 +43,7 @@ pub(super) enum Shape {
 
 /// The answer of a probe, as serde's error.
 #[derive(Debug)]
-enum Answer {
+enum ProbeResult {
     Shape(Shape),
     /// An unknown key was refused: these are known.
     Known(Keys),
@@ -54,28 +54,28 @@ enum Answer {
     Other(String),
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for ProbeResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Answer::Other(message) => f.write_str(message),
+            ProbeResult::Other(message) => f.write_str(message),
             answer => write!(f, "{answer:?}"),
         }
     }
 }
 
-impl std::error::Error for Answer {}
+impl std::error::Error for ProbeResult {}
 
-impl de::Error for Answer {
-    fn custom<T: fmt::Display>(message: T) -> Answer {
-        Answer::Other(message.to_string())
+impl de::Error for ProbeResult {
+    fn custom<T: fmt::Display>(message: T) -> ProbeResult {
+        ProbeResult::Other(message.to_string())
     }
 
-    fn unknown_field(_: &str, expected: Keys) -> Answer {
-        Answer::Known(expected)
+    fn unknown_field(_: &str, expected: Keys) -> ProbeResult {
+        ProbeResult::Known(expected)
     }
 
-    fn missing_field(field: &'static str) -> Answer {
-        Answer::Missing(field)
+    fn missing_field(field: &'static str) -> ProbeResult {
+        ProbeResult::Missing(field)
     }
 }
 
@@ -85,15 +85,15 @@ impl de::Error for Answer {
 /// If a type of the raw form asks for something that no probe knows. The tests read every key.
 pub(super) fn shape(path: &[Step]) -> Shape {
     match raw::File::deserialize(Probe { path, aim: Aim::Shape }) {
-        Err(Answer::Shape(shape)) => shape,
-        other => unreachable!("{path:?}: {}", other.err().unwrap_or(Answer::Complete)),
+        Err(ProbeResult::Shape(shape)) => shape,
+        other => unreachable!("{path:?}: {}", other.err().unwrap_or(ProbeResult::Complete)),
     }
 }
 
 /// The keys that the table at the end of `path` needs.
 pub(super) fn needed(path: &[Step]) -> Vec<&'static str> {
     let mut keys = Vec::new();
-    while let Err(Answer::Missing(key)) =
+    while let Err(ProbeResult::Missing(key)) =
         raw::File::deserialize(Probe { path, aim: Aim::Needed(&keys) })
     {
         keys.push(key);
@@ -123,15 +123,15 @@ impl<'p> Probe<'p> {
     fn leaf<T>(
         self,
         shape: Shape,
-        sample: impl FnOnce() -> Result<T, Answer>,
-    ) -> Result<T, Answer> {
+        sample: impl FnOnce() -> Result<T, ProbeResult>,
+    ) -> Result<T, ProbeResult> {
         match self.aim {
             Aim::Sample => sample(),
-            Aim::Shape | Aim::Needed(_) => Err(Answer::Shape(shape)),
+            Aim::Shape | Aim::Needed(_) => Err(ProbeResult::Shape(shape)),
         }
     }
 
-    fn text<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Answer> {
+    fn text<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
         let expected = (&visitor as &dyn Expected).to_string();
         let sample = match expected.as_str() {
             "IP address" => "192.0.2.1",
@@ -143,17 +143,21 @@ impl<'p> Probe<'p> {
     }
 
     /// Goes on within a table with the next step, or looks at the table itself.
-    fn table<'de, V: Visitor<'de>>(self, shape: Shape, visitor: V) -> Result<V::Value, Answer> {
+    fn table<'de, V: Visitor<'de>>(
+        self,
+        shape: Shape,
+        visitor: V,
+    ) -> Result<V::Value, ProbeResult> {
         match (self.path, self.aim) {
             ([Step::Key(key), rest @ ..], aim) => {
                 visitor.visit_map(Entries::new(&[key], Probe { path: rest, aim }))
             }
             ([], Aim::Needed(keys)) => {
                 let sample = Probe { path: &[], aim: Aim::Sample };
-                visitor.visit_map(Entries::new(keys, sample)).and(Err(Answer::Complete))
+                visitor.visit_map(Entries::new(keys, sample)).and(Err(ProbeResult::Complete))
             }
             ([Step::Item, ..] | [], Aim::Shape | Aim::Sample | Aim::Needed(_)) => {
-                Err(Answer::Shape(shape))
+                Err(ProbeResult::Shape(shape))
             }
         }
     }
@@ -162,39 +166,39 @@ impl<'p> Probe<'p> {
 /// Methods for whole numbers, which differ in their highest value.
 macro_rules! whole {
     ($($method:ident $type:ty,)+) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Answer> {
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
             self.leaf(Shape::Whole(<$type>::MAX.into()), || visitor.visit_u8(1))
         }
     )+};
 }
 
 impl<'de> Deserializer<'de> for Probe<'_> {
-    type Error = Answer;
+    type Error = ProbeResult;
 
     whole! { deserialize_u8 u8, deserialize_u16 u16, deserialize_u32 u32, }
 
-    fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Answer> {
+    fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
         // TOML has no greater numbers.
         self.leaf(Shape::Whole(i64::MAX.unsigned_abs()), || visitor.visit_u8(1))
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Answer> {
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
         self.leaf(Shape::Switch, || visitor.visit_bool(true))
     }
 
-    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Answer> {
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
         self.leaf(Shape::Number, || visitor.visit_f64(1.0))
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Answer> {
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
         self.text(visitor)
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Answer> {
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
         self.text(visitor)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Answer> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
         visitor.visit_some(self)
     }
 
@@ -202,11 +206,11 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         self,
         _: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Answer> {
+    ) -> Result<V::Value, ProbeResult> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Answer> {
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
         match self.path {
             [Step::Item, path @ ..] => visitor.visit_seq(Item(Some(Probe { path, ..self }))),
             _ => self.leaf(Shape::List, || visitor.visit_seq(Item(None))),
@@ -217,14 +221,14 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         self,
         length: usize,
         visitor: V,
-    ) -> Result<V::Value, Answer> {
+    ) -> Result<V::Value, ProbeResult> {
         match self.path {
             [Step::Item, ..] => self.deserialize_seq(visitor),
-            _ => Err(Answer::Shape(Shape::Fixed(length))),
+            _ => Err(ProbeResult::Shape(Shape::Fixed(length))),
         }
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Answer> {
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
         self.table(Shape::Names, visitor)
     }
 
@@ -233,7 +237,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         name: &'static str,
         keys: Keys,
         visitor: V,
-    ) -> Result<V::Value, Answer> {
+    ) -> Result<V::Value, ProbeResult> {
         // `toml::Spanned` asks for a table with the place of a value and, at last, the value.
         match name.contains("serde_spanned") {
             true => visitor.visit_map(Entries::new(keys, self)),
@@ -246,18 +250,20 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         _: &'static str,
         words: Keys,
         visitor: V,
-    ) -> Result<V::Value, Answer> {
+    ) -> Result<V::Value, ProbeResult> {
         let word = words.first().copied().unwrap_or_default();
         self.leaf(Shape::Choice(words), || visitor.visit_enum(BorrowedStrDeserializer::new(word)))
     }
 
     /// Only a switch that may be a table leaves the type to the data.
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Answer> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
         match (self.path, self.aim) {
             ([], Aim::Shape) => match visitor.visit_map(Entries::new(&["?"], self)) {
-                Err(Answer::Known(keys)) => Err(Answer::Shape(Shape::SwitchOrTable(keys))),
+                Err(ProbeResult::Known(keys)) => {
+                    Err(ProbeResult::Shape(Shape::SwitchOrTable(keys)))
+                }
                 Err(other) => Err(other),
-                Ok(_) => Err(Answer::custom("a table that takes every key")),
+                Ok(_) => Err(ProbeResult::custom("a table that takes every key")),
             },
             _ => self.table(Shape::Names, visitor),
         }
@@ -273,12 +279,12 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 struct Item<'p>(Option<Probe<'p>>);
 
 impl<'de> SeqAccess<'de> for Item<'_> {
-    type Error = Answer;
+    type Error = ProbeResult;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
         &mut self,
         seed: T,
-    ) -> Result<Option<T::Value>, Answer> {
+    ) -> Result<Option<T::Value>, ProbeResult> {
         self.0.take().map(|probe| seed.deserialize(probe)).transpose()
     }
 }
@@ -297,18 +303,21 @@ impl<'p> Entries<'p> {
 }
 
 impl<'de> MapAccess<'de> for Entries<'_> {
-    type Error = Answer;
+    type Error = ProbeResult;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
         &mut self,
         seed: K,
-    ) -> Result<Option<K::Value>, Answer> {
+    ) -> Result<Option<K::Value>, ProbeResult> {
         let Some(key) = self.keys.pop() else { return Ok(None) };
         self.key = key;
         seed.deserialize(BorrowedStrDeserializer::new(key)).map(Some)
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Answer> {
+    fn next_value_seed<V: DeserializeSeed<'de>>(
+        &mut self,
+        seed: V,
+    ) -> Result<V::Value, ProbeResult> {
         let is_place = self.key.ends_with("private_start") || self.key.ends_with("private_end");
         match is_place {
             true => seed.deserialize(U64Deserializer::new(0)),

@@ -1,6 +1,6 @@
 //! `[[rule]]`.
 
-use sbc_core::rules::Way;
+use sbc_core::rules::RuleDirection;
 
 use super::*;
 
@@ -25,9 +25,9 @@ fn a_rule_belongs_to_its_trunks_in_the_order_of_the_file() {
         let rules = config.rules.of(trunk, direction).iter();
         rules.map(|rule| rule.name.to_string()).collect::<Vec<_>>()
     };
-    assert_eq!(names("carrier", Way::Out), ["first", "rule-2"]);
-    assert_eq!(names("pbx", Way::Out), ["first"]);
-    assert_eq!(names("pbx", Way::In), [""; 0]);
+    assert_eq!(names("carrier", RuleDirection::Out), ["first", "rule-2"]);
+    assert_eq!(names("pbx", RuleDirection::Out), ["first"]);
+    assert_eq!(names("pbx", RuleDirection::In), [""; 0]);
 }
 
 #[test]

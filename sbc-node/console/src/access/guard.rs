@@ -24,7 +24,7 @@ use crate::show::address;
 use crate::show::inline::prose;
 use crate::show::table::Note;
 use crate::show::tone::Tone;
-use crate::visit::{Outcome, Visit};
+use crate::visit::{ChangeNotice, Visit};
 
 /// Enough for a configuration that is pasted to be checked.
 const FORM_BYTES_MAX: usize = 1 << 20;
@@ -85,7 +85,7 @@ pub(crate) async fn guard(
     let shows_outcome = visit.outcome.is_some();
     parts.extensions.insert(Arc::new(visit));
     let mut response = next.run(Request::from_parts(parts, body)).await;
-    if let Some(outcome) = response.extensions_mut().remove::<Outcome>() {
+    if let Some(outcome) = response.extensions_mut().remove::<ChangeNotice>() {
         gate.cookies.set(&mut response, Cookie::Outcome, &encode(outcome));
     } else if shows_outcome {
         gate.cookies.clear(&mut response, Cookie::Outcome);
@@ -167,11 +167,12 @@ async fn check_change(
     }
 }
 
-fn encode(outcome: Outcome) -> String {
+fn encode(outcome: ChangeNotice) -> String {
     let text = outcome.text.chars().take(OUTCOME_CHARS_MAX).collect();
-    BASE64URL_NOPAD.encode(&serde_json::to_vec(&Outcome { text, ..outcome }).unwrap_or_default())
+    BASE64URL_NOPAD
+        .encode(&serde_json::to_vec(&ChangeNotice { text, ..outcome }).unwrap_or_default())
 }
 
-fn decode(cookie: &str) -> Option<Outcome> {
+fn decode(cookie: &str) -> Option<ChangeNotice> {
     serde_json::from_slice(&BASE64URL_NOPAD.decode(cookie.as_bytes()).ok()?).ok()
 }

@@ -4,7 +4,7 @@ use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
 
-use super::sums;
+use super::totals;
 use crate::ask::{Ask, rpc};
 use crate::show::inline::{Inline, join, prose, state, text};
 use crate::show::table::Table;
@@ -100,7 +100,7 @@ pub(super) fn past_table(calls: &[pb::PastCall], empty: &'static str) -> Table {
                 finding => prose(&words::sentence(finding)),
             },
             if is_answered { text(words::span(call.duration_ms)) } else { Inline::default() },
-            sums::score_badge((call.score > 0.0).then_some(call.score)),
+            totals::mos_badge((call.score > 0.0).then_some(call.score)),
         ];
         table.linked_row(address::call(&call.id), cells);
     }

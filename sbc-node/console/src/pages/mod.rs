@@ -5,8 +5,8 @@
 pub(crate) mod alarms;
 pub(crate) mod call;
 mod calls;
+pub(crate) mod charts;
 pub(crate) mod configuration;
-pub(crate) mod curves;
 pub(crate) mod live;
 pub(crate) mod nodes;
 pub(crate) mod overview;
@@ -15,7 +15,7 @@ pub(crate) mod quality;
 mod record;
 pub(crate) mod registrations;
 pub(crate) mod search;
-mod sums;
+mod totals;
 pub(crate) mod trunks;
 
 use axum::http::StatusCode;

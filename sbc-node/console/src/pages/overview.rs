@@ -12,7 +12,7 @@ use sbc_proto::admin::v1::history_client::HistoryClient;
 use super::nodes::Members;
 use super::period::{MINUTE_MS, Period};
 use super::trunks::{self, Trunk};
-use super::{alarms, sums};
+use super::{alarms, totals};
 use crate::ask::rpc;
 use crate::show::chart::Chart;
 use crate::show::inline::{link, prose, text};
@@ -85,7 +85,7 @@ fn chart(hour: &Period, points: &[pb::CurvePoint]) -> Chart {
     let quarter = Period::new("15m");
     let is_young = points.iter().all(|point| point.at_ms >= quarter.from_ms);
     let period = if is_young { &quarter } else { hour };
-    sums::calls_chart(period.step_name(), period.steps(&[]), &period.curve(points, ""))
+    totals::calls_chart(period.step_name(), period.steps(&[]), &period.curve(points, ""))
 }
 
 /// The worst first.
@@ -159,11 +159,11 @@ fn cluster_troubles(members: &Members<'_>) -> Vec<Note> {
 }
 
 fn figures(period: &Period, members: &Members<'_>, curve: &[pb::CallSums]) -> Figures {
-    let total = sums::total(curve);
+    let total = totals::total(curve);
     let calls = members.statuses.iter().map(|(_, status)| status.calls).sum();
     let up = members.names.iter().filter(|name| members.state(name) == "up").count();
     // The running minute and the whole one before it.
-    let lately = sums::total(curve.iter().rev().take(2)).attempts;
+    let lately = totals::total(curve.iter().rev().take(2)).attempts;
     let rate = words::quotient(lately * 1_000, MINUTE_MS + unix_ms() % MINUTE_MS);
     let figure = |name, value, detail, address: &str| Figure {
         name,
@@ -180,19 +180,19 @@ fn figures(period: &Period, members: &Members<'_>, curve: &[pb::CallSums]) -> Fi
         ),
         figure(
             "Answered",
-            measure(sums::asr(&total), 0, "%"),
+            measure(totals::asr(&total), 0, "%"),
             format!("of {} in the last hour", words::count(total.attempts)),
             "/curves",
         ),
         figure(
             "Failed",
-            words::count(sums::failed(&total)),
+            words::count(totals::failed(&total)),
             "in the last hour".to_owned(),
             &period.search(&[("outcome", "failed")]),
         ),
         figure(
             "Sound score",
-            measure(sums::score(&total), 1, ""),
+            measure(totals::score(&total), 1, ""),
             match total.scores {
                 0 => "no call has one yet".to_owned(),
                 _ => format!("{} sounded bad", words::several(total.bad_scores, "call")),

@@ -4,7 +4,7 @@ use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 
-use super::sums;
+use super::totals;
 use crate::ask::{Ask, rpc};
 use crate::show::address;
 use crate::show::chart::Step;
@@ -130,7 +130,7 @@ impl Period {
             let index = point.at_ms.checked_sub(self.from_ms).map(|ms| ms / self.length.step_ms);
             let step = index.and_then(|index| curve.get_mut(usize::try_from(index).ok()?));
             if let (Some(step), Some(more)) = (step, &point.sums) {
-                *step = sums::total([&*step, more]);
+                *step = totals::total([&*step, more]);
             }
         }
         curve

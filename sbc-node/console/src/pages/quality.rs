@@ -9,7 +9,7 @@ use sbc_proto::admin::v1::history_client::HistoryClient;
 use serde::Deserialize;
 
 use super::period::Period;
-use super::sums::{self, BAD_SCORE, series};
+use super::totals::{self, BAD_MOS, series};
 use super::{calls, trunks};
 use crate::ask::rpc;
 use crate::show::chart::{Chart, Strip};
@@ -21,7 +21,7 @@ use crate::show::{address, respond};
 use crate::visit::{Frame, Visitor};
 
 const BAD_CALLS_SHOWN: u32 = 10;
-const BEST_SCORE: f64 = 5.0;
+const BEST_MOS: f64 = 5.0;
 
 #[derive(Template)]
 #[template(path = "quality.html")]
@@ -50,7 +50,7 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
     let bad = pb::SearchCallsRequest {
         from_ms: period.from_ms,
         trunk: trunk.clone(),
-        score_below: BAD_SCORE,
+        score_below: BAD_MOS,
         limit: BAD_CALLS_SHOWN,
         ..Default::default()
     };
@@ -75,13 +75,13 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         trunks,
         periods: period.choices("/quality", &[("trunk", trunk)]),
         charts: [
-            chart("Score", "", BEST_SCORE, Tone::Good, sums::score),
-            chart("Loss", "%", 2.0, Tone::Bad, sums::loss),
-            chart("Jitter", "ms", 20.0, Tone::Info, sums::jitter_ms),
+            chart("Score", "", BEST_MOS, Tone::Good, totals::score),
+            chart("Loss", "%", 2.0, Tone::Bad, totals::loss),
+            chart("Jitter", "ms", 20.0, Tone::Info, totals::jitter_ms),
         ],
         by_trunk,
         bad_calls,
-        all_bad_calls: period.search(&[("trunk", trunk), ("score", &BAD_SCORE.to_string())]),
+        all_bad_calls: period.search(&[("trunk", trunk), ("score", &BAD_MOS.to_string())]),
         frame: visit.frame("/quality", "Quality"),
     };
     respond(StatusCode::OK, &page)
@@ -95,7 +95,7 @@ fn by_trunk(period: &Period, points: &[pb::CurvePoint]) -> Table {
     let mut trunks = Vec::new();
     for name in names.into_iter().filter(|name| !name.is_empty()) {
         let curve = period.curve(points, name);
-        let total = sums::total(&curve);
+        let total = totals::total(&curve);
         if total.packets > 0 {
             trunks.push((name, total, curve));
         }
@@ -106,15 +106,15 @@ fn by_trunk(period: &Period, points: &[pb::CurvePoint]) -> Table {
     let titles = ["Trunk", "Score", "Over time", "Scored calls", "Bad calls", "Loss", "Jitter"];
     let mut table = Table::new(&titles, "No call had media in this period.").numbers(3..7);
     for (name, total, curve) in trunks {
-        let bar = |step| sums::score(step).map(|own| (own / BEST_SCORE, sums::score_tone(own)));
+        let bar = |step| totals::score(step).map(|own| (own / BEST_MOS, totals::mos_tone(own)));
         let cells = [
             text(name),
-            sums::score_badge(sums::score(&total)),
+            totals::mos_badge(totals::score(&total)),
             Strip::new("Score over the period", &curve.iter().map(bar).collect::<Vec<_>>()).into(),
             text(words::count(total.scores)),
             text(words::count(total.bad_scores)),
-            text(measure(sums::loss(&total), 1, "%")),
-            text(measure(sums::jitter_ms(&total), 1, "ms")),
+            text(measure(totals::loss(&total), 1, "%")),
+            text(measure(totals::jitter_ms(&total), 1, "ms")),
         ];
         let page = address::with_query("/quality", &[("trunk", name), ("period", period.key())]);
         table.linked_row(page, cells);

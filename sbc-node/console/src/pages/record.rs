@@ -5,7 +5,7 @@ use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 use serde_json::Value;
 
-use super::sums;
+use super::totals;
 use crate::show::address;
 use crate::show::inline::{Inline, badge, code, join, link, state, text};
 use crate::show::ladder::{Flow, Ladder};
@@ -110,7 +110,7 @@ pub(super) fn ladder(record: &Value, events: &[pb::TraceEvent]) -> Ladder {
                         0 => format!("{codec}, {}", words::several(packets, "packet")),
                         lost => format!("{codec}, {} lost", loss(packets, lost)),
                     },
-                    stream[side]["mos"].as_f64().map_or(Tone::Good, sums::score_tone),
+                    stream[side]["mos"].as_f64().map_or(Tone::Good, totals::mos_tone),
                 ),
             };
             let flow = Flow { at_ms, from_caller: side == "a", label, tone };
@@ -165,7 +165,7 @@ pub(super) fn media(record: &Value) -> Table {
 /// The mean, and the worst interval if it was worse.
 fn score(side: &Value) -> Inline {
     let mean = side["mos"].as_f64();
-    let shown = sums::score_badge(mean);
+    let shown = totals::mos_badge(mean);
     let worst = side["mos_worst"].as_f64();
     if worst.is_none() || measure(worst, 1, "") == measure(mean, 1, "") {
         return shown;

@@ -14,7 +14,7 @@ use sbc_proto::admin::v1::trunks_client::TrunksClient;
 use serde::Deserialize;
 
 use super::period::Period;
-use super::sums;
+use super::totals;
 use crate::ask::{Ask, rpc};
 use crate::show::chart::{Chart, Strip};
 use crate::show::inline::{Inline, badge, code, join, state, text};
@@ -129,7 +129,7 @@ pub(crate) async fn list(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         let own = past.iter().find(|sums| sums.trunk == *name).cloned().unwrap_or_default();
         let inbound = own.inbound.unwrap_or_default();
         let outbound = own.outbound.unwrap_or_default();
-        let both = sums::total([&inbound, &outbound]);
+        let both = totals::total([&inbound, &outbound]);
         let cells = [
             text(name),
             trunk.state(),
@@ -137,9 +137,9 @@ pub(crate) async fn list(visit: Visitor, Query(filter): Query<Filter>) -> Respon
             text(trunk.calls()),
             count(inbound.attempts),
             count(outbound.attempts),
-            text(measure(sums::asr(&both), 0, "%")),
-            text(measure(sums::ner(&both), 0, "%")),
-            text(measure(sums::delay_ms(&both), 0, "ms")),
+            text(measure(totals::asr(&both), 0, "%")),
+            text(measure(totals::ner(&both), 0, "%")),
+            text(measure(totals::delay_ms(&both), 0, "ms")),
             own.errors.first().map(|error| text(words::sentence(&error.text))).unwrap_or_default(),
         ];
         let page = address::with_query(&address::trunk(name), &[("period", &filter.period)]);
@@ -153,7 +153,7 @@ pub(crate) async fn list(visit: Visitor, Query(filter): Query<Filter>) -> Respon
 fn traffic(curve: &[pb::CallSums]) -> Strip {
     let most = curve.iter().map(|sums| sums.attempts).max().unwrap_or(0);
     let bar = |sums: &pb::CallSums| {
-        let tone = match words::quotient(sums::failed(sums), sums.attempts)? {
+        let tone = match words::quotient(totals::failed(sums), sums.attempts)? {
             FAILED_BAD.. => Tone::Bad,
             FAILED_WARN.. => Tone::Warn,
             _ => Tone::Good,
@@ -212,8 +212,8 @@ pub(crate) async fn show(
         registrations: registrations(trunk),
         ratios: if is_known { ratios(&past) } else { Table::new(&[], "").unknown() },
         charts: [
-            sums::calls_chart(period.step_name(), period.steps(&by_trunk), &curve),
-            sums::ratios_chart(period.steps(&by_trunk), &curve),
+            totals::calls_chart(period.step_name(), period.steps(&by_trunk), &curve),
+            totals::ratios_chart(period.steps(&by_trunk), &curve),
         ],
         errors: if is_known { errors } else { errors.unknown() },
         failed_calls: period.search(&[("trunk", &name), ("outcome", "failed")]),
@@ -313,12 +313,12 @@ fn ratios(past: &pb::TrunkSums) -> Table {
         table.row([
             text(direction),
             text(words::count(own.attempts)),
-            text(words::count(sums::failed(&own))),
-            text(measure(sums::asr(&own), 1, "%")),
-            text(measure(sums::ner(&own), 1, "%")),
-            text(measure(sums::delay_ms(&own), 0, "ms")),
-            text(measure(sums::duration_s(&own), 0, "s")),
-            sums::score_badge(sums::score(&own)),
+            text(words::count(totals::failed(&own))),
+            text(measure(totals::asr(&own), 1, "%")),
+            text(measure(totals::ner(&own), 1, "%")),
+            text(measure(totals::delay_ms(&own), 0, "ms")),
+            text(measure(totals::duration_s(&own), 0, "s")),
+            totals::mos_badge(totals::score(&own)),
         ]);
     }
     table

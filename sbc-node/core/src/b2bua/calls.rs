@@ -61,10 +61,10 @@ impl Calls {
         call.process_media(cx);
         call.send_unsent_keys(cx);
         call.hand_over_if_free(cx);
-        call.show_lamps(cx);
+        call.update_blf(cx);
         if call.is_over() {
             call.forget(cx);
-            call.clear_lamps(cx);
+            call.clear_blf(cx);
             if call.facts.written != Written::Never && call.facts.ended_by.is_some() {
                 if self.ended.len() >= ENDED_MAX {
                     self.ended.pop_front();

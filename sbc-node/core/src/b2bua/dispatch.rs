@@ -239,7 +239,7 @@ impl Calls {
             | Purpose::ForwardedRegister(_)
             | Purpose::Ping(_)
             | Purpose::Notify { .. }
-            | Purpose::Kept(_)
+            | Purpose::StoredMessage(_)
             | Purpose::Stray => {}
         }
     }

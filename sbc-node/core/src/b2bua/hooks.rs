@@ -16,7 +16,7 @@ use crate::contract::{CdrAttempt, Event, Output, ResolveId};
 use crate::media::Side;
 use crate::routing::{RegistrationState, RejectCause, RouteQuery, Trunk};
 use crate::rules::{self, Draft, Rules};
-use crate::script::{Hook, Outcome, Scene, Script, Tried, Vars};
+use crate::script::{Hook, HookResult, Scene, Script, Tried, Vars};
 use crate::sip::{Limits, Message, parse};
 
 /// The script of a shard, if there is one.
@@ -31,12 +31,12 @@ fn run(
 ) -> Option<(Box<Scene>, Decision)> {
     let script = script.as_mut().filter(|script| script.has(hook))?;
     match script.run(hook, scene()?) {
-        Outcome::Done(scene, decision) => Some((scene, decision)),
-        Outcome::Waits(ticket, _) => {
+        HookResult::Done(scene, decision) => Some((scene, decision)),
+        HookResult::Waits(ticket, _) => {
             script.forget(ticket);
             None
         }
-        Outcome::Failed(_) => None,
+        HookResult::Failed(_) => None,
     }
 }
 
@@ -76,13 +76,13 @@ pub(crate) fn on_other_request(
     let scene = Scene { user: sender.user.clone(), ..Scene::new(draft, sender.trunk.name()) };
     let cause = Some(RejectCause::Script);
     match script.run(Hook::Other, scene) {
-        Outcome::Done(_, Decision::Reject { status, reason }) => {
+        HookResult::Done(_, Decision::Reject { status, reason }) => {
             Err(Refuse { cause, ..Refuse::new(status, &reason) })
         }
-        Outcome::Done(scene, decision) => Ok((scene.draft.changed(), decision)),
-        Outcome::Failed(Some(status)) => Err(Refuse { cause, ..Refuse::new(status, "") }),
-        Outcome::Failed(None) => Ok((None, Decision::None)),
-        Outcome::Waits(ticket, _) => {
+        HookResult::Done(scene, decision) => Ok((scene.draft.changed(), decision)),
+        HookResult::Failed(Some(status)) => Err(Refuse { cause, ..Refuse::new(status, "") }),
+        HookResult::Failed(None) => Ok((None, Decision::None)),
+        HookResult::Waits(ticket, _) => {
             script.forget(ticket);
             Ok((None, Decision::None))
         }
@@ -208,14 +208,14 @@ impl Call {
         self.after_failure(cx, waiting.over, verdict);
     }
 
-    fn failure_judged(&mut self, cx: &mut Cx<'_>, mut outcome: Outcome, over: bool) -> Verdict {
+    fn failure_judged(&mut self, cx: &mut Cx<'_>, mut outcome: HookResult, over: bool) -> Verdict {
         loop {
             let (ticket, look_up) = match outcome {
-                Outcome::Done(scene, decision) => {
+                HookResult::Done(scene, decision) => {
                     return self.failure_decided(cx, *scene, decision);
                 }
-                Outcome::Failed(_) => return Verdict::Usual,
-                Outcome::Waits(ticket, look_up) => (ticket, look_up),
+                HookResult::Failed(_) => return Verdict::Usual,
+                HookResult::Waits(ticket, look_up) => (ticket, look_up),
             };
             if look_up_failure(cx, FailedTarget { call: self.key, ticket, over }, look_up) {
                 return Verdict::Waits;

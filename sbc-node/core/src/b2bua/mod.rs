@@ -18,20 +18,20 @@
 //! | `hooks.rs`, `restore.rs` | the script; what other nodes keep of a call |
 //! | `calls.rs` | the calls of a shard |
 //! | `inbound` | what a new request asks of us, and how it is refused |
-//! | `description` | session descriptions: offers, answers, encryption, digits |
+//! | `offer_answer` | session descriptions: offers, answers, encryption, digits |
 //! | `message` | what our messages contain: what crosses, who is named, which way they go |
 //! | `env` | what the calls of a shard share, and what an operation may use |
 //! | `call` | the data of a call |
 
 mod call;
 mod calls;
-mod description;
 mod dispatch;
 mod env;
 mod hooks;
 mod in_dialog;
 mod inbound;
 mod message;
+mod offer_answer;
 mod outside;
 mod recording;
 mod restore;
@@ -43,10 +43,6 @@ mod takeover;
 mod waiting;
 
 // Within `b2bua`, files are imported without their folder.
-use description::{
-    answer, demand, dtmf, early_offer, encryption, fax, formats, hold_music, ice, passing,
-    processing, streams, transcode,
-};
 use env::names;
 use in_dialog::control;
 pub(crate) use inbound::refused;
@@ -54,6 +50,10 @@ use inbound::{demands, query, refusal};
 pub(crate) use message::{auth, secure};
 use message::{
     body, dtmf_relay, emergency, gate, hide, identity, numbers, reason, refer_to, uas, wire,
+};
+use offer_answer::{
+    answer, demand, dtmf, early_offer, encryption, fax, formats, hold_music, ice, passing,
+    processing, streams, transcode,
 };
 pub(crate) use outside::cache;
 pub(crate) use setup::users;
@@ -64,7 +64,7 @@ pub(crate) use waiting::{admission, dialog_lookup, user_lookup};
 pub use control::Control;
 pub use env::{CacheStats, Stats, WallClock};
 pub use in_dialog::obstacle::Obstacle;
-pub use in_dialog::prompts::{KEYS_MAX, Prompt};
+pub use in_dialog::prompts::{DIGITS_MAX, Prompt};
 pub use setup::dial::{Dial, NotDialled};
 pub use summary::*;
 
@@ -73,7 +73,7 @@ pub(crate) use calls::Calls;
 pub(crate) use candidate::cancelled as candidate_cancelled;
 pub(crate) use emergency::is_emergency;
 pub(crate) use env::{
-    Bugs, Cache, Cx, Env, InboundRequest, Incoming, Outcome, Purpose, Refuse, Transactions,
+    Bugs, Cache, ClientResult, Cx, Env, InboundRequest, Incoming, Purpose, Refuse, Transactions,
     users_trunk,
 };
 pub(crate) use hooks::{Running, finish_local};

@@ -27,7 +27,7 @@ impl Call {
             None => ReplicatedSideServices::default(),
         };
         ReplicatedServices {
-            converts: converts || self.media.is_converted(),
+            converts: converts || self.media.is_transcoded(),
             sides: Side::BOTH.map(side),
         }
     }

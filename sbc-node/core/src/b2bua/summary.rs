@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use super::call::{Call, Leg, Phase, Trying};
 use super::encryption::note_encryptions;
 use super::env::WallClock;
-use super::processing::note_conversions;
+use super::processing::note_transcodings;
 use crate::call_id::CallId;
 use crate::contract::{CdrLeg, RecordingState};
-use crate::media::{Conversion, Encryption, MediaId, StreamStats};
+use crate::media::{Encryption, MediaId, StreamStats, Transcoding};
 
 /// The state of a call, as it is shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -57,7 +57,7 @@ pub struct CallSummary {
     /// How each stream is encrypted on both legs; empty until the call is answered.
     pub encryptions: Vec<[Encryption; 2]>,
     /// How the codec from each side of each stream is converted.
-    pub conversions: Vec<[Option<Conversion>; 2]>,
+    pub transcodings: Vec<[Option<Transcoding>; 2]>,
 }
 
 impl CallSummary {
@@ -90,14 +90,14 @@ impl CallSummary {
             replicated: call.facts.replicated,
             recording: call.recording.as_ref().map(|recording| recording.state).unwrap_or_default(),
             encryptions: call.encryptions(),
-            conversions: call.media.conversions().collect(),
+            transcodings: call.media.transcodings().collect(),
         }
     }
 
     /// Adds how the streams are encrypted and converted to their counters.
     pub fn describe_streams(&self, streams: &mut [StreamStats]) {
         note_encryptions(&self.encryptions, streams);
-        note_conversions(self.conversions.iter().copied(), streams);
+        note_transcodings(self.transcodings.iter().copied(), streams);
     }
 }
 

@@ -22,7 +22,7 @@ use crate::media::{MediaId, Mos, Side, SrtpKeys};
 pub use crate::net::{Destination, ResolveQuery, SendError, SendToken, Transmit};
 use crate::net::{Flow, InterfaceId, Target, Transport};
 use crate::presence;
-use crate::registrar::{AorRecord, AorState, AskUser, Device, Found, LocatedContact};
+use crate::registrar::{AorRecord, AorState, AskUser, Device, DirectoryReply, LocatedContact};
 use crate::routing::{Account, PeerProblem, UserLimitKey};
 use crate::servers::Server;
 use crate::sip::Method;
@@ -91,9 +91,9 @@ pub enum Input {
     /// Another shard of this node has a request for a user of this one.
     Serve { from: u32, id: ResolveId, ask: Box<presence::Ask> },
     /// The answer to [`Input::Serve`]; 503 if the request was lost.
-    Served { id: ResolveId, answer: Box<presence::Answer> },
+    Served { id: ResolveId, answer: Box<presence::PresenceReply> },
     /// News about a user for the shard that owns the address of record.
-    News { aor: Box<str>, news: Box<presence::News> },
+    News { aor: Box<str>, news: Box<presence::PresenceUpdate> },
     /// Another shard of this node asks which call a dialog belongs to.
     FindDialog { from: u32, id: ResolveId, name: Box<DialogName> },
     /// The answer to [`Input::FindDialog`]. If it names no call, the edge looks in the replicated
@@ -110,7 +110,7 @@ pub enum Input {
     /// [`Core::probe_trunks`]: crate::shard::Core::probe_trunks
     Duties(Duties),
     /// The answer to [`Output::FindUser`].
-    UserFound { id: ResolveId, found: Found },
+    UserFound { id: ResolveId, found: DirectoryReply },
     /// The answer to [`Output::RequestCapacity`]. What was granted is already entered in the user's
     /// gate.
     CapacityAnswered { id: ResolveId },
@@ -213,7 +213,7 @@ pub enum Output {
     /// A message that matches no dialog or transaction here but may belong to another node. The
     /// edge passes it on, or returns it as [`Input::Here`].
     FindNode {
-        wanted: Wanted,
+        wanted: MessageOwner,
         flow: Flow,
         data: Bytes,
     },
@@ -251,7 +251,7 @@ pub enum Output {
 
 /// Where a message of another node belongs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum MessageOwner {
     /// The dialog with this Call-ID.
     Dialog(Box<str>),
     /// A transaction of the node with this number.

@@ -1,6 +1,6 @@
 //! Documents that phones publish, and summaries of mailboxes.
 
-use crate::presence::{Document, Waiting};
+use crate::presence::{Document, Mwi};
 
 /// A document that can be read is written again with the same meaning, whatever its texts are.
 pub fn fuzz_presence(data: &[u8]) {
@@ -15,8 +15,8 @@ pub fn fuzz_presence(data: &[u8]) {
         let blank = |text: &str| text.split_whitespace().collect::<String>();
         assert_eq!(blank(&again.note).len(), blank(&read.note).len());
     }
-    if let Some(waiting) = Waiting::read(data) {
+    if let Some(waiting) = Mwi::read(data) {
         let written = waiting.write("user@example.com");
-        assert_eq!(Waiting::read(written.as_bytes()), Some(waiting));
+        assert_eq!(Mwi::read(written.as_bytes()), Some(waiting));
     }
 }

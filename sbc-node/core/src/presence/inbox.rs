@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::watcher::Outcome;
-use super::{Answer, Due, Kept, Presence, Value};
+use super::watcher::NotifyResult;
+use super::{Due, Presence, PresenceReply, StoredMessage, Value};
 use crate::sip::{HeaderName, Message, NameAddr};
 
 /// What one message takes besides its texts.
@@ -27,12 +27,12 @@ struct Waits {
     /// Rises with the time.
     id: u64,
     until: Instant,
-    kept: Kept,
+    kept: StoredMessage,
 }
 
 impl Waits {
     fn bytes(&self) -> usize {
-        let Kept { from, content_type, body, .. } = &self.kept;
+        let StoredMessage { from, content_type, body, .. } = &self.kept;
         OVERHEAD + from.len() + content_type.len() + body.len()
     }
 }
@@ -48,13 +48,13 @@ impl Inbox {
 pub struct Delivery {
     pub aor: Arc<str>,
     pub id: u64,
-    pub message: Kept,
+    pub message: StoredMessage,
 }
 
 impl Presence {
     /// Keeps a MESSAGE for a user without a phone: 202, or the reason why not. `salt` is a fresh
     /// random number.
-    pub fn keep(&mut self, now: Instant, aor: &str, message: &Message, salt: u64) -> Answer {
+    pub fn keep(&mut self, now: Instant, aor: &str, message: &Message, salt: u64) -> PresenceReply {
         let policy = self.policy.messages;
         let life = message.number(HeaderName::Expires).ok().flatten();
         let life = life.map_or(policy.age, |s| policy.age.min(Duration::from_secs(s.into())));
@@ -64,11 +64,11 @@ impl Presence {
             || life.is_zero()
             || fleeting.is_some_and(|kind| kind.eq_ignore_ascii_case(COMPOSING))
         {
-            return Answer::new(480, "");
+            return PresenceReply::new(480, "");
         }
         let from = message.from().map(|f| NameAddr::new(f.display_raw, f.uri_str, "").to_string());
         let sent_ms = self.unix_ms(now);
-        let kept = Kept {
+        let kept = StoredMessage {
             from: from.unwrap_or_default().into(),
             content_type: content_type.into(),
             body: message.body_bytes(),
@@ -95,13 +95,13 @@ impl Presence {
         };
         if let Some((status, reason)) = refusal {
             self.stats.messages_refused += 1;
-            return Answer::new(status, reason);
+            return PresenceReply::new(status, reason);
         }
         self.stats.messages_kept += 1;
         let held = Some(Box::new(waits.kept.clone()));
         self.put(&aor, waits);
         self.store(&aor, Value::Message { id, held }, Some(life));
-        Answer::new(202, "")
+        PresenceReply::new(202, "")
     }
 
     fn put(&mut self, aor: &Arc<str>, waits: Waits) {
@@ -134,17 +134,17 @@ impl Presence {
     }
 
     /// A message was delivered, or not: the next one follows, or waits until a phone registers.
-    pub fn delivered(&mut self, aor: &Arc<str>, id: u64, outcome: Outcome) {
+    pub fn delivered(&mut self, aor: &Arc<str>, id: u64, outcome: NotifyResult) {
         if let Some(resource) = self.resources.get_mut(&**aor) {
             resource.inbox.underway = false;
         }
         match outcome {
-            Outcome::Answered(200..=299) => self.stats.messages_delivered += 1,
+            NotifyResult::Answered(200..=299) => self.stats.messages_delivered += 1,
             // The phone cannot read it, now or later.
-            Outcome::Answered(400 | 405 | 406 | 413 | 415 | 488 | 493 | 501 | 513 | 606) => {
+            NotifyResult::Answered(400 | 405 | 406 | 413 | 415 | 488 | 493 | 501 | 513 | 606) => {
                 self.stats.messages_dropped += 1;
             }
-            Outcome::Answered(_) | Outcome::Silent | Outcome::Unsent => return,
+            NotifyResult::Answered(_) | NotifyResult::Silent | NotifyResult::Unsent => return,
         }
         self.take_out(aor, |waits| waits.id == id);
         self.store(aor, Value::Message { id, held: None }, None);
@@ -178,7 +178,7 @@ impl Presence {
         now: Instant,
         aor: &Arc<str>,
         id: u64,
-        held: Option<Box<Kept>>,
+        held: Option<Box<StoredMessage>>,
     ) {
         self.take_out(aor, |waits| waits.id == id);
         if let Some(kept) = held {

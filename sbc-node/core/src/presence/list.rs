@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::resource::{Composed, Resource, Told, fingerprint};
-use super::{Due, News, Package, Presence, uri_of, xml};
+use super::{Due, Package, Presence, PresenceUpdate, uri_of, xml};
 use crate::sip::{Part, write_multipart};
 
 const TYPE: &str = "application/rlmi+xml";
@@ -118,7 +118,7 @@ impl Presence {
     fn ask_members(&mut self, aor: &Arc<str>, package: Package) {
         let Some(resource) = self.resources.get(&**aor) else { return };
         for member in resource.members.iter().filter(|member| member.package == package) {
-            let news = News::Follow { package, shard: self.shard, list: aor.clone() };
+            let news = PresenceUpdate::Follow { package, shard: self.shard, list: aor.clone() };
             self.due.push_back(Due::Tell { aor: member.aor.clone(), news });
         }
     }
@@ -170,7 +170,7 @@ impl Presence {
             self.due.push_back(Due::TellShard {
                 shard: follower.shard,
                 aor: (*follower.list).into(),
-                news: News::Followed { package, member: aor.into(), document },
+                news: PresenceUpdate::Followed { package, member: aor.into(), document },
             });
         }
         resource.followers = followers;

@@ -17,7 +17,7 @@
 //! | `resource.rs` | what is known of one user, and the documents about it |
 //! | `calls.rs`, `dialog_info.rs` | calls of users, for lamps (RFC 4235) |
 //! | `publication.rs`, `pidf.rs` | what devices publish (RFC 3903, RFC 3863) |
-//! | `waiting.rs` | messages in a mailbox elsewhere (RFC 3842) |
+//! | `mwi.rs` | messages in a mailbox elsewhere (RFC 3842) |
 //! | `inbox.rs` | messages for users who are offline |
 //! | `list.rs` | subscriptions to several users at once (RFC 4662) |
 //! | `replicated.rs` | what other nodes need to know |
@@ -26,6 +26,7 @@ mod calls;
 mod dialog_info;
 mod inbox;
 mod list;
+mod mwi;
 mod pidf;
 mod policy;
 mod publication;
@@ -34,7 +35,6 @@ mod resource;
 mod stats;
 #[cfg(test)]
 mod tests;
-mod waiting;
 mod watcher;
 pub(crate) mod xml;
 
@@ -49,12 +49,12 @@ use slab::Slab;
 pub use dialog_info::{CallPhase, UserCall};
 pub use inbox::Delivery;
 pub use list::Member;
+pub use mwi::Mwi;
 pub use pidf::{Document, Tuple};
 pub use policy::{Lists, MessagePolicy, Policy};
-pub use replicated::{HeldDocument, HeldWatcher, Kept, Row, Value, Written};
+pub use replicated::{HeldDocument, HeldWatcher, Row, StoredMessage, Value, Written};
 pub use stats::Stats;
-pub use waiting::Waiting;
-pub use watcher::{Notify, Outcome, WatcherKey};
+pub use watcher::{Notify, NotifyResult, WatcherKey};
 
 use crate::net::Flow;
 use crate::sip::value::{Event, FromValue};
@@ -92,14 +92,14 @@ impl Package {
         match self {
             Package::Dialog => dialog_info::TYPE,
             Package::Presence => pidf::TYPE,
-            Package::Summary => waiting::TYPE,
+            Package::Summary => mwi::TYPE,
         }
     }
 }
 
 /// How requests reach a watcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Way {
+pub struct WatcherRoute {
     /// The flow of its last SUBSCRIBE.
     pub flow: Flow,
     /// The watcher can be reached only there.
@@ -119,7 +119,7 @@ pub struct Ask {
 
 /// The answer to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct PresenceReply {
     pub status: u16,
     /// Empty for the standard phrase of the status.
     pub reason: &'static str,
@@ -128,12 +128,12 @@ pub struct Answer {
     pub tag: Option<Arc<str>>,
 }
 
-impl Answer {
-    pub fn new(status: u16, reason: &'static str) -> Answer {
-        Answer { status, reason, headers: Vec::new(), tag: None }
+impl PresenceReply {
+    pub fn new(status: u16, reason: &'static str) -> PresenceReply {
+        PresenceReply { status, reason, headers: Vec::new(), tag: None }
     }
 
-    fn with(mut self, name: HeaderName, value: impl ToString) -> Answer {
+    fn with(mut self, name: HeaderName, value: impl ToString) -> PresenceReply {
         self.headers.push((name, value.to_string()));
         self
     }
@@ -150,19 +150,19 @@ pub enum Due {
     /// Tell the shard that owns an address of record.
     Tell {
         aor: Box<str>,
-        news: News,
+        news: PresenceUpdate,
     },
     /// Tell a shard.
     TellShard {
         shard: u32,
         aor: Box<str>,
-        news: News,
+        news: PresenceUpdate,
     },
 }
 
 /// What shards tell each other about a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum PresenceUpdate {
     /// A call of the user has changed; `None` if it is over.
     Call { id: Box<str>, call: Option<Box<UserCall>> },
     /// A list on a shard wants the documents about the user for a while.
@@ -170,7 +170,7 @@ pub enum News {
     /// The document about a member of the list, at first and after each change.
     Followed { package: Package, member: Box<str>, document: Bytes },
     /// A request for the user could not be delivered and may be kept.
-    Waiting(Waiting),
+    Mwi(Mwi),
     /// Another node has written a row.
     Written(Box<Written>),
 }
@@ -261,24 +261,26 @@ impl Presence {
     }
 
     /// Takes news about a user that this shard owns, or about a list.
-    pub fn hear(&mut self, now: Instant, aor: &str, news: News) {
+    pub fn hear(&mut self, now: Instant, aor: &str, news: PresenceUpdate) {
         match news {
-            News::Call { id, call } => self.call_changed(now, aor, &id, call),
-            News::Follow { package, shard, list } => self.follow(now, aor, package, (shard, list)),
-            News::Followed { package, member, document } => {
+            PresenceUpdate::Call { id, call } => self.call_changed(now, aor, &id, call),
+            PresenceUpdate::Follow { package, shard, list } => {
+                self.follow(now, aor, package, (shard, list))
+            }
+            PresenceUpdate::Followed { package, member, document } => {
                 self.followed(now, aor, package, &member, document);
             }
-            News::Waiting(waiting) => self.set_waiting(now, aor, waiting),
-            News::Written(written) => self.written(now, *written),
+            PresenceUpdate::Mwi(waiting) => self.set_waiting(now, aor, waiting),
+            PresenceUpdate::Written(written) => self.written(now, *written),
         }
     }
 
     /// Sets how many messages wait in the mailbox of a user.
-    pub fn set_waiting(&mut self, now: Instant, aor: &str, waiting: Waiting) {
+    pub fn set_waiting(&mut self, now: Instant, aor: &str, waiting: Mwi) {
         let aor: Arc<str> = aor.into();
         let resource = self.resources.entry(aor.clone()).or_default();
         if std::mem::replace(&mut resource.waiting, waiting) != waiting {
-            self.store(&aor, Value::Waiting(waiting), None);
+            self.store(&aor, Value::Mwi(waiting), None);
             self.changed(now, &aor, Package::Summary);
         }
         self.tidy(&aor);
@@ -300,7 +302,7 @@ impl Presence {
             Value::Watcher { tag, held } => self.watcher_written(now, &aor, &tag, held, orphan),
             Value::Calls(calls) => self.calls_written(now, &aor, node, calls, gone),
             Value::Publication { id, held } => self.publication_written(now, &aor, &id, held),
-            Value::Waiting(waiting) => {
+            Value::Mwi(waiting) => {
                 self.resources.entry(aor.clone()).or_default().waiting = waiting;
                 self.changed(now, &aor, Package::Summary);
                 self.tidy(&aor);
@@ -367,12 +369,12 @@ pub fn uri_of(aor: &str) -> String {
 ///
 /// # Errors
 /// 423 if they are too few.
-fn expires(policy: &Policy, message: &Message) -> Result<u32, Answer> {
+fn expires(policy: &Policy, message: &Message) -> Result<u32, PresenceReply> {
     let wished = message.number(HeaderName::Expires).ok().flatten();
     match wished.unwrap_or(policy.expires_default) {
         0 => Ok(0),
         s if s < policy.expires_min => {
-            Err(Answer::new(423, "").with(HeaderName::MinExpires, policy.expires_min))
+            Err(PresenceReply::new(423, "").with(HeaderName::MinExpires, policy.expires_min))
         }
         s => Ok(s.min(policy.expires_max)),
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::pidf::{self, Document};
 use super::watcher::bad_event;
-use super::{Answer, Ask, HeldDocument, Package, Presence, Value, expires};
+use super::{Ask, HeldDocument, Package, Presence, PresenceReply, Value, expires};
 use crate::sip::value::{ContentType, FromValue};
 use crate::sip::{HeaderName, Message};
 
@@ -40,7 +40,7 @@ impl Publication {
 impl Presence {
     /// Carries out a PUBLISH of a user's device in the order of RFC 3903 §6. `salt` is a fresh random
     /// number.
-    pub fn publish(&mut self, now: Instant, ask: &Ask, salt: u64) -> Answer {
+    pub fn publish(&mut self, now: Instant, ask: &Ask, salt: u64) -> PresenceReply {
         let answer = match Package::of(&ask.message) {
             Some(Package::Presence) => self.published(now, ask, salt),
             _ => bad_event(),
@@ -49,7 +49,7 @@ impl Presence {
         answer
     }
 
-    fn published(&mut self, now: Instant, ask: &Ask, salt: u64) -> Answer {
+    fn published(&mut self, now: Instant, ask: &Ask, salt: u64) -> PresenceReply {
         let message = &ask.message;
         let aor = self.name_of(&ask.aor);
         let known = self.resources.get(&*aor).map_or(&[][..], |r| &r.publications);
@@ -57,7 +57,7 @@ impl Presence {
             None => None,
             Some(wanted) => match known.iter().position(|p| p.etag() == wanted.trim()) {
                 Some(at) => Some(at),
-                None => return Answer::new(412, ""),
+                None => return PresenceReply::new(412, ""),
             },
         };
         let seconds = match expires(&self.policy, message) {
@@ -66,7 +66,7 @@ impl Presence {
         };
         let document = match (message.body().is_empty(), at) {
             (true, None) => {
-                return Answer::new(400, "Bad Request: no document and no SIP-If-Match");
+                return PresenceReply::new(400, "Bad Request: no document and no SIP-If-Match");
             }
             (true, Some(_)) => None,
             (false, _) => match self.read(message) {
@@ -75,7 +75,7 @@ impl Presence {
             },
         };
         if at.is_none() && seconds > 0 && known.len() >= self.policy.publications_max {
-            return Answer::new(403, "Too Many Publications");
+            return PresenceReply::new(403, "Too Many Publications");
         }
         let published_ms = self.unix_ms(now);
         let publications = &mut self.resources.entry(aor.clone()).or_default().publications;
@@ -112,18 +112,21 @@ impl Presence {
         }
         self.changed(now, &aor, Package::Presence);
         self.tidy(&aor);
-        Answer::new(200, "").with(HeaderName::SipEtag, etag).with(HeaderName::Expires, seconds)
+        PresenceReply::new(200, "")
+            .with(HeaderName::SipEtag, etag)
+            .with(HeaderName::Expires, seconds)
     }
 
-    fn read(&self, message: &Message) -> Result<Document, Answer> {
+    fn read(&self, message: &Message) -> Result<Document, PresenceReply> {
         let kind = message.header(HeaderName::ContentType).map(ContentType::from_value);
         if !matches!(kind, Some(Ok(kind)) if kind.is("application", "pidf+xml")) {
-            return Err(Answer::new(415, "").with(HeaderName::Accept, pidf::TYPE));
+            return Err(PresenceReply::new(415, "").with(HeaderName::Accept, pidf::TYPE));
         }
         if message.body().len() > self.policy.document_max {
-            return Err(Answer::new(413, ""));
+            return Err(PresenceReply::new(413, ""));
         }
-        Document::read(message.body()).ok_or(Answer::new(400, "Bad Request: malformed document"))
+        Document::read(message.body())
+            .ok_or(PresenceReply::new(400, "Bad Request: malformed document"))
     }
 
     /// Puts a document among those of its user, the newest first.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::dialog_info::UserCall;
+use super::mwi::Mwi;
 use super::pidf::Document;
-use super::waiting::Waiting;
-use super::{Package, Way};
+use super::{Package, WatcherRoute};
 use crate::dialog::Dialog;
 
 /// One row of the replicated table: `None` as its value deletes it.
@@ -36,11 +36,11 @@ pub enum Value {
         id: Box<str>,
         held: Option<Box<HeldDocument>>,
     },
-    Waiting(Waiting),
+    Mwi(Mwi),
     /// A message that waits for its user.
     Message {
         id: u64,
-        held: Option<Box<Kept>>,
+        held: Option<Box<StoredMessage>>,
     },
 }
 
@@ -51,7 +51,7 @@ pub struct HeldWatcher {
     /// The subscriber's Event header.
     pub event: Box<str>,
     pub dialog: Dialog,
-    pub way: Way,
+    pub way: WatcherRoute,
     /// Version of the last document.
     pub version: u32,
     pub until_ms: u64,
@@ -69,7 +69,7 @@ pub struct HeldDocument {
 
 /// A message that waits for its user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct StoredMessage {
     /// The sender, a name-addr.
     pub from: Box<str>,
     pub content_type: Box<str>,

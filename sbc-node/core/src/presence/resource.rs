@@ -11,9 +11,9 @@ use super::calls::Calls;
 use super::dialog_info::{CallPhase, DialogInfo};
 use super::inbox::Inbox;
 use super::list::{Follower, Member};
+use super::mwi::Mwi;
 use super::pidf::{self, Seen};
 use super::publication::Publication;
-use super::waiting::Waiting;
 use super::{Package, Presence};
 
 /// The state of one user, or of a list.
@@ -23,7 +23,7 @@ pub(super) struct Resource {
     pub(super) calls: Calls,
     /// The newest first.
     pub(super) publications: Vec<Publication>,
-    pub(super) waiting: Waiting,
+    pub(super) waiting: Mwi,
     pub(super) inbox: Inbox,
     /// Indexes of the subscriptions to it.
     pub(super) watchers: SmallVec<[u32; 2]>,
@@ -47,7 +47,7 @@ impl Resource {
     pub(super) fn is_empty(&self) -> bool {
         self.calls.is_empty()
             && self.publications.is_empty()
-            && self.waiting == Waiting::default()
+            && self.waiting == Mwi::default()
             && self.inbox.is_empty()
             && self.watchers.is_empty()
             && self.followers.is_empty()

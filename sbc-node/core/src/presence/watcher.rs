@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::resource::{Composed, Told};
-use super::{Answer, Ask, Due, HeldWatcher, Package, Presence, Value, Way, expires};
+use super::{
+    Ask, Due, HeldWatcher, Package, Presence, PresenceReply, Value, WatcherRoute, expires,
+};
 use crate::dialog::Dialog;
 use crate::net::Flow;
 use crate::registrar::is_natted;
@@ -63,7 +65,7 @@ pub(super) struct Watcher {
     /// The subscriber's Event header, which NOTIFYs repeat.
     event: Box<str>,
     dialog: Dialog,
-    way: Way,
+    way: WatcherRoute,
     until: Instant,
     /// Version of the last document.
     version: u32,
@@ -93,7 +95,7 @@ pub struct Notify {
     pub aor: Arc<str>,
     /// The dialog, with the CSeq of this request as `local_seq`.
     pub dialog: Dialog,
-    pub way: Way,
+    pub way: WatcherRoute,
     pub event: Box<str>,
     /// Value of Subscription-State.
     pub state: String,
@@ -103,7 +105,7 @@ pub struct Notify {
 
 /// What became of a NOTIFY or a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum NotifyResult {
     /// The final status.
     Answered(u16),
     /// No answer in time.
@@ -115,7 +117,13 @@ pub enum Outcome {
 impl Presence {
     /// Begins a subscription. `dialog` is the one that the request makes, `salt` a fresh random
     /// number.
-    pub fn subscribe(&mut self, now: Instant, ask: &Ask, dialog: Dialog, salt: u64) -> Answer {
+    pub fn subscribe(
+        &mut self,
+        now: Instant,
+        ask: &Ask,
+        dialog: Dialog,
+        salt: u64,
+    ) -> PresenceReply {
         let is_list = self.policy.lists.contains_key(&ask.aor);
         let package = Package::of(&ask.message).filter(|p| !is_list || *p != Package::Summary);
         let Some(package) = package else { return bad_event() };
@@ -129,7 +137,7 @@ impl Presence {
         if !self.has_room(now, &ask.aor) {
             self.stats.subscriptions_refused += 1;
             let seconds = RETRY_S + salt % RETRY_SPREAD_S;
-            return Answer::new(503, "Too Many Subscriptions")
+            return PresenceReply::new(503, "Too Many Subscriptions")
                 .with(HeaderName::RetryAfter, seconds);
         }
         let aor = self.name_of(&ask.aor);
@@ -151,7 +159,7 @@ impl Presence {
             _ => self.renew(now, index, until),
         }
         self.pause(index, now + FIRST);
-        let mut answer = Answer::new(200, "").with(HeaderName::Expires, seconds);
+        let mut answer = PresenceReply::new(200, "").with(HeaderName::Expires, seconds);
         if is_list {
             answer = answer.with(HeaderName::Require, "eventlist");
         }
@@ -165,7 +173,12 @@ impl Presence {
     }
 
     /// Renews or ends a subscription by a SUBSCRIBE in its dialog. `None` if there is none.
-    pub fn refresh(&mut self, now: Instant, message: &Message, flow: &Flow) -> Option<Answer> {
+    pub fn refresh(
+        &mut self,
+        now: Instant,
+        message: &Message,
+        flow: &Flow,
+    ) -> Option<PresenceReply> {
         let index = *self.tags.get(message.to_tag()?)?;
         let watcher = self.watchers.get_mut(index as usize)?;
         if !watcher.dialog.is(message.call_id().ok()?, message.from_tag()) {
@@ -173,7 +186,7 @@ impl Presence {
         }
         let seq = message.cseq().map_or(0, |c| c.number);
         if watcher.dialog.take_remote_seq(seq).is_err() {
-            return Some(Answer::new(500, "CSeq Out Of Order"));
+            return Some(PresenceReply::new(500, "CSeq Out Of Order"));
         }
         let seconds = match expires(&self.policy, message) {
             Ok(seconds) => seconds,
@@ -197,11 +210,11 @@ impl Presence {
             _ => self.renew(now, index, until),
         }
         self.pause(index, now + FIRST);
-        Some(Answer::new(200, "").with(HeaderName::Expires, seconds))
+        Some(PresenceReply::new(200, "").with(HeaderName::Expires, seconds))
     }
 
     /// A NOTIFY was answered, or not.
-    pub fn notified(&mut self, now: Instant, key: WatcherKey, outcome: Outcome) {
+    pub fn notified(&mut self, now: Instant, key: WatcherKey, outcome: NotifyResult) {
         let Some(watcher) = self.watchers.get_mut(key.index as usize) else { return };
         if watcher.number != key.number {
             return;
@@ -210,18 +223,18 @@ impl Presence {
         let over = watcher.last;
         // These statuses say that the phone does not know the subscription (RFC 6665 §4.2.2).
         let lost = match outcome {
-            Outcome::Answered(status) => {
+            NotifyResult::Answered(status) => {
                 matches!(status, 404 | 405 | 410 | 416 | 480..=485 | 489 | 501 | 604)
             }
-            Outcome::Silent => true,
+            NotifyResult::Silent => true,
             // The connection is gone. The phone will open another one and subscribe again.
-            Outcome::Unsent => watcher.way.flow.conn.is_some(),
+            NotifyResult::Unsent => watcher.way.flow.conn.is_some(),
         };
         if over || lost {
             self.stats.subscriptions_lost += u64::from(lost && !over);
             return self.remove(key.index);
         }
-        if !matches!(outcome, Outcome::Answered(200..=299)) {
+        if !matches!(outcome, NotifyResult::Answered(200..=299)) {
             watcher.told = None;
         }
         if std::mem::take(&mut watcher.again) {
@@ -495,21 +508,21 @@ impl Presence {
     }
 }
 
-fn way_of(message: &Message, flow: Flow) -> Way {
+fn way_of(message: &Message, flow: Flow) -> WatcherRoute {
     let contact = message.contact().ok().flatten().and_then(|c| c.uri().ok());
     let via = message.via().ok();
     let natted = via.zip(contact).is_none_or(|(via, contact)| is_natted(&flow, &via, &contact));
-    Way { flow, natted }
+    WatcherRoute { flow, natted }
 }
 
-pub(super) fn bad_event() -> Answer {
-    Answer::new(489, "").with(HeaderName::AllowEvents, "dialog, presence, message-summary")
+pub(super) fn bad_event() -> PresenceReply {
+    PresenceReply::new(489, "").with(HeaderName::AllowEvents, "dialog, presence, message-summary")
 }
 
 /// Checks that the subscriber reads our documents.
-fn accepts(message: &Message, package: Package, is_list: bool) -> Result<(), Answer> {
+fn accepts(message: &Message, package: Package, is_list: bool) -> Result<(), PresenceReply> {
     if is_list && !message.lists(HeaderName::Supported, "eventlist") {
-        return Err(Answer::new(421, "").with(HeaderName::Require, "eventlist"));
+        return Err(PresenceReply::new(421, "").with(HeaderName::Require, "eventlist"));
     }
     let mut named = message.values(HeaderName::Accept).peekable();
     let reads = |value: &str| {
@@ -519,6 +532,6 @@ fn accepts(message: &Message, package: Package, is_list: bool) -> Result<(), Ans
     };
     match named.peek().is_none() || named.any(reads) {
         true => Ok(()),
-        false => Err(Answer::new(406, "").with(HeaderName::Accept, package.media_type())),
+        false => Err(PresenceReply::new(406, "").with(HeaderName::Accept, package.media_type())),
     }
 }

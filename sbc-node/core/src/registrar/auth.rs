@@ -14,7 +14,7 @@ use hashbrown::{DefaultHashBuilder, HashMap};
 
 use super::ephemeral::{Ephemeral, EphemeralName};
 use super::policy::AuthPolicy;
-use super::register::Answer;
+use super::register::RegistrarReply;
 use super::remote::{self, AskUser, Known, Remote};
 use super::settings::UserSettings;
 use crate::digest::{Algorithm, Credentials, Denied, HeaderFault, Presented, Server, Verified};
@@ -460,7 +460,7 @@ impl Guard {
         remote: Option<&Remote>,
         at: Moment,
         repeat: impl Fn() -> bool,
-    ) -> Result<Access, Answer> {
+    ) -> Result<Access, RegistrarReply> {
         if self.is_open(message) {
             return Ok(Access::Anyone);
         }
@@ -477,7 +477,7 @@ impl Guard {
                 // Credentials for another realm or of an unknown scheme count as absent.
                 Err(Denied::WrongRealm | Denied::Malformed(HeaderFault::NotDigest)) => continue,
                 Err(Denied::Malformed(_) | Denied::WrongUri) => {
-                    return Err(Answer::new(400, "Bad Request: credentials"));
+                    return Err(RegistrarReply::new(400, "Bad Request: credentials"));
                 }
                 // A nonce that was made for another source address counts as expired.
                 Err(Denied::Stale | Denied::ForeignNonce) => stale = true,
@@ -487,7 +487,7 @@ impl Guard {
         let source = Some(flow.remote.ip());
         let server = self.realm_for(message).server;
         let challenges = server.challenge(at.now_s, at.salt, source, stale && !wrong_password);
-        Err(Answer { wrong_password, ..challenge(header, challenges) })
+        Err(RegistrarReply { wrong_password, ..challenge(header, challenges) })
     }
 
     /// Checks one value of the credentials header, with the answers of the user directory if there
@@ -592,13 +592,13 @@ impl Guard {
 }
 
 /// The answer with these challenges to a request whose credentials belong into `header`.
-fn challenge(header: HeaderName, values: Vec<String>) -> Answer {
+fn challenge(header: HeaderName, values: Vec<String>) -> RegistrarReply {
     let (status, name) = match header {
         HeaderName::Authorization => (401, HeaderName::WwwAuthenticate),
         _ => (407, HeaderName::ProxyAuthenticate),
     };
     let headers = values.into_iter().map(|value| (name, value)).collect();
-    Answer { headers, ..Answer::new(status, "") }
+    RegistrarReply { headers, ..RegistrarReply::new(status, "") }
 }
 
 fn presented<'a>(authorization: &'a str, message: &'a Message, flow: &Flow) -> Presented<'a> {

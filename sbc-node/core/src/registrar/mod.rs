@@ -38,8 +38,8 @@ pub use gruu::{Device, GruuKey, Invalid};
 pub use nat::{add_rport, is_natted, lacks_rport};
 pub use policy::{AuthPolicy, Keepalive, KeepaliveKind, Overflow, RegistrarPolicy};
 pub use push::{PushPolicy, PushTarget};
-pub use register::Answer;
-pub use remote::{AskUser, Found, RemotePolicy};
+pub use register::RegistrarReply;
+pub use remote::{AskUser, DirectoryReply, RemotePolicy};
 pub use settings::{ChangedSettings, SettingsFull, Unreached, UserSettings};
 pub use speed_dials::SpeedDials;
 pub use table::{Bindings, Change, Changed, Due, Full, Ping, Stats};
@@ -142,7 +142,7 @@ impl Registrar {
         salt: u64,
         flow: &Flow,
         message: &Message,
-    ) -> Answer {
+    ) -> RegistrarReply {
         match self.authenticate(now, now_s, salt, flow, message, || false) {
             Ok(access) => self.carry_out(now, salt, flow, message, &access),
             Err(answer) => answer,
@@ -162,7 +162,7 @@ impl Registrar {
         flow: &Flow,
         message: &Message,
         again: impl Fn() -> bool,
-    ) -> Result<Access, Answer> {
+    ) -> Result<Access, RegistrarReply> {
         let table = &self.bindings;
         let policy = &*self.policy;
         let repeat = || again() || register::is_repeat(table, policy, now, flow, message);
@@ -178,7 +178,7 @@ impl Registrar {
         flow: &Flow,
         message: &Message,
         access: &Access,
-    ) -> Answer {
+    ) -> RegistrarReply {
         let table = &mut self.bindings;
         let policy = &*self.policy;
         let users = &*self.users;
@@ -210,14 +210,14 @@ impl Registrar {
         now: Instant,
         (now_s, salt): (u64, u64),
         foreign: bool,
-    ) -> Result<Access, Answer> {
+    ) -> Result<Access, RegistrarReply> {
         let access = self.access(flow, message, Moment { now, now_s, salt }, || false)?;
         if access != Access::Anyone {
             let from = message.from().ok().and_then(|f| f.uri().ok());
             let aor = from.as_ref().and_then(aor_of).unwrap_or_default();
             let anonymous = from.is_some_and(|f| f.host().eq_ignore_ascii_case(ANONYMOUS));
             if !anonymous && !access.may_claim(&self.users, &aor, foreign) {
-                return Err(Answer::new(403, "From Is Not Yours"));
+                return Err(RegistrarReply::new(403, "From Is Not Yours"));
             }
         }
         Ok(access)
@@ -253,9 +253,9 @@ impl Registrar {
 
     /// Takes the answer of the user directory. The caller then authenticates the waiting request
     /// again and calls [`Registrar::judged`].
-    pub fn learned(&mut self, now: Instant, ask: &AskUser, found: &Found) {
+    pub fn learned(&mut self, now: Instant, ask: &AskUser, found: &DirectoryReply) {
         let Some(remote) = &mut self.remote else { return };
-        let (Found::User(user) | Found::Right(user)) = found else {
+        let (DirectoryReply::User(user) | DirectoryReply::Right(user)) = found else {
             return remote.learned(now, ask, found);
         };
         let mut user = (**user).clone();
@@ -266,8 +266,8 @@ impl Registrar {
             user.aors = domains.map(|d| format!("{}@{d}", ask.name).into()).collect();
         }
         let found = match found {
-            Found::User(_) => Found::User(Arc::new(user)),
-            _ => Found::Right(Arc::new(user)),
+            DirectoryReply::User(_) => DirectoryReply::User(Arc::new(user)),
+            _ => DirectoryReply::Right(Arc::new(user)),
         };
         remote.learned(now, ask, &found);
     }
@@ -285,7 +285,7 @@ impl Registrar {
         message: &Message,
         at: Moment,
         repeat: impl Fn() -> bool,
-    ) -> Result<Access, Answer> {
+    ) -> Result<Access, RegistrarReply> {
         match &self.guard {
             Some(guard) => guard.check(message, flow, self.remote.as_ref(), at, repeat),
             None => Ok(Access::Anyone),

@@ -1,14 +1,14 @@
 //! Why a REGISTER was refused, in an operator's words. The phone learns much less: an answer that
 //! says which names exist would help to guess passwords.
 
-use super::{Answer, Registrar, aor_of};
+use super::{Registrar, RegistrarReply, aor_of};
 use crate::digest::Credentials;
 use crate::sip::{HeaderName, Message, reason_phrase};
 
 impl Registrar {
     /// Why a request got this answer. `None` if nothing is wrong: it was carried out, or the phone
     /// gets what it needs to send it again.
-    pub fn why_refused(&self, message: &Message, answer: &Answer) -> Option<String> {
+    pub fn why_refused(&self, message: &Message, answer: &RegistrarReply) -> Option<String> {
         match answer.status {
             // Too short an expiry: the phone asks for a longer one.
             ..300 | 423 => None,

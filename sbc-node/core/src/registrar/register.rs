@@ -24,7 +24,7 @@ const CONTACTS_MAX: usize = 32;
 
 /// The answer to a request, from which the caller writes the response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct RegistrarReply {
     pub status: u16,
     /// Empty for the standard phrase of the status.
     pub reason: &'static str,
@@ -36,9 +36,15 @@ pub struct Answer {
     pub repeatable: bool,
 }
 
-impl Answer {
+impl RegistrarReply {
     pub(crate) fn new(status: u16, reason: &'static str) -> Self {
-        Answer { status, reason, headers: Vec::new(), wrong_password: false, repeatable: false }
+        RegistrarReply {
+            status,
+            reason,
+            headers: Vec::new(),
+            wrong_password: false,
+            repeatable: false,
+        }
     }
 
     fn with(mut self, name: HeaderName, value: impl ToString) -> Self {
@@ -79,7 +85,7 @@ pub(super) fn register(
     message: &Message,
     access: &Access,
     granted: Option<&Granted<'_>>,
-) -> Answer {
+) -> RegistrarReply {
     match carry_out(table, policy, users, now, flow, message, access, granted) {
         Ok(Done { aor, leaves }) => {
             let mut answer = ok(table, policy, now, salt, message, &aor);
@@ -100,11 +106,11 @@ pub(super) fn judge(
     users: &Users,
     flow: &Flow,
     message: &Message,
-) -> Result<Judged, Answer> {
+) -> Result<Judged, RegistrarReply> {
     let aor = address_of_record(policy, users, message, &Access::Anyone)?;
     // The core gets a Contact of the SBC, which stands for one user.
     if message.lists(HeaderName::Require, "gin") {
-        return Err(Answer::new(420, "").with(HeaderName::Unsupported, "gin"));
+        return Err(RegistrarReply::new(420, "").with(HeaderName::Unsupported, "gin"));
     }
     let path: String = message.values(HeaderName::Path).collect::<Vec<_>>().join(",");
     outbound_first_hop(message, &path)?;
@@ -141,7 +147,7 @@ fn carry_out(
     message: &Message,
     access: &Access,
     granted: Option<&Granted<'_>>,
-) -> Result<Done, Answer> {
+) -> Result<Done, RegistrarReply> {
     let aor = address_of_record(policy, users, message, access)?;
     let path: String = message.values(HeaderName::Path).collect::<Vec<_>>().join(",");
     outbound_first_hop(message, &path)?;
@@ -169,7 +175,8 @@ fn carry_out(
             (merge(table, policy, now, &aor, contacts, granted)?, leaves)
         }
     };
-    let full = |_| Answer::new(503, "Too Many Registrations").with(HeaderName::RetryAfter, 60);
+    let full =
+        |_| RegistrarReply::new(503, "Too Many Registrations").with(HeaderName::RetryAfter, 60);
     table.replace(now, &aor, new).map_err(full)?;
     Ok(Done { aor, leaves })
 }
@@ -180,49 +187,49 @@ fn address_of_record(
     users: &Users,
     message: &Message,
     access: &Access,
-) -> Result<String, Answer> {
-    let bad = |_| Answer::new(400, "Bad Request: malformed URI");
+) -> Result<String, RegistrarReply> {
+    let bad = |_| RegistrarReply::new(400, "Bad Request: malformed URI");
     let domain = message.request_uri().map_err(bad)?;
     if !domain.is_sip() {
-        return Err(Answer::new(416, ""));
+        return Err(RegistrarReply::new(416, ""));
     }
     if !policy.serves(domain.host()) {
-        return Err(Answer::new(404, "Domain Not Served"));
+        return Err(RegistrarReply::new(404, "Domain Not Served"));
     }
     let unknown: Vec<&str> = message
         .values(HeaderName::Require)
         .filter(|tag| !SUPPORTED.split(", ").any(|s| s.eq_ignore_ascii_case(tag)))
         .collect();
     if !unknown.is_empty() {
-        return Err(Answer::new(420, "").with(HeaderName::Unsupported, unknown.join(", ")));
+        return Err(RegistrarReply::new(420, "").with(HeaderName::Unsupported, unknown.join(", ")));
     }
-    let to = message.to().map_err(|_| Answer::new(400, "Bad Request: malformed To"))?;
-    let to = to.uri().map_err(|_| Answer::new(400, "Bad Request: malformed To"))?;
+    let to = message.to().map_err(|_| RegistrarReply::new(400, "Bad Request: malformed To"))?;
+    let to = to.uri().map_err(|_| RegistrarReply::new(400, "Bad Request: malformed To"))?;
     if !to.is_sip() {
-        return Err(Answer::new(416, ""));
+        return Err(RegistrarReply::new(416, ""));
     }
-    let aor = aor_of(&to).ok_or(Answer::new(404, ""))?;
+    let aor = aor_of(&to).ok_or(RegistrarReply::new(404, ""))?;
     if !policy.serves(to.host()) {
-        return Err(Answer::new(404, ""));
+        return Err(RegistrarReply::new(404, ""));
     }
     // An alias has no bindings of its own: calls to it look up the address of record, which another
     // shard may own.
     if users.resolve(&aor) != aor {
-        return Err(Answer::new(404, ""));
+        return Err(RegistrarReply::new(404, ""));
     }
     match access {
         _ if access.owns(users, &aor) => Ok(aor),
         // The user directory decides which addresses exist.
-        Access::Remote(_) => Err(Answer::new(403, "")),
+        Access::Remote(_) => Err(RegistrarReply::new(403, "")),
         Access::Anyone | Access::User(_) => {
-            Err(Answer::new(if users.has(&aor) { 403 } else { 404 }, ""))
+            Err(RegistrarReply::new(if users.has(&aor) { 403 } else { 404 }, ""))
         }
     }
 }
 
 /// RFC 5626 §6: flows need a first hop that supports Outbound. The first hop is the SBC itself, or
 /// the proxy that added the first Path value, which then has the parameter `ob`.
-fn outbound_first_hop(message: &Message, path: &str) -> Result<(), Answer> {
+fn outbound_first_hop(message: &Message, path: &str) -> Result<(), RegistrarReply> {
     let first = crate::sip::List::new(path).next();
     let ob = first.and_then(|p| NameAddr::from_value(p).ok()).and_then(|p| p.uri().ok());
     let direct = message.values(HeaderName::Via).nth(1).is_none();
@@ -237,7 +244,7 @@ fn outbound_first_hop(message: &Message, path: &str) -> Result<(), Answer> {
             })
         });
     if asks && message.lists(HeaderName::Supported, "outbound") {
-        return Err(Answer::new(439, "First Hop Lacks Outbound Support"));
+        return Err(RegistrarReply::new(439, "First Hop Lacks Outbound Support"));
     }
     Ok(())
 }
@@ -248,8 +255,8 @@ fn wish<'a>(
     flow: &Flow,
     message: &'a Message,
     path: &'a str,
-) -> Result<Wish<'a>, Answer> {
-    let bad = Answer::new;
+) -> Result<Wish<'a>, RegistrarReply> {
+    let bad = RegistrarReply::new;
     let mut contacts: Vec<GrantedContact<'a>> = Vec::new();
     let mut star = false;
     let mut flows = 0;
@@ -290,8 +297,8 @@ fn contact_wish<'a>(
     path: &'a str,
     addr: &NameAddr<'a>,
     header: Option<u32>,
-) -> Result<GrantedContact<'a>, Answer> {
-    let bad = Answer::new;
+) -> Result<GrantedContact<'a>, RegistrarReply> {
+    let bad = RegistrarReply::new;
     let uri = addr.uri().map_err(|_| bad(400, "Bad Request: malformed Contact"))?;
     if !uri.is_sip() {
         return Err(bad(400, "Bad Request: Contact is no SIP URI"));
@@ -392,7 +399,7 @@ fn merge(
     aor: &str,
     contacts: Vec<GrantedContact<'_>>,
     granted: Option<&Granted<'_>>,
-) -> Result<Vec<Binding>, Answer> {
+) -> Result<Vec<Binding>, RegistrarReply> {
     let now_s = table.seconds(now);
     let mut kept: Vec<&Binding> = table.of(aor).iter().filter(|b| b.expires_s > now_s).collect();
     let before = kept.len();
@@ -417,7 +424,7 @@ fn merge(
             continue;
         }
         let mut binding = Binding::new(&said, now_s, now_s.saturating_add(seconds))
-            .ok_or(Answer::new(400, "Bad Request: Contact too long"))?;
+            .ok_or(RegistrarReply::new(400, "Bad Request: Contact too long"))?;
         binding.stored_s = stored_s;
         binding.doubted = doubted && granted.is_some_and(|g| g.upstream.is_none());
         binding.upstream = granted.and_then(|g| g.of(aor, &binding, upstream)).map(Box::new);
@@ -425,12 +432,12 @@ fn merge(
     }
     let max = policy.contacts_max.max(1);
     if fresh.len() > max {
-        return Err(Answer::new(403, "Too Many Contacts"));
+        return Err(RegistrarReply::new(403, "Too Many Contacts"));
     }
     while kept.len() + fresh.len() > max && !fresh.is_empty() {
         match policy.overflow {
             Overflow::Reject if kept.len() + fresh.len() > before => {
-                return Err(Answer::new(403, "Too Many Contacts"));
+                return Err(RegistrarReply::new(403, "Too Many Contacts"));
             }
             Overflow::Reject => break,
             Overflow::ReplaceOldest => {
@@ -497,9 +504,9 @@ fn is_same(b: &Binding, said: &ContactInfo<'_>) -> bool {
 }
 
 /// §10.3 step 6: a delayed request must not undo a newer one of the same device.
-fn in_order(bindings: &[Binding], message: &Message) -> Result<(), Answer> {
+fn in_order(bindings: &[Binding], message: &Message) -> Result<(), RegistrarReply> {
     let (Ok(call_id), Ok(cseq)) = (message.call_id(), message.cseq()) else {
-        return Err(Answer::new(400, ""));
+        return Err(RegistrarReply::new(400, ""));
     };
     if bindings.iter().any(|b| b.call_id() == call_id && cseq.number <= b.cseq) {
         return Err(out_of_order());
@@ -507,8 +514,8 @@ fn in_order(bindings: &[Binding], message: &Message) -> Result<(), Answer> {
     Ok(())
 }
 
-fn out_of_order() -> Answer {
-    Answer::new(500, "CSeq Out Of Order")
+fn out_of_order() -> RegistrarReply {
+    RegistrarReply::new(500, "CSeq Out Of Order")
 }
 
 /// Step 8: the 200 with all current bindings.
@@ -519,9 +526,9 @@ fn ok(
     salt: u64,
     message: &Message,
     aor: &str,
-) -> Answer {
+) -> RegistrarReply {
     let now_s = table.seconds(now);
-    let mut answer = Answer::new(200, "");
+    let mut answer = RegistrarReply::new(200, "");
     answer.headers.reserve(2);
     let gruu = message.lists(HeaderName::Supported, "gruu");
     let (user, host) = aor.rsplit_once('@').unwrap_or(("", aor));

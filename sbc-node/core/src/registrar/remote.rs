@@ -115,7 +115,7 @@ pub(super) fn aor(message: &Message) -> Option<String> {
 
 /// The answer of the user directory.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum DirectoryReply {
     /// The user's HA1 and addresses.
     User(Arc<User>),
     /// There is no user of that name.
@@ -131,15 +131,15 @@ pub enum Found {
     Unavailable,
 }
 
-impl fmt::Debug for Found {
+impl fmt::Debug for DirectoryReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Found::User(_) => "User",
-            Found::Nobody => "Nobody",
-            Found::Right(_) => "Right",
-            Found::Wrong => "Wrong",
-            Found::Challenge(_) => "Challenge",
-            Found::Unavailable => "Unavailable",
+            DirectoryReply::User(_) => "User",
+            DirectoryReply::Nobody => "Nobody",
+            DirectoryReply::Right(_) => "Right",
+            DirectoryReply::Wrong => "Wrong",
+            DirectoryReply::Challenge(_) => "Challenge",
+            DirectoryReply::Unavailable => "Unavailable",
         })
     }
 }
@@ -191,18 +191,20 @@ impl Remote {
         (*until > now).then(|| user.as_ref().map_or(Known::Nobody, Known::Ha1))
     }
 
-    pub(super) fn learned(&mut self, now: Instant, ask: &AskUser, found: &Found) {
+    pub(super) fn learned(&mut self, now: Instant, ask: &AskUser, found: &DirectoryReply) {
         let key = match self.tenants {
             true => &*format!("{}@{}", ask.name, ask.realm),
             false => &*ask.name,
         };
         match found {
-            Found::User(user) => self.keep(now, key, Some(user.clone())),
-            Found::Nobody => self.keep(now, key, None),
-            Found::Right(user) => self.verdict = Some((ask.response.clone(), Some(user.clone()))),
-            Found::Wrong => self.verdict = Some((ask.response.clone(), None)),
-            Found::Challenge(values) => self.challenges.clone_from(values),
-            Found::Unavailable => {}
+            DirectoryReply::User(user) => self.keep(now, key, Some(user.clone())),
+            DirectoryReply::Nobody => self.keep(now, key, None),
+            DirectoryReply::Right(user) => {
+                self.verdict = Some((ask.response.clone(), Some(user.clone())))
+            }
+            DirectoryReply::Wrong => self.verdict = Some((ask.response.clone(), None)),
+            DirectoryReply::Challenge(values) => self.challenges.clone_from(values),
+            DirectoryReply::Unavailable => {}
         }
     }
 
@@ -278,22 +280,22 @@ mod tests {
         };
         let mut remote = Remote::new(policy);
         let t0 = Instant::now();
-        remote.learned(t0, &ask("a"), &Found::User(Arc::default()));
-        remote.learned(t0, &ask("b"), &Found::Nobody);
+        remote.learned(t0, &ask("a"), &DirectoryReply::User(Arc::default()));
+        remote.learned(t0, &ask("b"), &DirectoryReply::Nobody);
         assert!(matches!(remote.known(t0, "a", ""), Some(Known::Ha1(_))));
         assert!(matches!(remote.known(t0, "b", ""), Some(Known::Nobody)));
         let later = t0 + Duration::from_secs(20);
         assert!(remote.known(later, "b", "").is_none() && remote.known(later, "a", "").is_some());
         for n in 0..100 {
-            remote.learned(later, &ask(&format!("u{n}")), &Found::Nobody);
+            remote.learned(later, &ask(&format!("u{n}")), &DirectoryReply::Nobody);
             assert!(remote.len() <= 3);
         }
         // Repeated answers for one user count once.
         for _ in 0..10 {
-            remote.learned(later, &ask("a"), &Found::User(Arc::default()));
+            remote.learned(later, &ask("a"), &DirectoryReply::User(Arc::default()));
         }
         assert!(remote.known(later, "a", "").is_some());
-        remote.learned(later, &ask("z"), &Found::Wrong);
+        remote.learned(later, &ask("z"), &DirectoryReply::Wrong);
         assert!(matches!(remote.known(later, "z", "x"), Some(Known::Checked(None))));
         assert!(remote.known(later, "z", "y").is_none(), "good for one answer only");
         remote.forget_verdict();

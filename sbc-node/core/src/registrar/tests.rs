@@ -74,12 +74,12 @@ impl Bench {
     }
 
     /// Sends a REGISTER of alice with these header lines and returns the answer.
-    fn register(&mut self, extra: &str) -> Answer {
+    fn register(&mut self, extra: &str) -> RegistrarReply {
         let message = self.message(extra);
         self.send(&message)
     }
 
-    fn send(&mut self, message: &Message) -> Answer {
+    fn send(&mut self, message: &Message) -> RegistrarReply {
         let at = (self.now - self.t0).as_secs() + UNIX_S;
         self.registrar.register(self.now, at, 5, &self.flow, message)
     }
@@ -136,7 +136,7 @@ fn with_uri(uri: &str, to: &str, rest: &str) -> Message {
     sip::parse(Bytes::from(text), &Limits::default()).unwrap()
 }
 
-fn header(answer: &Answer, name: HeaderName) -> Vec<&str> {
+fn header(answer: &RegistrarReply, name: HeaderName) -> Vec<&str> {
     answer.headers.iter().filter(|h| h.0 == name).map(|h| h.1.as_str()).collect()
 }
 

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::aor::join;
 use super::binding::{Binding, contact_key};
 use super::gruu::Device;
-use super::register::{self, Answer};
+use super::register::{self, RegistrarReply};
 use super::{Access, Registrar};
 use crate::net::Flow;
 use crate::sip::value::{Contact, FromValue};
@@ -151,7 +151,7 @@ impl Registrar {
     ///
     /// # Errors
     /// The answer to an invalid request.
-    pub fn judge(&self, flow: &Flow, message: &Message) -> Result<Judged, Answer> {
+    pub fn judge(&self, flow: &Flow, message: &Message) -> Result<Judged, RegistrarReply> {
         register::judge(&self.policy, &self.users, flow, message)
     }
 
@@ -317,7 +317,7 @@ impl Registrar {
         message: &Message,
         upstream: Option<(&Upstream, UpstreamMode, &str)>,
         seconds_max: u32,
-    ) -> Answer {
+    ) -> RegistrarReply {
         let granted = Granted { seconds_max, upstream };
         let table = &mut self.bindings;
         let policy = &*self.policy;

@@ -28,7 +28,7 @@ use crate::sip::{Limits, Message, Method, parse};
 /// The direction of the messages that a rule changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Way {
+pub enum RuleDirection {
     /// Those that come from it.
     In,
     /// Those that go to it.
@@ -186,11 +186,11 @@ pub type Names = SmallVec<[Arc<str>; 2]>;
 
 impl Rules {
     /// Adds a rule behind the others of the trunk.
-    pub fn push(&mut self, trunk: &Arc<str>, direction: Way, rule: Arc<Rule>) {
+    pub fn push(&mut self, trunk: &Arc<str>, direction: RuleDirection, rule: Arc<Rule>) {
         let rules = self.0.entry(trunk.clone()).or_default();
         match direction {
-            Way::In => rules.inbound.push(rule),
-            Way::Out => rules.outbound.push(rule),
+            RuleDirection::In => rules.inbound.push(rule),
+            RuleDirection::Out => rules.outbound.push(rule),
         }
     }
 
@@ -199,13 +199,13 @@ impl Rules {
     }
 
     /// The rules for the messages of a trunk in one direction.
-    pub fn of(&self, trunk: &str, direction: Way) -> &[Arc<Rule>] {
+    pub fn of(&self, trunk: &str, direction: RuleDirection) -> &[Arc<Rule>] {
         if self.0.is_empty() {
             return &[];
         }
         self.0.get(trunk).map_or(&[], |rules| match direction {
-            Way::In => &rules.inbound,
-            Way::Out => &rules.outbound,
+            RuleDirection::In => &rules.inbound,
+            RuleDirection::Out => &rules.outbound,
         })
     }
 
@@ -257,7 +257,7 @@ pub fn apply(rules: &[Arc<Rule>], message: &Message) -> Option<Changed> {
 
 /// Applies the rules of a trunk to a message that is about to leave for it.
 pub(crate) fn finish(rules: &Rules, trunk: &str, data: Bytes) -> Bytes {
-    let rules = rules.of(trunk, Way::Out);
+    let rules = rules.of(trunk, RuleDirection::Out);
     if rules.is_empty() {
         return data;
     }

@@ -18,8 +18,8 @@ use super::stun_pings::StunPings;
 use super::{Prober, Registrant};
 use crate::b2bua::served;
 use crate::b2bua::{
-    Bugs, Cache, CacheStats, CallSummary, Calls, Control, Cx, Dial, Env, InboundRequest,
-    NotDialled, Obstacle, OurNames, Outcome, Purpose, Stats, WallClock,
+    Bugs, Cache, CacheStats, CallSummary, Calls, ClientResult, Control, Cx, Dial, Env,
+    InboundRequest, NotDialled, Obstacle, OurNames, Purpose, Stats, WallClock,
 };
 use crate::call_id::CallId;
 use crate::consult::Reply;
@@ -27,7 +27,7 @@ use crate::contract::{Command, Config, Destination, Event, Input, Output};
 use crate::ids::{Ids, ShardHint};
 use crate::media::Anchor;
 use crate::net::{Flow, InterfaceId};
-use crate::presence::{News, Waiting};
+use crate::presence::{Mwi, PresenceUpdate};
 use crate::routing::{PeerProblem, Routing};
 use crate::script;
 use crate::sip::Method;
@@ -387,15 +387,9 @@ impl Core {
     }
 
     /// Sets how many messages wait in the mailbox of a user, whichever shard owns it.
-    pub fn set_waiting(
-        &mut self,
-        now: Instant,
-        anchor: &mut dyn Anchor,
-        aor: &str,
-        waiting: Waiting,
-    ) {
+    pub fn set_waiting(&mut self, now: Instant, anchor: &mut dyn Anchor, aor: &str, waiting: Mwi) {
         let mut cx = Cx { now, env: &mut self.env, anchor };
-        served::tell(&mut cx, aor, News::Waiting(waiting));
+        served::tell(&mut cx, aor, PresenceUpdate::Mwi(waiting));
         self.settle(now, anchor);
     }
 
@@ -558,21 +552,21 @@ fn own_event(
     cx: &mut OwnCx<'_>,
     event: &transaction::Event<Purpose>,
 ) -> bool {
-    let Some((purpose, outcome)) = Outcome::of(event) else { return false };
+    let Some((purpose, outcome)) = ClientResult::of(event) else { return false };
     match (purpose, prober, registrant) {
         (Purpose::Probe(probe), Some(prober), _) => match outcome {
-            Outcome::Response(message) => {
+            ClientResult::Response(message) => {
                 prober.response(cx, probe, message.status().unwrap_or(500));
             }
-            Outcome::Silent => prober.failed(cx, probe, PeerProblem::Silent),
-            Outcome::Unsent(error) => prober.failed(cx, probe, PeerProblem::Unsent(error)),
+            ClientResult::Silent => prober.failed(cx, probe, PeerProblem::Silent),
+            ClientResult::Unsent(error) => prober.failed(cx, probe, PeerProblem::Unsent(error)),
         },
         (Purpose::Registration(name), _, Some(registrant)) => match outcome {
-            Outcome::Response(message) => registrant.response(cx, name, message),
-            Outcome::Silent => {
+            ClientResult::Response(message) => registrant.response(cx, name, message),
+            ClientResult::Silent => {
                 registrant.failed(cx, name, 408, "the registrar does not answer");
             }
-            Outcome::Unsent(error) => registrant.failed(cx, name, 503, error.words()),
+            ClientResult::Unsent(error) => registrant.failed(cx, name, 503, error.words()),
         },
         (_, _, _) => return false,
     }
@@ -623,7 +617,7 @@ fn dispatch(cx: &mut Cx<'_>, calls: &mut Calls, event: transaction::Event<Purpos
             | Purpose::ForwardedRegister(_)
             | Purpose::Ping(_)
             | Purpose::Notify { .. }
-            | Purpose::Kept(_)
+            | Purpose::StoredMessage(_)
             | Purpose::Stray => {}
         },
         E::StrayOk { flow, message } => calls.stray_ok(cx, Some(&flow), &message),

@@ -6,7 +6,7 @@ use super::guarded;
 use super::stateless_register::StatelessRegister;
 use super::stun_pings::StunPings;
 use crate::b2bua::{Cx, Refuse, record_refused, refused};
-use crate::contract::{Destination, Wanted};
+use crate::contract::{Destination, MessageOwner};
 use crate::ids::Branch;
 use crate::net::Flow;
 use crate::sip::{self, HeaderName, Limits, Message, Method, ParseError, Reject};
@@ -68,7 +68,7 @@ impl Received {
 
 fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, message: Message) {
     if let Some(node) = other_node(cx, &message) {
-        return cx.find_node(Wanted::Node(node), flow, &message);
+        return cx.find_node(MessageOwner::Node(node), flow, &message);
     }
     if asks_for_its_invite(cx, &message) {
         return cx.find_node_of_dialog(flow, &message);

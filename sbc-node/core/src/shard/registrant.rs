@@ -24,7 +24,7 @@ use rand::Rng;
 use slab::Slab;
 
 use super::own_requests::OwnCx;
-use crate::b2bua::auth::{Answer, CHALLENGES_MAX, answer_for, why_unanswered};
+use crate::b2bua::auth::{CHALLENGES_MAX, ChallengeAnswer, answer_for, why_unanswered};
 use crate::b2bua::routes_in;
 use crate::contract::{Duties, HeldRegistration, Output, ResolveError, ResolveId};
 use crate::ids::ShardHint;
@@ -126,7 +126,7 @@ struct Entry {
     /// The expiry that we ask for; a registrar may insist on more (423).
     expires_s: u32,
     /// Answers to the latest challenges, used again with the next nonce count.
-    answers: Vec<Answer>,
+    answers: Vec<ChallengeAnswer>,
     held: Option<RegisteredContact>,
     /// A contact of another node or of an earlier configuration that has to be removed.
     inherited: Option<Box<str>>,
@@ -667,8 +667,9 @@ impl Registrant {
         let Phase::Sent { challenges, .. } = &mut entry.phase else { return false };
         let round = *challenges;
         let Some(answer) = answer_for(&entry.trunk, message, 0) else { return false };
-        let same =
-            |a: &Answer| a.header == answer.header && a.answerer.realm() == answer.answerer.realm();
+        let same = |a: &ChallengeAnswer| {
+            a.header == answer.header && a.answerer.realm() == answer.answerer.realm()
+        };
         // A refusal counts only after the first challenge of a round: before it we used nonces of
         // earlier rounds.
         let refused = round > 0 && entry.answers.iter().any(same) && !answer.answerer.is_stale();

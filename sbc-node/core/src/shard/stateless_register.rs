@@ -10,7 +10,7 @@ use super::users::{self, Made};
 use crate::b2bua::secure::wants_tls;
 use crate::b2bua::{Cx, Recipient};
 use crate::net::Flow;
-use crate::registrar::{Access, Answer, Registrar};
+use crate::registrar::{Access, Registrar, RegistrarReply};
 use crate::sip::{Message, Method};
 use crate::transaction::RequestKey;
 
@@ -26,7 +26,7 @@ pub(super) struct StatelessRegister {
 enum Step {
     New,
     Authorized(Access),
-    Answered(Answer),
+    Answered(RegistrarReply),
 }
 
 impl StatelessRegister {

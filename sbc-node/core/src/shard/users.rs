@@ -10,7 +10,7 @@ use rand::Rng;
 use super::stun_pings::StunPings;
 use crate::b2bua::users::look_up;
 use crate::b2bua::{
-    Cx, Incoming, Outcome, Purpose, WallClock, begin_own_request, refused, served, users_trunk,
+    ClientResult, Cx, Incoming, Purpose, WallClock, begin_own_request, refused, served, users_trunk,
 };
 use crate::contract::{
     Config, Destination, Event, Input, Locate, Output, Record, ResolveId, StoreId,
@@ -19,7 +19,8 @@ use crate::ids::ShardHint;
 use crate::net::{ConnId, Flow, Host, InterfaceId, Target};
 use crate::presence::Presence;
 use crate::registrar::{
-    Answer, AorState, Device, Due, KeepaliveKind, Ping, Registrar, add_rport, aor_of, lacks_rport,
+    AorState, Device, Due, KeepaliveKind, Ping, Registrar, RegistrarReply, add_rport, aor_of,
+    lacks_rport,
 };
 use crate::sip::{self, HeaderName, Message, Method};
 use crate::transaction::{self, ClientRequest, Large};
@@ -121,13 +122,18 @@ pub(super) fn register(cx: &mut Cx<'_>, incoming: &Incoming<'_>) {
 /// The finished response to a REGISTER.
 pub(super) struct Made {
     pub(super) status: u16,
-    /// See [`Answer::repeatable`].
+    /// See [`RegistrarReply::repeatable`].
     pub(super) repeatable: bool,
     pub(super) data: Bytes,
 }
 
 /// Writes the response and reports the outcome to the guard.
-pub(super) fn made(cx: &mut Cx<'_>, flow: &Flow, message: &Message, answer: &Answer) -> Made {
+pub(super) fn made(
+    cx: &mut Cx<'_>,
+    flow: &Flow,
+    message: &Message,
+    answer: &RegistrarReply,
+) -> Made {
     tell_guard(cx, flow, message, answer);
     // Derived from the Via, so that a retransmission gets the same tag. No dialog depends on it.
     let via = message.header(HeaderName::Via).unwrap_or("");
@@ -149,7 +155,7 @@ pub(super) fn made(cx: &mut Cx<'_>, flow: &Flow, message: &Message, answer: &Ans
 
 /// Reports the outcome of a REGISTER to the guard: a valid login, a wrong password or an unknown
 /// user.
-fn tell_guard(cx: &Cx<'_>, flow: &Flow, message: &Message, answer: &Answer) {
+fn tell_guard(cx: &Cx<'_>, flow: &Flow, message: &Message, answer: &RegistrarReply) {
     let (Some(guard), Some(registrar)) = (&cx.env.guard, &cx.env.registrar) else { return };
     let source = flow.remote.ip();
     match answer.status {
@@ -320,10 +326,10 @@ pub(super) fn ping_answered(cx: &mut Cx<'_>, id: u64) {
 /// Handles the outcome of an OPTIONS keepalive; any final response proves that the phone is
 /// reachable.
 pub(super) fn ping_event(cx: &mut Cx<'_>, event: &transaction::Event<Purpose>) {
-    let Some((Purpose::Ping(id), outcome)) = Outcome::of(event) else { return };
+    let Some((Purpose::Ping(id), outcome)) = ClientResult::of(event) else { return };
     match outcome {
-        Outcome::Response(message) if message.status().is_some_and(|s| s < 200) => {}
-        Outcome::Response(_) => ping_answered(cx, id),
-        Outcome::Silent | Outcome::Unsent(_) => ping_failed(cx, id),
+        ClientResult::Response(message) if message.status().is_some_and(|s| s < 200) => {}
+        ClientResult::Response(_) => ping_answered(cx, id),
+        ClientResult::Silent | ClientResult::Unsent(_) => ping_failed(cx, id),
     }
 }

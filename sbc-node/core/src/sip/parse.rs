@@ -10,7 +10,7 @@ use super::message::{Message, Start};
 use super::method::Method;
 use super::name::HeaderName;
 use super::scan::{is_token, is_token_byte, number, number_in};
-use crate::lines::{self, Found, Lines};
+use crate::lines::{self, LineSpan, Lines};
 
 /// Bounds on what is parsed at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,7 +147,7 @@ fn index(data: &mut Bytes, limits: &Limits, mode: Mode) -> Result<Message, Parse
     let mut folded = false;
     let body_at = loop {
         let line_start = next;
-        let Some(Found { mut end, next: mut after }) = scan.next_line() else {
+        let Some(LineSpan { mut end, next: mut after }) = scan.next_line() else {
             match (mode, data.len() > head_max) {
                 (Mode::Salvage, _) => break data.len(),
                 (Mode::Strict, true) => return fail(ParseErrorKind::HeadTooLarge, head_max),

@@ -19,7 +19,7 @@ use super::front::default_transport;
 use super::plan::{Candidate, Plan};
 use super::servers::{Client, Servers};
 use super::unresolved::Unresolved;
-use super::{Answer, Key, Request};
+use super::{DnsAnswer, Key, Request};
 
 /// Maximum number of lookups at once, for all shards together.
 const CONCURRENT_MAX: usize = 512;
@@ -71,7 +71,7 @@ pub async fn serve<D, F>(
     mut requests: mpsc::Receiver<Request>,
     deliver: D,
 ) where
-    D: Fn(usize, Answer) -> F + Clone + Send + 'static,
+    D: Fn(usize, DnsAnswer) -> F + Clone + Send + 'static,
     F: Future<Output = ()> + Send,
 {
     let permits = Arc::new(Semaphore::new(CONCURRENT_MAX));
@@ -89,11 +89,11 @@ pub async fn serve<D, F>(
 }
 
 /// Answers one question of RFC 3263, with all the lookups that it takes.
-pub async fn lookup(client: &Client, key: Key) -> Answer {
+pub async fn lookup(client: &Client, key: Key) -> DnsAnswer {
     lookup_within(client, key, LOOKUP_MAX).await
 }
 
-async fn lookup_within(client: &Client, key: Key, within: Duration) -> Answer {
+async fn lookup_within(client: &Client, key: Key, within: Duration) -> DnsAnswer {
     let servers = client.servers();
     let mut search = Search {
         servers: &servers,
@@ -110,7 +110,7 @@ async fn lookup_within(client: &Client, key: Key, within: Duration) -> Answer {
     } else {
         (Ok(Plan { candidates }), search.ttl)
     };
-    Answer { key, result, ttl }
+    DnsAnswer { key, result, ttl }
 }
 
 struct Search<'a> {

@@ -14,7 +14,7 @@ use sbc_core::contract::{ResolveError, ResolveId, ResolveQuery};
 use sbc_core::net::{DomainId, Target, Transport};
 
 use super::plan::Plan;
-use super::{Answer, Key, Usable};
+use super::{DnsAnswer, Key, Usable};
 
 /// Maximum number of names in a shard's cache.
 const ENTRIES_MAX: usize = 10_000;
@@ -145,7 +145,7 @@ impl Front {
     pub fn answered(
         &mut self,
         now: Instant,
-        answer: Answer,
+        answer: DnsAnswer,
     ) -> Vec<(ResolveId, Result<Vec<Target>, ResolveError>)> {
         let waiting = self.pending.remove(&answer.key).unwrap_or_default();
         self.waiters = self.waiters.saturating_sub(waiting.len());
@@ -289,7 +289,7 @@ mod tests {
         assert_eq!(&*key.host, "example.com");
         assert_eq!(front.query(now, ResolveId(2), &query("example.com"), UDP4), Step::Wait);
         let ttl = Duration::from_secs(30);
-        let answer = Answer { key, result: Ok(plan(1)), ttl };
+        let answer = DnsAnswer { key, result: Ok(plan(1)), ttl };
         let ids: Vec<u64> = front.answered(now, answer).iter().map(|(id, _)| id.0).collect();
         assert_eq!(ids, [1, 2]);
         let later = now + ttl - Duration::from_millis(1);
@@ -302,7 +302,8 @@ mod tests {
     fn bad_news_is_cached_too() {
         let (mut front, now) = (Front::new(1), Instant::now());
         let key = lookup_of(front.query(now, ResolveId(1), &query("nowhere.invalid"), UDP4));
-        let bad = Answer { key, result: Err(ResolveError::NotFound), ttl: Duration::from_secs(5) };
+        let bad =
+            DnsAnswer { key, result: Err(ResolveError::NotFound), ttl: Duration::from_secs(5) };
         front.answered(now, bad);
         let step = front.query(now, ResolveId(2), &query("nowhere.invalid"), UDP4);
         assert_eq!(step, Step::Ready(Err(ResolveError::NotFound)));
@@ -319,14 +320,14 @@ mod tests {
         assert_eq!(front.query(now, ResolveId(9), &query("one-more.test"), UDP4), Step::Full);
         for key in keys {
             let result = Ok(plan(1));
-            front.answered(now, Answer { key, result, ttl: Duration::from_secs(60) });
+            front.answered(now, DnsAnswer { key, result, ttl: Duration::from_secs(60) });
         }
         assert_eq!((front.pending.len(), front.waiters), (0, 0));
         for n in 0..ENTRIES_MAX * 2 {
             let key =
                 lookup_of(front.query(now, ResolveId(1), &query(&format!("x{n}.test")), UDP4));
             let result = Ok(plan(1));
-            front.answered(now, Answer { key, result, ttl: Duration::from_secs(60) });
+            front.answered(now, DnsAnswer { key, result, ttl: Duration::from_secs(60) });
             assert!(front.entries.len() <= ENTRIES_MAX);
         }
     }

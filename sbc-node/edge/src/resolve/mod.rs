@@ -76,7 +76,7 @@ pub struct Key {
 
 /// The answer of the DNS, and how long it is valid.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct DnsAnswer {
     pub key: Key,
     pub result: Result<Plan, ResolveError>,
     pub ttl: Duration,
@@ -101,7 +101,7 @@ pub fn client(settings: &dns::Settings) -> anyhow::Result<Arc<servers::Client>> 
 /// that do not resolve. `deliver` brings an answer to the shard that asked.
 pub fn start<D, F>(client: Arc<servers::Client>, deliver: D) -> (mpsc::Sender<Request>, Unresolved)
 where
-    D: Fn(usize, Answer) -> F + Clone + Send + 'static,
+    D: Fn(usize, DnsAnswer) -> F + Clone + Send + 'static,
     F: Future<Output = ()> + Send + 'static,
 {
     let (sender, requests) = mpsc::channel(REQUESTS_MAX);

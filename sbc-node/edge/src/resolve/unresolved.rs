@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use hashbrown::HashMap;
 use sbc_core::contract::ResolveError;
 
-use super::Answer;
+use super::DnsAnswer;
 
 /// Maximum number of names that are remembered, because unknown senders can cause lookups of any
 /// name. The name that was looked up longest ago is dropped first. The names of trunks stay, as
@@ -25,7 +25,7 @@ struct Names {
 
 impl Unresolved {
     /// Notes the result of a lookup, and logs each change.
-    pub fn note(&self, answer: &Answer) {
+    pub fn note(&self, answer: &DnsAnswer) {
         let host = &answer.key.host;
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Names { failed, lookups } = &mut *names;
@@ -77,10 +77,10 @@ mod tests {
     use super::super::{Key, Usable};
     use super::*;
 
-    fn answer(host: &str, result: Result<Plan, ResolveError>) -> Answer {
+    fn answer(host: &str, result: Result<Plan, ResolveError>) -> DnsAnswer {
         let (host, usable) = (Arc::from(host), Usable::default());
         let key = Key { host, port: None, transport: None, sips: false, usable };
-        Answer { key, result, ttl: Duration::ZERO }
+        DnsAnswer { key, result, ttl: Duration::ZERO }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use sbc_core::media::Anchor;
 use sbc_core::net::Interface;
 
 use super::listen::Opened;
-use crate::resolve::Answer;
+use crate::resolve::DnsAnswer;
 
 /// Work that runs inside the shard on its machine: queries, hang-ups, new configuration.
 pub type Job<M> = Box<dyn FnOnce(&mut M, Instant, &mut dyn Anchor) + Send>;
@@ -18,7 +18,7 @@ pub enum Command<M> {
     /// An event for the core: a commit, a media event, a closed connection.
     Input(Input),
     /// The result of a name lookup.
-    Resolved(Answer),
+    Resolved(DnsAnswer),
     /// Runs on the machine; its outputs are handled afterwards.
     Job(Job<M>),
     /// Changed interfaces and their new sockets, which are used for sending

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use sbc_core::contract::{Cdr, DialogName, Record, Replaced, ResolveId, StoreId, Wanted};
+use sbc_core::contract::{Cdr, DialogName, MessageOwner, Record, Replaced, ResolveId, StoreId};
 use sbc_core::net::Flow;
 use sbc_core::routing::UserLimitKey;
 
@@ -20,7 +20,7 @@ pub trait Store: Send + Sync {
     fn write(&self, shard: usize, id: StoreId, wait: Option<Duration>, record: Record) -> bool;
 
     /// See [`NodeHandle::forward`](super::run::NodeHandle::forward).
-    fn forward(&self, _: &Wanted, _: &Flow, _: &Bytes) -> Forwarding {
+    fn forward(&self, _: &MessageOwner, _: &Flow, _: &Bytes) -> Forwarding {
         Forwarding::Local(None)
     }
 

@@ -7,7 +7,7 @@ use sbc_core::contract::{Input, ResolveError, ResolveId, ResolveQuery};
 use super::Machine;
 use super::run::Shard;
 use crate::resolve::front::Step;
-use crate::resolve::{Answer, Request, Usable};
+use crate::resolve::{DnsAnswer, Request, Usable};
 
 impl<M: Machine> Shard<M> {
     pub(super) fn resolve(&mut self, id: ResolveId, query: &ResolveQuery, now: Instant) {
@@ -39,7 +39,7 @@ impl<M: Machine> Shard<M> {
         self.machine.handle(now, input, &mut *self.anchor);
     }
 
-    pub(super) fn resolved(&mut self, answer: Answer, now: Instant) {
+    pub(super) fn resolved(&mut self, answer: DnsAnswer, now: Instant) {
         for (id, result) in self.front.answered(now, answer) {
             self.feed(Input::Resolved { id, result }, now);
         }

@@ -16,12 +16,13 @@ use bytes::Bytes;
 use media_sockets::{Events, Messages, Poller, Ready};
 use sbc_core::consult::Question;
 use sbc_core::contract::{
-    Destination, DialogName, Event, Input, Output, Record, Replaced, ResolveId, StoreId, Wanted,
+    Destination, DialogName, Event, Input, MessageOwner, Output, Record, Replaced, ResolveId,
+    StoreId,
 };
 use sbc_core::media::Anchor;
 use sbc_core::net::{Flow, Interface, Transmit};
-use sbc_core::presence::Answer;
-use sbc_core::registrar::{AskUser, Found};
+use sbc_core::presence::PresenceReply;
+use sbc_core::registrar::{AskUser, DirectoryReply};
 use sbc_core::routing::UserLimitKey;
 
 use super::command::Command;
@@ -76,7 +77,7 @@ pub trait NodeHandle: Send {
         false
     }
     /// Forwards a message to the node that has its dialog or transaction, unless that is this node.
-    fn forward(&mut self, wanted: &Wanted, flow: &Flow, data: &Bytes) -> Forwarding {
+    fn forward(&mut self, wanted: &MessageOwner, flow: &Flow, data: &Bytes) -> Forwarding {
         let _ = (wanted, flow, data);
         Forwarding::Local(None)
     }
@@ -532,7 +533,7 @@ impl<M: Machine> Shard<M> {
                 }
                 Output::FindUser { id, ask } => {
                     if !self.node.find_user(id, ask) {
-                        let input = Input::UserFound { id, found: Found::Unavailable };
+                        let input = Input::UserFound { id, found: DirectoryReply::Unavailable };
                         self.machine.handle(now, input, &mut *self.anchor);
                     }
                 }
@@ -563,7 +564,7 @@ impl<M: Machine> Shard<M> {
                 Some(Input::DialogFound { id: *id, name: name.clone(), found: None })
             }
             Input::Serve { id, .. } => {
-                let answer = Box::new(Answer::new(503, ""));
+                let answer = Box::new(PresenceReply::new(503, ""));
                 Some(Input::Served { id: *id, answer })
             }
             _ => None,

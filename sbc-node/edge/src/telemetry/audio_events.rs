@@ -59,7 +59,7 @@ pub struct QualityTurn {
 
 /// The scores of each trunk in the current minute, from all shards.
 #[derive(Debug, Default)]
-pub struct TrunkScores(Mutex<HashMap<Arc<str>, Window>>);
+pub struct TrunkMos(Mutex<HashMap<Arc<str>, Window>>);
 
 #[derive(Debug, Default)]
 struct Window {
@@ -70,7 +70,7 @@ struct Window {
     is_low: bool,
 }
 
-impl TrunkScores {
+impl TrunkMos {
     /// Adds the score of 10 s of one call.
     pub fn add(&self, now_ms: u64, trunk: Arc<str>, mos: Mos, limit: Mos) -> Option<QualityTurn> {
         let mut trunks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_bad_minute_is_reported_once_and_so_is_its_end() {
-        let scores = TrunkScores::default();
+        let scores = TrunkMos::default();
         let mut turns = Vec::new();
         for second in (0..400).step_by(10) {
             let mos = if (70..210).contains(&second) { Mos(250) } else { Mos(440) };
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn bad_intervals_that_are_hours_apart_are_no_bad_minute() {
-        let scores = TrunkScores::default();
+        let scores = TrunkMos::default();
         for hour in 1..4 {
             assert_eq!(scores.add(hour * 3_600_000, "carrier".into(), Mos(100), Mos(350)), None);
         }

@@ -43,7 +43,7 @@ pub fn samples(anchor: &MediaAnchor, interface: impl Fn(u16) -> String, out: &mu
 fn services(totals: &ServiceTotals, out: &mut Vec<Sample>) {
     samples! { out;
         /// Calls whose codecs are being converted.
-        gauge "sbc_media_converted_sessions" = totals.converted_sessions;
+        gauge "sbc_media_converted_sessions" = totals.transcoded_sessions;
         /// How busy the threads that convert codecs were in the last second.
         gauge "sbc_media_codec_load_percent" = totals.worker_load_percent;
         /// Packets dropped because those threads were too slow.

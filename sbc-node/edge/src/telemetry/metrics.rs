@@ -119,7 +119,7 @@ impl Number for &AtomicU64 {
 
 /// The labels of a finished call. Each has a limited number of values.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Outcome {
+struct CallLabels {
     trunk_a: String,
     trunk_b: String,
     /// `2xx`, `4xx`, ….
@@ -149,14 +149,14 @@ struct Traced {
 /// Counters of finished calls.
 #[derive(Debug)]
 pub struct CallMetrics {
-    outcomes: Family<Outcome, Counter>,
+    outcomes: Family<CallLabels, Counter>,
     legs: Family<Encrypted, Counter>,
     setup_seconds: HistogramWithExemplars<Traced>,
     duration_seconds: Histogram,
     trunks: TrunkMetrics,
     mos: Family<AudioFrom, Histogram, fn() -> Histogram>,
     /// The scores of calls in progress.
-    pub scores: super::audio_events::TrunkScores,
+    pub scores: super::audio_events::TrunkMos,
 }
 
 impl Default for CallMetrics {
@@ -176,7 +176,7 @@ impl Default for CallMetrics {
 }
 
 impl CallMetrics {
-    fn count_scores(&self, cdr: &Cdr) {
+    fn count_mos(&self, cdr: &Cdr) {
         let a = cdr.media.iter().find_map(|stream| stream.a.quality);
         let b = cdr.media.iter().find_map(|stream| stream.b.quality);
         for (leg, quality) in [a.map(|q| (&cdr.a, q)), cdr.b.as_ref().zip(b)].into_iter().flatten()
@@ -193,7 +193,7 @@ impl CallMetrics {
             EndedBy::Callee => ("callee", ""),
             EndedBy::Sbc(cause) => ("sbc", cause.as_str()),
         };
-        let outcome = Outcome {
+        let outcome = CallLabels {
             trunk_a: cdr.a.trunk.to_string(),
             trunk_b: cdr.b.as_ref().map(|b| b.trunk.to_string()).unwrap_or_default(),
             class: class(cdr.status),
@@ -211,7 +211,7 @@ impl CallMetrics {
                 let label = Encrypted { encryption: encryption.scheme() };
                 self.legs.get_or_create(&label).inc();
             }
-            self.count_scores(cdr);
+            self.count_mos(cdr);
         }
     }
 }
@@ -231,7 +231,7 @@ fn seconds(ms: u64) -> f64 {
     std::time::Duration::from_millis(ms).as_secs_f64()
 }
 
-/// Registers the metrics of finished calls. The labels are those of [`Outcome`].
+/// Registers the metrics of finished calls. The labels are those of [`CallLabels`].
 macro_rules! register {
     ($registry:ident; $(
         $(#[doc = $help:literal])+

@@ -44,16 +44,16 @@ pub(super) struct Source {
     dispatch: Dispatch,
     /// The call whose first span is made next: it determines the trace id.
     call: Arc<AtomicU64>,
-    pub(super) waiting: Waiting,
+    pub(super) waiting: SpanQueue,
     /// Kept alive, because dropping it shuts down its processors.
     _provider: SdkTracerProvider,
 }
 
 /// The ended spans that wait for the collector.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Waiting(Arc<Mutex<VecDeque<SpanData>>>);
+pub(super) struct SpanQueue(Arc<Mutex<VecDeque<SpanData>>>);
 
-impl Waiting {
+impl SpanQueue {
     /// Takes up to `max` spans, oldest first.
     pub(super) fn take(&self, max: usize) -> Vec<SpanData> {
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -71,7 +71,7 @@ impl Waiting {
 
 impl Source {
     pub(super) fn new(stats: Arc<TapStats>) -> Source {
-        let (call, waiting) = (Arc::default(), Waiting::default());
+        let (call, waiting) = (Arc::default(), SpanQueue::default());
         let provider = SdkTracerProvider::builder()
             // Calls were sampled before they came here.
             .with_sampler(Sampler::AlwaysOn)
@@ -164,7 +164,7 @@ impl IdGenerator for Ids {
 /// Queues ended spans for the exporter; never waits.
 #[derive(Debug)]
 struct Queue {
-    waiting: Waiting,
+    waiting: SpanQueue,
     stats: Arc<TapStats>,
 }
 

@@ -38,7 +38,7 @@ use sbc_core::sip::{Message, Method};
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-use super::span_source::{Kind, Source, Waiting};
+use super::span_source::{Kind, Source, SpanQueue};
 use super::tap::{Share, TapStats};
 
 /// `[trace]`.
@@ -180,7 +180,7 @@ impl Spans {
 /// the oldest when it is full.
 async fn export(
     exporter: opentelemetry_otlp::SpanExporter,
-    waiting: Waiting,
+    waiting: SpanQueue,
     stats: Arc<TapStats>,
 ) {
     let mut turn = tokio::time::interval(EXPORT_EVERY);

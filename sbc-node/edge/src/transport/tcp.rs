@@ -24,7 +24,7 @@ use listen::Listener;
 use super::conn::{Beginning, Conn, Fault, Got, PONG, Serves, alias, used_at_close};
 use super::identity::Identities;
 use super::shared::Domains;
-use super::unfinished::Waiting;
+use super::unfinished::IncompleteMessages;
 use super::{Settings, send_error, sockopt, tls_failure};
 use crate::telemetry::shard_stats::ShardStats;
 
@@ -79,7 +79,7 @@ pub struct Tcp {
     /// The newest usable connection to a remote address.
     by_remote: HashMap<Key, ConnId>,
     next: u64,
-    waiting: Waiting,
+    waiting: IncompleteMessages,
     dirty: Vec<ConnId>,
     sweep_at: Option<Instant>,
     buffer: Box<[u8]>,
@@ -106,7 +106,7 @@ impl Tcp {
             conns: HashMap::new(),
             by_remote: HashMap::new(),
             next: 1,
-            waiting: Waiting::default(),
+            waiting: IncompleteMessages::default(),
             dirty: Vec::new(),
             sweep_at: None,
             buffer: vec![0; 64 * 1024].into_boxed_slice(),

@@ -33,9 +33,9 @@ impl Total {
 /// The connections of a shard with an incomplete message, the oldest first. Entries whose message
 /// has been completed are skipped.
 #[derive(Debug, Default)]
-pub(super) struct Waiting(VecDeque<(Instant, ConnId)>);
+pub(super) struct IncompleteMessages(VecDeque<(Instant, ConnId)>);
 
-impl Waiting {
+impl IncompleteMessages {
     pub(super) fn began(&mut self, at: Instant, conn: ConnId) {
         self.0.push_back((at, conn));
     }
@@ -74,7 +74,7 @@ mod tests {
     fn the_oldest_unfinished_message_is_dropped_first() {
         let t0 = Instant::now();
         let at = |s| t0 + Duration::from_secs(s);
-        let mut waiting = Waiting::default();
+        let mut waiting = IncompleteMessages::default();
         for n in 1..=4 {
             waiting.began(at(n), ConnId(n));
         }
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn finished_messages_leave_no_entries() {
         let t0 = Instant::now();
-        let mut waiting = Waiting::default();
+        let mut waiting = IncompleteMessages::default();
         for n in 0..10_000 {
             waiting.began(t0, ConnId(n));
             waiting.tidy(10, |conn| (conn.0 > 9_990).then_some(t0));

@@ -50,9 +50,9 @@ const LOSS_PERCENT: u64 = 3;
 const JITTER_US: u64 = 40_000;
 const ROUND_TRIP_MS: u64 = 600;
 /// Below this mean opinion score, many people are dissatisfied (ITU-T G.107, annex B).
-const BAD_SCORE: f64 = 3.5;
+const BAD_MOS: f64 = 3.5;
 /// An interval below this score is noticed in an otherwise good call.
-const BAD_INTERVAL_SCORE: f64 = 3.0;
+const BAD_INTERVAL_MOS: f64 = 3.0;
 /// Callers who wait longer than this before it rings give up.
 const RING_WITHIN_MS: u64 = 8_000;
 
@@ -499,7 +499,7 @@ fn sound_was_bad(record: &Value) -> Option<Finding> {
             );
         }
         if let Some(score) = sound["mos"].as_f64()
-            && score < BAD_SCORE
+            && score < BAD_MOS
         {
             return Finding::new(
                 "quality",
@@ -508,7 +508,7 @@ fn sound_was_bad(record: &Value) -> Option<Finding> {
             );
         }
         if let Some(score) = sound["mos_worst"].as_f64()
-            && score < BAD_INTERVAL_SCORE
+            && score < BAD_INTERVAL_MOS
         {
             let time = |time: &Value| time.as_str().and_then(Utc::parse).map(|at| at.0);
             let when = match time(&sound["mos_worst_at"]).zip(time(&record["answered"])) {

@@ -12,7 +12,7 @@ use crate::day::END_OF_TIME_MS;
 use crate::event::Event;
 
 /// Which events are wanted.
-struct Wanted<'a> {
+struct EventFilter<'a> {
     began: Range<u64>,
     /// Events that have not ended always pass.
     ended_from_ms: u64,
@@ -20,10 +20,10 @@ struct Wanted<'a> {
     limit: u32,
 }
 
-impl<'a> From<&'a pb::PastEventsRequest> for Wanted<'a> {
-    fn from(request: &'a pb::PastEventsRequest) -> Wanted<'a> {
+impl<'a> From<&'a pb::PastEventsRequest> for EventFilter<'a> {
+    fn from(request: &'a pb::PastEventsRequest) -> EventFilter<'a> {
         let began = period(request.from_ms, request.to_ms);
-        Wanted { began, ended_from_ms: 0, words: &request.filter, limit: request.limit }
+        EventFilter { began, ended_from_ms: 0, words: &request.filter, limit: request.limit }
     }
 }
 
@@ -36,7 +36,7 @@ impl Reader {
         deadline: Instant,
     ) -> Result<pb::AlarmsReply, Error> {
         let period = period(request.from_ms, request.to_ms);
-        let wanted = |ended_from_ms| Wanted {
+        let wanted = |ended_from_ms| EventFilter {
             began: 0..period.end,
             ended_from_ms,
             words: "",
@@ -77,10 +77,10 @@ impl Reader {
     /// The last events of a kind, the latest first.
     fn events<E: Event>(
         &self,
-        wanted: &Wanted<'_>,
+        wanted: &EventFilter<'_>,
         deadline: Instant,
     ) -> Result<(Vec<E>, pb::Coverage), Error> {
-        let Wanted { began, ended_from_ms, .. } = wanted;
+        let EventFilter { began, ended_from_ms, .. } = wanted;
         let limit = crate::rows(wanted.limit);
         let words = wanted.words.to_lowercase();
         let mut events = Vec::new();

@@ -3,7 +3,7 @@
 mod call;
 mod events;
 mod search;
-mod sums;
+mod totals;
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};

@@ -13,15 +13,15 @@ use crate::event::Event;
 use crate::key::hash;
 use crate::pack::{Packer, UNPACKED_MAX};
 use crate::record::{Record, Shape};
-use crate::sums::{self, STEPS_MS};
 use crate::term::END;
+use crate::totals::{self, STEPS_MS};
 
 /// Step, beginning, trunk and direction.
-type SumsKey<'a> = (u64, u64, &'a str, &'static str);
+type TotalsKey<'a> = (u64, u64, &'a str, &'static str);
 
 /// The sums of the calls of a batch, which touch few rows.
 #[derive(Default)]
-pub(super) struct Tally<'a>(BTreeMap<SumsKey<'a>, pb::CallSums>);
+pub(super) struct Tally<'a>(BTreeMap<TotalsKey<'a>, pb::CallSums>);
 
 impl<'a> Tally<'a> {
     pub(super) fn count(&mut self, record: &'a Record<'_>, is_omitted: bool) {
@@ -30,7 +30,7 @@ impl<'a> Tally<'a> {
             sums.omitted = u64::from(is_omitted);
             for step_ms in STEPS_MS {
                 let key = (step_ms, started_ms - started_ms % step_ms, trunk, direction);
-                sums::add(self.0.entry(key).or_default(), &sums);
+                totals::add(self.0.entry(key).or_default(), &sums);
             }
         }
     }
@@ -110,26 +110,26 @@ impl<'a> Batch<'a> {
     }
 
     /// Adds calls to the sums of this node.
-    pub(super) fn add_sums(&self, node: &str, tally: Tally<'_>) -> Result<(), Error> {
+    pub(super) fn add_totals(&self, node: &str, tally: Tally<'_>) -> Result<(), Error> {
         for ((step_ms, at_ms, trunk, direction), more) in tally.0 {
             let key = (step_ms, at_ms, trunk, direction, node);
-            self.change_sums(key, |sums| sums::add(sums, &more))?;
+            self.change_totals(key, |sums| totals::add(sums, &more))?;
         }
         Ok(())
     }
 
     /// Stores the sums of another node, unless newer ones are here.
-    pub(super) fn put_sums(&self, part: &pb::SumsPart) -> Result<(), Error> {
+    pub(super) fn put_totals(&self, part: &pb::SumsPart) -> Result<(), Error> {
         let copied = part.sums.unwrap_or_default();
         let key = (part.step_ms, part.at_ms, &*part.trunk, &*part.direction, &*part.node);
-        self.change_sums(key, |sums| {
+        self.change_totals(key, |sums| {
             if copied.attempts > sums.attempts {
                 *sums = copied;
             }
         })
     }
 
-    fn change_sums(
+    fn change_totals(
         &self,
         key: (u64, u64, &str, &str, &str),
         change: impl FnOnce(&mut pb::CallSums),

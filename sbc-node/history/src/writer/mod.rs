@@ -17,7 +17,7 @@ use crate::day::{self, Day};
 use crate::event::Event;
 use crate::pack::Packer;
 use crate::record::Record;
-use crate::sums::STEPS_MS;
+use crate::totals::STEPS_MS;
 use crate::{Error, Reader};
 use batch::{Batch, Tally};
 use files::Files;
@@ -251,7 +251,7 @@ impl Writer {
         let sums = copy.sums.iter();
         let sums = sums.filter(|part| STEPS_MS.contains(&part.step_ms) && part.node != node);
         let sums = sums.map(|part| (part.at_ms, part));
-        self.put_each(now_ms, sums, false, |batch, part| batch.put_sums(part))?;
+        self.put_each(now_ms, sums, false, |batch, part| batch.put_totals(part))?;
         self.put_rows(now_ms, copy, false)
     }
 
@@ -443,7 +443,7 @@ fn put_records(
         }
         tally.count(record, !is_wanted);
     }
-    batch.add_sums(node, tally)?;
+    batch.add_totals(node, tally)?;
     Ok(added)
 }
 

@@ -6,7 +6,7 @@ use sbc_proto::admin::v1 as pb;
 
 use crate::event::Event;
 use crate::pack::Unpacker;
-use crate::{Error, sums};
+use crate::{Error, totals};
 
 /// A copy is complete when it has this size. Its last row may add `UNPACKED_MAX`.
 const COPY_BYTES: usize = 448 * 1024;
@@ -85,8 +85,8 @@ fn append(
         return Ok(body.len());
     }
     if kind == Table::Sums as u8 {
-        let sql = format!("SELECT {} FROM sums WHERE id = ?", sums::COLUMNS);
-        let part = file.prepare_cached(&sql)?.query_row([id], |row| Ok(sums::part(row)))??;
+        let sql = format!("SELECT {} FROM sums WHERE id = ?", totals::COLUMNS);
+        let part = file.prepare_cached(&sql)?.query_row([id], |row| Ok(totals::part(row)))??;
         let bytes = part.encoded_len();
         copy.sums.push(part);
         return Ok(bytes);

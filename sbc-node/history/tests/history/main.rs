@@ -5,4 +5,4 @@ mod events;
 mod files;
 mod node;
 mod search;
-mod sums;
+mod totals;

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::radius::{Accountant, Starts};
 use super::{Statement, TargetConfig, table};
 use crate::database::{self, Database};
-use sbc_edge::http::{Answer, Service};
+use sbc_edge::http::{HttpResponse, Service};
 
 /// Bytes of an answer that go into alarms and logs.
 const EXCERPT: usize = 160;
@@ -86,7 +86,7 @@ impl Target {
 }
 
 /// The status of an answer and the beginning of its text.
-fn shown(answer: &Answer) -> String {
+fn shown(answer: &HttpResponse) -> String {
     let text = String::from_utf8_lossy(answer.body.get(..EXCERPT).unwrap_or(&answer.body));
     let text: Vec<&str> = text.split(|c: char| c.is_whitespace() || c.is_control()).collect();
     let text = text.join(" ");
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn an_answer_is_shown_as_one_short_line() {
         let answer =
-            |status, body: &[u8]| Answer { status, cache_control: None, body: body.into() };
+            |status, body: &[u8]| HttpResponse { status, cache_control: None, body: body.into() };
         let refusal = answer(422, b"{\n\"error\": \"no price\"\n}\r\n");
         assert_eq!(shown(&refusal), "answered 422: { \"error\": \"no price\" }");
         assert_eq!(shown(&answer(500, b"")), "answered 500");

@@ -23,7 +23,7 @@ use mlua::{
     Value, VmState,
 };
 use sbc_core::consult::LookUp;
-use sbc_core::script::{Hook, Outcome, Scene, Script, Source};
+use sbc_core::script::{Hook, HookResult, Scene, Script, Source};
 use sbc_files::time::unix_ms;
 
 use journal::{Change, Journal};
@@ -172,7 +172,7 @@ struct LuaScript {
     /// The coroutine of a hook that has ended, for the next one.
     spare: Option<Thread>,
     /// Hooks that wait for a look-up, by ticket.
-    waiting: HashMap<u64, Waiting>,
+    waiting: HashMap<u64, SuspendedHook>,
     next_ticket: u64,
     began: Instant,
     until: Arc<AtomicU64>,
@@ -186,7 +186,7 @@ struct LuaScript {
 }
 
 /// A hook that has begun.
-struct Waiting {
+struct SuspendedHook {
     hook: Hook,
     thread: Thread,
     request: AnyUserData,
@@ -201,7 +201,7 @@ impl LuaScript {
         self.until.store(until, Ordering::Relaxed);
     }
 
-    fn start(&mut self, hook: Hook, scene: Scene) -> mlua::Result<Outcome> {
+    fn start(&mut self, hook: Hook, scene: Scene) -> mlua::Result<HookResult> {
         let Some(function) = self.hooks.get(place(hook)).and_then(Option::as_ref) else {
             return Err(mlua::Error::runtime("there is no such function"));
         };
@@ -213,21 +213,30 @@ impl LuaScript {
             None => self.lua.create_thread(function.clone())?,
         };
         let request = self.lua.create_userdata(Request::new(scene))?;
-        let waiting =
-            Waiting { hook, thread, request: request.clone(), lookups: 0, changes: Vec::new() };
+        let waiting = SuspendedHook {
+            hook,
+            thread,
+            request: request.clone(),
+            lookups: 0,
+            changes: Vec::new(),
+        };
         let arguments = MultiValue::from_iter([Value::UserData(request)]);
         self.go_on(waiting, arguments)
     }
 
     /// Runs a hook until it ends or looks something up.
-    fn go_on(&mut self, mut waiting: Waiting, arguments: MultiValue) -> mlua::Result<Outcome> {
+    fn go_on(
+        &mut self,
+        mut waiting: SuspendedHook,
+        arguments: MultiValue,
+    ) -> mlua::Result<HookResult> {
         self.begin_time();
         self.journal.exchange(std::mem::take(&mut waiting.changes));
         let yielded: MultiValue = waiting.thread.resume(arguments)?;
         if waiting.thread.status() != ThreadStatus::Resumable {
             let request = waiting.request.take::<Request>()?;
             self.spare = Some(waiting.thread);
-            return Ok(Outcome::Done(request.scene, request.decision));
+            return Ok(HookResult::Done(request.scene, request.decision));
         }
         if !matches!(waiting.hook, Hook::Request | Hook::Failure) {
             let message = "sbc.lookup works only in on_request and on_failure";
@@ -249,14 +258,14 @@ impl LuaScript {
         self.next_ticket += 1;
         waiting.changes = self.journal.exchange(Vec::new());
         self.waiting.insert(self.next_ticket, waiting);
-        Ok(Outcome::Waits(self.next_ticket, LookUp { name, arguments }))
+        Ok(HookResult::Waits(self.next_ticket, LookUp { name, arguments }))
     }
 
     /// Counts a hook that has ended, and turns an error into the answer that the operator wants.
-    fn ended(&mut self, hook: Hook, outcome: mlua::Result<Outcome>) -> Outcome {
+    fn ended(&mut self, hook: Hook, outcome: mlua::Result<HookResult>) -> HookResult {
         let stats = &self.shared.stats;
         match outcome {
-            Ok(Outcome::Waits(ticket, look_up)) => Outcome::Waits(ticket, look_up),
+            Ok(HookResult::Waits(ticket, look_up)) => HookResult::Waits(ticket, look_up),
             Ok(outcome) => {
                 stats.runs[place(hook)].fetch_add(1, Ordering::Relaxed);
                 self.journal.keep();
@@ -266,7 +275,7 @@ impl LuaScript {
                 stats.failures[place(hook)].fetch_add(1, Ordering::Relaxed);
                 self.journal.undo(&self.shared, unix_ms());
                 self.log(hook.function(), &error);
-                Outcome::Failed(self.on_error)
+                HookResult::Failed(self.on_error)
             }
         }
     }
@@ -296,15 +305,15 @@ impl Script for LuaScript {
         self.hooks.get(place(hook)).is_some_and(Option::is_some)
     }
 
-    fn run(&mut self, hook: Hook, scene: Scene) -> Outcome {
+    fn run(&mut self, hook: Hook, scene: Scene) -> HookResult {
         let outcome = self.start(hook, scene);
         self.ended(hook, outcome)
     }
 
-    fn resume(&mut self, ticket: u64, found: Result<Option<Box<str>>, Box<str>>) -> Outcome {
+    fn resume(&mut self, ticket: u64, found: Result<Option<Box<str>>, Box<str>>) -> HookResult {
         // A script that has been replaced since cannot go on.
         let Some(waiting) = self.waiting.remove(&ticket) else {
-            return Outcome::Failed(self.on_error);
+            return HookResult::Failed(self.on_error);
         };
         let hook = waiting.hook;
         let values = match found {

@@ -32,8 +32,8 @@ fn scene() -> Scene {
     Scene { findings, ..Scene::new(Draft::renaming(&message), &"pbx".into()) }
 }
 
-fn done(outcome: Outcome) -> (String, Decision) {
-    let Outcome::Done(scene, decision) = outcome else { panic!("{outcome:?}") };
+fn done(outcome: HookResult) -> (String, Decision) {
+    let HookResult::Done(scene, decision) = outcome else { panic!("{outcome:?}") };
     let data = scene.draft.finish().unwrap_or_default();
     (String::from_utf8(data.to_vec()).unwrap(), decision)
 }
@@ -71,7 +71,7 @@ fn a_look_up_suspends_only_its_function() {
            end"#,
     );
     let wait = |script: &mut Box<dyn Script>| match script.run(Hook::Request, scene()) {
-        Outcome::Waits(ticket, look_up) => (ticket, look_up),
+        HookResult::Waits(ticket, look_up) => (ticket, look_up),
         outcome => panic!("{outcome:?}"),
     };
     let (one, look_up) = wait(&mut script);
@@ -84,7 +84,7 @@ fn a_look_up_suspends_only_its_function() {
     assert_eq!(decision, Decision::Reject { status: 403, reason: "spam".into() });
     assert!(done(script.resume(one, Err("no answer".into()))).0.contains("X-Why: no answer\r\n"));
     assert!(done(script.resume(three, Ok(None))).0.contains("X-Why: nothing\r\n"));
-    assert!(matches!(script.resume(one, Ok(None)), Outcome::Failed(_)), "it has ended");
+    assert!(matches!(script.resume(one, Ok(None)), HookResult::Failed(_)), "it has ended");
 }
 
 #[test]
@@ -101,9 +101,12 @@ fn a_script_that_loops_exhausts_memory_or_fails_affects_no_other_call() {
         let mut script =
             started(&format!("function on_request(req) {text} end function on_reply() end"));
         let begun = Instant::now();
-        assert!(matches!(script.run(Hook::Request, scene()), Outcome::Failed(Some(500))), "{text}");
+        assert!(
+            matches!(script.run(Hook::Request, scene()), HookResult::Failed(Some(500))),
+            "{text}"
+        );
         assert!(begun.elapsed() < Duration::from_secs(5), "{text}");
-        assert!(matches!(script.run(Hook::Reply, scene()), Outcome::Done(..)), "{text}");
+        assert!(matches!(script.run(Hook::Reply, scene()), HookResult::Done(..)), "{text}");
     }
 }
 
@@ -179,14 +182,14 @@ fn a_function_that_fails_has_no_effect() {
     let before = values();
     assert_eq!(before, [Some("old".to_owned()), None, Some("2".to_owned()), None]);
     let ask = |script: &mut Box<dyn Script>| match script.run(Hook::Request, scene()) {
-        Outcome::Waits(ticket, _) => ticket,
+        HookResult::Waits(ticket, _) => ticket,
         outcome => panic!("{outcome:?}"),
     };
     let ticket = ask(&mut script);
     // Others count on what a function has changed while it waits.
     assert_eq!(source.shared.table.get("sum", 0).as_deref(), Some("7"));
     script.event("ended", &[]);
-    assert!(matches!(script.resume(ticket, Ok(None)), Outcome::Failed(_)));
+    assert!(matches!(script.resume(ticket, Ok(None)), HookResult::Failed(_)));
     assert_eq!(values(), before);
     let ticket = ask(&mut script);
     done(script.resume(ticket, Ok(Some("yes".into()))));
@@ -204,7 +207,7 @@ fn every_error_has_function_and_line() {
     ] {
         let source = source(&format!("function on_request(req) {text} end"));
         let mut script = source.begin(Instant::now(), 0).unwrap();
-        assert!(matches!(script.run(Hook::Request, scene()), Outcome::Failed(_)), "{text}");
+        assert!(matches!(script.run(Hook::Request, scene()), HookResult::Failed(_)), "{text}");
         let errors = source.shared.errors();
         assert!(errors.len() == 1 && errors[0].starts_with(wanted), "{errors:?}, not {wanted}");
     }
@@ -225,13 +228,13 @@ fn a_script_knows_the_last_target_and_writes_fields_of_the_record() {
         status: 486,
         failure: Some("answered 486 Busy Here".to_owned()),
     }];
-    let Outcome::Waits(ticket, look_up) =
+    let HookResult::Waits(ticket, look_up) =
         script.run(Hook::Failure, Scene { tried, failure: Some(486), ..scene() })
     else {
         panic!("it does not wait")
     };
     assert_eq!(look_up.arguments, [Box::from("one")]);
-    let Outcome::Done(scene, decision) = script.resume(ticket, Ok(Some("yes".into()))) else {
+    let HookResult::Done(scene, decision) = script.resume(ticket, Ok(Some("yes".into()))) else {
         panic!("it fails")
     };
     assert_eq!(&*scene.fields["last"], "one 486 192.0.2.1:5060 answered 486 Busy Here");

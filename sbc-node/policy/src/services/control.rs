@@ -83,7 +83,7 @@ pub struct Judged {
 
 #[derive(Deserialize)]
 #[serde(tag = "action", rename_all = "lowercase")]
-enum Answer {
+enum ApplicationReply {
     Continue,
     Reject { status: Option<u16>, reason: Option<String> },
     Route { targets: Vec<Target> },
@@ -211,17 +211,17 @@ pub fn judge(body: &[u8], targets: &BTreeSet<Arc<str>>) -> anyhow::Result<Judged
 }
 
 pub(crate) fn decision(body: &[u8]) -> anyhow::Result<Decision> {
-    let answer: Answer = serde_json::from_slice(body).context("the answer")?;
+    let answer: ApplicationReply = serde_json::from_slice(body).context("the answer")?;
     let targets = match answer {
-        Answer::Continue => return Ok(Decision::None),
-        Answer::Reject { status, reason } => {
+        ApplicationReply::Continue => return Ok(Decision::None),
+        ApplicationReply::Reject { status, reason } => {
             let status = status.unwrap_or(603);
             if !(300..700).contains(&status) {
                 bail!("the answer: {status} is not a failure status");
             }
             return Ok(Decision::Reject { status, reason: reason.unwrap_or_default().into() });
         }
-        Answer::Route { targets } => targets,
+        ApplicationReply::Route { targets } => targets,
     };
     if targets.is_empty() || targets.len() > TARGETS_MAX {
         bail!("the answer: a route has 1 to {TARGETS_MAX} targets");

@@ -36,7 +36,7 @@ pub struct LookupConfig {
 }
 
 /// The result, or why the service gave none.
-pub type Found = Result<Option<Box<str>>, Box<str>>;
+pub type LookupResult = Result<Option<Box<str>>, Box<str>>;
 
 /// Counts of the answers.
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ pub struct Lookup {
 
 #[derive(Default)]
 struct State {
-    cache: HashMap<Vec<Box<str>>, (Instant, Found)>,
+    cache: HashMap<Vec<Box<str>>, (Instant, LookupResult)>,
     /// The current second of the budget, and questions in it.
     second: Option<(Instant, u32)>,
 }
@@ -78,7 +78,7 @@ impl Lookup {
     }
 
     /// Looks up the arguments.
-    pub async fn find(&self, arguments: &[Box<str>]) -> Found {
+    pub async fn find(&self, arguments: &[Box<str>]) -> LookupResult {
         let now = Instant::now();
         if let Some(known) = self.known(now, arguments) {
             self.stats.cached.fetch_add(1, Ordering::Relaxed);
@@ -102,14 +102,14 @@ impl Lookup {
         self.or_fallback(found)
     }
 
-    fn or_fallback(&self, found: Found) -> Found {
+    fn or_fallback(&self, found: LookupResult) -> LookupResult {
         match (&found, &self.config.fallback) {
             (Err(_), Some(fallback)) => Ok(Some(fallback.clone())),
             _ => found,
         }
     }
 
-    fn known(&self, now: Instant, arguments: &[Box<str>]) -> Option<Found> {
+    fn known(&self, now: Instant, arguments: &[Box<str>]) -> Option<LookupResult> {
         let state = self.lock();
         let (until, found) = state.cache.get(arguments)?;
         (*until > now).then(|| found.clone())
@@ -126,7 +126,7 @@ impl Lookup {
         may
     }
 
-    fn keep(&self, until: Instant, arguments: &[Box<str>], found: Found) {
+    fn keep(&self, until: Instant, arguments: &[Box<str>], found: LookupResult) {
         let mut state = self.lock();
         if state.cache.len() >= self.config.entries_max {
             let now = Instant::now();
@@ -138,7 +138,7 @@ impl Lookup {
         state.cache.insert(arguments.to_vec(), (until, found));
     }
 
-    fn note(&self, found: &Found) {
+    fn note(&self, found: &LookupResult) {
         let counter = match found {
             Ok(Some(_)) => &self.stats.found,
             Ok(None) => &self.stats.nothing,

@@ -32,7 +32,7 @@ pub use self::redis::{RedisConfig, check as is_redis_server};
 use crate::stir::{Verifier, VerifierConfig};
 pub use backend::{BackendConfig, DnsKind};
 use control::{Application, ApplicationConfig};
-use lookup::{Found, Lookup, LookupConfig};
+use lookup::{Lookup, LookupConfig, LookupResult};
 use push::{Push, PushConfig};
 use sbc_edge::resolve::servers::Client;
 use sbc_edge::shard::command::Command;
@@ -230,7 +230,7 @@ impl Services {
 }
 
 impl Set {
-    async fn find(&self, look_up: &LookUp) -> Found {
+    async fn find(&self, look_up: &LookUp) -> LookupResult {
         match self.lookups.get(&look_up.name) {
             Some(lookup) => lookup.find(&look_up.arguments).await,
             None => Err(format!("there is no lookup \"{}\"", look_up.name).into()),

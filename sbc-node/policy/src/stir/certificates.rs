@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use x509_parser::prelude::FromDer as _;
 
 use super::verify::Fault;
-use sbc_edge::http::{Answer, Endpoint, Service};
+use sbc_edge::http::{Endpoint, HttpResponse, Service};
 use sbc_edge::transport::revocation::Lists;
 
 const CERTIFICATES_MAX: usize = 1_000;
@@ -46,16 +46,16 @@ pub(super) struct Certificate {
     chain: Vec<CertificateDer<'static>>,
 }
 
-type Found = Result<Arc<Certificate>, Fault>;
+type FetchResult = Result<Arc<Certificate>, Fault>;
 
 /// A fetch in the background: since when, and its result.
-type Fetch = (Instant, watch::Receiver<Option<Found>>);
+type Fetch = (Instant, watch::Receiver<Option<FetchResult>>);
 
 /// What is known about the certificate at a URL.
 #[derive(Default)]
 struct Entry {
     /// Until when it counts.
-    found: Option<(Instant, Found)>,
+    found: Option<(Instant, FetchResult)>,
     fetching: Option<Fetch>,
     /// When a renewed one was looked for, and whether the server has answered.
     renewed: Option<(Instant, bool)>,
@@ -63,7 +63,7 @@ struct Entry {
 
 /// Asks a web server for the file at a URL.
 pub(super) type Download =
-    Box<dyn Fn(&str) -> BoxFuture<'static, anyhow::Result<Answer>> + Send + Sync>;
+    Box<dyn Fn(&str) -> BoxFuture<'static, anyhow::Result<HttpResponse>> + Send + Sync>;
 
 /// Downloads from servers whose own certificates chain to the authorities in a file, or to the system's.
 pub(super) fn download(ca: Option<PathBuf>) -> Download {
@@ -103,7 +103,7 @@ impl Certificates {
         self: &Arc<Self>,
         url: &str,
         outdated: Option<&Arc<Certificate>>,
-    ) -> Found {
+    ) -> FetchResult {
         if !self.is_allowed(url) {
             return Err(Fault::NoCertificate);
         }
@@ -123,7 +123,7 @@ impl Certificates {
     }
 
     /// The last certificate from a server that cannot be asked now (RFC 9111 §4.2.4).
-    fn last(&self, url: &str) -> Found {
+    fn last(&self, url: &str) -> FetchResult {
         let entries = self.lock();
         let (_, last) = entries.get(url).and_then(|e| e.found.as_ref()).ok_or(Fault::Unknown)?;
         last.clone().map_err(|_| Fault::Unknown)
@@ -134,12 +134,12 @@ impl Certificates {
         self: &Arc<Self>,
         url: &str,
         outdated: Option<&Arc<Certificate>>,
-    ) -> Result<Found, Fetch> {
+    ) -> Result<FetchResult, Fetch> {
         let now = (self.now)();
         let mut entries = self.lock();
         if entries.len() >= CERTIFICATES_MAX && !entries.contains_key(url) {
             // Anybody can name URLs without a certificate.
-            let is_good = |(end, found): &(Instant, Found)| *end > now && found.is_ok();
+            let is_good = |(end, found): &(Instant, FetchResult)| *end > now && found.is_ok();
             entries.retain(|_, e| e.fetching.is_some() || e.found.as_ref().is_some_and(is_good));
             if entries.len() >= CERTIFICATES_MAX {
                 return Ok(Err(Fault::Unknown));
@@ -263,7 +263,7 @@ impl Certificates {
     }
 
     /// A certificate that was valid when it was fetched may have ended since, or be revoked.
-    fn checked(&self, found: Found) -> Found {
+    fn checked(&self, found: FetchResult) -> FetchResult {
         let found = found?;
         self.verify(&found.chain).map_err(|_| Fault::Untrusted)?;
         Ok(found)

@@ -12,7 +12,7 @@ use sbc_files::time::unix_ms;
 
 use super::certificates::{Certificates, Download};
 use super::{Key, KeyConfig, Policy, Verifier, VerifierConfig};
-use sbc_edge::http::Answer;
+use sbc_edge::http::HttpResponse;
 use sbc_edge::transport::{revocation, tls};
 
 const URL: &str = "https://certs.example/sp.pem";
@@ -136,7 +136,7 @@ fn download(web: &Arc<Mutex<Web>>) -> Download {
                 return std::future::pending().await;
             };
             let cache_control = cache_control.map(Into::into);
-            Ok(Answer { status, cache_control, body: file.into_bytes() })
+            Ok(HttpResponse { status, cache_control, body: file.into_bytes() })
         })
     })
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use sbc_core::contract::{Input, ResolveId};
-use sbc_core::registrar::{AskUser, Found};
+use sbc_core::registrar::{AskUser, DirectoryReply};
 use sbc_core::shard::Core;
 use tokio::sync::mpsc;
 
@@ -110,8 +110,8 @@ impl Lookup {
         Ok(Lookup { system, stats, logged: std::sync::Mutex::default() })
     }
 
-    /// Looks up a user; [`Found::Unavailable`] when there is no answer in time.
-    pub async fn find(&self, ask: &AskUser) -> Found {
+    /// Looks up a user; [`DirectoryReply::Unavailable`] when there is no answer in time.
+    pub async fn find(&self, ask: &AskUser) -> DirectoryReply {
         let answer = match &self.system {
             System::Sql(sql) => tokio::time::timeout(sql.wait(), sql.find(ask)).await,
             System::Radius(radius) => Ok(radius.judge(ask).await),
@@ -120,19 +120,19 @@ impl Lookup {
             Ok(Ok(found)) => found,
             Ok(Err(error)) => {
                 self.log_failure(&format!("{error:#}"));
-                Found::Unavailable
+                DirectoryReply::Unavailable
             }
             Err(_) => {
                 self.log_failure("no answer in time");
-                Found::Unavailable
+                DirectoryReply::Unavailable
             }
         };
         let counter = match &found {
-            Found::User(_) | Found::Right(_) => &self.stats.found,
-            Found::Nobody => &self.stats.nobody,
-            Found::Wrong => &self.stats.wrong,
-            Found::Challenge(_) => &self.stats.challenged,
-            Found::Unavailable => &self.stats.unavailable,
+            DirectoryReply::User(_) | DirectoryReply::Right(_) => &self.stats.found,
+            DirectoryReply::Nobody => &self.stats.nobody,
+            DirectoryReply::Wrong => &self.stats.wrong,
+            DirectoryReply::Challenge(_) => &self.stats.challenged,
+            DirectoryReply::Unavailable => &self.stats.unavailable,
         };
         counter.fetch_add(1, Ordering::Relaxed);
         found

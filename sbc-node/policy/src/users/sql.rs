@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_core::registrar::{AskUser, Found, User};
+use sbc_core::registrar::{AskUser, DirectoryReply, User};
 use tokio_postgres::Row;
 
 use crate::database::{Database, DatabaseConfig};
@@ -44,10 +44,10 @@ impl Sql {
     ///
     /// # Errors
     /// The database has not answered. The caller bounds the time by [`Sql::wait`].
-    pub async fn find(&self, ask: &AskUser) -> anyhow::Result<Found> {
+    pub async fn find(&self, ask: &AskUser) -> anyhow::Result<DirectoryReply> {
         let row = self.database.row(&self.query, &[&ask.name, &ask.realm]).await?;
         let user = row.map(|row| user(&row)).transpose()?;
-        Ok(user.map_or(Found::Nobody, |user| Found::User(Arc::new(user))))
+        Ok(user.map_or(DirectoryReply::Nobody, |user| DirectoryReply::User(Arc::new(user))))
     }
 }
 

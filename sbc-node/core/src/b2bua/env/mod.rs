@@ -2,10 +2,10 @@
 //! and the queue of outputs. Each shard has one [`Env`]; operations get it in a [`Cx`].
 
 mod bugs;
+mod client_result;
 mod dialog_lookups;
 mod incoming;
 pub(crate) mod names;
-mod outcome;
 mod peers;
 mod registers;
 mod relays;
@@ -14,9 +14,9 @@ mod stats;
 mod waiting;
 
 pub(crate) use bugs::*;
+pub(crate) use client_result::ClientResult;
 pub(crate) use dialog_lookups::*;
 pub(crate) use incoming::*;
-pub(crate) use outcome::Outcome;
 pub(crate) use peers::*;
 pub use registers::CacheStats;
 pub(crate) use registers::*;
@@ -43,8 +43,8 @@ use super::call::{
 };
 use crate::call_id::CallId;
 use crate::contract::{
-    Config, Destination, Direction, Event, Output, Record, ResolveId, ResolveQuery, StoreId, Trace,
-    Wanted,
+    Config, Destination, Direction, Event, MessageOwner, Output, Record, ResolveId, ResolveQuery,
+    StoreId, Trace,
 };
 use crate::guard::{Guard, Overload};
 use crate::ids::{Branch, Ids};
@@ -53,7 +53,7 @@ use crate::net::{ConnId, Flow, InterfaceId, Listener, Target, Transport};
 use crate::presence::Presence;
 use crate::registrar::Registrar;
 use crate::routing::{Routing, Trunk};
-use crate::rules::{self, Way};
+use crate::rules::{self, RuleDirection};
 use crate::script::Script;
 use crate::sdp::without_keys;
 use crate::sip::{HeaderName, Limits, Lines, Message, Method, parse};
@@ -82,7 +82,7 @@ pub(crate) enum Purpose {
     /// A NOTIFY to a phone that watches a user.
     Notify { index: u32, number: u32 },
     /// A message that has waited for its user.
-    Kept(u64),
+    StoredMessage(u64),
     /// A request to a recorder.
     Recorder(RecorderId),
     /// BYE for a dialog that belongs to no call; its outcome does not matter.
@@ -367,7 +367,8 @@ impl Cx<'_> {
     /// Applies the receiver's rules to a message that is about to leave, and traces it. Returns the
     /// status of a response that was changed.
     fn finish(&mut self, whom: Recipient<'_>, dest: &Destination, data: &mut Bytes) -> Option<u16> {
-        let rules = whom.trunk.map_or(&[][..], |t| self.env.config.rules.of(t.name(), Way::Out));
+        let rules =
+            whom.trunk.map_or(&[][..], |t| self.env.config.rules.of(t.name(), RuleDirection::Out));
         let changed = match rules.is_empty() {
             true => None,
             false => parse(data.clone(), &Limits::NONE).ok().and_then(|m| rules::apply(rules, &m)),
@@ -388,7 +389,7 @@ impl Cx<'_> {
     /// Applies the rules of a trunk to a message that has come from it. Returns the names of the rules
     /// that changed it.
     pub(crate) fn apply_inbound_rules(&self, trunk: &Trunk, message: &mut Message) -> rules::Names {
-        let rules = self.env.config.rules.of(trunk.name(), Way::In);
+        let rules = self.env.config.rules.of(trunk.name(), RuleDirection::In);
         match rules::apply(rules, message) {
             Some(changed) => {
                 *message = changed.message;
@@ -489,10 +490,10 @@ impl Cx<'_> {
     /// Asks which node has the dialog of a message.
     pub(crate) fn find_node_of_dialog(&mut self, flow: Flow, message: &Message) {
         let call_id = message.call_id().unwrap_or("").into();
-        self.find_node(Wanted::Dialog(call_id), flow, message);
+        self.find_node(MessageOwner::Dialog(call_id), flow, message);
     }
 
-    pub(crate) fn find_node(&mut self, wanted: Wanted, flow: Flow, message: &Message) {
+    pub(crate) fn find_node(&mut self, wanted: MessageOwner, flow: Flow, message: &Message) {
         let data = message.as_bytes().clone();
         self.env.out.push_back(Output::FindNode { wanted, flow, data });
     }

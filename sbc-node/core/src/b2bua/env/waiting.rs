@@ -80,7 +80,7 @@ pub(crate) struct FailedTarget {
 /// The waiting calls of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct AdmissionQueue {
-    pub(crate) waiting: HashMap<ResolveId, (Waiting, UserLimitKey)>,
+    pub(crate) waiting: HashMap<ResolveId, (PendingAdmission, UserLimitKey)>,
     /// The place where the call now being decided has waited, until it is no longer counted as
     /// waiting.
     pub(crate) judged: Option<UserLimitKey>,
@@ -94,7 +94,7 @@ impl AdmissionQueue {
 
 /// A call that needs capacity in a limit.
 #[derive(Debug)]
-pub(crate) enum Waiting {
+pub(crate) enum PendingAdmission {
     Invite(Box<Candidate>),
     /// A call that a phone forwards.
     Forwarded(CallKey),

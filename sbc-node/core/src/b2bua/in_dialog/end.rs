@@ -10,7 +10,7 @@ use crate::b2bua::call::{
 use crate::b2bua::encryption::note_encryptions;
 use crate::b2bua::env::Cx;
 use crate::b2bua::hide::{self, Crossing};
-use crate::b2bua::processing::note_conversions;
+use crate::b2bua::processing::note_transcodings;
 use crate::b2bua::progress::end_forks;
 use crate::b2bua::reason::EndHeaders;
 use crate::b2bua::{failure, redirect, secure, wire};
@@ -384,7 +384,7 @@ impl Call {
         self.facts.ended_by = Some(by);
         if matches!(self.facts.status, 401 | 407) && self.facts.written == Written::Never {
             // The phone answers the challenge with a new INVITE, and that one is the call.
-            return self.forget_descriptions();
+            return self.forget_sdp();
         }
         match self.facts.answered_ms.filter(|_| self.facts.status < 300) {
             Some(_) => cx.env.stats.completed += 1,
@@ -392,11 +392,11 @@ impl Call {
         }
         let cdr = self.cdr(cx, by, media);
         cx.event(Event::Cdr(Box::new(cdr)));
-        self.forget_descriptions();
+        self.forget_sdp();
     }
 
     /// Frees the memory of the session descriptions. The call may stay in the table for a while.
-    fn forget_descriptions(&mut self) {
+    fn forget_sdp(&mut self) {
         self.a.sdp.remote = None;
         self.a.sdp.local = None;
         if let Some(b) = self.phase.b_mut() {
@@ -419,7 +419,7 @@ impl Call {
         self.drop_ok_wait(cx);
         self.end_established(cx);
         self.release(cx);
-        self.forget_descriptions();
+        self.forget_sdp();
         // Our re-INVITE may keep the call here for a while, but its new requests are
         // for the other node.
         self.forget_tags(cx);
@@ -429,7 +429,7 @@ impl Call {
     pub(crate) fn release(&mut self, cx: &mut Cx<'_>) -> Vec<crate::media::StreamStats> {
         let mut media = if self.media.open { cx.anchor.close(self.media.id) } else { Vec::new() };
         note_encryptions(&self.encryptions(), &mut media);
-        note_conversions(self.media.conversions(), &mut media);
+        note_transcodings(self.media.transcodings(), &mut media);
         self.end_services(cx);
         self.media.open = false;
         self.media.streams.clear();

@@ -4,7 +4,7 @@ pub(crate) mod ack;
 pub(crate) mod bye;
 pub(crate) mod connected;
 pub(crate) mod control;
-mod digits;
+mod dtmf;
 pub(crate) mod end;
 pub(crate) mod exchange;
 pub(super) mod obstacle;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::digits::UNSENT_MAX;
+use super::dtmf::UNSENT_MAX;
 use super::obstacle::Obstacle;
 use crate::b2bua::call::{Call, CallTimer, Gathering};
 use crate::b2bua::env::Cx;
@@ -11,13 +11,13 @@ use crate::contract::{AudioEvent, AudioNews, Event, GatherEnd, PressedKeys};
 use crate::media::{Digit, Play, PlayMode, Side};
 
 /// Most keys that are collected or sent at once.
-pub const KEYS_MAX: usize = 32;
+pub const DIGITS_MAX: usize = 32;
 /// The duration of a key that an application sends.
 const KEY_MS: u16 = 120;
 /// How long the end of a prompt is waited for, should the relay's report be lost.
 const PROMPT_MAX: Duration = Duration::from_secs(600);
 
-const _: () = assert!(KEYS_MAX <= UNSENT_MAX);
+const _: () = assert!(DIGITS_MAX <= UNSENT_MAX);
 
 /// What an application does with the audio of one side.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Call {
             Prompt::Gather { sound, count, end_key, timeout } => {
                 self.end_gather(cx, side, GatherEnd::Stopped);
                 let keys = PressedKeys::default();
-                let count = (*count).clamp(1, KEYS_MAX);
+                let count = (*count).clamp(1, DIGITS_MAX);
                 let gathering =
                     Gathering { keys, count, end_key: *end_key, timeout: *timeout, timer: None };
                 self.media.services_mut(side).gather = Some(gathering);
@@ -90,7 +90,7 @@ impl Call {
         keys: &PressedKeys,
     ) -> Result<(), Obstacle> {
         let digits: Option<Vec<Digit>> = keys.0.chars().map(|k| Digit::new(k, KEY_MS)).collect();
-        let digits = digits.filter(|digits| (1..=KEYS_MAX).contains(&digits.len()));
+        let digits = digits.filter(|digits| (1..=DIGITS_MAX).contains(&digits.len()));
         for digit in digits.ok_or(Obstacle::Keys)? {
             self.send_key(cx, side, digit);
         }

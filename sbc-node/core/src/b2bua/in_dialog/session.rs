@@ -100,7 +100,7 @@ impl Call {
         let relayed = cx.env.config.calls.anchor_media;
         let other = self.leg_at(side.other(), fork).filter(|_| relayed);
         let known = other.and_then(|leg| leg.sdp.remote.clone());
-        let fits = |known: &Bytes| self.media.is_converted() || shares_codecs(offer, known);
+        let fits = |known: &Bytes| self.media.is_transcoded() || shares_codecs(offer, known);
         let Some(known) = known.filter(fits) else {
             return self.answer(cx, side, pending, 488, &[]);
         };

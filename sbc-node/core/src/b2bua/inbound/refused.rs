@@ -10,7 +10,7 @@ use crate::b2bua::env::{Cx, Refuse, new_call_id, users_trunk};
 use crate::contract::{Destination, Direction, Event, RefusedRequest};
 use crate::media::Side;
 use crate::net::Flow;
-use crate::registrar::Answer;
+use crate::registrar::RegistrarReply;
 use crate::routing::RejectCause;
 use crate::rules::Names;
 use crate::sip::{HeaderName, Message, Method};
@@ -101,7 +101,7 @@ pub(crate) fn registration(
     cx: &mut Cx<'_>,
     flow: &Flow,
     message: &Message,
-    answer: &Answer,
+    answer: &RegistrarReply,
     data: &Bytes,
 ) {
     let why = cx.env.registrar.as_ref().and_then(|r| r.why_refused(message, answer));

@@ -20,7 +20,7 @@ use crate::sip::{Builder, CSeq, HeaderName, List, Message, Method};
 use bytes::Bytes;
 
 /// The credentials for a challenge, and the header that they go into.
-pub(crate) struct Answer {
+pub(crate) struct ChallengeAnswer {
     pub(crate) header: HeaderName,
     pub(crate) answerer: Answerer,
 }
@@ -31,7 +31,7 @@ pub(crate) const CHALLENGES_MAX: u8 = 3;
 
 /// Finds the credentials for a challenge. `None` if there are none, or if they were refused before.
 /// `tried` counts the challenges of this request that were answered.
-pub(crate) fn answer_for(trunk: &Trunk, challenge: &Message, tried: u8) -> Option<Answer> {
+pub(crate) fn answer_for(trunk: &Trunk, challenge: &Message, tried: u8) -> Option<ChallengeAnswer> {
     if trunk.config.users {
         // Its targets are phones, and phones do not get credentials from us.
         return None;
@@ -51,7 +51,7 @@ pub(crate) fn answer_for(trunk: &Trunk, challenge: &Message, tried: u8) -> Optio
         Answerer::choose(challenge.lines(name), &account).ok()
     })?;
     let again = tried == 0 || (tried < CHALLENGES_MAX && answerer.is_stale());
-    again.then_some(Answer { header, answerer })
+    again.then_some(ChallengeAnswer { header, answerer })
 }
 
 /// Why a challenge of a trunk was not answered, as a phrase for operators.

@@ -37,7 +37,7 @@ use crate::b2bua::refused::{self, Answered};
 use crate::digest::Challenge;
 use crate::ids::ShardHint;
 use crate::net::{Flow, Target};
-use crate::registrar::{Answer, Judged, Upstream, UpstreamMode, UpstreamPolicy, expiry_of};
+use crate::registrar::{Judged, RegistrarReply, Upstream, UpstreamMode, UpstreamPolicy, expiry_of};
 use crate::routing::Health;
 use crate::sip::{HeaderName, Message, Method, UriRef, escape_user, reason_phrase};
 use crate::transaction::{self, ClientRequest, Large, ServerId};
@@ -463,7 +463,7 @@ fn refused(cx: &mut Cx<'_>, index: usize, message: &Message, status: u16) {
             dropped.iter().chain([&flow]).for_each(|flow| c.flows.remove(flow, &judged.aor));
         }
     }
-    let mut answer = Answer::new(if status < 400 { 480 } else { status }, "");
+    let mut answer = RegistrarReply::new(if status < 400 { 480 } else { status }, "");
     let names = [
         HeaderName::WwwAuthenticate,
         HeaderName::ProxyAuthenticate,
@@ -519,8 +519,8 @@ fn unanswered(cx: &mut Cx<'_>, index: usize) {
     respond(cx, server, &flow, &message, &answer);
 }
 
-fn unavailable() -> Answer {
-    let mut answer = Answer::new(503, "Registrar Unavailable");
+fn unavailable() -> RegistrarReply {
+    let mut answer = RegistrarReply::new(503, "Registrar Unavailable");
     answer.headers.push((HeaderName::RetryAfter, RETRY_AFTER_S.to_string()));
     answer
 }
@@ -558,7 +558,7 @@ fn respond(
     server: ServerId,
     flow: &Flow,
     request: &Message,
-    answer: &Answer,
+    answer: &RegistrarReply,
 ) -> Bytes {
     let hint = cx.ids().hints().of_message(request.as_bytes());
     let tag = cx.ids().tag(hint);

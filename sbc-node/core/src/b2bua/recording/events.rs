@@ -15,7 +15,7 @@ use crate::net::Target;
 use crate::sip::Message;
 
 /// A dialog with a recorder, while it handles an event.
-struct Found<'a> {
+struct RecorderDialog<'a> {
     recording: &'a mut Recording,
     scope: Scope,
     session: &'a mut RecorderSession,
@@ -25,13 +25,16 @@ struct Found<'a> {
 impl Calls {
     /// A response to a request to a recorder.
     pub(crate) fn recorder_response(&mut self, cx: &mut Cx<'_>, id: RecorderId, message: &Message) {
-        let is_found =
-            self.with_recorder(cx, id, |cx, Found { recording, scope, session, place }| {
+        let is_found = self.with_recorder(
+            cx,
+            id,
+            |cx, RecorderDialog { recording, scope, session, place }| {
                 let mut message = message.clone();
                 cx.apply_inbound_rules(&session.leg.trunk, &mut message);
                 recording.is_changed |= session.response(cx, scope, place, &message)?;
                 Ok(())
-            });
+            },
+        );
         // The 2xx has crossed our CANCEL or BYE.
         let is_ok = message.status().is_some_and(|status| (200..300).contains(&status));
         if !is_found && is_ok && message.cseq().is_ok_and(|cseq| cseq.method == "INVITE") {
@@ -58,7 +61,7 @@ impl Calls {
         let request = &pending.request;
         let id = self.recorder_of(cx, request, request.to_tag().unwrap_or(""), request.from_tag());
         let Some(id) = id else { return false };
-        self.with_recorder(cx, id, |cx, Found { recording, scope, session, place }| {
+        self.with_recorder(cx, id, |cx, RecorderDialog { recording, scope, session, place }| {
             let mut pending = pending.again();
             cx.apply_inbound_rules(&session.leg.trunk, &mut pending.request);
             let tracks = Snapshot::of(recording, scope.call.id, false).tracks;
@@ -74,7 +77,7 @@ impl Calls {
     pub(crate) fn recorder_ack(&mut self, cx: &mut Cx<'_>, ack: &Message) -> bool {
         let id = self.recorder_of(cx, ack, ack.to_tag().unwrap_or(""), ack.from_tag());
         let Some(id) = id else { return false };
-        self.with_recorder(cx, id, |cx, Found { recording, scope, session, place }| {
+        self.with_recorder(cx, id, |cx, RecorderDialog { recording, scope, session, place }| {
             let before = session.streams.clone();
             session.ack(cx, scope, place, ack)?;
             recording.is_changed |= before != session.streams;
@@ -146,7 +149,7 @@ impl Calls {
         &mut self,
         cx: &mut Cx<'_>,
         id: RecorderId,
-        act: impl FnOnce(&mut Cx<'_>, Found<'_>) -> Result<(), Failed>,
+        act: impl FnOnce(&mut Cx<'_>, RecorderDialog<'_>) -> Result<(), Failed>,
     ) -> bool {
         let Some(call) = cx.env.recorders.get(&id).copied() else { return false };
         let mut is_found = false;
@@ -160,7 +163,8 @@ impl Calls {
             let was_confirmed = recorder.confirmed().is_some();
             let place = recorder.place;
             if let RecorderState::Session(session) = &mut recorder.state {
-                match act(cx, Found { recording: &mut *recording, scope, session, place }) {
+                match act(cx, RecorderDialog { recording: &mut *recording, scope, session, place })
+                {
                     Err(failed) => recording.recorder_failed(cx, scope, &mut recorder, failed),
                     Ok(()) if !was_confirmed && recorder.confirmed().is_some() => {
                         cx.env.stats.recording.sessions += 1;

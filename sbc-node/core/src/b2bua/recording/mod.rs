@@ -13,10 +13,9 @@
 //! | `sides.rs` | what the two sides send, who they are, and what they ask for |
 //! | `recorder.rs` | tries the peers of a recorder in turn |
 //! | `requests.rs`, `session.rs` | requests of a recorder; our requests to it |
-//! | `description.rs`, `metadata.rs` | the two bodies of an INVITE to a recorder |
+//! | `sdp.rs`, `metadata.rs` | the two bodies of an INVITE to a recorder |
 //! | `file.rs`, `parts.rs` | the file; what the call record says |
 
-mod description;
 mod events;
 mod file;
 mod metadata;
@@ -25,6 +24,7 @@ mod parts;
 mod policy;
 mod recorder;
 mod requests;
+mod sdp;
 mod session;
 mod sides;
 mod update;

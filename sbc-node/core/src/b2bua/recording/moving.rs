@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use super::description::{copy_stream, demanded};
 use super::parts::{Failed, Scope};
 use super::recorder::free_place;
+use super::sdp::{copy_stream, demanded};
 use crate::b2bua::call::{
     Call, Leg, Recorder, RecorderSession, RecorderState, Recording, RecordingStage,
 };

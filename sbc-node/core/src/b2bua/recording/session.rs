@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rand::RngExt;
 
-use super::description::copy_stream;
 use super::metadata::{self, Snapshot};
 use super::parts::{Failed, Scope};
+use super::sdp::copy_stream;
 use crate::b2bua::call::{
     Leg, Recipient, RecorderId, RecorderOffer, RecorderRequest, RecorderSession, Track,
 };

@@ -2,9 +2,9 @@
 
 use media_types::{RecordingFile, Tap};
 
-use super::description::copy_stream;
 use super::parts::Scope;
 use super::policy::UNAVAILABLE;
+use super::sdp::copy_stream;
 use crate::b2bua::call::{
     Call, CallTimer, Committing, FileState, Phase, Recorder, RecorderState, Recording,
     RecordingStage, Taps,

@@ -6,7 +6,7 @@
 //! a call changes ─▶ lamps.rs ─ News ─▶ shard of the user ─▶ notify.rs ─▶ NOTIFY
 //! ```
 
-mod lamps;
+mod blf;
 mod notify;
 mod push;
 mod requests;
@@ -14,7 +14,7 @@ mod requests;
 use super::env::Cx;
 use super::users;
 use crate::contract::{Input, Output};
-use crate::presence::News;
+use crate::presence::PresenceUpdate;
 use crate::registrar::Device;
 use crate::sip::Method;
 
@@ -23,12 +23,12 @@ pub(crate) use push::{pushed, wake};
 pub(crate) use requests::{answer, answered, in_dialog, offline, takes};
 
 /// Tells the shard that owns a user.
-pub(crate) fn tell(cx: &mut Cx<'_>, aor: &str, news: News) {
+pub(crate) fn tell(cx: &mut Cx<'_>, aor: &str, news: PresenceUpdate) {
     let owner = users::owner(cx, aor);
     tell_shard(cx, owner, aor, news);
 }
 
-fn tell_shard(cx: &mut Cx<'_>, shard: u32, aor: &str, news: News) {
+fn tell_shard(cx: &mut Cx<'_>, shard: u32, aor: &str, news: PresenceUpdate) {
     if shard == cx.env.place.0 {
         return hear(cx, aor, news);
     }
@@ -37,7 +37,7 @@ fn tell_shard(cx: &mut Cx<'_>, shard: u32, aor: &str, news: News) {
 }
 
 /// Takes news about a user of this shard.
-pub(crate) fn hear(cx: &mut Cx<'_>, aor: &str, news: News) {
+pub(crate) fn hear(cx: &mut Cx<'_>, aor: &str, news: PresenceUpdate) {
     let now = cx.now;
     if let Some(presence) = &mut cx.env.presence {
         presence.hear(now, aor, news);

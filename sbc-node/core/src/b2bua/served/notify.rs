@@ -8,7 +8,7 @@ use crate::contract::{Locate, Output, Record, StoreId};
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::{Flow, Target};
-use crate::presence::{Delivery, Due, Notify, Outcome, WatcherKey, Way};
+use crate::presence::{Delivery, Due, Notify, NotifyResult, WatcherKey, WatcherRoute};
 use crate::registrar::{Device, LocatedContact, Reach};
 use crate::sip::value::Date;
 use crate::sip::{HeaderName, MAX_FORWARDS, Method};
@@ -39,7 +39,7 @@ fn send_notify(cx: &mut Cx<'_>, notify: &Notify) {
     if write_notify(cx, notify).is_none()
         && let Some(presence) = &mut cx.env.presence
     {
-        presence.notified(cx.now, notify.key, Outcome::Unsent);
+        presence.notified(cx.now, notify.key, NotifyResult::Unsent);
     }
 }
 
@@ -75,7 +75,7 @@ fn send(cx: &mut Cx<'_>, flow: &Flow, hop: &PeerPath, sent: Sent) -> Option<()> 
 }
 
 /// The way to a watcher: to its Contact, or back where it subscribed from.
-fn path(cx: &Cx<'_>, dialog: &Dialog, way: &Way) -> PeerPath {
+fn path(cx: &Cx<'_>, dialog: &Dialog, way: &WatcherRoute) -> PeerPath {
     let back = wire::hop_of_flow(&way.flow);
     if way.natted || way.flow.conn.is_some() {
         return back;
@@ -99,7 +99,7 @@ fn send_message(cx: &mut Cx<'_>, delivery: &Delivery) {
     let found = users::look_up(cx, &ask);
     let sent = found.into_iter().any(|contact| write_message(cx, delivery, &contact).is_some());
     if !sent {
-        delivered(cx, delivery.id, Outcome::Unsent);
+        delivered(cx, delivery.id, NotifyResult::Unsent);
     }
 }
 
@@ -131,7 +131,7 @@ fn write_message(cx: &mut Cx<'_>, delivery: &Delivery, contact: &LocatedContact)
         wire::begin_request(cx, hint, &dialog, &hop, &method, seq, MAX_FORWARDS)?;
     out.header(HeaderName::Date, Date(delivery.message.sent_ms / 1_000));
     let data = out.finish_with(&delivery.message.content_type, &delivery.message.body);
-    let purpose = Purpose::Kept(delivery.id);
+    let purpose = Purpose::StoredMessage(delivery.id);
     let dest = wire::destination(&hop);
     let way = Flow {
         interface,
@@ -143,7 +143,7 @@ fn write_message(cx: &mut Cx<'_>, delivery: &Delivery, contact: &LocatedContact)
     send(cx, &way, &hop, Sent { method, branch, dest, data, purpose, timeout: None })
 }
 
-fn delivered(cx: &mut Cx<'_>, id: u64, outcome: Outcome) {
+fn delivered(cx: &mut Cx<'_>, id: u64, outcome: NotifyResult) {
     let aor = cx.env.served.deliveries.remove(&id);
     if let (Some(presence), Some(aor)) = (&mut cx.env.presence, aor) {
         presence.delivered(&aor, id, outcome);
@@ -152,14 +152,14 @@ fn delivered(cx: &mut Cx<'_>, id: u64, outcome: Outcome) {
 
 /// Handles the outcome of one of these requests; `false` if the event is about another one.
 pub(crate) fn event(cx: &mut Cx<'_>, event: &transaction::Event<Purpose>) -> bool {
-    let Some((owner, outcome)) = env::Outcome::of(event) else { return false };
+    let Some((owner, outcome)) = env::ClientResult::of(event) else { return false };
     let outcome = match outcome {
-        env::Outcome::Response(message) => {
+        env::ClientResult::Response(message) => {
             let status = message.status().unwrap_or(500);
-            (status >= 200).then_some(Outcome::Answered(status))
+            (status >= 200).then_some(NotifyResult::Answered(status))
         }
-        env::Outcome::Silent => Some(Outcome::Silent),
-        env::Outcome::Unsent(_) => Some(Outcome::Unsent),
+        env::ClientResult::Silent => Some(NotifyResult::Silent),
+        env::ClientResult::Unsent(_) => Some(NotifyResult::Unsent),
     };
     match (owner, outcome) {
         (Purpose::Notify { index, number }, Some(outcome)) => {
@@ -167,8 +167,8 @@ pub(crate) fn event(cx: &mut Cx<'_>, event: &transaction::Event<Purpose>) -> boo
                 presence.notified(cx.now, WatcherKey { index, number }, outcome);
             }
         }
-        (Purpose::Kept(id), Some(outcome)) => delivered(cx, id, outcome),
-        (Purpose::Notify { .. } | Purpose::Kept(_), None) => {}
+        (Purpose::StoredMessage(id), Some(outcome)) => delivered(cx, id, outcome),
+        (Purpose::Notify { .. } | Purpose::StoredMessage(_), None) => {}
         _ => return false,
     }
     true

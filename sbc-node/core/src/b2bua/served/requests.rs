@@ -10,7 +10,7 @@ use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, users_trunk};
 use crate::b2bua::uas::uas_dialog;
 use crate::b2bua::{identity, secure, users, wire};
 use crate::contract::{Input, Locate, Output, ResolveId};
-use crate::presence::{Answer, Ask, News, Package, Waiting};
+use crate::presence::{Ask, Mwi, Package, PresenceReply, PresenceUpdate};
 use crate::registrar::Device;
 use crate::routing::{Plan, RejectCause, Trunk};
 use crate::sip::{HeaderName, Message, Method, UriRef};
@@ -60,16 +60,16 @@ fn note_mailbox(cx: &mut Cx<'_>, incoming: &Incoming<'_>, sender: &Sender, answe
     if Package::of(message) != Some(Package::Summary) {
         return false;
     }
-    let waiting = Waiting::read(message.body());
+    let waiting = Mwi::read(message.body());
     let (Some(aor), Some(waiting)) = (user_of(cx, incoming, sender), waiting) else { return false };
-    super::tell(cx, &aor, News::Waiting(waiting));
+    super::tell(cx, &aor, PresenceUpdate::Mwi(waiting));
     if answers {
         let pending = PendingRequest {
             server: incoming.server,
             request: message.clone(),
             flow: incoming.flow,
         };
-        respond(cx, &pending, &sender.trunk, &Answer::new(200, ""));
+        respond(cx, &pending, &sender.trunk, &PresenceReply::new(200, ""));
     }
     answers
 }
@@ -110,7 +110,7 @@ fn allowed(
     message: &Message,
     sender: &Sender,
     aor: &str,
-) -> Result<Option<Arc<str>>, Answer> {
+) -> Result<Option<Arc<str>>, PresenceReply> {
     let own = sender.user.clone().or_else(|| identity::named(message));
     let (Some(presence), Some(config)) = (&cx.env.presence, &cx.env.config.registrar) else {
         return Ok(own);
@@ -122,16 +122,16 @@ fn allowed(
     if !sender.trunk.config.users {
         // A server behind the SBC, such as a receptionist's console, may watch if it is trusted.
         let trusted = sender.trunk.config.trusted || message.method() == Some(&Method::Message);
-        return if trusted { Ok(own) } else { Err(Answer::new(403, "")) };
+        return if trusted { Ok(own) } else { Err(PresenceReply::new(403, "")) };
     }
     if is_private {
-        return if is_user { Ok(own) } else { Err(Answer::new(403, "Not Your Address")) };
+        return if is_user { Ok(own) } else { Err(PresenceReply::new(403, "Not Your Address")) };
     }
     let domain = |aor: &str| aor.rsplit('@').next().unwrap_or_default().to_ascii_lowercase();
     let same = own.as_deref().is_some_and(|own| domain(own) == domain(aor));
     match same || presence.policy().across_domains || message.method() == Some(&Method::Message) {
         true => Ok(own),
-        false => Err(Answer::new(403, "Other Domain")),
+        false => Err(PresenceReply::new(403, "Other Domain")),
     }
 }
 
@@ -166,13 +166,13 @@ fn ask(
 }
 
 /// Answers a request for a user of this shard.
-pub(crate) fn answer(cx: &mut Cx<'_>, ask: &Ask) -> Answer {
+pub(crate) fn answer(cx: &mut Cx<'_>, ask: &Ask) -> PresenceReply {
     let now = cx.now;
     let salt = cx.ids().rng().next_u64();
     // Our tag leads every request of the subscription to this shard, on every node.
     let hint = cx.ids().hints().hash(ask.aor.to_ascii_lowercase().as_bytes());
     let tag: Arc<str> = cx.ids().tag(hint).as_str().into();
-    let Some(presence) = &mut cx.env.presence else { return Answer::new(404, "") };
+    let Some(presence) = &mut cx.env.presence else { return PresenceReply::new(404, "") };
     let answer = match ask.message.method() {
         Some(Method::Subscribe) => {
             let dialog = uas_dialog(&ask.message, &tag, &ask.flow);
@@ -197,13 +197,13 @@ fn is_registered(cx: &Cx<'_>, aor: &str) -> bool {
 }
 
 /// The answer of the shard that owns the user.
-pub(crate) fn answered(cx: &mut Cx<'_>, id: ResolveId, answer: &Answer) {
+pub(crate) fn answered(cx: &mut Cx<'_>, id: ResolveId, answer: &PresenceReply) {
     if let Some((pending, trunk)) = cx.env.served.pending.remove(&id) {
         respond(cx, &pending, &trunk, answer);
     }
 }
 
-fn respond(cx: &mut Cx<'_>, pending: &PendingRequest, trunk: &Trunk, answer: &Answer) {
+fn respond(cx: &mut Cx<'_>, pending: &PendingRequest, trunk: &Trunk, answer: &PresenceReply) {
     let request = &pending.request;
     let hint = cx.ids().hints().of_call_id(request.call_id().unwrap_or("").as_bytes());
     let fresh = cx.ids().tag(hint);

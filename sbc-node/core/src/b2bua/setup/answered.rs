@@ -52,7 +52,7 @@ impl Call {
         self.set_identity(Side::B, message);
         self.stop_ringback();
         self.plan_recording(cx, &winner.leg);
-        let sdp = self.final_description(cx, &mut winner, message)?;
+        let sdp = self.final_sdp(cx, &mut winner, message)?;
         self.start_session_timers(cx, message, &mut winner.leg);
         let Winner { leg, offer_answer, offered } = winner;
         let mut answered = Answered {
@@ -79,7 +79,7 @@ impl Call {
     }
 
     /// The description of the 2xx, rewritten for A; `None` if A needs none in its 2xx.
-    fn final_description(
+    fn final_sdp(
         &mut self,
         cx: &mut Cx<'_>,
         winner: &mut Winner,

@@ -12,7 +12,7 @@ use super::invite::{self, NotYet};
 use super::verstat;
 use crate::b2bua::admission::wait_for_capacity;
 use crate::b2bua::calls::Calls;
-use crate::b2bua::env::{Candidate, Cx, InboundRequest, Refuse, Waiting, new_call_id};
+use crate::b2bua::env::{Candidate, Cx, InboundRequest, PendingAdmission, Refuse, new_call_id};
 use crate::b2bua::users;
 use crate::b2bua::{emergency, numbers};
 use crate::b2bua::{refusal, user_lookup};
@@ -20,7 +20,7 @@ use crate::consult::{Decision, Findings, Question, Reply, Subject};
 use crate::contract::{Output, ResolveId};
 use crate::routing::{Field, RejectCause, is_emergency_service};
 use crate::rules::{Draft, Name, Part};
-use crate::script::{Hook, Outcome, Scene, Vars};
+use crate::script::{Hook, HookResult, Scene, Vars};
 use crate::sip::{HeaderName, Message, UriRef};
 use crate::transaction::ServerId;
 
@@ -134,9 +134,9 @@ impl Calls {
         self.scripted(cx, candidate, outcome);
     }
 
-    fn scripted(&mut self, cx: &mut Cx<'_>, mut candidate: Box<Candidate>, outcome: Outcome) {
+    fn scripted(&mut self, cx: &mut Cx<'_>, mut candidate: Box<Candidate>, outcome: HookResult) {
         match outcome {
-            Outcome::Done(scene, decision) => {
+            HookResult::Done(scene, decision) => {
                 if let Some(changed) = scene.draft.changed() {
                     candidate.rename(changed);
                 }
@@ -145,7 +145,7 @@ impl Calls {
                 candidate.decide(decision);
                 self.start_call(cx, candidate);
             }
-            Outcome::Waits(ticket, look_up) => {
+            HookResult::Waits(ticket, look_up) => {
                 let question = Question::LookUp(look_up);
                 if let Err(candidate) = wait(cx, candidate, question, Some(ticket)) {
                     let Some(script) = &mut cx.env.script else { return };
@@ -153,8 +153,8 @@ impl Calls {
                     self.scripted(cx, candidate, outcome);
                 }
             }
-            Outcome::Failed(None) => self.start_call(cx, candidate),
-            Outcome::Failed(Some(status)) => {
+            HookResult::Failed(None) => self.start_call(cx, candidate),
+            HookResult::Failed(Some(status)) => {
                 let cause = Some(RejectCause::Script);
                 candidate.refuse(cx, Refuse { cause, ..Refuse::new(status, "") });
             }
@@ -169,9 +169,9 @@ impl Calls {
                 Err(NotYet::Refused(refuse)) => return self.refuse_audibly(cx, &candidate, refuse),
                 Err(NotYet::Capacity(place)) => {
                     candidate.has_waited = true;
-                    match wait_for_capacity(cx, Waiting::Invite(candidate), place) {
-                        Err(Waiting::Invite(back)) => candidate = back,
-                        Ok(()) | Err(Waiting::Forwarded(_)) => return,
+                    match wait_for_capacity(cx, PendingAdmission::Invite(candidate), place) {
+                        Err(PendingAdmission::Invite(back)) => candidate = back,
+                        Ok(()) | Err(PendingAdmission::Forwarded(_)) => return,
                     }
                 }
                 Err(NotYet::Control { application, route }) => {

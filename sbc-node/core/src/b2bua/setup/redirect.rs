@@ -25,7 +25,7 @@ use crate::b2bua::admission::wait_for_capacity;
 use crate::b2bua::call::{
     Call, Contact, Diverted, Failure, Forwarder, FraudEntry, Phase, Redirection, Redirections, Rest,
 };
-use crate::b2bua::env::{Cx, Refuse, Waiting};
+use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
 use crate::b2bua::hide::Hosted;
 use crate::b2bua::refer_to::refer_to;
 use crate::b2bua::secure;
@@ -260,7 +260,7 @@ impl Call {
         let forwarder = contact.forwarder.as_ref().filter(|_| cx.env.admission.judged.is_none());
         let user = forwarder.and_then(|by| by.user.as_ref());
         let place = user.and_then(|user| cx.env.routing.needs_capacity(cx.now, user));
-        let call = Waiting::Forwarded(self.key);
+        let call = PendingAdmission::Forwarded(self.key);
         place.is_some_and(|place| wait_for_capacity(cx, call, place).is_ok())
     }
 

@@ -18,7 +18,7 @@ use crate::b2bua::wire::{self, NextHop};
 use crate::contract::{Input, Locate, Output, ResolveId};
 use crate::dialog::Dialog;
 use crate::net::{Target, Transport};
-use crate::registrar::{Answer, Device, Invalid, LocatedContact, Reach, Registrar};
+use crate::registrar::{Device, Invalid, LocatedContact, Reach, Registrar, RegistrarReply};
 use crate::routing::{Plan, RejectCause, Trunk, TrunkId};
 use crate::rules::Draft;
 use crate::sip::value::FromValue;
@@ -174,8 +174,8 @@ fn by_contact(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Option<Arc<Trunk>> {
     trunk.cloned()
 }
 
-impl From<Answer> for Refuse {
-    fn from(answer: Answer) -> Self {
+impl From<RegistrarReply> for Refuse {
+    fn from(answer: RegistrarReply) -> Self {
         Refuse {
             headers: answer.headers,
             cause: answer.wrong_password.then_some(RejectCause::WrongPassword),

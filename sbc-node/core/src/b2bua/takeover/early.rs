@@ -219,16 +219,16 @@ fn bytes_of(record: &ReplicatedCall, early: &ReplicatedSetup) -> usize {
 }
 
 /// The parts of a record, parsed and usable on this node.
-struct Found {
+struct ParsedRecord {
     received: Message,
     invite: Message,
     flow: Flow,
     a: Leg,
-    places: Vec<Place>,
+    places: Vec<ParsedTarget>,
 }
 
 /// One contact or peer being tried.
-struct Place {
+struct ParsedTarget {
     branch: Branch,
     /// The INVITE went by TCP only because it is too large for UDP.
     by_tcp: bool,
@@ -237,8 +237,8 @@ struct Place {
     forks: Vec<Leg>,
 }
 
-impl Found {
-    fn read(cx: &Cx<'_>, record: &ReplicatedCall, early: &ReplicatedSetup) -> Option<Found> {
+impl ParsedRecord {
+    fn read(cx: &Cx<'_>, record: &ReplicatedCall, early: &ReplicatedSetup) -> Option<ParsedRecord> {
         let received = sip::parse(early.invite.clone(), &cx.env.config.limits).ok()?;
         let trunk = cx.env.routing.table().trunk_by_name(&record.a.trunk)?;
         let invite = changed(cx, &received, &early.changed, &trunk.config)?;
@@ -250,14 +250,14 @@ impl Found {
             remote: early.remote,
             conn: None,
         };
-        let places = early.attempts.iter().map(|attempt| Place::read(cx, attempt));
-        let places: Vec<Place> = places.collect::<Option<_>>()?;
-        (!places.is_empty()).then_some(Found { places, received, invite, flow, a })
+        let places = early.attempts.iter().map(|attempt| ParsedTarget::read(cx, attempt));
+        let places: Vec<ParsedTarget> = places.collect::<Option<_>>()?;
+        (!places.is_empty()).then_some(ParsedRecord { places, received, invite, flow, a })
     }
 }
 
-impl Place {
-    fn read(cx: &Cx<'_>, record: &ReplicatedAttempt) -> Option<Place> {
+impl ParsedTarget {
+    fn read(cx: &Cx<'_>, record: &ReplicatedAttempt) -> Option<ParsedTarget> {
         let request = sip::parse(record.request.clone(), &cx.env.config.limits).ok()?;
         let via = request.via().ok()?;
         let sent = body::sdp(&request);
@@ -265,7 +265,7 @@ impl Place {
         leg.dialog.local_seq = record.leg.dialog.local_seq;
         leg.dialog.remote_seq = None;
         let forks = record.forks.iter().map(|f| early_leg(cx, &f.leg, None, sent.as_ref()));
-        Some(Place {
+        Some(ParsedTarget {
             branch: Branch::parse(via.branch().as_bytes())?,
             by_tcp: leg.hop.target.transport == Transport::Udp
                 && via.transport.eq_ignore_ascii_case("TCP"),
@@ -298,7 +298,7 @@ impl Calls {
         record: &ReplicatedCall,
         early: &ReplicatedSetup,
     ) {
-        let adopted = Found::read(cx, record, early).and_then(|found| {
+        let adopted = ParsedRecord::read(cx, record, early).and_then(|found| {
             let server = AdoptedServer {
                 flow: found.flow,
                 invite: found.received.clone(),
@@ -342,7 +342,7 @@ fn restored_setup(
     record: &ReplicatedCall,
     early: &ReplicatedSetup,
     (server, plan): (ServerId, Plan),
-    found: &Found,
+    found: &ParsedRecord,
 ) -> Setup {
     let a_tag: Arc<str> = record.a.dialog.local_tag.clone();
     cx.env.tags.insert(a_tag.clone(), DialogRef { call: key, side: Side::A, fork: 0 });
@@ -411,7 +411,7 @@ fn restored_call(
     record: &ReplicatedCall,
     early: &ReplicatedSetup,
     setup: Setup,
-    found: Found,
+    found: ParsedRecord,
 ) -> Call {
     let facts = Facts {
         started_ms: record.started_ms,

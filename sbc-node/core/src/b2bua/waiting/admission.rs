@@ -3,7 +3,7 @@
 //! again.
 
 use crate::b2bua::calls::Calls;
-use crate::b2bua::env::{Cx, Waiting};
+use crate::b2bua::env::{Cx, PendingAdmission};
 use crate::contract::{Output, ResolveId};
 use crate::routing::UserLimitKey;
 use crate::transaction::ServerId;
@@ -14,9 +14,9 @@ const WAITING_MAX: usize = 4_096;
 /// Requests capacity from the cluster and lets the call wait; gives the call back if it cannot wait.
 pub(crate) fn wait_for_capacity(
     cx: &mut Cx<'_>,
-    call: Waiting,
+    call: PendingAdmission,
     place: UserLimitKey,
-) -> Result<(), Waiting> {
+) -> Result<(), PendingAdmission> {
     let gates = cx.env.routing.table().user_gates();
     if cx.env.admission.waiting.len() >= WAITING_MAX || !gates.begin_wait(&place) {
         return Err(call);
@@ -32,8 +32,8 @@ pub(crate) fn answered(cx: &mut Cx<'_>, calls: &mut Calls, id: ResolveId) {
     let Some((call, place)) = cx.env.admission.waiting.remove(&id) else { return };
     cx.env.admission.judged = Some(place);
     match call {
-        Waiting::Invite(candidate) => calls.start_call(cx, candidate),
-        Waiting::Forwarded(call) => {
+        PendingAdmission::Invite(candidate) => calls.start_call(cx, candidate),
+        PendingAdmission::Forwarded(call) => {
             calls.with(cx, call, |call, cx| call.try_redirection(cx));
         }
     }
@@ -45,9 +45,9 @@ pub(crate) fn answered(cx: &mut Cx<'_>, calls: &mut Calls, id: ResolveId) {
 /// Answers a waiting INVITE that was cancelled with 487. Capacity granted for it later is returned
 /// by itself.
 pub(crate) fn cancelled(cx: &mut Cx<'_>, cancelled: ServerId) {
-    let is = |call: &Waiting| matches!(call, Waiting::Invite(c) if c.request.server == cancelled);
+    let is = |call: &PendingAdmission| matches!(call, PendingAdmission::Invite(c) if c.request.server == cancelled);
     let found = cx.env.admission.waiting.extract_if(|_, (call, _)| is(call)).next();
-    if let Some((_, (Waiting::Invite(candidate), place))) = found {
+    if let Some((_, (PendingAdmission::Invite(candidate), place))) = found {
         cx.env.routing.table().user_gates().end_wait(&place);
         super::user_lookup::refuse(cx, &candidate.request.incoming(), 487);
     }

@@ -4,7 +4,7 @@
 use crate::b2bua::env::{Cx, InboundRequest, Incoming, Refuse, users_trunk};
 use crate::b2bua::refusal::refuse_call;
 use crate::contract::{Output, ResolveId};
-use crate::registrar::Found;
+use crate::registrar::DirectoryReply;
 use crate::routing::RejectCause;
 use crate::sip::{HeaderName, Method};
 use crate::transaction::ServerId;
@@ -38,11 +38,15 @@ pub(crate) fn wait(cx: &mut Cx<'_>, request: InboundRequest) -> Option<InboundRe
 }
 
 /// Handles the answer of the external system. Returns the request if it can be judged now.
-pub(crate) fn found(cx: &mut Cx<'_>, id: ResolveId, found: &Found) -> Option<InboundRequest> {
+pub(crate) fn found(
+    cx: &mut Cx<'_>,
+    id: ResolveId,
+    found: &DirectoryReply,
+) -> Option<InboundRequest> {
     let (request, ask) = cx.env.lookups.users.remove(&id)?;
     // A new configuration may have removed the external system in the meantime.
     let policy = cx.env.registrar.as_ref().and_then(|r| r.remote());
-    if let (Some(policy), Found::Unavailable) = (policy, found) {
+    if let (Some(policy), DirectoryReply::Unavailable) = (policy, found) {
         let status = policy.unavailable;
         cx.env.stats.unasked += 1;
         refuse(cx, &request.incoming(), status);

@@ -15,7 +15,7 @@ pub(super) fn guarded() -> RegistrarPolicy {
     RegistrarPolicy { auth: Some(auth), ..policy() }
 }
 
-pub(super) fn answerer(answer: &Answer, user: &str, password: &str) -> Answerer {
+pub(super) fn answerer(answer: &RegistrarReply, user: &str, password: &str) -> Answerer {
     let account = Account { username: user.into(), realm: None, password: password.into() };
     Answerer::choose(header(answer, HeaderName::WwwAuthenticate).into_iter(), &account)
         .unwrap_or_else(|e| panic!("{e}"))

@@ -17,7 +17,7 @@ fn rfc5627_public_gruu_names_one_device() {
 #[test]
 fn rfc5627_a_temporary_gruu_is_good_while_its_registration_lives() {
     let mut b = Bench::new(policy());
-    let temporary = |answer: &Answer| {
+    let temporary = |answer: &RegistrarReply| {
         let contact = header(answer, HeaderName::Contact)[0].to_owned();
         let (_, rest) = contact.split_once(";temp-gruu=\"").unwrap();
         rest.split('"').next().unwrap().to_owned()

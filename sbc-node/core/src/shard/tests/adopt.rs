@@ -3,7 +3,7 @@
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::contract::{AdoptMode, EndCause, EndedBy, Input, ReplicatedCall, Wanted};
+use crate::contract::{AdoptMode, EndCause, EndedBy, Input, MessageOwner, ReplicatedCall};
 use crate::media::Side;
 use crate::net::{ConnId, Flow};
 use crate::sip::HeaderName;
@@ -364,7 +364,7 @@ fn a_request_of_an_unknown_dialog_may_be_another_nodes() {
     w.says(Who::B, &bye);
     w.nothing(Who::B);
     let (wanted, flow, data) = w.elsewhere.remove(0);
-    assert_eq!(wanted, Wanted::Dialog((*record.b.dialog.call_id).into()));
+    assert_eq!(wanted, MessageOwner::Dialog((*record.b.dialog.call_id).into()));
     assert!(data.starts_with(b"BYE "));
     // The request is handed back, because no other node has the dialog either.
     w.input(Input::Here { flow, data: data.clone() });
@@ -387,7 +387,7 @@ fn a_response_goes_back_to_the_node_whose_branch_it_carries() {
     let mut w = other_node();
     w.answer(Who::B, &invite, 180, "bobtag", "");
     assert_eq!(w.elsewhere.len(), 1);
-    assert_eq!(w.elsewhere[0].0, Wanted::Node(1));
+    assert_eq!(w.elsewhere[0].0, MessageOwner::Node(1));
     assert_eq!(w.core.transaction_stats().stray_responses, 0);
     one.answer(Who::B, &invite, 180, "bobtag", "");
     assert!(one.elsewhere.is_empty(), "its own stays");
@@ -458,7 +458,7 @@ fn a_cancel_of_a_reinvite_may_come_by_another_node() {
     stranger.says(Who::A, &cancel);
     stranger.nothing(Who::A);
     let (wanted, ..) = stranger.elsewhere.remove(0);
-    assert_eq!(wanted, Wanted::Dialog("inside-call-1@10.0.0.1".into()));
+    assert_eq!(wanted, MessageOwner::Dialog("inside-call-1@10.0.0.1".into()));
     w.input(Input::Here { flow: other, data: wire_form(&cancel).into() });
     assert_eq!(w.expect(Who::A, "200").cseq().unwrap().method, "CANCEL");
     let passed = w.expect(Who::B, "CANCEL");

@@ -193,7 +193,7 @@ impl Anchor for FakeAnchor {
         Ok(())
     }
 
-    fn can_convert(&self) -> bool {
+    fn can_transcode(&self) -> bool {
         !self.busy
     }
 

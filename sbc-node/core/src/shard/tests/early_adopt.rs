@@ -3,7 +3,7 @@
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::contract::{AdoptMode, Command, EndedBy, Input, ReplicatedCall, Wanted, Written};
+use crate::contract::{AdoptMode, Command, EndedBy, Input, MessageOwner, ReplicatedCall, Written};
 use crate::media::Side;
 use crate::sip::{HeaderName, Message};
 
@@ -165,7 +165,7 @@ fn a_repeat_that_comes_before_the_call_is_looked_for() {
     w.says(Who::A, &call.text);
     w.nothing(Who::B);
     let (wanted, flow, data) = w.elsewhere.remove(0);
-    assert_eq!(wanted, Wanted::Dialog((*call.record.a.dialog.call_id).into()));
+    assert_eq!(wanted, MessageOwner::Dialog((*call.record.a.dialog.call_id).into()));
     w.input(Input::Adopt { record: Box::new(call.record.clone()), mode: AdoptMode::Address });
     w.input(Input::Here { flow, data });
     w.expect(Who::A, "180");

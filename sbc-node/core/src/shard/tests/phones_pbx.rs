@@ -4,7 +4,7 @@
 use super::basic::{SDP_A, sdp};
 use super::users::settings;
 use super::world::*;
-use crate::contract::{Input, ReplicatedSubscription, Wanted};
+use crate::contract::{Input, MessageOwner, ReplicatedSubscription};
 use crate::net::{ConnId, Flow, Transport};
 use crate::sip::{HeaderName, Message};
 
@@ -77,7 +77,7 @@ Subscription-State: active;expires=500
 /// The node has no such dialog. The edge finds the record by our tag, as it does for every request.
 fn find(w: &mut World, record: &ReplicatedSubscription) {
     let (wanted, flow, data) = w.elsewhere.pop().unwrap();
-    assert!(matches!(wanted, Wanted::Dialog(_)));
+    assert!(matches!(wanted, MessageOwner::Dialog(_)));
     let request = crate::sip::parse(data.clone(), &Default::default()).unwrap();
     let name = ReplicatedSubscription::name_of(request.to_tag().unwrap());
     assert_eq!(name, Some(record.name()), "both tags lead to the row");

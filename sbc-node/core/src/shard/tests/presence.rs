@@ -7,7 +7,7 @@ use super::basic::{SDP_A, SDP_B, a_acks, a_request, invite_text, sdp};
 use super::users;
 use super::world::*;
 use crate::contract::Input;
-use crate::presence::{Lists, News, Policy, Waiting};
+use crate::presence::{Lists, Mwi, Policy, PresenceUpdate};
 use crate::registrar::{SpeedDials, User};
 use crate::routing::{RouteConfig, RouteMatch, RouteTarget, UserMatch};
 use crate::sip::{HeaderName, Message};
@@ -282,7 +282,7 @@ fn rfc3842_a_phone_shows_messages_of_its_own_mailbox_only() {
     w.expect(Who::B, "200");
     let (_, body) = notified(&mut w, Who::B);
     has(&body, &["Messages-Waiting: no"]);
-    let news = Box::new(News::Waiting(Waiting { new: 2, old: 5 }));
+    let news = Box::new(PresenceUpdate::Mwi(Mwi { new: 2, old: 5 }));
     w.input(Input::News { aor: "bob@example.com".into(), news });
     let (notify, body) = notified(&mut w, Who::B);
     has(&body, &["Messages-Waiting: yes", "Voice-Message: 2/5"]);

@@ -4,7 +4,7 @@ use super::basic::{SDP_A, invite_text, sdp};
 use super::presence::{notified, office, says};
 use super::world::*;
 use crate::contract::Input;
-use crate::presence::{MessagePolicy, News, Policy, Value, Written};
+use crate::presence::{MessagePolicy, Policy, PresenceUpdate, Value, Written};
 use crate::sip::HeaderName;
 
 #[test]
@@ -127,7 +127,7 @@ fn replicate(from: &mut World, to: &mut World, gone: bool) {
     for row in from.rows.drain(..) {
         let aor: Box<str> = (*row.aor).into();
         let written = Written { row, node: 1, orphan: gone, gone };
-        let news = Box::new(News::Written(Box::new(written)));
+        let news = Box::new(PresenceUpdate::Written(Box::new(written)));
         to.input(Input::News { aor, news });
     }
 }

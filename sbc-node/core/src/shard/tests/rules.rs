@@ -6,7 +6,7 @@ use regex::Regex;
 
 use super::basic::*;
 use super::world::*;
-use crate::rules::{Action, Attributes, Field, Kind, Rule, Template, Way};
+use crate::rules::{Action, Attributes, Field, Kind, Rule, RuleDirection, Template};
 use crate::sip::{HeaderName, Method};
 
 fn rule(name: &str, kinds: Vec<Kind>, actions: Vec<Action>) -> Rule {
@@ -14,7 +14,7 @@ fn rule(name: &str, kinds: Vec<Kind>, actions: Vec<Action>) -> Rule {
     Rule { name: name.into(), kinds, when: Vec::new(), actions, changed }
 }
 
-fn with(rules: Vec<(&str, Way, Rule)>) -> World {
+fn with(rules: Vec<(&str, RuleDirection, Rule)>) -> World {
     let mut settings = Settings::new();
     for (trunk, way, rule) in rules {
         settings.rules.push(&trunk.into(), way, Arc::new(rule));
@@ -34,12 +34,12 @@ fn a_trunk_gets_and_gives_messages_as_its_rules_want_them() {
     };
     let request = || vec![Kind::Request(Method::Invite)];
     let mut w = with(vec![
-        ("pbx", Way::In, rule("subject", request(), vec![set("Subject", "{from.name}")])),
-        ("one", Way::Out, rule("tag", vec![], vec![set("X-Tenant", "acme")])),
-        ("one", Way::Out, rule("ptime", request(), vec![Action::Attributes(ptime)])),
+        ("pbx", RuleDirection::In, rule("subject", request(), vec![set("Subject", "{from.name}")])),
+        ("one", RuleDirection::Out, rule("tag", vec![], vec![set("X-Tenant", "acme")])),
+        ("one", RuleDirection::Out, rule("ptime", request(), vec![Action::Attributes(ptime)])),
         (
             "pbx",
-            Way::Out,
+            RuleDirection::Out,
             rule("warn", vec![Kind::Response(200, 299)], vec![set("Warning", "399 - x")]),
         ),
     ]);
@@ -76,8 +76,8 @@ fn a_failure_that_a_rule_turns_into_another_leads_to_the_next_trunk() {
         ..rule("no circuit", vec![Kind::Response(486, 486)], status(503))
     };
     let mut w = with(vec![
-        ("one", Way::In, busy),
-        ("pbx", Way::Out, rule("gone", vec![Kind::Response(404, 404)], status(480))),
+        ("one", RuleDirection::In, busy),
+        ("pbx", RuleDirection::Out, rule("gone", vec![Kind::Response(404, 404)], status(480))),
     ]);
     let invite = invite_text(&mut w, &sdp(SDP_A));
     w.says(Who::A, &invite);

@@ -8,11 +8,11 @@ use super::world::*;
 use crate::consult::{Decision, Destination, LookUp, Question, Reply};
 use crate::contract::Input;
 use crate::rules::{Name, Part};
-use crate::script::{Hook, Outcome, Scene, Script, Source};
+use crate::script::{Hook, HookResult, Scene, Script, Source};
 use crate::sip::Method;
 
-type Found = Result<Option<Box<str>>, Box<str>>;
-type Act = dyn Fn(Hook, &mut Scene, Option<&Found>) -> Verdict + Send + Sync;
+type LookupResult = Result<Option<Box<str>>, Box<str>>;
+type Act = dyn Fn(Hook, &mut Scene, Option<&LookupResult>) -> Verdict + Send + Sync;
 
 enum Verdict {
     Go(Decision),
@@ -45,13 +45,13 @@ impl Source for Fake {
 }
 
 impl Running {
-    fn go(&mut self, hook: Hook, mut scene: Scene, found: Option<&Found>) -> Outcome {
+    fn go(&mut self, hook: Hook, mut scene: Scene, found: Option<&LookupResult>) -> HookResult {
         match (self.fake)(hook, &mut scene, found) {
-            Verdict::Go(decision) => Outcome::Done(Box::new(scene), decision),
-            Verdict::Fail(status) => Outcome::Failed(status),
+            Verdict::Go(decision) => HookResult::Done(Box::new(scene), decision),
+            Verdict::Fail(status) => HookResult::Failed(status),
             Verdict::Ask(name) => {
                 self.waiting = Some((hook, scene));
-                Outcome::Waits(7, LookUp { name: name.into(), arguments: vec![] })
+                HookResult::Waits(7, LookUp { name: name.into(), arguments: vec![] })
             }
         }
     }
@@ -61,10 +61,10 @@ impl Script for Running {
     fn has(&self, _: Hook) -> bool {
         true
     }
-    fn run(&mut self, hook: Hook, scene: Scene) -> Outcome {
+    fn run(&mut self, hook: Hook, scene: Scene) -> HookResult {
         self.go(hook, scene, None)
     }
-    fn resume(&mut self, ticket: u64, found: Found) -> Outcome {
+    fn resume(&mut self, ticket: u64, found: LookupResult) -> HookResult {
         assert_eq!(ticket, 7);
         let (hook, scene) = self.waiting.take().unwrap();
         self.go(hook, scene, Some(&found))
@@ -83,7 +83,7 @@ impl Script for Running {
 }
 
 fn scripted(
-    act: impl Fn(Hook, &mut Scene, Option<&Found>) -> Verdict + Send + Sync + 'static,
+    act: impl Fn(Hook, &mut Scene, Option<&LookupResult>) -> Verdict + Send + Sync + 'static,
 ) -> (World, Arc<Mutex<Vec<String>>>) {
     let events = Arc::default();
     let mut settings = Settings::new();
@@ -219,7 +219,7 @@ fn a_script_that_fails_stops_no_call_unless_the_operator_wants_that() {
 
 #[test]
 fn a_script_sees_international_numbers_and_may_write_those_of_the_source() {
-    let act = |hook, scene: &mut Scene, _: Option<&Found>| {
+    let act = |hook, scene: &mut Scene, _: Option<&LookupResult>| {
         let called = Name::RequestUri.part(Part::User, &scene.draft).into_owned();
         match hook {
             Hook::Request => {
@@ -282,7 +282,7 @@ fn a_script_gives_one_target_its_own_form_of_the_numbers() {
 
 #[test]
 fn a_script_looks_something_up_after_a_failure() {
-    let script = |hook, scene: &mut Scene, found: Option<&Found>| match (hook, found) {
+    let script = |hook, scene: &mut Scene, found: Option<&LookupResult>| match (hook, found) {
         (Hook::Request, _) => to("one"),
         (Hook::Failure, None) => {
             let last = scene.tried.last().unwrap();

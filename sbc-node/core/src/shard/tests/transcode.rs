@@ -15,7 +15,7 @@ fn settings(transcode: &[AudioCodec]) -> Settings {
 }
 
 /// The conversions of what A and B send, as payload types.
-fn conversions(w: &World) -> [Vec<(u8, u8)>; 2] {
+fn transcodings(w: &World) -> [Vec<(u8, u8)>; 2] {
     Side::BOTH.map(|side| {
         let convert = processing(w, side).convert;
         convert.iter().map(|c| (c.from.payload_type, c.to.payload_type)).collect()
@@ -36,7 +36,7 @@ fn sides_without_a_common_codec_each_get_their_own() {
     assert!(body(&call.invite).contains("a=fmtp:18 annexb=no\n"));
     assert_eq!(formats(&call.ok), "96 101");
     assert!(body(&call.ok).contains("a=fmtp:96 useinbandfec=1;maxplaybackrate=8000"));
-    assert_eq!(conversions(&w), [[(96, 18)], [(18, 96)]]);
+    assert_eq!(transcodings(&w), [[(96, 18)], [(18, 96)]]);
     hang_up(&mut w, &call);
     let media = w.cdrs[0].media[0];
     assert_eq!(media.a.converted.unwrap().to_string(), "opus to G729");
@@ -59,7 +59,7 @@ fn every_pair_of_codecs_is_converted_only_if_it_differs() {
             true => [vec![], vec![]],
             false => [vec![(line(of_a), chosen)], vec![(chosen, line(of_a))]],
         };
-        assert_eq!(conversions(&w), expected, "{of_a:?} and {of_b:?}");
+        assert_eq!(transcodings(&w), expected, "{of_a:?} and {of_b:?}");
     }
 }
 
@@ -72,7 +72,7 @@ fn a_common_codec_wins_and_added_ones_do_not_reach_the_caller() {
     assert_eq!(formats(&invite), "8 18 9 101", "whatever the trunk prefers");
     let call = answer(&mut w, invite, &audio(Who::B, "8 18 101", EVENTS));
     assert_eq!(formats(&call.ok), "8 101");
-    assert_eq!(conversions(&w), [[], []]);
+    assert_eq!(transcodings(&w), [[], []]);
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_callee_that_prefers_an_added_codec_is_understood() {
     let invite = offer(&mut w, &audio(Who::A, "8", ""));
     let call = answer(&mut w, invite, &audio(Who::B, "18 8", ""));
     assert_eq!(formats(&call.ok), "8");
-    assert_eq!(conversions(&w), [vec![], vec![(18, 8)]]);
+    assert_eq!(transcodings(&w), [vec![], vec![(18, 8)]]);
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_codec_that_the_callers_trunk_denies_is_not_answered() {
     let invite = offer(&mut w, &audio(Who::A, "0 8", ""));
     let call = answer(&mut w, invite, &audio(Who::B, "0", ""));
     assert_eq!(formats(&call.ok), "8");
-    assert_eq!(conversions(&w), [[(8, 0)], [(0, 8)]]);
+    assert_eq!(transcodings(&w), [[(8, 0)], [(0, 8)]]);
 }
 
 #[test]
@@ -110,9 +110,9 @@ fn conversion_ends_and_begins_with_new_offers_of_either_side() {
     let of_a = audio(Who::A, "96", OPUS);
     let (invite, ok) = b_offers(&mut w, &call, 1, (&audio(Who::B, "8", "a=sendonly\n"), &of_a));
     assert_eq!((formats(&invite), formats(&ok)), ("8 96".into(), "8".into()));
-    assert_eq!(conversions(&w), [[(96, 8)], [(8, 96)]]);
+    assert_eq!(transcodings(&w), [[(96, 8)], [(8, 96)]]);
     b_offers(&mut w, &call, 2, (&audio(Who::B, "96", OPUS), &of_a));
-    assert_eq!(conversions(&w), [[], []]);
+    assert_eq!(transcodings(&w), [[], []]);
     hang_up(&mut w, &call);
 }
 
@@ -120,15 +120,15 @@ fn conversion_ends_and_begins_with_new_offers_of_either_side() {
 fn rfc3264_8_an_open_or_refused_offer_changes_no_conversion() {
     let mut w = settings(&[G729]).begin();
     let call = converted(&mut w);
-    let before = conversions(&w);
+    let before = transcodings(&w);
     let text = b_request(&mut w, &call.invite, "bobtag", "INVITE", 1, &audio(Who::B, "0", ""));
     w.says(Who::B, &text);
     let invite = w.expect(Who::A, "INVITE");
     let listen = crate::b2bua::Control::Prompt(Side::A, crate::b2bua::Prompt::Listen);
     assert_eq!(w.control(call_id(&w), &listen), Ok(()));
-    assert_eq!(conversions(&w), before);
+    assert_eq!(transcodings(&w), before);
     w.answer(Who::A, &invite, 488, "", "");
-    assert_eq!(conversions(&w), before);
+    assert_eq!(transcodings(&w), before);
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn t38_reaches_a_trunk_without_it_as_g711_until_the_call_is_audio_again() {
     let t38 = media_types::T38 { max_bit_rate: 9_600, max_datagram: 200 };
     assert_eq!(processing(&w, Side::A).t38, Some(t38));
     assert_eq!(processing(&w, Side::B).formats[0].codec, Pcmu);
-    assert!(w.records.last().unwrap().conversions()[0].is_some(), "not for the standby kernel");
+    assert!(w.records.last().unwrap().transcodings()[0].is_some(), "not for the standby kernel");
 
     b_offers(&mut w, &call, 1, (&sdp(SDP_B), &sdp(SDP_A)));
     assert_eq!(processing(&w, Side::A).t38, None);
@@ -190,7 +190,7 @@ fn early_media_is_converted_too() {
     let invite = offer(&mut w, &audio(Who::A, "8", ""));
     w.answer(Who::B, &invite, 183, "bobtag", &audio(Who::B, "18", ""));
     assert_eq!(formats(&w.expect(Who::A, "183")), "8");
-    assert_eq!(conversions(&w), [[(8, 18)], [(18, 8)]]);
+    assert_eq!(transcodings(&w), [[(8, 18)], [(18, 8)]]);
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn keys_in_descriptions_end_at_the_sbc_unless_a_trunk_forbids_it() {
     assert!(body(&invite).contains("RTP/SAVP 8 18") && !body(&invite).contains(KEY));
     answer(&mut w, invite, &audio(Who::B, "18", &KEY.replace("d0Rm", "AAAA")));
     assert!(matches!(w.anchor.side(0, Side::A).protection.keys, Keys::Sdes(_)));
-    assert_eq!(conversions(&w), [[(8, 18)], [(18, 8)]]);
+    assert_eq!(transcodings(&w), [[(8, 18)], [(18, 8)]]);
 
     let mut settings = settings(&[G729]);
     settings.one.media_security = Some(MediaSecurity::EndToEnd);
@@ -237,7 +237,7 @@ fn the_next_node_converts_alike_and_notes_the_takeover() {
     let call = converted(&mut w);
     let before = Side::BOTH.map(|side| processing(&w, side));
     let record = w.records[0].clone();
-    let prepared = record.conversions().remove(0).unwrap();
+    let prepared = record.transcodings().remove(0).unwrap();
     assert_eq!(prepared.map(|side| side.convert), before.clone().map(|side| side.convert));
 
     let mut w = Settings { seed: 2, ..settings(&[G729]) }.begin();
@@ -253,7 +253,7 @@ fn the_relay_hears_nothing_of_a_plain_call_and_its_scores_name_their_trunks() {
     let mut w = World::new();
     set_up(&mut w, "", "");
     assert_eq!(processing(&w, Side::A), Processing::default());
-    assert_eq!(w.records[0].conversions(), [None]);
+    assert_eq!(w.records[0].transcodings(), [None]);
     let interval = Interval { at_ms: 1, loss: 0, jitter_us: 0, round_trip_ms: None, mos: Mos(300) };
     report(&mut w, MediaReport::Quality([None, Some(interval)]));
     assert_eq!(w.scores, [("one".into(), Mos(300))]);

@@ -9,7 +9,7 @@ use super::world::*;
 use crate::contract::Input;
 use crate::digest::Algorithm;
 use crate::guard::{Guard, GuardConfig};
-use crate::registrar::{Found, RemotePolicy, User};
+use crate::registrar::{DirectoryReply, RemotePolicy, User};
 use crate::sip::HeaderName;
 
 const CONTACT: &str = "Contact: <sip:zoe@192.0.2.1>\n";
@@ -62,7 +62,7 @@ fn a_user_is_asked_for_once_and_let_in_by_what_was_told() {
     let (id, ask) = w.asked.remove(0);
     assert_eq!((&*ask.name, &*ask.realm, &*ask.method), ("bob", "example.com", "REGISTER"));
     assert!(!format!("{ask:?}").contains(&*ask.response), "not for logs");
-    w.input(Input::UserFound { id, found: Found::User(bob()) });
+    w.input(Input::UserFound { id, found: DirectoryReply::User(bob()) });
     w.expect(Who::B, "200");
     // The result is remembered, so the system is not asked again while it is fresh,
     // whatever the password.
@@ -78,7 +78,7 @@ fn a_user_is_asked_for_once_and_let_in_by_what_was_told() {
 
 #[test]
 fn nobody_and_wrong_credentials_are_challenged_again() {
-    for found in [Found::Nobody, Found::Wrong] {
+    for found in [DirectoryReply::Nobody, DirectoryReply::Wrong] {
         let mut w = with(503);
         answered(&mut w, 1, "secret");
         let (id, _) = w.asked.remove(0);
@@ -90,7 +90,7 @@ fn nobody_and_wrong_credentials_are_challenged_again() {
     let mut w = with(503);
     answered(&mut w, 1, "secret");
     let (id, _) = w.asked.remove(0);
-    w.input(Input::UserFound { id, found: Found::Right(Arc::default()) });
+    w.input(Input::UserFound { id, found: DirectoryReply::Right(Arc::default()) });
     w.expect(Who::B, "200");
     answered(&mut w, 3, "secret");
     assert_eq!(w.asked.len(), 1);
@@ -102,7 +102,7 @@ fn without_an_answer_and_past_the_bound_the_policy_says_what_they_get() {
         let mut w = with(status);
         answered(&mut w, 1, "secret");
         let (id, _) = w.asked.remove(0);
-        w.input(Input::UserFound { id, found: Found::Unavailable });
+        w.input(Input::UserFound { id, found: DirectoryReply::Unavailable });
         let answer = w.expect(Who::B, &status.to_string());
         assert_eq!(answer.header(HeaderName::RetryAfter), retry);
         for n in 0..3 {
@@ -140,15 +140,15 @@ fn rfc5090_2_1_the_directory_makes_the_nonces_and_judges_them() {
     assert_eq!((&*ask.name, &*ask.aor, &*ask.nonce), ("bob", "bob@example.com", ""));
     assert_eq!((&*ask.method, &*ask.uri), ("REGISTER", "sip:example.com"));
     let theirs = "Digest realm=\"example.com\", nonce=\"n1\", opaque=\"o\", qop=\"auth\"";
-    w.input(Input::UserFound { id, found: Found::Challenge(vec![theirs.to_owned()]) });
+    w.input(Input::UserFound { id, found: DirectoryReply::Challenge(vec![theirs.to_owned()]) });
     let challenge = w.expect(Who::B, "401");
     assert_eq!(challenge.header(HeaderName::WwwAuthenticate), Some(theirs));
     let mut answerer = challenged(&challenge, HeaderName::WwwAuthenticate, "secret");
     for (seq, found, status) in [
-        (2, Found::Right(Arc::default()), "200"),
+        (2, DirectoryReply::Right(Arc::default()), "200"),
         // The nonce is too old.
-        (3, Found::Challenge(vec![theirs.replace("n1", "n2")]), "401"),
-        (4, Found::Wrong, "401"),
+        (3, DirectoryReply::Challenge(vec![theirs.replace("n1", "n2")]), "401"),
+        (4, DirectoryReply::Wrong, "401"),
     ] {
         let value = answerer.authorize("REGISTER", "sip:example.com", b"", "cn");
         register(&mut w, Who::B, seq, &format!("Authorization: {value}\n{CONTACT}"));
@@ -189,8 +189,8 @@ fn calls(w: &mut World) -> String {
 #[test]
 fn a_call_that_is_refused_for_its_user_leaves_a_record() {
     for (found, status, why) in [
-        (Found::Wrong, "407", "wrong user name or password"),
-        (Found::Unavailable, "503", "the user database or RADIUS server does not answer"),
+        (DirectoryReply::Wrong, "407", "wrong user name or password"),
+        (DirectoryReply::Unavailable, "503", "the user database or RADIUS server does not answer"),
     ] {
         let mut w = with(503);
         calls(&mut w);
@@ -211,6 +211,6 @@ fn an_invite_that_waits_can_be_cancelled() {
     let answers: Vec<u16> =
         std::iter::from_fn(|| w.next(Who::B)).filter_map(|m| m.status()).collect();
     assert!(answers.contains(&200) && answers.contains(&487), "{answers:?}");
-    w.input(Input::UserFound { id, found: Found::User(bob()) });
+    w.input(Input::UserFound { id, found: DirectoryReply::User(bob()) });
     w.nothing(Who::A);
 }

@@ -126,7 +126,7 @@ pub(super) struct World {
     /// Messages to other shards.
     pub(super) shards: Vec<(u32, Input)>,
     /// Messages that may belong to another node.
-    pub(super) elsewhere: Vec<(crate::contract::Wanted, crate::net::Flow, Bytes)>,
+    pub(super) elsewhere: Vec<(crate::contract::MessageOwner, crate::net::Flow, Bytes)>,
     pub(super) traces: Vec<String>,
     pub(super) refused: Vec<RefusedRequest>,
     pub(super) drained: bool,

@@ -25,13 +25,13 @@ fn address(last: u8) -> SocketAddr {
 
 /// The outcome of one request at the client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Outcome {
+struct RequestResult {
     ok: u32,
     failure: u32,
     none: u32,
 }
 
-struct Answer {
+struct ServerReply {
     at: Instant,
     id: ServerId,
     request: Message,
@@ -47,10 +47,10 @@ struct Repeating {
 /// A user agent, client and server at once.
 struct Ua {
     layer: TransactionLayer<u64>,
-    outcomes: HashMap<u64, Outcome>,
+    outcomes: HashMap<u64, RequestResult>,
     /// Call-ID and CSeq of the requests given to the TU.
     seen: HashMap<String, u32>,
-    answers: Vec<Answer>,
+    answers: Vec<ServerReply>,
     repeating: HashMap<String, Repeating>,
     given_up: u32,
     acked: u32,
@@ -88,7 +88,7 @@ impl Ua {
         .header(HeaderName::To, "<sip:b@10.0.0.2>")
         .header(HeaderName::CallId, call_id.as_str())
         .header(HeaderName::CSeq, format!("1 {method}"));
-        self.outcomes.insert(owner, Outcome::default());
+        self.outcomes.insert(owner, RequestResult::default());
         let target = Target::new(transport, address(2));
         let request = ClientRequest {
             owner,
@@ -112,10 +112,10 @@ impl Ua {
         *self.seen.entry(key).or_default() += 1;
         let wait = u64::from(self.layer.ids().rng().next_u32() % 6_000);
         let tag = self.layer.ids().tag(ShardHint(2));
-        self.answers.push(Answer { at: now + Duration::from_millis(wait), id, request, tag });
+        self.answers.push(ServerReply { at: now + Duration::from_millis(wait), id, request, tag });
     }
 
-    fn answer(&mut self, now: Instant, answer: &Answer, status: u16) {
+    fn answer(&mut self, now: Instant, answer: &ServerReply, status: u16) {
         let source = Some(address(1));
         let data = sip::response(&answer.request, status, "", Some(&answer.tag), source).finish();
         // Refused if a CANCEL was faster.
@@ -312,7 +312,7 @@ fn a_dead_peer_times_out_and_a_refused_one_fails_at_once() {
     let uac = world.add(Ua::new(1, now), &[(InterfaceId(0), address(1))]);
     world.with(uac, |ua, now| ua.start(now, 1, Method::Invite, Transport::Udp));
     world.with(uac, |ua, now| ua.start(now, 2, Method::Invite, Transport::Tcp));
-    let none = Outcome { none: 1, ..Outcome::default() };
+    let none = RequestResult { none: 1, ..RequestResult::default() };
     assert_eq!(world.host(uac).outcomes[&2], none);
     world.run_until(Duration::from_secs(60), |w| w.host(uac).outcomes[&1] == none);
     assert_eq!(world.elapsed(), Duration::from_secs(32));

@@ -19,13 +19,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use sbc_core::registrar::{AskUser, Found, User};
+use sbc_core::registrar::{AskUser, DirectoryReply, User};
 use sbc_core::routing::Secret;
 use tokio::net::UdpSocket;
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
-use packet::{Answer, Form, PACKET_MAX, Request};
+use packet::{Form, PACKET_MAX, RadiusReply, Request};
 
 /// `[registrar.radius]`; values only.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl Radius {
     ///
     /// # Errors
     /// No server has answered.
-    pub async fn judge(&self, ask: &AskUser) -> anyhow::Result<Found> {
+    pub async fn judge(&self, ask: &AskUser) -> anyhow::Result<DirectoryReply> {
         let until = Instant::now() + self.config.wait;
         let _permit = timeout_at(until.into(), self.permits.acquire()).await??;
         let mut last = None;
@@ -136,12 +136,12 @@ impl Radius {
         address: SocketAddr,
         secret: &Secret,
         ask: &AskUser,
-    ) -> std::io::Result<Option<Answer>> {
+    ) -> std::io::Result<Option<RadiusReply>> {
         let secret = secret.expose().as_bytes();
         let form = &self.config.form;
         let (identifier, authenticator) = (rand::random(), rand::random());
         let Some(request) = Request::new(ask, form, secret, identifier, authenticator) else {
-            return Ok(Some(Answer::Reject));
+            return Ok(Some(RadiusReply::Reject));
         };
         let any: SocketAddr = match address {
             SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -161,21 +161,21 @@ impl Radius {
     }
 
     /// Converts an answer. If the server names no addresses, the user has its name at every domain.
-    fn found(&self, answer: Answer, ask: &AskUser) -> anyhow::Result<Found> {
+    fn found(&self, answer: RadiusReply, ask: &AskUser) -> anyhow::Result<DirectoryReply> {
         match answer {
-            Answer::Accept(named) => {
+            RadiusReply::Accept(named) => {
                 let aors = named.iter().filter_map(|address| plain(address)).collect();
-                Ok(Found::Right(Arc::new(User { aors, ..User::default() })))
+                Ok(DirectoryReply::Right(Arc::new(User { aors, ..User::default() })))
             }
-            Answer::Reject => Ok(Found::Wrong),
-            Answer::Challenge(_) if !self.config.challenges => {
+            RadiusReply::Reject => Ok(DirectoryReply::Wrong),
+            RadiusReply::Challenge(_) if !self.config.challenges => {
                 anyhow::bail!("the RADIUS server makes its own nonces: set nonces = \"server\"")
             }
-            Answer::Challenge(challenge) if *challenge.realm != *ask.realm => {
+            RadiusReply::Challenge(challenge) if *challenge.realm != *ask.realm => {
                 let (theirs, ours) = (&challenge.realm, &ask.realm);
                 anyhow::bail!("the RADIUS server has the realm {theirs:?}, the registrar {ours:?}")
             }
-            Answer::Challenge(challenge) => Ok(Found::Challenge(challenge.values())),
+            RadiusReply::Challenge(challenge) => Ok(DirectoryReply::Challenge(challenge.values())),
         }
     }
 
@@ -185,7 +185,7 @@ impl Radius {
         socket: &UdpSocket,
         request: &Request,
         secret: &[u8],
-    ) -> std::io::Result<Answer> {
+    ) -> std::io::Result<RadiusReply> {
         let mut datagram = [0; PACKET_MAX];
         loop {
             let length = socket.recv(&mut datagram).await?;

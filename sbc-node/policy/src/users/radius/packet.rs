@@ -72,7 +72,7 @@ pub struct Request {
 
 /// The verdict of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum RadiusReply {
     /// The credentials are right; addresses of record that the server names.
     Accept(Vec<String>),
     /// The credentials are wrong.
@@ -200,7 +200,12 @@ impl Request {
     /// # Errors
     /// The datagram does not answer this request, or its sender lacks the secret. Drop it and go on
     /// waiting.
-    pub fn answer(&self, datagram: &[u8], secret: &[u8], proved: bool) -> Result<Answer, Fault> {
+    pub fn answer(
+        &self,
+        datagram: &[u8],
+        secret: &[u8],
+        proved: bool,
+    ) -> Result<RadiusReply, Fault> {
         let header = datagram.first_chunk::<HEADER>().ok_or(Fault::Length)?;
         let [code, identifier, high, low, theirs @ ..] = header;
         let length = usize::from(u16::from_be_bytes([*high, *low]));
@@ -239,10 +244,12 @@ impl Request {
             ACCESS_ACCEPT => {
                 let text = |value: &[u8]| std::str::from_utf8(value).ok().map(str::to_owned);
                 let named = all.iter().filter(|a| a.kind == SIP_AOR);
-                Ok(Answer::Accept(named.filter_map(|a| text(a.value)).collect()))
+                Ok(RadiusReply::Accept(named.filter_map(|a| text(a.value)).collect()))
             }
-            ACCESS_REJECT => Ok(Answer::Reject),
-            ACCESS_CHALLENGE => Ok(Challenge::read(&all).map_or(Answer::Reject, Answer::Challenge)),
+            ACCESS_REJECT => Ok(RadiusReply::Reject),
+            ACCESS_CHALLENGE => {
+                Ok(Challenge::read(&all).map_or(RadiusReply::Reject, RadiusReply::Challenge))
+            }
             _ => Err(Fault::Code),
         }
     }

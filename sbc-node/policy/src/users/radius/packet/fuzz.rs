@@ -8,7 +8,7 @@ use md5::{Digest as _, Md5};
 use sbc_core::digest::Algorithm;
 use sbc_core::registrar::AskUser;
 
-use super::{Answer, Dialect, Fault, Form, HEADER, PACKET_MAX, Request, hmac, read};
+use super::{Dialect, Fault, Form, HEADER, PACKET_MAX, RadiusReply, Request, hmac, read};
 
 const SECRET: &[u8] = b"s3cret";
 
@@ -83,15 +83,15 @@ pub fn fuzz_radius(data: &[u8]) {
         let own = read(attributes);
         let proof = own.as_ref().map(|all| all.iter().any(|a| a.kind == 80 && a.value.len() == 16));
         match answer {
-            Ok(Answer::Accept(names)) => {
+            Ok(RadiusReply::Accept(names)) => {
                 assert_eq!(*code, 2);
                 let own = own.expect("attributes");
                 let all = own.iter().filter(|a| a.kind == 122);
                 let texts = all.filter_map(|a| std::str::from_utf8(a.value).ok());
                 assert!(texts.eq(names.iter().map(String::as_str)), "{names:?}");
             }
-            Ok(Answer::Reject) => assert!(matches!(code, 3 | 11)),
-            Ok(Answer::Challenge(challenge)) => {
+            Ok(RadiusReply::Reject) => assert!(matches!(code, 3 | 11)),
+            Ok(RadiusReply::Challenge(challenge)) => {
                 assert_eq!(*code, 11);
                 for value in challenge.values() {
                     assert!(sbc_core::digest::Challenge::parse(&value).is_ok(), "{value}");

@@ -85,7 +85,7 @@ fn rfc5090_3_3_a_request_without_nonce_gets_a_challenge() {
     };
     let (realm, nonce) = ((104, "example.com"), (105, "3bada1a0"));
     let full = [realm, nonce, (110, "auth-int"), (110, "auth"), (111, "MD5"), (111, "SHA-256")];
-    let Ok(Answer::Challenge(challenge)) =
+    let Ok(RadiusReply::Challenge(challenge)) =
         parse(&[&full[..], &[(116, "o"), (120, "true")]].concat())
     else {
         panic!("no challenge");
@@ -95,7 +95,7 @@ fn rfc5090_3_3_a_request_without_nonce_gets_a_challenge() {
     assert_eq!(challenge.values(), ["MD5", "SHA-256"].map(|name| format!("{value}{name}")));
     // Not usable: no nonce, only `auth-int`, text that would end the header's quotes.
     for all in [&[realm][..], &[realm, nonce, (110, "auth-int")], &[realm, (105, "a\", b=\"")]] {
-        assert_eq!(parse(all), Ok(Answer::Reject), "{all:?}");
+        assert_eq!(parse(all), Ok(RadiusReply::Reject), "{all:?}");
     }
 }
 
@@ -116,18 +116,18 @@ fn only_a_proved_answer_to_this_request_counts() {
     let mut aors = vec![122, 19];
     aors.extend(b"alice@example.com");
     let accept = answer(2, &request, b"s3cret", &aors, false);
-    assert_eq!(read(&accept), Ok(Answer::Accept(vec!["alice@example.com".to_owned()])));
+    assert_eq!(read(&accept), Ok(RadiusReply::Accept(vec!["alice@example.com".to_owned()])));
     let padded = [&accept[..], b"padding"].concat();
-    assert!(matches!(read(&padded), Ok(Answer::Accept(_))));
+    assert!(matches!(read(&padded), Ok(RadiusReply::Accept(_))));
     for code in [3, 11] {
-        assert_eq!(read(&answer(code, &request, b"s3cret", b"", false)), Ok(Answer::Reject));
+        assert_eq!(read(&answer(code, &request, b"s3cret", b"", false)), Ok(RadiusReply::Reject));
     }
     assert_eq!(read(&answer(5, &request, b"s3cret", b"", false)), Err(Fault::Code));
     let other = answer(2, &request, b"another", b"", false);
     assert_eq!(read(&other), Err(Fault::Authenticator));
     let bare = answer(2, &request, b"s3cret", b"", true);
     assert_eq!(read(&bare), Err(Fault::Unproved));
-    assert_eq!(request.answer(&bare, b"s3cret", false), Ok(Answer::Accept(Vec::new())));
+    assert_eq!(request.answer(&bare, b"s3cret", false), Ok(RadiusReply::Accept(Vec::new())));
     let mut another = accept.clone();
     another[1] = 8;
     assert_eq!(read(&another), Err(Fault::Identifier));
@@ -158,8 +158,8 @@ proptest! {
         let request = request(Dialect::Rfc5090);
         let datagram = answer(2, &request, b"s3cret", &bytes, true);
         match request.answer(&datagram, b"s3cret", false) {
-            Ok(Answer::Accept(_)) => prop_assert!(read(&bytes).is_some()),
-            Ok(Answer::Reject | Answer::Challenge(_)) => {
+            Ok(RadiusReply::Accept(_)) => prop_assert!(read(&bytes).is_some()),
+            Ok(RadiusReply::Reject | RadiusReply::Challenge(_)) => {
                 prop_assert!(false, "a code that was not sent")
             }
             Err(fault) => prop_assert!(

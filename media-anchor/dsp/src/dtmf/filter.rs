@@ -1,0 +1,69 @@
+//! Reports the tones of keys in a stream, and removes them if asked to.
+
+use std::collections::VecDeque;
+
+use super::detector::{Detector, RELEASE_MS};
+use super::keypad::DtmfEvent;
+use crate::signal::Rate;
+
+/// How long the detector needs for a key. Without this delay the beginning of each tone would
+/// pass, and the receiver might count the key twice.
+const DELAY_MS: usize = 40;
+
+pub(crate) struct ToneFilter {
+    detector: Detector,
+    /// The samples that are held back, if tones are removed.
+    delayed: Option<VecDeque<i16>>,
+}
+
+impl ToneFilter {
+    pub(crate) fn detecting() -> ToneFilter {
+        ToneFilter { detector: Detector::new(), delayed: None }
+    }
+
+    pub(crate) fn removing() -> ToneFilter {
+        ToneFilter { detector: Detector::new(), delayed: Some(VecDeque::new()) }
+    }
+
+    /// Looks for keys in the next samples. If it removes tones, it replaces the samples with those
+    /// of 40 ms before.
+    pub(crate) fn filter(
+        &mut self,
+        rate: Rate,
+        samples: &mut [i16],
+        mut out: impl FnMut(DtmfEvent),
+    ) {
+        let stride = rate.samples(1) / Rate::Narrow.samples(1);
+        let mut rest = samples;
+        while !rest.is_empty() {
+            let len = rest.len().min(self.detector.wanted() * stride);
+            let (piece, later) = rest.split_at_mut(len);
+            rest = later;
+            // The mean of two samples halves the rate well enough for tones below 1,700 Hz.
+            let mean = |group: &[i16]| {
+                group.iter().map(|sample| f32::from(*sample)).sum::<f32>() / stride as f32
+            };
+            self.detector.push(piece.chunks(stride).map(mean), &mut out);
+            if let Some(delayed) = &mut self.delayed {
+                delayed.resize(rate.samples(DELAY_MS), 0);
+                delayed.extend(piece.iter());
+                if self.detector.is_key_down() {
+                    delayed.iter_mut().for_each(|sample| *sample = 0);
+                }
+                for (place, sample) in piece.iter_mut().zip(delayed.drain(..len)) {
+                    *place = sample;
+                }
+            }
+        }
+    }
+
+    /// Takes silence for which the sender sent no samples.
+    pub(crate) fn silence(&mut self, ms: u32, mut out: impl FnMut(DtmfEvent)) {
+        let mut rest = Rate::Narrow.samples(ms.min(RELEASE_MS) as usize);
+        while rest > 0 {
+            let len = rest.min(self.detector.wanted());
+            self.detector.push(std::iter::repeat_n(0.0, len), &mut out);
+            rest -= len;
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! The keys of a keypad, as telephone events (RFC 4733) and as tones (ITU-T Q.23).
+
+mod detector;
+mod event_reader;
+#[cfg(test)]
+mod event_tests;
+mod filter;
+mod keypad;
+#[cfg(test)]
+mod tone_tests;
+mod writer;
+
+pub use self::event_reader::EventReader;
+pub(crate) use self::filter::ToneFilter;
+pub use self::keypad::DtmfEvent;
+pub use self::writer::{DtmfPacket, DtmfWriter};

@@ -1,0 +1,227 @@
+//! Sends keys as telephone events (RFC 4733 §2.5.1) or as tones.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use media_types::{AudioFormat, Digit, EventFormat};
+
+use super::keypad::{CODE_MAX, DtmfEvent, END, SEGMENT_TICKS, frequencies_hz};
+use crate::codec::{Encoder, best_rate};
+use crate::signal::{Sine, mix};
+
+const PACKET_MS: u32 = 20;
+/// The durations of a key. Q.24 asks for 40 ms, and a lost packet must not make it shorter.
+const DURATION_MIN_MS: u32 = 60;
+const DURATION_MAX_MS: u32 = 10_000;
+/// The packet times between two keys. Events repeat their end in the first two (§2.5.1.4).
+const PAUSE_PACKETS: u32 = 3;
+const QUEUE_MAX: usize = 32;
+/// The level of an event, in -dBm0.
+const VOLUME: u8 = 10;
+/// The levels of both tones. Lines weaken the high one more.
+const LOW_DBM0: f64 = -10.0;
+const HIGH_DBM0: f64 = -8.0;
+
+/// A packet of a key, without SSRC and sequence number.
+pub struct DtmfPacket<'a> {
+    pub marker: bool,
+    pub payload_type: u8,
+    pub timestamp: u32,
+    pub payload: &'a [u8],
+}
+
+/// Sends keys to one endpoint, one after the other, in packets of 20 ms.
+///
+/// After [`DtmfWriter::press`] or [`DtmfWriter::follow`], and at each [`DtmfWriter::deadline`], call
+/// [`DtmfWriter::poll`] until it returns `None`.
+pub struct DtmfWriter {
+    form: Form,
+    /// The key that is being sent, and those that wait.
+    queue: VecDeque<Press>,
+    progress: Option<Progress>,
+    next_at: Option<Instant>,
+    payload: Vec<u8>,
+}
+
+enum Form {
+    Events(EventFormat),
+    Tones { format: AudioFormat, encoder: Option<Box<Encoder>>, waves: Vec<Sine> },
+}
+
+#[derive(Clone, Copy)]
+struct Press {
+    code: u8,
+    /// Unknown while the key is still down at its sender.
+    duration_ms: Option<u32>,
+}
+
+/// How far the first key of the queue is.
+#[derive(Clone, Copy)]
+struct Progress {
+    timestamp: u32,
+    /// The packet times that have passed, with those of the pause.
+    packets: u32,
+    /// The duration that was sent.
+    sent_ms: u32,
+    /// The packet times since the key's last one.
+    pause: Option<u32>,
+}
+
+impl DtmfWriter {
+    pub fn events(format: EventFormat) -> DtmfWriter {
+        DtmfWriter::new(Form::Events(format))
+    }
+
+    /// Tones are reliable only in G.711 and G.722.
+    pub fn tones(format: AudioFormat) -> DtmfWriter {
+        DtmfWriter::new(Form::Tones { format, encoder: None, waves: Vec::new() })
+    }
+
+    fn new(form: Form) -> DtmfWriter {
+        DtmfWriter {
+            form,
+            queue: VecDeque::new(),
+            progress: None,
+            next_at: None,
+            payload: Vec::new(),
+        }
+    }
+
+    /// Queues a whole press, of 60 ms to 10 s. Returns `false` if 32 keys wait, or it is not a key.
+    pub fn press(&mut self, now: Instant, digit: Digit) -> bool {
+        self.queue(now, Press { code: digit.code, duration_ms: Some(digit.duration_ms.into()) })
+    }
+
+    /// Follows a key while it is pressed. Returns `false` as [`DtmfWriter::press`] does.
+    pub fn follow(&mut self, now: Instant, key: DtmfEvent) -> bool {
+        let (DtmfEvent::Down(digit) | DtmfEvent::Up(digit)) = key;
+        if let Some(open) = self.queue.iter_mut().find(|press| press.duration_ms.is_none()) {
+            // A key that never went up ends when the next one goes down.
+            let is_its_end = matches!(key, DtmfEvent::Up(_)) && open.code == digit.code;
+            open.duration_ms = Some(if is_its_end { digit.duration_ms.into() } else { 0 });
+        }
+        match key {
+            DtmfEvent::Down(_) => self.queue(now, Press { code: digit.code, duration_ms: None }),
+            DtmfEvent::Up(_) => true,
+        }
+    }
+
+    /// Whether a key or the pause after it is being sent. Other audio would spoil a tone.
+    pub fn is_busy(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.next_at
+    }
+
+    /// The next packet that is due. `timestamp` is that of audio sent to the endpoint at `now`.
+    pub fn poll(&mut self, now: Instant, timestamp: u32) -> Option<DtmfPacket<'_>> {
+        loop {
+            let due = self.next_at.filter(|due| *due <= now)?;
+            let press = *self.queue.front()?;
+            // A key begins now even if it is late, so that it does not run ahead of `timestamp`.
+            let (due, before) = match self.progress {
+                Some(progress) => (due, progress),
+                None => (now, Progress { timestamp, packets: 0, sent_ms: 0, pause: None }),
+            };
+            if before.pause == Some(PAUSE_PACKETS) {
+                self.queue.pop_front();
+                self.progress = None;
+                self.next_at = self.is_busy().then_some(now);
+                continue;
+            }
+            let progress = before.advanced(press);
+            self.progress = Some(progress);
+            self.next_at = Some(due + Duration::from_millis(PACKET_MS.into()));
+            self.payload.clear();
+            if let Some((payload_type, ticks)) = self.form.write(press, progress, &mut self.payload)
+            {
+                return Some(DtmfPacket {
+                    marker: progress.packets == 1,
+                    payload_type,
+                    timestamp: progress.timestamp.wrapping_add(ticks),
+                    payload: &self.payload,
+                });
+            }
+        }
+    }
+
+    fn queue(&mut self, now: Instant, press: Press) -> bool {
+        if self.queue.len() == QUEUE_MAX || press.code > CODE_MAX {
+            return false;
+        }
+        self.queue.push_back(press);
+        self.next_at.get_or_insert(now);
+        true
+    }
+}
+
+impl Progress {
+    /// The progress one packet time later.
+    fn advanced(self, press: Press) -> Progress {
+        let packets = self.packets + 1;
+        if let Some(pause) = self.pause {
+            return Progress { packets, pause: Some(pause + 1), ..self };
+        }
+        let duration_ms = press.duration_ms.unwrap_or(DURATION_MAX_MS);
+        // A duration never goes back, even if the key went up earlier than was sent.
+        let duration_ms = duration_ms.clamp(DURATION_MIN_MS, DURATION_MAX_MS).max(self.sent_ms);
+        let sent_ms = duration_ms.min(self.sent_ms + PACKET_MS);
+        Progress { packets, sent_ms, pause: (sent_ms == duration_ms).then_some(0), ..self }
+    }
+}
+
+impl Form {
+    /// Writes the payload for this packet time, if it has one. Returns the payload type, and the
+    /// ticks since the key's beginning.
+    fn write(
+        &mut self,
+        press: Press,
+        progress: Progress,
+        payload: &mut Vec<u8>,
+    ) -> Option<(u8, u32)> {
+        match self {
+            Form::Events(_) if progress.pause == Some(PAUSE_PACKETS) => None,
+            Form::Events(format) => {
+                let ticks = progress.sent_ms.saturating_mul(format.clock_hz / 1_000);
+                // §2.5.1.3: a long event has segments, each with a timestamp of its own.
+                let segment = ticks.saturating_sub(1) / SEGMENT_TICKS * SEGMENT_TICKS;
+                let duration = u16::try_from(ticks - segment).unwrap_or(u16::MAX);
+                let end = if progress.pause.is_some() { END } else { 0 };
+                payload.extend([press.code, end | VOLUME]);
+                payload.extend(duration.to_be_bytes());
+                Some((format.payload_type, segment))
+            }
+            Form::Tones { format, encoder, waves } => {
+                let rate = best_rate(format.codec);
+                if progress.packets == 1 {
+                    let (low, high) = frequencies_hz(press.code)?;
+                    *waves = vec![Sine::new(low, LOW_DBM0, rate), Sine::new(high, HIGH_DBM0, rate)];
+                } else if progress.pause.is_some_and(|pause| pause > 0) {
+                    waves.clear();
+                }
+                let mut samples = Vec::new();
+                mix(waves, rate.samples(PACKET_MS as usize), &mut samples);
+                let encoder =
+                    encoder.get_or_insert_with(|| Box::new(Encoder::new(format.codec, rate)));
+                encoder.encode(&samples, payload);
+                let ticks = (progress.packets - 1) * PACKET_MS * (format.codec.clock_hz() / 1_000);
+                Some((format.payload_type, ticks))
+            }
+        }
+    }
+}
+
+impl fmt::Debug for DtmfWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyWriter").field("keys", &self.queue.len()).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for DtmfPacket<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyPacket").field("timestamp", &self.timestamp).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,349 @@
+//! Streams through a converter: their sound, their headers, and what goes wrong with them.
+
+use media_types::AudioCodec::{G722, G729, Opus, Pcma, Pcmu};
+use media_types::AudioFormat;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::*;
+use crate::signal::testing::{assert_tone, level_at, tone};
+use crate::signal::{FULL_SCALE, Sine, mix, power};
+
+type Packet = (Header, Vec<u8>);
+
+const SSRC: u32 = 7;
+const COMFORT_NOISE: u8 = 13;
+
+fn format(codec: AudioCodec) -> AudioFormat {
+    AudioFormat { payload_type: codec.static_payload_type().unwrap_or(111), codec }
+}
+
+fn transcodings(from: AudioCodec, to: AudioCodec) -> TranscodingPlan {
+    let transcoding = Transcoding { from: format(from), to: format(to) };
+    TranscodingPlan { formats: [transcoding].into(), ..TranscodingPlan::default() }
+}
+
+/// Packets of `ms` each for samples at 16 kHz. Their sequence numbers soon wrap around.
+fn packets_from(
+    mut encoder: Encoder,
+    codec: AudioCodec,
+    samples: &[i16],
+    ms: usize,
+) -> Vec<Packet> {
+    let payload_type = format(codec).payload_type;
+    let mut next =
+        Header { marker: true, payload_type, sequence: 65_530, timestamp: 48_000, ssrc: SSRC };
+    let packet = |frame: &[i16]| {
+        let mut payload = Vec::new();
+        encoder.encode(frame, &mut payload);
+        let header = next;
+        next.marker = false;
+        next.sequence = next.sequence.wrapping_add(1);
+        next.timestamp += Rate::Wide.ticks_in(frame.len(), codec.clock_hz());
+        (header, payload)
+    };
+    samples.chunks_exact(Rate::Wide.samples(ms)).map(packet).collect()
+}
+
+fn packets(codec: AudioCodec, samples: &[i16], ms: usize) -> Vec<Packet> {
+    packets_from(Encoder::new(codec, Rate::Wide), codec, samples, ms)
+}
+
+/// 600 ms of a tone of 440 Hz.
+fn stream(codec: AudioCodec, ms: usize) -> Vec<Packet> {
+    packets(codec, &tone(440.0, Rate::Wide, 600), ms)
+}
+
+fn run(transcoder: &mut Transcoder, packets: &[Packet]) -> (Vec<Packet>, Vec<DtmfEvent>) {
+    let mut sent = Vec::new();
+    let mut keys = Vec::new();
+    for (header, payload) in packets {
+        let out = |converted: Transcoded<'_>| match converted {
+            Transcoded::Packet(header, payload) => sent.push((header, payload.to_vec())),
+            Transcoded::Key(key) => keys.push(key),
+        };
+        transcoder.convert(*header, payload, out).unwrap();
+    }
+    (sent, keys)
+}
+
+fn converted(transcodings: TranscodingPlan, packets: &[Packet]) -> Vec<Packet> {
+    run(&mut Transcoder::new(transcodings), packets).0
+}
+
+fn headers(packets: &[Packet]) -> Vec<Header> {
+    packets.iter().map(|(header, _)| *header).collect()
+}
+
+fn heard(codec: AudioCodec, packets: &[Packet]) -> Vec<i16> {
+    let mut decoder = Decoder::new(codec, Rate::Wide);
+    let mut samples = Vec::new();
+    packets.iter().for_each(|(_, payload)| decoder.decode(payload, &mut samples).unwrap());
+    samples
+}
+
+/// Asserts that each packet follows the one before it, and lasts `ms`.
+#[track_caller]
+fn assert_even(codec: AudioCodec, packets: &[Packet], ms: u32) {
+    let ticks = ms * codec.clock_hz() / 1_000;
+    for pair in packets.windows(2) {
+        let (before, after) = (pair[0].0, pair[1].0);
+        let sequence = before.sequence.wrapping_add(1);
+        let timestamp = before.timestamp.wrapping_add(ticks);
+        assert_eq!(after, Header { marker: false, sequence, timestamp, ..before });
+        assert_eq!(packet_ticks(codec, &pair[1].1), Ok(ticks));
+    }
+}
+
+#[test]
+fn each_pair_of_codecs_keeps_the_tone_and_the_headers() {
+    for (from, to) in AudioCodec::ALL.into_iter().flat_map(|a| AudioCodec::ALL.map(|b| (a, b))) {
+        for ms in [10, 20, 30, 60] {
+            let received = stream(from, ms);
+            let sent = converted(transcodings(from, to), &received);
+            let expected = headers(&received).into_iter().map(|header| Header {
+                payload_type: format(to).payload_type,
+                timestamp: header.timestamp / (from.clock_hz() / 8_000) * (to.clock_hz() / 8_000),
+                ..header
+            });
+            assert_eq!(headers(&sent), Vec::from_iter(expected));
+            assert_tone(440.0, Rate::Wide, &heard(to, &sent)[3_200..], (from, to, ms));
+        }
+    }
+}
+
+#[test]
+fn wideband_codecs_keep_what_is_above_4_khz() {
+    for (from, to) in [(G722, Opus), (Opus, G722)] {
+        let received = packets(from, &tone(5_000.0, Rate::Wide, 600), 20);
+        let sent = converted(transcodings(from, to), &received);
+        assert!(level_at(5_000.0, Rate::Wide, &heard(to, &sent)) > -16.0);
+    }
+}
+
+#[test]
+fn another_node_continues_the_stream_without_a_jump() {
+    for (from, to) in [(Opus, Pcma), (G729, Opus)] {
+        let received = stream(from, 20);
+        let mut sent = converted(transcodings(from, to), &received[..13]);
+        sent.extend(converted(transcodings(from, to), &received[13..]));
+        assert_even(to, &sent, 20);
+    }
+}
+
+#[test]
+fn timestamps_go_on_evenly_across_a_wrap_around() {
+    for (from, to) in [(Opus, Pcma), (Pcma, Opus)] {
+        let mut received = stream(from, 20);
+        for (header, _) in &mut received {
+            header.timestamp = header.timestamp.wrapping_sub(50_001);
+        }
+        assert_even(to, &converted(transcodings(from, to), &received), 20);
+    }
+}
+
+#[test]
+fn packets_longer_than_the_receiver_accepts_are_divided() {
+    for (from, to, ms) in [(Opus, Pcmu, 60), (Pcma, Pcmu, 30), (Pcma, Opus, 40), (G729, G729, 30)] {
+        let limited = TranscodingPlan { max_packet_ms: Some(25), ..transcodings(from, to) };
+        let received = stream(from, ms);
+        let sent = converted(limited.clone(), &received);
+        assert_eq!(sent.len(), 30);
+        assert!(sent[0].0.marker);
+        assert_even(to, &sent, 20);
+        assert_tone(440.0, Rate::Wide, &heard(to, &sent)[3_200..], (from, to));
+        // The next node cannot continue these sequence numbers, so it is another source.
+        let next_node = converted(limited, &received[5..]);
+        assert_ne!(next_node[0].0.ssrc, sent[0].0.ssrc);
+    }
+}
+
+#[test]
+fn parts_of_a_frame_are_joined() {
+    let sent = converted(transcodings(Pcma, G729), &stream(Pcma, 5));
+    assert_eq!(sent.len(), 60);
+    assert_eq!((sent[0].0.marker, sent[0].0.timestamp), (true, 48_000));
+    assert_even(G729, &sent, 10);
+    assert_tone(440.0, Rate::Wide, &heard(G729, &sent)[3_200..], "joined");
+}
+
+#[test]
+fn events_get_their_place_among_divided_packets() {
+    let mut transcoder =
+        Transcoder::new(TranscodingPlan { max_packet_ms: Some(20), ..transcodings(Opus, Pcma) });
+    let received = stream(Opus, 40);
+    let (before, _) = run(&mut transcoder, &received[..1]);
+    let event = transcoder.pass(Header { payload_type: 110, ..received[1].0 });
+    let (after, _) = run(&mut transcoder, &received[2..3]);
+    let ssrc = before[1].0.ssrc;
+    assert_eq!(
+        event,
+        Header { marker: false, payload_type: 110, sequence: 65_532, timestamp: 8_320, ssrc }
+    );
+    assert_eq!((after[0].0.sequence, after[0].0.timestamp), (65_533, 8_640));
+}
+
+#[test]
+fn a_gap_stays_a_gap_and_a_late_packet_passes_only_without_an_encoder() {
+    for (from, to, late_passes) in [(G729, Opus, false), (Opus, G722, false), (Pcma, Pcmu, true)] {
+        let received = stream(from, 20);
+        let complete = headers(&converted(transcodings(from, to), &received));
+        let order = [0, 1, 4, 6, 5, 7];
+        let sent = converted(transcodings(from, to), &order.map(|index| received[index].clone()));
+        let expected = order.into_iter().filter(|index| late_passes || *index != 5);
+        assert_eq!(headers(&sent), Vec::from_iter(expected.map(|index| complete[index])));
+    }
+}
+
+#[test]
+fn rfc7587_3_3_a_lost_packet_that_opus_repeats_is_sent() {
+    let mut encoder = Encoder::new(Opus, Rate::Wide);
+    encoder.expect_loss();
+    let samples = [vec![0; 3_200], tone(440.0, Rate::Wide, 200)].concat();
+    let mut received = packets_from(encoder, Opus, &samples, 20);
+    received.remove(13);
+    let sent = converted(transcodings(Opus, Pcma), &received);
+    assert_eq!(sent.len(), 20);
+    assert_even(Pcma, &sent, 20);
+    assert!(power(&heard(Pcma, &sent[13..14])) > 1e6);
+}
+
+#[test]
+fn a_new_source_or_a_jump_of_the_clock_starts_with_fresh_codecs() {
+    let changes: [fn(&mut Header); 3] = [
+        |header| header.ssrc += 1,
+        |header| header.timestamp += 1_000_000,
+        |header| header.sequence = header.sequence.wrapping_sub(5_000),
+    ];
+    for change in changes {
+        let mut received = stream(G729, 20);
+        received[10..].iter_mut().for_each(|(header, _)| change(header));
+        let sent = converted(transcodings(G729, G722), &received);
+        assert_eq!(sent[10..], converted(transcodings(G729, G722), &received[10..]));
+    }
+}
+
+#[test]
+fn rfc3389_comfort_noise_passes_or_becomes_noise_of_its_level() {
+    let noise = Header { payload_type: COMFORT_NOISE, timestamp: 800, ..Header::default() };
+    let received = [(noise, vec![50, 1, 2])];
+    let one_side =
+        TranscodingPlan { comfort_noise_from: Some(COMFORT_NOISE), ..transcodings(G729, Pcmu) };
+    let sent = converted(one_side, &received);
+    assert_eq!(headers(&sent), [Header { payload_type: 0, ..noise }]);
+    let dbov = 10.0 * (power(&heard(Pcmu, &sent)) / FULL_SCALE.powi(2)).log10();
+    assert!((dbov + 50.0).abs() < 2.0, "{dbov}");
+
+    let both = TranscodingPlan {
+        comfort_noise_from: Some(COMFORT_NOISE),
+        comfort_noise_to: Some(105),
+        ..transcodings(Pcmu, Opus)
+    };
+    let passed = Header { payload_type: 105, timestamp: 4_800, ..noise };
+    assert_eq!(converted(both, &received), [(passed, vec![50, 1, 2])]);
+}
+
+#[test]
+fn a_bad_packet_is_an_error_and_counts_as_lost() {
+    let received = stream(G729, 20);
+    let mut transcoder = Transcoder::new(transcodings(G729, Pcma));
+    run(&mut transcoder, &received[..2]);
+    let (header, payload) = &received[2];
+    let mut convert =
+        |header, payload: &[u8]| transcoder.convert(header, payload, |out| panic!("{out:?}"));
+    assert_eq!(convert(*header, &payload[..7]), Err(PayloadError::Length));
+    let unknown = Header { payload_type: 3, ..*header };
+    assert_eq!(convert(unknown, payload), Err(PayloadError::UnknownType));
+    let (sent, _) = run(&mut transcoder, &received[3..4]);
+    assert_eq!(sent[0].0.sequence, received[3].0.sequence);
+}
+
+/// The key 5 for 100 ms, between two tones of 200 ms.
+fn key_between_tones() -> Vec<i16> {
+    let mut samples = tone(440.0, Rate::Wide, 200);
+    let mut waves = [770.0, 1_336.0].map(|hz| Sine::new(hz, -10.0, Rate::Wide));
+    mix(&mut waves, 1_600, &mut samples);
+    samples.extend(tone(440.0, Rate::Wide, 200));
+    samples
+}
+
+#[test]
+fn tones_of_keys_are_reported_once_and_removed_if_asked() {
+    for (from, to) in [(Pcma, Pcma), (Pcmu, Pcma), (G722, G722), (G722, Pcmu), (Pcma, Opus)] {
+        let received = packets(from, &key_between_tones(), 20);
+        for tones in [Tones::Detect, Tones::Remove] {
+            let mut transcoder =
+                Transcoder::new(TranscodingPlan { tones, ..transcodings(from, to) });
+            let (sent, keys) = run(&mut transcoder, &received);
+            let [DtmfEvent::Down(down), DtmfEvent::Up(up)] = keys[..] else {
+                panic!("{from:?}: {keys:?}")
+            };
+            assert_eq!((down.key(), up.key()), ('5', '5'));
+            assert!(up.duration_ms.abs_diff(100) <= 10, "{up:?}");
+            assert_even(to, &sent, 20);
+            let level = level_at(1_336.0, Rate::Wide, &heard(to, &sent));
+            assert_eq!(level < -45.0, tones == Tones::Remove, "{from:?} {to:?}: {level}");
+            if tones == Tones::Detect && from == to {
+                assert_eq!(sent, received);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_lost_packet_does_not_divide_a_key_but_suppressed_silence_does() {
+    let detecting = TranscodingPlan { tones: Tones::Detect, ..transcodings(Pcma, Pcma) };
+    let mut samples = Vec::new();
+    mix(&mut [770.0, 1_336.0].map(|hz| Sine::new(hz, -10.0, Rate::Wide)), 4_800, &mut samples);
+    let mut received = packets(Pcma, &samples, 20);
+    received.drain(5..8);
+    assert_eq!(run(&mut Transcoder::new(detecting.clone()), &received).1.len(), 1);
+    for (sequence, (header, _)) in (0..).zip(&mut received) {
+        header.sequence = sequence;
+    }
+    let (_, keys) = run(&mut Transcoder::new(detecting), &received);
+    assert!(
+        matches!(keys[..], [DtmfEvent::Down(_), DtmfEvent::Up(_), DtmfEvent::Down(_)]),
+        "{keys:?}"
+    );
+}
+
+proptest! {
+    #[test]
+    fn any_packets_give_valid_ones_or_an_error(
+        from in select(&AudioCodec::ALL[..]),
+        to in select(&AudioCodec::ALL[..]),
+        tones in select(&[Tones::Pass, Tones::Detect, Tones::Remove][..]),
+        max_packet_ms in proptest::option::of(0..200_u16),
+        steps in vec((
+            prop_oneof![8 => Just(1), 2 => -3..4_i16, 1 => any::<i16>()],
+            prop_oneof![Just(None), (0..5_000_u32).prop_map(Some), any::<u32>().prop_map(Some)],
+            0..12_u8,
+            prop_oneof![vec(any::<u8>(), 0..400), vec(any::<u8>(), 20), vec(any::<u8>(), 12)],
+        ), 1..25),
+    ) {
+        let comfort_noise_from = Some(COMFORT_NOISE);
+        let settings = TranscodingPlan { tones, max_packet_ms, comfort_noise_from, ..transcodings(from, to) };
+        let ticks_max = settings.packet_ms_max() * to.clock_hz() as usize / 1_000;
+        let mut transcoder = Transcoder::new(settings);
+        let mut header = Header::default();
+        for (ahead, jump, kind, payload) in steps {
+            header.sequence = header.sequence.wrapping_add_signed(ahead);
+            header.timestamp = header.timestamp.wrapping_add(jump.unwrap_or(0));
+            header.payload_type = if kind == 0 { COMFORT_NOISE } else { format(from).payload_type };
+            header.ssrc += u32::from(kind == 1);
+            if kind == 2 {
+                transcoder.pass(header);
+                continue;
+            }
+            let check = |converted: Transcoded<'_>| {
+                if let Transcoded::Packet(_, payload) = converted {
+                    assert!(packet_ticks(to, payload).unwrap() as usize <= ticks_max);
+                }
+            };
+            transcoder.convert(header, &payload, check).ok();
+            header.timestamp = header.timestamp.wrapping_add(packet_ticks(from, &payload).unwrap_or(0));
+        }
+    }
+}

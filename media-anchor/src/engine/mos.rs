@@ -1,0 +1,182 @@
+//! Feeds the meters of audio streams from packets, RTCP and the kernel's counters, and reports
+//! their intervals.
+
+use std::time::Instant;
+
+use media_types::{AudioCodec, AudioFormat, Side, StreamKind};
+
+use super::Output;
+use super::session::{Session, Stream};
+use crate::events::Event;
+use crate::ids::Component;
+use crate::offload::FlowCounters;
+use crate::quality::{Estimate, INTERVAL};
+use crate::rtp::{self, RtpHeader};
+
+/// What a kernel relay knows about a flow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KernelStats {
+    /// The number of its packets.
+    Counts,
+    /// Loss and jitter of audio as well. It can also copy packets for recordings.
+    Packets,
+}
+
+impl Stream {
+    /// Counts an RTP packet in userspace. Returns true if its sender's clock has jumped.
+    pub(super) fn receive(
+        &mut self,
+        now: Instant,
+        unix_ms: u64,
+        side: Side,
+        header: &RtpHeader,
+    ) -> bool {
+        let from = self.side_mut(side);
+        if from.flow(Component::Rtp).is_installed() {
+            return false;
+        }
+        let jumped = from.reception.packet(now, header);
+        let former_type = from.payload_type.replace(header.payload_type);
+        self.publish_reception(side, header.ssrc);
+        if self.kind != StreamKind::Audio {
+            return false;
+        }
+        let meter = &self.cell.side(side).meter;
+        meter.receive(1, unix_ms);
+        if former_type != Some(header.payload_type) {
+            let formats = self.work.as_ref().map_or(&[][..], |work| work.formats(side));
+            if let Some(codec) = rtp::codec_of(formats, header.payload_type) {
+                meter.set_codec(codec);
+            }
+        }
+        jumped
+    }
+
+    /// Takes the formats of a side. Until a packet is seen, its codec is taken for the first one.
+    pub(super) fn name_codec(&self, side: Side, formats: &[AudioFormat]) {
+        let codec = match self.side(side).payload_type {
+            Some(payload_type) => rtp::codec_of(formats, payload_type),
+            None => formats.first().map(|format| format.codec),
+        };
+        if let Some(codec) = codec {
+            self.cell.side(side).meter.set_codec(codec);
+        }
+    }
+
+    fn publish_reception(&self, side: Side, ssrc: u32) {
+        let reception = &self.side(side).reception;
+        self.cell.side(side).reception(reception.lost(), reception.jitter_us(), ssrc);
+    }
+
+    /// Whether the kernel's jitter is right for the audio of a side: it takes the clock of static
+    /// payload types for 8 kHz, and that of dynamic ones for 48 kHz.
+    fn has_kernel_clock(&self, side: Side) -> bool {
+        let is_static = self.side(side).payload_type.is_some_and(|known| known < 96);
+        is_static || self.cell.side(side).meter.codec().is_some()
+    }
+
+    /// The kernel has taken over the RTP of a side. Call it before its reception is interrupted.
+    pub(super) fn enter_kernel(&mut self, now: Instant, side: Side, insight: KernelStats) {
+        if self.kind != StreamKind::Audio || insight == KernelStats::Packets {
+            return;
+        }
+        let codec = self.cell.side(side).meter.codec();
+        let from = self.side_mut(side);
+        let packet_time = from.reception.packet_time(codec.map(AudioCodec::clock_hz));
+        from.estimate = packet_time.map(|time| Box::new(Estimate::new(now, time)));
+    }
+
+    /// The kernel's total for the RTP of a side has grown from `before`.
+    pub(super) fn read_kernel(
+        &mut self,
+        now: Instant,
+        unix_ms: u64,
+        side: Side,
+        before: FlowCounters,
+        insight: KernelStats,
+    ) {
+        let total = self.side(side).flow(Component::Rtp).total();
+        let packets = total.packets.saturating_sub(before.packets);
+        if self.kind != StreamKind::Audio || packets == 0 {
+            return;
+        }
+        let cell = self.cell.clone();
+        let cell = cell.side(side);
+        let jitter_us = self.has_kernel_clock(side).then_some(total.jitter_us);
+        let from = self.side_mut(side);
+        if insight == KernelStats::Packets {
+            from.reception.kernel(total.lost, jitter_us);
+            self.publish_reception(side, cell.ssrc());
+        } else if !from.reception.is_reported() {
+            // At its last reading, a flow may have ended a while ago.
+            let relaying = from.flow(Component::Rtp).is_installed();
+            let estimate = from.estimate.as_mut().filter(|_| relaying);
+            let Some(lost) = estimate.and_then(|estimate| estimate.lost(now, packets)) else {
+                from.estimate = None;
+                return;
+            };
+            cell.meter.estimate_lost(lost);
+        }
+        cell.meter.receive(packets, unix_ms);
+    }
+
+    /// Reads an RTCP packet that the endpoint of `side` has sent.
+    pub(super) fn read_rtcp(
+        &mut self,
+        now: Instant,
+        side: Side,
+        data: &[u8],
+        insight: KernelStats,
+    ) {
+        self.read_reports(side.other(), data, insight);
+        if self.kind != StreamKind::Audio {
+            return;
+        }
+        if let Some(stamp) = rtp::sender_stamp(data) {
+            self.side_mut(side.other()).round_trip.get_or_insert_default().report(now, stamp);
+        }
+        let Some(round_trip) = &mut self.side_mut(side).round_trip else { return };
+        if rtp::echoes(data).any(|echo| round_trip.echo(now, echo)) {
+            let ms = |side| self.side(side).round_trip.as_ref().and_then(|known| known.ms);
+            for side in Side::BOTH {
+                self.cell.side(side).meter.set_round_trips(ms(side), ms(side.other()));
+            }
+        }
+    }
+
+    /// Takes from the far end's reports what the kernel does not know about the RTP of `side`.
+    fn read_reports(&mut self, side: Side, data: &[u8], insight: KernelStats) {
+        if !self.side(side).flow(Component::Rtp).is_installed() {
+            return;
+        }
+        let measured = insight == KernelStats::Packets && self.kind == StreamKind::Audio;
+        if measured && self.has_kernel_clock(side) {
+            return;
+        }
+        for mut report in rtp::reports(data) {
+            if measured {
+                report.lost = 0;
+            }
+            if self.side_mut(side).reception.report(&report) {
+                return self.publish_reception(side, report.ssrc);
+            }
+        }
+    }
+}
+
+impl Session {
+    /// Ends the intervals of the audio streams if it is time, and reports them.
+    pub(super) fn score(&mut self, now: Instant, unix_ms: u64, outputs: &mut impl Extend<Output>) {
+        if self.closing || now < self.mos_at {
+            return;
+        }
+        self.mos_at = (self.mos_at + INTERVAL).max(now + INTERVAL / 2);
+        for (index, stream) in self.indexed().filter(|(_, stream)| !stream.dropped) {
+            let [a, b] = Side::BOTH.map(|side| stream.cell.side(side).finish_interval(unix_ms));
+            if a.is_some() || b.is_some() {
+                let event = Event::Quality { session: self.id, stream: index.into(), a, b };
+                outputs.extend([Output::Event { shard: self.shard, event }]);
+            }
+        }
+    }
+}

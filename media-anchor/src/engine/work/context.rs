@@ -1,0 +1,102 @@
+//! What the processing of a stream sees of its session and of the engine.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::Instant;
+
+use media_crypto::srtp::GROWTH_MAX;
+use media_types::{Side, StreamKind};
+
+use super::super::session::{Session, Stream};
+use super::super::{At, Output, Token};
+use crate::clock::Clock;
+use crate::events::Event;
+use crate::ids::{Component, SessionId};
+use crate::services::Services;
+use crate::stats::DropReason;
+
+/// One stream at one moment.
+pub(in crate::engine) struct StreamContext<'a> {
+    pub(in crate::engine) now: Instant,
+    pub(in crate::engine) clock: Clock,
+    /// The slot of the session in the engine.
+    pub(in crate::engine) slot: u32,
+    pub(in crate::engine) session: &'a mut Session,
+    /// The index of the stream.
+    pub(in crate::engine) index: u8,
+    pub(in crate::engine) outputs: &'a mut VecDeque<Output>,
+    pub(in crate::engine) services: &'a Services,
+}
+
+impl StreamContext<'_> {
+    pub(super) fn stream(&mut self) -> Option<&mut Stream> {
+        self.session.stream_mut(self.index)
+    }
+
+    /// Whether SDP lets the endpoint of a side send.
+    pub(super) fn sends(&mut self, side: Side) -> bool {
+        self.stream().is_some_and(|stream| stream.side(side).sends())
+    }
+
+    /// Whether SDP lets media of a side reach the other one.
+    pub(super) fn relays(&mut self, from: Side) -> bool {
+        self.stream().is_some_and(|stream| stream.side(from).sends_to(stream.side(from.other())))
+    }
+
+    /// Reports an event, which is made from the ids of session and stream.
+    pub(super) fn report(&mut self, event: impl FnOnce(SessionId, usize) -> Event) {
+        let event = event(self.session.id, self.index.into());
+        self.outputs.push_back(Output::Event { shard: self.session.shard, event });
+    }
+
+    /// Counts a dropped packet from the endpoint of a side.
+    pub(super) fn refuse(&mut self, from: Side, reason: DropReason) {
+        if let Some(stream) = self.stream() {
+            stream.cell.side(from).drop(reason);
+        }
+        self.outputs.push_back(Output::Dropped(reason));
+    }
+
+    /// Sends a packet from the endpoint of a side to the other endpoint, and counts it.
+    pub(super) fn relay(&mut self, from: Side, mut data: Vec<u8>) {
+        let (by, to) = match self.seal(self.index, from.other(), &mut data) {
+            Ok(path) => path,
+            Err(reason) => return self.refuse(from, reason),
+        };
+        if let Some(stream) = self.stream() {
+            stream.cell.side(from).media(data.len());
+        }
+        let at = At { slot: self.slot, stream: self.index, side: from, component: Component::Rtp };
+        self.outputs.push_back(Output::Relay { at, by, to, data });
+    }
+
+    /// Sends a packet of our own on any stream of the session. Returns false if its endpoint does
+    /// not receive now.
+    pub(super) fn send(&mut self, index: u8, to: Side, mut data: Vec<u8>) -> bool {
+        let Ok((by, to)) = self.seal(index, to, &mut data) else { return false };
+        self.outputs.push_back(Output::Send { by, to, data: data.into() });
+        true
+    }
+
+    /// Encrypts a packet for an endpoint. Returns the port that it leaves from, and its destination.
+    fn seal(
+        &mut self,
+        index: u8,
+        to: Side,
+        data: &mut Vec<u8>,
+    ) -> Result<(Token, SocketAddr), DropReason> {
+        let stream = self.session.stream_mut(index).ok_or(DropReason::NoPeer)?;
+        // The stream may have changed to fax.
+        if stream.kind != StreamKind::Audio || !stream.side(to).receives() {
+            return Err(DropReason::Direction);
+        }
+        let side = stream.side_mut(to);
+        let destination = side.destination().ok_or(DropReason::NoPeer)?;
+        let (by, _) = side.sending_port(Component::Rtp).ok_or(DropReason::NoPeer)?;
+        let len = data.len();
+        data.resize(len + GROWTH_MAX, 0);
+        let len = side.seal(Component::Rtp, data, len)?;
+        data.truncate(len);
+        Ok((by, destination))
+    }
+}

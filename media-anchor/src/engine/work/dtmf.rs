@@ -1,0 +1,84 @@
+//! The keys that are written towards an endpoint.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use media_dsp::DtmfWriter;
+use media_types::{AudioFormat, Digit, DtmfForm, EventFormat, Processing};
+
+/// Maximum number of keys that wait for the writer.
+const WAITING_MAX: usize = 32;
+
+/// Keys belong into the source of the endpoint's audio (RFC 4733 §2.1). If no packet of it has been
+/// seen, as while the kernel relays it, they wait this long for one.
+const SOURCE_WAIT: Duration = Duration::from_millis(200);
+
+/// The format in which an endpoint takes keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DtmfFormat {
+    Events(EventFormat),
+    Tones(AudioFormat),
+}
+
+impl DtmfFormat {
+    /// `None` if the endpoint takes no keys in its media.
+    pub(super) fn of(processing: &Processing) -> Option<DtmfFormat> {
+        match processing.dtmf_form {
+            DtmfForm::Events => processing.events.map(DtmfFormat::Events),
+            DtmfForm::Inband => processing.formats.first().copied().map(DtmfFormat::Tones),
+            DtmfForm::Signalled => None,
+        }
+    }
+
+    pub(super) fn clock_hz(self) -> u32 {
+        match self {
+            DtmfFormat::Events(format) => format.clock_hz,
+            DtmfFormat::Tones(format) => format.codec.clock_hz(),
+        }
+    }
+}
+
+pub(super) struct DtmfSender {
+    pub(super) writer: DtmfWriter,
+    /// The keys in the writer leave under our own source.
+    pub(super) uses_own_source: bool,
+    waiting: VecDeque<Digit>,
+    wait_until: Option<Instant>,
+}
+
+impl DtmfSender {
+    pub(super) fn new(format: DtmfFormat) -> DtmfSender {
+        let writer = match format {
+            DtmfFormat::Events(format) => DtmfWriter::events(format),
+            DtmfFormat::Tones(format) => DtmfWriter::tones(format),
+        };
+        DtmfSender { writer, uses_own_source: false, waiting: VecDeque::new(), wait_until: None }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && !self.writer.is_busy()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.writer.deadline().or(self.wait_until)
+    }
+
+    /// Queues a key. Returns false if too many wait.
+    pub(super) fn push(&mut self, now: Instant, digit: Digit) -> bool {
+        if self.waiting.len() >= WAITING_MAX {
+            return false;
+        }
+        self.waiting.push_back(digit);
+        self.wait_until.get_or_insert(now + SOURCE_WAIT);
+        true
+    }
+
+    /// Takes the waiting keys if their source is known, or they have waited long enough.
+    pub(super) fn release(&mut self, now: Instant, knows_source: bool) -> VecDeque<Digit> {
+        let may_begin = knows_source || self.writer.is_busy();
+        match self.wait_until.take_if(|until| may_begin || *until <= now) {
+            Some(_) => std::mem::take(&mut self.waiting),
+            None => VecDeque::new(),
+        }
+    }
+}

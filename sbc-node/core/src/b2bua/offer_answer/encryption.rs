@@ -1,0 +1,551 @@
+//! Encryption of media: what we offer and answer on each leg, and what the relay does with the
+//! packets.
+//!
+//! Each leg has its own protection, and the SBC translates. Our keys and credentials are in the last
+//! description that we sent on the leg, and nowhere else: a later description repeats them, and a node
+//! that takes the call over finds them in its record.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use media_crypto::ice::Credentials;
+use media_crypto::sdes::Crypto;
+use media_crypto::{MasterKey, Role, Suite};
+use media_types::{Keys, Protection, SrtpKeys};
+use rand::Rng;
+use smallvec::{SmallVec, smallvec};
+
+use crate::b2bua::call::{Call, FormerSecurity, Leg, SdpState, StreamSide, StreamState};
+use crate::b2bua::demand::{answers_with_key, demanded, to_offer};
+use crate::b2bua::env::Cx;
+use crate::b2bua::passing::{AnsweredStream, Refusal, Securities};
+use crate::b2bua::{dtmf, ice};
+use crate::media::{Encryption, StreamStats};
+use crate::routing::MediaSecurity;
+use crate::sdp::{Direction, Media, Scheme, Sdp, Security, Setup, StreamAnchor, has_keys};
+
+/// The suites that we offer by SDES, the preferred one first. Some peers support only this one, and
+/// take the first line without looking further.
+const OFFERED: [Suite; 2] = [Suite::AesCm128HmacSha1_80, Suite::AeadAes256Gcm];
+
+fn refuse(reason: &'static str) -> Refusal {
+    Refusal { status: 488, reason, retry: false }
+}
+
+/// A leg's last descriptions.
+pub(crate) struct LegSdp<'s> {
+    local: Option<Sdp<'s>>,
+    remote: Option<Sdp<'s>>,
+}
+
+impl<'s> LegSdp<'s> {
+    pub(crate) fn new(state: &'s SdpState) -> LegSdp<'s> {
+        LegSdp::of(&state.local, &state.remote)
+    }
+
+    pub(crate) fn of(local: &'s Option<Bytes>, remote: &'s Option<Bytes>) -> LegSdp<'s> {
+        let parse = |text: &'s Option<Bytes>| Sdp::parse(text.as_deref()?).ok();
+        LegSdp { local: parse(local), remote: parse(remote) }
+    }
+
+    /// Stream `index` in our last description.
+    pub(crate) fn local(&self, index: usize) -> Option<Security> {
+        self.local.as_ref()?.security(index)
+    }
+
+    /// The `m=` section of stream `index` in both descriptions.
+    pub(crate) fn stream(&self, index: usize) -> Option<dtmf::Stream<'_, 's>> {
+        let ours = self.local.as_ref()?;
+        let theirs = self.remote.as_ref()?;
+        Some((ours.media().get(index)?, theirs.media().get(index)?))
+    }
+
+    /// The direction of stream `index` in our last description.
+    pub(crate) fn our_direction(&self, index: usize) -> Option<Direction> {
+        Some(self.local.as_ref()?.stream(index)?.direction)
+    }
+
+    /// Whether connectivity checks find the address of the peer's stream `index`.
+    pub(crate) fn has_checks(&self, index: usize) -> bool {
+        let both = self.local(index).zip(self.remote(index));
+        both.is_some_and(|(ours, theirs)| ice::finds_address(&ours, &theirs))
+    }
+
+    /// Stream `index` in the peer's last description.
+    fn remote(&self, index: usize) -> Option<Security> {
+        self.remote.as_ref()?.security(index)
+    }
+}
+
+impl FormerSecurity {
+    /// `sdp_before` is the offerer's leg before the offer.
+    pub(crate) fn new(sdp_before: &LegSdp<'_>, offered: &Security, index: usize) -> FormerSecurity {
+        let Some((ours, theirs)) = sdp_before.local(index).zip(sdp_before.remote(index)) else {
+            return FormerSecurity::default();
+        };
+        let changed = |a: &Credentials, b: &Credentials| a.ufrag != b.ufrag;
+        FormerSecurity {
+            role: (ours.scheme == Scheme::Dtls).then(|| role(&ours, Some(&theirs))),
+            restart: theirs
+                .ice
+                .as_ref()
+                .zip(offered.ice.as_ref())
+                .is_some_and(|(a, b)| changed(a, b)),
+        }
+    }
+}
+
+/// Whether an offer needs nothing from this file: plain RTP between legs without a setting.
+pub(crate) fn is_plain(sdp: &Sdp<'_>, writer: &Leg, reader: &Leg) -> bool {
+    let free = demanded(writer).is_none() && to_offer(reader).is_none();
+    free && !sdp.media().iter().any(|media| media.may_be_secured())
+}
+
+/// The way of an offer from one leg to the other.
+pub(crate) struct OfferPath<'w, 's> {
+    /// The protection that the writer must use.
+    pub(crate) demanded: Option<MediaSecurity>,
+    /// The relay has to read the audio, so keys do not pass unless a trunk demands it.
+    pub(crate) reads_audio: bool,
+    pub(crate) reader: &'w Leg,
+    pub(crate) writer_sdp: &'w LegSdp<'s>,
+    pub(crate) reader_sdp: &'w LegSdp<'s>,
+}
+
+impl OfferPath<'_, '_> {
+    /// Whether the keys of the writer's last description are those that the reader has from us, or
+    /// there are none on either leg.
+    fn passed(&self, index: usize, ours: &Security) -> bool {
+        self.writer_sdp.remote(index).is_some_and(|theirs| passes(ours, &theirs))
+    }
+
+    /// Whether keys end at the SBC although neither trunk has a setting.
+    fn ends_keys(&self) -> bool {
+        self.reads_audio && self.demanded.is_none() && to_offer(self.reader).is_none()
+    }
+
+    /// Whether we encrypt what the reader gets now.
+    fn encrypts(&self) -> bool {
+        let streams = self.reader_sdp.local.as_ref().map_or(0, |sdp| sdp.media().len());
+        let mut ours =
+            (0..streams).filter_map(|index| Some((index, self.reader_sdp.local(index)?)));
+        ours.any(|(index, ours)| ours.scheme != Scheme::Plain && !self.passed(index, &ours))
+    }
+}
+
+/// Checks an offered stream against what its writer must use, and decides how it is offered to the
+/// reader. `None`: as it is.
+pub(crate) fn offer(
+    cx: &mut Cx<'_>,
+    index: usize,
+    offered: &Security,
+    way: &OfferPath<'_, '_>,
+    ice: &mut Option<Credentials>,
+) -> Result<Option<Box<Security>>, Refusal> {
+    let scheme = accepted(way.demanded, offered)?;
+    let former = way.reader_sdp.local(index);
+    let passed = former.as_ref().is_some_and(|ours| way.passed(index, ours));
+    let wanted = match &former {
+        // A session keeps its protection.
+        Some(_) if passed && scheme != Scheme::Dtls => None,
+        Some(former) => Some(in_force(former)),
+        // RFC 8643: keys beside plain RTP would encrypt the stream from end to end.
+        None if scheme == Scheme::Plain && !offered.keys.is_empty() && way.ends_keys() => {
+            Some(MediaSecurity::Optional)
+        }
+        None => wanted(way, scheme)?,
+    };
+    let Some(wanted) = wanted else { return Ok(None) };
+    match scheme {
+        Scheme::Sdes if offered.keys.is_empty() => return Err(refuse("No Usable SRTP Key")),
+        Scheme::Dtls if offered.fingerprints.is_empty() => {
+            return Err(refuse("No Usable Fingerprint"));
+        }
+        Scheme::Plain | Scheme::Sdes | Scheme::Dtls => {}
+    }
+    let former = former.filter(|_| !passed);
+    let ours = offered_by_us(cx, wanted, former.as_ref(), (way.reader, index), ice)?;
+    Ok(Some(Box::new(ours)))
+}
+
+/// Checks a stream that is not RTP: fax, BFCP and others. We can encrypt only RTP, so neither an encrypted
+/// trunk nor a leg with encrypted audio gets such a stream, unless its endpoints encrypt it.
+pub(crate) fn offer_other(media: &Media<'_>, way: &OfferPath<'_, '_>) -> Result<(), Refusal> {
+    let must_encrypt = |setting| matches!(setting, Some(MediaSecurity::Sdes | MediaSecurity::Dtls));
+    if media.is_raw_dtls() {
+        return Ok(());
+    }
+    if must_encrypt(way.demanded) || must_encrypt(to_offer(way.reader)) || way.encrypts() {
+        return Err(refuse("Stream Cannot Be Encrypted"));
+    }
+    Ok(())
+}
+
+/// The setting that stands for the protection of our last description.
+fn in_force(former: &Security) -> MediaSecurity {
+    match former.scheme {
+        Scheme::Plain if former.keys.is_empty() => MediaSecurity::Plain,
+        Scheme::Plain => MediaSecurity::Optional,
+        Scheme::Sdes => MediaSecurity::Sdes,
+        Scheme::Dtls => MediaSecurity::Dtls,
+    }
+}
+
+/// Checks an offered stream against what the trunk of its writer demands.
+pub(crate) fn check_offered(writer: &Leg, offered: &Security) -> Result<(), Refusal> {
+    accepted(demanded(writer), offered).map(|_| ())
+}
+
+/// The scheme of an offer, if the trunk's setting accepts it.
+fn accepted(from: Option<MediaSecurity>, offered: &Security) -> Result<Scheme, Refusal> {
+    let optional = offered.scheme == Scheme::Plain && !offered.keys.is_empty();
+    match (from, offered.scheme) {
+        (Some(MediaSecurity::Sdes | MediaSecurity::Optional), Scheme::Plain) if optional => {
+            Ok(Scheme::Sdes)
+        }
+        (Some(MediaSecurity::Plain), Scheme::Sdes | Scheme::Dtls) => {
+            Err(refuse("Encrypted Media Not Allowed"))
+        }
+        (Some(MediaSecurity::Sdes), Scheme::Plain | Scheme::Dtls) => {
+            Err(refuse("SRTP With SDES Required"))
+        }
+        (Some(MediaSecurity::Dtls), Scheme::Plain | Scheme::Sdes) => {
+            Err(refuse("SRTP With DTLS Required"))
+        }
+        (_, scheme) => Ok(scheme),
+    }
+}
+
+/// How a first offer goes to its reader; `None` for unchanged.
+fn wanted(way: &OfferPath<'_, '_>, scheme: Scheme) -> Result<Option<MediaSecurity>, Refusal> {
+    let ends = !matches!(way.demanded, None | Some(MediaSecurity::EndToEnd));
+    match (to_offer(way.reader), scheme) {
+        (Some(MediaSecurity::EndToEnd), Scheme::Dtls) => {
+            Err(refuse("DTLS Does Not Pass End To End"))
+        }
+        (None | Some(MediaSecurity::EndToEnd), Scheme::Plain) => Ok(None),
+        (Some(MediaSecurity::EndToEnd), Scheme::Sdes) => Ok(None),
+        (None, Scheme::Sdes) if way.ends_keys() => Ok(Some(MediaSecurity::Sdes)),
+        (None, Scheme::Sdes) if !ends => Ok(None),
+        (None, Scheme::Sdes | Scheme::Dtls) => Ok(Some(MediaSecurity::Plain)),
+        (Some(to), _) => Ok(Some(to)),
+    }
+}
+
+/// What we offer on a leg. Keys and credentials of the former description stay.
+pub(crate) fn offered_by_us(
+    cx: &mut Cx<'_>,
+    wanted: MediaSecurity,
+    former: Option<&Security>,
+    (reader, index): (&Leg, usize),
+    shared_ice: &mut Option<Credentials>,
+) -> Result<Security, Refusal> {
+    let protocol =
+        |usual: &'static str| former.map_or(Cow::Borrowed(usual), |former| former.protocol.clone());
+    let keys = |cx: &mut Cx<'_>| match former.filter(|former| !former.keys.is_empty()) {
+        Some(former) => former.keys.clone(),
+        None => (1..).zip(OFFERED).map(|(tag, suite)| new_key(cx, tag, suite)).collect(),
+    };
+    let mut credentials = |cx: &mut Cx<'_>| match former {
+        // The peer may have been transferred, so a session without ICE is offered it again.
+        Some(former) => former.ice.clone().unwrap_or_else(|| ice::new_credentials(cx)),
+        None => shared_ice.get_or_insert_with(|| ice::new_credentials(cx)).clone(),
+    };
+    let rtcp_mux = former.is_none_or(|former| former.rtcp_mux);
+    let lite = ice::is_lite(cx, reader, former);
+    Ok(match wanted {
+        MediaSecurity::Plain | MediaSecurity::EndToEnd => {
+            Security { protocol: protocol("RTP/AVP"), ..Security::default() }
+        }
+        MediaSecurity::Sdes => {
+            let ice = reader.trunk.config.ice.then(|| credentials(cx));
+            Security {
+                protocol: protocol("RTP/SAVP"),
+                scheme: Scheme::Sdes,
+                keys: keys(cx),
+                lite: lite && ice.is_some(),
+                rtcp_mux: ice.is_some() && rtcp_mux,
+                rtcp_fallback: true,
+                ice,
+                ..Security::default()
+            }
+        }
+        MediaSecurity::Optional => {
+            Security { protocol: protocol("RTP/AVP"), keys: keys(cx), ..Security::default() }
+        }
+        MediaSecurity::Dtls => {
+            let fingerprint = cx.anchor.fingerprint().ok_or(refuse("DTLS Not Supported"))?;
+            let mid = former.map_or_else(|| Some(index.to_string().into()), |f| f.mid.clone());
+            Security {
+                protocol: protocol("UDP/TLS/RTP/SAVPF"),
+                scheme: Scheme::Dtls,
+                fingerprints: smallvec![fingerprint],
+                setup: Some(Setup::ActPass),
+                ice: Some(credentials(cx)),
+                lite,
+                rtcp_mux,
+                rtcp_fallback: true,
+                mid,
+                bundled: former.is_none_or(|former| former.bundled),
+                ..Security::default()
+            }
+        }
+    })
+}
+
+/// Checks an answered stream against what we offered, and answers the reader's own offer.
+pub(crate) fn answer(
+    cx: &mut Cx<'_>,
+    index: usize,
+    answered: &Security,
+    (writer, reader): (&Leg, &Leg),
+    (writer_sdp, reader_sdp): (&LegSdp<'_>, &LegSdp<'_>),
+    before: FormerSecurity,
+) -> Result<AnsweredStream, Refusal> {
+    let sent = writer_sdp.local(index);
+    let offered = sent.as_ref().is_some_and(|s| s.scheme != Scheme::Plain || !s.keys.is_empty());
+    if writer_sdp.local.is_some() && !offered && answered.scheme != Scheme::Plain {
+        return Err(refuse("Answer With Encryption That Was Not Offered"));
+    }
+    let (Some(sent), Some(asked)) = (sent, reader_sdp.remote(index)) else {
+        return Ok(AnsweredStream::default());
+    };
+    // Keys that were not offered do not cross.
+    if passes(&sent, &asked) && (offered || answered.keys.is_empty()) {
+        return Ok(AnsweredStream::default());
+    }
+    match sent.scheme {
+        Scheme::Plain => {}
+        Scheme::Sdes if agreed_keys(&sent, answered).is_some() => {}
+        Scheme::Dtls if !answered.fingerprints.is_empty() => {}
+        // Not every phone on WebSocket is a browser.
+        Scheme::Dtls
+            if is_plain_answer(answered) && writer.trunk.config.media_security.is_none() => {}
+        Scheme::Sdes | Scheme::Dtls => return Err(refuse("Answer Without SRTP Key")),
+    }
+    let former = reader_sdp.local(index);
+    let security = answered_by_us(cx, &asked, former.as_ref(), reader, before)?;
+    let protections = [protection(&sent, Some(answered)), protection(&security, Some(&asked))];
+    Ok(AnsweredStream { security: Some(Box::new(security)), protections })
+}
+
+/// Our answer to a peer's offer of one stream.
+pub(crate) fn answered_by_us(
+    cx: &mut Cx<'_>,
+    asked: &Security,
+    former: Option<&Security>,
+    leg: &Leg,
+    before: FormerSecurity,
+) -> Result<Security, Refusal> {
+    let ice = if ice::is_answered(cx, leg, asked, former) {
+        let known = former.and_then(|former| former.ice.clone()).filter(|_| !before.restart);
+        Some(known.unwrap_or_else(|| ice::new_credentials(cx)))
+    } else {
+        None
+    };
+    let base = Security {
+        protocol: asked.protocol.clone(),
+        scheme: asked.scheme,
+        lite: ice.is_some() && ice::is_lite(cx, leg, former),
+        ice,
+        ..Security::default()
+    };
+    if asked.scheme == Scheme::Dtls {
+        let fingerprint = cx.anchor.fingerprint().ok_or(refuse("DTLS Not Supported"))?;
+        let role = match asked.setup {
+            Some(Setup::As(theirs)) => other(theirs),
+            // The peer reaches us whatever NAT it is behind, so it begins.
+            Some(Setup::ActPass) | None => before.role.unwrap_or(Role::Server),
+        };
+        return Ok(Security {
+            fingerprints: smallvec![fingerprint],
+            setup: Some(Setup::As(role)),
+            rtcp_mux: asked.rtcp_mux,
+            mid: asked.mid.clone(),
+            bundled: asked.bundled,
+            ..base
+        });
+    }
+    if !answers_with_key(leg, asked) {
+        return Ok(base);
+    }
+    let theirs = asked.keys.first().ok_or(refuse("No Usable SRTP Key"))?;
+    let suite = theirs.key.suite();
+    let known = former.and_then(|f| f.keys.iter().find(|ours| ours.key.suite() == suite));
+    let key = match known {
+        Some(ours) => Crypto { tag: theirs.tag, ..ours.clone() },
+        None => new_key(cx, theirs.tag, suite),
+    };
+    let rtcp_mux = base.ice.is_some() && asked.rtcp_mux;
+    Ok(Security { keys: smallvec![key], rtcp_mux, ..base })
+}
+
+/// Our last description on a leg as an answer to the peer's last one: it may have been an offer, with
+/// several keys and an open role.
+pub(crate) fn as_answer(cx: &mut Cx<'_>, leg: &Leg) -> Option<Bytes> {
+    let sdps = LegSdp::new(&leg.sdp);
+    let mut sdp = sdps.local.clone()?;
+    let mut securities = Securities::new();
+    let mut anchors = SmallVec::<[StreamAnchor; 2]>::new();
+    for index in 0..sdp.media().len() {
+        let both = sdps.local(index).zip(sdps.remote(index));
+        let ports = sdp.stream(index).and_then(|stream| stream.rtp.zip(stream.rtcp));
+        let (Some((ours, theirs)), Some((rtp, rtcp))) = (both, ports) else {
+            securities.push(None);
+            anchors.push(StreamAnchor::Off);
+            continue;
+        };
+        let role = (ours.scheme == Scheme::Dtls).then(|| role(&ours, Some(&theirs)));
+        let before = FormerSecurity { role, restart: false };
+        let answer = answered_by_us(cx, &theirs, Some(&ours), leg, before).ok()?;
+        securities.push(Some(Box::new(answer)));
+        anchors.push(StreamAnchor::Relay { rtp, rtcp });
+    }
+    sdp.secure(&securities, &anchors);
+    Some(sdp.to_bytes())
+}
+
+/// Whether the keys of one side's description are those that we sent to the other side, or there are
+/// none on either.
+fn passes(sent: &Security, asked: &Security) -> bool {
+    let shared = sent.keys.iter().any(|a| asked.keys.iter().any(|b| a.key == b.key));
+    let none = sent.keys.is_empty() && asked.keys.is_empty();
+    sent.scheme == asked.scheme && sent.scheme != Scheme::Dtls && (shared || none)
+}
+
+fn other(role: Role) -> Role {
+    match role {
+        Role::Client => Role::Server,
+        Role::Server => Role::Client,
+    }
+}
+
+/// Our role in the handshake, by both descriptions of a leg.
+fn role(ours: &Security, theirs: Option<&Security>) -> Role {
+    match (ours.setup, theirs.and_then(|theirs| theirs.setup)) {
+        (Some(Setup::As(role)), _) => role,
+        (_, Some(Setup::As(theirs))) => other(theirs),
+        (_, _) => Role::Server,
+    }
+}
+
+/// The keys that an offer and its answer agree on. An answer repeats the tag of the line that it accepts
+/// (RFC 4568 §5.1.2), but Teams, Webex and others number their lines anew. Then the suite tells. If
+/// several lines have it, the one without an MKI is meant for us, because we offer none.
+fn agreed_keys(ours: &Security, theirs: &Security) -> Option<SrtpKeys> {
+    let mut pairs = SmallVec::<[(&Crypto, &Crypto); 4]>::new();
+    for their in &theirs.keys {
+        let same_suite = ours.keys.iter().filter(|our| our.key.suite() == their.key.suite());
+        pairs.extend(same_suite.map(|our| (our, their)));
+    }
+    let (our, their) =
+        pairs.into_iter().min_by_key(|(our, their)| (our.tag != their.tag, their.mki_len != 0))?;
+    let ours = our.key.clone();
+    let theirs = their.key.clone();
+    Some(SrtpKeys { ours, theirs, mki_len: their.mki_len })
+}
+
+fn is_plain_answer(theirs: &Security) -> bool {
+    theirs.scheme == Scheme::Plain && theirs.keys.is_empty()
+}
+
+/// What the relay does with the packets of a stream on one leg, by both descriptions. `theirs` is `None`
+/// before the answer.
+pub(crate) fn protection(ours: &Security, theirs: Option<&Security>) -> Protection {
+    if ours.scheme == Scheme::Dtls && theirs.is_some_and(is_plain_answer) {
+        return Protection::default();
+    }
+    let keys = match ours.scheme {
+        Scheme::Dtls => Keys::Dtls {
+            role: role(ours, theirs),
+            theirs: theirs.iter().flat_map(|theirs| theirs.fingerprints.iter().cloned()).collect(),
+            agreed: None,
+        },
+        Scheme::Plain | Scheme::Sdes => {
+            let agreed = theirs.and_then(|theirs| agreed_keys(ours, theirs));
+            agreed.map_or(Keys::None, Keys::Sdes)
+        }
+    };
+    let feedback = theirs.is_some_and(Security::has_feedback);
+    Protection { ice: ice::of_relay(ours, theirs), keys, feedback, dtmf: None }
+}
+
+/// Whether stream `index` passes with the protection that its endpoints have given it.
+fn is_unchanged(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> bool {
+    let through = |from: &LegSdp<'_>, to: &LegSdp<'_>| {
+        from.remote(index).zip(to.local(index)).is_some_and(|(asked, sent)| passes(&sent, &asked))
+    };
+    // An answer may pass one of the keys that its offer did not have.
+    through(a, b) && through(b, a)
+}
+
+/// Whether stream `index` is encrypted with the keys of its endpoints, so that the relay cannot read it.
+pub(crate) fn is_end_to_end(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> bool {
+    a.local(index).is_some_and(|ours| !ours.keys.is_empty()) && is_unchanged(a, b, index)
+}
+
+/// What the relay does with the packets of stream `index`, for both legs.
+pub(crate) fn protections(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> [Protection; 2] {
+    let unchanged = is_unchanged(a, b, index);
+    let ours = |leg: &LegSdp<'_>| leg.local(index).unwrap_or_default();
+    let mut protections = match unchanged {
+        true if !ours(a).keys.is_empty() => return <[Protection; 2]>::default(),
+        true => <[Protection; 2]>::default(),
+        false => [a, b].map(|leg| protection(&ours(leg), leg.remote(index).as_ref())),
+    };
+    let transcodings =
+        a.stream(index).zip(b.stream(index)).and_then(|(a, b)| dtmf::transcodings_of(a, b));
+    for (protection, transcoding) in protections.iter_mut().zip(transcodings.into_iter().flatten())
+    {
+        protection.dtmf = Some(transcoding);
+    }
+    protections
+}
+
+impl Call {
+    /// How each stream is encrypted on both legs; empty until the call is answered.
+    pub(crate) fn encryptions(&self) -> Vec<[Encryption; 2]> {
+        let Some(b) = self.phase.b() else { return Vec::new() };
+        let streams = &self.media.streams;
+        let secret = |sdp: &Option<Bytes>| sdp.as_deref().is_some_and(has_keys);
+        if !(self.media.secured || secret(&self.a.sdp.local) || secret(&self.a.sdp.remote)) {
+            return vec![[Encryption::None; 2]; streams.len()];
+        }
+        let legs = [LegSdp::new(&self.a.sdp), LegSdp::new(&b.sdp)];
+        let of_stream = |(index, stream): (usize, &StreamState)| {
+            let [a, b] = protections(&legs[0], &legs[1], index);
+            [encryption(&legs[0], index, &a, &stream.a), encryption(&legs[1], index, &b, &stream.b)]
+        };
+        streams.iter().enumerate().map(of_stream).collect()
+    }
+}
+
+fn encryption(
+    leg: &LegSdp<'_>,
+    index: usize,
+    protection: &Protection,
+    side: &StreamSide,
+) -> Encryption {
+    match &protection.keys {
+        Keys::Sdes(keys) => Encryption::Sdes(keys.ours.suite()),
+        Keys::Dtls { .. } => Encryption::Dtls(side.agreed.as_ref().map(|keys| keys.ours.suite())),
+        Keys::None => {
+            let both = leg.local(index).zip(leg.remote(index));
+            let passed = both.and_then(|(ours, theirs)| agreed_keys(&ours, &theirs));
+            passed.map_or(Encryption::None, |keys| Encryption::EndToEnd(keys.ours.suite()))
+        }
+    }
+}
+
+/// Adds what [`Call::encryptions`] returned to the counters of the same streams.
+pub(crate) fn note_encryptions(encryptions: &[[Encryption; 2]], streams: &mut [StreamStats]) {
+    for ([a, b], stats) in encryptions.iter().zip(streams) {
+        stats.a.encryption = Some(*a);
+        stats.b.encryption = Some(*b);
+    }
+}
+
+fn new_key(cx: &mut Cx<'_>, tag: u32, suite: Suite) -> Crypto {
+    let key = MasterKey::generate(suite, |bytes| cx.ids().rng().fill_bytes(bytes));
+    Crypto { tag, key, mki_len: 0 }
+}

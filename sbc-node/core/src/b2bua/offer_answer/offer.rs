@@ -1,0 +1,235 @@
+//! Offers on their way to the other side, and what they leave for their answers.
+
+use media_types::Protection;
+use smallvec::SmallVec;
+
+use crate::b2bua::call::{FormerSecurity, Media, Offer, Offered, StreamState};
+use crate::b2bua::encryption::{self, LegSdp, OfferPath};
+use crate::b2bua::env::Cx;
+use crate::b2bua::passing::{
+    Passing, Refusal, Rewrite, Role, Securities, apply_codecs, not_acceptable,
+};
+use crate::b2bua::streams::{remote_of, side_spec};
+use crate::b2bua::{demand, dtmf, fax, hold_music, ice, processing, transcode};
+use crate::media::{Local, MAX_STREAMS, MediaError, Remote};
+use crate::sdp::{Sdp, StreamAnchor};
+
+impl Offer {
+    /// Declines the streams that an answer accepts although we had declined them (RFC 3264 §6).
+    pub(crate) fn keep_declined(&self, answer: &mut Sdp<'_>) {
+        for (line, media) in self.lines.iter().zip(answer.media_mut()) {
+            if line.anchor == StreamAnchor::Off && !line.bundled && media.port() != 0 {
+                media.reject();
+            }
+        }
+    }
+
+    /// Whether an answer has the same streams, and none that the offer had switched off
+    /// (RFC 3264 §6).
+    pub(crate) fn fits(&self, answer: &Sdp<'_>) -> bool {
+        let fits = |(line, media): (&Offered, &crate::sdp::Media<'_>)| {
+            let on = line.bundled || line.anchor != StreamAnchor::Off;
+            line.kind == media.kind() && (media.port() == 0 || on)
+        };
+        self.lines.len() == answer.media().len() && self.lines.iter().zip(answer.media()).all(fits)
+    }
+}
+
+/// The protection of an offer, by `m=` line. Both lists are empty if there is nothing but plain RTP.
+#[derive(Default)]
+struct Secured {
+    /// For the reader.
+    securities: Securities,
+    /// For the answer to the writer.
+    answers: SmallVec<[ToAnswer; 1]>,
+    /// Why the last of the streams was declined whose protection cannot be carried on.
+    refused: Option<Refusal>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct ToAnswer {
+    before: FormerSecurity,
+    /// Our answer has ICE, so connectivity checks find the writer's address.
+    by_checks: bool,
+}
+
+impl Media {
+    /// Declines streams that cannot be relayed and binds ports for the reader's side. A running
+    /// session goes on unchanged until the answer (RFC 3264 §8).
+    pub(super) fn offer(
+        &mut self,
+        cx: &mut Cx<'_>,
+        sdp: &mut Sdp<'_>,
+        p: &mut Passing<'_>,
+    ) -> Result<Rewrite, Refusal> {
+        let asked: SmallVec<[bool; 8]> = sdp.media().iter().map(|m| m.port() != 0).collect();
+        if asked.iter().skip(MAX_STREAMS).any(|on| *on) {
+            return Err(not_acceptable("Too Many Streams"));
+        }
+        sdp.decline_unrelayed();
+        apply_codecs(sdp, &p.writer.trunk.config.codecs);
+        let added = self.add_codecs(cx, sdp, p);
+        if let Some(index) = fax::unwanted_t38(sdp, p.reader)
+            && !self.secured
+            && encryption::is_plain(sdp, p.writer, p.reader)
+            && cx.anchor.can_fax()
+        {
+            fax::offer_as_audio(sdp, index);
+        }
+        apply_codecs(sdp, &p.reader.trunk.config.codecs);
+        let Secured { securities, answers, mut refused } = self.secure_offer(cx, sdp, p);
+        match added {
+            Ok(added) => {
+                transcode::put_last(sdp, &added);
+                transcode::withdraw_unreadable(sdp, &added, &securities);
+            }
+            Err(limit) => refused = refused.or(Some(limit)),
+        }
+        if transcode::translates_dtmf(p.writer, p.reader) {
+            transcode::offer_events(sdp, p.reader, &securities);
+        }
+        dtmf::offer(sdp, p, &securities);
+        let nothing_left = asked.contains(&true) && !sdp.has_active_stream();
+        if nothing_left || self.loses_stream(sdp, &asked) {
+            return Err(refused.unwrap_or(not_acceptable("No Acceptable Media")));
+        }
+        self.open_session(cx)?;
+        // The peer will answer for the address family that it was offered, whatever its
+        // Contact says.
+        p.reader.sdp.ipv6.get_or_insert(side_spec(p.reader).ipv6);
+        let mut lines = SmallVec::new();
+        for (index, stream) in sdp.streams().enumerate() {
+            let ToAnswer { before, by_checks } = answers.get(index).copied().unwrap_or_default();
+            let mut line = Offered {
+                kind: stream.kind,
+                anchor: StreamAnchor::Off,
+                bundled: sdp.media().get(index).is_some_and(crate::sdp::Media::is_bundle_only),
+                before,
+                remote: None,
+            };
+            if stream.active {
+                let remote = remote_of(&stream, p.writer, by_checks);
+                // Connectivity checks and a handshake may come before the answer.
+                let security = securities.get(index).and_then(Option::as_deref);
+                let early = security.map(|ours| encryption::protection(ours, None));
+                self.offer_stream(cx, p, index, &mut line, (remote, early))?;
+            }
+            lines.push(line);
+        }
+        let anchors = lines.iter().map(|line: &Offered| line.anchor).collect();
+        self.offer = Some(Box::new(Offer { from: p.from, lines, is_answered: false }));
+        if self.before.is_some() {
+            hold_music::offer(sdp, p.reader);
+        }
+        Ok(Rewrite { anchors, securities })
+    }
+
+    /// Adds the codecs that the SBC may convert to. If the relay has no capacity for that, returns the
+    /// refusal for an offer that is not acceptable without them.
+    fn add_codecs(
+        &self,
+        cx: &mut Cx<'_>,
+        sdp: &mut Sdp<'_>,
+        p: &Passing<'_>,
+    ) -> Result<transcode::Added, Refusal> {
+        let converted = self.before.is_some() && self.is_transcoded();
+        if !converted && p.reader.trunk.config.audio.transcode.is_empty() {
+            return Ok(transcode::Added::new());
+        }
+        if !converted && !cx.anchor.can_transcode() {
+            cx.env.stats.transcoding_limited += 1;
+            return Err(not_acceptable("Transcoding Limit"));
+        }
+        Ok(transcode::add_codecs(sdp, p.reader, converted))
+    }
+
+    /// Whether we had to decline a stream that runs now. Its peer would lose it by a refused change.
+    fn loses_stream(&self, sdp: &Sdp<'_>, asked: &[bool]) -> bool {
+        let mut streams = sdp.media().iter().zip(asked).zip(&self.streams);
+        let declined =
+            |((media, asked), state): ((&crate::sdp::Media<'_>, &bool), &StreamState)| {
+                *asked && media.port() == 0 && state.is_running()
+            };
+        self.before.is_some() && streams.any(declined)
+    }
+
+    /// Gives one stream its ports on the reader's side. `remote` is the writer's address, and `early` the
+    /// protection until the answer.
+    fn offer_stream(
+        &mut self,
+        cx: &mut Cx<'_>,
+        p: &Passing<'_>,
+        index: usize,
+        line: &mut Offered,
+        (remote, early): (Remote, Option<Protection>),
+    ) -> Result<(), Refusal> {
+        let in_dialog = self.before.is_some();
+        let state = self.stream(index, line.kind).ok_or(MediaError::Unknown)?;
+        let running = in_dialog && state.is_running();
+        let mut kind = line.kind;
+        if running {
+            kind = state.kind;
+            cx.anchor.check(self.id, &remote)?;
+            line.remote = Some(remote);
+        } else {
+            state.kind = kind;
+            self.set_remote(cx, index, p.from, remote, false)?;
+        }
+        let to = p.from.other();
+        let Local { rtp, rtcp } = self.bind(cx, index, kind, to, side_spec(p.reader))?;
+        line.anchor = StreamAnchor::Relay { rtp, rtcp };
+        match early {
+            Some(early) if !running => self.protect(cx, index, to, early),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Decides about the protection of an offer. Declines the streams whose protection cannot be carried
+    /// on.
+    fn secure_offer(&mut self, cx: &mut Cx<'_>, sdp: &mut Sdp<'_>, p: &Passing<'_>) -> Secured {
+        let mut secured = Secured::default();
+        if !self.secured && encryption::is_plain(sdp, p.writer, p.reader) {
+            return secured;
+        }
+        let writer_sdp = LegSdp::new(&p.writer.sdp);
+        let reader_sdp = LegSdp::new(&p.reader.sdp);
+        let way = OfferPath {
+            // What the writer should have offered does not matter if the offer is ours.
+            demanded: demand::demanded(p.writer).filter(|_| p.role != Role::OurOffer),
+            reads_audio: self.may_be_recorded || processing::reads_audio(p.writer, p.reader),
+            reader: p.reader,
+            writer_sdp: &writer_sdp,
+            reader_sdp: &reader_sdp,
+        };
+        for index in 0..sdp.media().len() {
+            let mut answer = ToAnswer::default();
+            let security = match sdp.security(index) {
+                Some(offered) => {
+                    let security = encryption::offer(cx, index, &offered, &way, &mut self.ice);
+                    answer.before = FormerSecurity::new(&writer_sdp, &offered, index);
+                    if let Ok(Some(_)) = &security {
+                        let former = writer_sdp.local(index);
+                        answer.by_checks =
+                            ice::is_answered(cx, p.writer, &offered, former.as_ref());
+                    }
+                    security
+                }
+                None => match sdp.media().get(index).filter(|media| media.port() != 0) {
+                    Some(media) => encryption::offer_other(media, &way).map(|()| None),
+                    None => Ok(None),
+                },
+            };
+            if let (Err(refusal), Some(media)) = (&security, sdp.media_mut().get_mut(index)) {
+                media.reject();
+                secured.refused = Some(*refusal);
+            }
+            secured.securities.push(security.unwrap_or_default());
+            secured.answers.push(answer);
+        }
+        if secured.securities.iter().any(Option::is_some) {
+            self.secured = true;
+            sdp.decline_bundled();
+        }
+        secured
+    }
+}

@@ -1,0 +1,199 @@
+//! Offers and answers between sides that may share no codec, or no form of digits.
+//!
+//! An offer gets the codecs of its reader's `transcode` behind its own. If the answer names none that
+//! the offerer knows, the offerer gets one of its own instead, and the relay converts.
+
+use media_types::EventFormat;
+use smallvec::SmallVec;
+
+use crate::b2bua::call::Leg;
+use crate::b2bua::formats::codecs_in_force;
+use crate::b2bua::passing::{AnsweredStream, Passing, Securities, apply_codecs};
+use crate::media::{AudioCodec, StreamKind};
+use crate::routing::DtmfMode;
+use crate::sdp::{Media, Sdp};
+
+/// The rate of telephone events that every phone knows.
+const USUAL_HZ: u32 = 8_000;
+
+/// Whether the SBC may convert the codecs of a call between these legs.
+pub(crate) fn may_transcode(one: &Leg, other: &Leg) -> bool {
+    [one, other].iter().any(|leg| !leg.trunk.config.audio.transcode.is_empty())
+}
+
+/// Whether a trunk of these legs has a form of digits that the SBC has to produce.
+pub(crate) fn translates_dtmf(one: &Leg, other: &Leg) -> bool {
+    [one, other].iter().any(|leg| leg.trunk.config.audio.dtmf != DtmfMode::Auto)
+}
+
+fn is_audio(media: &Media<'_>) -> bool {
+    media.port() != 0 && media.kind() == StreamKind::Audio && media.protocol().is_rtp()
+}
+
+/// The payload types that were added to an offer, with the indexes of their streams.
+pub(super) type Added = SmallVec<[(usize, u8); 4]>;
+
+/// Adds the codecs that the SBC can convert to for the reader. `converted` says that the call needs
+/// conversion now, so that the reader keeps its codec whichever trunk has asked for it.
+pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, converted: bool) -> Added {
+    let mut added = Added::new();
+    let before = [&reader.sdp.local, &reader.sdp.remote].map(|s| Sdp::parse(s.as_deref()?).ok());
+    for (index, media) in sdp.media_mut().iter_mut().enumerate() {
+        if !is_audio(media) || media.audio_codecs().is_empty() {
+            continue;
+        }
+        let [ours, theirs] = before.each_ref().map(|sdp| sdp.as_ref()?.media().get(index));
+        let mut wanted = SmallVec::new();
+        if converted && let Some(stream) = ours.zip(theirs) {
+            wanted = codecs_in_force(stream);
+        }
+        wanted.extend_from_slice(&reader.trunk.config.audio.transcode);
+        let narrow = media.audio_codecs().iter().all(|codec| is_narrow(*codec));
+        for codec in wanted {
+            if media.audio_codecs().contains(&codec) {
+                continue;
+            }
+            if let Some(payload_type) = payload_type(codec, media, [ours, theirs]) {
+                media.add_codec(payload_type, codec, parameters(codec, narrow));
+                added.push((index, payload_type));
+            }
+        }
+    }
+    added
+}
+
+/// Puts the added codecs last, whatever a trunk prefers: a codec that both sides know costs nothing.
+pub(super) fn put_last(sdp: &mut Sdp<'_>, added: &Added) {
+    for (index, payload_type) in added {
+        if let Some(media) = sdp.media_mut().get_mut(*index) {
+            media.demote_codec(*payload_type);
+        }
+    }
+}
+
+/// Takes added codecs back from the streams that pass with the keys of the endpoints.
+pub(super) fn withdraw_unreadable(sdp: &mut Sdp<'_>, added: &Added, securities: &Securities) {
+    for (index, payload_type) in added {
+        let Some(media) = sdp.media_mut().get_mut(*index) else { continue };
+        if media.port() == 0 || is_readable(media, securities, *index) {
+            continue;
+        }
+        if media.media_codecs().len() == 1 {
+            media.reject();
+        } else {
+            media.remove_format(*payload_type);
+        }
+    }
+}
+
+fn is_readable(media: &Media<'_>, securities: &Securities, index: usize) -> bool {
+    !media.may_be_secured() || securities.get(index).is_some_and(Option::is_some)
+}
+
+/// The payload type for a codec that is added to `media`. A session keeps the meaning of its payload
+/// types (RFC 3264 §8.3.2), so the former descriptions of the leg come first.
+fn payload_type(
+    codec: AudioCodec,
+    media: &Media<'_>,
+    before: [Option<&Media<'_>>; 2],
+) -> Option<u8> {
+    let former: Vec<_> = before.into_iter().flatten().flat_map(Media::codecs).collect();
+    let known = former.iter().filter(|c| c.audio_codec() == Some(codec)).map(|c| c.payload);
+    // RFC 3551 §6: dynamic payload types. Browsers have Opus at 111.
+    let unused = (111..=127).chain(96..111).filter(|pt| former.iter().all(|c| c.payload != *pt));
+    known.chain(codec.static_payload_type()).chain(unused).find(|pt| !media.has_format(*pt))
+}
+
+fn is_narrow(codec: AudioCodec) -> bool {
+    matches!(codec, AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G729)
+}
+
+/// The `fmtp` of a codec that the SBC encodes and decodes. Beside a `narrow` codec, Opus is asked for
+/// at 8 kHz, which costs a quarter. Some phones play noise for Opus without any `fmtp`.
+pub(super) fn parameters(codec: AudioCodec, narrow: bool) -> Option<&'static str> {
+    match codec {
+        AudioCodec::Opus if narrow => {
+            Some("useinbandfec=1;maxplaybackrate=8000;sprop-maxcapturerate=8000")
+        }
+        AudioCodec::Opus => Some("useinbandfec=1;maxplaybackrate=16000;sprop-maxcapturerate=16000"),
+        AudioCodec::G729 => Some("annexb=no"),
+        AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722 => None,
+    }
+}
+
+/// Gives an offer telephone events if its reader takes them, and removes them if not.
+pub(super) fn offer_events(sdp: &mut Sdp<'_>, reader: &Leg, securities: &Securities) {
+    let takes_events = reader.trunk.config.audio.dtmf.takes_events();
+    for (index, media) in sdp.media_mut().iter_mut().enumerate() {
+        if !is_audio(media) || !is_readable(media, securities, index) {
+            continue;
+        }
+        if !takes_events {
+            media.remove_events();
+        } else if media.events().is_empty()
+            && let Some(payload_type) = (101..=127).find(|pt| !media.has_format(*pt))
+        {
+            media.add_events(EventFormat { payload_type, clock_hz: USUAL_HZ });
+        }
+    }
+}
+
+/// Leaves an answer with the codecs and telephone events that its reader has offered.
+pub(super) fn answer(sdp: &mut Sdp<'_>, p: &Passing<'_>, answered: &[AnsweredStream]) {
+    let Some(Ok(mut asked)) = p.reader.sdp.remote.as_deref().map(Sdp::parse) else { return };
+    apply_codecs(&mut asked, &p.reader.trunk.config.codecs);
+    for (index, (media, asked)) in sdp.media_mut().iter_mut().zip(asked.media()).enumerate() {
+        let is_ended = answered.get(index).is_some_and(|answered| answered.security.is_some());
+        if !is_audio(media) || (media.may_be_secured() && !is_ended) {
+            continue;
+        }
+        let is_transcoded = may_transcode(p.writer, p.reader) && answer_codecs(media, asked);
+        if is_transcoded || translates_dtmf(p.writer, p.reader) {
+            answer_events(media, asked, p.reader.trunk.config.audio.dtmf);
+        }
+    }
+}
+
+/// Removes the codecs that we have added from an answered stream. If no other one is left, answers with
+/// the first codec of the offer that the SBC can convert, and returns `true`.
+fn answer_codecs(media: &mut Media<'_>, asked: &Media<'_>) -> bool {
+    let offered = asked.media_codecs();
+    let answered = media.media_codecs();
+    let foreign = answered.iter().filter(|codec| !offered.iter().any(|o| o.is_same(codec)));
+    let foreign: SmallVec<[u8; 4]> = foreign.map(|codec| codec.payload).collect();
+    if foreign.len() < answered.len() {
+        foreign.into_iter().for_each(|payload_type| media.remove_format(payload_type));
+        return false;
+    }
+    let Some(theirs) = media.audio_codecs().first().copied() else { return false };
+    answer_with_own(media, asked, is_narrow(theirs))
+}
+
+/// Replaces all formats of `media` by the first codec of `asked` that the SBC has. Returns `false` if
+/// there is none.
+pub(super) fn answer_with_own(media: &mut Media<'_>, asked: &Media<'_>, narrow: bool) -> bool {
+    let offered = asked.media_codecs();
+    let own = offered.iter().find_map(|codec| Some((codec.payload, codec.audio_codec()?)));
+    let Some((payload_type, codec)) = own else { return false };
+    media.remove_formats();
+    media.add_codec(payload_type, codec, parameters(codec, narrow));
+    true
+}
+
+/// Answers the telephone events of `asked` whatever the other side has, if the offerer takes them.
+pub(super) fn answer_events(media: &mut Media<'_>, asked: &Media<'_>, mode: DtmfMode) {
+    let offered = asked.events();
+    let is_offered = |event: &EventFormat| offered.iter().any(|o| o.clock_hz == event.clock_hz);
+    if mode.takes_events() && media.events().iter().any(is_offered) {
+        return;
+    }
+    media.remove_events();
+    let clock_hz = media.clock_hz();
+    let at_codec_rate = offered.iter().find(|event| Some(event.clock_hz) == clock_hz);
+    if let Some(event) = at_codec_rate.or(offered.first())
+        && mode.takes_events()
+        && !media.has_format(event.payload_type)
+    {
+        media.add_events(*event);
+    }
+}

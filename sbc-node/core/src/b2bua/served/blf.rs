@@ -1,0 +1,182 @@
+//! Shows the calls of users: after each step of a call, the shards of its parties learn what has
+//! changed.
+
+use std::sync::Arc;
+
+use super::requests::aor_in;
+use crate::b2bua::call::{Call, Leg, Phase, Setup};
+use crate::b2bua::env::{Cx, Shown, UserCalls};
+use crate::b2bua::users;
+use crate::call_id::CallId;
+use crate::media::Side;
+use crate::presence::{CallPhase, PresenceUpdate, UserCall};
+use crate::sip::NameAddr;
+use crate::sip::value::FromValue;
+
+impl Call {
+    /// Tells the users of the call what has changed about it.
+    pub(crate) fn update_blf(&self, cx: &mut Cx<'_>) {
+        if cx.env.presence.is_none() {
+            return;
+        }
+        let id = self.key.id;
+        let mark = mark(self);
+        let known = cx.env.served.shown.get(&id);
+        if known.map_or(0, |shown| shown.mark) == mark {
+            return;
+        }
+        let mut shown = cx.env.served.shown.remove(&id).unwrap_or_default();
+        let now = match &self.phase {
+            Phase::Setup(setup) => match &setup.committing {
+                Some(committing) => connected(cx, self, &committing.b, &shown),
+                None => ringing(cx, self, setup, &mut shown),
+            },
+            Phase::Up(up) => connected(cx, self, &up.b, &shown),
+            Phase::Ending(_) => UserCalls::new(),
+        };
+        tell(cx, std::mem::take(&mut shown.told), &now);
+        if !matches!(self.phase, Phase::Ending(_)) {
+            shown.mark = mark;
+            shown.told = now;
+            cx.env.served.shown.insert(id, shown);
+        }
+    }
+
+    /// The call is no longer here.
+    pub(crate) fn clear_blf(&self, cx: &mut Cx<'_>) {
+        if let Some(shown) = cx.env.served.shown.remove(&self.key.id) {
+            tell(cx, shown.told, &[]);
+        }
+    }
+}
+
+fn tell(cx: &mut Cx<'_>, before: UserCalls, now: &[(Arc<str>, UserCall)]) {
+    for said in now.iter().filter(|said| !before.contains(said)) {
+        let (aor, call) = said.clone();
+        super::tell(
+            cx,
+            &aor,
+            PresenceUpdate::Call { id: call.id.clone(), call: Some(Box::new(call)) },
+        );
+    }
+    for (aor, gone) in before {
+        if !now.iter().any(|(user, call)| *user == aor && call.id == gone.id) {
+            super::tell(cx, &aor, PresenceUpdate::Call { id: gone.id, call: None });
+        }
+    }
+}
+
+/// A number that changes with the phase of a call, its early dialogs and its legs; 0 once it is over.
+fn mark(call: &Call) -> u64 {
+    // Texts that are shared have one address, so comparing that suffices.
+    let of = |text: &Arc<str>| text.as_ptr() as usize as u64;
+    let a = of(&call.a.dialog.call_id);
+    let up = |b: &Leg| a.rotate_left(7) ^ of(&b.dialog.call_id) ^ 2;
+    match &call.phase {
+        Phase::Setup(setup) if let Some(committing) = &setup.committing => up(&committing.b),
+        Phase::Setup(setup) => {
+            let attempts = setup.trying.iter().flat_map(|trying| &trying.attempts);
+            let legs = attempts.flat_map(|attempt| {
+                let forks = attempt.forks.iter().map(|fork| of(&fork.a_tag));
+                attempt.leg.iter().map(|leg| of(&leg.dialog.call_id)).chain(forks)
+            });
+            legs.fold(a ^ 1, |mark, leg| mark.rotate_left(7) ^ leg)
+        }
+        Phase::Up(established) => up(&established.b),
+        Phase::Ending(_) => 0,
+    }
+}
+
+/// The calls of the parties while nobody has answered.
+fn ringing(cx: &mut Cx<'_>, call: &Call, setup: &Setup, shown: &mut Shown) -> UserCalls {
+    let mut now = UserCalls::new();
+    let attempts = setup.trying.iter().flat_map(|trying| &trying.attempts);
+    let mut rings = None;
+    for attempt in attempts {
+        let (Some(leg), Some(hop)) = (&attempt.leg, setup.plan.targets.get(attempt.hop)) else {
+            continue;
+        };
+        let call_id = &leg.dialog.call_id;
+        let known = shown.called.iter().find(|(leg, _)| leg == call_id).map(|(_, aor)| aor.clone());
+        let aor = known.or_else(|| {
+            let found = match hop.trunk.config.users {
+                true => users::lookup_of(cx, &setup.invite, &hop.numbers.ruri).ok()?.aor.into(),
+                // A speed dial may stand for a number elsewhere.
+                false => aor_in(cx, setup.invite.request_uri_str(), None)?,
+            };
+            shown.called.push((call_id.clone(), Arc::clone(&found)));
+            Some(found)
+        });
+        let Some(fork) = attempt.forks.first() else { continue };
+        rings.get_or_insert(&fork.a_tag);
+        // Several phones of a user ring for the same call.
+        if let Some(aor) = aor.filter(|aor| !now.iter().any(|(user, _)| user == aor)) {
+            now.push((aor, seen_from(call.key.id, Side::B, &fork.leg, CallPhase::Early)));
+        }
+    }
+    if let Some(aor) = caller(cx, call) {
+        let phase = if rings.is_some() { CallPhase::Early } else { CallPhase::Trying };
+        let mut seen = seen_from(call.key.id, Side::A, &call.a, phase);
+        if let Some(tag) = rings {
+            seen.remote_tag = (**tag).into();
+        }
+        now.push((aor, seen));
+    }
+    hide(cx, now)
+}
+
+/// The calls of the parties of a call that is up.
+fn connected(cx: &Cx<'_>, call: &Call, b: &Leg, shown: &Shown) -> UserCalls {
+    let mut now = UserCalls::new();
+    let known = shown.called.iter().find(|(leg, _)| *leg == b.dialog.call_id);
+    let called = match known {
+        Some((_, aor)) => Some(aor.clone()),
+        // The call has come from another node.
+        None => {
+            let number = Some(&*call.facts.billing.number).filter(|number| !number.is_empty());
+            aor_in(cx, &b.dialog.remote, number)
+        }
+    };
+    if let Some(aor) = called {
+        now.push((aor, seen_from(call.key.id, Side::B, b, CallPhase::Confirmed)));
+    }
+    if let Some(aor) = caller(cx, call) {
+        now.push((aor, seen_from(call.key.id, Side::A, &call.a, CallPhase::Confirmed)));
+    }
+    hide(cx, now)
+}
+
+/// The address of record of the caller, if it is a user.
+fn caller(cx: &Cx<'_>, call: &Call) -> Option<Arc<str>> {
+    let user = call.facts.billing.user.as_deref().filter(|_| call.a.trunk.config.users)?;
+    let users = cx.env.config.registrar.as_ref().map(|c| &c.users);
+    Some(users.map_or(user, |users| users.resolve(user)).into())
+}
+
+/// A call as the phone at the far end of a leg knows it.
+fn seen_from(id: CallId, side: Side, leg: &Leg, phase: CallPhase) -> UserCall {
+    let initiator = side == Side::A;
+    // On leg A, our name is that of the called party; on leg B, that of the caller.
+    let party = NameAddr::from_value(&leg.dialog.local).ok();
+    let side = if initiator { 'a' } else { 'b' };
+    UserCall {
+        id: format!("{:016x}{side}", id.0).into(),
+        phase,
+        initiator,
+        call_id: (*leg.dialog.call_id).into(),
+        local_tag: (*leg.dialog.remote_tag).into(),
+        remote_tag: (*leg.dialog.local_tag).into(),
+        party_name: party.map_or_else(String::new, |p| p.display_name().into_owned()).into(),
+        party: party.map_or("", |p| p.uri_str).into(),
+    }
+}
+
+/// Leaves out the other parties where the configuration says so.
+fn hide(cx: &Cx<'_>, mut calls: UserCalls) -> UserCalls {
+    if cx.env.presence.as_ref().is_some_and(|p| !p.policy().show_parties) {
+        for (_, call) in &mut calls {
+            (call.party_name, call.party) = Default::default();
+        }
+    }
+    calls
+}

@@ -1,0 +1,124 @@
+//! Curves, and the sums of trunks.
+
+use sbc_history::{Disposition, Error};
+use sbc_proto::admin::v1 as pb;
+use serde_json::json;
+
+use crate::node::*;
+
+#[test]
+fn a_call_is_missed_if_a_person_decided_and_failed_if_the_network_did() {
+    let attempt = |cause| json!({ "attempts": [{ "status": 480, "cause": cause, "failure": "" }] });
+    let cases = [
+        (486, json!({}), Disposition::Missed),
+        (603, json!({}), Disposition::Missed),
+        (487, json!({ "ended_by": "caller" }), Disposition::Missed),
+        (480, attempt("no-answer"), Disposition::Missed),
+        (480, attempt("offline"), Disposition::Failed),
+        (486, json!({ "cause": "refused", "attempts": [] }), Disposition::Failed),
+        (404, json!({}), Disposition::Failed),
+        (503, json!({}), Disposition::Failed),
+    ];
+    for (status, changes, outcome) in cases {
+        let record = with(refused("1", NOW, status), changes);
+        assert_eq!(Disposition::of(&record), outcome, "{record}");
+    }
+}
+
+#[test]
+fn a_trunk_that_was_passed_over_counts_one_failure_and_has_the_error() {
+    let mut node = Node::new("sbc1");
+    node.add(&[failed_over("1", NOW), refused("2", NOW, 486), refused("3", NOW, 503)]);
+    let reply = trunks(&[&node], &pb::TrunkSumsRequest::default());
+    let [alpha, carrier, pbx] = &reply.trunks[..] else { panic!("{reply:?}") };
+
+    let failure = pb::CallSums { attempts: 1, status_5xx: 1, ..Default::default() };
+    assert_eq!((alpha.inbound, alpha.outbound), (Some(Default::default()), Some(failure)));
+    let error = pb::TrunkError {
+        at_ms: NOW,
+        call: "1".into(),
+        status: 503,
+        peer: "192.0.2.2:5060".into(),
+        text: "answered 503 (Full)".into(),
+    };
+    assert_eq!(alpha.errors, [error]);
+
+    let expected = pb::CallSums {
+        attempts: 3,
+        answered: 1,
+        effective: 2,
+        status_4xx: 1,
+        status_5xx: 1,
+        delay_ms: 1_000,
+        delays: 1,
+        duration_ms: 60_000,
+        score_hundredths: 420,
+        scores: 1,
+        packets: 2_990,
+        lost: 10,
+        jitter_us: 2_000,
+        jitters: 1,
+        ..Default::default()
+    };
+    assert_eq!(carrier.outbound, Some(expected));
+    assert_eq!(carrier.errors.iter().map(|error| &error.call).collect::<Vec<_>>(), ["3"]);
+    let from_pbx = pb::CallSums { score_hundredths: 441, packets: 3_000, lost: 0, ..expected };
+    assert_eq!(pbx.inbound, Some(pb::CallSums { jitter_us: 500, ..from_pbx }));
+    assert_eq!(reply.total, Some(pb::CallSums { packets: 5_990, ..expected }));
+}
+
+#[test]
+fn a_period_counts_exactly_its_minutes_and_has_the_last_five_errors() {
+    let mut node = Node::new("sbc1");
+    let times: Vec<u64> = (0..200).map(|n| NOW - n * 23 * MINUTE).collect();
+    node.add(&times.iter().map(|at| refused(&at.to_string(), *at, 503)).collect::<Vec<_>>());
+    for (first, last) in [(199, 0), (170, 3), (40, 30), (2, 1), (9, 9)] {
+        let (from_ms, to_ms) = (times[first], times[last] + 1);
+        let request =
+            pb::TrunkSumsRequest { from_ms, to_ms, trunk: "carrier".into(), local: false };
+        let reply = trunks(&[&node], &request);
+        assert_eq!(reply.total.unwrap().attempts, (first - last + 1) as u64);
+        let [carrier] = &reply.trunks[..] else { panic!("{reply:?}") };
+        let errors: Vec<u64> = carrier.errors.iter().map(|error| error.at_ms).collect();
+        assert_eq!(errors, times[last..=first.min(last + 4)]);
+    }
+}
+
+#[test]
+fn curves_have_a_point_for_each_step_with_calls() {
+    let mut node = Node::new("sbc1");
+    node.add(&[answered("1", TODAY - 1), answered("2", TODAY)]);
+    node.add(&[answered("3", TODAY + 1), failed_over("4", TODAY + MINUTE)]);
+    let points = |fill: fn(&mut pb::CurvesRequest)| {
+        let mut request = pb::CurvesRequest::default();
+        fill(&mut request);
+        let points = curves(&[&node], &request).points.into_iter();
+        points.map(|point| (point.at_ms, point.sums.unwrap().attempts)).collect::<Vec<_>>()
+    };
+    assert_eq!(points(|_| {}), [(TODAY - HOUR, 1), (TODAY, 3)]);
+    assert_eq!(points(|r| r.step_ms = DAY), [(TODAY - DAY, 1), (TODAY, 3)]);
+    let minutes = points(|r| (r.step_ms, r.from_ms) = (MINUTE, TODAY + 5));
+    assert_eq!(minutes, [(TODAY, 2), (TODAY + MINUTE, 1)]);
+    assert_eq!(points(|r| r.trunk = "alpha".into()), [(TODAY, 1)]);
+    assert_eq!(points(|r| (r.trunk, r.direction) = ("alpha".into(), "in".into())), []);
+    let each = points(|r| (r.each_trunk, r.from_ms) = (true, TODAY));
+    assert_eq!(each, [(TODAY, 1), (TODAY, 3), (TODAY, 3)]);
+    let odd = pb::CurvesRequest { step_ms: 7, ..Default::default() };
+    assert!(matches!(node.writer.reader().curves(&odd, later()), Err(Error::Request(_))));
+}
+
+#[test]
+fn above_the_rate_failures_stay_and_all_calls_count_once() {
+    let mut node = Node::with("sbc1", |settings| settings.rate = 3);
+    let mut records: Vec<_> = (0..10).map(|n| answered(&format!("good{n}"), NOW + n)).collect();
+    records.extend([refused("down", NOW + 10, 503), answered("next", NOW + 1_000)]);
+    let added = node.add(&records);
+    assert_eq!((added.stored, added.omitted), (5, 7));
+    assert_eq!(found(&[&node], |_| {}), ["next", "down", "good2", "good1", "good0"]);
+    assert!(search(&[&node], &pb::SearchCallsRequest::default()).sampled);
+
+    let mut node = node.restart(|_| {});
+    assert_eq!(node.add(&records).repeated, 12);
+    let total = total(&[&node]);
+    assert_eq!((total.attempts, total.answered, total.omitted), (12, 11, 7));
+}
