@@ -58,9 +58,9 @@ const RELOADED: [&str; 1] = ["cdr.sink"];
 /// One difference.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Where: `trunk "carrier" max-calls`.
+    /// The key: `trunk "carrier" max-calls`.
     pub place: String,
-    /// What: `30 → 50`, `added`, `removed`, `changed`.
+    /// The change: `30 → 50`, `added`, `removed`, `changed`.
     pub what: String,
     /// The change takes effect only after a restart.
     pub restart: bool,

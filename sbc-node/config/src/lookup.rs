@@ -37,16 +37,17 @@ pub(super) struct SqlText {
     ca: Option<Spanned<PathBuf>>,
     /// Has `$1` for the name and, if wanted, `$2` for the realm. It returns at most one row with
     /// the text columns `ha1_md5`, `ha1_sha256` and, if wanted, `addresses` (`user@domain`,
-    /// separated by commas; by default the name at every domain). Aliases are not looked up.
+    /// separated by commas; by default the name at every domain) and `caller_id` (as `caller-id` of
+    /// `[[user]]`). Aliases are not looked up.
     query: String,
     /// Maximum number, 1 to 64. Default: `4`.
     connections: Option<Spanned<usize>>,
     /// Longest time for connecting and the answer together. Default: `"1s"`.
     wait: Option<Spanned<Span>>,
-    /// How long a user is cached. A new password takes effect after this time at the latest.
-    /// Default: `"60s"`.
+    /// The time for which a user is cached. A new password takes effect after this time at the
+    /// latest. Default: `"60s"`.
     keep: Option<Spanned<Span>>,
-    /// How long it is cached that a user does not exist. Default: `"10s"`.
+    /// The time for which an unknown user is cached. Default: `"10s"`.
     keep_unknown: Option<Spanned<Span>>,
     /// Users that the node caches; the oldest goes first. Default: `100000`.
     max_users: Option<Spanned<usize>>,
@@ -78,8 +79,8 @@ pub(super) struct RadiusText {
     /// `"rfc5090"`.
     #[serde(default)]
     dialect: Dialect,
-    /// Who makes the nonces of challenges. With `"sbc"` the server must accept nonces that it has
-    /// not made. With `"server"` it is queried for each challenge, too (RFC 5090 §2.1), and its
+    /// The source of the nonces in challenges. With `"sbc"` the server must accept nonces that it
+    /// has not made. With `"server"` it is queried for each challenge, too (RFC 5090 §2.1), and its
     /// realm must be that of the registrar. Default: `"sbc"`.
     #[serde(default)]
     nonces: NoncesText,
@@ -102,7 +103,7 @@ pub(super) struct RadiusText {
     /// Longest time for the whole answer. If it ends while one server is silent, the next question
     /// goes to another one. Default: `"5s"`.
     wait: Option<Spanned<Span>>,
-    /// How long a silent server is tried only after the others. Default: `"30s"`.
+    /// The time for which a silent server is tried only after the others. Default: `"30s"`.
     dead_time: Option<Spanned<Span>>,
     /// Questions at the same time, 1 to 4096, each with its own socket. Default: `256`.
     requests: Option<Spanned<usize>>,
@@ -126,7 +127,7 @@ impl std::fmt::Debug for ServerText {
     }
 }
 
-/// Who makes the nonces of challenges.
+/// The source of the nonces in challenges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum NoncesText {
@@ -158,7 +159,7 @@ fn sql(cx: &mut Context<'_>, raw: &SqlText) -> SqlConfig {
     SqlConfig { database, query: raw.query.clone(), wait }
 }
 
-/// How to reach a database: its connection string, and the authorities for its certificate.
+/// The access to a database: its connection string, and the authorities for its certificate.
 pub(super) fn database(
     cx: &mut Context<'_>,
     address: &Spanned<String>,
@@ -227,8 +228,8 @@ fn radius(cx: &mut Context<'_>, text: &Spanned<RadiusText>, node: &str) -> Radiu
     }
 }
 
-/// How each shard caches users of the external system, and what it answers while the system is
-/// unavailable.
+/// The settings of each shard's cache of external users, and its response while the external system
+/// is unavailable.
 pub(super) fn remote(cx: &mut Context<'_>, raw: &Registrar, shards: usize) -> Option<RemotePolicy> {
     let each = |all: usize| all.div_ceil(shards.max(1));
     let sql = raw.sql.as_ref().map(Spanned::get_ref);

@@ -61,58 +61,77 @@ impl fmt::Display for Method {
 
 /// The reason phrase that the defining RFC gives to a status code; a generic one otherwise.
 ///
-/// The SBC itself answers with these (`make docs` copies the list to `docs/response-codes.md`):
+/// The SBC itself answers with the statuses below. `make docs` copies the list to
+/// `docs/response-codes.md`, and `tests/tidy` checks that it is complete.
 ///
-/// - silence: no usable Via; junk; a datagram of CR, LF, NUL or blanks (keepalive); an unknown
-///   source with `unknown-source = "silent"`; an access rule or limit that says so; a response
-///   without a transaction
-/// - 400, with what is wrong in the reason phrase: a required header is missing, occurs twice or
-///   cannot be read; two different Content-Lengths; bad CSeq; INVITE, SUBSCRIBE or REFER without a
-///   usable Contact; REFER without a usable Refer-To
-/// - 401, 407: a phone must authenticate, or its credentials are wrong or too old
+/// - silence: no usable Via; junk; a datagram of CR, LF, NUL or spaces (keepalive); an unknown
+///   source with `unknown-source = "silent"`; an access rule or limit that drops the request; a
+///   response without a transaction
+/// - 400, with the defect in the reason phrase: a required header is missing, occurs twice or
+///   cannot be parsed; two different Content-Lengths; a bad CSeq; INVITE, SUBSCRIBE or REFER
+///   without a usable Contact; REFER without a usable Refer-To; an unreadable presence document
+/// - 401, 407: a phone must authenticate, or its credentials are wrong or stale
 /// - 403: an unknown source (`unknown-source = "reject"`); an access rule, a limit or a fraud
-///   profile that forbids it; a route or prefix with `reject`; REFER from a trunk with
-///   `refer = false`; a phone that is not registered, uses another user's address, or registers too
-///   many contacts
-/// - 404: no route matches; a REGISTER for an unknown user
-/// - 405 with Allow: a known method that is not accepted here: REGISTER without a registrar; in a
+///   profile; a route or prefix with `reject`; REFER from a trunk with `transfers = "refuse"`; a
+///   phone that is not registered, uses another user's address, or registers too many contacts; a
+///   subscription or publication that its sender may not make; call forwarding to an emergency
+///   number; a stale STIR/SHAKEN signature with `invalid = "refuse"`; a challenge of the target
+///   that the SBC cannot answer
+/// - 404: no route matches; a REGISTER for an unknown user, or for a domain that is not served
+/// - 405 with Allow: a known method that is not accepted here, such as REGISTER from a trunk; in a
 ///   subscription, anything except SUBSCRIBE from the subscriber and NOTIFY from the notifier
+/// - 406 with Accept: a SUBSCRIBE for BLF, presence or MWI that does not accept the SBC's document
+///   type
 /// - 408: no target answered an INVITE in time
+/// - 412: a PUBLISH whose SIP-If-Match names no publication (RFC 3903)
+/// - 413: a published document above `max-document-bytes`; a MESSAGE to be stored that is above
+///   `messages-bytes`
 /// - 415 with Accept: a body or an encoding that is not understood
 /// - 416: a Request-URI scheme that is not sip, sips or tel
-/// - 420 with Unsupported: Require or Proxy-Require with an option tag that is not supported
-/// - 422 with Min-SE: a Session-Expires below the smallest interval
-/// - 423 with Min-Expires: a registration for less than `min-expires`
-/// - 439: a phone wants RFC 5626 (outbound), but a proxy in between does not support it
+/// - 420 with Unsupported: Require or Proxy-Require with an unsupported option tag
+/// - 421 with Require: a SUBSCRIBE to a resource list without `Supported: eventlist` (RFC 4662)
+/// - 422 with Min-SE: a Session-Expires below `min-se`
+/// - 423 with Min-Expires: a registration, subscription or publication for less than `min-expires`
+/// - 428: no STIR/SHAKEN signature, with `missing = "refuse"`
+/// - 436, 437, 438: with `invalid = "refuse"`, a STIR/SHAKEN signature whose certificate cannot be
+///   fetched (436) or is not trusted (437), or which is invalid (438)
+/// - 439: a phone requests SIP Outbound (RFC 5626), but a proxy in between does not support it
 /// - 480 with Warning 380: a request for a `sips:` URI that came without TLS, or for which no
 ///   target has TLS ([trunks.md](trunks.md#sips))
-/// - 480: a registered user without a contact; a redirection without a usable contact; a call that
-///   the SBC ended before it was answered
+/// - 480: a user without a registered contact; a redirection without a usable contact; a forwarding
+///   loop; a MESSAGE for an offline user that cannot be stored; a call that the SBC ended before it
+///   was answered
 /// - 481: an in-dialog request, a CANCEL or a Replaces that matches nothing on any node; INFO
 ///   outside a call; NOTIFY without a subscription, unless its trunk has `unsolicited-notify`
-/// - 482: the same request arrived by several ways (merged)
-/// - 483: Max-Forwards is used up
+/// - 482: the same request arrived by several paths (merged request)
+/// - 483: Max-Forwards is 0
+/// - 484: a feature code for call forwarding without its number
+/// - 486: the called user has set do not disturb
 /// - 487: the INVITE was cancelled
-/// - 488: a session description that cannot be read or has a forbidden address; no codec that any
-///   target allows, or `Transcoding Limit` if one could have been [converted](audio.md#codecs);
-///   encryption that the trunk does not accept
-///   ([media.md](media.md#encrypted-media)); only streams over TCP; live streams after the eighth
-///   `m=` line; a re-INVITE that would lose a running stream for one of these reasons (the call
-///   goes on)
-/// - 489: SUBSCRIBE without Event
-/// - 491, 500 with Retry-After: an offer while another one is open (RFC 3261 §14.2)
-/// - 500: no target could be reached, or 503 was the best that any target answered
+/// - 488: SDP that cannot be parsed or has a forbidden address; no codec that any target allows, or
+///   `Transcoding Limit` if [transcoding](audio.md#transcoding) has no capacity; encryption that
+///   the trunk does not accept ([media.md](media.md#encrypted-media)); only streams over TCP;
+///   active streams after the eighth `m=` line; a re-INVITE that would lose a running stream for
+///   one of these reasons (the call continues)
+/// - 489: SUBSCRIBE without Event; a request to the SBC's own presence service for an event that it
+///   does not serve
+/// - 491, 500 with Retry-After: an offer while another one is open (glare, RFC 3261 §14.2); 491
+///   also for a REFER before the answer or during a transfer
+/// - 500: every trunk of the route is down or disabled; no target could be reached; the best
+///   response of any target was 420, 421, 422 or 503; a CSeq that is out of order
 /// - 501 with Allow: an unknown method
 /// - 503 with Retry-After: this node is overloaded (a table or a shard's queue is full, or no media
-///   port is left), the caller is over its rate, the user database does not answer, or the node
-///   drains or stops
+///   port is left), the caller is over its rate, the user database or the core registrar does not
+///   answer, or the node drains or stops
 /// - 503 without Retry-After: the trunk or group that the call goes to, or the prefix that it
-///   calls, is at its limit; the name of the target does not resolve; a [required
-///   recording](recording.md#required-recordings) cannot begin. Without Retry-After, the
-///   status is about this call only (RFC 3261 §21.5.4)
+///   calls, is at its limit; the caller's trunk is disabled; the name of the target does not
+///   resolve; a [required recording](recording.md#required-recordings) cannot begin. Without
+///   Retry-After, the status concerns this call only (RFC 3261 §21.5.4)
 /// - 504: no final response to a request other than INVITE, or no PRACK
 /// - 505: a SIP version that is not 2.0
 /// - 513: a message, its headers or its body is over the limit
+/// - 555: a REGISTER that names a push service which is not in `providers` (RFC 8599)
+/// - 603: a script or an application rejects a request without giving a status
 pub fn reason_phrase(status: u16) -> &'static str {
     match status {
         100 => "Trying",
