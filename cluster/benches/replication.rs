@@ -9,8 +9,8 @@
 //! `PARTS` (`memory,writes,catchup`) selects the parts.
 //!
 //! Memory is measured on a single node with its log, while no snapshot is being written. Both the
-//! resident memory and the bytes requested from the allocator are reported. What a log needs in any
-//! case is allocated before the measurement.
+//! resident memory and the bytes requested from the allocator are reported. The fixed memory of the
+//! log is allocated before the measurement.
 
 #[path = "../tests/ports/mod.rs"]
 mod ports;
@@ -250,7 +250,7 @@ fn writes(nodes: [&Handle; 3], calls: u64) {
     }
 }
 
-/// How long a joining node takes until it has all rows.
+/// The time that a joining node takes until it has all rows.
 fn catch_up(leader: &Handle, join: impl FnOnce() -> Handle, dialogs: u64, bindings: u64) {
     write(leader, dialogs, 2_000, dialog);
     write(leader, bindings, 2_000, binding);

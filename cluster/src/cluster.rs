@@ -31,7 +31,7 @@ const EVENTS_MAX: usize = 8_192;
 /// Changed rows kept for a slow subscriber.
 const CHANGES_MAX: usize = 32_768;
 
-/// How long all nodes must have been up before the leader balances the address groups.
+/// The time for which all nodes must be up before the leader balances the address groups.
 const BALANCE_AFTER: Duration = Duration::from_secs(60);
 
 /// Entry point of the crate.
@@ -82,7 +82,7 @@ fn vanished() -> StartError {
     StartError::RaftNode("the directory vanished".to_owned())
 }
 
-/// Opens the node's directory; `None` if it holds no node. What is read from it is on disk.
+/// Opens the node's directory; `None` if it holds no node. Everything read from it is durable.
 fn open(config: &Config) -> Result<Option<Opened>, StartError> {
     let _lock = store::lock_directory(&config.dir);
     recover::finish(&config.dir)?;
@@ -283,7 +283,7 @@ fn run(
     })
 }
 
-/// How many bytes must fit on a disk that was full before the node uses it again.
+/// The free bytes needed on a disk disk that was full before the node uses it again.
 const FREE_BYTES_MIN: usize = 8 * 1024 * 1024;
 
 /// Returns the function that reopens the directory of a node whose disk had failed, in the same

@@ -15,16 +15,16 @@ pub struct Config {
     /// The node's name, unique in the cluster (host name, ordinal). A node that lost its disk keeps
     /// it.
     pub name: String,
-    /// How the node begins if `dir` holds no node yet.
+    /// The origin of the node's state if `dir` holds no node yet.
     pub origin: Origin,
-    /// Where the peer channel listens; `None` for a cluster of one.
+    /// The listening address of the peer channel; `None` for a cluster of one.
     pub listen: Option<SocketAddr>,
     /// `host:port` at which peers reach the node; the listening address if not set.
     pub advertise: Option<String>,
     /// The secret with which nodes let each other join.
     pub key: Option<JoinKey>,
-    /// Where the node registers itself for nodes that want to join. Only [`Discovery::Etcd`]
-    /// supports this.
+    /// The service in which the node registers itself for nodes that want to join. Only
+    /// [`Discovery::Etcd`] supports this.
     pub register: Option<Discovery>,
     /// The software version shown to other nodes.
     pub software: String,
@@ -32,7 +32,8 @@ pub struct Config {
     /// As a leader, moves address groups to the nodes that they prefer, and others to the nodes with
     /// the fewest.
     pub balance: bool,
-    /// How long a joining node retries. The cluster must first declare its former self down.
+    /// The time for which a joining node retries. The cluster must first declare its former self
+    /// down.
     pub join_within: Duration,
     pub limits: Limits,
     /// The highest format version of commands and snapshots that the node reads. Only tests of
@@ -41,7 +42,7 @@ pub struct Config {
     pub format: u32,
 }
 
-/// How a node without data gets its first state.
+/// The source of the first state of a node without data.
 #[derive(Clone, Debug)]
 pub enum Origin {
     /// Begin a new cluster of one.
@@ -53,7 +54,7 @@ pub enum Origin {
     Bootstrap { begin: Option<usize>, seeds: Discovery },
 }
 
-/// How the addresses of members are found.
+/// The method of finding the members' addresses.
 #[derive(Clone, Debug)]
 pub enum Discovery {
     /// `host:port` each.
@@ -80,16 +81,16 @@ pub struct Etcd {
 /// Time limits of the cluster. All nodes should have the same ones.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// How long a node may use its floating addresses after a majority confirmed it.
+    /// The time for which a node may use its floating addresses after a majority confirmed it.
     pub lease: Duration,
-    /// How long a node must be silent before it is declared down: `lease` plus the time that it
-    /// takes to remove an address.
+    /// The time for which a node must be silent before it is declared down: `lease` plus the time
+    /// that it takes to remove an address.
     pub handover: Duration,
     pub heartbeat: Duration,
     /// A follower without contact to a leader for this long, and up to half as much again, calls an
     /// election.
     pub election: Duration,
-    /// How long [`Handle::propose`](crate::Handle::propose) waits.
+    /// The time for which [`Handle::propose`](crate::Handle::propose) waits.
     pub propose: Duration,
 }
 

@@ -55,7 +55,7 @@ pub(crate) struct Published {
     pub(crate) counters: ArcSwap<Counters>,
 }
 
-/// Why the driver no longer serves.
+/// The reason why the driver no longer serves.
 enum End {
     Stopped,
     Failed(String),
@@ -132,7 +132,7 @@ impl Driver {
                 Ok((mut core, writer)) => {
                     core.continue_from(self.core.tables());
                     (self.core, self.writer) = (core, writer);
-                    tracing::warn!("the disk takes writes: the cluster node is back");
+                    tracing::info!("the disk takes writes: the cluster node is back");
                     return None;
                 }
                 Err(StartError::Store(StoreError::DiskFull | StoreError::Io { .. })) => {}

@@ -1,8 +1,8 @@
-//! Why a node does not start.
+//! Errors at the start of a node.
 
 use crate::store::StoreError;
 
-/// Why a node does not start.
+/// The reason why a node does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("cluster configuration: {0}")]

@@ -296,7 +296,7 @@ impl Drop for Shared {
     }
 }
 
-/// Why no token was created.
+/// The reason why no token was created.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinTokenError {
     #[error("this node has no peer channel: set `listen`")]

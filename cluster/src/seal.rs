@@ -23,11 +23,11 @@ const RENEW_MS: u64 = DAY_MS;
 /// Age, relative to the newest key, at which a key is forgotten.
 const KEEP_MS: u64 = 30 * DAY_MS;
 /// The most keys that are kept; beyond that the oldest are forgotten.
-pub(crate) const DIGITS_MAX: usize = 64;
+pub(crate) const KEYS_MAX: usize = 64;
 /// A sealed value begins with the id of its key and a nonce.
 const ID_LEN: usize = 8;
 
-/// Why a sealed value cannot be opened.
+/// The reason why a sealed value cannot be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
     #[error("no running member has the key that it was sealed with")]
@@ -72,7 +72,7 @@ impl Keys {
         merged.dedup_by_key(|key| key.id);
         let newest_ms = merged.first().map_or(0, |key| key.drawn_ms);
         merged.retain(|key| key.age(newest_ms) < KEEP_MS);
-        merged.truncate(DIGITS_MAX);
+        merged.truncate(KEYS_MAX);
         let ids = |keys: &[Arc<Key>]| keys.iter().map(|key| key.id).collect::<Vec<_>>();
         let changed = ids(&merged) != ids(&self.0);
         self.0 = merged;
@@ -113,7 +113,7 @@ impl SealKeys {
 
     /// Adds the keys of a peer.
     pub(crate) fn learn(&self, keys: Vec<pb::SealKey>) -> Result<(), BadKeys> {
-        if keys.len() > DIGITS_MAX {
+        if keys.len() > KEYS_MAX {
             return Err(BadKeys);
         }
         let key = |key: pb::SealKey| {
@@ -185,7 +185,7 @@ mod tests {
         keys.seal(now_ms, CALL, b"secret".to_vec())
     }
 
-    /// What a stream to a peer begins with.
+    /// Passes all keys on, as the start of a stream to a peer does.
     fn send_keys(from: &SealKeys, to: &SealKeys) {
         to.learn(from.subscribe().borrow().to_pb()).expect("good keys");
     }
@@ -245,7 +245,7 @@ mod tests {
         for id in 0..100 {
             keys.learn(vec![key(id)]).expect("good");
         }
-        assert_eq!(count(&keys), DIGITS_MAX);
+        assert_eq!(count(&keys), KEYS_MAX);
         assert_eq!(keys.learn((0..65).map(key).collect()), Err(BadKeys));
         let short = pb::SealKey { secret: vec![1; 31].into(), ..key(1) };
         assert_eq!(keys.learn(vec![short]), Err(BadKeys));

@@ -68,7 +68,7 @@ impl CommandResult {
     }
 }
 
-/// Why a committed command was not applied.
+/// The reason why a committed command was not applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// The writer does not own the record: it was declared down, or the dialog went to another
@@ -103,7 +103,7 @@ pub enum Rejection {
     Conflict,
 }
 
-/// How a binding changed.
+/// The kind of change to a binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BindingChange {
     /// Written, new or again.

@@ -351,7 +351,7 @@ mod tests {
         fresh.sort_unstable();
         assert_eq!(fresh, [10_004, 10_006]);
         assert_eq!(address.ports.take(0, now), None);
-        // When the old call ends, its port becomes available in the new range.
+        // The port becomes available in the new range when the old call ends.
         addresses.release(old, a, now);
         assert_eq!(address.ports.take(0, now), Some(a));
         addresses.release(old, b, now);

@@ -29,7 +29,7 @@ use crate::stats::DropReason;
 use crate::steer::{SteeredSockets, Steering};
 use crate::workers::{self, Queues};
 
-/// Why the anchor did not start.
+/// The reason why the anchor did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("media relay: {0}")]
@@ -203,19 +203,18 @@ impl MediaAnchor {
         Handle::new(self.shared.clone(), shard)
     }
 
-    /// Applies new interfaces, port ranges, address policy, sounds, directory of recordings and
-    /// `transcode_max`. The other fields of `config` must be the same as at the start. Sessions keep
-    /// their ports.
+    /// Applies new interfaces, port ranges, address policy, prompts, directory of recordings and
+    /// `transcode_max`. The other fields of `config` must be the same as at the start. Sessions
+    /// keep their ports.
     ///
-    /// # Errors
-    /// If too many former interfaces are still in use. Nothing changes then.
+    /// # Errors If too many former interfaces are still in use. Nothing changes then.
     pub fn update(&self, config: &Config) -> Result<(), TooManyAddresses> {
         self.shared.addresses.update(config)?;
         self.shared.services.update(config);
         Ok(())
     }
 
-    /// The fingerprint of our DTLS certificate, for session descriptions.
+    /// The fingerprint of our DTLS certificate, for SDP.
     pub fn fingerprint(&self) -> Fingerprint {
         self.fingerprint.clone()
     }
@@ -225,8 +224,8 @@ impl MediaAnchor {
         self.kernel
     }
 
-    /// Why every media port has its own socket. `None` if the kernel steers the datagrams of all
-    /// ports to one socket per relay thread.
+    /// The reason why every media port has its own socket. `None` if the kernel steers the
+    /// datagrams of all ports to one socket per relay thread.
     pub fn own_sockets(&self) -> Option<&str> {
         self.own_sockets.as_deref()
     }

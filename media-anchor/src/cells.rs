@@ -169,7 +169,7 @@ impl SideCell {
 }
 
 /// The position of a reason is its code; new streams have code 0.
-const STAYS: [UserspaceReason; 17] = [
+const REASONS: [UserspaceReason; 17] = [
     UserspaceReason::Off,
     UserspaceReason::NotLatched,
     UserspaceReason::NoPeer,
@@ -193,9 +193,9 @@ const KERNEL: u8 = 255;
 fn path_code(path: Path) -> u8 {
     match path {
         Path::Kernel => KERNEL,
-        Path::Userspace(stay) => STAYS
+        Path::Userspace(reason) => REASONS
             .iter()
-            .position(|known| *known == stay)
+            .position(|known| *known == reason)
             .and_then(|at| u8::try_from(at).ok())
             .unwrap_or(0),
     }
@@ -205,7 +205,7 @@ fn path_of(code: u8) -> Path {
     match code {
         KERNEL => Path::Kernel,
         code => {
-            Path::Userspace(STAYS.get(usize::from(code)).copied().unwrap_or(UserspaceReason::Off))
+            Path::Userspace(REASONS.get(usize::from(code)).copied().unwrap_or(UserspaceReason::Off))
         }
     }
 }
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn paths_survive_their_code() {
-        for path in STAYS.into_iter().map(Path::Userspace).chain([Path::Kernel]) {
+        for path in REASONS.into_iter().map(Path::Userspace).chain([Path::Kernel]) {
             assert_eq!(path_of(path_code(path)), path);
         }
     }

@@ -17,7 +17,7 @@ use media_types::{InterfaceId, StreamKind};
 /// Maximum number of streams (`m=` lines) in a session.
 pub const MAX_STREAMS: usize = 8;
 
-/// The sounds that endpoints may hear, by name.
+/// The prompts (announcements, music on hold, ringback tones) by name.
 pub type Sounds = BTreeMap<Arc<str>, Sound>;
 
 /// One media address of an interface.
@@ -70,7 +70,7 @@ impl Dscp {
     }
 }
 
-/// When an unknown source is latched.
+/// The conditions for latching an unknown source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Learning {
     /// A source is consistent after this many packets with one SSRC and advancing sequence numbers.
@@ -100,7 +100,7 @@ pub struct AddressPolicy {
     pub deny: Vec<(IpAddr, u8)>,
 }
 
-/// When flows move into the kernel.
+/// The conditions for moving flows into the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffloadConfig {
     /// A flow is offered to the kernel after it was unchanged for this time.
@@ -134,13 +134,13 @@ pub struct Config {
     /// among them.
     pub shards: usize,
     pub max_sessions: usize,
-    /// How long a released port pair rests before it is used again.
+    /// The time for which a released port pair rests before it is used again.
     pub quarantine: Duration,
     /// The shorter rest when a range would be exhausted otherwise; at least 100 ms. Such reuse is
     /// counted.
     pub quarantine_min: Duration,
-    /// How long a relay thread rests after it has served all waiting datagrams. Adds at most this
-    /// much latency, and none to a lone packet. Zero disables the rest.
+    /// The time for which a relay thread rests after it has served all waiting datagrams. Adds at
+    /// most this much latency, and none to a lone packet. Zero disables the rest.
     pub coalesce: Duration,
     pub learning: Learning,
     pub policy: AddressPolicy,
@@ -159,7 +159,7 @@ pub struct Config {
     pub sounds: Sounds,
     /// The directory of recordings. Without it no file is written.
     pub recordings: Option<PathBuf>,
-    /// With this many converted sessions, [`crate::Handle::can_transcode`] is false.
+    /// With this many transcoded sessions, [`crate::Handle::can_transcode`] is false.
     pub transcode_max: usize,
     /// Number of threads for codecs, and of threads that write recordings.
     pub workers: usize,

@@ -1,5 +1,5 @@
-//! Encrypted and converted calls of other nodes: their sessions are open here, with ports and keys,
-//! before this node gets their address. The first packet that arrives then is relayed.
+//! Encrypted and transcoded calls of other nodes: their sessions are open here, with ports and
+//! keys, before this node gets their address. The first packet that arrives then is relayed.
 //!
 //! ```text
 //! prepare ─▶ dormant ─ the shard that carries on the call opens it ─▶ one of its sessions
@@ -20,11 +20,11 @@ use crate::shared::Shared;
 /// Most sessions that wait; the calls beyond begin with their takeover.
 const SESSIONS_MAX: usize = 50_000;
 
-/// A stream whose packets are decrypted, encrypted or converted, from the record of its call.
+/// A stream whose packets are decrypted, encrypted or transcoded, from the record of its call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecuredStream {
     pub stream: StandbyStream,
-    /// Of sides A and B.
+    /// The protection of sides A and B.
     pub protections: [Protection; 2],
 }
 
@@ -51,11 +51,10 @@ impl Dormant {
         self.prepare_processed(call, streams, &[])
     }
 
-    /// Like `prepare`, with the processing of sides A and B by `m=` line. Audio and digits are
-    /// converted from the first packet on. Sounds and recordings begin with the takeover.
+    /// Like `prepare`, with the processing of sides A and B by `m=` line. Transcoding and DTMF
+    /// interworking apply from the first packet on. Prompts and recordings begin with the takeover.
     ///
-    /// # Errors
-    /// As `prepare`.
+    /// # Errors As `prepare`.
     pub fn prepare_processed(
         &mut self,
         call: SessionId,

@@ -156,7 +156,7 @@ impl Driver {
 }
 
 impl Drop for Driver {
-    /// Tells the relay threads, however this thread ends, so that none waits for outcomes.
+    /// Notifies the relay threads, however this thread ends, so that none waits for outcomes.
     fn drop(&mut self) {
         for relay in &self.relays {
             relay.post(Message::KernelGone);

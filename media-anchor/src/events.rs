@@ -29,11 +29,11 @@ pub enum Event {
     /// The last kernel counters of a closed session. Sent only if the session had a stream in the
     /// kernel when it was closed.
     Final { session: SessionId, streams: Vec<StreamStats> },
-    /// The endpoint of `side` has released a key, or the end of the key was lost. Reported if the
-    /// side's `dtmf_use` asks for it, or the other side takes its keys by signalling.
+    /// The endpoint of `side` has ended a DTMF digit, or the digit's end was lost. Reported if the
+    /// side's `dtmf_use` asks for it, or the other side takes its DTMF by signalling.
     Digit { session: SessionId, stream: usize, side: Side, digit: Digit },
-    /// A sound that does not repeat is over. Also reported, at once, for a sound that is unknown or
-    /// for which the endpoint has no format.
+    /// A prompt that does not repeat is over. Also reported, at once, for a prompt that is unknown
+    /// or for which the endpoint has no format.
     Played { session: SessionId, stream: usize, side: Side, began_ms: u64 },
     /// The audio from sides A and B in the last 10 s; `None` for a side that has sent too little.
     Quality { session: SessionId, stream: usize, a: Option<Interval>, b: Option<Interval> },
@@ -41,7 +41,7 @@ pub enum Event {
     Recorded { session: SessionId, file: Box<RecordedFile> },
     /// Audio no longer reaches a file. The recording goes on if the fault ends.
     RecordingLost { session: SessionId, fault: RecordingFault },
-    /// 50 packets in a row from `side` could not be converted. `codec` is `None` if their payload
+    /// 50 packets in a row from `side` could not be transcoded. `codec` is `None` if their payload
     /// type is unknown.
     BadPayload { session: SessionId, stream: usize, side: Side, codec: Option<AudioCodec> },
 }

@@ -52,7 +52,7 @@ impl Handle {
             return Err(MediaError::Unknown);
         }
         let count = self.shared.sessions.fetch_add(1, Ordering::Relaxed);
-        // Of a call that another node had.
+        // A dormant session exists if another node had the call.
         let dormant = self.shared.dormants.take(id);
         let shard = self.shard;
         let command = match &dormant {
@@ -303,9 +303,9 @@ impl Handle {
         Ok(())
     }
 
-    /// Sets the endpoint of a side that names a port of another session, or has done so. That may also
-    /// change the endpoint of the other session's side. `before` is the former endpoint. Returns false, and
-    /// changes nothing, if the media would go round.
+    /// Sets the endpoint of a side that names a port of another session, or has done so. That may
+    /// also change the endpoint of the other session's side. `before` is the former endpoint.
+    /// Returns false, and changes nothing, if the media would loop.
     fn join(
         &self,
         place: SideId,
@@ -430,12 +430,11 @@ impl Handle {
         Ok(())
     }
 
-    /// Sets what happens to the audio of a side: conversion, digits, sounds and recording. What has
-    /// not changed keeps its state. Neither side needs ports yet. Call it before `remote`, so that
-    /// no packet passes unconverted in between.
+    /// Sets the processing of a side's audio: transcoding, DTMF, playback and recording. Unchanged
+    /// parts keep their state. Neither side needs ports yet. Call it before `remote`, so that no
+    /// packet passes untranscoded in between.
     ///
-    /// # Errors
-    /// `Unknown`, `TooManySessions`.
+    /// # Errors `Unknown`, `TooManySessions`.
     pub fn process(
         &mut self,
         id: SessionId,
@@ -468,11 +467,10 @@ impl Handle {
         Ok(())
     }
 
-    /// Writes a key towards the endpoint of a side, in the form that `process` has set. Keys leave
-    /// in order; when too many wait, further ones are dropped and counted.
+    /// Writes a DTMF digit towards the endpoint of a side, in the form that `process` has set.
+    /// Digits leave in order; when too many wait, further ones are dropped and counted.
     ///
-    /// # Errors
-    /// `Unknown`, `TooManySessions`.
+    /// # Errors `Unknown`, `TooManySessions`.
     pub fn send_digit(
         &mut self,
         id: SessionId,
@@ -486,8 +484,8 @@ impl Handle {
         self.try_post(id, Message::Command(Command::Digit { id, stream, side, digit }))
     }
 
-    /// Whether another call may be converted: the workers were busy for at most 80 % of the last
-    /// second, and fewer than `transcode_max` sessions convert.
+    /// Whether another call may be transcoded: the workers were busy for at most 80 % of the last
+    /// second, and fewer than `transcode_max` sessions transcode.
     pub fn can_transcode(&self) -> bool {
         self.shared.services.can_transcode()
     }
@@ -503,7 +501,7 @@ impl Handle {
         self.shared.services.fax_program.is_some() && media_fax::is_installed()
     }
 
-    /// Counts a session that has begun or ceased to convert. Dormant sessions do not count.
+    /// Counts a session that has begun or ceased to transcode. Dormant sessions do not count.
     fn count_transcoded(&self, before: bool, after: bool) {
         if self.shard == NO_SHARD || before == after {
             return;

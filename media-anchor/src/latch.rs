@@ -45,13 +45,13 @@ pub(crate) const NO_PROBATION: Learning =
 pub(crate) struct SideLatch {
     state: State,
     signalled: Option<SocketAddr>,
-    /// That of the last signalling; `None` before the first one.
+    /// The mode of the last signalling; `None` before the first one.
     mode: Option<Mode>,
     /// The latch came from another node, which knew the address that SDP signals next.
     restored: bool,
 }
 
-/// How the endpoint of a side is found.
+/// The method of finding the endpoint of a side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// As [`Latch`] says.
@@ -153,7 +153,7 @@ impl SideLatch {
         self.restored = true;
     }
 
-    /// Judges the source of a packet with a valid header. `usable` tells whether an address may be
+    /// Judges the source of a packet with a valid header. `usable` says whether an address may be
     /// latched.
     pub(crate) fn packet(
         &mut self,
@@ -290,7 +290,7 @@ impl SideLatch {
         }
     }
 
-    /// When a provisional latch becomes final.
+    /// The time at which a provisional latch becomes final.
     pub(crate) fn closes(&self) -> Option<Instant> {
         match &self.state {
             State::Provisional { closes, .. } => Some(*closes),

@@ -10,19 +10,19 @@
 //! anchor.rs      start and stop; totals
 //! dormant.rs     sessions for encrypted calls of other nodes
 //! handle.rs      the interface of a signalling shard; session_ports.rs, port_pair.rs: its ports
-//! shared.rs      what all handles share: addresses, links, mailboxes
+//! shared.rs      shared state of all handles: addresses, links, mailboxes
 //! driver.rs      the thread that talks to the kernel
 //! standby.rs     kernel flows for the calls of other nodes
 //! relay/         the relay thread: epoll, sockets, clock
 //! workers.rs     the threads that run codecs
 //! engine/        the sessions of a relay thread, sans-IO: latching, verdicts, flows, processing
 //! record/        the threads that write recordings
-//! services.rs    sounds, limits and counters of processing, for all threads
+//! services.rs    prompts, limits and counters of processing, for all threads
 //! address.rs     the addresses on which media ports are opened, with their pools (ports.rs)
 //! links.rs       sessions that are joined inside this node
 //! steer/         one socket per relay thread for all media ports, if the kernel allows it
 //! kernel/        kernel relays (nftables, TC eBPF); bans
-//! events, stats, cells, quality   what the anchor reports, counts and scores
+//! events, stats, cells, quality   the anchor's events, counters and MOS
 //! offload.rs     the interface to the kernel relay: flows and the Offload trait
 //! port_socket.rs the sockets of ports that are not steered
 //! config, ids, clock     settings, identifiers, Unix time

@@ -31,15 +31,16 @@ pub(crate) struct SideId {
 /// A side whose SDP names a port of another session.
 struct Link {
     to: SocketAddr,
-    /// What SDP says. Its address is `to`.
+    /// The endpoint in SDP. Its address is `to`.
     named: Remote,
     /// The endpoint that the side had before.
     before: Option<Remote>,
 }
 
 impl Link {
-    /// What the side uses while the other one does not name it. Without a former endpoint, that is the
-    /// port at once: the other side may follow, or belong to a stranger's call, which drops the packets.
+    /// The endpoint that the side uses while the other one does not name it. Without a former
+    /// endpoint, that is the port at once: the other side may follow, or belong to a stranger's
+    /// call, which drops the packets.
     fn alone(&self, place: SideId) -> Change {
         let Remote { sends, receives, .. } = self.named;
         match self.before {

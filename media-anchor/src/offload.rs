@@ -98,7 +98,7 @@ pub enum FlowChange {
     Remove(FlowId),
 }
 
-/// What the kernel has relayed since the flow was installed.
+/// The traffic that the kernel has relayed since the flow was installed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FlowCounters {
     pub packets: u64,
@@ -111,7 +111,7 @@ pub struct FlowCounters {
     pub jitter_us: u32,
 }
 
-/// Why a flow is relayed in userspace.
+/// The reason why a flow is relayed in userspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum UserspaceReason {
     /// There is no kernel relay (`kernel = "off"`, or a missing capability).
@@ -129,13 +129,13 @@ pub enum UserspaceReason {
     Rtcp,
     /// We encrypt or decrypt the packets, or answer connectivity checks (ICE).
     Transform,
-    /// We convert the audio to another codec.
+    /// We transcode the audio to another codec.
     Transcode,
     /// We convert a fax between T.38 and G.711.
     Fax,
-    /// An endpoint hears a sound.
+    /// An endpoint hears a prompt.
     Play,
-    /// We read or write the keys of a keypad.
+    /// We read or write DTMF.
     Dtmf,
     /// We send copies to a recorder, or write a file and the kernel relay cannot copy packets.
     Tap,
@@ -176,7 +176,7 @@ impl UserspaceReason {
     }
 }
 
-/// Where a flow is relayed.
+/// The path of a flow: kernel or userspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Path {
     Userspace(UserspaceReason),

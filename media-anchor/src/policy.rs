@@ -17,7 +17,7 @@ pub(crate) struct Policy {
     config: AddressPolicy,
 }
 
-/// How an address relates to this node.
+/// The relation of an address to this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Own {
     /// Not our address.

@@ -58,9 +58,9 @@ pub struct PortCounts {
     pub used: usize,
     /// Pairs that rest after a release or after they were found occupied.
     pub quarantined: usize,
-    /// How often another process held a pair.
+    /// The number of times that another process held a pair.
     pub occupied: u64,
-    /// How often a pair was given out before the end of its quarantine.
+    /// The number of times that a pair was given out before the end of its quarantine.
     pub early: u64,
 }
 

@@ -1,5 +1,5 @@
-//! The quality of the audio from one endpoint: its intervals and their scores, the round trip to
-//! it, and an estimate of loss where the kernel only counts packets.
+//! The quality of the audio from one endpoint: its intervals and their MOS, the round trip to it,
+//! and an estimate of loss where the kernel only counts packets.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,10 +13,10 @@ use crate::rtp::Echo;
 /// The length of an interval.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(10);
 
-/// An interval with fewer packets is joined with the next one: a single loss would ruin its score.
+/// An interval with fewer packets is joined with the next one: a single loss would ruin its MOS.
 const PACKETS_MIN: u64 = 50;
 
-/// A call without a whole interval is scored from this many packets on.
+/// A call without a whole interval gets a MOS from this many packets on.
 const PACKETS_MIN_ALONE: u64 = 5;
 
 /// A longer round trip is taken for a wrong report.
@@ -29,8 +29,8 @@ pub(crate) struct Reading {
     pub(crate) jitter_us: u32,
 }
 
-/// The intervals of one side. The relay thread writes them, and the signalling shard can score the
-/// unfinished one at any time.
+/// The intervals of one side. The relay thread writes them, and the signalling shard can compute
+/// the MOS of the unfinished one at any time.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     /// Packets for which it is known how many others were lost between them.
@@ -52,7 +52,7 @@ struct History {
     /// Packets that were received and lost in the finished intervals.
     received: u64,
     lost: u64,
-    /// The sum of their scores, each times the packets that its interval should have had.
+    /// The sum of their MOS values, each times the packets that its interval should have had.
     weighted: u64,
     worst: Option<Interval>,
 }

@@ -26,7 +26,7 @@ pub(crate) struct RtpHeader {
 }
 
 impl RtpHeader {
-    /// Where the payload of its packet begins, if it is whole.
+    /// The offset of the payload in its packet, if the header is complete.
     pub(crate) fn payload_at(&self, packet: &[u8]) -> Option<usize> {
         header_len(packet).filter(|len| *len <= packet.len())
     }
@@ -113,7 +113,7 @@ pub(crate) struct Report {
 pub(crate) struct Echo {
     /// See [`sender_stamp`].
     pub(crate) stamp: u32,
-    /// How long the receiver had the report before it answered.
+    /// The time between the receiver getting the report and answering it (DLSR).
     pub(crate) delay: Duration,
 }
 
@@ -137,8 +137,8 @@ fn blocks(data: &[u8]) -> impl Iterator<Item = &[u8; BLOCK]> {
     parts.flat_map(|(_, blocks, _)| data.get(blocks).unwrap_or_default().as_chunks().0)
 }
 
-/// What the report blocks of a compound RTCP packet say about sources. Encrypted packets (RFC 3711)
-/// give random blocks: the caller must compare the SSRC.
+/// The report blocks of a compound RTCP packet. sources. Encrypted packets (RFC 3711) give random
+/// blocks: the caller must compare the SSRC.
 pub(crate) fn reports(data: &[u8]) -> impl Iterator<Item = Report> {
     blocks(data).map(|b| Report {
         ssrc: u32::from_be_bytes([b[0], b[1], b[2], b[3]]),

@@ -1,4 +1,4 @@
-//! What the threads of the anchor share about conversion, sounds, digits and recording: the
+//! State that the anchor's threads share about transcoding, playback, DTMF and recording: the
 //! settings that a reload changes, the state that decides on new calls, and counters.
 
 use std::ffi::OsString;
@@ -13,7 +13,7 @@ use media_types::RecordingFault;
 
 use crate::config::{Config, Sounds};
 
-/// Above this load of the workers, no further call is converted.
+/// Above this load of the workers, no further call is transcoded.
 const LOAD_MAX_PERCENT: u64 = 80;
 
 const FAULTS: [RecordingFault; 4] = [
@@ -23,24 +23,24 @@ const FAULTS: [RecordingFault; 4] = [
     RecordingFault::Codec,
 ];
 
-/// Totals of conversion, sounds, digits and recording. Counters run since the start.
+/// Totals of transcoding, playback, DTMF and recording. Counters run since the start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceTotals {
-    /// Sessions that convert audio now.
+    /// Sessions that transcode audio now.
     pub transcoded_sessions: u64,
     /// The share of the last second in which the workers were busy, on average.
     pub worker_load_percent: u64,
     /// Packets that were dropped because their worker was behind.
     pub worker_drops: u64,
-    /// Packets that could not be converted: unknown type, wrong length, damaged.
+    /// Packets that could not be transcoded: unknown type, wrong length, damaged.
     pub bad_payloads: u64,
-    /// How often the timestamps of a processed stream jumped by more than a second.
+    /// The number of times that the timestamps of a processed stream jumped by more than a second.
     pub clock_jumps: u64,
-    /// Sounds that play now.
+    /// Prompts that play now.
     pub players: u64,
-    /// Keys that were read from media.
+    /// DTMF digits that were read from media.
     pub digits: u64,
-    /// Keys that were not written: too many waited, or the endpoint has no format for them.
+    /// DTMF digits that were not written: too many waited, or the endpoint has no format for them.
     pub digits_dropped: u64,
     /// Files that are being written or finished now.
     pub recordings_open: u64,
@@ -56,11 +56,11 @@ pub struct ServiceTotals {
     pub fax_gateways: u64,
     /// Gateways that could not be opened: their relay thread had too many, or there is no program.
     pub fax_refused: u64,
-    /// How often the process of the gateways died or hung.
+    /// The number of times that the process of the gateways died or hung.
     pub fax_crashes: u64,
     /// Packets that did not reach their gateway.
     pub fax_dropped: u64,
-    /// Why recordings fail now.
+    /// The reason why recordings fail now.
     pub recording_fault: Option<RecordingFault>,
 }
 
@@ -133,7 +133,7 @@ pub(crate) struct Services {
     directory: ArcSwapOption<PathBuf>,
     transcode_max: AtomicUsize,
     files: AtomicU32,
-    /// Why recordings fail, and when that was seen last.
+    /// The reason why recordings fail, and when that was seen last.
     fault: Mutex<Option<(RecordingFault, Instant)>>,
 }
 
@@ -146,7 +146,7 @@ impl Services {
         services
     }
 
-    /// Applies a reloaded configuration. Sounds that play and files that are open go on unchanged.
+    /// Applies a reloaded configuration. Prompts that play and files that are open go on unchanged.
     pub(crate) fn update(&self, config: &Config) {
         self.sounds.store(Arc::new(config.sounds.clone()));
         self.directory.store(config.recordings.clone().map(Arc::new));
@@ -176,7 +176,7 @@ impl Services {
         self.directory.load().is_some() && self.fault().is_none()
     }
 
-    /// Why recordings fail, and when that was seen last.
+    /// The reason why recordings fail, and when that was seen last.
     pub(crate) fn fault(&self) -> MutexGuard<'_, Option<(RecordingFault, Instant)>> {
         self.fault.lock().unwrap_or_else(PoisonError::into_inner)
     }

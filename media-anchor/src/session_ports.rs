@@ -30,7 +30,7 @@ pub(crate) struct StreamPorts {
     pub(crate) sides: [Option<SidePorts>; 2],
     /// Port pairs with other specs that the sides have had since the last `settle`.
     pub(crate) spares: Vec<(Side, SidePorts)>,
-    /// Whether the audio of sides A and B is converted.
+    /// Whether the audio of sides A and B is transcoded.
     pub(crate) converted: [bool; 2],
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct SidePorts {
     /// The row in the steering table; `None` if the ports have sockets.
     pub(crate) row: Option<Row>,
     pub(crate) local: Local,
-    /// What SDP says about the endpoint.
+    /// The endpoint in SDP.
     pub(crate) remote: Option<Remote>,
 }
 
@@ -70,9 +70,9 @@ pub struct SideView {
     /// The RTP address of the last `remote`.
     pub signalled: Option<SocketAddr>,
     pub stats: SideStats,
-    /// Where RTP from this side is relayed, and why.
+    /// The path of RTP from this side, with its reason.
     pub rtp: Path,
-    /// Where RTCP from this side is relayed, and why.
+    /// The path of RTCP from this side, with its reason.
     pub rtcp: Path,
 }
 
@@ -142,7 +142,7 @@ impl SessionPorts {
         self.streams.iter().take(self.lines)
     }
 
-    /// Whether any audio of the session is converted.
+    /// Whether any audio of the session is transcoded.
     pub(crate) fn converts(&self) -> bool {
         self.lines().flatten().any(|stream| stream.converted.contains(&true))
     }

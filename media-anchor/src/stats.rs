@@ -6,7 +6,7 @@ use media_types::{Quality, Side};
 
 use crate::offload::Path;
 
-/// Why a datagram was not relayed.
+/// The reason why a datagram was not relayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DropReason {
     /// The source is neither the latched nor the signalled one.
@@ -27,9 +27,9 @@ pub enum DropReason {
     Auth,
     /// A side has no SRTP keys yet.
     Keys,
-    /// The audio cannot be converted: its type is unknown, or it is damaged.
+    /// The audio cannot be transcoded: its type is unknown, or it is damaged.
     Payload,
-    /// The worker that converts the stream is behind.
+    /// The worker that transcodes the stream is behind.
     Overload,
 }
 
@@ -111,9 +111,9 @@ pub struct SideStats {
     pub latched: Option<SocketAddr>,
     /// The part of `packets` that the kernel relayed.
     pub kernel_packets: u64,
-    /// Where RTP from this side is relayed, and why.
+    /// The path of RTP from this side, with its reason.
     pub path: Path,
-    /// The score of the side's audio so far, including the interval that is not over yet.
+    /// The MOS of the side's audio so far, including the interval that is not over yet.
     pub quality: Option<Quality>,
 }
 

@@ -1,5 +1,5 @@
-//! When to acknowledge frames. The sender only measures by acknowledgements, so under load one serves
-//! many frames. A single frame is acknowledged at once, which gives the round trip.
+//! Decides when to acknowledge frames. The sender only measures by acknowledgements, so under load
+//! one serves many frames. A single frame is acknowledged at once, which gives the round trip.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const EVERY: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct Acks {
-    /// When the last acknowledgement left.
+    /// The time at which the last acknowledgement left.
     last_at: Time,
     /// The latest frame that is not acknowledged, and how many there are.
     owed: Option<(u64, u32)>,
@@ -27,7 +27,7 @@ impl Acks {
         if due { self.take(now) } else { None }
     }
 
-    /// When to acknowledge what is owed.
+    /// The time at which the pending acknowledgement is due.
     pub(super) fn due(&self) -> Option<Time> {
         self.owed.map(|_| self.last_at + EVERY)
     }

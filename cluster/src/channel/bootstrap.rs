@@ -1,5 +1,5 @@
-//! How nodes that share only the join key create exactly one cluster, in whatever order they start,
-//! die or lose their disks.
+//! Automatic bootstrap: nodes that share only the join key create exactly one cluster, in whatever
+//! order they start, die or lose their disks.
 //!
 //! A node without data reports that to every node that asks. It also asks every node that discovery
 //! finds:

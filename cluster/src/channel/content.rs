@@ -1,5 +1,5 @@
-//! What a frame of an established stream may contain. The check is a pure function, so that it can
-//! be fuzzed.
+//! The permitted content of a frame on an established stream. The check is a pure function, so that
+//! it can be fuzzed.
 
 use bytes::Bytes;
 use sbc_proto::cluster::v1 as pb;

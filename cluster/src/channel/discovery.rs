@@ -1,5 +1,5 @@
-//! How a node finds members: by a static list, by a DNS name with all their addresses, or by etcd.
-//! In etcd the members register under a lease, and watch how the addresses of others change.
+//! Discovery of members: by a static list, by a DNS name with all their addresses, or by etcd. In
+//! etcd the members register under a lease, and watch how the addresses of others change.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,9 +17,9 @@ const LEASE_SECONDS: i64 = 10;
 const KEEP_EVERY: Duration = Duration::from_secs(3);
 /// An etcd that does not answer within this time counts as unreachable.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-/// How often a connection is probed while a call uses it. etcd closes connections that are probed
-/// more often than its `grpc-keepalive-min-time` (5 s by default) allows, or while no call uses
-/// them.
+/// The interval at which a connection is probed while a call uses it. etcd closes connections that
+/// are probed more often than its `grpc-keepalive-min-time` (5 s by default) allows, or while no
+/// call uses them.
 const PROBE_EVERY: Duration = Duration::from_secs(10);
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 

@@ -1,5 +1,5 @@
-//! How a node joins a cluster with a token. It finds a member, which it recognises by the token,
-//! and receives an id and a certificate. Its log starts empty; the leader sends it a snapshot.
+//! Joins a cluster with a token. The node finds a member, which it recognises by the token, and
+//! receives an id and a certificate. Its log starts empty; the leader sends it a snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +77,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, Refusal>>>(
     }
 }
 
-/// Why the node was not admitted, and whether another attempt may help.
+/// The reason why the node was not admitted, and whether another attempt may help.
 pub(super) enum Refusal {
     Final(String),
     Later(String),

@@ -1,6 +1,6 @@
-//! How both ends of a TLS connection prove that they hold the join key. Its secret yields an Ed25519
-//! key, and a node that shows a certificate with that key, and signs the handshake with it, is
-//! trusted.
+//! Lets both ends of a TLS connection prove that they hold the join key. Its secret yields an
+//! Ed25519 key, and a node that shows a certificate with that key, and signs the handshake with it,
+//! is trusted.
 //!
 //! ```text
 //! secret ─ HKDF-SHA256 ─▶ Ed25519 seed ─▶ key pair ─▶ a self-signed certificate, made afresh

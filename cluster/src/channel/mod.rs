@@ -1,19 +1,18 @@
-//! The channel between nodes. Each node opens two long-lived streams to each peer and sends on them,
-//! with mutual TLS: one for what confirms leases and elects leaders, one for the rest. Snapshots have
-//! streams of their own. Only messages of authenticated members
-//! reach the core.
+//! The channel between nodes. Each node opens two long-lived streams to each peer and sends on
+//! them, with mutual TLS: one for lease confirmations and elections, one for the rest.
+//! Snapshots have streams of their own. Only messages of authenticated members reach the core.
 //!
 //! - `peer.rs`: the sending side
 //! - `server.rs`: the receiving side, and the answers to nodes that join
 //! - `services.rs`: connections for services of the edge
-//! - `acks.rs`: when to acknowledge frames
-//! - `content.rs`: what a frame may contain
+//! - `acks.rs`: the timing of acknowledgements
+//! - `content.rs`: the permitted content of frames
 //! - `snapshot.rs`: the transfer of snapshots
-//! - `join.rs`: how a node joins a cluster
-//! - `discovery.rs`: how a node finds members
-//! - `bootstrap.rs`: how nodes without data agree on which of them begins a cluster
-//! - `auth.rs`: how members and joining nodes authenticate each other
-//! - `key.rs`: the same for nodes that hold the join key
+//! - `join.rs`: joining a cluster
+//! - `discovery.rs`: discovery of members
+//! - `bootstrap.rs`: automatic bootstrap of a cluster by nodes without data
+//! - `auth.rs`: mutual authentication of members and joining nodes
+//! - `key.rs`: authentication by the join key
 //! - `pki.rs`, `tls.rs`: certificates and their files, TLS
 
 mod acks;
@@ -64,12 +63,13 @@ use pki::{Files, PkiError, Request, Token};
 const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The largest message that is relayed for the edge.
 const RELAY_BYTES_MAX: usize = 1024 * 1024;
-/// How long a removed node still gets messages: longer than the leader waits for it to learn of its
-/// removal.
+/// The time for which a removed node still gets messages: longer than the leader waits for it to
+/// learn of its removal.
 const REMOVED_SEND: Duration = Duration::from_secs(2 * REMOVAL_NOTICE.as_secs());
-/// How long its own messages are still taken: the change of the membership may need its vote.
+/// The time for which a removed node's messages are still accepted: the change of the membership
+/// may need its vote.
 const REMOVED_RECEIVE: Duration = Duration::from_secs(2 * REMOVED_SEND.as_secs());
-/// How often the node checks its own row and certificate.
+/// The interval at which the node checks its own row and certificate.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 
 /// State of the connection to a peer.
@@ -92,7 +92,7 @@ pub struct PeerStatus {
     pub malformed: u64,
 }
 
-/// Why a message was not relayed, or there is no channel to a peer.
+/// The reason why a message was not relayed, or there is no channel to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RelayError {
     #[error("no such peer")]

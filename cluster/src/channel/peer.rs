@@ -193,7 +193,7 @@ enum Ended {
     Lost(String),
 }
 
-/// Why a wait between two attempts to connect ended.
+/// The reason why a wait between two attempts to connect ended.
 #[derive(Debug, PartialEq)]
 pub(super) enum Wake {
     Timer,

@@ -37,10 +37,10 @@ use crate::seal::{BadKeys, Keys};
 use crate::types::{CommandResult, NodeId, Rejection};
 
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
-/// How long a node that holds the join key may take to come up.
+/// The time that a node that holds the join key may take to come up.
 const KEY_TOKEN_MS: u64 = 60_000;
 /// The most handshakes at a time. A further one ends the oldest: a member needs milliseconds, so
-/// that silent connections keep none out.
+/// idle connections cannot lock members out.
 pub(super) const HANDSHAKES_MAX: usize = 64;
 
 /// Serves until `closed` is notified.

@@ -1,4 +1,4 @@
-//! What all TLS connections of the channel have in common. `auth.rs` and `key.rs` decide which
+//! Settings common to all TLS connections of the channel. `auth.rs` and `key.rs` decide which
 //! certificates their two ends show and accept.
 
 use std::io;

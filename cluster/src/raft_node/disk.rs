@@ -1,4 +1,4 @@
-//! What follows when this node's own disk hangs.
+//! Handles a hang of this node's own disk.
 //!
 //! A slow disk costs nothing: a majority commits without it, whoever leads, and `ready.rs` applies
 //! committed entries without waiting for the own write.
@@ -16,25 +16,25 @@ use super::{RaftNode, Time};
 /// A write that takes longer than this is not expected to finish. Longer than the lease, and longer
 /// than a sync on a disk with 20 writes a second.
 const HUNG: Duration = Duration::from_secs(2);
-/// How long all writes must be quick before a disk that hung is trusted again.
+/// The time for which all writes must be quick before a disk that hung is trusted again.
 const TRUSTED: Duration = Duration::from_secs(5);
 /// The most time that counts between two inputs. Time in which the process slept is not the disk's
 /// fault.
 const STEP_MAX: Duration = Duration::from_millis(100);
-/// How long another node may take to accept the leadership before this node lays it down.
+/// The time that another node may take to accept the leadership before this node lays it down.
 const TRANSFER_WITHIN: Duration = Duration::from_secs(1);
 
 pub(super) struct Disk {
-    /// How long this process has been running, without the time that it slept.
+    /// The time for which this process has been running, without the time that it slept.
     awake: Duration,
     /// Numbers of the writes that are not on disk yet, oldest first, each with the value of `awake`
     /// when it was requested.
     writing: VecDeque<(u64, Duration)>,
-    /// Until when a disk that hung is not trusted, in terms of `awake`.
+    /// The time until which a disk that hung is not trusted, in terms of `awake`.
     suspected: Option<Duration>,
     /// This node stands aside until its disk is trusted again.
     aside: bool,
-    /// Since when this node has been trying to hand the leadership on.
+    /// The time since which this node has been trying to hand the leadership on.
     transferring_since: Option<Time>,
 }
 
@@ -70,7 +70,7 @@ impl Disk {
         }
     }
 
-    /// How many writes are not on disk yet.
+    /// The number of writes that are not on disk yet.
     pub(super) fn pending(&self) -> usize {
         self.writing.len()
     }

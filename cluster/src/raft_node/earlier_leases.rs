@@ -1,4 +1,4 @@
-//! What a new leader knows about the leases that earlier leaders gave.
+//! A new leader's knowledge of about the leases that earlier leaders gave.
 //!
 //! ```text
 //! voter      h  the last moment it took a message of a leader, led itself, or started; later by
@@ -23,7 +23,7 @@ use super::lease::SLACK_MAX;
 use super::{RaftNode, Time};
 use crate::types::NodeId;
 
-/// What this node has confirmed, and what the voters of its latest candidacy have.
+/// The lease confirmations of this node, and of the voters in its latest candidacy.
 pub(super) struct EarlierLeases {
     /// This node's h.
     confirmed: Time,

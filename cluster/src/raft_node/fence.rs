@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::Time;
 use crate::types::{DialogKey, NodeId};
 
-/// How long a part of this node may take to learn that a call went to another node.
+/// The time that a part of this node may take to learn that a call went to another node.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
 #[derive(Default)]

@@ -1,5 +1,5 @@
-//! Lets proposals wait for company. A sync, a frame and a wake-up on each node cost more than an
-//! entry, so under load all entries of up to 4 ms share them.
+//! Batches proposals. A sync, a frame and a wake-up on each node cost more than an entry, so under
+//! load all entries of up to 4 ms share them.
 //!
 //! The leader also saves the message by which its followers learn that entries are committed: the
 //! next entries bring that along. Only nodes that wait for entries of their own learn it at once.
@@ -12,7 +12,7 @@ use raft::eraftpb::{Entry, Message};
 use super::{RaftNode, Time};
 use crate::types::NodeId;
 
-/// How long proposals wait, if they come closer together than this.
+/// The time for which proposals wait, if they come closer together than this.
 const WAIT: Duration = Duration::from_millis(4);
 /// With this many proposals the wait is over.
 const FULL: u32 = 16;
@@ -23,21 +23,21 @@ const ANSWERED: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Gather {
-    /// When the latest proposal came, and the moving average of the time between two.
+    /// The time at which the latest proposal came, and the moving average of the time between two.
     last_at: Time,
     between: Duration,
-    /// When the next proposals may leave.
+    /// The time at which the next proposals may leave.
     next_at: Time,
     /// As a leader: the proposals of other nodes that wait, and their size.
     entries: Vec<Entry>,
     bytes: usize,
-    /// When each other node last proposed something.
+    /// The time at which each other node last proposed something.
     proposers: BTreeMap<NodeId, Time>,
     /// The followers learn of commits by the next entries.
     spares: bool,
     /// The commit index that all followers were sent, and the one that the proposers were sent.
-    told: u64,
-    told_proposers: u64,
+    commit_sent: u64,
+    commit_sent_to_proposers: u64,
 }
 
 impl Gather {
@@ -48,7 +48,7 @@ impl Gather {
         self.last_at = now;
     }
 
-    /// How long the next proposals wait after those that leave now.
+    /// The time for which the next proposals wait after those that leave now.
     fn pause(&self, now: Time) -> Duration {
         let quiet = now.saturating_sub(self.last_at) > WAIT * 16;
         if quiet || self.between >= WAIT { Duration::ZERO } else { WAIT.min(self.between * FULL) }
@@ -74,7 +74,7 @@ impl RaftNode {
             self.gather.bytes = 0;
             let entries = std::mem::take(&mut self.gather.entries);
             let appended = self.send_proposals(entries);
-            self.tell_followers(appended);
+            self.send_commit_to_followers(appended);
             self.gather.spares = !pause.is_zero();
             self.raft.skip_bcast_commit(self.gather.spares);
         } else {
@@ -82,33 +82,35 @@ impl RaftNode {
         }
     }
 
-    /// When [`RaftNode::send_gathered`] has something to do, if no message comes before.
+    /// The time at which [`RaftNode::send_gathered`] has something to do, if no message comes
+    /// before.
     pub(super) fn gathered_at(&self) -> Option<Time> {
-        let waits = !self.gather.entries.is_empty() || self.has_unsent() || self.is_untold();
+        let waits =
+            !self.gather.entries.is_empty() || self.has_unsent() || self.has_unsent_commit();
         (waits && self.gather.next_at > self.now).then_some(self.gather.next_at)
     }
 
-    fn is_untold(&self) -> bool {
+    fn has_unsent_commit(&self) -> bool {
         self.gather.spares
             && self.is_leader()
-            && self.gather.told < self.raft.raft.raft_log.committed
+            && self.gather.commit_sent < self.raft.raft.raft_log.committed
     }
 
     /// Informs all followers of what is committed, if the entries that were just `appended` do not.
-    fn tell_followers(&mut self, appended: bool) {
-        if self.is_untold() && !appended {
+    fn send_commit_to_followers(&mut self, appended: bool) {
+        if self.has_unsent_commit() && !appended {
             self.raft.raft.bcast_append();
         }
-        self.gather.told = self.raft.raft.raft_log.committed;
-        self.gather.told_proposers = self.gather.told;
+        self.gather.commit_sent = self.raft.raft.raft_log.committed;
+        self.gather.commit_sent_to_proposers = self.gather.commit_sent;
     }
 
     fn tell_proposers(&mut self) {
         let committed = self.raft.raft.raft_log.committed;
-        if !self.is_untold() || self.gather.told_proposers >= committed {
+        if !self.has_unsent_commit() || self.gather.commit_sent_to_proposers >= committed {
             return;
         }
-        self.gather.told_proposers = committed;
+        self.gather.commit_sent_to_proposers = committed;
         let now = self.now;
         self.gather.proposers.retain(|_, at| now.saturating_sub(*at) < ANSWERED);
         for node in self.gather.proposers.keys() {

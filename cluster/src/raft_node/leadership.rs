@@ -22,10 +22,11 @@ const CLOCK_EVERY: Duration = Duration::from_secs(1);
 const PROPOSE_AGAIN: Duration = Duration::from_secs(1);
 /// Time between two attempts to bring the addresses of a group together.
 const GATHER_AGAIN: Duration = Duration::from_secs(1);
-/// How long a new leader waits for contact with the living nodes before it declares any node down.
+/// The time for which a new leader waits for contact with the living nodes before it declares any
+/// node down.
 const GRACE: Duration = Duration::from_millis(500);
-/// How long the leader waits for a removed node to learn of its removal, before it changes the
-/// membership anyway.
+/// The time for which the leader waits for a removed node to learn of its removal, before it
+/// changes the membership anyway.
 pub(crate) const REMOVAL_NOTICE: Duration = Duration::from_secs(1);
 /// A learner that is at most this many entries behind becomes a voter.
 const CAUGHT_UP: u64 = 256;
@@ -41,19 +42,19 @@ pub(super) struct Leadership {
     lapsed: BTreeMap<NodeId, Time>,
     /// Nodes that were proposed as down, with their epoch, until that is applied.
     declared_down: BTreeMap<NodeId, u64>,
-    /// When each node was last proposed as up.
+    /// The time at which each node was last proposed as up.
     declared_up: BTreeMap<NodeId, Time>,
     /// Nodes that were removed from the table and are still members: the log index that they should
     /// know, and since when they are leaving.
     leaving: BTreeMap<NodeId, (u64, Time)>,
-    /// When to look at the nodes again before the next tick: the next silent one may be declared
-    /// down then.
+    /// The time at which to look at the nodes again before the next tick: the next silent one may
+    /// be declared down then.
     check_at: Option<Time>,
     change_at: Time,
     /// Addresses have changed since the leader last looked at their groups.
     addresses_changed: bool,
     gather_at: Time,
-    /// When the next group may move for the balance.
+    /// The time at which the next group may move for the balance.
     balance_at: Time,
     drain_reported: Option<u64>,
 }

@@ -108,9 +108,9 @@ impl LeaseRequest {
 }
 
 const RENEW_EVERY: Duration = Duration::from_millis(100);
-/// How often to renew the lease, and for how long, while an address waits for a fresh confirmation.
-/// An address is put on its device only by a confirmation that is at most a few hundredths of a
-/// second old; on a busy machine one may come too late.
+/// The interval at which to renew the lease, and for how long, while an address waits for a fresh
+/// confirmation. An address is put on its device only by a confirmation that is at most a few
+/// hundredths of a second old; on a busy machine one may come too late.
 const FAST_RENEW_EVERY: Duration = Duration::from_millis(20);
 const FAST_RENEW: Duration = Duration::from_millis(400);
 /// A confirmation that takes no longer than this needs no slack.
@@ -137,8 +137,8 @@ pub(super) struct Lease {
     carried: BTreeSet<DialogKey>,
     next_seq: u64,
     renew_at: Time,
-    /// Until when to renew every [`FAST_RENEW_EVERY`], because a new address may wait for a
-    /// confirmation.
+    /// The time until which to renew every [`FAST_RENEW_EVERY`], because a new address may wait for
+    /// a confirmation.
     fast_until: Time,
     /// Unanswered requests: when each left, and with which slack.
     requests: BTreeMap<u64, (Time, Duration)>,
@@ -175,7 +175,7 @@ impl Lease {
         self.resumed
     }
 
-    /// When to ask for the next confirmation, while a new address may wait for it.
+    /// The time at which to ask for the next confirmation, while a new address may wait for it.
     pub(super) fn next_fast_renewal(&self, now: Time) -> Option<Time> {
         (now < self.fast_until).then_some(self.renew_at)
     }
@@ -188,7 +188,7 @@ impl Lease {
         self.granted.until
     }
 
-    /// How late confirmations are on this node's links.
+    /// The lateness of confirmations on this node's links.
     pub(super) fn slack(&self) -> Duration {
         let late = self.round_trip.saturating_sub(PROMPT).min(SLACK_MAX);
         // Rounded to whole milliseconds, as it is sent.

@@ -120,9 +120,9 @@ impl MirrorLog {
         entries.cloned().collect()
     }
 
-    /// Drops the entries that a new snapshot of this node covers. Stay: the last `keep_bytes`, for
-    /// followers that are slightly behind, and all entries after `needed`. Returns the index of the
-    /// last dropped entry.
+    /// Drops the entries that a new snapshot of this node covers. It keeps the last `keep_bytes`,
+    /// for followers that are slightly behind, and all entries after `needed`. Returns the index of
+    /// the last dropped entry.
     pub(super) fn compact(&mut self, snapshot: Position, keep_bytes: u64, needed: u64) -> u64 {
         if snapshot.index <= self.snapshot.index {
             return self.before.0;

@@ -1,19 +1,19 @@
 //! One Raft node without clock, disk or network.
 //!
-//! Call order: [`RaftNode::handle`] for each input, [`RaftNode::flush`] once, then [`RaftNode::poll`] until it
-//! is empty. [`RaftNode::deadline`] says when to call `handle` again. The same inputs at the same times
-//! give the same outputs.
+//! Call order: [`RaftNode::handle`] for each input, [`RaftNode::flush`] once, then
+//! [`RaftNode::poll`] until it is empty. [`RaftNode::deadline`] says when to call `handle` again.
+//! The same inputs at the same times give the same outputs.
 //!
 //! - `ready.rs`: processes what raft-rs hands out (a `Ready`), in one fixed order
-//! - `gather.rs`: lets proposals wait for company under load
+//! - `gather.rs`: batches proposals under load
 //! - `session.rs`: this node's own proposals and their answers
 //! - `fence.rs`: calls that this node may no longer write
 //! - `lease.rs`: the lease, and the floating addresses that depend on it
-//! - `earlier_leases.rs`: what a new leader learns from its votes about earlier leases
-//! - `disk.rs`: what follows when this node's disk hangs
+//! - `earlier_leases.rs`: a new leader's knowledge of earlier leases, from its votes
+//! - `disk.rs`: handles a hang of this node's disk
 //! - `leadership.rs`: the duties of a leader
 //! - `log.rs`: the log as raft-rs reads it
-//! - `urgent.rs`: which messages wait for no others
+//! - `urgent.rs`: the messages that overtake all others
 //!
 //! raft-rs panics on states that it considers impossible. The caller of the core catches that.
 
@@ -81,8 +81,8 @@ pub(crate) struct RaftNodeConfig {
     pub(crate) election_ticks: usize,
     pub(crate) lease: Duration,
     pub(crate) handover: Duration,
-    /// How long all nodes must have been up before this node, as a leader, balances the address
-    /// groups. `None` if it never does.
+    /// The time for which all nodes must have been up before this node, as a leader, balances the
+    /// address groups. `None` if it never does.
     pub(crate) balance_after: Option<Duration>,
     /// Unix time in milliseconds at [`Time`] zero, read once at start.
     pub(crate) wall_ms_at_zero: u64,
@@ -125,7 +125,7 @@ pub(crate) enum Input {
     SnapshotTaken(Position),
     /// That snapshot could not be written.
     SnapshotFailed,
-    /// How sending a snapshot to a peer ended.
+    /// The result of sending a snapshot to a peer.
     SnapshotSent {
         to: NodeId,
         ok: bool,
@@ -188,8 +188,8 @@ pub struct Committed {
     pub outcome: CommandResult,
 }
 
-/// Why a command is not known to be committed. Except for `Overloaded` it may still be committed
-/// later.
+/// The reason why a command is not known to be committed. Except for `Overloaded` it may still be
+/// committed later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     #[error("the command was not committed in time")]
@@ -221,7 +221,7 @@ pub(crate) struct RaftNode {
     /// Number of the write with that index, until it is on disk.
     conf_writing: Option<u64>,
     applied: u64,
-    /// When entries were last applied.
+    /// The time at which entries were last applied.
     applied_at: Time,
     /// No later entry has changed who holds addresses or calls, or the state of a node.
     owners_since: u64,
@@ -238,7 +238,7 @@ pub(crate) struct RaftNode {
     installing: Option<u64>,
     /// A snapshot is being written. No second one starts meanwhile.
     taking_snapshot: bool,
-    /// When the core may next take a snapshot by itself.
+    /// The time at which the core may next take a snapshot by itself.
     next_snapshot: Time,
     /// Log bytes that do not count towards the next snapshot.
     snapshot_base_bytes: u64,
@@ -253,7 +253,7 @@ pub(crate) struct RaftNode {
     earlier_leases: EarlierLeases,
     leadership: Leadership,
     clock: Clock,
-    /// When this build next announces the format version that it reads.
+    /// The time at which this build next announces the format version that it reads.
     announce_at: Time,
     counters: Counters,
 }
@@ -303,8 +303,8 @@ impl RaftNode {
         let applied = recovered.snapshot.index;
         let conf = recovered.snapshot.conf.clone();
         let mut hard_state = recovered.hard_state;
-        // The commit index on disk may be old, as it is not written by itself. What a snapshot
-        // holds was committed.
+        // The commit index on disk may be old, as it is not written by itself. Everything in a
+        // snapshot was committed.
         hard_state.commit = hard_state.commit.max(applied);
         hard_state.term = hard_state.term.max(recovered.snapshot.term);
         let log = MirrorLog::new(recovered.snapshot, hard_state, recovered.entries);

@@ -46,7 +46,8 @@ impl RaftNode {
                 return Ok(());
             }
         }
-        // Those that were left the last time. The log is complete only while nothing is ready.
+        // Apply the entries left over from the last call. The log is complete only while nothing is
+        // ready.
         self.apply_ahead(until)?;
         self.is_behind = self.applied >= until;
         Ok(())
@@ -167,7 +168,7 @@ impl RaftNode {
         }
     }
 
-    /// Tells raft-rs that the entries it handed out are applied. An installed snapshot counts as
+    /// Notifies raft-rs that the entries it handed out are applied. An installed snapshot counts as
     /// applied only once it is on disk.
     fn advance_apply(&mut self) {
         if self.installing.is_none() {

@@ -20,7 +20,7 @@ use crate::types::{CommandResult, DialogKey, NodeId, Rejection};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct ReplyId(pub(crate) u64);
 
-/// How long a proposal is pursued after its answer timed out.
+/// The time for which a proposal is pursued after its answer timed out.
 const GIVE_UP: Duration = Duration::from_secs(30);
 /// Sent proposals are sent again if none is applied for this long.
 const RESEND: Duration = Duration::from_millis(300);
@@ -30,7 +30,7 @@ const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Session {
     pending: BTreeMap<u64, Pending>,
-    /// When each answer is due; once that has passed, when the proposal is given up.
+    /// The time at which each answer is due; once that has passed, when the proposal is given up.
     deadlines: BTreeSet<(Time, u64)>,
     removals: Vec<Removal>,
     next_seq: u64,
@@ -45,7 +45,7 @@ pub(super) struct Session {
 
 struct Pending {
     reply: Option<ReplyId>,
-    /// When an answer is due.
+    /// The time at which an answer is due.
     due: Time,
     command: pb::Command,
     epoch: u64,

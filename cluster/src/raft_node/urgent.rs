@@ -1,5 +1,5 @@
-//! Which messages must not wait for entries of the log: those that confirm leases, and those that
-//! elect a leader. Raft takes messages in any order, so they may overtake others.
+//! Identifies the messages that must not wait for entries of the log: those that confirm leases,
+//! and those that elect a leader. Raft takes messages in any order, so they may overtake others.
 
 use raft::eraftpb::MessageType;
 

@@ -10,7 +10,7 @@ use crate::command::Command;
 use crate::raft_node::RaftNode;
 use crate::types::NodeId;
 
-/// How long all nodes are up before the leader balances the groups.
+/// The time for which all nodes are up before the leader balances the groups.
 pub(super) const AFTER: Duration = Duration::from_secs(3);
 /// From then on no move of the operator is under way.
 const FROM: Duration = Duration::from_secs(FAULTS_UNTIL.as_secs() + 5);

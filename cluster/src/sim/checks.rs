@@ -1,4 +1,4 @@
-//! What must hold: an acknowledged write is never lost, an address has one holder at a time, nodes
+//! The invariants: an acknowledged write is never lost, an address has one holder at a time, nodes
 //! at the same index have the same tables, nothing grows without limit, and once all faults are
 //! healed all nodes agree.
 

@@ -1,5 +1,5 @@
-//! Nodes whose work takes time, as on a busy machine: what arrives meanwhile waits in the same queues
-//! as in a real node.
+//! Nodes whose work takes time, as on a busy machine: inputs that arrive meanwhile wait in the same
+//! queues as in a real node.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::mailbox::{Burst, Inbox, Mailbox, Message};
 use crate::raft_node::Input;
 use crate::types::{AorKey, NodeId};
 
-/// How long a node needs for one round of work without entries.
+/// The time that a node needs for one round of work without entries.
 const ROUND_US: u64 = 50;
 
 /// The queues of a node that works.
@@ -18,11 +18,11 @@ pub(super) struct Desk {
     mailbox: Mailbox,
     inbox: Inbox,
     works: bool,
-    /// How long an applied entry takes.
+    /// The time that an applied entry takes.
     entry_us: u64,
 }
 
-/// What a storm of registrations did to the leases.
+/// The effect of a registration storm on the leases.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Storm {
     /// Nodes that lost their lease.

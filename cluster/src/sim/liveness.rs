@@ -1,4 +1,4 @@
-//! What a single fault costs in an otherwise calm run: which node holds an address, and how long
+//! The cost of a single fault in an otherwise calm run: which node holds an address, and how long
 //! writes take.
 
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::types::NodeId;
 pub(super) struct Cost {
     /// The longest time in which no node held the first address.
     pub(super) unheld: Duration,
-    /// How often that address went to another node.
+    /// The number of times that this address went to another node.
     pub(super) moves: u32,
     /// The longest time in which no write was acknowledged.
     pub(super) silent: Duration,

@@ -18,11 +18,11 @@
 //! - `desk.rs`: nodes whose work takes time
 //! - `edge.rs`: the part of a node that holds the addresses
 //! - `client.rs`: the clients that write
-//! - `operator.rs`, `operations.rs`: what is done on purpose
+//! - `operator.rs`, `operations.rs`: the operator's changes
 //! - `balance.rs`: whether the leader balances the address groups
-//! - `faults.rs`: what goes wrong
-//! - `record.rs`, `checks.rs`: what happened, and what must hold nevertheless
-//! - `liveness.rs`: what a single fault may cost
+//! - `faults.rs`: the injected faults
+//! - `record.rs`, `checks.rs`: the record of a run, and the invariants
+//! - `liveness.rs`: the permitted cost of a single fault
 
 mod balance;
 mod checks;
@@ -99,7 +99,7 @@ impl Chance {
     }
 }
 
-/// Within how many seeds a built-in bug must be found.
+/// The number of seeds within which a built-in bug must be found.
 const SEEDS_TO_FIND: u64 = 80;
 
 /// Runs one seed. The error says which check failed.
@@ -259,8 +259,8 @@ fn a_storm_of_registrations_takes_no_lease() {
     }
 }
 
-/// Which disk fails: `leads` says whether the leader also holds the address, `of_leader` whether it
-/// is the leader's disk.
+/// The disk that fails: `leads` says whether the leader also holds the address, `of_leader` whether
+/// it is the leader's disk.
 const SPOILED: [(bool, bool); 3] = [(true, true), (false, true), (false, false)];
 
 fn each_spoiled(mut judge: impl FnMut(&str, World, bool, bool)) {

@@ -1,6 +1,6 @@
-//! What operators do to a cluster while faults happen: nodes join, leave, are drained, lose their
-//! disk and are replaced, and are updated; addresses are moved. There is one change of the
-//! membership at a time, and each is pursued until it is done.
+//! Operations on a cluster while faults happen: nodes join, leave, are drained, lose their disk and
+//! are replaced, and are updated; addresses are moved. There is one change of the membership at a
+//! time, and each is pursued until it is done.
 
 use bytes::Bytes;
 use sbc_proto::cluster::v1 as pb;

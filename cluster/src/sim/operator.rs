@@ -6,7 +6,7 @@ use std::ops::AddAssign;
 use crate::raft_node::{Committed, ProposeError, ReplyId};
 use crate::types::{CommandResult, NodeId};
 
-/// How many changes of each kind were completed.
+/// The number of completed changes of each kind.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
     pub(super) joined: u64,

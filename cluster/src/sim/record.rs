@@ -7,13 +7,13 @@ use super::ADDRESSES;
 use crate::raft_node::{Committed, ProposeError, ReplyId};
 use crate::types::{CommandResult, DialogKey, NodeId};
 
-/// What the clients did and the nodes answered.
+/// The clients' requests and the nodes' answers.
 #[derive(Default)]
 pub(super) struct Record {
     version: u64,
     /// Writes without an answer: when they were proposed, and what they write.
     pending: BTreeMap<ReplyId, (Duration, DialogKey, u64, bool)>,
-    /// Which node was asked for each acknowledged write, and how long it took.
+    /// The node and the latency of each acknowledged write.
     pub(super) slow: Vec<(NodeId, Duration)>,
     /// The highest acknowledged version of each dialog.
     pub(super) acked: BTreeMap<DialogKey, u64>,

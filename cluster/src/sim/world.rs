@@ -50,7 +50,7 @@ pub(super) struct Host {
     pub(super) wrote: BTreeSet<DialogKey>,
     /// Counts the starts of the process, so that events of an earlier one are dropped.
     pub(super) life: u64,
-    /// What waits for the node while it works, if work takes time.
+    /// The inputs that wait while the node works, if work takes time.
     pub(super) desk: Option<Desk>,
 }
 
@@ -93,7 +93,7 @@ pub(super) enum Happening {
 /// The longest sync of a sound disk, and of a slow one.
 pub(super) const SYNC_MS: u64 = 8;
 pub(super) const SLOW_MS: u64 = 400;
-/// How long a message takes on a slow link, one way.
+/// The time that a message takes on a slow link, one way.
 pub(super) const SLOW_LINK_MS: u64 = 20;
 /// Time between two attempts on a disk that hangs.
 const HANG_MS: u64 = 20;
@@ -107,19 +107,19 @@ pub(super) struct World {
     pub(super) plant: Plant,
     /// No random faults happen.
     pub(super) calm: bool,
-    /// When the last message from one node to another arrives, as a stream keeps the order. Urgent
-    /// messages have a stream of their own.
+    /// The time at which the last message from one node to another arrives, as a stream keeps the
+    /// order. Urgent messages have a stream of their own.
     arrives: BTreeMap<(NodeId, NodeId, bool), Duration>,
     pub(super) side: BTreeSet<NodeId>,
     /// Links that lose everything in one direction, from the first node to the second.
     pub(super) one_way: BTreeSet<(NodeId, NodeId)>,
     pub(super) loss_percent: u64,
-    /// How long every message takes at least.
+    /// The minimum delay of every message.
     pub(super) link_ms: u64,
     /// The log that leads to a snapshot.
     pub(super) log_bytes: u64,
     pub(super) record: Record,
-    /// How many faults have happened.
+    /// The number of faults so far.
     pub(super) faults: u64,
     pub(super) operator: Operator,
     pub(super) places: Places,

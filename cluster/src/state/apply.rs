@@ -1,5 +1,5 @@
-//! How each command changes dialogs, bindings, bans, counts, settings and tokens. Applying a
-//! command twice has the same effect as once. `ownership.rs` handles nodes and addresses.
+//! Applies the commands that change dialogs, bindings, bans, counts, settings and tokens. Applying
+//! a command twice has the same effect as once. `ownership.rs` handles nodes and addresses.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Where address groups should be, and where they would go. Both follow only from the tables.
+//! The intended and the predicted placement of address groups. Both follow only from the tables.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,13 +7,13 @@
 //! - `apply.rs`: commands for dialogs, bindings, bans, counts, settings and tokens
 //! - `items.rs`: commands for items, and how they are found
 //! - `ownership.rs`: nodes, addresses, and the hand-over of dialogs
-//! - `balance.rs`: where address groups should be, and where they would go
+//! - `balance.rs`: the intended and the predicted placement of address groups
 //! - `snapshot.rs`: the file form of the tables
-//! - `changes.rs`: which dialogs and items changed recently
+//! - `changes.rs`: recent changes of dialogs and items
 //! - `cow.rs`: the copy-on-write map that the large tables use
 //! - `packed.rs`: compact storage for the rarely used part of a row
 //! - `digest.rs`: fingerprints of rows
-//! - `recover.rs`: how one member goes on alone
+//! - `recover.rs`: recovery as a cluster of one
 
 mod apply;
 mod balance;

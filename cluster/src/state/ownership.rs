@@ -27,7 +27,7 @@ use crate::types::{CommandResult, DialogKey, NodeId, Rejection, Table};
 type Result<T = CommandResult> = std::result::Result<T, Rejection>;
 
 const CHANGED: CommandResult = CommandResult::Done { changed: true };
-/// How long the share of a dead node is kept for the nodes that carry on its calls.
+/// The time for which the share of a dead node is kept for the nodes that carry on its calls.
 const SHARE_HELD_MS: u64 = 10_000;
 
 const UNCHANGED: CommandResult = CommandResult::Done { changed: false };
@@ -573,8 +573,8 @@ impl Tables {
     }
 }
 
-/// Where free groups go, each with the node that it prefers. `held` has the groups of the eligible
-/// nodes.
+/// Places the free groups, each with the node that it prefers. `held` has the groups of the
+/// eligible nodes.
 pub(super) fn place_groups(
     free: BTreeMap<u32, Option<NodeId>>,
     mut held: BTreeMap<NodeId, Vec<u32>>,

@@ -39,7 +39,7 @@ pub struct Ban {
     pub value: Arc<[u8]>,
 }
 
-/// A small record that belongs to no node, such as a subscription or a kept message.
+/// A small record that belongs to no node, such as a subscription or a stored message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     /// Expiry on the cluster's clock; 0 for an item that stays until it is deleted.

@@ -1,4 +1,4 @@
-//! How one member goes on alone after the majority is lost for ever.
+//! Turns the tables into those of a cluster of one after the majority is lost for ever.
 
 use std::sync::Arc;
 

@@ -40,7 +40,7 @@ impl Position {
     }
 }
 
-/// Why a snapshot cannot be used.
+/// The reason why a snapshot cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     #[error("reading or writing the snapshot: {0}")]
@@ -244,7 +244,7 @@ struct Frames<'a, W> {
     out: &'a mut W,
     scratch: Vec<u8>,
     bytes: u64,
-    /// Of all frames so far.
+    /// The fingerprint of all frames so far.
     print: Hasher,
 }
 

@@ -86,7 +86,7 @@ fn write_through<T>(
     })
 }
 
-/// A snapshot from another node, until it has been checked. What is left of the file is deleted
+/// A snapshot from another node, until it has been checked. Any remainder of the file is deleted
 /// when this is dropped.
 pub(crate) struct Incoming {
     path: PathBuf,

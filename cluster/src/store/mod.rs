@@ -1,4 +1,4 @@
-//! What a node keeps on disk: the Raft log with its hard state (`log.redb`), snapshots as files
+//! A node's data on disk: the Raft log with its hard state (`log.redb`), snapshots as files
 //! (`snapshots/`), and the node's identity (`identity`). Each fault of a disk has its own
 //! [`StoreError`]. Nothing here knows what the entries mean.
 //!

@@ -27,7 +27,7 @@ const SNAPSHOT: &str = "snapshot";
 const BOOT: &str = "boot";
 
 const CACHE_BYTES: usize = 32 * 1024 * 1024;
-/// How much of the log is copied at a time.
+/// The number of bytes of the log that are copied at a time.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 pub(crate) struct RedbLog {

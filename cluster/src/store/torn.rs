@@ -18,7 +18,7 @@ struct Platter {
     synced: Vec<u8>,
     /// Writes since the last sync.
     cached: Vec<(usize, Vec<u8>)>,
-    /// How many writes and syncs succeed before the power fails.
+    /// The number of writes and syncs that succeed before the power fails.
     power: Option<u64>,
     /// The next sync fails.
     fails: bool,

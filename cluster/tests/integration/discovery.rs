@@ -60,7 +60,7 @@ struct Etcd {
     dir: PathBuf,
     /// Further arguments of the server.
     more: Vec<String>,
-    /// How the test itself connects.
+    /// The options of the test's own connection.
     options: Option<ConnectOptions>,
 }
 
@@ -234,7 +234,7 @@ fn a_registration_in_etcd_lives_as_long_as_its_node() {
     assert!(etcd.is_registered(&a_config), "a is kept alive");
 }
 
-/// An etcd that asks for a certificate and a password. What is wrong with them is told.
+/// An etcd that asks for a certificate and a password. Wrong credentials are reported.
 #[test]
 fn nodes_prove_themselves_to_etcd() {
     let dir = tempfile::tempdir().expect("directory");

@@ -109,15 +109,15 @@ fn a_node_comes_back_by_itself_when_a_full_disk_has_room_again() {
         let failed = log();
         std::fs::remove_file(filler).expect("removed");
         let end = Instant::now() + WAIT;
-        let mut told = Vec::new();
-        while !told.ends_with(&[Event::QuorumRegained]) || told.len() < 2 {
-            assert!(Instant::now() < end, "{told:?}");
-            told.extend(events.next().await);
+        let mut reported = Vec::new();
+        while !reported.ends_with(&[Event::QuorumRegained]) || reported.len() < 2 {
+            assert!(Instant::now() < end, "{reported:?}");
+            reported.extend(events.next().await);
         }
         let calls =
             |event: &Event| matches!(event, Event::AdoptDialogs { .. } | Event::DialogsLost { .. });
         assert_ne!(log(), failed, "what a failed write has left is written again");
-        assert!(!told.iter().any(calls), "its process carries them all the time: {told:?}");
+        assert!(!reported.iter().any(calls), "its process carries them all the time: {reported:?}");
         for n in 0..written {
             assert!(node.read(|tables| tables.dialog(&key(n)).is_some()), "{n} of {written}");
         }

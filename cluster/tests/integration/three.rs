@@ -107,7 +107,7 @@ async fn scenario() {
             adopted |=
                 matches!(event, Event::AdoptDialogs { dialogs, .. } if dialogs.contains(&key(4)));
         }
-        assert!(adopted, "the heir was told");
+        assert!(adopted, "the heir was notified");
     }
 
     // Enough writes to cause snapshots, so that the returning node cannot catch up from the log.
@@ -125,7 +125,7 @@ async fn scenario() {
         x.digest == y.digest && y.digest == z.digest
     };
     until(WAIT, "all tables are equal", same);
-    // What others took over while it was away stays with them.
+    // Addresses and calls that others took over meanwhile stay with them.
     assert_eq!(a.owned_addresses(), Vec::<String>::new());
 
     // Relay a message between nodes.
@@ -155,7 +155,7 @@ fn a_node_that_leaves_is_informed_and_the_last_cannot_leave() {
         b.propose_within(Command::drain(b.id(), false), WAIT).await.expect("commit");
         b.hand_over(1).await.expect("commit");
         let left = b.propose_within(Command::remove_node(b.id()), Duration::from_secs(10)).await;
-        assert_eq!(left.expect("told").outcome, CommandResult::Done { changed: true });
+        assert_eq!(left.expect("answered").outcome, CommandResult::Done { changed: true });
         until(WAIT, "one voter", || a.status().core.voters.len() == 1);
         until(WAIT, "nobody is sent anything", || a.status().peers.is_empty());
         b.stop();

@@ -1,12 +1,12 @@
 //! CPU per relayed packet of each kernel relay, relative to plain forwarding.
 //!
-//! Each way has its own chain of namespaces. All exist at the same time, and short slices of each
-//! take turns, so that disturbances of the machine affect all of them. The first decile of a way's
-//! slices counts, because disturbances only make slices more expensive. The position of elements
-//! and skbs in memory changes the cost of a way by up to 5 % of `ip_forward`. Each way therefore
-//! has several chains of namespaces, and their mean counts. Packets arrive and leave marked as EF.
-//! For nftables there are also rows in which packets are marked on the way, or are unmarked.
-//! `user.rs` measures the userspace ways.
+//! Each backend has its own chain of namespaces. All exist at the same time, and short slices of
+//! each take turns, so that disturbances of the machine affect all of them. The first decile of a
+//! backend's slices counts, because disturbances only make slices more expensive. The position of
+//! elements and skbs in memory changes the cost of a backend by up to 5 % of `ip_forward`. Each
+//! backend therefore has several chains of namespaces, and their mean counts. Packets arrive and
+//! leave marked as EF. For nftables there are also rows in which packets are marked on the way, or
+//! are unmarked. `user.rs` measures the userspace backends.
 
 use media_anchor::kernel::{KernelConfig, KernelMode, open};
 use media_anchor::offload::Offload;
@@ -16,7 +16,7 @@ use crate::netns::{Net, Ns};
 use crate::traffic::{self, Frame, Sender};
 use crate::user;
 
-/// Number of namespace chains of each way.
+/// Number of namespace chains of each backend.
 const PLACES: usize = 3;
 /// Number of slices in each chain.
 const SLICES: usize = 100;
@@ -32,7 +32,7 @@ pub(crate) fn cost(sender: &Sender, frames: &[Frame], count: usize) -> f64 {
     used.as_nanos() as f64 / count as f64
 }
 
-/// One way with its chain of namespaces.
+/// One backend with its chain of namespaces.
 struct Bed {
     name: &'static str,
     net: Net,
@@ -105,7 +105,7 @@ pub(crate) fn run(flows: &[usize]) {
     }
 }
 
-/// One chain for each way: dropping, forwarding, then the kernel relays.
+/// One chain for each backend: dropping, forwarding, then the kernel relays.
 fn beds(flows: usize) -> [Bed; 7] {
     let (unmarked, forwarded) = (traffic::to_relay(flows), traffic::to_sink(flows));
     let (relayed, forwarded) = (traffic::marked(&unmarked), traffic::marked(&forwarded));

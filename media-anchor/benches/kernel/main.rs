@@ -6,8 +6,8 @@
 //! Packets per second of wall-clock time would mean little on a shared machine, so the benchmark
 //! counts CPU time. A pinned AF_PACKET sender executes all softirq work of the veth chain on its
 //! own thread's clock. The CPU time of ksoftirqd is added, and that of a run in which the relay's
-//! namespace drops at ingress is subtracted. The ways take turns in one run, and the result is the
-//! ratio to `ip_forward`.
+//! namespace drops at ingress is subtracted. The backends take turns in one run, and the result is
+//! the ratio to `ip_forward`.
 
 mod clock;
 mod cpu;

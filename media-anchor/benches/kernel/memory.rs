@@ -17,7 +17,7 @@ const CALLS: [usize; 2] = [5_000, 20_000];
 /// Number of calls installed at once, as many as the driver would collect.
 const AT_ONCE: usize = 64;
 
-/// Prints a line per way.
+/// Prints a line per backend.
 pub(crate) fn run() {
     println!("bytes per flow, from {} to {} flows", 2 * CALLS[0], 2 * CALLS[1]);
     let (_, [slabs, counters, process]) =

@@ -95,7 +95,7 @@ pub(crate) fn latency() {
     }
 }
 
-/// How often this thread has lost the processor, voluntarily or not.
+/// The number of times that this thread has lost the processor, voluntarily or not.
 fn switches() -> i64 {
     let usage = getrusage(UsageWho::RUSAGE_THREAD).expect("usage");
     usage.voluntary_context_switches() + usage.involuntary_context_switches()

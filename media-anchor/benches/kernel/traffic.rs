@@ -217,7 +217,7 @@ impl Sender {
             let fd = socket(AddressFamily::Packet, SockType::Raw, flags, None::<SockProtocol>)
                 .expect("packet socket");
             let index = nix::net::if_::if_nametoindex(device).expect("device");
-            // SAFETY: an all-zero sockaddr_ll is valid, and both calls are told the sizes of what
+            // SAFETY: an all-zero sockaddr_ll is valid, and both calls are given the sizes of what
             // they read.
             unsafe {
                 let mut addr: libc::sockaddr_ll = std::mem::zeroed();

@@ -51,7 +51,7 @@ struct Threads {
     prefix: &'static str,
 }
 
-/// Prints the rows of the userspace ways.
+/// Prints the rows of the userspace backends.
 pub(crate) fn ways(flows: usize) {
     row(flows, OUR_SOCKETS, "userspace", ours);
     row(flows, THEIR_SOCKETS, "rtpengine", rtpengine);

@@ -1,4 +1,5 @@
-//! Calls per core that are converted or recorded, beside plain calls and rtpengine in the same run.
+//! Calls per core that are transcoded or recorded, beside plain calls and rtpengine in the same
+//! run.
 //!
 //! ```text
 //! cargo bench -p media-anchor --bench services [-- calls=50 seconds=4 rounds=3], as root
@@ -26,7 +27,7 @@ use std::time::Duration;
 
 use media_types::AudioCodec::{self, G722, G729, Opus, Pcma, Pcmu};
 
-/// What happens to the calls of a row. Side B speaks A-law.
+/// The processing of the calls of a row. Side B speaks A-law.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Service {
     Plain,

@@ -16,7 +16,7 @@ pub(crate) struct Rtpengine {
     cookie: u32,
     /// Encrypts what the endpoint on side A sends, in Base64. Without it, both sides are plain.
     pub(crate) key: Option<String>,
-    /// The format of side A, which is converted to A-law for side B. Without it, both speak A-law.
+    /// The format of side A, which is transcoded to A-law for side B. Without it, both speak A-law.
     pub(crate) converted: Option<AudioFormat>,
 }
 

@@ -1,5 +1,5 @@
 //! DTLS-SRTP (RFC 5763, RFC 5764): a handshake on the media port agrees on the SRTP keys. The
-//! fingerprint in the session description authenticates the peer's certificate.
+//! fingerprint in the SDP authenticates the peer's certificate.
 //!
 //! Call order: [`Association::new`], then [`Association::connect`] if we are the client. Pass each
 //! record that arrives to [`Association::handle`], and call [`Association::tick`] at
@@ -38,7 +38,7 @@ pub fn is_dtls(data: &[u8]) -> bool {
 }
 
 /// Our certificate with its key. All nodes of a cluster share it, so that the fingerprint in a
-/// call's description stays valid when another node takes the call over.
+/// call's SDP stays valid when another node takes the call over.
 #[derive(Clone)]
 pub struct Identity {
     certificate: Certificate,
@@ -96,8 +96,8 @@ pub struct Keys {
     pub theirs: MasterKey,
 }
 
-/// Why a record or a handshake was refused. No error is final: a stranger can cause each of them, and
-/// the peer may still complete its handshake.
+/// The reason why a record or a handshake was refused. No error is final: a stranger can cause each
+/// of them, and the peer may still complete its handshake.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the peer's certificate does not have the fingerprint of its description")]
@@ -122,7 +122,7 @@ pub struct Association {
     /// The addresses with a handshake, the oldest first. A client has one. A server does not know
     /// which of them is the peer until one shows the right certificate.
     handshakes: Vec<SocketAddr>,
-    /// When a client begins again.
+    /// The time at which a client retries its handshake.
     retry_at: Option<Instant>,
     /// The fingerprint of the certificate with which a handshake has given keys. `handshakes` has only
     /// its address then.
@@ -131,7 +131,7 @@ pub struct Association {
 
 impl Association {
     /// Creates an association. The peer's certificate must match one of `theirs`, the fingerprints
-    /// of its description. `local` only appears in the library's transmit records.
+    /// of its SDP. `local` only appears in the library's transmit records.
     pub fn new(
         identity: &Identity,
         role: Role,
@@ -276,7 +276,7 @@ impl Association {
         }
     }
 
-    /// When [`Association::tick`] is due.
+    /// The time at which [`Association::tick`] is due.
     pub fn deadline(&self) -> Option<Instant> {
         let timeouts = self.handshakes.iter().filter_map(|peer| self.endpoint.poll_timeout(peer));
         timeouts.chain(self.retry_at).min().filter(|_| !self.is_done())

@@ -1,4 +1,4 @@
-//! DTLS attributes of a session description: certificate fingerprint and handshake role.
+//! DTLS attributes of SDP: certificate fingerprint and handshake role.
 
 use std::fmt;
 

@@ -22,7 +22,8 @@ fn peer(port: u16) -> SocketAddr {
     SocketAddr::from(([192, 0, 2, 1], port))
 }
 
-/// The value of `a=crypto` or `a=fingerprint`. What is accepted means the same when it is written.
+/// The value of `a=crypto` or `a=fingerprint`. An accepted value survives writing and parsing
+/// again.
 pub fn fuzz_attribute(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     if let Ok(crypto) = Crypto::parse(text) {
@@ -92,8 +93,8 @@ pub fn fuzz_ice(data: &[u8]) {
     }
 }
 
-/// SRTP and SRTCP. The first byte chooses the suite. The bytes are no authentic packet. Protected, they
-/// are one: once, and only unchanged.
+/// SRTP and SRTCP. The first byte chooses the suite. The bytes are not an authentic packet.
+/// Protected, they are one: once, and only unchanged.
 pub fn fuzz_srtp(data: &[u8]) {
     let Some((&choice, packet)) = data.split_first() else { return };
     let suite = Suite::ALL[usize::from(choice) % Suite::ALL.len()];

@@ -1,4 +1,4 @@
-//! SDES keys: the value of `a=crypto` in session descriptions (RFC 4568).
+//! SDES keys: the value of `a=crypto` in SDP (RFC 4568).
 
 use data_encoding::BASE64;
 use zeroize::Zeroizing;
@@ -15,7 +15,7 @@ pub struct Crypto {
     pub mki_len: usize,
 }
 
-/// Why a line cannot be used. Other lines of the same offer may still be usable.
+/// The reason why a line cannot be used. Other lines of the same offer may still be usable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
     #[error("the line is malformed")]

@@ -1,11 +1,11 @@
-//! Audio without sockets, threads or clocks: codecs, digits, sounds, recordings and scores.
+//! Audio without sockets, threads or clocks: codecs, DTMF, prompts, recordings and MOS.
 //!
 //! | Module | Job |
 //! |---|---|
 //! | `codec` | payloads to samples and back |
 //! | `transcode` | one direction of a stream from one codec to another |
-//! | `dtmf` | keys as telephone events and as tones |
-//! | `sound` | announcements, music and ringback, ready to send |
+//! | `dtmf` | DTMF as RFC 4733 events and as in-band tones |
+//! | `sound` | announcements, music on hold and ringback tones, ready to send |
 //! | `record` | both directions of a call in a WAV file |
 //! | `mos` | the E-model |
 //!

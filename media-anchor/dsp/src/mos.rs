@@ -1,4 +1,4 @@
-//! Estimates how good a call sounds, by the E-model (ITU-T G.107) with its default values.
+//! Estimates the MOS of a call by the E-model (ITU-T G.107) with its default values.
 
 use media_types::{AudioCodec, Mos};
 
@@ -11,7 +11,7 @@ const PACKET_MS: f64 = 20.0;
 /// A receiver's buffer holds this many times the jitter, which is a mean deviation.
 const BUFFER_PER_JITTER: f64 = 4.0;
 
-/// What the network did to the audio of one endpoint.
+/// The network's impairments of one endpoint's audio.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Impairments {
     /// Lost packets, in hundredths of a percent. The model takes them as lost at random.
@@ -44,7 +44,7 @@ impl CodecValues {
     }
 }
 
-/// The score of audio in this codec; an unknown codec counts as G.711. The best score is 4.41.
+/// The MOS of audio in this codec; an unknown codec counts as G.711. The best MOS is 4.41.
 pub fn mos(codec: Option<AudioCodec>, impairments: Impairments) -> Mos {
     let CodecValues { impairment, robustness, look_ahead_ms } = CodecValues::of(codec);
     let loss = (f64::from(impairments.loss) / 100.0).min(100.0);
@@ -79,14 +79,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g107_annex_b_ratings_have_their_scores() {
+    fn g107_annex_b_ratings_have_their_mos() {
         for (rating, score) in [(90.0, 434), (80.0, 402), (70.0, 360), (60.0, 310), (-5.0, 100)] {
             assert_eq!(from_rating(rating), Mos(score));
         }
     }
 
     #[test]
-    fn codec_loss_delay_and_jitter_each_lower_the_score() {
+    fn codec_loss_delay_and_jitter_each_lower_the_mos() {
         let clean = Impairments::default();
         assert_eq!(mos(Some(AudioCodec::Pcma), clean), Mos(441));
         assert_eq!(mos(Some(AudioCodec::G729), clean), Mos(410));
@@ -100,7 +100,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_score_is_on_the_scale_and_more_loss_never_raises_it(
+        fn a_mos_is_on_the_scale_and_more_loss_never_raises_it(
             loss: u16, more: u16, jitter_us: u32, round_trip_ms: Option<u32>,
         ) {
             let less = Impairments { loss, jitter_us, round_trip_ms };

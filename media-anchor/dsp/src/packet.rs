@@ -1,4 +1,4 @@
-//! What this crate knows of an RTP packet.
+//! The RTP header fields and timestamp arithmetic that this crate needs.
 
 /// The fields of the fixed RTP header (RFC 3550 §5.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub struct Header {
     pub ssrc: u32,
 }
 
-/// Why a payload cannot be used.
+/// The reason why a payload cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum PayloadError {
     #[error("the payload type was not agreed")]
@@ -21,7 +21,7 @@ pub enum PayloadError {
     Damaged,
 }
 
-/// How far `timestamp` is after `earlier`, across a wrap-around; negative if it is before it.
+/// The ticks from `earlier` to `timestamp`, across a wrap-around; negative if it is before it.
 pub(crate) fn ticks_after(timestamp: u32, earlier: u32) -> i64 {
     i64::from(timestamp.wrapping_sub(earlier).cast_signed())
 }

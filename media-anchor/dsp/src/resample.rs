@@ -9,7 +9,8 @@ use crate::signal::{to_sample, to_single};
 
 /// The length of the filter, in samples of the lower rate.
 const SPAN: usize = 32;
-/// Where the filter passes half of the amplitude, as a share of the lower rate: 3,760 of 8,000 Hz.
+/// The frequency at which the filter passes half of the amplitude, as a share of the lower rate:
+/// 3,760 of 8,000 Hz.
 const CUTOFF: f64 = 0.47;
 /// Products that are summed side by side, so that the compiler can use vector instructions.
 const LANES: usize = 8;
@@ -23,7 +24,7 @@ pub(crate) struct Resampler {
     /// `up` filters of `taps` coefficients each.
     filters: Vec<f32>,
     input: Vec<f32>,
-    /// Where the next output sample begins in `input`, in parts of `1 / up` samples.
+    /// The start of the next output sample in `input`, in parts of `1 / up` samples.
     position: usize,
 }
 

@@ -28,7 +28,7 @@ const SKIPPED_MAX: usize = 4_096;
 pub struct Totals {
     /// The gateways that are open.
     pub gateways: u64,
-    /// How often the child ended, hung, or could not be started.
+    /// The number of times that the child ended, hung, or could not be started.
     pub crashes: u64,
     /// Packets that were dropped because the child was too slow or absent.
     pub dropped: u64,
@@ -47,7 +47,7 @@ pub struct Client {
     childs_socket: OwnedFd,
     child: Option<Child>,
     started_at: Option<Instant>,
-    /// When the child must have sent its next message.
+    /// The time at which the child must have sent its next message.
     expected_by: Option<Instant>,
     check_at: Option<Instant>,
     gateways: HashMap<GatewayId, Settings>,
@@ -192,7 +192,7 @@ impl Client {
     fn start(&mut self, now: Instant) {
         self.started_at = Some(now);
         self.expected_by = Some(now + SILENCE_MAX);
-        // What the last child left unread is stale, and may be what ended it.
+        // Messages that the last child left unread are stale, and may have crashed it.
         for _ in 0..SKIPPED_MAX {
             let flags = MsgFlags::MSG_DONTWAIT;
             if recv(self.childs_socket.as_raw_fd(), &mut *self.buffer, flags).is_err() {

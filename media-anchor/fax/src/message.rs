@@ -20,7 +20,7 @@ const UDPTL: u8 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GatewayId(pub(crate) u64);
 
-/// What the two sides of a gateway accept.
+/// The parameters that the two sides of a gateway accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub t38: T38,
@@ -28,7 +28,7 @@ pub struct Settings {
     pub codec: AudioCodec,
 }
 
-/// What a gateway sends.
+/// An output of a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output<'a> {
     /// The next 20 ms of G.711.
@@ -37,7 +37,7 @@ pub enum Output<'a> {
     Udptl(&'a [u8]),
 }
 
-/// What a gateway gets.
+/// An input of a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Input<'a> {
     Open,

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use libc::c_int;
 
-/// Enough for those that a datagram has at once, and no multiple of the cache line, so that the
+/// Enough for those that a datagram has at once, and not a multiple of the cache line, so that the
 /// messages of a batch use all cache sets.
 const BYTES: usize = 96;
 const HEADER: usize = size_of::<libc::cmsghdr>();

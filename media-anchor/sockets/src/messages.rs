@@ -32,7 +32,7 @@ pub struct Datagram<'d> {
     pub source: Option<Source>,
 }
 
-/// What is known of a received datagram besides its data.
+/// The metadata of a received datagram.
 #[derive(Clone, Copy, Debug)]
 pub struct Received<'m> {
     pub from: SocketAddr,
@@ -51,8 +51,8 @@ impl Received<'_> {
         address::read(control::find(self.control, &kinds)?)
     }
 
-    /// How many datagrams the kernel has dropped on the socket so far, if the socket reports it
-    /// (`SO_RXQ_OVFL`).
+    /// The number of datagrams that the kernel has dropped on the socket so far, if the socket
+    /// reports it (`SO_RXQ_OVFL`).
     pub fn dropped(&self) -> Option<u32> {
         let count = control::find(self.control, &[(libc::SOL_SOCKET, libc::SO_RXQ_OVFL)])?;
         Some(u32::from_ne_bytes(*count.first_chunk()?))

@@ -39,7 +39,7 @@ pub struct Ready {
     pub error: bool,
 }
 
-/// What the last wait has found.
+/// The events that the last wait has found.
 #[derive(Debug)]
 pub struct Events {
     space: Box<[EpollEvent]>,

@@ -1,9 +1,9 @@
-//! Telephone events (RFC 4733) whose payload type or clock rate differs between the sides of a stream.
+//! DTMF events (RFC 4733) whose payload type or clock rate differs between the sides of a stream.
 //!
 //! Browsers count events of an Opus stream at 48 kHz, most phones at 8 kHz. Only the duration in an
 //! event's payload is counted at its own rate. The timestamp belongs to the audio, which passes
-//! unchanged, so it stays too, except within events that are longer than a 16-bit duration: these are
-//! cut into segments (RFC 4733 §2.5.1.3), and the sides cut them at different places.
+//! unchanged, so it stays too, except within events that are longer than a 16-bit duration: these
+//! are cut into segments (RFC 4733 §2.5.1.3), and the sides cut them at different places.
 
 use media_types::Dtmf;
 
@@ -126,7 +126,7 @@ mod tests {
         converted(&mut down, packet(BROWSER, 100, 1, 65_535));
         let sent = converted(&mut down, packet(BROWSER, 100 + 65_535, 1, 30_465));
         assert_eq!(sent, packet(PHONE, 100, 1, 16_000), "one event, not two");
-        // The same key again.
+        // The same digit again.
         let sent = converted(&mut down, packet(BROWSER, 400_000, 1, 960));
         assert_eq!(sent, packet(PHONE, 400_000, 1, 160));
     }

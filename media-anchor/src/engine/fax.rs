@@ -57,7 +57,7 @@ impl Engine {
             let mut datagrams = Vec::new();
             for side in [Side::A, Side::B] {
                 let (to, from) = (stream.side(side), stream.side(side.other()));
-                // What the kernel relays is not seen here.
+                // Packets that the kernel relays are not seen here.
                 let relayed = from.flow(Component::Rtp).is_installed();
                 let waits = to.unprompted && from.sends_to(to) && !to.is_internal() && !relayed;
                 let path = to.latch.destination().zip(to.sending_port(Component::Rtp));

@@ -35,7 +35,7 @@ enum Stage {
     #[default]
     Userspace,
     Refused {
-        stay: UserspaceReason,
+        reason: UserspaceReason,
         until: Instant,
     },
     Requested(Box<Flow>),
@@ -57,8 +57,8 @@ impl FlowState {
         matches!(self.stage, Stage::Kernel(_))
     }
 
-    /// The stream was replaced by one with new counters. What the kernel still relays counts for
-    /// the old one.
+    /// The stream was replaced by one with new counters. Packets that the kernel still relays count
+    /// for the old one.
     pub(super) fn hand_over(self, old: &Arc<StreamCell>) -> FlowState {
         if self.is_in_kernel() {
             FlowState { owner: self.owner.or_else(|| Some(old.clone())), ..self }
@@ -96,18 +96,18 @@ impl FlowState {
     ) -> (Option<FlowChange>, Path) {
         let pending = Path::Userspace(UserspaceReason::Pending);
         match (&self.stage, wanted) {
-            (Stage::Userspace, Err(stay)) => (None, Path::Userspace(stay)),
-            (Stage::Refused { stay, until }, Ok(_)) if now < *until => {
-                (None, Path::Userspace(*stay))
+            (Stage::Userspace, Err(reason)) => (None, Path::Userspace(reason)),
+            (Stage::Refused { reason, until }, Ok(_)) if now < *until => {
+                (None, Path::Userspace(*reason))
             }
             (Stage::Userspace | Stage::Refused { .. }, Ok(_)) if !install => (None, pending),
             (Stage::Userspace | Stage::Refused { .. }, Ok(flow)) => {
                 self.stage = Stage::Requested(Box::new(flow));
                 (Some(FlowChange::Install(flow)), pending)
             }
-            (Stage::Refused { .. }, Err(stay)) => {
+            (Stage::Refused { .. }, Err(reason)) => {
                 self.stage = Stage::Userspace;
-                (None, Path::Userspace(stay))
+                (None, Path::Userspace(reason))
             }
             (Stage::Requested(current), Ok(flow)) if **current == flow => (None, pending),
             (Stage::Kernel(current), Ok(flow)) if **current == flow => (None, Path::Kernel),
@@ -131,14 +131,14 @@ impl FlowState {
             (Stage::Requested(flow), FlowOutcome::Installed(_)) => {
                 (Stage::Kernel(flow), Some(Path::Kernel))
             }
-            (Stage::Requested(_), FlowOutcome::Refused(_, stay)) => {
-                let stage = Stage::Refused { stay: *stay, until: retry_at };
-                (stage, Some(Path::Userspace(*stay)))
+            (Stage::Requested(_), FlowOutcome::Refused(_, reason)) => {
+                let stage = Stage::Refused { reason: *reason, until: retry_at };
+                (stage, Some(Path::Userspace(*reason)))
             }
-            (Stage::Requested(_) | Stage::Kernel(_), FlowOutcome::Evicted(_, stay, last)) => {
+            (Stage::Requested(_) | Stage::Kernel(_), FlowOutcome::Evicted(_, reason, last)) => {
                 self.finish(*last);
-                let stage = Stage::Refused { stay: *stay, until: retry_at };
-                (stage, Some(Path::Userspace(*stay)))
+                let stage = Stage::Refused { reason: *reason, until: retry_at };
+                (stage, Some(Path::Userspace(*reason)))
             }
             (Stage::Leaving, FlowOutcome::Removed(_, last)) => {
                 self.finish(*last);

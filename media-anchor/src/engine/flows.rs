@@ -1,6 +1,6 @@
 //! Decides which flows belong in the kernel.
 //!
-//! How the kernel relays them is defined behind the interface in `offload.rs`.
+//! The kernel relay itself is behind the interface in `offload.rs`.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -170,8 +170,8 @@ pub(super) fn wanted(
 ) -> Result<Flow, UserspaceReason> {
     let (from, to) = (stream.side(id.from), stream.side(id.from.other()));
     let bound = from.bound.ok_or(UserspaceReason::NoPeer)?;
-    if let Some(stay) = stream.audio_work().and_then(Work::stay) {
-        return Err(stay);
+    if let Some(userspace_reason) = stream.audio_work().and_then(Work::userspace_reason) {
+        return Err(userspace_reason);
     }
     if from.is_internal() || to.is_internal() {
         return Err(UserspaceReason::Internal);

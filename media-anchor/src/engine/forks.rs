@@ -1,6 +1,6 @@
 //! Forks of a call whose media is encrypted by DTLS. They answer the same offer, so they share its
-//! port, and each of them may get the call in the end. What was agreed with one is put aside while
-//! another one sends.
+//! port, and each of them may get the call in the end. The DTLS state of one fork is put aside
+//! while another one sends.
 
 use std::net::SocketAddr;
 
@@ -20,22 +20,23 @@ pub(super) struct Forks {
     others: Vec<Fork>,
     /// The keys of the present one, if a handshake has agreed on them.
     agreed: Option<Box<SrtpKeys>>,
-    /// Where SDP had the present one when it sent before. There it needs no other handshake.
+    /// The SDP address of the present fork when it sent before. At that address it needs no new
+    /// handshake.
     back_at: Option<SocketAddr>,
     /// The call is answered.
     over: bool,
 }
 
-/// What was agreed with a fork on one port.
+/// The handshake and SRTP state of a fork on one port.
 pub(super) type PortState = (Handshake, Option<Srtp>);
 
 /// A fork that is put aside.
 struct Fork {
     theirs: SmallVec<[Fingerprint; 1]>,
-    /// In SDP.
+    /// Its address in SDP.
     address: Option<SocketAddr>,
     agreed: Option<Box<SrtpKeys>>,
-    /// Of RTP and RTCP.
+    /// The state of the RTP and RTCP ports.
     ports: [PortState; 2],
 }
 

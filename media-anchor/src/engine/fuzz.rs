@@ -114,8 +114,8 @@ fn port(engine: &Engine, how: u8) -> At {
     At { slot: engine.slot(ID).expect("the session"), stream: 0, side, component }
 }
 
-/// The last two bytes choose codecs and forms of digits. Whatever arrives, only RTP leaves, and
-/// every key ends.
+/// The last two bytes choose codecs and DTMF forms. Whatever arrives, only RTP leaves, and every
+/// DTMF digit ends.
 fn fuzz_processing(data: &[u8]) {
     let mut now = Instant::now();
     let choices = data.last_chunk().copied().unwrap_or_default();
@@ -139,7 +139,7 @@ fn fuzz_processing(data: &[u8]) {
         now += Duration::from_millis(u64::from(how));
         outputs(&mut engine, now);
     }
-    // Each key lasts for 10 s at most.
+    // Each DTMF digit lasts for 10 s at most.
     for _ in 0..64 {
         now += Duration::from_secs(20);
         outputs(&mut engine, now);

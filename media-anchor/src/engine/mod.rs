@@ -13,9 +13,9 @@
 //!
 //! - `packet.rs`, `protection.rs`, `negotiate.rs`: datagrams; their encryption; those that agree on
 //!   addresses and keys
-//! - `flows.rs`: what the kernel relays; `standby.rs`: the same for calls of other nodes
-//! - `process.rs`, `work/`: conversion, digits, sounds and recording; `mos.rs`: quality
-//! - `checks.rs`, `fax.rs`: what we send by ourselves
+//! - `flows.rs`: the flows in the kernel; `standby.rs`: kernel flows for calls of other nodes
+//! - `process.rs`, `work/`: transcoding, DTMF, playback and recording; `mos.rs`: MOS
+//! - `checks.rs`, `fax.rs`: the packets that the relay originates
 //! - `session.rs`: the state of sessions, made of `secure.rs`, `forks.rs`, `handshake.rs`, `srtp.rs`,
 //!   `flow_state.rs` and `dtmf.rs`
 
@@ -110,7 +110,7 @@ pub(crate) struct Bound {
     pub(crate) rtcp_token: Option<Token>,
 }
 
-/// How the packets of a side are protected.
+/// The protection of a side's packets.
 #[derive(Debug)]
 pub(crate) struct Protect {
     pub(crate) protection: Protection,
@@ -120,7 +120,7 @@ pub(crate) struct Protect {
     pub(crate) offset: u32,
 }
 
-/// What happens to the audio of a side.
+/// The processing of a side's audio.
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) processing: Processing,
@@ -206,7 +206,7 @@ pub(crate) enum Command {
         side: Side,
         process: Box<Process>,
     },
-    /// Writes a key towards the endpoint of a side.
+    /// Writes a DTMF digit towards the endpoint of a side.
     Digit {
         id: SessionId,
         stream: u8,
@@ -227,8 +227,8 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Whether the command may begin something that waits for no datagram: a handshake, a sound, a
-    /// file, a fax or a key.
+    /// Whether the command may begin something that waits for no datagram: a handshake, a prompt, a
+    /// file, a fax or a DTMF digit.
     pub(crate) fn begins(&self) -> bool {
         match self {
             Command::Protect { protect, .. } => {
@@ -312,7 +312,7 @@ pub(crate) struct Engine {
     retrying: VecDeque<(Instant, SessionId)>,
     /// T.38 streams whose fax machines may wait for each other, by time.
     prompts: VecDeque<fax::Prompt>,
-    /// Streams with sounds or keys, by the time of their next packet.
+    /// Streams with prompts or DTMF, by the time of their next packet.
     timers: BinaryHeap<Reverse<(Instant, SessionId, u8)>>,
     scan_at: usize,
     clock: Clock,
@@ -362,13 +362,13 @@ impl Engine {
         Engine { identity: Some(identity), ..self }
     }
 
-    /// Sets what the processing of audio needs: the shared sounds and counters, and what the kernel
-    /// relay can do.
+    /// Sets what the processing of audio needs: the shared prompts and counters, and what the
+    /// kernel relay can do.
     pub(crate) fn with_services(self, services: Arc<Services>, insight: KernelStats) -> Engine {
         Engine { services, insight, ..self }
     }
 
-    /// Sets the Unix time, which the position in sounds and the ends of intervals follow.
+    /// Sets the Unix time, which the position in prompts and the ends of intervals follow.
     pub(crate) fn set_clock(&mut self, clock: Clock) {
         self.clock = clock;
     }

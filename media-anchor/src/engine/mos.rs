@@ -13,7 +13,7 @@ use crate::offload::FlowCounters;
 use crate::quality::{Estimate, INTERVAL};
 use crate::rtp::{self, RtpHeader};
 
-/// What a kernel relay knows about a flow.
+/// The statistics that a kernel relay has for a flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KernelStats {
     /// The number of its packets.

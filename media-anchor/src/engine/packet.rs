@@ -1,4 +1,4 @@
-//! Decides what happens to a received datagram.
+//! Decides whether a received datagram is relayed, consumed or dropped.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -43,7 +43,7 @@ impl Engine {
         if stream.side(at.side).negotiates(data) {
             return self.negotiate(now, at, src, buffer, len);
         }
-        // A recorder has nothing to say, and shows no sign of life of the call.
+        // A recorder's packets are not relayed, and do not count as activity of the call.
         if COPY_STREAMS.contains(&usize::from(at.stream)) {
             return Verdict::Consumed;
         }

@@ -1,5 +1,5 @@
 //! Joins the processing of audio (`work/`) to the engine: commands, packets, results of workers,
-//! and the timers of sounds and keys.
+//! and the timers of prompts and DTMF digits.
 
 use std::cmp::Reverse;
 use std::time::Instant;
@@ -14,12 +14,12 @@ use crate::ids::{Component, SessionId};
 use crate::offload::{FlowChange, FlowId};
 
 impl Engine {
-    /// When [`Engine::pace`] must be called next.
+    /// The time at which [`Engine::pace`] must be called next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.timers.peek().map(|Reverse((at, _, _))| *at)
     }
 
-    /// Sends the packets of sounds and keys that are due.
+    /// Sends the packets of prompts and DTMF digits that are due.
     pub(crate) fn pace(&mut self, now: Instant) {
         while let Some(&Reverse((at, id, index))) = self.timers.peek().filter(|t| t.0.0 <= now) {
             self.timers.pop();
@@ -127,7 +127,7 @@ impl Engine {
             return false;
         };
         let id = session.id;
-        let flows = |work: &Work| (work.stay(), Side::BOTH.map(|side| work.tap(side)));
+        let flows = |work: &Work| (work.userspace_reason(), Side::BOTH.map(|side| work.tap(side)));
         let before = flows(&work);
         let (clock, outputs, services) = (self.clock, &mut self.outputs, &*self.services);
         let mut site = StreamContext { now, clock, slot, session, index, outputs, services };

@@ -1,4 +1,4 @@
-//! Ends the encryption of a side. A packet is decrypted with the keys of the side that it comes from,
+//! Terminates SRTP on a side. A packet is decrypted with the keys of the side that it comes from,
 //! and encrypted with those of the side that it goes to, in place. A packet that is not authentic
 //! changes nothing.
 

@@ -1,5 +1,5 @@
-//! What protects the packets of a side: SRTP with keys from signalling or from a DTLS handshake, and
-//! connectivity checks (ICE). `protection.rs` applies it to packets.
+//! The protection of a side's packets: side: SRTP with keys from signalling or from a DTLS
+//! handshake, and connectivity checks (ICE). `protection.rs` applies it to packets.
 
 use std::net::SocketAddr;
 
@@ -28,14 +28,14 @@ pub(super) struct Secure {
     pub(super) forks: Forks,
 }
 
-/// The description comes from another endpoint than the one before.
+/// The SDP comes from another endpoint than the one before.
 pub(super) struct PeerChange {
     /// Its keys, if a handshake has agreed on them before.
     pub(super) agreed: Option<Box<SrtpKeys>>,
 }
 
-/// What was agreed on one port. With keys from signalling or with rtcp-mux, the keys of the RTP port
-/// also protect RTCP.
+/// The handshake and SRTP state of one port. With keys from signalling or with rtcp-mux, the keys
+/// of the RTP port also protect RTCP.
 #[derive(Default)]
 pub(super) struct Port {
     pub(super) agent: Option<Agent>,
@@ -73,8 +73,9 @@ impl Secure {
         self.protection.keys != Keys::None
     }
 
-    /// Applies an offer or answer, and keeps the state of everything that it does not change. Tells
-    /// if it comes from another endpoint than the one before, whose address in SDP was `address`.
+    /// Applies an offer or answer, and keeps the state of everything that it does not change.
+    /// Reports whether it comes from another endpoint than the one before, whose address in SDP was
+    /// `address`.
     pub(super) fn update(
         &mut self,
         protect: &Protect,
@@ -253,7 +254,7 @@ impl Port {
 }
 
 impl Secure {
-    /// Whether the last RTP packet was a new one, not an old one that somebody may have repeated.
+    /// Whether the last RTP packet was a new one, not a possible replay.
     pub(super) fn is_fresh(&self) -> bool {
         self.rtp.srtp.as_ref().is_some_and(|srtp| srtp.receiver.is_fresh())
     }

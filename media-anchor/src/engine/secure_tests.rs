@@ -669,7 +669,8 @@ fn a_fork_of_the_call_that_answers_last_has_the_keys_of_its_first_answer() {
         let sent = bench.speak(Side::B, &rtp(2));
         assert_eq!(phone.open(sent)[12..], rtp(2)[12..]);
 
-        // Once the call is answered, another certificate belongs to a new peer, which begins anew.
+        // Once the call is answered, another certificate belongs to a new peer, which starts a new
+        // handshake.
         bench.command(Command::Settle { id: bench.id() });
         ring(&mut bench, &second, nat());
     }

@@ -33,7 +33,7 @@ const OPS_PER_COMMIT: usize = 200;
 
 /// Number of repairs since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Mended {
+pub(crate) struct RepairCounts {
     /// Deletions that found no element.
     pub(crate) missing: u64,
     /// Additions that found a stale element with the same key.
@@ -45,7 +45,7 @@ pub(crate) struct Mended {
 /// Applies transactions to a backend.
 #[derive(Default)]
 pub(crate) struct Applier {
-    pub(crate) mended: Mended,
+    pub(crate) repairs: RepairCounts,
 }
 
 /// The result of one commit.
@@ -80,7 +80,7 @@ impl Applier {
             match self.settle(backend, batch, &mut done) {
                 Settled::Done => results.extend(done),
                 Settled::Smaller => {
-                    self.mended.split += 1;
+                    self.repairs.split += 1;
                     ops_max = (batch.iter().map(|tx| tx.len()).sum::<usize>() / 2).max(1);
                 }
                 Settled::Dead(fault) => dead = Some(fault),
@@ -170,12 +170,12 @@ impl Applier {
         };
         match (fault, op) {
             (Fault::Missing, Op::Delete(_)) => {
-                self.mended.missing += 1;
+                self.repairs.missing += 1;
                 fixes.gone.insert((t, o));
                 None
             }
             (Fault::Exists, Op::Add(_)) if fixes.stale.insert((t, o)) => {
-                self.mended.stale += 1;
+                self.repairs.stale += 1;
                 None
             }
             (Fault::TableGone | Fault::Permission, _) => Some(Attempt::FailAll(fault)),

@@ -31,7 +31,7 @@ pub(crate) struct Device {
     pub(crate) wire: bool,
 }
 
-/// Why the kernel refused.
+/// The reason why the kernel refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Fault {
     #[error("not permitted (CAP_NET_ADMIN is missing or was taken away)")]
@@ -68,7 +68,7 @@ impl From<Fault> for CommitError {
     }
 }
 
-/// A way to relay in the kernel.
+/// A kernel relay backend.
 pub(crate) trait Backend: Send {
     /// The name shown in the status.
     fn name(&self) -> &'static str;

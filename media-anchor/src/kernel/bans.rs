@@ -37,7 +37,7 @@ pub struct BanStatus {
     pub overflows: u64,
 }
 
-/// Why an order was not accepted.
+/// The reason why an order was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotTaken {
     #[error("bans wait: the kernel takes them more slowly than they come")]

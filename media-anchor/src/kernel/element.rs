@@ -104,7 +104,7 @@ impl fmt::Debug for Quad {
     }
 }
 
-/// What to do with a matching packet.
+/// The action for a matching packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Action {
     /// The new addresses and ports, of the same family as the key.

@@ -125,7 +125,7 @@ impl Relay {
         self.totals.evicted += 1;
         self.refused[reason.index()] += 1;
         tracing::debug!(?id, %reason, "flow went back to userspace");
-        self.backlog.push(FlowOutcome::Evicted(id, reason.stay(), gone.counters()));
+        self.backlog.push(FlowOutcome::Evicted(id, reason.userspace_reason(), gone.counters()));
     }
 
     /// Creates the table again with all its elements. Userspace handles packets meanwhile. Counts

@@ -22,8 +22,8 @@ pub(crate) struct NextHop {
     pub(crate) mtu: u32,
 }
 
-/// Why the kernel cannot relay a flow. Reasons that the relay knows itself (not latched, SRTP, …)
-/// are only in [`UserspaceReason`].
+/// The reason why the kernel cannot relay a flow. Reasons that the relay knows itself (not latched,
+/// SRTP, …) are only in [`UserspaceReason`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, thiserror::Error)]
 pub enum Reason {
     #[error("the address families differ")]
@@ -96,7 +96,7 @@ impl Reason {
     }
 
     /// The corresponding reason for the relay's status.
-    pub fn stay(self) -> UserspaceReason {
+    pub fn userspace_reason(self) -> UserspaceReason {
         match self {
             Reason::Family => UserspaceReason::Family,
             Reason::NoRoute
@@ -148,7 +148,8 @@ pub(crate) fn element(
         leaves,
         oif: hop.oif,
         via: hop.via,
-        // A datagram of our own socket has 0 if no DSCP is set, so both ways look the same.
+        // A datagram of our own socket has 0 if no DSCP is set, so kernel and userspace packets
+        // look the same.
         dscp: flow.dscp.unwrap_or(0) & 0x3f,
         mtu: hop.mtu,
         is_audio: flow.kind == StreamKind::Audio && flow.id.component == Component::Rtp,

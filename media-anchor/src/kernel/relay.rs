@@ -243,7 +243,7 @@ impl Relay {
     pub(super) fn refuse(&mut self, id: FlowId, reason: Reason) -> FlowOutcome {
         self.refused[reason.index()] += 1;
         tracing::debug!(?id, %reason, "flow stays in userspace");
-        FlowOutcome::Refused(id, reason.stay())
+        FlowOutcome::Refused(id, reason.userspace_reason())
     }
 
     /// Commits the staged changes and fills in their outcomes.
@@ -322,19 +322,19 @@ impl Relay {
 
     /// Updates the status.
     pub(super) fn publish(&mut self) {
-        self.totals.split = self.applier.mended.split;
+        self.totals.split = self.applier.repairs.split;
         self.totals.inexact = self.backend.inexact();
         let mut devices: Vec<String> = self.attached.keys().cloned().collect();
         devices.sort();
         let flows = u64::try_from(self.flows.len()).unwrap_or(u64::MAX);
-        let missing = self.applier.mended.missing;
+        let missing = self.applier.repairs.missing;
         self.report.update(|status| {
             status.devices = devices;
             status.flows = flows;
             status.standby = self.standing_by;
             status.totals = self.totals;
             status.totals.missing += missing;
-            status.totals.leaked += self.applier.mended.stale;
+            status.totals.leaked += self.applier.repairs.stale;
             status.refused = self.refused;
         });
     }

@@ -40,7 +40,7 @@ pub struct Totals {
     pub missing: u64,
     /// Elements in the kernel without a flow, which were deleted.
     pub leaked: u64,
-    /// How often the whole table was rebuilt.
+    /// The number of times that the whole table was rebuilt.
     pub rebuilt: u64,
     /// Commits that were split because they did not fit.
     pub split: u64,

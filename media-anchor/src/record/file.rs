@@ -71,7 +71,7 @@ impl Medium for Target {
     }
 }
 
-/// What one side sends.
+/// The audio of one side.
 #[derive(Default)]
 struct Track {
     formats: SmallVec<[AudioFormat; 2]>,
@@ -87,7 +87,7 @@ struct Track {
 pub(super) struct File {
     pub(super) session: SessionId,
     pub(super) shard: usize,
-    /// When its end was ordered.
+    /// The time at which its end was ordered.
     pub(super) ended: Option<Instant>,
     recording: Recording<Target>,
     clock: Clock,

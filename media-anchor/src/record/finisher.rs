@@ -15,7 +15,7 @@ use super::file::File;
 use crate::events::Event;
 use crate::services::Services;
 
-/// How long after a fault the directory is probed.
+/// The delay between a fault and the probe of the directory.
 const PROBE_AFTER: Duration = Duration::from_secs(10);
 
 /// The probe needs room for this much: four seconds of a call.

@@ -15,7 +15,7 @@ pub(super) const BYTES_MAX: usize = 64 << 20;
 /// A writer that leaves its orders for this long hangs.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
-/// What waits for a writer.
+/// The orders that wait for a writer.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     pub(super) orders: Vec<Order>,

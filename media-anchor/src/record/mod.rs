@@ -33,7 +33,7 @@ use inbox::Inbox;
 pub(crate) use order::{FileId, Order, Step};
 use writer::Writer;
 
-/// How often a writer with open files reads its inbox and the kernel's ring.
+/// The interval at which a writer with open files reads its inbox and the kernel's ring.
 const ROUND: Duration = Duration::from_millis(20);
 
 /// Maximum number of files in the finisher's queue. Further ones wait in their writers.

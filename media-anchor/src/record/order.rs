@@ -1,4 +1,4 @@
-//! What the writer of a file is asked to do.
+//! The orders for the writer of a file.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -50,7 +50,7 @@ pub(crate) enum Step {
         /// A-law makes an A-law file, and any other codec one in µ-law.
         codec: AudioCodec,
     },
-    /// What the payload types of a side mean.
+    /// The audio formats of a side's payload types.
     Formats {
         side: Side,
         formats: SmallVec<[AudioFormat; 2]>,

@@ -19,7 +19,7 @@ use crate::events::Event;
 use crate::ids::SessionId;
 use crate::services::Services;
 
-/// How often each file is written.
+/// The interval at which each file is written.
 const WRITE_EVERY: Duration = Duration::from_secs(1);
 
 /// With so many files that wait for the finisher, a new file fails at once.

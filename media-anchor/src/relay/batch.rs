@@ -183,7 +183,7 @@ impl Batch {
     }
 }
 
-/// Where a datagram lies in the batch, with its UDP header.
+/// The range of a datagram in the batch, with its UDP header.
 fn with_header(transmit: &Transmit) -> std::ops::Range<usize> {
     let payload = transmit.slot * SLOT_BYTES + HEADROOM;
     payload - UDP_HEADER..payload + transmit.len

@@ -57,7 +57,7 @@ pub(crate) struct NewSide {
     pub(crate) cell: Arc<StreamCell>,
 }
 
-/// How the datagrams of a port pair arrive.
+/// The receive path of a port pair.
 pub(crate) enum Sockets {
     Own {
         rtp: UdpSocket,

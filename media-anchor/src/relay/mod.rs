@@ -159,7 +159,7 @@ impl Relay {
         })
     }
 
-    /// Sets who converts and records audio, and converts faxes.
+    /// Sets the workers, the recording writers and the fax gateways.
     pub(crate) fn with_helpers(
         self,
         workers: Queues,

@@ -352,7 +352,7 @@ fn a_hundred_thousand_calls_stand_by() {
 
 /// In the namespace of a pod, the process has CAP_NET_ADMIN and nothing else.
 #[test]
-fn without_any_capability_the_reason_is_told() {
+fn without_any_capability_the_reason_is_reported() {
     if !available("without_any_capability") {
         return;
     }

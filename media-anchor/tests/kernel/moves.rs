@@ -124,7 +124,7 @@ impl<'a> Anchored<'a> {
         assert_eq!(receive(&self.a), (back, self.towards_a));
     }
 
-    /// Where RTP from a and from b is relayed.
+    /// The paths of RTP from a and from b.
     fn rtp_paths(&self) -> Vec<Path> {
         let streams = self.handle.streams(ID);
         streams.iter().flat_map(|s| [s.a, s.b]).flatten().map(|side| side.rtp).collect()

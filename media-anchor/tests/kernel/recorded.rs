@@ -1,4 +1,4 @@
-//! Tests of what the eBPF relay does with audio: scores and copies for recordings. And of a disk that
+//! Tests of what the eBPF relay does with audio: MOS and copies for recordings. And of a disk that
 //! is really full.
 
 use std::ffi::CString;
@@ -126,7 +126,7 @@ fn ebpf_follows_the_jitter_and_marks_what_a_full_ring_has_missed() {
 }
 
 #[test]
-fn a_call_in_the_kernel_has_a_score_without_rtcp() {
+fn a_call_in_the_kernel_has_a_mos_without_rtcp() {
     let Some(mut bench) = Bench::v4(KernelMode::Ebpf, "a score without RTCP") else { return };
     bench.until_in_kernel();
     let lost_before = bench.handle.stats(ID)[0].a.lost;

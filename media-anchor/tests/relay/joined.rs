@@ -108,7 +108,7 @@ fn the_pbx_passes_media_on_while_only_one_call_names_the_other() {
         assert_eq!(bob.receive().0, sent);
         let sent = bob.send(to_bob.rtp);
         assert_eq!(alice.receive().0, sent);
-        // The PBX returns, to play music or to take digits.
+        // The PBX returns, to play music or to collect DTMF.
         pbx_is(1, pbx[0].addr());
         through_pbx(&alice, &bob);
         pbx_is(2, pbx[1].addr());

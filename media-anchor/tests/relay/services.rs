@@ -1,5 +1,5 @@
-//! Tests of conversion, sounds, keys and recording with real threads and sockets. Audio may be late
-//! or lost on a busy machine, so endpoints send until the result is there.
+//! Tests of transcoding, playback, DTMF and recording with real threads and sockets. Audio may be
+//! late or lost on a busy machine, so endpoints send until the result is there.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -27,7 +27,7 @@ fn speaking(format: AudioFormat) -> Processing {
     Processing { formats: [format].into_iter().collect(), events, ..Processing::default() }
 }
 
-fn converting() -> Processing {
+fn transcoding() -> Processing {
     let convert = [Transcoding { from: PCMU, to: G729 }].into_iter().collect();
     Processing { convert, ..speaking(PCMU) }
 }
@@ -69,14 +69,14 @@ fn with_recordings(net: u8, first_port: u16, directory: &Path) -> Bench {
 }
 
 #[test]
-fn workers_convert_up_to_the_limit_of_sessions() {
+fn workers_transcode_up_to_the_limit_of_sessions() {
     let settings = Config { transcode_max: 1, workers: 2, ..config(50, 23_500..=23_519) };
     let mut bench = Bench::with(50, settings.clone());
     let (alice, bob) = (bench.endpoint(2), bench.endpoint(3));
     let [to_a, _] = bench.call(StreamKind::Audio, (&alice, Latch::Auto), (&bob, Latch::Auto));
     assert!(bench.handle.can_transcode() && !bench.handle.can_record());
     for side in Side::BOTH {
-        bench.handle.process(ID, 0, side, &converting()).expect("takes it");
+        bench.handle.process(ID, 0, side, &transcoding()).expect("takes it");
     }
     assert!(!bench.handle.can_transcode());
     let packet = first_through(&alice, to_a.rtp, &bob);
@@ -90,7 +90,7 @@ fn workers_convert_up_to_the_limit_of_sessions() {
 }
 
 #[test]
-fn a_sound_from_a_reload_plays_before_the_side_has_ports_and_a_key_follows_it() {
+fn a_prompt_from_a_reload_plays_before_the_side_has_ports_and_a_digit_follows_it() {
     let mut settings = config(51, 23_520..=23_539);
     let mut bench = Bench::with(51, settings.clone());
     settings.sounds.insert("beep".into(), Sound::from_tones("1000/100").expect("a pattern"));
@@ -169,7 +169,7 @@ fn open_files_are_finished_at_the_end_and_those_of_a_crash_at_the_next_start() {
 }
 
 #[test]
-fn a_dormant_session_converts_and_records_nothing_before_the_takeover() {
+fn a_dormant_session_transcodes_and_records_nothing_before_the_takeover() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut bench = with_recordings(54, 23_580, directory.path());
     let Some(mut dormant) = bench.anchor.dormant() else {
@@ -187,7 +187,7 @@ fn a_dormant_session_converts_and_records_nothing_before_the_takeover() {
     let stream = StandbyStream { kind: StreamKind::Audio, a, b };
     let stream =
         SecuredStream { stream, protections: [Protection::default(), Protection::default()] };
-    let processing = [Processing { tap: recording("a.wav").tap, ..converting() }, speaking(G729)];
+    let processing = [Processing { tap: recording("a.wav").tap, ..transcoding() }, speaking(G729)];
     dormant.prepare_processed(ID, &[Some(stream)], std::slice::from_ref(&processing)).expect("ok");
     let to_a = SocketAddr::from(([127, 77, 54, 1], 23_580));
     assert_eq!(first_through(&alice, to_a, &bob)[1], 18);

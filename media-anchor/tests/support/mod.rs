@@ -16,7 +16,7 @@ use media_anchor::{
 /// Time limit for conditions, long enough for a loaded machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
-/// How long a test waits for a packet that must not arrive.
+/// The time for which a test waits for a packet that must not arrive.
 pub(crate) const SILENCE: Duration = Duration::from_millis(60);
 
 pub(crate) const ID: SessionId = SessionId(7);

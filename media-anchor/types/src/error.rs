@@ -1,8 +1,8 @@
-//! Why the media relay refuses a request.
+//! Errors of the media relay.
 
 use std::net::SocketAddr;
 
-/// Why the media relay refuses a request.
+/// The reason why the media relay refuses a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MediaError {
     /// All ports of the interface's range are in use or in quarantine, or the process can open no

@@ -75,7 +75,7 @@ pub struct SideSpec {
     pub group: u32,
 }
 
-/// How the endpoint of a side is found (symmetric RTP, RFC 4961).
+/// The latching mode of a side (symmetric RTP, RFC 4961).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Latch {

@@ -1,4 +1,4 @@
-//! What happens to the audio of one endpoint: conversion, digits, sounds and recording.
+//! The processing of one endpoint's audio: transcoding, DTMF, playback and recording.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::recording::Tap;
 /// the fields before `convert`: they describe the endpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Processing {
-    /// The agreed formats that the SBC has a codec for. Sounds and tones go out in the first one.
+    /// The agreed formats that the SBC has a codec for. Prompts and tones go out in the first one.
     pub formats: SmallVec<[AudioFormat; 2]>,
     /// The format in which the endpoint takes telephone events (RFC 4733), if it has them.
     pub events: Option<EventFormat>,
-    /// Further formats in which it may send them: those of our description.
+    /// Further formats in which it may send them: those of our SDP.
     pub events_sent: SmallVec<[EventFormat; 2]>,
     /// The payload type of comfort noise (RFC 3389), if the endpoint has it.
     pub comfort_noise: Option<u8>,
@@ -28,14 +28,14 @@ pub struct Processing {
     pub t38: Option<T38>,
     pub dtmf_form: DtmfForm,
     pub dtmf_use: DtmfUse,
-    /// A sound for the endpoint.
+    /// A prompt for the endpoint.
     pub play: Option<Play>,
-    /// Where copies of the endpoint's audio go.
+    /// The destinations for copies of the endpoint's audio.
     pub tap: Tap,
 }
 
-/// What the descriptions of a fax stream agree on (ITU-T T.38, annex D). The SBC speaks version 0, passes
-/// the training check on, and protects packets by redundancy.
+/// The negotiated parameters of a fax stream (ITU-T T.38, annex D). The SBC speaks version 0,
+/// passes the training check on, and protects packets by redundancy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct T38 {
     pub max_bit_rate: u16,
@@ -93,7 +93,7 @@ impl AudioCodec {
     }
 }
 
-/// A codec under the payload type of a description.
+/// A codec under the payload type of an SDP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct AudioFormat {
     pub payload_type: u8,
@@ -114,8 +114,8 @@ impl std::fmt::Display for Transcoding {
     }
 }
 
-/// How an endpoint sends and expects the keys of a keypad. Where the forms of two sides differ,
-/// the relay removes a key from the media of one side and writes it in the form of the other.
+/// The form in which an endpoint sends and expects DTMF. Where the forms of two sides differ, the
+/// relay removes a DTMF digit from the media of one side and writes it in the form of the other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum DtmfForm {
     /// Telephone events (RFC 4733).
@@ -123,11 +123,12 @@ pub enum DtmfForm {
     Events,
     /// Tones in the audio.
     Inband,
-    /// Outside the media, by SIP INFO: the relay reports the keys for this endpoint to signalling.
+    /// Outside the media, by SIP INFO: the relay reports the DTMF digits for this endpoint to
+    /// signalling.
     Signalled,
 }
 
-/// Who gets the keys that an endpoint presses.
+/// The recipients of an endpoint's DTMF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum DtmfUse {
     /// The other side.
@@ -139,7 +140,7 @@ pub enum DtmfUse {
     Collect,
 }
 
-/// One press of a key. `Debug` does not show the key, which may be part of a PIN.
+/// One DTMF digit. `Debug` does not show it, as it may be part of a PIN.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Digit {
     /// The event code of RFC 4733 §3.2, from 0 to 15.
@@ -148,17 +149,17 @@ pub struct Digit {
 }
 
 impl Digit {
-    /// The keys in the order of their codes.
+    /// The DTMF digits in the order of their codes.
     const KEYS: &[u8; 16] = b"0123456789*#ABCD";
 
-    /// A press of `key`; `None` if no keypad has it.
+    /// The DTMF digit `key`; `None` if there is no such digit.
     pub fn new(key: char, duration_ms: u16) -> Option<Digit> {
         let key = key.to_ascii_uppercase();
         let (code, _) = (0..).zip(Digit::KEYS).find(|(_, known)| char::from(**known) == key)?;
         Some(Digit { code, duration_ms })
     }
 
-    /// The label of the key.
+    /// The character of the digit.
     pub fn key(self) -> char {
         Digit::KEYS.get(usize::from(self.code)).map_or('?', |key| char::from(*key))
     }
@@ -170,10 +171,10 @@ impl std::fmt::Debug for Digit {
     }
 }
 
-/// A sound that an endpoint hears. It needs no other side.
+/// An announcement, music on hold or ringback tone for an endpoint. It needs no other side.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Play {
-    /// The name of the sound in the relay's configuration.
+    /// The name of the prompt in the relay's configuration.
     pub sound: Arc<str>,
     /// Unix time of the beginning. The position follows from the clock, so any node can go on.
     pub began_ms: u64,
@@ -181,13 +182,13 @@ pub struct Play {
     pub mode: PlayMode,
 }
 
-/// What happens to the audio of the other side while a sound plays.
+/// The handling of the other side's audio while a prompt plays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PlayMode {
-    /// The endpoint hears the sound alone.
+    /// The endpoint hears the prompt alone.
     Replace,
-    /// The sound plays only while the other side sends nothing, or silence.
+    /// The prompt plays only while the other side sends nothing, or silence.
     Fill,
-    /// The sound ends with the first packet of the other side.
+    /// The prompt ends with the first packet of the other side.
     Until,
 }

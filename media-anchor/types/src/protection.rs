@@ -1,4 +1,4 @@
-//! How the packets between the SBC and one endpoint are protected.
+//! The protection of packets between the SBC and one endpoint.
 
 use media_crypto::ice::{Credentials, Mode, Peer};
 use media_crypto::{Fingerprint, MasterKey, Role};
@@ -17,14 +17,14 @@ pub struct Protection {
     pub dtmf: Option<Dtmf>,
 }
 
-/// How telephone events (RFC 4733) change on their way to the other side.
+/// The translation of telephone-event packets (RFC 4733) for the other side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dtmf {
     pub from: EventFormat,
     pub to: EventFormat,
 }
 
-/// The payload type and clock rate of `telephone-event` in a description.
+/// The payload type and clock rate of `telephone-event` in an SDP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventFormat {
     pub payload_type: u8,
@@ -35,12 +35,12 @@ pub struct EventFormat {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ice {
     pub ours: Credentials,
-    /// What the endpoint says, one for each fork of a call; empty before the answer.
+    /// The endpoint's ICE attributes, one for each fork of a call; empty before the answer.
     pub theirs: SmallVec<[Peer; 1]>,
     pub mode: Mode,
 }
 
-/// Who encrypts, and with which keys.
+/// The source of the SRTP keys, if the SBC encrypts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Keys {
     /// The SBC does not change packets.

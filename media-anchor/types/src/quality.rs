@@ -1,11 +1,11 @@
-//! How good the audio from an endpoint is.
+//! The quality of an endpoint's audio: MOS, loss, jitter and round trip.
 
 /// A mean opinion score by the E-model (ITU-T G.107), in hundredths: from 100 to 450.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Mos(pub u16);
 
 impl Mos {
-    /// The score on its usual scale, from 1 to 4.5.
+    /// The MOS on its usual scale, from 1 to 4.5.
     pub fn value(self) -> f64 {
         f64::from(self.0) / 100.0
     }

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 /// has only side B, the recorder, and is left out of a session's counters.
 pub const COPY_STREAMS: Range<usize> = 8..16;
 
-/// Where copies of what one endpoint sends go.
+/// The destinations for copies of one endpoint's packets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tap {
     /// Both sides of a stream name the same file: A is its left channel, B its right one. The file
@@ -51,7 +51,7 @@ pub struct Gap {
     pub fault: Option<RecordingFault>,
 }
 
-/// Why audio did not reach its file.
+/// The reason why audio did not reach its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum RecordingFault {
     #[error("the disk is full")]

@@ -1,4 +1,4 @@
-//! Where address groups belong.
+//! Tests of the placement of address groups.
 
 use super::*;
 

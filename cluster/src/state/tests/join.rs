@@ -1,4 +1,4 @@
-//! Which node a token lets in, and which may ask again because the first answer may have been lost.
+//! Tests of join tokens: the node that a token admits, and retries after a lost answer.
 
 use super::*;
 

@@ -7,7 +7,7 @@ use sbc_cluster::{Config, Discovery, Handle, Origin};
 
 use super::ports::free_local;
 
-/// How long a join token is valid.
+/// The time for which a join token is valid.
 const VALID: Duration = Duration::from_secs(30);
 
 pub(crate) fn runtime() -> tokio::runtime::Runtime {

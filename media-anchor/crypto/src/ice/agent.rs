@@ -11,9 +11,9 @@ use crate::stun::{self, Message, Writer};
 
 /// Number of checked addresses that are remembered, the latest last.
 const CHECKED_MAX: usize = 8;
-/// Number of peer descriptions that are valid at the same time: one per fork of the call.
+/// Number of peer SDPs that are valid at the same time: one per fork of the call.
 const PEERS_MAX: usize = 8;
-/// How we take part in ICE.
+/// Our ICE mode: lite or full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
     /// We only answer checks.
@@ -54,7 +54,7 @@ pub struct Agent {
     /// The user name fragments of the peer: one for each fork of the call, the present one last.
     peers: SmallVec<[Box<str>; 1]>,
     checked: SmallVec<[Checked; 2]>,
-    /// Where media goes until the present peer nominates an address.
+    /// The destination for media until the present peer nominates an address.
     before: Option<SocketAddr>,
     /// `None` for a lite agent.
     checks: Option<Box<Checks>>,
@@ -84,7 +84,7 @@ impl Agent {
         }
     }
 
-    /// Sets the peer that media goes to. Others may check, too, because the description of a new peer
+    /// Sets the peer that media goes to. Others may check, too, because the SDP of a new peer
     /// follows its first checks, but their addresses are not used before that. A full agent checks
     /// where the peer was seen, and `addresses`, the preferred one first.
     pub fn peer(&mut self, theirs: &Credentials, addresses: impl Iterator<Item = SocketAddr>) {
@@ -113,7 +113,7 @@ impl Agent {
         self.before = self.target();
         self.former = Some(std::mem::replace(&mut self.ours, ours));
         let former = std::mem::take(&mut self.peers);
-        // The next peer may have checked its addresses before its description came.
+        // The next peer may have checked its addresses before its SDP came.
         self.checked.retain(|checked| !former.is_empty() && !former.contains(&checked.ufrag));
         if let Some(checks) = &mut self.checks {
             checks.restart();
@@ -125,7 +125,8 @@ impl Agent {
     }
 
     /// The destination for media: the address that the present peer has nominated, else the former
-    /// destination, else an address that passed a check. For a full agent, that is a check of ours.
+    /// destination, else an address that passed a check. For a full agent, that is one of our own
+    /// checks.
     pub fn target(&self) -> Option<SocketAddr> {
         let present =
             || self.checked.iter().rev().filter(|checked| self.is_present(&checked.ufrag));
@@ -136,8 +137,8 @@ impl Agent {
         })
     }
 
-    /// Whether a user name fragment is that of the peer that media goes to. Before the first
-    /// description it may be any.
+    /// Whether a user name fragment is that of the peer that media goes to. Before the first SDP it
+    /// may be any.
     fn is_present(&self, ufrag: &str) -> bool {
         self.peers.last().is_none_or(|present| **present == *ufrag)
     }

@@ -1,9 +1,9 @@
-//! The connectivity checks that a full ICE agent sends (RFC 8445 §7.2), and consent (RFC 7675). Part
-//! of [`Agent`](super::Agent), which answers the peer's checks.
+//! The connectivity checks that a full ICE agent sends (RFC 8445 §7.2), and consent (RFC 7675).
+//! Part of [`Agent`](super::Agent), which answers the peer's checks.
 //!
 //! There is one local candidate, so a pair is the same as a remote address. Each call of
-//! [`Checks::poll`] sends one check at most, and only a few addresses that have not answered are tried
-//! at a time: nobody can use a description to flood others.
+//! [`Checks::poll`] sends one check at most, and only a few addresses that have not answered are
+//! tried at a time: nobody can use an SDP to flood others.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -94,7 +94,7 @@ pub(super) struct Checks {
     count: u64,
     theirs: Option<Credentials>,
     pairs: Vec<Pair>,
-    /// The last answer from where media goes.
+    /// The time of the last answer from the media destination.
     consented: Option<Instant>,
 }
 
@@ -122,7 +122,7 @@ impl Checks {
         }
     }
 
-    /// Checks the addresses of a description. One that only repeats what has worked changes nothing.
+    /// Checks the addresses of an SDP. One that only repeats what has worked changes nothing.
     pub(super) fn peer(
         &mut self,
         theirs: &Credentials,
@@ -141,7 +141,7 @@ impl Checks {
         }
     }
 
-    /// Forgets the peer; another description follows.
+    /// Forgets the peer; another SDP follows.
     pub(super) fn restart(&mut self) {
         self.theirs = None;
         self.pairs.clear();

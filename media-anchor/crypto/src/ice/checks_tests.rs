@@ -41,7 +41,7 @@ struct Network {
 }
 
 impl Network {
-    /// `nats` tells which of the agents is behind one. They know each other's credentials.
+    /// `nats` says which of the agents is behind one. They know each other's credentials.
     fn new(modes: [Mode; 2], nats: [bool; 2]) -> Network {
         let host = |n: usize| {
             let public = if nats[n] { NATS[n] } else { HOSTS[n] };
@@ -59,7 +59,7 @@ impl Network {
         network
     }
 
-    /// Agent `n` reads the other's description. It has the host address, and `further` ones.
+    /// Agent `n` reads the other's SDP. It has the host address, and `further` ones.
     fn describe(&mut self, n: usize, further: &[SocketAddr]) {
         let other = &self.hosts[1 - n];
         let (theirs, local) = (other.agent.ours().clone(), other.local);

@@ -1,4 +1,4 @@
-//! What session descriptions say about ICE (RFC 8839).
+//! The ICE attributes of SDP (RFC 8839).
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -55,7 +55,7 @@ impl Candidate {
     }
 }
 
-/// What a description of the peer says about ICE.
+/// The ICE attributes in the peer's SDP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub credentials: Credentials,

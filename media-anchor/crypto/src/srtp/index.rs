@@ -21,7 +21,7 @@ pub(super) fn estimate(highest: u64, sequence: u16) -> u64 {
     }
 }
 
-/// How a packet's index relates to the replay window.
+/// The position of a packet's index relative to the replay window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Age {
     New,

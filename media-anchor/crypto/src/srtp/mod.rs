@@ -15,14 +15,14 @@ mod tests;
 pub use receiver::Receiver;
 pub use sender::Sender;
 
-/// How many bytes a packet can grow by: the authentication tag and the SRTCP index.
+/// The most bytes that a packet grows grow by: the authentication tag and the SRTCP index.
 pub const GROWTH_MAX: usize = 20;
 
 /// Number of sources (SSRCs) with state in one direction. Beyond it the source that has been silent
 /// for the longest time is forgotten.
 pub const SOURCES_MAX: usize = 32;
 
-/// Why a packet was not encrypted or decrypted.
+/// The reason why a packet was not encrypted or decrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the packet is malformed")]

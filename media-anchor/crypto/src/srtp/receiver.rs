@@ -40,8 +40,8 @@ pub struct Receiver {
 
 /// A source, and how it numbers its packets.
 ///
-/// Some peers restart their sequence numbers under the same SSRC and key after an answer. Their first
-/// packets cannot be told from old ones that somebody repeats. Both numberings are therefore followed
+/// Some peers restart their sequence numbers under the same SSRC and key after an answer. Their
+/// first packets cannot be distinguished from replayed ones. Both numberings are therefore followed
 /// side by side: a repeated packet may be accepted, but it never silences the source.
 struct Source {
     ssrc: u32,
@@ -184,8 +184,8 @@ impl Receiver {
         guesses
     }
 
-    /// Whether the last RTP packet was a new one. After a restart or a rollover that we have not seen,
-    /// it may be an old one that somebody has repeated.
+    /// Whether the last RTP packet was a new one. After a restart or a rollover that we have not
+    /// seen, it may be a replayed one.
     pub fn is_fresh(&self) -> bool {
         self.fresh
     }

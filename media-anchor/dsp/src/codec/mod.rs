@@ -120,7 +120,7 @@ impl Decoder {
         }
     }
 
-    /// How many ticks of the audio before it a payload repeats, as forward error correction.
+    /// The ticks of earlier audio that a payload repeats, repeats, as forward error correction.
     pub(crate) fn repeated_ticks(&self, payload: &[u8]) -> Option<u32> {
         if self.codec == AudioCodec::Opus { opus::repeated_ticks(payload) } else { None }
     }
@@ -191,7 +191,7 @@ impl Encoder {
         Encoder::with(codec, rate, opus::Content::Speech)
     }
 
-    /// An encoder for sounds, which may be music.
+    /// An encoder for prompts, which may be music.
     pub(crate) fn for_music(codec: AudioCodec, rate: Rate) -> Encoder {
         Encoder::with(codec, rate, opus::Content::Music)
     }

@@ -131,12 +131,12 @@ impl Drop for Decoder {
     }
 }
 
-/// What an encoder is tuned for.
+/// The content that an encoder is tuned for.
 #[derive(Clone, Copy)]
 pub(super) enum Content {
     /// A call, with the least CPU time.
     Speech,
-    /// A sound, which is encoded only once.
+    /// A prompt, which is encoded only once.
     Music,
 }
 

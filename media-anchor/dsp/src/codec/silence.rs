@@ -1,4 +1,4 @@
-//! Tells silence from sound.
+//! Detects silence in audio.
 
 use media_types::AudioCodec;
 

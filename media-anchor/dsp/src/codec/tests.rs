@@ -111,7 +111,7 @@ fn rfc7587_3_3_opus_restores_a_lost_packet_from_the_next() {
 }
 
 #[test]
-fn silence_and_the_noise_of_a_line_are_told_from_sound_in_each_codec() {
+fn silence_and_line_noise_are_distinguished_from_audio_in_each_codec() {
     let mut detector = SilenceDetector::new();
     for codec in AudioCodec::ALL {
         let mut samples = vec![0; 1_600];

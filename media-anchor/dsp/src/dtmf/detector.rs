@@ -1,11 +1,11 @@
-//! Finds the tones of keys in audio at 8 kHz, within the limits of ITU-T Q.24 (Table A-1).
+//! Detects in-band DTMF in audio at 8 kHz, within the limits of ITU-T Q.24 (Table A-1).
 //!
 //! | | accepted | refused |
 //! |---|---|---|
 //! | error of a frequency | up to 1.5 % | from 3.5 % |
 //! | duration | from 40 ms | up to 23 ms |
 //! | level of the high tone against the low one | -8 to +4 dB | |
-//! | pause between keys | from 40 ms | up to 10 ms |
+//! | pause between digits | from 40 ms | up to 10 ms |
 //!
 //! Every 5 ms, eight Goertzel filters look at the last 16 ms. A window so short cannot tell
 //! frequencies 3.5 % apart by their levels, but the advance of a filter's phase between two windows
@@ -25,11 +25,11 @@ const WINDOW: usize = 128;
 const HOP: usize = 40;
 const HOP_MS: u16 = 5;
 
-/// Windows in a row that begin a key. A tone of 23 ms fills at most four, one of 40 ms six.
+/// Windows in a row that begin a digit. A tone of 23 ms fills at most four, one of 40 ms six.
 const HITS: u16 = 5;
-/// Windows in a row that end a key. A break of 10 ms spoils at most five, one of 40 ms seven.
+/// Windows in a row that end a digit. A break of 10 ms spoils at most five, one of 40 ms seven.
 const MISSES: u16 = 6;
-/// The silence that ends any key.
+/// The silence that ends any digit.
 pub(super) const RELEASE_MS: u32 = 50;
 
 /// The quietest tone. Q.24 accepts from -25 dBm0 and refuses below -55.
@@ -37,9 +37,9 @@ const LEVEL_MIN_DBM0: f64 = -38.0;
 const FREQUENCY_ERROR_MAX: f32 = 0.024;
 /// The power of the high tone over that of the low one: -9.5 to +5.5 dB.
 const TWIST: std::ops::RangeInclusive<f32> = 0.112..=3.55;
-/// The share of the energy that both tones must have to begin a key.
+/// The share of the energy that both tones must have to begin a digit.
 const PURITY_TO_BEGIN: f32 = 0.85;
-/// The share of the energy that keeps a key down.
+/// The share of the energy that keeps a digit down.
 const PURITY_TO_HOLD: f32 = 0.5;
 
 struct Tables {
@@ -64,7 +64,7 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
     }
 });
 
-/// What the eight filters see in one window.
+/// The output of the eight filters for one window.
 #[derive(Clone, Copy, Default)]
 struct Spectrum {
     real: [f32; 8],
@@ -120,25 +120,25 @@ impl Spectrum {
     }
 }
 
-/// What one window shows.
+/// The DTMF digit found in one window.
 #[derive(Clone, Copy)]
-struct Sighting {
+struct Detection {
     code: u8,
-    /// Whether it meets all limits. Otherwise it is only enough to keep a key down.
+    /// Whether it meets all limits. Otherwise it is only enough to keep a digit down.
     clear: bool,
 }
 
-/// A key that is down.
+/// A digit that is down.
 #[derive(Clone, Copy)]
 struct Held {
     digit: Digit,
     misses: u16,
 }
 
-/// Detects the keys in one stream.
+/// Detects in-band DTMF in one stream.
 pub(super) struct Detector {
     samples: [f32; WINDOW],
-    /// How many samples of the next window are there.
+    /// The number of samples collected for the next window.
     filled: usize,
     previous: Spectrum,
     /// The code in the last windows, and their number.
@@ -180,18 +180,18 @@ impl Detector {
             return;
         }
         let spectrum = Spectrum::of(&self.samples);
-        let sighting = sight(&spectrum, &self.previous);
+        let detection = detect(&spectrum, &self.previous);
         self.previous = spectrum;
         self.samples.copy_within(HOP.., 0);
         self.filled = WINDOW - HOP;
-        self.hold(sighting, out);
-        self.begin(sighting, out);
+        self.hold(detection, out);
+        self.begin(detection, out);
     }
 
-    /// Lengthens or ends the key that is down.
-    fn hold(&mut self, sighting: Option<Sighting>, out: &mut impl FnMut(DtmfEvent)) {
+    /// Lengthens or ends the digit that is down.
+    fn hold(&mut self, detection: Option<Detection>, out: &mut impl FnMut(DtmfEvent)) {
         let Some(held) = &mut self.held else { return };
-        if sighting.is_some_and(|sighting| sighting.code == held.digit.code) {
+        if detection.is_some_and(|detection| detection.code == held.digit.code) {
             let more_ms = (held.misses + 1) * HOP_MS;
             held.digit.duration_ms = held.digit.duration_ms.saturating_add(more_ms);
             held.misses = 0;
@@ -204,9 +204,9 @@ impl Detector {
         }
     }
 
-    /// Counts the windows that show the same key, and begins it when they are enough.
-    fn begin(&mut self, sighting: Option<Sighting>, out: &mut impl FnMut(DtmfEvent)) {
-        let Some(Sighting { code, clear: true }) = sighting else {
+    /// Counts the windows that show the same digit, and begins it when they are enough.
+    fn begin(&mut self, detection: Option<Detection>, out: &mut impl FnMut(DtmfEvent)) {
+        let Some(Detection { code, clear: true }) = detection else {
             self.candidate = None;
             return;
         };
@@ -223,7 +223,7 @@ impl Detector {
     }
 }
 
-fn sight(spectrum: &Spectrum, previous: &Spectrum) -> Option<Sighting> {
+fn detect(spectrum: &Spectrum, previous: &Spectrum) -> Option<Detection> {
     let row = spectrum.strongest(0);
     let column = spectrum.strongest(4);
     let (low, high) = (spectrum.energy(row), spectrum.energy(column));
@@ -236,5 +236,5 @@ fn sight(spectrum: &Spectrum, previous: &Spectrum) -> Option<Sighting> {
         }
         (None, _) | (_, None) => false,
     };
-    Some(Sighting { code: KEYPAD[row][column - 4], clear })
+    Some(Detection { code: KEYPAD[row][column - 4], clear })
 }

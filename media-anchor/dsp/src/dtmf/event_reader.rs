@@ -1,4 +1,4 @@
-//! Reads keys from telephone events (RFC 4733 §2.5.2).
+//! Reads DTMF from telephone-event packets (RFC 4733 §2.5.2).
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -8,19 +8,19 @@ use media_types::Digit;
 use super::keypad::{CODE_MAX, DtmfEvent, END, SEGMENT_TICKS};
 use crate::packet::{Header, PayloadError, ticks_after};
 
-/// A key is up when no packet has reported it for this long. Senders report every 20 to 50 ms.
+/// A digit is up when no packet has reported it for this long. Senders report every 20 to 50 ms.
 const TIMEOUT: Duration = Duration::from_millis(300);
-/// How long a packet of an earlier event may still arrive.
+/// The time for which a packet of an earlier event may still arrive.
 const LATE_MAX: Duration = Duration::from_secs(1);
 
-/// Reports each key of one endpoint once. An event is known by its timestamp, so neither its first
-/// nor its last packet is needed, and audio may come between its packets.
+/// Reports each digit of one endpoint once. An event is known by its timestamp, so neither its
+/// first nor its last packet is needed, and audio may come between its packets.
 ///
 /// Call [`EventReader::read`] for each packet of events, and [`EventReader::expire`] at the
 /// [`EventReader::deadline`].
 pub struct EventReader {
     clock_hz: u32,
-    /// Keys that went down before this time were reported by another node.
+    /// Digits that went down before this time were reported by another node.
     taken_over_at: Option<Instant>,
     last: Option<Event>,
 }
@@ -51,7 +51,7 @@ struct Report {
     ticks: u32,
 }
 
-/// How a report relates to the latest event.
+/// The relation of a report to the latest event.
 enum Relation {
     SameSegment,
     NextSegment,
@@ -70,7 +70,7 @@ impl Event {
         if after < 0 && quiet < LATE_MAX {
             return Relation::Earlier;
         }
-        // Test tools play the same packets for each press of a key.
+        // Test tools play the same packets for each repetition of a digit.
         let replayed = self.ended && header.marker && !end && quiet >= TIMEOUT;
         if code != self.code || replayed {
             return Relation::New;
@@ -97,12 +97,12 @@ impl EventReader {
         EventReader { clock_hz: clock_hz.max(1), taken_over_at: None, last: None }
     }
 
-    /// A reader that ignores a key whose duration says that it went down before `now`.
+    /// A reader that ignores a digit whose duration says that it went down before `now`.
     pub fn after_takeover(clock_hz: u32, now: Instant) -> EventReader {
         EventReader { taken_over_at: Some(now), ..EventReader::new(clock_hz) }
     }
 
-    /// Reads a packet. Events that are not keys are ignored.
+    /// Reads a packet. Events that are not digits are ignored.
     pub fn read(
         &mut self,
         now: Instant,
@@ -130,12 +130,12 @@ impl EventReader {
         Ok(())
     }
 
-    /// When the key that is down counts as up, unless another packet reports it.
+    /// The time at which the digit that is down counts as up, unless another packet reports it.
     pub fn deadline(&self) -> Option<Instant> {
         self.last.filter(|event| event.down).map(|event| event.heard_at + TIMEOUT)
     }
 
-    /// The `Up` of a key whose last packets were lost.
+    /// The `Up` of a digit whose last packets were lost.
     pub fn expire(&mut self, now: Instant) -> Option<DtmfEvent> {
         if self.deadline()? <= now { self.release() } else { None }
     }
@@ -175,7 +175,7 @@ impl EventReader {
             down: true,
         };
         let digit = event.digit(self.clock_hz);
-        // The marker is on the first packet of a key, which no other node can have seen.
+        // The marker is on the first packet of a digit, which no other node can have seen.
         if let Some(taken_over_at) = self.taken_over_at
             && !report.header.marker
         {

@@ -1,4 +1,4 @@
-//! Reading and writing keys, in virtual time.
+//! Reading and writing DTMF, in virtual time.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ fn digit(key: char, duration_ms: u16) -> Digit {
     Digit::new(key, duration_ms).unwrap()
 }
 
-/// What a writer sends in a time after `start`.
+/// The packets that a writer sends in a period after `start`.
 fn drain(
     writer: &mut DtmfWriter,
     start: Instant,
@@ -88,7 +88,7 @@ fn labels(digits: &[Digit]) -> String {
 }
 
 #[test]
-fn rfc4733_2_5_1_a_key_has_one_timestamp_growing_durations_and_three_ends() {
+fn rfc4733_2_5_1_a_digit_has_one_timestamp_growing_durations_and_three_ends() {
     let sent = events(PHONE, &[digit('#', 70), digit('1', 0)]);
     let packet = |at_ms, marker, timestamp, payload: [u8; 4]| Sent {
         at_ms,
@@ -110,7 +110,7 @@ fn rfc4733_2_5_1_a_key_has_one_timestamp_growing_durations_and_three_ends() {
 }
 
 #[test]
-fn rfc4733_2_5_1_3_a_long_key_has_segments_and_is_one_key() {
+fn rfc4733_2_5_1_3_a_long_digit_has_segments_and_is_one_digit() {
     let sent = events(BROWSER, &[digit('7', 3_000)]);
     let mut timestamps: Vec<u32> = sent.iter().map(|packet| packet.timestamp).collect();
     timestamps.dedup();
@@ -127,21 +127,21 @@ fn rfc4733_2_5_1_5_a_packet_may_have_several_events() {
 }
 
 #[test]
-fn a_key_without_marker_and_end_goes_up_by_itself() {
+fn a_digit_without_marker_and_end_goes_up_by_itself() {
     let mut sent = events(PHONE, &[digit('5', 100), digit('5', 100)]);
     sent.retain(|packet| !packet.marker && packet.payload[1] & 0x80 == 0);
     assert_eq!(read(PHONE, &sent), [digit('5', 80); 2]);
 }
 
 #[test]
-fn a_stall_of_the_network_does_not_repeat_a_key() {
+fn a_stall_of_the_network_does_not_repeat_a_digit() {
     let mut sent = events(PHONE, &[digit('5', 200)]);
     sent[3..].iter_mut().for_each(|packet| packet.at_ms += 2_000);
     assert_eq!(labels(&read(PHONE, &sent)), "5");
 }
 
 #[test]
-fn a_sender_may_replay_a_key_or_set_its_clock_back() {
+fn a_sender_may_replay_a_digit_or_set_its_clock_back() {
     let once = events(PHONE, &[digit('5', 100)]);
     let later = |by_ms, timestamp| {
         once.iter().map(move |sent| Sent { at_ms: sent.at_ms + by_ms, timestamp, ..sent.clone() })
@@ -151,7 +151,7 @@ fn a_sender_may_replay_a_key_or_set_its_clock_back() {
 }
 
 #[test]
-fn a_key_that_was_down_before_a_takeover_is_not_reported_again() {
+fn a_digit_that_was_down_before_a_takeover_is_not_reported_again() {
     let start = Instant::now();
     let sent = events(PHONE, &[digit('1', 400), digit('2', 100)]);
     let reader = EventReader::after_takeover(8_000, start + ms(190));
@@ -159,14 +159,14 @@ fn a_key_that_was_down_before_a_takeover_is_not_reported_again() {
 }
 
 #[test]
-fn events_that_are_not_keys_are_ignored() {
+fn events_that_are_not_digits_are_ignored() {
     let flash = Sent { at_ms: 0, marker: true, timestamp: 0, payload: vec![16, 0x80, 1, 0] };
     assert_eq!(read(PHONE, &[flash]), []);
     assert!(!DtmfWriter::events(PHONE).press(Instant::now(), Digit { code: 16, duration_ms: 80 }));
 }
 
 #[test]
-fn a_followed_key_lasts_until_it_goes_up_or_for_10_s() {
+fn a_followed_digit_lasts_until_it_goes_up_or_for_10_s() {
     let start = Instant::now();
     let mut writer = DtmfWriter::events(PHONE);
     writer.follow(start, DtmfEvent::Down(digit('3', 20)));
@@ -179,14 +179,14 @@ fn a_followed_key_lasts_until_it_goes_up_or_for_10_s() {
 }
 
 #[test]
-fn at_most_32_keys_wait() {
+fn at_most_32_digits_wait() {
     let mut writer = DtmfWriter::events(PHONE);
     let taken = (0..40).filter(|_| writer.press(Instant::now(), digit('1', 80))).count();
     assert_eq!(taken, 32);
 }
 
 #[test]
-fn written_tones_are_one_even_stream_in_which_each_key_is_found() {
+fn written_tones_are_one_even_stream_in_which_each_digit_is_found() {
     let keys = "1123456789*0#ABCD";
     let digits: Vec<Digit> = keys.chars().map(|key| digit(key, 80)).collect();
     for codec in [AudioCodec::Pcma, AudioCodec::Pcmu, AudioCodec::G722] {
@@ -210,7 +210,7 @@ fn written_tones_are_one_even_stream_in_which_each_key_is_found() {
 
 proptest! {
     #[test]
-    fn each_key_is_read_once_if_any_of_its_packets_arrives(
+    fn each_digit_is_read_once_if_any_of_its_packets_arrives(
         codes in vec(0..3_u8, 1..6),
         fates in vec(0..4_u8, 42),
         base: u32,
@@ -219,7 +219,7 @@ proptest! {
         let mut arrived = Vec::new();
         for (index, (mut packet, fate)) in events(PHONE, &digits).into_iter().zip(fates).enumerate() {
             packet.timestamp = packet.timestamp.wrapping_add(base);
-            // Of the seven packets of a key, one is sure to arrive in time.
+            // Of the seven packets of a digit, one is sure to arrive in time.
             if fate >= 2 || index % 7 == usize::from(codes[0]) * 3 {
                 arrived.push(packet.clone());
             }

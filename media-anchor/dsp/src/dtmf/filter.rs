@@ -1,4 +1,4 @@
-//! Reports the tones of keys in a stream, and removes them if asked to.
+//! Reports in-band DTMF in a stream, and optionally removes it.
 
 use std::collections::VecDeque;
 
@@ -6,8 +6,8 @@ use super::detector::{Detector, RELEASE_MS};
 use super::keypad::DtmfEvent;
 use crate::signal::Rate;
 
-/// How long the detector needs for a key. Without this delay the beginning of each tone would
-/// pass, and the receiver might count the key twice.
+/// The time that the detector needs for a digit. Without this delay the beginning of each tone
+/// would pass, and the receiver might count the digit twice.
 const DELAY_MS: usize = 40;
 
 pub(crate) struct ToneFilter {
@@ -25,8 +25,8 @@ impl ToneFilter {
         ToneFilter { detector: Detector::new(), delayed: Some(VecDeque::new()) }
     }
 
-    /// Looks for keys in the next samples. If it removes tones, it replaces the samples with those
-    /// of 40 ms before.
+    /// Looks for digits in the next samples. If it removes tones, it replaces the samples with
+    /// those of 40 ms before.
     pub(crate) fn filter(
         &mut self,
         rate: Rate,

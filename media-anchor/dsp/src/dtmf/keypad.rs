@@ -1,8 +1,8 @@
-//! A key that goes down or up, and its place on the keypad.
+//! The start and end of a DTMF digit, and its place on the keypad.
 
 use media_types::Digit;
 
-/// The change of a key. Each press gives one `Down` and then one `Up`.
+/// The start or end of a DTMF digit. Each digit gives one `Down` and then one `Up`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DtmfEvent {
     /// With the duration so far.
@@ -18,7 +18,7 @@ pub(super) const FREQUENCIES_HZ: [f64; 8] =
 pub(super) const KEYPAD: [[u8; 4]; 4] =
     [[1, 2, 3, 12], [4, 5, 6, 13], [7, 8, 9, 14], [10, 0, 11, 15]];
 
-/// The highest event code that is a key.
+/// The highest event code that is a digit.
 pub(super) const CODE_MAX: u8 = 15;
 
 /// The flag in the second byte of an event that marks its end.
@@ -27,7 +27,7 @@ pub(super) const END: u8 = 0x80;
 /// The longest duration of one segment of an event, in ticks (RFC 4733 §2.5.1.3).
 pub(super) const SEGMENT_TICKS: u32 = 0xffff;
 
-/// The low and the high frequency of a key.
+/// The low and the high frequency of a digit.
 pub(super) fn frequencies_hz(code: u8) -> Option<(f64, f64)> {
     let index = KEYPAD.as_flattened().iter().position(|known| *known == code)?;
     Some((FREQUENCIES_HZ[index / 4], FREQUENCIES_HZ[4 + index % 4]))

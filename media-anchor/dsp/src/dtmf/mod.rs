@@ -1,4 +1,4 @@
-//! The keys of a keypad, as telephone events (RFC 4733) and as tones (ITU-T Q.23).
+//! DTMF, as telephone-event packets (RFC 4733) and as in-band tones (ITU-T Q.23).
 
 mod detector;
 mod event_reader;

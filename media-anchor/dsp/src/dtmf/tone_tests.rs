@@ -9,7 +9,7 @@ use super::{DtmfEvent, ToneFilter};
 use crate::signal::testing::tone;
 use crate::signal::{Noise, Rate, Sine, mix, to_sample};
 
-/// The tones of a key as a phone might send them.
+/// The tones of a digit as a phone might send them.
 #[derive(Clone, Copy, Debug)]
 struct Press {
     code: u8,
@@ -34,7 +34,7 @@ impl Press {
     }
 }
 
-/// The keys in the samples, which are followed by silence.
+/// The digits in the samples, which are followed by silence.
 fn keys(samples: &[i16]) -> Vec<Digit> {
     let mut filter = ToneFilter::detecting();
     let mut changes = Vec::new();
@@ -49,7 +49,7 @@ fn keys(samples: &[i16]) -> Vec<Digit> {
     changes.chunks(2).map(press).collect()
 }
 
-/// Asserts how often the key is found, wherever the samples begin between two windows.
+/// Asserts how often the digit is found, wherever the samples begin between two windows.
 #[track_caller]
 fn assert_found(press: Press, samples: &[i16], times: usize) {
     for offset in (0..40).step_by(3) {
@@ -65,7 +65,7 @@ fn assert_accepted(press: Press, accepted: bool) {
 }
 
 #[test]
-fn q24_a_key_needs_40_ms_and_23_ms_are_too_short() {
+fn q24_a_digit_needs_40_ms_and_23_ms_are_too_short() {
     for press in Press::all() {
         assert_accepted(Press { ms: 40, ..press }, true);
         assert_accepted(Press { ms: 23, ..press }, false);
@@ -103,7 +103,7 @@ fn q24_levels_and_twist() {
 }
 
 #[test]
-fn q24_a_pause_of_40_ms_divides_keys_and_one_of_10_ms_does_not() {
+fn q24_a_pause_of_40_ms_divides_digits_and_one_of_10_ms_does_not() {
     for press in Press::all() {
         for (pause_ms, times) in [(10, 1), (40, 2)] {
             let samples = [press.samples(), vec![0; pause_ms * 8], press.samples()].concat();
@@ -113,7 +113,7 @@ fn q24_a_pause_of_40_ms_divides_keys_and_one_of_10_ms_does_not() {
 }
 
 #[test]
-fn keys_are_found_in_noise_15_db_below_them() {
+fn digits_are_found_in_noise_15_db_below_them() {
     let mut noise = Noise::default();
     for press in Press::all() {
         let mut samples = Vec::new();
@@ -148,7 +148,7 @@ fn vowel(pitch_hz: f64, glide: f64, formants_hz: [f64; 3]) -> Vec<i16> {
 }
 
 #[test]
-fn vowels_of_men_women_and_children_are_not_keys() {
+fn vowels_of_men_women_and_children_are_not_digits() {
     let formants_hz = [
         [730.0, 1_090.0, 2_440.0],
         [850.0, 1_220.0, 2_810.0],
@@ -168,7 +168,7 @@ fn vowels_of_men_women_and_children_are_not_keys() {
 }
 
 #[test]
-fn a_removed_key_leaves_nothing_and_other_audio_is_40_ms_late() {
+fn a_removed_digit_leaves_nothing_and_other_audio_is_40_ms_late() {
     for press in Press::all() {
         for offset in (0..40).step_by(7) {
             let before = [tone(440.0, Rate::Narrow, 100), vec![0; 200 + offset]].concat();

@@ -1,4 +1,4 @@
-//! Sends keys as telephone events (RFC 4733 §2.5.1) or as tones.
+//! Sends DTMF as telephone-event packets (RFC 4733 §2.5.1) or as in-band tones.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -11,10 +11,10 @@ use crate::codec::{Encoder, best_rate};
 use crate::signal::{Sine, mix};
 
 const PACKET_MS: u32 = 20;
-/// The durations of a key. Q.24 asks for 40 ms, and a lost packet must not make it shorter.
+/// The durations of a digit. Q.24 asks for 40 ms, and a lost packet must not make it shorter.
 const DURATION_MIN_MS: u32 = 60;
 const DURATION_MAX_MS: u32 = 10_000;
-/// The packet times between two keys. Events repeat their end in the first two (§2.5.1.4).
+/// The packet times between two digits. Events repeat their end in the first two (§2.5.1.4).
 const PAUSE_PACKETS: u32 = 3;
 const QUEUE_MAX: usize = 32;
 /// The level of an event, in -dBm0.
@@ -23,7 +23,7 @@ const VOLUME: u8 = 10;
 const LOW_DBM0: f64 = -10.0;
 const HIGH_DBM0: f64 = -8.0;
 
-/// A packet of a key, without SSRC and sequence number.
+/// A packet of a digit, without SSRC and sequence number.
 pub struct DtmfPacket<'a> {
     pub marker: bool,
     pub payload_type: u8,
@@ -31,13 +31,13 @@ pub struct DtmfPacket<'a> {
     pub payload: &'a [u8],
 }
 
-/// Sends keys to one endpoint, one after the other, in packets of 20 ms.
+/// Sends digits to one endpoint, one after the other, in packets of 20 ms.
 ///
-/// After [`DtmfWriter::press`] or [`DtmfWriter::follow`], and at each [`DtmfWriter::deadline`], call
-/// [`DtmfWriter::poll`] until it returns `None`.
+/// After [`DtmfWriter::press`] or [`DtmfWriter::follow`], and at each [`DtmfWriter::deadline`],
+/// call [`DtmfWriter::poll`] until it returns `None`.
 pub struct DtmfWriter {
     form: Form,
-    /// The key that is being sent, and those that wait.
+    /// The digit that is being sent, and those that wait.
     queue: VecDeque<Press>,
     progress: Option<Progress>,
     next_at: Option<Instant>,
@@ -52,11 +52,11 @@ enum Form {
 #[derive(Clone, Copy)]
 struct Press {
     code: u8,
-    /// Unknown while the key is still down at its sender.
+    /// Unknown while the digit is still down at its sender.
     duration_ms: Option<u32>,
 }
 
-/// How far the first key of the queue is.
+/// The progress of the first digit in the queue.
 #[derive(Clone, Copy)]
 struct Progress {
     timestamp: u32,
@@ -64,7 +64,7 @@ struct Progress {
     packets: u32,
     /// The duration that was sent.
     sent_ms: u32,
-    /// The packet times since the key's last one.
+    /// The packet times since the digit's last one.
     pause: Option<u32>,
 }
 
@@ -88,16 +88,17 @@ impl DtmfWriter {
         }
     }
 
-    /// Queues a whole press, of 60 ms to 10 s. Returns `false` if 32 keys wait, or it is not a key.
+    /// Queues a whole digit, of 60 ms to 10 s. Returns `false` if 32 digits wait, or it is not a
+    /// digit.
     pub fn press(&mut self, now: Instant, digit: Digit) -> bool {
         self.queue(now, Press { code: digit.code, duration_ms: Some(digit.duration_ms.into()) })
     }
 
-    /// Follows a key while it is pressed. Returns `false` as [`DtmfWriter::press`] does.
+    /// Follows a digit while it is pressed. Returns `false` as [`DtmfWriter::press`] does.
     pub fn follow(&mut self, now: Instant, key: DtmfEvent) -> bool {
         let (DtmfEvent::Down(digit) | DtmfEvent::Up(digit)) = key;
         if let Some(open) = self.queue.iter_mut().find(|press| press.duration_ms.is_none()) {
-            // A key that never went up ends when the next one goes down.
+            // A digit that never went up ends when the next one goes down.
             let is_its_end = matches!(key, DtmfEvent::Up(_)) && open.code == digit.code;
             open.duration_ms = Some(if is_its_end { digit.duration_ms.into() } else { 0 });
         }
@@ -107,7 +108,7 @@ impl DtmfWriter {
         }
     }
 
-    /// Whether a key or the pause after it is being sent. Other audio would spoil a tone.
+    /// Whether a digit or the pause after it is being sent. Other audio would spoil a tone.
     pub fn is_busy(&self) -> bool {
         !self.queue.is_empty()
     }
@@ -121,7 +122,7 @@ impl DtmfWriter {
         loop {
             let due = self.next_at.filter(|due| *due <= now)?;
             let press = *self.queue.front()?;
-            // A key begins now even if it is late, so that it does not run ahead of `timestamp`.
+            // A digit begins now even if it is late, so that it does not run ahead of `timestamp`.
             let (due, before) = match self.progress {
                 Some(progress) => (due, progress),
                 None => (now, Progress { timestamp, packets: 0, sent_ms: 0, pause: None }),
@@ -166,7 +167,7 @@ impl Progress {
             return Progress { packets, pause: Some(pause + 1), ..self };
         }
         let duration_ms = press.duration_ms.unwrap_or(DURATION_MAX_MS);
-        // A duration never goes back, even if the key went up earlier than was sent.
+        // A duration never goes back, even if the digit went up earlier than was sent.
         let duration_ms = duration_ms.clamp(DURATION_MIN_MS, DURATION_MAX_MS).max(self.sent_ms);
         let sent_ms = duration_ms.min(self.sent_ms + PACKET_MS);
         Progress { packets, sent_ms, pause: (sent_ms == duration_ms).then_some(0), ..self }
@@ -175,7 +176,7 @@ impl Progress {
 
 impl Form {
     /// Writes the payload for this packet time, if it has one. Returns the payload type, and the
-    /// ticks since the key's beginning.
+    /// ticks since the digit's beginning.
     fn write(
         &mut self,
         press: Press,

@@ -10,7 +10,7 @@ use crate::signal::Rate;
 /// A packet that is late by up to this time still gets its place.
 pub(super) const LATE_MS_MAX: u64 = 1_000;
 const LATE_FRAMES_MAX: i64 = (LATE_MS_MAX * FRAMES_PER_MS).cast_signed();
-/// How far the sender's clock may drift from the time of arrival: 200 ms.
+/// The most that the sender's clock may drift from the time of arrival: 200 ms.
 const DRIFT_FRAMES_MAX: i64 = 200 * FRAMES_PER_MS.cast_signed();
 /// A sequence number further back than this means that the sender began again (RFC 3550 §A.1).
 const MISORDER_MAX: u16 = 100;

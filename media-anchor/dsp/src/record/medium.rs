@@ -1,4 +1,4 @@
-//! Where a recording is written: a file that gets its name when it is complete.
+//! The storage of a recording: a file that gets its name when it is complete.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use media_types::RecordingFault;
 
-/// What follows the name of a file until it is complete.
+/// The suffix of a file's name until it is complete.
 pub(super) const PART_SUFFIX: &str = ".part";
 
 /// The storage of one recording.

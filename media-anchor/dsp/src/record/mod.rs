@@ -23,7 +23,7 @@ use self::wav::{FRAME_BYTES, FRAMES_MAX, FRAMES_PER_MS};
 use crate::codec::{Law, packet_ticks};
 use crate::packet::{Header, PayloadError};
 
-/// How often the header is rewritten, so that a crash leaves a file that plays.
+/// The interval at which the header is rewritten, so that a crash leaves a file that plays.
 const HEADER_INTERVAL_MS: u64 = 10_000;
 /// The time between attempts to write after a fault.
 const RETRY_MS: u64 = 10_000;

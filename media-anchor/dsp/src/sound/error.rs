@@ -1,6 +1,6 @@
-//! Why a file or a pattern is not a sound.
+//! Errors in audio files and tone patterns.
 
-/// The longest sound. It takes 50 MB.
+/// The longest prompt. It takes 50 MB.
 pub(super) const MINUTES_MAX: usize = 30;
 
 /// Each message names the cause for the person who chose the file or wrote the pattern.

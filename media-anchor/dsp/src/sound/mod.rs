@@ -1,4 +1,5 @@
-//! Announcements, music and tones, encoded in advance so that playing them costs nothing.
+//! Prompts (announcements, music on hold and ringback tones), encoded in advance so that playing
+//! them costs nothing.
 
 mod error;
 mod pattern;
@@ -16,7 +17,7 @@ use crate::codec::{Encoder, best_rate};
 use crate::resample::Resampler;
 use crate::signal::Rate;
 
-/// A sound as payloads of 20 ms in every codec. One second of it takes about 30 kB. Clones share
+/// A prompt as payloads of 20 ms in every codec. One second of it takes about 30 kB. Clones share
 /// the payloads.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Sound(Arc<[Track; AudioCodec::ALL.len()]>);
@@ -26,7 +27,7 @@ pub struct Sound(Arc<[Track; AudioCodec::ALL.len()]>);
 struct Track {
     codec: AudioCodec,
     bytes: Box<[u8]>,
-    /// Where each payload begins in `bytes`, and where the last one ends.
+    /// The offset of each payload in `bytes`, and the end of the last one.
     bounds: Box<[u32]>,
 }
 
@@ -34,14 +35,14 @@ impl Sound {
     /// The duration of a frame.
     pub const FRAME_MS: u64 = FRAME_MS as u64;
 
-    /// The sound in a WAV file: PCM of 8 to 32 bits, floating point, A-law or µ-law, at any usual
+    /// The prompt in a WAV file: PCM of 8 to 32 bits, floating point, A-law or µ-law, at any usual
     /// rate. Channels are mixed into one.
     pub fn from_wav(bytes: &[u8]) -> Result<Sound, SoundError> {
         let (rate_hz, samples) = wav::read(bytes)?;
         Ok(Sound::encode(rate_hz, &samples))
     }
 
-    /// The sound of a pattern such as `440+480/2000,0/4000`: parts with frequencies in Hz and a
+    /// The prompt of a pattern such as `440+480/2000,0/4000`: parts with frequencies in Hz and a
     /// duration in ms. The frequency 0 is silence.
     pub fn from_tones(pattern: &str) -> Result<Sound, SoundError> {
         Ok(Sound::encode(Rate::Wide.hz(), &pattern::samples(pattern, Rate::Wide)?))

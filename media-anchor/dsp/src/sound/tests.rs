@@ -1,4 +1,4 @@
-//! Sounds from files as people save them, and from patterns.
+//! Prompts from files as people save them, and from patterns.
 
 use std::f64::consts::TAU;
 use std::io::Cursor;

@@ -8,7 +8,7 @@ use crate::signal::{FULL_SCALE, to_sample};
 /// The format tag that refers to another one in the extension of the `fmt ` chunk.
 const EXTENSIBLE: u16 = 0xfffe;
 
-/// How the `data` chunk holds samples.
+/// The sample format of the `data` chunk.
 struct Format {
     encoding: Encoding,
     channels: usize,

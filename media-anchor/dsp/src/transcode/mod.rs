@@ -1,4 +1,4 @@
-//! Converts one direction of a stream from one codec to another.
+//! Transcodes one direction of a stream from one codec to another.
 
 mod numbering;
 #[cfg(test)]
@@ -20,7 +20,7 @@ use crate::signal::{Noise, Rate};
 /// A timestamp further than this from the expected one is a jump of the sender's clock.
 const CLOCK_JUMP_S: i64 = 10;
 
-/// What happens to the audio in one direction of a stream.
+/// The transcoding of one direction of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TranscodingPlan {
     /// One for each payload type of audio. With `tones`, both formats may be the same.
@@ -51,7 +51,7 @@ fn is_g711(transcoding: &Transcoding) -> bool {
     Law::of(transcoding.from.codec).is_some() && Law::of(transcoding.to.codec).is_some()
 }
 
-/// What happens to keys that the sender sends as tones.
+/// The handling of in-band DTMF from the sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tones {
     /// They are audio like any other.
@@ -64,14 +64,14 @@ pub enum Tones {
     Remove,
 }
 
-/// What a received packet gives.
+/// One result of a received packet.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Transcoded<'a> {
     Packet(Header, &'a [u8]),
     Key(DtmfEvent),
 }
 
-/// Converts the packets that one endpoint sends. Give it each of them in the order of arrival:
+/// Transcodes the packets that one endpoint sends. Give it each of them in the order of arrival:
 /// audio and comfort noise to [`Transcoder::convert`], all others to [`Transcoder::pass`].
 ///
 /// One received packet becomes one sent packet, with the same SSRC, sequence number and marker, and
@@ -191,7 +191,7 @@ impl Transcoder {
         &self.transcodings
     }
 
-    /// Converts a packet of audio or comfort noise, and calls `out` for each result.
+    /// Transcodes a packet of audio or comfort noise, and calls `out` for each result.
     ///
     /// A late packet gives nothing if a codec has already moved on. After a loss, an Opus packet
     /// that repeats the audio before it also gives the lost packet.
@@ -219,7 +219,7 @@ impl Transcoder {
         result
     }
 
-    /// The header for a packet of the stream that is not converted, such as a telephone event. Its
+    /// The header for a packet of the stream that is not transcoded, such as a telephone event. Its
     /// payload type stays.
     pub fn pass(&mut self, header: Header) -> Header {
         let mut source = self.take_source(header);
@@ -257,7 +257,7 @@ impl Transcoder {
         if order == Order::AfterLoss {
             self.after_loss(source, &mut codecs, header, payload, out);
         } else if let Some(tones) = &mut self.tones {
-            // The sender has left out silence, which may be the pause between two keys.
+            // The sender has left out silence, which may be the pause between two DTMF digits.
             let silence_ms = codecs.missing_before(header) / (codecs.clock_hz() / 1_000);
             tones.silence(silence_ms, |key| out(Transcoded::Key(key)));
         }
@@ -361,7 +361,7 @@ impl Transcoder {
         Ok(())
     }
 
-    /// Notes the end of the samples of a packet, and looks for keys in them.
+    /// Notes the end of the samples of a packet, and looks for DTMF digits in them.
     fn listen(&mut self, codecs: &mut Codecs, header: Header, out: &mut dyn FnMut(Transcoded<'_>)) {
         let ticks = codecs.rate.ticks_in(self.samples.len(), codecs.clock_hz());
         codecs.expected = header.timestamp.wrapping_add(ticks);

@@ -1,4 +1,4 @@
-//! The sequence numbers and the SSRC of converted packets.
+//! The sequence numbers and the SSRC of transcoded packets.
 
 use crate::packet::Header;
 

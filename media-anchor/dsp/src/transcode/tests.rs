@@ -1,4 +1,4 @@
-//! Streams through a converter: their sound, their headers, and what goes wrong with them.
+//! Streams through a transcoder: their audio, their headers, and faults.
 
 use media_types::AudioCodec::{G722, G729, Opus, Pcma, Pcmu};
 use media_types::AudioFormat;
@@ -259,7 +259,7 @@ fn a_bad_packet_is_an_error_and_counts_as_lost() {
     assert_eq!(sent[0].0.sequence, received[3].0.sequence);
 }
 
-/// The key 5 for 100 ms, between two tones of 200 ms.
+/// The DTMF digit 5 for 100 ms, between two tones of 200 ms.
 fn key_between_tones() -> Vec<i16> {
     let mut samples = tone(440.0, Rate::Wide, 200);
     let mut waves = [770.0, 1_336.0].map(|hz| Sine::new(hz, -10.0, Rate::Wide));
@@ -269,7 +269,7 @@ fn key_between_tones() -> Vec<i16> {
 }
 
 #[test]
-fn tones_of_keys_are_reported_once_and_removed_if_asked() {
+fn tones_of_digits_are_reported_once_and_removed_if_asked() {
     for (from, to) in [(Pcma, Pcma), (Pcmu, Pcma), (G722, G722), (G722, Pcmu), (Pcma, Opus)] {
         let received = packets(from, &key_between_tones(), 20);
         for tones in [Tones::Detect, Tones::Remove] {
@@ -292,7 +292,7 @@ fn tones_of_keys_are_reported_once_and_removed_if_asked() {
 }
 
 #[test]
-fn a_lost_packet_does_not_divide_a_key_but_suppressed_silence_does() {
+fn a_lost_packet_does_not_divide_a_digit_but_suppressed_silence_does() {
     let detecting = TranscodingPlan { tones: Tones::Detect, ..transcodings(Pcma, Pcma) };
     let mut samples = Vec::new();
     mix(&mut [770.0, 1_336.0].map(|hz| Sine::new(hz, -10.0, Rate::Wide)), 4_800, &mut samples);

@@ -25,7 +25,7 @@ const QUIET_TICKS: u32 = 25;
 /// Call [`Gateway::handle`] for each input, and [`Gateway::tick`] every 20 ms.
 pub(crate) struct Gateway {
     modems: Modems,
-    /// What the modems have produced and is not sent yet.
+    /// The packets that the modems have produced and that are not sent yet.
     packets: Vec<Packet>,
     encoder: Encoder,
     receiver: Receiver,

@@ -14,7 +14,7 @@ use super::*;
 
 const FAST: T38 = T38 { max_bit_rate: 14_400, max_datagram: 400 };
 
-/// What the networks do to a fax.
+/// The network impairments of a fax.
 #[derive(Clone, Copy)]
 struct Path {
     t38: T38,

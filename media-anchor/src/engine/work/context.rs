@@ -1,4 +1,4 @@
-//! What the processing of a stream sees of its session and of the engine.
+//! The view of session and engine that the processing of a stream has.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

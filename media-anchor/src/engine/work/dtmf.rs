@@ -1,4 +1,4 @@
-//! The keys that are written towards an endpoint.
+//! The DTMF digits that are sent to an endpoint.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use media_dsp::DtmfWriter;
 use media_types::{AudioFormat, Digit, DtmfForm, EventFormat, Processing};
 
-/// Maximum number of keys that wait for the writer.
+/// Maximum number of digits that wait for the writer.
 const WAITING_MAX: usize = 32;
 
-/// Keys belong into the source of the endpoint's audio (RFC 4733 §2.1). If no packet of it has been
-/// seen, as while the kernel relays it, they wait this long for one.
+/// Digits belong into the source of the endpoint's audio (RFC 4733 §2.1). If no packet of it has
+/// been seen, as while the kernel relays it, they wait this long for one.
 const SOURCE_WAIT: Duration = Duration::from_millis(200);
 
-/// The format in which an endpoint takes keys.
+/// The format in which an endpoint accepts DTMF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DtmfFormat {
     Events(EventFormat),
@@ -21,7 +21,7 @@ pub(super) enum DtmfFormat {
 }
 
 impl DtmfFormat {
-    /// `None` if the endpoint takes no keys in its media.
+    /// `None` if the endpoint takes no digits in its media.
     pub(super) fn of(processing: &Processing) -> Option<DtmfFormat> {
         match processing.dtmf_form {
             DtmfForm::Events => processing.events.map(DtmfFormat::Events),
@@ -40,7 +40,7 @@ impl DtmfFormat {
 
 pub(super) struct DtmfSender {
     pub(super) writer: DtmfWriter,
-    /// The keys in the writer leave under our own source.
+    /// The digits in the writer leave under our own source.
     pub(super) uses_own_source: bool,
     waiting: VecDeque<Digit>,
     wait_until: Option<Instant>,
@@ -63,7 +63,7 @@ impl DtmfSender {
         self.writer.deadline().or(self.wait_until)
     }
 
-    /// Queues a key. Returns false if too many wait.
+    /// Queues a digit. Returns false if too many wait.
     pub(super) fn push(&mut self, now: Instant, digit: Digit) -> bool {
         if self.waiting.len() >= WAITING_MAX {
             return false;
@@ -73,7 +73,7 @@ impl DtmfSender {
         true
     }
 
-    /// Takes the waiting keys if their source is known, or they have waited long enough.
+    /// Takes the waiting digits if their source is known, or they have waited long enough.
     pub(super) fn release(&mut self, now: Instant, knows_source: bool) -> VecDeque<Digit> {
         let may_begin = knows_source || self.writer.is_busy();
         match self.wait_until.take_if(|until| may_begin || *until <= now) {

@@ -12,7 +12,7 @@ use crate::ids::SessionId;
 use crate::rtp;
 use crate::stats::DropReason;
 
-/// What the gateway of a stream is asked to do.
+/// An order for the gateway of a stream.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FaxOrder {
     pub(crate) session: SessionId,

@@ -1,5 +1,5 @@
-//! What happens to the packets of one endpoint before they go to the other side: its keys are read,
-//! and its audio is converted.
+//! Processes the packets of one endpoint before they go to the other side: reads its DTMF and
+//! transcodes its audio.
 
 use std::time::{Duration, Instant};
 
@@ -18,13 +18,13 @@ use crate::links::SideId;
 use crate::rtp::{self, Packet};
 use crate::stats::DropReason;
 
-/// So many packets in a row that cannot be converted are reported.
+/// So many packets in a row that cannot be transcoded are reported.
 const BAD_IN_A_ROW: u32 = 50;
 
 /// An endpoint repeats the end of an event within this time (RFC 4733 §2.5.1.4).
 const EVENT_REST: Duration = Duration::from_millis(300);
 
-/// What happens to the keys of an endpoint.
+/// The handling of an endpoint's DTMF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DtmfRule {
     /// Signalling gets them.
@@ -35,7 +35,7 @@ pub(super) struct DtmfRule {
     removes: bool,
     /// The form in which they are read; `None` if nobody needs to know them.
     reads: Option<DtmfForm>,
-    /// Telephone events are kept from the other side, even if they are not the endpoint's form.
+    /// RFC 4733 events are kept from the other side, even if they are not the endpoint's form.
     hides_events: bool,
 }
 
@@ -70,19 +70,19 @@ impl DtmfRule {
     }
 }
 
-/// How telephone events reach the other side if they are not removed.
+/// The handling of RFC 4733 events that are not removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Passage {
     /// As `Protection::dtmf` says.
     #[default]
     Protected,
-    /// The stream is converted. They get the other side's format, if it has one.
+    /// The stream is transcoded. They get the other side's format, if it has one.
     Converted(Option<EventFormat>),
 }
 
 #[derive(Default)]
 pub(super) struct Inlet {
-    /// When this node took the call over.
+    /// The time at which this node took the call over.
     pub(super) taken_at: Option<Instant>,
     rule: DtmfRule,
     passage: Passage,
@@ -91,19 +91,20 @@ pub(super) struct Inlet {
     /// The reader with the clock rate of its events.
     reader: Option<Box<(u32, EventReader)>>,
     rewriter: Option<Box<dtmf::EventTranslator>>,
-    /// The key that is down.
+    /// The DTMF digit that is down.
     held: Option<Digit>,
     /// The timestamp of the last event that was removed, and until when more of it may come. All of
-    /// it is removed even if the rule changes: signalling stops collecting with its last key.
+    /// it is removed even if the rule changes: signalling stops collecting with its last DTMF
+    /// digit.
     removed: Option<(u32, Instant)>,
-    /// The conversion of the last packet. Its timestamps pass here too, so that those in RTCP are
+    /// The codec pair of the last packet. Its timestamps pass here too, so that those in RTCP are
     /// scaled alike after a wrap.
     scale: Option<(Transcoding, TimestampScale)>,
     bad_in_a_row: u32,
 }
 
 impl Inlet {
-    /// Ends the key that is down if `set` would lose track of it.
+    /// Ends the DTMF digit that is down if `set` would lose track of it.
     pub(super) fn release_if_changed(
         &mut self,
         from: &Processing,
@@ -142,8 +143,8 @@ impl Inlet {
         self.lane.as_ref().is_some_and(|lane| lane.number == number)
     }
 
-    /// Whether keys must be found in the media.
-    pub(super) fn watches_keys(&self) -> bool {
+    /// Whether DTMF digits must be found in the media.
+    pub(super) fn watches_dtmf(&self) -> bool {
         self.rule.reads.is_some() || self.rule.hides_events
     }
 
@@ -257,8 +258,8 @@ impl Inlet {
         Pieces::new()
     }
 
-    /// Notes which key is down. Returns what must happen to it: nothing to the end of a key that
-    /// was released already.
+    /// Notes which DTMF digit is down. Returns what must happen to it: nothing to the end of a
+    /// digit that was released already.
     pub(super) fn note(&mut self, key: DtmfEvent) -> Option<DtmfRule> {
         match key {
             DtmfEvent::Down(digit) => self.held = Some(digit),
@@ -273,18 +274,18 @@ impl Inlet {
         reader.into_iter().chain(self.removed.map(|(_, until)| until)).min()
     }
 
-    /// Ends a key whose last packets were lost.
+    /// Ends a DTMF digit whose last packets were lost.
     pub(super) fn expire(&mut self, now: Instant) -> Option<DtmfEvent> {
         self.removed.take_if(|(_, until)| *until <= now);
         self.reader.as_mut()?.1.expire(now)
     }
 
-    /// A packet was converted.
+    /// A packet was transcoded.
     pub(super) fn accept(&mut self) {
         self.bad_in_a_row = 0;
     }
 
-    /// Counts a packet that cannot be converted.
+    /// Counts a packet that cannot be transcoded.
     pub(super) fn reject(
         &mut self,
         site: &mut StreamContext,
@@ -316,7 +317,7 @@ fn scale(transcoding: Transcoding) -> (Transcoding, TimestampScale) {
     (transcoding, TimestampScale::new(from.codec.clock_hz(), to.codec.clock_hz()))
 }
 
-/// The format of an endpoint's telephone events, if they have this payload type.
+/// The format of an endpoint's RFC 4733 events, if they have this payload type.
 pub(super) fn event_format(processing: &Processing, payload_type: u8) -> Option<EventFormat> {
     if processing.convert.iter().any(|c| c.from.payload_type == payload_type) {
         return None;
@@ -325,12 +326,12 @@ pub(super) fn event_format(processing: &Processing, payload_type: u8) -> Option<
     formats.find(|format| format.payload_type == payload_type).copied()
 }
 
-/// What the lane of a direction must do; `None` if it needs none.
+/// The transcoding plan for the lane of a direction; `None` if it needs no lane.
 fn transcodings(from: &Processing, to: &Processing, rule: DtmfRule) -> Option<TranscodingPlan> {
     let mut formats = from.convert.clone();
     if rule.tones() != Tones::Pass {
         let is_new = |kept: &Transcoding| from.convert.iter().all(|c| c.from != kept.from);
-        formats.extend(unconverted(from).into_iter().filter(is_new));
+        formats.extend(identity_transcodings(from).into_iter().filter(is_new));
     }
     (!formats.is_empty()).then(|| TranscodingPlan {
         formats,
@@ -341,8 +342,8 @@ fn transcodings(from: &Processing, to: &Processing, rule: DtmfRule) -> Option<Tr
     })
 }
 
-/// The formats of an endpoint that can carry tones, each converted to itself.
-pub(super) fn unconverted(processing: &Processing) -> SmallVec<[Transcoding; 1]> {
+/// The formats of an endpoint that can carry tones, each transcoded to itself.
+pub(super) fn identity_transcodings(processing: &Processing) -> SmallVec<[Transcoding; 1]> {
     let carries_tones = |format: &&AudioFormat| {
         matches!(format.codec, AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722)
     };

@@ -1,6 +1,6 @@
-//! The converter of one direction, and the jobs that a worker runs with it.
+//! The transcoder of one direction, and the jobs that a worker runs with it.
 //!
-//! Telephone events take the same lane as the audio around them, so that they keep their order.
+//! RFC 4733 events take the same lane as the audio around them, so that they keep their order.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -13,7 +13,7 @@ use crate::ids::slot;
 use crate::links::SideId;
 use crate::rtp;
 
-/// What enters a lane.
+/// An input of a lane.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Input {
     /// A packet of audio or comfort noise.
@@ -25,13 +25,13 @@ pub(super) enum Input {
     Removed(Header),
 }
 
-/// What becomes of a packet.
+/// One result of a packet.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Piece {
     Audio(Vec<u8>),
     Event(Vec<u8>),
     Removed(Header),
-    /// A key has gone down or up.
+    /// A DTMF digit has gone down or up.
     Key(DtmfEvent),
     /// The packet is damaged, or its codec is unknown.
     Bad(Option<AudioCodec>),
@@ -42,7 +42,7 @@ pub(super) enum Piece {
 pub(super) type Pieces = SmallVec<[Piece; 2]>;
 
 impl Input {
-    /// What becomes of the packet without a lane.
+    /// The result of the packet without a lane.
     pub(super) fn unchanged(self) -> Piece {
         match self {
             Input::Audio(packet) => Piece::Audio(packet),
@@ -52,7 +52,7 @@ impl Input {
     }
 }
 
-/// A converter. Only one thread ever locks it: the relay thread if it is light, else its worker.
+/// A transcoder. Only one thread ever locks it: the relay thread if it is light, else its worker.
 #[derive(Debug)]
 pub(super) struct Lane {
     /// Differs from those of the former lanes of the direction.
@@ -72,7 +72,7 @@ impl Lane {
     }
 }
 
-/// One packet with its converter.
+/// One packet with its transcoder.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) queued: Instant,
@@ -127,7 +127,7 @@ impl Job {
     }
 }
 
-/// Converts a packet of audio or comfort noise.
+/// Transcodes a packet of audio or comfort noise.
 pub(super) fn convert(transcoder: &mut Transcoder, packet: &[u8]) -> Pieces {
     let Some((header, payload)) = rtp::split(packet) else { return smallvec![Piece::Bad(None)] };
     let mut pieces = Pieces::new();

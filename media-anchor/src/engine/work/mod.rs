@@ -1,13 +1,13 @@
-//! Audio that does more than pass: conversion, digits, sounds and recording.
+//! Audio processing: transcoding, DTMF, playback and recording.
 //!
 //! ```text
 //!             inlet of the sender                     outlet of the receiver
-//! packet ─▶ taps ─▶ keys ─▶ lane (here or a worker) ─▶ numbering ─▶ encrypt, send
-//!             └ file, recorders                           ▲ player, key writer
+//! packet ─▶ taps ─▶ DTMF ─▶ lane (here or a worker) ─▶ numbering ─▶ encrypt, send
+//!             └ file, recorders                           ▲ player, DTMF writer
 //! ```
 //!
-//! - `inlet.rs`, `lane.rs`: what happens to the packets of an endpoint
-//! - `outlet.rs`, `numbering.rs`, `player.rs`, `dtmf.rs`: what an endpoint gets
+//! - `inlet.rs`, `lane.rs`: the processing of an endpoint's packets
+//! - `outlet.rs`, `numbering.rs`, `player.rs`, `dtmf.rs`: the media to an endpoint
 //! - `taps.rs`: files and copies for recorders
 //! - `gateway.rs`: T.38 on one side, G.711 on the other
 //! - `context.rs`: the session and the engine's outputs, as all of these see them
@@ -46,10 +46,10 @@ pub(super) struct Work {
     ends: [End; 2],
     taps: Taps,
     gateway: Gateway,
-    /// Why the packets need userspace for as long as the processing stays the same.
+    /// The reason why the packets need userspace for as long as the processing stays the same.
     lasting: Option<UserspaceReason>,
-    /// Why they need it now.
-    stay: Option<UserspaceReason>,
+    /// The reason why the packets need userspace now.
+    userspace_reason: Option<UserspaceReason>,
     /// The earliest time for which the stream is in the engine's timers.
     pub(super) timer: Option<Instant>,
 }
@@ -73,14 +73,14 @@ impl Work {
             taps: Taps::default(),
             gateway: Gateway::default(),
             lasting: None,
-            stay: None,
+            userspace_reason: None,
             timer: None,
         }
     }
 
-    /// Why the stream's packets cannot be relayed by the kernel.
-    pub(super) fn stay(&self) -> Option<UserspaceReason> {
-        self.stay
+    /// The reason why the stream's packets cannot be relayed by the kernel.
+    pub(super) fn userspace_reason(&self) -> Option<UserspaceReason> {
+        self.userspace_reason
     }
 
     /// The number under which the kernel must copy the packets of a side.
@@ -91,7 +91,7 @@ impl Work {
     /// Whether packets in userspace must be given to `packet`.
     pub(super) fn takes_packets(&self) -> bool {
         let owes_marker = self.ends.iter().any(|end| end.outlet.was_interrupted());
-        self.stay.is_some() || self.taps.has_file() || owes_marker
+        self.userspace_reason.is_some() || self.taps.has_file() || owes_marker
     }
 
     pub(super) fn formats(&self, side: Side) -> &[AudioFormat] {
@@ -108,7 +108,7 @@ impl Work {
         self.lasting == Some(UserspaceReason::Fax)
     }
 
-    /// When `pace` must be called next.
+    /// The time at which `pace` must be called next.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let deadlines = self.ends.iter().flat_map(|e| [e.inlet.deadline(), e.outlet.deadline()]);
         deadlines.flatten().min()
@@ -139,7 +139,7 @@ impl Work {
         end.outlet.expect(&end.processing);
         for side in Side::BOTH {
             let (from, to) = self.pair(side);
-            // A key that is down would never go up in a new reader.
+            // A DTMF digit that is down would never go up in a new reader.
             if let Some(released) = from.inlet.release_if_changed(&from.processing, &to.processing)
             {
                 self.key(site, side, released);
@@ -153,7 +153,7 @@ impl Work {
             Some(UserspaceReason::Fax)
         } else if self.ends.iter().any(|end| !end.processing.convert.is_empty()) {
             Some(UserspaceReason::Transcode)
-        } else if self.ends.iter().any(|end| end.inlet.watches_keys()) {
+        } else if self.ends.iter().any(|end| end.inlet.watches_dtmf()) {
             Some(UserspaceReason::Dtmf)
         } else {
             None
@@ -163,7 +163,7 @@ impl Work {
         }
     }
 
-    /// The stream ends: its sounds stop, and its files are finished.
+    /// The stream ends: its prompts stop, and its files are finished.
     pub(super) fn end(&mut self, site: &mut StreamContext) {
         for side in Side::BOTH {
             self.set(site, side, Processing::default(), false);
@@ -172,12 +172,13 @@ impl Work {
 
     /// Decides again whether the stream needs userspace. Call it after anything has happened.
     pub(super) fn review(&mut self, kernel_copies: bool) {
-        let outlets = self.ends.iter().find_map(|end| end.outlet.stay());
+        let outlets = self.ends.iter().find_map(|end| end.outlet.userspace_reason());
         let tapped = self.taps.has_copies() || (self.taps.has_file() && !kernel_copies);
         let inlets =
             self.ends.iter().any(|end| end.inlet.awaits_rest()).then_some(UserspaceReason::Dtmf);
-        self.stay = self.lasting.or(outlets).or(inlets).or(tapped.then_some(UserspaceReason::Tap));
-        if self.stay.is_none() {
+        self.userspace_reason =
+            self.lasting.or(outlets).or(inlets).or(tapped.then_some(UserspaceReason::Tap));
+        if self.userspace_reason.is_none() {
             // Packets may pass unseen from now on.
             self.ends.iter_mut().for_each(|end| end.outlet.forget_source());
         }
@@ -214,7 +215,7 @@ impl Work {
     /// Takes what a worker has made of a packet.
     pub(super) fn done(&mut self, site: &mut StreamContext, done: Done) {
         let side = done.place.side;
-        // The conversion may have changed meanwhile.
+        // The transcoding may have changed meanwhile.
         if self.ends[slot(side)].inlet.has_lane(done.lane) && !self.is_fax() {
             self.deliver(site, side, done.pieces);
         }
@@ -227,7 +228,8 @@ impl Work {
         }
     }
 
-    /// Sends the packets of sounds and keys that are due, and ends keys whose end was lost.
+    /// Sends the packets of prompts and DTMF digits that are due, and ends digits whose end was
+    /// lost.
     pub(super) fn pace(&mut self, site: &mut StreamContext) {
         for side in Side::BOTH {
             if let Some(key) = self.ends[slot(side)].inlet.expire(site.now) {
@@ -239,7 +241,7 @@ impl Work {
         }
     }
 
-    /// Writes a key towards the endpoint of a side.
+    /// Writes a DTMF digit towards the endpoint of a side.
     pub(super) fn press(&mut self, site: &mut StreamContext, side: Side, digit: Digit) {
         self.ends[slot(side)].outlet.press(site, digit);
     }
@@ -249,7 +251,7 @@ impl Work {
         self.ends[slot(side)].inlet.scale_reports(packet);
     }
 
-    /// Brings what became of a packet of `side` to the other side.
+    /// Delivers the result of a packet from `side` to the other side.
     fn deliver(
         &mut self,
         site: &mut StreamContext,
@@ -277,7 +279,7 @@ impl Work {
         }
     }
 
-    /// A key of the endpoint of `side` has gone down or up.
+    /// A DTMF digit of the endpoint of `side` has gone down or up.
     fn key(&mut self, site: &mut StreamContext, side: Side, key: DtmfEvent) {
         let (from, to) = self.pair(side);
         let Some(rule) = from.inlet.note(key) else { return };

@@ -10,8 +10,8 @@ pub(super) const PACKET_TIME: Duration = Duration::from_millis(20);
 /// A packet further behind than this means that its source began again (RFC 3550 §A.1).
 const MISORDER_MAX: i16 = 100;
 
-/// The source of the other side, into which keys are inserted and from which packets are removed.
-/// Gaps that came with it stay gaps.
+/// The source of the other side, into which DTMF digits are inserted and from which packets are
+/// removed. Gaps that came with it stay gaps.
 #[derive(Debug)]
 pub(super) struct Relayed {
     pub(super) ssrc: u32,
@@ -103,7 +103,7 @@ impl Relayed {
     }
 }
 
-/// The source of our own sounds. Its numbers go on from one sound to the next.
+/// The source of our own prompts. Its numbers go on from one prompt to the next.
 #[derive(Debug)]
 pub(super) struct Own {
     pub(super) ssrc: u32,

@@ -1,8 +1,8 @@
-//! What one endpoint gets: the packets of the other side, sounds and keys.
+//! The media to one endpoint: the packets of the other side, prompts and DTMF digits.
 //!
-//! A sound is an RTP source of its own. So the other side's packets keep their numbers, however long
-//! it plays, and can return to the kernel afterwards. Keys are inserted into the source that the
-//! endpoint hears, in place of its audio.
+//! A prompt is an RTP source of its own. So the other side's packets keep their numbers, however
+//! long it plays, and can return to the kernel afterwards. Digits are inserted into the source that
+//! the endpoint hears, in place of its audio.
 
 use std::time::{Duration, Instant};
 
@@ -18,8 +18,8 @@ use crate::offload::UserspaceReason;
 use crate::rtp;
 use crate::stats::DropReason;
 
-/// If a key had more packets than the audio that it replaced, audio is left out for at most this
-/// time after it, until the numbers agree again.
+/// If a DTMF digit had more packets than the audio that it replaced, audio is left out for at most
+/// this time after it, until the numbers agree again.
 const EVEN_OUT: Duration = Duration::from_millis(200);
 
 pub(super) struct Outlet {
@@ -28,8 +28,8 @@ pub(super) struct Outlet {
     player: Option<Box<Player>>,
     key_format: Option<DtmfFormat>,
     keys: Option<Box<DtmfSender>>,
-    /// When the last packet of a key was sent.
-    key_sent_at: Option<Instant>,
+    /// The time at which the last packet of a DTMF digit was sent.
+    digit_sent_at: Option<Instant>,
     /// The endpoint has heard something else since the last audio of the other side.
     interrupted: bool,
 }
@@ -42,13 +42,13 @@ impl Outlet {
             player: None,
             key_format: None,
             keys: None,
-            key_sent_at: None,
+            digit_sent_at: None,
             interrupted: false,
         }
     }
 
-    /// Why the packets to the endpoint need userspace.
-    pub(super) fn stay(&self) -> Option<UserspaceReason> {
+    /// The reason why the packets to the endpoint need userspace.
+    pub(super) fn userspace_reason(&self) -> Option<UserspaceReason> {
         if self.player.is_some() {
             return Some(UserspaceReason::Play);
         }
@@ -72,7 +72,7 @@ impl Outlet {
         keys.into_iter().chain(self.player.as_ref().map(|player| player.deadline())).min()
     }
 
-    /// Takes the form in which the endpoint expects keys. Those in another form are dropped.
+    /// Takes the form in which the endpoint expects DTMF digits. Those in another form are dropped.
     pub(super) fn expect(&mut self, processing: &Processing) {
         let format = DtmfFormat::of(processing);
         if std::mem::replace(&mut self.key_format, format) != format {
@@ -88,7 +88,7 @@ impl Outlet {
         self.relayed = None;
     }
 
-    /// Begins the sound of `processing`, in place of any other.
+    /// Begins the prompt of `processing`, in place of any other.
     pub(super) fn play(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
         self.stop(site);
         let Some(play) = processing.play.clone() else { return };
@@ -122,7 +122,7 @@ impl Outlet {
         }
     }
 
-    /// Sends a packet from the endpoint of `from`, unless a sound or a key takes its place.
+    /// Sends a packet from the endpoint of `from`, unless a prompt or a DTMF digit takes its place.
     pub(super) fn relay(
         &mut self,
         site: &mut StreamContext,
@@ -138,12 +138,12 @@ impl Outlet {
         let now = site.now;
         let is_playing = self.is_playing(now);
         let is_keying = self.is_keying();
-        let follows_key = self.key_sent_at.is_some_and(|at| now < at + EVEN_OUT);
+        let follows_digit = self.digit_sent_at.is_some_and(|at| now < at + EVEN_OUT);
         let source = self.source(now, header);
         if is_audio {
             source.note_audio(now, header.timestamp);
         }
-        let evens_out = is_audio && follows_key && !closes_gaps && source.is_ahead();
+        let evens_out = is_audio && follows_digit && !closes_gaps && source.is_ahead();
         if is_playing || is_keying || evens_out {
             return source.remove(header.sequence, closes_gaps && !is_playing);
         }
@@ -175,14 +175,14 @@ impl Outlet {
         self.keys.as_ref().is_some_and(|keys| keys.writer.is_busy())
     }
 
-    /// Queues a whole key.
+    /// Queues a whole DTMF digit.
     pub(super) fn press(&mut self, site: &mut StreamContext, digit: Digit) {
         if !self.keys().is_some_and(|keys| keys.push(site.now, digit)) {
             site.services.counts.digits_dropped.add(1);
         }
     }
 
-    /// Writes a key while the other endpoint holds it.
+    /// Writes a DTMF digit while the other endpoint holds it.
     pub(super) fn follow(&mut self, site: &mut StreamContext, key: DtmfEvent) {
         let now = site.now;
         let taken = self.writer(now).is_some_and(|writer| writer.follow(now, key));
@@ -196,7 +196,7 @@ impl Outlet {
         Some(self.keys.get_or_insert_with(|| Box::new(DtmfSender::new(format))))
     }
 
-    /// The writer for a new key. Keys in a row stay in one source.
+    /// The writer for a new DTMF digit. Digits in a row stay in one source.
     fn writer(&mut self, now: Instant) -> Option<&mut DtmfWriter> {
         let uses_own_source = self.relayed.is_none() || self.is_playing(now);
         let keys = self.keys()?;
@@ -208,13 +208,13 @@ impl Outlet {
 
     /// Sends what is due.
     pub(super) fn pace(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
-        self.release_keys(site);
-        self.send_keys(site, side, processing);
+        self.release_digits(site);
+        self.send_digits(site, side, processing);
         self.send_sound(site, side, processing);
     }
 
-    /// Passes the waiting keys to the writer when their source is known.
-    fn release_keys(&mut self, site: &mut StreamContext) {
+    /// Passes the waiting DTMF digits to the writer when their source is known.
+    fn release_digits(&mut self, site: &mut StreamContext) {
         let now = site.now;
         let knows_source = self.relayed.is_some() || self.is_playing(now);
         let Some(keys) = &mut self.keys else { return };
@@ -225,7 +225,7 @@ impl Outlet {
         }
     }
 
-    fn send_keys(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
+    fn send_digits(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
         let (Some(keys), Some(format)) = (&mut self.keys, self.key_format) else { return };
         let now = site.now;
         let audio = processing.formats.first();
@@ -248,7 +248,7 @@ impl Outlet {
                 ssrc,
             };
             site.send(site.index, side, rtp::build(header, packet.payload));
-            self.key_sent_at = Some(now);
+            self.digit_sent_at = Some(now);
             self.interrupted = true;
         }
     }
@@ -256,7 +256,7 @@ impl Outlet {
     fn send_sound(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
         let is_keying = self.is_keying();
         let Some(player) = &mut self.player else { return };
-        // Without a format, the sound ends as if it were over.
+        // Without a format, the prompt ends as if it were over.
         while let Some(format) = processing.formats.first() {
             let marker = !player.continues;
             player.continues = match player.poll(site.now, format.codec) {

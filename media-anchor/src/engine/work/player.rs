@@ -1,4 +1,4 @@
-//! The position in a sound that an endpoint hears.
+//! The position in a prompt that an endpoint hears.
 
 use std::time::{Duration, Instant};
 
@@ -7,13 +7,13 @@ use media_types::{AudioCodec, Play, PlayMode};
 
 use super::numbering::PACKET_TIME;
 
-/// A sound that began less long ago is played from its beginning.
+/// A prompt that began less long ago is played from its beginning.
 const FROM_BEGINNING_MS: u64 = 200;
 
 /// After a delay of the relay thread, at most this many late frames are still sent.
 const CATCH_UP_FRAMES: u32 = 5;
 
-/// With [`PlayMode::Fill`], the sound returns after this much silence of the other side.
+/// With [`PlayMode::Fill`], the prompt returns after this much silence of the other side.
 const HANG_OVER: Duration = Duration::from_secs(1);
 
 pub(super) struct Player {
@@ -29,7 +29,7 @@ pub(super) struct Player {
     pub(super) continues: bool,
 }
 
-/// What a player has for one packet time.
+/// The output of a player for one packet time.
 pub(super) enum Frame<'a> {
     Audio {
         due: Instant,
@@ -53,12 +53,12 @@ impl Player {
         self.due
     }
 
-    /// Whether the endpoint hears the sound, and not the other side.
+    /// Whether the endpoint hears the prompt, and not the other side.
     pub(super) fn is_audible(&self, now: Instant) -> bool {
         self.yields_until.is_none_or(|until| until <= now)
     }
 
-    /// Takes the payload of a packet from the other side. Returns false if the sound ends with it.
+    /// Takes the payload of a packet from the other side. Returns false if the prompt ends with it.
     pub(super) fn hear(&mut self, now: Instant, codec: Option<AudioCodec>, payload: &[u8]) -> bool {
         match self.play.mode {
             PlayMode::Replace => true,

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::super::Output;
 use super::context::StreamContext;
-use super::inlet::unconverted;
+use super::inlet::identity_transcodings;
 use super::lane::{self, Piece};
 use crate::ids::slot;
 use crate::record::{FileId, Order, Step};
@@ -31,7 +31,7 @@ struct OpenFile {
 struct SideTap {
     file: Option<FileId>,
     has_copies: bool,
-    /// Removes the tones of keys that only signalling may get.
+    /// Removes the tones of DTMF digits that only signalling may get.
     filter: Option<Box<Transcoder>>,
 }
 
@@ -140,13 +140,13 @@ impl Taps {
     }
 }
 
-/// What removes tones from the copies of a side, if they must not have them.
+/// The filter that removes DTMF tones from the copies of a side, if they must not have them.
 fn filter(processing: &Processing) -> Option<TranscodingPlan> {
     let is_tapped = processing.tap.file.is_some() || !processing.tap.copies.is_empty();
     let has_secret_tones =
         processing.dtmf_form == DtmfForm::Inband && processing.dtmf_use == DtmfUse::Collect;
     (is_tapped && has_secret_tones).then(|| TranscodingPlan {
-        formats: unconverted(processing),
+        formats: identity_transcodings(processing),
         comfort_noise_from: processing.comfort_noise,
         comfort_noise_to: processing.comfort_noise,
         max_packet_ms: None,

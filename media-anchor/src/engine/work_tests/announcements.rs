@@ -1,4 +1,4 @@
-//! Announcements, ringback and music.
+//! Announcements, ringback tones and music on hold.
 
 use media_crypto::srtp::Receiver;
 use media_crypto::{MasterKey, Suite};
@@ -7,7 +7,7 @@ use media_types::{Play, PlayMode, SrtpKeys};
 use super::*;
 
 impl Call {
-    /// The processing of an endpoint that hears a sound from now on.
+    /// The processing of an endpoint that hears a prompt from now on.
     fn playing(
         &self,
         format: AudioFormat,
@@ -54,7 +54,7 @@ fn an_announcement_needs_no_other_side_and_reports_its_end_once() {
 }
 
 #[test]
-fn a_sound_replaces_the_other_side_and_the_stream_returns_to_the_kernel() {
+fn a_prompt_replaces_the_other_side_and_the_stream_returns_to_the_kernel() {
     let mut call = Call::talking(speaking(PCMA), speaking(PCMA));
     call.run(500);
     assert!(call.is_in_kernel());
@@ -132,7 +132,7 @@ fn another_node_goes_on_at_the_position_that_the_clock_gives() {
 }
 
 #[test]
-fn a_sound_that_cannot_be_played_is_over_at_once() {
+fn a_prompt_that_cannot_be_played_is_over_at_once() {
     let mut call = Call::new(KernelStats::Packets);
     call.process(Side::A, call.playing(PCMA, "missing", PlayMode::Replace, true));
     let mut without_codec = call.playing(PCMA, "beep", PlayMode::Replace, true);
@@ -156,7 +156,7 @@ fn a_delayed_thread_sends_no_burst_and_a_closed_call_nothing() {
 }
 
 #[test]
-fn a_sound_is_encrypted_for_its_endpoint_and_waits_for_it_to_receive() {
+fn a_prompt_is_encrypted_for_its_endpoint_and_waits_for_it_to_receive() {
     let key = |n| MasterKey::generate(Suite::AeadAes256Gcm, |bytes| bytes.fill(n));
     let keys = SrtpKeys { ours: key(1), theirs: key(2), mki_len: 0 };
     let mut receiver = Receiver::new(&keys.ours, 0);

@@ -1,10 +1,10 @@
-//! Keys between telephone events, tones and signalling.
+//! DTMF interworking between RFC 4733 events, in-band tones and signalling.
 
 use media_types::{DtmfForm, DtmfUse};
 
 use super::*;
 
-/// The tones of the key 5.
+/// The tones of the digit 5.
 pub(super) const FIVE_HZ: [f64; 2] = [770.0, 1_336.0];
 
 pub(super) fn with(form: DtmfForm, dtmf_use: DtmfUse) -> Processing {
@@ -72,7 +72,7 @@ fn events(packets: &[Vec<u8>], format: EventFormat) -> Vec<(u8, u16)> {
     ended.into_iter().map(|(_, code, duration)| (code, duration)).collect()
 }
 
-/// For how many milliseconds the packets have the tones of the key 5, even faintly.
+/// For how many milliseconds the packets have the tones of the digit 5, even faintly.
 pub(super) fn five_ms(packets: &[Vec<u8>]) -> usize {
     let [low, high] = FIVE_HZ.map(|hz| shares(&decoded(packets, PCMA), hz));
     low.into_iter().zip(high).filter(|(low, high)| *low > 0.05 && *high > 0.05).count() * 20
@@ -108,7 +108,7 @@ fn events_for_an_endpoint_with_sip_info_are_removed_and_reported_once() {
 }
 
 #[test]
-fn a_key_whose_end_is_lost_is_reported_after_a_timeout() {
+fn a_digit_whose_end_is_lost_is_reported_after_a_timeout() {
     let mut call = Call::talking(passing(DtmfForm::Events), passing(DtmfForm::Signalled));
     call.press_event(Side::A, EVENTS, 3);
     call.talkers = [None, None];
@@ -118,7 +118,7 @@ fn a_key_whose_end_is_lost_is_reported_after_a_timeout() {
 }
 
 #[test]
-fn rfc4733_2_1_keys_from_signalling_join_the_source_of_the_audio() {
+fn rfc4733_2_1_digits_from_signalling_join_the_source_of_the_audio() {
     let mut call = Call::talking(passing(DtmfForm::Signalled), passing(DtmfForm::Events));
     call.run(100);
     "1#1".chars().for_each(|key| call.send_digit(Side::B, key));
@@ -130,7 +130,7 @@ fn rfc4733_2_1_keys_from_signalling_join_the_source_of_the_audio() {
 }
 
 #[test]
-fn a_stream_leaves_the_kernel_for_a_key_and_returns_with_its_own_numbers() {
+fn a_stream_leaves_the_kernel_for_a_digit_and_returns_with_its_own_numbers() {
     let mut call = Call::talking(speaking(PCMA), speaking(PCMA));
     call.run(500);
     call.send_digit(Side::B, '9');
@@ -148,7 +148,7 @@ fn a_source_whose_numbers_were_shifted_stays_in_userspace() {
     call.run(100);
     call.send_digit(Side::B, '9');
     call.run(20);
-    // The endpoint sends nothing during silence, so no packet of it makes room for the key.
+    // The endpoint sends nothing during silence, so no packet of it makes room for the digit.
     let mut talker = call.talkers[0].take().unwrap();
     call.run(1_000);
     talker.header.timestamp += 8_000;
@@ -159,7 +159,7 @@ fn a_source_whose_numbers_were_shifted_stays_in_userspace() {
 }
 
 #[test]
-fn a_key_for_an_endpoint_that_hears_nobody_has_a_source_of_its_own() {
+fn a_digit_for_an_endpoint_that_hears_nobody_has_a_source_of_its_own() {
     let mut call = Call::new(KernelStats::Packets);
     call.process(Side::A, speaking(PCMA));
     call.send_digit(Side::A, '*');
@@ -170,7 +170,7 @@ fn a_key_for_an_endpoint_that_hears_nobody_has_a_source_of_its_own() {
 }
 
 #[test]
-fn keys_beyond_the_queue_or_without_a_format_are_counted() {
+fn digits_beyond_the_queue_or_without_a_format_are_counted() {
     let mut call = Call::talking(passing(DtmfForm::Signalled), passing(DtmfForm::Events));
     call.run(20);
     (0..40).for_each(|_| call.send_digit(Side::B, '2'));
@@ -214,7 +214,7 @@ fn tones_are_reported_for_sip_info_and_written_from_it() {
 }
 
 #[test]
-fn reported_keys_reach_the_other_side_and_collected_ones_do_not() {
+fn reported_digits_reach_the_other_side_and_collected_ones_do_not() {
     for (dtmf_use, passes) in [(DtmfUse::Report, true), (DtmfUse::Collect, false)] {
         for form in [DtmfForm::Events, DtmfForm::Inband] {
             let mut call = Call::talking(with(form, dtmf_use), passing(form));
@@ -237,7 +237,7 @@ fn reported_keys_reach_the_other_side_and_collected_ones_do_not() {
 }
 
 #[test]
-fn the_rest_of_a_collected_key_is_not_passed_on_when_collecting_ends() {
+fn the_rest_of_a_collected_digit_is_not_passed_on_when_collecting_ends() {
     let mut call = Call::talking(with(DtmfForm::Events, DtmfUse::Collect), speaking(PCMA));
     call.run(100);
     let timestamp = call.talker(Side::A).header.timestamp;
@@ -247,7 +247,7 @@ fn the_rest_of_a_collected_key_is_not_passed_on_when_collecting_ends() {
     };
     end(&mut call);
     assert_eq!(call.reported(), [(Side::A, '5')]);
-    // Signalling has its last key before the endpoint has repeated the end of it.
+    // Signalling has its last digit before the endpoint has repeated the end of it.
     call.process(Side::A, speaking(PCMA));
     end(&mut call);
     call.run(1_000);
@@ -256,7 +256,7 @@ fn the_rest_of_a_collected_key_is_not_passed_on_when_collecting_ends() {
 }
 
 #[test]
-fn an_endpoint_that_sends_events_beside_sip_info_keeps_its_collected_keys_secret() {
+fn an_endpoint_that_sends_events_beside_sip_info_keeps_its_collected_digits_secret() {
     let both = Processing { events: Some(EVENTS), ..with(DtmfForm::Signalled, DtmfUse::Collect) };
     let mut call = Call::talking(both, passing(DtmfForm::Signalled));
     call.run(500);
@@ -265,8 +265,8 @@ fn an_endpoint_that_sends_events_beside_sip_info_keeps_its_collected_keys_secret
 }
 
 #[test]
-fn events_of_a_converted_stream_follow_the_clock_of_its_audio() {
-    let mut call = Call::talking(converting(OPUS, PCMA), converting(PCMA, OPUS));
+fn events_of_a_transcoded_stream_follow_the_clock_of_its_audio() {
+    let mut call = Call::talking(transcoding(OPUS, PCMA), transcoding(PCMA, OPUS));
     let browser = speaking(OPUS).events.unwrap();
     call.run(100);
     call.press_event(Side::A, browser, 0);
@@ -283,7 +283,7 @@ fn events_of_a_converted_stream_follow_the_clock_of_its_audio() {
 }
 
 #[test]
-fn keys_are_collected_from_a_caller_without_another_side() {
+fn digits_are_collected_from_a_caller_without_another_side() {
     let mut call = Call::unsignalled(KernelStats::Packets);
     call.bench.command(Command::Open { id: call.bench.id(), shard: 3, timeout: None });
     call.process(Side::A, with(DtmfForm::Events, DtmfUse::Collect));

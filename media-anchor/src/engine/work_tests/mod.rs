@@ -1,4 +1,4 @@
-//! Tests of conversion, digits, sounds, recording and scores in virtual time. Endpoints send real
+//! Tests of transcoding, DTMF, playback, recording and MOS in virtual time. Endpoints send real
 //! audio, and what they hear is compared by signal.
 
 mod announcements;
@@ -30,7 +30,7 @@ const G729: AudioFormat = AudioFormat { payload_type: 18, codec: AudioCodec::G72
 const OPUS: AudioFormat = AudioFormat { payload_type: 111, codec: AudioCodec::Opus };
 const EVENTS: EventFormat = EventFormat { payload_type: 101, clock_hz: 8_000 };
 
-/// An endpoint with one format and telephone events.
+/// An endpoint with one format and RFC 4733 events.
 fn speaking(format: AudioFormat) -> Processing {
     let events = match format.codec {
         AudioCodec::Opus => EventFormat { payload_type: 110, clock_hz: 48_000 },
@@ -40,7 +40,7 @@ fn speaking(format: AudioFormat) -> Processing {
     Processing { formats, events: Some(events), ..Processing::default() }
 }
 
-fn converting(from: AudioFormat, to: AudioFormat) -> Processing {
+fn transcoding(from: AudioFormat, to: AudioFormat) -> Processing {
     Processing { convert: [Transcoding { from, to }].into_iter().collect(), ..speaking(from) }
 }
 
@@ -230,8 +230,8 @@ impl Call {
         picked.filter_map(|event| pick(&event)).collect()
     }
 
-    fn stays(&self, stay: UserspaceReason) -> bool {
-        self.bench.paths() == [Path::Userspace(stay); 2]
+    fn stays(&self, userspace_reason: UserspaceReason) -> bool {
+        self.bench.paths() == [Path::Userspace(userspace_reason); 2]
     }
 
     fn is_in_kernel(&self) -> bool {

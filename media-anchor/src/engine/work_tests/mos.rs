@@ -1,4 +1,4 @@
-//! Intervals and scores, in userspace and with both kinds of kernel relay.
+//! Intervals and MOS, in userspace and with both kinds of kernel relay.
 
 use media_types::{Interval, Mos};
 
@@ -45,7 +45,7 @@ fn receiver_report(lost: u8, stamp: u32, delay: u32) -> Vec<u8> {
 }
 
 #[test]
-fn the_loss_of_an_interval_is_its_own_and_the_score_rises_again() {
+fn the_loss_of_an_interval_is_its_own_and_the_mos_rises_again() {
     let mut call = Call::losing(KernelStats::Counts, false, Some(10));
     call.run(9_900);
     call.talker(Side::A).loses_every = None;
@@ -58,7 +58,7 @@ fn the_loss_of_an_interval_is_its_own_and_the_score_rises_again() {
 }
 
 #[test]
-fn a_call_of_two_seconds_has_the_score_of_its_codec() {
+fn a_call_of_two_seconds_has_the_mos_of_its_codec() {
     let mut call = Call::new(KernelStats::Counts);
     call.bench.engine.kernel = false;
     call.talk(Side::A, G729);
@@ -80,7 +80,7 @@ fn a_few_last_packets_do_not_make_the_worst_interval() {
 }
 
 #[test]
-fn a_kernel_that_measures_gives_a_score_without_rtcp_also_at_the_end() {
+fn a_kernel_that_measures_gives_a_mos_without_rtcp_also_at_the_end() {
     let mut call = Call::losing(KernelStats::Packets, true, None);
     call.run(1_000);
     assert!(call.is_in_kernel());

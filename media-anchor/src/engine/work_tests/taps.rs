@@ -1,4 +1,4 @@
-//! What the engine hands to the writer of a file, and sends to recorders.
+//! The packets that the engine hands to file writers and sends to recorders.
 
 use media_types::{DtmfForm, DtmfUse, RecordingFile, Tap};
 
@@ -109,9 +109,9 @@ fn each_file_is_finished_once_however_it_ends() {
 
 #[test]
 fn a_recorder_gets_the_packets_as_they_came_and_keeps_no_call_alive() {
-    let mut a = converting(PCMA, G729);
+    let mut a = transcoding(PCMA, G729);
     a.tap.copies.push(8);
-    let mut call = Call::talking(a, converting(G729, PCMA));
+    let mut call = Call::talking(a, transcoding(G729, PCMA));
     call.add_recorder();
     call.run(200);
     let mut same = Talker::new(PCMA, 0xa, 440.0);
@@ -131,7 +131,7 @@ fn a_recorder_gets_the_packets_as_they_came_and_keeps_no_call_alive() {
 }
 
 #[test]
-fn collected_keys_reach_neither_file_nor_recorder() {
+fn collected_digits_reach_neither_file_nor_recorder() {
     for form in [DtmfForm::Events, DtmfForm::Inband] {
         for (dtmf_use, heard) in [(DtmfUse::Report, true), (DtmfUse::Collect, false)] {
             let mut a = Processing { tap: to_file("a.wav", false).tap, ..with(form, dtmf_use) };

@@ -1,4 +1,4 @@
-//! Conversion between codecs, and bad input to it.
+//! Transcoding between codecs, and bad input to it.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn every_pair_of_codecs_carries_a_tone_both_ways() {
     let formats = [PCMU, PCMA, G722, G729, OPUS];
     for (nth, a) in formats.into_iter().enumerate() {
         for b in formats.into_iter().skip(nth + 1) {
-            let mut call = Call::talking(converting(a, b), converting(b, a));
+            let mut call = Call::talking(transcoding(a, b), transcoding(b, a));
             call.run(600);
             for (side, format, hz) in [(Side::A, a, 700.0), (Side::B, b, 440.0)] {
                 let heard = call.heard(side);
@@ -22,8 +22,8 @@ fn every_pair_of_codecs_carries_a_tone_both_ways() {
 }
 
 #[test]
-fn g711_is_converted_without_a_worker() {
-    let mut call = Call::talking(converting(PCMA, PCMU), converting(PCMU, PCMA));
+fn g711_is_transcoded_without_a_worker() {
+    let mut call = Call::talking(transcoding(PCMA, PCMU), transcoding(PCMU, PCMA));
     call.bench.jobs = Some(VecDeque::new());
     call.run(100);
     assert_eq!(tone_ms(&call.heard(Side::B), PCMU, 440.0), 100);
@@ -39,10 +39,10 @@ fn formats_alone_leave_the_stream_in_the_kernel() {
 }
 
 #[test]
-fn a_stream_leaves_the_kernel_for_a_conversion_and_returns_after_it() {
+fn a_stream_leaves_the_kernel_for_transcoding_and_returns_after_it() {
     let mut call = Call::talking(speaking(PCMA), speaking(PCMA));
     call.run(500);
-    call.process(Side::A, converting(PCMA, G729));
+    call.process(Side::A, transcoding(PCMA, G729));
     assert!(call.kernel.iter().all(Option::is_none));
     call.run(500);
     call.process(Side::A, Processing::default());
@@ -54,10 +54,10 @@ fn a_stream_leaves_the_kernel_for_a_conversion_and_returns_after_it() {
 }
 
 #[test]
-fn another_node_continues_a_converted_stream_without_a_jump() {
-    let mut first = Call::talking(converting(OPUS, PCMA), converting(PCMA, OPUS));
+fn another_node_continues_a_transcoded_stream_without_a_jump() {
+    let mut first = Call::talking(transcoding(OPUS, PCMA), transcoding(PCMA, OPUS));
     first.run(200);
-    let mut next = Call::talking(converting(OPUS, PCMA), converting(PCMA, OPUS));
+    let mut next = Call::talking(transcoding(OPUS, PCMA), transcoding(PCMA, OPUS));
     next.talkers = std::mem::take(&mut first.talkers);
     next.run(200);
     for (side, ticks) in [(Side::A, 960), (Side::B, 160)] {
@@ -67,7 +67,7 @@ fn another_node_continues_a_converted_stream_without_a_jump() {
 
 #[test]
 fn a_gap_stays_a_gap() {
-    let mut call = Call::talking(converting(G729, PCMA), converting(PCMA, G729));
+    let mut call = Call::talking(transcoding(G729, PCMA), transcoding(PCMA, G729));
     call.talker(Side::A).loses_every = Some(16);
     call.run(1_000);
     let heard = headers(&call.heard(Side::B));
@@ -77,8 +77,8 @@ fn a_gap_stays_a_gap() {
 
 #[test]
 fn long_packets_are_divided_for_an_endpoint_with_maxptime() {
-    let short = Processing { max_packet_ms: Some(10), ..converting(G729, PCMA) };
-    let mut call = Call::talking(converting(PCMA, G729), short);
+    let short = Processing { max_packet_ms: Some(10), ..transcoding(G729, PCMA) };
+    let mut call = Call::talking(transcoding(PCMA, G729), short);
     call.run(400);
     let heard = call.heard(Side::B);
     assert_eq!(heard.len(), 40);
@@ -88,8 +88,8 @@ fn long_packets_are_divided_for_an_endpoint_with_maxptime() {
 #[test]
 fn rfc3389_comfort_noise_passes_or_becomes_noise() {
     for theirs in [Some(13), None] {
-        let a = Processing { comfort_noise: Some(13), ..converting(G729, PCMA) };
-        let b = Processing { comfort_noise: theirs, ..converting(PCMA, G729) };
+        let a = Processing { comfort_noise: Some(13), ..transcoding(G729, PCMA) };
+        let b = Processing { comfort_noise: theirs, ..transcoding(PCMA, G729) };
         let mut call = Call::talking(a, b);
         call.run(100);
         let header = Header { payload_type: 13, ..call.talker(Side::A).advance() };
@@ -103,7 +103,7 @@ fn rfc3389_comfort_noise_passes_or_becomes_noise() {
 
 #[test]
 fn damaged_payloads_are_counted_and_named_after_fifty_in_a_row() {
-    let mut call = Call::talking(converting(G729, PCMA), converting(PCMA, G729));
+    let mut call = Call::talking(transcoding(G729, PCMA), transcoding(PCMA, G729));
     let bad = |call: &mut Call, payload_type, count| {
         for _ in 0..count {
             let header = Header { payload_type, ..call.talker(Side::A).advance() };
@@ -127,7 +127,7 @@ fn damaged_payloads_are_counted_and_named_after_fifty_in_a_row() {
 
 #[test]
 fn audio_goes_on_after_a_jump_of_the_clock_and_under_a_new_ssrc() {
-    let mut call = Call::talking(converting(G722, PCMU), converting(PCMU, G722));
+    let mut call = Call::talking(transcoding(G722, PCMU), transcoding(PCMU, G722));
     call.run(200);
     call.talker(Side::A).header.timestamp += 0x4000_0000;
     call.run(200);
@@ -142,14 +142,14 @@ fn audio_goes_on_after_a_jump_of_the_clock_and_under_a_new_ssrc() {
 
 #[test]
 fn packets_that_a_worker_drops_are_counted_and_stale_results_are_not_sent() {
-    let mut call = Call::talking(converting(G729, PCMA), speaking(PCMA));
+    let mut call = Call::talking(transcoding(G729, PCMA), speaking(PCMA));
     call.bench.jobs = Some(VecDeque::new());
     call.run(60);
     let mut jobs = call.bench.jobs.take().unwrap();
     let now = call.bench.now;
     call.bench.engine.done(now, jobs.pop_front().unwrap().refuse());
     call.bench.engine.done(now, jobs.pop_front().unwrap().run());
-    call.process(Side::A, converting(G729, PCMU));
+    call.process(Side::A, transcoding(G729, PCMU));
     call.bench.engine.done(now, jobs.pop_front().unwrap().run());
     call.bench.outputs();
     call.collect();
@@ -160,7 +160,7 @@ fn packets_that_a_worker_drops_are_counted_and_stale_results_are_not_sent() {
 
 #[test]
 fn rfc3550_reports_count_at_the_clock_of_their_receiver() {
-    let mut call = Call::talking(converting(OPUS, PCMA), converting(PCMA, OPUS));
+    let mut call = Call::talking(transcoding(OPUS, PCMA), transcoding(PCMA, OPUS));
     // The timestamps wrap before the report.
     call.talker(Side::A).header.timestamp = u32::MAX - 1_999;
     call.run(100);
@@ -180,7 +180,7 @@ fn rfc3550_reports_count_at_the_clock_of_their_receiver() {
 
 #[test]
 fn a_stream_that_changes_to_fax_passes_unchanged() {
-    let mut call = Call::talking(converting(PCMA, G729), converting(G729, PCMA));
+    let mut call = Call::talking(transcoding(PCMA, G729), transcoding(G729, PCMA));
     call.run(100);
     let (id, kind) = (call.bench.id(), StreamKind::Image);
     call.bench.command(Command::Kind { id, stream: 0, kind, dscp: [None; 2] });

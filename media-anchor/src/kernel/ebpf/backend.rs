@@ -33,7 +33,7 @@ const AUDIO: usize = 16;
 const VALUE4: usize = 16 + QUAD4 + 4 + 4 + 4 + AUDIO;
 const VALUE6: usize = 16 + QUAD6 + 4 + 16 + 8 + AUDIO;
 
-/// Why the program cannot be used, as shown in the status.
+/// The reason why the program cannot be used, as shown in the status.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
     #[error("built without its program (clang was missing)")]

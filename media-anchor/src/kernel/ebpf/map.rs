@@ -76,7 +76,7 @@ impl<const K: usize, const V: usize> Map<K, V> {
         Ok(value)
     }
 
-    /// How many taken values may lack packets.
+    /// The number of taken values that may lack packets.
     pub(super) fn taken_in_steps(&self) -> u64 {
         self.taken_in_steps.get()
     }

@@ -21,7 +21,7 @@ pub(crate) enum Bus {
     Netfilter,
 }
 
-/// Why no message was received.
+/// The reason why no message was received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecvError {
     /// The receive queue is empty.

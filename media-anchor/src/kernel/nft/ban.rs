@@ -101,7 +101,7 @@ pub struct Ban {
     pub lasts: Duration,
 }
 
-/// Why a ban, or all bans, cannot be in the kernel.
+/// The reason why a ban, or all bans, cannot be in the kernel.
 #[derive(Debug, thiserror::Error)]
 pub enum BanError {
     #[error("nftables: {0}")]

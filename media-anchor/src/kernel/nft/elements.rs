@@ -56,7 +56,7 @@ pub(super) enum Map {
 impl Map {
     pub(super) const ALL: [Map; 3] = [Map::Common, Map::Other, Map::V6];
 
-    /// The map for a new element. `space` tells whether [`Map::Common`] has space.
+    /// The map for a new element. `space` says whether [`Map::Common`] has space.
     fn of(element: &Element, space: bool) -> Map {
         match (element.key.is_v6(), space && element.action.dscp == COMMON_DSCP) {
             (true, _) => Map::V6,

@@ -32,7 +32,7 @@ pub(super) enum Base {
     Transport = 2,
 }
 
-/// How a payload write updates the checksum of the same header.
+/// The checksum update of a payload write, within the same header.
 #[derive(Clone, Copy)]
 pub(super) enum Csum {
     /// Updates the Internet checksum at this offset.

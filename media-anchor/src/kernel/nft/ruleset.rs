@@ -60,7 +60,7 @@ unsafe impl NlMsg for Raw {
         let bytes = self.buf.bytes();
         debug_assert!(bytes.len() < 4096);
         // SAFETY: the caller gives space for the longest message; a netlink header of 16 bytes
-        // stands at the start of ours, with the sequence number at 8.
+        // stands at the start of this one, with the sequence number at 8.
         unsafe {
             std::ptr::copy_nonoverlapping(bytes.as_ptr(), buf.cast::<u8>(), bytes.len());
             std::ptr::copy_nonoverlapping(seq.to_ne_bytes().as_ptr(), buf.cast::<u8>().add(8), 4);
@@ -78,7 +78,8 @@ pub(super) struct SetSpec<'a> {
     pub(super) name: &'a str,
     pub(super) id: u32,
     pub(super) key_len: u32,
-    /// How `nft` displays a key, for example [`SHOWN_AS_NUMBER`]. The kernel ignores it.
+    /// The type as which `nft` displays a key, for example [`SHOWN_AS_NUMBER`]. The kernel ignores
+    /// it.
     pub(super) key_type: u32,
     /// Length of the data if the set is a map.
     pub(super) data_len: Option<u32>,
