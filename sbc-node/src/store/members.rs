@@ -1,4 +1,6 @@
-//! The other members of the cluster, with the way to their admin services.
+//! The other members of the cluster, with channels to their admin services.
+
+use std::collections::BTreeMap;
 
 use sbc_cluster::{Handle, NodeId, NodeState};
 use tonic::transport::Channel;
@@ -9,7 +11,7 @@ use tonic::{Code, Status};
 pub struct Member {
     pub id: NodeId,
     pub name: String,
-    /// The way to its admin services, or why there is none, such as `is down`.
+    /// A channel to its admin services, or the reason why there is none, such as `is down`.
     pub channel: Result<Channel, String>,
 }
 
@@ -35,7 +37,23 @@ pub fn others(handle: &Handle) -> Vec<Member> {
     rows.into_iter().map(member).collect()
 }
 
-/// Why a member gave no answer, as a phrase that follows its name.
+/// Logs the members whose state has changed. Only the loss of a member is a warning.
+pub fn log_changes(old: &BTreeMap<NodeId, NodeState>, new: &BTreeMap<NodeId, NodeState>) {
+    for (id, state) in new.iter().filter(|(id, state)| old.get(id) != Some(*state)) {
+        let before = old.get(id).map(|state| state.as_str());
+        match state {
+            NodeState::Down => tracing::warn!(node = id.0, before, "a node is down"),
+            NodeState::Joining | NodeState::Up | NodeState::Draining | NodeState::Drained => {
+                tracing::info!(node = id.0, before, "a node is {}", state.as_str());
+            }
+        }
+    }
+    for id in old.keys().filter(|id| !new.contains_key(id)) {
+        tracing::warn!(node = id.0, "a node was removed");
+    }
+}
+
+/// The reason why a member gave no answer, as a phrase that follows its name.
 pub fn why_unanswered(status: &Status) -> String {
     match status.code() {
         Code::Unimplemented => {

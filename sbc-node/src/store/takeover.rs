@@ -25,18 +25,19 @@ use super::replicated_call::{self, RecordError};
 use crate::config::{ClusterConfig, FailoverMode, JoinToken, OnQuorumLoss};
 use sbc_edge::floating::{Floating, FloatingError, Lifetime, Placed};
 
-/// How often the lease is checked and addresses are refreshed.
+/// The interval at which the lease is checked and addresses are refreshed.
 const TICK: Duration = Duration::from_millis(50);
-/// How often to check whether the lease has been confirmed again, which extends the lifetime of
-/// addresses.
+/// The interval at which to check whether the lease has been confirmed again, which extends the
+/// lifetime of addresses.
 const KEEP: Duration = Duration::from_millis(10);
 /// After this long without a fresh confirmation, an older one is accepted.
 const LATE: Duration = Duration::from_millis(400);
 /// Calls adopted before events and the lease are checked again.
 const BATCH: usize = 256;
-/// How long a call waits for the keys of its media, which another member may have.
+/// The time for which a call waits for its SRTP keys, which another member may have.
 const KEYS_WITHIN: Duration = Duration::from_secs(2);
-/// Announcements after a takeover, in case a switch misses the first.
+/// Delays of the repeated gratuitous ARPs and neighbour advertisements after a takeover, in case a
+/// switch misses the first.
 const ANNOUNCE_AGAIN: [Duration; 3] =
     [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(3)];
 
@@ -50,7 +51,7 @@ pub struct TakeoverStats {
     pub lost: AtomicU64,
     /// Records that could not be read.
     pub unreadable: AtomicU64,
-    /// Calls that ended because no member has the keys of their media any more.
+    /// Calls that ended because no member has their SRTP keys any more.
     pub keyless: AtomicU64,
     pub addresses_taken: AtomicU64,
     pub addresses_released: AtomicU64,
@@ -87,8 +88,8 @@ pub struct Takeover {
     floating: Option<Floating>,
     /// Maximum age of the lease confirmation by which addresses are kept or taken.
     fresh: Duration,
-    /// When addresses were last kept or first wanted, and when the confirmation used for that was
-    /// requested.
+    /// The time at which addresses were last kept or first wanted, and the time at which the
+    /// confirmation used for that was requested.
     kept: Instant,
     kept_by: Instant,
     /// Addresses that this node owns and will take at the next fresh confirmation.
@@ -102,7 +103,8 @@ pub struct Takeover {
     adoptions: VecDeque<DialogKey>,
     /// Dialogs that wait for their re-INVITE, oldest first.
     reinvites: VecDeque<DialogKey>,
-    /// Dialogs whose record cannot be opened, and until when another member may bring the key.
+    /// Dialogs whose record cannot be opened, each with the deadline for another member to bring
+    /// the key.
     keyless: VecDeque<(Instant, DialogKey, AdoptMode)>,
     keyless_rate: RateLimit,
     reinvite_rate: RateLimit,
@@ -129,7 +131,7 @@ impl Takeover {
     /// Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// When netlink cannot be opened although addresses are to float.
+    /// If netlink cannot be opened although addresses are to float.
     pub fn new(
         handle: Handle,
         delivery: Arc<Delivery>,
@@ -301,7 +303,7 @@ impl Takeover {
 
     fn took(&mut self, placed: &Placed) {
         self.stats.addresses_taken.fetch_add(1, Ordering::Relaxed);
-        tracing::warn!(address = %placed.address, device = %placed.device, "took a floating address");
+        tracing::info!(address = %placed.address, device = %placed.device, "took a floating address");
         let now = Instant::now();
         self.announce_at = ANNOUNCE_AGAIN.iter().map(|after| now + *after).collect();
     }
@@ -368,7 +370,7 @@ impl Takeover {
             }
             Event::QuorumRegained => {
                 self.stats.no_quorum.store(0, Ordering::Relaxed);
-                tracing::warn!("quorum regained");
+                tracing::info!("quorum regained");
                 if self.on_quorum_loss == OnQuorumLoss::Reject {
                     self.reopen();
                 }
@@ -458,7 +460,7 @@ impl Takeover {
             match floating.release(placed).await {
                 Ok(true) => {
                     self.stats.addresses_released.fetch_add(1, Ordering::Relaxed);
-                    tracing::warn!(%address, "released a floating address");
+                    tracing::info!(%address, "released a floating address");
                 }
                 Ok(false) => {}
                 Err(error) => {
@@ -538,7 +540,7 @@ impl Takeover {
         }
     }
 
-    /// Gives a call to its shard. If the keys of its media are still missing at `until`, it ends.
+    /// Gives a call to its shard. If its SRTP keys are still missing at `until`, it ends.
     fn adopt_until(&mut self, until: Instant, key: &DialogKey, mode: AdoptMode) {
         let id = self.handle.id();
         // Since the event was written, the call may have ended or moved to another node.
@@ -552,7 +554,7 @@ impl Takeover {
             }
             Err(RecordError::Sealed { why, rest }) => {
                 self.stats.keyless.fetch_add(1, Ordering::Relaxed);
-                tracing::error!(call = %call_of(*key), %why, "a call ends: the keys of its media are lost");
+                tracing::error!(call = %call_of(*key), %why, "a call ends: its SRTP keys are lost");
                 (rest, AdoptMode::End)
             }
             Err(error) => {
@@ -613,22 +615,16 @@ impl Takeover {
     fn note_state(&mut self) {
         let now: BTreeMap<NodeId, NodeState> =
             self.handle.read(|tables| tables.nodes().map(|(id, row)| (id, row.state)).collect());
-        for (id, state) in now.iter().filter(|(id, state)| self.states.get(id) != Some(*state)) {
-            let before = self.states.get(id).map(|state| state.as_str());
-            tracing::warn!(node = id.0, before, "a node is {}", state.as_str());
-        }
-        for id in self.states.keys().filter(|id| !now.contains_key(id)) {
-            tracing::warn!(node = id.0, "a node was removed");
-        }
+        super::members::log_changes(&self.states, &now);
         if !now.keys().eq(self.states.keys()) {
-            // A node that an address group prefers may have joined, or joined anew under its name.
+            // A node that an address group prefers may have joined, or rejoined under its name.
             self.declared = self.places.is_empty();
         }
         let serves = now.get(&self.handle.id()) == Some(&NodeState::Up);
         self.states = now;
         if self.draining && serves && !self.stats.stranded.load(Ordering::Relaxed) {
             self.draining = false;
-            tracing::warn!("no longer draining");
+            tracing::info!("no longer draining");
             self.reopen();
         }
     }
@@ -654,7 +650,7 @@ impl Takeover {
             tracing::error!("a link of the floating addresses is lost: other nodes take over");
             Command::drain(id, false)
         } else if self.drains_for_link {
-            tracing::warn!("the links of the floating addresses are back");
+            tracing::info!("the links of the floating addresses are back");
             Command::drain(id, true)
         } else {
             return;
