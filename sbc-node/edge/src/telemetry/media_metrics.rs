@@ -39,24 +39,27 @@ pub fn samples(anchor: &MediaAnchor, interface: impl Fn(u16) -> String, out: &mu
     }
 }
 
-/// Adds the metrics of codecs, sounds, keys and recordings.
+/// Adds the metrics of transcoding, announcements, DTMF, fax and recordings.
 fn services(totals: &ServiceTotals, out: &mut Vec<Sample>) {
     samples! { out;
-        /// Calls whose codecs are being converted.
+        /// Calls that are being transcoded.
         gauge "sbc_media_converted_sessions" = totals.transcoded_sessions;
-        /// How busy the threads that convert codecs were in the last second.
+        /// The load of the transcoding threads in the last second.
         gauge "sbc_media_codec_load_percent" = totals.worker_load_percent;
-        /// Packets dropped because those threads were too slow.
+        /// Packets dropped because the transcoding threads were too slow.
         counter "sbc_media_codec_drops" = totals.worker_drops;
         /// Packets that could not be decoded.
         counter "sbc_media_bad_payloads" = totals.bad_payloads;
-        /// Jumps of a sender's clock in converted or recorded audio.
+        /// Jumps of a sender's clock in transcoded or recorded audio.
         counter "sbc_media_clock_jumps" = totals.clock_jumps;
-        /// Sounds that are being played.
+        /// Announcements, ringback tones and music on hold that are being played.
         gauge "sbc_media_players" = totals.players;
-        /// Keys found in the media.
+        /// DTMF digits detected in the media. Prefer `sbc_media_dtmf_digits_total`, which has the
+        /// same value.
         counter "sbc_media_keys" = totals.digits;
-        /// Keys that were not written into the media, because too many waited.
+        /// DTMF digits detected in the media.
+        counter "sbc_media_dtmf_digits" = totals.digits;
+        /// DTMF digits that were not written into the media, because too many waited.
         counter "sbc_media_keys_dropped" = totals.digits_dropped;
         /// Faxes that are being converted between T.38 and G.711.
         gauge "sbc_fax_gateways" = totals.fax_gateways;
@@ -121,7 +124,7 @@ impl Source for Report {
             ("split", totals.split),
         ] {
             samples! { out;
-                /// Differences between kernel and plan that the audit found and mended.
+                /// Differences between kernel and plan that the audit found and repaired.
                 counter "sbc_kernel_repairs" {what} = count;
             }
         }
