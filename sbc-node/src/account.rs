@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use sbc_console::{Role, accounts};
 
-/// A change of the file, or a look at it.
+/// A subcommand of `sbc-node account`.
 #[derive(Subcommand)]
 pub enum Account {
     /// Add an account, or replace the one of this name.
@@ -44,7 +44,7 @@ pub enum Account {
 /// Carries the command out.
 ///
 /// # Errors
-/// When the file cannot be used, or name or password are not acceptable.
+/// If the file cannot be used, or name or password are not acceptable.
 pub fn run(command: &Account) -> anyhow::Result<()> {
     let mut out = std::io::stdout();
     match command {

@@ -1,5 +1,5 @@
-//! Starts the web console, and gives it what it needs of the node: the way to each member, and the
-//! cluster's table for its sessions.
+//! Starts the web console, and gives it what it needs of the node: a channel to each member, and
+//! the cluster's table for its sessions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const SESSIONS_MAX: usize = 1_000;
 /// Starts the console.
 ///
 /// # Errors
-/// When its address cannot be bound, or its certificate cannot be used.
+/// If its address cannot be bound, or its certificate cannot be used.
 pub(crate) fn start(
     context: &Arc<Context>,
     config: &ConsoleConfig,

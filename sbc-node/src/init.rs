@@ -236,7 +236,7 @@ fn fill(file: &Path, template: &Template, answers: &[String]) -> Result<Made, St
     })
 }
 
-/// Prints what is left to do for the configuration `text`.
+/// Prints the remaining steps for the configuration `text`.
 fn next_steps(file: &Path, text: &str, examples: Vec<Example>) {
     let mut said = Vec::new();
     for (example, meaning) in examples {

@@ -44,7 +44,7 @@ enum Command {
     /// Write the manual pages into a folder.
     #[command(hide = true)]
     Man { folder: PathBuf },
-    /// Convert faxes for the node that has started this process.
+    /// Run the T.38 fax gateways of the node that has started this process.
     #[command(hide = true)]
     FaxGateway,
 }
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
         Command::Check { file } => check(&file),
         Command::Test { file } => test(&file),
         Command::Schema => {
-            // A reader may have seen enough.
+            // The reader may have closed the pipe.
             let _ = writeln!(std::io::stdout(), "{:#}", sbc_node::config::schema::schema());
             ExitCode::SUCCESS
         }
@@ -85,7 +85,7 @@ fn done(outcome: Result<(), String>) -> ExitCode {
 fn test(file: &std::path::Path) -> ExitCode {
     match sbc_node::rehearsal::run(file) {
         Ok(report) => {
-            // A reader may have seen enough.
+            // The reader may have closed the pipe.
             let _ = write!(std::io::stdout(), "{}", report.text);
             if report.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }

@@ -27,7 +27,7 @@ const VIEWS: [(&str, &str); 10] = [
     ("Live calls", "2 calls in progress"),
     ("Trunks", "100 %"),
     ("Registrations", "bob@"),
-    ("Curves", "NER"),
+    ("Charts", "NER"),
     ("Quality", "mobile"),
     ("Alarms", "Trunk misspelt"),
     ("Nodes", "10.1.0.100"),
@@ -163,7 +163,7 @@ impl Operator {
     fn finds_the_causes(&mut self, faults: &[Fault]) {
         for fault in faults {
             self.opens_the_call_to(&fault.search);
-            // The page shows commands and keys in another type instead of backticks.
+            // The page shows commands and configuration keys in another type instead of backticks.
             self.reads("#finding", &fault.says.replace('`', ""));
             if fault.kind == "loss" {
                 self.inspects("call-with-loss");
@@ -305,7 +305,7 @@ impl Operator {
         // The dead node has seen the INVITE.
         self.reads("#ladder", "INVITE");
         self.inspects("call-taken-over");
-        // Between the end of the call and its record, its page does not exist.
+        // Between the end of the call and its CDR, its page does not exist.
         self.browser.errors.retain(|error| !error.contains("status of 404"));
     }
 }

@@ -51,9 +51,9 @@ pub(super) enum Format {
 pub(super) enum Command {
     /// The node at a glance.
     Status,
-    /// The alarms of the cluster: those that last, then past ones.
+    /// The alarms of the cluster: active ones, then past ones.
     Alarms {
-        /// Only those that last.
+        /// Only active ones.
         #[arg(long)]
         current: bool,
         #[command(flatten)]
@@ -77,8 +77,8 @@ pub(super) enum Command {
     /// Registered users and their contacts.
     #[command(subcommand)]
     Registrations(Registrations),
-    /// Requests refused lately that left no call record, newest first: phones that do not get in,
-    /// carriers whose address no trunk has.
+    /// Requests refused lately that left no CDR, newest first: phones that do not get in, carriers
+    /// whose address no trunk has.
     Refusals {
         /// Only those whose user or source contains this.
         #[arg(default_value = "")]
@@ -152,11 +152,11 @@ pub(super) enum Calls {
     Show { id: String },
     /// Find calls that are over in the history of the cluster, the latest first.
     Search(Box<Search>),
-    /// Explain a call that is over, from the history or the call records of the cluster.
+    /// Explain a call that is over, from the history or the CDRs of the cluster.
     Explain {
         /// The call's id, or the Call-ID of one of its legs.
         id: String,
-        /// Search this file of call records instead of asking the node.
+        /// Search this file of CDRs instead of asking the node.
         #[arg(long)]
         file: Option<PathBuf>,
         /// Also show the messages of both legs, if the history has kept them.
@@ -245,7 +245,7 @@ pub(super) enum Route {
         /// The caller's number.
         #[arg(long, default_value = "")]
         caller: String,
-        /// When it is made, in Unix seconds. Default: now.
+        /// The time of the call, in Unix seconds. Default: now.
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         at: u64,
         /// The method of a request that is not a call, such as MESSAGE.

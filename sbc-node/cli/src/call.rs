@@ -15,7 +15,7 @@ use super::run::Done;
 /// RFC 3261 T1 and T2.
 const T1: Duration = Duration::from_millis(500);
 const T2: Duration = Duration::from_secs(4);
-/// How long to wait for the answer to a CANCEL, and then for that of its INVITE.
+/// The timeout for the response to a CANCEL, and then for that to its INVITE.
 const LAST_ANSWERS: Duration = Duration::from_secs(4);
 const DATAGRAM_BYTES_MAX: usize = 65_535;
 /// 20 ms of G.711.
@@ -80,7 +80,7 @@ async fn bind_towards(peer: SocketAddr) -> std::io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// How a request ended.
+/// The outcome of a request.
 enum RequestEnd {
     Final(Box<Message>),
     /// There were only provisional responses.
@@ -108,7 +108,7 @@ struct Leg {
     to: String,
     call_id: String,
     cseq: u32,
-    /// Where requests within the dialog go: the remote target and the route set.
+    /// The destination of in-dialog requests: the remote target and the route set.
     target: String,
     route: Vec<String>,
 }
@@ -213,8 +213,8 @@ impl Leg {
         outcome.message()
     }
 
-    /// Takes the INVITE back (RFC 3261 §9.1), so that the phone stops ringing. If somebody answers
-    /// at that moment, the call is ended.
+    /// Cancels the INVITE (RFC 3261 §9.1), so that the phone stops ringing. If somebody answers at
+    /// that moment, the call is ended.
     async fn cancel(&mut self, branch: &str) -> Done {
         let cancel = self.request(&Method::Cancel, &self.uri, branch, &self.to).finish();
         self.exchange(&cancel, &Method::Cancel, LAST_ANSWERS).await?;

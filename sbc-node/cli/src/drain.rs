@@ -16,7 +16,7 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Longest time for the change of leader.
 const HAND_ON: Duration = Duration::from_secs(3);
 
-/// Why a node cannot leave.
+/// The reason why a node cannot leave.
 pub(super) const NO_MAJORITY: &str =
     "the cluster has no majority: this node is still a member, try again when more nodes are up";
 

@@ -54,7 +54,7 @@ async fn past_call(channel: Channel, id: &str) -> Result<pb::PastCallReply, Fail
     Ok(HistoryClient::new(channel).call(request).await.map_err(history::failure)?.into_inner())
 }
 
-/// The record that the history has, or else the one in the files of call records.
+/// The record that the history has, or else the one in the files of CDRs.
 async fn record(channel: Channel, id: &str, past: &pb::PastCallReply) -> Result<Value, Failure> {
     let mut text = past.record.clone();
     if text.is_empty() {
@@ -68,7 +68,7 @@ async fn record(channel: Channel, id: &str, past: &pb::PastCallReply) -> Result<
     serde_json::from_str(&text).map_err(|e| Failure::Refused(format!("the record of {id}: {e}")))
 }
 
-/// Why there is no record.
+/// The reason why there is no record.
 fn absent(id: &str, reply: &pb::ExplainCallReply) -> String {
     if !reply.up_on.is_empty() {
         return format!("the call is not over yet: sbcctl calls show {id} on node {}", reply.up_on);

@@ -23,7 +23,7 @@ use super::registrations::Registrations;
 use super::run::{Done, show};
 use super::{Failure, history, output};
 
-/// How long a node may take for its answer, connecting included.
+/// The time that a node may take for its answer, connecting included.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// The most nodes that are asked at a time.
 const AT_ONCE: usize = 64;
@@ -58,7 +58,7 @@ struct Cell {
     key: Option<PathBuf>,
 }
 
-/// The nodes of a cell, and how to reach them.
+/// The nodes of a cell, and the credentials for them.
 struct CellAccess {
     cell: String,
     nodes: Vec<String>,

@@ -47,11 +47,11 @@ pub(super) struct Search {
     /// The caller's final status; 3 to 6 for a whole class.
     #[arg(long)]
     status: Option<u32>,
-    /// A word of the column CAUSE, or of `cause` or `refusal` in call records.
+    /// A word of the column CAUSE, or of `cause` or `refusal` in CDRs.
     #[arg(long)]
     cause: Option<String>,
-    /// Only calls whose mean opinion score is below this, such as 3.5.
-    #[arg(long, value_name = "SCORE")]
+    /// Only calls whose MOS is below this, such as 3.5.
+    #[arg(long, value_name = "MOS")]
     score_below: Option<f64>,
     #[command(flatten)]
     period: Period,
@@ -134,8 +134,7 @@ pub(super) async fn search(channel: Channel, search: Search, json: bool) -> Done
 
 /// A table of past calls, with other columns before theirs.
 pub(super) fn call_table(before: &[&str]) -> comfy_table::Table {
-    let own =
-        ["started (utc)", "id", "from", "to", "trunks", "status", "duration", "score", "cause"];
+    let own = ["started (utc)", "id", "from", "to", "trunks", "status", "duration", "mos", "cause"];
     output::table(&[before, &own].concat())
 }
 

@@ -1,4 +1,4 @@
-//! `sbcctl kube`: what a pod needs from Kubernetes, and how it stops.
+//! `sbcctl kube`: a pod's queries to Kubernetes, and its hook before a stop.
 //!
 //! The pod's service account reads two objects only: its node (for an address) and its StatefulSet
 //! (whether this ordinal is still wanted). HTTP/1.0 over TLS is enough for that: the answer comes
@@ -120,7 +120,7 @@ pub(super) async fn pre_stop(channel: Channel, command: Kube) -> Done {
     };
     let fate = match (statefulset, namespace, pod) {
         (Some(set), Some(namespace), Some(pod)) => {
-            // When in doubt it stays a member: it may come back.
+            // If in doubt, it stays a member: it may come back.
             fate_of(&api, &namespace, &set, &pod).await.unwrap_or_else(|error| {
                 eprintln!("sbcctl: cannot find out whether {pod} is still wanted: {error}");
                 Fate::ComesBack

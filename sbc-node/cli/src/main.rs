@@ -41,7 +41,7 @@ const EXIT_REFUSED: u8 = 1;
 /// No connection to the node.
 const EXIT_UNREACHABLE: u8 = 3;
 
-/// Why a command failed.
+/// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     #[error("{0}")]

@@ -1,4 +1,4 @@
-//! `sbcctl calls play`, `gather`, `keys` and `stop`: sounds and keys of a call that is up.
+//! `sbcctl calls play`, `gather`, `keys` and `stop`: announcements and DTMF in an answered call.
 
 use clap::Subcommand;
 use sbc_proto::admin::v1 as pb;
@@ -11,57 +11,57 @@ use super::{Failure, output};
 
 #[derive(Subcommand)]
 pub(super) enum Prompts {
-    /// Play a sound of the configuration to one side, instead of the other side's audio.
+    /// Play a configured announcement to one side, instead of the other side's audio.
     Play {
         #[command(flatten)]
-        whom: Whom,
+        call_side: CallSide,
         /// The name of a `[[sound]]`.
         sound: String,
         /// Repeat it until `calls stop`.
         #[arg(long)]
         repeat: bool,
     },
-    /// Collect the keys that one side presses, and print them. The other side does not get them.
+    /// Collect the DTMF digits of one side, and print them. The other side does not get them.
     Gather {
         #[command(flatten)]
-        whom: Whom,
-        /// A sound to play first; the first key ends it.
+        call_side: CallSide,
+        /// A `[[sound]]` to play first; the first digit ends it.
         #[arg(long)]
         sound: Option<String>,
-        /// Stop after this many keys.
+        /// Stop after this many digits.
         #[arg(long, default_value_t = 32)]
         count: u32,
-        /// Stop at this key.
+        /// Stop at this digit.
         #[arg(long, default_value = "#")]
         end_key: String,
-        /// Seconds to wait for each key.
+        /// Seconds to wait for each digit.
         #[arg(long, default_value_t = 5)]
         timeout: u32,
     },
-    /// Send keys to one side, in the form that it takes.
+    /// Send DTMF to one side, in the form that it accepts.
     Keys {
         #[command(flatten)]
-        whom: Whom,
+        call_side: CallSide,
         /// Up to 32 of 0-9, *, # and A-D.
         keys: String,
     },
-    /// End the sound of one side, and the collection of its keys.
+    /// End the announcement to one side, and the collection of its DTMF.
     Stop {
         #[command(flatten)]
-        whom: Whom,
+        call_side: CallSide,
     },
 }
 
 /// One side of a call.
 #[derive(clap::Args)]
-pub(super) struct Whom {
+pub(super) struct CallSide {
     id: String,
     /// The side of the call.
     #[arg(long, value_enum, default_value_t = Party::Caller)]
     side: Party,
 }
 
-impl Whom {
+impl CallSide {
     fn request(self, action: &str) -> pb::ChangeCallRequest {
         let side = self.side.word().to_owned();
         pb::ChangeCallRequest { id: self.id, action: action.to_owned(), side, ..Default::default() }
@@ -70,18 +70,20 @@ impl Whom {
 
 pub(super) async fn run(channel: Channel, command: Prompts, json: bool) -> Result<(), Failure> {
     let request = match command {
-        Prompts::Play { whom, sound, repeat } => {
-            pb::ChangeCallRequest { sound, repeat, ..whom.request("play") }
+        Prompts::Play { call_side, sound, repeat } => {
+            pb::ChangeCallRequest { sound, repeat, ..call_side.request("play") }
         }
-        Prompts::Keys { whom, keys } => pb::ChangeCallRequest { keys, ..whom.request("keys") },
-        Prompts::Stop { whom } => whom.request("stop"),
-        Prompts::Gather { whom, sound, count, end_key, timeout } => {
+        Prompts::Keys { call_side, keys } => {
+            pb::ChangeCallRequest { keys, ..call_side.request("keys") }
+        }
+        Prompts::Stop { call_side } => call_side.request("stop"),
+        Prompts::Gather { call_side, sound, count, end_key, timeout } => {
             let request = pb::ChangeCallRequest {
                 sound: sound.unwrap_or_default(),
                 count,
                 end_key,
                 timeout_ms: timeout.saturating_mul(1_000),
-                ..whom.request("gather")
+                ..call_side.request("gather")
             };
             return gather(channel, request, json).await;
         }
@@ -118,10 +120,10 @@ async fn gather(
         }
         let detail = |name: &str| event.details.get(name).map_or("", String::as_str);
         if matches!(detail("end"), "interrupted" | "stopped") || detail("keys").is_empty() {
-            return Err(Failure::Refused(format!("no keys were collected: {}", detail("end"))));
+            return Err(Failure::Refused(format!("no DTMF was collected: {}", detail("end"))));
         }
         println!("{}", detail("keys"));
         return Ok(());
     }
-    Err(Failure::Refused("the node did not report the keys".to_owned()))
+    Err(Failure::Refused("the node did not report the DTMF digits".to_owned()))
 }

@@ -12,7 +12,7 @@ pub(super) struct Record {
     id: String,
     #[arg(value_enum, default_value_t = Action::Start)]
     action: Action,
-    /// Who asks, for the event.
+    /// The name of the requester, for the event.
     #[arg(long, default_value = "sbcctl")]
     by: String,
 }

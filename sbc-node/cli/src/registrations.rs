@@ -40,7 +40,7 @@ pub(super) enum Registrations {
     Import { file: PathBuf },
     /// Write every user's registrations, one JSON document a line.
     Export,
-    /// Say how many voice messages wait for a user; the phones show it.
+    /// Set the MWI of a user: the number of voice messages that its phones show.
     Waiting {
         user: String,
         /// Number of new messages.

@@ -36,7 +36,7 @@ pub(super) enum Users {
         #[arg(long)]
         caller_id: Option<String>,
     },
-    /// Show what applies to calls to a user, and change it: forwarding, do not disturb, ring time.
+    /// Show and change the call settings of a user: forwarding, do not disturb, ring time.
     Set {
         /// Name, number or address of record.
         user: String,
@@ -86,7 +86,7 @@ pub(super) enum Users {
 /// Settings of a user; those that are not given stay.
 #[derive(clap::Args)]
 pub(super) struct Settings {
-    /// Forward all calls to this number or user; `off`: no longer.
+    /// Forward all calls to this number or user; `off` ends the forwarding.
     #[arg(long, value_name = "TO")]
     forward: Option<String>,
     /// Forward calls while the user is busy or declines.
@@ -98,10 +98,10 @@ pub(super) struct Settings {
     /// Forward calls while no phone of the user is registered.
     #[arg(long, value_name = "TO")]
     forward_offline: Option<String>,
-    /// Let the phones not ring.
+    /// Do not ring the phones.
     #[arg(long, value_enum)]
     do_not_disturb: Option<Switch>,
-    /// How long the phones ring, in seconds; 0: as long as their trunk says.
+    /// The ring time in seconds; 0: that of the phones' trunk.
     #[arg(long, value_name = "SECONDS")]
     ring_time: Option<u32>,
 }

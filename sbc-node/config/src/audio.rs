@@ -1,4 +1,4 @@
-//! `[[sound]]`, and the keys of trunks and routes that use sounds or convert audio.
+//! `[[sound]]`, and the keys of trunks and routes for announcements, music on hold and transcoding.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use toml::Spanned;
 use super::convert::Context;
 use super::raw;
 
-/// Memory for all sounds, each encoded for every codec.
+/// Memory for all audio files and tones, each encoded for every codec.
 const SOUNDS_BYTES_MAX: usize = 256 << 20;
 const FILE_BYTES_MAX: u64 = 512 << 20;
 
@@ -26,12 +26,13 @@ const STATUS_WORDS: [(&str, &[u16]); 4] = [
     ("unknown", &[404, 410, 484, 604]),
 ];
 
-/// Sounds by status, as `announce` lists them.
+/// Announcements by status, as `announce` lists them.
 type AnnounceText = BTreeMap<String, Spanned<String>>;
 
 /// `[[sound]]`
 ///
-/// A sound for `announce`, `ringback`, `hold-music` and applications; see [audio.md](audio.md#sounds).
+/// An audio file or tone for `announce`, `ringback`, `hold-music` and applications; see
+/// [audio.md](audio.md#announcements-and-music-on-hold).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct SoundText {
@@ -44,7 +45,7 @@ pub(super) struct SoundText {
     tones: Option<Spanned<String>>,
 }
 
-/// Reads and encodes all sounds.
+/// Reads and encodes all audio files and tones.
 pub(super) fn sounds(cx: &mut Context<'_>, file: &raw::File) -> Sounds {
     let mut sounds = Sounds::new();
     let mut bytes = 0;
@@ -54,7 +55,10 @@ pub(super) fn sounds(cx: &mut Context<'_>, file: &raw::File) -> Sounds {
         let Some(sound) = sound(cx, raw) else { continue };
         bytes += sound.size();
         if bytes > SOUNDS_BYTES_MAX {
-            cx.problem(raw.span(), "the sounds need more than 256 MiB, which is over two hours");
+            cx.problem(
+                raw.span(),
+                "the [[sound]] entries need more than 256 MiB, which is over two hours",
+            );
             break;
         }
         if sounds.insert(name.get_ref().as_str().into(), sound).is_some() {
@@ -80,7 +84,7 @@ fn sound(cx: &mut Context<'_>, raw: &Spanned<SoundText>) -> Option<Sound> {
 
 /// The media services of a trunk.
 pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk) -> AudioPolicy {
-    let min_mos = raw.min_mos.as_ref().and_then(|limit| score(cx, limit));
+    let min_mos = raw.min_mos.as_ref().and_then(|limit| mos(cx, limit));
     let policy = AudioPolicy {
         transcode: raw.codecs.transcode.iter().filter_map(|name| codec(cx, name)).collect(),
         dtmf: raw.dtmf,
@@ -92,7 +96,8 @@ pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk)
     };
     let is_used = policy.reads_audio() || policy.announce != Announcements::default();
     if is_used && file.calls.anchor_media == Some(false) {
-        let why = "transcode, dtmf and sounds need the media to pass the SBC: anchor-media is off";
+        let why =
+            "transcode, dtmf and [[sound]] need the media to pass the SBC: anchor-media is off";
         cx.problem(raw.name.span(), why);
     }
     let lacks_tones = |codec: &AudioCodec| matches!(codec, AudioCodec::G729 | AudioCodec::Opus);
@@ -124,10 +129,10 @@ fn codec(cx: &mut Context<'_>, name: &Spanned<String>) -> Option<AudioCodec> {
     codec
 }
 
-fn score(cx: &mut Context<'_>, limit: &Spanned<f64>) -> Option<Mos> {
+fn mos(cx: &mut Context<'_>, limit: &Spanned<f64>) -> Option<Mos> {
     let score = (100..=450).map(Mos).find(|mos| (mos.value() - limit.get_ref()).abs() <= 0.005);
     if score.is_none() {
-        cx.problem(limit.span(), "a score is between 1 and 4.5");
+        cx.problem(limit.span(), "a MOS is between 1 and 4.5");
     }
     score
 }

@@ -23,7 +23,7 @@ pub fn numbers(text: &str) -> String {
 /// and which has the numbers that begin with `numbers`.
 ///
 /// # Errors
-/// Why the platform cannot be added.
+/// The reason why the platform cannot be added.
 pub fn with_platform(
     text: &str,
     name: &str,
@@ -104,7 +104,7 @@ fn parts(template: &str) -> impl Iterator<Item = String> {
     template.split("\n\n").map(|part| format!("{}\n\n", part.trim_end()))
 }
 
-/// Where the first route begins, with the comment above it; the end if there is none.
+/// The offset of the first route, with the comment above it; the end if there is none.
 fn first_route(text: &str) -> usize {
     let Some(mut at) = text.find("\n[[route]]").map(|at| at + 1) else { return text.len() };
     while let Some(line) = text[..at].trim_end_matches('\n').rsplit('\n').next()

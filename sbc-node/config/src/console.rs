@@ -1,4 +1,4 @@
-//! `[console]`: the web console, and who may log in.
+//! `[console]`: the web console, and its accounts.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,8 +24,8 @@ pub(super) struct Console {
     certificate: Option<Spanned<PathBuf>>,
     /// PEM file with its private key.
     key: Option<Spanned<PathBuf>>,
-    /// How browsers reach the console through a proxy, such as `"https://sbc.example.net"`. Default:
-    /// the `Host` of each request.
+    /// The URL of the console behind a proxy, such as `"https://sbc.example.net"`. Default: the
+    /// `Host` of each request.
     url: Option<Spanned<String>>,
     /// The file of accounts, which `sbc-node account add` writes. A change needs no reload.
     accounts: Option<PathBuf>,

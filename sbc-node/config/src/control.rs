@@ -20,8 +20,8 @@ pub(super) struct Control {
     /// `"ADDR:PORT"`. Any address but that of the machine itself (`127.0.0.1`, `::1`) needs
     /// `certificate` and `key`.
     listen: Spanned<SocketAddr>,
-    /// What applications send as `Authorization: Bearer`, at least 16 characters; `${file:…}` keeps
-    /// it out of this file.
+    /// The token that applications send as `Authorization: Bearer`, at least 16 characters;
+    /// `${file:…}` keeps it out of this file.
     token: Spanned<String>,
     /// PEM file with the certificate and its chain.
     certificate: Option<Spanned<PathBuf>>,
@@ -39,7 +39,7 @@ impl std::fmt::Debug for Control {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlConfig {
     pub listen: SocketAddr,
-    /// What applications send as `Authorization: Bearer`.
+    /// The token that applications send as `Authorization: Bearer`.
     pub token: Secret,
     /// Certificate and key; `None` for HTTP on a loopback address.
     pub tls: Option<(PathBuf, PathBuf)>,

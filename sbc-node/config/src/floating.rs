@@ -1,4 +1,4 @@
-//! What `[[cluster.address]]` means for the interfaces.
+//! The effect of `[[cluster.address]]` on the interfaces.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -270,7 +270,7 @@ fn countries(cx: &mut Context<'_>, raw: &raw::Guard) -> Option<Arc<Countries>> {
     }
 }
 
-/// Where Linux keeps its time zones.
+/// The directory of the system's time zones.
 const ZONES: &str = "/usr/share/zoneinfo";
 
 pub(super) fn zone(cx: &mut Context<'_>, raw: &raw::Guard) -> Zone {
@@ -453,7 +453,7 @@ fn algorithm(
     }
 }
 
-/// Where bans are enforced, and the configured ban lists.
+/// The enforcement of bans, and the configured ban lists.
 pub(super) fn ban_set(cx: &mut Context<'_>, raw: &raw::Guard) -> BanSetConfig {
     let mut lists = Vec::new();
     for path in &raw.ban_lists {

@@ -17,15 +17,15 @@ const DEFAULT_DIRECTORY: &str = "/var/lib/sbc/history";
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct History {
-    /// Holds a file for each day. Without `file` in `[cdr]`, the latest call records are kept here too.
+    /// Holds a file for each day. Without `file` in `[cdr]`, the latest CDRs are kept here too.
     /// Default: `history` beside the file of `[cdr]`, or else `/var/lib/sbc/history`.
     directory: Option<PathBuf>,
     /// Days that are kept, 1 to 3,650. Default: `30`.
     days: Option<Spanned<u32>>,
     /// Above this size the oldest days are removed early; at least 16 MiB. Default: `10737418240`.
     max_bytes: Option<Spanned<u64>>,
-    /// Above this many calls a second, all failed calls and a share of the others can be searched. Sums
-    /// always count all calls. 0 for no limit. Default: `500`.
+    /// Above this many calls a second, all failed calls and a share of the others can be searched.
+    /// Totals always count all calls. 0 for no limit. Default: `500`.
     rate: Option<u32>,
     /// Nodes of a cluster that have each call, 1 to 5. With 1, a node's past is gone with it. Default: `2`.
     copies: Option<Spanned<usize>>,

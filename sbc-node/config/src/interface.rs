@@ -103,7 +103,7 @@ fn check_advertise(cx: &mut Context<'_>, advertise: &[Spanned<Advertise>]) {
     }
 }
 
-/// What is advertised for a local address: the address of its family, or else the name.
+/// The advertised host for a local address: the address of its family, or else the name.
 fn advertised(raw: &raw::Interface, local: IpAddr) -> Option<&Advertise> {
     let all = || raw.advertise.iter().map(Spanned::get_ref);
     all()

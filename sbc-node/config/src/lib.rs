@@ -98,7 +98,7 @@ pub struct Config {
     pub transactions: sbc_core::transaction::Config,
     /// `None` when the file has no `[registrar]`.
     pub registrar: Option<sbc_core::contract::RegistrarConfig>,
-    /// Lamps, presence and messages; `None` when the file has no `[presence]`.
+    /// BLF, presence, MWI and stored messages; `None` when the file has no `[presence]`.
     pub presence: Option<sbc_core::presence::Policy>,
     /// The sources of the registrar's users.
     pub users: Option<sbc_policy::users::Source>,
@@ -116,11 +116,11 @@ pub struct Config {
     pub transport: TransportConfig,
     /// The STUN server on its own ports, if there is one.
     pub stun: Option<sbc_edge::transport::stun_server::StunConfig>,
-    /// How names are resolved.
+    /// The settings of the resolver.
     pub dns: sbc_edge::resolve::dns::Settings,
     pub cdr: Option<CdrConfig>,
     pub log: LogConfig,
-    /// Where Prometheus scrapes, if anywhere.
+    /// The address that Prometheus scrapes, if any.
     pub metrics: Option<SocketAddr>,
     pub trace: Option<sbc_edge::telemetry::spans::TraceConfig>,
     pub hep: Option<sbc_edge::telemetry::hep::HepConfig>,
@@ -203,7 +203,7 @@ impl Config {
     }
 }
 
-/// Where bans are enforced, and the configured ban lists.
+/// The enforcement of bans, and the configured ban lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BanSetConfig {
     /// Drop banned sources in the kernel, if it permits that.
@@ -276,7 +276,7 @@ pub struct NodeConfig {
     pub name: Arc<str>,
     /// Signalling shards; never 0.
     pub shards: usize,
-    /// How long calls may go on after SIGTERM.
+    /// The time for which calls may go on after SIGTERM.
     pub drain_time: Duration,
 }
 
@@ -359,12 +359,13 @@ pub struct ClusterConfig {
     pub listen: Option<SocketAddr>,
     /// `host:port` at which the other nodes reach this one, if it is not the listening address.
     pub advertise: Option<String>,
-    /// How a node without data joins a cluster. Without this, it begins a new one.
+    /// The settings by which a node without data joins a cluster. Without this, it begins a new
+    /// one.
     pub join: Option<JoinConfig>,
-    /// Where the node registers its address, for nodes that join and for members that moved; etcd
-    /// only.
+    /// The store in which the node registers its address, for nodes that join and for members that
+    /// moved; etcd only.
     pub register: Option<sbc_cluster::Discovery>,
-    /// `propose` is how long a 2xx may wait for its dialog to be committed.
+    /// `propose` is the time that a 2xx may wait for its dialog to be committed.
     pub timing: sbc_cluster::Timing,
     pub on_quorum_loss: OnQuorumLoss,
     pub failover: FailoverMode,
@@ -383,7 +384,7 @@ pub struct JoinConfig {
     pub seeds: sbc_cluster::Discovery,
     /// Number of nodes without data that begin a new cluster together; only with a join key.
     pub begin: Option<usize>,
-    /// How long the node tries to join.
+    /// The time for which the node tries to join.
     pub within: Duration,
 }
 

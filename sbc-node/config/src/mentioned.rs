@@ -18,7 +18,7 @@ use super::{Config, Problem, raw};
 use sbc_edge::resolve::unresolved::why;
 use sbc_edge::resolve::{Key, Usable, dns};
 
-/// How long all names together may take.
+/// The time that all names together may take.
 const NAMES_WAIT: Duration = Duration::from_secs(4);
 
 /// Names and own addresses of a file with their lines.
@@ -35,7 +35,7 @@ pub struct Mentioned {
 struct PeerName {
     line: usize,
     key: Key,
-    /// What to say if the name has a public address; see [`hidden`].
+    /// The warning if the name has a public address; see [`hidden`].
     hidden: Option<String>,
 }
 
@@ -82,7 +82,7 @@ fn names(
     names
 }
 
-/// The warning for a trunk whose peers would be told a private address of ours, if theirs are
+/// The warning for a trunk whose peers would get a private address of the SBC, if theirs are
 /// public: their calls and their audio would not arrive.
 fn hidden(interface: &Interface, trunk: &str) -> Option<String> {
     let shown = interface.listeners.iter().find_map(|listener| match listener.advertise_host {
@@ -90,7 +90,7 @@ fn hidden(interface: &Interface, trunk: &str) -> Option<String> {
         Host::Ip(_) | Host::Name(_) => None,
     })?;
     Some(format!(
-        "trunk \"{trunk}\" has a public address and would be told to send to {shown}, a private one: set \
+        "trunk \"{trunk}\" has a public address and would be asked to send to {shown}, a private one: set \
          `advertise` of interface \"{}\" to the address that others see",
         interface.name
     ))

@@ -58,7 +58,7 @@ impl Lines {
     }
 }
 
-/// What [`read`] found.
+/// The result of [`read`].
 pub(super) struct Reading<'a, T> {
     /// The raw form without the wrong entries; `None` when the text is not TOML.
     pub(super) raw: Option<T>,

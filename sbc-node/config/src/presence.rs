@@ -1,4 +1,4 @@
-//! `[presence]`: lamps, presence, message waiting and kept messages.
+//! `[presence]`: BLF, presence, MWI and stored messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use super::value::{Span, yes};
 
 /// `[presence]`
 ///
-/// What the SBC answers itself for the users of its registrar, instead of a PBX behind it: lamps
-/// (`dialog`), presence, message waiting, and messages to users who are offline. Without the section,
-/// such requests are routed like others. See [presence.md](presence.md).
+/// The services that the SBC itself provides to the users of its registrar, instead of a PBX behind
+/// it: BLF (`dialog`), presence, MWI, and messages to users who are offline. Without the section,
+/// such requests are routed like others. See [office.md](office.md).
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Presence {
@@ -31,7 +31,7 @@ pub(super) struct Presence {
     /// New subscriptions per second on the node. Further ones get 503 with a Retry-After that differs
     /// from phone to phone. Default: `500`.
     subscriptions_per_second: Option<Spanned<u32>>,
-    /// Whether a lamp also tells whom the user talks to. Default: `true`.
+    /// Whether BLF also shows the remote party of a call. Default: `true`.
     #[serde(default = "yes")]
     show_parties: bool,
     /// Whether users may watch those of other domains. Default: `false`.
@@ -39,11 +39,12 @@ pub(super) struct Presence {
     across_domains: bool,
     /// Largest document that a device may publish. Default: `16384`.
     max_document_bytes: Option<Spanned<usize>>,
-    /// Messages kept for one user who is offline; further ones get 480. 0 keeps none. Default: `50`.
+    /// Messages stored for one user who is offline; further ones get 480. 0 stores none. Default:
+    /// `50`.
     messages: Option<Spanned<usize>>,
-    /// Bytes of the messages kept for one user, up to 60000. Default: `60000`.
+    /// Bytes of the messages stored for one user, up to 60000. Default: `60000`.
     messages_bytes: Option<Spanned<usize>>,
-    /// How long a message is kept. Default: `"7d"`.
+    /// The time for which a message is stored. Default: `"7d"`.
     messages_age: Option<Spanned<Span>>,
     /// Users that a phone watches with one subscription.
     #[serde(default)]
@@ -64,7 +65,7 @@ struct List {
 
 /// Members of one list.
 const MEMBERS_MAX: usize = 200;
-/// Bytes of all kept messages of a node.
+/// Bytes of all stored messages of a node.
 const MESSAGES_BYTES_MAX: usize = 256 << 20;
 
 /// The policy of one shard; `None` without the section.

@@ -16,7 +16,7 @@ use super::value::Span;
 ///
 /// Phones that sleep until a push notification wakes them (RFC 8599). The SBC asks the operator's
 /// server, which passes the notification on to the push service; see
-/// [presence.md](presence.md#phones-that-sleep).
+/// [office.md](office.md#push-notifications).
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Push {
@@ -25,7 +25,8 @@ pub(super) struct Push {
     /// Push services that the server reaches, as phones name them in `pn-provider`: `["apns",
     /// "fcm"]`. Phones with others get 555.
     providers: Vec<Spanned<String>>,
-    /// How long a call waits for the phone before it goes to the next target. Default: `"10s"`.
+    /// The time for which a call waits for the phone before it goes to the next target. Default:
+    /// `"10s"`.
     wait: Option<Spanned<Span>>,
     /// PEM file with the authorities for the server's certificate. Default: the system's.
     ca: Option<Spanned<PathBuf>>,

@@ -121,7 +121,7 @@ pub(super) struct Interface {
     pub(super) deny_countries: Vec<Spanned<String>>,
 }
 
-/// How requests above the UDP limit leave (RFC 3261 §18.1.1).
+/// The transport of requests above the UDP size limit (RFC 3261 §18.1.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum LargeRequests {
@@ -154,7 +154,7 @@ pub(super) struct InterfaceMedia {
     pub(super) ice: Ice,
 }
 
-/// How the SBC takes part in ICE (RFC 8445).
+/// The SBC's ICE mode (RFC 8445).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Ice {
@@ -173,10 +173,10 @@ pub(super) struct Media {
     pub(super) relay_threads: Option<Spanned<usize>>,
     /// Maximum number of calls with media; further ones get 503. Default: `50000`.
     pub(super) max_sessions: Option<Spanned<usize>>,
-    /// Threads that convert codecs. Default: one per core.
+    /// Threads that transcode. Default: one per core.
     pub(super) codec_threads: Option<Spanned<usize>>,
-    /// Maximum number of calls whose codecs are converted. Further offers get no added codecs, and
-    /// neither do any while those threads are more than 80 % busy. Default: `10000`.
+    /// Maximum number of transcoded calls. Further offers get no added codecs, and neither do any
+    /// while those threads are more than 80 % busy. Default: `10000`.
     pub(super) transcode_max: Option<Spanned<usize>>,
     /// A released port is not used again for this long, or only for 1 s where the range would be
     /// exhausted. Default: `"10s"`.
@@ -184,9 +184,9 @@ pub(super) struct Media {
     /// Packets are gathered for this long before a thread wakes: less CPU for more latency. `"0ms"`
     /// to `"10ms"`. Default: `"2ms"`.
     pub(super) coalesce: Option<Spanned<Span>>,
-    /// Whether the kernel relays media. `"auto"`: by the fastest way that works; `"ebpf"`,
-    /// `"nftables"`: by that way or not at all; `"off"`: never; `"required"`: as `"auto"`, but the
-    /// node does not start without it. Default: `"auto"`.
+    /// Whether the kernel relays media. `"auto"`: by the fastest backend that works; `"ebpf"`,
+    /// `"nftables"`: by that backend or not at all; `"off"`: never; `"required"`: as `"auto"`, but
+    /// the node does not start without it. Default: `"auto"`.
     pub(super) kernel: KernelMode,
     /// Network devices that the kernel relay uses from the start, besides those of the media
     /// addresses and `[[cluster.address]]`. Default: `[]`.
@@ -210,13 +210,13 @@ pub(super) struct Media {
     pub(super) dscp_other: Option<Spanned<u8>>,
     /// Packets in a row from one source and SSRC after which the source is believed. Default: `3`.
     pub(super) learning_packets: Option<Spanned<u8>>,
-    /// How long such a source still waits for the signalled one. Default: `"200ms"`.
+    /// The time for which such a source still waits for the signalled one. Default: `"200ms"`.
     pub(super) learning_grace: Option<Span>,
     /// For this long, the signalled source can still replace a learnt one. Default: `"3s"`.
     pub(super) learning_window: Option<Span>,
 }
 
-/// How media ports share sockets.
+/// The assignment of sockets to media ports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum MediaSockets {
@@ -339,13 +339,12 @@ pub(super) struct Dns {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Cdr {
-    /// JSON lines, one per call attempt: [call records](call-records.md) has every field. Without
-    /// this key none are written, except that `[history]` keeps the latest ones for itself.
-    /// A record that comes alone is written at once. Records within 10
-    /// ms of the last write are written together at the end of that time, and a crash can lose
-    /// those. Without `[cluster]`, answered calls are also noted in `FILE.answered`: if the process
-    /// dies, the next one writes their records, with cause `crash` and the time of the last note as
-    /// their end.
+    /// JSON lines, one per call attempt: [CDRs](call-records.md) has every field. Without this key
+    /// none are written, except that `[history]` keeps the latest ones for itself. A record that
+    /// comes alone is written at once. Records within 10 ms of the last write are written together
+    /// at the end of that time, and a crash can lose those. Without `[cluster]`, answered calls are
+    /// also noted in `FILE.answered`: if the process dies, the next one writes their records, with
+    /// cause `crash` and the time of the last note as their end.
     pub(super) file: Option<PathBuf>,
     /// A file of this size is rotated, 4096 to 1 TiB. Default: `104857600`.
     pub(super) rotate_bytes: Option<Spanned<u64>>,
@@ -369,7 +368,7 @@ pub(super) struct Log {
     pub(super) format: LogFormat,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogFormat {
@@ -468,7 +467,7 @@ pub(super) struct Cluster {
     /// `HOST[:PORT]` at which the other nodes reach this one; needed when listening on all
     /// addresses. Default: `listen`.
     pub(super) advertise: Option<Spanned<PeerText>>,
-    /// How a node without data finds its cluster.
+    /// The settings by which a node without data finds its cluster.
     pub(super) join: Option<Spanned<Join>>,
     /// An etcd where this node keeps its address (`PREFIX` + name) under a lease of 10 s and
     /// learns where other members have moved. Default: `join.etcd`.
@@ -485,14 +484,14 @@ pub(super) struct Cluster {
     /// Longer than the lease, and 1.28 s or more with `failover = "address"`; see
     /// [failover.md](failover.md). Default: the lease and 230 ms.
     pub(super) handover: Option<Spanned<Span>>,
-    /// How long a 2xx may wait until a majority holds its dialog. Default: `"500ms"`.
+    /// The time for which a 2xx may wait until a majority holds its dialog. Default: `"500ms"`.
     pub(super) commit_wait: Option<Span>,
     /// New calls while there is no majority: `"serve"` accepts them and counts them as unprotected;
     /// `"reject"` answers 503. Default: `"serve"`.
     #[serde(default)]
     pub(super) on_quorum_loss: OnQuorumLoss,
-    /// What a node does with the calls of one that died. `"address"`: it takes the addresses over;
-    /// `"reinvite"`: it sends re-INVITEs from its own addresses. Default: `"none"`.
+    /// The method by which a node takes over the calls of one that died. `"address"`: it takes the
+    /// addresses over; `"reinvite"`: it sends re-INVITEs from its own addresses. Default: `"none"`.
     pub(super) failover: Option<Spanned<FailoverMode>>,
     /// Also replicates calls that are being set up, for two or three more writes a call; needs
     /// `failover = "address"`. Default: `false`.
@@ -526,7 +525,8 @@ pub(super) struct Join {
     /// With `key-file`: once this many nodes are there, this one included, and none has data, the
     /// first of them by name begins the cluster. Without `begin`, this node only joins.
     pub(super) begin: Option<Spanned<usize>>,
-    /// How long the node tries to join; after that it ends. Default: `"60s"`, with a key `"10m"`.
+    /// The time for which the node tries to join; after that it ends. Default: `"60s"`, with a key
+    /// `"10m"`.
     pub(super) within: Option<Spanned<Span>>,
     /// Members, `HOST[:PORT]`.
     #[serde(default)]
@@ -585,7 +585,7 @@ fn one() -> u32 {
     1
 }
 
-/// What happens to new calls while the cluster has no quorum.
+/// The treatment of new calls while the cluster has no quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OnQuorumLoss {
@@ -596,7 +596,7 @@ pub enum OnQuorumLoss {
     Reject,
 }
 
-/// How traffic follows calls to another node.
+/// The method by which traffic follows calls to another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FailoverMode {

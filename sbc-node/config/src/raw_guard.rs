@@ -75,7 +75,7 @@ pub(super) enum CallsBy {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Guard {
-    /// What pike counts: `"all"` that is received, junk included, before parsing; only
+    /// The traffic that pike counts: `"all"` that is received, junk included, before parsing; only
     /// `"requests"`, after parsing; or nothing (`"off"`). Default: `"all"`.
     pub(super) mode: PikeMode,
     /// Sampling window (`sampling_time_unit`). Default: `"2s"`.
@@ -89,8 +89,8 @@ pub(super) struct Guard {
     pub(super) ipv6_prefix: Option<Spanned<u8>>,
     /// Nodes of pike, about 100 bytes each. Default: `65536`.
     pub(super) max_nodes: Option<Spanned<usize>>,
-    /// How long floods, scanners and guessers are banned; `"off"` drops without banning. Default:
-    /// `"5m"`.
+    /// The time for which floods, scanners and guessers are banned; `"off"` drops without banning.
+    /// Default: `"5m"`.
     pub(super) ban_for: Option<SpanOrOff>,
     /// Maximum number of bans. When it is reached, the ban that ends soonest is lifted. Default:
     /// `100000`.
@@ -150,7 +150,7 @@ pub(super) struct Guard {
     pub(super) fraud: Vec<Spanned<FraudProfile>>,
 }
 
-/// What happens to sources that the country file does not list.
+/// The treatment of sources that the country file does not list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum UnknownCountry {
@@ -233,7 +233,7 @@ pub(super) enum Algorithm {
     Feedback,
 }
 
-/// What happens to a call above a critical threshold.
+/// The treatment of a call above a critical threshold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum FraudAction {
@@ -263,7 +263,7 @@ pub(super) struct FraudProfile {
     pub(super) total_minutes: Option<Spanned<[u32; 2]>>,
     /// Calls in a row to the same or neighbouring numbers.
     pub(super) sequential: Option<Spanned<[u32; 2]>>,
-    /// What happens to a call past a critical threshold: `"alarm"` only reports it, `"block"`
+    /// The treatment of a call past a critical threshold: `"alarm"` only reports it, `"block"`
     /// refuses it with 403. Default: `"alarm"`.
     #[serde(default)]
     pub(super) critical: FraudAction,

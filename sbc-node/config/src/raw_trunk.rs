@@ -22,18 +22,18 @@ use super::value::{Pattern, PeerText, SourceText, Span, SpanOrOff, Transport_, y
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Trunk {
-    /// Name of the trunk in routes, logs, metrics and call records.
+    /// Name of the trunk in routes, logs, metrics and CDRs.
     pub(super) name: Spanned<String>,
     /// Name of the interface that faces the peer.
     pub(super) interface: Spanned<String>,
     /// `"teams"`, `"teams-bypass"`, `"google-voice"`, `"zoom"`, `"webex"`, `"twilio"` or
     /// `"telnyx"`: sets the keys that this platform needs ([trunks.md](trunks.md#cloud-platforms)).
     pub(super) platform: Option<Spanned<Platform>>,
-    /// Where requests go, tried in order: `ADDR`, `ADDR:PORT`, `NAME`, `tcp://…`. Names are
-    /// resolved by RFC 3263. A trunk without peers only sends requests to the SBC.
+    /// The destinations of requests, tried in order: `ADDR`, `ADDR:PORT`, `NAME`, `tcp://…`. Names
+    /// are resolved by RFC 3263. A trunk without peers only sends requests to the SBC.
     #[serde(default)]
     pub(super) peers: Vec<Spanned<PeerText>>,
-    /// Where its requests come from: `ADDR`, `NET/LEN`, `ADDR:PORT` (source port), `tcp://…`. The
+    /// The sources of its requests: `ADDR`, `NET/LEN`, `ADDR:PORT` (source port), `tcp://…`. The
     /// longest network on the interface wins. Default: the peers.
     #[serde(default)]
     pub(super) sources: Vec<Spanned<SourceText>>,
@@ -82,24 +82,24 @@ pub(super) struct Trunk {
     /// [phones.md](phones.md#pbxs-that-register). Default: `false`.
     #[serde(default)]
     pub(super) foreign_callers: bool,
-    /// What calls to it cost, for groups with `order = "price"`.
+    /// The prices of calls to it, for groups with `order = "price"`.
     pub(super) rates: Option<Spanned<Rates>>,
     /// Codecs that its calls may use. Default: all.
     #[serde(default)]
     pub(super) codecs: Codecs,
     /// Changes of the user parts in its requests, before anything else reads them. Make numbers
-    /// international here: look-ups, scripts, routes and prices see the result.
+    /// international here: lookups, scripts, routes and prices see the result.
     #[serde(default)]
     pub(super) translate_in: Vec<Translate>,
     /// Changes of the user parts in requests to it, after the route's strip and prepend.
     #[serde(default)]
     pub(super) translate_out: Vec<Translate>,
-    /// How the source of its media is found. `"off"`: as SDP says, from any port of that host.
-    /// `"auto"`: learnt, with preference for SDP. `"force"`: learnt from packets alone (far-end
-    /// NAT). See [media.md](media.md#who-may-send-latching). Default: `"auto"`.
+    /// Latching: the method that finds the source of its media. `"off"`: as SDP says, from any port
+    /// of that host. `"auto"`: learnt, with preference for SDP. `"force"`: learnt from packets
+    /// alone (far-end NAT). See [media.md](media.md#latching). Default: `"auto"`.
     #[serde(default)]
     pub(super) latch: Latch,
-    /// `"plain"`, `"sdes"`, `"dtls"`, `"optional"` or `"end-to-end"`: how its media is encrypted.
+    /// `"plain"`, `"sdes"`, `"dtls"`, `"optional"` or `"end-to-end"`: the encryption of its media.
     /// Without it, the SBC takes what the trunk offers and offers what the other side uses. See
     /// [media.md](media.md#encrypted-media). Default: not set.
     pub(super) media_security: Option<MediaSecurity>,
@@ -121,30 +121,32 @@ pub(super) struct Trunk {
     /// `"auto"`.
     #[serde(default)]
     pub(super) media_family: MediaFamily,
-    /// `"inactive"`: descriptions to it say `a=inactive` instead of `sendonly` or `recvonly`.
-    /// Microsoft Teams accepts no other hold; its users then hear no music of the other side.
+    /// `"inactive"`: SDP to it says `a=inactive` instead of `sendonly` or `recvonly`. Microsoft
+    /// Teams accepts no other hold; its users then hear no music on hold from the other side.
     /// Default: `"pass"`.
     #[serde(default)]
     pub(super) hold: Hold,
-    /// The form of keys: `"auto"` (as its descriptions say), `"rfc4733"`, `"info"` or `"inband"`. With
-    /// any but the first, the SBC converts ([audio.md](audio.md#keys)). Default: `"auto"`.
+    /// The form of DTMF: `"auto"` (as its SDP says), `"rfc4733"`, `"info"` or `"inband"`. With any
+    /// but the first, the SBC converts ([audio.md](audio.md#dtmf)). Default: `"auto"`.
     #[serde(default)]
     pub(super) dtmf: DtmfMode,
     /// `"g711"`: it has no T.38, so the SBC is the gateway if the other side asks for that
     /// ([audio.md](audio.md#fax)). Default: `"pass"`.
     #[serde(default)]
     pub(super) fax: FaxMode,
-    /// The `[[sound]]` that its callers hear before a refusal, by status or by the words `busy`,
-    /// `declined`, `unavailable`, `unknown` and `other`: `{ unknown = "no-such-number" }`. Default:
-    /// none.
+    /// The announcement (a `[[sound]]`) that its callers hear before a refusal, by status or by the
+    /// words `busy`, `declined`, `unavailable`, `unknown` and `other`: `{ unknown =
+    /// "no-such-number" }`. Default: none.
     #[serde(default)]
     pub(super) announce: BTreeMap<String, Spanned<String>>,
-    /// The `[[sound]]` that its callers hear while the target rings. Default: none.
+    /// The ringback tone (a `[[sound]]`) that its callers hear while the target rings. Default:
+    /// none.
     pub(super) ringback: Option<Spanned<String>>,
-    /// The `[[sound]]` that it hears while the other side holds the call. Default: none.
+    /// The music on hold (a `[[sound]]`) that it hears while the other side holds the call.
+    /// Default: none.
     pub(super) hold_music: Option<Spanned<String>>,
-    /// If the mean score of the audio from it is below this for a minute, there is an event
-    /// ([audio.md](audio.md#quality)). Default: `3.5`.
+    /// If the mean MOS of the audio from it is below this for a minute, there is an event
+    /// ([audio.md](audio.md#voice-quality-mos)). Default: `3.5`.
     pub(super) min_mos: Option<Spanned<f64>>,
     /// Every INVITE and re-INVITE to it has an offer, also if the other side has made none. The SBC
     /// then offers G.711, and the codecs that `codecs` of either trunk names among G722, G729 and
@@ -176,7 +178,7 @@ pub(super) struct Trunk {
     /// INVITEs to it have a signed statement about the caller (`[stir]`). Default: `false`.
     #[serde(default)]
     pub(super) signed: bool,
-    /// What that statement says about calls from this trunk: `"A"`, the caller is a customer and
+    /// The STIR/SHAKEN attestation of calls from this trunk: `"A"`, the caller is a customer and
     /// may use its number; `"B"`, it is a customer; `"C"`, neither is known. Default: `"C"`.
     pub(super) attestation: Option<Spanned<String>>,
     /// Content types, besides SDP, that cross: `"application/isup"`, `"application/*"`,
@@ -187,8 +189,8 @@ pub(super) struct Trunk {
     /// it to the caller, `"refuse"` counts as a failure. Default: `"follow"`.
     #[serde(default)]
     pub(super) redirects: Redirects,
-    /// How a `trusted` trunk is told who forwarded a call: `"diversion"`, `"history-info"` or `"both"`.
-    /// Default: `"diversion"`.
+    /// The headers that show a `trusted` trunk who forwarded a call: `"diversion"`,
+    /// `"history-info"` or `"both"`. Default: `"diversion"`.
     #[serde(default)]
     pub(super) diversions: Diversions,
     /// User names and passwords for its challenges.
@@ -197,7 +199,7 @@ pub(super) struct Trunk {
     /// Addresses that this node registers with the trunk.
     #[serde(default)]
     pub(super) register: Vec<Spanned<Register>>,
-    /// When a call goes on to the next hop.
+    /// The conditions under which a call goes on to the next hop.
     #[serde(default)]
     pub(super) failover: Failover,
     /// Session timer of its calls.
@@ -207,7 +209,8 @@ pub(super) struct Trunk {
     /// two sides asks for it; or `"required"`, which refuses or ends a call that cannot be recorded. See
     /// [recording.md](recording.md). Default: none.
     pub(super) record: Option<Spanned<RecordMode>>,
-    /// Where its recordings go: `"file"`, and names of recorders. Default: all that `[recording]` has.
+    /// The destinations of its recordings: `"file"`, and names of recorders. Default: all that
+    /// `[recording]` has.
     #[serde(default)]
     pub(super) record_to: Vec<Spanned<String>>,
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
@@ -310,8 +313,8 @@ pub(super) struct Codecs {
     pub(super) deny: Vec<Box<str>>,
     /// These first, in this order.
     pub(super) prefer: Vec<Box<str>>,
-    /// Offers to the trunk get these, if they lack them, and the SBC converts if one is chosen: PCMU,
-    /// PCMA, G722, G729, opus ([audio.md](audio.md#codecs)). Default: `[]`.
+    /// Offers to the trunk get these, if they lack them, and the SBC transcodes if one is chosen:
+    /// PCMU, PCMA, G722, G729, opus ([audio.md](audio.md#codecs)). Default: `[]`.
     pub(super) transcode: Vec<Spanned<String>>,
 }
 
@@ -329,8 +332,8 @@ pub(super) struct Translate {
     /// `replace = "112"` gives a trunk that takes only SIP URIs `sip:112@…`.
     #[serde(rename = "match")]
     pub(super) pattern: Pattern,
-    /// What the match becomes; `$1` or `${1}` is the first capture, `$$` a dollar sign. Captures
-    /// that do not exist are errors.
+    /// The replacement for the match; `$1` or `${1}` is the first capture, `$$` a dollar sign.
+    /// Captures that do not exist are errors.
     pub(super) replace: Spanned<Box<str>>,
 }
 
@@ -388,8 +391,9 @@ pub(super) struct Register {
     /// User part of the SBC's Contact. Calls from the trunk are addressed to it. Default: the AOR's
     /// user.
     pub(super) contact_user: Option<String>,
-    /// How calls from the trunk are recognised: `"source"` as with any trunk, or `"contact"`: also
-    /// by the SBC's Contact, which then has a parameter that nobody can guess. Default: `"source"`.
+    /// The way to recognise calls from the trunk: `"source"` as with any trunk, or `"contact"`:
+    /// also by the SBC's Contact, which then has a parameter that nobody can guess. Default:
+    /// `"source"`.
     #[serde(default, rename = "match")]
     pub(super) matching: RegisterMatch,
     /// Pause after a failure. Each further failure doubles it, up to `retry-max`; up to half of it
@@ -399,7 +403,7 @@ pub(super) struct Register {
     pub(super) retry_max: Option<Spanned<Span>>,
 }
 
-/// How requests from a trunk that we registered with are recognised.
+/// The way to recognise requests from a trunk that the SBC has registered with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum RegisterMatch {
@@ -494,7 +498,7 @@ pub(super) struct Group {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Route {
-    /// For logs and [call records](call-records.md). Default: `route-N`.
+    /// For logs and [CDRs](call-records.md). Default: `route-N`.
     pub(super) name: Option<Spanned<String>>,
     /// Source trunks. Default: any.
     pub(super) source: Vec<Spanned<String>>,

@@ -1,4 +1,4 @@
-//! `[recording]`: where recordings of calls go, and `record` of trunks and routes.
+//! `[recording]`: the destinations of call recordings, and `record` of trunks and routes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,16 +22,16 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 /// `[recording]`
 ///
-/// Where recordings go. `record` of a trunk or route says which calls are recorded. See
+/// The destinations of recordings. `record` of a trunk or route says which calls are recorded. See
 /// [recording.md](recording.md).
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Recording {
     /// The directory for WAV files. Default: none, so no files are written.
     directory: Option<PathBuf>,
-    /// How long a recorder may take to answer a request, 10 s at most. Default: `"4s"`.
+    /// The time that a recorder may take to answer a request, 10 s at most. Default: `"4s"`.
     timeout: Option<Spanned<Span>>,
-    /// How often each dialog with a recorder is checked by OPTIONS. Default: `"30s"`.
+    /// The interval at which each dialog with a recorder is checked by OPTIONS. Default: `"30s"`.
     keepalive: Option<Spanned<Span>>,
     /// The recording servers.
     recorder: Vec<Spanned<Recorder>>,
@@ -43,7 +43,7 @@ pub(super) struct Recording {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Recorder {
-    /// For `record-to` and call records.
+    /// For `record-to` and CDRs.
     name: Spanned<String>,
     /// The trunks of the server and its spares. If one fails, the next takes over.
     trunks: Vec<Spanned<String>>,

@@ -69,7 +69,7 @@ pub(super) struct Registrar {
     /// Methods that phones may use outside dialogs without digest and without a check of
     /// their From. All others are challenged, unknown ones included. Default: `["OPTIONS"]`.
     open_methods: Option<Vec<Spanned<String>>>,
-    /// How long a challenge is valid. Default: `"5m"`.
+    /// The time for which a challenge is valid. Default: `"5m"`.
     nonce_lifetime: Option<Spanned<Span>>,
     /// Secrets for time-limited credentials, as web applications give them to browsers: the name is
     /// `UNIXTIME:USER`, the password base64 of HMAC-SHA-1 over that name. Such a user needs no entry.
@@ -84,8 +84,8 @@ pub(super) struct Registrar {
     max_expires: Option<Spanned<Span>>,
     /// Per user, 1 to 100. Default: `10`.
     max_contacts: Option<Spanned<usize>>,
-    /// What happens to a contact too many: it replaces the oldest one, or gets 403 (`"reject"`).
-    /// Default: `"replace-oldest"`.
+    /// The treatment of a contact beyond `max-contacts`: it replaces the oldest one, or gets 403
+    /// (`"reject"`). Default: `"replace-oldest"`.
     #[serde(default)]
     when_full: Overflow,
     /// Contacts on the node; further ones get 503. Default: `1000000`.
@@ -134,7 +134,7 @@ pub(super) struct Registrar {
 /// `[registrar.feature-codes]`
 ///
 /// Digits of the codes by which users forward their calls. With `always = "21"`, `*21*NUMBER#` forwards all
-/// calls and `#21#` ends that. None is in use by default. See [phones.md](phones.md).
+/// calls and `#21#` ends that. None is in use by default. See [office.md](office.md).
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct CodesText {
@@ -153,7 +153,7 @@ struct CodesText {
 /// `[[registrar.upstream]]`
 ///
 /// The registrar of these domains is behind a trunk (registration cache, mid-registrar); see
-/// [phones.md](phones.md). The SBC does not challenge their phones.
+/// [phones-pbx.md](phones-pbx.md). The SBC does not challenge their phones.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct UpstreamText {
@@ -175,7 +175,7 @@ struct UpstreamText {
     challenges_all: bool,
 }
 
-/// How contacts of equal q are called.
+/// The forking to contacts of equal q.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum ForkText {
@@ -184,7 +184,7 @@ enum ForkText {
     Serial,
 }
 
-/// How phones behind NAT are kept reachable.
+/// The NAT keepalive for phones.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum KeepaliveText {

@@ -54,13 +54,13 @@ pub(super) struct Rule {
     /// Headers to add beside what is there.
     #[serde(default)]
     add: BTreeMap<Box<str>, Spanned<String>>,
-    /// Names of attributes (`a=`) to remove from session descriptions.
+    /// Names of attributes (`a=`) to remove from SDP.
     #[serde(default)]
     remove_attributes: Vec<Box<str>>,
-    /// Replacements in the attributes of session descriptions.
+    /// Replacements in the attributes of SDP.
     #[serde(default)]
     replace_attributes: Vec<ReplaceAttribute>,
-    /// Attributes to add to each stream of a session description, such as `"ptime:20"`.
+    /// Attributes to add to each stream of a SDP, such as `"ptime:20"`.
     #[serde(default)]
     add_attributes: Vec<Box<str>>,
     /// Status, 300 to 699, that failure responses get instead of their own.
@@ -76,7 +76,7 @@ struct Replace {
     /// Regular expression.
     #[serde(rename = "match")]
     pattern: Pattern,
-    /// What the match becomes; `$1` or `${1}` is the first capture, `$$` a dollar sign.
+    /// The replacement for the match; `$1` or `${1}` is the first capture, `$$` a dollar sign.
     with: Spanned<Box<str>>,
 }
 
@@ -87,7 +87,7 @@ struct ReplaceAttribute {
     /// Regular expression on the text after `a=`.
     #[serde(rename = "match")]
     pattern: Pattern,
-    /// What the match becomes.
+    /// The replacement for the match.
     with: Spanned<Box<str>>,
 }
 

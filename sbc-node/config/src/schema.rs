@@ -142,7 +142,7 @@ mod tests {
 
     use super::*;
 
-    /// What is wrong with `value`, by the keywords that the schema uses.
+    /// The faults of `value`, by the keywords that the schema uses.
     fn wrong(root: &Value, schema: &Value, value: &Value) -> Option<String> {
         let all = |schema: &Value, value: &Value| wrong(root, schema, value);
         for (keyword, rule) in schema.as_object().expect("a schema") {

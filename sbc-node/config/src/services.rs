@@ -34,9 +34,9 @@ pub(super) struct Lookup {
     /// Name for the script, logs and metrics.
     name: Spanned<String>,
     /// `"caller-name"`: the caller's name (CNAM), shown to the other side; `"portability"`: the
-    /// routing number of the called one (LNP), written as `;rn=…;npdi`, which also decides its price; an
-    /// answer that is no number is ignored, and raises an alarm; `"enum"`: the URI that
-    /// replaces the called number, if a route has its domain. Default: only for the script.
+    /// routing number of the called one (LNP), written as `;rn=…;npdi`, which also decides its
+    /// price; an answer that is not a number is ignored, and raises an alarm; `"enum"`: the URI
+    /// that replaces the called number, if a route has its domain. Default: only for the script.
     #[serde(rename = "use")]
     what: Option<Use>,
     /// Trunks whose calls `use` concerns. Default: all.
@@ -80,7 +80,8 @@ pub(super) struct Lookup {
     zone: Option<Spanned<String>>,
     /// Longest time for an answer. Default: `"500ms"`.
     deadline: Option<Spanned<Span>>,
-    /// How long an answer is kept; `"0s"` queries the service each time. Default: `"60s"`.
+    /// The time for which an answer is kept; `"0s"` queries the service each time. Default:
+    /// `"60s"`.
     cache: Option<Span>,
     /// Answers that are kept. Default: `100000`.
     max_entries: Option<Spanned<usize>>,
@@ -134,7 +135,7 @@ pub(super) struct Script {
     /// The result for a request whose function fails: `"continue"`, or a status such as `"500"`.
     /// Default: `"continue"`.
     on_error: Option<Spanned<String>>,
-    /// Longest time of one function, without look-ups. Default: `"5ms"`.
+    /// Longest time of one function, without lookups. Default: `"5ms"`.
     time_limit: Option<Spanned<Span>>,
     /// Memory of the script on each shard, 1 MiB to 1 GiB. Default: `16777216`.
     memory_bytes: Option<Spanned<usize>>,

@@ -45,7 +45,7 @@ impl Config {
         }
     }
 
-    /// How call records are written.
+    /// The settings of the CDR writer.
     pub fn cdr_settings(&self) -> cdr::Settings {
         let Some(cdr) = &self.cdr else {
             // History is filled from records. These need to last only until it has read them.

@@ -1,4 +1,4 @@
-//! `[[cdr.sink]]`: billing systems that get the call records.
+//! `[[cdr.sink]]`: billing systems that get the CDRs.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,9 +15,9 @@ use sbc_policy::accounting::{AccountingConfig, SinkConfig, Statement, TargetConf
 
 /// `[[cdr.sink]]`
 ///
-/// A system that gets each call record once; see [Billing
-/// systems](call-records.md#billing-systems). It needs exactly one of `url`, `database` and
-/// `radius`. While it is unreachable, records wait in the files of call records.
+/// A system that gets each CDR once; see [Billing systems](call-records.md#billing-systems). It
+/// needs exactly one of `url`, `database` and `radius`. While it is unreachable, records wait in
+/// the files of CDRs.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Sink {

@@ -46,8 +46,8 @@ pub(super) struct UserText {
     /// The phones do not ring; callers hear that the user is busy. Default: `false`.
     #[serde(default)]
     do_not_disturb: bool,
-    /// How long the phones ring, 5s to 10m. Default: `"20s"` with `forward-no-answer`, otherwise the
-    /// `ring-timeout` of their trunk.
+    /// The time for which the phones ring, 5s to 10m. Default: `"20s"` with `forward-no-answer`,
+    /// otherwise the `ring-timeout` of their trunk.
     ring_time: Option<Spanned<Span>>,
     /// The user may call with any From, like all users of a trunk with `foreign-callers`. Default:
     /// `false`.
@@ -121,7 +121,7 @@ fn domains_of(cx: &mut Context<'_>, text: &UserText, policy: &RegistrarPolicy) -
     vec![domain.get_ref().to_ascii_lowercase().into()]
 }
 
-/// What applies to calls to a user; `None` if nothing is set.
+/// The call settings of a user; `None` if nothing is set.
 fn settings(cx: &mut Context<'_>, text: &UserText) -> Option<Arc<UserSettings>> {
     let ring = text.ring_time.as_ref().map(|span| {
         let ring = cx.span(Some(span), Duration::ZERO);

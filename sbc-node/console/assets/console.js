@@ -1,5 +1,5 @@
 // Comforts for pages that also work without them: times in the browser's zone, pages that stay up to
-// date, keys, and questions before dangerous changes.
+// date, keyboard shortcuts, and questions before dangerous changes.
 'use strict';
 
 const REFRESH_MS = 4000;

@@ -155,7 +155,7 @@ fn write(path: &Path, text: &str) -> Result<(), Error> {
 
 fn write_draft(draft: &Path, path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(draft)?;
-    // When root changes the file, the user of the node must still be able to read it.
+    // If root changes the file, the user of the node must still be able to read it.
     if let Ok(old) = fs::metadata(path) {
         fchown(&file, Some(old.uid()), Some(old.gid()))?;
         file.set_permissions(old.permissions())?;

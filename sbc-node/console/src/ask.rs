@@ -15,17 +15,17 @@ use tonic::{Code, Request, Response, Status};
 use crate::cluster::{ACCOUNT_KEY, Node, ROLE_KEY, SOURCE_KEY};
 use crate::role::Role;
 
-/// For what a node has in memory.
+/// The timeout for data that a node has in memory.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// For the history, where this node itself waits for the others.
+/// The timeout for the history, where this node itself waits for the others.
 const HISTORY_WITHIN: Duration = Duration::from_secs(8);
-/// For a change, which may need a majority or read large files.
+/// The timeout for a change, which may need a majority or read large files.
 const CHANGE_WITHIN: Duration = Duration::from_secs(30);
 /// A history that is further behind is mentioned.
 const BEHIND_MS: u64 = 10_000;
 pub(crate) const REPLY_BYTES_MAX: usize = 32 << 20;
 
-/// The way to one node, for a generated client.
+/// The channel to one node, for a generated client.
 pub(crate) type Link = InterceptedService<Channel, Person>;
 
 /// One method with its request, as [`Ask`] takes it: `rpc!(CallsClient.list(request))`.
@@ -57,7 +57,7 @@ where
     }
 }
 
-/// Who asks.
+/// The person on whose behalf a request is sent.
 #[derive(Clone)]
 pub(crate) struct Person {
     pub(crate) account: String,
@@ -151,7 +151,7 @@ impl Ask {
     /// Sends a change to one node.
     ///
     /// # Errors
-    /// Why the node did not make it, in words.
+    /// The reason why the node did not make it, in words.
     pub(crate) async fn change<T>(
         &self,
         name: &str,
@@ -178,7 +178,7 @@ impl Ask {
         self.gaps.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whether the history has failed to answer. Its sums are then unknown, not zero.
+    /// Whether the history has failed to answer. Its totals are then unknown, not zero.
     pub(crate) fn lacks_history(&self) -> bool {
         self.gaps().iter().any(|gap| matches!(gap, Gap::NoHistory { .. }))
     }

@@ -1,4 +1,4 @@
-//! What the console needs from the node that serves it.
+//! The console's interface to the node that serves it.
 
 use futures_util::future::BoxFuture;
 use tonic::transport::Channel;
@@ -16,7 +16,7 @@ pub struct Node {
     pub name: String,
     /// Whether this node serves the console.
     pub local: bool,
-    /// The way to its admin services, or why there is none, such as `is down`.
+    /// A channel to its admin services, or the reason why there is none, such as `is down`.
     pub channel: Result<Channel, String>,
 }
 

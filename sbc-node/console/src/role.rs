@@ -1,4 +1,4 @@
-//! What an account may do.
+//! The roles of accounts.
 
 use std::fmt;
 use std::str::FromStr;

@@ -24,19 +24,19 @@ const VIEWS: [(&str, &str); 10] = [
     ("/calls", "Live calls"),
     ("/trunks", "Trunks"),
     ("/registrations", "Registrations"),
-    ("/curves", "Curves"),
+    ("/curves", "Charts"),
     ("/quality", "Quality"),
     ("/alarms", "Alarms"),
     ("/nodes", "Nodes"),
     ("/configuration", "Configuration"),
 ];
 
-/// How a handler gets the visit.
+/// The extractor by which a handler gets the visit.
 pub(crate) type Visitor = Extension<Arc<Visit>>;
 
 pub(crate) struct Visit {
     pub(crate) ask: Ask,
-    /// Every change has to show it.
+    /// The CSRF token, which every change has to carry.
     pub(crate) token: String,
     /// Path and query of the page.
     pub(crate) address: String,
@@ -44,7 +44,7 @@ pub(crate) struct Visit {
     pub(crate) outcome: Option<ChangeNotice>,
 }
 
-/// What became of a change. The next page shows it.
+/// The result of a change. The next page shows it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ChangeNotice {
     pub(crate) is_done: bool,
@@ -108,7 +108,7 @@ impl Visit {
     }
 }
 
-/// What `base.html` shows around every page.
+/// The data that `base.html` shows around every page.
 pub(crate) struct Frame {
     pub(crate) views: [(&'static str, &'static str); 10],
     pub(crate) view: &'static str,

@@ -1,7 +1,7 @@
 //! Requests to HTTP services of the operator.
 //!
 //! Requests go only to configured hosts: no proxy, no redirection, and every certificate is
-//! checked. With a secret, each request is signed, so that the service can tell who asks:
+//! checked. With a secret, each request is signed, so that the service can authenticate the SBC:
 //!
 //! ```text
 //! Sbc-Signature: t=1767225600,v1=HEX(HMAC-SHA256(secret, "1767225600." + body))

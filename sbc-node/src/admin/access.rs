@@ -1,6 +1,7 @@
-//! Who may call which method, and the record of what people changed through a console.
+//! Access control of the API: the role that each method needs, and the audit log of changes made
+//! through a console.
 //!
-//! Whoever reaches the socket or the endpoint with mutual TLS may do everything. A console names the
+//! A client on the socket or on the endpoint with mutual TLS may do everything. A console names the
 //! account and its role in the metadata of each request, and the node that answers checks that role
 //! again.
 
@@ -14,9 +15,9 @@ use tonic::{Extensions, Status};
 
 use crate::node::Context;
 
-/// The way by which a request has come.
+/// The endpoint on which a request has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Door {
+pub(super) enum Entrance {
     /// The socket, or the endpoint with mutual TLS.
     Operator,
     /// The console of this node.
@@ -25,7 +26,7 @@ pub(super) enum Door {
     Members,
 }
 
-/// Who may call a method.
+/// The permission that a method needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Needs {
     Role(Role),
@@ -68,8 +69,8 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Users", ADMINISTER, &["put", "remove", "set", "issue_credentials"]),
 ];
 
-/// The fields of requests that say what an action concerns. No other field is recorded, because it may
-/// hold a password or pressed keys.
+/// The fields of requests that name the subject of an action. No other field is recorded, because
+/// it may hold a password or DTMF digits.
 const SUBJECT_FIELDS: [&str; 14] = [
     "id", "name", "user", "aor", "nets", "node", "group", "action", "side", "from", "to", "level",
     "undo", "cluster",
@@ -83,8 +84,8 @@ fn needs((service, method): (&str, &str)) -> Option<Needs> {
 }
 
 /// Whether a request speaks for an account of a console, or for another node.
-pub(super) fn is_restricted(door: Door, metadata: &MetadataMap) -> bool {
-    door != Door::Operator || metadata.contains_key(ROLE_KEY)
+pub(super) fn is_restricted(entrance: Entrance, metadata: &MetadataMap) -> bool {
+    entrance != Entrance::Operator || metadata.contains_key(ROLE_KEY)
 }
 
 /// Decides whether a request is answered. Returns the entry to [`note`] afterwards, if an account
@@ -93,21 +94,21 @@ pub(super) fn is_restricted(door: Door, metadata: &MetadataMap) -> bool {
 /// # Errors
 /// The answer to a caller that may not use the method.
 pub(super) fn admit(
-    door: Door,
+    entrance: Entrance,
     context: &Context,
     method: (&str, &str),
     metadata: &MetadataMap,
     extensions: &Extensions,
     subject: &dyn Fn() -> String,
 ) -> Result<Option<pb::AuditEntry>, Status> {
-    if door == Door::Members && !is_member(context, extensions) {
+    if entrance == Entrance::Members && !is_member(context, extensions) {
         return Err(Status::permission_denied("the caller is not a member of the cluster"));
     }
     let needs = needs(method).unwrap_or(ADMINISTER);
     let Some(role) = metadata.get(ROLE_KEY) else {
-        return match (door, needs) {
-            (Door::Operator, _) | (_, VIEW) | (Door::Members, Needs::Node) => Ok(None),
-            (Door::OwnConsole | Door::Members, _) => {
+        return match (entrance, needs) {
+            (Entrance::Operator, _) | (_, VIEW) | (Entrance::Members, Needs::Node) => Ok(None),
+            (Entrance::OwnConsole | Entrance::Members, _) => {
                 Err(Status::permission_denied("the request names no role"))
             }
         };
@@ -143,7 +144,7 @@ fn is_member(context: &Context, extensions: &Extensions) -> bool {
     known.is_some_and(|(node, cluster)| cluster.handle.read(|tables| tables.node(node).is_some()))
 }
 
-/// What a request concerns, from its JSON form: `id=8a3f action=hold`.
+/// The subject of a request, from its JSON form: `id=8a3f action=hold`.
 pub(super) fn subject(request: Value) -> String {
     let word = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     let fields = SUBJECT_FIELDS.into_iter().filter_map(|field| match &request[field] {
@@ -166,7 +167,7 @@ fn one_line(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(TEXT_MAX).collect()
 }
 
-/// Writes who did what to the log, the event stream and history.
+/// Writes an audit entry to the log, the event stream and history.
 pub(super) fn note(context: &Context, mut entry: pb::AuditEntry, failure: Option<&Status>) {
     entry.error = failure.map(|status| one_line(status.message())).unwrap_or_default();
     let pb::AuditEntry { account, source, action, subject, error, .. } = &entry;

@@ -1,9 +1,9 @@
-//! Lets all gRPC clients in by the Unix socket. Those built on gRPC's C library (Python, C++, Ruby,
-//! PHP) name the escaped path of the socket as `:authority`: `%2Frun%2Fsbc%2Fadmin.sock`. No host
-//! has a `%` (RFC 9110 §4.2.1), so the HTTP/2 library would reset every request.
+//! Makes the Unix socket usable by all gRPC clients. Those built on gRPC's C library (Python, C++,
+//! Ruby, PHP) name the escaped path of the socket as `:authority`: `%2Frun%2Fsbc%2Fadmin.sock`. No
+//! host has a `%` (RFC 9110 §4.2.1), so the HTTP/2 library would reset every request.
 //!
-//! Each `%` of such a header becomes a `-` before the library reads it. The length stays, and so the
-//! frames and the tables of HPACK (RFC 7541) stay right.
+//! Each `%` of such a header becomes a `-` before the library reads it. The length stays, and so
+//! the frames and the tables of HPACK (RFC 7541) stay right.
 
 use std::io;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 use tonic::transport::server::Connected;
 
-/// `PRI * HTTP/2.0` and what belongs to it (RFC 9113 §3.4).
+/// Length of the connection preface, `PRI * HTTP/2.0` and the lines after it (RFC 9113 §3.4).
 const PREFACE: usize = 24;
 /// Length of a frame's head: length, type, flags, stream.
 const HEAD: usize = 9;
@@ -26,20 +26,24 @@ const FRAME_MAX: usize = 16_384;
 const CHUNK: usize = 8_192;
 
 /// A connection whose requests have authorities that the HTTP/2 library accepts.
-pub(super) struct Mended {
+pub(super) struct Repaired {
     stream: UnixStream,
     frames: Frames,
     /// Bytes that were read and not taken yet.
     ready: Vec<u8>,
 }
 
-impl Mended {
-    pub(super) fn new(stream: UnixStream) -> Mended {
-        Mended { stream, frames: Frames { held: Vec::new(), passing: PREFACE }, ready: Vec::new() }
+impl Repaired {
+    pub(super) fn new(stream: UnixStream) -> Repaired {
+        Repaired {
+            stream,
+            frames: Frames { held: Vec::new(), passing: PREFACE },
+            ready: Vec::new(),
+        }
     }
 }
 
-impl AsyncRead for Mended {
+impl AsyncRead for Repaired {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -62,7 +66,7 @@ impl AsyncRead for Mended {
     }
 }
 
-impl AsyncWrite for Mended {
+impl AsyncWrite for Repaired {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -80,7 +84,7 @@ impl AsyncWrite for Mended {
     }
 }
 
-impl Connected for Mended {
+impl Connected for Repaired {
     type ConnectInfo = ();
 
     fn connect_info(&self) {}
@@ -105,7 +109,7 @@ impl Frames {
             if kind == HEADERS && length <= FRAME_MAX {
                 let Some(payload) = self.held.get_mut(HEAD..HEAD + length) else { return };
                 // A block that cannot be read is left to the library.
-                let _ = mend(flags, payload);
+                let _ = repair(flags, payload);
             }
             self.passing = HEAD + length;
         }
@@ -113,7 +117,7 @@ impl Frames {
 }
 
 /// Replaces each `%` of the authority in the payload of a HEADERS frame (RFC 9113 §6.2).
-fn mend(flags: u8, payload: &mut [u8]) -> Option<()> {
+fn repair(flags: u8, payload: &mut [u8]) -> Option<()> {
     let mut at = 0;
     at += if flags & PADDED == 0 { 0 } else { 1 };
     at += if flags & PRIORITY == 0 { 0 } else { 5 };
@@ -164,7 +168,7 @@ fn integer(payload: &[u8], at: &mut usize, bits: u32) -> Option<usize> {
     None
 }
 
-/// The place of a text (RFC 7541 §5.2), which `at` passes.
+/// The range of a string literal (RFC 7541 §5.2). Moves `at` past it.
 fn text(payload: &[u8], at: &mut usize) -> Option<std::ops::Range<usize>> {
     let length = integer(payload, at, 7)?;
     let from = *at;
@@ -215,11 +219,11 @@ mod tests {
             for byte in [0, 0x41, 0x7f, 0x80, 0xff] {
                 let cut = [&whole[..end], &[byte]].concat();
                 for flags in [0, PADDED | PRIORITY] {
-                    let mut mended = cut.clone();
+                    let mut repaired = cut.clone();
                     // Whether the block could be read to its end does not matter here.
-                    let _ = mend(flags, &mut mended);
+                    let _ = repair(flags, &mut repaired);
                     let stays = |(new, old): (&u8, &u8)| new == old || (*new, *old) == (b'-', b'%');
-                    assert!(mended.iter().zip(&cut).all(stays), "{cut:x?}: {mended:x?}");
+                    assert!(repaired.iter().zip(&cut).all(stays), "{cut:x?}: {repaired:x?}");
                 }
             }
         }

@@ -25,10 +25,10 @@ use sbc_edge::telemetry::trace::Watched;
 const ROWS_MAX: usize = 10_000;
 /// Maximum number of messages of a ladder that wait for one watcher's connection.
 const RUNGS_MAX: usize = 1_024;
-/// The longest name of who changes a recording.
+/// The maximum length of the name of the party that changes a recording.
 const BY_BYTES_MAX: usize = 128;
 
-/// How long a ladder goes on after the call's end, for the last answers.
+/// The time for which a ladder goes on after the call's end, for the last answers.
 const LAST_RUNGS: Duration = Duration::from_secs(1);
 
 service! {

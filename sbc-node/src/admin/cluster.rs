@@ -12,7 +12,7 @@ use tonic::Status;
 use super::service::service;
 use crate::node::Context;
 
-/// How long an operator's command may take to be committed.
+/// The time that an operator's command may take to be committed.
 const WAIT: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const TOKEN_TTL_MAX: Duration = Duration::from_secs(7 * 86_400);

@@ -14,7 +14,7 @@ use tonic::{Request, Status};
 use super::access;
 use super::service::{Api, MethodFuture, Replies};
 use crate::node::Context;
-use sbc_edge::telemetry::events::{Happening, Seen, Watcher};
+use sbc_edge::telemetry::events::{LiveEvent, WatchItem, Watcher};
 
 /// Maximum number of events on their way to one watcher. Further ones wait in the hub, which is
 /// bounded too.
@@ -22,9 +22,8 @@ const ON_THE_WAY: usize = 256;
 
 type Sender = mpsc::Sender<Result<pb::NodeEvent, Status>>;
 
-/// The kinds of events that hold the keys that somebody pressed. They are for applications, and no
-/// console gets them.
-const WITH_KEYS: [&str; 2] = ["call.digit", "call.gathered"];
+/// The kinds of events that hold DTMF digits. They are for applications, and no console gets them.
+const WITH_DTMF: [&str; 2] = ["call.digit", "call.gathered"];
 
 // Written without `service!`, because the answer depends on who asks.
 impl Events for Api {
@@ -46,9 +45,9 @@ fn watch_as_allowed(
     api: &Api,
     request: Request<pb::WatchEventsRequest>,
 ) -> MethodFuture<'static, Replies<pb::NodeEvent>> {
-    let hides_keys = access::is_restricted(api.door, request.metadata());
+    let hides_keys = access::is_restricted(api.entrance, request.metadata());
     let is_shown = move |event: &Result<pb::NodeEvent, Status>| {
-        !hides_keys || !event.as_ref().is_ok_and(|event| WITH_KEYS.contains(&event.kind.as_str()))
+        !hides_keys || !event.as_ref().is_ok_and(|event| WITH_DTMF.contains(&event.kind.as_str()))
     };
     api.answer(("Events", "watch"), request, move |context, wanted| async move {
         let events: Replies<pb::NodeEvent> =
@@ -83,9 +82,9 @@ async fn copy(
             () = sender.closed() => return,
         };
         let event = match event {
-            Some(Seen::Event(event)) if fits(&wanted, &event) => convert(&event),
-            Some(Seen::Event(_)) => continue,
-            Some(Seen::Missed(missed)) => pb::NodeEvent { missed, ..own("missed") },
+            Some(WatchItem::Event(event)) if fits(&wanted, &event) => convert(&event),
+            Some(WatchItem::Event(_)) => continue,
+            Some(WatchItem::Missed(missed)) => pb::NodeEvent { missed, ..own("missed") },
             None => return,
         };
         if sender.send(Ok(event)).await.is_err() {
@@ -138,13 +137,13 @@ fn up(call: &CallSummary) -> pb::NodeEvent {
     pb::NodeEvent { subject: call.id.to_string(), details: known.collect(), ..own("call.up") }
 }
 
-fn fits(wanted: &pb::WatchEventsRequest, event: &Happening) -> bool {
+fn fits(wanted: &pb::WatchEventsRequest, event: &LiveEvent) -> bool {
     let kinds = &wanted.kinds;
     (kinds.is_empty() || kinds.iter().any(|k| event.kind.starts_with(k.as_str())))
         && event.subject.contains(wanted.subject.as_str())
 }
 
-fn convert(event: &Happening) -> pb::NodeEvent {
+fn convert(event: &LiveEvent) -> pb::NodeEvent {
     pb::NodeEvent {
         at_ms: event.at_ms,
         kind: event.kind.to_owned(),

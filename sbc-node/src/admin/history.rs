@@ -22,9 +22,9 @@ use crate::history;
 use crate::node::Context;
 use crate::store::members::{self, Member};
 
-/// How long a node has to answer.
+/// The time that a node has to answer.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
-/// How long it reads. Then it answers with what it has found so far.
+/// The time that a node may spend reading. After it, the node answers with a partial result.
 const READ_TIME: Duration = Duration::from_millis(1_500);
 /// The largest reply of another node.
 const REPLY_BYTES_MAX: usize = 64 << 20;
@@ -45,7 +45,7 @@ service! {
     }
 }
 
-/// The ways to answer one kind of question.
+/// The functions that answer one kind of query.
 struct Question<Q, R> {
     request: Q,
     /// Whether only this node's history is asked for.
@@ -119,7 +119,8 @@ impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> Question<Q, 
             let mut reply = match read(&reader, &request, Instant::now() + READ_TIME) {
                 Ok(reply) => reply,
                 Err(Error::Request(why)) => return Err(Status::invalid_argument(why)),
-                // What is in memory is still worth showing, above all the alarm about these files.
+                // The entries in memory are still worth showing, above all the alarm about these
+                // files.
                 Err(error) => {
                     let mut reply = R::default();
                     let problem = format!("The history of {} cannot be read: {error}", node.node());
@@ -218,7 +219,7 @@ fn add_unstored_ladder(
     }
 }
 
-/// Adds to the finding of a call to a phone that was offline when and why its registration had ended.
+/// Adds the time and cause of the registration's end to the finding of a call to an offline phone.
 async fn explain_offline(context: Arc<Context>, reply: &mut pb::PastCallReply) {
     let Some(summary) = reply.summary.as_mut().filter(|call| call.cause == "offline") else {
         return;
@@ -262,7 +263,7 @@ async fn alarms(
     Question { complete: add_open_alarms, ..question!(alarms, request) }.answer(&context).await
 }
 
-/// The alarms that last have their present text, and are shown even if history cannot be written.
+/// Active alarms get their current text, and are shown even if history cannot be written.
 fn add_open_alarms(context: &Context, request: &pb::AlarmsRequest, reply: &mut pb::AlarmsReply) {
     let mut open = context.open_alarms();
     open.retain(|alarm| request.to_ms == 0 || alarm.began_ms < request.to_ms);
@@ -295,7 +296,7 @@ async fn copy(
     Ok(pb::HistoryCopyReply {})
 }
 
-/// The parameters of `GET /v1/history`: the filters of a search, with times as in call records.
+/// The parameters of `GET /v1/history`: the filters of a search, with times as in CDRs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Query {

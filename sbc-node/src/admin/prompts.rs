@@ -1,4 +1,4 @@
-//! The actions of `Calls.Change` that play sounds and handle keys.
+//! The actions of `Calls.Change` that play announcements and collect or send DTMF.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,12 @@ use sbc_core::media::Digit;
 use sbc_proto::admin::v1 as pb;
 use tonic::Status;
 
-/// How long a key is waited for.
+/// The default timeout for each DTMF digit.
 const USUAL_TIMEOUT_MS: u32 = 5_000;
 const TIMEOUT_MAX_MS: u32 = 300_000;
 
-/// What a request asks for; `None` if its action is not about sounds or keys.
+/// The prompt that a request asks for; `None` if its action concerns neither announcements nor
+/// DTMF.
 pub(super) fn prompt(
     request: &pb::ChangeCallRequest,
     sounds: &Sounds,

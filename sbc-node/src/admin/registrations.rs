@@ -1,4 +1,4 @@
-//! `Registrations`: list, show, remove, import, export; messages that wait for a user.
+//! `Registrations`: list, show, remove, import, export; MWI.
 
 use std::sync::Arc;
 

@@ -33,8 +33,8 @@ use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
 use tonic::transport::server::Router;
 use tonic::transport::{Channel, Endpoint, Server};
 
-use super::access::Door;
-use super::authority::Mended;
+use super::access::Entrance;
+use super::authority::Repaired;
 use super::service::Api;
 use crate::config::AdminConfig;
 use crate::node::Context;
@@ -43,7 +43,7 @@ use crate::node::Context;
 const HANDSHAKES_MAX: usize = 16;
 /// Longest time for a TLS handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
-/// How often the connection of a member must prove that it is alive.
+/// The interval of HTTP/2 pings on a member's connection.
 const PING_EVERY: Duration = Duration::from_secs(10);
 /// The buffer of each direction between the console and its own node.
 const PIPE_BYTES: usize = 64 * 1024;
@@ -53,7 +53,7 @@ const COPY_BYTES_MAX: usize = 16 << 20;
 /// Starts the configured endpoints.
 ///
 /// # Errors
-/// When an endpoint cannot be bound or its certificates cannot be used.
+/// If an endpoint cannot be bound or its certificates cannot be used.
 pub fn start(
     context: &Arc<Context>,
     config: &AdminConfig,
@@ -61,8 +61,8 @@ pub fn start(
 ) -> anyhow::Result<()> {
     let path = &config.socket;
     let listener = private_socket(path).with_context(|| format!("socket {}", path.display()))?;
-    let router = router(context, Door::Operator)?;
-    let incoming = UnixListenerStream::new(listener).map(|accepted| accepted.map(Mended::new));
+    let router = router(context, Entrance::Operator)?;
+    let incoming = UnixListenerStream::new(listener).map(|accepted| accepted.map(Repaired::new));
     runtime.spawn(async move {
         if let Err(error) = router.serve_with_incoming(incoming).await {
             tracing::error!(%error, "the management socket failed");
@@ -75,7 +75,7 @@ pub fn start(
             .with_context(|| format!("management on {address}"))?;
         let (sender, incoming) = mpsc::channel(1);
         runtime.spawn(accept(listener, TlsAcceptor::from(tls), sender));
-        let router = self::router(context, Door::Operator)?;
+        let router = self::router(context, Entrance::Operator)?;
         runtime.spawn(async move {
             if let Err(error) = router.serve_with_incoming(ReceiverStream::new(incoming)).await {
                 tracing::error!(%error, "the management endpoint failed");
@@ -84,7 +84,7 @@ pub fn start(
     }
     if let Some(connections) = context.cluster.as_ref().and_then(|c| c.handle.service_connections())
     {
-        let router = self::router(context, Door::Members)?;
+        let router = self::router(context, Entrance::Members)?;
         let incoming = ReceiverStream::new(connections).map(io::Result::Ok);
         runtime.spawn(async move {
             if let Err(error) = router.serve_with_incoming(incoming).await {
@@ -98,10 +98,10 @@ pub fn start(
 /// A channel to this node's services that never leaves the process, for its console.
 ///
 /// # Errors
-/// When the descriptors of the services are damaged.
+/// If the descriptors of the services are damaged.
 pub fn own_channel(context: &Arc<Context>, runtime: &Runtime) -> anyhow::Result<Channel> {
     let (sender, incoming) = mpsc::channel(1);
-    let router = router(context, Door::OwnConsole)?;
+    let router = router(context, Entrance::OwnConsole)?;
     runtime.spawn(async move {
         if let Err(error) = router.serve_with_incoming(ReceiverStream::new(incoming)).await {
             tracing::error!(%error, "management for the console failed");
@@ -119,15 +119,15 @@ pub fn own_channel(context: &Arc<Context>, runtime: &Runtime) -> anyhow::Result<
     Ok(Endpoint::from_static("http://node").connect_with_connector_lazy(connector))
 }
 
-fn router(context: &Arc<Context>, door: Door) -> anyhow::Result<Router> {
+fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> {
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(sbc_proto::DESCRIPTORS)
         .build_v1()?;
     // Health only says that the API answers. `Node.Status` and /readyz say whether calls are taken.
     let (_, health) = tonic_health::server::health_reporter();
-    let api = Api { context: Arc::clone(context), door };
+    let api = Api { context: Arc::clone(context), entrance };
     // A member that has died closes no connection.
-    let ping = (door == Door::Members).then_some(PING_EVERY);
+    let ping = (entrance == Entrance::Members).then_some(PING_EVERY);
     Ok(Server::builder()
         .http2_keepalive_interval(ping)
         .add_service(health)

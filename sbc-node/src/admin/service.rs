@@ -8,14 +8,14 @@ use serde::Serialize;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
 
-use super::access::{self, Door};
+use super::access::{self, Entrance};
 use crate::node::Context;
 
 /// Implements every service of the API.
 #[derive(Clone)]
 pub(super) struct Api {
     pub(super) context: Arc<Context>,
-    pub(super) door: Door,
+    pub(super) entrance: Entrance,
 }
 
 impl Api {
@@ -34,7 +34,7 @@ impl Api {
         let subject =
             || access::subject(serde_json::to_value(request.get_ref()).unwrap_or_default());
         let action = match access::admit(
-            self.door,
+            self.entrance,
             &self.context,
             method,
             request.metadata(),

@@ -1,4 +1,4 @@
-//! `Takeover`: what a drain would do, and the ladders that this node holds for another.
+//! `Takeover`: the consequences of a drain, and the ladders that this node holds for another.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ async fn hold_ladders(
     Ok(pb::HoldLaddersReply {})
 }
 
-/// What the consequences of a drain follow from.
+/// The facts that determine the consequences of a drain.
 #[derive(Default)]
 struct Situation {
     calls: u64,

@@ -180,7 +180,7 @@ async fn put(context: Arc<Context>, user: pb::PutUserRequest) -> Result<pb::PutU
     Ok(pb::PutUserReply {})
 }
 
-/// How long issued credentials are valid, in seconds.
+/// The time for which issued credentials are valid, in seconds.
 const VALID_DEFAULT_S: u32 = 3_600;
 const VALID_MAX_S: u32 = 7 * 24 * 3_600;
 

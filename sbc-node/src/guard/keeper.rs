@@ -16,7 +16,7 @@ use sbc_edge::telemetry::events::EventHub;
 
 /// The kernel's timeout for a ban without an end.
 const ENDLESS: Duration = Duration::from_secs(10 * 365 * 86_400);
-/// How long the thread sleeps when nothing is due.
+/// The time for which the thread sleeps when nothing is due.
 const IDLE: Duration = Duration::from_secs(1);
 /// Maximum number of log lines per second about single bans; one more line sums up the others.
 const LINES_PER_SECOND: u32 = 20;
@@ -48,7 +48,7 @@ impl Keeper {
     /// Follows `guard` from now on.
     ///
     /// # Errors
-    /// When no thread can be made.
+    /// If no thread can be made.
     pub fn start(
         guard: Arc<Guard>,
         kernel: Arc<Bans>,

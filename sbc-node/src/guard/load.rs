@@ -1,4 +1,4 @@
-//! The node's load: how long messages wait in the sockets, and how busy the cores are.
+//! The node's load: the queue delay of messages in the sockets, and the CPU use.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -24,19 +24,19 @@ use crate::store::cluster::call_of;
 use crate::store::members;
 
 const SEND_EVERY: Duration = Duration::from_millis(250);
-/// How long a holder may take to store a batch.
+/// The time that a holder may take to store a batch.
 const STORE_WITHIN: Duration = Duration::from_secs(20);
-/// How long it may take to accept messages for its memory.
+/// The time that a holder may take to accept messages for its memory.
 const HOLD_WITHIN: Duration = Duration::from_secs(2);
 /// The most bytes of such messages in one request.
 const HOLD_BYTES_MAX: usize = 2 << 20;
 /// A ladder is stored about a second after the record of its call, and within this time.
 const LADDER_DELAY_MS: u64 = 2_000;
-/// How long a member is passed over after it has refused a copy.
+/// The time for which a member is passed over after it has refused a copy.
 const PASS_OVER: Duration = Duration::from_secs(10);
 /// Copies that fail for this long raise an alarm.
 const ALARM_AFTER: Duration = Duration::from_secs(60);
-/// How long a node that stops may take to hand its last calls to the holders.
+/// The time that a node that stops may take to hand its last calls to the holders.
 const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 
 /// A member that gets copies.
@@ -50,7 +50,7 @@ struct Holder {
 struct Sender {
     history: History,
     cluster: Handle,
-    /// Since when members are passed over.
+    /// The members that are skipped, each with the time of its refusal.
     refusing: HashMap<NodeId, Instant>,
 }
 

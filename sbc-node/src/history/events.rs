@@ -73,8 +73,8 @@ pub(super) fn media_notes(at_ms: u64, call: CallId, record: &Value) -> Vec<pb::T
                     format!("Media from {who}: {codec}, {packets} packets, {lost} lost")
                 }
             };
-            if let Some(score) = sent["mos"].as_f64() {
-                text.push_str(&format!(", score {score:.1}"));
+            if let Some(mos) = sent["mos"].as_f64() {
+                text.push_str(&format!(", MOS {mos:.1}"));
             }
             notes.push(note(at_ms, call, Some(side), text));
         }

@@ -1,5 +1,5 @@
-//! The thread that writes history. It reads new call records, decides which ladders are kept, and does
-//! the jobs of the other threads.
+//! The thread that writes history. It reads new CDRs, decides which ladders are kept, and does the
+//! jobs of the other threads.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -21,9 +21,9 @@ use serde_json::Value;
 use super::ladders::{self, Rung};
 use super::{JOBS_MAX, Job, OBSERVED_MAX, Shared, events, lock};
 
-/// How often the thread looks for records and messages while it keeps up.
+/// The interval at which the thread looks for records and messages while it keeps up.
 const TURN: Duration = Duration::from_millis(200);
-/// How long it leaves the call records alone after a failure.
+/// The pause in reading CDRs after a failure.
 const RETRY: Duration = Duration::from_secs(2);
 const MAINTAIN_EVERY: Duration = Duration::from_secs(10);
 /// The most ladders of one write.
@@ -37,18 +37,18 @@ pub(super) struct Keeper {
     observed: Receiver<Observed>,
     /// `None` while the directory cannot be opened.
     files: Option<Files>,
-    /// Why the call records are not being stored, and when that is tried again.
+    /// The reason why CDRs are not being stored, and the time of the next attempt.
     failure: Option<(String, Instant)>,
     maintained: Option<Instant>,
 }
 
-/// The files of history, and the place in the call records that they have reached.
+/// The files of history, and the place in the CDRs that they have reached.
 struct Files {
     writer: Writer,
     follower: Follower,
 }
 
-/// The part of a call record that names its call.
+/// The part of a CDR that names its call.
 #[derive(Deserialize)]
 struct Named<'a> {
     call: &'a str,
@@ -114,7 +114,7 @@ impl Keeper {
         }
     }
 
-    /// Stores the next batch of call records, and returns it.
+    /// Stores the next batch of CDRs, and returns it.
     fn store_records(&mut self) -> anyhow::Result<Vec<String>> {
         let now_ms = unix_ms();
         let files = match self.files.take() {
@@ -125,7 +125,7 @@ impl Keeper {
         let batch = follower.next_batch()?;
         if std::mem::take(&mut follower.lost_files) > 0 {
             self.shared.errors.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!("a file of call records was removed before history had read it");
+            tracing::warn!("a CDR file was removed before history had read it");
         }
         let Some(batch) = batch else {
             self.shared.complete_until_ms.store(now_ms, Ordering::Relaxed);
@@ -168,8 +168,7 @@ impl Keeper {
                     lock(&self.shared.own).push(now_ms, trace.call, Rung::message(trace));
                 }
                 Observed::Digit { at_ms, call, side } => {
-                    let note =
-                        events::note(at_ms, call, Some(side), "A key was pressed".to_owned());
+                    let note = events::note(at_ms, call, Some(side), "DTMF digit".to_owned());
                     lock(&self.shared.own).push(now_ms, call, Rung::Event(Box::new(note)));
                 }
                 Observed::Registration { at_ms, changed } => {
@@ -250,7 +249,7 @@ impl Keeper {
         *lock(&self.shared.problems) = problems;
     }
 
-    /// Whoever asked may have stopped waiting, so no reply is sure to arrive.
+    /// The requester may have stopped waiting, so a reply may be dropped.
     fn work(&mut self, job: Job) {
         match job {
             Job::Add(entries) => _ = self.add(&entries),

@@ -1,7 +1,7 @@
-//! The messages of calls in progress, in bounded memory. Only when a call ends is it known whether its
-//! ladder is worth storing.
+//! The messages of calls in progress, in bounded memory. Only when a call ends is it known whether
+//! its ladder is worth storing.
 //!
-//! Call [`Ladders::push`] for each message and [`Ladders::end`] for each call record, then store what
+//! Call [`Ladders::push`] for each message and [`Ladders::end`] for each CDR, then store what
 //! [`Ladders::due`] returns and confirm it by [`Ladders::close`]. Times are Unix milliseconds.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -22,7 +22,7 @@ use super::events;
 const RUNGS_MAX: usize = 100;
 /// A longer message is cut.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024;
-/// What a rung or a ladder takes besides the text of messages.
+/// The memory that a rung or a ladder takes besides the text of messages.
 const OVERHEAD_BYTES: usize = 192;
 /// A call's record is written with its BYE or its refusal. The last answers come within this time.
 const LAST_ANSWERS_MS: u64 = 1_000;
@@ -96,7 +96,7 @@ struct Ladder {
     rungs: Vec<Rung>,
     /// Messages that were removed from the middle.
     left_out: u64,
-    /// How many of the last rungs no other node has got.
+    /// The number of rungs at the end that no other node has got.
     unshared: usize,
     /// The node that has the call, if it is another one.
     origin: Option<NodeId>,

@@ -1,11 +1,11 @@
 //! This node's history: ended calls, their ladders, alarms, registrations, and what operators did.
 //!
 //! ```text
-//! files of call records ─▶ keeper.rs ─▶ day files (sbc-history) ─▶ copies.rs ─▶ the next node
+//! files of CDRs ─────────▶ keeper.rs ─▶ day files (sbc-history) ─▶ copies.rs ─▶ the next node
 //! tap ─▶ ladders.rs ───────────┘
 //! ```
 //!
-//! One thread of low priority does all the writing. Nothing waits for it: it follows the call records
+//! One thread of low priority does all the writing. Nothing waits for it: it follows the CDRs
 //! at its own pace, and everything else reaches it by bounded queues that count what they lose.
 
 pub mod copies;
@@ -40,7 +40,7 @@ const JOBS_MAX: usize = 256;
 /// Memory for the messages of this node's calls in progress, and for those of other nodes.
 const OWN_LADDER_BYTES: usize = 64 << 20;
 const HELD_LADDER_BYTES: usize = 64 << 20;
-/// A shorter delay behind the call records is the usual one, and counts as none.
+/// A shorter delay behind the CDRs is the usual one, and counts as none.
 const USUAL_DELAY_MS: u64 = 2_000;
 /// A longer one raises an alarm.
 const ALARMING_DELAY_MS: u64 = 60_000;
@@ -52,7 +52,7 @@ pub struct History {
     jobs: SyncSender<Job>,
 }
 
-/// What the thread shares with the rest of the node.
+/// The state that the thread shares with the rest of the node.
 struct Shared {
     config: HistoryConfig,
     node: String,
@@ -62,7 +62,7 @@ struct Shared {
     own: Mutex<Ladders>,
     /// The ladders of other nodes' calls in progress, in case these nodes die.
     held: Mutex<Ladders>,
-    /// Why writing fails, and why copying does.
+    /// The reasons why writing and copying fail.
     problems: Mutex<Vec<String>>,
     copy_problem: Mutex<Option<String>>,
     /// All calls that ended before this time are stored.
@@ -99,11 +99,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl History {
-    /// Starts the thread, which follows the call records in `records`. A directory that cannot be used
+    /// Starts the thread, which follows the CDRs in `records`. A directory that cannot be used
     /// raises an alarm, and is tried again.
     ///
     /// # Errors
-    /// When the system has no thread left.
+    /// If the system has no thread left.
     pub fn start(
         config: &HistoryConfig,
         node: &str,
@@ -159,7 +159,7 @@ impl History {
     /// Stores what another node has added to its history.
     ///
     /// # Errors
-    /// Why it is not stored.
+    /// The reason why it is not stored.
     pub async fn add_copy(&self, copy: pb::HistoryCopy) -> Result<(), String> {
         self.ask(|reply| Job::AddCopy(Box::new(copy), reply)).await
     }
@@ -189,7 +189,7 @@ impl History {
         own.iter().chain(&held).map(Rung::event).collect()
     }
 
-    /// How far history is behind the call records; 0 if it keeps up.
+    /// The lag of history behind the CDRs; 0 if it keeps up.
     pub fn behind_ms(&self) -> u64 {
         let until_ms = self.shared.complete_until_ms.load(Ordering::Relaxed);
         match unix_ms().saturating_sub(until_ms) {
@@ -204,7 +204,7 @@ impl History {
         problems.extend(lock(&self.shared.copy_problem).clone());
         let behind_ms = self.behind_ms();
         if behind_ms >= ALARMING_DELAY_MS {
-            problems.push(format!("{} min behind the call records", behind_ms / 60_000));
+            problems.push(format!("{} min behind the CDRs", behind_ms / 60_000));
         }
         problems.into_iter().map(|problem| format!("history: {problem}")).collect()
     }
@@ -216,7 +216,7 @@ impl Source for History {
         let copied_until =
             Duration::from_millis(shared.copied_until_ms.load(Ordering::Relaxed)).as_secs_f64();
         samples! { out;
-            /// Call records that history has read.
+            /// CDRs that history has read.
             counter "sbc_history_calls" = &shared.calls;
             /// Ladders that history has stored.
             counter "sbc_history_ladders" = &shared.ladders;
@@ -229,11 +229,11 @@ impl Source for History {
             /// Other nodes have a copy of the calls that ended here before this Unix time, with their
             /// ladders. 0 on a node that has sent none.
             gauge "sbc_history_copied_until_seconds" = copied_until;
-            /// Failed reads of call records, writes of history and copies to other nodes.
+            /// Failed reads of CDRs, writes of history and copies to other nodes.
             counter "sbc_history_errors" = &shared.errors;
             /// The size of the files of history.
             gauge "sbc_history_bytes" = &shared.bytes;
-            /// How far history is behind the call records; 0 below 2 s.
+            /// The lag of history behind the CDRs; 0 below 2 s.
             gauge "sbc_history_lag_seconds" = self.behind_ms() / 1_000;
         }
     }

@@ -15,7 +15,7 @@ use crate::history::History;
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
 
 impl Context {
-    /// The alarms that last, as of the latest comparison.
+    /// The active alarms, as of the latest comparison.
     pub fn open_alarms(&self) -> Vec<pb::AlarmEntry> {
         self.open_alarms.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -1,4 +1,4 @@
-//! Alarms: what an operator should know about now. `sbcctl status` shows their texts, and the
+//! Alarms: current problems that need an operator. `sbcctl status` shows their texts, and the
 //! metric `sbc_alarms` counts them for the alerts in `helm/sbc/files/alerts.yaml`.
 
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ const EXPIRES_WITHIN: Duration = Duration::from_secs(30 * 86_400);
 /// Declares the kinds of alarms: the name in the metric, and the alert that fires for it.
 macro_rules! kinds {
     ($($(#[doc = $doc:literal])+ $kind:ident = $name:literal, $alert:literal;)+) => {
-        /// What an alarm is about.
+        /// The subject of an alarm.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum AlarmKind {
             $($(#[doc = $doc])+ $kind,)+
@@ -46,15 +46,15 @@ macro_rules! kinds {
 
 // Kinds without an alert of their own have `SbcAlarm`, which fires for all others.
 kinds! {
-    /// The file of call records.
+    /// The file of CDRs.
     Records = "records", "SbcCdrsFailing";
-    /// A billing system that gets call records.
+    /// A billing system that gets CDRs.
     Billing = "billing", "SbcAlarm";
     /// No majority confirms the node.
     Quorum = "quorum", "SbcNoQuorum";
     /// A device of floating addresses.
     Link = "link", "SbcAlarm";
-    /// Look-ups and applications.
+    /// Lookups and applications.
     Service = "service", "SbcAlarm";
     /// A rate deck that could not be loaded.
     Rates = "rates", "SbcAlarm";
@@ -142,7 +142,7 @@ impl Context {
     }
 }
 
-/// Adds how many alarms there are of each kind, and when the node's certificates expire.
+/// Adds the number of alarms of each kind, and the expiry times of the node's certificates.
 pub(super) fn samples(context: &Context, answering: usize, out: &mut Vec<Sample>) {
     let alarms = context.alarms(answering);
     for kind in AlarmKind::ALL {
@@ -155,7 +155,7 @@ pub(super) fn samples(context: &Context, answering: usize, out: &mut Vec<Sample>
     for (file, _) in own_certificates(context) {
         let Some(expires) = expiry(&file) else { continue };
         samples! { out;
-            /// When a certificate of this node expires, Unix time.
+            /// The expiry of a certificate of this node, Unix time.
             gauge "sbc_certificate_expiry_seconds" {file: file.display()} = expires;
         }
     }
@@ -176,7 +176,7 @@ fn down(trunk: &TrunkStatus) -> Option<String> {
     (trunk.enabled && down).then(|| format!("trunk {}: all peers are down", trunk.name))
 }
 
-/// Where the certificates stand that a reload does not read again.
+/// The configuration keys of the certificates that a reload does not read again.
 const OTHER_CERTIFICATES: [&[&str]; 5] = [
     &["admin", "tls", "certificate"],
     &["control", "certificate"],
@@ -209,8 +209,8 @@ fn each(value: Option<&Value>) -> impl Iterator<Item = &Value> {
     many.into_iter().flatten().chain(value.filter(|_| many.is_none()))
 }
 
-/// The problem of a certificate, if any. `loaded` is when the node read it, if a reload would read
-/// it again: after a renewal the node may still show the old one.
+/// The problem of a certificate, if any. `loaded` is the time at which the node read it, if a
+/// reload would read it again: after a renewal the node may still show the old one.
 fn certificate(file: &Path, now: SystemTime, loaded: Option<SystemTime>) -> Option<Alarm> {
     let name = file.display();
     let changed = std::fs::metadata(file).and_then(|data| data.modified());
@@ -230,7 +230,7 @@ fn certificate(file: &Path, now: SystemTime, loaded: Option<SystemTime>) -> Opti
     Some(Alarm { kind: AlarmKind::Certificate, text })
 }
 
-/// When the first certificate of a file expires, Unix time.
+/// The expiry of the first certificate of a file, Unix time.
 fn expiry(file: &Path) -> Option<u64> {
     let all = tls::certificates(file).ok()?;
     let (_, parsed) = X509Certificate::from_der(all.first()?).ok()?;

@@ -13,7 +13,7 @@ use sbc_proto::record::v1::link::Body;
 use super::Context;
 use crate::store::cdr_search::{CdrSearchResult, encode};
 
-/// How long the search in history may take.
+/// The time that the search in history may take.
 const HISTORY_TIME: Duration = Duration::from_secs(2);
 
 /// Looks for a call, by its id or by the Call-ID of a leg: here first, then on the other nodes.
@@ -42,7 +42,7 @@ async fn find_here(context: &Context, call: &str) -> Option<Found> {
                 Err(error) => Some(error.to_string()),
             }
         }
-        None => Some("it writes no call records: set file in [cdr]".to_owned()),
+        None => Some("it writes no CDRs: set file in [cdr]".to_owned()),
     };
     if let Ok(id) = call.parse::<CallId>() {
         let answers = context.shards.ask(move |core, _, _| core.call(id).is_some()).await;
@@ -71,7 +71,7 @@ pub(crate) async fn serve(context: Arc<Context>) {
         let found = find_here(&context, &call).await;
         let answer = encode(Body::CdrAnswer(wire::CdrAnswer { number, found }));
         if let Err(error) = cluster.handle.relay(from, answer) {
-            tracing::warn!(from = from.0, %error, "a call record was not passed on");
+            tracing::warn!(from = from.0, %error, "a CDR was not passed on");
         }
     }
 }

@@ -20,7 +20,7 @@ use sbc_edge::shard::command::Command;
 use sbc_edge::shard::listen::{self, Opened};
 use sbc_edge::transport::{self, sockopt};
 
-/// How often to check whether retired listeners are still in use.
+/// The interval at which to check whether retired listeners are still in use.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// An interface with retired listeners, and when the last of them retired.
@@ -31,8 +31,8 @@ pub struct Retiring {
     pub since_ms: u64,
 }
 
-/// Merges the interfaces in force with the new ones; their position is their id. What only
-/// `before` has is kept as retired.
+/// Merges the interfaces in force with the new ones; their position is their id. Interfaces and
+/// listeners that only `before` has are kept as retired.
 pub(crate) fn merge(before: &[Interface], new: &[Interface]) -> Vec<Interface> {
     let find = |list: &[Interface], id: InterfaceId| list.iter().find(|i| i.id == id).cloned();
     let ids = before.iter().chain(new).map(|i| i.id.0).max();

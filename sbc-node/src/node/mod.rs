@@ -1,6 +1,6 @@
 //! One running node: its components, and how a new configuration reaches them.
 //!
-//! `context.rs` is what management sees of a node, `reload.rs` applies a new configuration and
+//! `context.rs` is management's view of a node, `reload.rs` applies a new configuration and
 //! `interfaces.rs` opens and closes listeners for it. `replication.rs` is the node's part in a
 //! cluster. No SIP passes through here.
 

@@ -59,7 +59,7 @@ impl ReloadResult {
     }
 }
 
-/// How often the configuration was reloaded, by SIGHUP or by an operator.
+/// The number of reloads of the configuration, by SIGHUP or by an operator.
 #[derive(Debug, Default)]
 pub(crate) struct Reloads {
     applied: AtomicU64,
@@ -208,7 +208,7 @@ impl Context {
     /// The script and the signer of a new configuration. A script that has not changed goes on.
     ///
     /// # Errors
-    /// Why one of them does not start.
+    /// The reason why one of them does not start.
     fn made(&self, running: &Running, new: &Config) -> Result<Made, String> {
         let key = new.signer.as_ref();
         let key = key.map(|config| Key::read(config, Arc::clone(&self.signatures)));

@@ -42,20 +42,21 @@ use sbc_edge::telemetry::metrics::{Sample, Source, samples};
 use sbc_edge::transport::remote_flow;
 use sbc_policy::accounting::NasAddress;
 
-/// How long a node may take to join its cluster. Not used by one that does not join.
+/// The time that a node may take to join its cluster. Not used by one that does not join.
 const JOIN_WITHIN: Duration = Duration::from_secs(60);
-/// How long the transfer of the leadership may take before a stop.
+/// The time that the transfer of the leadership may take before a stop.
 const HAND_ON: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How long a removed node waits until it has left the membership, and how long the others then
+/// The time that a removed node waits to leave the membership, and the time that the others then
 /// have to write that to disk.
 const PARTING: Duration = Duration::from_secs(10);
 const PARTED: Duration = Duration::from_millis(500);
-/// How long it may take to give up the floating addresses at the end.
+/// The time that it may take to give up the floating addresses at the end.
 const RELEASE_WITHIN: Duration = Duration::from_secs(1);
-/// How long the records of calls whose end the cluster does not know may take to the disk.
+/// The time allowed for writing unsettled CDRs to disk: those of calls whose end the cluster does
+/// not know.
 const FLUSH: Duration = Duration::from_secs(2);
-/// How long a node that has just joined waits for the tables before it takes calls.
+/// The time for which a node that has just joined waits for the tables before it takes calls.
 const TABLES_WITHIN: Duration = Duration::from_secs(60);
 
 /// A running cluster node and the tasks around it.
@@ -74,7 +75,7 @@ pub struct Replication {
     interfaces: Arc<ArcSwap<Vec<Interface>>>,
     /// Set once this node no longer registers with trunks.
     leaving: Arc<AtomicBool>,
-    /// Finds call records on other nodes.
+    /// Finds CDRs on other nodes.
     pub cdrs: Arc<CdrSearch>,
     /// Bans of the whole cluster.
     pub bans: ClusterBans,
@@ -161,7 +162,7 @@ pub(crate) fn start(
     let (ask, requests) = mpsc::channel(REQUESTS_MAX);
     let stats = Arc::new(StoreStats::default());
     let unsettled = Unsettled::start(handle.clone(), &config.data, sink, Arc::clone(&stats));
-    let unsettled = unsettled.context("call records that wait for the cluster")?;
+    let unsettled = unsettled.context("CDRs that wait for the cluster")?;
     delivery.skip_ended(unsettled.ended_calls());
     let items = ClusterItems::new(handle.clone());
     let store = ClusterStore::new(Parts {
@@ -274,7 +275,7 @@ impl Replication {
     /// shards what other nodes write.
     pub(crate) fn follow(&self, core: &sbc_core::contract::Config, runtime: &Runtime) {
         self.configured(core);
-        self.holders.tell(&core.elsewhere, &self.handle);
+        self.holders.publish_to(&core.elsewhere, &self.handle);
         let follow = TableFollower {
             handle: self.handle.clone(),
             bans: self.bans.clone(),
@@ -329,7 +330,7 @@ impl Replication {
             leaving: Arc::clone(&self.leaving),
         };
         runtime.spawn(registrants.run());
-        // The first write of this run tells the other nodes that the previous run has ended.
+        // The first write of this run shows the other nodes that the previous run has ended.
         self.handle.submit(sbc_cluster::Command::set_counts(&[]), Duration::from_secs(5), |_| {});
     }
 
@@ -423,7 +424,7 @@ impl Replication {
         self.delivery.deliver(PROBING_SHARD, Input::Duties(duties));
     }
 
-    /// Why this node should get no new calls; `None` if it is ready.
+    /// The reason why this node should get no new calls; `None` if it is ready.
     pub fn unready(&self) -> Option<&'static str> {
         if !self.handle.lease_valid() {
             return Some("no lease: no majority confirms this node");
@@ -484,7 +485,7 @@ impl Source for Replication {
             counter "sbc_cluster_writes_failed" = &written.failed;
             /// Writes refused because the call belongs to another node by now.
             counter "sbc_cluster_writes_fenced" = &written.fenced;
-            /// Bytes of call records written.
+            /// Bytes of replicated call state written.
             counter "sbc_cluster_record_bytes" = &written.bytes;
             /// CDRs left to the node that ended the call first.
             counter "sbc_cluster_cdrs_elsewhere" = &written.cdrs_elsewhere;
@@ -492,10 +493,10 @@ impl Source for Replication {
             counter "sbc_cluster_calls_adopted" = &taken.adopted;
             /// Calls given to another node.
             counter "sbc_cluster_calls_lost" = &taken.lost;
-            /// Call records that could not be read; alert above 0.
+            /// Replicated calls whose state could not be read; alert above 0.
             counter "sbc_cluster_records_unreadable" = &taken.unreadable;
-            /// Calls that ended at a takeover because no member had the keys of their media any
-            /// more, as after a stop of the whole cluster.
+            /// Calls that ended at a takeover because no member had their SRTP keys any more,
+            /// as after a stop of the whole cluster.
             counter "sbc_cluster_keys_lost" = &taken.keyless;
             /// Contacts of users written to the log, or deleted there.
             counter "sbc_cluster_bindings_written" = &written.bindings;
@@ -531,7 +532,7 @@ impl Source for Replication {
             counter "sbc_cluster_bans_failed" = &bans.failed;
             /// Bans not proposed or not passed on because they hit a trusted network.
             counter "sbc_cluster_bans_trusted" = &bans.trusted;
-            /// Small records about phones: subscriptions, users, kept messages.
+            /// Small records about phones: subscriptions, users, stored messages.
             gauge "sbc_cluster_items" = self.handle.read(|tables| tables.len(sbc_cluster::Table::Items));
             /// Such records written and deleted by this node.
             counter "sbc_cluster_items_written" = &self.items.stats().written;

@@ -24,7 +24,7 @@ use crate::config::{Config, FailoverMode};
 use crate::store::cluster::call_of;
 use crate::store::replicated_call;
 
-/// How often to check the table for changes.
+/// The interval at which to check the table for changes.
 const TICK: Duration = Duration::from_millis(50);
 /// Dialogs looked at with the table's lock held once.
 const AT_ONCE: usize = 256;
@@ -32,7 +32,7 @@ const AT_ONCE: usize = 256;
 const PER_TICK: usize = 2_048;
 
 /// The state of a call in the table.
-enum Seen {
+enum CallStatus {
     Ended,
     /// A third node would take it over.
     Elsewhere,
@@ -141,7 +141,7 @@ impl DialogFollower {
             if keys.is_empty() {
                 return;
             }
-            let seen: Vec<Seen> = self.look(&keys);
+            let seen: Vec<CallStatus> = self.look(&keys);
             for (at, (key, seen)) in keys.iter().zip(seen).enumerate() {
                 if self.apply(config, *key, seen).is_err() {
                     // The kernel relay lags behind: continue here at the next tick.
@@ -154,23 +154,25 @@ impl DialogFollower {
         }
     }
 
-    fn look(&self, keys: &[DialogKey]) -> Vec<Seen> {
+    fn look(&self, keys: &[DialogKey]) -> Vec<CallStatus> {
         let id = self.handle.id();
         self.handle.read(|tables| {
             let seen = |key: &DialogKey| match tables.dialog(key) {
-                Some(dialog) if dialog.owner == id => Seen::Ours,
-                Some(dialog) if self.groups.contains(&dialog.group) => Seen::Theirs(dialog.clone()),
-                Some(_) => Seen::Elsewhere,
-                None => Seen::Ended,
+                Some(dialog) if dialog.owner == id => CallStatus::Ours,
+                Some(dialog) if self.groups.contains(&dialog.group) => {
+                    CallStatus::Theirs(dialog.clone())
+                }
+                Some(_) => CallStatus::Elsewhere,
+                None => CallStatus::Ended,
             };
             keys.iter().map(seen).collect()
         })
     }
 
-    fn apply(&mut self, config: &Config, key: DialogKey, seen: Seen) -> Result<(), Behind> {
+    fn apply(&mut self, config: &Config, key: DialogKey, seen: CallStatus) -> Result<(), Behind> {
         let call = SessionId(call_of(key).0);
         match seen {
-            Seen::Theirs(row) => match replicated_call::read(&self.handle, row.value()) {
+            CallStatus::Theirs(row) => match replicated_call::read(&self.handle, row.value()) {
                 Ok(record) => {
                     let (plain, changed) = streams(config, &record);
                     self.standby.put(call, &plain)?;
@@ -182,15 +184,15 @@ impl DialogFollower {
                     tracing::debug!(call = %call_of(key), %error, "no media is prepared for this call of another node")
                 }
             },
-            Seen::Ours => {
+            CallStatus::Ours => {
                 if self.on_standby.contains(&key) {
                     self.standby.adopted(call)?;
                     self.on_standby.remove(&key);
                 }
                 self.ours.insert(key);
             }
-            Seen::Elsewhere => self.dismiss(key, call)?,
-            Seen::Ended => {
+            CallStatus::Elsewhere => self.dismiss(key, call)?,
+            CallStatus::Ended => {
                 self.dismiss(key, call)?;
                 self.ours.remove(&key);
             }
@@ -212,7 +214,7 @@ impl DialogFollower {
         Ok(())
     }
 
-    /// Opens sessions for the encrypted and converted streams of a call, or changes them.
+    /// Opens sessions for the encrypted and transcoded streams of a call, or changes them.
     fn prepare(&mut self, key: DialogKey, changed: ChangedStreams) {
         let Some(dormant) = &mut self.dormant else { return };
         let is_known = match self.prepared.get(&key) {

@@ -1,4 +1,4 @@
-//! What users set about calls to them: forwarding, do not disturb, ring time.
+//! Users' settings for their incoming calls: forwarding, do not disturb, ring time.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::store::users as stored;
 pub type ChangedByUser = (Box<str>, Box<UserSettings>);
 
 impl Context {
-    /// The address of record of a user, and what applies to calls to it. `user` is a name, a number or an
+    /// The address of record of a user, and its call settings. `user` is a name, a number or an
     /// address.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ impl Context {
         ))
     }
 
-    /// Changes what applies to calls to a user, and stores it.
+    /// Changes the call settings of a user, and stores them.
     ///
     /// # Errors
     /// Nothing has changed.
@@ -87,7 +87,7 @@ impl Context {
         Ok(())
     }
 
-    /// Stores what users change by feature codes.
+    /// Stores the settings that users change by feature codes.
     pub async fn follow_settings(self: Arc<Self>, mut changes: mpsc::Receiver<ChangedByUser>) {
         while let Some((aor, settings)) = changes.recv().await {
             if let Err(error) = self.keep_settings(&aor, *settings).await {
@@ -96,7 +96,7 @@ impl Context {
         }
     }
 
-    /// Applies what users change at any node of the cluster.
+    /// Applies the settings that users change at any node of the cluster.
     pub(super) fn follow_shared_settings(&self, cluster: &Replication) {
         let running = self.running.load();
         let Some(registrar) = &running.config.registrar else { return };

@@ -19,7 +19,7 @@ use crate::store::users as stored;
 use sbc_cluster::Command;
 use sbc_policy::users::{Loaded, SharedUser, Source};
 
-/// Why the users could not be changed.
+/// The reason why the users could not be changed.
 #[derive(Debug, thiserror::Error)]
 pub enum UsersError {
     #[error("nobody registers here: there is no [registrar]")]

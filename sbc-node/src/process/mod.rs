@@ -37,16 +37,17 @@ const EXIT_CONFIG: u8 = 2;
 const EXIT_START: u8 = 1;
 /// Exit code of a node that lost a shard; the supervisor then restarts the node.
 const EXIT_PANIC: u8 = 70;
-/// How long BYEs may take to be answered at the end of the drain time.
+/// The time that BYEs may take to be answered at the end of the drain time.
 const HANGUP_TIME: Duration = Duration::from_secs(5);
-/// How long trunks may take to confirm the removal of our registrations, and the disk to take
-/// the last recordings.
+/// The time that trunks may take to confirm the removal of this node's registrations, and the disk
+/// to store the last recordings.
 const WITHDRAW_TIME: Duration = Duration::from_secs(2);
-/// How long the other nodes of a cluster may take to take over this node's calls before a stop.
+/// The time that the other nodes of a cluster may take to take over this node's calls before a
+/// stop.
 const MOVE_TIME: Duration = Duration::from_secs(10);
-/// How long the shards, history, the cluster node and the CDR writer may take to end.
+/// The time that the shards, history, the cluster node and the CDR writer may take to end.
 const END_TIME: Duration = Duration::from_secs(5);
-/// How often the shards' clocks are synchronised with the system's.
+/// The interval at which the shards' clocks are synchronised with the system's.
 const CLOCK_EVERY: Duration = Duration::from_secs(60);
 
 /// `sbc-node run`: runs the node until it is asked to stop.
@@ -260,7 +261,7 @@ async fn stop(context: &Context) {
     finish_recordings(context, until).await;
 }
 
-/// Waits for the last files of recordings, so that their call records get the digests.
+/// Waits for the last files of recordings, so that their CDRs get the digests.
 async fn finish_recordings(context: &Context, until: Instant) {
     let mut look = tokio::time::interval(Duration::from_millis(50));
     look.tick().await;

@@ -34,7 +34,7 @@ use sbc_files::time::unix_ms;
 use sbc_policy::services::PendingQuestion;
 use sbc_policy::users::lookup;
 
-/// How long a shard that ends waits for the last files of its calls.
+/// The time for which a shard that ends waits for the last files of its calls.
 const LAST_FILES_WAIT: Duration = Duration::from_secs(3);
 
 /// The connections of one shard to the rest of the node.

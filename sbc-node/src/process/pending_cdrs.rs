@@ -1,4 +1,4 @@
-//! Call records that wait for the relay: for the kernel's last counters, and for the digests of files.
+//! CDRs that wait for the relay: for the kernel's last counters, and for the digests of files.
 //!
 //! Both come a moment after the end of a call. A record waits only for a limited time.
 
@@ -10,9 +10,9 @@ use sbc_core::call_id::CallId;
 use sbc_core::contract::{Cdr, RecordedFile, RecordingPart};
 use sbc_core::media::StreamStats;
 
-/// How long a CDR waits for the kernel's last counters.
+/// The time for which a CDR waits for the kernel's last counters.
 const FINAL_WAIT: Duration = Duration::from_secs(1);
-/// How long a CDR waits for its files, which have to reach the disk first.
+/// The time for which a CDR waits for its files, which have to reach the disk first.
 const FILE_WAIT: Duration = Duration::from_secs(10);
 /// Maximum number of CDRs of one shard that wait; further ones are written as they are.
 const PENDING_MAX: usize = 8_192;

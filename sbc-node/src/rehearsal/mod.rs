@@ -21,7 +21,7 @@ use stage::{CallResult, Stage};
 struct File {
     /// The configuration, beside the file.
     config: PathBuf,
-    /// Answers of look-ups by their name, for all calls.
+    /// Answers of lookups by their name, for all calls.
     #[serde(default)]
     lookups: BTreeMap<String, String>,
     call: Vec<Call>,
@@ -52,10 +52,10 @@ pub(crate) struct Call {
     /// The call is made so many times, and the last one is compared. The others are still up then.
     #[serde(default = "once")]
     times: u32,
-    /// How trunks answer. Default: 200.
+    /// The status with which each trunk answers. Default: 200.
     #[serde(default)]
     answers: BTreeMap<String, u16>,
-    /// Answers of look-ups, besides those of the file.
+    /// Answers of lookups, besides those of the file.
     #[serde(default)]
     lookups: BTreeMap<String, String>,
     /// Decisions of applications, as they would send them.
@@ -88,10 +88,10 @@ struct Expect {
     reply_headers: BTreeMap<String, String>,
     /// Codecs that the last target is offered.
     codecs: Option<Vec<String>>,
-    /// Lines of the session description that it gets.
+    /// Lines of the SDP that it gets.
     #[serde(default)]
     sdp: Vec<String>,
-    /// Fields of the call record.
+    /// Fields of the CDR.
     #[serde(default)]
     record: BTreeMap<String, toml::Value>,
 }
@@ -150,7 +150,7 @@ fn play(config: &Config, call: &Call) -> Result<CallResult, String> {
     Stage::new(config, call)?.play()
 }
 
-/// Where a call went and how it ended, in a line.
+/// One line with the targets of a call and its result.
 fn way(outcome: &CallResult) -> String {
     let answer = match outcome.status {
         0 => "no answer".to_owned(),

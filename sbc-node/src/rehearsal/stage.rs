@@ -31,7 +31,7 @@ use sbc_policy::stir::Key;
 
 /// The password of all users in a rehearsal.
 const PASSWORD: &str = "rehearsal";
-/// How long a call may take, on the virtual clock.
+/// The time that a call may take, on the virtual clock.
 const TIME_MAX: Duration = Duration::from_secs(600);
 /// The connection by which a peer without UDP is reached.
 const CONN: ConnId = ConnId(1);
@@ -47,7 +47,7 @@ pub(super) struct CallResult {
     pub(super) request: Option<Message>,
     /// The final response.
     pub(super) reply: Option<Message>,
-    /// The call record.
+    /// The CDR.
     pub(super) record: Value,
     /// A sentence about the end of the call.
     pub(super) why: String,
@@ -69,7 +69,7 @@ pub(super) struct Stage<'c> {
     last_request: Option<Message>,
     /// The trunks that got a request outside calls.
     asked: Vec<String>,
-    /// Why such a request was refused.
+    /// The reason why such a request was refused.
     refused: String,
     cdr: Option<Cdr>,
     branches: u32,

@@ -189,7 +189,7 @@ registered = ["bob"]
 expect = { status = 200, targets = ["phones"] }
 
 [[call]]
-name = "the voicemail tells about messages"
+name = "the voicemail sends MWI"
 from = "phones"
 caller = "alice"
 called = "alice"

@@ -14,7 +14,7 @@ use sbc_cluster::{Ban as Row, BanKey, Command, Handle};
 use sbc_core::cidr::Cidr;
 use sbc_proto::record::v1 as wire;
 
-/// How long a ban may take to be committed. No reply is expected.
+/// The time that a ban may take to be committed. No reply is expected.
 const WITHIN: Duration = Duration::from_secs(5);
 /// A ban without an end lasts this long.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
@@ -25,7 +25,7 @@ pub struct ClusterBan {
     pub net: Cidr,
     /// The guard's name for the reason (`flood`, `manual`, …).
     pub reason: String,
-    /// What banned it: `pike`, `admin` or the name of a list.
+    /// The origin of the ban: `pike`, `admin` or the name of a list.
     pub by: String,
     /// The remaining time by the cluster's clock; `None` if the ban lasts until it is lifted.
     pub left: Option<Duration>,
@@ -41,7 +41,7 @@ pub enum BanChange {
     All(Vec<ClusterBan>),
 }
 
-/// Why a ban was not proposed.
+/// The reason why a ban was not proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BanRefused {
     #[error("the network overlaps the trusted network {0}")]

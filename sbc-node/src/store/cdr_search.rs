@@ -18,12 +18,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::replicated_call::VERSION;
 
-/// How long other nodes may take to search their files.
+/// The time that other nodes may take to search their files.
 const ANSWER_TIME: Duration = Duration::from_secs(20);
 /// Maximum number of questions of other nodes that wait. They are answered one after the other.
 const QUESTIONS_MAX: usize = 16;
 
-/// Takes the answers to one question: what each node has found.
+/// Takes the answers to one question: the result of each node.
 type Answers = mpsc::Sender<(NodeId, Option<Found>)>;
 
 /// This node's side of the search: the questions to others, and those of others.

@@ -42,13 +42,13 @@ use sbc_edge::telemetry::cdr::CdrSink;
 use sbc_edge::transport::remote_flow;
 use sbc_policy::accounting::NasAddress;
 
-/// How long a write may take when no request waits for it.
+/// The time that a write may take when no request waits for it.
 const BACKGROUND: Duration = Duration::from_secs(5);
 /// The maximum number of Call-IDs and tags by which a call can be found.
 const LOOKUPS_MAX: usize = 8;
-/// How long a response waits for its commit while no majority confirms this node.
+/// The time for which a response waits for its commit while no majority confirms this node.
 const NO_QUORUM: Duration = Duration::from_millis(20);
-/// How many times to try to delete a contact, [`BACKGROUND`] each.
+/// The number of attempts to delete a contact, [`BACKGROUND`] each.
 const DELETE_TRIES: u32 = 60;
 /// Pause before a delete is tried again that found too many commands waiting.
 const OVERLOADED: Duration = Duration::from_secs(1);
@@ -143,7 +143,7 @@ impl ClusterStore {
         }
     }
 
-    /// Writes what other nodes need to know about a user.
+    /// Writes a row about a user for the other nodes.
     fn write_user(&self, row: &Row) {
         let writer = (self.handle.id().0, self.handle.boot());
         let row = user_rows::encode(row, writer, &self.names);
@@ -314,7 +314,7 @@ impl Store for ClusterStore {
                 self.stats.bytes.fetch_add(bytes, Ordering::Relaxed);
                 command
             }
-            // `ended` deletes the row: the node writes_cdr delete finds it writes the CDR.
+            // `ended` deletes the row: the node whose delete finds it writes the CDR.
             Record::CallEnded(_) => return true,
             Record::Subscription(subscription) => {
                 let delivery = Arc::clone(&self.delivery);
@@ -471,7 +471,7 @@ impl Store for ClusterStore {
 
 fn hold(unsettled: &Unsettled, cdr: &Cdr, sink: &CdrSink, delete_proposed: bool) {
     if !unsettled.hold(cdr.call, sink.line(cdr), delete_proposed) {
-        tracing::warn!(call = %cdr.call, "too many call records wait for the cluster: this one is written at once");
+        tracing::warn!(call = %cdr.call, "too many CDRs wait for the cluster: this one is written at once");
         sink.push(cdr);
     }
 }

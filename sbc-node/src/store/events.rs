@@ -52,14 +52,14 @@ fn publish(hub: &EventHub, event: &Event) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sbc_edge::telemetry::events::Seen;
+    use sbc_edge::telemetry::events::WatchItem;
 
     #[tokio::test]
     async fn a_lost_majority_is_published() {
         let hub = EventHub::default();
         let mut watcher = hub.watch("").expect("a free place for a watcher");
         publish(&hub, &Event::QuorumLost);
-        let Some(Seen::Event(seen)) = watcher.next().await else { panic!("no event") };
+        let Some(WatchItem::Event(seen)) = watcher.next().await else { panic!("no event") };
         assert_eq!((seen.kind, seen.subject.as_str()), ("cluster.quorum-lost", ""));
     }
 }

@@ -20,7 +20,7 @@ pub enum Holder {
 /// The holder of each floating address.
 pub type Places = BTreeMap<IpAddr, Holder>;
 
-/// What this node knows of the floating addresses.
+/// This node's view of the floating addresses.
 #[derive(Default)]
 pub struct Holders {
     places: ArcSwap<Places>,
@@ -35,7 +35,7 @@ impl Holders {
     }
 
     /// Sets where the core looks for the groups of other nodes.
-    pub fn tell(&self, elsewhere: &Arc<Elsewhere>, handle: &Handle) {
+    pub fn publish_to(&self, elsewhere: &Arc<Elsewhere>, handle: &Handle) {
         *self.elsewhere.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(elsewhere);
         self.look(handle);
     }

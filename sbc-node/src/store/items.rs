@@ -1,6 +1,6 @@
 //! Items of the cluster: small records about phones that outlive the node that wrote them.
 //!
-//! Whoever keeps a kind of item chooses the prefix of its names (`sub/`, `user/`, …), writes by
+//! The owner of a kind of item chooses the prefix of its names (`sub/`, `user/`, …), writes by
 //! [`ClusterItems::put`], and may follow what all nodes write.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,14 +11,14 @@ use bytes::Bytes;
 use sbc_cluster::{ChangePlace, Command, Handle, ItemKey, ProposeError, Rejection, Tables};
 use tokio::time::{MissedTickBehavior, interval};
 
-/// How long a write may take that nobody waits for.
+/// The timeout of a write that nobody waits for.
 const BACKGROUND: Duration = Duration::from_secs(5);
-/// How often to look for changes.
+/// The interval at which to look for changes.
 const TICK: Duration = Duration::from_millis(20);
 /// Changes that are reported before the lock of the tables is released.
 const PER_TICK: usize = 1_000;
 
-/// What became of items with one prefix.
+/// A change of the items with one prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ItemChange {
     Put {
@@ -33,7 +33,7 @@ pub enum ItemChange {
     All(Vec<(ItemKey, Arc<[u8]>)>),
 }
 
-/// Why an item was not written.
+/// The reason why an item was not written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ItemError {
     /// A member of the cluster still runs a release without items.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// Shorter losses of a link are ignored.
 const LOST_FOR: Duration = Duration::from_millis(200);
-/// How long all links must be up before this node takes calls again.
+/// The time for which all links must be up before this node takes calls again.
 const BACK_FOR: Duration = Duration::from_secs(2);
 
 /// Filters the devices' carrier states over time.
@@ -19,7 +19,7 @@ const BACK_FOR: Duration = Duration::from_secs(2);
 pub struct Links {
     devices: BTreeSet<String>,
     lost: bool,
-    /// Since when the devices have differed from `lost`.
+    /// The time since which the devices have differed from `lost`.
     differs_since: Option<Instant>,
 }
 

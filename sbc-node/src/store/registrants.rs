@@ -1,6 +1,6 @@
 //! Decides which node registers with which trunk. All nodes compute the same answer from the
-//! replicated tables, so exactly one registers. What the trunk's registrar holds is stored in the
-//! settings, where the next node finds it.
+//! replicated tables, so exactly one registers. The binding at the trunk's registrar is stored in
+//! the settings, where the next node finds it.
 //!
 //! With floating addresses, the node that holds the address of the trunk's interface registers,
 //! because only that node is reachable there. Otherwise one of the nodes that are up does, chosen
@@ -28,11 +28,11 @@ use super::replicated_call::{VERSION, transport_in, transport_out};
 /// The shard of a node that probes trunks and registers with them.
 pub const PROBING_SHARD: usize = 0;
 
-/// How often duties are computed: they depend on the tables and on the lease.
+/// The interval at which duties are computed: they depend on the tables and on the lease.
 const TICK: Duration = Duration::from_millis(100);
 /// Ticks between two looks at the registrations of other nodes.
 const FOLLOW_TICKS: u32 = 10;
-/// How long a write may take; the next refresh writes again.
+/// The time that a write may take; the next refresh writes again.
 const WITHIN: Duration = Duration::from_secs(5);
 
 /// Computes this node's registrations and gives them to the shard.
@@ -60,7 +60,7 @@ fn key(trunk: &str, aor: &str) -> String {
     format!("registration/{trunk}/{aor}")
 }
 
-/// Writes what a registrar holds for us; `None` deletes the row.
+/// Writes the binding that a registrar holds for this cluster; `None` deletes the row.
 pub fn write(handle: &Handle, trunk: &str, aor: &str, held: Option<&HeldRegistration>) {
     let key = key(trunk, aor);
     let command = match held {
@@ -142,7 +142,7 @@ impl Registrants {
         }
     }
 
-    /// Tells the calls of this node where the accounts are registered that other nodes keep.
+    /// Reports to this node's routing the registrars at which other nodes have registered accounts.
     fn follow(&self, table: &Table, own: &[Name]) {
         let now_ms = unix_ms();
         for trunk in table.trunks() {

@@ -1,4 +1,4 @@
-//! Encodes the core's call records for the replicated dialogs table, and decodes them.
+//! Encodes the core's call state for the replicated dialogs table, and decodes it.
 //!
 //! Prost types stay in this module. A record of a newer version or a damaged one is an error that
 //! names the faulty part; it never becomes an incomplete call.
@@ -34,23 +34,23 @@ const VERSION_EARLY: u32 = 2;
 /// every member can open them.
 const VERSION_SEALED: u32 = 3;
 
-/// Why the bytes are not a call record.
+/// The reason why the bytes are not a replicated call.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    #[error("not a call record: {0}")]
+    #[error("not a replicated call: {0}")]
     Malformed(String),
     #[error("record of version {0}; this release reads up to {VERSION_SEALED}")]
     Version(u32),
-    #[error("call record without {0}")]
+    #[error("replicated call without {0}")]
     Missing(&'static str),
-    #[error("call record with a bad {0}")]
+    #[error("replicated call with a bad {0}")]
     Bad(&'static str),
-    /// The record has everything but the descriptions, messages and keys.
-    #[error("the keys of its media cannot be read: {why}")]
+    /// The record has everything but the SDP, messages and SRTP keys.
+    #[error("its SRTP keys cannot be read: {why}")]
     Sealed { why: SealError, rest: Box<ReplicatedCall> },
 }
 
-/// Encodes a call for the dialogs table. The parts with keys of media are sealed.
+/// Encodes a call for the dialogs table. The parts with SRTP keys are sealed.
 pub fn write(handle: &Handle, call: &ReplicatedCall) -> Bytes {
     encode(call, |context, value| handle.seal(context, value))
 }
@@ -638,7 +638,7 @@ mod tests {
         assert_eq!(read(&NODE, &bytes), Err(RecordError::Version(4)));
     }
 
-    /// Any call with a key in one of its descriptions and messages, and nowhere else.
+    /// Any call with an SRTP key in one of its SDPs and messages, and nowhere else.
     fn with_key(place: usize) -> (ReplicatedCall, &'static [u8]) {
         const KEY: &[u8] = b"WVNfX19zZW1jdGwgKCkgewkyMjA7fQp9CnVubGVz";
         let mut runner = proptest::test_runner::TestRunner::deterministic();
@@ -664,7 +664,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_shows_no_keys_to_the_disk() {
+    fn a_record_shows_no_srtp_keys_to_the_disk() {
         let contains = |bytes: &[u8], key| memchr::memmem::find(bytes, key).is_some();
         for place in 0..7 {
             let (call, key) = with_key(place);

@@ -19,9 +19,9 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::cluster::lookup;
 
-/// How often use and shares are compared.
+/// The interval at which use and shares are compared.
 const TICK: Duration = Duration::from_millis(50);
-/// How long a share may take to be committed.
+/// The time that a share may take to be committed.
 const WITHIN: Duration = Duration::from_secs(2);
 /// The number of ticks over which the rate of new calls is averaged.
 const RATE_TICKS: f64 = 20.0;

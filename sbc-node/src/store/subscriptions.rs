@@ -15,8 +15,8 @@ use sbc_proto::record::v1 as wire;
 use super::cluster::StoreStats;
 use super::replicated_call::{RecordError, VERSION, leg_in, leg_out};
 
-/// How long a write may take. One that is lost leaves the subscription unprotected until the phone renews
-/// it.
+/// The time that a write may take. One that is lost leaves the subscription unprotected until the
+/// phone renews it.
 const WITHIN: Duration = Duration::from_secs(5);
 
 fn key(name: &str) -> Vec<u8> {

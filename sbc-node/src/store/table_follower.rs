@@ -56,7 +56,7 @@ struct LiveNodes {
 
 /// The users that are given to the shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Which {
+enum UserScope {
     All,
     /// Those with a contact that another run or node wrote.
     OfOthers,
@@ -107,7 +107,7 @@ impl TableFollower {
                         let now = self.handle.read(|tables| LiveNodes::of(tables, own));
                         if now != live {
                             live = now;
-                            self.everything(&live, Which::OfOthers).await;
+                            self.everything(&live, UserScope::OfOthers).await;
                         }
                     }
                     Some(_) => {}
@@ -148,7 +148,7 @@ impl TableFollower {
 
     /// Brings the shards up to date after changes may have been missed, deletions among them.
     async fn after_gap(&self, live: &LiveNodes) {
-        self.everything(live, Which::All).await;
+        self.everything(live, UserScope::All).await;
         for shard in 0..self.delivery.shards() {
             let mut from = Some(0);
             while let Some(place) = from {
@@ -166,7 +166,7 @@ impl TableFollower {
     }
 
     /// Gives the shards their users.
-    async fn everything(&self, live: &LiveNodes, which: Which) {
+    async fn everything(&self, live: &LiveNodes, which: UserScope) {
         let rows = self.handle.read(Tables::freeze_bindings);
         let mut group: Vec<&Binding> = Vec::new();
         let mut of: Option<AorKey> = None;
@@ -192,8 +192,8 @@ impl TableFollower {
         }
     }
 
-    fn give_group(&self, key: AorKey, rows: &[&Binding], live: &LiveNodes, which: Which) {
-        if which == Which::OfOthers && rows.iter().all(|row| self.is_ours(row)) {
+    fn give_group(&self, key: AorKey, rows: &[&Binding], live: &LiveNodes, which: UserScope) {
+        if which == UserScope::OfOthers && rows.iter().all(|row| self.is_ours(row)) {
             return;
         }
         if let Some(aor) = rows.first().and_then(|row| binding::aor_of(row.value())) {

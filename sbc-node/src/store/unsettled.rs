@@ -1,5 +1,5 @@
-//! Call records (CDRs) of calls that ended while the cluster could not be informed, for example
-//! without a quorum or with a full disk.
+//! CDRs of calls that ended while the cluster could not be informed, for example without a quorum
+//! or with a full disk.
 //!
 //! Another node may have taken such a call over and would write a CDR as well. So the CDR waits
 //! here and in a file until the cluster has answered the delete of the dialog: the node whose
@@ -31,8 +31,8 @@ const QUEUE_MAX: usize = 65_536;
 /// Deletes under way at a time.
 const BATCH: usize = 256;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long to wait for the answer to a delete: practically for ever. If a delete were applied
-/// after the wait had ended, no node would know that the CDR is its own.
+/// The timeout for the answer to a delete: practically none. If a delete were applied after the
+/// wait had ended, no node would know that the CDR is its own.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(30 * 86_400);
 
 /// A call that has ended, and its CDR.
@@ -68,7 +68,7 @@ impl Unsettled {
     /// clone of this has been dropped.
     ///
     /// # Errors
-    /// When the file cannot be read.
+    /// If the file cannot be read.
     pub fn start(
         handle: Handle,
         dir: &Path,
@@ -105,9 +105,7 @@ impl Unsettled {
         let (done, flushed) = sync_channel(1);
         let queued = self.jobs.try_send(Job::Flush(done)).is_ok();
         if !queued || flushed.recv_timeout(within).is_err() {
-            tracing::error!(
-                "some waiting call records may not be in their file, and are lost then"
-            );
+            tracing::error!("some waiting CDRs may not be in their file, and are lost then");
         }
     }
 }
@@ -234,10 +232,7 @@ impl Ends {
             Err(error) => return Err(error),
         }
         if !waiting.is_empty() {
-            tracing::warn!(
-                calls = waiting.len(),
-                "call records of an earlier run wait for the cluster"
-            );
+            tracing::warn!(calls = waiting.len(), "CDRs of an earlier run wait for the cluster");
         }
         Ok(Ends { path, file: None, waiting })
     }
@@ -266,7 +261,7 @@ impl Ends {
         if self.waiting.is_empty() {
             self.file = None;
             if let Err(error) = std::fs::remove_file(&self.path) {
-                tracing::debug!(%error, "the file of waiting call records was not deleted");
+                tracing::debug!(%error, "the file of waiting CDRs was not deleted");
             }
             return;
         }
@@ -288,7 +283,7 @@ impl Ends {
         match written {
             Ok(file) => self.file = Some(file),
             Err(error) => {
-                tracing::warn!(%error, "a waiting call record is only in memory and would be lost in a crash")
+                tracing::warn!(%error, "a waiting CDR is only in memory and would be lost in a crash")
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Gives the shards what other nodes write about users: subscriptions, calls, documents, messages.
-//! When a node is gone, the others share its subscriptions.
+//! Gives the shards the rows that other nodes write about users: subscriptions, calls, documents,
+//! messages. When a node is gone, the others share its subscriptions.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -93,7 +93,8 @@ impl UserFollower {
             ItemChange::All(rows) => {
                 rows.iter().for_each(|(name, value)| self.give(name, value, false));
             }
-            // What is over was written as a row before; what has expired, the shards know.
+            // The end of a state was written as a row before, and the shards detect expiry
+            // themselves.
             ItemChange::Removed { .. } => {}
         }
     }

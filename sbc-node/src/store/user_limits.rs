@@ -25,10 +25,10 @@ use super::cluster::lookup;
 use super::delivery::Delivery;
 use super::shares::{ShareStats, sharers};
 
-/// How often use and reservations are compared, and thus how soon the capacity of ended calls is
-/// given back.
+/// The interval at which use and reservations are compared, and thus how soon the capacity of ended
+/// calls is given back.
 const TICK: Duration = Duration::from_millis(50);
-/// How long a reservation may take; a caller waits no longer.
+/// The time that a reservation may take; a caller waits no longer.
 const WITHIN: Duration = Duration::from_secs(2);
 /// Requests that may wait. Beyond that, a call is decided by the capacity already reserved.
 pub const REQUESTS_MAX: usize = 8_192;
@@ -63,7 +63,7 @@ struct PendingReservations {
 struct User {
     waiting: Vec<(usize, ResolveId)>,
     pending: Option<Arc<PendingReservations>>,
-    /// How many of `waiting`, from the front, the pending reservations answer.
+    /// The number of requests at the front of `waiting` that the pending reservations answer.
     carried: usize,
     /// An upper bound on use, until reservations are committed: one that seemed lost may still be
     /// applied.

@@ -1,4 +1,4 @@
-//! Encodes what nodes tell each other about users (`proto/proto/user.proto`), and decodes it.
+//! Encodes the rows that nodes share about users (`proto/proto/user.proto`), and decodes them.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use super::replicated_call::{
 
 /// Version of the rows that this release writes, and the highest that it reads.
 const VERSION: u32 = 1;
-/// How long a row stays that says that something is over. A node that was cut off for longer learns
-/// it from the time until which the former row counted.
+/// The lifetime of a row that marks the end of a state. A node that was cut off for longer learns
+/// of the end from the expiry of the former row.
 const OVER: Duration = Duration::from_secs(3_600);
 
 /// A row as the table of items has it.
@@ -83,7 +83,7 @@ pub fn encode(row: &Row, (node, boot): (u64, u64), names: &Names) -> Encoded {
     Encoded { key: key.into_bytes(), ttl, value: value.encode_to_vec().into() }
 }
 
-/// Until when a value counts, in Unix milliseconds; 0 if it does not say.
+/// The expiry of a value, in Unix milliseconds; 0 if it has none.
 fn until_ms(value: &Value) -> u64 {
     let until_ms = match value {
         Value::Watcher { held, .. } => held.as_ref().map(|held| held.until_ms),
@@ -98,7 +98,7 @@ fn until_ms(value: &Value) -> u64 {
 /// it.
 ///
 /// # Errors
-/// Why the row cannot be used here.
+/// The reason why the row cannot be used here.
 pub fn decode(value: &[u8], names: &Names) -> Result<Decoded, RecordError> {
     let row = wire::UserRow::decode(value).map_err(|e| RecordError::Malformed(e.to_string()))?;
     if row.version == 0 || row.version > VERSION {

@@ -1,8 +1,8 @@
 //! Users and their settings in the cluster's table of items.
 //!
-//! The HA1 values are stored as in a users file: whoever can read the data directory of a member can use
-//! them. They cannot be sealed like keys of media, whose keys exist only in memory, because passwords
-//! have to survive a restart of all nodes.
+//! The HA1 values are stored as in a users file: whoever can read the data directory of a member
+//! can use them. They cannot be sealed like SRTP keys, whose keys exist only in memory, because
+//! passwords have to survive a restart of all nodes.
 
 use std::time::Duration;
 

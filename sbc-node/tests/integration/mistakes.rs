@@ -59,7 +59,7 @@ const CHECKED: &[(&str, &str, &str, &str)] = &[
         "NAT",
         "advertise = \"203.0.113.10\"\n",
         "",
-        "would be told to send to 10.99.0.1, a private one: set `advertise` of interface \"outside\"",
+        "would be asked to send to 10.99.0.1, a private one: set `advertise` of interface \"outside\"",
     ),
     ("port", ":5070", ":5060", "overlaps listener udp://10.99.0.1:5060 of interface \"outside\""),
     (

@@ -24,7 +24,7 @@ pub(super) struct Stop {
     pub(super) fate: Fate,
     /// Longest time for the calls to move.
     pub(super) wait: Duration,
-    /// How long calls that stayed may go on after the hook.
+    /// The time for which calls that stayed may go on after the hook.
     pub(super) hangup_after: Duration,
 }
 
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_pod_tells_busy_nodes_from_dead_ones() {
+    fn the_last_pod_distinguishes_busy_nodes_from_dead_ones() {
         let view = view("up", &["drained", "leaving", "down", "draining"], 1);
         assert_eq!((view.others, view.others_up, view.others_busy), (4, 0, 2));
         assert_eq!(view.others_down, [4]);

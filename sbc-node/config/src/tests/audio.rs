@@ -7,14 +7,14 @@ use super::*;
 
 const RING: &str = "[[sound]]\nname = \"ring\"\ntones = \"425/1000,0/4000\"\n";
 
-/// The minimal file with a sound, and with further keys for the trunk `pbx`.
+/// The minimal file with a `[[sound]]`, and with further keys for the trunk `pbx`.
 fn with_pbx(keys: &str) -> String {
     let peers = "peers = \"10.0.0.20\"\n";
     format!("{}{RING}", MINIMAL.replace(peers, &format!("{peers}{keys}\n")))
 }
 
 #[test]
-fn a_trunk_gets_its_codecs_form_of_keys_and_sounds() {
+fn a_trunk_gets_its_codecs_dtmf_mode_and_announcements() {
     let config = good(&with_pbx(
         "codecs = { transcode = [\"G.729A\", \"alaw\", \"OPUS/48000\"] }\ndtmf = \"info\"\n\
          ringback = \"ring\"\nmin-mos = 3.1",
@@ -45,7 +45,7 @@ fn what_cannot_work_is_named() {
         ("hold-music = \"jazz\"", "there is no [[sound]] \"jazz\""),
         ("announce = { 407 = \"ring\" }", "407 is not a refusal that a caller hears"),
         ("announce = { engaged = \"ring\" }", "\"engaged\" is neither a status nor busy"),
-        ("min-mos = 36.0", "a score is between 1 and 4.5"),
+        ("min-mos = 36.0", "a MOS is between 1 and 4.5"),
         ("[[sound]]\nname = \"ring\"\ntones = \"425/100\"", "there are two sounds \"ring\""),
         ("[[sound]]\nname = \"none\"", "a sound has either file or tones"),
         ("[[sound]]\nname = \"gone\"\nfile = \"gone.wav\"", "cannot read /etc/sbc/gone.wav"),

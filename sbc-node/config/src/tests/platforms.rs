@@ -1,4 +1,4 @@
-//! What `platform` sets for a trunk.
+//! The keys that `platform` sets for a trunk.
 
 use super::*;
 

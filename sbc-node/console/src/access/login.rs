@@ -25,9 +25,9 @@ use crate::show::table::Note;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
 
-/// Where the provider sends the browser back to.
+/// The redirect URI: the path to which the provider sends the browser back.
 pub(crate) const CALLBACK: &str = "/login/sso/done";
-/// How long an attempt waits while other passwords are checked.
+/// The time for which an attempt waits while other passwords are checked.
 const TURN_WITHIN: Duration = Duration::from_secs(10);
 const WRONG: &str = "The name or the password is wrong.";
 const UNREADABLE: &str = "The file of accounts cannot be read. The log of this node says why.";
@@ -46,7 +46,7 @@ struct LoginPage<'a> {
     sign_on: Option<(&'a str, String)>,
 }
 
-/// Why somebody is not let in.
+/// The reason why a sign-in is refused.
 struct Refusal(StatusCode, String);
 
 impl Refusal {

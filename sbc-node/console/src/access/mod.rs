@@ -1,4 +1,4 @@
-//! Who may use the console: signing in, sessions, and the checks before each page.
+//! Access to the console: signing in, sessions, and the checks before each page.
 
 pub(crate) mod cookie;
 pub(crate) mod gate;

@@ -1,4 +1,5 @@
-//! Who is signed in. Sessions are stored in the cluster, so that they survive their node.
+//! The sessions of people who are signed in. They are stored in the cluster, so that they survive
+//! their node.
 //!
 //! A cluster without a majority stores nothing, and that is when operators need the console most. A
 //! session that begins then lives in this node's memory.
@@ -32,7 +33,7 @@ pub(crate) struct Session {
     pub(crate) used_ms: u64,
 }
 
-/// Which password opened a session. Each node has its own file of accounts, with its own hashes.
+/// The password that opened a session. Each node has its own file of accounts, with its own hashes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CheckedPassword {
     pub(crate) node: String,
@@ -45,7 +46,7 @@ impl Session {
     }
 }
 
-/// What the cluster could not store.
+/// A change of a session that the cluster could not store.
 enum Local {
     Open(Session),
     Ended { until_ms: u64 },

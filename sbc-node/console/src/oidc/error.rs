@@ -1,4 +1,5 @@
-//! Why a sign-in failed, in sentences for the login page. None of them has a token or a secret.
+//! The reasons why a sign-in failed, in sentences for the login page. None of them has a token or a
+//! secret.
 
 /// The most characters that are shown of a text from outside.
 const QUOTE_CHARS_MAX: usize = 200;

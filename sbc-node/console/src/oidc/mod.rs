@@ -29,7 +29,7 @@ pub use error::Error;
 use error::quote;
 use http::Answer;
 
-/// How long the provider's addresses are used before it is asked for them again.
+/// The time for which the provider's addresses are used before it is asked for them again.
 const DISCOVERY_LIFETIME: Duration = Duration::from_secs(600);
 /// Sign-ins that may wait for the provider at a time.
 const AT_ONCE: usize = 32;
@@ -61,7 +61,7 @@ impl fmt::Debug for Settings {
 
 /// A sign-in that has begun.
 pub struct Begun {
-    /// Where the browser has to go.
+    /// The URL to which the browser is redirected.
     pub url: String,
     /// The value of a short-lived cookie that scripts cannot read.
     pub cookie: String,

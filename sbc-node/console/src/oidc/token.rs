@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::error::{Error, quote};
 
-/// By how much the clocks of node and provider may differ.
+/// The allowed clock skew between node and provider.
 const LEEWAY_S: f64 = 60.0;
 
 /// The public keys of the provider (RFC 7517).
@@ -126,7 +126,7 @@ pub(super) fn signed_claims(token: &str, keys: &KeySet) -> Result<Value, Error> 
     serde_json::from_slice(&decode(claims)).map_err(|_| Error::Malformed("its claims are not JSON"))
 }
 
-/// What the claims of a token have to say.
+/// The values that the claims of a token must have.
 pub(super) struct Expected<'a> {
     pub(super) issuer: &'a str,
     pub(super) client_id: &'a str,

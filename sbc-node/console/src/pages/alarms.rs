@@ -1,4 +1,4 @@
-//! Current and past alarms of all nodes, and what operators have changed.
+//! Current and past alarms of all nodes, and the changes by operators.
 
 use askama::Template;
 use axum::extract::Query;
@@ -64,7 +64,7 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
     respond(StatusCode::OK, &page)
 }
 
-/// The alarms that last. A node whose history does not answer still names them in its status.
+/// The active alarms. A node whose history does not answer still names them in its status.
 pub(super) async fn current(ask: &Ask) -> Vec<pb::AlarmEntry> {
     let request = pb::AlarmsRequest { current: true, limit: ROWS_MAX, ..Default::default() };
     let (stored, statuses) = tokio::join!(

@@ -69,7 +69,7 @@ pub(super) fn live_table(visit: &Visit, calls: &[(String, pb::CallSummary)]) -> 
     table
 }
 
-/// For how long a call has been up, or has been waiting for its answer.
+/// The time for which a call has been up, or has been waiting for its answer.
 pub(super) fn live_ms(call: &pb::CallSummary) -> u64 {
     match call.answered_ms {
         0 => unix_ms().saturating_sub(call.started_ms),
@@ -85,7 +85,7 @@ pub(super) fn hang_up(visit: &Visit, node: &str, call: &pb::CallSummary) -> Inli
 }
 
 pub(super) fn past_table(calls: &[pb::PastCall], empty: &'static str) -> Table {
-    let titles = ["Began", "Caller", "Called", "Trunks", "Outcome", "Why", "Talked", "Score"];
+    let titles = ["Began", "Caller", "Called", "Trunks", "Outcome", "Why", "Talked", "MOS"];
     let mut table = Table::new(&titles, empty).wide(5).numbers(6..8);
     for call in calls {
         let is_answered = call.outcome == "answered";

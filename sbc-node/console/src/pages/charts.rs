@@ -58,7 +58,7 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         periods: period.choices("/curves", &[("trunk", trunk), ("direction", direction)]),
         figures,
         charts: charts(&period, trunk, &curve),
-        frame: visit.frame("/curves", "Curves"),
+        frame: visit.frame("/curves", "Charts"),
     };
     respond(StatusCode::OK, &page)
 }

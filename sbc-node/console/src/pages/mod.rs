@@ -1,6 +1,6 @@
 //! The views, one file for each. A handler asks the nodes, and then fills its template.
 //!
-//! `calls`, `period` and `sums` hold what several views show alike.
+//! `calls`, `period` and `totals` hold the parts that several views share.
 
 pub(crate) mod alarms;
 pub(crate) mod call;

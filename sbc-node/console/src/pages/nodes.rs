@@ -19,7 +19,7 @@ use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
 use crate::visit::{Frame, Visitor, back_to};
 
-/// What the cluster and the nodes themselves say about the nodes.
+/// The state of the nodes, as the cluster and the nodes themselves report it.
 pub(super) struct Members<'a> {
     pub(super) names: Vec<&'a str>,
     /// `None` on a node without a cluster.
@@ -162,7 +162,7 @@ pub(crate) async fn show(visit: Visitor, Path(name): Path<String>) -> Response {
     respond(StatusCode::OK, &page)
 }
 
-/// What a drain of this node would do now.
+/// The consequences of a drain of this node now.
 async fn consequences(ask: &Ask, name: &str) -> Vec<Note> {
     let preview = ask.one(name, rpc!(TakeoverClient.preview_drain(pb::PreviewDrainRequest {})));
     let Some(preview) = preview.await else {

@@ -1,4 +1,4 @@
-//! The first page: what needs a hand, and then how the cluster is doing.
+//! The first page: the problems that need an operator, then the state of the cluster.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ struct Page {
     figures: Figures,
     chart: Chart,
     causes: Table,
-    /// Which calls the causes were counted among.
+    /// A phrase for the calls among which the causes were counted.
     counted: String,
     failed_calls: String,
     nodes: Table,
@@ -191,11 +191,11 @@ fn figures(period: &Period, members: &Members<'_>, curve: &[pb::CallSums]) -> Fi
             &period.search(&[("outcome", "failed")]),
         ),
         figure(
-            "Sound score",
-            measure(totals::score(&total), 1, ""),
+            "MOS",
+            measure(totals::mos(&total), 1, ""),
             match total.scores {
                 0 => "no call has one yet".to_owned(),
-                _ => format!("{} sounded bad", words::several(total.bad_scores, "call")),
+                _ => format!("{} with bad audio", words::several(total.bad_scores, "call")),
             },
             "/quality",
         ),

@@ -17,7 +17,7 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 
 #[derive(Clone, Copy)]
 struct Length {
-    /// Stands in addresses.
+    /// The name of the period in URLs.
     key: &'static str,
     label: &'static str,
     step_ms: u64,
@@ -123,7 +123,7 @@ impl Period {
         reply.map(|reply| reply.points).unwrap_or_default()
     }
 
-    /// The sums of each step, from the points of one trunk; `""` stands for all calls.
+    /// The totals of each step, from the points of one trunk; `""` stands for all calls.
     pub(super) fn curve(&self, points: &[pb::CurvePoint], trunk: &str) -> Vec<pb::CallSums> {
         let mut curve: Vec<_> = (0..self.length.steps).map(|_| pb::CallSums::default()).collect();
         for point in points.iter().filter(|point| trunk.is_empty() || point.trunk == trunk) {

@@ -1,4 +1,4 @@
-//! Score, loss and jitter by trunk and over time, and the calls that sounded bad.
+//! MOS, loss and jitter by trunk and over time, and the calls with bad audio.
 
 use askama::Template;
 use axum::extract::Query;
@@ -67,7 +67,7 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
     };
     let by_trunk = by_trunk(&period, &each);
     let (by_trunk, bad_calls) = match bad {
-        Some(bad) => (by_trunk, calls::past_table(&bad.calls, "No call had a bad score.")),
+        Some(bad) => (by_trunk, calls::past_table(&bad.calls, "No call had a bad MOS.")),
         None => (by_trunk.unknown(), calls::past_table(&[], "").unknown()),
     };
     let page = Page {
@@ -75,7 +75,7 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         trunks,
         periods: period.choices("/quality", &[("trunk", trunk)]),
         charts: [
-            chart("Score", "", BEST_MOS, Tone::Good, totals::score),
+            chart("MOS", "", BEST_MOS, Tone::Good, totals::mos),
             chart("Loss", "%", 2.0, Tone::Bad, totals::loss),
             chart("Jitter", "ms", 20.0, Tone::Info, totals::jitter_ms),
         ],
@@ -103,14 +103,14 @@ fn by_trunk(period: &Period, points: &[pb::CurvePoint]) -> Table {
     trunks.sort_by_key(|(_, total, _)| {
         total.score_hundredths.checked_div(total.scores).unwrap_or(u64::MAX)
     });
-    let titles = ["Trunk", "Score", "Over time", "Scored calls", "Bad calls", "Loss", "Jitter"];
+    let titles = ["Trunk", "MOS", "Over time", "Measured calls", "Bad calls", "Loss", "Jitter"];
     let mut table = Table::new(&titles, "No call had media in this period.").numbers(3..7);
     for (name, total, curve) in trunks {
-        let bar = |step| totals::score(step).map(|own| (own / BEST_MOS, totals::mos_tone(own)));
+        let bar = |step| totals::mos(step).map(|own| (own / BEST_MOS, totals::mos_tone(own)));
         let cells = [
             text(name),
-            totals::mos_badge(totals::score(&total)),
-            Strip::new("Score over the period", &curve.iter().map(bar).collect::<Vec<_>>()).into(),
+            totals::mos_badge(totals::mos(&total)),
+            Strip::new("MOS over the period", &curve.iter().map(bar).collect::<Vec<_>>()).into(),
             text(words::count(total.scores)),
             text(words::count(total.bad_scores)),
             text(measure(totals::loss(&total), 1, "%")),

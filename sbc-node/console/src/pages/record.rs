@@ -1,5 +1,5 @@
-//! The parts of a call record as tables. A record may come from an earlier or a later release, so
-//! any field may be missing, and all of them are also listed as they are.
+//! The parts of a CDR as tables. A record may come from an earlier or a later release, so any field
+//! may be missing, and all of them are also listed as they are.
 
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
@@ -123,7 +123,7 @@ pub(super) fn ladder(record: &Value, events: &[pb::TraceEvent]) -> Ladder {
 pub(super) fn media(record: &Value) -> Table {
     let titles = [
         "From",
-        "Score",
+        "MOS",
         "Format",
         "Packets",
         "Lost",
@@ -144,7 +144,7 @@ pub(super) fn media(record: &Value) -> Table {
             let round_trip = own["round_trip_ms"].as_f64();
             table.row([
                 text(name),
-                score(own),
+                mos(own),
                 text(codec).detail(string(own, "converted")),
                 text(words::count(number(own, "packets"))),
                 text(loss(number(own, "packets"), number(own, "lost"))),
@@ -162,8 +162,8 @@ pub(super) fn media(record: &Value) -> Table {
     table
 }
 
-/// The mean, and the worst interval if it was worse.
-fn score(side: &Value) -> Inline {
+/// The mean MOS, and the worst interval if it was worse.
+fn mos(side: &Value) -> Inline {
     let mean = side["mos"].as_f64();
     let shown = totals::mos_badge(mean);
     let worst = side["mos_worst"].as_f64();

@@ -1,4 +1,4 @@
-//! Registered users, the way to each of their phones, and how registrations have changed.
+//! Registered users, the flow to each of their phones, and how registrations have changed.
 
 use std::collections::BTreeMap;
 

@@ -64,7 +64,7 @@ pub(crate) struct Filters {
     page: String,
 }
 
-/// What the text in the search box stands for.
+/// The meaning of the text in the search box.
 #[derive(Debug, PartialEq)]
 enum Subject<'a> {
     Address(IpAddr),
@@ -98,7 +98,7 @@ impl Filters {
             from_ms: read("From", &self.from, time, address::parse_minute)?,
             to_ms: read("Until", &self.to, time, address::parse_minute)?,
             status: read("Status", &self.status, "a status such as 503 or 5xx", status)?,
-            score_below: read("Score below", &self.score, "a number from 1 to 5", score)?,
+            score_below: read("MOS below", &self.score, "a number from 1 to 5", score)?,
             trunk: self.trunk.clone(),
             user: self.user.trim().to_owned(),
             outcome: self.outcome.clone(),
@@ -279,7 +279,7 @@ async fn refusals(ask: &Ask, subject: &Subject<'_>) -> Table {
     refusals_table(refusals)
 }
 
-/// What all nodes have refused from users or sources that contain `filter`.
+/// The requests that all nodes have refused from users or sources that contain `filter`.
 pub(super) async fn refused(ask: &Ask, filter: &str) -> Vec<pb::Refusal> {
     let request = pb::RefusalsRequest { filter: filter.to_owned() };
     let replies = ask.each(rpc!(NodeClient.refusals(request))).await;
@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_search_box_tells_addresses_trunks_users_and_numbers_apart() {
+    fn the_search_box_distinguishes_addresses_trunks_users_and_numbers() {
         let address = |text: &str| Subject::Address(text.parse().unwrap());
         for (query, subject) in [
             ("192.0.2.1", address("192.0.2.1")),

@@ -1,4 +1,4 @@
-//! Ratios and means of sums of calls, and the charts that show them.
+//! Ratios and means of call totals, and the charts that show them.
 
 use sbc_proto::admin::v1::CallSums;
 
@@ -7,7 +7,7 @@ use crate::show::inline::{Inline, badge};
 use crate::show::tone::Tone;
 use crate::show::words::{measure, quotient};
 
-/// Below this score people complain. The history counts bad calls by the same limit.
+/// Below this MOS people complain. The history counts bad calls by the same limit.
 pub(super) const BAD_MOS: f64 = 3.5;
 const GOOD_MOS: f64 = 4.0;
 
@@ -48,7 +48,7 @@ pub(super) fn duration_s(sums: &CallSums) -> Option<f64> {
     quotient(sums.duration_ms, sums.answered).map(|ms| ms / 1_000.0)
 }
 
-pub(super) fn score(sums: &CallSums) -> Option<f64> {
+pub(super) fn mos(sums: &CallSums) -> Option<f64> {
     quotient(sums.score_hundredths, sums.scores).map(|hundredths| hundredths / 100.0)
 }
 

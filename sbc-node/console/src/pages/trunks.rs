@@ -274,7 +274,8 @@ fn peers(name: &str, trunk: &Trunk<'_>, expiries: &[pb::Stat]) -> Table {
     table
 }
 
-/// How long the certificate is valid that a peer has shown. Nodes may have seen an earlier one.
+/// The validity of the certificate that a peer has shown. Nodes may have seen an
+/// earlier one.
 fn certificate(trunk: &str, peer: &str, expiries: &[pb::Stat]) -> Inline {
     let labels = [format!("trunk={trunk:?}"), format!("peer={peer:?}")];
     let own = expiries.iter().filter(|stat| labels.iter().all(|label| stat.labels.contains(label)));
@@ -306,7 +307,7 @@ fn registrations(trunk: &Trunk<'_>) -> Table {
 }
 
 fn ratios(past: &pb::TrunkSums) -> Table {
-    let titles = ["Direction", "Calls", "Failed", "ASR", "NER", "Delay", "Mean duration", "Score"];
+    let titles = ["Direction", "Calls", "Failed", "ASR", "NER", "Delay", "Mean duration", "MOS"];
     let mut table = Table::new(&titles, "").numbers(1..8);
     for (direction, own) in [("From the trunk", past.inbound), ("To the trunk", past.outbound)] {
         let own = own.unwrap_or_default();
@@ -318,7 +319,7 @@ fn ratios(past: &pb::TrunkSums) -> Table {
             text(measure(totals::ner(&own), 1, "%")),
             text(measure(totals::delay_ms(&own), 0, "ms")),
             text(measure(totals::duration_s(&own), 0, "s")),
-            totals::mos_badge(totals::score(&own)),
+            totals::mos_badge(totals::mos(&own)),
         ]);
     }
     table

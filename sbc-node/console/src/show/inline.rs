@@ -15,7 +15,8 @@ pub(crate) struct Button {
     pub(crate) path: &'static str,
     pub(crate) label: &'static str,
     pub(crate) fields: Vec<(&'static str, String)>,
-    /// What the script asks before it sends the change; empty for a harmless one.
+    /// The confirmation that the script asks for before it sends the change; empty for a harmless
+    /// one.
     pub(crate) question: String,
 }
 

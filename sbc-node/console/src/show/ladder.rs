@@ -48,7 +48,7 @@ enum Content {
     Note,
 }
 
-/// What one side sent as media.
+/// The media that one side sent.
 pub(crate) struct Flow {
     pub(crate) at_ms: u64,
     pub(crate) from_caller: bool,
@@ -156,7 +156,7 @@ fn repeats(event: &pb::TraceEvent, earlier: &pb::TraceEvent) -> bool {
     !event.message.is_empty() && event.message == earlier.message && event.remote == earlier.remote
 }
 
-/// A note about one side, such as a pressed key, is drawn like its media.
+/// A note about one side, such as a DTMF digit, is drawn like its media.
 fn note(event: &pb::TraceEvent, target: usize) -> Row {
     let content = match event.side.as_str() {
         "A" => Content::Media { from: CALLER, to: SBC },

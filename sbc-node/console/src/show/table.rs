@@ -25,7 +25,7 @@ struct Column {
 }
 
 struct Row {
-    /// Where a click on the row leads; empty if nowhere.
+    /// The target of a click on the row; empty if there is none.
     address: String,
     cells: Vec<Inline>,
 }

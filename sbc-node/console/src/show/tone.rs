@@ -1,4 +1,4 @@
-//! How good or bad something is.
+//! The severity of a state or value, shown by colour and shape.
 
 /// Each tone has a colour and a shape. The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

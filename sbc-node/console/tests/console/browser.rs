@@ -87,7 +87,7 @@ impl Site {
 pub(crate) struct Browser {
     client: Client,
     pub(crate) base: String,
-    /// What forms name as their origin; nothing if it is empty.
+    /// The `Origin` that forms are sent with; none if it is empty.
     pub(crate) origin: String,
     pub(crate) cookies: BTreeMap<String, String>,
 }

@@ -1,4 +1,4 @@
-//! Changes: who may make them, which nodes get them, and what the next page says.
+//! Changes: the roles that may make them, the nodes that get them, and the notice on the next page.
 
 use sbc_console::Role;
 use sbc_proto::admin::v1 as pb;
@@ -12,7 +12,7 @@ struct Change {
     fields: &'static [(&'static str, &'static str)],
     role: Role,
     method: &'static str,
-    /// How many requests each of the two nodes gets.
+    /// The number of requests that each of the two nodes gets.
     requests: [usize; 2],
     says: &'static str,
 }

@@ -1,4 +1,4 @@
-//! What the fake nodes know: one of everything. All text that a stranger could choose is hostile.
+//! The data of the fake nodes: one of everything. All text that a stranger could choose is hostile.
 
 use sbc_files::time::{Utc, unix_ms};
 use sbc_proto::admin::v1 as pb;

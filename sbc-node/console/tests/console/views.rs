@@ -1,4 +1,4 @@
-//! What the pages show, also when nodes are missing and text is hostile.
+//! The content of the pages, also when nodes are missing and text is hostile.
 
 use std::time::Duration;
 

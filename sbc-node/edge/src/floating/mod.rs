@@ -21,16 +21,16 @@ pub struct Placed {
     pub device: String,
 }
 
-/// How much later than an address's lifetime the kernel may remove it: `ADDRCONF_TIMER_FUZZ`, a
-/// quarter of a second, for both families.
+/// The maximum delay after an address's lifetime until the kernel removes it:
+/// `ADDRCONF_TIMER_FUZZ`, a quarter of a second, for both families.
 const KERNEL_LATE: Duration = Duration::from_millis(250);
 /// The lowest age of a lease confirmation at the time it is used.
 const FRESH_MIN: Duration = Duration::from_millis(30);
 
-/// How long the kernel keeps an address that is not refreshed, and how old the lease
-/// confirmation used for a refresh may be. Their sum and the kernel's delay never exceed the
-/// hand-over delay. So the kernel has removed an address before another node gets it, even if
-/// this process was stopped at any point.
+/// The time for which the kernel keeps an address that is not refreshed, and the maximum age of the
+/// lease confirmation used for a refresh. Their sum and the kernel's delay never exceed the
+/// hand-over delay. So the kernel has removed an address before another node gets it, even if this
+/// process was stopped at any point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lifetime {
     /// The kernel counts whole seconds.
@@ -55,7 +55,7 @@ impl Lifetime {
 
 const _: () = assert!(Lifetime::within(sbc_cluster::Timing::DEFAULT.handover).is_some());
 
-/// Why an address could not be added, removed or announced.
+/// The reason why an address could not be added, removed or announced.
 #[derive(Debug, thiserror::Error)]
 pub enum FloatingError {
     #[error("no network device named {0}")]

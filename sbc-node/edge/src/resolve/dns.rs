@@ -33,10 +33,10 @@ const NEGATIVE_TTL: Duration = Duration::from_secs(30);
 const TIMEOUT_TTL: Duration = Duration::from_secs(3);
 /// Longest time that an answer is remembered if it lacks a server whose name got no answer.
 const PARTIAL_TTL: Duration = Duration::from_secs(30);
-/// Longest time for all the questions about one name. What was found until then counts.
+/// Longest time for all the questions about one name. The records found until then are used.
 const LOOKUP_MAX: Duration = Duration::from_secs(20);
 
-/// How names are resolved.
+/// The settings of the resolver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Name servers (address and port); empty means those of the system.
@@ -59,7 +59,7 @@ impl Default for Settings {
 /// Makes a client of the name servers.
 ///
 /// # Errors
-/// When the client cannot be made.
+/// If the client cannot be made.
 pub fn client(settings: &Settings) -> Result<Client, NetError> {
     Client::new(settings)
 }

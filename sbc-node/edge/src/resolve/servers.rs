@@ -23,7 +23,7 @@ use super::dns::Settings;
 
 /// The name server if none is configured, as in resolv.conf(5).
 const THIS_MACHINE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 53);
-/// How long a silent server is queried after the others.
+/// The time for which a silent server is queried after the others.
 const SILENT_FOR: Duration = Duration::from_secs(30);
 
 /// A client of the name servers. It has its own cache below those of the shards, which honours TTLs
@@ -49,7 +49,7 @@ pub struct Servers {
 
 struct Server {
     client: TokioResolver,
-    /// Until when it is queried last, in milliseconds since `begun`.
+    /// The time until which it is queried last, in milliseconds since `begun`.
     silent_until_ms: AtomicU64,
 }
 
@@ -58,7 +58,7 @@ impl Client {
     /// warning and asks this machine: names then fail, addresses work.
     ///
     /// # Errors
-    /// When a client cannot be made.
+    /// If a client cannot be made.
     pub fn new(settings: &Settings) -> Result<Client, NetError> {
         let version = version(&settings.system);
         let (config, options) = system(&settings.system).unwrap_or_else(|error| {

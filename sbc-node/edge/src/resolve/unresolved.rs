@@ -53,7 +53,7 @@ impl Unresolved {
         }
     }
 
-    /// Why a name cannot be used, as text that follows the name.
+    /// The reason why a name cannot be used, as text that follows the name.
     pub fn why(&self, host: &str) -> Option<&'static str> {
         let names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let host = host.trim_end_matches('.').to_ascii_lowercase();

@@ -30,7 +30,7 @@ enum OpenedSocket {
 /// Opens one listener.
 ///
 /// # Errors
-/// When the address cannot be bound.
+/// If the address cannot be bound.
 pub fn open(
     interface: InterfaceId,
     listener: &Listener,

@@ -39,9 +39,9 @@ pub trait Machine: 'static {
     }
     /// The next output; `None` when there are no more.
     fn poll(&mut self) -> Option<Output>;
-    /// When [`Input::Tick`] is due.
+    /// The time at which [`Input::Tick`] is due.
     fn deadline(&self) -> Option<Instant>;
-    /// Which of `shards` shards a raw message belongs to; `None` if any will do.
+    /// The shard, out of `shards`, that a raw message belongs to; `None` if any will do.
     fn owner(&self, data: &[u8], shards: usize) -> Option<usize>;
     /// Whether to accept traffic on a flow. Called for each datagram and each message of a
     /// stream, before anything else.

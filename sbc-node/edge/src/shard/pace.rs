@@ -13,7 +13,7 @@ pub(super) struct Pace {
     gather: Duration,
     /// The time between messages below which the shard is under load.
     close: Duration,
-    /// When messages were last read.
+    /// The time at which messages were last read.
     last: Option<Instant>,
     /// Moving average of the time between messages, in nanoseconds.
     between_ns: u64,
@@ -42,9 +42,9 @@ impl Pace {
         self.last = Some(now);
     }
 
-    /// How long to sleep before the next wait. The sleep ends when a batch should have
-    /// arrived, counted from the last read; it has a minimum, because under load
-    /// single messages cost the most.
+    /// The time to sleep before the next wait. The sleep ends when a batch should have arrived,
+    /// counted from the last read; it has a minimum, because under load single messages cost the
+    /// most.
     pub(super) fn pause(&self, now: Instant) -> Option<Duration> {
         let busy = u128::from(self.between_ns) < self.close.as_nanos();
         if !busy || self.gather.is_zero() {

@@ -74,7 +74,7 @@ pub struct Mailbox<M> {
 /// Makes the queues of one shard.
 ///
 /// # Errors
-/// When the process is out of descriptors.
+/// If the process is out of descriptors.
 pub fn mailbox<M>() -> io::Result<(Handle<M>, Mailbox<M>)> {
     mailbox_with(CONTROL_MAX, MESSAGES_MAX)
 }

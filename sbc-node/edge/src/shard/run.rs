@@ -49,7 +49,7 @@ const BATCHES_MAX: usize = 8;
 /// Items read from each queue per wake-up, so that a queue which never empties
 /// does not block the others.
 const QUEUE_BUDGET: usize = 512;
-/// How long a stopping shard may take to send what is queued.
+/// The time that a stopping shard may take to send what is queued.
 const STOP_GRACE: Duration = Duration::from_millis(500);
 
 /// A shard's connection to the rest of the node. The methods run on the shard's thread and must not
@@ -99,7 +99,7 @@ pub trait NodeHandle: Send {
     }
     /// The next input from other threads, such as a media event. They wake the shard for it.
     fn next_input(&mut self) -> Option<Input>;
-    /// When [`NodeHandle::tick`] is due.
+    /// The time at which [`NodeHandle::tick`] is due.
     fn deadline(&self) -> Option<Instant> {
         None
     }
@@ -109,7 +109,7 @@ pub trait NodeHandle: Send {
     }
 }
 
-/// What [`NodeHandle::forward`] did with a message that matches no call of this shard.
+/// The result of [`NodeHandle::forward`] for a message that matches no call of this shard.
 #[derive(Debug)]
 pub enum Forwarding {
     /// The message was forwarded. It may be lost, like a datagram.
@@ -171,7 +171,7 @@ pub struct Shard<M: Machine> {
     pub(super) pace: Pace,
     /// Whether this turn left items unread.
     left_over: bool,
-    /// Since when every turn has left items unread.
+    /// The time since which every turn has left items unread.
     waiting_since: Option<Instant>,
     pub(super) stopping: Option<Instant>,
 }
@@ -180,7 +180,7 @@ impl<M: Machine> Shard<M> {
     /// Opens the sockets.
     ///
     /// # Errors
-    /// When an address cannot be bound.
+    /// If an address cannot be bound.
     pub fn new(parts: Parts<M>) -> io::Result<Shard<M>> {
         let poller = Poller::new()?;
         poller.add_waker(&parts.mailbox, WAKE_TOKEN)?;
@@ -222,7 +222,7 @@ impl<M: Machine> Shard<M> {
     /// Runs until [`Command::Stop`].
     ///
     /// # Errors
-    /// When the poller itself fails.
+    /// If the poller itself fails.
     pub fn run(mut self) -> io::Result<()> {
         let mut events = Events::new(EVENTS);
         loop {

@@ -12,9 +12,9 @@ use super::command::Command;
 use super::queue::Handle;
 use crate::telemetry::shard_stats::ShardStats;
 
-/// How long a shard may take to answer a query.
+/// The time that a shard may take to answer a query.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
-/// How long to retry a command to a shard whose queue is full.
+/// The time for which a command to a shard with a full queue is retried.
 const OFFER_TIME: Duration = Duration::from_secs(5);
 
 /// The queues and counters of all shards.
@@ -118,8 +118,7 @@ impl Shards {
         self.gone(until, Duration::from_millis(50), |core| core.stats().calls).await
     }
 
-    /// Waits until no registration with a trunk is being taken back; false when `until` comes
-    /// first.
+    /// Waits until no registration with a trunk is being removed; false when `until` comes first.
     pub async fn registrations_gone(&self, until: Instant) -> bool {
         self.gone(until, Duration::from_millis(20), Core::registrations_leaving).await
     }

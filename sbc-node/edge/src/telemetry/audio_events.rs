@@ -1,4 +1,5 @@
-//! Events about the audio of calls: keys and sounds for applications, and the quality of trunks.
+//! Events about the audio of calls: DTMF and announcements for applications, and the quality of
+//! trunks.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,13 +9,14 @@ use sbc_core::media::{AudioCodec, Mos, Side};
 
 use super::events::EventHub;
 
-/// The scores of a trunk are averaged over this time.
+/// The MOS of a trunk is averaged over this time.
 const WINDOW_MS: u64 = 60_000;
 /// Reloads may bring ever new names of trunks; beyond this number the silent ones are forgotten.
 const TRUNKS_MAX: usize = 10_000;
 
 impl EventHub {
-    /// A key was pressed, a sound is over, or audio cannot be decoded. Keys are never logged.
+    /// A DTMF digit was received, an announcement has ended, or audio cannot be decoded. DTMF is
+    /// never logged.
     pub fn audio(&self, event: &AudioEvent) {
         let (kind, mut details) = match &event.what {
             AudioNews::Digit(digit) => (
@@ -39,7 +41,7 @@ impl EventHub {
         self.publish(kind, || (event.call.to_string(), details));
     }
 
-    /// The mean score of a trunk has crossed its limit.
+    /// The mean MOS of a trunk has crossed its limit.
     pub fn trunk_quality(&self, trunk: &str, turn: QualityTurn) {
         let mos = format!("{:.2}", turn.mean.value());
         if turn.is_low {
@@ -50,14 +52,14 @@ impl EventHub {
     }
 }
 
-/// The mean score of a minute, where it is on the other side of the limit than the one before.
+/// The mean MOS of a minute in which it has crossed the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QualityTurn {
     pub mean: Mos,
     pub is_low: bool,
 }
 
-/// The scores of each trunk in the current minute, from all shards.
+/// The MOS values of each trunk in the current minute, from all shards.
 #[derive(Debug, Default)]
 pub struct TrunkMos(Mutex<HashMap<Arc<str>, Window>>);
 
@@ -71,7 +73,7 @@ struct Window {
 }
 
 impl TrunkMos {
-    /// Adds the score of 10 s of one call.
+    /// Adds the MOS of 10 s of one call.
     pub fn add(&self, now_ms: u64, trunk: Arc<str>, mos: Mos, limit: Mos) -> Option<QualityTurn> {
         let mut trunks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if trunks.len() >= TRUNKS_MAX {

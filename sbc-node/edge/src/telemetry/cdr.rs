@@ -183,7 +183,7 @@ impl CdrWriter {
     /// Opens the file and starts the thread.
     ///
     /// # Errors
-    /// When the file cannot be opened.
+    /// If the file cannot be opened.
     pub fn start(settings: Settings, node: &str) -> io::Result<CdrWriter> {
         let (queue, jobs) = sync_channel(QUEUE_MAX);
         let stats = Arc::new(CdrStats::default());

@@ -29,9 +29,9 @@ use sbc_files::time::Utc;
 ///   the last target, its user instead. `null` for other calls from trunks.
 /// - `called_user`: Address of record of the registered user who was called first. `null` for other
 ///   calls.
-/// - `fields`: What the script has written by `req.record` ([policy.md](policy.md#script)), such as
-///   `{"account":"7"}`.
-/// - `answered`: When the call was answered.
+/// - `fields`: The values that the script has written by `req.record`
+///   ([policy.md](policy.md#script)), such as `{"account":"7"}`.
+/// - `answered`: The time of the answer.
 /// - `duration_ms`: From the answer to the end; 0 for a call that nobody answered.
 /// - `billable_s`: `duration_ms` in seconds, rounded up.
 ///
@@ -39,9 +39,9 @@ use sbc_files::time::Utc;
 ///
 /// All times are UTC with milliseconds.
 ///
-/// - `started`: When the INVITE came.
-/// - `ringing`: When the caller got the first 18x.
-/// - `answered`, `ended`: When the call was answered, and when it ended.
+/// - `started`: The time of the INVITE.
+/// - `ringing`: The time at which the caller got the first 18x.
+/// - `answered`, `ended`: The times of the answer and of the end.
 /// - `setup_ms`: From the INVITE to the answer.
 ///
 /// ## Who and where
@@ -51,26 +51,26 @@ use sbc_files::time::Utc;
 /// - `dialled`, `from`, `to`: The URIs of Request-URI, From and To as the caller sent them.
 /// - `a`, `b`: The leg of the caller, and the leg of the target that answered or was tried last:
 ///   `trunk`, `call_id`, `local_tag`, `remote_tag` and `peer` (address and port). `trunk` of `a` is
-///   empty for an unknown source. `b` is `null` if no target was tried. `media_address` is where the
-///   peer wants media by its session description, `our_media_address` where it was asked to send.
+///   empty for an unknown source. `b` is `null` if no target was tried. `media_address` is the
+///   address in the peer's SDP, `our_media_address` the one in the SBC's SDP to it.
 /// - `transfer_of`: `call` of the call that this one continues after a transfer (`transfers =
 ///   "carry-out"`).
 /// - `attempts`: The targets in the order in which they were tried, see below.
 /// - `nas`: Address of the node that answered the call, if the node that wrote the record had taken
 ///   it over. It is NAS-IP-Address in RADIUS.
-/// - `takeovers`: When other nodes took the call over.
+/// - `takeovers`: The times at which other nodes took the call over.
 /// - `protected`: Whether the cluster held the call before its answer went to the caller.
 ///
 /// Each of `attempts` has:
 ///
-/// - `trunk`, `peer`: Where the call was sent; `peer` is `null` if no address was found.
+/// - `trunk`, `peer`: The destination of the attempt; `peer` is `null` if no address was found.
 /// - `status`: The target's final status; 408 if it was silent, 503 if it could not be reached.
-/// - `failure`: Why the target did not take the call, as a sentence: `the name sip.example.net does
-///   not resolve`, `answered 486 Busy Here`. `null` if it took the call.
+/// - `failure`: The reason why the target did not take the call, as a sentence: `the name
+///   sip.example.net does not resolve`, `answered 486 Busy Here`. `null` if it took the call.
 /// - `cause`: The failure as [one word](#values-of-cause-in-attempts), if it is not the target's
 ///   own response.
-/// - `said`: How the target explained its refusal: its own phrase, and its `Reason` and `Warning`
-///   headers. `null` if it said no more than the status.
+/// - `said`: The target's explanation of its refusal: its own phrase, and its `Reason` and
+///   `Warning` headers. `null` if it said no more than the status.
 ///
 /// ## How it ended
 ///
@@ -80,7 +80,8 @@ use sbc_files::time::Utc;
 ///   sent)` in `reason` means that the SBC kept silent.
 /// - `ended_by`: `caller`, `callee` or `sbc`.
 /// - `cause`: The reason as [one word](#values-of-cause), if the SBC ended the call.
-/// - `refusal`: With the cause `refused`, [one word](#values-of-refusal) for why no target was tried.
+/// - `refusal`: With the cause `refused`, [one word](#values-of-refusal) for why no target was
+///   tried.
 /// - `end_reason`: The `Reason` header of the BYE or CANCEL.
 ///
 /// ## Media
@@ -89,36 +90,39 @@ use sbc_files::time::Utc;
 /// each stream: `kernel` says whether the kernel relayed it, and the sides `a` and `b` describe
 /// what each side sent:
 ///
-/// - `packets`, `bytes`: What came from this side.
+/// - `packets`, `bytes`: The media received from this side.
 /// - `dropped`: Packets that the SBC dropped.
 /// - `lost`: Packets that were lost on the way to the SBC.
 /// - `jitter_us`: Jitter in microseconds.
 /// - `ssrc`: SSRC of the stream.
-/// - `latched`: The address that the media came from, if it is not the one in the session
-///   description.
-/// - `encryption`: How the packets between this side and the SBC were encrypted: `none`, or the
-///   scheme and the suite, as in `dtls AEAD_AES_128_GCM`. The schemes are `sdes`, `dtls` and
-///   `end-to-end` (the SBC relayed the packets unchanged). `null` if the call was not answered.
-/// - `mos`, `mos_worst`, `mos_worst_at`: The [score](audio.md#quality) of the audio from this side: its
-///   mean, that of the worst 10 s, and when these ended. `null` without audio.
+/// - `latched`: The address that the media came from, if it is not the one in the SDP.
+/// - `encryption`: The encryption between this side and the SBC: `none`, or the scheme and the
+///   suite, as in `dtls AEAD_AES_128_GCM`. The schemes are `sdes`, `dtls` and `end-to-end` (the SBC
+///   relayed the packets unchanged). `null` if the call was not answered.
+/// - `mos`, `mos_worst`, `mos_worst_at`: The [MOS](audio.md#voice-quality-mos) of the audio from this side:
+///   its mean, that of the worst 10 s, and when these ended. `null` without audio.
 /// - `round_trip_ms`: Between the SBC and this side; `null` without RTCP.
-/// - `converted`: How the SBC converted this side's codec, as in `opus to PCMA`; `null` if it did not.
+/// - `converted`: The transcoding of this side's audio, as in `opus to PCMA`; `null` without
+///   transcoding.
 ///
 /// ## Recordings
 ///
-/// `recordings` has an entry for each file and each dialog with a recorder, and for each that could not
-/// begin ([recording.md](recording.md)). A takeover, or a start after a stop, begins further ones.
+/// `recordings` has an entry for each file and each dialog with a recorder, and for each that could
+/// not begin ([recording.md](recording.md)). A takeover, or a start after a stop, begins further
+/// ones.
 ///
 /// - `file`: The path below `recording.directory`; `null` for a recorder.
-/// - `recorder`, `trunk`, `call_id`: The recorder, the trunk that was used for it, and the Call-ID of the
-///   dialog; `null` for a file.
+/// - `recorder`, `trunk`, `call_id`: The recorder, the trunk that was used for it, and the Call-ID
+///   of the dialog; `null` for a file.
 /// - `node`: The node that recorded this part, and that has the file.
-/// - `from`, `to`: When the part began and ended. `to` is `null` if another node took the call over.
-/// - `gaps`: Where audio is missing: `at_ms` from the beginning of the part, `duration_ms`, and `cause`,
-///   which is `pause` or one of the words of a part's `cause`.
-/// - `digest`: The SHA-256 of the file in hexadecimal digits; `null` if the file was not finished in time.
-/// - `cause`, `failure`: Why the part did not begin or ended early, as [one word](recording.md#failures) and
-///   as a sentence.
+/// - `from`, `to`: The start and end of the part. `to` is `null` if another node took the call
+///   over.
+/// - `gaps`: The intervals without audio: `at_ms` from the beginning of the part, `duration_ms`,
+///   and `cause`, which is `pause` or one of the words of a part's `cause`.
+/// - `digest`: The SHA-256 of the file in hexadecimal digits; `null` if the file was not finished
+///   in time.
+/// - `cause`, `failure`: The reason why the part did not begin or ended early, as [one
+///   word](recording.md#failures) and as a sentence.
 /// - `status`: The response with which a recorder refused.
 pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str) {
     let (ended_by, cause) = match cdr.ended_by {
@@ -380,7 +384,7 @@ impl Json<'_> {
         self.raw(if stats.kernel { ",\"kernel\":true}" } else { ",\"kernel\":false}" });
     }
 
-    fn score(&mut self, Mos(hundredths): Mos) {
+    fn mos(&mut self, Mos(hundredths): Mos) {
         self.number(hundredths / 100);
         self.raw(if hundredths % 100 < 10 { ".0" } else { "." });
         self.number(hundredths % 100);
@@ -404,9 +408,9 @@ impl Json<'_> {
         self.maybe(stats.encryption, |json, encryption| json.text(&encryption.to_string()));
         let quality = stats.quality;
         self.raw(",\"mos\":");
-        self.maybe(quality.map(|quality| quality.mean), Json::score);
+        self.maybe(quality.map(|quality| quality.mean), Json::mos);
         self.raw(",\"mos_worst\":");
-        self.maybe(quality.map(|quality| quality.worst.mos), Json::score);
+        self.maybe(quality.map(|quality| quality.worst.mos), Json::mos);
         self.raw(",\"mos_worst_at\":");
         self.maybe(quality.map(|quality| quality.worst.at_ms), Json::time);
         self.raw(",\"round_trip_ms\":");
@@ -437,7 +441,7 @@ mod tests {
     #[test]
     fn a_record_is_read_back_as_it_was() {
         let mut cdr = *crate::telemetry::cdr::tests::cdr(0x0123_4567_89ab_cdef);
-        // Whatever text a peer finds, and whatever is known or not.
+        // Any text that a peer may send, with and without the optional fields.
         for from in ["", "a\u{0}b\u{1f}\u{7f}\t\r\n", "\"\\\"", "<sip:grün@☎.example>", "\u{2028}"]
         {
             cdr.from = from.to_owned();

@@ -68,9 +68,10 @@ impl CoreStats {
             counter "sbc_calls_early_too_large" {shard} = calls.early_too_large;
             /// Calls ended because neither side sent media.
             counter "sbc_call_media_timeouts" {shard} = calls.media_timeouts;
-            /// Offers that got no codecs of `transcode`, because no more calls could be converted.
+            /// Offers that got no codecs of `transcode`, because no more calls could be transcoded.
             counter "sbc_call_transcoding_limited" {shard} = calls.transcoding_limited;
-            /// Keys that were not sent to a side: too many waited, or it could not be reached.
+            /// DTMF digits that were not sent to a side: too many waited, or it could not be
+            /// reached.
             counter "sbc_call_keys_dropped" {shard} = calls.digits_dropped;
             /// Calls ended by session timer.
             counter "sbc_call_session_timeouts" {shard} = calls.session_timeouts;
@@ -190,13 +191,14 @@ impl CoreStats {
             counter "sbc_presence_publications_refused" {shard} = presence.publications_refused;
             /// Messages that wait for users who are offline.
             gauge "sbc_kept_messages" {shard} = presence.messages;
-            /// Messages kept for users who were offline.
+            /// Messages stored for users who were offline.
             counter "sbc_messages_kept" {shard} = presence.messages_kept;
-            /// Kept messages that a phone has taken.
+            /// Stored messages that a phone has taken.
             counter "sbc_messages_delivered" {shard} = presence.messages_delivered;
             /// Messages refused because too many wait for the user.
             counter "sbc_messages_refused" {shard} = presence.messages_refused;
-            /// Kept messages dropped: the user did not come back in time, or the phone refused them.
+            /// Stored messages dropped: the user did not come back in time, or the phone refused
+            /// them.
             counter "sbc_messages_dropped" {shard} = presence.messages_dropped;
         }
     }

@@ -22,12 +22,12 @@ const BACKLOG: usize = 4_096;
 const WATCHERS_MAX: usize = 64;
 /// Events that are kept for watchers that come back.
 const KEPT_MAX: usize = 16_384;
-/// How long events are recorded after the last watcher has left.
+/// The time for which events are recorded after the last watcher has left.
 const KEPT_FOR: Duration = Duration::from_secs(120);
 
-/// One thing that happened.
+/// An event of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Happening {
+pub struct LiveEvent {
     /// Names the event, so that a watcher can go on after it.
     pub id: String,
     pub at_ms: u64,
@@ -39,8 +39,8 @@ pub struct Happening {
 
 /// An item of a watcher's stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen {
-    Event(Arc<Happening>),
+pub enum WatchItem {
+    Event(Arc<LiveEvent>),
     /// The number of events that the watcher missed because it was too slow.
     Missed(u64),
 }
@@ -48,10 +48,10 @@ pub enum Seen {
 /// Passes events from their sources to the watchers.
 #[derive(Clone, Debug)]
 pub struct EventHub {
-    sender: broadcast::Sender<Arc<Happening>>,
+    sender: broadcast::Sender<Arc<LiveEvent>>,
     recent: Arc<Mutex<Recent>>,
     watchers: Arc<AtomicUsize>,
-    /// Until when events are recorded without a watcher, Unix milliseconds.
+    /// The time until which events are recorded without a watcher, Unix milliseconds.
     until_ms: Arc<AtomicU64>,
     missed: Arc<AtomicU64>,
 }
@@ -63,7 +63,7 @@ struct Recent {
     recording: u32,
     /// The number of the last event.
     last: u64,
-    kept: VecDeque<(u64, Arc<Happening>)>,
+    kept: VecDeque<(u64, Arc<LiveEvent>)>,
 }
 
 impl Recent {
@@ -72,7 +72,7 @@ impl Recent {
     }
 
     /// The events after the one with this id; `None` if some of them are not known any more.
-    fn after(&self, id: &str) -> Option<VecDeque<Arc<Happening>>> {
+    fn after(&self, id: &str) -> Option<VecDeque<Arc<LiveEvent>>> {
         let (recording, number) = id.split_once('-')?;
         let (recording, number) =
             (u32::from_str_radix(recording, 16).ok()?, number.parse::<u64>().ok()?);
@@ -99,9 +99,9 @@ impl Default for EventHub {
 
 /// The subscription of a watcher; it ends when dropped.
 pub struct Watcher {
-    events: broadcast::Receiver<Arc<Happening>>,
+    events: broadcast::Receiver<Arc<LiveEvent>>,
     /// Events that happened before the watcher came back.
-    earlier: VecDeque<Arc<Happening>>,
+    earlier: VecDeque<Arc<LiveEvent>>,
     /// Whether the watcher gets everything after the event that it named.
     pub resumed: bool,
     hub: EventHub,
@@ -109,15 +109,15 @@ pub struct Watcher {
 
 impl Watcher {
     /// The next event; `None` when the node stops.
-    pub async fn next(&mut self) -> Option<Seen> {
+    pub async fn next(&mut self) -> Option<WatchItem> {
         if let Some(event) = self.earlier.pop_front() {
-            return Some(Seen::Event(event));
+            return Some(WatchItem::Event(event));
         }
         match self.events.recv().await {
-            Ok(event) => Some(Seen::Event(event)),
+            Ok(event) => Some(WatchItem::Event(event)),
             Err(broadcast::error::RecvError::Lagged(count)) => {
                 self.hub.missed.fetch_add(count, Ordering::Relaxed);
-                Some(Seen::Missed(count))
+                Some(WatchItem::Missed(count))
             }
             Err(broadcast::error::RecvError::Closed) => None,
         }
@@ -180,7 +180,7 @@ impl EventHub {
         recent.last += 1;
         let number = recent.last;
         let id = format!("{:08x}-{number}", recent.recording);
-        let event = Arc::new(Happening { id, at_ms: unix_ms(), kind, subject, details });
+        let event = Arc::new(LiveEvent { id, at_ms: unix_ms(), kind, subject, details });
         recent.kept.push_back((number, Arc::clone(&event)));
         if recent.kept.len() > KEPT_MAX {
             recent.kept.pop_front();
@@ -258,7 +258,7 @@ impl EventHub {
         });
     }
 
-    /// Reports a refused request that left no call record.
+    /// Reports a refused request that left no CDR.
     pub fn refused(&self, refused: &RefusedRequest) {
         let kind = match &*refused.method {
             "REGISTER" => "registration.refused",
@@ -318,9 +318,9 @@ impl Source for EventHub {
 mod tests {
     use super::*;
 
-    fn number(event: Option<Seen>) -> String {
+    fn number(event: Option<WatchItem>) -> String {
         match event {
-            Some(Seen::Event(event)) => event.subject.clone(),
+            Some(WatchItem::Event(event)) => event.subject.clone(),
             other => panic!("{other:?}"),
         }
     }
@@ -331,7 +331,7 @@ mod tests {
         hub.publish("x", || panic!("made for nobody"));
         let mut watcher = hub.watch("").expect("a free place for a watcher");
         hub.publish("peer.up", || ("carrier".to_owned(), vec![]));
-        let Some(Seen::Event(seen)) = watcher.next().await else { panic!("no event") };
+        let Some(WatchItem::Event(seen)) = watcher.next().await else { panic!("no event") };
         assert_eq!((seen.kind, seen.subject.as_str()), ("peer.up", "carrier"));
         let many: Vec<_> = (1..WATCHERS_MAX).filter_map(|_| hub.watch("")).collect();
         assert_eq!(many.len(), WATCHERS_MAX - 1);
@@ -347,7 +347,7 @@ mod tests {
         for n in 0..BACKLOG + 7 {
             hub.publish("x", || (n.to_string(), vec![]));
         }
-        assert_eq!(watcher.next().await, Some(Seen::Missed(7)));
+        assert_eq!(watcher.next().await, Some(WatchItem::Missed(7)));
         assert_eq!(hub.missed(), 7);
     }
 
@@ -357,7 +357,7 @@ mod tests {
         let mut watcher = hub.watch("").expect("a free place for a watcher");
         assert!(!watcher.resumed);
         hub.publish("x", || ("1".to_owned(), vec![]));
-        let Some(Seen::Event(first)) = watcher.next().await else { panic!("no event") };
+        let Some(WatchItem::Event(first)) = watcher.next().await else { panic!("no event") };
         drop(watcher);
         hub.publish("x", || ("2".to_owned(), vec![]));
         let mut watcher = hub.watch(&first.id).expect("a free place for a watcher");

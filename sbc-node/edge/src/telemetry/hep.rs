@@ -70,7 +70,7 @@ impl Hep {
     /// Must be called inside a tokio runtime. The collector need not be there yet.
     ///
     /// # Errors
-    /// When the key file cannot be read.
+    /// If the key file cannot be read.
     pub fn open(node: &str, config: &HepConfig, stats: Arc<TapStats>) -> anyhow::Result<Hep> {
         let sink = match config.transport {
             HepTransport::Udp => Sink::Datagrams(hep_datagram::open(&config.collector)),

@@ -12,9 +12,9 @@ use arc_swap::ArcSwapOption;
 
 use super::tap::unspecified;
 
-/// How often a name that resolved is looked up.
+/// The interval at which a name that resolved is looked up.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
-/// How often a name that does not resolve is looked up.
+/// The interval at which a name that does not resolve is looked up.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
 /// The socket in use, which never blocks: it sends at once, while one of tokio would refuse packets

@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Pause between two attempts to connect.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// Why a connection ended.
+/// The reason why a connection ended.
 enum End {
     /// The node stops.
     NoMorePackets,

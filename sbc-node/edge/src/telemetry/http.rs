@@ -32,8 +32,8 @@ const CONNECTIONS_MAX: usize = 32;
 pub trait Pages: Send + Sync + 'static {
     /// The metrics in OpenMetrics text.
     fn metrics(self: Arc<Self>) -> BoxFuture<'static, String>;
-    /// Why the node should get no new calls, such as a drain or a lost quorum; `None` if it is
-    /// ready.
+    /// The reason why the node should get no new calls, such as a drain or a lost quorum; `None` if
+    /// it is ready.
     fn unready(&self) -> Option<&'static str>;
     /// The part of the node that hangs; `None` while every part works.
     fn stuck(self: Arc<Self>) -> BoxFuture<'static, Option<String>>;

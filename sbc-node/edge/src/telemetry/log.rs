@@ -9,7 +9,7 @@ use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use super::log_lines::{self, Fields, Lines};
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
     /// For a terminal.
@@ -43,7 +43,7 @@ impl LogControl {
     /// Changes the filter: `debug`, or `info,sbc_core::b2bua=trace`.
     ///
     /// # Errors
-    /// When the text is not a filter; the old one stays.
+    /// If the text is not a filter; the old one stays.
     pub fn set(&self, level: &str) -> Result<(), BadLevel> {
         let filter = parse(level)?;
         let failed = |e: reload::Error| BadLevel { level: level.to_owned(), reason: e.to_string() };
@@ -93,7 +93,7 @@ fn unknown(word: &str) -> String {
 /// Checks a level without applying it.
 ///
 /// # Errors
-/// When the text is not a filter.
+/// If the text is not a filter.
 pub fn check(level: &str) -> Result<(), BadLevel> {
     parse(level).map(drop)
 }
@@ -101,7 +101,7 @@ pub fn check(level: &str) -> Result<(), BadLevel> {
 /// Installs the subscriber of the process, which writes to standard error.
 ///
 /// # Errors
-/// When `level` is not a filter. A subscriber that is installed already (tests) is left alone.
+/// If `level` is not a filter. A subscriber that is installed already (tests) is left alone.
 pub fn init(format: Format, level: &str) -> Result<LogControl, BadLevel> {
     let (filter, reload) = reload::Layer::new(parse(level)?);
     let registry = tracing_subscriber::registry().with(filter);

@@ -1,14 +1,14 @@
-//! Hides what people must not read in a traced message. The length stays, so that `Content-Length`
-//! remains right. The core has removed the keys of media before.
+//! Hides DTMF and digest responses in a traced message. The length stays, so that `Content-Length`
+//! remains right. The core has removed the SRTP keys before.
 
 use bytes::Bytes;
 use sbc_core::sip::{self, HeaderName, Limits};
 
-/// Parts of the content types that carry pressed keys: `application/dtmf-relay`, `application/dtmf`,
+/// Parts of the content types that carry DTMF: `application/dtmf-relay`, `application/dtmf`,
 /// `application/kpml-response+xml` (RFC 4730), `audio/telephone-event` and their relatives.
-const KEY_TYPES: [&str; 3] = ["dtmf", "kpml-response", "telephone-event"];
+const DTMF_TYPES: [&str; 3] = ["dtmf", "kpml-response", "telephone-event"];
 
-/// A message with `x` in place of the keys that somebody pressed: they may be a PIN.
+/// A message with `x` in place of DTMF digits: they may be a PIN.
 pub fn without_digits(message: &Bytes) -> Bytes {
     if !message.starts_with(b"INFO ") && !message.starts_with(b"NOTIFY ") {
         return message.clone();
@@ -21,7 +21,7 @@ pub fn without_digits(message: &Bytes) -> Bytes {
         true => String::from_utf8_lossy(body).to_ascii_lowercase(),
         false => String::new(),
     };
-    if body.is_empty() || !KEY_TYPES.iter().any(|key| kind.contains(key) || parts.contains(key)) {
+    if body.is_empty() || !DTMF_TYPES.iter().any(|key| kind.contains(key) || parts.contains(key)) {
         return message.clone();
     }
     let mut masked = message.to_vec();
@@ -33,7 +33,7 @@ pub fn without_digits(message: &Bytes) -> Bytes {
     masked.into()
 }
 
-/// Where the body begins: after the first empty line.
+/// The offset of the body: after the first empty line.
 fn body_start(message: &[u8]) -> usize {
     let lines = message.split_inclusive(|byte| *byte == b'\n');
     let mut start = 0;
@@ -46,7 +46,7 @@ fn body_start(message: &[u8]) -> usize {
     start
 }
 
-/// How much of a line of such a body is known to hold no key.
+/// The number of bytes at the start of a line of such a body that are known to hold no DTMF digit.
 fn shown_bytes(line: &[u8]) -> usize {
     let begins = |word: &[u8]| line.get(..word.len()).is_some_and(|s| s.eq_ignore_ascii_case(word));
     if begins(b"signal=") {
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn pressed_keys_are_hidden_in_every_kind_of_body() {
+    fn dtmf_is_hidden_in_every_kind_of_body() {
         let relay = "Content-Type: application/dtmf-relay";
         let part = "--b\r\nContent-Type: application/dtmf\r\n\r\n7";
         let hidden_part = part.replace(|c| c != '\r' && c != '\n', "x");

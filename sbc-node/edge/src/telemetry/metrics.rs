@@ -128,7 +128,7 @@ struct CallLabels {
     cause: &'static str,
 }
 
-/// How the media of a leg was encrypted.
+/// The encryption of a leg's media.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Encrypted {
     encryption: &'static str,
@@ -155,7 +155,7 @@ pub struct CallMetrics {
     duration_seconds: Histogram,
     trunks: TrunkMetrics,
     mos: Family<AudioFrom, Histogram, fn() -> Histogram>,
-    /// The scores of calls in progress.
+    /// The MOS values of calls in progress.
     pub scores: super::audio_events::TrunkMos,
 }
 
@@ -273,7 +273,7 @@ impl Metrics {
             counter "sbc_trunk_talked_seconds" {trunk} = calls.trunks.talked_seconds;
             /// From INVITE to the first ringing or the answer, by the trunk that the call left by.
             histogram "sbc_trunk_post_dial_delay_seconds" {trunk} = calls.trunks.delay_seconds;
-            /// Legs of answered calls that have ended, by the mean score of the audio from them.
+            /// Legs of answered calls that have ended, by the mean MOS of the audio from them.
             histogram "sbc_call_mos" {trunk} = calls.mos;
         }
         let sources = Sources::default();

@@ -1,5 +1,5 @@
-//! The last refused requests that left no call record, for `sbcctl refusals`: why does this phone not
-//! register, and who calls from an address that no trunk has?
+//! The last refused requests that left no CDR, for `sbcctl refusals`: failed registrations, and
+//! calls from addresses that belong to no trunk.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};

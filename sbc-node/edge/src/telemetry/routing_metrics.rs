@@ -5,7 +5,7 @@ use sbc_core::rules::Rules;
 
 use super::metrics::{Sample, samples};
 
-/// Adds how many messages each rule of the configuration has changed.
+/// Adds the number of messages that each rule of the configuration has changed.
 pub fn rules(rules: &Rules, out: &mut Vec<Sample>) {
     for rule in rules.all() {
         samples! { out;

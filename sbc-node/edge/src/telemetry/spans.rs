@@ -56,7 +56,7 @@ const CALLS_MAX: usize = 65_536;
 /// Maximum number of spans of one call; later ones are left out.
 const SPANS_MAX: usize = 256;
 const BATCH: usize = 512;
-/// How long answers to a BYE are awaited after the call's end.
+/// The time for which answers to a BYE are awaited after the call's end.
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
 /// A full table drops calls without a message for this long: their end was lost, or another node
 /// has seen it.
@@ -72,7 +72,7 @@ struct Txn {
     direction: Direction,
     number: u32,
     method: String,
-    /// Tells the targets of a fork apart.
+    /// Distinguishes the targets of a fork.
     branch: String,
 }
 
@@ -102,7 +102,7 @@ impl Spans {
     /// Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// When the endpoint is invalid, or its CA cannot be read.
+    /// If the endpoint is invalid, or its CA cannot be read.
     pub fn open(node: &str, config: &TraceConfig, stats: Arc<TapStats>) -> anyhow::Result<Spans> {
         let mut exporter = opentelemetry_otlp::SpanExporter::builder()
             .with_tonic()

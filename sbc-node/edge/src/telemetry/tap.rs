@@ -40,11 +40,11 @@ pub enum Tapped {
     Ended(SystemTime, Box<Cdr>),
 }
 
-/// What the shards report to history. Times are Unix milliseconds.
+/// A report of a shard to history. Times are Unix milliseconds.
 #[derive(Debug)]
 pub enum Observed {
     Message(Arc<Trace>),
-    /// A side pressed a key.
+    /// A side sent a DTMF digit.
     Digit {
         at_ms: u64,
         call: CallId,
@@ -60,7 +60,7 @@ pub enum Observed {
     },
 }
 
-/// The way from the shards to history. Its receiver polls, so that no shard has to wake a thread.
+/// The queue from the shards to history. Its receiver polls, so that no shard has to wake a thread.
 #[derive(Clone, Debug)]
 pub struct HistoryFeed {
     pub queue: SyncSender<Observed>,
@@ -140,7 +140,7 @@ impl Tap {
     /// Starts HEP and the traces as configured; `None` without them and without history.
     ///
     /// # Errors
-    /// When a socket or an exporter cannot be made.
+    /// If a socket or an exporter cannot be made.
     pub fn start(
         node: &str,
         hep: Option<&HepConfig>,
@@ -192,14 +192,14 @@ impl Tap {
         }
     }
 
-    /// Notes in the ladder of a call that a side pressed a key.
+    /// Notes in the ladder of a call that a side sent a DTMF digit.
     pub fn digit(&self, call: CallId, side: Side) {
         if self.has_ladders() {
             self.observe(|| Observed::Digit { at_ms: unix_ms(), call, side });
         }
     }
 
-    /// Tells history that the contacts of a user have changed.
+    /// Reports to history that the contacts of a user have changed.
     pub fn registration(&self, changed: &Changed) {
         self.observe(|| Observed::Registration {
             at_ms: unix_ms(),
@@ -207,7 +207,7 @@ impl Tap {
         });
     }
 
-    /// Tells history about a refused request, if it is a REGISTER.
+    /// Reports a refused request to history, if it is a REGISTER.
     pub fn refused(&self, refused: &RefusedRequest) {
         if &*refused.method == "REGISTER" {
             self.observe(|| Observed::RegistrationRefused {
@@ -277,7 +277,7 @@ async fn watch(
 /// The first line of a file that holds a secret, such as an API key.
 ///
 /// # Errors
-/// When the file cannot be read or is not UTF-8.
+/// If the file cannot be read or is not UTF-8.
 pub fn secret(path: &Path) -> std::io::Result<String> {
     let text = Text::certain(std::fs::read(path)?).map_err(std::io::Error::other)?;
     Ok(text.lines().next().unwrap_or_default().trim().to_owned())

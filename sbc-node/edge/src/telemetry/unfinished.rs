@@ -21,7 +21,7 @@ use super::cdr_json;
 /// The file is rewritten beyond this size, or beyond twice the size that it had after the last
 /// time.
 const COMPACT_BYTES: u64 = 16 << 20;
-/// How much of the newest records is searched for calls that were written just before a crash.
+/// The number of bytes of the newest CDRs that are searched for calls written just before a crash.
 const RECENT_BYTES: u64 = 1 << 20;
 /// The text before the call's id in a record.
 const CALL: &str = "\"call\":\"";
@@ -55,7 +55,7 @@ impl Unfinished {
     /// not end, one a line. Call [`begin`](Self::begin) once they are written.
     ///
     /// # Errors
-    /// When the notes cannot be read.
+    /// If the notes cannot be read.
     pub(super) fn open(records: &Path, fsync: bool) -> io::Result<(Unfinished, Vec<u8>)> {
         let mut path = records.as_os_str().to_owned();
         path.push(".answered");
@@ -81,7 +81,7 @@ impl Unfinished {
     /// Begins an empty file of notes.
     ///
     /// # Errors
-    /// When the file cannot be made.
+    /// If the file cannot be made.
     pub(super) fn begin(mut self) -> io::Result<Unfinished> {
         self.file = Some(File::create(&self.path)?);
         Ok(self)
@@ -105,7 +105,7 @@ impl Unfinished {
     /// Writes the notes made since the last time.
     ///
     /// # Errors
-    /// When they cannot be written. They are dropped then, so that the buffer does not grow.
+    /// If they cannot be written. They are dropped then, so that the buffer does not grow.
     pub(super) fn flush(&mut self) -> io::Result<()> {
         if self.buffer.is_empty() {
             return Ok(());

@@ -56,7 +56,7 @@ impl Serves {
 }
 
 /// An event from a connection.
-pub(super) enum Got {
+pub(super) enum ConnEvent {
     Message(Bytes),
     Ping,
     /// The client's address and that of the load balancer that reported it.
@@ -67,7 +67,7 @@ pub(super) enum Got {
     Protocol(Transport),
 }
 
-/// Why a connection must end.
+/// The reason why a connection must end.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
     #[error("closed")]
@@ -90,7 +90,7 @@ enum Content {
     Web(Box<Ws>),
 }
 
-/// How a connection begins.
+/// The initial state of a connection.
 pub(super) struct Beginning {
     pub(super) serves: Serves,
     pub(super) tls: Option<Tls>,
@@ -103,16 +103,17 @@ pub(super) struct Beginning {
 pub(super) struct Conn {
     pub(super) socket: Socket,
     pub(super) flow: Flow,
-    /// Since when the connection is being opened; `None` once it is established.
+    /// The time since which the connection is being opened; `None` once it is established.
     pub(super) connecting: Option<Instant>,
     pub(super) opened: Instant,
     pub(super) accepted: bool,
     pub(super) last_used: Instant,
-    /// Until when silence does not end the connection, because a phone is registered on it.
+    /// The time until which silence does not end the connection, because a phone is registered on
+    /// it.
     pub(super) kept_until: Option<Instant>,
-    /// When the peer last sent anything.
+    /// The time at which the peer last sent anything.
     pub(super) last_received: Instant,
-    /// Since when a message or a handshake has been incomplete.
+    /// The time since which a message or a handshake has been incomplete.
     pub(super) incomplete_since: Option<Instant>,
     /// Unfinished bytes that the node's total counts for this connection.
     pub(super) held: usize,
@@ -122,9 +123,9 @@ pub(super) struct Conn {
     pub(super) in_handshake: bool,
     /// Whether a ping is unanswered.
     pub(super) pinged: bool,
-    /// Until when a registration of ours needs the connection; pings keep it open.
+    /// The time until which a registration of this node needs the connection; pings keep it open.
     pub(super) needed_until: Option<Instant>,
-    /// When the last ping was sent.
+    /// The time at which the last ping was sent.
     pub(super) pinged_at: Instant,
     /// Whether the peer answers pings. Many servers do not.
     pub(super) pongs: bool,
@@ -246,7 +247,11 @@ impl Conn {
     }
 
     /// Handles received bytes.
-    pub(super) fn receive(&mut self, data: &[u8], each: &mut dyn FnMut(Got)) -> Result<(), Fault> {
+    pub(super) fn receive(
+        &mut self,
+        data: &[u8],
+        each: &mut dyn FnMut(ConnEvent),
+    ) -> Result<(), Fault> {
         let Some(head) = &mut self.proxy else { return self.behind_proxy(data, each) };
         head.extend_from_slice(data);
         let Some(proxied) = proxy::read(head)? else { return Ok(()) };
@@ -254,12 +259,16 @@ impl Conn {
         self.proxy = None;
         if let Some(source) = proxied.source {
             let balancer = std::mem::replace(&mut self.flow.remote, source);
-            each(Got::Source(source, balancer));
+            each(ConnEvent::Source(source, balancer));
         }
         self.behind_proxy(&rest, each)
     }
 
-    fn behind_proxy(&mut self, mut data: &[u8], each: &mut dyn FnMut(Got)) -> Result<(), Fault> {
+    fn behind_proxy(
+        &mut self,
+        mut data: &[u8],
+        each: &mut dyn FnMut(ConnEvent),
+    ) -> Result<(), Fault> {
         let Some(tls) = &mut self.tls else {
             return self.plain(data, each);
         };
@@ -277,7 +286,7 @@ impl Conn {
                 let certificate = tls.peer_certificates().and_then(|all| all.first());
                 self.identities = certificate.map(|c| Box::new(Identities::of(c)));
                 self.handshake_bytes = 0;
-                each(Got::Secured);
+                each(ConnEvent::Secured);
             }
             if state.plaintext_bytes_to_read() > 0 {
                 let from = plain.len();
@@ -293,7 +302,7 @@ impl Conn {
         if closed { Err(Fault::Closed) } else { Ok(()) }
     }
 
-    fn plain(&mut self, data: &[u8], each: &mut dyn FnMut(Got)) -> Result<(), Fault> {
+    fn plain(&mut self, data: &[u8], each: &mut dyn FnMut(ConnEvent)) -> Result<(), Fault> {
         if let Content::Sniff(seen) = &mut self.content {
             seen.extend_from_slice(data);
             const GET: &[u8] = b"GET ";
@@ -308,22 +317,22 @@ impl Conn {
             };
             if let Some(transport) = transport {
                 self.flow.transport = transport;
-                each(Got::Protocol(transport));
+                each(ConnEvent::Protocol(transport));
             }
             return self.messages(&seen, each);
         }
         self.messages(data, each)
     }
 
-    fn messages(&mut self, data: &[u8], each: &mut dyn FnMut(Got)) -> Result<(), Fault> {
+    fn messages(&mut self, data: &[u8], each: &mut dyn FnMut(ConnEvent)) -> Result<(), Fault> {
         match &mut self.content {
             Content::Sniff(_) => Ok(()),
             Content::Sip(framer) => {
                 framer.push(data);
                 loop {
                     match framer.poll()? {
-                        Some(Frame::Message(message)) => each(Got::Message(message)),
-                        Some(Frame::Ping) => each(Got::Ping),
+                        Some(Frame::Message(message)) => each(ConnEvent::Message(message)),
+                        Some(Frame::Ping) => each(ConnEvent::Ping),
                         Some(Frame::Pong) => self.pongs = true,
                         None => return Ok(()),
                     }
@@ -331,8 +340,8 @@ impl Conn {
             }
             Content::Web(ws) => {
                 let result = ws.receive(data, &mut |frame| match frame {
-                    WsFrame::Message(message) => each(Got::Message(message)),
-                    WsFrame::Ping => each(Got::Ping),
+                    WsFrame::Message(message) => each(ConnEvent::Message(message)),
+                    WsFrame::Ping => each(ConnEvent::Ping),
                     WsFrame::Alive => {}
                 });
                 let output = ws.take_output();

@@ -14,7 +14,7 @@ pub struct Identities {
     sip: Vec<Box<str>>,
     dns: Vec<Box<str>>,
     addresses: Vec<IpAddr>,
-    /// When the certificate expires, Unix time.
+    /// The expiry of the certificate, Unix time.
     pub(super) expires_s: u64,
 }
 

@@ -42,13 +42,13 @@ pub struct Settings {
     pub udp_queue_max: usize,
     /// Differentiated services code point of signalling (default CS3 = 24).
     pub dscp: u8,
-    /// How long a connection attempt may take.
+    /// The time that a connection attempt may take.
     pub connect_timeout: Duration,
     /// A connection without traffic for this long is closed.
     pub idle_timeout: Duration,
-    /// How long a message may stay incomplete.
+    /// The time for which a message may stay incomplete.
     pub half_message_timeout: Duration,
-    /// How long TLS and WebSocket handshakes may take.
+    /// The time that TLS and WebSocket handshakes may take.
     pub handshake_timeout: Duration,
     /// A connection older than this is closed once it has nothing to write; `None` for never.
     pub lifetime: Option<Duration>,
@@ -77,8 +77,8 @@ pub struct Settings {
     pub certificates: peer_certificates::PeerCertificates,
     /// Limits the log lines about refused connections.
     pub refusals: Arc<RefusalLog>,
-    /// How long an accepted connection may take to bring its first complete message; `None` for no
-    /// limit but the idle timeout.
+    /// The time that an accepted connection may take to bring its first complete message; `None`
+    /// for no limit but the idle timeout.
     pub first_message_timeout: Option<Duration>,
     /// The maximum number of bytes in unfinished messages, over all connections and shards;
     /// `unfinished` is their sum.

@@ -51,7 +51,7 @@ impl PeerCertificates {
         });
     }
 
-    /// When the certificate expires that a peer has shown last, Unix time.
+    /// The expiry of the certificate that a peer has shown last, Unix time.
     fn expiry(&self, interface: InterfaceId, peer: &Peer) -> Option<u64> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let latest = all.iter().rfind(|shown| shown.interface == interface && shown.is_of(peer));
@@ -67,8 +67,8 @@ impl PeerCertificates {
                     .port
                     .map_or_else(|| peer.host.to_string(), |port| format!("{}:{port}", peer.host));
                 samples! { out;
-                    /// When the certificate expires that a peer showed at this node's last connection to
-                    /// it, Unix time.
+                    /// The expiry of the certificate that a peer showed at this node's last
+                    /// connection to it, Unix time.
                     gauge "sbc_trunk_certificate_expiry_seconds" {trunk: trunk.name(), peer: address} = expires_s;
                 }
             }

@@ -25,10 +25,10 @@ use x509_parser::prelude::{
 
 use super::staple;
 
-/// How often changed files are looked for.
+/// The interval at which changed files are looked for.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Which lists count, and for what.
+/// The revocation lists to use, and the strictness of the check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     /// Files in PEM or DER. Without any, nothing is checked.
@@ -40,7 +40,7 @@ pub struct Policy {
 /// The lists of one policy.
 pub struct Lists {
     policy: Policy,
-    /// Who may sign lists that webpki does not read.
+    /// The authorities that may sign lists that webpki does not read.
     authorities: Vec<CertificateDer<'static>>,
     read: ArcSwap<Read>,
     problem: Mutex<Option<String>>,

@@ -1,5 +1,5 @@
 //! Connections by which all shards send, whichever shard has the socket: those that carry a
-//! registration of ours, and those that a peer has offered for requests (RFC 5923).
+//! registration of this node, and those that a peer has offered for requests (RFC 5923).
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ use super::identity::Identities;
 /// The server at the far end: the address to which its requests go.
 type Key = (InterfaceId, Transport, SocketAddr);
 
-/// Which domains may be reached by a connection (RFC 5922 §7).
+/// The domains that may be reached by a connection (RFC 5922 §7).
 pub(super) enum Domains {
     /// The domain for which it was opened; `None` for the address.
     Opened(Option<Box<str>>),

@@ -12,7 +12,7 @@ use super::Settings;
 /// errors in its error queue and counts the datagrams that the kernel drops.
 ///
 /// # Errors
-/// When the address cannot be bound.
+/// If the address cannot be bound.
 pub fn udp_listener(local: SocketAddr, settings: &Settings) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(local), Type::DGRAM, Some(Protocol::UDP))?;
     common(&socket, local, settings)?;
@@ -36,7 +36,7 @@ pub fn udp_listener(local: SocketAddr, settings: &Settings) -> io::Result<Socket
 /// which would stay in its buffer as nothing reads them.
 ///
 /// # Errors
-/// When the address cannot be bound.
+/// If the address cannot be bound.
 pub fn udp_alone(local: SocketAddr, settings: &Settings) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(local), Type::DGRAM, Some(Protocol::UDP))?;
     socket.set_nonblocking(true)?;
@@ -52,7 +52,7 @@ pub fn udp_alone(local: SocketAddr, settings: &Settings) -> io::Result<Socket> {
 /// A listening, non-blocking TCP socket that shares its address with the other shards.
 ///
 /// # Errors
-/// When the address cannot be bound.
+/// If the address cannot be bound.
 pub fn tcp_listener(local: SocketAddr, settings: &Settings) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(local), Type::STREAM, Some(Protocol::TCP))?;
     common(&socket, local, settings)?;

@@ -14,7 +14,7 @@ use x509_cert::der::Decode as _;
 use x509_ocsp::{BasicOcspResponse, CertStatus, OcspResponse, OcspResponseStatus};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// A certificate of ours, with the response that is stapled to it.
+/// A certificate of the SBC, with the response that is stapled to it.
 #[derive(Debug)]
 pub(super) struct Stapled {
     file: PathBuf,
@@ -26,7 +26,7 @@ pub(super) struct Stapled {
 struct State {
     /// Modification time and size of the file.
     version: Option<(SystemTime, u64)>,
-    /// When the response ends.
+    /// The expiry of the response.
     end: Option<SystemTime>,
     problem: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! A STUN server on separate ports (RFC 8489, binding over UDP only). It tells clients their
+//! A STUN server on separate ports (RFC 8489, binding over UDP only). It reports to clients their
 //! address as seen from outside their NAT.
 //!
 //! It has no credentials, no allocations, and no state except the rates. A refused request gets no

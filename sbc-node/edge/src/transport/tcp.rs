@@ -21,7 +21,7 @@ use sbc_core::net::{ConnId, DomainId, Flow, InterfaceId, Target, TlsFault, Trans
 
 use listen::Listener;
 
-use super::conn::{Beginning, Conn, Fault, Got, PONG, Serves, alias, used_at_close};
+use super::conn::{Beginning, Conn, ConnEvent, Fault, PONG, Serves, alias, used_at_close};
 use super::identity::Identities;
 use super::shared::Domains;
 use super::unfinished::IncompleteMessages;
@@ -30,12 +30,12 @@ use crate::telemetry::shard_stats::ShardStats;
 
 /// Bytes read from one connection per wake-up, so that one peer cannot starve the others.
 const READ_BUDGET: usize = 256 * 1024;
-/// How often connections are checked for timeouts.
+/// The interval at which connections are checked for timeouts.
 const SWEEP_EVERY: Duration = Duration::from_millis(250);
-/// How often a connection that a registration of ours needs gets a ping (RFC 5626 §4.4.1), if nothing
-/// else is sent by it.
+/// The interval at which a connection that a registration of this node needs gets a ping (RFC 5626
+/// §4.4.1), if nothing else is sent by it.
 const PING_EVERY: Duration = Duration::from_secs(30);
-/// How long a peer that answers pings may take for one.
+/// The time that a peer that answers pings may take for one.
 const PONG_TIME: Duration = Duration::from_secs(10);
 /// The bits of a connection id below the shard's index.
 const SEQUENCE_BITS: u32 = 48;
@@ -84,7 +84,7 @@ pub struct Tcp {
     sweep_at: Option<Instant>,
     buffer: Box<[u8]>,
     events: VecDeque<TcpEvent>,
-    got: Vec<Got>,
+    got: Vec<ConnEvent>,
 }
 
 /// The target of a new connection.
@@ -119,7 +119,7 @@ impl Tcp {
         self.events.pop_front()
     }
 
-    /// When [`sweep`](Self::sweep) is due.
+    /// The time at which [`sweep`](Self::sweep) is due.
     pub fn deadline(&self) -> Option<Instant> {
         self.sweep_at
     }
@@ -140,8 +140,8 @@ impl Tcp {
         self.by_remote.get(&key).copied()
     }
 
-    /// Keeps the connection to a server open, and lets all shards send by it: a registration of ours
-    /// was made by it, so the server sends calls by it and may accept them only there.
+    /// Keeps the connection to a server open, and lets all shards send by it: a registration of
+    /// this node was made by it, so the server sends calls by it and may accept them only there.
     pub fn keep(
         &mut self,
         interface: InterfaceId,
@@ -250,11 +250,11 @@ impl Tcp {
         Some(id)
     }
 
-    /// Queues one message, which leaves with the next [`flush`](Self::flush). `user`
-    /// is the shard that sends it.
+    /// Queues one message, which leaves with the next [`flush`](Self::flush). `user` is the shard
+    /// that sends it.
     ///
     /// # Errors
-    /// When the connection is gone or its queue is full.
+    /// If the connection is gone or its queue is full.
     pub fn send(
         &mut self,
         id: ConnId,
@@ -376,7 +376,7 @@ impl Tcp {
             let mut pings = 0;
             for got in got.drain(..) {
                 match got {
-                    Got::Ping => pings += 1,
+                    ConnEvent::Ping => pings += 1,
                     other => {
                         if !self.take(id, other, stats) {
                             break;
@@ -436,11 +436,11 @@ impl Tcp {
     }
 
     /// Handles an event of a connection; false if the connection was closed for it.
-    fn take(&mut self, id: ConnId, got: Got, stats: &ShardStats) -> bool {
+    fn take(&mut self, id: ConnId, got: ConnEvent, stats: &ShardStats) -> bool {
         let Some(conn) = self.conns.get_mut(&id) else { return false };
         match got {
-            Got::Ping => {}
-            Got::Message(data) => {
+            ConnEvent::Ping => {}
+            ConnEvent::Message(data) => {
                 stats.stream_in.add(1);
                 conn.incomplete_since = None;
                 conn.sent_message = true;
@@ -459,7 +459,7 @@ impl Tcp {
                 let flow = self.conns.get(&id).map(|c| c.flow);
                 self.events.extend(flow.map(|flow| TcpEvent::Message { flow, data }));
             }
-            Got::Source(source, balancer) => {
+            ConnEvent::Source(source, balancer) => {
                 // From now on the client is counted instead of the balancer.
                 let flow = conn.flow;
                 self.forget(id, &Flow { remote: balancer, ..flow });
@@ -489,7 +489,7 @@ impl Tcp {
                     self.by_remote.insert(plain(&Flow { remote: source, ..flow }), id);
                 }
             }
-            Got::Secured => {
+            ConnEvent::Secured => {
                 stats.tls_handshakes.add(1);
                 if std::mem::take(&mut conn.in_handshake) {
                     self.settings.handshakes.leave(conn.flow.remote.ip());
@@ -518,7 +518,7 @@ impl Tcp {
                     return false;
                 }
             }
-            Got::Protocol(transport) => {
+            ConnEvent::Protocol(transport) => {
                 self.by_remote.insert(plain(&Flow { transport, ..conn.flow }), id);
             }
         }

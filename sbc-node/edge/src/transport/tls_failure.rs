@@ -5,7 +5,7 @@ use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
 use sbc_core::net::TlsFault;
 use sbc_files::time::Utc;
 
-/// What kind of failure it is, and what the log says about it.
+/// The kind of a failure, and its text for the log.
 pub(super) fn explain(error: &Error, accepted: bool) -> (TlsFault, String) {
     match error {
         Error::InvalidCertificate(bad) => certificate(bad),
@@ -61,7 +61,7 @@ fn certificate(bad: &Bad) -> (TlsFault, String) {
             let text = "`crl-strict` demands a revocation list of its authority that is up to date";
             (TlsFault::Certificate, text.to_owned())
         }
-        // The library has no other way to tell it.
+        // The library reports this failure only as text.
         Bad::Other(other) if other.to_string().contains("CaUsedAsEndEntity") => {
             let text = "its certificate is that of an authority, which no server may show: it needs \
                         one without CA:TRUE";
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_are_told_with_what_has_to_be_changed() {
+    fn failures_name_the_setting_to_change() {
         let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
         let expected = ServerName::try_from("carrier.example").unwrap();
         let presented = vec!["other.example".to_owned()];

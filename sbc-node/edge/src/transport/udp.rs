@@ -20,8 +20,8 @@ use super::{Settings, send_error, sockopt};
 
 /// Sent messages that an ICMP error can still be matched to.
 const RECENT_MAX: usize = 512;
-/// How much of a datagram is hashed to identify it. An ICMP error that quotes less is
-/// matched by its destination only.
+/// The number of bytes of a datagram that are hashed to identify it. An ICMP error that quotes less
+/// is matched by its destination only.
 const PRINT_BYTES: usize = 256;
 
 struct Outgoing {
@@ -83,7 +83,7 @@ impl UdpListener {
     /// Binds `local`.
     ///
     /// # Errors
-    /// When the address cannot be bound.
+    /// If the address cannot be bound.
     pub fn bind(
         interface: InterfaceId,
         local: SocketAddr,
@@ -251,7 +251,7 @@ fn print(prints: &DefaultHashBuilder, message: &[u8]) -> u64 {
     prints.hash_one(message.get(..PRINT_BYTES).unwrap_or(message))
 }
 
-/// How often a datagram is tried again. "Connection refused" is always about an earlier datagram;
+/// The number of retries of a datagram. "Connection refused" is always about an earlier datagram;
 /// other errors may be about this one.
 fn refusals_max(error: &io::Error) -> u32 {
     if error.kind() == io::ErrorKind::ConnectionRefused { 64 } else { 1 }

@@ -32,7 +32,7 @@ pub enum WsFrame {
     Alive,
 }
 
-/// Why a WebSocket ends.
+/// The reason why a WebSocket ends.
 #[derive(Debug, thiserror::Error)]
 pub enum WsError {
     #[error("the handshake was refused: {0}")]
@@ -289,7 +289,8 @@ impl Ws {
             Error::ConnectionClosed | Error::AlreadyClosed => WsError::Closed,
             error => {
                 if let State::Open(open) = &mut self.state {
-                    // Tell a peer that broke the protocol (RFC 6455 §7.1.7), if it still listens.
+                    // Send a close frame to a peer that broke the protocol (RFC 6455 §7.1.7), if it
+                    // still listens.
                     let _ = open.close(None);
                     let _ = open.flush();
                 }

@@ -1,4 +1,4 @@
-//! The part of a call record that only a call without a final response has.
+//! The part of a replicated call that exists only before the final response: its early dialogs.
 
 use sbc_core::contract::{ReplicatedAttempt, ReplicatedFailure, ReplicatedFork, ReplicatedSetup};
 use sbc_proto::record::v1 as wire;

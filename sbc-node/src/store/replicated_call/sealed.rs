@@ -1,4 +1,4 @@
-//! Seals the parts of a call record that contain keys of media, as the log and the snapshots are on
+//! Seals the parts of a replicated call that contain SRTP keys, as the log and the snapshots are on
 //! disk.
 
 use std::ops::Deref;
@@ -9,7 +9,7 @@ use sbc_cluster::SealError;
 use sbc_core::sdp;
 use sbc_proto::record::v1 as wire;
 
-/// Moves the parts with keys into `call.sealed`; false if there are none, or if `seal` returns
+/// Moves the parts with SRTP keys into `call.sealed`; false if there are none, or if `seal` returns
 /// `None` because a member of the cluster could not open them.
 pub(super) fn seal(
     call: &mut wire::Call,
@@ -64,7 +64,7 @@ fn context(call: &wire::Call) -> [u8; 8] {
     call.id.to_be_bytes()
 }
 
-/// The parts that may contain keys: descriptions, messages, and the keys of DTLS handshakes. Their
+/// The parts that may contain SRTP keys: SDP, messages, and the keys of DTLS handshakes. Their
 /// order is stored, so new ones go last.
 fn parts(call: &mut wire::Call) -> Vec<&mut Bytes> {
     let mut parts = Vec::with_capacity(8);

@@ -33,7 +33,7 @@ impl Tcp {
     /// Adds a listening socket; returns its bound address and the listener's number.
     ///
     /// # Errors
-    /// When the socket has no address.
+    /// If the socket has no address.
     pub fn add_listener(
         &mut self,
         interface: InterfaceId,

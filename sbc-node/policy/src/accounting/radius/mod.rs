@@ -23,7 +23,7 @@ use super::target::Fault;
 use crate::users::radius::packet::accounting::Report;
 use exchange::{Exchange, PACKETS_MAX, Unconfirmed};
 use sbc_edge::shard::shards::Shards;
-use sbc_edge::telemetry::events::{EventHub, Seen};
+use sbc_edge::telemetry::events::{EventHub, WatchItem};
 pub(super) use starts::Starts;
 
 /// How often to look for new Starts.
@@ -145,7 +145,7 @@ impl Accountant {
                 continue;
             };
             while let Some(seen) = watcher.next().await {
-                let Seen::Event(event) = seen else { continue };
+                let WatchItem::Event(event) = seen else { continue };
                 if event.kind == "call.answered" {
                     self.starts.add(session::begun(&event));
                 }
@@ -207,7 +207,7 @@ mod tests {
 
     use super::*;
     use crate::users::radius::packet::accounting::answer;
-    use sbc_edge::telemetry::events::Happening;
+    use sbc_edge::telemetry::events::LiveEvent;
 
     async fn socket() -> (UdpSocket, SocketAddr) {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -273,7 +273,7 @@ mod tests {
             ("dialled", "sip:+4930222;npdi@sbc".to_owned()),
         ];
         let (kind, subject) = ("call.answered", "00000000000000c1".to_owned());
-        let event = Happening { id: String::new(), at_ms: 1_000, kind, subject, details };
+        let event = LiveEvent { id: String::new(), at_ms: 1_000, kind, subject, details };
         accountant.starts.add(session::begun(&event));
         let mut records = vec![record("00000000000000c1", &Value::Null)];
         assert!(accountant.stop_all(&mut records).await.is_ok() && records.is_empty());

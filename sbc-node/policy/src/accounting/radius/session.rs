@@ -8,13 +8,13 @@ use sbc_files::time::{Utc, unix_ms};
 use serde_json::Value;
 
 use crate::users::radius::packet::accounting::{Report, Status};
-use sbc_edge::telemetry::events::Happening;
+use sbc_edge::telemetry::events::LiveEvent;
 
 /// Normal call clearing (ITU-T Q.850).
 const CLEARED: u8 = 16;
 
 /// The Start of a call that was answered on this node.
-pub(super) fn begun(event: &Happening) -> Report {
+pub(super) fn begun(event: &LiveEvent) -> Report {
     let detail = |name: &str| {
         let found = event.details.iter().find(|(key, _)| *key == name);
         found.map(|(_, value)| value.as_str()).unwrap_or_default()
