@@ -2,8 +2,8 @@
 //! per call.
 //!
 //! Method: one thread hands both over at a rate, in batches of half a millisecond as a shard does
-//! under load, each call up for a second. What the writer's thread takes is read from its
-//! `schedstat`, the writes and context switches from `/proc`; what handing over takes is the CPU
+//! under load, each call up for a second. The CPU time of the writer's thread is read from its
+//! `schedstat`, the writes and context switches from `/proc`; the cost of handing over is the CPU
 //! time of the calls to the sink alone. The last line is the text of one record by itself.
 //!
 //! `cargo bench -p sbc-node --bench cdr`; `RATES` and `BENCH_SECONDS` in the environment change the
@@ -23,7 +23,7 @@ use sbc_edge::telemetry::cdr_json;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How long messages gather at a shard under load.
+/// The time for which messages gather at a shard under load.
 const BATCH: Duration = Duration::from_micros(500);
 
 fn env(name: &str, default: &str) -> String {
@@ -82,7 +82,7 @@ fn thread_cpu() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("clock").into()
 }
 
-/// CPU of the writer's thread in nanoseconds, how often it gave the CPU up.
+/// The CPU time of the writer's thread in nanoseconds, and the number of its context switches.
 fn writer() -> (u64, u64) {
     let task = fs::read_dir("/proc/self/task").expect("tasks").find_map(|entry| {
         let path = entry.ok()?.path();
@@ -109,7 +109,7 @@ fn run(rate: u64, seconds: u64) {
     let settings = Settings { path: Some(dir.path().join("cdr.jsonl")), ..Settings::default() };
     let cdrs = CdrWriter::start(settings, "bench").expect("writer");
     let sink = cdrs.sink();
-    // What is read before the thread runs would name another.
+    // The thread has to run before it can be found by its name.
     std::thread::sleep(Duration::from_millis(100));
     let ((ran, switched), wrote, begin) = (writer(), writes(), Instant::now());
     let (mut handed, mut given) = (Duration::ZERO, 0);

@@ -1,7 +1,7 @@
 //! The cost of policy: ten million prices, the price of one call, and the signature of one caller.
 //!
-//! Prints medians of CPU time; `cargo bench -p sbc-node --bench policy`. What a script costs is in
-//! `cargo bench -p sbc-tests --bench signalling` (`sbc-script`).
+//! Prints medians of CPU time; `cargo bench -p sbc-node --bench policy`. The cost of a script is
+//! measured by `cargo bench -p sbc-tests --bench signalling` (`sbc-script`).
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ fn number(n: u32) -> String {
 }
 
 fn main() {
-    // Ten digits tell all of these numbers apart; carriers have a few hundred prices.
+    // Ten digits distinguish all of these numbers; carriers have a few hundred prices.
     let lines = (0..PREFIXES).map(|n| {
         let price = Price::Millionths(u64::from(n % 500) * 100);
         (n as usize + 1, number(n)[..10].to_owned(), Rate::always(price))

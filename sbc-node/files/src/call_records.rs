@@ -1,4 +1,4 @@
-//! The files of call records on disk: the one being written, and older ones that were rotated.
+//! The files of CDRs on disk: the one being written, and older ones that were rotated.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
@@ -9,7 +9,7 @@ use serde_json::Value;
 /// The files that were rotated away from `file`, the oldest first.
 ///
 /// # Errors
-/// When the folder cannot be read.
+/// If the folder cannot be read.
 pub fn rotated(file: &Path) -> io::Result<Vec<PathBuf>> {
     let (Some(name), Some(folder)) = (file.file_name(), file.parent()) else { return Ok(vec![]) };
     // Their names end in a time. `FILE.answered` is not a file of records.
@@ -30,7 +30,7 @@ pub fn rotated(file: &Path) -> io::Result<Vec<PathBuf>> {
 /// were rotated away from it, the latest first.
 ///
 /// # Errors
-/// When a file cannot be read.
+/// If a file cannot be read.
 pub fn find(id: &str, file: &Path) -> io::Result<Option<Value>> {
     if let Some(record) = find_in(id, file)? {
         return Ok(Some(record));
@@ -49,7 +49,7 @@ pub fn find(id: &str, file: &Path) -> io::Result<Option<Value>> {
 /// The record of a call in one file.
 ///
 /// # Errors
-/// When the file cannot be read.
+/// If the file cannot be read.
 pub fn find_in(id: &str, file: &Path) -> io::Result<Option<Value>> {
     // As the id stands in a record: a Call-ID may have quotes.
     let quoted = Value::from(id).to_string();

@@ -1,5 +1,5 @@
 //! Files that operators keep and that both the node and `sbcctl` read: tables as spreadsheets save
-//! them, users, bans, fingerprints of scanners, call records and certificates.
+//! them, users, bans, fingerprints of scanners, CDRs and certificates.
 
 pub mod bans;
 pub mod call_records;

@@ -45,7 +45,7 @@ pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 /// The node's configuration: clients must show a certificate of `ca`.
 ///
 /// # Errors
-/// When a file cannot be read or does not hold what it should.
+/// If a file cannot be read or does not hold what it should.
 pub fn server(ca: &Path, certificate: &Path, private: &Path) -> io::Result<Arc<ServerConfig>> {
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider())
         .build()
@@ -63,7 +63,7 @@ pub fn server(ca: &Path, certificate: &Path, private: &Path) -> io::Result<Arc<S
 /// The configuration of a web server, whose clients show a token.
 ///
 /// # Errors
-/// When a file cannot be read or does not hold what it should.
+/// If a file cannot be read or does not hold what it should.
 pub fn web_server(certificate: &Path, private: &Path) -> io::Result<Arc<ServerConfig>> {
     let config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
@@ -77,7 +77,7 @@ pub fn web_server(certificate: &Path, private: &Path) -> io::Result<Arc<ServerCo
 /// The client's configuration: the node must show a certificate of `ca`.
 ///
 /// # Errors
-/// When a file cannot be read or does not hold what it should.
+/// If a file cannot be read or does not hold what it should.
 pub fn client(ca: &Path, certificate: &Path, private: &Path) -> io::Result<Arc<ClientConfig>> {
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()

@@ -20,7 +20,7 @@ use sbc_core::registrar::UserSettings;
 
 use crate::tables::{self, Faults, Form, Text, is_entry, read_rows, unspoiled, whole};
 
-/// How long phones may ring, in seconds.
+/// The allowed ring times, in seconds.
 pub const RING_S: std::ops::RangeInclusive<u64> = 5..=600;
 /// Owner only: an HA1 is as good as the password.
 const MODE: u32 = 0o600;
@@ -39,7 +39,7 @@ pub struct Row {
     pub settings: UserSettings,
 }
 
-/// Why the file was not changed.
+/// The reason why the file was not changed.
 #[derive(Debug, thiserror::Error)]
 pub enum EditError {
     #[error("{0}: {1}")]
@@ -168,7 +168,7 @@ fn row(line: &str) -> Result<Row, String> {
     };
     let mut row = Row { name: name.to_owned(), realm: realm.to_owned(), ..Row::default() };
     for word in words {
-        let (key, value) = word.split_once('=').ok_or(format!("\"{word}\" is no KEY=VALUE"))?;
+        let (key, value) = word.split_once('=').ok_or(format!("\"{word}\" is not KEY=VALUE"))?;
         let list = || value.split(',').filter(|v| !v.is_empty()).map(str::to_owned).collect();
         match key.to_ascii_lowercase().as_str() {
             "md5" => row.md5 = Some(value.to_ascii_lowercase()),
@@ -563,7 +563,7 @@ mod tests {
                 "line 2: \"x\" is none of md5, sha256, addresses, aliases, caller-id, forward, \
                  forward-busy, forward-no-answer, forward-offline, do-not-disturb, ring-time",
                 "line 4: user \"carol\" has neither md5 nor sha256",
-                "line 5: \"y\" is no KEY=VALUE",
+                "line 5: \"y\" is not KEY=VALUE",
             ]
         );
     }

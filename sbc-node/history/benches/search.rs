@@ -1,7 +1,7 @@
-//! Fills a history with invented calls of 30 days, and measures searches and sums.
+//! Fills a history with invented calls of 30 days, and measures searches and totals.
 //!
-//! The writer fills one day, and the other days are copies of that file: a search does the same work
-//! in them as in days with calls of their own, and the run takes a thirtieth of the time.
+//! The writer fills one day, and the other days are copies of that file: a search does the same
+//! work in them as in days with calls of their own, and the run takes a thirtieth of the time.
 //!
 //! `SBC_HISTORY_CALLS` sets the number of all calls (100,000). The files are temporary, unless
 //! `SBC_HISTORY_DIRECTORY` names a place for them; a second run then only measures.
@@ -106,7 +106,7 @@ fn fill(writer: &mut Writer, calls: u64) {
     println!("{calls} calls a day, each stored in {micros:.0} µs of CPU");
 }
 
-/// Copies the file of the last day to the days before it. Only sums name their day.
+/// Copies the file of the last day to the days before it. Only totals name their day.
 fn repeat_last_day(directory: &Path) {
     let file = |days_ago: u64| {
         let time = Utc(NOW_MS - days_ago * DAY_MS).to_string();
@@ -167,13 +167,13 @@ fn searches(reader: &Reader) {
     search("an address", |r| r.address = "10.0.0.3".into());
     search("failed calls", |r| r.outcome = "failed".into());
     search("a trunk and a cause", |r| (r.trunk, r.cause) = ("pbx4".into(), "number".into()));
-    search("a trunk's calls with a bad score", |r| (r.trunk, r.score_below) = ("pbx4".into(), 2.1));
+    search("a trunk's calls with a bad MOS", |r| (r.trunk, r.score_below) = ("pbx4".into(), 2.1));
     search("failed calls of 4 digits", |r| (r.number, r.status) = ("4567".into(), 5));
     search("the busiest caller and its address", |r| {
         (r.caller, r.address) = ("5550000".into(), "10.0.0.0".into());
     });
     search("none: a cause", |r| r.cause = "certificate".into());
-    search("none: a trunk, failed and a score", |r| {
+    search("none: a trunk, failed and a MOS", |r| {
         (r.trunk, r.outcome, r.score_below) = ("pbx0".into(), "failed".into(), 4.0);
     });
     search("none: the busiest caller and another trunk", |r| {
@@ -196,13 +196,13 @@ fn sums(reader: &Reader) {
     {
         let request =
             pb::CurvesRequest { step_ms, from_ms: NOW_MS - days * DAY_MS, ..Default::default() };
-        measure(&format!("curve of {name}"), |deadline| {
+        measure(&format!("chart of {name}"), |deadline| {
             let reply = reader.curves(&request, deadline).expect("a reply");
             merge::curves(&request, vec![reply]).points.len()
         });
     }
     let request = pb::TrunkSumsRequest::default();
-    measure("sums of all trunks for 30 days", |deadline| {
+    measure("totals of all trunks for 30 days", |deadline| {
         let reply = reader.trunks(&request, deadline).expect("a reply");
         merge::trunks(&request, vec![reply]).trunks.len()
     });

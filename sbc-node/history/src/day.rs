@@ -65,7 +65,7 @@ impl Day {
         directory.join(format!("{self}.{EXTENSION}"))
     }
 
-    /// Tells the file from one that takes its place.
+    /// Distinguishes the file from one that takes its place.
     pub(crate) fn inode(self, directory: &Path) -> Option<u64> {
         fs::metadata(self.path(directory)).ok().map(|data| data.ino())
     }

@@ -1,4 +1,4 @@
-//! Why the history could not be read or written.
+//! The errors of reading and writing the history.
 
 use std::io;
 

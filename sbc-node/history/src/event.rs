@@ -1,4 +1,4 @@
-//! What alarms, changes of registrations and audit entries have in common: they share a table.
+//! The common interface of alarms, changes of registrations and audit entries, which share a table.
 
 use prost::Message;
 use sbc_proto::admin::v1 as pb;
@@ -12,12 +12,12 @@ pub(crate) trait Event: Message + Default {
     /// Decides in which day's file the event is.
     fn at_ms(&self) -> u64;
 
-    /// When it was over; 0 while it lasts.
+    /// The time of its end; 0 while it lasts.
     fn ended_ms(&self) -> u64 {
         self.at_ms()
     }
 
-    /// Tells it from other events of the same time.
+    /// Distinguishes it from other events of the same time.
     fn key(&self) -> u64 {
         hash(&self.encode_to_vec())
     }

@@ -7,7 +7,7 @@ use crate::day::{DAY_MS, Day, END_OF_TIME_MS};
 /// With the 27 bits for the milliseconds of a day, they fill a positive row id.
 const HASH_BITS: u32 = 36;
 
-/// When a call began, and a hash of its id. As text it is the mark of a page.
+/// The start time of a call, and a hash of its id. As text it is the mark of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
     pub(crate) started_ms: u64,

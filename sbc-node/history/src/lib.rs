@@ -1,8 +1,8 @@
-//! The past of a node: calls, their sums, ladders and events, in one SQLite file for each day.
+//! The past of a node: calls, their totals, ladders and events, in one SQLite file for each day.
 //!
-//! One [`Writer`] fills the files, from call records and from the copies of other nodes. Any number
-//! of [`Reader`]s answer the requests of the gRPC service `History` for this node, and [`merge`]
-//! makes one answer from those of all nodes. Everything blocks, and nothing starts a thread.
+//! One [`Writer`] fills the files, from CDRs and from the copies of other nodes. Any number of
+//! [`Reader`]s answer the requests of the gRPC service `History` for this node, and [`merge`] makes
+//! one answer from those of all nodes. Everything blocks, and nothing starts a thread.
 
 mod day;
 mod error;

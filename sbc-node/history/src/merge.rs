@@ -1,7 +1,7 @@
 //! Makes one reply from the replies of several nodes to `local` requests, or from a single one.
 //!
-//! What two nodes hold shows once. Sums carry the name of the node that counted the calls, so they
-//! are added over those names, and not over the nodes that reply.
+//! A row that two nodes hold appears once. Totals carry the name of the node that counted the
+//! calls, so they are added over those names, and not over the nodes that reply.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
@@ -99,7 +99,7 @@ pub fn call(_: &pb::PastCallRequest, mut replies: Vec<pb::PastCallReply>) -> pb:
 /// Time, trunk and direction.
 type TotalsKey = (u64, String, String);
 
-/// The newest sums of each node, from the time on that all replies cover.
+/// The newest totals of each node, from the time on that all replies cover.
 fn newest(
     parts: impl Iterator<Item = pb::SumsPart>,
     coverage: &pb::Coverage,

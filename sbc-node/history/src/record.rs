@@ -1,4 +1,5 @@
-//! What the history reads from a call record: how the call went, how it is found, what it counts.
+//! The history's view of a CDR: the outcome of the call, its search terms, and its share of the
+//! totals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,10 +14,10 @@ use crate::pack::UNPACKED_MAX;
 use crate::term::{self, Party};
 use crate::totals::{INBOUND, OUTBOUND};
 
-/// Scores below this are bad, in hundredths.
+/// A MOS below this is bad, in hundredths.
 const BAD_MOS: u64 = 350;
 
-/// How a call went. ASR counts the answered calls; NER also the missed ones.
+/// The outcome of a call. ASR counts the answered calls; NER also the missed ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disposition {
     Answered,
@@ -92,7 +93,7 @@ fn user_part(uri: &str) -> &str {
     rest.split(['@', ';']).next().unwrap_or_default()
 }
 
-/// A score in hundredths.
+/// A MOS in hundredths.
 #[expect(clippy::cast_possible_truncation, reason = "the value is between 0 and 1,000")]
 pub(crate) fn hundredths(score: f64) -> u64 {
     (score.clamp(0.0, 10.0) * 100.0).round() as u64
@@ -103,13 +104,13 @@ pub(crate) fn hundredths(score: f64) -> u64 {
 pub(crate) struct Shape {
     pub(crate) outcome: &'static str,
     pub(crate) status: u32,
-    /// In tenths, rounded down; 0 if it is not known.
+    /// The MOS in tenths, rounded down; 0 if it is not known.
     pub(crate) score: u64,
     pub(crate) trunks: String,
     pub(crate) causes: String,
 }
 
-/// A call record that has an id and a beginning.
+/// A CDR that has an id and a beginning.
 pub(crate) struct Record<'a> {
     pub(crate) json: &'a str,
     pub(crate) key: Key,
@@ -166,14 +167,14 @@ impl<'a> Record<'a> {
         [&self.value["a"], &self.value["b"]].into_iter().chain(attempts(&self.value))
     }
 
-    /// What a side sent in the first stream that has a score, or else in the first one.
+    /// The media that a side sent in the first stream that has a MOS, or else in the first one.
     fn media(&self, side: &str) -> &Value {
         let streams = &self.value["media"];
         let mut sent = streams.as_array().into_iter().flatten().map(|stream| &stream[side]);
         sent.find(|sent| sent["mos"].is_number()).unwrap_or(&streams[0][side])
     }
 
-    /// The worst score of these sides, in hundredths.
+    /// The worst MOS of these sides, in hundredths.
     fn score(&self, sides: &[&str]) -> Option<u64> {
         sides.iter().filter_map(|side| self.media(side)["mos"].as_f64()).map(hundredths).min()
     }
@@ -239,7 +240,7 @@ impl<'a> Record<'a> {
         })
     }
 
-    /// What the call adds to the sums of all calls and of its trunks, by trunk and direction.
+    /// The call's share of the totals of all calls and of its trunks, by trunk and direction.
     pub(crate) fn sums(&self) -> BTreeMap<(&str, &'static str), pb::CallSums> {
         let record = &self.value;
         let mut sums = BTreeMap::from([(("", ""), self.sums_with_media(&["a", "b"]))]);
@@ -269,7 +270,7 @@ impl<'a> Record<'a> {
         sums
     }
 
-    /// The sums of the call as its caller saw it, with the media that came from `sides`.
+    /// The totals of the call as its caller saw it, with the media that came from `sides`.
     fn sums_with_media(&self, sides: &[&str]) -> pb::CallSums {
         let record = &self.value;
         let mut sums = counted(self.outcome, status(record));

@@ -27,7 +27,7 @@ pub use text::text_at;
 
 /// Longest time to cancel a query whose caller has given up.
 const CANCEL_WITHIN: Duration = Duration::from_secs(2);
-/// How long a connection may be idle before it is probed. Firewalls forget connections silently.
+/// The idle time after which a connection is probed. Firewalls forget connections silently.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
 
 /// The address of a database and its TLS settings.

@@ -1,4 +1,4 @@
-//! The operator's policy and the systems around the node: scripts, look-ups, applications, signed
+//! The operator's policy and the systems around the node: scripts, lookups, applications, signed
 //! callers, rates, users in databases, and billing.
 
 pub mod accounting;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use crate::ports::free_local;
-use crate::process::register::tell;
+use crate::process::register::ctl_with_input;
 use crate::process::{Answered, Node, Phone, eventually};
 use serde_json::{Value, json};
 
@@ -329,7 +329,7 @@ fn the_next_carrier_by_price_gets_a_call_that_the_cheapest_one_refuses() {
                  [script]\nfile = \"policy.lua\"\ntimer = \"100ms\"\n"
             )
     });
-    let (code, out) = tell(&node, "config reload", "");
+    let (code, out) = ctl_with_input(&node, "config reload", "");
     assert_eq!(code, 0, "{out}");
     let (_, why) = node.ctl("route explain 4912345 --from pbx");
     assert!(why.find("second") < why.rfind("carrier"), "{why}");

@@ -10,7 +10,7 @@ use sbc_policy::database::{Database, DatabaseConfig};
 
 use crate::ports::free_local;
 use crate::postgres::Postgres;
-use crate::process::register::tell;
+use crate::process::register::ctl_with_input;
 use crate::process::{Node, Phone, eventually};
 use crate::radius::{Radius, SECRET};
 
@@ -129,7 +129,7 @@ fn a_changed_password_takes_effect_by_a_reload() {
         node.json("status").to_string().contains("password authentication failed").then_some(())
     });
     std::fs::write(secret.path(), "new\n").unwrap();
-    let (code, out) = tell(&node, "config reload", "");
+    let (code, out) = ctl_with_input(&node, "config reload", "");
     assert!(code == 0 && out.contains("cdr sinks"), "{out}");
     eventually("the other row", || postgres.sql(&count(2, "true")).success().then_some(()));
 }

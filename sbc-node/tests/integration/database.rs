@@ -3,7 +3,7 @@
 
 use crate::ports::free_local;
 use crate::postgres::Postgres;
-use crate::process::register::{add_registrar, registering, tell};
+use crate::process::register::{add_registrar, ctl_with_input, registering};
 use crate::process::{Node, Phone, eventually};
 use sbc_core::digest::Algorithm;
 
@@ -31,11 +31,11 @@ fn users_of_a_database_that_stops_slows_down_and_recovers() {
             postgres.at().display()
         ),
     );
-    let (code, out) = tell(&node, "config reload", "");
+    let (code, out) = ctl_with_input(&node, "config reload", "");
     assert!(code == 1 && out.contains("registrar sql") && out.contains("restart"), "{out}");
     let node = node.restarted();
     assert!(!node.ctl("config show").1.contains("dbname"), "it may hold a password");
-    assert_eq!(tell(&node, "users add fixed --algorithms md5", "secret\n").0, 0);
+    assert_eq!(ctl_with_input(&node, "users add fixed --algorithms md5", "secret\n").0, 0);
     let mut phone = registering(&node);
     assert_eq!(phone.register("sql0", "secret", 600), "200");
     assert_eq!(phone.register("sql0", "wrong", 600), "401");
@@ -143,7 +143,7 @@ fn users_of_a_database_over_tls() {
     }
     let node = Node::start();
     add_registrar(&node, &lines("sslmode=prefer", &own));
-    let (code, out) = tell(&node, "config reload", "");
+    let (code, out) = ctl_with_input(&node, "config reload", "");
     assert!(code != 0 && out.contains("ca is for a database with sslmode=require"), "{out}");
     node.stop();
 }

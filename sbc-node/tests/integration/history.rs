@@ -19,23 +19,23 @@ use crate::admin::channel;
 use crate::process::{Answered, Node, Phone, eventually, sbc_node};
 
 /// A node, and a client of its services.
-struct Asked {
+struct NodeClient {
     node: Node,
     channel: Channel,
     runtime: Runtime,
 }
 
-impl Asked {
+impl NodeClient {
     /// Starts a node whose configuration `edit` has changed.
-    fn start(edit: impl Fn(String) -> String) -> Asked {
+    fn start(edit: impl Fn(String) -> String) -> NodeClient {
         let node = Node::start();
         node.edit(edit);
-        Asked::connect(node.restarted())
+        NodeClient::connect(node.restarted())
     }
 
-    fn connect(node: Node) -> Asked {
+    fn connect(node: Node) -> NodeClient {
         let runtime = Runtime::new().unwrap();
-        Asked { channel: runtime.block_on(channel(&node)), node, runtime }
+        NodeClient { channel: runtime.block_on(channel(&node)), node, runtime }
     }
 
     fn history(&self) -> HistoryClient<Channel> {
@@ -75,16 +75,16 @@ fn with_role<T>(role: &str, message: T) -> Request<T> {
     request
 }
 
-/// The INFO by which the caller presses the key 7.
-fn key_press(caller: &Phone, call: &Answered) -> String {
+/// The INFO by which the caller sends the DTMF digit 7.
+fn dtmf_info(caller: &Phone, call: &Answered) -> String {
     let body = "Content-Type: application/dtmf-relay\r\nContent-Length: 10\r\n\r\nSignal=7\r\n";
     let info = caller.in_dialog("INFO", &call.invite, &call.answered, 2);
     info.replace("Content-Length: 0\r\n\r\n", body)
 }
 
 #[test]
-fn pressed_keys_reach_applications_but_no_console() {
-    let asked = Asked::connect(Node::start());
+fn dtmf_reaches_applications_but_no_console() {
+    let asked = NodeClient::connect(Node::start());
     let node = &asked.node;
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     let call = caller.call_with(&callee, node.inside, "keys");
@@ -98,7 +98,7 @@ fn pressed_keys_reach_applications_but_no_console() {
         let wanted = pb::WatchEventsRequest { kinds, ..pb::WatchEventsRequest::default() };
         [events.watch(wanted.clone()).await, events.watch(with_role("administer", wanted)).await]
     });
-    caller.send(node.inside, &key_press(&caller, &call));
+    caller.send(node.inside, &dtmf_info(&caller, &call));
     callee.answer(&callee.receive("INFO "), 200, "OK", false);
     caller.send(node.inside, &caller.in_dialog("BYE", &call.invite, &call.answered, 3));
     let first_kinds = watchers.map(|watcher| {
@@ -112,15 +112,15 @@ fn pressed_keys_reach_applications_but_no_console() {
 
 #[test]
 fn calls_and_their_ladders_outlast_a_restart_without_a_file_of_call_records() {
-    let asked = Asked::start(|text| {
+    let asked = NodeClient::start(|text| {
         let text = text.replace("[cdr]\nfile =", "[history]\nladders = 0.0\ndirectory =");
         text.replace("cdr.jsonl", "past")
     });
     let node = &asked.node;
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
-    // A call without sound, in which the caller presses a key.
+    // A call without audio, in which the caller sends DTMF.
     let call = caller.call_with(&callee, node.inside, "silent");
-    caller.send(node.inside, &key_press(&caller, &call));
+    caller.send(node.inside, &dtmf_info(&caller, &call));
     callee.answer(&callee.receive("INFO "), 200, "OK", false);
     let mut takeover = TakeoverClient::new(asked.channel.clone());
     let preview = asked.runtime.block_on(takeover.preview_drain(pb::PreviewDrainRequest {}));
@@ -135,7 +135,7 @@ fn calls_and_their_ladders_outlast_a_restart_without_a_file_of_call_records() {
         (node.json("stats sbc_history_ladders")["stats"][0]["value"] == 2.0).then_some(())
     });
 
-    let asked = Asked::connect(asked.node.crashed_and_restarted());
+    let asked = NodeClient::connect(asked.node.crashed_and_restarted());
     let calls = asked.calls(2);
     let id = |cause: &str| &calls.iter().find(|call| call.cause == cause).expect(cause).id;
     let refused = asked.ladder(id("trunk-disabled"), "INVITE (SDP)");
@@ -150,7 +150,7 @@ fn calls_and_their_ladders_outlast_a_restart_without_a_file_of_call_records() {
 
 #[test]
 fn a_role_is_checked_again_and_what_it_did_is_recorded() {
-    let asked = Asked::start(|text| text + "[history]\n");
+    let asked = NodeClient::start(|text| text + "[history]\n");
     let mut trunks = TrunksClient::new(asked.channel.clone());
     let carrier = || pb::TrunkRequest { name: "carrier".to_owned() };
     asked.runtime.block_on(async {
@@ -191,7 +191,7 @@ fn history_that_cannot_be_written_raises_an_alarm_and_catches_up_afterwards() {
     let node = Node::start();
     std::fs::write(node.path("history"), "a file in the place of the directory").unwrap();
     node.edit(|text| text + "[history]\n");
-    let asked = Asked::connect(node.restarted());
+    let asked = NodeClient::connect(node.restarted());
     let node = &asked.node;
     node.json("trunks disable pbx");
     let caller = Phone::at(node.pbx);

@@ -10,11 +10,11 @@ use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::process::register::{add_registrar, registering, tell};
+use crate::process::register::{add_registrar, ctl_with_input, registering};
 use crate::process::{Node, Phone, eventually, sbc_node};
 use crate::zone::Zone;
 
-/// A configuration without a mistake, but for the addresses, which this machine does not have.
+/// A configuration without a mistake, apart from the addresses, which this machine does not have.
 const GOOD: &str = r#"
 [[interface]]
 name = "outside"
@@ -49,7 +49,7 @@ source = "carrier"
 target = "pbx"
 "#;
 
-/// What `check` says to the good configuration with one mistake.
+/// The messages of `check` for the good configuration with one mistake.
 const CHECKED: &[(&str, &str, &str, &str)] = &[
     ("interface", "interface = \"inside\"", "interface = \"lan\"", "there is no interface \"lan\""),
     ("trunk", "target = \"pbx\"", "target = \"pxb\"", "there is no group or trunk \"pxb\""),
@@ -177,9 +177,9 @@ fn a_running_node_names_what_others_refuse_and_what_it_refuses() {
         eventually(mistake, || node.ctl("trunks list").1.contains(sentence).then_some(()));
     }
 
-    assert_eq!(tell(&node, "users add 101", "secret\n").0, 0);
+    assert_eq!(ctl_with_input(&node, "users add 101", "secret\n").0, 0);
     assert_eq!(registering(&node).register("101", "wrong", 600), "401");
-    let (_, out) = tell(&node, "registrations show 101", "");
+    let (_, out) = ctl_with_input(&node, "registrations show 101", "");
     assert!(out.contains("wrong password for the user 101"), "secret: {out}");
 
     let free = UdpSocket::bind("127.0.0.3:0").unwrap().local_addr().unwrap();

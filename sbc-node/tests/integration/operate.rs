@@ -382,6 +382,15 @@ fn a_call_is_explained_by_every_node_of_its_cluster() {
 }
 
 #[test]
+fn a_node_that_is_up_is_not_logged_as_a_warning() {
+    let [mut first, _second] = cluster();
+    first.signal(nix::sys::signal::Signal::SIGKILL);
+    // The log level of these nodes is `warn`.
+    let warnings = first.errors();
+    assert!(!warnings.contains("a node is up"), "{warnings}");
+}
+
+#[test]
 fn a_node_without_a_majority_answers_calls_at_once_and_does_not_leave() {
     let [first, mut second] = cluster();
     let nodes = |up: bool| {

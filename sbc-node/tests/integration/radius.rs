@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use crate::again::again;
 use crate::ports::free_local;
-use crate::process::register::{add_registrar, registering, tell};
+use crate::process::register::{add_registrar, ctl_with_input, registering};
 use crate::process::{Node, eventually};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -24,8 +24,8 @@ pub(crate) struct Radius {
     child: Option<Child>,
 }
 
-/// What `post-auth` needs so that a FreeRADIUS before 3.2.5 proves its answers. Rejects need it
-/// again in a section of their own.
+/// The lines that `post-auth` needs so that a FreeRADIUS before 3.2.5 proves its answers. Rejects
+/// need it again in a section of their own.
 const PROVE: &str = "update reply {\n Message-Authenticator := 0x00\n }\n";
 
 impl Radius {
@@ -146,7 +146,7 @@ fn node(servers: &[SocketAddr], secret: &str) -> Node {
 fn node_with(lines: &str) -> Node {
     let node = Node::start();
     add_registrar(&node, lines);
-    let (code, out) = tell(&node, "config reload", "");
+    let (code, out) = ctl_with_input(&node, "config reload", "");
     assert!(code == 1 && out.contains("registrar radius") && out.contains("restart"), "{out}");
     node.restarted()
 }
@@ -165,7 +165,7 @@ fn users_of_freeradius_and_of_a_second_server_when_the_first_is_silent() {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let node = node(&[silent.local_addr().unwrap(), radius.address], SECRET);
     assert!(!node.ctl("config show").1.contains(SECRET), "a secret is not shown");
-    assert_eq!(tell(&node, "users add fixed --algorithms md5", "secret\n").0, 0);
+    assert_eq!(ctl_with_input(&node, "users add fixed --algorithms md5", "secret\n").0, 0);
     let mut phone = registering(&node);
     assert_eq!(phone.register("radius0", "secret", 600), "200");
     // The silent server got the same packet twice before the next server was tried, and
@@ -252,7 +252,7 @@ fn rfc5090_2_1_phones_answer_the_nonces_of_freeradius() {
     let mut phone = registering(&node);
     assert_eq!(phone.register("radius0", "secret", 600), "200");
     assert_eq!(phone.register("radius0", "wrong", 600), "401");
-    assert_eq!(tell(&node, "users add fixed --algorithms md5", "secret\n").0, 0);
+    assert_eq!(ctl_with_input(&node, "users add fixed --algorithms md5", "secret\n").0, 0);
     assert_eq!(phone.register("fixed", "secret", 600), "200", "challenged by the SBC");
     assert!(count(&node, "sbc_registrar_lookups", "challenged") >= 2.0);
     node.stop();
@@ -287,7 +287,7 @@ fn a_forged_accept_is_ignored() {
 fn an_empty_secret_is_refused_with_the_reason() {
     let node = Node::start();
     add_registrar(&node, &lines(&["127.0.0.1:1812".parse().unwrap()], ""));
-    let (code, out) = tell(&node, "config reload", "");
+    let (code, out) = ctl_with_input(&node, "config reload", "");
     assert!(code != 0 && out.contains("the secret is empty: anybody could answer"), "{out}");
     assert!(Path::new("/usr/sbin/freeradius").exists(), "package freeradius");
     node.stop();

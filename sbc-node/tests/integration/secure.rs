@@ -31,7 +31,7 @@ struct Authority {
 }
 
 /// The files of a certificate and its key.
-struct Paper {
+struct CertificateFiles {
     chain: PathBuf,
     key: PathBuf,
     der: CertificateDer<'static>,
@@ -52,7 +52,7 @@ impl Authority {
         self.dir.path().join("ca.pem")
     }
 
-    fn paper(&self, file: &str, sans: Vec<SanType>) -> Paper {
+    fn paper(&self, file: &str, sans: Vec<SanType>) -> CertificateFiles {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.subject_alt_names = sans;
@@ -64,12 +64,12 @@ impl Authority {
         std::fs::write(&chain, certificate.pem()).unwrap();
         std::fs::write(&secret, key.serialize_pem()).unwrap();
         let der = certificate.der().clone();
-        Paper { chain, key: secret, der, secret: key.serialize_der() }
+        CertificateFiles { chain, key: secret, der, secret: key.serialize_der() }
     }
 
     fn client(
         &self,
-        paper: Option<&Paper>,
+        paper: Option<&CertificateFiles>,
         versions: &[&'static rustls::SupportedProtocolVersion],
     ) -> Arc<ClientConfig> {
         let mut roots = rustls::RootCertStore::empty();
@@ -85,7 +85,7 @@ impl Authority {
         })
     }
 
-    fn server(&self, paper: &Paper) -> Arc<ServerConfig> {
+    fn server(&self, paper: &CertificateFiles) -> Arc<ServerConfig> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -95,7 +95,7 @@ impl Authority {
     }
 }
 
-fn secret(paper: &Paper) -> PrivateKeyDer<'static> {
+fn secret(paper: &CertificateFiles) -> PrivateKeyDer<'static> {
     PrivateKeyDer::try_from(paper.secret.clone()).unwrap()
 }
 
@@ -103,7 +103,7 @@ fn dns(name: &str) -> SanType {
     SanType::DnsName(name.try_into().unwrap())
 }
 
-fn spec(authority: &Authority, papers: &[&Paper]) -> Spec {
+fn spec(authority: &Authority, papers: &[&CertificateFiles]) -> Spec {
     Spec {
         certificates: papers.iter().map(|p| (p.chain.clone(), p.key.clone())).collect(),
         ca: Some(authority.ca()),

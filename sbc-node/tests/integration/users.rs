@@ -7,14 +7,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
 use crate::process::eventually;
-use crate::process::register::{node, registering, tell};
+use crate::process::register::{ctl_with_input, node, registering};
 use serde_json::Value;
 
 #[test]
 fn users_are_added_changed_and_removed_while_the_node_runs() {
     let node = node();
     let mut phone = registering(&node);
-    let (code, out) = tell(&node, "users add alice --alias +4930", "secret\n");
+    let (code, out) = ctl_with_input(&node, "users add alice --alias +4930", "secret\n");
     assert_eq!(code, 0, "{out}");
     let path = node.path("users");
     let text = std::fs::read_to_string(&path).unwrap();
@@ -25,7 +25,7 @@ fn users_are_added_changed_and_removed_while_the_node_runs() {
     assert_eq!(phone.register("alice", "secret", 600), "200");
     assert_eq!(phone.register("alice", "other", 600), "401");
 
-    assert_eq!(tell(&node, "users passwd alice", "other\n").0, 0);
+    assert_eq!(ctl_with_input(&node, "users passwd alice", "other\n").0, 0);
     assert_eq!(phone.register("alice", "secret", 600), "401");
     assert_eq!(phone.register("alice", "other", 600), "200");
     let list = node.json("users list");
@@ -44,17 +44,17 @@ fn users_are_added_changed_and_removed_while_the_node_runs() {
         ("users passwd carol", "x\n", "there is no user \"carol\""),
         ("users remove carol", "", "there is no user \"carol\""),
     ] {
-        let (code, out) = tell(&node, words, input);
+        let (code, out) = ctl_with_input(&node, words, input);
         assert!(code == 1 && out.contains(why), "{words}: {code} {out}");
     }
     assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 2);
-    assert_eq!(tell(&node, "users remove alice", "").0, 0);
+    assert_eq!(ctl_with_input(&node, "users remove alice", "").0, 0);
     assert_eq!(node.json("users list")["total"], 0);
     assert_eq!(phone.register("alice", "other", 600), "401");
     // `--file` works without a running node.
     let file = node.path("other").display().to_string();
     let add = format!("users add zoe --file {file} --realm example.com --algorithms md5");
-    assert_eq!(tell(&node, &add, "pw\n").0, 0);
+    assert_eq!(ctl_with_input(&node, &add, "pw\n").0, 0);
     let text = std::fs::read_to_string(&file).unwrap();
     assert!(text.starts_with("zoe example.com md5=") && !text.contains("sha256"), "{text}");
     node.stop();
@@ -96,7 +96,7 @@ fn a_password_is_asked_for_without_echo() {
 #[test]
 fn registrations_are_watched_exported_removed_and_imported() {
     let node = node();
-    assert_eq!(tell(&node, "users add alice", "secret\n").0, 0);
+    assert_eq!(ctl_with_input(&node, "users add alice", "secret\n").0, 0);
     let mut phone = registering(&node);
     let mut watching = Command::new(crate::process::sbcctl_path())
         .args(["--socket", node.socket.to_str().unwrap(), "--output", "json"])
@@ -133,11 +133,11 @@ fn registrations_are_watched_exported_removed_and_imported() {
     assert_eq!(node.json("registrations show sip:alice@EXAMPLE.com")["aor"], "alice@example.com");
     assert_eq!(node.ctl("registrations remove alice@example.com").0, 0);
     assert_eq!(node.ctl("registrations export"), (0, String::new()));
-    let (code, out) = tell(&node, "registrations import -", &export);
+    let (code, out) = ctl_with_input(&node, "registrations import -", &export);
     assert!(code == 0 && out.contains("1 added, 0 refused"), "{out}");
     let again: Value = serde_json::from_str(&node.ctl("registrations export").1).unwrap();
     assert_eq!(again["contacts"][0]["uri"], user["contacts"][0]["uri"]);
-    let (code, out) = tell(&node, "registrations import -", "\n{\"aor\"\n");
+    let (code, out) = ctl_with_input(&node, "registrations import -", "\n{\"aor\"\n");
     assert!(code == 1 && out.contains("-: line 2: "), "{out}");
     node.stop();
 }
@@ -146,26 +146,26 @@ fn registrations_are_watched_exported_removed_and_imported() {
 fn users_are_imported_from_a_table_and_exported_into_one() {
     let node = node();
     let table = "Name;Password;Numbers\nalice;secret;+49 30 1\nbob;other;\n";
-    let (code, out) = tell(&node, "users import -", table);
+    let (code, out) = ctl_with_input(&node, "users import -", table);
     assert!(code == 0 && out.contains("2 added, 0 were there already"), "{out}");
     assert_eq!(registering(&node).register("alice", "secret", 600), "200");
     assert_eq!(node.json("users list alice")["users"][0]["aliases"][0], "+49301@example.com");
     // A table with a wrong line adds nobody.
-    let (code, out) = tell(&node, "users import -", "name,password\ncarol,x\nd@d,x\n");
+    let (code, out) = ctl_with_input(&node, "users import -", "name,password\ncarol,x\nd@d,x\n");
     assert!(code == 1 && out.contains("line 3: \"d@d\" is not a user name"), "{out}");
     assert_eq!(node.json("users list")["total"], 2);
 
     let (code, export) = node.ctl("users export");
     assert!(code == 0 && export.lines().count() == 3 && !export.contains("secret"), "{export}");
-    let (code, out) = tell(&node, "users import -", &export);
+    let (code, out) = ctl_with_input(&node, "users import -", &export);
     assert!(code == 0 && out.contains("0 added, 2 were there already"), "{out}");
-    assert_eq!(tell(&node, "users remove alice", "").0, 0);
-    assert!(tell(&node, "users import -", &export).1.contains("1 added, 1 were there"));
+    assert_eq!(ctl_with_input(&node, "users remove alice", "").0, 0);
+    assert!(ctl_with_input(&node, "users import -", &export).1.contains("1 added, 1 were there"));
     assert_eq!(registering(&node).register("alice", "secret", 600), "200");
     // The same without a node, into a file.
     let file = node.path("others").display().to_string();
     let import = format!("users import - --file {file} --realm example.com");
-    assert!(tell(&node, &import, &export).1.contains("2 added"));
+    assert!(ctl_with_input(&node, &import, &export).1.contains("2 added"));
     assert_eq!(node.ctl(&format!("users export --file {file}")).1.lines().count(), 3);
     node.stop();
 }

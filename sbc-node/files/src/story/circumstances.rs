@@ -1,10 +1,10 @@
-//! Findings that need more than a call record: what the node knows about a phone or an address.
+//! Findings that need more than a CDR: the node's knowledge of a phone or an address.
 
 use std::time::Duration;
 
 use super::{Finding, span};
 
-/// Why a phone is not registered.
+/// The reason why a phone is not registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegistrationEnd {
     Removed,

@@ -1,8 +1,8 @@
-//! What went wrong in a call, where, and what an operator can do about it: for people who do not read
+//! The fault in a call, its place, and advice for the operator, written for people who do not read
 //! SIP.
 //!
-//! [`RULES`] is an ordered list: the first rule that fits gives the finding. Each one looks at the call
-//! record alone, so that the answer is the same on every node and years later.
+//! [`RULES`] is an ordered list: the first rule that fits gives the finding. Each one looks at the
+//! CDR alone, so that the answer is the same on every node and years later.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -18,9 +18,9 @@ use crate::time::Utc;
 pub struct Finding {
     /// A stable word for the kind of fault.
     pub kind: &'static str,
-    /// What went wrong, and where.
+    /// The fault and its place.
     pub what: String,
-    /// What to do about it.
+    /// The remedy.
     pub advice: String,
 }
 
@@ -41,17 +41,17 @@ const RULES: [Rule; 9] = [
     ended_here,
     side_is_silent,
     media_was_lost,
-    sound_was_bad,
+    audio_was_bad,
     took_too_long,
 ];
 
-/// Above these, people complain about the sound.
+/// Above these, people complain about the audio.
 const LOSS_PERCENT: u64 = 3;
 const JITTER_US: u64 = 40_000;
 const ROUND_TRIP_MS: u64 = 600;
-/// Below this mean opinion score, many people are dissatisfied (ITU-T G.107, annex B).
+/// Below this MOS, many people are dissatisfied (ITU-T G.107, annex B).
 const BAD_MOS: f64 = 3.5;
-/// An interval below this score is noticed in an otherwise good call.
+/// An interval below this MOS is noticed in an otherwise good call.
 const BAD_INTERVAL_MOS: f64 = 3.0;
 /// Callers who wait longer than this before it rings give up.
 const RING_WITHIN_MS: u64 = 8_000;
@@ -226,12 +226,12 @@ fn target_not_reached(record: &Value) -> Option<Finding> {
         ),
         "codec" => (
             "codec",
-            format!("The caller and {target} have no sound format in common: {why}."),
+            format!("The caller and {target} have no codec in common: {why}."),
             "Allow a codec that both have in `[trunk.codecs]`, or enable one on the phone.".to_owned(),
         ),
         "media" => (
             "media-ports",
-            format!("There was no port or address left for the sound on the side of {target}."),
+            format!("There was no port or address left for the audio on the side of {target}."),
             "Widen `ports` of the interface, and check its addresses.".to_owned(),
         ),
         "offline" => (
@@ -299,7 +299,7 @@ fn target_refused(record: &Value) -> Option<Finding> {
         }
         415 | 488 | 606 => (
             "codec",
-            format!("{target} cannot use the sound format or encryption that was offered.{said}"),
+            format!("{target} cannot use the codec or encryption that was offered.{said}"),
             "Compare `[trunk.codecs]` and `media-security` of the trunk with what it supports.",
         ),
         420..=422 => (
@@ -326,7 +326,7 @@ fn target_refused(record: &Value) -> Option<Finding> {
     Finding::new(kind, what, advice)
 }
 
-/// The answer never reached the caller, or the caller's confirmation never came back.
+/// The 2xx never reached the caller, or the caller's ACK never came back.
 fn not_acknowledged(record: &Value) -> Option<Finding> {
     if text(record, "cause")? != "no-ack" {
         return None;
@@ -354,8 +354,8 @@ fn ended_here(record: &Value) -> Option<Finding> {
         ),
         "media-timeout" => (
             "media-timeout",
-            "No sound came from either side for so long that the call was ended.",
-            "Both phones lost the network, or their sound takes another way. `media-timeout` sets the time.",
+            "No audio came from either side for so long that the call was ended.",
+            "Both phones lost the network, or their audio takes another route. `media-timeout` sets the time.",
         ),
         "peer-gone" => (
             "peer-gone",
@@ -364,7 +364,7 @@ fn ended_here(record: &Value) -> Option<Finding> {
         ),
         "media-security" => (
             "media-security",
-            "The sound could not be encrypted as the two sides had agreed.",
+            "The audio could not be encrypted as the two sides had agreed.",
             "One phone showed another certificate than it had announced. Update or restart that phone.",
         ),
         "not-recorded" => (
@@ -405,7 +405,7 @@ fn ended_here(record: &Value) -> Option<Finding> {
 /// The two sides of each stream, with words for them.
 const SIDES: [(&str, &str); 2] = [("a", "the caller"), ("b", "the called side")];
 
-/// One side, or both, heard nothing.
+/// One-way audio, or no audio at all.
 fn side_is_silent(record: &Value) -> Option<Finding> {
     if !is_answered(record) {
         return None;
@@ -417,14 +417,14 @@ fn side_is_silent(record: &Value) -> Option<Finding> {
     let known = silent.iter().find_map(|(side, who)| wrong_address(&record[*side], who));
     let (what, advice) = known.or_else(|| {
         let (side, who) = silent.first()?;
-        let what = format!("No sound came from {who}, at {}.", leg(&record[*side]));
+        let what = format!("No audio came from {who}, at {}.", leg(&record[*side]));
         let advice = "A firewall stops it. It has to let in the `ports` of the interface by UDP.";
         Some((what, advice))
     })?;
     Finding::new(kind, what, advice)
 }
 
-/// A private address for the sound of a side that is reached at a public one.
+/// A private address in the SDP of or to a side that is reached at a public one.
 fn wrong_address(side: &Value, who: &str) -> Option<(String, &'static str)> {
     let peer: SocketAddr = text(side, "peer")?.parse().ok()?;
     if is_private(peer.ip()) || peer.ip().is_loopback() {
@@ -437,20 +437,20 @@ fn wrong_address(side: &Value, who: &str) -> Option<(String, &'static str)> {
     let place = leg(side);
     if let Some(ours) = private("our_media_address") {
         let what = format!(
-            "No sound came from {who}, at {place}: it was asked to send to {ours}, a private address."
+            "No audio came from {who}, at {place}: it was asked to send to {ours}, a private address."
         );
         return Some((what, "Set `advertise` of the interface to the public address."));
     }
     let theirs = private("media_address")?;
     let what = format!(
-        "No sound came from {who}, at {place}: it gave {theirs}, a private address, for its sound."
+        "No audio came from {who}, at {place}: it gave {theirs}, a private address, for its audio."
     );
     let advice =
         "Its router or PBX has to announce the public address, or the trunk needs `latch`.";
     Some((what, advice))
 }
 
-/// The sound had gaps.
+/// Packet loss or jitter.
 fn media_was_lost(record: &Value) -> Option<Finding> {
     let stream = record["media"].as_array()?.first()?;
     for (side, who) in SIDES {
@@ -462,7 +462,7 @@ fn media_was_lost(record: &Value) -> Option<Finding> {
             return Finding::new(
                 "loss",
                 format!(
-                    "{percent} % of the sound from {who} was lost before it came here, from {at}."
+                    "{percent} % of the audio from {who} was lost before it came here, from {at}."
                 ),
                 "The network between that side and this node is overloaded or faulty: often Wi-Fi or an upload.",
             );
@@ -471,7 +471,7 @@ fn media_was_lost(record: &Value) -> Option<Finding> {
             return Finding::new(
                 "jitter",
                 format!(
-                    "The sound from {who} came unevenly, from {at}: up to {} ms apart.",
+                    "The audio from {who} came unevenly, from {at}: up to {} ms apart.",
                     jitter_us / 1_000
                 ),
                 "Something else fills the line of that side. Give voice priority in its router.",
@@ -481,37 +481,37 @@ fn media_was_lost(record: &Value) -> Option<Finding> {
     None
 }
 
-/// The sound was bad, all the time or for a while, although little was lost on the whole.
-fn sound_was_bad(record: &Value) -> Option<Finding> {
+/// The audio was bad, all the time or for a while, although little was lost on the whole.
+fn audio_was_bad(record: &Value) -> Option<Finding> {
     let stream = record["media"].as_array()?.first()?;
     for (side, who) in SIDES {
-        let sound = &stream[side];
+        let audio = &stream[side];
         let at = leg(&record[side]);
-        if let Some(ms) = sound["round_trip_ms"].as_u64()
+        if let Some(ms) = audio["round_trip_ms"].as_u64()
             && ms >= ROUND_TRIP_MS
         {
             return Finding::new(
                 "delay",
                 format!(
-                    "The sound took {ms} ms to {who} and back, at {at}: people talk over each other."
+                    "The audio took {ms} ms to {who} and back, at {at}: people talk over each other."
                 ),
                 "Look for a detour in the network of that side, such as a VPN, or for a full line.",
             );
         }
-        if let Some(score) = sound["mos"].as_f64()
-            && score < BAD_MOS
+        if let Some(mos) = audio["mos"].as_f64()
+            && mos < BAD_MOS
         {
             return Finding::new(
                 "quality",
-                format!("The sound from {who} was bad, from {at}: its score was {score:.1} of 5."),
+                format!("The audio from {who} was bad, from {at}: its MOS was {mos:.1} of 5."),
                 "Loss, delay and the codec add up. Check the network of that side, and prefer G.711 or Opus.",
             );
         }
-        if let Some(score) = sound["mos_worst"].as_f64()
-            && score < BAD_INTERVAL_MOS
+        if let Some(mos) = audio["mos_worst"].as_f64()
+            && mos < BAD_INTERVAL_MOS
         {
             let time = |time: &Value| time.as_str().and_then(Utc::parse).map(|at| at.0);
-            let when = match time(&sound["mos_worst_at"]).zip(time(&record["answered"])) {
+            let when = match time(&audio["mos_worst_at"]).zip(time(&record["answered"])) {
                 Some((worst, answered)) => {
                     format!(" {} after the answer", span(worst.saturating_sub(answered)))
                 }
@@ -520,7 +520,7 @@ fn sound_was_bad(record: &Value) -> Option<Finding> {
             return Finding::new(
                 "quality",
                 format!(
-                    "The sound from {who} was bad for a while, from {at}: its score fell to {score:.1} of 5{when}."
+                    "The audio from {who} was bad for a while, from {at}: its MOS fell to {mos:.1} of 5{when}."
                 ),
                 "The network of that side had a short outage or was full: often Wi-Fi or a large upload.",
             );
@@ -553,9 +553,9 @@ mod tests {
 
     use super::*;
 
-    /// An answered call with sound both ways; `changes` are written over it.
+    /// An answered call with audio both ways; `changes` are written over it.
     fn record(changes: Value) -> Value {
-        let sound = json!({ "packets": 5_000, "lost": 0, "jitter_us": 900 });
+        let audio = json!({ "packets": 5_000, "lost": 0, "jitter_us": 900 });
         let mut record = json!({
             "started": "2026-12-21T10:00:00.000Z", "ringing": "2026-12-21T10:00:01.000Z",
             "answered": "2026-12-21T10:00:05.000Z", "ended": "2026-12-21T10:01:00.000Z",
@@ -563,7 +563,7 @@ mod tests {
             "a": { "trunk": "pbx", "peer": "198.51.100.7:5060" },
             "b": { "trunk": "alpha", "peer": "198.51.100.2:5060" },
             "attempts": [{ "trunk": "alpha", "status": 200 }], "ended_by": "caller",
-            "media": [{ "a": sound, "b": sound }],
+            "media": [{ "a": audio, "b": audio }],
         });
         for (key, value) in changes.as_object().expect("an object") {
             record[key] = value.clone();
@@ -597,14 +597,14 @@ mod tests {
         let silence = json!([{ "a": { "packets": 0 }, "b": { "packets": 0 } }]);
         let inside =
             json!({ "trunk": "pbx", "peer": "198.51.100.7:5060", "media_address": "192.168.1.5" });
-        let sound =
+        let audio =
             |b: Value| record(json!({ "media": [{ "a": { "packets": 90, "mos": 4.3 }, "b": b }] }));
         let dip =
             json!({ "mos": 4.1, "mos_worst": 2.2, "mos_worst_at": "2026-12-21T10:00:25.000Z" });
         let faults = [
-            (sound(json!({ "mos": 3.1 })), "quality", "called side was bad, from trunk alpha"),
-            (sound(dip), "quality", "fell to 2.2 of 5 20.0 s after the answer"),
-            (sound(json!({ "mos": 3.1, "round_trip_ms": 900 })), "delay", "900 ms"),
+            (audio(json!({ "mos": 3.1 })), "quality", "called side was bad, from trunk alpha"),
+            (audio(dip), "quality", "fell to 2.2 of 5 20.0 s after the answer"),
+            (audio(json!({ "mos": 3.1, "round_trip_ms": 900 })), "delay", "900 ms"),
             (refused("unknown-source"), "unknown-source", "add 198.51.100.7 to `sources`"),
             (refused("no-route"), "no-route", "number 0049301234"),
             (refused("no-trunk"), "no-trunk", "(route out)"),
@@ -620,7 +620,7 @@ mod tests {
                 "renew its certificate",
             ),
             (failed(json!({ "cause": "password" })), "credentials", "trunk alpha"),
-            (failed(json!({ "cause": "codec" })), "codec", "no sound format in common"),
+            (failed(json!({ "cause": "codec" })), "codec", "no codec in common"),
             (failed(json!({ "cause": "offline" })), "offline", "not registered"),
             (
                 failed(json!({ "status": 403, "said": "No credit" })),
@@ -638,7 +638,7 @@ mod tests {
                 "no-audio",
                 "192.168.1.5, a private",
             ),
-            (record(json!({ "media": lost })), "loss", "10 % of the sound from the caller"),
+            (record(json!({ "media": lost })), "loss", "10 % of the audio from the caller"),
             (record(json!({ "media": uneven })), "jitter", "55 ms"),
             (
                 record(json!({ "answered": null, "ringing": null, "attempts": [], "media": [] })),

@@ -1,4 +1,4 @@
-//! A call record in an operator's words: what went wrong, then the story of the call.
+//! A CDR in an operator's words: the fault, if any, then the story of the call.
 
 mod circumstances;
 mod finding;
@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(
             describe(&record),
             "Call 8a3f5c0e9b1d2746, 2026-12-21 (UTC), node sbc1\n\n\
-             Cause: No sound came from the caller, at trunk pbx (10.0.0.20:5060).\n\
+             Cause: No audio came from the caller, at trunk pbx (10.0.0.20:5060).\n\
              To do: A firewall stops it. It has to let in the `ports` of the interface by UDP.\n\n\
              10:00:00.120  +4930111 called 0049301234, from trunk pbx (10.0.0.20:5060).\n\
              \x20             Route outbound took the call and sent it on as +49301234.\n\

@@ -20,7 +20,7 @@ const MONTHS: [&str; 12] = [
     "november",
     "december",
 ];
-/// How tables write that something has no end.
+/// The texts by which tables say that something has no end.
 const OPEN: [&str; 9] = ["", "0", "-", "n/a", "none", "open", "unlimited", "infinity", "-infinity"];
 
 /// The time that a cell names, in Unix seconds: a day, a minute or a second. Midnight stands for its

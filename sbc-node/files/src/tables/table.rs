@@ -21,7 +21,7 @@ pub struct Form {
     pub columns: &'static [&'static [&'static str]],
     /// Whether a row's first cell belongs to an entry, valid or not, and not to a title or comment.
     pub is_entry: fn(&str) -> bool,
-    /// How many of the first columns a header has to name.
+    /// The number of columns, from the first, that a header has to name.
     pub needs: usize,
 }
 
@@ -82,8 +82,8 @@ impl Row<'_> {
     }
 }
 
-/// Passes every entry of a table to `read`. Returns what is wrong with rows, and what `read` finds
-/// wrong.
+/// Passes every entry of a table to `read`. Returns the faults of the rows, those that `read` finds
+/// included.
 pub fn read_rows(
     text: &Text,
     form: &Form,
@@ -177,7 +177,7 @@ impl<'t> Table<'t> {
         (at(line) + skipped, record.trim_end_matches(['\r', '\n']))
     }
 
-    /// Why a cell of a known column cannot be used, if there is a reason.
+    /// The reason why a cell of a known column cannot be used, if there is a reason.
     fn unreadable(&self) -> Option<String> {
         let row = Row {
             line: 0,
@@ -235,7 +235,7 @@ fn separator(text: &str) -> char {
 
 fn is_comment(text: &str) -> bool {
     let text = trim(text).trim_start_matches('"');
-    // What spreadsheets write into a cell that they cannot calculate.
+    // The values that spreadsheets write into a cell that they cannot calculate.
     if ["#REF!", "#N/A", "#VALUE!", "#NAME?", "#DIV/0!", "#NUM!"]
         .iter()
         .any(|e| text.starts_with(e))

@@ -3,7 +3,7 @@
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use unicode_normalization::{IsNormalized, UnicodeNormalization as _, is_nfc_quick};
 
-/// How many bytes are examined to recognise UTF-16 without a byte-order mark.
+/// The number of bytes that are examined to recognise UTF-16 without a byte-order mark.
 const SAMPLE: usize = 4_096;
 
 /// The text of a file.

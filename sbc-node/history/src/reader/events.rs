@@ -11,7 +11,7 @@ use crate::Error;
 use crate::day::END_OF_TIME_MS;
 use crate::event::Event;
 
-/// Which events are wanted.
+/// The events that a request asks for.
 struct EventFilter<'a> {
     began: Range<u64>,
     /// Events that have not ended always pass.
@@ -42,7 +42,7 @@ impl Reader {
             words: "",
             limit: request.limit,
         };
-        // Alarms that last come first, however many have begun and ended since.
+        // Active alarms come first, however many have begun and ended since.
         let (mut alarms, mut coverage) = self.events(&wanted(END_OF_TIME_MS), deadline)?;
         if !request.current {
             let (all, covered) = self.events::<pb::AlarmEntry>(&wanted(period.start), deadline)?;

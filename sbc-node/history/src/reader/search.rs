@@ -227,7 +227,7 @@ impl Filters {
 /// The shapes that a call may have; `None` for all.
 type Shapes = Option<BTreeSet<u64>>;
 
-/// How the calls of a day are found.
+/// The plan for finding the calls of a day.
 struct Plan {
     /// Together they give the candidates, in the column `found`.
     selects: Vec<Sql>,

@@ -1,4 +1,4 @@
-//! Reads the sums of calls: as curves, and for a period by trunk.
+//! Reads the totals of calls: over time for charts, and for a period by trunk.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -129,7 +129,7 @@ fn steps(period: Range<u64>) -> Vec<(u64, Range<u64>)> {
     ]
 }
 
-/// The sums of the part of a day that is in the period, in the order of their trunks.
+/// The totals of the part of a day that is in the period, in the order of their trunks.
 fn totals_of_day(
     file: &Connection,
     day: Day,
@@ -157,7 +157,7 @@ fn totals_of_day(
     Ok(parts.collect())
 }
 
-/// Visits the stored sums of a period, of one trunk or of all.
+/// Visits the stored totals of a period, of one trunk or of all.
 fn each_part(
     file: &Connection,
     step_ms: u64,

@@ -19,7 +19,7 @@ use crate::totals::{self, STEPS_MS};
 /// Step, beginning, trunk and direction.
 type TotalsKey<'a> = (u64, u64, &'a str, &'static str);
 
-/// The sums of the calls of a batch, which touch few rows.
+/// The totals of the calls of a batch, which touch few rows.
 #[derive(Default)]
 pub(super) struct Tally<'a>(BTreeMap<TotalsKey<'a>, pb::CallSums>);
 
@@ -40,7 +40,7 @@ pub(super) struct Batch<'a> {
     pub(super) file: &'a Connection,
     day: Day,
     packer: &'a mut Packer,
-    /// Whether what is written also goes into the outbox.
+    /// Whether the written rows also go into the outbox.
     is_copied: bool,
     shapes: HashMap<Shape, i64>,
 }
@@ -109,7 +109,7 @@ impl<'a> Batch<'a> {
         Ok(id)
     }
 
-    /// Adds calls to the sums of this node.
+    /// Adds calls to the totals of this node.
     pub(super) fn add_totals(&self, node: &str, tally: Tally<'_>) -> Result<(), Error> {
         for ((step_ms, at_ms, trunk, direction), more) in tally.0 {
             let key = (step_ms, at_ms, trunk, direction, node);
@@ -118,7 +118,7 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Stores the sums of another node, unless newer ones are here.
+    /// Stores the totals of another node, unless newer ones are here.
     pub(super) fn put_totals(&self, part: &pb::SumsPart) -> Result<(), Error> {
         let copied = part.sums.unwrap_or_default();
         let key = (part.step_ms, part.at_ms, &*part.trunk, &*part.direction, &*part.node);

@@ -1,4 +1,4 @@
-//! The files of the writer: which are open, which are damaged, which have to go.
+//! The files of the writer: opens them, sets damaged ones aside, and removes old ones.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -18,7 +18,7 @@ pub(super) struct Files {
     open: BTreeMap<Day, Connection>,
     /// The size of all files at the last [`Files::trim`].
     pub(super) bytes: u64,
-    /// Why the last transaction failed.
+    /// The reason why the last transaction failed.
     failure: Option<String>,
     /// Files that were set aside by this process, and why.
     set_aside: BTreeMap<Day, (PathBuf, String)>,

@@ -40,7 +40,7 @@ pub struct Settings {
     pub copies: bool,
 }
 
-/// What became of call records.
+/// The numbers of CDRs by their result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Added {
     pub stored: u64,
@@ -68,7 +68,7 @@ pub struct Receipt {
     generation: u64,
 }
 
-/// How far the call records have been read.
+/// The position up to which the CDRs have been read.
 struct Position {
     /// Grows with each position, so that the last one can be found among the files.
     serial: u64,
@@ -116,7 +116,7 @@ impl Writer {
     /// # Errors
     /// The directory cannot be made or read.
     pub fn open(settings: Settings, now_ms: u64) -> Result<Writer, Error> {
-        // Who called whom is personal data.
+        // The parties of calls are personal data.
         DirBuilder::new().recursive(true).mode(0o750).create(&settings.directory)?;
         let mut writer = Writer {
             files: Files::new(settings.directory.clone()),
@@ -184,7 +184,7 @@ impl Writer {
         (first <= day && day.0 <= Day::of(now_ms).0 + 1).then_some(day)
     }
 
-    /// Stores and counts the call records of this node, and notes how far they have been read.
+    /// Stores and counts the CDRs of this node, and notes how far they have been read.
     ///
     /// # Errors
     /// A file cannot be written. The position then stays as it was.

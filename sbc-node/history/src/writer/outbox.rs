@@ -29,8 +29,8 @@ pub(super) fn push(file: &Connection, table: Table, id: u64) -> Result<(), Error
 
 /// Prepares the outbox for sending to `holder`. Returns whether it has anything.
 ///
-/// A new holder gets all sums of the day. Thus one node always has the whole of them, and the
-/// largest sums that any node reports for a day are the right ones.
+/// A new holder gets all totals of the day. Thus one node always has the whole of them, and the
+/// largest totals that any node reports for a day are the right ones.
 pub(super) fn address_to(file: &Connection, holder: &str, node: &str) -> Result<bool, Error> {
     if !file.prepare_cached("SELECT 1 FROM outbox")?.exists([])? {
         return Ok(false);

@@ -21,13 +21,13 @@ fn calls_count_once_with_their_node_and_without_it() {
     }
     assert!(two.writer.outgoing("sbc3").unwrap().is_none(), "copies are not passed on");
 
-    // The copy is behind, and the node's own sums count.
+    // The copy is behind, and the node's own totals count.
     one.add(&[answered("4", NOW + MINUTE)]);
     assert_eq!(total(&[&two, &one]).attempts, 5);
 }
 
 #[test]
-fn sums_are_whole_when_the_holder_changes_during_a_day() {
+fn totals_are_whole_when_the_holder_changes_during_a_day() {
     let [mut one, mut two, mut three] = ["sbc1", "sbc2", "sbc3"].map(Node::new);
     one.add(&[answered("1", NOW - 3 * HOUR)]);
     one.copy_to(&mut two);
@@ -48,7 +48,7 @@ fn a_copy_waits_for_its_receipt_and_an_old_one_changes_nothing() {
     let first = one.writer.outgoing("sbc2").unwrap().unwrap();
     assert_eq!(first.copy, lost.copy);
 
-    // The sums change while their copy is on its way.
+    // The totals change while their copy is on its way.
     one.add(&[answered("2", NOW + 1)]);
     two.writer.add_copy(NOW, &first.copy).unwrap();
     one.writer.confirm(first.receipt).unwrap();

@@ -106,7 +106,7 @@ pub(crate) fn by_id(nodes: &[&Node], id: &str) -> pb::PastCallReply {
     call(nodes, &pb::PastCallRequest { id: id.to_owned(), local: false })
 }
 
-/// The sums of all calls of all times.
+/// The totals of all calls of all times.
 pub(crate) fn total(nodes: &[&Node]) -> pb::CallSums {
     trunks(nodes, &pb::TrunkSumsRequest::default()).total.unwrap()
 }

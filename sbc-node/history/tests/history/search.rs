@@ -1,4 +1,4 @@
-//! Searches for calls, and the look-up of one.
+//! Searches for calls, and the lookup of one.
 
 use std::time::Instant;
 

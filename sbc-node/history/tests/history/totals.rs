@@ -1,4 +1,4 @@
-//! Curves, and the sums of trunks.
+//! Totals over time, and by trunk.
 
 use sbc_history::{Disposition, Error};
 use sbc_proto::admin::v1 as pb;
@@ -85,7 +85,7 @@ fn a_period_counts_exactly_its_minutes_and_has_the_last_five_errors() {
 }
 
 #[test]
-fn curves_have_a_point_for_each_step_with_calls() {
+fn charts_have_a_point_for_each_step_with_calls() {
     let mut node = Node::new("sbc1");
     node.add(&[answered("1", TODAY - 1), answered("2", TODAY)]);
     node.add(&[answered("3", TODAY + 1), failed_over("4", TODAY + MINUTE)]);

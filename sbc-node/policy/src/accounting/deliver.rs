@@ -1,4 +1,4 @@
-//! Delivers the call records of one sink, batch after batch.
+//! Delivers the CDRs of one sink, batch after batch.
 //!
 //! ```text
 //! batch ─▶ delivered ─────────────────────────────▶ next batch
@@ -15,7 +15,7 @@ use super::follow::Batch;
 use super::target::{Fault, Target};
 use super::{Sink, count};
 
-/// How often a sink looks for new records.
+/// The interval at which a sink looks for new records.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Pause after a failed delivery; doubled each time up to the second one.
 const RETRY: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ pub(super) struct Delivery {
     pub(super) sink: Arc<Sink>,
     pub(super) target: Target,
     time: Duration,
-    /// When refused records are tried again, and the pause after that.
+    /// The time of the next attempt for refused records, and the pause after that.
     refused_at: Instant,
     refused_pause: Duration,
 }
@@ -84,7 +84,7 @@ impl Delivery {
                 }
                 Ok(None) => tokio::time::sleep(LOOK_EVERY).await,
                 Err(error) => {
-                    tracing::error!(sink = %self.sink.name, %error, "cannot read call records for a sink");
+                    tracing::error!(sink = %self.sink.name, %error, "cannot read CDRs for a sink");
                     tokio::time::sleep(RETRY).await;
                 }
             }
@@ -104,7 +104,7 @@ impl Delivery {
             let progress = refused.len() < tried;
             let records = refused.into_iter().map(|(record, _)| record).collect();
             if let Err(error) = self.sink.refused().done(tried, records) {
-                tracing::error!(sink = %self.sink.name, %error, "cannot store refused call records");
+                tracing::error!(sink = %self.sink.name, %error, "cannot store refused CDRs");
             }
             if !progress {
                 return;
@@ -117,7 +117,7 @@ impl Delivery {
     async fn set_aside(&mut self, refused: Vec<(String, String)>) {
         let Some((_, why)) = refused.last() else { return };
         self.sink.stats.refused.fetch_add(count(refused.len()), super::Relaxed);
-        tracing::error!(sink = %self.sink.name, records = refused.len(), error = why, "a sink refuses call records");
+        tracing::error!(sink = %self.sink.name, records = refused.len(), error = why, "a sink refuses CDRs");
         *self.sink.refusal() = why.clone();
         self.refused_pause = RETRY;
         self.refused_at = Instant::now() + RETRY;

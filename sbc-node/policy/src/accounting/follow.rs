@@ -1,4 +1,4 @@
-//! Reads the files of call records in order, and stores the position.
+//! Reads the files of CDRs in order, and stores the position.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -15,14 +15,15 @@ const RECORD_BYTES_MAX: u64 = 4 << 20;
 /// record is longer.
 const HEAD_BYTES: usize = 64;
 
-/// How far a sink has read.
+/// The position up to which a sink has read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Position {
     /// The first bytes of the file; empty before the first record of all.
     head: String,
-    /// Where the next record begins.
+    /// The offset of the next record.
     offset: u64,
-    /// Where the batch ends that is being delivered. After a crash the same batch is sent again.
+    /// The end offset of the batch that is being delivered. After a crash the same batch is sent
+    /// again.
     until: Option<u64>,
 }
 
@@ -34,7 +35,7 @@ pub struct Batch {
     pub(super) repeated: bool,
 }
 
-/// Reads the files of call records for one sink, or for history.
+/// Reads the files of CDRs for one sink, or for history.
 ///
 /// Call [`Follower::next_batch`], deliver the batch, then call [`Follower::done`].
 #[derive(Debug)]

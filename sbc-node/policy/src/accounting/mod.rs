@@ -1,4 +1,4 @@
-//! Sends call records to billing systems: by HTTP, into PostgreSQL, or by RADIUS.
+//! Sends CDRs to billing systems: by HTTP, into PostgreSQL, or by RADIUS.
 //!
 //! ```text
 //! cdr.jsonl, cdr.jsonl.20261221T… ─▶ Follower ─ batch ─▶ target: HTTP, SQL, RADIUS
@@ -6,7 +6,7 @@
 //!                                      └ cdr.jsonl.sink-NAME.refused: records that wait
 //! ```
 //!
-//! The files of call records are the spool: a system that was unreachable gets its records later,
+//! The CDR files are the spool: a system that was unreachable gets its records later,
 //! as long as the rotated files are kept. Each sink stores its position in a file, so that a
 //! restart neither repeats nor skips a record. After a crash the last batch is sent again, under
 //! the same key.
@@ -55,7 +55,7 @@ pub enum TargetConfig {
     Radius(AccountingConfig),
 }
 
-/// How records get into a database.
+/// The statement by which records get into a database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Statement {
     /// Into the table with this name.
@@ -83,9 +83,9 @@ struct Sink {
     follower: Mutex<Follower>,
     refused: Mutex<Refused>,
     starts: Arc<Starts>,
-    /// Why records wait; empty if they do not.
+    /// The reason why records wait; empty if they do not.
     waits_for: Mutex<String>,
-    /// Why the system has refused the last record that it refused.
+    /// The reason why the system has refused the last record that it refused.
     refusal: Mutex<String>,
 }
 
@@ -140,7 +140,7 @@ impl Sink {
     fn wait_for(&self, why: &str) {
         let mut known = lock(&self.waits_for);
         if !why.is_empty() && *known != why {
-            tracing::warn!(sink = %self.name, error = why, "call records wait for a sink");
+            tracing::warn!(sink = %self.name, error = why, "CDRs wait for a sink");
         }
         why.clone_into(&mut known);
     }
@@ -150,15 +150,13 @@ impl Sink {
         let mut alarms = Vec::new();
         let waits_for = lock(&self.waits_for);
         if !waits_for.is_empty() {
-            alarms.push(format!("cdr sink {name}: call records wait: {waits_for}"));
+            alarms.push(format!("cdr sink {name}: CDRs wait: {waits_for}"));
         }
         let refused = self.refused();
         if refused.len() > 0 {
             let (records, path) = (refused.len(), refused.path().display());
             let why = self.refusal();
-            alarms.push(format!(
-                "cdr sink {name}: {records} refused call records wait in {path}: {why}"
-            ));
+            alarms.push(format!("cdr sink {name}: {records} refused CDRs wait in {path}: {why}"));
         }
         if self.stats.lost_files.load(Relaxed) > 0 {
             alarms.push(format!(
@@ -179,10 +177,10 @@ struct Running {
 /// The sinks of a node.
 #[derive(Default)]
 pub struct Sinks {
-    /// The file of call records.
+    /// The file of CDRs.
     file: Option<PathBuf>,
     running: Mutex<Vec<Running>>,
-    /// What deliveries need; set when the node has started.
+    /// The parts of the node that deliveries need; set when the node has started.
     node: OnceLock<(EventHub, Arc<Shards>)>,
     nas: NasAddress,
 }
@@ -274,12 +272,12 @@ impl Source for Sinks {
             let (name, stats) = (&sink.name, &sink.stats);
             for (result, count) in [("delivered", &stats.delivered), ("refused", &stats.refused)] {
                 samples! { out;
-                    /// Call records that a `[[cdr.sink]]` has taken or refused.
+                    /// CDRs that a `[[cdr.sink]]` has taken or refused.
                     counter "sbc_cdr_sink_records" {sink: name, result} = count;
                 }
             }
             samples! { out;
-                /// Files of call records that were removed before a `[[cdr.sink]]` had all of their
+                /// Files of CDRs that were removed before a `[[cdr.sink]]` had all of their
                 /// records.
                 counter "sbc_cdr_sink_lost_files" {sink: name} = &stats.lost_files;
             }

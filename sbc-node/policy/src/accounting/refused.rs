@@ -1,5 +1,5 @@
-//! Call records that a sink refuses. They wait in a file of their own, so that they neither stop
-//! the others nor get lost, and are tried again from time to time.
+//! CDRs that a sink refuses. They wait in a file of their own, so that they neither stop the others
+//! nor get lost, and are tried again from time to time.
 
 use std::collections::VecDeque;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Writes call records into a table of PostgreSQL by the names of its columns.
+//! Writes CDRs into a table of PostgreSQL by the names of its columns.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -17,8 +17,8 @@ const COLUMNS: &str = "\
     WHERE a.attrelid = $1::regclass AND a.attnum > 0 AND NOT a.attisdropped \
         AND a.attgenerated = '' AND a.attidentity <> 'a'";
 
-/// Inserts the records that the table does not have. Columns that are no fields of the records keep
-/// their defaults.
+/// Inserts the records that the table does not have. Columns that are not fields of the records
+/// keep their defaults.
 pub(super) async fn insert(
     database: &Database,
     table: &str,
@@ -43,7 +43,7 @@ pub(super) async fn insert(
         names.push(name);
     }
     if names.is_empty() {
-        bail!("the table {table} has no column with the name of a field of call records");
+        bail!("the table {table} has no column with the name of a CDR field");
     }
     let statement = format!(
         "INSERT INTO {table} ({}) SELECT {} FROM jsonb_populate_recordset(NULL::{table}, $1::jsonb) r \

@@ -13,7 +13,7 @@ use sbc_edge::http::{HttpResponse, Service};
 /// Bytes of an answer that go into alarms and logs.
 const EXCERPT: usize = 160;
 
-/// Why records were not delivered.
+/// The reason why records were not delivered.
 #[derive(Debug)]
 pub(super) enum Fault {
     /// The system takes nothing now.

@@ -68,7 +68,7 @@ const FORM: Form = Form {
 
 /// Currencies that stand beside prices.
 const CURRENCIES: [&str; 9] = ["€", "$", "£", "eur", "usd", "gbp", "chf", "us$", "/min"];
-/// How decks write that there are no calls to a destination.
+/// The texts by which decks block a destination.
 const BLOCKED: [&str; 5] = ["blocked", "block", "reject", "closed", "n/a"];
 
 /// Reads a file of rates.
@@ -116,7 +116,7 @@ pub(super) type Lines = Vec<(usize, String, Rate)>;
 /// Adds the rates of a row: code, price, beginning and end.
 ///
 /// # Errors
-/// What is wrong with it.
+/// The fault of the row.
 pub(super) fn add(lines: &mut Lines, line: usize, row: [&str; 4]) -> Result<(), String> {
     let [code, cost, from, until] = row;
     let codes = codes(code)?;

@@ -18,14 +18,14 @@ use sbc_files::tables::Faults;
 
 use crate::database::{Database, DatabaseConfig, text_at};
 
-/// How often changed files are looked for.
+/// The interval at which changed files are looked for.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// A file that has not changed for this time is not being copied any more.
 const WHOLE_AFTER: Duration = Duration::from_secs(5);
 /// Mistakes of a deck that an alarm names.
 const SHOWN_MAX: usize = 3;
 
-/// Where the rates of a trunk come from.
+/// The source of a trunk's rates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeckSource {
     File(PathBuf),
@@ -43,7 +43,7 @@ struct Loaded {
     version: Version,
     /// A file that is not read yet, and since when it has not changed.
     changing: Option<(Version, Instant)>,
-    /// When a database was last queried.
+    /// The time of the last query of a database.
     queried: Option<Instant>,
     problem: Option<String>,
 }

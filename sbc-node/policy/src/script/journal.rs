@@ -1,4 +1,4 @@
-//! What a running function has changed outside its call, so that a failed one has no effect.
+//! Records the changes of a running function outside its call, so that a failed one has no effect.
 //!
 //! Changes apply at once, because other threads count on them. After a failure they are taken back:
 //! additions exactly, texts if nobody has written another one since.

@@ -33,11 +33,11 @@ pub use shared::Shared;
 
 /// Instructions between two looks at the clock.
 const LOOK_EVERY: u32 = 10_000;
-/// How large a state may grow before unused memory is freed, in percent of what is in use.
+/// The size to which a state may grow before unused memory is freed, in percent of what is in use.
 const GC_PAUSE_PERCENT: i32 = 800;
-/// Hooks of one shard that may wait for a look-up.
+/// Hooks of one shard that may wait for a lookup.
 const WAITING_MAX: usize = 16_384;
-/// Most look-ups of one hook.
+/// Most lookups of one hook.
 const LOOKUPS_MAX: u32 = 16;
 /// Shortest time between two log lines about failures.
 const LOG_EVERY: Duration = Duration::from_secs(1);
@@ -171,7 +171,7 @@ struct LuaScript {
     on_timer: Option<Function>,
     /// The coroutine of a hook that has ended, for the next one.
     spare: Option<Thread>,
-    /// Hooks that wait for a look-up, by ticket.
+    /// Hooks that wait for a lookup, by ticket.
     waiting: HashMap<u64, SuspendedHook>,
     next_ticket: u64,
     began: Instant,
@@ -191,7 +191,7 @@ struct SuspendedHook {
     thread: Thread,
     request: AnyUserData,
     lookups: u32,
-    /// What it has changed so far.
+    /// Its changes so far.
     changes: Vec<Change>,
 }
 
@@ -244,7 +244,7 @@ impl LuaScript {
         }
         waiting.lookups += 1;
         if waiting.lookups > LOOKUPS_MAX || self.waiting.len() >= WAITING_MAX {
-            return Err(mlua::Error::runtime("too many look-ups"));
+            return Err(mlua::Error::runtime("too many lookups"));
         }
         let mut texts = yielded.into_iter().map(|value| match value {
             Value::Nil => Ok("".into()),

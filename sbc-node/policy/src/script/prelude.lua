@@ -1,4 +1,4 @@
--- What scripts see besides Lua's own functions. Runs once per state, before the script.
+-- The functions that scripts have besides Lua's own functions. Runs once per state, before the script.
 local pcall0, yield, pack, unpack = pcall, coroutine.yield, table.pack, table.unpack
 local expired = ...
 

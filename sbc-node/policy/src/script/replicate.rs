@@ -10,7 +10,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::Shared;
 use super::table::ROWS;
 
-/// How often changes are written: several of one entry become one.
+/// The interval at which changes are written: several of one entry become one.
 const WRITE_EVERY: Duration = Duration::from_millis(100);
 /// Most rows that are written each time.
 const ROWS_MAX: usize = 500;

@@ -5,7 +5,7 @@
 //! req.ruri.user  req.from.name  req.to.host  req.pai.uri        -- read; user, name and uri also written
 //! req:header("X-A")  req:headers("X-A")  req:set("X-A", "1")  req:add("X-A", "2")  req:remove("X-*")
 //! req.vars.account = "7"                                         -- kept with the call
-//! req.record.account = "7"                                       -- a field of its call record
+//! req.record.account = "7"                                       -- a field of its CDR
 //! req.tried[#req.tried].trunk                                    -- the last target, with peer, status, failure
 //! req:reject(403, "Blocked")  req:route("carrier-1", {to = "carrier-2", ring = 20})
 //! ```

@@ -27,7 +27,7 @@ pub struct Shared {
     errors: Mutex<VecDeque<String>>,
 }
 
-/// When an entry ends that lasts for so many seconds, in Unix milliseconds; 0 for ever.
+/// The expiry of an entry that lasts for so many seconds, in Unix milliseconds; 0 for ever.
 fn until(seconds: Option<f64>) -> u64 {
     let seconds = seconds.and_then(|s| std::time::Duration::try_from_secs_f64(s).ok());
     let ms = seconds.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));

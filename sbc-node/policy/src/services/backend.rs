@@ -17,10 +17,10 @@ use sbc_edge::resolve::servers::Client;
 
 /// Largest compiled expression of an ENUM record: it comes from outside.
 const REGEX_BYTES_MAX: usize = 64 * 1024;
-/// How many names the records of a number may lead to, one after the other.
+/// The maximum number of names that the records of a number may lead to, one after the other.
 const ENUM_NAMES_MAX: usize = 5;
 
-/// How a service is queried; values only.
+/// The settings for querying a service; values only.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackendConfig {
     /// A GET. The answer is the body, or this member of a JSON document. 404 and 204 mean that
@@ -198,7 +198,7 @@ fn member_of(body: &[u8], path: &[Box<str>]) -> anyhow::Result<Option<Box<str>>>
         return Ok(value(text));
     }
     let document: serde_json::Value =
-        serde_json::from_slice(body).context("the answer is no JSON")?;
+        serde_json::from_slice(body).context("the answer is not JSON")?;
     let mut value = &document;
     for name in path {
         let inner = match name.parse::<usize>() {
@@ -255,7 +255,7 @@ async fn enum_uri(
     bail!("the records of {number} lead from name to name")
 }
 
-/// What the records of a name say about a number.
+/// The result of a name's NAPTR records for a number.
 #[derive(Debug, PartialEq, Eq)]
 enum EnumStep {
     Uri(String),
@@ -277,7 +277,7 @@ fn enum_step(records: Vec<RData>, number: &str) -> Option<EnumStep> {
         let rule = String::from_utf8_lossy(&naptr.regexp);
         is_uri.then(|| substituted(&rule, number))?.map(EnumStep::Uri)
     });
-    // A tel URI only tells the number again, with its routing number.
+    // A tel URI only repeats the number, with its routing number.
     let is_number = |step: &EnumStep| matches!(step, EnumStep::Uri(uri) if uri.get(..4).is_some_and(|s| s.eq_ignore_ascii_case("tel:")));
     let (numbers, places): (Vec<_>, Vec<_>) = steps.partition(is_number);
     places.into_iter().chain(numbers).next()
@@ -370,7 +370,7 @@ mod tests {
         let page = member_of(b"<!DOCTYPE html><h1>Not found</h1>", &[]).unwrap_err();
         assert_eq!(page.to_string(), "the answer is a web page");
         let error = member_of(b"<html>", &arguments(&["a"])).unwrap_err();
-        assert_eq!(error.to_string(), "the answer is no JSON");
+        assert_eq!(error.to_string(), "the answer is not JSON");
     }
 
     #[test]

@@ -75,9 +75,9 @@ impl Mistakes {
 
 /// An answer as far as it can be carried out.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Judged {
+pub struct CheckedDecision {
     pub decision: Decision,
-    /// What is wrong with the rest of it.
+    /// The fault in the rest of it.
     pub mistake: Option<String>,
 }
 
@@ -124,8 +124,8 @@ impl Application {
         let answer = self.ask(subject, route, targets);
         let judged = match tokio::time::timeout(self.config.deadline, answer).await {
             Ok(Ok(judged)) => judged,
-            Ok(Err(error)) => Judged::wrong(format!("{error:#}")),
-            Err(_) => Judged::wrong("no answer in time".to_owned()),
+            Ok(Err(error)) => CheckedDecision::wrong(format!("{error:#}")),
+            Err(_) => CheckedDecision::wrong("no answer in time".to_owned()),
         };
         let Some(mistake) = judged.mistake else {
             self.answered.fetch_add(1, Ordering::Relaxed);
@@ -155,7 +155,7 @@ impl Application {
         subject: &Subject,
         route: &str,
         targets: &BTreeSet<Arc<str>>,
-    ) -> anyhow::Result<Judged> {
+    ) -> anyhow::Result<CheckedDecision> {
         let id = subject.id.to_string();
         let body = json!({
             "event": "call",
@@ -171,7 +171,7 @@ impl Application {
         let answer = self.service.post(&id, serde_json::to_vec(&body)?).await?;
         match answer.status {
             200 => judge(&answer.body, targets),
-            204 => Ok(Judged { decision: Decision::None, mistake: None }),
+            204 => Ok(CheckedDecision { decision: Decision::None, mistake: None }),
             status => bail!("the application answers {status}"),
         }
     }
@@ -190,24 +190,24 @@ impl Application {
     }
 }
 
-impl Judged {
-    fn wrong(mistake: String) -> Judged {
-        Judged { decision: Decision::None, mistake: Some(mistake) }
+impl CheckedDecision {
+    fn wrong(mistake: String) -> CheckedDecision {
+        CheckedDecision { decision: Decision::None, mistake: Some(mistake) }
     }
 }
 
 /// Reads the answer of an application, and leaves out targets that do not exist. Without any other,
 /// the call takes its route.
-pub fn judge(body: &[u8], targets: &BTreeSet<Arc<str>>) -> anyhow::Result<Judged> {
+pub fn judge(body: &[u8], targets: &BTreeSet<Arc<str>>) -> anyhow::Result<CheckedDecision> {
     let mut chosen = match decision(body)? {
         Decision::Route(chosen) => chosen,
-        decision => return Ok(Judged { decision, mistake: None }),
+        decision => return Ok(CheckedDecision { decision, mistake: None }),
     };
     let unknown = chosen.iter().find(|one| !targets.contains(&one.to));
     let mistake = unknown.map(|one| format!("there is no trunk or group \"{}\"", one.to));
     chosen.retain(|one| targets.contains(&one.to));
     let decision = if chosen.is_empty() { Decision::None } else { Decision::Route(chosen) };
-    Ok(Judged { decision, mistake })
+    Ok(CheckedDecision { decision, mistake })
 }
 
 pub(crate) fn decision(body: &[u8]) -> anyhow::Result<Decision> {

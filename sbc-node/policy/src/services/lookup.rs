@@ -12,7 +12,7 @@ use hashbrown::HashMap;
 use super::backend::{Backend, BackendConfig};
 use sbc_edge::resolve::servers::Client;
 
-/// How long a failure is remembered, so that not every call waits for a dead service.
+/// The time for which a failure is remembered, so that not every call waits for a dead service.
 const FAILED_FOR: Duration = Duration::from_secs(1);
 /// Characters of an answer that a log line shows.
 const SHOWN_MAX: usize = 60;
@@ -26,7 +26,7 @@ pub struct LookupConfig {
     pub backend: BackendConfig,
     /// Longest time for one answer.
     pub deadline: Duration,
-    /// How long an answer is kept, also that there is none.
+    /// The time for which an answer is cached, also a negative one.
     pub keep: Duration,
     pub entries_max: usize,
     /// Questions per second to the service.
@@ -53,7 +53,7 @@ pub struct LookupStats {
     useless: AtomicU64,
 }
 
-/// One configured look-up.
+/// One configured lookup.
 pub struct Lookup {
     pub config: LookupConfig,
     backend: Backend,
@@ -149,7 +149,7 @@ impl Lookup {
             Ok(_) => self.stats.failures.store(0, Ordering::Relaxed),
             Err(error) => {
                 if self.stats.failures.fetch_add(1, Ordering::Relaxed) == 0 {
-                    tracing::warn!(lookup = %self.config.name, %error, "a look-up fails");
+                    tracing::warn!(lookup = %self.config.name, %error, "a lookup fails");
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Services outside the node for new calls: look-ups and applications.
+//! Services outside the node for new calls: lookups and applications.
 //!
 //! ```text
 //! shard ─ Question ─▶ channel ─▶ Services ─▶ lookup.rs ─▶ backend.rs: HTTP, SQL, Redis, DNS
@@ -7,7 +7,7 @@
 //!   └────────── Reply, within the deadline of each ┘
 //! ```
 //!
-//! Shards ask through a bounded channel and never wait. A reload replaces the services; a look-up
+//! Shards ask through a bounded channel and never wait. A reload replaces the services; a lookup
 //! whose configuration stays keeps its cache.
 
 mod backend;
@@ -42,7 +42,7 @@ use sbc_edge::telemetry::metrics::{Sample, Source, samples};
 /// Questions of shards that may wait.
 const QUESTIONS_MAX: usize = 16_384;
 
-/// The use of a look-up's answer for a call.
+/// The use of a lookup's answer for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Use {
@@ -59,7 +59,7 @@ pub enum Use {
 const NAME_MAX: usize = 128;
 
 impl Use {
-    /// What an answer means for a call; `None` if it cannot be used.
+    /// The meaning of an answer for a call; `None` if it cannot be used.
     pub fn read(self, answer: &str) -> Option<Box<str>> {
         match self {
             Use::CallerName => {
@@ -89,7 +89,7 @@ fn routing_number(text: &str) -> Option<Box<str>> {
     is_number.then(|| number.into())
 }
 
-/// A look-up for every call of some trunks.
+/// A lookup for every call of some trunks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UseConfig {
     pub lookup: Arc<str>,
@@ -112,7 +112,7 @@ pub struct ServicesConfig {
 }
 
 impl ServicesConfig {
-    /// For which calls the core asks.
+    /// The calls for which the core consults the services.
     pub fn consulting(&self) -> Consulting {
         let verified = self.verifier.iter().flat_map(|verifier| &verifier.trunks);
         let named = self.uses.iter().flat_map(|one| &one.trunks);

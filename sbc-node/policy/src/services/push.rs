@@ -16,7 +16,7 @@ use serde_json::json;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushConfig {
     pub endpoint: Endpoint,
-    /// How long the server may take to answer.
+    /// The time that the server may take to answer.
     pub deadline: Duration,
 }
 

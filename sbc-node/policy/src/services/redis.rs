@@ -24,7 +24,7 @@ const CONNECTIONS_MAX: usize = 32;
 /// Longest time to make a connection.
 const CONNECT_TIME: Duration = Duration::from_secs(10);
 
-/// Where Redis is; values only.
+/// The addresses and settings of Redis; values only.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisConfig {
     /// One server, members of a Cluster, or sentinels.
@@ -161,7 +161,7 @@ impl Redis {
 
 impl Inner {
     async fn connect(&self) -> RedisResult<MultiplexedConnection> {
-        // The deadline of the look-up bounds the answer.
+        // The deadline of the lookup bounds the answer.
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(Some(CONNECT_TIME))
             .set_response_timeout(None);

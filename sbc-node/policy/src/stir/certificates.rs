@@ -25,9 +25,9 @@ use sbc_edge::http::{Endpoint, HttpResponse, Service};
 use sbc_edge::transport::revocation::Lists;
 
 const CERTIFICATES_MAX: usize = 1_000;
-/// How long a certificate is kept if its server does not say it, and at most.
+/// The time for which a certificate is cached if its server names none; also the maximum.
 const KEEP: Duration = Duration::from_secs(24 * 3_600);
-/// How long it is kept that there is no usable certificate.
+/// The time for which the lack of a usable certificate is cached.
 const KEEP_FAULT: Duration = Duration::from_secs(60);
 /// Pause after a server has not answered.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 const RENEWAL_EVERY: Duration = Duration::from_secs(10);
 /// See [`Certificates::wait`].
 const WAIT: Duration = Duration::from_secs(2);
-/// Longest time of a server.
+/// The timeout of a fetch.
 const FETCH_MAX: Duration = Duration::from_secs(20);
 
 /// A certificate that chains to the authorities.
@@ -48,16 +48,16 @@ pub(super) struct Certificate {
 
 type FetchResult = Result<Arc<Certificate>, Fault>;
 
-/// A fetch in the background: since when, and its result.
+/// A fetch in the background: its start, and its result.
 type Fetch = (Instant, watch::Receiver<Option<FetchResult>>);
 
-/// What is known about the certificate at a URL.
+/// The state of the certificate at a URL.
 #[derive(Default)]
 struct Entry {
-    /// Until when it counts.
+    /// The result of the last fetch, with its expiry.
     found: Option<(Instant, FetchResult)>,
     fetching: Option<Fetch>,
-    /// When a renewed one was looked for, and whether the server has answered.
+    /// The time of the last search for a renewed certificate, and whether the server answered.
     renewed: Option<(Instant, bool)>,
 }
 
@@ -129,7 +129,7 @@ impl Certificates {
         last.clone().map_err(|_| Fault::Unknown)
     }
 
-    /// What is known about a URL, or else the fetch that finds it out.
+    /// The cached result for a URL, or else the fetch that finds it out.
     fn known(
         self: &Arc<Self>,
         url: &str,
@@ -274,7 +274,7 @@ impl Certificates {
     }
 }
 
-/// How long an answer may be kept (RFC 9111 §5.2.2).
+/// The time for which an answer may be kept (RFC 9111 §5.2.2).
 fn keep_for(cache_control: Option<&str>) -> Duration {
     let mut keep = KEEP;
     for directive in cache_control.unwrap_or("").split(',').map(str::trim) {

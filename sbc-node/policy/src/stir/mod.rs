@@ -30,7 +30,7 @@ pub use verify::{Policy, Verifier, VerifierConfig};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyConfig {
     pub path: PathBuf,
-    /// Where others find the certificate.
+    /// The URL of the certificate.
     pub url: String,
 }
 

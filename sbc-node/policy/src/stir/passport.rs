@@ -72,7 +72,7 @@ fn fixed(der: &[u8]) -> Option<[u8; 64]> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Passport {
     pub(crate) ppt: String,
-    /// Where the certificate is.
+    /// The URL of the certificate.
     pub(crate) url: String,
     pub(crate) attestation: Option<char>,
     /// Numbers are canonical.
@@ -121,7 +121,7 @@ impl Passport {
     }
 }
 
-/// Reads the Identity values of a call, except for those that are no token that we know.
+/// Reads the Identity values of a call, except for those that are not a known kind of PASSporT.
 pub(crate) fn read_all(values: &[impl AsRef<str>]) -> Vec<Passport> {
     values.iter().filter_map(|value| read(value.as_ref())).take(VALUES_MAX).collect()
 }
@@ -144,16 +144,20 @@ pub(crate) fn reached<'p>(first: &'p Passport, all: &'p [Passport]) -> Vec<(usiz
 }
 
 /// The statements by which a call has come to a number, the last one first; empty if they do not lead there.
-pub(crate) fn way<'p>(first: &'p Passport, all: &'p [Passport], called: &str) -> Vec<&'p Passport> {
+pub(crate) fn diversion_chain<'p>(
+    first: &'p Passport,
+    all: &'p [Passport],
+    called: &str,
+) -> Vec<&'p Passport> {
     let reached = reached(first, all);
     let is_there = |(_, one): &(usize, &Passport)| one.called.iter().any(|number| number == called);
-    let mut way = Vec::new();
+    let mut chain = Vec::new();
     let mut at = reached.iter().position(is_there);
     while let Some((before, passport)) = at.and_then(|at| reached.get(at)) {
-        way.push(*passport);
+        chain.push(*passport);
         at = Some(*before).filter(|_| !std::ptr::eq(*passport, first));
     }
-    way
+    chain
 }
 
 /// Reads the value of an Identity header; `None` if it is not a token that we know.
@@ -236,7 +240,7 @@ mod tests {
             signature: Vec::new(),
         };
         let first = one("shaken", None, "2");
-        // In any order, with a loop and a way that leads elsewhere.
+        // In any order, with a loop and a chain that leads elsewhere.
         let mut all = vec![
             one("div", Some("3"), "4"),
             one("div", Some("2"), "3"),
@@ -245,7 +249,11 @@ mod tests {
             one("div", Some("6"), "7"),
         ];
         let numbers = |all: &[Passport], to| {
-            way(&first, all, to).iter().flat_map(|p| p.called.clone()).collect::<Vec<_>>().join("<")
+            diversion_chain(&first, all, to)
+                .iter()
+                .flat_map(|p| p.called.clone())
+                .collect::<Vec<_>>()
+                .join("<")
         };
         assert_eq!(numbers(&all, "2"), "2");
         assert_eq!(numbers(&all, "4"), "4<3<2");

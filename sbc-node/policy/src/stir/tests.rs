@@ -18,7 +18,7 @@ use sbc_edge::transport::{revocation, tls};
 const URL: &str = "https://certs.example/sp.pem";
 
 thread_local! {
-    /// How far the clock of the certificates is ahead.
+    /// The offset of the certificates' clock.
     static AHEAD: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
@@ -30,7 +30,7 @@ fn later(seconds: u64) {
     AHEAD.set(AHEAD.get() + Duration::from_secs(seconds));
 }
 
-/// What the web server does.
+/// The behaviour of the web server.
 #[derive(Default)]
 struct Web {
     /// Status, `Cache-Control` and file; silent without an answer.

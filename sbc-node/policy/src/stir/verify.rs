@@ -17,9 +17,10 @@ use super::passport::{self, Passport};
 use sbc_edge::telemetry::metrics::{Sample, Source, samples};
 use sbc_edge::transport::{revocation, tls};
 
-/// How old a statement may be, and how far in the future (RFC 8224 §4.3).
+/// The maximum age of a statement, and the most that it may lie in the future (RFC 8224 §4.3).
 const FRESH_S: u64 = 60;
-/// How old a statement may be that a later diversion refers to: the call may have rung in between.
+/// The maximum age of a statement that a later diversion refers to: the call may have rung in
+/// between.
 const FRESH_BEFORE_S: u64 = 300;
 
 /// The treatment of a call that fails verification.
@@ -59,7 +60,7 @@ pub struct Verifier {
     unknown: AtomicU64,
 }
 
-/// Why a statement does not count. The response is that of RFC 8224 §6.2.2.
+/// The reason why a statement does not count. The response is that of RFC 8224 §6.2.2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Missing,
@@ -112,7 +113,7 @@ impl Verifier {
                         refusal: None,
                     };
                 }
-                // What cannot be judged may be genuine.
+                // A statement that cannot be judged may be genuine.
                 Err(_) if fault == Fault::Unknown => {}
                 Err(found) => fault = found,
             }
@@ -143,23 +144,23 @@ impl Verifier {
         }
         let first_called = canonical(&subject.called_first);
         let called = canonical(&subject.called).or_else(|| first_called.clone());
-        let mut way = passport::way(first, all, &called.ok_or(Fault::Invalid)?);
-        let is_whole = !way.is_empty();
+        let mut chain = passport::diversion_chain(first, all, &called.ok_or(Fault::Invalid)?);
+        let is_whole = !chain.is_empty();
         if !is_whole {
             // Networks that sign no diversions forward calls, too. A copied signature looks the same.
             if !first_called.is_some_and(|number| first.called.contains(&number)) {
                 return Err(Fault::Invalid);
             }
-            way.push(first);
+            chain.push(first);
         }
-        for (place, passport) in way.iter().enumerate() {
+        for (place, passport) in chain.iter().enumerate() {
             let fresh_s = if place == 0 { FRESH_S } else { FRESH_BEFORE_S };
             let is_early = passport.issued_s > now_s + FRESH_S;
             if is_early || passport.issued_s.saturating_add(fresh_s) < now_s {
                 return Err(Fault::Stale);
             }
         }
-        for passport in way {
+        for passport in chain {
             self.check_signature(passport).await?;
         }
         if is_whole { Ok(()) } else { Err(Fault::Unknown) }

@@ -132,7 +132,7 @@ impl Source {
     /// Whether a user can be added to all others, or take the place of its former entry.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The fault of the user.
     pub fn accepts(&self, row: &Row) -> Result<(), String> {
         self.add(&mut self.fixed.clone(), row.clone())?;
         let shared = SharedUser { name: row.name.clone(), realm: row.realm.clone(), row: None };

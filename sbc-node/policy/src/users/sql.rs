@@ -35,7 +35,7 @@ impl Sql {
         Ok(Sql { database, query: config.query.clone(), wait: config.wait })
     }
 
-    /// How long an answer may take.
+    /// The time that an answer may take.
     pub fn wait(&self) -> Duration {
         self.wait
     }

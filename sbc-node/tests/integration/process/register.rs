@@ -29,7 +29,7 @@ pub(crate) fn add_registrar(node: &Node, more: &str) {
 }
 
 /// Runs sbcctl with `input` on standard input; returns its exit code and output.
-pub(crate) fn tell(node: &Node, words: &str, input: &str) -> (i32, String) {
+pub(crate) fn ctl_with_input(node: &Node, words: &str, input: &str) -> (i32, String) {
     let mut child = Command::new(crate::process::sbcctl_path())
         .args(["--socket", node.socket.to_str().unwrap()])
         .args(words.split_whitespace())

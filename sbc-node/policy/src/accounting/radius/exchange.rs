@@ -26,7 +26,7 @@ const PACKETS_FIRST: usize = 4;
 const NOISE: Duration = Duration::from_millis(20);
 const DATAGRAM_BYTES_MAX: usize = 4_096;
 
-/// Why no server has confirmed a packet.
+/// The reason why no server has confirmed a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unconfirmed {
     /// No server answers.
@@ -95,8 +95,8 @@ impl Exchange {
         Err(Unconfirmed::Silent)
     }
 
-    /// Sends the same packet until the server has confirmed it. Returns how long that took since it
-    /// was first sent; `None` if the server is silent.
+    /// Sends the same packet until the server has confirmed it. Returns the time since it was first
+    /// sent; `None` if the server is silent.
     async fn ask(&self, server: SocketAddr, report: &Report) -> std::io::Result<Option<Duration>> {
         let any: SocketAddr = match server {
             SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -127,11 +127,11 @@ impl Exchange {
     }
 }
 
-/// How many packets may be on their way.
+/// The number of packets that may be in flight.
 struct Window {
     permits: Semaphore,
     size: AtomicUsize,
-    /// How quickly answers come when nothing else delays them, in microseconds. It follows a server
+    /// The response time when nothing else delays answers, in microseconds. It follows a server
     /// that becomes slower.
     quickest_us: AtomicU64,
 }

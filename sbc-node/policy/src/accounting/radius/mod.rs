@@ -1,8 +1,8 @@
 //! Accounting by RADIUS (RFC 2866): a session for each call.
 //!
-//! The Stop is made from the call record, so that it survives a crash. Start and Interim-Update are
-//! made from the live calls. While no server answers, Starts wait in memory, and one that still
-//! waits when its call ends is sent just before the Stop.
+//! The Stop is made from the CDR, so that it survives a crash. Start and Interim-Update are made
+//! from the live calls. While no server answers, Starts wait in memory, and one that still waits
+//! when its call ends is sent just before the Stop.
 
 mod exchange;
 mod session;
@@ -26,12 +26,12 @@ use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::{EventHub, WatchItem};
 pub(super) use starts::Starts;
 
-/// How often to look for new Starts.
+/// The interval at which to look for new Starts.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Pause before a Start is tried again.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// How accounting is sent; values only.
+/// The settings of RADIUS accounting; values only.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccountingConfig {
     /// Tried in this order when one is silent.

@@ -40,7 +40,7 @@ pub struct RadiusConfig {
     pub timeout: Duration,
     /// Longest time for the answer, over all servers.
     pub wait: Duration,
-    /// How long a silent server is tried only after the others.
+    /// The time for which a silent server is tried only after the others.
     pub dead_time: Duration,
     /// Maximum number of questions at once.
     pub requests_max: usize,
@@ -59,9 +59,9 @@ pub struct RadiusStats {
 /// The state of a server, in milliseconds since `begun`.
 #[derive(Debug, Default)]
 struct Health {
-    /// Until when it is tried last.
+    /// The time until which it is tried last.
     dead_until_ms: AtomicU64,
-    /// When it last answered.
+    /// The time of its last answer.
     answered_ms: AtomicU64,
 }
 

@@ -42,7 +42,7 @@ const STERMAN_ATTRIBUTES: u8 = 207;
 /// NAS-Port-Type: Virtual.
 const VIRTUAL: u32 = 5;
 
-/// How the digest is put into attributes.
+/// The encoding of the digest in attributes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Dialect {
@@ -81,7 +81,7 @@ pub enum RadiusReply {
     Challenge(Challenge),
 }
 
-/// Why a datagram is not a valid answer.
+/// The reason why a datagram is not a valid answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     #[error("a length that is wrong")]

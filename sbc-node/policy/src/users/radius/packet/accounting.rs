@@ -49,7 +49,7 @@ const H323_GW_ID: u8 = 33;
 const SIP_SESSION: u32 = 15;
 /// Longest text that is sent; longer ones are cut.
 const TEXT_MAX: usize = 253;
-/// The same for an attribute of a vendor, which has a header of its own.
+/// Longest text in a vendor-specific attribute, which has a header of its own.
 const VENDOR_TEXT_MAX: usize = 247;
 
 /// The kind of a report (Acct-Status-Type).
@@ -80,16 +80,16 @@ pub struct Report {
     pub sent: (u64, u64),
     /// Acct-Terminate-Cause; only in a Stop.
     pub cause: u32,
-    /// NAS-IP-Address. Servers tell sessions apart by it, so it stays when another node carries the
-    /// call on.
+    /// NAS-IP-Address. Servers distinguish sessions by it, so it stays when another node carries
+    /// the call on.
     pub nas: Option<IpAddr>,
     /// The trunks of the caller and of the called side; may be empty.
     pub trunks: [String; 2],
     /// Call-ID of the caller's side; may be empty.
     pub call_id: String,
-    /// Where the call was sent.
+    /// The address to which the call was sent.
     pub remote: Option<IpAddr>,
-    /// When the INVITE, the answer and the end came, Unix milliseconds.
+    /// The times of the INVITE, the answer and the end, Unix milliseconds.
     pub times_ms: [Option<u64>; 3],
     /// The final response that the caller got, and the cause of the end (ITU-T Q.850); only in a
     /// Stop.
