@@ -49,7 +49,7 @@ type Fault = fn(&mut Three, u64) -> Row;
 const MATRIX: [(&str, &str, Fault); 24] = [
     ("owner killed", "address", |three, calls| death(three, calls, false)),
     ("owner and leader killed", "address", |three, calls| death(three, calls, true)),
-    ("recorded, converted: owner killed", "address", recorded),
+    ("recorded, transcoded: owner killed", "address", recorded),
     ("leader killed, not owner", "address", leader_dies),
     ("owner killed, then the next owner", "address", in_turn),
     ("power of the owner cut", "address", power),
@@ -190,8 +190,8 @@ fn row(name: &str, failover: &'static str, calls: u64, fault: Fault) -> bool {
         let media_timeout_s = if name.contains("long cut") { 5 } else { 30 };
         let mut plan = Plan { failover, own_disks, early, media_timeout_s, ..Plan::default() };
         if name.contains("recorded") {
-            plan.converted = true;
-            plan.edit = |_, config| recorded_and_converted(&config);
+            plan.transcoded = true;
+            plan.edit = |_, config| recorded_and_transcoded(&config);
         }
         let mut three = Three::with(plan);
         fault(&mut three, calls)
@@ -255,9 +255,9 @@ fn death(three: &mut Three, calls: u64, leads: bool) -> Row {
     finish(three, load, Some(new_calls), String::new())
 }
 
-/// Records every call. The caller's trunk takes only µ-law and the callee sends only A-law, so every call is
-/// converted too.
-fn recorded_and_converted(config: &str) -> String {
+/// Records every call. The caller's trunk takes only µ-law and the callee sends only A-law, so
+/// every call is transcoded too.
+fn recorded_and_transcoded(config: &str) -> String {
     let outside = "name = \"outside\"\n";
     let inside = "name = \"inside\"\n";
     let only_ulaw = "record = \"required\"\ncodecs = { allow = [\"PCMU\"] }\n";
@@ -342,7 +342,7 @@ fn disk_hangs(three: &mut Three, calls: u64, leads: bool) -> Row {
     finish(three, load, Some(new_calls), "new calls: after the calls had moved".to_owned())
 }
 
-/// The disk of a leader hangs that has neither the addresses nor the calls.
+/// The disk hangs on a leader that has neither the addresses nor the calls.
 fn leaders_disk_hangs(three: &mut Three, calls: u64) -> Row {
     let owner = three.holder();
     let leader = place_leader(three, owner, false);
@@ -374,11 +374,11 @@ fn lossy_links(three: &mut Three, calls: u64) -> Row {
     death(three, calls, false)
 }
 
-/// How a node is cut off from the others.
+/// The kind of partition between a node and the others.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cut {
     Both,
-    /// What it sends still arrives.
+    /// The node's outgoing packets still arrive.
     Answers,
     /// In both directions, until its calls have been silent for the media timeout.
     Long,

@@ -4,12 +4,12 @@
 //! callee reach it over its loopback (`CPS` calls a second, default 50), the flood over a veth pair
 //! from a second namespace, sent by this program on core 1 as fast as `PPS` says (default 200000)
 //! or as it can; what it reached is in the table. First the calls run alone for `BENCH_SECONDS`,
-//! then beside the flood for as long. CPU is user + system time of the process tree; the flood's
-//! is the difference of the two runs. `reached` is the growth of the namespace's `Udp InDatagrams`
-//! less that of the quiet run: what the process took from its sockets. What a full socket or a
-//! banned source's rule dropped is not in it, and `kernel` counts the latter. A packet that the
-//! kernel drops at ingress costs the *sender's* core here, because veth delivers in the sender's
-//! system call: `sender CPU` shows it, and `flood/s per CPU s` of the kernel's row is by that.
+//! then beside the flood for as long. CPU is user + system time of the process tree; the flood's is
+//! the difference of the two runs. `reached` is the growth of the namespace's `Udp InDatagrams`
+//! less that of the quiet run: what the process took from its sockets. Packets dropped by a full
+//! socket or by a ban rule are not in it, and `kernel` counts the latter. A packet that the kernel
+//! drops at ingress costs the *sender's* core here, because veth delivers in the sender's system
+//! call: `sender CPU` shows it, and `flood/s per CPU s` of the kernel's row is by that.
 //!
 //! Rows: a ban in the kernel; the same ban in userspace; pike alone, before parsing; pike alone,
 //! after parsing (for the record); Debian's Kamailio with pike and a hash table of bans. All pikes:

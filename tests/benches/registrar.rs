@@ -329,7 +329,7 @@ struct Pace {
     /// In millionths of a registration.
     due: u64,
     at: Instant,
-    /// When the rate was last adjusted, and the number of failures by then.
+    /// The time at which the rate was last adjusted, and the number of failures by then.
     judged: Instant,
     amiss: u64,
 }

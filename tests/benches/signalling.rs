@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use sbc_tests::load::{cpu, delays, end, env, find, median, outcome, pinned, udp_bound};
 use sbc_tests::{binary, root, wait_for};
 
-/// What a small script does for each call.
+/// A small script that runs for each call.
 const SCRIPT: &str = "function on_request(req)\n\
     if req.from.user:match('^%+49900') then return req:reject(403) end\n\
     req:set('X-Account', req.from.user)\nend\n";
@@ -127,7 +127,7 @@ fn start(system: &str, dir: &Path) -> Option<Sut> {
                 config += "[script]\nfile = \"policy.lua\"\n";
             }
             if system == "sbc-history" {
-                // History follows the records from their beginning.
+                // History follows the CDRs from their beginning.
                 drop(std::fs::remove_file(dir.join("cdr.jsonl")));
                 config += "[history]\n";
             }

@@ -1,5 +1,5 @@
-# What each alert means, as `promtool test rules` sees it: everything wrong fires every one of them, a
-# node that works fires none, and a node by itself is not told that its calls are unprotected.
+# Tests of the alerts for `promtool test rules`: everything wrong fires every one of them, a
+# node that works fires none, and a single node fires no alert about unprotected calls.
 rule_files: [../../helm/sbc/files/alerts.yaml]
 evaluation_interval: 5s
 tests:

@@ -1,4 +1,4 @@
-"""Installs the chart into a real Kubernetes API, in every network mode, and asks what became of it.
+"""Installs the chart into a real Kubernetes API, in every network mode, and checks the result.
 
 Usage: apiserver.py ROOT HELM BINARIES SBCCTL
 ROOT is the source tree, HELM a Helm 3 binary, BINARIES a folder with kube-apiserver and, optionally,
@@ -168,7 +168,7 @@ def helm(api, *words):
 
 
 def surroundings(api):
-    """What an operator has before: a namespace, a node, custom resources, a class, Secrets."""
+    """The operator's prerequisites: a namespace, a node, custom resources, a class, Secrets."""
     api.make("/api/v1/namespaces", {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NS}})
     api.make("/api/v1/nodes", {
         "apiVersion": "v1", "kind": "Node",
@@ -304,7 +304,7 @@ def life(api, mode, replicas):
     name = sorted(names)[0]
     status, answer = evict(api, name)
     check(f"{mode}: {name} may be evicted", status == 201, answer)
-    wait_for(f"{mode}: {name} is made anew", lambda: pods(api).keys() == names)
+    wait_for(f"{mode}: {name} is created again", lambda: pods(api).keys() == names)
     name = sorted(pods(api))[-1]
     status, answer = evict(api, name)
     check(f"{mode}: no eviction beyond it", status == 429, answer)
@@ -359,7 +359,7 @@ def upgraded(api, mode):
 
 
 def tested(api, mode):
-    """`helm test`: the pod is admitted; a kubelet would run it, here its end is told."""
+    """`helm test`: the pod is admitted; a kubelet would run it, here the test reports its end."""
     name = "voice-sbc-test-call"
     env = dict(os.environ, KUBECONFIG=api.kubeconfig, HOME=api.place)
     running = subprocess.Popen([HELM, "-n", NS, "test", "voice", "--timeout", f"{LONG}s"], env=env,
@@ -381,7 +381,7 @@ def values_of(mode):
 
 
 def left(api):
-    """What of ours is still there after the end."""
+    """The release's objects that remain after the end."""
     found = []
     for path in [f"/apis/apps/v1/namespaces/{NS}/statefulsets", f"/api/v1/namespaces/{NS}/services",
                  f"/api/v1/namespaces/{NS}/configmaps", f"/api/v1/namespaces/{NS}/serviceaccounts",

@@ -93,7 +93,7 @@ def containers(manifests):
 
 
 def promises(mode, manifests, render_again):
-    """What the documentation promises of every pod."""
+    """The documented properties of every pod."""
     sts = one(manifests, "StatefulSet", "voice-sbc")
     spec = sts["spec"]["template"]["spec"]
     replicas = sts["spec"]["replicas"]
@@ -411,7 +411,7 @@ def listed():
 
 
 def notes(mode, text):
-    """What is said after the installation: what to wait for, what to do next, what is missing."""
+    """The notes after the installation: what to wait for, what to do next, what is missing."""
     for command in ["rollout status statefulset/voice-sbc", "sbcctl cluster status", "helm -n voice test voice"]:
         check(f"{mode}: the notes say {command}", command in text, text)
     check(f"{mode}: the notes miss a trunk where there is none", ("no trunk yet" in text) is (mode == "single"), text)
@@ -514,7 +514,7 @@ def checkov(mode, text):
 
 
 def helm4():
-    """The same with the SDK of Helm 4, where it is installed."""
+    """Renders the chart with the SDK of Helm 4, where it is installed."""
     try:
         from helm_python.chart import Chart
     except Exception as error:  # its native library may not load here

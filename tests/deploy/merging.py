@@ -30,7 +30,7 @@ CHANGEABLE = {"replicas", "template", "updateStrategy", "persistentVolumeClaimRe
 
 
 class Invalid(Exception):
-    """What the server answers 422 with."""
+    """An error that the server answers with 422."""
 
 
 def duplicates(values):
@@ -209,7 +209,7 @@ def failure(code, message, reason=""):
 
 
 def discovery(path):
-    """What the server says of itself."""
+    """The server's version and discovery documents."""
     if path == "/version":
         return {"major": "1", "minor": "29", "gitVersion": "v1.29.0"}
     if path == "/api":

@@ -60,7 +60,7 @@ class Upgrades:
         self.check(what, done.returncode == 0, done.stderr)
 
     def ports(self, interface):
-        """What the Services of an interface carry, by their names."""
+        """The ports of an interface's Services, by their names."""
         return {service["metadata"]["name"]: {(p["port"], p["protocol"]) for p in service["spec"]["ports"]}
                 for service in self.services() if service["metadata"]["name"].startswith(f"voice-sbc-{interface}")}
 

@@ -1,23 +1,24 @@
-//! What a side hears from the SBC itself: announcements, ringback, music on hold, and the prompts of
+//! Audio that the SBC itself plays: announcements, ringback tone, music on hold, and the prompts of
 //! applications.
 
 use media_types::AudioCodec::{self, G722, Opus, Pcma, Pcmu};
 use sbc_tests::{can_make_namespaces, wait_for};
 
 use crate::codecs::LONG;
-use crate::codecs::dtmf::{Form, KEYS};
-use crate::codecs::ear::Heard;
+use crate::codecs::dtmf::{DIGITS, Form};
+use crate::codecs::ear::FrameContent;
 use crate::codecs::lines::{
     ANY_CODEC, CALLEE_HZ, CALLER_HZ, Lines, MUSIC_HZ, NOTICE_HZ, RINGING_HZ,
 };
 use crate::codecs::softphone::Softphone;
 
-/// Asserts that a phone has received some of the sound `notice`, and nothing behind its end. It
-/// lasts 1.5 s, and a stalled node skips what it is late for.
+/// Asserts that a phone has received some of the announcement `notice`, and nothing behind its end.
+/// It lasts 1.5 s, and a stalled node skips late frames.
 #[track_caller]
 fn assert_notice(phone: &Softphone) {
-    let count =
-        || phone.handset.frames().into_iter().filter(|f| *f == Heard::Tone(NOTICE_HZ)).count();
+    let count = || {
+        phone.handset.frames().into_iter().filter(|f| *f == FrameContent::Tone(NOTICE_HZ)).count()
+    };
     wait_for("the notice", LONG, || (count() >= 5).then_some(()));
     assert!(count() <= 75, "{:?}", phone.handset.frames());
 }
@@ -91,7 +92,7 @@ fn ringback_lasts_until_the_answer_and_music_while_the_call_is_held() {
 }
 
 #[test]
-fn sbcctl_plays_gathers_and_sends_keys_and_the_stream_returns_to_the_kernel() {
+fn sbcctl_plays_gathers_and_sends_dtmf_and_the_stream_returns_to_the_kernel() {
     if !can_make_namespaces("prompts") {
         return;
     }
@@ -101,7 +102,7 @@ fn sbcctl_plays_gathers_and_sends_keys_and_the_stream_returns_to_the_kernel() {
     lines.wait_in_kernel(0);
     let id = lines.call_id(0);
 
-    // A sound ends by itself, and the other side is heard again.
+    // An announcement ends by itself, and the other side is heard again.
     node.order(&format!("calls play {id} notice --side callee"));
     assert_notice(&call.callee);
     call.callee.handset.wait_hears(CALLER_HZ);
@@ -120,21 +121,21 @@ fn sbcctl_plays_gathers_and_sends_keys_and_the_stream_returns_to_the_kernel() {
             let gather = format!("calls gather {id} --sound prompt --timeout 40");
             let gathering = scope.spawn(move || node.ctl(&gather));
             call.caller.handset.wait_hears(NOTICE_HZ);
-            form.press(&mut call.caller, KEYS);
+            form.press(&mut call.caller, DIGITS);
             gathering.join().expect("sbcctl")
         });
-        assert_eq!(gathered["keys"], KEYS.trim_end_matches('#'), "{gathered}");
+        assert_eq!(gathered["keys"], DIGITS.trim_end_matches('#'), "{gathered}");
         call.wait_both_hear();
     }
-    node.order(&format!("calls keys {id} {KEYS}"));
-    Form::Events.wait_keys(&mut call.caller);
+    node.order(&format!("calls keys {id} {DIGITS}"));
+    Form::Events.wait_dtmf(&mut call.caller);
     call.wait_both_hear();
     lines.wait_in_kernel(0);
 
     call.end();
-    Form::Events.assert_keys(&call.caller, KEYS);
-    // The callee has got none of the collected keys.
-    Form::Events.assert_keys(&call.callee, "");
+    Form::Events.assert_dtmf(&call.caller, DIGITS);
+    // The callee has got none of the collected DTMF digits.
+    Form::Events.assert_dtmf(&call.callee, "");
     assert!(!node.proc.output().contains("1155#"));
     lines.bed.finish();
 }

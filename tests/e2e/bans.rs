@@ -109,7 +109,7 @@ fn operators_ban_import_lift_and_flush_and_the_kernel_forgets_with_the_node() {
 /// Every message counts, even if many requests use one connection: their source is banned, and the
 /// watcher of events sees the ban and its end.
 #[test]
-fn messages_of_one_connection_are_counted_and_events_tell_of_the_ban() {
+fn messages_of_one_connection_are_counted_and_events_report_the_ban() {
     if !can_make_namespaces("a flood on one connection") {
         return;
     }

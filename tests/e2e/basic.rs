@@ -60,12 +60,20 @@ fn call_with_audio(plan: Plan, transport: &str) {
     assert!(sent_outside.abs_diff(heard_inside) <= 2, "{sent_outside} became {heard_inside}");
     assert!(sent_inside.abs_diff(heard_outside) <= 2, "{sent_inside} became {heard_outside}");
     // The CDR counts all packets, including those that the kernel relayed.
-    let told = |side: &str| {
+    let cdr_packets = |side: &str| {
         let packets = cdrs[0]["media"][0][side]["packets"].as_u64().expect("packets");
         usize::try_from(packets).expect("a count")
     };
-    assert!(told("a").abs_diff(heard_inside) <= 2, "{} of {heard_inside} in the CDR", told("a"));
-    assert!(told("b").abs_diff(heard_outside) <= 2, "{} of {heard_outside} in the CDR", told("b"));
+    assert!(
+        cdr_packets("a").abs_diff(heard_inside) <= 2,
+        "{} of {heard_inside} in the CDR",
+        cdr_packets("a")
+    );
+    assert!(
+        cdr_packets("b").abs_diff(heard_outside) <= 2,
+        "{} of {heard_outside} in the CDR",
+        cdr_packets("b")
+    );
     assert_eq!(inside.count("udp.checksum.status == \"Bad\" && udp.srcport >= 30000"), 0);
 
     hidden(&bed, &outside, &inside);

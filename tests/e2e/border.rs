@@ -99,7 +99,7 @@ fn the_countries_of_a_trunk_are_asked_of_its_own_sources() {
 }
 
 #[test]
-fn descriptions_that_name_forbidden_addresses_are_488() {
+fn sdp_that_names_forbidden_addresses_gets_488() {
     if !can_make_namespaces("forbidden addresses") {
         return;
     }

@@ -233,7 +233,7 @@ fn calls_of_users_prefixes_and_groups_are_counted_for_the_whole_cluster() {
     let (calls, statuses) = callers.burst(4, "alice", "+4930");
     assert_eq!((count(&statuses, 180), count(&statuses, 503)), (5, 7), "{statuses:?}");
     assert_eq!(counted(&shared, "alice"), 5);
-    // When one call ends, exactly one new call gets its place.
+    // Exactly one new call gets the place of a call that ends.
     let ended = calls[statuses.iter().position(|s| *s == 180).expect("one that rings")];
     let other = NODES.into_iter().find(|node| *node != callers.calls[ended].0).expect("a node");
     callers.send(ended, "CANCEL", "+4930");

@@ -52,8 +52,8 @@ fn calls_survive_the_death_of_their_node() {
     load.end(&three);
 }
 
-/// Two of three nodes carry calls. When one of them dies, its calls continue at the node that gets its
-/// addresses, and both phones can hang up. The calls of the other node notice nothing.
+/// Two of three nodes carry calls. If one of them dies, its calls continue at the node that gets
+/// its addresses, and both phones can hang up. The calls of the other node notice nothing.
 #[test]
 fn calls_follow_their_own_address() {
     if !can_make_namespaces("failover of an address group") {
@@ -143,7 +143,7 @@ fn a_sleeper_does_not_answer_for_what_it_no_longer_owns() {
 /// quorum, and returns as a follower. Meanwhile the calls are silent on its side for longer than the
 /// media timeout, and it ends none of them.
 #[test]
-fn a_minority_lets_go_of_its_addresses() {
+fn a_minority_releases_its_addresses() {
     if !can_make_namespaces("partition") {
         return;
     }

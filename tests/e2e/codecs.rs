@@ -1,5 +1,5 @@
-//! Calls between sides that share no codec or no form of keys, and the scores of calls. Audio is
-//! compared by its frequency.
+//! Calls between sides that share no codec or no DTMF mode, and the MOS of calls. Audio is compared
+//! by its frequency.
 
 pub(crate) mod dtmf;
 pub(crate) mod ear;
@@ -23,7 +23,7 @@ use crate::three::{Plan, Three};
 
 pub(crate) const LONG: Duration = Duration::from_secs(40);
 
-/// Asserts that a call record names the conversion of each side.
+/// Asserts that a CDR names the transcoding of each side.
 #[track_caller]
 fn assert_transcoded(record: &Value, [caller, callee]: [AudioCodec; 2]) {
     let stream = &record["media"][0];
@@ -71,7 +71,7 @@ fn each_codec_calls_each_other_one_and_both_sides_hear_an_even_stream() {
 }
 
 #[test]
-fn a_shared_codec_is_not_converted_and_a_converted_call_survives_hold() {
+fn a_shared_codec_is_not_transcoded_and_a_transcoded_call_survives_hold() {
     if !can_make_namespaces("shared codec") {
         return;
     }
@@ -93,8 +93,8 @@ fn a_shared_codec_is_not_converted_and_a_converted_call_survives_hold() {
 }
 
 #[test]
-fn a_converted_call_goes_on_without_a_jump_when_its_node_is_killed() {
-    if !can_make_namespaces("converted call after a failover") {
+fn a_transcoded_call_goes_on_without_a_jump_when_its_node_is_killed() {
+    if !can_make_namespaces("transcoded call after a failover") {
         return;
     }
     let edit = |_: &Path, config: String| {
@@ -124,9 +124,9 @@ fn a_converted_call_goes_on_without_a_jump_when_its_node_is_killed() {
     assert_transcoded(&three.node(next).wait_cdrs(1)[0], [Opus, G729]);
 }
 
-/// The caller loses every fifth packet, which the E-model scores with 2.6.
+/// The caller loses every fifth packet, for which the E-model gives a MOS of 2.6.
 #[test]
-fn calls_without_rtcp_have_a_score_in_the_kernel_and_when_converted() {
+fn calls_without_rtcp_have_a_mos_in_the_kernel_and_when_transcoded() {
     if !can_make_namespaces("scores") {
         return;
     }

@@ -1,4 +1,4 @@
-//! Encrypted calls whose node dies: the next node goes on with their keys, and nothing is
+//! Encrypted calls whose node dies: the next node goes on with their SRTP keys, and nothing is
 //! negotiated again.
 
 use std::path::Path;
@@ -20,7 +20,7 @@ struct Pair {
     name: &'static str,
     /// The last digit of the number that is called, and of both phones' ports.
     digit: u16,
-    /// What baresip encrypts the caller's media with.
+    /// The caller's media encryption in baresip.
     mediaenc: &'static str,
 }
 
@@ -101,7 +101,7 @@ fn media_of(three: &Three, node: usize, name: &str) -> [String; 2] {
     })
 }
 
-/// What arrived on one side: the time and port of each datagram.
+/// The datagrams that arrived on one side, each with its time and port.
 type Arrivals = Vec<(f64, String)>;
 
 /// Reads a capture, in which no INVITE may be.

@@ -95,7 +95,7 @@ impl Three {
     }
 }
 
-/// How the calls of a lane go, and who hangs up.
+/// The direction of a lane's calls, and the side that hangs up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     CallerEnds,
@@ -129,7 +129,7 @@ pub(crate) struct GroupCalls {
     lanes: Vec<Lane>,
     /// Calls of each lane.
     each: u64,
-    /// The number of call records before these calls.
+    /// The number of CDRs before these calls.
     before: usize,
 }
 
@@ -193,8 +193,8 @@ impl GroupCalls {
         longest
     }
 
-    /// Hangs up on both sides. Asserts that each BYE reached the other phone, that each call has one
-    /// record in the cluster, and that nothing is left.
+    /// Hangs up on both sides. Asserts that each BYE reached the other phone, that each call has
+    /// one CDR in the cluster, and that nothing is left.
     pub(crate) fn end(self, three: &Three) {
         let wanted = self.before + usize::try_from(self.total()).expect("few");
         for lane in self.lanes {

@@ -250,17 +250,17 @@ fn sipvicious_finds_nothing() {
     let (bed, caller, callee) = besieged(30, USERS);
     let out = bed.net.ns("out");
     let map = python("svmap", "-b 10.1.0.67 -t 1 10.1.0.1", Some(&out));
-    let told =
+    let report =
         String::from_utf8_lossy(&map.stdout).into_owned() + &String::from_utf8_lossy(&map.stderr);
-    assert!(!told.contains("10.1.0.1:5060 |"), "{told}");
+    assert!(!report.contains("10.1.0.1:5060 |"), "{report}");
     wait_banned(&bed, "10.1.0.67", "scanner");
     // The scanner for users finds none, and gets no answer from its first request on.
     // It ignores the option for its own address, so the route sets it.
     ip(&format!("-n {out} route add 10.1.0.1/32 dev to-sbc src 10.1.0.68"));
     let war = python("svwar", "-m REGISTER -e 100-120 10.1.0.1", Some(&out));
-    let told =
+    let report =
         String::from_utf8_lossy(&war.stdout).into_owned() + &String::from_utf8_lossy(&war.stderr);
-    assert!(!told.contains("| reqauth") && !told.contains("| noauth"), "{told}");
+    assert!(!report.contains("| reqauth") && !report.contains("| noauth"), "{report}");
     wait_banned(&bed, "10.1.0.68", "scanner");
     caller.expect_success(LONG);
     callee.expect_success(LONG);

@@ -194,7 +194,7 @@ fn numbered(way: &'static str, plan: Plan) {
         got[1].extend(talk.a.drain());
         (got[0].len() >= sent[0].len() && got[1].len() >= sent[1].len()).then_some(())
     });
-    // When the kernel takes over, packets may overtake those that still wait for userspace. The
+    // As the kernel takes over, packets may overtake those that still wait for userspace. The
     // packets before that moment are in order, and so are those after it.
     for heard in &mut got {
         let once = heard.iter().any(|last| {

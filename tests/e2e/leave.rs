@@ -15,7 +15,7 @@ fn members(three: &Three, asked: usize) -> Vec<(String, u64)> {
 }
 
 #[test]
-fn a_node_leaves_with_calls_up_and_stays_away_until_it_joins_anew() {
+fn a_node_leaves_with_calls_up_and_stays_away_until_it_joins_again() {
     if !can_make_namespaces("leaving") {
         return;
     }

@@ -1,5 +1,5 @@
-//! Encrypted media that the SBC ends: phones with SDES and DTLS, and browsers, in calls with plain
-//! phones.
+//! Encrypted media that the SBC terminates: phones with SDES and DTLS, and browsers, in calls with
+//! plain phones.
 
 use std::time::Duration;
 

@@ -56,7 +56,7 @@ fn leader(three: &Three) -> usize {
 }
 
 #[test]
-fn what_the_cluster_is_told_it_does_or_refuses_by_name() {
+fn cluster_commands_take_effect_or_are_refused_with_a_reason() {
     if !can_make_namespaces("cluster commands") {
         return;
     }

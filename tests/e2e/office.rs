@@ -75,7 +75,7 @@ fn phones_of_an_office_see_call_and_write_to_each_other() {
     ok(carol.ask("SUBSCRIBE", "bob", "example.com", "Event: presence\r\nExpires: 600"), "200 OK");
     carol.notified(&["<basic>closed</basic>"], SOON);
 
-    // Bob's phone gets what has waited, and says that it is there.
+    // Bob's phone gets the stored message, and publishes its presence.
     let bob = baresip(&out, dir.path(), "bob", "10.1.0.11:5060", None);
     wait_for("the phone to take the message", SOON, || {
         (node.sum("sbc_messages_delivered") >= 1.0).then_some(())
@@ -90,7 +90,7 @@ fn phones_of_an_office_see_call_and_write_to_each_other() {
     node.order("registrations waiting carol 2 1");
     carol.notified(&["Voice-Message: 2/1"], SOON);
 
-    // Alice calls Bob: Carol's lamp follows.
+    // Alice calls Bob: Carol's BLF follows.
     let alice = baresip(&out, dir.path(), "alice", "10.1.0.12:5060", Some("sip:bob@example.com"));
     let call = carol.notified(&["<state>confirmed</state>", "direction=\"recipient\""], SOON);
     assert!(call.contains("sip:alice@"), "{call}");
@@ -108,8 +108,8 @@ fn with_phones(_: &Path, config: String) -> String {
 }
 
 #[test]
-fn lamps_are_right_five_seconds_after_their_node_died() {
-    if !can_make_namespaces("lamps after a failover") {
+fn blf_is_right_five_seconds_after_its_node_died() {
+    if !can_make_namespaces("BLF after a failover") {
         return;
     }
     let mut three = Three::with(Plan { edit: with_phones, ..Plan::default() });
@@ -150,17 +150,17 @@ fn lamps_are_right_five_seconds_after_their_node_died() {
     let mut left = vec!["sip:bob@", "sip:dave@"];
     while !left.is_empty() {
         let rest = limit.saturating_sub(died.elapsed());
-        let told = carol.notified(&["state=\"full\""], rest);
-        let bob = told.contains("entity=\"sip:bob@");
+        let notify = carol.notified(&["state=\"full\""], rest);
+        let bob = notify.contains("entity=\"sip:bob@");
         let right = match bob {
-            true => told.contains("<state>confirmed</state>"),
-            false => !told.contains("<state>early</state>"),
+            true => notify.contains("<state>confirmed</state>"),
+            false => !notify.contains("<state>early</state>"),
         };
         if right {
-            left.retain(|user| !told.contains(&format!("entity=\"{user}")));
+            left.retain(|user| !notify.contains(&format!("entity=\"{user}")));
         }
     }
-    // The new node goes on to tell what happens.
+    // The new node goes on sending notifications.
     alice.bye();
     bob.gone(SOON);
     carol.notified(&["sip:bob@", "<state>terminated</state>"], SOON);

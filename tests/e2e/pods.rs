@@ -428,7 +428,7 @@ fn all_stop(set: &str) -> (OnHosts, String) {
 /// `helm uninstall`, or `kubectl delete pod` for all pods: the call moves to a remaining pod, ends
 /// with a BYE on both sides, and has its CDR.
 #[test]
-fn when_all_pods_stop_at_once_calls_end_by_bye_and_with_their_record() {
+fn when_all_pods_stop_at_once_calls_end_by_bye_and_with_their_cdr() {
     if !can_make_namespaces("all pods at once") {
         return;
     }

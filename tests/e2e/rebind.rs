@@ -207,7 +207,7 @@ fn hang_up(inside: &UdpSocket, invite: &str, number: usize) {
 /// The peer of a trunk loses its connection and opens another one. One OPTIONS on it reaches one
 /// shard of the node, and the calls of all shards then use the connection.
 #[test]
-fn a_trunks_new_connection_is_heard_by_the_calls_of_every_shard() {
+fn a_trunks_new_connection_is_used_by_the_calls_of_every_shard() {
     if !can_make_namespaces("a trunk that connects again") {
         return;
     }

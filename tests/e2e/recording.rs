@@ -102,7 +102,7 @@ fn post(node: &Node, path: &str, body: &str) -> String {
     response.split(' ').nth(1).expect("a status").to_owned()
 }
 
-/// The parts of a call record that have `key`: `file` or `recorder`.
+/// The parts of a CDR that have `key`: `file` or `recorder`.
 fn parts<'c>(cdr: &'c Value, key: &str) -> Vec<&'c Value> {
     let all = cdr["recordings"].as_array().expect("recordings");
     all.iter().filter(|part| part[key].is_string()).collect()

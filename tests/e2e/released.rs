@@ -1,5 +1,5 @@
-//! What a release stored opens whole, and what it offered is still there: `tests/released` has both of
-//! each release, written by its own binaries.
+//! The data that a release stored still opens, and its interfaces still exist: `tests/released` has
+//! both for each release, written by its own binaries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -97,13 +97,13 @@ fn what_a_release_stored_opens_whole() {
         let dir = tempfile::tempdir().expect("a directory");
         copy(&release.join("state"), &dir.path().join("node"));
         let node = Node::start(&net.ns("sbc"), dir.path(), "node", &config);
-        let told = |words: &str| node.ctl(words).to_string();
-        let online = told("registrations list");
+        let ctl_output = |words: &str| node.ctl(words).to_string();
+        let online = ctl_output("registrations list");
         for number in 0..20 {
             let user = format!("phone{number}@example.org");
             assert!(online.contains(&user), "{user} is not online: {online}");
         }
-        let (users, bans) = (told("users list"), told("bans list"));
+        let (users, bans) = (ctl_output("users list"), ctl_output("bans list"));
         assert!(users.contains("ada") && users.contains("grace"), "{users}");
         assert!(bans.contains("198.51.100.0/25") && bans.contains("192.0.2.66"), "{bans}");
         let calls = wait_for("the calls to be carried on", Duration::from_secs(20), || {
@@ -118,7 +118,7 @@ fn what_a_release_stored_opens_whole() {
         let mut fields = BTreeSet::new();
         records.iter().for_each(|record| paths(record, "", &mut fields));
         let gone: Vec<_> = lines(&release, "records.txt").difference(&fields).cloned().collect();
-        assert!(gone.is_empty(), "fields of call records: {gone:?}");
+        assert!(gone.is_empty(), "fields of CDRs: {gone:?}");
         let metrics = wait_for("all metrics", Duration::from_secs(20), || {
             let stats = node.try_ctl("stats")?;
             let rows = stats["stats"].as_array()?.clone();

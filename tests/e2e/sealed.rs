@@ -1,5 +1,6 @@
-//! The keys of encrypted calls: in the memory of the nodes, but neither on their disks nor in what they
-//! show. Another node carries such a call on; after a stop of all nodes it ends with its record.
+//! The SRTP keys of encrypted calls: in the memory of the nodes, but neither on their disks nor in
+//! their output. Another node carries such a call on; after a stop of all nodes it ends with its
+//! CDR.
 
 use std::path::Path;
 
@@ -37,7 +38,7 @@ fn encryptions(node: &Node) -> Option<[Value; 2]> {
 }
 
 #[test]
-fn keys_of_media_are_sealed_and_move_with_their_call() {
+fn srtp_keys_are_sealed_and_move_with_their_call() {
     if !can_make_namespaces("sealed keys") {
         return;
     }

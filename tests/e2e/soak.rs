@@ -66,7 +66,8 @@ fn soak_with_loss_abandoned_calls_and_malformed_requests() {
             let from = format!("{}:5098", bed.plan.out);
             move || malformed(&ns, &from, &to, share / 20)
         });
-        // Under 5 % loss, SIPp gives up on a few calls. What counts is that no state remains.
+        // Under 5 % loss, SIPp gives up on a few calls. The test only requires that no state
+        // remains.
         whole.end(limit);
         gone.end(limit);
         junk.join().expect("malformed requests");

@@ -13,9 +13,9 @@ use sbc_tests::{can_make_namespaces, wait_for};
 use crate::three::{LONG, Plan, Three};
 
 const PHONES: usize = 8_000;
-/// How many programs want a processor beside the nodes.
+/// The number of programs that compete with the nodes for a processor.
 const OTHERS: usize = 2;
-/// How long phones wait before they repeat a request.
+/// The time for which phones wait before they repeat a request.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// The nodes with a registrar, and phones where the outer trunk was.

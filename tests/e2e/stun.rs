@@ -25,7 +25,7 @@ fn mapped(answer: &[u8]) -> SocketAddr {
 }
 
 #[test]
-fn rfc8489_a_stun_server_tells_who_is_behind_a_nat_its_public_address() {
+fn rfc8489_a_client_behind_a_nat_learns_its_public_address() {
     if !can_make_namespaces("stun server") {
         return;
     }

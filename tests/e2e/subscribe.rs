@@ -1,4 +1,4 @@
-//! A subscription outside calls, from the outside to a voice mail on the inside.
+//! An MWI subscription outside calls, from the outside to a voice mail on the inside.
 
 use std::time::Duration;
 

@@ -41,7 +41,7 @@ pub(crate) struct Plan {
     /// Everything uses IPv6: `fd00:M::H` for each `10.M.0.H` in the picture.
     pub(crate) ipv6: bool,
     /// The callers send µ-law, the callees A-law.
-    pub(crate) converted: bool,
+    pub(crate) transcoded: bool,
     /// Configuration of further routes, tried before the others.
     pub(crate) routes: &'static str,
     /// Changes the configuration of a node. The folder is that of all nodes, the parent of `@DIR@`.
@@ -57,7 +57,7 @@ impl Default for Plan {
             early: false,
             media_timeout_s: 30,
             ipv6: false,
-            converted: false,
+            transcoded: false,
             routes: "",
             edit: |_, config| config,
         }
@@ -536,7 +536,7 @@ impl Load {
             [end("out", "10.1.0.10:40000", caller.log()), end("in", "10.2.0.10:40000", &ports)];
         let close = usize::try_from(count).expect("a few").min(50);
         let talk = Talk::start(ends, close);
-        if three.plan.converted {
+        if three.plan.transcoded {
             talk.first_sends_ulaw();
         }
         let load = Load { caller, callee, talk, count, close, before, bare: None };

@@ -203,7 +203,7 @@ fn a_trunk_that_wants_it_is_registered_with_called_and_left() {
     let cdrs = core.node.wait_cdrs(2);
     assert!(cdrs.iter().all(|cdr| cdr["status"] == 200), "{cdrs:?}");
 
-    // When the node stops, it removes its contact from the core.
+    // On stopping, the node removes its contact from the core.
     core.node.proc.signal(Signal::SIGTERM);
     assert!(core.node.proc.wait(SOON).success());
     assert!(!core.knows("4930123", 2), "{}", core.kamailio.output());
@@ -279,7 +279,7 @@ fn a_phone_registers_with_the_core_through_us_and_is_called_from_there() {
     });
     assert!(core.node.metric("sbc_upstream_registers", "") >= 2);
 
-    // When the phone unregisters, the core is informed.
+    // The core is informed when the phone unregisters.
     bob.proc.signal(Signal::SIGTERM);
     bob.proc.wait(SOON);
     assert!(!core.knows("bob", 2), "{}", core.kamailio.output());
@@ -307,7 +307,7 @@ fn a_core_that_was_restarted_gets_its_contacts_again_before_the_phone_refreshes(
 
 /// The content of a REGISTER.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Heard {
+struct ReceivedRegister {
     contact: String,
     expires: u32,
     call_id: String,
@@ -316,7 +316,7 @@ struct Heard {
 
 /// A registrar that accepts everything, until it is dropped.
 struct Registrar {
-    heard: Arc<Mutex<Vec<Heard>>>,
+    heard: Arc<Mutex<Vec<ReceivedRegister>>>,
     over: Arc<AtomicBool>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
@@ -339,7 +339,7 @@ impl Registrar {
                 let contact = field("Contact");
                 let (uri, expires) = contact.split_once(";expires=").expect("expires");
                 let seq = field("CSeq");
-                all.lock().expect("heard").push(Heard {
+                all.lock().expect("heard").push(ReceivedRegister {
                     contact: uri.to_owned(),
                     expires: expires.parse().expect("seconds"),
                     call_id: field("Call-ID"),
@@ -359,7 +359,7 @@ impl Registrar {
         Registrar { heard, over, thread: Some(thread) }
     }
 
-    fn heard(&self) -> Vec<Heard> {
+    fn heard(&self) -> Vec<ReceivedRegister> {
         self.heard.lock().expect("heard").clone()
     }
 }
@@ -383,7 +383,7 @@ register = [{ aor = "4930123@carrier.example", expires = "1h", match = "contact"
 "#;
 
 /// The state of the registration on a node.
-fn standing(three: &Three, number: usize) -> String {
+fn registration_state(three: &Three, number: usize) -> String {
     let trunks = three.node(number).ctl("trunks list");
     let all = trunks["trunks"].as_array().expect("trunks").clone();
     let account = all.into_iter().find(|t| t["name"] == "account").expect("the account");
@@ -392,7 +392,10 @@ fn standing(three: &Three, number: usize) -> String {
 
 /// One of three nodes registers and is killed, and another one takes over. Returns the
 /// REGISTERs before and after that.
-fn taken_over(test: &str, failover: &'static str) -> Option<(Vec<Heard>, Vec<Heard>)> {
+fn taken_over(
+    test: &str,
+    failover: &'static str,
+) -> Option<(Vec<ReceivedRegister>, Vec<ReceivedRegister>)> {
     if !can_make_namespaces(test) {
         return None;
     }
@@ -405,7 +408,7 @@ fn taken_over(test: &str, failover: &'static str) -> Option<(Vec<Heard>, Vec<Hea
         node.order("config reload");
     }
     let first = wait_for("one node to be registered", LONG, || {
-        let all: Vec<String> = (1..=3).map(|n| standing(&three, n)).collect();
+        let all: Vec<String> = (1..=3).map(|n| registration_state(&three, n)).collect();
         let registered = all.iter().position(|s| s == "registered")?;
         (all.iter().filter(|s| *s == "standby").count() == 2).then_some(registered + 1)
     });
@@ -413,7 +416,7 @@ fn taken_over(test: &str, failover: &'static str) -> Option<(Vec<Heard>, Vec<Hea
     three.kill(first);
     let rest: Vec<usize> = (1..=3).filter(|n| *n != first).collect();
     wait_for("another to be registered", LONG, || {
-        rest.iter().any(|n| standing(&three, *n) == "registered").then_some(())
+        rest.iter().any(|n| registration_state(&three, *n) == "registered").then_some(())
     });
     let taken = before.len();
     if failover != "address" {

@@ -1,4 +1,4 @@
-//! Phones that watch extensions through the SBC, and nodes that die meanwhile.
+//! Phones that watch extensions (BLF) through the SBC, and nodes that die meanwhile.
 
 use std::net::UdpSocket;
 use std::path::Path;
@@ -12,7 +12,7 @@ use sbc_tests::{can_make_namespaces, skip, wait_for};
 use crate::three::{LONG, Plan, Three};
 use crate::upstream::{CONFIG, kamailio, net_between};
 
-/// Where Debian has the empty tables of Kamailio, and its presence module.
+/// The paths of Kamailio's empty tables and of its presence module in Debian.
 const TABLES: &str = "/usr/share/kamailio/dbtext/kamailio";
 const MODULE: &str = "/usr/lib/x86_64-linux-gnu/kamailio/modules/presence.so";
 
@@ -207,11 +207,11 @@ fn a_phone_watches_a_presence_server_through_a_node_that_restarts() {
     let publish = publisher.request("PUBLISH", "sip:201@10.4.0.10", names, 1, &more);
     let publish = publish.replace('\n', "\r\n");
     publisher.socket.send_to(publish.as_bytes(), publisher.sbc).expect("send");
-    let told = phone.hears("NOTIFY");
-    assert!(number(&told) > number(&first), "{told}");
-    assert!(told.contains("<basic>open</basic>"), "{told}");
-    assert!(!told.contains("10.4.0."), "the server's network stays hidden:\n{told}");
-    phone.answers(&told, "");
+    let notify = phone.hears("NOTIFY");
+    assert!(number(&notify) > number(&first), "{notify}");
+    assert!(notify.contains("<basic>open</basic>"), "{notify}");
+    assert!(!notify.contains("10.4.0."), "the server's network stays hidden:\n{notify}");
+    phone.answers(&notify, "");
     let renewal = subscribe(&phone, "presence", 2, &tag_of(&ok));
     phone.asks(&renewal, &phone, "SIP/2.0 200");
     assert_eq!(node.metric("sbc_subscriptions_adopted_total", ""), 1);

@@ -8,7 +8,7 @@
 //   PHONE_TONE    a WAV file to play into calls
 //   PHONE_VIDEO   not empty: calls have video, too
 // Incoming calls are answered.
-// SIGUSR2 makes the page tell again what it hears, SIGHUP restarts ICE (JsSIP), SIGTERM unregisters and ends the
+// SIGUSR2 makes the page report again what it hears, SIGHUP restarts ICE (JsSIP), SIGTERM unregisters and ends the
 // browser.
 'use strict';
 const fs = require('fs');

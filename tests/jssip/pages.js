@@ -1,7 +1,7 @@
-// What the page of browser.js does. `options` stands before these functions, which run in the browser.
+// The page script of browser.js. `options` stands before these functions, which run in the browser.
 'use strict';
 
-// For both stacks: tells the terminal what happens, and follows its orders.
+// For both stacks: reports events to the terminal, and follows its orders.
 function helpers() {
   let line = Promise.resolve();
   // Chromium ends all requests under way when an address of the machine changes.
@@ -15,7 +15,7 @@ function helpers() {
   // A small picture: tests encode and decode several of them on two cores.
   const media = { audio: true, video: options.video && { width: 320, height: 240, frameRate: 10 } };
 
-  // Tells the main frequency of what arrives, whenever it has been another one for a second.
+  // Reports the main frequency of what arrives, whenever it has been another one for a second.
   let told = 0;
   const listen = (track) => {
     const stream = new MediaStream([track]);
@@ -36,7 +36,7 @@ function helpers() {
       if (times >= 4 && hz !== told) tell(`hears ${told = hz} Hz`);
     }, 250);
   };
-  // Tells the size of the picture once several have arrived.
+  // Reports the size of the picture once several have arrived.
   const watch = (track) => {
     const player = document.createElement('video');
     player.muted = true;

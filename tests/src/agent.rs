@@ -119,7 +119,7 @@ impl Agent {
         panic!("{} waited in vain for {what}; the last other message:\n{last}", self.name)
     }
 
-    /// A description of one stream with PCMA.
+    /// SDP for one stream with PCMA.
     pub fn sdp(&mut self, media: SocketAddr, direction: Direction) -> String {
         self.version += 1;
         let family = if media.is_ipv4() { 4 } else { 6 };
@@ -243,7 +243,7 @@ impl Agent {
         media_of(&self.answer_to_offer())
     }
 
-    /// Like [`Agent::answered`], but returns the description in the answer.
+    /// Like [`Agent::answered`], but returns the SDP in the answer.
     pub fn answer_to_offer(&mut self) -> String {
         let seq = format!("{} INVITE", self.seq);
         let (answer, _) = self.wait("the answer", |m| {

@@ -36,12 +36,12 @@ pub struct Codec {
     module: &'static str,
     rate_hz: u32,
     channels: u8,
-    /// What sox does to the tone.
+    /// The effects that sox applies to the tone.
     effects: &'static str,
 }
 
 impl Codec {
-    /// For calls that the SBC does not convert. So loud a tone would overload G.722.
+    /// For calls that the SBC does not transcode. So loud a tone would overload G.722.
     const LOUD_PCMA: Codec = Codec { effects: "", ..Codec::PCMA };
     pub const PCMA: Codec =
         Codec { name: "PCMA", module: "g711", rate_hz: 8_000, channels: 1, effects: "gain -10" };

@@ -30,7 +30,7 @@ pub struct End {
 
 /// The packets received for one call in one direction.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct Reception {
     last: Instant,
     silence: Duration,
     since_mark: u64,
@@ -40,7 +40,7 @@ struct Heard {
 struct Side {
     /// The destination of each call's packets, with SIPp's number of the call.
     targets: Mutex<Vec<(u32, SocketAddr)>>,
-    heard: Mutex<HashMap<u32, Heard>>,
+    heard: Mutex<HashMap<u32, Reception>>,
     sends_ulaw: AtomicBool,
 }
 
@@ -223,7 +223,7 @@ fn hear(socket: &UdpSocket, side: &Side, stop: &AtomicBool) {
         let call = u32::from_be_bytes([ssrc[0], ssrc[1], ssrc[2], ssrc[3]]);
         let now = Instant::now();
         let mut heard = side.heard.lock().expect("lock");
-        let entry = heard.entry(call).or_insert(Heard {
+        let entry = heard.entry(call).or_insert(Reception {
             last: now,
             silence: Duration::ZERO,
             since_mark: 0,

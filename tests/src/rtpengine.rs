@@ -45,7 +45,7 @@ impl Rtpengine {
         Rtpengine { _proc: proc, control, requests: 0 }
     }
 
-    /// Sends a command with its arguments and the description; returns the changed description.
+    /// Sends a command with its arguments and the SDP; returns the rewritten SDP.
     pub fn translate(&mut self, command: &str, sdp: &str, words: &[(&str, &str)]) -> String {
         let mut request = BTreeMap::from([("command", command), ("sdp", sdp)]);
         request.extend(words.iter().copied());

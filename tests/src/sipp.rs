@@ -116,7 +116,7 @@ impl Callers {
     }
 }
 
-/// Tells the SIPp at `address` to hang up the calls with these Call-IDs, at `rate` a second.
+/// Makes the SIPp at `address` hang up the calls with these Call-IDs, at `rate` a second.
 pub fn end_calls(ns: &str, address: &str, calls: impl Iterator<Item = String>, rate: u64) {
     let to: std::net::SocketAddr = address.parse().expect("an address");
     let socket = socket_in(ns, &std::net::SocketAddr::new(to.ip(), 0).to_string());

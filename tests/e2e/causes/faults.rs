@@ -19,7 +19,7 @@ pub(super) const PHONE_PASSWORD: &str = "right";
 /// The number of the play whose called phone is offline.
 pub(super) const OFFLINE: usize = 16;
 
-/// Where the call of a play goes.
+/// The target of a play's call.
 pub(super) enum Target {
     /// To a trunk with this name and these further keys. `@PEER@` is the play's own callee.
     Trunk(&'static str, &'static str),
@@ -46,7 +46,7 @@ pub(super) const PLAYS: [Play; 22] = [
     Play {
         name: "no common codec",
         kind: "codec",
-        says: "no sound format in common",
+        says: "no codec in common",
         target: Target::Trunk(
             "old-gateway",
             "peers = \"@PEER@\"\nsources = \"@PEER@\"\ncodecs = { allow = \"G729\" }",
@@ -126,7 +126,7 @@ pub(super) const PLAYS: [Play; 22] = [
         kind: "one-way-audio",
         says: "Set `advertise`",
         target: Target::Trunk("pbx", PLAYED),
-        play: |scene| talk(scene, "198.51.100.7", Sound::OnlyFromCallee),
+        play: |scene| talk(scene, "198.51.100.7", AudioPath::OnlyFromCallee),
     },
     Play {
         name: "wrong password of a phone",
@@ -187,9 +187,9 @@ pub(super) const PLAYS: [Play; 22] = [
     Play {
         name: "firewall drops audio",
         kind: "one-way-audio",
-        says: "No sound came from the called side",
+        says: "No audio came from the called side",
         target: Target::Trunk("office", PLAYED),
-        play: |scene| talk(scene, CALLER, Sound::OnlyFromCaller),
+        play: |scene| talk(scene, CALLER, AudioPath::OnlyFromCaller),
     },
     Play {
         name: "lost ACK",
@@ -201,23 +201,23 @@ pub(super) const PLAYS: [Play; 22] = [
     Play {
         name: "packet loss",
         kind: "loss",
-        says: "of the sound from the caller was lost",
+        says: "of the audio from the caller was lost",
         target: Target::Trunk("mobile", PLAYED),
-        play: |scene| talk(scene, CALLER, Sound::WithGaps),
+        play: |scene| talk(scene, CALLER, AudioPath::WithGaps),
     },
     Play {
         name: "good call",
         kind: "",
         says: "",
         target: Target::Trunk("alpha", PLAYED),
-        play: |scene| talk(scene, CALLER, Sound::Good),
+        play: |scene| talk(scene, CALLER, AudioPath::Good),
     },
     Play {
         name: "good call",
         kind: "",
         says: "",
         target: Target::Trunk("beta", PLAYED),
-        play: |scene| talk(scene, CALLER, Sound::Good),
+        play: |scene| talk(scene, CALLER, AudioPath::Good),
     },
 ];
 
@@ -363,9 +363,9 @@ fn no_ack(scene: &Scene) {
     caller.respond(&caller.expect("BYE"), "200 OK");
 }
 
-/// What arrives of the sound that both sides send.
+/// The part of both sides' audio that arrives.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Sound {
+enum AudioPath {
     Good,
     OnlyFromCaller,
     OnlyFromCallee,
@@ -381,10 +381,10 @@ struct Voice {
 }
 
 impl Voice {
-    fn new(ns: &str, party: &Party, description: &str) -> Voice {
+    fn new(ns: &str, party: &Party, sdp: &str) -> Voice {
         let socket = socket_in(ns, &party.media);
         socket.set_nonblocking(true).expect("non-blocking");
-        Voice { socket, to: media_of(description), heard: 0 }
+        Voice { socket, to: media_of(sdp), heard: 0 }
     }
 
     fn say(&self, seq: u16) {
@@ -404,7 +404,7 @@ impl Voice {
     }
 }
 
-fn talk(scene: &Scene, from: &str, sound: Sound) {
+fn talk(scene: &Scene, from: &str, audio_path: AudioPath) {
     let (caller, callee) = (scene.caller(from), scene.callee());
     let invite = caller.invite(&scene.number());
     let offer = callee.expect("INVITE");
@@ -417,12 +417,12 @@ fn talk(scene: &Scene, from: &str, sound: Sound) {
     let mut seq = 0;
     wait_for("audio", LONG, || {
         seq += 1;
-        if sound != Sound::WithGaps || seq % 5 != 0 {
+        if audio_path != AudioPath::WithGaps || seq % 5 != 0 {
             calling.say(seq);
         }
         called.say(seq);
-        let there = called.has_heard_enough() || sound == Sound::OnlyFromCallee;
-        let back = calling.has_heard_enough() || sound == Sound::OnlyFromCaller;
+        let there = called.has_heard_enough() || audio_path == AudioPath::OnlyFromCallee;
+        let back = calling.has_heard_enough() || audio_path == AudioPath::OnlyFromCaller;
         (there && back).then_some(())
     });
     let bye = caller.in_dialog(&invite, &answer, "BYE");

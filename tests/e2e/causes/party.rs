@@ -16,7 +16,7 @@ pub(super) struct Party {
     socket: UdpSocket,
     sbc: SocketAddr,
     user: String,
-    /// The address that its session descriptions give.
+    /// The media address in its SDP.
     pub(super) media: String,
     /// Further header lines of its requests.
     pub(super) headers: String,
@@ -65,7 +65,7 @@ impl Party {
         self.socket.local_addr().expect("bound")
     }
 
-    /// Sends a message: `head`, then Contact, then a session description if it is to have one.
+    /// Sends a message: `head`, then Contact, then SDP if it is to have one.
     fn send(&self, head: &str, has_sdp: bool) {
         let (ip, port) = self.media.split_once(':').expect("an address with port");
         let sdp = format!(
@@ -150,7 +150,7 @@ impl Party {
         self.outcome(&again)
     }
 
-    /// Registers for so many seconds; 0 signs off. `call_id` must be a new one.
+    /// Registers for so many seconds; 0 unregisters. `call_id` must be a new one.
     pub(super) fn register(&self, call_id: &str, password: &str, seconds: u32) {
         let register = Request {
             method: "REGISTER",

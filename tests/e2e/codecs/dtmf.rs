@@ -1,4 +1,5 @@
-//! Keys between telephone events, SIP INFO and tones. Each arrives once, and in one form.
+//! DTMF interworking between RFC 4733, SIP INFO and in-band tones. Each digit arrives once, and in
+//! one form.
 
 use media_types::AudioCodec::{self, G722, G729, Opus, Pcma, Pcmu};
 use sbc_tests::{can_make_namespaces, wait_for};
@@ -7,8 +8,8 @@ use super::LONG;
 use super::lines::{ANY_CODEC, Lines};
 use super::softphone::Softphone;
 
-/// The same key twice is the hardest to count.
-pub(crate) const KEYS: &str = "1155#";
+/// The same digit twice is the hardest to count.
+pub(crate) const DIGITS: &str = "1155#";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
@@ -39,15 +40,15 @@ impl Form {
 
     fn received(self, phone: &Softphone) -> String {
         match self {
-            Form::Events => phone.handset.keys_in_events(),
-            Form::Info => phone.keys_in_info.clone(),
-            Form::Tones => phone.handset.keys_in_tones(),
+            Form::Events => phone.handset.dtmf_in_events(),
+            Form::Info => phone.dtmf_in_info.clone(),
+            Form::Tones => phone.handset.dtmf_in_tones(),
         }
     }
 
-    /// Waits until the phone has got the last of [`KEYS`] in this form.
+    /// Waits until the phone has got the last of [`DIGITS`] in this form.
     #[track_caller]
-    pub(crate) fn wait_keys(self, phone: &mut Softphone) {
+    pub(crate) fn wait_dtmf(self, phone: &mut Softphone) {
         let what = format!("the keys as {self:?} at {}", phone.handset.address);
         wait_for(&what, LONG, || {
             phone.receive();
@@ -55,16 +56,17 @@ impl Form {
         });
     }
 
-    /// Asserts that the phone has got these keys in this form, and none in another.
+    /// Asserts that the phone has got these digits in this form, and none in another.
     #[track_caller]
-    pub(crate) fn assert_keys(self, phone: &Softphone, keys: &str) {
+    pub(crate) fn assert_dtmf(self, phone: &Softphone, keys: &str) {
         let expected = Form::ALL.map(|form| if form == self { keys } else { "" });
         let received = Form::ALL.map(|form| form.received(phone));
         assert_eq!(received, expected, "as {:?} at {}", Form::ALL, phone.handset.address);
     }
 }
 
-/// The forms and codecs of caller and callee. Each side presses keys, so each pair is tried both ways.
+/// The forms and codecs of caller and callee. Each side sends DTMF, so each pair is tried both
+/// ways.
 const CASES: [([Form; 2], [AudioCodec; 2]); 7] = [
     ([Form::Events, Form::Info], [Pcma, Pcma]),
     ([Form::Events, Form::Tones], [Pcma, Pcma]),
@@ -76,7 +78,7 @@ const CASES: [([Form; 2], [AudioCodec; 2]); 7] = [
 ];
 
 #[test]
-fn each_key_crosses_once_between_events_info_and_tones() {
+fn each_dtmf_digit_crosses_once_between_rfc4733_info_and_inband() {
     if !can_make_namespaces("forms of keys") {
         return;
     }
@@ -89,15 +91,15 @@ fn each_key_crosses_once_between_events_info_and_tones() {
         call.callee.has_events = of_callee == Form::Events;
         let mut call = call.connect();
         call.wait_both_hear();
-        of_caller.press(&mut call.caller, KEYS);
-        of_callee.press(&mut call.callee, KEYS);
-        of_callee.wait_keys(&mut call.callee);
-        of_caller.wait_keys(&mut call.caller);
-        // The audio goes on, and a key that came twice has arrived by then.
+        of_caller.press(&mut call.caller, DIGITS);
+        of_callee.press(&mut call.callee, DIGITS);
+        of_callee.wait_dtmf(&mut call.callee);
+        of_caller.wait_dtmf(&mut call.caller);
+        // The audio goes on, and a digit that came twice has arrived by then.
         call.wait_both_hear();
         call.end();
-        of_caller.assert_keys(&call.caller, KEYS);
-        of_callee.assert_keys(&call.callee, KEYS);
+        of_caller.assert_dtmf(&call.caller, DIGITS);
+        of_callee.assert_dtmf(&call.callee, DIGITS);
     }
     lines.bed.finish();
 }

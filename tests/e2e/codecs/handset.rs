@@ -1,4 +1,4 @@
-//! The media of a softphone: a thread that sends a tone or keys in real time, and listens.
+//! The media of a softphone: a thread that sends a tone or DTMF in real time, and listens.
 
 use std::collections::VecDeque;
 use std::f64::consts::TAU;
@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use media_dsp::{Decoder, Encoder, Header, Rate};
 use media_types::{AudioCodec, AudioFormat, EventFormat};
 
-use super::ear::{FRAME, Heard, has_tone, hear, key_hz};
+use super::ear::{FRAME, FrameContent, dtmf_hz, has_tone, hear};
 
 const PACKET: Duration = Duration::from_millis(20);
-/// A key lasts this many packets, and so does the pause after it.
-const KEY_PACKETS: u32 = 6;
+/// A DTMF digit lasts this many packets, and so does the pause after it.
+const DIGIT_PACKETS: u32 = 6;
 const EVENT_CODES: &str = "0123456789*#ABCD";
 
-/// What the descriptions say about the other end.
+/// The other end's media, as agreed in SDP.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Agreed {
     pub(crate) to: SocketAddr,
@@ -25,7 +25,7 @@ pub(crate) struct Agreed {
     pub(crate) events: Option<EventFormat>,
 }
 
-/// What one packet time carries instead of the tone.
+/// The content of one packet time instead of the tone.
 #[derive(Clone, Copy)]
 #[expect(clippy::large_enum_variant, reason = "a short queue of values that are copied")]
 enum Special {
@@ -36,7 +36,7 @@ enum Special {
     Samples([i16; FRAME]),
 }
 
-/// What the test and the thread share.
+/// The state that the test and the thread share.
 #[derive(Default)]
 pub(crate) struct State {
     /// Nothing is sent without it.
@@ -47,8 +47,8 @@ pub(crate) struct State {
     pub(crate) lose_every: Option<u16>,
     /// The headers of the received audio.
     pub(crate) headers: Vec<Header>,
-    frames: Vec<Heard>,
-    /// The keys of received telephone events, with their SSRC and timestamp.
+    frames: Vec<FrameContent>,
+    /// The digits of received telephone events, with their SSRC and timestamp.
     events: Vec<(char, u32, u32)>,
     /// The first packet that cannot be decoded.
     fault: Option<String>,
@@ -91,13 +91,13 @@ impl Handset {
     fn press(&self, keys: &str, special: fn(char, u32) -> Special) {
         let specials = &mut self.state().specials;
         for key in keys.chars() {
-            specials.extend((0..KEY_PACKETS).map(|number| special(key, number)));
-            specials.extend((0..KEY_PACKETS).map(|_| Special::Pause));
+            specials.extend((0..DIGIT_PACKETS).map(|number| special(key, number)));
+            specials.extend((0..DIGIT_PACKETS).map(|_| Special::Pause));
         }
     }
 
     /// All audio that was received.
-    pub(crate) fn frames(&self) -> Vec<Heard> {
+    pub(crate) fn frames(&self) -> Vec<FrameContent> {
         self.state().frames.clone()
     }
 
@@ -125,14 +125,14 @@ impl Handset {
         }
     }
 
-    pub(crate) fn keys_in_events(&self) -> String {
+    pub(crate) fn dtmf_in_events(&self) -> String {
         self.state().events.iter().map(|(key, ..)| key).collect()
     }
 
-    pub(crate) fn keys_in_tones(&self) -> String {
+    pub(crate) fn dtmf_in_tones(&self) -> String {
         let mut frames = self.frames();
         frames.dedup();
-        let key = |frame| if let Heard::Key(key) = frame { Some(key) } else { None };
+        let key = |frame| if let FrameContent::Key(key) = frame { Some(key) } else { None };
         frames.into_iter().filter_map(key).collect()
     }
 }
@@ -230,7 +230,7 @@ impl Mouth {
             }
             special => {
                 let samples = match special {
-                    Some(Special::Tones(key)) => samples(key_hz(key), turn),
+                    Some(Special::Tones(key)) => samples(dtmf_hz(key), turn),
                     Some(Special::Samples(samples)) => samples,
                     Some(Special::Event(..) | Special::Pause) => [0; FRAME],
                     None => samples([state.tone_hz?, 0], turn),
@@ -254,10 +254,10 @@ impl Mouth {
     }
 }
 
-/// The payload of a telephone event. The last three packets of a key repeat its end.
+/// The payload of a telephone event. The last three packets of a digit repeat its end.
 fn event(format: EventFormat, key: char, number: u32) -> Vec<u8> {
     let code = u8::try_from(EVENT_CODES.find(key).expect("a key")).expect("below 16");
-    let last = KEY_PACKETS - 3;
+    let last = DIGIT_PACKETS - 3;
     let ticks = u16::try_from((number.min(last) + 1) * format.clock_hz / 50).expect("short");
     let end = if number >= last { 0x80 } else { 0 };
     [[code, end | 10], ticks.to_be_bytes()].concat()

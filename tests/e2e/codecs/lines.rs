@@ -16,7 +16,8 @@ use crate::bed::{Bed, V4};
 /// The tones that callers and callees send.
 pub(crate) const CALLER_HZ: u32 = 440;
 pub(crate) const CALLEE_HZ: u32 = 1_000;
-/// The tones of the sounds `notice` (a file of 1.5 s) and `prompt` (20 s), of `ringing` and of `music`.
+/// The tones of the audio files `notice` (a file of 1.5 s) and `prompt` (20 s), of `ringing` and of
+/// `music`.
 pub(crate) const NOTICE_HZ: u32 = 600;
 pub(crate) const RINGING_HZ: u32 = 300;
 pub(crate) const MUSIC_HZ: u32 = 2_000;
@@ -110,7 +111,7 @@ impl Lines {
         });
     }
 
-    /// Waits for the record with this number, counted from 0.
+    /// Waits for the CDR with this number, counted from 0.
     pub(crate) fn record(&self, number: usize) -> Value {
         self.node().wait_cdrs(number + 1).swap_remove(number)
     }

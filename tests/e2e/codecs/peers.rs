@@ -1,5 +1,5 @@
-//! Real phones whose codecs the SBC converts: baresip, PJSIP and Chromium. None of them has G.729,
-//! so our softphone takes that side.
+//! Real phones whose codecs the SBC transcodes: baresip, PJSIP and Chromium. None of them has
+//! G.729, so our softphone takes that side.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,7 +12,7 @@ use sbc_tests::net::run;
 use sbc_tests::proc::Proc;
 use sbc_tests::{can_make_namespaces, skip_tool, wait_for};
 
-use super::dtmf::{Form, KEYS};
+use super::dtmf::{DIGITS, Form};
 use super::ear::{frames_of, has_tone};
 use super::lines::{ANY_CODEC, CALLEE_HZ, CALLER_HZ, Lines, port};
 use super::softphone::Softphone;
@@ -132,7 +132,7 @@ fn pjsip(lines: &Lines, line: usize) -> (Proc, PathBuf) {
 }
 
 #[test]
-fn pjsip_with_g722_talks_to_opus_and_its_keys_become_tones() {
+fn pjsip_with_g722_talks_to_opus_and_its_dtmf_becomes_inband() {
     if !can_make_namespaces("codecs of PJSIP") {
         return;
     }
@@ -156,11 +156,11 @@ fn pjsip_with_g722_talks_to_opus_and_its_keys_become_tones() {
     gateway.answer();
     gateway.handset.wait_hears(CALLER_HZ);
     caller.signal(Signal::SIGUSR1);
-    Form::Tones.wait_keys(&mut gateway);
+    Form::Tones.wait_dtmf(&mut gateway);
     gateway.handset.wait_hears(CALLER_HZ);
     gateway.hang_up();
     gateway.hung_up();
-    Form::Tones.assert_keys(&gateway, KEYS);
+    Form::Tones.assert_dtmf(&gateway, DIGITS);
     lines.bed.finish();
 }
 

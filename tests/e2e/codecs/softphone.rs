@@ -1,4 +1,4 @@
-//! A phone with one codec, real audio and keys in every form. The test drives its signalling.
+//! A phone with one codec, real audio and DTMF in every form. The test drives its signalling.
 //!
 //! It speaks UDP and repeats nothing, as the namespaces lose no packets.
 
@@ -17,10 +17,10 @@ const SDP: &str = "application/sdp";
 
 pub(crate) struct Softphone {
     pub(crate) handset: Handset,
-    /// Whether its descriptions have telephone events.
+    /// Whether its SDP has `telephone-event`.
     pub(crate) has_events: bool,
-    /// The keys of the INFO requests that it has answered.
-    pub(crate) keys_in_info: String,
+    /// The DTMF digits of the INFO requests that it has answered.
+    pub(crate) dtmf_in_info: String,
     codec: AudioCodec,
     sip: UdpSocket,
     address: SocketAddr,
@@ -30,7 +30,7 @@ pub(crate) struct Softphone {
     seen: HashSet<String>,
     /// The INVITE that waits for its final response.
     invite: String,
-    /// The number of descriptions that it has written.
+    /// The number of SDP bodies that it has written.
     version: u32,
 }
 
@@ -53,7 +53,7 @@ fn contact(message: &str) -> String {
     header(message, "Contact").split(['<', '>']).nth(1).expect("a URI in brackets").to_owned()
 }
 
-/// The payload type of an encoding in the description of a message.
+/// The payload type of an encoding in the SDP of a message.
 fn payload_type(message: &str, name: &str, clock_hz: u32) -> Option<u8> {
     let mut maps = message.lines().filter_map(|l| l.strip_prefix("a=rtpmap:")?.split_once(' '));
     let (number, _) =
@@ -76,7 +76,7 @@ impl Softphone {
         Softphone {
             handset: Handset::new(media, codec, tone_hz),
             has_events: true,
-            keys_in_info: String::new(),
+            dtmf_in_info: String::new(),
             codec,
             sip,
             address,
@@ -104,11 +104,11 @@ impl Softphone {
     pub(crate) fn offer(&mut self, direction: &str) {
         let payload_type = self.codec.static_payload_type().unwrap_or(96);
         let events = EventFormat { payload_type: 100, clock_hz: self.codec.clock_hz() };
-        let offer = self.description(payload_type, Some(events), direction);
+        let offer = self.sdp(payload_type, Some(events), direction);
         self.request("INVITE", SDP, &offer);
     }
 
-    /// Waits for a response to its INVITE, follows its description, and acknowledges a final one.
+    /// Waits for a response to its INVITE, follows its SDP, and acknowledges a final one.
     pub(crate) fn expect(&mut self, status: u16) -> String {
         let response = self.response(status, "INVITE");
         if response.contains("\r\nm=audio ") {
@@ -141,7 +141,7 @@ impl Softphone {
         self.invite.clone()
     }
 
-    /// Responds to that INVITE without a description.
+    /// Responds to that INVITE without SDP.
     pub(crate) fn respond(&self, status: &str) {
         self.reply(&self.invite, status, "");
     }
@@ -150,7 +150,7 @@ impl Softphone {
     pub(crate) fn answer(&mut self) {
         let agreed = self.agreed(&self.invite);
         let direction = if self.invite.contains("a=sendonly") { "recvonly" } else { "sendrecv" };
-        let answer = self.description(agreed.format.payload_type, agreed.events, direction);
+        let answer = self.sdp(agreed.format.payload_type, agreed.events, direction);
         self.reply(&self.invite, "200 OK", &answer);
         self.handset.state().agreed = Some(agreed);
     }
@@ -208,7 +208,7 @@ impl Softphone {
         }
         if message.starts_with("INFO ") {
             let (_, signal) = message.split_once("Signal=").expect("a key");
-            self.keys_in_info.extend(signal.trim_start().chars().next());
+            self.dtmf_in_info.extend(signal.trim_start().chars().next());
             self.reply(&message, "200 OK", "");
         }
         Some(message)
@@ -236,7 +236,7 @@ impl Softphone {
         })
     }
 
-    /// What the description in a message means for this phone.
+    /// The media that the SDP of a message gives this phone.
     fn agreed(&self, message: &str) -> Agreed {
         let codec = self.codec;
         let number = payload_type(message, codec.name(), codec.clock_hz());
@@ -252,7 +252,7 @@ impl Softphone {
         }
     }
 
-    fn description(&mut self, number: u8, events: Option<EventFormat>, direction: &str) -> String {
+    fn sdp(&mut self, number: u8, events: Option<EventFormat>, direction: &str) -> String {
         self.version += 1;
         let (ip, port) = (self.handset.address.ip(), self.handset.address.port());
         let channels = if self.codec == AudioCodec::Opus { "/2" } else { "" };
@@ -288,11 +288,11 @@ impl Softphone {
         self.send(&head, kind, body);
     }
 
-    fn reply(&self, request: &str, status: &str, description: &str) {
+    fn reply(&self, request: &str, status: &str, sdp: &str) {
         let copied = ["Via", "From", "Call-ID", "CSeq"];
         let copied = copied.map(|name| format!("{name}: {}\r\n", header(request, name))).concat();
         let head = format!("SIP/2.0 {status}\r\n{copied}To: {}\r\n", self.dialog.local);
-        self.send(&head, SDP, description);
+        self.send(&head, SDP, sdp);
     }
 
     fn send(&self, head: &str, kind: &str, body: &str) {

@@ -23,7 +23,7 @@ pub(super) struct Chromium {
     messages: Receiver<Value>,
     last_id: u64,
     session: Value,
-    /// What the browser would show in red on its console.
+    /// The errors that the browser would show on its console.
     pub(super) errors: Vec<String>,
     /// The questions that pages have asked, and the answer to the next ones.
     pub(super) questions: Vec<String>,

@@ -62,7 +62,7 @@ fn lines<'a>(message: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
     })
 }
 
-/// The address of the first stream in a description.
+/// The address of the first stream in SDP.
 pub(super) fn media_of(message: &str) -> Option<SocketAddr> {
     let after = |prefix: &str| message.lines().find_map(|line| line.strip_prefix(prefix));
     let port = after("m=audio ")?.split(' ').next()?;
@@ -156,7 +156,7 @@ impl Phone {
         self.sdp_at(audio, direction)
     }
 
-    /// A description that directs the other side's audio to `media`.
+    /// SDP that directs the other side's audio to `media`.
     pub(super) fn sdp_at(&mut self, media: SocketAddr, direction: &str) -> String {
         self.offers += 1;
         let (ip, port, version) = (media.ip(), media.port(), self.offers);
@@ -276,7 +276,7 @@ impl Phone {
         self.is_answered();
     }
 
-    /// Reports the connected party by UPDATE (RFC 4916), without a description.
+    /// Reports the connected party by UPDATE (RFC 4916), without SDP.
     pub(super) fn asks_by_update(&mut self, identity: &str, other: &mut Phone) {
         self.asks("UPDATE", &format!("P-Asserted-Identity: {identity}\r\n"), "");
         self.is_granted(&mut [other]);
@@ -404,7 +404,7 @@ impl Phone {
         data.extend((u32::from(packet) * 160).to_be_bytes());
         data.extend(self.name.as_bytes().iter().chain(&[b' '; 4]).take(4));
         data.resize(172, 0xd5);
-        let to = self.media.expect("a description came");
+        let to = self.media.expect("SDP came");
         self.audio.send_to(&data, to).expect("send");
     }
 

@@ -16,7 +16,7 @@ pub(super) const ADDRESS: &str = "10.2.0.10:5080";
 const PORTS: [u16; 2] = [46_000, 46_002];
 
 pub(super) struct Recorder {
-    /// What arrives under the labels 1 and 2.
+    /// The audio that arrives under the labels 1 and 2.
     pub(super) labels: [Listener; 2],
     /// Each request once, however often it was repeated.
     requests: Arc<Mutex<Vec<String>>>,
@@ -85,10 +85,8 @@ impl Invite {
         let kind = header(text, "Content-Type");
         let boundary = kind.strip_prefix("multipart/mixed;boundary=").expect("a multipart body");
         let parts: Vec<&str> = text.split(&format!("--{boundary}")).collect();
-        let [_, description, metadata, "--\r\n"] = parts[..] else {
-            panic!("not two parts: {text}")
-        };
-        assert_eq!(header(description, "Content-Type"), "application/sdp");
+        let [_, sdp, metadata, "--\r\n"] = parts[..] else { panic!("not two parts: {text}") };
+        assert_eq!(header(sdp, "Content-Type"), "application/sdp");
         assert_eq!(header(metadata, "Content-Type"), "application/rs-metadata+xml");
         assert_eq!(header(metadata, "Content-Disposition"), "recording-session");
         let stream = |section: &str| {
@@ -107,7 +105,7 @@ impl Invite {
         };
         Invite {
             call_id: header(text, "Call-ID").to_owned(),
-            streams: description.split("m=audio").skip(1).map(stream).collect(),
+            streams: sdp.split("m=audio").skip(1).map(stream).collect(),
             senders: metadata.split("<participant ").skip(1).map(sender).collect(),
         }
     }

@@ -1,4 +1,4 @@
-//! Phones that send a tone, and listeners that tell which tones arrive.
+//! Phones that send a tone, and listeners that identify the tones that arrive.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -92,7 +92,7 @@ impl Listener {
 pub(super) struct Voice {
     pub(super) address: SocketAddr,
     pub(super) ear: Listener,
-    /// Where the tone goes, and its frequency.
+    /// The destination of the tone, and its frequency.
     sending: Arc<Mutex<Option<(SocketAddr, usize)>>>,
     _thread: Repeated,
 }
