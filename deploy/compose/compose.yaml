@@ -1,5 +1,5 @@
 # Three nodes on one machine, for trying it out: `docker compose up` or `podman-compose up`, after
-# `deploy/image/build.sh`. They make their cluster by themselves from the join key, which
+# `deploy/image/build.sh`. They bootstrap their cluster automatically from the join key, which
 # `deploy/compose/key.sh` writes once. Its name is in .env: docker-compose 1 knows no `name` here.
 x-node: &node
   image: ${SBC_IMAGE:-sbc:0.1.0}
@@ -8,7 +8,7 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
   stop_grace_period: 90s
   restart: on-failure
-  # /run/sbc is a volume of the image: a tmpfs would belong to root, as engines differ in saying whose it is.
+  # /run/sbc is a volume of the image: a tmpfs would belong to root, as engines have no common option for its owner.
   ulimits: {nofile: {soft: 65536, hard: 65536}}
 services:
   sbc-0:

@@ -52,7 +52,7 @@ done
 
 mkdir "$tree/DEBIAN" "$work/debian"
 printf 'Source: sbc\nPackage: sbc\nArchitecture: any\n' >"$work/debian/control"
-# Which packages hold the libraries that the binaries ask for.
+# The packages of the libraries that the binaries need.
 depends=$(cd "$work" && dpkg-shlibdeps -O sbc/usr/bin/sbc-node sbc/usr/bin/sbcctl 2>/dev/null |
     sed -n 's/^shlibs:Depends=//p')
 size=$(du -sk --apparent-size "$tree" | cut -f1)

@@ -34,7 +34,7 @@ chmod 1777 "$out/tmp"
 chmod 0644 "$out/usr/share/sbc/sbom.cdx.json"
 if [ "$(id -u)" = 0 ]; then
     chown -R 0:0 "$out"
-    # Permitted, not effective: it starts without them too, and raises what it was given.
+    # Permitted, not effective: the node also starts without these capabilities, and raises those that it is given.
     setcap cap_net_admin,cap_net_bind_service,cap_net_raw,cap_bpf,cap_perfmon=p "$out/usr/bin/sbc-node" ||
         echo "rootfs: no file capabilities here: media in the kernel and floating addresses need root" >&2
 fi

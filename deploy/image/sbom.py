@@ -41,7 +41,7 @@ def locked():
 
 
 def built():
-    """What the binaries are built of on this platform, with licences: by the sources that cargo has."""
+    """The crates of the binaries on this platform, with licences, from the sources that cargo has."""
     host = next(l.split()[1] for l in run("rustc", "-vV").splitlines() if l.startswith("host: "))
     words = ("--format-version=1", "--locked", "--offline", "--filter-platform", host)
     meta = json.loads(run("cargo", "metadata", *words))
@@ -51,7 +51,7 @@ def built():
     seen, todo = set(start), list(start)
     while todo:
         for dep in nodes[todo.pop()]["deps"]:
-            # What only tests and build scripts use is not in the image.
+            # Crates that only tests and build scripts use are not in the image.
             if any(kind["kind"] is None for kind in dep["dep_kinds"]) and dep["pkg"] not in seen:
                 seen.add(dep["pkg"])
                 todo.append(dep["pkg"])
@@ -59,7 +59,7 @@ def built():
 
 
 def not_built_in():
-    """What the manifests of our own crates name for tests and build scripts only."""
+    """The dependencies that our own manifests name for tests and build scripts only."""
     wanted, others = set(), set()
     for folder, _, files in os.walk(source):
         if "Cargo.toml" not in files or "target" in os.path.relpath(folder, source).split(os.sep):
@@ -77,8 +77,8 @@ def not_built_in():
 
 
 def named():
-    """The same by Cargo.lock alone, where the crates' sources or cargo are missing: without licences, and
-    with what other platforms and build scripts of others would need."""
+    """The crates by Cargo.lock alone, where the crates' sources or cargo are missing: without licences, and
+    with those that other platforms and build scripts of others would need."""
     lock, left_out = locked(), not_built_in()
     start = next(key for key in lock if key[0] == "sbc-node")
     seen, todo = {start}, [start]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Takes what differs from build to build out of an image's configuration: settle.py FOLDER
+"""Removes the fields that differ between builds from an image's configuration: settle.py FOLDER
 
 FOLDER holds an image of Docker's format as `buildah push IMAGE dir:FOLDER` writes it. The builder's own
 container and host name go; the image keeps its layers, and gets the same id wherever it is built.

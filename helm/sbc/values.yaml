@@ -2,7 +2,7 @@
 
 image:
   repository: sbc
-  # The chart's appVersion where empty.
+  # The chart's appVersion if empty.
   tag: ""
   # sha256:... pins the image whatever its tag says.
   digest: ""
@@ -29,7 +29,7 @@ network:
 # The SBC's interfaces. Each becomes an [[interface]] of the configuration and, where wanted, a Service.
 interfaces:
   - name: inside
-    # Where it listens: pod (the pod's address), device:NAME (the address of a network device, such as
+    # The listening address: pod (the pod's address), device:NAME (the address of a network device, such as
     # net1 of Multus), or an address. Interfaces with different addresses may have the same ports.
     bind: pod
     # The address that peers see. from: bind (the same), pod, node, nodeExternal, nodeAnnotation (`value` is
@@ -86,7 +86,7 @@ cluster:
   # serve: without a majority new calls go on, counted as unprotected; reject: 503.
   onQuorumLoss: serve
   # The join key lets pods make and find their cluster. A Secret with the key `join-key` (32 bytes or
-  # more); where empty the chart makes one with the first install and keeps it. With tools that only
+  # more); if empty, the chart makes one with the first install and keeps it. With tools that only
   # render the chart (helm template, Argo CD) make one and name it here.
   existingSecret: ""
   # The volumes of the pods. Without them, a deleted pod returns as a new node and gets the state from the
@@ -96,7 +96,7 @@ cluster:
     size: 2Gi
     storageClass: ""
     accessModes: [ReadWriteOnce]
-    # What happens to the volumes, which also hold the call records: Retain or Delete. Delete needs Kubernetes
+    # The retention of the volumes, which also hold the CDRs: Retain or Delete. Delete needs Kubernetes
     # 1.27 and Helm 3.8.
     whenScaled: Retain
     whenDeleted: Retain
@@ -107,11 +107,11 @@ cluster:
 drain:
   # Longest wait until they have moved.
   seconds: 60
-  # How long calls that could not be moved may continue before they get a BYE.
+  # The time for which calls that could not be moved may continue before they get a BYE.
   hangupAfterSeconds: 10
 
 kernelMedia:
-  # Relays media in the kernel of the pod's network namespace. This needs NET_ADMIN, and for the fastest way
+  # Relays media in the kernel of the pod's network namespace. This needs NET_ADMIN, and for the fastest backend
   # BPF. With NET_RAW as well, media ports need no sockets. The chart adds by itself what floating addresses
   # and ports below 1024 need. docs/deploy.md says what the nodes and the namespace must allow.
   enabled: false
@@ -130,7 +130,7 @@ cdr:
 history:
   enabled: false
   days: 30
-  # Leave room in the volume: the state of the cluster and the call records are there as well.
+  # Leave room in the volume: the state of the cluster and the CDRs are there as well.
   maxMebibytes: 512
 
 # The web console, by HTTPS behind the Service NAME-console.
@@ -142,14 +142,14 @@ console:
   # A Secret with the key `accounts`: the file that `sbc-node account add` writes. Without it, `config` needs
   # [console.oidc].
   accountsSecret: ""
-  # How browsers reach it through an Ingress or another proxy, such as https://sbc.example.net.
+  # The console's URL behind an Ingress or another proxy, such as https://sbc.example.net.
   url: ""
   service: {type: ClusterIP, annotations: {}, loadBalancerSourceRanges: []}
 
 # A directory for the files of recorded calls; `record` of trunks and routes in `config` chooses the calls.
 recording:
   enabled: false
-  # A PersistentVolumeClaim that all pods can write (ReadWriteMany). Where empty, the files go to each pod's data
+  # A PersistentVolumeClaim that all pods can write (ReadWriteMany). If empty, the files go to each pod's data
   # volume, and you have to remove them before it is full.
   existingClaim: ""
 
@@ -205,18 +205,18 @@ rbac:
 podDisruptionBudget: {enabled: true}
 networkPolicy:
   enabled: true
-  # Who may send SIP and media; empty: everyone.
+  # The sources that may send SIP and media; empty: everyone.
   sipFrom: []
-  # Who may scrape; empty: everyone inside the Kubernetes cluster.
+  # The sources that may scrape; empty: everyone inside the Kubernetes cluster.
   metricsFrom: []
-  # Who may reach the console; empty: everyone.
+  # The sources that may reach the console; empty: everyone.
   consoleFrom: []
   # More rules, such as for the ports of [control] and [admin].
   extraIngress: []
 
 # `helm test`: a pod that places a call through the first interface with a Service.
 test:
-  # Number or user to call. Where empty an INVITE must be answered, with whatever status.
+  # Number or user to call. If empty, the test passes with any response to its INVITE.
   number: ""
   # The From of the call.
   from: sip:test@test.invalid

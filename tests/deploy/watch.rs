@@ -110,8 +110,8 @@ fn the_dashboard_shows_the_ratios_and_the_quality_of_a_trunk() {
         ("Trunks: effective (NER)", 75),
         ("Trunks: post-dial delay, 95 %", 190),
         ("Trunks: mean duration (ACD)", 12_000),
-        ("Quality: mean score (MOS)", 400),
-        ("Quality: score of the worst 5 %", 310),
+        ("Quality: mean MOS", 400),
+        ("Quality: MOS of the worst 5 %", 310),
     ];
     let cases = hundredths.map(|(title, value)| {
         let panel = panels.iter().find(|panel| panel["title"] == title).expect(title);

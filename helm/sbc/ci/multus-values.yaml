@@ -1,4 +1,4 @@
-# A secondary interface for the outside, what it advertises by ordinal; a join key of one's own.
+# A secondary interface for the outside, its advertised addresses by ordinal; an existing join key.
 image: {repository: registry.example/sbc, digest: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"}
 network: {mode: multus}
 interfaces:

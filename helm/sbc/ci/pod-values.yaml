@@ -1,4 +1,4 @@
-# Pod addresses, state in the pods alone, everything that watches.
+# Pod addresses, state in the pods alone, all monitoring.
 image: {repository: registry.example/sbc, digest: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"}
 cluster:
   persistence: {enabled: false}

@@ -70,7 +70,7 @@ for it.
 {{- if semverCompare (printf ">=%s-0" (index . 1)) $root.Capabilities.KubeVersion.Version -}}true{{- end -}}
 {{- end -}}
 
-{{/* Which of the node's addresses an init step must look up: "external", "annotation" or nothing. */}}
+{{/* The address of the node that an init step must look up: "external", "annotation" or nothing. */}}
 {{- define "sbc.lookups" -}}
 {{- range .Values.interfaces -}}
 {{- $from := default "bind" (default dict .advertise).from -}}
@@ -83,7 +83,7 @@ for it.
 {{- if eq .family "IPv6" -}}[{{ .address }}]{{- else -}}{{ .address }}{{- end -}}
 {{- end -}}
 
-{{/* Where an interface listens, as the configuration fills it in. */}}
+{{/* The listening address of an interface, as the configuration fills it in. */}}
 {{- define "sbc.bind" -}}
 {{- $bind := default "pod" .interface.bind -}}
 {{- if eq $bind "pod" -}}
@@ -95,7 +95,7 @@ ${POD_IP}
 {{- end -}}
 {{- end -}}
 
-{{/* What an interface advertises; empty where it is what it listens on. */}}
+{{/* The advertised address of an interface; empty if it is the listening address. */}}
 {{- define "sbc.advertise" -}}
 {{- $advertise := default dict .interface.advertise -}}
 {{- $from := default "bind" $advertise.from -}}
@@ -176,7 +176,7 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 {{ toJson $affinity }}
 {{- end -}}
 
-{{/* Where an interface takes SIP, as texts such as `eth0 TCP 5060`, in JSON. */}}
+{{/* The SIP listeners of an interface, as texts such as `eth0 TCP 5060`, in JSON. */}}
 {{- define "sbc.places" -}}
 {{- $bind := default "pod" .bind -}}
 {{- $places := list -}}
@@ -186,7 +186,7 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 {{ toJson $places }}
 {{- end -}}
 
-{{/* What is wrong with the values beyond what their schema can say. */}}
+{{/* Checks of the values that their schema cannot express. */}}
 {{- define "sbc.check" -}}
 {{- $mode := .Values.network.mode -}}
 {{- if and (eq .Values.cluster.failover "address") (eq $mode "pod") -}}

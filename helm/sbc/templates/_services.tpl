@@ -68,7 +68,7 @@ that is free. */}}
 {{- if not $existing.ports -}}
 {{- $free = append $free (dict "name" $name "ports" $.ports) -}}
 {{- else if include "sbc.changeable" (dict "from" $existing.ports "to" $.ports) -}}
-{{/* Ports of one number are told apart by their order, which must stay. */}}
+{{/* Ports of one number are distinguished by their order, which must stay. */}}
 {{- $keys := list -}}
 {{- range $port := $.ports -}}
 {{- $place := 0 -}}

@@ -61,7 +61,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       {{- end }}
       # For the hook, which moves the calls and may leave the cluster; for the calls that are left; and for
-      # their BYEs and records.
+      # their BYEs and CDRs.
       terminationGracePeriodSeconds: {{ add (int .Values.drain.seconds) (int .Values.drain.hangupAfterSeconds) 40 }}
       securityContext:
         runAsNonRoot: true
@@ -275,7 +275,7 @@ spec:
   {{- if .Values.cluster.persistence.enabled }}
   {{- $keep := .Values.cluster.persistence }}
   {{- if and (include "sbc.since" (list . "1.27")) (has "Delete" (list $keep.whenScaled $keep.whenDeleted)) }}
-  # Where both are Retain, the default, it is left out: Helm before 3.8 cannot change a set that names it.
+  # If both are Retain, the default, it is left out: Helm before 3.8 cannot change a set that names it.
   persistentVolumeClaimRetentionPolicy:
     whenScaled: {{ $keep.whenScaled }}
     whenDeleted: {{ $keep.whenDeleted }}
