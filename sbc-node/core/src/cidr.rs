@@ -27,7 +27,7 @@ impl Hash for Cidr {
     }
 }
 
-/// Why a text is not a network.
+/// The reason why a text is not a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CidrError {
     #[error("not an IP address")]

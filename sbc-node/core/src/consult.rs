@@ -1,7 +1,7 @@
-//! What services outside the node say about a new call, before and while it is routed.
+//! Questions to services outside the node about a new call, before and while it is routed.
 //!
-//! The core describes the call in a [`Question`]. The edge asks the services that are configured and
-//! always gives a [`Reply`] within a bounded time.
+//! The core describes the call in a [`Question`]. The edge asks the services that are configured
+//! and always gives a [`Reply`] within a bounded time.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub struct Subject {
 pub enum Question {
     /// Everything that is looked up for each call of its trunk.
     Screen(Subject),
-    /// Where an application wants the call to go. The route is the one that would apply.
+    /// Asks an application for the call's destination. The route is the one that would apply.
     Control { application: Arc<str>, subject: Subject, route: Arc<str> },
     /// A look-up of the script.
     LookUp(LookUp),
@@ -80,20 +80,20 @@ pub struct Wake {
 pub enum Reply {
     Screened(Findings),
     Controlled(Decision),
-    /// What was found, or why nothing was.
+    /// The result of a look-up, or the reason why it failed.
     Found(Result<Option<Box<str>>, Box<str>>),
     /// Whether the push service has taken the notification.
     Pushed(bool),
 }
 
-/// What was found out about a call.
+/// The results of the look-ups about a call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     /// The caller's name.
     pub caller_name: Option<Box<str>>,
     /// The number that leads to the called number's carrier.
     pub routing_number: Option<Box<str>>,
-    /// Where ENUM says that the number is reached.
+    /// The URI that ENUM gives for the number.
     pub uri: Option<Box<str>>,
     /// Whether the caller may use its number.
     pub identity: Option<Verified>,
@@ -112,10 +112,10 @@ pub struct Verified {
     pub refusal: Option<(u16, &'static str)>,
 }
 
-/// What the script or an application decides about a call.
+/// The decision of the script or an application about a call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Decision {
-    /// The call takes its ordinary way.
+    /// The call is routed as usual.
     #[default]
     None,
     Reject {
@@ -125,7 +125,7 @@ pub enum Decision {
     Route(Vec<Destination>),
 }
 
-/// For which calls services are asked.
+/// Selects the calls about which services are asked.
 #[derive(Clone, Debug, Default)]
 pub struct Consulting {
     /// Trunks whose calls are looked up before they are routed.

@@ -176,8 +176,7 @@ pub fn fuzz_stream(data: &[u8]) {
     assert_eq!(whole_ok, pieces_ok);
 }
 
-/// A session description. It is written back unchanged, and a rewritten one contains no address of
-/// its author.
+/// An SDP. It is written back unchanged, and a rewritten one contains no address of its author.
 pub fn fuzz_sdp(data: &[u8]) {
     let Ok(sdp) = Sdp::parse(data) else { return };
     let written = sdp.to_bytes();
@@ -211,7 +210,7 @@ pub fn fuzz_sdp(data: &[u8]) {
         dtls: false,
     });
     let written = anchored.to_bytes();
-    let again = Sdp::parse(&written).expect("a rewritten description parses");
+    let again = Sdp::parse(&written).expect("a rewritten SDP parses");
     assert_eq!(again.media().len(), sdp.media().len());
     assert!(again.streams().all(|s| s.rtp.is_none_or(|a| a == rtp)));
     assert!(again.check_answer(&sdp).is_ok());

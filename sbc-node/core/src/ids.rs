@@ -120,7 +120,8 @@ impl ShardHint {
     }
 }
 
-/// What the two tags of [`Ids::tag_pair`] have in common; `None` for a tag without our form.
+/// The part that the two tags of [`Ids::tag_pair`] have in common; `None` for a tag without our
+/// form.
 pub fn shared_part(tag: &str) -> Option<&str> {
     ShardHint::of_tag(tag.as_bytes()).and(tag.get(..TAG_LEN - 1))
 }
@@ -495,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_key_a_call_id_does_not_tell_its_hint() {
+    fn without_the_key_a_call_id_does_not_reveal_its_hint() {
         let call_id = b"a84b4c76e66710@pc33.atlanta.com";
         let other = HintKey::new(7);
         assert_ne!(KEY.of_call_id(call_id), other.of_call_id(call_id));

@@ -1,6 +1,6 @@
 //! Finds line ends in a text, 64 bytes at a time, and single bytes in short texts, 16 at a time.
-//! Parsing message heads and session descriptions spends most of its time on this.
-//! With `memchr` instead, a call takes 15 % more instructions in the core.
+//! Parsing message heads and SDPs spends most of its time on this. With `memchr` instead, a call
+//! takes 15 % more instructions in the core.
 //!
 //! Header values are a few dozen bytes long. General search functions for long texts spend more
 //! time on choosing their method than a whole search takes here.
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_odd_is_told_wherever_it_stands() {
+    fn an_odd_byte_is_reported_wherever_it_stands() {
         for at in 0..200 {
             for bad in [b'\r', 0, 0xc3] {
                 let mut text = vec![b'x'; 200];

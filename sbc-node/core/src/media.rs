@@ -35,14 +35,15 @@ pub struct Taken {
     pub latched: Option<SocketAddr>,
 }
 
-/// How the packets between the SBC and an endpoint are encrypted.
+/// The encryption of the packets between the SBC and an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Encryption {
     None,
     Sdes(Suite),
     /// `None` until the first handshake is complete.
     Dtls(Option<Suite>),
-    /// The endpoints of both legs have the same keys, and the SBC relays the packets unchanged.
+    /// The endpoints of both legs have the same SRTP keys, and the SBC relays the packets
+    /// unchanged.
     EndToEnd(Suite),
 }
 
@@ -94,7 +95,7 @@ pub struct SideStats {
     pub encryption: Option<Encryption>,
     /// `None` without audio from the side.
     pub quality: Option<Quality>,
-    /// How the side's codec was converted last; added by the call.
+    /// The last transcoding of the side's audio; added by the call.
     pub converted: Option<Transcoding>,
 }
 
@@ -154,8 +155,8 @@ pub trait Anchor {
         relearn: bool,
     ) -> Result<(), MediaError>;
 
-    /// Sets how the packets between the SBC and a side's endpoint are protected. What has not changed
-    /// keeps its state.
+    /// Sets the protection of the packets between the SBC and a side's endpoint. Unchanged parts
+    /// keep their state.
     fn protect(
         &mut self,
         id: MediaId,
@@ -164,7 +165,7 @@ pub trait Anchor {
         protection: &Protection,
     ) -> Result<(), MediaError>;
 
-    /// Sets what happens to the audio of a side. What has not changed keeps its state. A relay without
+    /// Sets the processing of a side's audio. Unchanged parts keep their state. A relay without
     /// media services refuses.
     fn process(
         &mut self,
@@ -176,7 +177,7 @@ pub trait Anchor {
         Err(MediaError::Unknown)
     }
 
-    /// Writes a key into the audio for a side, in the form that [`Anchor::process`] has set.
+    /// Writes a DTMF digit into the audio for a side, in the form that [`Anchor::process`] has set.
     fn send_digit(
         &mut self,
         _id: MediaId,
@@ -187,7 +188,7 @@ pub trait Anchor {
         Err(MediaError::Unknown)
     }
 
-    /// Whether the relay has the capacity to convert the codecs of another call.
+    /// Whether the relay has the capacity to transcode another call.
     fn can_transcode(&self) -> bool {
         false
     }

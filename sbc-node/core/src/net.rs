@@ -107,7 +107,7 @@ pub struct Flow {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DomainId(pub u32);
 
-/// Where to send a new request: one result of RFC 3263 resolution.
+/// The address for a new request: one result of RFC 3263 resolution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Target {
     pub transport: Transport,
@@ -131,7 +131,7 @@ impl Target {
     }
 }
 
-/// Where a message goes.
+/// The destination of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Destination {
     /// Back on a known flow (responses, in-dialog requests over a connection).
@@ -154,7 +154,7 @@ pub struct Transmit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SendToken(pub u64);
 
-/// Why a message could not be sent.
+/// The reason why a message could not be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendError {
     /// ICMP port/host unreachable, connection refused, no route.
@@ -185,8 +185,8 @@ impl SendError {
     }
 }
 
-/// Why a connection that we opened could not be secured. The log of the edge has the details, such
-/// as names and dates.
+/// The reason why a connection that we opened could not be secured. The log of the edge has the
+/// details, such as names and dates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TlsFault {
     Expired,
@@ -226,7 +226,7 @@ impl TlsFault {
             TlsFault::Incompatible => "TLS failed: no version or cipher in common",
             TlsFault::NoTls => "TLS failed: the peer does not speak TLS at this port",
             TlsFault::Closed => {
-                "TLS failed: the peer closed the connection; it may want another certificate of ours"
+                "TLS failed: the peer closed the connection; it may want another certificate from us"
             }
             TlsFault::NotConfigured => "TLS failed: the interface has no `tls` listener",
         }

@@ -22,7 +22,7 @@ pub enum Hook {
     Branch,
     /// For a response to such an INVITE, before the caller gets it.
     Reply,
-    /// When a target has failed.
+    /// After a target has failed.
     Failure,
     /// For a request that the SBC makes itself.
     Local,
@@ -60,7 +60,7 @@ impl Hook {
 /// Variables that a script keeps with a call.
 pub type Vars = BTreeMap<Box<str>, Box<str>>;
 
-/// What a hook works on.
+/// The data that a hook works on.
 #[derive(Clone, Debug)]
 pub struct Scene {
     pub draft: Draft,
@@ -68,10 +68,10 @@ pub struct Scene {
     pub trunk: Arc<str>,
     /// The registered user that sent the request, if its password was verified.
     pub user: Option<Arc<str>>,
-    /// What services have found out about the call.
+    /// The results of the look-ups about the call.
     pub findings: Findings,
     pub vars: Vars,
-    /// The script's own fields of the call record.
+    /// The script's own fields of the CDR.
     pub fields: Vars,
     /// The status with which the last target failed, in [`Hook::Failure`].
     pub failure: Option<u16>,
@@ -85,7 +85,7 @@ pub struct Tried {
     pub trunk: Arc<str>,
     pub peer: Option<SocketAddr>,
     pub status: u16,
-    /// Why the call failed there, as a phrase.
+    /// The reason why the call failed there, as a phrase.
     pub failure: Option<String>,
 }
 
@@ -122,9 +122,9 @@ pub trait Script: Send {
     fn resume(&mut self, ticket: u64, found: Result<Option<Box<str>>, Box<str>>) -> HookResult;
     /// Ends a hook that waits: its call is gone.
     fn forget(&mut self, ticket: u64);
-    /// Tells the script what has happened.
+    /// Notifies the script of an event.
     fn event(&mut self, name: &str, facts: &[(&str, String)]);
-    /// When [`Script::tick`] is due.
+    /// The time at which [`Script::tick`] is due.
     fn deadline(&self) -> Option<Instant>;
     fn tick(&mut self, now: Instant);
 }
@@ -132,6 +132,6 @@ pub trait Script: Send {
 /// Makes the script of each shard.
 pub trait Source: Send + Sync + fmt::Debug {
     /// # Errors
-    /// Why the script does not start. The one before it then stays in use.
+    /// The reason why the script does not start. The one before it then stays in use.
     fn begin(&self, now: Instant, shard: u32) -> Result<Box<dyn Script>, String>;
 }

@@ -1,4 +1,4 @@
-//! What a node knows of the servers that it sends requests to. All shards share it.
+//! The state of the servers that a node sends requests to. All shards share it.
 //!
 //! A *server* is one address with its transport, as a name or a literal peer resolves to. Only
 //! servers in trouble have an entry, so that looking at a healthy node costs one atomic load.
@@ -23,12 +23,13 @@ use crate::net::{Destination, InterfaceId, Target, Transport};
 
 /// Maximum number of servers in trouble that are remembered. Further ones count as open.
 const SERVERS_MAX: usize = 4_096;
-/// How long a server stays behind the others after its first silence. Each further one doubles it.
+/// The time for which a server stays behind the others after its first silence. Each further one
+/// doubles it.
 const SILENT_FOR: Duration = Duration::from_secs(30);
 const SILENT_FOR_MAX: Duration = Duration::from_secs(600);
-/// How long one call may try a server again before the next call does.
+/// The time for which one call may try a server again before the next call does.
 const RETRY_TIME: Duration = Duration::from_secs(10);
-/// How long an address that accepts no connections gets large requests by UDP at once.
+/// The time for which an address that accepts no connections gets large requests by UDP at once.
 const NO_STREAM_FOR: Duration = Duration::from_secs(600);
 
 /// One server, as seen from an interface.
@@ -57,7 +58,7 @@ impl Server {
 
 /// Whether calls go to a server; the best comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum Availability {
     Open,
     /// It did not answer lately.
     Silent,
@@ -75,7 +76,7 @@ struct Trouble {
 #[derive(Clone, Copy, Debug)]
 struct Silence {
     until: Instant,
-    /// How often in a row the server was silent.
+    /// The number of times in a row that the server was silent.
     times: u32,
     /// A call is trying the server again.
     retried: bool,
@@ -87,13 +88,13 @@ impl Trouble {
         all.into_iter().flatten().all(|until| until <= now)
     }
 
-    fn standing(&self, now: Instant) -> Standing {
+    fn availability(&self, now: Instant) -> Availability {
         if self.closed_until.is_some_and(|until| now < until) {
-            Standing::Closed
+            Availability::Closed
         } else if self.silence.is_some_and(|silence| now < silence.until) {
-            Standing::Silent
+            Availability::Silent
         } else {
-            Standing::Open
+            Availability::Open
         }
     }
 }
@@ -112,11 +113,11 @@ impl Servers {
         self.count.load(Ordering::Relaxed) == 0
     }
 
-    pub fn standing(&self, now: Instant, server: &Server) -> Standing {
+    pub fn availability(&self, now: Instant, server: &Server) -> Availability {
         if self.are_well() {
-            return Standing::Open;
+            return Availability::Open;
         }
-        self.read().get(server).map_or(Standing::Open, |trouble| trouble.standing(now))
+        self.read().get(server).map_or(Availability::Open, |trouble| trouble.availability(now))
     }
 
     /// Orders the servers that a name resolved to for one request: `registered`, where we are
@@ -135,9 +136,10 @@ impl Servers {
         if self.are_well() {
             return;
         }
-        let standing = |target: &Target| self.standing(now, &Server::new(interface, target));
-        targets.retain(|target| standing(target) != Standing::Closed);
-        targets.sort_by_key(standing);
+        let availability =
+            |target: &Target| self.availability(now, &Server::new(interface, target));
+        targets.retain(|target| availability(target) != Availability::Closed);
+        targets.sort_by_key(availability);
         let Some(first) = targets.first() else { return };
         if let Some(trouble) = self.write().get_mut(&Server::new(interface, first))
             && let Some(silence) = trouble.silence.as_mut().filter(|s| s.until <= now)
@@ -149,7 +151,7 @@ impl Servers {
 
     /// A request got no response from a server, or could not be sent to it.
     pub fn note_silence(&self, now: Instant, server: Server) {
-        if self.standing(now, &server) == Standing::Open {
+        if self.availability(now, &server) == Availability::Open {
             let Server { transport, addr, .. } = server;
             tracing::info!(%transport, %addr, "a server does not answer: calls go to others first");
         }
@@ -193,7 +195,7 @@ impl Servers {
 
     /// A server asks for no requests before `until`.
     pub fn close(&self, now: Instant, server: Server, until: Instant) {
-        if self.standing(now, &server) != Standing::Closed {
+        if self.availability(now, &server) != Availability::Closed {
             let Server { transport, addr, .. } = server;
             let seconds = until.saturating_duration_since(now).as_secs();
             tracing::info!(%transport, %addr, seconds, "a server asks for a pause: it gets no calls");
@@ -303,10 +305,10 @@ mod tests {
         };
         (0..SERVERS_MAX).for_each(|n| servers.note_silence(now, at(n)));
         servers.note_silence(now, at(SERVERS_MAX));
-        assert_eq!(servers.standing(now, &at(SERVERS_MAX)), Standing::Open);
+        assert_eq!(servers.availability(now, &at(SERVERS_MAX)), Availability::Open);
         let later = now + SILENT_FOR;
         servers.note_silence(later, at(SERVERS_MAX));
-        assert_eq!(servers.standing(later, &at(SERVERS_MAX)), Standing::Silent);
+        assert_eq!(servers.availability(later, &at(SERVERS_MAX)), Availability::Silent);
         assert_eq!(servers.read().len(), 1);
     }
 }

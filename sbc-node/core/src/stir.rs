@@ -1,11 +1,11 @@
-//! Signed callers (STIR/SHAKEN): what is said about the caller of an INVITE that we send.
+//! Signed callers (STIR/SHAKEN): the statements about the caller of an INVITE that we send.
 //!
-//! The edge holds the key and writes the PASSporT (RFC 8225), and it verifies those of others before the
-//! core routes their calls (`consult.rs`).
+//! The edge holds the key and writes the PASSporT (RFC 8225), and it verifies those of others
+//! before the core routes their calls (`consult.rs`).
 
 use std::fmt;
 
-/// How well the caller is known (RFC 8588 §4).
+/// The attestation level (RFC 8588 §4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Attestation {
     /// The caller is our customer and may use the number.
@@ -32,7 +32,7 @@ impl Attestation {
     }
 }
 
-/// What a PASSporT states. Numbers are canonical ([`canonical`]).
+/// The claims of a PASSporT. Numbers are canonical ([`canonical`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Statement<'a> {
     /// `shaken` (RFC 8588): this caller calls this number.
@@ -46,8 +46,8 @@ pub trait Signer: Send + Sync + fmt::Debug {
     /// `None` if signing fails, which is logged and counted.
     fn sign(&self, unix_s: u64, statement: &Statement<'_>) -> Option<String>;
 
-    /// What signatures of others say together, without a check; `None` if none of them is about the
-    /// caller.
+    /// The call as the signatures of others describe it together, without a check; `None` if none
+    /// of them is about the caller.
     fn traced(&self, identities: &[&str]) -> Option<Traced>;
 }
 

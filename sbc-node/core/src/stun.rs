@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn rfc5769_a_request_hears_its_own_address() {
+    fn rfc5769_a_request_is_answered_with_its_own_address() {
         // RFC 5769 §2.2 and §2.3: 192.0.2.1 and 2001:db8:1234:5678:11:2233:4455:6677, port 32853.
         let v4 = bytes(&raw(&[]), "192.0.2.1:32853");
         assert_eq!(&v4[..4], [1, 1, 0, 12]);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_gets_no_answer() {
+    fn only_requests_get_an_answer() {
         let source = "192.0.2.1:1".parse().unwrap();
         let mut indication = raw(&[]);
         indication[1] = 0x11;

@@ -5,7 +5,7 @@
 //! calls [`TimerWheel::pop`] until it returns `None`. The owner's `T` defines what a timer means.
 //!
 //! There are eight levels of 64 slots. The level of a timer is the highest group of six bits in
-//! which its tick differs from the cursor. When the cursor enters a slot above level 0, the timers
+//! which its tick differs from the cursor. As the cursor enters a slot above level 0, the timers
 //! of that slot move down. Slots are doubly linked lists in order of insertion, so timers of the
 //! same millisecond fire in the order in which they were inserted.
 
@@ -147,7 +147,7 @@ impl<T: Copy> TimerWheel<T> {
         self.release(key.index)
     }
 
-    /// When to call [`pop`](Self::pop) next; `None` without timers.
+    /// The time at which to call [`pop`](Self::pop) next; `None` without timers.
     ///
     /// Never later than the earliest timer. It is earlier if that timer is far ahead and first has
     /// to move to a finer level (at most once per level); `pop` then returns nothing.

@@ -6,7 +6,7 @@
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zone(tz::TimeZone);
 
-/// Why a text or a file is not a time zone.
+/// The reason why a text or a file is not a time zone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no time zone: {0}")]
 pub struct NoZone(String);

@@ -103,7 +103,7 @@ fn what_is_missing_or_out_of_range_gets_400() {
 }
 
 #[test]
-fn what_is_too_large_gets_513() {
+fn a_message_that_is_too_large_gets_513() {
     let many = "X: y\r\n".repeat(300);
     assert_eq!(status(format!("{HEAD}{many}\r\n")), Some(513));
     let long = format!("X: {}\r\n", "y".repeat(40_000));

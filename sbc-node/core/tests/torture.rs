@@ -280,7 +280,7 @@ fn rfc4475_3_1_1_3_to_5_escapes() {
     assert_eq!(m.values(HeaderName::Contact).count(), 2);
     let m = message("rfc4475", "esc02");
     assert_eq!(m.method().map(Method::as_str), Some("RE%47IST%45R"));
-    assert_eq!(m.values(HeaderName::Contact).count(), 2, "C%6Fntact is no Contact");
+    assert_eq!(m.values(HeaderName::Contact).count(), 2, "C%6Fntact is not a Contact");
     assert_eq!(m.other("C%6Fntact"), Some("<sip:alias2@host2.example.com>"));
 }
 

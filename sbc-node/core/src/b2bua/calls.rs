@@ -59,7 +59,7 @@ impl Calls {
         }
         call.update_recording(cx);
         call.process_media(cx);
-        call.send_unsent_keys(cx);
+        call.send_unsent_digits(cx);
         call.hand_over_if_free(cx);
         call.update_blf(cx);
         if call.is_over() {

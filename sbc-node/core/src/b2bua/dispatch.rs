@@ -419,8 +419,8 @@ impl Calls {
     }
 }
 
-/// How long INVITEs are checked for being repeats, after addresses came here from another node. It
-/// takes less time to carry on all of the calls that come with them.
+/// The time for which INVITEs are checked for being retransmissions, after addresses came here from
+/// another node. Taking over all calls that come with them takes less time.
 const TAKE_OVER: Duration = Duration::from_secs(5);
 
 impl Call {

@@ -89,7 +89,7 @@ pub(crate) fn on_other_request(
     }
 }
 
-/// What follows after the script has seen the failure of a target.
+/// The next step after the script has seen the failure of a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// The call goes on as usual.
@@ -102,7 +102,7 @@ pub(crate) enum Verdict {
     Waits,
 }
 
-/// What the script knows about a call besides a message.
+/// The data about a call that the script gets besides a message.
 fn scene_of(vars: &Vars, facts: &Facts, scene: Scene) -> Scene {
     let tried = |attempt: &CdrAttempt| Tried {
         trunk: attempt.trunk.clone(),
@@ -174,8 +174,8 @@ impl Call {
         }
     }
 
-    /// Asks the script what becomes of the call after a target has failed. `over` tells whether the plan's
-    /// next target is tried anyway.
+    /// Asks the script what becomes of the call after a target has failed. `over` says whether the
+    /// plan's next target is tried anyway.
     pub(crate) fn on_failure(&mut self, cx: &mut Cx<'_>, trunk: &Arc<str>, over: bool) -> Verdict {
         let Some(status) = self.facts.attempts.last().map(|attempt| attempt.status) else {
             return Verdict::Usual;
@@ -187,7 +187,7 @@ impl Call {
         let scene = Scene::new(Draft::renaming(&setup.invite), trunk);
         let scene = Scene { failure: Some(status), ..scene_of(&self.vars, &self.facts, scene) };
         let outcome = script.run(Hook::Failure, scene);
-        self.failure_judged(cx, outcome, over)
+        self.apply_verdict(cx, outcome, over)
     }
 
     /// The look-up of `on_failure` is answered. The caller may have given up meanwhile.
@@ -204,11 +204,11 @@ impl Call {
             return script.forget(waiting.ticket);
         }
         let outcome = script.resume(waiting.ticket, found);
-        let verdict = self.failure_judged(cx, outcome, waiting.over);
+        let verdict = self.apply_verdict(cx, outcome, waiting.over);
         self.after_failure(cx, waiting.over, verdict);
     }
 
-    fn failure_judged(&mut self, cx: &mut Cx<'_>, mut outcome: HookResult, over: bool) -> Verdict {
+    fn apply_verdict(&mut self, cx: &mut Cx<'_>, mut outcome: HookResult, over: bool) -> Verdict {
         loop {
             let (ticket, look_up) = match outcome {
                 HookResult::Done(scene, decision) => {
@@ -254,7 +254,7 @@ impl Call {
 }
 
 impl Cx<'_> {
-    /// Tells the script that a call was answered.
+    /// Notifies the script that a call was answered.
     pub(crate) fn script_answered(&mut self, call: &Call) {
         let Some(script) = &mut self.env.script else { return };
         let trunk = |side| call.trunk(side).map_or("", |trunk: &Trunk| &**trunk.name()).to_owned();
@@ -266,7 +266,7 @@ impl Cx<'_> {
         script.event("answered", &facts);
     }
 
-    /// Tells the script what observers learn.
+    /// Passes an event for observers to the script too.
     pub(crate) fn notify_script(&mut self, event: &Event) {
         let Some(script) = &mut self.env.script else { return };
         match event {

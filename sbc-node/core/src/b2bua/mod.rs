@@ -12,15 +12,15 @@
 //! | `outside` | requests that belong to no call, subscriptions, and forwarded registrations |
 //! | `in_dialog` | requests of a call that is up, and its end |
 //! | `takeover` | calls that move to this node, and legs that have lost their connection |
-//! | `served` | what the SBC answers itself for its users: lamps, presence, messages |
+//! | `served` | requests that the SBC answers itself for its users: BLF, presence, MWI, messages |
 //! | `setup` | from the INVITE to its final response |
 //! | `waiting` | requests that wait for an answer from another shard, node or system |
-//! | `hooks.rs`, `restore.rs` | the script; what other nodes keep of a call |
+//! | `hooks.rs`, `restore.rs` | the script; the replicated record of a call |
 //! | `calls.rs` | the calls of a shard |
-//! | `inbound` | what a new request asks of us, and how it is refused |
-//! | `offer_answer` | session descriptions: offers, answers, encryption, digits |
-//! | `message` | what our messages contain: what crosses, who is named, which way they go |
-//! | `env` | what the calls of a shard share, and what an operation may use |
+//! | `inbound` | checks and refusals of new requests |
+//! | `offer_answer` | SDP: offers, answers, encryption, DTMF, transcoding |
+//! | `message` | the content of our messages: topology hiding, identities, next hops |
+//! | `env` | the state that the calls of a shard share |
 //! | `call` | the data of a call |
 
 mod call;

@@ -137,7 +137,7 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
     }
 }
 
-/// How far the version in our `o=` jumps at a takeover: beyond any version that the other node may
+/// The jump of the version in our `o=` at a takeover: beyond any version that the other node may
 /// have sent without writing it.
 const VERSION_STEP: u64 = 100;
 
@@ -422,7 +422,7 @@ impl Call {
     }
 
     /// Gives one side the ports that it had in another call, so that its peer sees no change, and
-    /// writes them into our description. `old` has one entry per stream.
+    /// writes them into our SDP. `old` has one entry per stream.
     pub(crate) fn take_side(&mut self, cx: &mut Cx<'_>, side: Side, old: &[ReplicatedStreamSide]) {
         let id = self.media.id;
         let group = self.leg_mut(side).map_or(0, |leg| leg.group);
@@ -480,8 +480,8 @@ impl Call {
     }
 }
 
-/// When the re-INVITEs of one more call may be sent. Calls that move with a floating address arrive
-/// all at once, so their re-INVITEs are spread over time.
+/// The time at which the re-INVITEs of one more call may be sent. Calls that move with a floating
+/// address arrive all at once, so their re-INVITEs are spread over time.
 pub(crate) fn turn(cx: &mut Cx<'_>) -> Instant {
     let (_, shards) = cx.env.place;
     let step = Duration::from_secs(1) * shards.max(1) / cx.env.config.calls.reinvite_rate.max(1);
@@ -498,7 +498,7 @@ fn anchor_of(stream: &StreamState, side: Side) -> StreamAnchor {
 }
 
 impl ReplicatedCall {
-    /// How the packets of each stream are protected on both legs. Where that is the default, they pass
+    /// The protection of each stream on both legs. If that is the default, its packets pass
     /// unchanged.
     pub fn protections(&self) -> Vec<[Protection; 2]> {
         if ![&self.a, &self.b].into_iter().any(is_secured) {
@@ -518,15 +518,15 @@ impl ReplicatedCall {
     }
 }
 
-/// Whether a description of a leg is for more than plain RTP.
+/// Whether an SDP of a leg is for more than plain RTP.
 fn is_secured(leg: &ReplicatedLeg) -> bool {
     let sdp = [&leg.sdp_local, &leg.sdp_remote].into_iter().flatten();
     sdp.filter_map(|sdp| Sdp::parse(sdp).ok())
         .any(|sdp| sdp.media().iter().any(Media::may_be_secured))
 }
 
-/// Puts the current addresses of our streams into our last description on a leg. Without anchored
-/// media it stays as it is.
+/// Puts the current addresses of our streams into our last SDP on a leg. Without anchored media it
+/// stays as it is.
 fn renew(state: &mut SdpState, streams: &[StreamAnchor]) {
     let ours = streams.iter().find_map(|stream| match stream {
         StreamAnchor::Relay { rtp, .. } => Some(rtp.ip()),
@@ -557,8 +557,8 @@ fn renew(state: &mut SdpState, streams: &[StreamAnchor]) {
     state.local = Some(renewed);
 }
 
-/// What another node needs to repeat this 2xx. `None` if it could not: a connection dies with its
-/// node, and an offer in the 2xx has its answer in the ACK. `body` is the description that the 2xx
+/// The data that another node needs to repeat this 2xx. `None` if it could not: a connection dies
+/// with its node, and an offer in the 2xx has its answer in the ACK. `body` is the SDP that the 2xx
 /// usually ends with.
 pub(crate) fn answer_record(
     ok: &[u8],

@@ -1,4 +1,4 @@
-//! The sounds and keys of a call in its record, and on the node that takes it over.
+//! The playback and DTMF services of a call in its record, and on the node that takes it over.
 
 use super::answer::codecs_of;
 use super::call::{Call, Phase, Trying};
@@ -14,7 +14,7 @@ impl Call {
     pub(crate) fn services_record(&self, cx: &Cx<'_>, b: &ReplicatedLeg) -> ReplicatedServices {
         let of_b = cx.env.routing.table().trunk_by_name(&b.trunk);
         let mut trunks = of_b.into_iter().chain([&self.a.trunk]);
-        let converts = trunks.any(|trunk| {
+        let transcodes = trunks.any(|trunk| {
             let audio = &trunk.config.audio;
             !audio.transcode.is_empty() || audio.fax != FaxMode::Pass
         });
@@ -27,18 +27,22 @@ impl Call {
             None => ReplicatedSideServices::default(),
         };
         ReplicatedServices {
-            converts: converts || self.media.is_transcoded(),
+            converts: transcodes || self.media.is_transcoded(),
             sides: Side::BOTH.map(side),
         }
     }
 
-    /// Goes on with the services of another node. The keys that it had collected are lost, so the
-    /// application has to ask again.
+    /// Continues the services of another node. The DTMF digits that it had collected are lost, so
+    /// the application has to ask again.
     pub(super) fn restore_services(&mut self, cx: &mut Cx<'_>, record: &ReplicatedServices) {
         for (side, record) in Side::BOTH.into_iter().zip(&record.sides) {
             if record.gathers {
                 let keys = PressedKeys::default();
-                self.tell(cx, side, AudioNews::Gathered { keys, end: GatherEnd::Interrupted });
+                self.emit_audio_event(
+                    cx,
+                    side,
+                    AudioNews::Gathered { keys, end: GatherEnd::Interrupted },
+                );
             }
             let play = if record.gathers { None } else { record.play.clone() };
             if play.is_some() || record.listens {

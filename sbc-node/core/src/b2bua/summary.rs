@@ -26,9 +26,9 @@ pub enum CallState {
 /// One leg of a [`CallSummary`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LegSummary {
-    /// As the call record will have it if the call ends now.
+    /// As the CDR will have it if the call ends now.
     pub leg: CdrLeg,
-    /// Name of the codec or format of each live stream in our last description.
+    /// Name of the codec or format of each live stream in our last SDP.
     pub codecs: Vec<String>,
 }
 
@@ -54,9 +54,9 @@ pub struct CallSummary {
     pub media: Option<MediaId>,
     pub replicated: bool,
     pub recording: RecordingState,
-    /// How each stream is encrypted on both legs; empty until the call is answered.
+    /// The encryption of each stream on both legs; empty until the call is answered.
     pub encryptions: Vec<[Encryption; 2]>,
-    /// How the codec from each side of each stream is converted.
+    /// The transcoding of the audio from each side of each stream.
     pub transcodings: Vec<[Option<Transcoding>; 2]>,
 }
 
@@ -94,7 +94,7 @@ impl CallSummary {
         }
     }
 
-    /// Adds how the streams are encrypted and converted to their counters.
+    /// Adds the encryption and transcoding of the streams to their counters.
     pub fn describe_streams(&self, streams: &mut [StreamStats]) {
         note_encryptions(&self.encryptions, streams);
         note_transcodings(self.transcodings.iter().copied(), streams);

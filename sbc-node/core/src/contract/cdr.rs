@@ -12,7 +12,7 @@ use crate::net::{SendError, TlsFault};
 use crate::routing::RejectCause;
 use crate::script::Vars;
 
-/// Who ended the call.
+/// The party that ended the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EndedBy {
     /// The side that sent the INVITE (BYE or CANCEL).
@@ -33,7 +33,7 @@ impl EndedBy {
     }
 }
 
-/// Why the SBC ended or refused a call by itself.
+/// The reason why the SBC ended or refused a call by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EndCause {
     /// Refused before any target was tried: `hangup` says why (unknown source, no route, a limit,
@@ -61,9 +61,9 @@ pub enum EndCause {
     /// The two sides have no media in common, or no port was left.
     Media,
     /// The media of a side could not be encrypted as agreed: it showed another certificate than its
-    /// SDP, or its keys were lost when all nodes of the cluster were down.
+    /// SDP, or its SRTP keys were lost when all nodes of the cluster were down.
     MediaSecurity,
-    /// A side transferred the call. The record whose `transfer_of` is this `call` tells how it went
+    /// A side transferred the call. The CDR whose `transfer_of` is this `call` shows how it went
     /// on.
     Transferred,
     /// The process died, and the next one wrote the record. `ended` is the time of the last note
@@ -198,7 +198,7 @@ pub fn billable_s(duration_ms: u64) -> u64 {
     duration_ms.div_ceil(1_000)
 }
 
-/// Why a call was refused before any target was tried.
+/// The reason why a call was refused before any target was tried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     pub cause: RejectCause,
@@ -214,12 +214,12 @@ pub struct CdrLeg {
     pub local_tag: String,
     pub remote_tag: String,
     pub peer: Option<SocketAddr>,
-    /// Where the peer wants media, by its session description, and where we asked it to send.
+    /// The media address in the peer's SDP, and the one in ours.
     pub media: Option<IpAddr>,
     pub our_media: Option<IpAddr>,
 }
 
-/// Why a target gave no final response, or was not tried.
+/// The reason why a target gave no final response, or was not tried.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum AttemptCause {
     /// The host name did not resolve.
@@ -261,7 +261,8 @@ pub enum AttemptCause {
 }
 
 impl CdrAttempt {
-    /// Why the target did not take the call, as a phrase for operators; `None` if it did.
+    /// The reason why the target did not take the call, as a phrase for operators; `None` if it
+    /// did.
     pub fn failure(&self) -> Option<String> {
         let answer =
             || format!("answered {} {}", self.status, crate::sip::reason_phrase(self.status));
@@ -327,14 +328,14 @@ pub struct CdrAttempt {
     pub status: u16,
     /// `None` if the status is the target's own.
     pub cause: Option<AttemptCause>,
-    /// How the target explained its refusal: its own phrase, Reason and Warning.
+    /// The target's explanation of its refusal: its own phrase, Reason and Warning.
     pub said: Option<Box<str>>,
 }
 
-/// Most takeovers that the record of a call names.
+/// The maximum number of takeovers that a CDR lists.
 pub const TAKEOVERS_MAX: usize = 16;
 
-/// What billing needs besides times and addresses. It moves with the call to other nodes.
+/// The billing data of a call besides times and addresses. It moves with the call to other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Billing {
     /// The route that was chosen; empty if there was none.
@@ -352,11 +353,12 @@ pub struct Billing {
     pub fields: Vars,
     /// Address of the node that answered the call, if this one has taken it over.
     pub nas: Option<IpAddr>,
-    /// When other nodes took the call over, in Unix milliseconds; the first [`TAKEOVERS_MAX`].
+    /// The times at which other nodes took the call over, in Unix milliseconds; the first
+    /// [`TAKEOVERS_MAX`].
     pub takeovers: Vec<u64>,
 }
 
-/// What the replicated state knows about a call. This decides which node reports its end.
+/// Whether a call is in the replicated state. This decides which node reports its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Written {
     /// Nothing was written. Only this node knows the call.
@@ -373,7 +375,7 @@ pub enum Written {
 pub struct Cdr {
     pub call: CallId,
     pub started_ms: u64,
-    /// When the first 18x was relayed to the caller.
+    /// The time at which the first 18x was relayed to the caller.
     pub ringing_ms: Option<u64>,
     pub answered_ms: Option<u64>,
     pub ended_ms: u64,
@@ -395,12 +397,12 @@ pub struct Cdr {
     /// Codec names of the last answer, per `m=` line.
     pub codecs: Vec<String>,
     pub media: Vec<StreamStats>,
-    /// What was recorded of the call, and what could not be.
+    /// The parts of the call's recording, including those that failed.
     pub recordings: Vec<RecordingPart>,
     /// Whether the dialog was committed to the replicated state before its 2xx left.
     pub replicated: bool,
     pub written: Written,
     pub billing: Billing,
-    /// Why the call was refused before any target was tried.
+    /// The reason why the call was refused before any target was tried.
     pub refused: Option<Refused>,
 }

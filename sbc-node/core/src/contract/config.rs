@@ -29,7 +29,7 @@ pub struct Config {
     pub routing: Arc<Table>,
     /// Changes of the messages of trunks.
     pub rules: Arc<Rules>,
-    /// For which calls services outside the node are asked.
+    /// Selects the calls about which services outside the node are asked.
     pub consulting: Arc<Consulting>,
     /// Signs statements about callers. `None`: nothing is signed.
     pub signer: Option<Arc<dyn Signer>>,
@@ -51,7 +51,7 @@ pub struct Config {
     pub overload: Option<Arc<Overload>>,
     /// `None`: no registrar.
     pub registrar: Option<RegistrarConfig>,
-    /// What the SBC does for its users besides calls; needs a registrar. `None`: nothing.
+    /// BLF, presence, MWI and stored messages; needs a registrar. `None` turns them off.
     pub presence: Option<Arc<presence::Policy>>,
 }
 
@@ -62,7 +62,7 @@ pub struct RegistrarConfig {
     pub users: Arc<Users>,
     /// Outlives configurations.
     pub replays: Arc<Replays>,
-    /// What users have set about calls to them. Outlives configurations.
+    /// The call settings that users have changed. Outlives configurations.
     pub settings: Arc<ChangedSettings>,
     /// Phones that a core registrar has accepted. Outlives configurations.
     pub flows: Arc<Flows>,
@@ -72,7 +72,7 @@ pub struct RegistrarConfig {
 }
 
 impl RegistrarConfig {
-    /// What applies to calls to a user: what it has changed, or else what the configuration says.
+    /// The settings for calls to a user: those that it has changed, or else the configured ones.
     pub fn settings_of(&self, aor: &str) -> Option<Arc<UserSettings>> {
         let changed = self.settings.get(self.users.main_address(aor));
         changed.or_else(|| self.users.owner(aor)?.settings.clone())

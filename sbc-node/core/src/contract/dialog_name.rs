@@ -1,4 +1,4 @@
-//! How messages name a dialog of another call (Replaces, RFC 3891).
+//! The identifiers by which messages name a dialog of another call (Replaces, RFC 3891).
 
 use std::sync::Arc;
 

@@ -35,7 +35,7 @@ pub struct ResolveId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StoreId(pub u64);
 
-/// What the edge gives to the core.
+/// An input from the edge to the core.
 #[derive(Debug)]
 pub enum Input {
     /// The clock reached [`Core::deadline`](crate::shard::Core::deadline); nothing else happened.
@@ -57,7 +57,7 @@ pub enum Input {
     MediaTimeout { session: MediaId },
     /// A remote endpoint was latched or moved (worth replicating).
     MediaLatched { session: MediaId },
-    /// A DTLS handshake with an endpoint has agreed on keys (worth replicating).
+    /// A DTLS handshake with an endpoint has agreed on SRTP keys (worth replicating).
     MediaSecured { session: MediaId, stream: usize, side: Side, keys: Box<SrtpKeys> },
     /// The media of an endpoint cannot be protected as agreed.
     MediaInsecure { session: MediaId, reason: &'static str },
@@ -74,7 +74,7 @@ pub enum Input {
     Adopt { record: Box<ReplicatedCall>, mode: AdoptMode },
     /// Carry on a subscription, because a request has come for it and this node has only its record.
     AdoptSubscription(Box<ReplicatedSubscription>),
-    /// The last [`Record::Subscription`] with this tag of ours was not committed.
+    /// The last [`Record::Subscription`] with this local tag was not committed.
     SubscriptionUnstored(Box<str>),
     /// The replicated bindings of a user, at start and whenever another node writes them. Goes to
     /// the shard that owns the address of record ([`Core::shard_of_aor`]).
@@ -92,7 +92,7 @@ pub enum Input {
     Serve { from: u32, id: ResolveId, ask: Box<presence::Ask> },
     /// The answer to [`Input::Serve`]; 503 if the request was lost.
     Served { id: ResolveId, answer: Box<presence::PresenceReply> },
-    /// News about a user for the shard that owns the address of record.
+    /// A presence update about a user, for the shard that owns the address of record.
     News { aor: Box<str>, news: Box<presence::PresenceUpdate> },
     /// Another shard of this node asks which call a dialog belongs to.
     FindDialog { from: u32, id: ResolveId, name: Box<DialogName> },
@@ -111,8 +111,8 @@ pub enum Input {
     Duties(Duties),
     /// The answer to [`Output::FindUser`].
     UserFound { id: ResolveId, found: DirectoryReply },
-    /// The answer to [`Output::RequestCapacity`]. What was granted is already entered in the user's
-    /// gate.
+    /// The answer to [`Output::RequestCapacity`]. Any granted capacity is already entered in the
+    /// user's gate.
     CapacityAnswered { id: ResolveId },
     /// The answer to [`Output::Ask`].
     Answered { id: ResolveId, reply: Reply },
@@ -136,11 +136,11 @@ pub struct Duties {
 pub struct Duty {
     pub trunk: Arc<str>,
     pub aor: Arc<str>,
-    /// What the previous node stored about the registration.
+    /// The registration as the previous node stored it.
     pub before: Option<HeldRegistration>,
 }
 
-/// What a trunk's registrar holds of us, stored so that another node can carry it on.
+/// Our registration at a trunk's registrar, stored so that another node can carry it on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldRegistration {
     /// URI of the registered Contact.
@@ -148,7 +148,7 @@ pub struct HeldRegistration {
     pub call_id: Box<str>,
     /// CSeq of the last request.
     pub cseq: u32,
-    /// When the registration expires, in Unix milliseconds.
+    /// The expiry of the registration, in Unix milliseconds.
     pub until_ms: u64,
     /// The registrar that accepted it; `None` in records of earlier releases.
     pub server: Option<(Transport, SocketAddr)>,
@@ -157,7 +157,7 @@ pub struct HeldRegistration {
 }
 
 impl HeldRegistration {
-    /// What calls of the account need to know, on any node.
+    /// The data that calls of the account need, on any node.
     pub fn account(&self, interface: InterfaceId) -> Option<Account> {
         let (transport, addr) = self.server?;
         Some(Account { server: Server { interface, transport, addr }, routes: self.routes.clone() })
@@ -174,7 +174,7 @@ pub struct Locate {
     pub device: Device,
 }
 
-/// Why a name did not resolve (RFC 3263).
+/// The reason why a name did not resolve (RFC 3263).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResolveError {
     /// The name does not exist or has no address.
@@ -183,7 +183,7 @@ pub enum ResolveError {
     Timeout,
 }
 
-/// What the core asks of the edge.
+/// A request from the core to the edge.
 #[derive(Debug)]
 pub enum Output {
     Transmit(Transmit),
@@ -192,8 +192,8 @@ pub enum Output {
         id: ResolveId,
         query: ResolveQuery,
     },
-    /// Keep the connection to a server open until this time: a registration of ours was made by it,
-    /// and the server sends calls by it. All shards send their requests to the server by it too.
+    /// Keep the connection to a server open until this time: we registered by it, and the server
+    /// sends calls by it. All shards send their requests to the server by it too.
     KeepServerConnection {
         interface: InterfaceId,
         target: Target,
@@ -249,7 +249,7 @@ pub enum Output {
     Event(Event),
 }
 
-/// Where a message of another node belongs.
+/// The owner of a message that belongs to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MessageOwner {
     /// The dialog with this Call-ID.
@@ -277,7 +277,7 @@ pub enum Record {
     User(Box<presence::Row>),
 }
 
-/// How to carry on a call of another node.
+/// The mode of carrying on a call of another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdoptMode {
     /// This node took over the addresses of the call: ports stay the same, nothing is sent to the
@@ -285,7 +285,7 @@ pub enum AdoptMode {
     Address,
     /// The old addresses are gone: both legs get a re-INVITE with our Contact and SDP.
     Reinvite,
-    /// The keys of its media are lost: both legs get a BYE. The record has no descriptions.
+    /// The call's SRTP keys are lost: both legs get a BYE. The record has no SDP.
     End,
 }
 
@@ -311,7 +311,7 @@ pub enum Command {
     Trace { call: Option<CallId>, on: bool },
 }
 
-/// Which way a traced message went.
+/// The direction of a traced message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Direction {
     Received,
@@ -345,11 +345,11 @@ pub enum Event {
     Cdr(Box<Cdr>),
     /// A message of a traced call was sent or received.
     Trace(Box<Trace>),
-    /// A request was refused that leaves no call record.
+    /// A request was refused that leaves no CDR.
     Refused(Box<RefusedRequest>),
-    /// A key was pressed, a sound is over, or audio cannot be decoded.
+    /// A DTMF digit came, playback has ended, or audio cannot be decoded.
     Audio(Box<AudioEvent>),
-    /// The score of 10 s of audio that a trunk has sent in one call, and the trunk's limit.
+    /// The MOS of 10 s of audio that a trunk has sent in one call, and the trunk's limit.
     Quality { trunk: Arc<str>, mos: Mos, limit: Mos },
     /// The recording of a call has changed its state, or has failed.
     Recording(Box<RecordingEvent>),
@@ -364,7 +364,7 @@ pub enum Event {
         trunk: Arc<str>,
         host: Arc<str>,
         up: bool,
-        /// What the last probe found, if the peer went down.
+        /// The problem that the last probe found, if the peer went down.
         problem: Option<PeerProblem>,
     },
     /// A registration with a trunk changed its state; `failure` is the status of the last failure.
@@ -373,7 +373,7 @@ pub enum Event {
         aor: Arc<str>,
         state: crate::routing::RegistrationState,
         failure: Option<u16>,
-        /// Why it failed, as a phrase for operators; empty if the status says it.
+        /// The reason for the failure, as a phrase for operators; empty if the status says it.
         problem: Box<str>,
     },
 }

@@ -1,4 +1,4 @@
-//! What the relay reports about the audio of a call, and what observers learn of it.
+//! The relay's reports about the audio of a call, and the events that observers get from them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use crate::media::{AudioCodec, Digit, Interval, Side};
 /// A report of the relay about one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MediaReport {
-    /// The endpoint of a side has pressed a key.
+    /// The endpoint of a side has sent a DTMF digit.
     Digit { side: Side, digit: Digit },
-    /// The sound for a side that began at this time is over.
+    /// The playback to a side that began at this time has ended.
     Played { side: Side, began_ms: u64 },
     /// The audio from sides A and B in the last 10 s.
     Quality([Option<Interval>; 2]),
@@ -27,12 +27,12 @@ pub struct AudioEvent {
     pub what: AudioNews,
 }
 
-/// What an [`AudioEvent`] is about.
+/// The subject of an [`AudioEvent`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AudioNews {
-    /// The side has pressed a key while an application listens.
+    /// The side has sent a DTMF digit while an application listens.
     Digit(Digit),
-    /// The sound that an application asked for is over.
+    /// The prompt that an application asked for has ended.
     Played(Arc<str>),
     Gathered {
         keys: PressedKeys,
@@ -41,20 +41,20 @@ pub enum AudioNews {
     BadPayload(Option<AudioCodec>),
 }
 
-/// Keys of a keypad in the order in which they were pressed. `Debug` shows only their number.
+/// DTMF digits in the order in which they were sent. `Debug` shows only their number.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PressedKeys(pub String);
 
 impl fmt::Debug for PressedKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} keys", self.0.len())
+        write!(f, "{} digits", self.0.len())
     }
 }
 
-/// Why no further keys are collected.
+/// The reason why the collection of DTMF digits has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GatherEnd {
-    /// The wanted number of keys was pressed.
+    /// The wanted number of digits has come.
     Complete,
     EndKey,
     Timeout,

@@ -1,15 +1,15 @@
-//! What a shard's core and the edge exchange: plain data without behaviour.
+//! The types that a shard's core and the edge exchange: plain data without behaviour.
 //!
 //! | file | |
 //! |---|---|
 //! | `io.rs` | inputs and outputs, events and commands |
 //! | `config.rs`, `policy.rs` | the configuration, as the edge converts it |
-//! | `record.rs` | what the replicated state holds about a call |
-//! | `cdr.rs` | what is written about a call that is over |
+//! | `replicated_call.rs` | a call in the replicated state |
+//! | `cdr.rs` | the CDR of a call that is over |
 //! | `recording.rs` | recordings of calls |
-//! | `refused_request.rs` | a refused request that leaves no call record |
-//! | `media_report.rs` | keys, sounds and quality of a call |
-//! | `dialog_name.rs` | how messages name a dialog of another call |
+//! | `refused_request.rs` | a refused request that leaves no CDR |
+//! | `media_report.rs` | DTMF, playback and quality of a call |
+//! | `dialog_name.rs` | the identifiers by which messages name a dialog of another call |
 
 mod cdr;
 mod config;

@@ -22,19 +22,19 @@ pub struct CallPolicy {
     pub retry_after_s: u32,
     /// The longest duration of a call; `None` for no limit. A trunk may set a shorter one.
     pub max_duration: Option<Duration>,
-    /// How long a target may ring after its first provisional response (timer C, RFC 3261 §16.6),
-    /// if its trunk has no ring timeout of its own.
+    /// The time for which a target may ring after its first provisional response (timer C, RFC 3261
+    /// §16.6), if its trunk has no ring timeout of its own.
     pub ring_timeout: Duration,
     /// A call ends when both directions are silent for this long; `None` switches this off.
     pub media_timeout: Option<Duration>,
     /// Whether media goes through the relay. Without it, SDP crosses unchanged.
     pub anchor_media: bool,
-    /// How long a 2xx waits for its dialog to be committed; `None` if calls are not
+    /// The time for which a 2xx waits for its dialog to be committed; `None` if calls are not
     /// replicated at all.
     pub commit_wait: Option<Duration>,
     /// Whether calls without a final response are replicated too; nothing waits for that.
     pub early_records: bool,
-    /// How far our CSeq jumps when another node takes over a call.
+    /// The jump of our CSeq when another node takes over a call.
     pub adopt_cseq_step: u32,
     /// Calls per second, on all shards together, whose peers get a re-INVITE with a new address.
     pub reinvite_rate: u32,

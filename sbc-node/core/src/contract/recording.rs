@@ -1,4 +1,4 @@
-//! Recordings of calls, as call records, events and the replicated state show them.
+//! Recordings of calls, as CDRs, events and the replicated state show them.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ impl RecordingState {
     }
 }
 
-/// What an application or a side of a call asks for.
+/// A request of an application or of a side of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordingAction {
     Start,
@@ -38,7 +38,7 @@ pub enum RecordingAction {
     Stop,
 }
 
-/// Why a call is not recorded, or a part of its recording ended early.
+/// The reason why a call is not recorded, or why a part of its recording ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum RecordingFailure {
     /// `anchor-media` is off.
@@ -77,7 +77,7 @@ pub enum RecordingFailure {
     /// The recorder sent a BYE, or no longer knows the dialog.
     #[error("the recorder has ended the recording")]
     RecorderLeft,
-    /// The recorder's description has no usable address, codec or key.
+    /// The recorder's SDP has no usable address, codec or SRTP key.
     #[error("the recorder does not accept the media")]
     RecorderMedia,
     /// There is no media port or address on the recorder's interface.
@@ -107,7 +107,7 @@ impl RecordingFailure {
         RecordingFailure::Takeover,
     ];
 
-    /// The failure as a stable word for call records, events and metrics.
+    /// The failure as a stable word for CDRs, events and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             RecordingFailure::Unanchored => "unanchored",
@@ -140,7 +140,7 @@ impl From<RecordingFault> for RecordingFailure {
     }
 }
 
-/// Where a part of a recording went.
+/// The destination of a part of a recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordingTarget {
     /// The path below the directory of recordings.
@@ -152,7 +152,8 @@ pub enum RecordingTarget {
     Nowhere,
 }
 
-/// What one node recorded of a call to one file or recorder, or failed to. Times are Unix milliseconds.
+/// The part of a call that one node recorded to one file or recorder, or failed to. Times are Unix
+/// milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordingPart {
     pub target: RecordingTarget,
@@ -180,7 +181,7 @@ impl RecordingPart {
         is_file && self.digest.is_none() && self.failure.is_none()
     }
 
-    /// Why the part ended early, or else why audio is missing in it.
+    /// The reason why the part ended early, or else why audio is missing in it.
     pub fn last_failure(&self) -> Option<RecordingFailure> {
         let fault = self.gaps.iter().rev().find_map(|gap| gap.fault);
         self.failure.or(fault.map(RecordingFailure::from))

@@ -1,5 +1,5 @@
-//! A refused request that leaves no call record, such as the REGISTER of a phone with a wrong
-//! password. Without a report, an operator could only guess.
+//! A refused request that leaves no CDR, such as the REGISTER of a phone with a wrong password.
+//! Without a report, an operator could only guess.
 
 use std::net::SocketAddr;
 
@@ -17,7 +17,7 @@ pub struct RefusedRequest {
     pub transport: Transport,
     /// The answer; 0 if there was none.
     pub status: u16,
-    /// Why, as a phrase for operators.
+    /// The reason, as a phrase for operators.
     pub why: Box<str>,
     /// Refusals of the minute before that were not reported, because there were too many.
     pub left_out: u64,

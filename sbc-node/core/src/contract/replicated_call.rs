@@ -1,11 +1,10 @@
-//! What the replicated state holds about a call: plain data, enough for another node to
-//! carry on both legs.
+//! A call in the replicated state: plain data, enough for another node to carry on both legs.
 //!
 //! There is no behaviour and no encoding here: the edge turns records into the cluster's format.
 //! Interfaces and trunks are named, because their indexes differ between nodes.
 //!
-//! A new field goes here first. It is filled in `b2bua/restore.rs` (`record`, `leg_record`), which also
-//! reads it at a takeover. `store/replicated_call.rs` encodes it, as a new field of
+//! A new field goes here first. It is filled in `b2bua/restore.rs` (`record`, `leg_record`), which
+//! also reads it at a takeover. `store/replicated_call.rs` encodes it, as a new field of
 //! `proto/proto/record.proto`: nodes of the former release leave it out.
 
 use std::net::SocketAddr;
@@ -36,7 +35,7 @@ pub struct ReplicatedCall {
     /// Unix time of the INVITE and of the 2xx, milliseconds.
     pub started_ms: u64,
     pub answered_ms: u64,
-    /// When the call must end by the duration limit, Unix milliseconds.
+    /// The time at which the duration limit ends the call, Unix milliseconds.
     pub ends_by_ms: Option<u64>,
     /// Request-URI of the INVITE as the caller sent it, for the CDR.
     pub dialled: String,
@@ -44,7 +43,7 @@ pub struct ReplicatedCall {
     pub services: ReplicatedServices,
     /// `None` if nothing is or may be recorded, and while the call has no final response.
     pub recording: Option<Box<ReplicatedRecording>>,
-    /// How to repeat the 2xx to the caller; only in the first record of an answered call.
+    /// The data for repeating the 2xx to the caller; only in the first record of an answered call.
     pub answer: Option<ReplicatedAnswer>,
     /// Counts the writes of this call; a higher one replaces a lower one.
     pub revision: u32,
@@ -58,10 +57,10 @@ impl ReplicatedCall {
     }
 }
 
-/// What happens to the audio of a call, as far as its descriptions do not say it.
+/// The media services of a call, as far as they do not follow from its SDP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicatedServices {
-    /// The relay converts if the legs have different codecs.
+    /// The relay transcodes if the legs have different codecs.
     pub converts: bool,
     /// Of sides A and B.
     pub sides: [ReplicatedSideServices; 2],
@@ -71,18 +70,18 @@ pub struct ReplicatedServices {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicatedSideServices {
     pub play: Option<Play>,
-    /// An application gets each key.
+    /// An application gets each DTMF digit.
     pub listens: bool,
-    /// An application waits for keys. The keys themselves are not replicated.
+    /// An application waits for DTMF digits. The digits themselves are not replicated.
     pub gathers: bool,
 }
 
 /// The 2xx to the caller's INVITE.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicatedAnswer {
-    /// Its bytes up to the description, which is the leg's `sdp_local`.
+    /// Its bytes up to the SDP, which is the leg's `sdp_local`.
     pub head: Bytes,
-    /// Where the INVITE came from, by UDP.
+    /// The source address of the INVITE, which came by UDP.
     pub source: SocketAddr,
     /// Its CSeq.
     pub seq: u32,
@@ -108,7 +107,7 @@ pub struct ReplicatedSetup {
     pub ringing_ms: Option<u64>,
     /// Targets that failed before this one.
     pub failed: Vec<ReplicatedFailure>,
-    /// Where the current target is being tried: one place, or several contacts of a user.
+    /// The attempts at the current target: one, or one for each of several contacts of a user.
     pub attempts: Vec<ReplicatedAttempt>,
 }
 
@@ -121,7 +120,7 @@ pub struct ReplicatedAttempt {
     pub request: Bytes,
     /// A provisional response came.
     pub proceeding: bool,
-    /// How many challenges were answered.
+    /// The number of challenges answered.
     pub challenges: u8,
     /// The session interval that the peer insists on, seconds.
     pub min_se: Option<u32>,
@@ -148,11 +147,11 @@ pub struct ReplicatedFork {
     pub rseq: Option<u32>,
     /// An RSeq sent to the caller, and the fork's RSeq that it stands for.
     pub reliable: Option<(u32, u32)>,
-    /// The caller got a description from this fork.
+    /// The caller got an SDP from this fork.
     pub described: bool,
 }
 
-/// One leg: a confirmed dialog (RFC 3261 §12) and the way to its peer.
+/// One leg: a confirmed dialog (RFC 3261 §12) and the path to its peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicatedLeg {
     pub trunk: String,
@@ -166,7 +165,8 @@ pub struct ReplicatedLeg {
     pub contact: String,
     pub dialog: Dialog,
     pub transport: Transport,
-    /// Where requests of this leg last went; `None` if its next hop was never resolved.
+    /// The address to which requests of this leg last went; `None` if its next hop was never
+    /// resolved.
     pub next_hop: Option<SocketAddr>,
     /// Requests used a connection that the peer had opened from there.
     pub connection: bool,
@@ -177,7 +177,7 @@ pub struct ReplicatedLeg {
     /// Session id and version of our `o=` on this leg (RFC 4566 §5.2).
     pub sdp_session: u64,
     pub sdp_version: u64,
-    /// The last description that we sent and received on this leg.
+    /// The last SDP that we sent and received on this leg.
     pub sdp_local: Option<Bytes>,
     pub sdp_remote: Option<Bytes>,
 }
@@ -201,14 +201,14 @@ pub struct ReplicatedStream {
 /// One side of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicatedStreamSide {
-    /// The ports in our description to the peer, if the side is bound.
+    /// The ports in our SDP to the peer, if the side is bound.
     pub local: Option<crate::media::Local>,
     /// The media interface of that side, by name, and whether it uses IPv6.
     pub interface: String,
     pub ipv6: bool,
     pub remote: Option<Remote>,
     pub latched: Option<SocketAddr>,
-    /// The keys of the last DTLS handshake with the endpoint.
+    /// The SRTP keys of the last DTLS handshake with the endpoint.
     pub agreed: Option<Box<SrtpKeys>>,
 }
 
@@ -224,7 +224,7 @@ pub struct ReplicatedRecording {
     pub is_swapped: bool,
     /// The senders of the two streams, then the person who left last.
     pub participants: Vec<Participant>,
-    /// How many files were begun.
+    /// The number of files begun.
     pub files: u32,
     pub parts: Vec<RecordingPart>,
     pub recorders: Vec<ReplicatedRecorder>,
@@ -234,7 +234,7 @@ pub struct ReplicatedRecording {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicatedRecorder {
     pub name: String,
-    /// Without descriptions, and so without keys: the next node agrees on new ones.
+    /// Without SDP, and so without SRTP keys: the next node agrees on new ones.
     pub leg: ReplicatedLeg,
     pub streams: [ReplicatedStreamSide; 2],
     /// The digest of the streams and the metadata that the recorder has accepted.

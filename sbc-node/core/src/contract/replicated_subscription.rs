@@ -1,5 +1,5 @@
-//! What the replicated state holds about a subscription: plain data, enough for any node to carry on
-//! both dialogs.
+//! A subscription in the replicated state: plain data, enough for any node to carry on both
+//! dialogs.
 
 use super::ReplicatedLeg;
 use crate::ids;
@@ -12,7 +12,7 @@ pub struct ReplicatedSubscription {
     /// The dialog with the subscriber, and that with the notifier.
     pub a: ReplicatedLeg,
     pub b: ReplicatedLeg,
-    /// When it was written, and until when it is kept, in Unix milliseconds.
+    /// The times of its write and of its expiry, in Unix milliseconds.
     pub written_ms: u64,
     pub until_ms: u64,
 }
@@ -23,8 +23,8 @@ impl ReplicatedSubscription {
         Self::name_of(&self.a.dialog.local_tag).unwrap_or("")
     }
 
-    /// The name of the subscription that a request belongs to by its To tag; `None` if the tag is not
-    /// one of ours.
+    /// The name of the subscription that a request belongs to by its To tag; `None` if we did not
+    /// make the tag.
     pub fn name_of(to_tag: &str) -> Option<&str> {
         ids::shared_part(to_tag)
     }

@@ -11,7 +11,7 @@ pub struct Unacknowledged {
     pub rseq: u32,
     pub status: u16,
     pub response: Bytes,
-    /// Whether it carries a session description.
+    /// Whether it carries an SDP.
     pub described: bool,
     /// Current retransmission interval (T1, doubled each time, RFC 3262 §3).
     pub interval: Duration,
@@ -71,7 +71,7 @@ impl Outgoing {
     }
 }
 
-/// What to do with a received reliable provisional response.
+/// The treatment of a received reliable provisional response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Incoming {
     /// The next in order: process it and send PRACK.

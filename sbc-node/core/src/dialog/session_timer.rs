@@ -124,8 +124,9 @@ impl SessionTimer {
         })
     }
 
-    /// When we have to act: refresh at half the interval (§7.2), or, if the peer fails to refresh,
-    /// hang up before the end, by 32 s or a third of the interval, whichever is less (§10).
+    /// The time at which we have to act: refresh at half the interval (§7.2), or, if the peer fails
+    /// to refresh, hang up before the end, by 32 s or a third of the interval, whichever is less
+    /// (§10).
     pub fn due(&self) -> Instant {
         let expires = Duration::from_secs(u64::from(self.expires_s));
         let after = if self.we_refresh {

@@ -14,7 +14,7 @@ pub struct Account {
     pub password: String,
 }
 
-/// Why no answer is given.
+/// The reason why no answer is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum AnswerError {
     #[error("no challenge that we understand")]

@@ -28,7 +28,7 @@ impl Qop {
     }
 }
 
-/// Why a value of this family is not usable.
+/// The reason why a challenge or credentials are not usable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum HeaderFault {
     #[error("not a Digest value")]

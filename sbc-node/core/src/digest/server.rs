@@ -52,7 +52,7 @@ pub struct Verified<'a> {
     pub count: u32,
 }
 
-/// Why credentials are refused.
+/// The reason why credentials are refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Denied {
     #[error("malformed credentials: {0}")]
@@ -230,7 +230,7 @@ impl Server {
         self.register_ha2.iter().find(|(a, _)| *a == plain).map(|(_, ha2)| *ha2)
     }
 
-    /// When we made a nonce; `None` if it is not ours.
+    /// The time at which we made a nonce; `None` if it is not ours.
     fn nonce_time(&self, nonce: &str, source: Option<IpAddr>) -> Option<u64> {
         let bytes = bytes_of(nonce)?;
         let (time, rest) = bytes.split_first_chunk()?;
@@ -310,7 +310,7 @@ fn same_hex(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, differ) == 0
 }
 
-/// Compares in a time that does not tell where the first difference is.
+/// Compares in a time that does not reveal where the first difference is.
 fn same_secret(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |diff, (a, b)| diff | (a ^ b)) == 0
 }

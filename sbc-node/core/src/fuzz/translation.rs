@@ -223,9 +223,9 @@ fn answer(invite: &Message, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-/// A description that we wrote for a peer with this setting.
+/// An SDP that we wrote for a peer with this setting.
 fn is_fit_for(setting: Option<MediaSecurity>, body: &Bytes, writer: &[u8]) {
-    let sdp = Sdp::parse(body).expect("the SBC's description parses");
+    let sdp = Sdp::parse(body).expect("the SBC's SDP parses");
     let text = String::from_utf8_lossy(body);
     if matches!(setting, None | Some(MediaSecurity::EndToEnd)) {
         return;
@@ -237,7 +237,7 @@ fn is_fit_for(setting: Option<MediaSecurity>, body: &Bytes, writer: &[u8]) {
             assert!(plain && security.ice.is_none(), "{text}");
         }
     }
-    // No key of the writer is used again.
+    // No SRTP key of the writer is used again.
     let keys = |sdp: &Sdp<'_>| -> Vec<MasterKey> {
         let all = (0..sdp.media().len()).filter_map(|index| sdp.security(index));
         all.flat_map(|security| security.keys).map(|line| line.key).collect()
@@ -277,9 +277,9 @@ pub fn fuzz_translation(now: Instant, data: &[u8]) {
     if ok.body().is_empty() {
         return;
     }
-    let offered = Sdp::parse(offer).expect("only a description is answered");
+    let offered = Sdp::parse(offer).expect("only an SDP is answered");
     let body = Bytes::copy_from_slice(ok.body());
-    let said = Sdp::parse(&body).expect("the SBC's description parses");
+    let said = Sdp::parse(&body).expect("the SBC's SDP parses");
     assert!(said.check_answer(&offered).is_ok(), "{}", String::from_utf8_lossy(&body));
     is_fit_for(settings[0], &body, answered);
 }

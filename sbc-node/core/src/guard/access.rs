@@ -30,7 +30,7 @@ pub enum CountryRule {
     All,
     /// These countries, and unknown ones if the flag is set.
     In(Vec<Country>, bool),
-    /// All countries but these, and unknown ones if the flag is set.
+    /// All countries except these, and unknown ones if the flag is set.
     NotIn(Vec<Country>, bool),
 }
 

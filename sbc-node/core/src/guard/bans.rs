@@ -12,7 +12,7 @@ use crate::cidr::Cidr;
 
 use super::nets::Nets;
 
-/// Why a source is banned; the label of the metric.
+/// The reason why a source is banned; the label of the metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum BanReason {
     Flood,
@@ -65,7 +65,7 @@ pub enum BanEvent {
     Lost,
 }
 
-/// Why a ban was refused.
+/// The reason why a ban was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BanError {
     #[error("the network overlaps the allowed network {0}")]
@@ -175,7 +175,7 @@ impl Bans {
         }
     }
 
-    /// When [`Bans::expire`] has something to do.
+    /// The time at which [`Bans::expire`] has something to do.
     pub fn deadline(&self) -> Option<Instant> {
         self.ends.first().map(|(until, _)| *until)
     }
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ban_holds_until_its_end_and_tells_the_outside() {
+    fn a_ban_holds_until_its_end_and_is_reported() {
         let t0 = Instant::now();
         let end = t0 + Duration::from_secs(60);
         let mut bans = Bans::new(10);

@@ -43,7 +43,7 @@ impl fmt::Debug for Country {
 #[error("\"{0}\" is not a country: they are two letters of ISO 3166-1, as DE")]
 pub struct NoCountry(String);
 
-/// Why bytes are not a usable country file.
+/// The reason why bytes are not a usable country file.
 #[derive(Debug, thiserror::Error)]
 pub enum CountryFileError {
     #[error("not a file of MaxMind's format: {0}")]
@@ -96,7 +96,7 @@ impl Countries {
         code("country").or_else(|| code("registered_country"))
     }
 
-    /// When the file was made, in seconds of Unix time.
+    /// The build time of the file, in seconds of Unix time.
     pub fn built_s(&self) -> u64 {
         self.built_s
     }

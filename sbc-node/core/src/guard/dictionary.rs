@@ -1,6 +1,6 @@
 //! Dictionary attacks: counts failed authentications and different unknown users per source.
 //!
-//! Counts are kept for one period in a bounded table. When it is full, the source whose period
+//! Counts are kept for one period in a bounded table. If it is full, the source whose period
 //! began first is replaced. A phone with an old password fails again and again with the same user,
 //! so it counts by its failures only.
 

@@ -114,15 +114,16 @@ pub struct Fraud {
     calls: HashMap<(usize, u64, u64), u32>,
     hasher: DefaultHashBuilder,
     max: usize,
-    /// When the full table was last searched for users without calls.
+    /// The time at which the full table was last searched for users without calls.
     searched: Option<Instant>,
-    /// How often a user could not be watched because the table was full of users with calls.
+    /// The number of times that a user could not be watched because the table was full of users
+    /// with calls.
     pub unwatched: u64,
 }
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
-/// How often the full table is searched.
+/// The interval at which the full table is searched.
 const SEARCH_EVERY: Duration = Duration::from_secs(10);
 
 impl Fraud {

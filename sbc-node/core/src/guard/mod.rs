@@ -50,7 +50,7 @@ pub use rate::{Algorithm, Exceeded, OverLimit, RateFacts, RateKey, RateLimit, Ra
 pub use refusal_log::RefusalLog;
 pub use scanner::{Fingerprint, ScannerError, Scanners, built_in};
 
-/// When pike counts.
+/// The traffic that pike counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PikeMode {
@@ -74,7 +74,7 @@ pub struct GuardConfig {
     pub limits: Vec<RateLimit>,
     pub max_buckets: usize,
     pub max_bans: usize,
-    /// How long an automatic ban lasts; `None` drops without banning.
+    /// The duration of an automatic ban; `None` drops without banning.
     pub ban_for: Option<Duration>,
     /// `None` does not look for scanners.
     pub scanners: Option<Arc<Scanners>>,
@@ -89,7 +89,7 @@ pub struct GuardConfig {
     /// The time zone for the hours of the fraud profiles.
     pub zone: Zone,
     /// TLS handshakes begun per second, in all and by one source (IPv6: by its prefix). Bursts may
-    /// hold five seconds' worth. 0 is no limit.
+    /// hold five seconds' worth. 0 means no limit.
     pub handshakes_per_second: u32,
     pub handshakes_per_source: u32,
 }
@@ -132,7 +132,7 @@ pub enum Verdict {
     },
 }
 
-/// Why it was dropped or refused; the label of the metric.
+/// The reason why traffic was dropped or refused; the label of the metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
     Banned(BanReason),
@@ -268,7 +268,7 @@ impl Guard {
     }
 
     /// Whether a refused request of `source` is to be reported, and how many refusals were left out
-    /// in the minute before. `what` tells the refusals of one source apart.
+    /// in the minute before. `what` distinguishes the refusals of one source.
     pub fn reports_refused(&self, now: Instant, source: IpAddr, what: impl Hash) -> Option<u64> {
         self.refusals.should_report(now, source, what)
     }
@@ -278,8 +278,8 @@ impl Guard {
         self.stripe(flow.remote.ip()).users.has(now, flow)
     }
 
-    /// Whether a refused call from this address leaves a call record. Ask only for calls that may
-    /// come in floods, which must not fill the disk.
+    /// Whether a refused call from this address leaves a CDR. Ask only for calls that may come in
+    /// floods, which must not fill the disk.
     pub fn records_refused(&self, now: Instant, source: IpAddr) -> bool {
         self.refusals.should_record(now, source)
     }
@@ -379,12 +379,12 @@ impl Guard {
 
     /// After parsing, for every request that is not a retransmission.
     pub fn request(&self, now: Instant, facts: &RequestFacts<'_>) -> Verdict {
-        let verdict = self.judge(now, facts);
+        let verdict = self.decide_request(now, facts);
         self.counts.count(&verdict);
         verdict
     }
 
-    fn judge(&self, now: Instant, facts: &RequestFacts<'_>) -> Verdict {
+    fn decide_request(&self, now: Instant, facts: &RequestFacts<'_>) -> Verdict {
         let source = facts.flow.remote.ip();
         let front = self.front();
         let trusted = front.is_trusted(source);
@@ -554,7 +554,7 @@ impl Guard {
         }
     }
 
-    /// When [`Guard::tick`] has something to do.
+    /// The time at which [`Guard::tick`] has something to do.
     pub fn deadline(&self) -> Option<Instant> {
         self.front().bans.deadline()
     }

@@ -137,7 +137,7 @@ impl Overload {
     }
 }
 
-/// Where `value` lies between `low` (0) and `high` (1).
+/// The position of `value` between `low` (0) and `high` (1).
 fn share(value: f64, low: f64, high: f64) -> f64 {
     if high <= low {
         return if value >= high { 1.0 } else { 0.0 };

@@ -7,9 +7,9 @@
 //! hits in the last window, in this one, or the mean of both reach the density. Its source is then
 //! blocked until a window passes in which the leaf is not hot.
 //!
-//! The tree is held as a map from prefix to node, so that a known source costs one look-up. When
-//! the table is full, the node that was hit longest ago is replaced. `mod.rs` decides which sources
-//! are exempt and what a block means.
+//! The tree is held as a map from prefix to node, so that a known source costs one look-up. If the
+//! table is full, the node that was hit longest ago is replaced. `mod.rs` decides which sources are
+//! exempt and what a block means.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};

@@ -60,7 +60,7 @@ pub struct RateLimit {
     pub cluster: bool,
 }
 
-/// How a limit decides.
+/// The algorithm by which a limit decides.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Algorithm {
     /// A token bucket.

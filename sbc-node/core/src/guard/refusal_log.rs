@@ -1,4 +1,4 @@
-//! Limits reports and call records about refused requests, so that a flood does not fill the disk.
+//! Limits reports and CDRs about refused requests, so that a flood does not fill the disk.
 
 use std::hash::{BuildHasher, Hash};
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use hashbrown::{DefaultHashBuilder, HashMap};
 use smallvec::SmallVec;
 
-/// How often the same refusal is reported, and the time that the other limits are for.
+/// The interval at which the same refusal is reported, and the period of the other limits.
 const EVERY: Duration = Duration::from_secs(60);
 /// Maximum number of sources whose refusals are reported, and whose refused calls leave records.
 /// Requests of others are counted.
@@ -39,9 +39,9 @@ struct Period {
 }
 
 impl RefusalLog {
-    /// `Some` if this refusal of `source` is to be reported, with the number of refusals left out in
-    /// the period before. `what` tells the refusals of one source apart. Never waits: while another
-    /// shard holds the lock, nothing is reported.
+    /// `Some` if this refusal of `source` is to be reported, with the number of refusals left out
+    /// in the period before. `what` distinguishes the refusals of one source. Never waits: while
+    /// another shard holds the lock, nothing is reported.
     pub fn should_report(&self, now: Instant, source: IpAddr, what: impl Hash) -> Option<u64> {
         let what = self.hasher.hash_one(what);
         let mut period = self.period(now)?;

@@ -227,7 +227,7 @@ fn emergency_calls_pass_scanners_and_limits_but_not_access_lists() {
 }
 
 #[test]
-fn ipv6_sources_are_judged_by_their_prefix() {
+fn ipv6_sources_are_counted_by_their_prefix() {
     let t0 = Instant::now();
     let limit = RateLimit {
         key: RateKey::Source,

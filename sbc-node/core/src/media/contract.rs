@@ -1,5 +1,5 @@
-//! What every [`Anchor`] does, as a test: the fake of the core's tests and the relay of the node run it
-//! alike, so that the one cannot hide what the other does.
+//! The contract of every [`Anchor`], as a test. The fake of the core's tests and the relay of the
+//! node both run it, so that the fake cannot hide behaviour of the relay.
 
 use super::{
     Anchor, InterfaceId, Latch, Local, MediaError, MediaId, Remote, Side, SideSpec, StreamKind,
@@ -41,20 +41,21 @@ pub(crate) fn keep(anchor: &mut impl Anchor) {
     assert_eq!(bind(anchor, StreamKind::Audio, Side::B, true), v6, "bound last");
     assert_ne!(bind(anchor, StreamKind::Audio, Side::B, false), v4, "free since the answer");
 
-    // A caller whose media may go nowhere hears so before anybody rings, and nothing changes.
+    // A caller with a forbidden media address is refused before any phone rings, and nothing
+    // changes.
     for bad in ["0.0.0.0:4000", "224.0.0.1:4000", "169.254.169.254:80", "[fe80::1]:4000"] {
         let remote = remote(bad);
         let at = bad.parse().expect("an address");
         assert_eq!(anchor.check(ID, &remote), Err(MediaError::Forbidden(at)));
         for (index, side) in [(0, Side::B), (1, Side::A)] {
-            let told = anchor.remote(ID, index, side, &remote, true);
-            assert_eq!(told, Err(MediaError::Forbidden(at)));
+            let result = anchor.remote(ID, index, side, &remote, true);
+            assert_eq!(result, Err(MediaError::Forbidden(at)));
         }
     }
     // It may be known before its side has a port.
     assert_eq!(anchor.remote(ID, 1, Side::A, &remote("192.0.2.44:4000"), true), Ok(()));
 
-    // The other end of the same session is no place for its media: a loop.
+    // Media may not go to the other end of the same session: that would be a loop.
     let own = anchor.bind(ID, 0, StreamKind::Audio, Side::A, spec(false)).expect("bound").rtp;
     let looped = remote(&own.to_string());
     assert_eq!(anchor.remote(ID, 0, Side::B, &looped, true), Err(MediaError::Forbidden(own)));

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use super::dialog_info::UserCall;
 use super::{Package, Presence, Value};
 
-/// Calls of one user that lamps show; further ones are ignored.
+/// Calls of one user that BLF shows; further ones are ignored.
 const CALLS_MAX: usize = 32;
-/// How long the calls of a node that died stay: another node needs this time to carry them on.
+/// The time for which the calls of a dead node stay: another node needs it to carry them on.
 const GRACE: Duration = Duration::from_secs(2);
 /// Rows about calls expire after this time, in case no node deletes them.
 const ROW_TTL: Duration = Duration::from_secs(24 * 3_600);
@@ -92,8 +92,8 @@ impl Presence {
         }
     }
 
-    /// Takes the calls of a user on another node. If that node is gone, its calls stay for a moment,
-    /// so that lamps do not flicker while another node carries them on.
+    /// Takes the calls of a user on another node. If that node is gone, its calls stay for a
+    /// moment, so that BLF does not flicker while another node carries them on.
     pub(super) fn calls_written(
         &mut self,
         now: Instant,

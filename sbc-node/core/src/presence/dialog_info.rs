@@ -1,11 +1,11 @@
-//! The calls of a user as a document for lamps: `application/dialog-info+xml` (RFC 4235).
+//! The calls of a user as a document for BLF: `application/dialog-info+xml` (RFC 4235).
 
 use super::uri_of;
 use super::xml;
 
 pub(super) const TYPE: &str = "application/dialog-info+xml";
 
-/// How far a call of a user has come (RFC 4235 §3.7.1).
+/// The dialog state of a user's call (RFC 4235 §3.7.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CallPhase {
     /// The user has dialled, and nothing rings yet.
@@ -43,7 +43,7 @@ pub struct UserCall {
     pub party: Box<str>,
 }
 
-/// What a document says.
+/// The content of a document.
 pub(super) struct DialogInfo<'a> {
     pub(super) aor: &'a str,
     pub(super) version: u32,

@@ -1,5 +1,5 @@
-//! Messages for users who are offline (RFC 3428): kept within limits, and delivered one after the
-//! other when a phone registers.
+//! Stored messages for users who are offline (RFC 3428): stored within limits, and delivered one
+//! after the other when a phone registers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use super::watcher::NotifyResult;
 use super::{Due, Presence, PresenceReply, StoredMessage, Value};
 use crate::sip::{HeaderName, Message, NameAddr};
 
-/// What one message takes besides its texts.
+/// The bytes that one message takes besides its texts.
 const OVERHEAD: usize = 128;
 /// Notices that are worthless later (RFC 3994).
 const COMPOSING: &str = "application/im-iscomposing+xml";
@@ -52,7 +52,7 @@ pub struct Delivery {
 }
 
 impl Presence {
-    /// Keeps a MESSAGE for a user without a phone: 202, or the reason why not. `salt` is a fresh
+    /// Stores a MESSAGE for a user without a phone: 202, or the reason why not. `salt` is a fresh
     /// random number.
     pub fn keep(&mut self, now: Instant, aor: &str, message: &Message, salt: u64) -> PresenceReply {
         let policy = self.policy.messages;
@@ -75,7 +75,7 @@ impl Presence {
             sent_ms,
             until_ms: self.unix_ms(now + life),
         };
-        // Two nodes may keep messages in the same millisecond.
+        // Two nodes may store messages in the same millisecond.
         let id = sent_ms << 16 | salt & 0xffff;
         let waits = Waits { id, until: now + life, kept };
         let bytes = waits.bytes();
@@ -172,7 +172,7 @@ impl Presence {
         self.stats.messages_dropped += self.take_out(aor, |waits| waits.until <= now);
     }
 
-    /// Another node has kept or delivered a message.
+    /// Another node has stored or delivered a message.
     pub(super) fn message_written(
         &mut self,
         now: Instant,

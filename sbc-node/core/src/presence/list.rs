@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::resource::{Composed, Resource, Told, fingerprint};
+use super::resource::{Composed, NotifiedState, Resource, fingerprint};
 use super::{Due, Package, Presence, PresenceUpdate, uri_of, xml};
 use crate::sip::{Part, write_multipart};
 
 const TYPE: &str = "application/rlmi+xml";
-/// How long a member remembers a list, and how often the list asks again.
+/// The time for which a member remembers a list, and the interval at which the list asks again.
 const FOLLOWED: Duration = Duration::from_secs(900);
 const RENEWED: Duration = Duration::from_secs(600);
 
@@ -44,26 +44,27 @@ impl Resource {
         aor: &str,
         package: Package,
         version: u32,
-        told: Option<&Told>,
+        notified: Option<&NotifiedState>,
     ) -> Option<Composed> {
         let members: Vec<&Member> = self.members.iter().filter(|m| m.package == package).collect();
         let print = |member: &&Member| (member.aor.clone(), fingerprint(&*member.document));
-        let now: Told = members.iter().map(print).collect();
-        let is_new = |said: &(Box<str>, u64)| told.is_none_or(|told| !told.contains(said));
+        let now: NotifiedState = members.iter().map(print).collect();
+        let is_new =
+            |said: &(Box<str>, u64)| notified.is_none_or(|notified| !notified.contains(said));
         let said: Vec<&Member> = members
             .into_iter()
             .zip(&now)
             .filter(|(_, said)| is_new(said))
             .map(|(m, _)| m)
             .collect();
-        if told.is_some() && said.is_empty() {
+        if notified.is_some() && said.is_empty() {
             return None;
         }
         let mut list = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<list");
         xml::attribute(&mut list, "xmlns", "urn:ietf:params:xml:ns:rlmi");
         xml::attribute(&mut list, "uri", &uri_of(aor));
         xml::attribute(&mut list, "version", &version.to_string());
-        xml::attribute(&mut list, "fullState", if told.is_none() { "true" } else { "false" });
+        xml::attribute(&mut list, "fullState", if notified.is_none() { "true" } else { "false" });
         list.push_str(">\n");
         let mut heads = vec![head(TYPE, "list")];
         for (n, member) in said.iter().enumerate() {
@@ -88,7 +89,7 @@ impl Resource {
         // No document contains this line: they are XML, in which `<` begins every line that is ours.
         let (kind, body) = write_multipart("related", "list-of-states", &parts);
         let content_type = format!("{kind};type=\"{TYPE}\";start=\"<list@list>\"").into();
-        Some(Composed { content_type, body, told: now })
+        Some(Composed { content_type, body, notified: now })
     }
 }
 
@@ -118,8 +119,8 @@ impl Presence {
     fn ask_members(&mut self, aor: &Arc<str>, package: Package) {
         let Some(resource) = self.resources.get(&**aor) else { return };
         for member in resource.members.iter().filter(|member| member.package == package) {
-            let news = PresenceUpdate::Follow { package, shard: self.shard, list: aor.clone() };
-            self.due.push_back(Due::Tell { aor: member.aor.clone(), news });
+            let update = PresenceUpdate::Follow { package, shard: self.shard, list: aor.clone() };
+            self.due.push_back(Due::SendUpdate { aor: member.aor.clone(), update });
         }
     }
 
@@ -156,21 +157,21 @@ impl Presence {
             None => followers.push(Follower { shard, list, package, version: 0, until }),
         }
         self.expires_at(until, &aor);
-        self.tell_followers(&aor, package);
+        self.notify_followers(&aor, package);
     }
 
     /// Sends the document about a user to the lists that follow it.
-    pub(super) fn tell_followers(&mut self, aor: &str, package: Package) {
+    pub(super) fn notify_followers(&mut self, aor: &str, package: Package) {
         let Some(resource) = self.resources.get_mut(aor) else { return };
         let mut followers = std::mem::take(&mut resource.followers);
         for follower in followers.iter_mut().filter(|follower| follower.package == package) {
             follower.version += 1;
             let composed = resource.document(aor, package, follower.version, None);
             let Some(Composed { body: document, .. }) = composed else { continue };
-            self.due.push_back(Due::TellShard {
+            self.due.push_back(Due::SendUpdateToShard {
                 shard: follower.shard,
                 aor: (*follower.list).into(),
-                news: PresenceUpdate::Followed { package, member: aor.into(), document },
+                update: PresenceUpdate::Followed { package, member: aor.into(), document },
             });
         }
         resource.followers = followers;

@@ -1,5 +1,4 @@
-//! What an office expects of its phone system besides calls: lamps, presence, message waiting and
-//! messages for users who are offline.
+//! Services for users besides calls: BLF, presence, MWI and stored messages for users who are offline.
 //!
 //! Sans-IO and owned by one shard, as the registrar: the shard that owns the bindings of an address
 //! of record also owns everything here about it. Other shards send it the requests and the states of
@@ -14,13 +13,13 @@
 //! | file | |
 //! |---|---|
 //! | `watcher.rs` | subscriptions: their dialogs, lifetimes and NOTIFYs |
-//! | `resource.rs` | what is known of one user, and the documents about it |
-//! | `calls.rs`, `dialog_info.rs` | calls of users, for lamps (RFC 4235) |
-//! | `publication.rs`, `pidf.rs` | what devices publish (RFC 3903, RFC 3863) |
-//! | `mwi.rs` | messages in a mailbox elsewhere (RFC 3842) |
-//! | `inbox.rs` | messages for users who are offline |
+//! | `resource.rs` | the state of one user, and the documents about it |
+//! | `calls.rs`, `dialog_info.rs` | calls of users, for BLF (RFC 4235) |
+//! | `publication.rs`, `pidf.rs` | documents that devices publish (RFC 3903, RFC 3863) |
+//! | `mwi.rs` | MWI of an external mailbox (RFC 3842) |
+//! | `inbox.rs` | stored messages for users who are offline |
 //! | `list.rs` | subscriptions to several users at once (RFC 4662) |
-//! | `replicated.rs` | what other nodes need to know |
+//! | `replicated.rs` | the state that other nodes need |
 
 mod calls;
 mod dialog_info;
@@ -63,14 +62,14 @@ use crate::timer::TimerWheel;
 use resource::Resource;
 use watcher::{Alarm, Watcher};
 
-/// What a watcher subscribes to.
+/// The event package that a watcher subscribes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Package {
     /// The calls of a user (RFC 4235).
     Dialog,
     /// Whether and how a user can be reached (RFC 3856).
     Presence,
-    /// Messages in the user's mailbox (RFC 3842).
+    /// MWI: messages in the user's mailbox (RFC 3842).
     Summary,
 }
 
@@ -97,7 +96,7 @@ impl Package {
     }
 }
 
-/// How requests reach a watcher.
+/// The route by which requests reach a watcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatcherRoute {
     /// The flow of its last SUBSCRIBE.
@@ -143,24 +142,24 @@ impl PresenceReply {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Due {
     Notify(Box<Notify>),
-    /// Send a message that has waited to the phones of its user.
+    /// Send a stored message to the phones of its user.
     Deliver(Box<Delivery>),
     /// Write a row to the replicated table.
     Store(Box<Row>),
-    /// Tell the shard that owns an address of record.
-    Tell {
+    /// Send an update to the shard that owns an address of record.
+    SendUpdate {
         aor: Box<str>,
-        news: PresenceUpdate,
+        update: PresenceUpdate,
     },
-    /// Tell a shard.
-    TellShard {
+    /// Send an update to a shard.
+    SendUpdateToShard {
         shard: u32,
         aor: Box<str>,
-        news: PresenceUpdate,
+        update: PresenceUpdate,
     },
 }
 
-/// What shards tell each other about a user.
+/// An update about a user, from one shard to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PresenceUpdate {
     /// A call of the user has changed; `None` if it is over.
@@ -169,13 +168,13 @@ pub enum PresenceUpdate {
     Follow { package: Package, shard: u32, list: Arc<str> },
     /// The document about a member of the list, at first and after each change.
     Followed { package: Package, member: Box<str>, document: Bytes },
-    /// A request for the user could not be delivered and may be kept.
+    /// The MWI state of the user's mailbox has been reported.
     Mwi(Mwi),
     /// Another node has written a row.
     Written(Box<Written>),
 }
 
-/// Lamps, presence and messages of the users of one shard.
+/// BLF, presence, MWI and stored messages of the users of one shard.
 pub struct Presence {
     policy: Arc<Policy>,
     /// A moment, and the same in Unix milliseconds.
@@ -191,10 +190,10 @@ pub struct Presence {
     /// The subscriptions of the last second have used up the rate until then.
     admitted: Instant,
     wheel: TimerWheel<Alarm>,
-    /// When something about a user expires.
+    /// The times at which state of a user expires.
     expiries: BTreeSet<(Instant, Arc<str>)>,
     due: VecDeque<Due>,
-    /// Bytes of the messages that wait.
+    /// Bytes of the stored messages.
     kept_bytes: usize,
     stats: Stats,
 }
@@ -260,9 +259,9 @@ impl Presence {
         }
     }
 
-    /// Takes news about a user that this shard owns, or about a list.
-    pub fn hear(&mut self, now: Instant, aor: &str, news: PresenceUpdate) {
-        match news {
+    /// Applies an update about a user that this shard owns, or about a list.
+    pub fn apply_update(&mut self, now: Instant, aor: &str, update: PresenceUpdate) {
+        match update {
             PresenceUpdate::Call { id, call } => self.call_changed(now, aor, &id, call),
             PresenceUpdate::Follow { package, shard, list } => {
                 self.follow(now, aor, package, (shard, list))
@@ -275,7 +274,7 @@ impl Presence {
         }
     }
 
-    /// Sets how many messages wait in the mailbox of a user.
+    /// Sets the MWI state of a user.
     pub fn set_waiting(&mut self, now: Instant, aor: &str, waiting: Mwi) {
         let aor: Arc<str> = aor.into();
         let resource = self.resources.entry(aor.clone()).or_default();

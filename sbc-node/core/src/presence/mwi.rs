@@ -1,5 +1,4 @@
-//! Messages in a mailbox elsewhere, as lamps and displays of phones show them: `message-summary`
-//! (RFC 3842).
+//! MWI: the summary of messages in an external mailbox, `message-summary` (RFC 3842).
 
 use super::uri_of;
 

@@ -44,7 +44,7 @@ const ACTIVITIES: [&str; 27] = [
     "other",
 ];
 
-/// What one device has published.
+/// The document that one device has published.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Document {
     pub tuples: Vec<Tuple>,
@@ -111,13 +111,13 @@ impl Document {
 impl Document {
     /// The document as a watcher gets it if no other device publishes.
     pub fn write(&self, aor: &str) -> String {
-        write(aor, Seen { registered: true, on_the_phone: false }, &[self])
+        write(aor, UserStatus { registered: true, on_the_phone: false }, &[self])
     }
 }
 
-/// What the SBC itself knows of a user.
+/// The state of a user as the SBC itself observes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct UserStatus {
     /// A phone is registered.
     pub(super) registered: bool,
     pub(super) on_the_phone: bool,
@@ -130,7 +130,7 @@ pub(super) struct Seen {
 /// - Activities and the note about the person come from the newest document that has them.
 /// - Without a tuple of a device, one says whether a phone is registered.
 /// - During a call, `on-the-phone` is added.
-pub(super) fn write(aor: &str, seen: Seen, published: &[&Document]) -> String {
+pub(super) fn write(aor: &str, user_status: UserStatus, published: &[&Document]) -> String {
     let entity = uri_of(aor);
     let mut tuples: Vec<&Tuple> = Vec::new();
     for tuple in published.iter().flat_map(|document| &document.tuples) {
@@ -141,9 +141,9 @@ pub(super) fn write(aor: &str, seen: Seen, published: &[&Document]) -> String {
     tuples.sort_by_key(|tuple| !tuple.open);
     let registration = Tuple {
         id: "registration".into(),
-        open: seen.registered,
+        open: user_status.registered,
         contact: entity.as_str().into(),
-        note: if seen.on_the_phone { "On the phone".into() } else { "".into() },
+        note: if user_status.on_the_phone { "On the phone".into() } else { "".into() },
     };
     if tuples.is_empty() {
         tuples.push(&registration);
@@ -161,7 +161,7 @@ pub(super) fn write(aor: &str, seen: Seen, published: &[&Document]) -> String {
     let active = published.iter().find(|document| !document.activities.is_empty());
     let mut activities: Vec<&str> =
         active.iter().flat_map(|document| &document.activities).map(|a| &**a).collect();
-    if seen.on_the_phone && !activities.contains(&"on-the-phone") {
+    if user_status.on_the_phone && !activities.contains(&"on-the-phone") {
         activities.push("on-the-phone");
     }
     let note = published.iter().map(|document| &*document.note).find(|note| !note.is_empty());
@@ -229,16 +229,16 @@ xmlns:dm=\"urn:ietf:params:xml:ns:pidf:data-model\" xmlns:rpid=\"urn:ietf:params
             "<presence xmlns='urn:ietf:params:xml:ns:pidf'><tuple id='d'><status><basic>closed</basic></status>\
              </tuple><note>At my desk</note></presence>",
         );
-        let seen = Seen { registered: true, on_the_phone: true };
-        let written = write("bob@example.com", seen, &[&desk, &away]);
+        let user_status = UserStatus { registered: true, on_the_phone: true };
+        let written = write("bob@example.com", user_status, &[&desk, &away]);
         let again = read(&written);
         assert_eq!(again.tuples.iter().map(|t| t.open).collect::<Vec<_>>(), [true, false]);
         assert_eq!(again.activities, ["away".into(), "on-the-phone".into()]);
         assert_eq!(&*again.note, "At my desk");
         // A newer document of the same device replaces its tuple.
         let closed = read(&AWAY.replace("open", "closed"));
-        let seen = Seen { registered: true, on_the_phone: false };
-        let written = write("bob@example.com", seen, &[&closed, &away]);
+        let user_status = UserStatus { registered: true, on_the_phone: false };
+        let written = write("bob@example.com", user_status, &[&closed, &away]);
         assert_eq!(read(&written).tuples.len(), 1);
         assert!(!read(&written).tuples[0].open);
     }
@@ -246,8 +246,8 @@ xmlns:dm=\"urn:ietf:params:xml:ns:pidf:data-model\" xmlns:rpid=\"urn:ietf:params
     #[test]
     fn without_a_device_that_publishes_the_registration_counts() {
         for (registered, basic) in [(true, "open"), (false, "closed")] {
-            let seen = Seen { registered, on_the_phone: false };
-            let written = write("bob@example.com", seen, &[]);
+            let user_status = UserStatus { registered, on_the_phone: false };
+            let written = write("bob@example.com", user_status, &[]);
             assert!(written.contains(&format!("<basic>{basic}</basic>")), "{written}");
             assert!(!written.contains("person"), "{written}");
         }

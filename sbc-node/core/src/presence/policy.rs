@@ -1,11 +1,11 @@
-//! The configuration of lamps, presence and kept messages.
+//! The configuration of BLF, presence and stored messages.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashMap;
 
-/// What the SBC does for its users besides calls. Limits of a table are those of one shard.
+/// The settings of BLF, presence and stored messages. Limits of a table are those of one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
     /// Shortest lifetime of a subscription or publication in seconds; a shorter one, except 0, gets
@@ -39,7 +39,7 @@ pub struct Policy {
 /// The members of lists, by the address of the list.
 pub type Lists = HashMap<Box<str>, Vec<Box<str>>>;
 
-/// Limits of messages that wait for a user. `count` 0 keeps none.
+/// Limits of stored messages. `count` 0 stores none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MessagePolicy {
     /// For one user.

@@ -1,4 +1,5 @@
-//! What other nodes need to know, as plain data: the edge encodes it for the replicated table.
+//! The presence state that other nodes need, as plain data: the edge encodes it for the replicated
+//! table.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ pub struct Row {
     /// The address of record that it is about.
     pub aor: Arc<str>,
     pub value: Value,
-    /// How long the row is valid; `None`: until it is deleted.
+    /// The lifetime of the row; `None`: until it is deleted.
     pub ttl: Option<Duration>,
 }
 
@@ -60,7 +61,7 @@ pub struct HeldWatcher {
 /// A published document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldDocument {
-    /// How often the device has renewed or changed it; ends the entity tag.
+    /// The number of times that the device has renewed or changed it; ends the entity tag.
     pub revision: u32,
     pub document: Document,
     pub published_ms: u64,
@@ -74,12 +75,12 @@ pub struct StoredMessage {
     pub from: Box<str>,
     pub content_type: Box<str>,
     pub body: Bytes,
-    /// When it was sent, and until when it is kept, in Unix milliseconds.
+    /// The times at which it was sent and at which it expires, in Unix milliseconds.
     pub sent_ms: u64,
     pub until_ms: u64,
 }
 
-/// What another node, or an earlier run of this one, has written.
+/// A row that another node, or an earlier run of this one, has written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
     pub row: Row,

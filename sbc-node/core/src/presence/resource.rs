@@ -1,4 +1,4 @@
-//! What is known of one user, and the documents about it.
+//! The state of one user, and the documents about it.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::dialog_info::{CallPhase, DialogInfo};
 use super::inbox::Inbox;
 use super::list::{Follower, Member};
 use super::mwi::Mwi;
-use super::pidf::{self, Seen};
+use super::pidf::{self, UserStatus};
 use super::publication::Publication;
 use super::{Package, Presence};
 
@@ -33,14 +33,15 @@ pub(super) struct Resource {
     pub(super) members: Vec<Member>,
 }
 
-/// The parts of a document that a watcher has seen, each by its name and what it said.
-pub(super) type Told = SmallVec<[(Box<str>, u64); 1]>;
+/// The parts of a document that a watcher was notified of, each by its name and a fingerprint of
+/// its content.
+pub(super) type NotifiedState = SmallVec<[(Box<str>, u64); 1]>;
 
-/// A document for a watcher, and what it tells.
+/// A document for a watcher, and the state that it conveys.
 pub(super) struct Composed {
     pub(super) content_type: Box<str>,
     pub(super) body: Bytes,
-    pub(super) told: Told,
+    pub(super) notified: NotifiedState,
 }
 
 impl Resource {
@@ -53,64 +54,70 @@ impl Resource {
             && self.followers.is_empty()
     }
 
-    /// Writes the document for a watcher that has seen `told`, or the whole one. `None` if nothing
-    /// has changed.
+    /// Writes the document for a watcher that has the state `notified`, or the whole one. `None` if
+    /// nothing has changed.
     pub(super) fn document(
         &self,
         aor: &str,
         package: Package,
         version: u32,
-        told: Option<&Told>,
+        notified: Option<&NotifiedState>,
     ) -> Option<Composed> {
         match package {
-            Package::Dialog => self.dialog_info(aor, version, told),
-            Package::Presence => whole(package, self.presence(aor), told),
-            Package::Summary => whole(package, self.waiting.write(aor), told),
+            Package::Dialog => self.dialog_info(aor, version, notified),
+            Package::Presence => whole(package, self.presence(aor), notified),
+            Package::Summary => whole(package, self.waiting.write(aor), notified),
         }
     }
 
-    fn dialog_info(&self, aor: &str, version: u32, told: Option<&Told>) -> Option<Composed> {
+    fn dialog_info(
+        &self,
+        aor: &str,
+        version: u32,
+        notified: Option<&NotifiedState>,
+    ) -> Option<Composed> {
         let all = self.calls.all();
-        let now: Told = all.iter().map(|call| (call.id.clone(), fingerprint(call))).collect();
+        let now: NotifiedState =
+            all.iter().map(|call| (call.id.clone(), fingerprint(call))).collect();
         let is_new = |id: &str| {
             let said = now.iter().find(|(known, _)| **known == *id);
-            told.is_none_or(|told| said.is_none_or(|said| !told.contains(said)))
+            notified.is_none_or(|notified| said.is_none_or(|said| !notified.contains(said)))
         };
-        let mut ended: Vec<&str> = told
+        let mut ended: Vec<&str> = notified
             .into_iter()
             .flatten()
             .filter(|(id, _)| !now.iter().any(|(known, _)| known == id))
             .map(|(id, _)| &**id)
             .collect();
         let calls: Vec<_> = all.iter().copied().filter(|call| is_new(&call.id)).collect();
-        if told.is_some() && calls.is_empty() && ended.is_empty() {
+        if notified.is_some() && calls.is_empty() && ended.is_empty() {
             return None;
         }
         if all.is_empty() && ended.is_empty() {
-            // Some phones switch a lamp off only for a dialog that has ended.
+            // Some phones clear their BLF only for a dialog that has ended.
             ended.push("none");
         }
-        let body = DialogInfo { aor, version, full: told.is_none(), calls, ended }.write();
+        let body = DialogInfo { aor, version, full: notified.is_none(), calls, ended }.write();
         Some(Composed {
             content_type: Package::Dialog.media_type().into(),
             body: body.into(),
-            told: now,
+            notified: now,
         })
     }
 
     fn presence(&self, aor: &str) -> String {
         let on_the_phone = self.calls.all().iter().any(|c| c.phase == CallPhase::Confirmed);
-        let seen = Seen { registered: self.registered, on_the_phone };
+        let user_status = UserStatus { registered: self.registered, on_the_phone };
         let published: Vec<_> = self.publications.iter().map(|p| &p.document).collect();
-        pidf::write(aor, seen, &published)
+        pidf::write(aor, user_status, &published)
     }
 }
 
 /// A document that is always sent whole, unless the watcher has seen it.
-fn whole(package: Package, body: String, told: Option<&Told>) -> Option<Composed> {
-    let now: Told = [("".into(), fingerprint(&body))].into_iter().collect();
+fn whole(package: Package, body: String, notified: Option<&NotifiedState>) -> Option<Composed> {
+    let now: NotifiedState = [("".into(), fingerprint(&body))].into_iter().collect();
     let content_type = package.media_type().into();
-    (told != Some(&now)).then_some(Composed { content_type, body: body.into(), told: now })
+    (notified != Some(&now)).then_some(Composed { content_type, body: body.into(), notified: now })
 }
 
 pub(super) fn fingerprint(of: impl Hash) -> u64 {
@@ -120,7 +127,7 @@ pub(super) fn fingerprint(of: impl Hash) -> u64 {
 }
 
 impl Presence {
-    /// Tells everybody who watches a user.
+    /// Notifies all watchers of a user.
     pub(super) fn changed(&mut self, now: Instant, aor: &str, package: Package) {
         let Some(resource) = self.resources.get(aor) else { return };
         let watchers = resource.watchers.clone();
@@ -131,7 +138,7 @@ impl Presence {
             }
         }
         if has_followers {
-            self.tell_followers(aor, package);
+            self.notify_followers(aor, package);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Counters of one shard's lamps, presence and messages. The edge turns them into metrics.
+//! Counters of one shard's BLF, presence and stored messages. The edge turns them into metrics.
 
 /// Counters since the shard started, and a few gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

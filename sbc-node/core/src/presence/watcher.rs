@@ -5,7 +5,7 @@
 //!                 └──── NOTIFY refused or unanswered ──▶ gone
 //! ```
 //!
-//! One NOTIFY is under way at a time. What changes meanwhile is told with the next one, so a phone
+//! One NOTIFY is under way at a time. Changes in the meantime go into the next one, so a phone
 //! that is slow gets fewer and the latest.
 
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::resource::{Composed, Told};
+use super::resource::{Composed, NotifiedState};
 use super::{
     Ask, Due, HeldWatcher, Package, Presence, PresenceReply, Value, WatcherRoute, expires,
 };
@@ -29,15 +29,15 @@ const FIRST: Duration = Duration::from_millis(10);
 /// Time between two NOTIFYs of presence (RFC 3856 §6.10 asks for 5 s, which nobody wants to wait).
 const PRESENCE_PACE: Duration = Duration::from_secs(1);
 /// A replicated subscription is valid for longer than the subscription itself, so that a node that
-/// takes it over can still tell its end.
+/// takes it over can still send the final NOTIFY.
 const LINGER: Duration = Duration::from_secs(60);
-/// The first NOTIFY after the death of a node waits for this long, so that lamps do not flicker while
-/// its calls move.
+/// The first NOTIFY after the death of a node waits for this long, so that BLF does not flicker
+/// while its calls move.
 const SETTLE: Duration = Duration::from_secs(1);
-/// How far CSeq and version jump when a subscription moves to another node: beyond everything that
+/// The jump of CSeq and version when a subscription moves to another node: beyond everything that
 /// the former node may have sent without writing it.
 const STEP: u32 = 100_000;
-/// How many seconds a phone waits that is refused, and by how many it may differ from others.
+/// The seconds that a refused phone waits, and by how many that may differ between phones.
 const RETRY_S: u64 = 5;
 const RETRY_SPREAD_S: u64 = 55;
 
@@ -71,20 +71,20 @@ pub(super) struct Watcher {
     version: u32,
     /// This node sends the NOTIFYs.
     pub(super) here: bool,
-    /// What the watcher has seen; `None` if it needs the whole document.
-    told: Option<Told>,
+    /// The state that the watcher was notified of; `None` if it needs the whole document.
+    notified: Option<NotifiedState>,
     /// A NOTIFY waits for its answer.
     underway: bool,
     /// Something has changed meanwhile.
     again: bool,
-    /// Why the subscription ends with the next NOTIFY.
+    /// The reason with which the next NOTIFY ends the subscription.
     ends: Option<&'static str>,
     /// The NOTIFY under way is the last one.
     last: bool,
     expiry: Option<TimerKey>,
     /// The next NOTIFY waits for this time.
     pause: Option<TimerKey>,
-    /// When the last NOTIFY left.
+    /// The time at which the last NOTIFY left.
     sent: Option<Instant>,
 }
 
@@ -103,7 +103,7 @@ pub struct Notify {
     pub body: Bytes,
 }
 
-/// What became of a NOTIFY or a delivery.
+/// The result of a NOTIFY or a delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotifyResult {
     /// The final status.
@@ -202,7 +202,7 @@ impl Presence {
         }
         if let Some(watcher) = self.watchers.get_mut(index as usize) {
             // A phone that renews gets the whole state again (RFC 6665 §4.2.1.2).
-            watcher.told = None;
+            watcher.notified = None;
         }
         let until = now + Duration::from_secs(seconds.into());
         match seconds {
@@ -235,7 +235,7 @@ impl Presence {
             return self.remove(key.index);
         }
         if !matches!(outcome, NotifyResult::Answered(200..=299)) {
-            watcher.told = None;
+            watcher.notified = None;
         }
         if std::mem::take(&mut watcher.again) {
             self.touch(now, key.index);
@@ -297,19 +297,19 @@ impl Presence {
         }
         let Some(resource) = self.resources.get(&*watcher.aor) else { return };
         // The last NOTIFY has the whole state.
-        let told = watcher.told.as_ref().filter(|_| watcher.ends.is_none());
+        let notified = watcher.notified.as_ref().filter(|_| watcher.ends.is_none());
         let composed = if self.policy.lists.contains_key(&*watcher.aor) {
-            resource.list(&watcher.aor, watcher.package, watcher.version, told)
+            resource.list(&watcher.aor, watcher.package, watcher.version, notified)
         } else {
-            resource.document(&watcher.aor, watcher.package, watcher.version, told)
+            resource.document(&watcher.aor, watcher.package, watcher.version, notified)
         };
-        let Some(Composed { content_type, body, told }) = composed else { return };
+        let Some(Composed { content_type, body, notified }) = composed else { return };
         let left = watcher.until.saturating_duration_since(now).as_secs();
         let state = match watcher.ends {
             Some(reason) => format!("terminated;reason={reason}"),
             None => format!("active;expires={left}"),
         };
-        watcher.told = Some(told);
+        watcher.notified = Some(notified);
         watcher.last = watcher.ends.is_some();
         watcher.version += 1;
         watcher.dialog.next_seq();
@@ -359,7 +359,7 @@ impl Presence {
             until,
             version: held.version,
             here,
-            told: None,
+            notified: None,
             underway: false,
             again: false,
             ends: None,
@@ -412,7 +412,7 @@ impl Presence {
     fn end(&mut self, index: u32, reason: &'static str) {
         if let Some(watcher) = self.watchers.get_mut(index as usize) {
             watcher.ends = Some(reason);
-            watcher.told = None;
+            watcher.notified = None;
         }
     }
 
@@ -449,7 +449,7 @@ impl Presence {
     fn take_over(&mut self, now: Instant, index: u32) {
         let Some(watcher) = self.watchers.get_mut(index as usize) else { return };
         watcher.here = true;
-        watcher.told = None;
+        watcher.notified = None;
         watcher.version = watcher.version.saturating_add(STEP);
         watcher.dialog.local_seq = watcher.dialog.local_seq.saturating_add(STEP);
         let (aor, package, until) = (watcher.aor.clone(), watcher.package, watcher.until);

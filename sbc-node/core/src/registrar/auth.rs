@@ -33,7 +33,7 @@ pub struct User {
     pub foreign_callers: bool,
     /// The number that others than phones see as the caller.
     pub caller_id: Option<Box<str>>,
-    /// What applies to calls to the user until it changes that.
+    /// The settings for calls to the user until it changes them.
     pub settings: Option<Arc<UserSettings>>,
 }
 
@@ -447,7 +447,7 @@ impl Guard {
         }
     }
 
-    /// Authenticates a request outside dialogs, whatever its method. `repeat` tells whether the
+    /// Authenticates a request outside dialogs, whatever its method. `repeat` says whether the
     /// request is a retransmission of one that was just carried out, whose credentials may be used
     /// again.
     ///

@@ -58,9 +58,9 @@ pub(super) struct Binding {
     pub(super) methods: u32,
     pub(super) expires_s: u32,
     pub(super) refreshed_s: u32,
-    /// Until when the replicated copy is valid.
+    /// The expiry of the replicated copy.
     pub(super) stored_s: u32,
-    /// When the next keepalive is due; `u32::MAX` for never.
+    /// The time of the next keepalive; `u32::MAX` for never.
     pub(super) ping_s: u32,
     /// The registration at a core registrar that stands for this binding.
     pub(super) upstream: Option<Box<Upstream>>,
@@ -330,7 +330,7 @@ fn split_path(path: &str) -> Vec<Box<str>> {
     crate::sip::List::new(path).map(Into::into).collect()
 }
 
-/// How a contact is reached.
+/// The route to a contact.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// By the flow on which its REGISTER arrived.

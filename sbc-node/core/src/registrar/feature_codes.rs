@@ -2,7 +2,7 @@
 //! GSM 02.30).
 //!
 //! ```text
-//! *21*NUMBER#      forward all calls        #21#  no longer
+//! *21*NUMBER#      forward all calls        #21#  turns it off
 //! *61*NUMBER*15#   … not answered in 15 s   #61#
 //! *26#             do not disturb           #26#
 //! ```
@@ -21,10 +21,11 @@ pub struct FeatureCodes {
     pub do_not_disturb: Option<Box<str>>,
 }
 
-/// What a dialled code asks for.
+/// The change that a dialled code asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// Forwards calls: all of them without a reason. Without a target, no longer.
+    /// Forwards calls: all of them if no reason is given. Without a target, forwarding is turned
+    /// off.
     Forward {
         when: Option<Unreached>,
         to: Option<Box<str>>,
@@ -36,7 +37,7 @@ pub enum Wish {
 }
 
 impl FeatureCodes {
-    /// What a dialled text asks for; `None` if it is no code.
+    /// The change that a dialled text asks for; `None` if it is not a code.
     pub fn read(&self, dialled: &str) -> Option<Wish> {
         let (is_on, rest) = match dialled.as_bytes().first()? {
             b'*' => (true, dialled.trim_start_matches('*')),

@@ -31,9 +31,10 @@ struct Name {
 const STRIPES: usize = 64;
 /// Maximum number of users on one flow. A PBX registers all its extensions from one port.
 const NAMES_MAX: usize = 1_024;
-/// How long a denied user is remembered. The core is queried about the user once in this time.
+/// The time for which a denied user is remembered. The core is queried about the user once in this
+/// time.
 const DENIED_FOR: Duration = Duration::from_secs(60);
-/// How often a full table of denied users is searched for those to forget.
+/// The interval at which a full table of denied users is searched for those to forget.
 const SEARCH_EVERY: Duration = Duration::from_secs(1);
 /// Maximum number of denied users that are remembered; further ones are ignored.
 const DENIED_MAX: usize = 4_096;
@@ -56,7 +57,7 @@ pub struct Flows {
 #[derive(Debug, Default)]
 struct Denied {
     users: HashMap<Box<str>, (Instant, bool)>,
-    /// When a full table was last searched for users to forget.
+    /// The time at which a full table was last searched for users to forget.
     searched: Option<Instant>,
 }
 
@@ -198,8 +199,8 @@ fn host_of(flow: &Flow) -> Key {
     (flow.interface, flow.transport, SocketAddr::new(flow.remote.ip(), 0), None)
 }
 
-/// What stays the same in the Contact of a phone that connects again: user and host. Many phones
-/// write the port of the connection into it.
+/// The parts of a phone's Contact that stay the same when it connects again: user and host. Many
+/// phones write the port of the connection into it.
 fn device(contact: &str) -> Option<u64> {
     let uri = UriRef::parse(contact).ok()?;
     let host = uri.host().to_ascii_lowercase();

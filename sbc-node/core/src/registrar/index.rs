@@ -37,7 +37,7 @@ impl Index {
         Index { hasher: DefaultHashBuilder::default(), parts }
     }
 
-    /// The slot with this name; `is` tells whether a slot has it.
+    /// The slot with this name; `is` says whether a slot has it.
     pub(super) fn find(&self, name: &str, is: impl Fn(u32) -> bool) -> Option<u32> {
         let hash = self.hash(name);
         let same = |e: &Entry| e.hash == hash && is(e.place);

@@ -44,7 +44,7 @@ pub use settings::{ChangedSettings, SettingsFull, Unreached, UserSettings};
 pub use speed_dials::SpeedDials;
 pub use table::{Bindings, Change, Changed, Due, Full, Ping, Stats};
 pub(crate) use upstream::expiry_of;
-pub use upstream::{Judged, PhoneContact, Upstream, UpstreamMode, UpstreamPolicy};
+pub use upstream::{CheckedRegister, PhoneContact, Upstream, UpstreamMode, UpstreamPolicy};
 pub use view::{Contact, Registration};
 
 use std::sync::Arc;
@@ -149,7 +149,7 @@ impl Registrar {
         }
     }
 
-    /// The first half of [`Registrar::register`]: authenticates the sender. `again` tells whether
+    /// The first half of [`Registrar::register`]: authenticates the sender. `again` says whether
     /// the same message arrived before and has not been carried out yet.
     ///
     /// # Errors
@@ -246,13 +246,13 @@ impl Registrar {
         (!theirs).then_some(ask)
     }
 
-    /// How the user directory is used; `None` if none is configured.
+    /// The policy for the user directory; `None` if none is configured.
     pub fn remote(&self) -> Option<RemotePolicy> {
         self.remote.as_ref().map(|r| r.policy)
     }
 
     /// Takes the answer of the user directory. The caller then authenticates the waiting request
-    /// again and calls [`Registrar::judged`].
+    /// again and calls [`Registrar::forget_verdict`].
     pub fn learned(&mut self, now: Instant, ask: &AskUser, found: &DirectoryReply) {
         let Some(remote) = &mut self.remote else { return };
         let (DirectoryReply::User(user) | DirectoryReply::Right(user)) = found else {
@@ -273,7 +273,7 @@ impl Registrar {
     }
 
     /// Forgets a verdict on credentials once the request that they came with has been handled.
-    pub fn judged(&mut self) {
+    pub fn forget_verdict(&mut self) {
         if let Some(remote) = &mut self.remote {
             remote.forget_verdict();
         }

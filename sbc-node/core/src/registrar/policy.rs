@@ -106,7 +106,7 @@ pub struct RegistrarPolicy {
     pub gruu_key: GruuKey,
     /// Whether contacts of equal q are called at the same time or one after the other.
     pub parallel: bool,
-    /// How long a replicated binding is valid at least, so that not every refresh of a short
+    /// The minimum lifetime of a replicated binding, so that not every refresh of a short
     /// registration needs a write.
     pub store_ahead: Duration,
     /// Whether bindings are replicated; false on a node without a cluster.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::sip::UriRef;
 
-/// How phones are woken.
+/// The settings for waking phones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushPolicy {
     /// The push services that the operator's server reaches, such as `apns` and `fcm`.
     pub providers: Vec<Box<str>>,
-    /// How long a call waits for the phone to register.
+    /// The time for which a call waits for the phone to register.
     pub wait: Duration,
 }
 
@@ -20,8 +20,8 @@ impl PushPolicy {
     }
 }
 
-/// What a push service needs to find a phone. No `Debug` of the device: whoever has it can disturb
-/// the phone.
+/// The data by which a push service finds a phone. No `Debug` of the device: whoever has it can
+/// disturb the phone.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PushTarget {
     pub provider: Box<str>,

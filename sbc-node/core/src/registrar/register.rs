@@ -11,7 +11,7 @@ use super::nat::is_natted;
 use super::policy::{Overflow, RegistrarPolicy};
 use super::push::PushTarget;
 use super::table::Bindings;
-use super::upstream::{self, Granted, Judged, device_key};
+use super::upstream::{self, CheckedRegister, Granted, device_key};
 use crate::net::Flow;
 use crate::sip::value::{Contact, FromValue};
 use crate::sip::{HeaderName, Message, Method, NameAddr, Scheme, UriRef, escape_user, unquote};
@@ -101,12 +101,12 @@ pub(super) fn register(
 ///
 /// # Errors
 /// The answer to an invalid request.
-pub(super) fn judge(
+pub(super) fn check_register(
     policy: &RegistrarPolicy,
     users: &Users,
     flow: &Flow,
     message: &Message,
-) -> Result<Judged, RegistrarReply> {
+) -> Result<CheckedRegister, RegistrarReply> {
     let aor = address_of_record(policy, users, message, &Access::Anyone)?;
     // The core gets a Contact of the SBC, which stands for one user.
     if message.lists(HeaderName::Require, "gin") {
@@ -127,7 +127,7 @@ pub(super) fn judge(
             })
             .collect(),
     };
-    Ok(Judged { aor, contacts, all })
+    Ok(CheckedRegister { aor, contacts, all })
 }
 
 /// A REGISTER that was carried out.

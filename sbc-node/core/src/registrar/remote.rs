@@ -22,12 +22,12 @@ use super::auth::User;
 use crate::digest::{Algorithm, Credentials};
 use crate::sip::{Message, Method};
 
-/// How the user directory is used.
+/// The policy for the user directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemotePolicy {
-    /// How long a user is remembered.
+    /// The time for which a user is cached.
     pub keep: Duration,
-    /// How long the absence of a user is remembered.
+    /// The time for which the absence of a user is cached.
     pub keep_unknown: Duration,
     /// Maximum number of users that one shard remembers; the oldest is dropped first.
     pub users_max: usize,
@@ -123,7 +123,7 @@ pub enum DirectoryReply {
     /// The credentials are correct; the user has these addresses. The directory does not reveal
     /// HA1.
     Right(Arc<User>),
-    /// The credentials are wrong or the user does not exist; the directory does not tell which.
+    /// The credentials are wrong or the user does not exist; the directory does not say which.
     Wrong,
     /// The phone must answer these challenges: values of WWW-Authenticate.
     Challenge(Vec<String>),

@@ -1,7 +1,8 @@
-//! What users have set about calls to them: forwarding, do not disturb, and how long their phones ring.
+//! The call settings of users: forwarding, do not disturb, and the ring timeout.
 //!
-//! A user changes it on the phone or through the API. Until then the settings of the configuration or
-//! the users file apply. All shards share one table in stripes, each with its own lock.
+//! A user changes them on the phone or through the API. Until then the settings of the
+//! configuration or the users file apply. All shards share one table in stripes, each with its own
+//! lock.
 
 use std::hash::BuildHasher;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,11 +12,12 @@ use hashbrown::{DefaultHashBuilder, HashMap};
 
 /// Longest number or address that calls are forwarded to.
 const TARGET_MAX: usize = 128;
-/// How long the phones of a user ring before an unanswered call is forwarded, unless the user says.
+/// The time for which a user's phones ring before an unanswered call is forwarded, unless the user
+/// sets another.
 const RING: Duration = Duration::from_secs(20);
 const STRIPES: usize = 64;
 
-/// Why the phones of a user did not take a call. The last one counts most.
+/// The reason why the phones of a user did not take a call. The last variant counts most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Unreached {
     /// No phone is registered, or none can be reached.
@@ -25,7 +27,7 @@ pub enum Unreached {
     Busy,
 }
 
-/// What a user has set about calls to it. The targets are numbers, users or `user@domain`.
+/// A user's settings for calls to it. The targets are numbers, users or `user@domain`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserSettings {
     /// All calls go there at once.
@@ -35,12 +37,12 @@ pub struct UserSettings {
     pub offline: Option<Box<str>>,
     /// The phones do not ring. Calls count as if the user were busy.
     pub do_not_disturb: bool,
-    /// How long the phones ring.
+    /// The ring timeout of the phones.
     pub ring: Option<Duration>,
 }
 
 impl UserSettings {
-    /// Where a call goes that the phones did not take.
+    /// The target of a call that the phones did not take.
     pub fn target(&self, why: Unreached) -> Option<&str> {
         let target = match why {
             Unreached::Offline => &self.offline,
@@ -50,7 +52,7 @@ impl UserSettings {
         target.as_deref()
     }
 
-    /// How long the phones ring; `None` if their trunk decides.
+    /// The ring timeout of the phones; `None` if their trunk decides.
     pub fn ring(&self) -> Option<Duration> {
         self.ring.or_else(|| self.no_answer.as_ref().map(|_| RING))
     }

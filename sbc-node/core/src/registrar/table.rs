@@ -1,7 +1,7 @@
 //! The table of bindings of one shard. One timer per address of record serves expiry and
 //! keepalives; [`Bindings::poll`] yields what has to be replicated, pinged and reported.
 //!
-//! `register.rs` judges a REGISTER and computes the new set of bindings. The table replaces the old
+//! `register.rs` checks a REGISTER and computes the new set of bindings. The table replaces the old
 //! set by the new one in a single step, so that a REGISTER takes effect wholly or not at all
 //! (RFC 3261 §10.3).
 
@@ -86,7 +86,7 @@ pub enum Due {
         aor: Box<str>,
         contact: Box<str>,
         flow: Flow,
-        /// When the registration ends.
+        /// The expiry of the registration.
         until: Instant,
     },
     /// Report to operators that the contacts of a user changed.
@@ -102,7 +102,7 @@ pub struct Changed {
     pub contacts: usize,
 }
 
-/// Why a set of contacts changed.
+/// The reason why a set of contacts changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A new contact registered.
@@ -167,7 +167,7 @@ pub struct Bindings {
     pub(super) replicated: bool,
 }
 
-/// How long a sender repeats a request: timer F (RFC 3261 §17.1.2.2).
+/// The time for which a sender repeats a request: timer F (RFC 3261 §17.1.2.2).
 const REPEATS_S: u32 = 32;
 
 /// Users for whom memory is reserved at the start. A table that grows is copied while the whole
@@ -597,7 +597,7 @@ impl Bindings {
         }
     }
 
-    /// When the next tick is due. Changes that an operator made must leave at once: no message may
+    /// The time of the next tick. Changes that an operator made must leave at once: no message may
     /// follow for minutes.
     pub fn deadline(&self) -> Option<Instant> {
         if self.due.is_empty() { self.wheel.deadline() } else { Some(self.epoch) }

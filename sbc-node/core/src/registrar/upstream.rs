@@ -55,7 +55,7 @@ pub struct Upstream {
     pub cseq: u32,
     /// Expiry in Unix milliseconds.
     pub until_ms: u64,
-    /// When the core last accepted it, in Unix milliseconds; 0 if that is not known.
+    /// The time at which the core last accepted it, in Unix milliseconds; 0 if that is not known.
     pub since_ms: u64,
 }
 
@@ -71,14 +71,14 @@ pub struct PhoneContact {
 
 /// The parts of a valid REGISTER that the core registrar needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Judged {
+pub struct CheckedRegister {
     pub aor: String,
     pub contacts: Vec<PhoneContact>,
     /// `Contact: *`.
     pub all: bool,
 }
 
-impl Judged {
+impl CheckedRegister {
     /// The longest expiry among the contacts; 0 without any.
     pub fn longest_s(&self) -> u32 {
         self.contacts.iter().map(|c| c.seconds).max().unwrap_or(0)
@@ -151,19 +151,23 @@ impl Registrar {
     ///
     /// # Errors
     /// The answer to an invalid request.
-    pub fn judge(&self, flow: &Flow, message: &Message) -> Result<Judged, RegistrarReply> {
-        register::judge(&self.policy, &self.users, flow, message)
+    pub fn check_register(
+        &self,
+        flow: &Flow,
+        message: &Message,
+    ) -> Result<CheckedRegister, RegistrarReply> {
+        register::check_register(&self.policy, &self.users, flow, message)
     }
 
     /// The registration at the core for the contacts of a REGISTER; the most recent one if there
     /// are several.
-    pub fn upstream(&self, judged: &Judged, mode: UpstreamMode) -> Option<Upstream> {
+    pub fn upstream(&self, checked: &CheckedRegister, mode: UpstreamMode) -> Option<Upstream> {
         let named = |b: &&Binding| {
             mode == UpstreamMode::Aor
-                || judged.all
-                || judged.contacts.iter().any(|c| c.key == b.device_key())
+                || checked.all
+                || checked.contacts.iter().any(|c| c.key == b.device_key())
         };
-        let all = self.bindings.of(&judged.aor).iter().filter(named);
+        let all = self.bindings.of(&checked.aor).iter().filter(named);
         all.filter_map(|b| b.upstream.as_deref()).max_by_key(|u| u.cseq).cloned()
     }
 
@@ -174,9 +178,9 @@ impl Registrar {
         now: Instant,
         flow: &Flow,
         message: &Message,
-        judged: &Judged,
+        checked: &CheckedRegister,
     ) -> Option<Upstream> {
-        let [contact] = judged.contacts.as_slice() else { return None };
+        let [contact] = checked.contacts.as_slice() else { return None };
         let call_id = message.call_id().ok()?;
         let cseq = message.cseq().ok()?.number;
         let now_s = self.bindings.seconds(now);
@@ -188,7 +192,7 @@ impl Registrar {
                 && b.expires_s > now_s
                 && b.flow() == *flow
         };
-        let found = self.bindings.of(&judged.aor).iter().find(same)?;
+        let found = self.bindings.of(&checked.aor).iter().find(same)?;
         found.upstream.as_deref().filter(|_| contact.seconds > 0).cloned()
     }
 
@@ -196,27 +200,27 @@ impl Registrar {
     /// it.
     pub fn mapped(
         &self,
-        judged: &Judged,
+        checked: &CheckedRegister,
         mode: UpstreamMode,
         at: &str,
         expires_s: u32,
     ) -> Vec<(String, u32)> {
-        let bindings = self.bindings.of(&judged.aor);
-        let named = |b: &Binding| judged.contacts.iter().any(|c| c.key == b.device_key());
+        let bindings = self.bindings.of(&checked.aor);
+        let named = |b: &Binding| checked.contacts.iter().any(|c| c.key == b.device_key());
         if mode == UpstreamMode::Aor {
-            let asks = judged.all || !judged.contacts.is_empty();
-            let stays = judged.longest_s() > 0 || (!judged.all && !bindings.iter().all(named));
+            let asks = checked.all || !checked.contacts.is_empty();
+            let stays = checked.longest_s() > 0 || (!checked.all && !bindings.iter().all(named));
             let seconds = if stays { expires_s } else { 0 };
-            return Vec::from_iter(asks.then(|| (uri(&judged.aor, 0, mode, at), seconds)));
+            return Vec::from_iter(asks.then(|| (uri(&checked.aor, 0, mode, at), seconds)));
         }
         let mut out: Vec<(String, u32)> = Vec::new();
-        for c in &judged.contacts {
+        for c in &checked.contacts {
             let seconds = if c.seconds == 0 { 0 } else { expires_s };
-            out.push((uri(&judged.aor, c.key, mode, at), seconds));
+            out.push((uri(&checked.aor, c.key, mode, at), seconds));
         }
         // Also remove Contacts that the core has under another URI of the SBC: for `*` those of all
         // bindings, otherwise those of devices that came from another node.
-        for b in bindings.iter().filter(|b| judged.all || named(b)) {
+        for b in bindings.iter().filter(|b| checked.all || named(b)) {
             let held = b.upstream.as_deref().map(|u| u.contact.to_string());
             if let Some(held) = held.filter(|held| out.iter().all(|(uri, _)| uri != held)) {
                 out.push((held, 0));
@@ -226,9 +230,9 @@ impl Registrar {
     }
 
     /// Forgets the registrations at the core that a REGISTER has just replaced or removed.
-    pub fn settle_upstream(&mut self, judged: &Judged) {
-        for b in self.bindings.of_mut(&judged.aor) {
-            if judged.all || judged.contacts.iter().any(|c| c.key == b.device_key()) {
+    pub fn settle_upstream(&mut self, checked: &CheckedRegister) {
+        for b in self.bindings.of_mut(&checked.aor) {
+            if checked.all || checked.contacts.iter().any(|c| c.key == b.device_key()) {
                 b.upstream = None;
             }
         }
@@ -329,24 +333,29 @@ impl Registrar {
 
     /// Removes the contacts of a REGISTER that the core refused; with `all` every contact of the
     /// user. Returns the flows of the removed contacts.
-    pub fn drop_refused(&mut self, now: Instant, judged: &Judged, all: bool) -> Vec<Flow> {
-        let named = |b: &Binding| all || judged.contacts.iter().any(|c| c.key == b.device_key());
+    pub fn drop_refused(
+        &mut self,
+        now: Instant,
+        checked: &CheckedRegister,
+        all: bool,
+    ) -> Vec<Flow> {
+        let named = |b: &Binding| all || checked.contacts.iter().any(|c| c.key == b.device_key());
         let mut flows = Vec::new();
-        for b in self.bindings.of_mut(&judged.aor).iter_mut().filter(|b| named(b)) {
+        for b in self.bindings.of_mut(&checked.aor).iter_mut().filter(|b| named(b)) {
             b.upstream = None;
             flows.push(b.flow());
         }
-        let bindings = self.bindings.of(&judged.aor);
+        let bindings = self.bindings.of(&checked.aor);
         let kept: Vec<Binding> = bindings.iter().filter(|b| !named(b)).map(Binding::copy).collect();
         if kept.len() < bindings.len() {
             // A smaller set always fits.
-            let _ = self.bindings.replace(now, &judged.aor, kept);
+            let _ = self.bindings.replace(now, &checked.aor, kept);
         }
         flows
     }
 }
 
-/// How long a registrar keeps our contact, in seconds (RFC 3261 §10.2.4): the expiry it gives for
+/// The seconds for which a registrar keeps our contact (RFC 3261 §10.2.4): the expiry it gives for
 /// this contact, else for all, else the requested one.
 pub(crate) fn expiry_of(message: &Message, contact: &str, requested: u32) -> u32 {
     let header = message.number(HeaderName::Expires).ok().flatten();

@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use hashbrown::HashMap;
 
 use crate::net::{InterfaceId, Target};
-use crate::servers::{Server, Servers, Standing};
+use crate::servers::{Availability, Server, Servers};
 
 use super::trunk::{Trunk, TrunkId};
 
@@ -18,8 +18,8 @@ type InterfaceAddr = (InterfaceId, IpAddr);
 
 /// Maximum number of addresses per name of a peer; further ones are ignored.
 const PER_PEER_MAX: usize = 64;
-/// How long requests are still accepted from an address that a name no longer lists. Many names
-/// list other servers each time.
+/// The time for which requests are still accepted from an address that a name has stopped listing.
+/// Many names list other servers each time.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// The trunk of an address, and until when the address belongs to it.
@@ -33,9 +33,9 @@ struct Owner {
 
 #[derive(Clone, Debug, Default)]
 struct Tables {
-    /// Where requests may come from. Only names have entries.
+    /// The addresses that requests may come from. Only names have entries.
     sources: HashMap<InterfaceAddr, Owner>,
-    /// Where requests to each peer go.
+    /// The servers that requests to each peer go to.
     servers: HashMap<(TrunkId, usize), Arc<[Server]>>,
 }
 
@@ -109,18 +109,18 @@ impl PeerAddresses {
         self.0.load().servers.get(&peer).is_some_and(|all| all.contains(server))
     }
 
-    /// The standing of a peer's best server. A peer that has not been resolved yet counts as open.
-    pub(super) fn standing(
+    /// The availability of a peer's best server. A peer that has not been resolved yet counts as open.
+    pub(super) fn availability(
         &self,
         now: Instant,
         servers: &Servers,
         (trunk, peer): (TrunkId, usize),
-    ) -> Standing {
+    ) -> Availability {
         if servers.are_well() {
-            return Standing::Open;
+            return Availability::Open;
         }
         let tables = self.0.load();
         let known = tables.servers.get(&(trunk, peer)).into_iter().flat_map(|all| all.iter());
-        known.map(|server| servers.standing(now, server)).min().unwrap_or(Standing::Open)
+        known.map(|server| servers.availability(now, server)).min().unwrap_or(Availability::Open)
     }
 }

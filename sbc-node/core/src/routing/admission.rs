@@ -57,7 +57,7 @@ pub struct Share {
     pub mcps: u32,
 }
 
-/// How much of a limit this node uses.
+/// This node's use of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Use {
     pub calls: u32,
@@ -260,7 +260,8 @@ impl Reject {
             } else {
                 "Too Many Calls"
             },
-            // A rate limit admits calls again within a second. When a call will end is unknown.
+            // A rate limit admits calls again within a second. The end of a call cannot be
+            // predicted.
             retry_after_s: (cause == RejectCause::MaxCps).then_some(1),
             silent: false,
             cause,

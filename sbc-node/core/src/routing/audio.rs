@@ -1,5 +1,5 @@
-//! What the SBC does to the audio of a trunk's calls: codecs that it converts, the form of digits,
-//! and sounds.
+//! The media services for a trunk's calls: transcoding, the form of DTMF, announcements, ringback
+//! tone and music on hold.
 
 use std::sync::Arc;
 
@@ -10,17 +10,17 @@ use crate::media::{AudioCodec, Mos};
 /// The media services of a trunk. `Default` leaves its audio alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AudioPolicy {
-    /// Codecs that offers to the trunk get if they lack them. The SBC converts if one is chosen.
+    /// Codecs that offers to the trunk get if they lack them. The SBC transcodes if one is chosen.
     pub transcode: Vec<AudioCodec>,
     pub dtmf: DtmfMode,
     pub fax: FaxMode,
-    /// Sounds for callers of the trunk whose calls are refused.
+    /// Announcements for callers of the trunk whose calls are refused.
     pub announce: Announcements,
-    /// The sound for callers of the trunk while the target rings.
+    /// The ringback tone for callers of the trunk.
     pub ringback: Option<Arc<str>>,
-    /// The sound for the trunk while the other side holds the call.
+    /// The music on hold for the trunk while the other side holds the call.
     pub hold_music: Option<Arc<str>>,
-    /// The score below which the audio from the trunk counts as bad.
+    /// The MOS below which the audio from the trunk counts as bad.
     pub min_mos: Mos,
 }
 
@@ -49,15 +49,15 @@ impl AudioPolicy {
     }
 }
 
-/// The form in which a trunk sends and takes the keys of a keypad.
+/// The form in which a trunk sends and takes DTMF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DtmfMode {
-    /// Telephone events if its description has them, otherwise tones.
+    /// RFC 4733 events if its SDP has telephone-event, otherwise in-band tones.
     #[default]
     Auto,
-    /// Like `Auto`, but offers to the trunk always have telephone events, and the SBC converts the
-    /// other side's keys.
+    /// Like `Auto`, but offers to the trunk always have telephone-event, and the SBC translates the
+    /// other side's DTMF.
     Rfc4733,
     /// SIP INFO with `application/dtmf-relay`.
     Info,
@@ -66,7 +66,7 @@ pub enum DtmfMode {
 }
 
 impl DtmfMode {
-    /// Whether our descriptions for the trunk may have telephone events.
+    /// Whether our SDP for the trunk may have telephone-event.
     pub fn takes_events(self) -> bool {
         match self {
             DtmfMode::Auto | DtmfMode::Rfc4733 => true,
@@ -86,7 +86,7 @@ pub enum FaxMode {
     G711,
 }
 
-/// The sounds for refused calls, by the status of the refusal.
+/// The announcements for refused calls, by the status of the refusal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announcements {
     /// The first entry of a status counts.
@@ -95,8 +95,8 @@ pub struct Announcements {
 }
 
 impl Announcements {
-    /// The sound for a refusal. Redirections, challenges and refusals that the caller's device
-    /// answers with a better request have none.
+    /// The announcement for a refusal. Redirections, challenges and refusals that the caller's
+    /// device answers with a better request have none.
     pub fn sound(&self, status: u16) -> Option<&Arc<str>> {
         if !Announcements::is_for_people(status) {
             return None;

@@ -59,7 +59,7 @@ pub struct NamedLimit {
 }
 
 impl NamedLimit {
-    /// How much of the limit this node uses.
+    /// This node's use of the limit.
     pub fn used(&self) -> Use {
         self.gate.used()
     }

@@ -13,7 +13,7 @@ pub struct Destination {
     pub caller: Option<Box<str>>,
     /// Headers to add to the INVITE.
     pub headers: Vec<(Box<str>, Box<str>)>,
-    /// How long it may ring.
+    /// The ring timeout.
     pub ring: Option<Duration>,
     /// It rings together with the destination before it.
     pub together: bool,

@@ -9,7 +9,7 @@ use super::table::Table;
 use super::{Numbers, RouteQuery, Trunk};
 use crate::sip::bare_user;
 
-/// How the routes treat a call, in sentences.
+/// The routing of a call, in sentences.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Explanation {
     pub steps: Vec<String>,

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use super::admission::CallLimits;
 use super::{Numbers, Trunk};
 
-/// How a group orders its members.
+/// The strategy by which a group orders its members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Strategy {
@@ -101,7 +101,7 @@ pub(super) fn order<'t>(
     usable.into_iter().map(|(_, trunk)| trunk).collect()
 }
 
-/// How much a trunk claims a caller (rendezvous hashing). If a trunk fails, only its own callers
+/// The weight of a trunk for a caller (rendezvous hashing). If a trunk fails, only its own callers
 /// move.
 fn claim(caller: &str, (weight, trunk): &(u32, &Arc<Trunk>)) -> f64 {
     let mut hasher = DefaultHasher::new();

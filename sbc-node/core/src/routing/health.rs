@@ -1,4 +1,4 @@
-//! Health of peers. A peer goes up or down after a number of consecutive probe results. What is known
+//! Health of peers. A peer goes up or down after a number of consecutive probe results. The state
 //! of the single servers behind its name is in `servers.rs`.
 //!
 //! ```text
@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::net::SendError;
 use crate::sip::reason_phrase;
 
-/// How a peer is probed with OPTIONS (RFC 3261 §11).
+/// The policy for probing a peer with OPTIONS (RFC 3261 §11).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbePolicy {
     pub interval: Duration,
@@ -50,7 +50,7 @@ pub enum PeerHealth {
     Down,
 }
 
-/// Why a request to a peer failed.
+/// The reason why a request to a peer failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerProblem {
     /// No answer in time.
@@ -87,7 +87,7 @@ pub enum HealthChange {
 #[derive(Debug)]
 pub struct Health {
     state: AtomicU8,
-    /// How often the peer was down and came up.
+    /// The number of times that the peer was down and came up.
     recoveries: AtomicU32,
     /// Probes without an answer.
     missed: AtomicU32,
@@ -95,7 +95,7 @@ pub struct Health {
     streak: Mutex<u32>,
     /// Whether there is a `problem`; spares the lock.
     is_troubled: AtomicBool,
-    /// Why the last request failed.
+    /// The reason why the last request failed.
     problem: Mutex<Option<PeerProblem>>,
 }
 
@@ -125,13 +125,14 @@ impl Health {
         }
     }
 
-    /// How often the peer was down and came up. A change shows a recovery that was too short to be
-    /// seen in [`state`](Self::state).
+    /// The number of times that the peer was down and came up. A change shows a recovery that was
+    /// too short to be seen in [`state`](Self::state).
     pub fn recoveries(&self) -> u32 {
         self.recoveries.load(Ordering::Relaxed)
     }
 
-    /// How many probes had no answer. A change is the first sign that the peer may have restarted.
+    /// The number of probes without an answer. A change is the first sign that the peer may have
+    /// restarted.
     pub fn missed(&self) -> u32 {
         self.missed.load(Ordering::Relaxed)
     }
@@ -169,7 +170,7 @@ impl Health {
         Some(change)
     }
 
-    /// Why the last request to the peer failed; `None` if it was answered.
+    /// The reason why the last request to the peer failed; `None` if it was answered.
     pub fn problem(&self) -> Option<PeerProblem> {
         *self.problem.lock().unwrap_or_else(PoisonError::into_inner)
     }

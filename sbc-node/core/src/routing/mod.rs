@@ -99,7 +99,7 @@ pub struct RouteQuery<'a> {
     /// The message declares an emergency (Resource-Priority `esnet`, RFC 4412 and RFC 7135; or
     /// `urn:service:sos`). Routing recognises configured emergency numbers by itself.
     pub emergency: bool,
-    /// When the request came, for prices and for routes with hours.
+    /// The time of the request, for prices and for routes with hours.
     pub unix_s: u64,
     /// The number of a user that others than phones see as the caller.
     pub caller_id: Option<&'a str>,
@@ -154,8 +154,8 @@ pub struct Hop {
     pub peer: usize,
     /// User parts for the outgoing request, translated for this trunk.
     pub numbers: Numbers,
-    /// The same before `translate-out`, for the signature; only for trunks that want one, and for those
-    /// of phones.
+    /// The user parts before `translate-out`, for the signature; only for trunks that want one, and
+    /// for those of phones.
     pub plain: Option<Box<Numbers>>,
     /// Settings of the script or an application for this target.
     pub chosen: Option<Arc<Destination>>,
@@ -201,7 +201,7 @@ pub struct Reject {
     pub about: Box<str>,
 }
 
-/// Why a call was refused before any target was tried.
+/// The reason why a call was refused before any target was tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RejectCause {
     /// The call came from an address that belongs to no trunk.
@@ -255,7 +255,7 @@ impl RejectCause {
         RejectCause::Identity,
     ];
 
-    /// The cause as a stable word for call records.
+    /// The cause as a stable word for CDRs.
     pub fn as_str(self) -> &'static str {
         match self {
             RejectCause::UnknownSource => "unknown-source",
@@ -345,13 +345,13 @@ impl Routing {
         self.table.unknown_source()
     }
 
-    /// Tells all shards what a peer resolved to. The addresses of a name are sources of the trunk,
-    /// unless it has configured ones.
+    /// Shares the addresses that a peer resolved to with all shards. The addresses of a name are
+    /// sources of the trunk, unless it has configured ones.
     pub fn learn(&self, now: Instant, trunk: &Trunk, peer: usize, targets: &[Target]) {
         self.table.learn(now, trunk, peer, targets);
     }
 
-    /// What all shards know of the servers that requests go to.
+    /// The state of the servers that requests go to, shared by all shards.
     pub fn servers(&self) -> &Arc<Servers> {
         self.table.servers()
     }
@@ -359,7 +359,7 @@ impl Routing {
     /// Puts the addresses that a target of a call resolved to into the order in which they are
     /// tried. Those of servers that asked for no requests are left out.
     pub fn arrange(&self, now: Instant, hop: &Hop, targets: &mut Vec<Target>) {
-        // The contacts of phones are no servers.
+        // The contacts of phones are not servers.
         if hop.trunk.config.users {
             return;
         }

@@ -82,8 +82,8 @@ fn codec_is(name: &str, encoding: &str, clock_rate: u32) -> bool {
 
 /// Lets further headers cross the SBC, and adds some. A header crosses only if the trunk that it
 /// comes from accepts it *and* the trunk that it goes to passes it, so that an untrusted side
-/// cannot smuggle in headers that only trusted ones may set. [`HeaderRule`] tells which headers
-/// need such a policy.
+/// cannot smuggle in headers that only trusted ones may set. [`HeaderRule`] says which headers need
+/// such a policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeaderPolicy {
     /// Headers accepted from this trunk. Names are compared without case; `*` at the end matches
@@ -157,7 +157,7 @@ pub enum MediaSecurity {
     Sdes,
     /// SRTP with keys from a DTLS handshake (RFC 5763).
     Dtls,
-    /// SRTP if the peer answers with keys, else plain RTP (RFC 8643).
+    /// SRTP if the peer answers with SRTP keys, else plain RTP (RFC 8643).
     Optional,
     /// As the other side of the call: SDES keys pass from one endpoint to the other.
     EndToEnd,
@@ -176,7 +176,7 @@ pub enum Redirects {
     Refuse,
 }
 
-/// The header that tells a trusted trunk who diverted a call.
+/// The header that shows a trusted trunk who diverted a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Diversions {

@@ -1,4 +1,4 @@
-//! Which calls are recorded, and where their recordings go.
+//! The configuration of recording: which calls are recorded, and where their recordings go.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,12 +7,12 @@ use hashbrown::HashMap;
 use serde::Deserialize;
 
 use super::{Hop, Numbers, Table};
-use crate::servers::Standing;
+use crate::servers::Availability;
 
 /// The most recorders that one call has at a time. Each takes two of the relay's streams for copies.
 pub const RECORDERS_MAX: usize = 4;
 
-/// When the calls of a trunk or route are recorded, the weakest demand first.
+/// The condition for recording the calls of a trunk or route, the weakest demand first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RecordMode {
@@ -25,7 +25,7 @@ pub enum RecordMode {
     Required,
 }
 
-/// What a trunk or route demands for its calls.
+/// The recording that a trunk or route demands for its calls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordPolicy {
     pub mode: RecordMode,
@@ -77,9 +77,9 @@ pub struct RecordingConfig {
     pub recorders: Vec<RecorderConfig>,
     /// The policies of routes, by their names.
     pub routes: HashMap<Arc<str>, RecordPolicy>,
-    /// How long a recorder may take to answer a request.
+    /// The timeout of a request to a recorder.
     pub timeout: Duration,
-    /// How often a recorder is asked whether it still has a recording.
+    /// The interval at which a recorder is asked whether it still has a recording.
     pub keepalive: Duration,
 }
 
@@ -115,7 +115,7 @@ impl Table {
         let trunks = recorder.trunks.iter().filter_map(|name| self.trunk_by_name(name));
         let mut hops = Vec::new();
         for trunk in trunks.filter(|trunk| trunk.is_enabled()) {
-            for (standing, peer) in self.peers(now, trunk) {
+            for (availability, peer) in self.peers(now, trunk) {
                 let hop = Hop {
                     trunk: trunk.clone(),
                     peer,
@@ -124,7 +124,7 @@ impl Table {
                     chosen: None,
                     together: false,
                 };
-                hops.push((standing != Standing::Open, hop));
+                hops.push((availability != Availability::Open, hop));
             }
         }
         hops.sort_by_key(|(is_silent, _)| *is_silent);

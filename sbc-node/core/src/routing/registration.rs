@@ -82,17 +82,17 @@ pub struct RegistrationStatus {
     pub expires: Option<Instant>,
     /// Status of the last failure; 408 for silence, 503 if no registrar could be reached.
     pub failure: Option<u16>,
-    /// Why the last one failed, as a phrase for operators; empty if the status says it.
+    /// The reason for the last failure, as a phrase for operators; empty if the status says it.
     pub problem: Box<str>,
     /// Successful REGISTERs since the start.
     pub accepted: u64,
     /// Failed ones since the start.
     pub failed: u64,
-    /// Where calls of the account go; `None` while it is not registered.
+    /// The server and route for calls of the account; `None` while it is not registered.
     pub account: Option<Arc<Account>>,
 }
 
-/// What calls of a registered account need to know.
+/// The server and route for calls of a registered account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
     /// The server that accepted the registration.

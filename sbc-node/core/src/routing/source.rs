@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn port_and_transport_tell_trunks_of_one_address_apart() {
+    fn port_and_transport_distinguish_trunks_of_one_address() {
         let mut s = Sources::default();
         let base = source("192.0.2.1");
         s.add(IN, base, TrunkId(1)).unwrap();

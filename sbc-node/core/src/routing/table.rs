@@ -173,9 +173,9 @@ pub struct Table {
     groups: Vec<Group>,
     routes: Vec<Route>,
     sources: Sources,
-    /// What the peers resolved to; kept across reloads.
+    /// The addresses that the peers resolved to; kept across reloads.
     addresses: Arc<PeerAddresses>,
-    /// What is known of the servers that requests go to; kept across reloads.
+    /// The state of the servers that requests go to; kept across reloads.
     servers: Arc<Servers>,
     /// Limits of the node.
     limits: CallLimits,
@@ -472,7 +472,7 @@ impl Table {
         self.addresses.reload(|id| self.trunk(id).map(Arc::as_ref));
     }
 
-    /// What all shards know of the servers that requests go to.
+    /// The state of the servers that requests go to, shared by all shards.
     pub fn servers(&self) -> &Arc<Servers> {
         &self.servers
     }

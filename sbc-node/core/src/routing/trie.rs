@@ -142,7 +142,7 @@ pub(super) fn pack(prefix: &str) -> Option<u128> {
 
 /// Builds the nodes of sorted, distinct keys, breadth-first. The keys below a node are a range of
 /// `keys` that agree in their first `depth` symbols. Nodes and ranges are created in the same
-/// order, so that the queue of ranges tells which node comes next.
+/// order, so that the queue of ranges determines which node comes next.
 fn layout(keys: &[(u128, u32, u32)]) -> Vec<Node> {
     let empty = Node { skip: 0, follows: 0, first_child: 0, value: NO_VALUE };
     let mut nodes = vec![empty];

@@ -280,8 +280,8 @@ impl Trunk {
         self.registrations().find(|(config, _)| *config.aor == *aor).map(|(_, state)| state)
     }
 
-    /// Where the account that a call belongs to is registered: the one with the caller's number,
-    /// otherwise the first. `None` if it is not registered.
+    /// The registration of the account that a call belongs to: the account with the caller's
+    /// number, otherwise the first. `None` if it is not registered.
     pub fn account(&self, caller: &str) -> Option<Arc<Account>> {
         let is_own = |config: &RegisterConfig| {
             let user = config.aor.split_once('@').map_or("", |(user, _)| user);
@@ -310,7 +310,7 @@ impl Trunk {
         self.state.gate.calls()
     }
 
-    /// How much of the trunk's limits this node uses.
+    /// This node's use of the trunk's limits.
     pub fn used(&self) -> Use {
         self.state.gate.used()
     }

@@ -345,7 +345,7 @@ fn most_starts(cps: f64) -> u32 {
     if cps <= 0.0 { 0 } else { cps.max(1.0) as u32 }
 }
 
-/// How long a call counts towards the rate.
+/// The time for which a call counts towards the rate.
 #[expect(clippy::cast_possible_truncation, reason = "saturates; a positive number of nanoseconds")]
 #[expect(clippy::cast_sign_loss, reason = "saturates at zero")]
 fn window_ns(cps: f64) -> u64 {

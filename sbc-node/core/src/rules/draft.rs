@@ -1,4 +1,4 @@
-//! A message whose headers, session description and status can be changed.
+//! A message whose headers, SDP and status can be changed.
 //!
 //! Changes are limited to what the SBC does not write itself ([`HeaderPolicy::may_name`]), so no
 //! change can break a dialog or reveal the other side of a call. In a request that begins a call,
@@ -49,7 +49,7 @@ impl Line {
     }
 }
 
-/// Why a change is not possible.
+/// The reason why a change is not possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("this is not a header name")]
@@ -58,7 +58,7 @@ pub enum Refusal {
     Own,
     #[error("names change only in a request that begins a call")]
     TooLate,
-    #[error("this is no URI")]
+    #[error("this is not a URI")]
     NoUri,
 }
 
@@ -273,7 +273,7 @@ impl Draft {
     /// Changes the whole Request-URI.
     ///
     /// # Errors
-    /// It may not be changed any more, or the text is no URI.
+    /// It may not be changed any more, or the text is not a URI.
     pub fn set_request_uri(&mut self, uri: &str) -> Result<(), Refusal> {
         if crate::sip::UriRef::parse(uri).is_err() {
             return Err(Refusal::NoUri);
@@ -320,9 +320,8 @@ impl Draft {
         self.body.as_deref().unwrap_or_else(|| self.message.body())
     }
 
-    /// Changes the attributes of a session description. `change` gets each attribute (`ptime:20`),
-    /// and returns what becomes of it. `more` is added to each stream. Other bodies stay as they
-    /// are.
+    /// Changes the attributes of an SDP. `change` gets each attribute (`ptime:20`), and returns
+    /// what becomes of it. `more` is added to each stream. Other bodies stay as they are.
     pub fn change_attributes(
         &mut self,
         change: impl Fn(&str) -> Attribute,
@@ -395,7 +394,7 @@ impl Draft {
     }
 }
 
-/// The change of an attribute of a session description.
+/// The change of an attribute of an SDP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Attribute {
     Stays,
@@ -452,8 +451,8 @@ fn without(text: &str, param: &str) -> String {
     kept
 }
 
-/// A user part as it can stand in a URI. What is escaped already stays, because scripts and rules
-/// read user parts as they are written.
+/// A user part as it can stand in a URI. Existing escapes stay, because scripts and rules read user
+/// parts as they are written.
 fn written_user(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;

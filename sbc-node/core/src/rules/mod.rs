@@ -1,4 +1,4 @@
-//! Rules of the configuration that change the messages of trunks.
+//! Header manipulation: rules of the configuration that change the messages of trunks.
 //!
 //! ```text
 //! from a trunk: received ─ rules "in" ─▶ routing, calls
@@ -65,13 +65,13 @@ pub enum Action {
     Set(Box<str>, Template),
     /// Adds a header line.
     Add(Box<str>, Template),
-    /// Changes the attributes of the session description.
+    /// Changes the attributes of the SDP.
     Attributes(Attributes),
     /// Gives a failure response another status.
     Status(u16),
 }
 
-/// Changes of the attributes of a session description.
+/// Changes of the attributes of an SDP.
 #[derive(Clone, Debug, Default)]
 pub struct Attributes {
     /// Names of attributes that are removed.
@@ -111,7 +111,7 @@ pub struct Rule {
     /// Conditions, which must all hold.
     pub when: Vec<(Field, Regex)>,
     pub actions: Vec<Action>,
-    /// How many messages the rule has changed. Rules of the same name share the counter.
+    /// The number of messages that the rule has changed. Rules of the same name share the counter.
     pub changed: Arc<AtomicU64>,
 }
 

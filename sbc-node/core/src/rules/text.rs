@@ -35,7 +35,7 @@ pub enum Part {
 }
 
 impl Field {
-    /// The names of fields that are no headers.
+    /// The names of fields that are not headers.
     pub const WORDS: &str = "method, status, ruri, ruri.user, ruri.host, and the same for from, to and pai, \
                              which also have .name";
 

@@ -124,8 +124,8 @@ pub(super) fn divided(
     })
 }
 
-/// The address at which a description's first stream is received: from its `c=`, or else from that
-/// of the session. `None` for a name or without a stream.
+/// The address at which an SDP's first stream is received: from its `c=`, or else from that of the
+/// session. `None` for a name or without a stream.
 pub fn first_address(description: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(description).ok()?;
     let (session, streams) = text.split_once("\nm=")?;
@@ -133,7 +133,7 @@ pub fn first_address(description: &[u8]) -> Option<IpAddr> {
     connection(first).or_else(|| connection(session))?.ip()
 }
 
-/// The first `c=` of a part of a description.
+/// The first `c=` of a part of an SDP.
 fn connection(part: &str) -> Option<Connection<'_>> {
     part.lines().find_map(|line| Connection::parse(line.strip_prefix("c=")?.trim_end()))
 }

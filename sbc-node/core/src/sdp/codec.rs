@@ -198,7 +198,7 @@ impl Media<'_> {
         }
     }
 
-    /// Lists a format after the last codec: some gateways stop reading at the telephone events.
+    /// Lists a format after the last codec: some gateways stop reading at telephone-event.
     fn insert_codec(&mut self, payload_type: u8) {
         let last = self.media_codecs().last().map(|codec| codec.payload);
         let last = self.formats().position(|format| format.parse().ok() == last);
@@ -211,7 +211,7 @@ impl Media<'_> {
         self.formats.clear();
     }
 
-    /// Removes telephone events, unless the stream has nothing else.
+    /// Removes the telephone-event formats, unless the stream has nothing else.
     pub fn remove_events(&mut self) {
         let events = self.events();
         if events.len() < self.formats.len() {
@@ -228,7 +228,7 @@ impl Media<'_> {
         self.formats().filter_map(named).find(|name| !name.is_empty())
     }
 
-    /// The formats of telephone events (RFC 4733).
+    /// The telephone-event formats (RFC 4733).
     pub fn events(&self) -> SmallVec<[EventFormat; 2]> {
         let events = self.codecs().into_iter().filter(|codec| codec.is("telephone-event"));
         events.map(|c| EventFormat { payload_type: c.payload, clock_hz: c.clock_hz }).collect()
@@ -239,7 +239,7 @@ impl Media<'_> {
         self.codecs().iter().find(|codec| !codec.is_auxiliary()).map(|codec| codec.clock_hz)
     }
 
-    /// Adds a format of telephone events.
+    /// Adds a telephone-event format.
     pub fn add_events(&mut self, format: EventFormat) {
         let EventFormat { payload_type, clock_hz } = format;
         self.formats.push(Cow::Owned(payload_type.to_string()));

@@ -1,5 +1,5 @@
-//! Prepares a description for the other leg: declines streams that cannot be relayed, and makes an
-//! answer fit its offer.
+//! Prepares an SDP for the other leg: declines streams that cannot be relayed, and makes an answer
+//! fit its offer.
 
 use std::borrow::Cow;
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::lines::{any, position};
 
-/// A line of a description. `value` never holds CR, LF or NUL.
+/// A line of an SDP. `value` never holds CR, LF or NUL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line<'a> {
     /// The type letter.

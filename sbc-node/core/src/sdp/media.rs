@@ -171,7 +171,7 @@ impl<'a> Media<'a> {
         &self.kind
     }
 
-    /// The kind of the stream, as the relay tells them apart.
+    /// The kind of the stream, as the relay classifies it.
     pub fn kind(&self) -> StreamKind {
         let is = |name: &str| self.kind.eq_ignore_ascii_case(name);
         if is("image") || self.protocol() == Protocol::Udptl {

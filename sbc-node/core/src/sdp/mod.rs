@@ -1,4 +1,4 @@
-//! Session descriptions (RFC 8866): parsing, reading and rewriting. Unknown lines are kept.
+//! SDP (RFC 8866): parsing, reading and rewriting. Unknown lines are kept.
 //!
 //! ```text
 //! let mut sdp = Sdp::parse(body)?;            // SdpError answers with 488

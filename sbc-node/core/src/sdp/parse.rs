@@ -12,7 +12,7 @@ const STREAMS_MAX: usize = 32;
 /// Most lines accepted in all.
 const LINES_MAX: usize = 1000;
 
-/// Why a description is refused; all of these answer an offer with 488 (RFC 3261 §21.4.26).
+/// The reason why an SDP is refused; all of these answer an offer with 488 (RFC 3261 §21.4.26).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum SdpErrorKind {
     #[error("not a session description")]
@@ -59,8 +59,8 @@ fn is_control(b: u8) -> bool {
     b.is_ascii_control() && !matches!(b, b'\r' | b'\n' | b'\t' | 0)
 }
 
-/// Parses a whole description. Control characters become blanks, so that nothing crosses that a
-/// terminal or a careless parser on the other side would act on.
+/// Parses a whole SDP. Control characters become blanks, so that nothing crosses that a terminal or
+/// a careless parser on the other side would act on.
 pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
     let mut sdp = Sdp { session: Vec::with_capacity(8), media: Vec::with_capacity(1) };
     let mut lines = Lines::new(body, 0);
@@ -134,8 +134,8 @@ pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
     Ok(sdp)
 }
 
-/// The streams of a description that was parsed or written before, with their `a=rtpmap` lines
-/// only. That is enough to name the codecs, and much cheaper than a full parse.
+/// The streams of an SDP that was parsed or written before, with their `a=rtpmap` lines only. That
+/// is enough to name the codecs, and much cheaper than a full parse.
 pub fn formats(description: &[u8]) -> Vec<Media<'_>> {
     let mut media: Vec<Media<'_>> = Vec::new();
     for line in std::str::from_utf8(description).unwrap_or_default().lines() {

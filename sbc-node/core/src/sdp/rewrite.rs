@@ -1,5 +1,5 @@
-//! Rewrites a description for the other leg: puts in our addresses, and removes everything that
-//! reveals the side it came from.
+//! Rewrites an SDP for the other leg: puts in our addresses, and removes everything that reveals
+//! the side it came from.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
@@ -27,7 +27,7 @@ pub struct Anchoring<'r> {
     /// `o=` user name; usually `-`.
     pub username: &'r str,
     pub session_id: u64,
-    /// Must grow with each description that differs from the one before (RFC 3264 §8).
+    /// Must grow with each SDP that differs from the one before (RFC 3264 §8).
     pub version: u64,
     /// For `o=` and the session-level `c=`.
     pub address: IpAddr,
@@ -61,16 +61,16 @@ fn is_hidden(name: &str) -> bool {
 }
 
 impl Sdp<'_> {
-    /// Rewrites the description for the other side. Bandwidth, codecs, directions and unknown
-    /// attributes stay. `i=`, `u=`, `e=`, `p=`, `k=` and everything that names this side are
-    /// removed. A hold by `c=0.0.0.0` becomes a direction attribute first.
+    /// Rewrites the SDP for the other side. Bandwidth, codecs, directions and unknown attributes
+    /// stay. `i=`, `u=`, `e=`, `p=`, `k=` and everything that names this side are removed. A hold
+    /// by `c=0.0.0.0` becomes a direction attribute first.
     pub fn anchor(&mut self, anchoring: &Anchoring<'_>) {
         self.hold_by_direction();
         let mut suspect = false;
         self.retain(|line| keeps(line, anchoring, &mut suspect));
         if suspect {
             let names = self.foreign_names();
-            self.retain(|line| !line.attribute().is_some_and(|(_, value)| tells(value, &names)));
+            self.retain(|line| !line.attribute().is_some_and(|(_, value)| reveals(value, &names)));
         }
         self.set_origin(
             anchoring.username,
@@ -211,6 +211,6 @@ fn keeps(line: &Line<'_>, anchoring: &Anchoring<'_>, suspect: &mut bool) -> bool
 }
 
 /// Whether a value contains one of these names.
-fn tells(value: &str, names: &[String]) -> bool {
+fn reveals(value: &str, names: &[String]) -> bool {
     names.iter().any(|name| value.contains(name.as_str()))
 }

@@ -1,5 +1,5 @@
-//! How a description protects its streams: SDES keys (RFC 4568), a certificate for DTLS (RFC 5763),
-//! and ICE credentials (RFC 8839).
+//! The protection of the streams in an SDP: SDES keys (RFC 4568), a certificate for DTLS (RFC
+//! 5763), and ICE credentials (RFC 8839).
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -15,7 +15,7 @@ use super::media::{Direction, Media, Protocol};
 use super::rewrite::StreamAnchor;
 use super::session::Sdp;
 
-/// How the packets of a stream are protected.
+/// The scheme that protects the packets of a stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scheme {
     #[default]
@@ -47,7 +47,7 @@ impl Setup {
     }
 }
 
-/// The protection of one stream according to a description.
+/// The protection of one stream according to an SDP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Security {
     /// The protocol of the `m=` line. An answer repeats that of its offer.
@@ -58,7 +58,7 @@ pub struct Security {
     pub fingerprints: SmallVec<[Fingerprint; 1]>,
     pub setup: Option<Setup>,
     pub ice: Option<Credentials>,
-    /// Where the writer may be reached, the preferred address first.
+    /// The ICE candidates of the writer, the preferred address first.
     pub candidates: Vec<Candidate>,
     /// The writer is a lite agent, which sends no connectivity checks.
     pub lite: bool,
@@ -169,8 +169,8 @@ impl Sdp<'_> {
         }
     }
 
-    /// The stream for our BUNDLE group. Only one can be in it, because each has its own port. A browser
-    /// with `max-bundle` accepts no description without a group.
+    /// The stream for our BUNDLE group. Only one can be in it, because each has its own port. A
+    /// browser with `max-bundle` accepts no SDP without a group.
     fn first_bundled<'s>(&self, securities: &'s [Option<Box<Security>>]) -> Option<&'s str> {
         let on = self.media.iter().map(|media| media.port() != 0);
         let mut bundled = securities.iter().zip(on).filter_map(|(security, on)| {
@@ -241,16 +241,17 @@ fn candidates(lines: &[Line<'_>]) -> Vec<Candidate> {
     all
 }
 
-/// Lines of a description that let others listen to the media, from the end of the line before up
-/// to the secret.
+/// Lines of an SDP that let others listen to the media, from the end of the line before up to the
+/// secret.
 const SECRETS: [&[u8]; 4] = [b"\na=crypto:", b"\na=ice-pwd:", b"\na=key-mgmt:", b"\nk="];
 
-/// Whether a description, or a message with one, contains keys of its media.
+/// Whether an SDP, or a message with one, contains secrets of its media, such as SRTP keys.
 pub fn has_keys(text: &[u8]) -> bool {
     SECRETS.iter().any(|start| memchr::memmem::find(text, start).is_some())
 }
 
-/// A message for logs and traces: the media keys in its description are replaced by as many `x`.
+/// A message for logs and traces: the SRTP keys and other secrets in its SDP are replaced by as
+/// many `x`.
 pub fn without_keys(message: &Bytes) -> Bytes {
     if !has_keys(message) {
         return message.clone();
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn written_keys_are_read_again() {
+    fn written_dtmf_is_read_again() {
         let read = Sdp::parse(BROWSER.as_bytes()).unwrap().security(0).unwrap();
         let plain = "v=0\r\no=- 1 2 IN IP4 192.0.2.1\r\ns=-\r\nc=IN IP4 192.0.2.1\r\nt=0 0\r\n\
             m=audio 4000 RTP/AVP 0\r\n";
@@ -358,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn traces_show_no_keys() {
+    fn traces_show_no_srtp_keys() {
         let text = |key: &str, password: &str| {
             Bytes::from(format!(
                 "INVITE sip:a@b SIP/2.0\r\n\r\nv=0\r\n\

@@ -1,4 +1,4 @@
-//! A whole description: session lines, media sections, and the streams that they describe.
+//! A whole SDP: session lines, media sections, and the streams that they describe.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -13,7 +13,7 @@ use super::parse::{SdpError, SdpErrorKind, parse};
 use crate::media::StreamKind;
 use crate::text::push_number;
 
-/// A session description. Borrows from the body; lines that are changed own their text.
+/// A parsed SDP. Borrows from the body; lines that are changed own their text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sdp<'a> {
     pub(super) session: Vec<Line<'a>>,
@@ -28,7 +28,7 @@ pub struct Stream<'s> {
     /// The port is not 0.
     pub active: bool,
     pub connection: Option<Connection<'s>>,
-    /// Where the writer receives RTP; `None` when refused, or the host is a name.
+    /// The address at which the writer receives RTP; `None` when refused, or the host is a name.
     /// The address may be of any class: see [`address_class`](super::address_class).
     pub rtp: Option<SocketAddr>,
     /// `a=rtcp` (RFC 3605), else the port after RTP; equal to `rtp` under `rtcp_mux`; `None`
@@ -41,7 +41,7 @@ pub struct Stream<'s> {
 
 impl<'a> Sdp<'a> {
     /// # Errors
-    /// [`SdpError`] if the text is not a description, or its streams cannot be understood.
+    /// [`SdpError`] if the text is not an SDP, or its streams cannot be understood.
     pub fn parse(body: &'a [u8]) -> Result<Self, SdpError> {
         parse(body)
     }
@@ -197,9 +197,9 @@ impl<'a> Sdp<'a> {
         }
     }
 
-    /// The description as a message body.
+    /// The SDP as a message body.
     pub fn to_bytes(&self) -> Bytes {
-        // A leg keeps its description as long as it lives, so the copy has no spare capacity.
+        // A leg keeps its SDP as long as it lives, so the copy has no spare capacity.
         let mut text = Vec::with_capacity(1024);
         self.write_to(&mut text);
         Bytes::copy_from_slice(&text)

@@ -1,4 +1,4 @@
-//! Whole descriptions in and out: rewriting, policies, refusals, round trips.
+//! Whole SDPs in and out: rewriting, policies, refusals, round trips.
 
 use proptest::prelude::*;
 
@@ -54,7 +54,7 @@ fn relay(rtp: &str, rtcp: &str) -> StreamAnchor {
 }
 
 #[test]
-fn unchanged_descriptions_come_out_byte_for_byte() {
+fn unchanged_sdp_comes_out_byte_for_byte() {
     assert_eq!(Sdp::parse(OFFER.as_bytes()).expect("offer").to_bytes(), OFFER.as_bytes());
     let lf = OFFER.replace("\r\n", "\n");
     assert_eq!(Sdp::parse(lf.as_bytes()).expect("offer").to_bytes(), OFFER.as_bytes());
@@ -192,7 +192,7 @@ fn retransmission_goes_with_its_codec() {
 }
 
 #[test]
-fn malformed_descriptions_are_refused() {
+fn malformed_sdp_is_refused() {
     let head = "v=0\r\no=- 1 1 IN IP4 10.0.0.1\r\ns=-\r\n";
     for (body, kind) in [
         (String::new(), SdpErrorKind::NoVersion),
@@ -254,7 +254,7 @@ fn directions_are_replaced_in_place() {
 
 proptest! {
     #[test]
-    fn a_parsed_description_survives_a_round_trip(text in "v=0\r\no=- 1 1 IN IP4 1\\.2\\.3\\.4\r\n(([a-z]=[ -~]{0,30}|m=[a-z]{1,5} [0-9]{1,5} (RTP/AVP|udptl) [0-9 ]{1,9})\r?\n){0,12}") {
+    fn a_parsed_sdp_survives_a_round_trip(text in "v=0\r\no=- 1 1 IN IP4 1\\.2\\.3\\.4\r\n(([a-z]=[ -~]{0,30}|m=[a-z]{1,5} [0-9]{1,5} (RTP/AVP|udptl) [0-9 ]{1,9})\r?\n){0,12}") {
         if let Ok(sdp) = Sdp::parse(text.as_bytes()) {
             let written = sdp.to_bytes();
             let again = Sdp::parse(&written).expect("own output");
@@ -265,7 +265,7 @@ proptest! {
 }
 
 #[test]
-fn formats_name_the_codecs_that_the_whole_description_names() {
+fn formats_name_the_codecs_that_the_whole_sdp_names() {
     let head = "v=0\r\no=- 1 1 IN IP4 192.0.2.1\r\ns=-\r\nc=IN IP4 192.0.2.1\r\nt=0 0\r\n";
     for media in [
         "m=audio 6000 RTP/AVP 8 0 101\r\na=rtpmap:8 PCMA/8000\r\na=rtpmap:0 PCMU/8000\r\n",
@@ -287,7 +287,7 @@ fn formats_name_the_codecs_that_the_whole_description_names() {
     }
 }
 
-/// A description of streams, each with its type, whether it is on, and further lines.
+/// An SDP of streams, each with its type, whether it is on, and further lines.
 fn description(streams: &[(&str, bool, &str)]) -> String {
     let mut text = "v=0\r\no=- 1 1 IN IP4 192.0.2.1\r\ns=-\r\nc=IN IP4 192.0.2.1\r\nt=0 0\r\n\
         a=group:BUNDLE 0 1 2 3 4 5\r\n"
@@ -315,7 +315,7 @@ proptest! {
         let mut fitted = Sdp::parse(answer_text.as_bytes()).expect("answer");
         fitted.fit(&offered);
         prop_assert_eq!(fitted.check_answer(&offered), Ok(()));
-        // What fits already is left alone.
+        // Streams that fit already are left alone.
         for (index, (kind, on, _)) in answer.iter().enumerate() {
             let Some((wanted, offered_on, _)) = offer.get(index) else { continue };
             if kind == wanted && *on && *offered_on {

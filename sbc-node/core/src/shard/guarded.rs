@@ -34,7 +34,7 @@ pub(super) fn accepts_connection(env: &Env, now: Instant, flow: &Flow) -> bool {
     accepts_data(env, now, flow) && (!secure || guard.handshake(now, flow, trunk) == Verdict::Pass)
 }
 
-/// Judges a parsed message; `false` if it was dropped or answered. Responses pass: they match a
+/// Checks a parsed message; `false` if it was dropped or answered. Responses pass: they match a
 /// transaction or are ignored. Retransmissions pass too: their transaction answers them.
 pub(super) fn admits(cx: &mut Cx<'_>, flow: &Flow, message: &Message, key: RequestKey) -> bool {
     let env = &mut *cx.env;
@@ -58,9 +58,10 @@ pub(super) fn admits(cx: &mut Cx<'_>, flow: &Flow, message: &Message, key: Reque
         return false;
     }
     let emergency = guard.is_some() && work(cx, named.is_some(), message) == Work::Emergency;
-    let judged =
-        |g: Arc<Guard>| judge(cx.now, &g, flow, named, Passes { in_dialog, emergency }, message);
-    match guard.map_or(Verdict::Pass, judged) {
+    let check = |g: Arc<Guard>| {
+        verdict_for(cx.now, &g, flow, named, Passes { in_dialog, emergency }, message)
+    };
+    match guard.map_or(Verdict::Pass, check) {
         Verdict::Pass => true,
         Verdict::Drop(_) => false,
         Verdict::Reject { status, retry_after_s, reason } => {
@@ -98,7 +99,7 @@ fn work(cx: &Cx<'_>, trunk: bool, message: &Message) -> Work {
     }
 }
 
-/// What exempts a request from scanner detection and rate limits.
+/// The properties that exempt a request from scanner detection and rate limits.
 #[derive(Clone, Copy)]
 struct Passes {
     in_dialog: bool,
@@ -111,7 +112,7 @@ fn user(name: Option<NameAddr<'_>>) -> &str {
     uri.and_then(|uri| uri.user()).unwrap_or("")
 }
 
-fn judge(
+fn verdict_for(
     now: Instant,
     guard: &Guard,
     flow: &Flow,

@@ -238,7 +238,7 @@ impl Core {
                 cx.env.out.push_back(Output::Shard { shard: from, input });
             }
             Input::Served { id, answer } => served::answered(&mut cx, id, &answer),
-            Input::News { aor, news } => served::hear(&mut cx, &aor, *news),
+            Input::News { aor, news } => served::apply_update(&mut cx, &aor, *news),
             Input::FindDialog { from, id, name } => {
                 crate::b2bua::dialog_lookup::answer_find_dialog(
                     &mut cx,
@@ -272,7 +272,7 @@ impl Core {
                 if let Some(waited) = crate::b2bua::user_lookup::found(&mut cx, id, &found) {
                     resume(&mut cx, &mut self.calls, vec![waited]);
                     if let Some(registrar) = &mut cx.env.registrar {
-                        registrar.judged();
+                        registrar.forget_verdict();
                     }
                 }
             }
@@ -342,7 +342,7 @@ impl Core {
         probe.or_else(|| self.registrant.as_mut().and_then(Registrant::poll))
     }
 
-    /// When to call `handle(now, Input::Tick)`; may be a little early.
+    /// The time at which to call `handle(now, Input::Tick)`; may be a little early.
     pub fn deadline(&self) -> Option<Instant> {
         let probes = self.prober.as_ref().and_then(Prober::deadline);
         let users = self.env.registrar.as_ref().and_then(|r| r.deadline());
@@ -365,7 +365,7 @@ impl Core {
         self.env.clock = clock;
     }
 
-    /// The hint of a raw SIP message or STUN response, which tells the shard it belongs to.
+    /// The hint of a raw SIP message or STUN response, which identifies its shard.
     pub fn hint(&self, message: &[u8]) -> ShardHint {
         if stun::is_stun(message) {
             return stun::hint(message);
@@ -381,15 +381,15 @@ impl Core {
         self.env.cache.stats
     }
 
-    /// Counters of lamps, presence and messages.
+    /// Counters of BLF, presence and stored messages.
     pub fn presence_stats(&self) -> crate::presence::Stats {
         self.env.presence.as_ref().map(|p| p.stats()).unwrap_or_default()
     }
 
-    /// Sets how many messages wait in the mailbox of a user, whichever shard owns it.
+    /// Sets the MWI state of a user, whichever shard owns it.
     pub fn set_waiting(&mut self, now: Instant, anchor: &mut dyn Anchor, aor: &str, waiting: Mwi) {
         let mut cx = Cx { now, env: &mut self.env, anchor };
-        served::tell(&mut cx, aor, PresenceUpdate::Mwi(waiting));
+        served::send_update(&mut cx, aor, PresenceUpdate::Mwi(waiting));
         self.settle(now, anchor);
     }
 
@@ -430,7 +430,7 @@ impl Core {
     /// Changes a call that is up. Drain [`Core::poll`] afterwards.
     ///
     /// # Errors
-    /// Why the call cannot be changed now.
+    /// The reason why the call cannot be changed now.
     pub fn control(
         &mut self,
         now: Instant,
@@ -447,7 +447,7 @@ impl Core {
     /// Starts a call for a user, whose phones ring first.
     ///
     /// # Errors
-    /// Why the call is not started.
+    /// The reason why the call is not started.
     pub fn dial(
         &mut self,
         now: Instant,

@@ -1,4 +1,5 @@
-//! What the parts of a shard use that send requests to trunks by themselves: the prober and the registrant.
+//! The context of the parts of a shard that send their own requests to trunks: the prober and the
+//! registrant.
 
 use std::time::{Duration, Instant};
 

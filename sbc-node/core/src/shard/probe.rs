@@ -69,9 +69,9 @@ pub(crate) struct Prober {
 /// Marks resolutions as the prober's. Those of calls are small numbers.
 const RESOLVE: u64 = 1 << 63;
 const EPOCH: u32 = (1 << 29) - 1;
-/// How often a name is resolved that is not probed. The edge remembers it for its TTL.
+/// The interval at which a name that is not probed is resolved. The edge caches it for its TTL.
 const RESOLVE_EVERY: Duration = Duration::from_secs(30);
-/// How soon a name is resolved again that did not resolve.
+/// The delay before a name that did not resolve is tried again.
 const RESOLVE_AGAIN: Duration = Duration::from_secs(3);
 /// The first resolutions are spread over this time, multiplied by the number of peers.
 const SPREAD: Duration = Duration::from_millis(1);

@@ -239,7 +239,7 @@ fn thresholds_take_a_peer_down_and_up_again() {
     assert_eq!(b.health("one"), PeerHealth::Down);
     b.answers = vec![(target(1), 503)];
     b.run_for(Duration::from_secs(40));
-    assert_eq!(b.health("one"), PeerHealth::Down, "503 is no sign of life");
+    assert_eq!(b.health("one"), PeerHealth::Down, "503 is not a sign of life");
     b.answers = vec![(target(1), 200)];
     b.run_for(Duration::from_secs(40));
     assert_eq!(b.health("one"), PeerHealth::Up);
@@ -354,7 +354,7 @@ impl Anchor for NoAnchor {
 }
 
 #[test]
-fn a_shard_probes_by_itself_once_told_to() {
+fn a_shard_probes_by_itself_once_it_is_the_prober() {
     let Bench { t0, interfaces, .. } = Bench::new(&[]);
     let config = crate::contract::Config {
         product: "sbc".into(),

@@ -61,7 +61,7 @@ impl Received {
                     None => cx.env.stats.dropped += 1,
                 }
             }
-            Received::Stun(data) => pings.heard(cx, &flow, &data),
+            Received::Stun(data) => pings.handle_response(cx, &flow, &data),
         }
     }
 }

@@ -82,7 +82,7 @@ enum Phase {
     },
 }
 
-/// What happens to an entry after its contact has been removed.
+/// The fate of an entry after its contact has been removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leaving {
     No,
@@ -97,9 +97,9 @@ struct RegisteredContact {
     contact: Box<str>,
     target: Target,
     until: Instant,
-    /// Since when the contact is registered by the same connection.
+    /// The time since which the contact has been registered by the same connection.
     since: Instant,
-    /// The connection of the registration is gone, and with it the way of incoming calls.
+    /// The connection of the registration is gone, and with it the flow for incoming calls.
     cut: bool,
 }
 
@@ -121,7 +121,7 @@ struct Entry {
     silent: usize,
     errors: u32,
     failures: u32,
-    /// How often in a row the connection broke soon after the registration.
+    /// The number of times in a row that the connection broke soon after the registration.
     breaks: u32,
     /// The expiry that we ask for; a registrar may insist on more (423).
     expires_s: u32,
@@ -153,7 +153,7 @@ pub(crate) struct Registrant {
 }
 
 impl Registrant {
-    /// A registrant of the shard that `hint` names. `standalone`: a node.
+    /// A registrant of the shard that `hint` names. `standalone`: the node is not in a cluster.
     pub(crate) fn new(now: Instant, hint: ShardHint, standalone: bool) -> Self {
         Registrant {
             hint,
@@ -439,7 +439,7 @@ impl Registrant {
         self.wait(cx, index, wait);
     }
 
-    /// Stops without telling the registrar.
+    /// Stops without notifying the registrar.
     fn stand_by(&mut self, index: usize, state: RegistrationState) {
         let Some(entry) = self.entries.get_mut(index) else { return };
         entry.serial = entry.serial.wrapping_add(1) & SERIAL;

@@ -1,5 +1,5 @@
 //! Registrations over TCP and TLS live as long as their connection: the registrar sends calls by it
-//! (RFC 5626 §4.3). When it breaks, they are made again over a new one.
+//! (RFC 5626 §4.3). If it breaks, they are made again over a new one.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::shard::own_requests::OwnCx;
 
 /// The longest pause after the first break. Each further one doubles it.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A connection that lasted for this long was no failure, so its break starts with the first pause.
+/// The break of a connection that lasted for this long is not a repeated failure, so it starts with
+/// the first pause.
 const LASTING: Duration = Duration::from_secs(120);
 
 impl Registrant {

@@ -1,5 +1,5 @@
-//! Tells others about our registrations with trunks: the shared state, events, and the record for the
-//! next node.
+//! Reports our registrations with trunks: the shared state, events, and the record for the next
+//! node.
 
 use super::Registrant;
 use crate::contract::{Event, HeldRegistration, Output, Record, StoreId};

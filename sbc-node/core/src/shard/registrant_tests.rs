@@ -205,7 +205,7 @@ impl Bench {
         trunk.registrations().next().expect("one").1.status().state
     }
 
-    /// What calls of the account need to know.
+    /// The server and route for calls of the account.
     fn account(&self) -> Option<Arc<Account>> {
         self.routing.table().trunk_by_name("carrier").expect("known").account("4930123")
     }

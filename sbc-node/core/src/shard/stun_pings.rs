@@ -75,7 +75,7 @@ impl StunPings {
 
     /// Handles a STUN response. It counts as stray unless it answers one of our keepalives and
     /// comes from the address that we sent it to.
-    pub(super) fn heard(&mut self, cx: &mut Cx<'_>, flow: &Flow, data: &[u8]) {
+    pub(super) fn handle_response(&mut self, cx: &mut Cx<'_>, flow: &Flow, data: &[u8]) {
         let known = stun::response(data).filter(|id| {
             self.under_way.get(id).is_some_and(|under_way| {
                 (flow.interface, flow.remote) == (under_way.interface, under_way.to)

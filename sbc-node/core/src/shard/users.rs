@@ -27,7 +27,7 @@ use crate::transaction::{self, ClientRequest, Large};
 
 /// A phone that takes longer to answer a keepalive counts as unreachable.
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long the guard knows a flow as a user's after a REGISTER; phones refresh sooner.
+/// The time for which the guard knows a flow as a user's after a REGISTER; phones refresh sooner.
 const KNOWN_FOR: Duration = Duration::from_secs(3_600);
 
 pub(super) fn build(config: &Config, clock: &WallClock, now: Instant) -> Option<Registrar> {
@@ -40,7 +40,7 @@ pub(super) fn build(config: &Config, clock: &WallClock, now: Instant) -> Option<
     Some(registrar)
 }
 
-/// Lamps, presence and messages of a shard; they need the registrar.
+/// BLF, presence and stored messages of a shard; they need the registrar.
 pub(super) fn build_presence(
     config: &Config,
     shard: u32,
@@ -134,7 +134,7 @@ pub(super) fn made(
     message: &Message,
     answer: &RegistrarReply,
 ) -> Made {
-    tell_guard(cx, flow, message, answer);
+    report_to_guard(cx, flow, message, answer);
     // Derived from the Via, so that a retransmission gets the same tag. No dialog depends on it.
     let via = message.header(HeaderName::Via).unwrap_or("");
     let tag = cx.env.txn.ids_ref().tag_for(ShardHint(cx.env.place.0), via);
@@ -148,14 +148,14 @@ pub(super) fn made(
     } else if served::awaits_phones(cx)
         && let Some(aor) = message.to().ok().and_then(|to| aor_of(&to.uri().ok()?))
     {
-        served::phone_is_there(cx, &aor);
+        served::phone_registered(cx, &aor);
     }
     Made { status: answer.status, repeatable: answer.repeatable, data }
 }
 
 /// Reports the outcome of a REGISTER to the guard: a valid login, a wrong password or an unknown
 /// user.
-fn tell_guard(cx: &Cx<'_>, flow: &Flow, message: &Message, answer: &RegistrarReply) {
+fn report_to_guard(cx: &Cx<'_>, flow: &Flow, message: &Message, answer: &RegistrarReply) {
     let (Some(guard), Some(registrar)) = (&cx.env.guard, &cx.env.registrar) else { return };
     let source = flow.remote.ip();
     match answer.status {
@@ -305,7 +305,7 @@ fn send_options(cx: &mut Cx<'_>, ping: &Ping, dest: Destination) -> Option<()> {
         timeout: Some(PING_TIMEOUT),
         large: Large::Udp,
     };
-    // The transaction layer counts a full table. The phone is not at fault, so this is no failed
+    // The transaction layer counts a full table. The phone is not at fault, so this is not a failed
     // ping.
     let _full = cx.env.txn.send_request(cx.now, request);
     Some(())

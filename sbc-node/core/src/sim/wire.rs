@@ -47,7 +47,7 @@ pub enum Fate {
 /// One message, as logged by the wire.
 #[derive(Clone, Debug)]
 pub struct LogEntry {
-    /// When it was sent, measured from the start.
+    /// The time at which it was sent, measured from the start.
     pub at: Duration,
     pub from: SocketAddr,
     pub to: SocketAddr,

@@ -474,7 +474,7 @@ impl Message {
         self.0.data.get(self.0.head_end..self.0.body_end).unwrap_or_default()
     }
 
-    /// Whether the whole body is a session description. Old peers send one without a Content-Type.
+    /// Whether the whole body is an SDP. Old peers send one without a Content-Type.
     pub fn is_sdp(&self) -> bool {
         match self.header(HeaderName::ContentType) {
             None | Some("application/sdp" | "") => true,

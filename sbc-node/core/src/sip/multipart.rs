@@ -11,7 +11,7 @@ use super::value::{ContentType, Disposition, FromValue};
 /// Most parts that are read. A nested multipart counts as one part; the caller may open it.
 const PARTS_MAX: usize = 16;
 
-/// Why a multipart body is not usable.
+/// The reason why a multipart body is not usable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum MultipartError {
     #[error("no usable boundary parameter")]

@@ -6,7 +6,7 @@ use std::fmt;
 
 use crate::lines;
 
-/// How a header's value may repeat (RFC 3261 §7.3.1).
+/// The form in which a header's value may repeat (RFC 3261 §7.3.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeat {
     /// At most once in a message.
@@ -213,7 +213,7 @@ const fn hash([low, high]: [u64; 2]) -> usize {
 }
 
 impl HeaderName {
-    /// How many ids there are.
+    /// The number of ids.
     pub(super) const COUNT: usize = NAMES.len() + 1;
 
     /// Every name that has an id of its own.
@@ -262,7 +262,7 @@ impl HeaderName {
         NAMES.get(self as usize).filter(|entry| entry.2 != 0).map(|entry| char::from(entry.2))
     }
 
-    /// How values of this header repeat; unknown headers repeat by lines.
+    /// The form in which values of this header repeat; unknown headers repeat by lines.
     #[inline]
     pub fn repeat(self) -> Repeat {
         NAMES.get(self as usize).map_or(Repeat::Lines, |entry| entry.3)

@@ -1,6 +1,6 @@
-//! Telephone numbers in URIs (RFC 3966): tells a number from its parameters and its visual
-//! separators. `sip:+49-30-555;rn=+4930999@h;user=phone` and `tel:+4930555;rn=+4930999`
-//! are the same number.
+//! Telephone numbers in URIs (RFC 3966): separates a number from its parameters and its visual
+//! separators. `sip:+49-30-555;rn=+4930999@h;user=phone` and `tel:+4930555;rn=+4930999` are the
+//! same number.
 
 use std::borrow::Cow;
 
@@ -12,7 +12,7 @@ const LOCAL: [&str; 2] = ["tgrp", "trunk-context"];
 
 /// Parameters of a SIP URI that describe the call and name no hosts, so that they may cross to the
 /// other leg: why it was diverted (RFC 4458), the ported number (RFC 4694), the kind of caller.
-const TELLING: [&str; 7] = ["cause", "rn", "npdi", "cpc", "oli", "isup-oli", "phone-context"];
+const CALL_PARAMS: [&str; 7] = ["cause", "rn", "npdi", "cpc", "oli", "isup-oli", "phone-context"];
 
 /// The service URNs of RFC 5031.
 const SERVICE: &str = "urn:service:";
@@ -84,7 +84,7 @@ impl<'a> UriRef<'a> {
             return;
         }
         for (name, value) in self.params().iter() {
-            if !TELLING.iter().any(|kept| name.eq_ignore_ascii_case(kept)) {
+            if !CALL_PARAMS.iter().any(|kept| name.eq_ignore_ascii_case(kept)) {
                 continue;
             }
             out.push(';');
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn only_telling_parameters_of_a_uri_are_kept() {
+    fn only_uri_parameters_about_the_call_are_kept() {
         for (uri, kept) in [
             ("sip:1@h;transport=tcp;cause=302;user=phone;maddr=10.0.0.1", ";user=phone;cause=302"),
             ("sip:1@h;lr", ""),

@@ -35,7 +35,7 @@ impl Default for Limits {
     }
 }
 
-/// Why bytes are not a SIP message.
+/// The reason why bytes are not a SIP message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum ParseErrorKind {
     #[error("empty message")]
@@ -91,7 +91,7 @@ pub struct ParseError {
 ///
 /// # Errors
 /// [`ParseError`] if the start line or a header line is malformed, or a limit is exceeded.
-/// [`salvage`] then tells whether the message can still be answered.
+/// [`salvage`] then finds out whether the message can still be answered.
 pub fn parse(mut data: Bytes, limits: &Limits) -> Result<Message, ParseError> {
     parse_from(&mut data, limits)
 }
@@ -342,8 +342,8 @@ fn latin1(data: &Bytes, head_end: usize) -> Bytes {
     out.freeze()
 }
 
-/// Where the body ends: at Content-Length if that is valid and enough bytes are there, else at
-/// the end of the input.
+/// The end of the body: at Content-Length if that is valid and enough bytes are there, else at the
+/// end of the input.
 fn body_end(data: &[u8], headers: &Index, head_end: usize) -> usize {
     headers
         .first(HeaderName::ContentLength)

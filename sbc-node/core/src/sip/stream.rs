@@ -19,7 +19,8 @@ pub enum Frame {
     Pong,
 }
 
-/// Why a stream cannot go on: where the next message begins is unknown. Close the connection.
+/// The reason why a stream cannot go on: the start of the next message is unknown. Close the
+/// connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum StreamError {
     #[error("headers too large")]

@@ -1,7 +1,7 @@
 //! Writes messages straight into one buffer.
 //!
-//! Control characters in a value become spaces, so no text can add a header or end the head. Which
-//! headers a response, an ACK or a CANCEL needs is decided in `reply.rs`.
+//! Control characters in a value become spaces, so no text can add a header or end the head.
+//! `reply.rs` decides which headers a response, an ACK or a CANCEL needs.
 
 use std::cell::Cell;
 use std::fmt::{self, Write as _};
@@ -21,7 +21,7 @@ use crate::text::Dotted;
 /// Max-Forwards of a request that begins here (RFC 3261 §8.1.1.6).
 pub const MAX_FORWARDS: u8 = 70;
 
-/// The destination of a value. When the value ends, its control characters (all but tabs) become
+/// The destination of a value. At the end of the value, its control characters (except tabs) become
 /// spaces, so that it cannot break out of its line.
 pub struct Out<'a>(&'a mut Vec<u8>);
 
@@ -46,7 +46,7 @@ impl fmt::Write for Out<'_> {
     }
 }
 
-/// Blanks control characters (all but tabs) in what was written since `begin`.
+/// Blanks control characters (except tabs) in what was written since `begin`.
 #[inline]
 fn clean(buf: &mut [u8], begin: usize) {
     let value = buf.get_mut(begin..).unwrap_or_default();

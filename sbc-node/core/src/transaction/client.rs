@@ -71,7 +71,7 @@ pub(super) struct Client<O> {
     bytes: Bytes,
     timers: Timers<ClientTimer>,
     cancel: Cancel,
-    /// How to send the request by UDP, if it went by TCP only because of its size.
+    /// The request for UDP, if it went by TCP only because of its size.
     udp: Option<Box<ByUdp>>,
 }
 
@@ -144,7 +144,7 @@ fn went_by(dest: &Destination, flow: &Flow) -> bool {
     }
 }
 
-/// Why a machine takes a step.
+/// The cause of a state machine's step.
 enum Cause {
     Response(Message),
     Timer(ClientTimer),
@@ -245,7 +245,7 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
-    /// The owner of the client transaction that a request of ours or its response belongs to.
+    /// The owner of the client transaction that our request or its response belongs to.
     pub fn purpose(&self, message: &Message) -> Option<O> {
         let branch = Branch::parse(message.branch().as_bytes())?;
         let index = *self.by_branch.get(&(branch, false))?;

@@ -43,7 +43,7 @@ pub struct TransactionLayer<O> {
     pub(super) by_branch: HashMap<BranchKey, u32>,
     /// Client transactions on stream transports, by the address of the far end.
     pub(super) by_stream: BTreeSet<(SocketAddr, u32)>,
-    /// What all shards know of the servers that requests go to.
+    /// The state of the servers that requests go to, shared by all shards.
     pub(super) known: Arc<KnownServers>,
     pub(super) servers: Table<Server<O>>,
     pub(super) by_fingerprint: HashMap<Fingerprint, u32>,
@@ -149,7 +149,7 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
-    /// When to call [`handle_tick`](Self::handle_tick) next; may be a little early.
+    /// The time at which to call [`handle_tick`](Self::handle_tick) next; may be a little early.
     pub fn deadline(&self) -> Option<Instant> {
         self.wheel.deadline()
     }
@@ -202,13 +202,13 @@ impl<O: Copy> TransactionLayer<O> {
 
     /// Whether one more late 2xx may be reported within this second.
     pub(super) fn admit_stray_ok(&mut self, now: Instant) -> bool {
-        let (since, told) = &mut self.stray_ok;
+        let (since, reported) = &mut self.stray_ok;
         if now.saturating_duration_since(*since) >= Duration::from_secs(1) {
             *since = now;
-            *told = 0;
+            *reported = 0;
         }
-        *told += 1;
-        *told <= self.config.stray_ok_per_sec
+        *reported += 1;
+        *reported <= self.config.stray_ok_per_sec
     }
 
     pub(super) fn emit(&mut self, event: Event<O>) {

@@ -16,7 +16,7 @@ pub struct OkRetransmit {
     give_up: Instant,
 }
 
-/// What is due.
+/// The action that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OkDue {
     /// Nothing before [`OkRetransmit::deadline`].
@@ -33,12 +33,13 @@ impl OkRetransmit {
         OkRetransmit { next: now + timers.t1, interval: timers.t1, give_up: now + timers.t1 * 64 }
     }
 
-    /// When to call [`due`](Self::due).
+    /// The time at which to call [`due`](Self::due).
     pub fn deadline(&self) -> Instant {
         self.next.min(self.give_up)
     }
 
-    /// What is due at `now`. A late caller sends once, not once for each interval missed.
+    /// The action that is due at `now`. A late caller sends once, not once for each interval
+    /// missed.
     pub fn due(&mut self, now: Instant, timers: &TimerConfig) -> OkDue {
         if now >= self.give_up {
             return OkDue::GiveUp;

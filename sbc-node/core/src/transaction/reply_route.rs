@@ -1,4 +1,4 @@
-//! Where the response to a request goes: RFC 3261 §18.2.2 and RFC 3581 §4.
+//! The destination of the response to a request: RFC 3261 §18.2.2 and RFC 3581 §4.
 //!
 //! The response's own Via is written by `sip::response`, which is given the same source address.
 
@@ -8,7 +8,7 @@ use crate::net::Destination;
 use crate::net::{Flow, Target, Transport};
 use crate::sip::Via;
 
-/// Where to send a response, and where to send it if that fails.
+/// The destination of a response, and the fallback if that fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyRoute {
     pub dest: Destination,

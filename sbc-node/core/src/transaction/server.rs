@@ -122,7 +122,7 @@ fn to_tag(response: &[u8]) -> Option<&str> {
     std::str::from_utf8(tag).ok()
 }
 
-/// Why a machine takes a step.
+/// The cause of a state machine's step.
 #[derive(Clone, Copy)]
 enum Cause {
     Repeat,

@@ -14,7 +14,7 @@ const NEVER: u64 = u64::MAX;
 /// ends a state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timers<T> {
-    /// When each is due, in ticks of the wheel.
+    /// The time at which each is due, in ticks of the wheel.
     at: [u64; 2],
     what: [Option<T>; 2],
     /// The wheel's entry, due at the earlier of the two.

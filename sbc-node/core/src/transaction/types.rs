@@ -32,7 +32,7 @@ impl ServerId {
 /// [`transmit`](super::TransactionLayer::transmit) and [`cancel`](super::TransactionLayer::cancel).
 #[derive(Clone, Debug)]
 pub struct ClientRequest<O> {
-    /// Who gets the outcome. The layer only passes it on, in its events.
+    /// The receiver of the outcome. The layer only passes it on, in its events.
     pub owner: O,
     /// The branch written into the topmost Via of `data`.
     pub branch: Branch,
@@ -43,11 +43,11 @@ pub struct ClientRequest<O> {
     pub data: Bytes,
     /// Overrides timer B or F, for a faster failover.
     pub timeout: Option<Duration>,
-    /// What to do when `data` is too large for UDP.
+    /// The policy if `data` is too large for UDP.
     pub large: Large,
 }
 
-/// How to send a request above [`UDP_LIMIT`](super::UDP_LIMIT) whose target is UDP (RFC 3261
+/// The transport for a request above [`UDP_LIMIT`](super::UDP_LIMIT) whose target is UDP (RFC 3261
 /// §18.1.1).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Large {
@@ -64,7 +64,7 @@ pub enum Large {
 #[error("too many client transactions")]
 pub struct TableFull;
 
-/// Why a response was not accepted. The transaction is unchanged.
+/// The reason why a response was not accepted. The transaction is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RespondError {
     #[error("the transaction has ended")]
@@ -76,7 +76,7 @@ pub enum RespondError {
     Forbidden,
 }
 
-/// What the layer reports to the TU.
+/// A report of the layer to the TU.
 #[derive(Clone, Debug)]
 pub enum Event<O> {
     /// A new request. The TU answers it with [`respond`](super::TransactionLayer::respond): a

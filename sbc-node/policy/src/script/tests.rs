@@ -202,7 +202,7 @@ fn every_error_has_function_and_line() {
     for (text, wanted) in [
         ("\n  local x = nil\n  x:match('y')", "on_request: policy.lua:3: attempt to"),
         ("\n  req:set('Via', 'x')", "on_request: policy.lua:2: Via: the SBC writes"),
-        ("\n  req.ruri.uri = 'x y'", "on_request: policy.lua:2: uri: this is no URI"),
+        ("\n  req.ruri.uri = 'x y'", "on_request: policy.lua:2: uri: this is not a URI"),
         ("\n\n  while true do end", "on_request: policy.lua:3: the time limit is over"),
     ] {
         let source = source(&format!("function on_request(req) {text} end"));

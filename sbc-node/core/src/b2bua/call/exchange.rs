@@ -22,7 +22,7 @@ pub(crate) struct Exchange {
     /// CSeq of our request.
     pub(crate) client_seq: u32,
     pub(crate) kind: ExchangeKind,
-    /// How many challenges were answered.
+    /// The number of challenges answered.
     pub(crate) challenges: u8,
     /// The request as sent, kept where the peer may challenge it.
     pub(crate) sent: Option<Bytes>,
@@ -52,7 +52,7 @@ impl PendingRequest {
     }
 }
 
-/// What an exchange does besides passing a request on.
+/// The purpose of an exchange, besides passing a request on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ExchangeKind {
     /// Nothing else: headers and body cross.
@@ -67,7 +67,7 @@ pub(crate) enum ExchangeKind {
     Prack { offered: bool },
 }
 
-/// Who made the open offer, from the point of view of one side.
+/// The maker of the open offer, from the point of view of one side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OpenOffer {
     /// That side itself.

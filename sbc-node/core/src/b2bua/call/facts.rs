@@ -1,4 +1,4 @@
-//! What a call counts for: its record, and the fraud profiles.
+//! The accounting data of a call: for its CDR and for the fraud profiles.
 
 use std::borrow::Cow;
 
@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use crate::contract::{Billing, CdrAttempt, CdrLeg, EndedBy, Refused, Written};
 
-/// What is collected for the CDR.
+/// The data collected for the CDR.
 #[derive(Debug)]
 pub(crate) struct Facts {
     pub(crate) started_ms: u64,
@@ -24,7 +24,8 @@ pub(crate) struct Facts {
     pub(crate) replicated: bool,
     pub(crate) written: Written,
     pub(crate) billing: Billing,
-    /// Why the call was refused before any target was tried; it exists only for its announcement.
+    /// The refusal of a call for which no target was tried; such a call exists only for its
+    /// announcement.
     pub(crate) refused: Option<Box<Refused>>,
 }
 

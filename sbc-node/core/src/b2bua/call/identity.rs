@@ -1,4 +1,4 @@
-//! Who is at the ends of a call.
+//! The connected identity of each side of a call (RFC 4916).
 
 use crate::sip::Message;
 

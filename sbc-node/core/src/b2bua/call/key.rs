@@ -32,7 +32,7 @@ pub(crate) struct SubKey {
     pub(crate) number: u32,
 }
 
-/// What a timer of a call is for.
+/// The purpose of a call's timer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallTimer {
     /// Attempt n had no provisional response, or no final one, in time.
@@ -47,13 +47,13 @@ pub(crate) enum CallTimer {
     Duration,
     /// Our own re-INVITE hit glare and may be tried again.
     Retry(Side),
-    /// Search for a new way to the peer of a leg whose connection is lost.
+    /// Search for a new flow to the peer of a leg whose connection is lost.
     FlowRecovery(Side),
     /// A re-INVITE to this side had a provisional response and no final one (timer C).
     Reinvite(Side),
     /// The announcement before a refusal has lasted too long.
     Announcement,
-    /// A side has not pressed the next key that an application waits for.
+    /// A side has not sent the next DTMF digit that an application waits for.
     Gather(Side),
     /// Something is due for the file or a recorder.
     Recording,

@@ -1,4 +1,4 @@
-//! A leg of a call: the dialog with one side, the way to its peer, and the descriptions exchanged.
+//! A leg of a call: the dialog with one side, the path to its peer, and the SDP exchanged.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// The flags as a number, for the call's record.
+    /// The flags as a number, for the replicated call.
     pub(crate) fn bits(&self) -> u32 {
         u32::from(self.rel100)
             | u32::from(self.timer) << 1
@@ -50,7 +50,7 @@ pub(crate) fn method_bit(method: &Method) -> u32 {
     Method::KNOWN.iter().position(|m| m == method).map_or(0, |at| 1 << at)
 }
 
-/// How requests of a leg reach its peer.
+/// The path by which requests of a leg reach its peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerPath {
     pub(crate) interface: InterfaceId,
@@ -61,15 +61,15 @@ pub(crate) struct PeerPath {
     pub(crate) lost: Option<IpAddr>,
 }
 
-/// The session descriptions of a leg, and the numbers in our `o=` line.
+/// The SDP of a leg in both directions, and the numbers in our `o=` line.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SdpState {
     pub(crate) session: u64,
     pub(crate) version: u64,
-    /// The last description sent and received on the leg.
+    /// The last SDP sent and received on the leg.
     pub(crate) local: Option<Bytes>,
     pub(crate) remote: Option<Bytes>,
-    /// Whether the peer's last description used IPv6.
+    /// Whether the peer's last SDP used IPv6.
     pub(crate) ipv6: Option<bool>,
 }
 

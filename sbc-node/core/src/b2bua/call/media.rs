@@ -31,14 +31,15 @@ pub(crate) struct Media {
     pub(crate) codecs: Option<Box<str>>,
     /// The call is recorded or may be, so the relay has to read its audio.
     pub(crate) may_be_recorded: bool,
-    /// What descriptions tell recording-aware sides; `None` if the call has no recording.
+    /// The recording state that SDP indicates to recording-aware sides; `None` if the call has no
+    /// recording.
     pub(crate) indication: Option<RecordingState>,
     pub(crate) taps: Option<Box<Taps>>,
     /// The fork whose answer is in force while the call is being set up.
     pub(crate) fork: u8,
     /// The relay may have to process the audio differently.
     pub(crate) stale: bool,
-    /// The sides have heard each other, so a stream that is one-way now is on hold.
+    /// Media has been two-way, so a stream that is one-way now is on hold.
     pub(crate) was_two_way: bool,
     pub(crate) services: Option<Box<Services>>,
 }
@@ -66,7 +67,7 @@ impl Media {
     }
 }
 
-/// Where the relay sends copies of what sides A and B send in a stream.
+/// The destinations to which the relay copies the media of sides A and B in a stream.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Taps {
     pub(crate) stream: usize,
@@ -113,17 +114,17 @@ pub(crate) struct StreamSide {
     pub(crate) spec: Option<SideSpec>,
     pub(crate) local: Option<Local>,
     pub(crate) remote: Option<Remote>,
-    /// The keys of the last DTLS handshake with the endpoint.
+    /// The SRTP keys of the last DTLS handshake with the endpoint.
     pub(crate) agreed: Option<Box<SrtpKeys>>,
     /// The fingerprints of the endpoint's certificate, to which `agreed` belongs.
     pub(crate) certificate: SmallVec<[Fingerprint; 1]>,
-    /// What the relay does with the side's audio; `None` until it needs to know.
+    /// The relay's processing of the side's audio; `None` until the relay needs it.
     pub(crate) processing: Option<Box<Processing>>,
 }
 
 impl StreamSide {
-    /// The keys of a handshake are those of the endpoint with its certificate. Another one has to begin
-    /// its own.
+    /// Notes the endpoint's certificate. SRTP keys belong to the certificate of their handshake, so
+    /// an endpoint with another one has to begin its own.
     pub(crate) fn know(&mut self, certificate: &SmallVec<[Fingerprint; 1]>) {
         if certificate.is_empty() {
             return;
@@ -136,7 +137,7 @@ impl StreamSide {
     }
 }
 
-/// What an answer is checked against, and what takes effect with the answer.
+/// An open offer: the data to check its answer against, and the changes that take effect with it.
 #[derive(Debug)]
 pub(crate) struct Offer {
     /// The side that made it.
@@ -154,11 +155,11 @@ pub(crate) struct Offered {
     pub(crate) bundled: bool,
     /// For the answer to the writer.
     pub(crate) before: FormerSecurity,
-    /// The writer's new address, if the session runs by an earlier description until the answer.
+    /// The writer's new address, if the session runs by an earlier SDP until the answer.
     pub(crate) remote: Option<Remote>,
 }
 
-/// What an answer has to keep from the time before its offer.
+/// The security state from before an offer, which its answer has to keep.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FormerSecurity {
     /// Our role in the last DTLS handshake.
@@ -175,7 +176,7 @@ pub(crate) struct FormerSession {
     pub(crate) b: Option<FormerSdp>,
 }
 
-/// The last descriptions of a leg.
+/// The last SDPs of a leg.
 #[derive(Debug)]
 pub(crate) struct FormerSdp {
     pub(crate) local: Option<Bytes>,

@@ -43,7 +43,7 @@ use crate::script::Vars;
 use crate::sip::Message;
 use crate::timer::TimerKey;
 
-/// A call in the making, up, or ending.
+/// A call that is being set up, is up, or is ending.
 #[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) key: CallKey,
@@ -62,7 +62,8 @@ pub(crate) struct Call {
     /// The identity that each side has announced.
     pub(crate) identities: [ConnectedIdentity; 2],
     pub(crate) permits: SmallVec<[Permit; 2]>,
-    /// What the fraud profiles count: a call of the caller, and one of the user that forwards it.
+    /// The entries in the fraud profiles: one for the caller, and one for the user that forwards
+    /// the call.
     pub(crate) fraud_entries: SmallVec<[FraudEntry; 1]>,
     pub(crate) facts: Box<Facts>,
     /// The connection that the INVITE came by.
@@ -75,7 +76,7 @@ pub(crate) struct Call {
     pub(crate) vars: Vars,
 }
 
-/// The search for a new way to a peer whose connection is lost.
+/// The search for a new flow to a peer whose connection is lost.
 #[derive(Debug, Default)]
 pub(crate) struct FlowRecovery {
     pub(crate) attempts: u8,

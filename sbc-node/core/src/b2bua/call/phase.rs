@@ -13,7 +13,7 @@ use crate::sip::Message;
 use crate::timer::TimerKey;
 use crate::transaction::{OkRetransmit, ServerId};
 
-/// Where a call is in its life.
+/// The phase of a call.
 #[derive(Debug)]
 pub(crate) enum Phase {
     /// The caller has no final response yet.
@@ -158,7 +158,7 @@ pub(crate) struct PutOff {
     pub(crate) reason: Option<Box<str>>,
 }
 
-/// What a call still needs after its end, until its last transaction is over.
+/// The state that a call still needs after its end, until its last transaction is over.
 #[derive(Debug, Default)]
 pub(crate) struct Ending {
     /// `None` if no fork answered.

@@ -31,7 +31,7 @@ pub(crate) struct Recording {
     pub(crate) policy: RecordPolicy,
     pub(crate) stage: RecordingStage,
     pub(crate) state: RecordingState,
-    /// What each side has asked for last by `a=recordpref`; indexed by side.
+    /// Each side's last request by `a=recordpref`; indexed by side.
     pub(crate) preferences: [Option<RecordingAction>; 2],
     /// The index of the stream that is recorded, or why there is none.
     pub(crate) audio: Result<usize, RecordingFailure>,
@@ -42,7 +42,7 @@ pub(crate) struct Recording {
     /// The person who left last.
     pub(crate) former: Option<Participant>,
     pub(crate) file: FileState,
-    /// How many files were begun.
+    /// The number of files begun.
     pub(crate) files: u32,
     pub(crate) recorders: Vec<Recorder>,
     pub(crate) parts: Vec<RecordingPart>,
@@ -84,7 +84,7 @@ impl Recording {
     }
 }
 
-/// How far the call of a recording is.
+/// The progress of a recording's call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecordingStage {
     /// The two sides are not connected yet.
@@ -94,7 +94,7 @@ pub(crate) enum RecordingStage {
     Connected,
 }
 
-/// What one side sends.
+/// The audio that one side sends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Track {
     /// The payload types, each after a space.
@@ -173,7 +173,7 @@ pub(crate) struct RecorderSession {
     pub(crate) streams: [StreamSide; 2],
     /// The ports that the dialog had on another node or in another call, until they are bound here.
     pub(crate) carried: Option<Box<([ReplicatedStreamSide; 2], AdoptMode)>>,
-    /// When the recorder accepted the dialog.
+    /// The time at which the recorder accepted the dialog.
     pub(crate) confirmed_at: Option<Instant>,
     /// The tracks of the session in force; `None` if this node has not seen them agreed.
     pub(crate) agreed: Option<[Track; 2]>,
@@ -202,13 +202,13 @@ pub(crate) struct RecorderRequest {
     pub(crate) offer: Option<RecorderOffer>,
 }
 
-/// What an INVITE to a recorder offers.
+/// The offer in an INVITE to a recorder.
 #[derive(Debug)]
 pub(crate) struct RecorderOffer {
     pub(crate) sdp: Bytes,
     pub(crate) tracks: [Track; 2],
     pub(crate) digest: u64,
-    /// A transfer has made its ports or keys useless since it was sent.
+    /// A transfer has made its ports or SRTP keys useless since it was sent.
     pub(crate) is_outdated: bool,
 }
 

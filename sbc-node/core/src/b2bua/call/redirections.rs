@@ -1,4 +1,4 @@
-//! Where a call has been redirected to, and what is left to try. `setup/redirect.rs` follows it.
+//! The redirections of a call, and the contacts left to try. `setup/redirect.rs` follows them.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use crate::sip::Message;
 /// The redirections of a call.
 #[derive(Debug, Default)]
 pub(crate) struct Redirections {
-    /// What is left to try, the best last.
+    /// The redirections left to try, the best last.
     pub(crate) left: Vec<Redirection>,
     /// Redirections followed.
     pub(crate) followed: usize,
-    /// Where the call has been sent, so that it goes nowhere twice (RFC 3261 §8.1.3.4).
+    /// The URIs that the call has been sent to, so that none is tried twice (RFC 3261 §8.1.3.4).
     pub(crate) seen: Vec<Box<str>>,
     /// The parties that diverted the call to its current target, the latest last.
     pub(crate) diverted: SmallVec<[Diverted; 1]>,

@@ -1,4 +1,4 @@
-//! The sounds that the sides of a call hear, and what happens to their keys.
+//! The media services of a call: the audio played to each side, and the handling of its DTMF.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -25,32 +25,32 @@ impl Services {
 /// The services for one side.
 #[derive(Debug, Default)]
 pub(crate) struct SideServices {
-    /// An announcement, ringback, or the sound of an application. Music on hold follows from the
-    /// descriptions instead.
+    /// An announcement, ringback tone, or an application's prompt. Music on hold follows from the
+    /// SDP instead.
     pub(crate) play: Option<Play>,
-    /// An application gets an event for each key.
+    /// An application gets an event for each DTMF digit.
     pub(crate) listens: bool,
     pub(crate) gather: Option<Gathering>,
-    /// The last key, for phones that send each one in two forms.
-    pub(crate) last_key: Option<LastKey>,
-    /// Keys for the side that wait for the response to our last INFO.
+    /// The last DTMF digit, for phones that send each one in two forms.
+    pub(crate) last_digit: Option<LastDigit>,
+    /// DTMF digits for the side that wait for the response to our last INFO.
     pub(crate) unsent: VecDeque<Digit>,
 }
 
-/// Keys that are being collected for an application.
+/// DTMF digits that are being collected for an application.
 #[derive(Debug)]
 pub(crate) struct Gathering {
     pub(crate) keys: PressedKeys,
     pub(crate) count: usize,
     pub(crate) end_key: Option<char>,
-    /// How long to wait for each key.
+    /// The timeout for each digit.
     pub(crate) timeout: Duration,
     pub(crate) timer: Option<TimerKey>,
 }
 
-/// A key, and how and when it came.
+/// A DTMF digit, with the form and time of its arrival.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LastKey {
+pub(crate) struct LastDigit {
     pub(crate) digit: Digit,
     pub(crate) by_info: bool,
     pub(crate) at: Instant,

@@ -38,16 +38,15 @@ pub(crate) struct Fork {
     pub(crate) settled: bool,
 }
 
-/// How far offer and answer have progressed between A and a fork.
+/// The state of offer/answer between A and a fork.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OfferAnswer {
-    /// A has a description from this fork.
+    /// A has an SDP from this fork.
     pub(crate) described: bool,
-    /// A has acknowledged a description by PRACK. Otherwise the 2xx must repeat it (RFC
-    /// 3261 §13.2.1).
+    /// A has acknowledged an SDP by PRACK. Otherwise the 2xx must repeat it (RFC 3261 §13.2.1).
     pub(crate) acknowledged: bool,
-    /// An UPDATE or PRACK has changed the session since, so descriptions in further responses to
-    /// the INVITE are outdated.
+    /// An UPDATE or PRACK has changed the session since, so SDPs in further responses to the INVITE
+    /// are outdated.
     pub(crate) changed: bool,
 }
 
@@ -56,7 +55,7 @@ pub(crate) struct OfferAnswer {
 pub(crate) struct OwedPrack {
     /// RSeq and CSeq of the INVITE on leg A.
     pub(crate) a: (u32, u32),
-    /// The same on leg B, if B's response was reliable too.
+    /// RSeq and CSeq of the INVITE on leg B, if B's response was reliable too.
     pub(crate) b: Option<(u32, u32)>,
     /// The INVITE had the offer.
     pub(crate) offered: bool,
@@ -85,9 +84,9 @@ pub(crate) struct Trying {
     pub(crate) over: bool,
     /// The registered users whose phones are tried.
     pub(crate) users: SmallVec<[Box<str>; 1]>,
-    /// How long the phones of the user ring, if it has set that.
+    /// The ring timeout of the user's phones, if the user has set one.
     pub(crate) ring: Option<Duration>,
-    /// Why the phones of the user did not take the call.
+    /// The reason why the user's phones did not take the call.
     pub(crate) unreached: Option<Unreached>,
 }
 
@@ -128,11 +127,11 @@ pub(crate) struct Attempt {
     pub(crate) leg: Option<Leg>,
     pub(crate) client: Option<ClientId>,
     pub(crate) forks: SmallVec<[Fork; 1]>,
-    /// When our INVITE left, until the first response that is more than 100.
+    /// The time at which our INVITE left; kept until the first response above 100.
     pub(crate) began: Option<Instant>,
     /// A provisional response came.
     pub(crate) proceeding: bool,
-    /// How many challenges this attempt has answered.
+    /// The number of challenges that this attempt has answered.
     pub(crate) challenges: u8,
     /// The session interval that the target insists on, after its 422.
     pub(crate) min_se: Option<u32>,
@@ -189,9 +188,9 @@ pub(crate) struct Setup {
     pub(crate) server: ServerId,
     /// The INVITE as it came, for our responses.
     pub(crate) received: Message,
-    /// The same after rules, look-ups and the script.
+    /// The INVITE after rules, look-ups and the script.
     pub(crate) invite: Message,
-    /// How well the caller's provider knows it, if it has signed that.
+    /// The STIR/SHAKEN attestation level, if the caller's provider has signed one.
     pub(crate) attestation: Option<char>,
     /// CSeq of the INVITE, and whether it carries an offer.
     pub(crate) seq: u32,
@@ -224,11 +223,11 @@ pub(crate) struct Setup {
     pub(crate) committing: Option<Committing>,
     /// [`Fork::settled`] of the fork that won.
     pub(crate) settled: bool,
-    /// How often the unanswered call was written to the replicated state.
+    /// The number of times that the unanswered call was written to the replicated state.
     pub(crate) early_writes: u8,
     pub(crate) requires_100rel: bool,
-    /// No further early dialog may have `a_tag`: a response with it has carried a description, or
-    /// the caller has ended its dialog.
+    /// No further early dialog may have `a_tag`: a response with it has carried an SDP, or the
+    /// caller has ended its dialog.
     pub(crate) a_tag_spent: bool,
     /// The refusal that waits for the end of its announcement.
     pub(crate) refusal: Option<Box<PendingRefusal>>,
@@ -326,13 +325,13 @@ pub(crate) struct Answered {
     pub(crate) offer_in_ok: bool,
 }
 
-/// How a target failed: by its own final response, or by a status that we chose.
+/// The failure of a target: its own final response, or a status that we chose.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(crate) status: u16,
     /// The target's response; `None` when it sent none.
     pub(crate) message: Option<Message>,
-    /// Why there is no response.
+    /// The reason why there is no response.
     pub(crate) cause: Option<AttemptCause>,
     /// Our own reason phrase; empty for the usual one.
     pub(crate) reason: &'static str,

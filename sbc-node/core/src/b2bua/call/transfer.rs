@@ -43,7 +43,7 @@ pub(crate) struct Referred {
     pub(crate) dials: Option<Box<str>>,
 }
 
-/// What one call of a transfer wants of the other.
+/// A request from one call of a transfer to the other.
 #[derive(Debug)]
 pub(crate) enum Step {
     Begin(Box<Begin>),

@@ -1,5 +1,5 @@
-//! Broken invariants: what cannot happen unless our own code is wrong. Bad input and late events are
-//! no bugs, and have an answer of their own where they come in.
+//! Broken invariants: states that only a fault in our own code can cause. Bad input and late events
+//! are not bugs, and are handled where they come in.
 
 use std::panic::Location;
 

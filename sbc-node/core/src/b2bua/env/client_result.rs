@@ -1,11 +1,11 @@
-//! What has become of a request that we sent.
+//! The result of a request that we sent.
 
 use super::Purpose;
 use crate::net::SendError;
 use crate::sip::Message;
 use crate::transaction;
 
-/// A response to a request of ours, or the reason why there is none.
+/// A response to our request, or the reason why there is none.
 pub(crate) enum ClientResult<'m> {
     Response(&'m Message),
     /// No final response came in time.

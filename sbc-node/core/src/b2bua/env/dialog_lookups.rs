@@ -11,8 +11,8 @@ use crate::contract::{Replaced, ResolveId};
 use crate::sip::Message;
 use crate::transaction::ServerId;
 
-/// How long an answer is kept for its request, which may have to wait for something else before it
-/// uses the answer.
+/// The time for which an answer is kept for its request, which may have to wait for something else
+/// before it uses the answer.
 const KEEP: Duration = Duration::from_secs(8);
 
 /// Answers remembered at a time.
@@ -88,7 +88,7 @@ impl DialogLookups {
         self.answers.push_back(FoundDialog { until: now + KEEP, server, found });
     }
 
-    /// When the next request has waited long enough.
+    /// The time at which the next waiting request times out.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.due.front().map(|(at, _)| *at)
     }

@@ -62,13 +62,13 @@ pub(crate) struct Refuse {
     pub(crate) silent: bool,
     /// The sender, once it is known.
     pub(crate) sender: Option<Box<Sender>>,
-    /// Why the call was refused, if the status does not say it.
+    /// The cause of the refusal, if the status does not say it.
     pub(crate) cause: Option<RejectCause>,
     /// The trunks, route or limit concerned, for the CDR.
     pub(crate) about: Box<str>,
     /// The id of the call, if services know it already.
     pub(crate) call: Option<CallId>,
-    /// Fields of the script in the call record.
+    /// Fields of the script in the CDR.
     pub(crate) fields: Vars,
 }
 

@@ -1,5 +1,5 @@
-//! What a call may use outside itself: transactions, timers, identifiers, routing, the media anchor
-//! and the queue of outputs. Each shard has one [`Env`]; operations get it in a [`Cx`].
+//! The environment of a call: transactions, timers, identifiers, routing, the media anchor and the
+//! queue of outputs. Each shard has one [`Env`]; operations get it in a [`Cx`].
 
 mod bugs;
 mod client_result;
@@ -71,7 +71,8 @@ pub(crate) enum Purpose {
     Relay { index: u32, number: u32 },
     /// A request in the dialogs of a subscription.
     Subscription { index: u32, number: u32, exchange: u16 },
-    /// OPTIONS to a trunk. The prober, as the next three, knows the request by the number.
+    /// OPTIONS to a trunk. The number identifies the request to its sender, as in the next three
+    /// variants.
     Probe(u64),
     /// Our REGISTER to a trunk.
     Registration(u64),
@@ -81,7 +82,7 @@ pub(crate) enum Purpose {
     Ping(u64),
     /// A NOTIFY to a phone that watches a user.
     Notify { index: u32, number: u32 },
-    /// A message that has waited for its user.
+    /// A stored message, on its way to its user.
     StoredMessage(u64),
     /// A request to a recorder.
     Recorder(RecorderId),
@@ -103,7 +104,7 @@ pub(crate) struct Sent {
     pub(crate) timeout: Option<Duration>,
 }
 
-/// What a name is resolved for, or a user looked up.
+/// The purpose of a DNS resolution or user lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResolveFor {
     Attempt {
@@ -168,7 +169,7 @@ pub(crate) struct Env {
     pub(crate) names: OurNames,
     pub(crate) routing: Routing,
     pub(crate) registrar: Option<Registrar>,
-    /// Lamps, presence and messages of this shard's users.
+    /// BLF, presence and stored messages of this shard's users.
     pub(crate) presence: Option<Presence>,
     pub(crate) served: Served,
     pub(crate) guard: Option<Arc<Guard>>,
@@ -194,7 +195,7 @@ pub(crate) struct Env {
     /// Calls that wait for the cluster to admit them by a limit of their user.
     pub(crate) admission: AdmissionQueue,
     pub(crate) stores: HashMap<StoreId, CallKey>,
-    /// What the calls of transfers want of each other.
+    /// Requests between the calls of transfers.
     pub(crate) transfers: VecDeque<Step>,
     pub(crate) clock: WallClock,
     pub(crate) draining: bool,
@@ -204,7 +205,7 @@ pub(crate) struct Env {
     pub(crate) here: bool,
     /// Until this time, an INVITE may be a repeat of one that another node received.
     pub(crate) taking_over_until: Option<Instant>,
-    /// When the next call that moved here may send its re-INVITEs.
+    /// The time at which the next call that moved here may send its re-INVITEs.
     pub(crate) next_move: Option<Instant>,
     /// Trace every new call.
     pub(crate) trace_all: bool,
@@ -404,7 +405,7 @@ impl Cx<'_> {
         self.env.txn.set_owner(server, purpose);
     }
 
-    /// Cancels an INVITE of ours, if there is one, with the headers `why` in the CANCEL.
+    /// Cancels our INVITE, if there is one, with the headers `why` in the CANCEL.
     pub(crate) fn cancel(&mut self, client: Option<ClientId>, why: Lines) {
         if let Some(client) = client {
             self.env.txn.cancel(self.now, client, why);

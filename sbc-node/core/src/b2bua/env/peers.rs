@@ -13,7 +13,8 @@ use crate::net::{ConnId, Flow, InterfaceId};
 /// Limit for the peers remembered by their connections, and for those being asked for.
 const PEERS_MAX: usize = 4_096;
 
-/// How often the other shards are asked for one peer at most, however many legs need it.
+/// The minimum interval between two questions to the other shards about one peer, however many legs
+/// need it.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// A trunk's peer: the interface and the host that its connections come from.

@@ -7,7 +7,7 @@ use std::time::Instant;
 use slab::Slab;
 
 use crate::net::{Flow, Target};
-use crate::registrar::{Judged, UpstreamPolicy};
+use crate::registrar::{CheckedRegister, UpstreamPolicy};
 use crate::routing::Trunk;
 use crate::sip::Message;
 use crate::transaction::ServerId;
@@ -31,11 +31,11 @@ pub struct CacheStats {
     pub withdraw_refused: u64,
 }
 
-/// Why a REGISTER goes to the core.
-pub(crate) enum Why {
+/// The reason why a REGISTER goes to the core.
+pub(crate) enum RegisterOrigin {
     /// A phone waits for the answer.
-    Phone { server: ServerId, flow: Flow, message: Message, judged: Judged },
-    /// This node sends it by itself, about a Contact of ours.
+    Phone { server: ServerId, flow: Flow, message: Message, checked: CheckedRegister },
+    /// This node sends it by itself, for one of our Contacts.
     Own { contact: Box<str>, what: Own },
 }
 
@@ -50,7 +50,7 @@ pub(crate) enum Own {
 }
 
 pub(crate) struct Pending {
-    pub(crate) why: Why,
+    pub(crate) origin: RegisterOrigin,
     pub(crate) aor: Box<str>,
     pub(crate) policy: Arc<UpstreamPolicy>,
     pub(crate) trunk: Arc<Trunk>,
@@ -70,7 +70,7 @@ pub(crate) struct Pending {
 impl Pending {
     /// A REGISTER that has not been sent to any peer yet.
     pub(crate) fn new(
-        why: Why,
+        origin: RegisterOrigin,
         aor: Box<str>,
         policy: Arc<UpstreamPolicy>,
         trunk: Arc<Trunk>,
@@ -79,7 +79,7 @@ impl Pending {
         expires_s: u32,
     ) -> Pending {
         Pending {
-            why,
+            origin,
             aor,
             policy,
             trunk,
@@ -110,7 +110,7 @@ impl Cache {
         self.pending.is_empty()
     }
 
-    /// When to call [`tick`] next.
+    /// The time at which to call [`tick`] next.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.renewals.deadline()
     }
@@ -123,7 +123,7 @@ impl Cache {
 
     pub(crate) fn take(&mut self, index: usize) -> Pending {
         let pending = self.pending.remove(index);
-        if matches!(pending.why, Why::Own { what: Own::Renew | Own::Ask, .. }) {
+        if matches!(pending.origin, RegisterOrigin::Own { what: Own::Renew | Own::Ask, .. }) {
             self.renewals.under_way = self.renewals.under_way.saturating_sub(1);
         }
         pending
@@ -142,14 +142,14 @@ pub(crate) struct Renewals {
     /// The recoveries of each peer that a round has answered, and its missed probes, by its trunk and
     /// place there.
     pub(crate) seen: HashMap<(Arc<str>, usize), (u32, u32)>,
-    /// When a peer of a trunk last missed a probe, in Unix milliseconds.
+    /// The time at which a peer of a trunk last missed a probe, in Unix milliseconds.
     pub(crate) missed_ms: HashMap<Arc<str>, u64>,
     pub(crate) rounds: Vec<Round>,
-    /// When the rounds go on after a pause.
+    /// The time at which the rounds resume after a pause.
     pub(crate) paused_until: Option<Instant>,
     /// Our own REGISTERs that wait for an answer.
     pub(crate) under_way: usize,
-    /// When a denied user last started a round.
+    /// The time at which a denied user last started a round.
     pub(crate) denied_at: Option<Instant>,
     /// By the trunk of the core.
     pub(crate) proofs: HashMap<Arc<str>, Proof>,

@@ -20,7 +20,7 @@ use crate::timer::TimerKey;
 
 /// A request that is being forwarded outside any dialog.
 pub(crate) struct Relay {
-    /// Tells this relay from an earlier one in the same slot.
+    /// Distinguishes this relay from an earlier one in the same slot.
     pub(crate) number: u32,
     pub(crate) pending: PendingRequest,
     /// The request as the script has left it.
@@ -34,7 +34,7 @@ pub(crate) struct Relay {
     /// one in use.
     pub(crate) contacts: Vec<(usize, LocatedContact)>,
     pub(crate) contact: Option<LocatedContact>,
-    /// How many devices of the user have a MESSAGE and have not answered.
+    /// The number of the user's devices that got a MESSAGE and have not answered.
     pub(crate) devices: usize,
     /// The relay whose MESSAGE this one takes to a single device.
     pub(crate) parent: Option<(u32, u32)>,
@@ -96,16 +96,17 @@ pub(crate) struct Subscription {
     pub(crate) exchanges: SmallVec<[SubscriptionRequest; 1]>,
     pub(crate) next_exchange: u16,
     pub(crate) timer: Option<TimerKey>,
-    /// When it ends if nobody renews it, and when a request was last passed on.
+    /// The time at which it expires unless renewed, and the time at which a request was last passed
+    /// on.
     pub(crate) expires: Instant,
     pub(crate) used: Instant,
     /// Removed once no request is under way.
     pub(crate) over: bool,
-    /// When it was made or last renewed, in Unix milliseconds.
+    /// The time of its creation or last renewal, in Unix milliseconds.
     pub(crate) renewed_ms: u64,
-    /// Until when its row in the replicated state lasts, in Unix milliseconds; 0 without a row.
+    /// The expiry of its row in the replicated state, in Unix milliseconds; 0 without a row.
     pub(crate) row_until_ms: u64,
-    /// A peer is reached in another way than the row says.
+    /// The path to a peer differs from that in the row.
     pub(crate) moved: bool,
 }
 

@@ -1,5 +1,5 @@
-//! What one shard remembers of the requests that the SBC answers for its users, and of the calls that
-//! lamps show. `served/` works with it.
+//! One shard's state for the requests that the SBC answers for its users, and for the calls that
+//! BLF shows. The operations are in `served/`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(crate) struct Served {
     pub(crate) pending: HashMap<ResolveId, (PendingRequest, Arc<Trunk>)>,
     /// Users whose messages are on their way, by the id of the message.
     pub(crate) deliveries: HashMap<u64, Arc<str>>,
-    pub(crate) shown: HashMap<CallId, Shown>,
+    pub(crate) blf: HashMap<CallId, BlfState>,
     /// Calls that wait for phones to wake up, the oldest first.
     pub(crate) sleepers: VecDeque<Sleeper>,
 }
@@ -42,11 +42,11 @@ impl Served {
     pub(crate) fn is_idle(&self) -> bool {
         self.pending.is_empty()
             && self.deliveries.is_empty()
-            && self.shown.is_empty()
+            && self.blf.is_empty()
             && self.sleepers.is_empty()
     }
 
-    /// When the next call has waited long enough for its phone.
+    /// The time at which the next call stops waiting for its phone.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.sleepers.iter().map(|sleeper| sleeper.until).min()
     }
@@ -55,12 +55,12 @@ impl Served {
 /// Calls of users, with the address of record of each.
 pub(crate) type UserCalls = SmallVec<[(Arc<str>, UserCall); 2]>;
 
-/// What the shards of the parties know of a call.
+/// The state of a call as last reported to the shards of its parties.
 #[derive(Debug, Default)]
-pub(crate) struct Shown {
-    /// Changes with everything that a lamp shows. Most messages of a call change nothing.
+pub(crate) struct BlfState {
+    /// Changes with everything that BLF shows. Most messages of a call change nothing.
     pub(crate) mark: u64,
     /// The addresses of record that were called, by the Call-ID of the leg.
     pub(crate) called: SmallVec<[(Arc<str>, Arc<str>); 1]>,
-    pub(crate) told: UserCalls,
+    pub(crate) reported: UserCalls,
 }

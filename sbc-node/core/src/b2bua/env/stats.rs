@@ -28,9 +28,10 @@ pub struct Stats {
     pub media_timeouts: u64,
     /// Errors of the media anchor that no message could report.
     pub media_errors: u64,
-    /// Offers that got no further codecs, because the relay had no capacity to convert.
+    /// Offers that got no further codecs, because the relay had no capacity for transcoding.
     pub transcoding_limited: u64,
-    /// Keys that did not reach a side, because too many waited or the side could not be reached.
+    /// DTMF digits that did not reach a side, because too many waited or the side could not be
+    /// reached.
     pub digits_dropped: u64,
     pub session_timeouts: u64,
     pub no_ack: u64,

@@ -40,7 +40,7 @@ pub(crate) struct Candidate {
     pub(crate) findings: Findings,
     pub(crate) decision: Decision,
     pub(crate) vars: Vars,
-    /// Fields of the script in the call record.
+    /// Fields of the script in the CDR.
     pub(crate) fields: Vars,
     /// The route whose application has been asked.
     pub(crate) controlled_route: Option<std::sync::Arc<str>>,
@@ -48,7 +48,7 @@ pub(crate) struct Candidate {
     pub(crate) has_waited: bool,
 }
 
-/// What waits on a shard for an answer from outside.
+/// The calls of a shard that wait for an answer from outside.
 #[derive(Default)]
 pub(crate) struct Candidates {
     /// With the ticket of the script if that has asked.
@@ -81,9 +81,9 @@ pub(crate) struct FailedTarget {
 #[derive(Debug, Default)]
 pub(crate) struct AdmissionQueue {
     pub(crate) waiting: HashMap<ResolveId, (PendingAdmission, UserLimitKey)>,
-    /// The place where the call now being decided has waited, until it is no longer counted as
-    /// waiting.
-    pub(crate) judged: Option<UserLimitKey>,
+    /// The limit for which the call now being decided has waited, as long as the call still counts
+    /// as waiting.
+    pub(crate) waited_for: Option<UserLimitKey>,
 }
 
 impl AdmissionQueue {

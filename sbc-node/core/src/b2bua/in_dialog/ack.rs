@@ -71,7 +71,7 @@ impl Call {
         let passing = Passing { from, role: Role::Answer, sdp, writer, reader: &mut *reader };
         let answer = media.pass(cx, passing).map_err(|_| ())?;
         Ok(match before {
-            // This side has answered an offer of ours and needs no other description.
+            // This side has answered our own offer and needs no further SDP.
             Some(before) => {
                 reader.sdp = before;
                 None

@@ -82,7 +82,7 @@ impl Call {
         if request.has(HeaderName::Supported) {
             announced.from_change = request.lists(HeaderName::Supported, FROM_CHANGE);
         }
-        // The wish of one person does not hold for another.
+        // One person's request for privacy does not hold for another.
         let same_person = same_user && !other_party;
         announced.private = identity::privacy(request).unwrap_or(announced.private && same_person);
         let private = announced.private;
@@ -138,15 +138,15 @@ impl Call {
         first.as_deref().is_some_and(is_own) || owner.is_some_and(is_own)
     }
 
-    /// Tells the other side about a new identity.
+    /// Announces a new identity to the other side.
     pub(crate) fn announce_identity(
         &mut self,
         cx: &mut Cx<'_>,
         side: Side,
         fork: u8,
-        news: &Message,
+        request: &Message,
     ) {
-        self.identities[slot(side)].unannounced = Some(news.clone());
+        self.identities[slot(side)].unannounced = Some(request.clone());
         let to = side.other();
         let updates = self.leg_at(to, fork).is_some_and(|leg| allows(leg, &Method::Update));
         match self.phase {
@@ -157,7 +157,7 @@ impl Call {
         }
     }
 
-    /// Tells each side about an identity that had to wait for the answer.
+    /// Announces to each side an identity that had to wait for the answer.
     pub(crate) fn announce_identities(&mut self, cx: &mut Cx<'_>) {
         for side in [Side::A, Side::B] {
             if self.identities[slot(side)].unannounced.is_some() {

@@ -1,5 +1,5 @@
-//! What an application does to a call that is up: it holds the call, or puts another party in the place
-//! of one side.
+//! Call control by an application: it holds a call that is up, or replaces one side by another
+//! party.
 
 use bytes::Bytes;
 
@@ -31,7 +31,7 @@ pub enum Control {
         /// A number, a user, or a `sip:`, `sips:` or `tel:` URI.
         to: Box<str>,
     },
-    /// Plays a sound to a side, or handles its keys.
+    /// Plays a prompt to a side, or handles its DTMF.
     Prompt(Side, Prompt),
     /// Starts, pauses, resumes or stops the recording. `by` names who asks, for the event.
     Record { action: RecordingAction, by: Box<str> },
@@ -70,7 +70,7 @@ impl Call {
         }
     }
 
-    /// Offers each side its own description again, with the media off or on.
+    /// Offers each side its own SDP again, with the media off or on.
     fn hold(&mut self, cx: &mut Cx<'_>, on: bool) -> Result<(), Obstacle> {
         if !cx.env.config.calls.anchor_media {
             return Err(Obstacle::Unanchored);
@@ -80,7 +80,7 @@ impl Call {
             let Some(local) = turned(leg, on) else { continue };
             leg.sdp.version += 1;
             leg.sdp.local = Some(local);
-            // The re-INVITE is repeated until the peer knows the new description.
+            // The re-INVITE is repeated until the peer knows the new SDP.
             leg.moved = true;
             self.media.stale = true;
             self.retry_reinvite(cx, side);
@@ -133,7 +133,7 @@ impl Call {
     }
 }
 
-/// The last description that a leg got, with all media off or on. `None` if that is how it is.
+/// The last SDP sent on a leg, with all media off or on. `None` if that changes nothing.
 fn turned(leg: &Leg, off: bool) -> Option<Bytes> {
     let mut sdp = Sdp::parse(leg.sdp.local.as_ref()?).ok()?;
     let wanted =

@@ -1,4 +1,4 @@
-//! How calls end: final failures to the caller, BYE on both legs, and cleaning up.
+//! The end of a call: final failures to the caller, BYE on both legs, and cleaning up.
 
 use bytes::Bytes;
 
@@ -227,7 +227,7 @@ impl Call {
         }
     }
 
-    /// Ends another node's call whose media keys are lost.
+    /// Ends another node's call whose SRTP keys are lost.
     pub(crate) fn end_keyless(&mut self, cx: &mut Cx<'_>, early: bool) {
         let by = EndedBy::Sbc(EndCause::MediaSecurity);
         let reason = "SIP;cause=500;text=\"the keys of the media are lost\"";
@@ -350,7 +350,7 @@ impl Call {
     }
 
     pub(crate) fn send_bye(&mut self, cx: &mut Cx<'_>, side: Side, headers: EndHeaders<'_>) {
-        if self.leg(side).is_some_and(|leg| !leg.has_way()) {
+        if self.leg(side).is_some_and(|leg| !leg.is_reachable()) {
             return self.hold_bye(cx, side);
         }
         let theirs = headers.request.map(|message| self.cross_to(cx, side, 0, message));
@@ -395,7 +395,7 @@ impl Call {
         self.forget_sdp();
     }
 
-    /// Frees the memory of the session descriptions. The call may stay in the table for a while.
+    /// Frees the memory of the SDPs. The call may stay in the table for a while.
     fn forget_sdp(&mut self) {
         self.a.sdp.remote = None;
         self.a.sdp.local = None;

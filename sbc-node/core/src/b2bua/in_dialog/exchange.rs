@@ -37,7 +37,9 @@ impl Call {
             return false;
         }
         let early_tag = self.early_a_tag(to, fork);
-        let Some(leg) = self.leg_at_mut(to, fork).filter(|l| l.has_way()) else { return false };
+        let Some(leg) = self.leg_at_mut(to, fork).filter(|l| l.is_reachable()) else {
+            return false;
+        };
         let seq = leg.dialog.next_seq();
         let early = early_tag.map(|tag| Dialog { local_tag: tag, ..leg.dialog.clone() });
         let dialog = early.as_ref().unwrap_or(&leg.dialog);
@@ -328,7 +330,7 @@ impl Call {
         if let Some(sdp) = sdp {
             return Some(out.finish_with("application/sdp", &sdp));
         }
-        // Session descriptions cross only after the relay has rewritten them.
+        // SDPs cross only after the relay has rewritten them.
         let body = if exchange.kind == ExchangeKind::Plain { any_body(message) } else { None };
         Some(match body {
             Some((kind, body)) => out.finish_with(&kind, &body),
@@ -378,7 +380,7 @@ impl Exchange {
     fn is_open_offer(&self, side: Side, crosses: bool) -> bool {
         match self.kind {
             ExchangeKind::Session { .. } => self.pending.is_some() || self.to == side || crosses,
-            // An UPDATE of our own repeats no description.
+            // Our own UPDATE carries no SDP.
             ExchangeKind::Refresh => self.method == Method::Invite && (self.to == side || crosses),
             ExchangeKind::Prack { offered } => offered,
             ExchangeKind::Plain | ExchangeKind::Bye => false,
@@ -386,8 +388,8 @@ impl Exchange {
     }
 }
 
-/// How long we may wait for the answer that a peer waits for: less than the peer itself, which gives
-/// up after timer F (RFC 3261 §17.1.2.2). An INVITE may take longer.
+/// The timeout for a response that a peer waits for: shorter than that of the peer, which gives up
+/// after timer F (RFC 3261 §17.1.2.2). An INVITE may take longer.
 fn answer_within(cx: &Cx<'_>, pending: &PendingRequest) -> Option<Duration> {
     if pending.request.method() == Some(&Method::Invite) {
         return None;

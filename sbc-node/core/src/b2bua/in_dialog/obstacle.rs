@@ -1,8 +1,8 @@
-//! Why an application cannot change a call.
+//! The reasons why an application cannot change a call.
 
 use crate::contract::RecordingFailure;
 
-/// Why a call cannot be changed.
+/// The reason why a call cannot be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     #[error("there is no such call")]
@@ -21,7 +21,7 @@ pub enum Obstacle {
         "the call has no audio that the SBC can read: it has another codec, or is encrypted from end to end"
     )]
     Unreadable,
-    #[error("keys are 1 to 32 of 0-9, *, # and A-D")]
+    #[error("DTMF must be 1 to 32 digits of 0-9, *, # and A-D")]
     Keys,
     #[error("the call cannot be recorded: {0}")]
     Unrecordable(RecordingFailure),

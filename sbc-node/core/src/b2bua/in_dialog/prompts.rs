@@ -1,4 +1,4 @@
-//! What an application plays to one side of a call, and the keys that it collects from it.
+//! Prompts that an application plays to one side of a call, and the DTMF that it collects from it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,27 +10,27 @@ use crate::b2bua::env::Cx;
 use crate::contract::{AudioEvent, AudioNews, Event, GatherEnd, PressedKeys};
 use crate::media::{Digit, Play, PlayMode, Side};
 
-/// Most keys that are collected or sent at once.
+/// The maximum number of DTMF digits that are collected or sent at once.
 pub const DIGITS_MAX: usize = 32;
-/// The duration of a key that an application sends.
-const KEY_MS: u16 = 120;
-/// How long the end of a prompt is waited for, should the relay's report be lost.
+/// The duration of a DTMF digit that an application sends.
+const DIGIT_MS: u16 = 120;
+/// The longest wait for the end of a prompt, in case the relay's report is lost.
 const PROMPT_MAX: Duration = Duration::from_secs(600);
 
 const _: () = assert!(DIGITS_MAX <= UNSENT_MAX);
 
-/// What an application does with the audio of one side.
+/// An application's command for the audio of one side.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Prompt {
-    /// The side hears a sound instead of the other side.
+    /// The side hears an audio file instead of the other side.
     Play { sound: Arc<str>, repeat: bool },
-    /// Collects keys, which the other side does not get. The first key ends the sound.
+    /// Collects DTMF digits, which the other side does not get. The first digit ends the prompt.
     Gather { sound: Option<Arc<str>>, count: usize, end_key: Option<char>, timeout: Duration },
-    /// Reports each key, which the other side gets too.
+    /// Reports each DTMF digit, which the other side gets too.
     Listen,
-    /// Sends keys to the side.
+    /// Sends DTMF to the side.
     Send(PressedKeys),
-    /// Ends the sound, the collection and the reports.
+    /// Ends the prompt, the collection and the reports.
     Stop,
 }
 
@@ -62,10 +62,10 @@ impl Call {
                 if let Some(sound) = sound {
                     self.play(cx, side, sound, false);
                 }
-                self.wait_for_key(cx, side, sound.is_some());
+                self.wait_for_digit(cx, side, sound.is_some());
             }
             Prompt::Listen => self.media.services_mut(side).listens = true,
-            Prompt::Send(keys) => return self.send_keys(cx, side, keys),
+            Prompt::Send(keys) => return self.send_digits(cx, side, keys),
             Prompt::Stop => {
                 self.end_gather(cx, side, GatherEnd::Stopped);
                 let services = self.media.services_mut(side);
@@ -83,24 +83,25 @@ impl Call {
         self.media.services_mut(side).play = Some(play);
     }
 
-    fn send_keys(
+    fn send_digits(
         &mut self,
         cx: &mut Cx<'_>,
         side: Side,
         keys: &PressedKeys,
     ) -> Result<(), Obstacle> {
-        let digits: Option<Vec<Digit>> = keys.0.chars().map(|k| Digit::new(k, KEY_MS)).collect();
+        let digits: Option<Vec<Digit>> = keys.0.chars().map(|k| Digit::new(k, DIGIT_MS)).collect();
         let digits = digits.filter(|digits| (1..=DIGITS_MAX).contains(&digits.len()));
         for digit in digits.ok_or(Obstacle::Keys)? {
-            self.send_key(cx, side, digit);
+            self.send_digit(cx, side, digit);
         }
         Ok(())
     }
 
-    /// The relay has played the sound of a side to its end.
+    /// The relay has played a side's audio file to its end.
     pub(super) fn played(&mut self, cx: &mut Cx<'_>, side: Side, began_ms: u64) {
         let playing = self.media.services(side).and_then(|services| services.play.as_ref());
-        // Another sound may have replaced it since. Ringback that has ended must not begin again.
+        // Another audio file may have replaced it since. Ringback that has ended must not begin
+        // again.
         if playing.is_none_or(|play| play.began_ms != began_ms || play.mode == PlayMode::Until) {
             return;
         }
@@ -108,14 +109,14 @@ impl Call {
             return self.announced(cx);
         }
         if let Some(play) = self.media.services_mut(side).play.take() {
-            self.tell(cx, side, AudioNews::Played(play.sound));
+            self.emit_audio_event(cx, side, AudioNews::Played(play.sound));
         }
-        self.wait_for_key(cx, side, false);
+        self.wait_for_digit(cx, side, false);
         self.store_change(cx);
     }
 
-    /// Starts the time for the next key, which does not run while the prompt `plays`.
-    fn wait_for_key(&mut self, cx: &mut Cx<'_>, side: Side, plays: bool) {
+    /// Starts the timeout for the next DTMF digit, which does not run while the prompt `plays`.
+    fn wait_for_digit(&mut self, cx: &mut Cx<'_>, side: Side, plays: bool) {
         let key = self.key;
         let Some(gathering) = &mut self.media.services_mut(side).gather else { return };
         let wait = if plays { PROMPT_MAX } else { gathering.timeout };
@@ -123,8 +124,8 @@ impl Call {
         gathering.timer = Some(cx.arm(cx.now + wait, key, CallTimer::Gather(side)));
     }
 
-    /// Adds a key to those that are being collected.
-    pub(crate) fn gather_key(&mut self, cx: &mut Cx<'_>, side: Side, digit: Digit) {
+    /// Adds a DTMF digit to those that are being collected.
+    pub(crate) fn gather_digit(&mut self, cx: &mut Cx<'_>, side: Side, digit: Digit) {
         let services = self.media.services_mut(side);
         let Some(gathering) = &mut services.gather else { return };
         services.play = None;
@@ -135,7 +136,7 @@ impl Call {
         if gathering.keys.0.len() >= gathering.count {
             return self.finish_gather(cx, side, GatherEnd::Complete);
         }
-        self.wait_for_key(cx, side, false);
+        self.wait_for_digit(cx, side, false);
     }
 
     /// Ends the collection in a call that goes on.
@@ -144,11 +145,11 @@ impl Call {
         self.store_change(cx);
     }
 
-    /// Gives the application the keys so far, if any are being collected.
+    /// Gives the application the DTMF digits so far, if any are being collected.
     fn end_gather(&mut self, cx: &mut Cx<'_>, side: Side, end: GatherEnd) {
         let Some(mut gathering) = self.media.services_mut(side).gather.take() else { return };
         cx.disarm(&mut gathering.timer);
-        self.tell(cx, side, AudioNews::Gathered { keys: gathering.keys, end });
+        self.emit_audio_event(cx, side, AudioNews::Gathered { keys: gathering.keys, end });
     }
 
     /// Ends all services, because the call ends or leaves this node.
@@ -162,7 +163,7 @@ impl Call {
         self.media.services = None;
     }
 
-    pub(crate) fn tell(&self, cx: &mut Cx<'_>, side: Side, what: AudioNews) {
+    pub(crate) fn emit_audio_event(&self, cx: &mut Cx<'_>, side: Side, what: AudioNews) {
         cx.event(Event::Audio(Box::new(AudioEvent { call: self.key.id, side, what })));
     }
 }

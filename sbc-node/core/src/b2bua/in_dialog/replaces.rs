@@ -34,8 +34,8 @@ impl Calls {
         self.find_answered(cx, name).or_else(|| self.find_ringing(cx, name))
     }
 
-    /// The caller's dialog of a call that rings at a phone. `name` is the phone's dialog, as lamps show
-    /// it to those who want to pick up the call.
+    /// The caller's dialog of a call that rings at a phone. `name` is the phone's dialog, as BLF
+    /// shows it for call pickup.
     fn find_ringing(&self, cx: &Cx<'_>, name: &DialogName) -> Option<Replaced> {
         let tags = [(&*name.to_tag, &*name.from_tag), (&*name.from_tag, &*name.to_tag)];
         let (call, fork) = tags.into_iter().find_map(|(ours, theirs)| {

@@ -1,4 +1,4 @@
-//! What the relay reports about the audio of a call: keys, ends of sounds, quality, damaged packets.
+//! The relay's reports about the audio of a call: DTMF, end of playback, quality, damaged packets.
 
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
@@ -15,10 +15,10 @@ impl Calls {
                 return;
             }
             match report {
-                MediaReport::Digit { side, digit } => call.key_in_media(cx, side, digit),
+                MediaReport::Digit { side, digit } => call.digit_in_media(cx, side, digit),
                 MediaReport::Played { side, began_ms } => call.played(cx, side, began_ms),
                 MediaReport::BadPayload { side, codec } => {
-                    call.tell(cx, side, AudioNews::BadPayload(codec));
+                    call.emit_audio_event(cx, side, AudioNews::BadPayload(codec));
                 }
                 MediaReport::Quality(intervals) => {
                     for (side, interval) in Side::BOTH.into_iter().zip(intervals) {

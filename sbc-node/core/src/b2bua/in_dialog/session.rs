@@ -40,12 +40,12 @@ impl Call {
         }
         self.update_peer(cx, side, 0, &pending.request);
         let offer = body::sdp(&pending.request);
-        let news = self.identify(cx, side, 0, &pending.request);
+        let is_new_identity = self.identify(cx, side, 0, &pending.request);
         if self.is_refresh(side, offer.as_ref()) {
             // The peer may have a new NAT binding.
             self.media.relearn(cx, side);
             self.answer_refresh(cx, side, 0, &pending);
-            if news {
+            if is_new_identity {
                 self.announce_identity(cx, side, 0, &pending.request);
             }
             return;
@@ -86,8 +86,8 @@ impl Call {
     }
 
     /// Answers an UPDATE in an early dialog whose other side does not support UPDATE, with that
-    /// side's last description. This suffices if the sender has only moved its media or removed
-    /// codecs. The other side gets the change with the 2xx.
+    /// side's last SDP. This suffices if the sender has only moved its media or removed codecs. The
+    /// other side gets the change with the 2xx.
     fn answer_in_place(
         &mut self,
         cx: &mut Cx<'_>,
@@ -153,8 +153,8 @@ impl Call {
         }
     }
 
-    /// Who made the INVITE's offer, if that has no answer yet in an early dialog. An answer in an
-    /// unreliable response counts, because both sides act on it.
+    /// The maker of the INVITE's offer, if that has no answer yet in an early dialog. An answer in
+    /// an unreliable response counts, because both sides act on it.
     fn unanswered_invite(&self, side: Side, fork: u8) -> Option<OpenOffer> {
         let Phase::Setup(setup) = &self.phase else { return None };
         if setup.committing.is_some() {
@@ -206,7 +206,7 @@ impl Call {
         }
     }
 
-    /// Whether a re-INVITE only repeats the description in force.
+    /// Whether a re-INVITE only repeats the SDP in force.
     fn is_refresh(&self, side: Side, offer: Option<&Bytes>) -> bool {
         let known = self.leg(side).and_then(|l| l.sdp.remote.as_ref());
         offer.is_some() && offer == known
@@ -322,8 +322,8 @@ impl Call {
         }
     }
 
-    /// The offer for a side that gets one in every INVITE: the other side's last description, without
-    /// a hold.
+    /// The offer for a side that gets one in every INVITE: the other side's last SDP, without a
+    /// hold.
     fn session_again(&self, cx: &Cx<'_>, from: Side, fork: u8) -> Option<Bytes> {
         self.leg_at(from.other(), fork).filter(|reader| offers_early(cx, reader))?;
         let said = self.leg_at(from, fork)?.sdp.remote.as_ref()?;
@@ -337,7 +337,7 @@ impl Call {
         self.media.roll_back(cx, &mut self.a, self.phase.b_at_mut(fork));
     }
 
-    /// Writes a description of one side for the other.
+    /// Writes an SDP of one side for the other.
     pub(crate) fn cross_sdp(
         &mut self,
         cx: &mut Cx<'_>,
@@ -585,7 +585,7 @@ impl Call {
     }
 }
 
-/// Whether two descriptions have the same streams, each with a codec in common.
+/// Whether two SDPs have the same streams, each with a codec in common.
 fn shares_codecs(one: &[u8], other: &[u8]) -> bool {
     let one = crate::sdp::formats(one);
     let other = crate::sdp::formats(other);

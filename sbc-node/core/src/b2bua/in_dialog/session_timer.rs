@@ -51,7 +51,7 @@ impl Call {
     }
 
     /// Sends our own refresh: an UPDATE if the peer supports it, or else a re-INVITE with our last
-    /// description.
+    /// SDP.
     pub(crate) fn refresh(&mut self, cx: &mut Cx<'_>, side: Side, fork: u8) {
         let Some(leg) = self.leg_at(side, fork) else { return };
         let by_update = allows(leg, &Method::Update) && !leg.moved;
@@ -59,7 +59,7 @@ impl Call {
         self.refresh_by(cx, side, fork, method);
     }
 
-    /// Sends our own refresh by the given method. An INVITE repeats the description in force.
+    /// Sends our own refresh by the given method. An INVITE repeats the SDP in force.
     pub(crate) fn refresh_by(&mut self, cx: &mut Cx<'_>, side: Side, fork: u8, method: Method) {
         let Some(leg) = self.leg_at(side, fork) else { return };
         let timer = leg.timer;
@@ -68,12 +68,14 @@ impl Call {
         let trunk = leg.trunk.clone();
         let other = self.leg_at(side.other(), fork);
         let other = other.map_or_else(Peer::default, |leg| leg.peer);
-        let news = self.unannounced_identity(side).map(|news| self.cross_to(cx, side, fork, &news));
+        let identity = self
+            .unannounced_identity(side)
+            .map(|identity| self.cross_to(cx, side, fork, &identity));
         let sent = self.start_exchange(cx, request, |out| {
             out.header(HeaderName::Allow, wire::Allow { to: &trunk.config, other: &other });
             out.header(HeaderName::Supported, connected::SUPPORTED);
-            if let Some(news) = &news {
-                news.write(out);
+            if let Some(identity) = &identity {
+                identity.write(out);
             }
             if let Some(timer) = &timer {
                 write_wanted_interval(out, timer);

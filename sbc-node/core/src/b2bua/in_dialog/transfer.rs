@@ -34,7 +34,7 @@ use crate::sip::{
     self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr, UriRef,
 };
 
-/// How long the subscription of a REFER lasts at most, in seconds.
+/// The maximum lifetime of a REFER's subscription, in seconds.
 const SUBSCRIPTION_S: u32 = 300;
 
 impl Referred {
@@ -187,10 +187,10 @@ impl Call {
         sip::validate(&invite).is_ok().then_some(invite)
     }
 
-    /// Tells the transferring side how far the call to the target is (RFC 3515 §2.4.4).
+    /// Notifies the transferring side of the progress of the call to the target (RFC 3515 §2.4.4).
     fn notify_progress(&mut self, cx: &mut Cx<'_>, status: u16) {
         let Some(transfer) = self.phase.transfer_mut() else { return };
-        // Several phones that ring are no news.
+        // Further phones that ring cause no further NOTIFY.
         let is_known = std::mem::replace(&mut transfer.notified, status) == status;
         // The other side may hear ringback.
         self.media.stale = true;

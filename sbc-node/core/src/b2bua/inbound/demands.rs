@@ -1,4 +1,5 @@
-//! What a request demands to be understood, by us or by the other side (RFC 3261 §8.2.2.3, §8.2.3).
+//! Extensions and bodies that a request requires us or the other side to understand (RFC 3261
+//! §8.2.2.3, §8.2.3).
 
 use crate::b2bua::env::Refuse;
 use crate::b2bua::gate;
@@ -36,7 +37,7 @@ pub(crate) fn not_understood() -> Refuse {
     Refuse::with(415, "", HeaderName::Accept, "application/sdp".to_owned())
 }
 
-/// Refuses a compressed session description, because we have to read it.
+/// Refuses a compressed SDP, because we have to read it.
 pub(crate) fn encoding(message: &Message) -> Result<(), Refuse> {
     let encoded =
         message.values(HeaderName::ContentEncoding).any(|e| !e.eq_ignore_ascii_case("identity"));

@@ -1,4 +1,4 @@
-//! What routing learns about a request.
+//! Builds the routing query for a request.
 
 use crate::b2bua::emergency::is_emergency;
 use crate::b2bua::env::{Cx, Refuse, Sender};
@@ -44,7 +44,7 @@ pub(crate) fn leaves_tenant(cx: &Cx<'_>, own: &str, host: &str) -> bool {
     cx.env.registrar.as_ref().is_some_and(|r| r.policy().leaves_tenant(domain, host))
 }
 
-/// What routing needs to know about a request.
+/// The routing query for a request.
 pub(crate) fn query<'m>(
     cx: &Cx<'_>,
     message: &'m Message,

@@ -1,5 +1,5 @@
-//! Reports refused requests that leave no call record: an event for the log and for watchers, and
-//! the ladder for an operator who watches all calls.
+//! Reports refused requests that leave no CDR: an event for the log and for watchers, and the
+//! ladder for an operator who watches all calls.
 
 use std::net::IpAddr;
 

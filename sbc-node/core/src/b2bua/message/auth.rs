@@ -25,8 +25,8 @@ pub(crate) struct ChallengeAnswer {
     pub(crate) answerer: Answerer,
 }
 
-/// How often one request is repeated after challenges. Without a limit, a peer that calls every
-/// nonce stale would get requests for ever.
+/// The maximum number of times that a request is repeated after challenges. Without a limit, a peer
+/// that calls every nonce stale would get requests for ever.
 pub(crate) const CHALLENGES_MAX: u8 = 3;
 
 /// Finds the credentials for a challenge. `None` if there are none, or if they were refused before.
@@ -54,7 +54,7 @@ pub(crate) fn answer_for(trunk: &Trunk, challenge: &Message, tried: u8) -> Optio
     again.then_some(ChallengeAnswer { header, answerer })
 }
 
-/// Why a challenge of a trunk was not answered, as a phrase for operators.
+/// The reason why a trunk's challenge was not answered, as a phrase for operators.
 pub(crate) fn why_unanswered(trunk: &Trunk, challenge: &Message) -> String {
     let names = [HeaderName::WwwAuthenticate, HeaderName::ProxyAuthenticate];
     let values = names.into_iter().flat_map(|name| challenge.lines(name));

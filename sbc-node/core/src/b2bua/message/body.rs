@@ -1,14 +1,14 @@
-//! Bodies (RFC 5621): which part is the session description, and which other parts cross.
+//! Bodies (RFC 5621): which part is the SDP, and which other parts cross.
 //!
-//! `answer.rs` rewrites the session description. Every other part crosses byte for byte, with the
-//! headers that describe it, or not at all.
+//! `answer.rs` rewrites the SDP. Every other part crosses byte for byte, with the headers that
+//! describe it, or not at all.
 
 use bytes::Bytes;
 
 use crate::sip::value::{ContentType, Disposition, FromValue};
 use crate::sip::{HeaderName, Message, Method, Part, read_multipart};
 
-/// How deep nested multiparts are opened.
+/// The maximum depth to which nested multiparts are opened.
 const DEPTH_MAX: usize = 3;
 
 /// Headers that describe a part (RFC 2045, RFC 2183, RFC 2392).
@@ -29,7 +29,7 @@ pub(crate) fn is_multipart(message: &Message) -> bool {
     content_type(message).is_some_and(|kind| kind.is_multipart() && kind.params.has("boundary"))
 }
 
-/// The session description that a message carries, if any.
+/// The SDP that a message carries, if any.
 pub(crate) fn sdp(message: &Message) -> Option<Bytes> {
     if message.body().is_empty() {
         return None;
@@ -75,7 +75,7 @@ pub(crate) fn is_free(message: &Message, kind: &str) -> bool {
     !(is_of_session(message) || is_foreign)
 }
 
-/// Whether a session's message has body parts that are not a session description.
+/// Whether a session's message has body parts other than SDP.
 pub(crate) fn has_others(message: &Message) -> bool {
     !message.body().is_empty() && !message.is_sdp() && is_of_session(message)
 }
@@ -84,14 +84,14 @@ pub(crate) fn part(head: &str) -> Part<'_> {
     Part { head, body: b"" }
 }
 
-/// A part of a body that is not a session description, with the lines that describe it.
+/// A body part other than SDP, with the lines that describe it.
 pub(crate) struct Other<'b> {
     pub(crate) head: String,
     pub(crate) body: &'b [u8],
 }
 
-/// The parts of a body that are not a session description. Descriptions for other sessions
-/// (`early-session`, RFC 3959) are left out as well: they name addresses that nobody would relay.
+/// The body parts other than SDP. SDP for other sessions (`early-session`, RFC 3959) is left out as
+/// well: it names addresses that nobody would relay.
 pub(crate) fn others<'b>(message: &Message, body: &'b [u8]) -> Vec<Other<'b>> {
     let Some(kind) = content_type(message) else { return Vec::new() };
     if !kind.is_multipart() {
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn rfc5621_the_description_is_found_among_other_parts() {
+    fn rfc5621_the_sdp_is_found_among_other_parts() {
         let mixed = "multipart/mixed;boundary=b1";
         for (kind, body, wanted) in [
             (

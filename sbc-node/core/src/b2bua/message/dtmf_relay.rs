@@ -1,14 +1,14 @@
-//! The body of an INFO request with a key: `application/dtmf-relay`, or the bare key as
+//! The body of an INFO request with DTMF: `application/dtmf-relay`, or the bare digit as
 //! `application/dtmf`. No RFC defines them, but all gateways write them alike.
 
 use crate::b2bua::body::Body;
 use crate::media::Digit;
 use crate::sip::{HeaderName, Message};
 
-/// The duration of a key whose request names none.
+/// The duration of a DTMF digit whose request names none.
 const USUAL_MS: u16 = 160;
 
-/// The key of an INFO request, if it has one.
+/// The DTMF digit of an INFO request, if it has one.
 pub(crate) fn read(message: &Message) -> Option<Digit> {
     let kind = message.header(HeaderName::ContentType)?.split(';').next()?.trim();
     let body = std::str::from_utf8(message.body()).ok()?;
@@ -27,11 +27,11 @@ fn read_relay(body: &str) -> Option<Digit> {
         fields.find(|(key, _)| key.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
     };
     let duration = value("Duration").and_then(|ms| ms.parse::<u16>().ok());
-    // Receivers miss a shorter tone (ITU-T Q.24), and a longer one would hold up the next keys.
+    // Receivers miss a shorter tone (ITU-T Q.24), and a longer one would delay the next digits.
     key(value("Signal")?, duration.map_or(USUAL_MS, |ms| ms.clamp(60, 2_000)))
 }
 
-/// A key by its label, or by its event code of RFC 4733.
+/// A DTMF digit by its label, or by its event code of RFC 4733.
 fn key(text: &str, duration_ms: u16) -> Option<Digit> {
     match (text.parse::<u8>(), text.parse::<char>()) {
         (Ok(code @ 0..=15), _) => Some(Digit { code, duration_ms }),
@@ -40,7 +40,7 @@ fn key(text: &str, duration_ms: u16) -> Option<Digit> {
     }
 }
 
-/// The body for a key.
+/// The body for a DTMF digit.
 pub(crate) fn write(digit: Digit) -> Body {
     let body = format!("Signal={}\r\nDuration={}\r\n", digit.key(), digit.duration_ms);
     Some(("application/dtmf-relay".to_owned(), body.into()))
@@ -53,13 +53,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_read_as_gateways_write_them() {
+    fn dtmf_is_read_as_gateways_write_it() {
         for (body, expected) in [
             ("Signal=5\r\nDuration=250\r\n", Some(('5', 250))),
             ("signal = #\nduration = 0", Some(('#', 60))),
             ("Signal= 10\r\n", Some(('*', 160))),
             ("Duration=99999\r\nSignal=d\r\n", Some(('D', 160))),
-            // A hook flash is not a key.
+            // A hook flash is not a DTMF digit.
             ("Signal=16\r\nDuration=100\r\n", None),
             ("Signal=\r\n", None),
             ("Signal=55\r\n", None),

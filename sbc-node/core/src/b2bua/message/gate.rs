@@ -1,5 +1,5 @@
-//! Which headers and body parts of a message cross from one trunk to another. `routing/headers.rs` has the
-//! table of headers and rules.
+//! Decides which headers and body parts of a message cross from one trunk to another.
+//! `routing/headers.rs` has the table of headers and rules.
 
 use std::cell::OnceCell;
 

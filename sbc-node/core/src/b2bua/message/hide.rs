@@ -50,8 +50,8 @@ impl<'a> Crossing<'a> {
 }
 
 /// Copies the headers that may cross from `message` into `out`. In a session's requests and
-/// responses it also attaches the body parts that are not a session description; `out` writes them
-/// together with its own body.
+/// responses it also attaches the body parts other than SDP; `out` writes them together with its
+/// own body.
 pub(crate) fn cross(out: &mut Builder, message: &Message, way: &Crossing<'_>) {
     cross_all(out, message, way, HeaderName::Via, is_emergency(message));
 }

@@ -29,8 +29,8 @@ impl Sender {
         })
     }
 
-    /// The registered user for the call record: verified by its password or, without
-    /// authentication, the one in From.
+    /// The registered user for the CDR: verified by its password or, without authentication, the
+    /// one in From.
     pub(crate) fn owner(&self, message: &Message) -> Option<Box<str>> {
         let user = || self.user.clone().or_else(|| named(message));
         self.trunk.config.users.then(user)?.map(|user| (*user).into())

@@ -1,4 +1,5 @@
-//! What our messages contain: what crosses from the other side, who is named, and which way they go.
+//! The content of our messages: the parts that cross from the other side, identities, and next
+//! hops.
 
 pub(crate) mod auth;
 pub(crate) mod body;

@@ -11,8 +11,8 @@ const NAMES: [(Field, Name); 4] = [
     (Field::Pai, Name::Asserted),
 ];
 
-/// Writes numbers without visual separators, and as `translate-in` of their trunk makes them. A service
-/// URN stays: it is no number.
+/// Writes numbers without visual separators, and as `translate-in` of their trunk makes them. A
+/// service URN stays: it is not a number.
 pub(crate) fn internationalise(message: &mut Message, trunk: &TrunkConfig, fields: &[Field]) {
     let mut draft: Option<Draft> = None;
     for (field, name) in NAMES.into_iter().filter(|(field, _)| fields.contains(field)) {

@@ -1,4 +1,4 @@
-//! Why a call ends, for the side that learns it by a BYE or CANCEL (RFC 3326).
+//! The Reason header of a BYE or CANCEL that ends a call (RFC 3326).
 
 use crate::sip::{Message, reason_phrase};
 

@@ -1,4 +1,4 @@
-//! Messages of a call as they come in: the rules of their trunk, their traces, and the way back to
+//! Messages of a call as they come in: the rules of their trunk, their traces, and the flow back to
 //! their sender.
 
 use super::{secure, wire};

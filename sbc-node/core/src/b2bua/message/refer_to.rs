@@ -73,7 +73,7 @@ impl fmt::Display for AtOurs<'_> {
     }
 }
 
-/// The AtOurs-By of a REFER for the other side, unless the referrer withholds its identity from
+/// The Referred-By of a REFER for the other side, unless the referrer withholds its identity from
 /// it.
 pub(crate) fn referred_by(message: &Message, way: &Crossing<'_>) -> Option<(HeaderName, String)> {
     let header = message.headers().find(|header| header.id == HeaderName::ReferredBy)?;
@@ -106,7 +106,7 @@ pub(crate) fn named(cx: &Cx<'_>, message: &Message) -> Result<Option<DialogName>
         _ => None,
     };
     let name = value.map(|value| DialogName::parse(&value).ok_or(())).transpose()?;
-    // A phone may know the dialog from a body that tells who talks to whom.
+    // A phone may know the dialog from a `dialog-info` body (RFC 4235).
     Ok(name.map(|name| match cx.env.txn.ids_ref().hints().unveil(&name.call_id) {
         Some(call_id) => DialogName { call_id, ..name },
         None => name,

@@ -103,7 +103,7 @@ pub(crate) fn named_host(cx: &Cx<'_>, hop: &PeerPath, to: &TrunkConfig) -> Optio
     }
 }
 
-/// Where requests to this hop are sent.
+/// The destination of requests to this hop.
 pub(crate) fn destination(hop: &PeerPath) -> Destination {
     match hop.flow {
         Some(flow) if flow.conn.is_some() => Destination::Flow(flow),

@@ -1,8 +1,7 @@
-//! Offer/answer and the media anchor (RFC 3264). A description from one side gets its ports, is
-//! reported to the anchor, and is written for the other side with our addresses.
+//! Offer/answer and the media anchor (RFC 3264). An SDP from one side gets its ports, is reported
+//! to the anchor, and is written for the other side with our addresses.
 //!
-//! The operations that call this know which transaction carries the description and
-//! whether it is an offer.
+//! The operations that call this know which transaction carries the SDP and whether it is an offer.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -19,7 +18,7 @@ use crate::routing::Hold;
 use crate::sdp::{Anchoring, Sdp, Stream, StreamAnchor};
 
 impl Media {
-    /// Takes a description from one side and returns the text for the other.
+    /// Takes an SDP from one side and returns the text for the other.
     pub(crate) fn pass(&mut self, cx: &mut Cx<'_>, mut p: Passing<'_>) -> Result<Bytes, Refusal> {
         let mut sdp = Sdp::parse(p.sdp).map_err(|_| not_acceptable("Bad Session Description"))?;
         if !cx.env.config.calls.anchor_media {
@@ -50,7 +49,7 @@ impl Media {
         Ok(body)
     }
 
-    /// Our description on a leg, as the answer to an offer that only repeats its peer's last description.
+    /// Our SDP on a leg, as the answer to an offer that only repeats its peer's last SDP.
     pub(crate) fn repeated(&self, cx: &mut Cx<'_>, leg: &Leg) -> Option<Bytes> {
         let said = leg.sdp.local.clone()?;
         if !self.secured {
@@ -132,8 +131,8 @@ impl Media {
         Ok(())
     }
 
-    /// The protection and the telephone events of an answer, by `m=` line; empty if all packets pass
-    /// unchanged.
+    /// The protection and the telephone-event formats of an answer, by `m=` line; empty if all
+    /// packets pass unchanged.
     fn secure_answer(
         &mut self,
         cx: &mut Cx<'_>,
@@ -196,8 +195,9 @@ impl Media {
         Ok(StreamAnchor::Relay { rtp, rtcp })
     }
 
-    /// Takes the answer of `side` to our own offer, which only repeated the session in force. Nothing is
-    /// sent on. After a transfer, another endpoint may answer, with other keys and without ICE.
+    /// Takes the answer of `side` to our own offer, which only repeated the session in force.
+    /// Nothing is sent on. After a transfer, another endpoint may answer, with other SRTP keys and
+    /// without ICE.
     pub(crate) fn note(
         &mut self,
         cx: &mut Cx<'_>,
@@ -240,18 +240,18 @@ impl Media {
         self.codecs = Some(names.into());
     }
 
-    /// Codec or format names of the last answer, one entry per live stream. `description` is that of
-    /// leg A, for calls that another node has answered.
-    pub(crate) fn codecs(&self, description: Option<&Bytes>) -> Vec<String> {
+    /// Codec or format names of the last answer, one entry per live stream. `sdp_text` is that of leg A,
+    /// for calls that another node has answered.
+    pub(crate) fn codecs(&self, sdp_text: Option<&Bytes>) -> Vec<String> {
         match &self.codecs {
             Some(names) => names.lines().map(str::to_owned).collect(),
-            None => codecs_of(description),
+            None => codecs_of(sdp_text),
         }
     }
 }
 
-/// The state of recording that a side is told (RFC 7866 §7.1.2). The other side may record the call, too, and
-/// says so in its description `theirs`.
+/// The recording state to indicate to a side (RFC 7866 §7.1.2). The other side may record the call,
+/// too, and says so in its SDP `theirs`.
 pub(crate) fn indicated(ours: RecordingState, theirs: &[u8]) -> RecordingState {
     match memchr::memmem::find(theirs, b"\na=record:on") {
         Some(_) => RecordingState::On,
@@ -259,9 +259,9 @@ pub(crate) fn indicated(ours: RecordingState, theirs: &[u8]) -> RecordingState {
     }
 }
 
-/// Codec or format names of a description that we sent, one entry per live stream.
-pub(crate) fn codecs_of(description: Option<&Bytes>) -> Vec<String> {
-    let media = description.map_or_else(Vec::new, |d| crate::sdp::formats(d));
+/// Codec or format names of an SDP that we sent, one entry per live stream.
+pub(crate) fn codecs_of(sdp_text: Option<&Bytes>) -> Vec<String> {
+    let media = sdp_text.map_or_else(Vec::new, |d| crate::sdp::formats(d));
     codecs(&media).map(str::to_owned).collect()
 }
 
@@ -295,8 +295,8 @@ fn answered_security(
     (0..sdp.media().len()).map(security).collect()
 }
 
-/// Writes a description with our addresses. The version goes up only if the text differs from the
-/// last one on that leg (RFC 3264 §8).
+/// Writes an SDP with our addresses. The version goes up only if the text differs from the last one
+/// on that leg (RFC 3264 §8).
 pub(super) fn write(
     sdp: &mut Sdp<'_>,
     rewrite: &Rewrite,

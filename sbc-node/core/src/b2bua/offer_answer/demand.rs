@@ -1,4 +1,4 @@
-//! Which protection the trunk and the transport of a leg ask for.
+//! The media protection that the trunk and the transport of a leg demand.
 
 use crate::b2bua::call::Leg;
 use crate::net::Transport;
@@ -38,8 +38,8 @@ pub(crate) fn counts_events_by_codec(leg: &Leg) -> bool {
     to_offer(leg) == Some(MediaSecurity::Dtls)
 }
 
-/// Whether we answer an offer on a leg with an SDES key. Keys beside plain RTP (RFC 8643) count only for
-/// trunks that use them.
+/// Whether we answer an offer on a leg with an SDES key. SRTP keys beside plain RTP (RFC 8643)
+/// count only for trunks that use them.
 pub(crate) fn answers_with_key(leg: &Leg, asked: &Security) -> bool {
     let setting = leg.trunk.config.media_security;
     let optional = matches!(setting, Some(MediaSecurity::Optional | MediaSecurity::Sdes));

@@ -1,8 +1,8 @@
-//! Telephone events (RFC 4733) between endpoints that count them at different clock rates.
+//! DTMF (RFC 4733) between endpoints that use telephone-event at different clock rates.
 //!
 //! Browsers send events only at the clock rate of their codec: 48 kHz with Opus. Most phones know
-//! events at 8 kHz only. An offer therefore gets the rates that its reader may need, the answer names a
-//! format that the offerer knows, and the relay converts where the two differ.
+//! events at 8 kHz only. An offer therefore gets the rates that its reader may need, the answer
+//! names a format that the offerer knows, and the relay translates where the two differ.
 
 use media_types::{Dtmf, EventFormat};
 use smallvec::SmallVec;
@@ -48,7 +48,7 @@ pub(crate) fn answer(
     let mut transcodings = SmallVec::new();
     for (index, media) in sdp.media_mut().iter_mut().enumerate() {
         let ended = answered.get(index).is_some_and(|answered| answered.security.is_some());
-        // The relay cannot read what passes with the keys of the endpoints.
+        // The relay cannot read a stream that passes with the SRTP keys of the endpoints.
         let is_readable = ended || !media.may_be_secured();
         let before = asked.media().get(index).zip(offered.media().get(index));
         transcodings.push(match before {
@@ -63,7 +63,7 @@ pub(crate) fn answer(
     transcodings
 }
 
-/// Whether a description has events at another rate than the usual one.
+/// Whether an SDP has events at another rate than the usual one.
 fn has_odd_events(sdp: &[u8]) -> bool {
     let name = b"telephone-event/";
     memchr::memmem::find_iter(sdp, name)
@@ -128,11 +128,10 @@ fn fit(answer: &mut Media<'_>, asked: &Media<'_>, by_codec: bool) {
     }
 }
 
-/// A stream in our last description on a leg and in that of its peer.
+/// A stream in our last SDP on a leg and in that of its peer.
 pub(crate) type Stream<'m, 'a> = (&'m Media<'a>, &'m Media<'a>);
 
-/// How the events of each of two endpoints change on their way to the other one; `None` if they pass as
-/// they are.
+/// The translation of each endpoint's events for the other one; `None` if they pass as they are.
 pub(crate) fn transcodings_of(a: Stream<'_, '_>, b: Stream<'_, '_>) -> Option<[Dtmf; 2]> {
     // The answer has the fewest codecs. It decides which one is used.
     let count = |media: &&Media<'_>| media.codecs().iter().filter(|c| !c.is_auxiliary()).count();

@@ -4,7 +4,7 @@ use crate::b2bua::call::Leg;
 use crate::b2bua::env::Cx;
 use crate::routing::CodecPolicy;
 
-/// Whether a leg's peer gets an offer of ours if the other side makes none.
+/// Whether a leg's peer gets our own offer if the other side makes none.
 pub(crate) fn offers_early(cx: &Cx<'_>, leg: &Leg) -> bool {
     leg.trunk.config.early_offer && cx.env.config.calls.anchor_media
 }

@@ -1,8 +1,8 @@
 //! Encryption of media: what we offer and answer on each leg, and what the relay does with the
 //! packets.
 //!
-//! Each leg has its own protection, and the SBC translates. Our keys and credentials are in the last
-//! description that we sent on the leg, and nowhere else: a later description repeats them, and a node
+//! Each leg has its own protection, and the SBC translates. Our SRTP keys and ICE credentials are
+//! in the last SDP that we sent on the leg, and nowhere else: a later SDP repeats them, and a node
 //! that takes the call over finds them in its record.
 
 use std::borrow::Cow;
@@ -32,7 +32,7 @@ fn refuse(reason: &'static str) -> Refusal {
     Refusal { status: 488, reason, retry: false }
 }
 
-/// A leg's last descriptions.
+/// A leg's last SDPs.
 pub(crate) struct LegSdp<'s> {
     local: Option<Sdp<'s>>,
     remote: Option<Sdp<'s>>,
@@ -48,19 +48,19 @@ impl<'s> LegSdp<'s> {
         LegSdp { local: parse(local), remote: parse(remote) }
     }
 
-    /// Stream `index` in our last description.
+    /// Stream `index` in our last SDP.
     pub(crate) fn local(&self, index: usize) -> Option<Security> {
         self.local.as_ref()?.security(index)
     }
 
-    /// The `m=` section of stream `index` in both descriptions.
+    /// The `m=` section of stream `index` in both SDPs.
     pub(crate) fn stream(&self, index: usize) -> Option<dtmf::Stream<'_, 's>> {
         let ours = self.local.as_ref()?;
         let theirs = self.remote.as_ref()?;
         Some((ours.media().get(index)?, theirs.media().get(index)?))
     }
 
-    /// The direction of stream `index` in our last description.
+    /// The direction of stream `index` in our last SDP.
     pub(crate) fn our_direction(&self, index: usize) -> Option<Direction> {
         Some(self.local.as_ref()?.stream(index)?.direction)
     }
@@ -71,7 +71,7 @@ impl<'s> LegSdp<'s> {
         both.is_some_and(|(ours, theirs)| ice::finds_address(&ours, &theirs))
     }
 
-    /// Stream `index` in the peer's last description.
+    /// Stream `index` in the peer's last SDP.
     fn remote(&self, index: usize) -> Option<Security> {
         self.remote.as_ref()?.security(index)
     }
@@ -101,11 +101,11 @@ pub(crate) fn is_plain(sdp: &Sdp<'_>, writer: &Leg, reader: &Leg) -> bool {
     free && !sdp.media().iter().any(|media| media.may_be_secured())
 }
 
-/// The way of an offer from one leg to the other.
+/// The path of an offer from one leg to the other.
 pub(crate) struct OfferPath<'w, 's> {
     /// The protection that the writer must use.
     pub(crate) demanded: Option<MediaSecurity>,
-    /// The relay has to read the audio, so keys do not pass unless a trunk demands it.
+    /// The relay has to read the audio, so SRTP keys do not pass unless a trunk demands it.
     pub(crate) reads_audio: bool,
     pub(crate) reader: &'w Leg,
     pub(crate) writer_sdp: &'w LegSdp<'s>,
@@ -113,14 +113,14 @@ pub(crate) struct OfferPath<'w, 's> {
 }
 
 impl OfferPath<'_, '_> {
-    /// Whether the keys of the writer's last description are those that the reader has from us, or
+    /// Whether the SRTP keys of the writer's last SDP are those that the reader has from us, or
     /// there are none on either leg.
     fn passed(&self, index: usize, ours: &Security) -> bool {
         self.writer_sdp.remote(index).is_some_and(|theirs| passes(ours, &theirs))
     }
 
-    /// Whether keys end at the SBC although neither trunk has a setting.
-    fn ends_keys(&self) -> bool {
+    /// Whether the SBC terminates SRTP although neither trunk has a setting.
+    fn terminates_srtp(&self) -> bool {
         self.reads_audio && self.demanded.is_none() && to_offer(self.reader).is_none()
     }
 
@@ -149,8 +149,8 @@ pub(crate) fn offer(
         // A session keeps its protection.
         Some(_) if passed && scheme != Scheme::Dtls => None,
         Some(former) => Some(in_force(former)),
-        // RFC 8643: keys beside plain RTP would encrypt the stream from end to end.
-        None if scheme == Scheme::Plain && !offered.keys.is_empty() && way.ends_keys() => {
+        // RFC 8643: SRTP keys beside plain RTP would encrypt the stream from end to end.
+        None if scheme == Scheme::Plain && !offered.keys.is_empty() && way.terminates_srtp() => {
             Some(MediaSecurity::Optional)
         }
         None => wanted(way, scheme)?,
@@ -181,7 +181,7 @@ pub(crate) fn offer_other(media: &Media<'_>, way: &OfferPath<'_, '_>) -> Result<
     Ok(())
 }
 
-/// The setting that stands for the protection of our last description.
+/// The setting that stands for the protection of our last SDP.
 fn in_force(former: &Security) -> MediaSecurity {
     match former.scheme {
         Scheme::Plain if former.keys.is_empty() => MediaSecurity::Plain,
@@ -216,7 +216,7 @@ fn accepted(from: Option<MediaSecurity>, offered: &Security) -> Result<Scheme, R
     }
 }
 
-/// How a first offer goes to its reader; `None` for unchanged.
+/// The protection of a first offer towards its reader; `None` for unchanged.
 fn wanted(way: &OfferPath<'_, '_>, scheme: Scheme) -> Result<Option<MediaSecurity>, Refusal> {
     let ends = !matches!(way.demanded, None | Some(MediaSecurity::EndToEnd));
     match (to_offer(way.reader), scheme) {
@@ -225,14 +225,14 @@ fn wanted(way: &OfferPath<'_, '_>, scheme: Scheme) -> Result<Option<MediaSecurit
         }
         (None | Some(MediaSecurity::EndToEnd), Scheme::Plain) => Ok(None),
         (Some(MediaSecurity::EndToEnd), Scheme::Sdes) => Ok(None),
-        (None, Scheme::Sdes) if way.ends_keys() => Ok(Some(MediaSecurity::Sdes)),
+        (None, Scheme::Sdes) if way.terminates_srtp() => Ok(Some(MediaSecurity::Sdes)),
         (None, Scheme::Sdes) if !ends => Ok(None),
         (None, Scheme::Sdes | Scheme::Dtls) => Ok(Some(MediaSecurity::Plain)),
         (Some(to), _) => Ok(Some(to)),
     }
 }
 
-/// What we offer on a leg. Keys and credentials of the former description stay.
+/// The protection that we offer on a leg. SRTP keys and ICE credentials of the former SDP stay.
 pub(crate) fn offered_by_us(
     cx: &mut Cx<'_>,
     wanted: MediaSecurity,
@@ -310,7 +310,7 @@ pub(crate) fn answer(
     let (Some(sent), Some(asked)) = (sent, reader_sdp.remote(index)) else {
         return Ok(AnsweredStream::default());
     };
-    // Keys that were not offered do not cross.
+    // SRTP keys that were not offered do not cross.
     if passes(&sent, &asked) && (offered || answered.keys.is_empty()) {
         return Ok(AnsweredStream::default());
     }
@@ -380,8 +380,8 @@ pub(crate) fn answered_by_us(
     Ok(Security { keys: smallvec![key], rtcp_mux, ..base })
 }
 
-/// Our last description on a leg as an answer to the peer's last one: it may have been an offer, with
-/// several keys and an open role.
+/// Our last SDP on a leg as an answer to the peer's last one: it may have been an offer, with
+/// several SRTP keys and an open role.
 pub(crate) fn as_answer(cx: &mut Cx<'_>, leg: &Leg) -> Option<Bytes> {
     let sdps = LegSdp::new(&leg.sdp);
     let mut sdp = sdps.local.clone()?;
@@ -405,7 +405,7 @@ pub(crate) fn as_answer(cx: &mut Cx<'_>, leg: &Leg) -> Option<Bytes> {
     Some(sdp.to_bytes())
 }
 
-/// Whether the keys of one side's description are those that we sent to the other side, or there are
+/// Whether the SRTP keys of one side's SDP are those that we sent to the other side, or there are
 /// none on either.
 fn passes(sent: &Security, asked: &Security) -> bool {
     let shared = sent.keys.iter().any(|a| asked.keys.iter().any(|b| a.key == b.key));
@@ -420,7 +420,7 @@ fn other(role: Role) -> Role {
     }
 }
 
-/// Our role in the handshake, by both descriptions of a leg.
+/// Our role in the handshake, by both SDPs of a leg.
 fn role(ours: &Security, theirs: Option<&Security>) -> Role {
     match (ours.setup, theirs.and_then(|theirs| theirs.setup)) {
         (Some(Setup::As(role)), _) => role,
@@ -429,9 +429,10 @@ fn role(ours: &Security, theirs: Option<&Security>) -> Role {
     }
 }
 
-/// The keys that an offer and its answer agree on. An answer repeats the tag of the line that it accepts
-/// (RFC 4568 §5.1.2), but Teams, Webex and others number their lines anew. Then the suite tells. If
-/// several lines have it, the one without an MKI is meant for us, because we offer none.
+/// The SRTP keys that an offer and its answer agree on. An answer repeats the tag of the line that
+/// it accepts (RFC 4568 §5.1.2), but Teams, Webex and others renumber their lines. Then the suite
+/// decides. If several lines have it, the one without an MKI is meant for us, because we offer
+/// none.
 fn agreed_keys(ours: &Security, theirs: &Security) -> Option<SrtpKeys> {
     let mut pairs = SmallVec::<[(&Crypto, &Crypto); 4]>::new();
     for their in &theirs.keys {
@@ -449,7 +450,7 @@ fn is_plain_answer(theirs: &Security) -> bool {
     theirs.scheme == Scheme::Plain && theirs.keys.is_empty()
 }
 
-/// What the relay does with the packets of a stream on one leg, by both descriptions. `theirs` is `None`
+/// The relay's protection of a stream on one leg, by our SDP and the peer's. `theirs` is `None`
 /// before the answer.
 pub(crate) fn protection(ours: &Security, theirs: Option<&Security>) -> Protection {
     if ours.scheme == Scheme::Dtls && theirs.is_some_and(is_plain_answer) {
@@ -475,16 +476,17 @@ fn is_unchanged(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> bool {
     let through = |from: &LegSdp<'_>, to: &LegSdp<'_>| {
         from.remote(index).zip(to.local(index)).is_some_and(|(asked, sent)| passes(&sent, &asked))
     };
-    // An answer may pass one of the keys that its offer did not have.
+    // An answer may pass an SRTP key that its offer did not have.
     through(a, b) && through(b, a)
 }
 
-/// Whether stream `index` is encrypted with the keys of its endpoints, so that the relay cannot read it.
+/// Whether stream `index` is encrypted with the SRTP keys of its endpoints, so that the relay
+/// cannot read it.
 pub(crate) fn is_end_to_end(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> bool {
     a.local(index).is_some_and(|ours| !ours.keys.is_empty()) && is_unchanged(a, b, index)
 }
 
-/// What the relay does with the packets of stream `index`, for both legs.
+/// The relay's protection of stream `index`, for both legs.
 pub(crate) fn protections(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> [Protection; 2] {
     let unchanged = is_unchanged(a, b, index);
     let ours = |leg: &LegSdp<'_>| leg.local(index).unwrap_or_default();
@@ -503,7 +505,7 @@ pub(crate) fn protections(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> [Prot
 }
 
 impl Call {
-    /// How each stream is encrypted on both legs; empty until the call is answered.
+    /// The encryption of each stream on both legs; empty until the call is answered.
     pub(crate) fn encryptions(&self) -> Vec<[Encryption; 2]> {
         let Some(b) = self.phase.b() else { return Vec::new() };
         let streams = &self.media.streams;

@@ -1,5 +1,4 @@
-//! The audio formats that the two descriptions of a leg agree on, and what has to be converted between
-//! two legs.
+//! The audio formats that offer and answer of a leg agree on, and the transcoding between two legs.
 
 use media_types::{AudioFormat, DtmfForm, Processing, Transcoding};
 use smallvec::SmallVec;
@@ -9,15 +8,15 @@ use crate::media::AudioCodec;
 use crate::routing::DtmfMode;
 use crate::sdp::{Codec, Media};
 
-/// A codec that both descriptions of a leg have.
+/// A codec that both SDPs of a leg have.
 struct Agreed<'m> {
-    /// As our description has it: the endpoint sends with this payload type (RFC 3264 §5.1).
+    /// As our SDP has it: the endpoint sends with this payload type (RFC 3264 §5.1).
     ours: Codec<'m>,
     /// The payload type that the endpoint takes.
     theirs: u8,
 }
 
-/// The agreed codecs in the order of the answer, which is the description with fewer of them.
+/// The agreed codecs in the order of the answer, which is the SDP with fewer of them.
 fn agreed<'m>((ours, theirs): Stream<'m, '_>) -> SmallVec<[Agreed<'m>; 4]> {
     let ours = ours.media_codecs();
     let theirs = theirs.media_codecs();
@@ -32,7 +31,7 @@ fn agreed<'m>((ours, theirs): Stream<'m, '_>) -> SmallVec<[Agreed<'m>; 4]> {
     agreed.into_iter().map(|(_, agreed)| agreed).collect()
 }
 
-/// The codecs of a leg's stream that the SBC can convert, the one in use first.
+/// The codecs of a leg's stream that the SBC can transcode, the one in use first.
 pub(super) fn codecs_in_force(stream: Stream<'_, '_>) -> SmallVec<[AudioCodec; 4]> {
     agreed(stream).iter().filter_map(|agreed| agreed.ours.audio_codec()).collect()
 }
@@ -67,8 +66,8 @@ pub(super) fn endpoint(stream: Stream<'_, '_>) -> Processing {
     }
 }
 
-/// How the packets from the endpoint of `from` change for that of `to`. Nothing changes if the other
-/// side knows the codec in use, so that the stream can stay in the kernel.
+/// The transcoding of packets from the endpoint of `from` for that of `to`. Nothing changes if the
+/// other side knows the codec in use, so that the stream can stay in the kernel.
 pub(super) fn transcodings(from: Stream<'_, '_>, to: Stream<'_, '_>) -> SmallVec<[Transcoding; 1]> {
     let sent = agreed(from);
     let taken = agreed(to);
@@ -85,7 +84,7 @@ pub(super) fn transcodings(from: Stream<'_, '_>, to: Stream<'_, '_>) -> SmallVec
         let Some(codec) = sent.ours.audio_codec() else { continue };
         let from = AudioFormat { payload_type: sent.ours.payload, codec };
         transcodings.push(Transcoding { from, to });
-        // Some phones send with the payload type of their own description.
+        // Some phones send with the payload type of their own SDP.
         if sent.theirs != sent.ours.payload {
             let from = AudioFormat { payload_type: sent.theirs, codec };
             transcodings.push(Transcoding { from, to });
@@ -94,7 +93,7 @@ pub(super) fn transcodings(from: Stream<'_, '_>, to: Stream<'_, '_>) -> SmallVec
     transcodings
 }
 
-/// The form of an endpoint's keys: that of its trunk, as far as its descriptions allow it.
+/// The form of an endpoint's DTMF: that of its trunk, as far as its SDP allows it.
 pub(super) fn dtmf_form(mode: DtmfMode, endpoint: &Processing) -> DtmfForm {
     // Other codecs distort tones.
     let carries_tones = endpoint.formats.first().is_some_and(|format| {

@@ -1,6 +1,6 @@
-//! Who uses ICE on a leg (RFC 8445, RFC 8839).
+//! The use of ICE on a leg (RFC 8445, RFC 8839).
 //!
-//! Connectivity checks find the peer's address if both descriptions of the leg have ICE, and at least one
+//! Connectivity checks find the peer's address if both offer and answer have ICE, and at least one
 //! of the two agents sends checks. In all other cases media uses the addresses in `c=` and `m=`.
 
 use data_encoding::BASE64;
@@ -23,7 +23,7 @@ pub(crate) fn is_lite(cx: &Cx<'_>, leg: &Leg, former: Option<&Security>) -> bool
     !interface.is_some_and(|interface| interface.full_ice)
 }
 
-/// Whether our answer to a peer's offer of a stream has ICE. `former` is our last description.
+/// Whether our answer to a peer's offer of a stream has ICE. `former` is our last SDP.
 pub(crate) fn is_answered(
     cx: &Cx<'_>,
     leg: &Leg,
@@ -37,17 +37,17 @@ pub(crate) fn is_answered(
     if asked.lite && is_lite(cx, leg, former) {
         return false;
     }
-    // With keys in SDP, ICE is used only where it is configured.
+    // With SDES, ICE is used only where it is configured.
     asked.scheme == Scheme::Dtls || (leg.trunk.config.ice && answers_with_key(leg, asked))
 }
 
-/// Whether connectivity checks find the address of a leg's peer, by both descriptions.
+/// Whether connectivity checks find the address of a leg's peer, by both SDPs.
 pub(crate) fn finds_address(ours: &Security, theirs: &Security) -> bool {
     let both = ours.ice.is_some() && theirs.ice.is_some();
     both && !(ours.lite && theirs.lite)
 }
 
-/// What the relay does about ICE on a leg. `theirs` is `None` before the answer, when checks may come
+/// The relay's ICE parameters for a leg. `theirs` is `None` before the answer, when checks may come
 /// already.
 pub(crate) fn of_relay(ours: &Security, theirs: Option<&Security>) -> Option<Ice> {
     let credentials = ours.ice.clone()?;

@@ -1,15 +1,14 @@
-//! The session descriptions of a call: what each side offers and answers, and what we write in its
-//! place.
+//! The SDP of a call: the offers and answers of each side, and those that we write in their place.
 //!
 //! | file | |
 //! |---|---|
-//! | `offer.rs`, `answer.rs` | a description on its way to the other side |
-//! | `passing.rs` | what a description becomes for the other side, or why it is refused |
-//! | `encryption.rs`, `ice.rs` | keys and connectivity checks of each leg |
-//! | `dtmf.rs`, `early_offer.rs` | telephone events; offers that we make |
+//! | `offer.rs`, `answer.rs` | an SDP on its way to the other side |
+//! | `passing.rs` | the rewritten SDP for the other side, or its refusal |
+//! | `encryption.rs`, `ice.rs` | SRTP keys and connectivity checks of each leg |
+//! | `dtmf.rs`, `early_offer.rs` | DTMF (RFC 4733); offers that we make |
 //! | `transcode.rs`, `fax.rs`, `hold_music.rs`, `own_answer.rs` | codecs, directions and answers for the media services |
-//! | `formats.rs`, `processing.rs` | what the relay does with the audio |
-//! | `streams.rs`, `rollback.rs` | what the relay has of a call; a refused offer changes nothing |
+//! | `formats.rs`, `processing.rs` | the relay's processing of the audio |
+//! | `streams.rs`, `rollback.rs` | the relay's streams of a call; a refused offer changes nothing |
 
 pub(super) mod answer;
 pub(super) mod demand;

@@ -42,7 +42,8 @@ struct Secured {
     securities: Securities,
     /// For the answer to the writer.
     answers: SmallVec<[ToAnswer; 1]>,
-    /// Why the last of the streams was declined whose protection cannot be carried on.
+    /// The refusal of the last stream that was declined because its protection cannot be carried
+    /// on.
     refused: Option<Refusal>,
 }
 
@@ -124,23 +125,23 @@ impl Media {
         Ok(Rewrite { anchors, securities })
     }
 
-    /// Adds the codecs that the SBC may convert to. If the relay has no capacity for that, returns the
-    /// refusal for an offer that is not acceptable without them.
+    /// Adds the codecs that the SBC may transcode to. If the relay has no capacity for that,
+    /// returns the refusal for an offer that is not acceptable without them.
     fn add_codecs(
         &self,
         cx: &mut Cx<'_>,
         sdp: &mut Sdp<'_>,
         p: &Passing<'_>,
     ) -> Result<transcode::Added, Refusal> {
-        let converted = self.before.is_some() && self.is_transcoded();
-        if !converted && p.reader.trunk.config.audio.transcode.is_empty() {
+        let transcoded = self.before.is_some() && self.is_transcoded();
+        if !transcoded && p.reader.trunk.config.audio.transcode.is_empty() {
             return Ok(transcode::Added::new());
         }
-        if !converted && !cx.anchor.can_transcode() {
+        if !transcoded && !cx.anchor.can_transcode() {
             cx.env.stats.transcoding_limited += 1;
             return Err(not_acceptable("Transcoding Limit"));
         }
-        Ok(transcode::add_codecs(sdp, p.reader, converted))
+        Ok(transcode::add_codecs(sdp, p.reader, transcoded))
     }
 
     /// Whether we had to decline a stream that runs now. Its peer would lose it by a refused change.
@@ -194,7 +195,7 @@ impl Media {
         let writer_sdp = LegSdp::new(&p.writer.sdp);
         let reader_sdp = LegSdp::new(&p.reader.sdp);
         let way = OfferPath {
-            // What the writer should have offered does not matter if the offer is ours.
+            // The protection demanded of the writer does not matter if the offer is ours.
             demanded: demand::demanded(p.writer).filter(|_| p.role != Role::OurOffer),
             reads_audio: self.may_be_recorded || processing::reads_audio(p.writer, p.reader),
             reader: p.reader,

@@ -1,4 +1,5 @@
-//! The answer that the SBC gives itself, so that a caller hears a sound before any target answers.
+//! The SBC's own SDP answer, so that a caller hears an announcement or ringback tone before any
+//! target answers.
 
 use bytes::Bytes;
 
@@ -30,7 +31,7 @@ impl Media {
         };
         a.sdp.ipv6 = is_ipv6(&asked).or(a.sdp.ipv6);
         encryption::check_offered(a, &offered)?;
-        // Keys that have passed from a target are not ours to use.
+        // SRTP keys that have passed from a target are not ours to use.
         let former = if self.secured { LegSdp::new(&a.sdp).local(index) } else { None };
         let before = FormerSecurity::default();
         let ours = encryption::answered_by_us(cx, &offered, former.as_ref(), a, before)?;
@@ -59,8 +60,7 @@ impl Media {
     }
 }
 
-/// An answer with one codec in one stream, and the index of that stream. It has no addresses of ours
-/// yet.
+/// An answer with one codec in one stream, and the index of that stream. It lacks our addresses.
 fn audio_answer<'a>(asked: &Sdp<'a>, leg: &Leg) -> Option<(Sdp<'a>, usize)> {
     let mut streams = asked.streams().zip(asked.media()).take(MAX_STREAMS).enumerate();
     let (index, (stream, offered)) = streams.find(|(_, (stream, media))| {

@@ -1,4 +1,4 @@
-//! A description on its way from one leg to the other: what it becomes there, or why it is refused.
+//! An SDP that passes from one leg to the other: how it is rewritten, or why it is refused.
 
 use media_types::Protection;
 use smallvec::SmallVec;
@@ -8,7 +8,7 @@ use crate::media::{MediaError, Side};
 use crate::routing::CodecPolicy;
 use crate::sdp::{Sdp, Security, StreamAnchor};
 
-/// A description that cannot be carried on, and the answer for its sender.
+/// An SDP that cannot be carried on, and the answer for its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) status: u16,
@@ -37,7 +37,7 @@ pub(crate) fn not_acceptable(reason: &'static str) -> Refusal {
     Refusal { status: 488, reason, retry: false }
 }
 
-/// Whether a description is an offer or an answer.
+/// Whether an SDP is an offer or an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Offer,
@@ -46,7 +46,7 @@ pub(crate) enum Role {
     Answer,
 }
 
-/// A description and the legs that it crosses between.
+/// An SDP and the legs that it crosses between.
 pub(crate) struct Passing<'a> {
     /// The side that wrote it.
     pub(crate) from: Side,
@@ -56,14 +56,14 @@ pub(crate) struct Passing<'a> {
     pub(crate) reader: &'a mut Leg,
 }
 
-/// What a description becomes for its reader, by `m=` line.
+/// The changes to an SDP for its reader, by `m=` line.
 #[derive(Default)]
 pub(crate) struct Rewrite {
     pub(crate) anchors: SmallVec<[StreamAnchor; 2]>,
     pub(crate) securities: Securities,
 }
 
-/// What we write for each `m=` line; `None` where the protection stays as its writer has it.
+/// The protection that we write for each `m=` line; `None` where it stays as its writer has it.
 pub(crate) type Securities = SmallVec<[Option<Box<Security>>; 1]>;
 
 /// An answered stream.
@@ -71,7 +71,7 @@ pub(crate) type Securities = SmallVec<[Option<Box<Security>>; 1]>;
 pub(crate) struct AnsweredStream {
     /// For the answer to the reader; `None` if it stays as the writer sent it.
     pub(crate) security: Option<Box<Security>>,
-    /// What the relay does with the packets of the writer and of the reader.
+    /// The relay's protection of the packets of the writer and of the reader.
     pub(crate) protections: [Protection; 2],
 }
 

@@ -1,7 +1,7 @@
-//! Tells the relay what to do with the audio of a call.
+//! Configures the relay's processing of the audio of a call.
 //!
-//! [`Processing`] follows from the descriptions in force, the trunks and the call's services, so a
-//! node that takes the call over computes the same. An operation that changes one of them sets
+//! [`Processing`] follows from the SDP in force, the trunks and the call's services, so a node that
+//! takes the call over computes the same. An operation that changes one of them sets
 //! [`Media::stale`]; [`Call::process_media`] runs when the event is handled.
 
 use bytes::Bytes;
@@ -28,7 +28,7 @@ impl Media {
         self.services.as_ref().map(|services| services.of(side))
     }
 
-    /// The first audio stream of a side that the relay can read, with its index. Sounds and digits
+    /// The first audio stream of a side that the relay can read, with its index. Playback and DTMF
     /// use this one.
     pub(crate) fn audio(&self, side: Side) -> Option<(usize, &Processing)> {
         self.streams.iter().enumerate().find_map(|(index, stream)| {
@@ -37,7 +37,7 @@ impl Media {
         })
     }
 
-    /// How the codec from sides A and B of each stream is converted.
+    /// The transcoding of the audio from sides A and B of each stream.
     pub(crate) fn transcodings(&self) -> impl Iterator<Item = [Option<Transcoding>; 2]> {
         self.streams.iter().map(|stream| {
             Side::BOTH.map(|side| stream.of(side).processing.as_ref()?.convert.first().copied())
@@ -48,7 +48,7 @@ impl Media {
         self.transcodings().any(|sides| sides != [None, None])
     }
 
-    /// Our last description and the peer's on a leg. An open offer is not in force (RFC 3264 §8).
+    /// Our last SDP and the peer's on a leg. An open offer is not in force (RFC 3264 §8).
     fn in_force(&self, side: Side, leg: &Leg) -> (Option<Bytes>, Option<Bytes>) {
         let is_answered = self.offer.as_ref().is_none_or(|offer| offer.is_answered);
         let former = match (&self.before, side) {
@@ -77,13 +77,13 @@ impl Call {
         let of_a = self.media.in_force(Side::A, &self.a);
         let of_b = b.map(|b| self.media.in_force(Side::B, b)).unwrap_or_default();
         let sdps = [LegSdp::of(&of_a.0, &of_a.1), LegSdp::of(&of_b.0, &of_b.1)];
-        let converts = b.is_some_and(|b| may_transcode(&self.a, b));
+        let transcodes = b.is_some_and(|b| may_transcode(&self.a, b));
         let mut all = Vec::new();
         let mut is_first = true;
         for (index, stream) in self.media.streams.iter().enumerate() {
             let mut sides = <[Processing; 2]>::default();
             if stream.kind == StreamKind::Audio {
-                sides = of_sdp(&sdps, index, converts);
+                sides = of_sdp(&sdps, index, transcodes);
             }
             if is_first && !sides[0].formats.is_empty() && sides[1].t38.is_none() {
                 is_first = false;
@@ -126,7 +126,7 @@ impl Call {
         }
         let is_used = |p: &Processing| p.dtmf_use != DtmfUse::Pass || !p.convert.is_empty();
         let is_served = self.media.services.is_some() && matches!(self.phase, Phase::Up(_));
-        // Otherwise keys pass as they come, in whatever form.
+        // Otherwise DTMF passes as it comes, in whatever form.
         if translates_dtmf(&self.a, b) || is_served || sides.iter().any(is_used) {
             for (leg, processing) in [&self.a, b].into_iter().zip(sides.iter_mut()) {
                 processing.dtmf_form = formats::dtmf_form(leg.trunk.config.audio.dtmf, processing);
@@ -154,7 +154,8 @@ impl Call {
         }
     }
 
-    /// The sound for a side that waits in an answered call: for the target of a transfer, or on hold.
+    /// The audio for a side that waits in an answered call: for the target of a transfer, or on
+    /// hold.
     fn waiting_sound(&self, side: Side, leg: &Leg, is_held: bool) -> Option<Play> {
         let audio = &leg.trunk.config.audio;
         let transfer = self.up()?.transfer.as_ref();
@@ -190,7 +191,7 @@ impl Media {
     }
 }
 
-/// Adds what [`Media::conversions`] returned to the counters of the same streams.
+/// Adds the result of [`Media::transcodings`] to the counters of the same streams.
 pub(crate) fn note_transcodings(
     transcodings: impl Iterator<Item = [Option<Transcoding>; 2]>,
     streams: &mut [StreamStats],
@@ -201,13 +202,14 @@ pub(crate) fn note_transcodings(
     }
 }
 
-/// Whether the relay may have to read the audio between two legs. Keys in SDP then end at the SBC.
+/// Whether the relay may have to read the audio between two legs. The SBC then terminates
+/// SDES-SRTP.
 pub(crate) fn reads_audio(one: &Leg, other: &Leg) -> bool {
     one.trunk.config.audio.reads_audio() || other.trunk.config.audio.reads_audio()
 }
 
-/// The formats of both sides of an audio stream and, if the call `converts`, what has to be converted.
-fn of_sdp(sdps: &[LegSdp<'_>; 2], index: usize, converts: bool) -> [Processing; 2] {
+/// The formats of both sides of an audio stream and, if the call `transcodes`, their transcoding.
+fn of_sdp(sdps: &[LegSdp<'_>; 2], index: usize, transcodes: bool) -> [Processing; 2] {
     let [a, b] = sdps;
     if encryption::is_end_to_end(a, b, index) {
         return <[Processing; 2]>::default();
@@ -217,7 +219,7 @@ fn of_sdp(sdps: &[LegSdp<'_>; 2], index: usize, converts: bool) -> [Processing; 
     let [Some(a), Some(b)] = streams else { return sides };
     sides[0].t38 = fax::gateway(a, b);
     sides[1].t38 = fax::gateway(b, a);
-    if converts {
+    if transcodes {
         sides[0].convert = formats::transcodings(a, b);
         sides[1].convert = formats::transcodings(b, a);
     }
@@ -225,17 +227,17 @@ fn of_sdp(sdps: &[LegSdp<'_>; 2], index: usize, converts: bool) -> [Processing; 
 }
 
 impl ReplicatedCall {
-    /// The formats and conversions of each stream; `None` where the codecs pass unchanged.
+    /// The formats and transcoding of each stream; `None` where the codecs pass unchanged.
     pub fn transcodings(&self) -> Vec<Option<[Processing; 2]>> {
         if !self.services.converts {
             return vec![None; self.streams.len()];
         }
         let sdps = [&self.a, &self.b].map(|leg| LegSdp::of(&leg.sdp_local, &leg.sdp_remote));
-        let converted = |index| {
+        let transcoding = |index| {
             let sides = of_sdp(&sdps, index, true);
             let is_changed = |side: &Processing| !side.convert.is_empty() || side.t38.is_some();
             sides.iter().any(is_changed).then_some(sides)
         };
-        (0..self.streams.len()).map(converted).collect()
+        (0..self.streams.len()).map(transcoding).collect()
     }
 }

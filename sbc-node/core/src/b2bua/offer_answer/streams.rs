@@ -96,7 +96,7 @@ impl Media {
         }
     }
 
-    /// Tells the relay how the packets between us and a side's endpoint are protected.
+    /// Sets the relay's protection of the packets between us and a side's endpoint.
     pub(super) fn protect(
         &mut self,
         cx: &mut Cx<'_>,
@@ -117,7 +117,7 @@ impl Media {
         Ok(())
     }
 
-    /// Tells the relay again about the protection in force.
+    /// Gives the relay the protection in force again.
     pub(crate) fn protect_again(&mut self, cx: &mut Cx<'_>, a: &Leg, b: Option<&Leg>) {
         let Some(b) = b.filter(|_| self.secured) else { return };
         let a = LegSdp::new(&a.sdp);
@@ -132,14 +132,14 @@ impl Media {
         }
     }
 
-    /// A DTLS handshake with an endpoint has agreed on keys.
+    /// A DTLS handshake with an endpoint has agreed on SRTP keys.
     pub(crate) fn agreed(&mut self, index: usize, side: Side, keys: Box<SrtpKeys>) {
         if let Some(stream) = self.streams.get_mut(index) {
             stream.side(side).agreed = Some(keys);
         }
     }
 
-    /// Latches a side again: it repeated its description, but may have a new NAT mapping.
+    /// Latches a side again: it repeated its SDP, but may have a new NAT mapping.
     pub(crate) fn relearn(&mut self, cx: &mut Cx<'_>, side: Side) {
         for index in 0..self.streams.len() {
             let remote = self.streams.get_mut(index).and_then(|s| s.side(side).remote);
@@ -167,8 +167,8 @@ impl Media {
     }
 }
 
-/// Where a leg's media is: the interface of its signalling, the family that its trunk or its own
-/// description asks for, and the address group of the call.
+/// The place of a leg's media: the interface of its signalling, the family that its trunk or its
+/// own SDP asks for, and the address group of the call.
 pub(crate) fn side_spec(leg: &Leg) -> SideSpec {
     let ipv6 = leg.trunk.config.media_ipv6.or(leg.sdp.ipv6);
     SideSpec {
@@ -178,9 +178,9 @@ pub(crate) fn side_spec(leg: &Leg) -> SideSpec {
     }
 }
 
-/// Whether a description uses IPv6, if it can be read.
-pub(crate) fn family(description: Option<&Bytes>) -> Option<bool> {
-    is_ipv6(&Sdp::parse(description?).ok()?)
+/// Whether an SDP uses IPv6, if it can be read.
+pub(crate) fn family(sdp_text: Option<&Bytes>) -> Option<bool> {
+    is_ipv6(&Sdp::parse(sdp_text?).ok()?)
 }
 
 /// Whether the first live stream uses IPv6.
@@ -189,7 +189,7 @@ pub(super) fn is_ipv6(sdp: &Sdp<'_>) -> Option<bool> {
     Some(stream.connection?.ip()?.is_ipv6())
 }
 
-/// What a description says about the writer's address. With `by_checks`, ICE finds it instead.
+/// The writer's address as its SDP states it. With `by_checks`, ICE finds it instead.
 pub(crate) fn remote_of(stream: &Stream<'_>, writer: &Leg, by_checks: bool) -> Remote {
     let real = |addr: &SocketAddr| !addr.ip().is_unspecified() && !by_checks;
     Remote {

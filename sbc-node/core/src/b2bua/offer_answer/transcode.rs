@@ -1,7 +1,7 @@
-//! Offers and answers between sides that may share no codec, or no form of digits.
+//! Offers and answers between sides that may share no codec, or no form of DTMF.
 //!
-//! An offer gets the codecs of its reader's `transcode` behind its own. If the answer names none that
-//! the offerer knows, the offerer gets one of its own instead, and the relay converts.
+//! An offer gets the codecs of its reader's `transcode` behind its own. If the answer names none
+//! that the offerer knows, the offerer gets one of its own instead, and the relay transcodes.
 
 use media_types::EventFormat;
 use smallvec::SmallVec;
@@ -16,12 +16,12 @@ use crate::sdp::{Media, Sdp};
 /// The rate of telephone events that every phone knows.
 const USUAL_HZ: u32 = 8_000;
 
-/// Whether the SBC may convert the codecs of a call between these legs.
+/// Whether the SBC may transcode a call between these legs.
 pub(crate) fn may_transcode(one: &Leg, other: &Leg) -> bool {
     [one, other].iter().any(|leg| !leg.trunk.config.audio.transcode.is_empty())
 }
 
-/// Whether a trunk of these legs has a form of digits that the SBC has to produce.
+/// Whether a trunk of these legs has a form of DTMF that the SBC has to produce.
 pub(crate) fn translates_dtmf(one: &Leg, other: &Leg) -> bool {
     [one, other].iter().any(|leg| leg.trunk.config.audio.dtmf != DtmfMode::Auto)
 }
@@ -33,9 +33,9 @@ fn is_audio(media: &Media<'_>) -> bool {
 /// The payload types that were added to an offer, with the indexes of their streams.
 pub(super) type Added = SmallVec<[(usize, u8); 4]>;
 
-/// Adds the codecs that the SBC can convert to for the reader. `converted` says that the call needs
-/// conversion now, so that the reader keeps its codec whichever trunk has asked for it.
-pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, converted: bool) -> Added {
+/// Adds the codecs that the SBC can transcode to for the reader. `transcoded` says that the call
+/// needs transcoding now, so that the reader keeps its codec whichever trunk has asked for it.
+pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, transcoded: bool) -> Added {
     let mut added = Added::new();
     let before = [&reader.sdp.local, &reader.sdp.remote].map(|s| Sdp::parse(s.as_deref()?).ok());
     for (index, media) in sdp.media_mut().iter_mut().enumerate() {
@@ -44,7 +44,7 @@ pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, converted: bool) -> Ad
         }
         let [ours, theirs] = before.each_ref().map(|sdp| sdp.as_ref()?.media().get(index));
         let mut wanted = SmallVec::new();
-        if converted && let Some(stream) = ours.zip(theirs) {
+        if transcoded && let Some(stream) = ours.zip(theirs) {
             wanted = codecs_in_force(stream);
         }
         wanted.extend_from_slice(&reader.trunk.config.audio.transcode);
@@ -71,7 +71,7 @@ pub(super) fn put_last(sdp: &mut Sdp<'_>, added: &Added) {
     }
 }
 
-/// Takes added codecs back from the streams that pass with the keys of the endpoints.
+/// Removes added codecs from the streams that pass with the SRTP keys of the endpoints.
 pub(super) fn withdraw_unreadable(sdp: &mut Sdp<'_>, added: &Added, securities: &Securities) {
     for (index, payload_type) in added {
         let Some(media) = sdp.media_mut().get_mut(*index) else { continue };
@@ -90,8 +90,8 @@ fn is_readable(media: &Media<'_>, securities: &Securities, index: usize) -> bool
     !media.may_be_secured() || securities.get(index).is_some_and(Option::is_some)
 }
 
-/// The payload type for a codec that is added to `media`. A session keeps the meaning of its payload
-/// types (RFC 3264 §8.3.2), so the former descriptions of the leg come first.
+/// The payload type for a codec that is added to `media`. A session keeps the meaning of its
+/// payload types (RFC 3264 §8.3.2), so the former SDPs of the leg come first.
 fn payload_type(
     codec: AudioCodec,
     media: &Media<'_>,
@@ -154,8 +154,8 @@ pub(super) fn answer(sdp: &mut Sdp<'_>, p: &Passing<'_>, answered: &[AnsweredStr
     }
 }
 
-/// Removes the codecs that we have added from an answered stream. If no other one is left, answers with
-/// the first codec of the offer that the SBC can convert, and returns `true`.
+/// Removes the codecs that we have added from an answered stream. If no other one is left, answers
+/// with the first codec of the offer that the SBC can transcode, and returns `true`.
 fn answer_codecs(media: &mut Media<'_>, asked: &Media<'_>) -> bool {
     let offered = asked.media_codecs();
     let answered = media.media_codecs();

@@ -1,7 +1,7 @@
 //! The registration cache (mid-registrar): REGISTERs of phones whose registrar is another system,
 //! the core registrar ("the core").
 //!
-//! The core sees one long registration per contact (or per user), with a Contact of ours; the phone
+//! The core sees one long registration per contact (or per user), with our Contact; the phone
 //! sees a short one. This node answers a refresh that changes nothing. It forwards every other
 //! REGISTER with the phone's own credentials, and passes challenges and refusals back.
 //!
@@ -15,9 +15,9 @@
 //!      timeout 503  try the next address, then the next peer; the bindings stay
 //! ```
 //!
-//! What the core holds is stored with the binding (`registrar/upstream.rs`) and replicated with it.
-//! When a binding expires, its contact is removed from the core. If the core loses its contacts,
-//! `renew.rs` registers them again.
+//! The registration at the core is stored with the binding (`registrar/upstream.rs`) and replicated
+//! with it. When a binding expires, its contact is removed from the core. If the core loses its
+//! contacts, `renew.rs` registers them again.
 
 mod renew;
 
@@ -27,7 +27,7 @@ use bytes::Bytes;
 use rand::Rng;
 
 use crate::b2bua::call::Recipient;
-use crate::b2bua::env::{Cx, Incoming, Own, Pending, Purpose, Why};
+use crate::b2bua::env::{Cx, Incoming, Own, Pending, Purpose, RegisterOrigin};
 use crate::b2bua::names::begin_own_request;
 use crate::contract::{Destination, Output, ResolveError, ResolveId};
 pub(crate) use renew::tick;
@@ -37,7 +37,9 @@ use crate::b2bua::refused::{self, Answered};
 use crate::digest::Challenge;
 use crate::ids::ShardHint;
 use crate::net::{Flow, Target};
-use crate::registrar::{Judged, RegistrarReply, Upstream, UpstreamMode, UpstreamPolicy, expiry_of};
+use crate::registrar::{
+    CheckedRegister, RegistrarReply, Upstream, UpstreamMode, UpstreamPolicy, expiry_of,
+};
 use crate::routing::Health;
 use crate::sip::{HeaderName, Message, Method, UriRef, escape_user, reason_phrase};
 use crate::transaction::{self, ClientRequest, Large, ServerId};
@@ -48,7 +50,7 @@ const RESOLVE: u64 = 1 << 61;
 const PENDING_MAX: usize = if cfg!(test) { 100 } else { 20_000 };
 /// `Retry-After` when no registrar answered, in seconds.
 const RETRY_AFTER_S: u32 = 30;
-/// How long to wait for an answer if the trunk does not configure it.
+/// The timeout for an answer if the trunk does not configure one.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// Takes a REGISTER for a domain whose registrar is the core; returns `false` for all others.
@@ -58,15 +60,15 @@ pub(crate) fn register(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> bool {
     let Some(policy) = registrar.policy().upstream_of(host.as_deref().unwrap_or("")) else {
         return false;
     };
-    let judged = match registrar.judge(&incoming.flow, incoming.message) {
-        Ok(judged) => judged,
+    let checked = match registrar.check_register(&incoming.flow, incoming.message) {
+        Ok(checked) => checked,
         Err(answer) => {
             let data = respond(cx, incoming.server, &incoming.flow, incoming.message, &answer);
             refused::registration(cx, &incoming.flow, incoming.message, &answer, &data);
             return true;
         }
     };
-    if absorb(cx, incoming, &policy, &judged) {
+    if absorb(cx, incoming, &policy, &checked) {
         return true;
     }
     let trunk = cx.env.routing.table().trunk_by_name(&policy.trunk).cloned();
@@ -75,24 +77,24 @@ pub(crate) fn register(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> bool {
         respond(cx, incoming.server, &incoming.flow, incoming.message, &unavailable());
         return true;
     };
-    let before = cx.env.registrar.as_ref().and_then(|r| r.upstream(&judged, policy.mode));
+    let before = cx.env.registrar.as_ref().and_then(|r| r.upstream(&checked, policy.mode));
     let (call_id, cseq) = match before {
         Some(before) => (before.call_id, before.cseq),
         None => (new_call_id(cx), 0),
     };
-    let why = Why::Phone {
+    let origin = RegisterOrigin::Phone {
         server: incoming.server,
         flow: incoming.flow,
         message: incoming.message.clone(),
-        judged: judged.clone(),
+        checked: checked.clone(),
     };
     cx.env.cache.stats.forwarded += 1;
     let expires_s = match policy.mode {
-        UpstreamMode::Mirror => judged.longest_s(),
-        UpstreamMode::Contact | UpstreamMode::Aor => policy.expires_s.max(judged.longest_s()),
+        UpstreamMode::Mirror => checked.longest_s(),
+        UpstreamMode::Contact | UpstreamMode::Aor => policy.expires_s.max(checked.longest_s()),
     };
-    let aor = judged.aor.as_str().into();
-    begin(cx, Pending::new(why, aor, policy, trunk, call_id, cseq, expires_s));
+    let aor = checked.aor.as_str().into();
+    begin(cx, Pending::new(origin, aor, policy, trunk, call_id, cseq, expires_s));
     true
 }
 
@@ -107,10 +109,10 @@ pub(crate) fn withdraw(cx: &mut Cx<'_>, aor: &str, upstream: Upstream, left: usi
     let over = upstream.until_ms <= cx.unix_ms() || cx.env.cache.pending.len() >= PENDING_MAX;
     let Some(trunk) = trunk.filter(|_| !needless && !over) else { return };
     cx.env.cache.stats.withdrawn += 1;
-    let why = Why::Own { contact: upstream.contact, what: Own::Withdraw };
+    let origin = RegisterOrigin::Own { contact: upstream.contact, what: Own::Withdraw };
     let call_id = upstream.call_id;
     let cseq = upstream.cseq;
-    begin(cx, Pending::new(why, aor.into(), policy, trunk, call_id, cseq, 0));
+    begin(cx, Pending::new(origin, aor.into(), policy, trunk, call_id, cseq, 0));
 }
 
 /// Answers a refresh without asking the core. The same phone must refresh over the same flow, and
@@ -119,7 +121,7 @@ fn absorb(
     cx: &mut Cx<'_>,
     incoming: &Incoming<'_>,
     policy: &UpstreamPolicy,
-    judged: &Judged,
+    checked: &CheckedRegister,
 ) -> bool {
     if policy.mode == UpstreamMode::Mirror {
         return false;
@@ -128,15 +130,16 @@ fn absorb(
     let now_ms = cx.unix_ms();
     let salt = cx.ids().rng().next_u64();
     let Some(registrar) = &cx.env.registrar else { return false };
-    let Some(upstream) = registrar.refreshed(now, &incoming.flow, incoming.message, judged) else {
+    let Some(upstream) = registrar.refreshed(now, &incoming.flow, incoming.message, checked) else {
         return false;
     };
-    if registrar.doubts(&judged.aor, &upstream.contact) || !is_here(cx, policy, &upstream.contact) {
+    if registrar.doubts(&checked.aor, &upstream.contact) || !is_here(cx, policy, &upstream.contact)
+    {
         return false;
     }
     let Some(registrar) = &mut cx.env.registrar else { return false };
     let left_s = upstream.until_ms.saturating_sub(now_ms) / 1_000;
-    let wanted = u64::from(judged.longest_s());
+    let wanted = u64::from(checked.longest_s());
     // Half a period of reserve: the next refresh may be late and must still reach the core in time.
     if left_s < wanted + (wanted / 2).min(60) {
         return false;
@@ -144,10 +147,10 @@ fn absorb(
     let answer = registrar.granted(now, salt, &incoming.flow, incoming.message, None, u32::MAX);
     if answer.status == 200 {
         cx.env.cache.stats.absorbed += 1;
-        known(cx, &incoming.flow, &judged.aor, judged.longest_s());
+        known(cx, &incoming.flow, &checked.aor, checked.longest_s());
     }
     respond(cx, incoming.server, &incoming.flow, incoming.message, &answer);
-    renew::check(cx, &judged.aor, upstream);
+    renew::check(cx, &checked.aor, upstream);
     true
 }
 
@@ -257,10 +260,10 @@ fn ask(
     pending.target = Some(target);
     let (user, domain) = pending.aor.rsplit_once('@')?;
     let own_uri;
-    let uri = match &pending.why {
+    let uri = match &pending.origin {
         // The phone computed its credentials for this URI.
-        Why::Phone { message, .. } => message.request_uri_str(),
-        Why::Own { .. } => {
+        RegisterOrigin::Phone { message, .. } => message.request_uri_str(),
+        RegisterOrigin::Own { .. } => {
             own_uri = format!("sip:{domain}");
             &own_uri
         }
@@ -271,16 +274,16 @@ fn ask(
         .header(HeaderName::To, format_args!("<sip:{user}@{domain}>"))
         .header(HeaderName::CallId, &*pending.call_id)
         .header(HeaderName::CSeq, format_args!("{} REGISTER", pending.cseq));
-    match &pending.why {
-        Why::Own { what: Own::Ask, .. } => {}
-        Why::Own { contact, what } => {
+    match &pending.origin {
+        RegisterOrigin::Own { what: Own::Ask, .. } => {}
+        RegisterOrigin::Own { contact, what } => {
             let seconds = if *what == Own::Renew { pending.expires_s } else { 0 };
             out.header(HeaderName::Contact, format_args!("<{contact}>;expires={seconds}"));
         }
-        Why::Phone { message, judged, .. } => {
+        RegisterOrigin::Phone { message, checked, .. } => {
             let registrar = cx.env.registrar.as_ref()?;
             let mode = pending.policy.mode;
-            for (contact, seconds) in registrar.mapped(judged, mode, &at, pending.expires_s) {
+            for (contact, seconds) in registrar.mapped(checked, mode, &at, pending.expires_s) {
                 out.header(HeaderName::Contact, format_args!("<{contact}>;expires={seconds}"));
             }
             for name in [HeaderName::Authorization, HeaderName::ProxyAuthorization] {
@@ -354,9 +357,9 @@ pub(crate) fn event(cx: &mut Cx<'_>, event: &transaction::Event<Purpose>) -> boo
 
 fn response(cx: &mut Cx<'_>, index: usize, message: &Message) {
     let status = message.status().unwrap_or(0);
-    let own = match cx.env.cache.pending.get(index).map(|p| &p.why) {
-        Some(Why::Phone { .. }) => None,
-        Some(Why::Own { what, .. }) => Some(*what),
+    let own = match cx.env.cache.pending.get(index).map(|p| &p.origin) {
+        Some(RegisterOrigin::Phone { .. }) => None,
+        Some(RegisterOrigin::Own { what, .. }) => Some(*what),
         None => return,
     };
     match (status, own) {
@@ -409,7 +412,9 @@ fn lengthen(cx: &mut Cx<'_>, index: usize, message: &Message) -> bool {
 /// core.
 fn accepted(cx: &mut Cx<'_>, index: usize, message: &Message) {
     let pending = cx.env.cache.take(index);
-    let Why::Phone { server, flow, message: request, judged } = pending.why else { return };
+    let RegisterOrigin::Phone { server, flow, message: request, checked } = pending.origin else {
+        return;
+    };
     let Some(target) = pending.target else { return };
     let interface = usize::from(pending.trunk.config.interface.0);
     let listener = cx.env.config.interfaces.get(interface).and_then(|i| i.listener_for(&target));
@@ -418,7 +423,7 @@ fn accepted(cx: &mut Cx<'_>, index: usize, message: &Message) {
     let now_ms = cx.unix_ms();
     let salt = cx.ids().rng().next_u64();
     let Some(registrar) = &mut cx.env.registrar else { return };
-    let kept = registrar.mapped(&judged, pending.policy.mode, &at, pending.expires_s);
+    let kept = registrar.mapped(&checked, pending.policy.mode, &at, pending.expires_s);
     // For several contacts in one request, the shortest time granted by the core counts for all.
     let granted_s = kept
         .iter()
@@ -432,17 +437,17 @@ fn accepted(cx: &mut Cx<'_>, index: usize, message: &Message) {
         until_ms: now_ms.saturating_add(u64::from(granted_s) * 1_000),
         since_ms: now_ms,
     });
-    registrar.settle_upstream(&judged);
+    registrar.settle_upstream(&checked);
     let given = upstream.as_ref().map(|upstream| (upstream, pending.policy.mode, at.as_str()));
     let answer =
         registrar.granted(now, salt, &flow, &request, given, granted_s.unwrap_or(u32::MAX));
     if pending.policy.mode == UpstreamMode::Aor {
-        registrar.share_upstream(&judged.aor);
+        registrar.share_upstream(&checked.aor);
     }
-    let asks = judged.all || !judged.contacts.is_empty();
-    let seconds = judged.longest_s().min(granted_s.unwrap_or(0));
+    let asks = checked.all || !checked.contacts.is_empty();
+    let seconds = checked.longest_s().min(granted_s.unwrap_or(0));
     if answer.status == 200 && asks {
-        known(cx, &flow, &judged.aor, seconds);
+        known(cx, &flow, &checked.aor, seconds);
     }
     respond(cx, server, &flow, &request, &answer);
 }
@@ -450,7 +455,9 @@ fn accepted(cx: &mut Cx<'_>, index: usize, message: &Message) {
 /// Passes a final refusal on. 403 and 404 mean that the core no longer knows the phone.
 fn refused(cx: &mut Cx<'_>, index: usize, message: &Message, status: u16) {
     let pending = cx.env.cache.take(index);
-    let Why::Phone { server, flow, message: request, judged } = pending.why else { return };
+    let RegisterOrigin::Phone { server, flow, message: request, checked } = pending.origin else {
+        return;
+    };
     let is_wrong = is_wrong_password(&request, message, status);
     if let Some(guard) = cx.env.guard.as_ref().filter(|_| is_wrong) {
         guard.auth_failed(cx.now, flow.remote.ip());
@@ -458,9 +465,9 @@ fn refused(cx: &mut Cx<'_>, index: usize, message: &Message, status: u16) {
     if matches!(status, 403 | 404)
         && let Some(registrar) = &mut cx.env.registrar
     {
-        let dropped = registrar.drop_refused(cx.now, &judged, status == 404);
+        let dropped = registrar.drop_refused(cx.now, &checked, status == 404);
         if let Some(c) = &cx.env.config.registrar {
-            dropped.iter().chain([&flow]).for_each(|flow| c.flows.remove(flow, &judged.aor));
+            dropped.iter().chain([&flow]).for_each(|flow| c.flows.remove(flow, &checked.aor));
         }
     }
     let mut answer = RegistrarReply::new(if status < 400 { 480 } else { status }, "");
@@ -475,23 +482,25 @@ fn refused(cx: &mut Cx<'_>, index: usize, message: &Message, status: u16) {
         answer.headers.extend(lines);
     }
     let data = respond(cx, server, &flow, &request, &answer);
-    let why = match status {
+    let origin = match status {
         _ if is_wrong => "the core registrar refuses the user name or password".to_owned(),
         // The phone gets what it needs to send the request again.
         401 | 407 | 423 => return,
         _ => format!("the core registrar refuses it with {status} {}", reason_phrase(status)),
     };
     let answered = Answered { status: answer.status, data: Some(&data) };
-    refused::report(cx, &flow, &request, &answered, |_| why);
+    refused::report(cx, &flow, &request, &answered, |_| origin);
 }
 
 /// No registrar answered. A phone whose contact the core still holds stays registered here.
 fn unanswered(cx: &mut Cx<'_>, index: usize) {
     let pending = cx.env.cache.take(index);
     cx.env.cache.stats.unanswered += 1;
-    let (server, flow, message, judged) = match pending.why {
-        Why::Phone { server, flow, message, judged } => (server, flow, message, judged),
-        Why::Own { contact, what } => {
+    let (server, flow, message, checked) = match pending.origin {
+        RegisterOrigin::Phone { server, flow, message, checked } => {
+            (server, flow, message, checked)
+        }
+        RegisterOrigin::Own { contact, what } => {
             // Whether the core has the contact is still open, so the phone's next refresh goes there.
             if let Some(registrar) = cx.env.registrar.as_mut().filter(|_| what == Own::Ask) {
                 registrar.doubt(&pending.aor, &contact);
@@ -503,7 +512,7 @@ fn unanswered(cx: &mut Cx<'_>, index: usize) {
     let now_ms = cx.unix_ms();
     let salt = cx.ids().rng().next_u64();
     let bridged = cx.env.registrar.as_mut().and_then(|registrar| {
-        let upstream = registrar.refreshed(now, &flow, &message, &judged)?;
+        let upstream = registrar.refreshed(now, &flow, &message, &checked)?;
         let left_s = upstream.until_ms.saturating_sub(now_ms) / 1_000;
         let left_s = u32::try_from(left_s).unwrap_or(u32::MAX);
         (left_s > 0).then(|| registrar.granted(now, salt, &flow, &message, None, left_s))

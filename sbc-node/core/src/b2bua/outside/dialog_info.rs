@@ -1,8 +1,7 @@
-//! Bodies that tell who talks to whom (`dialog-info`, RFC 4235) and who is there (`pidf`, RFC 3863), as
-//! the other side may see them.
+//! Topology hiding for BLF bodies (`dialog-info`, RFC 4235) and presence bodies (`pidf`, RFC 3863).
 //!
-//! Addresses get our host, and Call-IDs are veiled, because many contain an address. A phone that picks
-//! up a call names the veiled Call-ID in Replaces; `in_dialog/replaces.rs` reads it.
+//! Addresses get our host, and Call-IDs are veiled, because many contain an address. A phone that
+//! picks up a call names the veiled Call-ID in Replaces; `in_dialog/replaces.rs` reads it.
 
 use std::fmt::Write as _;
 
@@ -19,7 +18,7 @@ const LEFT_OUT: [&str; 2] = ["session-description", "route-set"];
 /// Elements whose text is an address.
 const ADDRESSES: [&str; 3] = ["identity", "referred-by", "contact"];
 
-/// What the reader of a body may know.
+/// The recipient of a body, and the names that it may see.
 pub(crate) struct Reader<'a> {
     /// Our host on its side.
     pub(crate) host: &'a Host,

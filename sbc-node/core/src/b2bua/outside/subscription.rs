@@ -43,8 +43,8 @@ use crate::routing::Trunk;
 use crate::sip::{HeaderName, MAX_FORWARDS, Message, Method};
 use std::sync::Arc;
 
-/// How long a subscription is kept after its expiry for requests that are still under way (64·T1,
-/// RFC 6665 timer N).
+/// The time for which a subscription is kept after its expiry, for requests that are still under
+/// way (64·T1, RFC 6665 timer N).
 const LINGER: Duration = Duration::from_secs(32);
 /// Lifetime of a REFER until its first NOTIFY, and of a SUBSCRIBE whose answer does not state one.
 const REFER_S: u32 = 180;
@@ -381,7 +381,8 @@ impl Subscriptions {
         let Some(subscription) = self.get(index) else { return };
         // A phone that has lost its connection will be back. The notifier repeats its NOTIFY
         // (RFC 6665 §4.2.2).
-        if subscription.exchanges.len() >= EXCHANGES_MAX || !subscription.has_way(from.other()) {
+        if subscription.exchanges.len() >= EXCHANGES_MAX || !subscription.is_reachable(from.other())
+        {
             return cx.answer_pending(
                 Recipient::none(),
                 &pending,

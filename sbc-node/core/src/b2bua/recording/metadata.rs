@@ -19,7 +19,7 @@ use crate::zone::utc;
 pub(super) const HEAD: &str =
     "Content-Type: application/rs-metadata+xml\r\nContent-Disposition: recording-session\r\n";
 
-/// What a recorder should know now.
+/// The metadata that a recorder should have now.
 pub(super) struct Snapshot {
     pub(super) tracks: [Track; 2],
     pub(super) metadata: String,
@@ -36,7 +36,7 @@ impl Snapshot {
         Snapshot { tracks, metadata }
     }
 
-    /// Tells snapshots apart, on every node alike. The metadata says which tracks are active.
+    /// Identifies a snapshot, on every node alike. The metadata says which tracks are active.
     pub(super) fn digest(&self) -> u64 {
         let mut hasher = SipHasher24::new();
         for track in &self.tracks {
@@ -48,7 +48,7 @@ impl Snapshot {
     }
 }
 
-/// The label of a track in the description and in the metadata (RFC 4574).
+/// The label of a track in the SDP and in the metadata (RFC 4574).
 pub(super) fn label(track: usize) -> usize {
     track + 1
 }

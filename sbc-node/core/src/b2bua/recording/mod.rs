@@ -1,6 +1,6 @@
 //! Recording of calls, to files and to recorders (SIPREC, RFC 7865 and RFC 7866).
 //!
-//! Other operations do not tell the recording what they have changed. After every event of a recorded
+//! Other operations do not report their changes to the recording. After every event of a recorded
 //! call, `update.rs` compares the call with what the relay, the recorders and the two sides know, and sends
 //! what is missing. So no way to hold, transfer or renegotiate a call can leave its recording behind.
 //!
@@ -14,7 +14,7 @@
 //! | `recorder.rs` | tries the peers of a recorder in turn |
 //! | `requests.rs`, `session.rs` | requests of a recorder; our requests to it |
 //! | `sdp.rs`, `metadata.rs` | the two bodies of an INVITE to a recorder |
-//! | `file.rs`, `parts.rs` | the file; what the call record says |
+//! | `file.rs`, `parts.rs` | the file; the parts that the CDR lists |
 
 mod events;
 mod file;

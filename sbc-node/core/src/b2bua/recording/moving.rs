@@ -77,7 +77,7 @@ impl Call {
         self.recording = Some(recording);
     }
 
-    /// What another node needs to go on with the recording.
+    /// The state that another node needs to continue the recording.
     pub(crate) fn recording_record(&self, cx: &Cx<'_>) -> Option<Box<ReplicatedRecording>> {
         let recording = self.recording.as_ref()?;
         let participants = recording.participants.iter().chain([&recording.former]);
@@ -207,8 +207,8 @@ impl RecorderSession {
         })
     }
 
-    /// Binds the ports that the dialog had before, or others. Plain copies flow at once; encrypted ones
-    /// wait for new keys.
+    /// Binds the ports that the dialog had before, or others. Plain copies flow at once; encrypted
+    /// ones wait for new SRTP keys.
     pub(super) fn bind_carried(
         &mut self,
         cx: &mut Cx<'_>,

@@ -18,7 +18,7 @@ const GAPS_MAX: usize = 32;
 /// The wait before a file or a recorder that has failed is tried again.
 pub(super) const RETRY: Duration = Duration::from_secs(30);
 
-/// What a recording needs to know of its call.
+/// The data of a call that its recording needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scope {
     pub(super) call: CallKey,
@@ -38,7 +38,7 @@ impl Scope {
     }
 }
 
-/// Why a part could not begin or has broken off.
+/// The reason why a part could not begin or has broken off.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Failed {
     pub(super) failure: RecordingFailure,
@@ -103,7 +103,7 @@ impl Recording {
         failed: Failed,
     ) {
         let has_begun = self.parts.iter().any(|part| part.is_open() && part.target == target);
-        // A destination that stays dead would push everything else out of the call record.
+        // A destination that stays dead would push everything else out of the CDR.
         let last = self.parts.iter().rfind(|part| is_same_place(&part.target, &target));
         let is_known = last.is_some_and(|part| part.failure == Some(failed.failure));
         if !has_begun && !is_known {

@@ -1,4 +1,4 @@
-//! Which calls are recorded, and how a recording is started, paused, resumed and stopped.
+//! The recording policy: which calls are recorded, and start, pause, resume and stop.
 
 use super::file::can_write;
 use super::parts::Scope;

@@ -42,7 +42,7 @@ impl Recorder {
         self.session().filter(|session| session.confirmed_at.is_some())
     }
 
-    /// The recorder as the call record names it.
+    /// The recorder as the CDR names it.
     pub(super) fn target(&self) -> RecordingTarget {
         let (trunk, call_id) = match &self.state {
             RecorderState::Session(session) => {

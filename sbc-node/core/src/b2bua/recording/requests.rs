@@ -39,7 +39,7 @@ impl RecorderSession {
         match request.method() {
             Some(Method::Bye) => {
                 self.answer(cx, pending, 200, &[]);
-                // The dialog needs no BYE of ours.
+                // We need not send a BYE in this dialog.
                 self.confirmed_at = None;
                 return Err(RecordingFailure::RecorderLeft.into());
             }

@@ -1,5 +1,5 @@
-//! The session descriptions of a dialog with a recorder: one stream with a label for each track, which we
-//! only send (RFC 7866 §7.1.1).
+//! The SDP of a dialog with a recorder: one send-only stream with a label for each track (RFC 7866
+//! §7.1.1).
 
 use std::net::IpAddr;
 
@@ -22,7 +22,7 @@ pub(super) fn copy_stream(place: u8, track: usize) -> usize {
     COPY_STREAMS.start + 2 * usize::from(place) + track
 }
 
-/// How a recorder's trunk wants its media encrypted; `None` for plain RTP.
+/// The media encryption that a recorder's trunk demands; `None` for plain RTP.
 pub(super) fn demanded(leg: &Leg) -> Option<MediaSecurity> {
     match leg.trunk.config.media_security? {
         MediaSecurity::Plain | MediaSecurity::EndToEnd => None,
@@ -86,7 +86,7 @@ impl RecorderSession {
         Ok(sdp.to_bytes())
     }
 
-    /// The protection of a track in our description; `None` for plain RTP.
+    /// The protection of a track in our SDP; `None` for plain RTP.
     fn security(
         &self,
         cx: &mut Cx<'_>,
@@ -94,7 +94,8 @@ impl RecorderSession {
         asked: Option<&Sdp<'_>>,
     ) -> Result<Option<Box<Security>>, RecordingFailure> {
         let wanted = demanded(&self.leg);
-        // A relay that begins again would count packets again under the old keys (RFC 3711 §9.1).
+        // A relay that restarts the stream would reuse packet indexes under the old SRTP keys (RFC
+        // 3711 §9.1).
         let former = if self.leg.moved { None } else { LegSdp::new(&self.leg.sdp).local(track) };
         let security = match (wanted, asked.map(|asked| asked.security(track))) {
             (_, Some(None)) | (None, None) => return Ok(None),
@@ -150,7 +151,7 @@ impl RecorderSession {
     }
 }
 
-/// Our description for plain RTP, with an origin that has yet to be set.
+/// Our SDP for plain RTP, with an origin that has yet to be set.
 fn plain_text(address: IpAddr, ports: [Local; 2], tracks: &[Track; 2]) -> String {
     let family = if address.is_ipv6() { "IP6" } else { "IP4" };
     let mut text = format!(
@@ -165,7 +166,7 @@ fn plain_text(address: IpAddr, ports: [Local; 2], tracks: &[Track; 2]) -> String
     text
 }
 
-/// Where and how the copies of a track are sent; `None` if the recorder could not read them.
+/// The destination and protection of a track's copies; `None` if the recorder could not read them.
 fn agreed(
     leg: &Leg,
     ours: &Sdp<'_>,

@@ -25,7 +25,7 @@ use crate::sip::{self, Builder, HeaderName, Limits, Lines, MAX_FORWARDS, Message
 pub(super) const ALLOW: &str = "INVITE, ACK, CANCEL, BYE, OPTIONS, UPDATE";
 
 impl RecorderSession {
-    /// A dialog without ports. `None` if its tag is not one of ours.
+    /// A dialog without ports. `None` if we did not make its tag.
     pub(super) fn new(cx: &Cx<'_>, leg: Leg, permit: Option<Permit>) -> Option<RecorderSession> {
         Some(RecorderSession {
             id: RecorderId::of_tag(&leg.dialog.local_tag)?,
@@ -66,8 +66,8 @@ impl RecorderSession {
             self.refused = None;
             self.agreed.get_or_insert_with(|| snapshot.tracks.clone());
         }
-        let is_news = self.leg.moved || (digest != self.known && digest != self.refused);
-        if is_news && self.not_before.is_none() {
+        let has_changed = self.leg.moved || (digest != self.known && digest != self.refused);
+        if has_changed && self.not_before.is_none() {
             return self.invite(cx, scope, snapshot);
         }
         if self.keepalive_at <= cx.now {
@@ -77,7 +77,7 @@ impl RecorderSession {
         Ok(())
     }
 
-    /// When [`RecorderSession::update`] has something to do.
+    /// The time at which [`RecorderSession::update`] has something to do.
     pub(super) fn deadline(&self) -> Instant {
         match (&self.request, &self.ok_wait) {
             (Some(request), Some(wait)) => request.give_up_at.min(wait.schedule.deadline()),

@@ -1,4 +1,5 @@
-//! What a recording reads from the two sides of its call, and what it tells them.
+//! The two sides of a recorded call: their formats, identities and preferences, and the recording
+//! indication that they get.
 
 use super::parts::Scope;
 use crate::b2bua::answer::indicated;
@@ -107,8 +108,8 @@ impl Call {
         Side::BOTH.map(|side| self.leg(side).and_then(preference))
     }
 
-    /// Tells recording-aware sides the state by re-INVITE, unless their last description has it
-    /// (RFC 7866 §7.1.2).
+    /// Indicates the state to recording-aware sides by re-INVITE, unless their last SDP has it (RFC
+    /// 7866 §7.1.2).
     pub(super) fn indicate(&mut self, cx: &mut Cx<'_>, state: RecordingState) {
         for side in Side::BOTH {
             if self.has_left(side) || self.pending_offer(side, true).is_some() {
@@ -121,14 +122,14 @@ impl Call {
             };
             let Some(said) = leg.sdp.local.clone() else { continue };
             let Ok(mut sdp) = Sdp::parse(&said) else { continue };
-            let told = sdp.attribute("record").unwrap_or(RecordingState::Off.as_str());
+            let indicated = sdp.attribute("record").unwrap_or(RecordingState::Off.as_str());
             let address = sdp.origin().and_then(|origin| origin.address.parse().ok());
-            let Some(address) = address.filter(|_| told != state.as_str()) else { continue };
+            let Some(address) = address.filter(|_| indicated != state.as_str()) else { continue };
             leg.sdp.version += 1;
             sdp.set_attribute("record", state.as_str());
             sdp.set_origin("-", leg.sdp.session, leg.sdp.version, address);
             leg.sdp.local = Some(sdp.to_bytes());
-            // The re-INVITE is repeated until the peer knows the new description.
+            // The re-INVITE is repeated until the peer knows the new SDP.
             leg.moved = true;
             self.retry_reinvite(cx, side);
         }
@@ -148,7 +149,7 @@ fn shortened(text: &str) -> Box<str> {
     text.get(..text.floor_char_boundary(TEXT_MAX)).unwrap_or("").into()
 }
 
-/// What the last description of a leg's peer asks for.
+/// The recording preference in the last SDP of a leg's peer.
 pub(super) fn preference(leg: &Leg) -> Option<RecordingAction> {
     let text = leg.sdp.remote.as_deref()?;
     memchr::memmem::find(text, b"a=recordpref")?;
@@ -162,8 +163,8 @@ pub(super) fn preference(leg: &Leg) -> Option<RecordingAction> {
     }
 }
 
-/// What the peer of a leg may send: the formats that both descriptions have, under the payload types of
-/// ours (RFC 3264 §5.1). Until a late offer has its answer, there is only one description.
+/// The formats that the peer of a leg may send: those in both its SDP and ours, under our payload
+/// types (RFC 3264 §5.1). Until a late offer has its answer, there is only one SDP.
 fn track(leg: &Leg, index: usize, is_active: bool) -> Option<Track> {
     let [ours, theirs] =
         [&leg.sdp.local, &leg.sdp.remote].map(|text| Sdp::parse(text.as_deref()?).ok());

@@ -18,7 +18,7 @@ use crate::contract::{
 use crate::media::Side;
 use crate::routing::RecordMode;
 
-/// How long an answer waits for a recorder at most. The callee gives up its 2xx after 32 s.
+/// The longest time that an answer waits for a recorder. The callee gives up its 2xx after 32 s.
 const HOLD_MAX_MS: u64 = 20_000;
 
 /// Whether the audio of a call reaches a destination.
@@ -87,7 +87,7 @@ impl Call {
         {
             recording.act(cx, scope, RecordingAction::Start, "policy");
         }
-        // While an offer is open, the descriptions of the legs are not those in force.
+        // While an offer is open, the SDPs of the legs are not those in force.
         if self.media.before.is_none() {
             self.follow_preferences(cx, recording);
         }
@@ -151,7 +151,7 @@ impl Call {
         }
     }
 
-    /// The parts of the recording, for the call record.
+    /// The parts of the recording, for the CDR.
     pub(crate) fn recording_parts(&self) -> Vec<RecordingPart> {
         self.recording.as_ref().map_or_else(Vec::new, |recording| recording.parts.clone())
     }
@@ -186,7 +186,7 @@ impl Recording {
         }
     }
 
-    /// Where the relay is to send copies.
+    /// The destinations to which the relay is to send copies.
     fn taps(&self) -> Option<Box<Taps>> {
         if self.state == RecordingState::Off {
             return None;

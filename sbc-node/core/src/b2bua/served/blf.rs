@@ -1,11 +1,10 @@
-//! Shows the calls of users: after each step of a call, the shards of its parties learn what has
-//! changed.
+//! BLF: after each step of a call, the shards of its parties get the changes.
 
 use std::sync::Arc;
 
 use super::requests::aor_in;
 use crate::b2bua::call::{Call, Leg, Phase, Setup};
-use crate::b2bua::env::{Cx, Shown, UserCalls};
+use crate::b2bua::env::{BlfState, Cx, UserCalls};
 use crate::b2bua::users;
 use crate::call_id::CallId;
 use crate::media::Side;
@@ -14,46 +13,46 @@ use crate::sip::NameAddr;
 use crate::sip::value::FromValue;
 
 impl Call {
-    /// Tells the users of the call what has changed about it.
+    /// Reports changes of the call to the shards of its users.
     pub(crate) fn update_blf(&self, cx: &mut Cx<'_>) {
         if cx.env.presence.is_none() {
             return;
         }
         let id = self.key.id;
         let mark = mark(self);
-        let known = cx.env.served.shown.get(&id);
-        if known.map_or(0, |shown| shown.mark) == mark {
+        let known = cx.env.served.blf.get(&id);
+        if known.map_or(0, |blf| blf.mark) == mark {
             return;
         }
-        let mut shown = cx.env.served.shown.remove(&id).unwrap_or_default();
+        let mut blf = cx.env.served.blf.remove(&id).unwrap_or_default();
         let now = match &self.phase {
             Phase::Setup(setup) => match &setup.committing {
-                Some(committing) => connected(cx, self, &committing.b, &shown),
-                None => ringing(cx, self, setup, &mut shown),
+                Some(committing) => connected(cx, self, &committing.b, &blf),
+                None => ringing(cx, self, setup, &mut blf),
             },
-            Phase::Up(up) => connected(cx, self, &up.b, &shown),
+            Phase::Up(up) => connected(cx, self, &up.b, &blf),
             Phase::Ending(_) => UserCalls::new(),
         };
-        tell(cx, std::mem::take(&mut shown.told), &now);
+        send_update(cx, std::mem::take(&mut blf.reported), &now);
         if !matches!(self.phase, Phase::Ending(_)) {
-            shown.mark = mark;
-            shown.told = now;
-            cx.env.served.shown.insert(id, shown);
+            blf.mark = mark;
+            blf.reported = now;
+            cx.env.served.blf.insert(id, blf);
         }
     }
 
-    /// The call is no longer here.
+    /// Reports that the call has ended or left this node.
     pub(crate) fn clear_blf(&self, cx: &mut Cx<'_>) {
-        if let Some(shown) = cx.env.served.shown.remove(&self.key.id) {
-            tell(cx, shown.told, &[]);
+        if let Some(blf) = cx.env.served.blf.remove(&self.key.id) {
+            send_update(cx, blf.reported, &[]);
         }
     }
 }
 
-fn tell(cx: &mut Cx<'_>, before: UserCalls, now: &[(Arc<str>, UserCall)]) {
+fn send_update(cx: &mut Cx<'_>, before: UserCalls, now: &[(Arc<str>, UserCall)]) {
     for said in now.iter().filter(|said| !before.contains(said)) {
         let (aor, call) = said.clone();
-        super::tell(
+        super::send_update(
             cx,
             &aor,
             PresenceUpdate::Call { id: call.id.clone(), call: Some(Box::new(call)) },
@@ -61,7 +60,7 @@ fn tell(cx: &mut Cx<'_>, before: UserCalls, now: &[(Arc<str>, UserCall)]) {
     }
     for (aor, gone) in before {
         if !now.iter().any(|(user, call)| *user == aor && call.id == gone.id) {
-            super::tell(cx, &aor, PresenceUpdate::Call { id: gone.id, call: None });
+            super::send_update(cx, &aor, PresenceUpdate::Call { id: gone.id, call: None });
         }
     }
 }
@@ -88,7 +87,7 @@ fn mark(call: &Call) -> u64 {
 }
 
 /// The calls of the parties while nobody has answered.
-fn ringing(cx: &mut Cx<'_>, call: &Call, setup: &Setup, shown: &mut Shown) -> UserCalls {
+fn ringing(cx: &mut Cx<'_>, call: &Call, setup: &Setup, blf: &mut BlfState) -> UserCalls {
     let mut now = UserCalls::new();
     let attempts = setup.trying.iter().flat_map(|trying| &trying.attempts);
     let mut rings = None;
@@ -97,14 +96,14 @@ fn ringing(cx: &mut Cx<'_>, call: &Call, setup: &Setup, shown: &mut Shown) -> Us
             continue;
         };
         let call_id = &leg.dialog.call_id;
-        let known = shown.called.iter().find(|(leg, _)| leg == call_id).map(|(_, aor)| aor.clone());
+        let known = blf.called.iter().find(|(leg, _)| leg == call_id).map(|(_, aor)| aor.clone());
         let aor = known.or_else(|| {
             let found = match hop.trunk.config.users {
                 true => users::lookup_of(cx, &setup.invite, &hop.numbers.ruri).ok()?.aor.into(),
                 // A speed dial may stand for a number elsewhere.
                 false => aor_in(cx, setup.invite.request_uri_str(), None)?,
             };
-            shown.called.push((call_id.clone(), Arc::clone(&found)));
+            blf.called.push((call_id.clone(), Arc::clone(&found)));
             Some(found)
         });
         let Some(fork) = attempt.forks.first() else { continue };
@@ -126,9 +125,9 @@ fn ringing(cx: &mut Cx<'_>, call: &Call, setup: &Setup, shown: &mut Shown) -> Us
 }
 
 /// The calls of the parties of a call that is up.
-fn connected(cx: &Cx<'_>, call: &Call, b: &Leg, shown: &Shown) -> UserCalls {
+fn connected(cx: &Cx<'_>, call: &Call, b: &Leg, blf: &BlfState) -> UserCalls {
     let mut now = UserCalls::new();
-    let known = shown.called.iter().find(|(leg, _)| *leg == b.dialog.call_id);
+    let known = blf.called.iter().find(|(leg, _)| *leg == b.dialog.call_id);
     let called = match known {
         Some((_, aor)) => Some(aor.clone()),
         // The call has come from another node.

@@ -1,9 +1,9 @@
-//! What the SBC answers itself for its users: lamps, presence, message waiting and messages to users
-//! who are offline. The rules are in `presence/`; here they meet transactions, routing and calls.
+//! Requests that the SBC answers itself for its users: BLF, presence, MWI and messages to users who
+//! are offline. The rules are in `presence/`; here they meet transactions, routing and calls.
 //!
 //! ```text
 //! SUBSCRIBE, PUBLISH, MESSAGE ─▶ requests.rs ─ Serve ─▶ shard of the user ─ Served ─▶ the answer
-//! a call changes ─▶ lamps.rs ─ News ─▶ shard of the user ─▶ notify.rs ─▶ NOTIFY
+//! a call changes ─▶ blf.rs ─ PresenceUpdate ─▶ shard of the user ─▶ notify.rs ─▶ NOTIFY
 //! ```
 
 mod blf;
@@ -22,30 +22,30 @@ pub(crate) use notify::{event, flush};
 pub(crate) use push::{pushed, wake};
 pub(crate) use requests::{answer, answered, in_dialog, offline, takes};
 
-/// Tells the shard that owns a user.
-pub(crate) fn tell(cx: &mut Cx<'_>, aor: &str, news: PresenceUpdate) {
+/// Sends an update to the shard that owns a user.
+pub(crate) fn send_update(cx: &mut Cx<'_>, aor: &str, update: PresenceUpdate) {
     let owner = users::owner(cx, aor);
-    tell_shard(cx, owner, aor, news);
+    send_update_to_shard(cx, owner, aor, update);
 }
 
-fn tell_shard(cx: &mut Cx<'_>, shard: u32, aor: &str, news: PresenceUpdate) {
+fn send_update_to_shard(cx: &mut Cx<'_>, shard: u32, aor: &str, update: PresenceUpdate) {
     if shard == cx.env.place.0 {
-        return hear(cx, aor, news);
+        return apply_update(cx, aor, update);
     }
-    let input = Box::new(Input::News { aor: aor.into(), news: Box::new(news) });
+    let input = Box::new(Input::News { aor: aor.into(), news: Box::new(update) });
     cx.env.out.push_back(Output::Shard { shard, input });
 }
 
-/// Takes news about a user of this shard.
-pub(crate) fn hear(cx: &mut Cx<'_>, aor: &str, news: PresenceUpdate) {
+/// Applies an update about a user of this shard.
+pub(crate) fn apply_update(cx: &mut Cx<'_>, aor: &str, update: PresenceUpdate) {
     let now = cx.now;
     if let Some(presence) = &mut cx.env.presence {
-        presence.hear(now, aor, news);
+        presence.apply_update(now, aor, update);
     }
     note_registration(cx, aor);
 }
 
-/// Tells presence whether a user has a phone. Call this when that may have changed.
+/// Reports to presence whether a user has a phone. Call this when that may have changed.
 pub(crate) fn note_registration(cx: &mut Cx<'_>, aor: &str) {
     let (Some(presence), Some(registrar)) = (&mut cx.env.presence, &cx.env.registrar) else {
         return;
@@ -66,7 +66,7 @@ pub(crate) fn awaits_phones(cx: &Cx<'_>) -> bool {
 }
 
 /// A phone has registered or refreshed its registration: it gets the calls and messages that wait.
-pub(crate) fn phone_is_there(cx: &mut Cx<'_>, aor: &str) {
+pub(crate) fn phone_registered(cx: &mut Cx<'_>, aor: &str) {
     push::registered(cx, aor);
     if let Some(presence) = &mut cx.env.presence {
         presence.deliver(aor);

@@ -1,4 +1,4 @@
-//! Requests of the SBC itself to phones: NOTIFYs, and messages that have waited.
+//! Requests of the SBC itself to phones: NOTIFYs and stored messages.
 
 use crate::b2bua::call::{PeerPath, Recipient};
 use crate::b2bua::env::{self, Cx, Purpose, Sent, users_trunk};
@@ -14,7 +14,7 @@ use crate::sip::value::Date;
 use crate::sip::{HeaderName, MAX_FORWARDS, Method};
 use crate::transaction;
 
-/// Sends and tells what has become due.
+/// Sends the requests and updates that have become due.
 pub(crate) fn flush(cx: &mut Cx<'_>) {
     super::push::tick(cx);
     if let Some(presence) = &mut cx.env.presence {
@@ -29,8 +29,10 @@ pub(crate) fn flush(cx: &mut Cx<'_>) {
                 let record = Record::User(row);
                 cx.env.out.push_back(Output::Store { id, wait: None, record });
             }
-            Due::Tell { aor, news } => super::tell(cx, &aor, news),
-            Due::TellShard { shard, aor, news } => super::tell_shard(cx, shard, &aor, news),
+            Due::SendUpdate { aor, update } => super::send_update(cx, &aor, update),
+            Due::SendUpdateToShard { shard, aor, update } => {
+                super::send_update_to_shard(cx, shard, &aor, update)
+            }
         }
     }
 }
@@ -74,7 +76,7 @@ fn send(cx: &mut Cx<'_>, flow: &Flow, hop: &PeerPath, sent: Sent) -> Option<()> 
     cx.send(whom, sent).map(drop)
 }
 
-/// The way to a watcher: to its Contact, or back where it subscribed from.
+/// The path to a watcher: to its Contact, or back where it subscribed from.
 fn path(cx: &Cx<'_>, dialog: &Dialog, way: &WatcherRoute) -> PeerPath {
     let back = wire::hop_of_flow(&way.flow);
     if way.natted || way.flow.conn.is_some() {
@@ -91,7 +93,7 @@ fn path(cx: &Cx<'_>, dialog: &Dialog, way: &WatcherRoute) -> PeerPath {
     }
 }
 
-/// Sends a message that has waited to a phone of its user.
+/// Sends a stored message to a phone of its user.
 fn send_message(cx: &mut Cx<'_>, delivery: &Delivery) {
     cx.env.served.deliveries.insert(delivery.id, delivery.aor.clone());
     let ask =

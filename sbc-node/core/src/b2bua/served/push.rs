@@ -45,7 +45,8 @@ fn send(cx: &mut Cx<'_>, aor: &str, target: PushTarget) -> ResolveId {
     id
 }
 
-/// The operator's server has passed a push on, or not: then nobody waits for the phone.
+/// The operator's server has answered a push request. If it failed, calls stop waiting for the
+/// phone.
 pub(crate) fn pushed(cx: &mut Cx<'_>, push: ResolveId, passed_on: bool) {
     if !passed_on {
         end(cx, |sleeper| sleeper.push == push);
@@ -67,7 +68,7 @@ pub(super) fn registered(cx: &mut Cx<'_>, aor: &str) {
     }
 }
 
-/// Ends what has waited long enough.
+/// Ends the waits that have timed out.
 pub(super) fn tick(cx: &mut Cx<'_>) {
     let now = cx.now;
     if cx.env.served.deadline().is_some_and(|at| at <= now) {

@@ -53,7 +53,7 @@ pub(crate) fn takes(
     true
 }
 
-/// A mailbox behind the SBC says how many messages wait for a user: phones that have subscribed get it
+/// Takes an MWI NOTIFY from a mailbox behind the SBC: phones that have subscribed get its state
 /// from here. Returns `true` if the NOTIFY was answered, because no route takes it to the phones.
 fn note_mailbox(cx: &mut Cx<'_>, incoming: &Incoming<'_>, sender: &Sender, answers: bool) -> bool {
     let message = incoming.message;
@@ -62,7 +62,7 @@ fn note_mailbox(cx: &mut Cx<'_>, incoming: &Incoming<'_>, sender: &Sender, answe
     }
     let waiting = Mwi::read(message.body());
     let (Some(aor), Some(waiting)) = (user_of(cx, incoming, sender), waiting) else { return false };
-    super::tell(cx, &aor, PresenceUpdate::Mwi(waiting));
+    super::send_update(cx, &aor, PresenceUpdate::Mwi(waiting));
     if answers {
         let pending = PendingRequest {
             server: incoming.server,
@@ -184,7 +184,7 @@ pub(crate) fn answer(cx: &mut Cx<'_>, ask: &Ask) -> PresenceReply {
     super::note_registration(cx, &ask.aor);
     if ask.message.method() == Some(&Method::Message) && answer.status < 300 {
         match is_registered(cx, &ask.aor) {
-            true => super::phone_is_there(cx, &ask.aor),
+            true => super::phone_registered(cx, &ask.aor),
             false => super::push::wake_all(cx, &ask.aor),
         }
     }
@@ -245,8 +245,8 @@ pub(crate) fn in_dialog(cx: &mut Cx<'_>, pending: PendingRequest) -> Result<(), 
     Ok(())
 }
 
-/// No phone of a user has taken a MESSAGE: keeps it. `false` if the SBC keeps none, so that the
-/// sender gets the failure.
+/// Stores a MESSAGE that no phone of its user has taken. `false` if the SBC stores no messages, so
+/// that the sender gets the failure.
 pub(crate) fn offline(
     cx: &mut Cx<'_>,
     pending: &PendingRequest,

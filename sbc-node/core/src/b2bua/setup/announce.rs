@@ -1,7 +1,8 @@
-//! Sounds for a caller that has no final response yet: ringback, and the announcement before a refusal.
+//! Audio for a caller that has no final response yet: ringback tone, and the announcement before a
+//! refusal.
 //!
-//! Both go out as early media (RFC 3960), in an early dialog of our own unless a target has answered the
-//! offer.
+//! Both go out as early media (RFC 3960), in an early dialog of our own unless a target has
+//! answered the offer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use crate::sip::HeaderName;
 /// The longest announcement. Proxies give up after three minutes without a response (RFC 3261 §16.6).
 const ANNOUNCEMENT_MAX: Duration = Duration::from_secs(120);
 
-/// The sound for a refusal to a caller of `trunk`. That of the call's route comes first.
+/// The announcement for a refusal to a caller of `trunk`. That of the call's route comes first.
 pub(super) fn announcement(
     cx: &Cx<'_>,
     trunk: &Trunk,
@@ -93,7 +94,7 @@ impl Call {
         self.media.stale = true;
     }
 
-    /// Our answer to the caller's offer; `None` if the caller cannot hear a sound of ours.
+    /// Our answer to the caller's offer; `None` if we cannot play audio to the caller.
     fn own_answer(&mut self, cx: &mut Cx<'_>) -> Option<Bytes> {
         let Phase::Setup(setup) = &self.phase else { return None };
         // Only one reliable response may be outstanding (RFC 3262 §3).

@@ -78,7 +78,7 @@ impl Call {
         Ok(())
     }
 
-    /// The description of the 2xx, rewritten for A; `None` if A needs none in its 2xx.
+    /// The SDP of the 2xx, rewritten for A; `None` if A needs none in its 2xx.
     fn final_sdp(
         &mut self,
         cx: &mut Cx<'_>,
@@ -86,14 +86,13 @@ impl Call {
         message: &Message,
     ) -> Result<Option<Bytes>, Refusal> {
         let Winner { leg, offer_answer, offered } = winner;
-        // A session agreed on before the 2xx stays in force, even if the 2xx repeats an older
-        // description.
+        // A session agreed on before the 2xx stays in force, even if the 2xx repeats an older SDP.
         let agreed = offer_answer.changed || (offer_answer.acknowledged && !*offered);
         let fresh = if agreed { None } else { body::sdp(message) };
-        // A has a description already if it acknowledged one by PRACK. Otherwise the 2xx repeats it
-        // (RFC 3261 §13.2.1).
+        // A has an SDP already if it acknowledged one by PRACK. Otherwise the 2xx repeats it (RFC
+        // 3261 §13.2.1).
         let needed = fresh.is_some() || !offer_answer.acknowledged;
-        // A 2xx without a description confirms the one of an earlier response. It is applied again,
+        // A 2xx without an SDP confirms the one of an earlier response. It is applied again,
         // because other forks may have taken over the media since.
         let confirms = if *offered { offer_answer.described } else { offers_early(cx, leg) };
         let known = if confirms { leg.sdp.remote.clone() } else { None };
@@ -388,7 +387,7 @@ impl Call {
 /// The fork that answered.
 struct Winner {
     leg: Leg,
-    /// How far offer and answer have progressed with it.
+    /// The state of offer/answer with it.
     offer_answer: OfferAnswer,
     /// The INVITE had an offer.
     offered: bool,
@@ -401,7 +400,7 @@ const LOST: Refusal = Refusal { status: 500, reason: "", retry: false };
 fn take_fork(attempt: &mut Attempt, number: u8) -> Option<Fork> {
     let at = attempt.forks.iter().position(|fork| fork.number == number)?;
     let mut fork = attempt.forks.swap_remove(at);
-    // Some gateways answer in a 183 with one tag, and send a 2xx without a description with another.
+    // Some gateways answer in a 183 with one tag, and send a 2xx without an SDP with another.
     if !fork.offer_answer.described
         && let Some(described) = attempt.forks.iter().find(|f| f.offer_answer.described)
     {

@@ -639,8 +639,8 @@ impl Call {
     }
 }
 
-/// Tells all shards that the server of a leg does not answer, or asks for no requests (RFC 3261
-/// §21.5.4).
+/// Reports to all shards that the server of a leg does not answer, or asks for no requests (RFC
+/// 3261 §21.5.4).
 fn note_server(cx: &Cx<'_>, leg: &Leg, failure: &Failure) {
     let servers = cx.env.routing.servers();
     let server = Server::new(leg.hop.interface, &leg.hop.target);

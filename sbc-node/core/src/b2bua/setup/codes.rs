@@ -88,7 +88,7 @@ impl Call {
     }
 }
 
-/// A description without media: the answer to an offer, or an offer of our own.
+/// An SDP without media: the answer to an offer, or an offer of our own.
 fn silence(offer: Option<&Bytes>, session: u64) -> String {
     let mut text =
         format!("v=0\r\no=- {session} 1 IN IP4 0.0.0.0\r\ns=-\r\nc=IN IP4 0.0.0.0\r\nt=0 0\r\n");

@@ -38,7 +38,7 @@ pub struct Dial {
     pub to: Box<str>,
 }
 
-/// Why a call was not started.
+/// The reason why a call was not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotDialled {
     #[error("nobody registers here: there is no [registrar]")]

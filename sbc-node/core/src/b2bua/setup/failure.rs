@@ -1,4 +1,4 @@
-//! How a target fails, which failure is the best one, and what the caller gets of it.
+//! Failures of targets: their causes, the choice of the best one, and the status for the caller.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::net::SendError;
 use crate::routing::{PeerProblem, Redirects, TrunkConfig};
 use crate::sip::{HeaderName, Message, StartLine, reason_phrase};
 
-/// The longest explanation of a refusal that a call record keeps.
+/// The longest explanation of a refusal that a CDR keeps.
 const EXPLANATION_MAX: usize = 200;
 
-/// How a peer explains its refusal: the phrase, unless it is the usual one of the status, Reason
-/// (RFC 3326) and the texts of Warning (RFC 3261 §20.43).
+/// A peer's explanation of its refusal: the phrase, unless it is the usual one of the status,
+/// Reason (RFC 3326) and the texts of Warning (RFC 3261 §20.43).
 pub(super) fn explanation(message: &Message) -> Option<Box<str>> {
     let StartLine::Response { status, reason, .. } = message.start_line() else { return None };
     let mut parts: Vec<&str> = Vec::new();
@@ -65,8 +65,8 @@ impl Failure {
         }
     }
 
-    /// The status for the caller. A 503 would tell it that nothing can be reached through us
-    /// (RFC 3261 §16.7).
+    /// The status for the caller. A 503 would mean that nothing can be reached through us (RFC 3261
+    /// §16.7).
     pub(super) fn relayed_status(&self, to: &TrunkConfig) -> u16 {
         match (&self.cause, &self.trunk) {
             _ if self.passed => self.status,
@@ -79,7 +79,7 @@ impl Failure {
         }
     }
 
-    /// Who ended a call whose best result is this failure.
+    /// The party that ended a call whose best result is this failure.
     pub(super) fn ended_by(&self) -> EndedBy {
         EndedBy::Sbc(match &self.cause {
             None if self.message.is_some() => return EndedBy::Callee,
@@ -156,7 +156,7 @@ pub(crate) fn held_back(message: &Message) -> HeaderName {
     }
 }
 
-/// Keeps the failure that tells the caller more (RFC 3261 §16.7, item 6).
+/// Keeps the failure that is more useful to the caller (RFC 3261 §16.7, item 6).
 pub(super) fn keep_best(best: &mut Option<Failure>, new: Failure) {
     let rank = |f: &Failure| match (f.status, &f.message) {
         _ if f.passed => 0,

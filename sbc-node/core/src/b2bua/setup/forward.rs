@@ -1,7 +1,8 @@
-//! Calls that a registered user forwards or does not want, as it has set by a code or through the API.
+//! Call forwarding and do not disturb, as a registered user has set them by a feature code or
+//! through the API.
 //!
-//! A forwarded call goes on as if a phone had answered it with 302 (`redirect.rs`): by the routes of the
-//! user, within its limits, and with a Diversion.
+//! A forwarded call goes on as if a phone had answered it with 302 (`redirect.rs`): by the routes
+//! of the user, within its limits, and with a Diversion.
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ pub(crate) fn settings_of(cx: &Cx<'_>, aor: &str) -> Option<Arc<UserSettings>> {
     cx.env.config.registrar.as_ref()?.settings_of(aor)
 }
 
-/// Why the phones of a user did not take a call; `None` if the call is not forwarded for it. `rang` tells
-/// whether the phone has rung.
+/// The reason why the phones of a user did not take a call; `None` if the call is not forwarded for
+/// it. `rang` says whether the phone has rung.
 pub(super) fn unreached(failure: &Failure, rang: bool) -> Option<Unreached> {
     if failure.followed {
         return None;

@@ -20,7 +20,7 @@ use crate::sip::{HeaderName, Message};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What an accepted INVITE needs to become a call.
+/// The data that an accepted INVITE needs to become a call.
 pub(crate) struct Accepted {
     trunk: Arc<Trunk>,
     plan: Plan,
@@ -45,7 +45,7 @@ impl Accepted {
     }
 }
 
-/// Why an INVITE does not become a call yet.
+/// The reason why an INVITE does not become a call yet.
 pub(crate) enum NotYet {
     Refused(Refuse),
     /// It is checked again when the cluster has answered whether this limit has capacity.
@@ -137,7 +137,7 @@ pub(crate) fn check(
     if message.max_forwards().ok().flatten() == Some(0) {
         return Err(Refuse::new(483, ""));
     }
-    // RFC 3261 §8.1.1.8: without a Contact, requests of ours could not reach the caller.
+    // RFC 3261 §8.1.1.8: without a Contact, our requests could not reach the caller.
     if remote_target(message).is_none() {
         return Err(Refuse::new(400, "Bad Request: no usable Contact"));
     }
@@ -153,7 +153,7 @@ pub(crate) fn check(
 }
 
 impl Accepted {
-    /// What an INVITE needs that the SBC answers itself.
+    /// Accepts an INVITE that the SBC answers itself, without targets.
     pub(crate) fn unrouted(candidate: &Candidate, permit: Permit) -> Accepted {
         Accepted {
             trunk: candidate.sender.trunk.clone(),
@@ -180,7 +180,7 @@ pub(crate) fn called(plan: &Plan) -> &str {
 
 /// Takes a place in the limits of the caller and of the called number.
 pub(crate) fn caller(cx: &mut Cx<'_>, user: Option<&str>, plan: &Plan) -> Result<Permit, Refuse> {
-    let waited = cx.env.admission.judged.take();
+    let waited = cx.env.admission.waited_for.take();
     let by = Caller { user, waited: waited.as_ref() };
     Ok(cx.env.routing.admit_caller(cx.now, &by, called(plan), plan.emergency)?)
 }

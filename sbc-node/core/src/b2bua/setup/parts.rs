@@ -1,4 +1,4 @@
-//! What our INVITE to a target is made of.
+//! The parts of our INVITE to a target.
 
 use crate::b2bua::call::{Diverted, PeerPath};
 use crate::contract::Replaced;
@@ -10,7 +10,7 @@ pub(crate) struct Invite<'a> {
     /// The caller's INVITE, and the trunk that it came from.
     pub(crate) message: &'a Message,
     pub(crate) from: &'a TrunkConfig,
-    /// The target, and the way to it.
+    /// The target, and the path to it.
     pub(crate) to: &'a crate::routing::Hop,
     pub(crate) way: &'a PeerPath,
     pub(crate) emergency: bool,

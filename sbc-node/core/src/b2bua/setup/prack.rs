@@ -76,7 +76,7 @@ impl Call {
     }
 
     /// A PRACK that crossed the 2xx (RFC 3262 §3). A ends the call if it gets no answer, so we
-    /// answer before B does, unless the PRACK has a description for B.
+    /// answer before B does, unless the PRACK has an SDP for B.
     fn late_prack(&mut self, cx: &mut Cx<'_>, owed: OwedPrack, pending: PendingRequest) {
         let rack = |(rseq, number)| RAck { rseq, cseq: CSeq { number, method: "INVITE" } };
         let b = owed.b.filter(|_| !matches!(self.phase, Phase::Ending(_)));
@@ -105,8 +105,8 @@ impl Call {
         }
     }
 
-    /// Refuses a PRACK whose description cannot be carried on. It acknowledges B's response all the
-    /// same, so B gets a PRACK without the description, and A gets a 200 if it tries again.
+    /// Refuses a PRACK whose SDP cannot be carried on. It acknowledges B's response all the same,
+    /// so B gets a PRACK without the SDP, and A gets a 200 if it tries again.
     fn refuse_prack(
         &mut self,
         cx: &mut Cx<'_>,
@@ -140,8 +140,7 @@ impl Call {
         attempt.leg.as_ref().map(|l| l.dialog.local_seq)
     }
 
-    /// The description in a PRACK, written for B: the answer to an offer in the 18x, or
-    /// a new offer.
+    /// The SDP in a PRACK, written for B: the answer to an offer in the 18x, or a new offer.
     fn prack_body(
         &mut self,
         cx: &mut Cx<'_>,

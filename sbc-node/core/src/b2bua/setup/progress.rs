@@ -43,12 +43,12 @@ impl Call {
         }
         self.set_identity(Side::B, message);
         let answer = self.early_answer(cx, fork, message, rseq.is_some());
-        let news = self.fork_count() > known || answer.is_some() || rseq.is_some();
+        let has_changed = self.fork_count() > known || answer.is_some() || rseq.is_some();
         self.relay_progress(cx, fork, message, answer, rseq);
         if status == 180 {
             self.ring_back(cx);
         }
-        if news {
+        if has_changed {
             self.store_early(cx);
         }
     }
@@ -123,8 +123,8 @@ impl Call {
         self.setup_mut()?.trying.as_mut()?.fork_mut(fork)
     }
 
-    /// Rewrites the description of a provisional response for A. If the INVITE had no offer, a
-    /// reliable response may carry one (RFC 3262 §5); an unreliable one may not.
+    /// Rewrites the SDP of a provisional response for A. If the INVITE had no offer, a reliable
+    /// response may carry one (RFC 3262 §5); an unreliable one may not.
     fn early_answer(
         &mut self,
         cx: &mut Cx<'_>,

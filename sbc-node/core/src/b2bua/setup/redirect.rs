@@ -56,8 +56,8 @@ pub(crate) enum Next {
 }
 
 impl Redirections {
-    /// The only way of a call that a side of another call asks for by REFER. `user` is its registered
-    /// user, if it is a phone.
+    /// The single redirection of a call that a side of another call asks for by REFER. `user` is
+    /// its registered user, if it is a phone.
     pub(crate) fn referred(
         uri: Box<str>,
         from: Arc<Trunk>,
@@ -77,7 +77,7 @@ impl Redirections {
         matches!(self.left.last(), Some(Redirection::Contact(_)))
     }
 
-    /// How many more targets than usual the call may try: a target that redirects a call has not
+    /// The number of extra targets that the call may try: a target that redirects a call has not
     /// failed, so it does not use up a place.
     pub(crate) fn extra_targets(&self) -> usize {
         self.followed
@@ -257,7 +257,8 @@ impl Call {
 
     /// Whether the call has to wait for capacity in the limit of the user that forwards it.
     fn waits_for_capacity(&self, cx: &mut Cx<'_>, contact: &Contact) -> bool {
-        let forwarder = contact.forwarder.as_ref().filter(|_| cx.env.admission.judged.is_none());
+        let forwarder =
+            contact.forwarder.as_ref().filter(|_| cx.env.admission.waited_for.is_none());
         let user = forwarder.and_then(|by| by.user.as_ref());
         let place = user.and_then(|user| cx.env.routing.needs_capacity(cx.now, user));
         let call = PendingAdmission::Forwarded(self.key);
@@ -265,7 +266,7 @@ impl Call {
     }
 
     /// Routes a contact as if the caller had called its URI, and makes the result the call's plan.
-    /// Limits, fraud profiles and call record are then those of a call to the contact.
+    /// Limits, fraud profiles and CDR are then those of a call to the contact.
     fn enter(&mut self, cx: &mut Cx<'_>, contact: &Contact) -> Result<(), Refuse> {
         let caller = self.a.trunk.clone();
         let Some(setup) = self.setup_mut() else { return Err(Refuse::new(480, "")) };

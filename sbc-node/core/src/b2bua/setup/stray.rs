@@ -64,7 +64,7 @@ fn without_tag(name: &NameAddr<'_>) -> Arc<str> {
     NameAddr::new(name.display_raw, name.uri_str, "").to_string().into()
 }
 
-/// The way to the peer from the listener that sent the INVITE, which our own Via names.
+/// The path to the peer from the listener that sent the INVITE, which our own Via names.
 fn path_of_via(cx: &Cx<'_>, message: &Message, dialog: &Dialog) -> Option<PeerPath> {
     let via = message.via().ok()?;
     for interface in &cx.env.config.interfaces {

@@ -114,7 +114,7 @@ pub(crate) fn name_tenant(cx: &Cx<'_>, sender: &Sender, message: &mut Message) {
     }
 }
 
-/// What is known of the sender of a request for a domain with a core registrar.
+/// The status of the sender of a request for a domain with a core registrar.
 enum BehindCore {
     /// A phone that the core has accepted under the same name.
     Known,
@@ -123,8 +123,8 @@ enum BehindCore {
     Unknown,
 }
 
-/// Who sends a request for a domain with a core registrar; `None` for other domains, and for users whom the
-/// SBC authenticates itself.
+/// Classifies the sender of a request for a domain with a core registrar; `None` for other domains,
+/// and for users whom the SBC authenticates itself.
 fn behind_core(cx: &Cx<'_>, registrar: &Registrar, incoming: &Incoming<'_>) -> Option<BehindCore> {
     let from = incoming.message.from().ok()?.uri().ok()?;
     let c = cx.env.config.registrar.as_ref()?;
@@ -191,9 +191,9 @@ pub(crate) fn first_trunk<'a>(cx: &'a Cx<'_>) -> Option<&'a Arc<Trunk>> {
 }
 
 /// Gives each contact of a user the target that calls it: a phone is called by the trunk of the
-/// interface on which it registered. Where that is not the trunk of the target `hop`, the plan gets a
-/// further target before `next_hop`, which is therefore not tried by itself. The phones of a disabled
-/// trunk are left out.
+/// interface on which it registered. If that is not the trunk of the target `hop`, the plan gets a
+/// further target before `next_hop`, which is therefore not tried by itself. The phones of a
+/// disabled trunk are left out.
 pub(crate) fn own_targets(
     cx: &Cx<'_>,
     plan: &mut Plan,

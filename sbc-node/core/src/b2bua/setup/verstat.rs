@@ -1,5 +1,5 @@
-//! The result of verifying a caller, as the INVITE carries it on: `verstat` beside each number of the caller
-//! (3GPP TS 24.229 §7.2A.20), and how well the caller is known in headers of its own.
+//! The result of STIR/SHAKEN verification, as the INVITE carries it on: `verstat` beside each
+//! number of the caller (3GPP TS 24.229 §7.2A.20), and the attestation level in headers of its own.
 
 use crate::b2bua::env::Cx;
 use crate::consult::Verified;
@@ -9,7 +9,7 @@ use crate::sip::{Builder, HeaderName, Message};
 use crate::stir::canonical;
 
 const VERSTAT: &str = "verstat";
-/// The headers that name the caller. Which of them crosses depends on the target.
+/// The headers that name the caller. The target determines which of them crosses.
 const NAMES: [HeaderName; 2] = [HeaderName::From, HeaderName::PAssertedIdentity];
 /// The names that 3GPP TS 24.229 and American carriers have for the same header.
 const ATTESTATION: [&str; 2] = ["Attestation-Info", "P-Attestation-Indicator"];
@@ -53,7 +53,7 @@ pub(super) fn write(draft: &mut Draft, identity: &Verified) {
     }
 }
 
-/// Writes how well the caller's provider knows it.
+/// Writes the attestation level.
 pub(super) fn attest(out: &mut Builder, attestation: Option<char>) {
     let Some(letter) = attestation else { return };
     for name in ATTESTATION {

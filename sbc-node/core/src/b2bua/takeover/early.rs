@@ -32,11 +32,11 @@ use crate::routing::{Caller, Field, Plan, RouteQuery, TrunkConfig};
 use crate::sip::{self, Builder, HeaderName, Message, Method};
 use crate::transaction::{AdoptedServer, ClientRequest, Large, ServerId};
 
-/// Limit for the messages and descriptions in one record; a larger call is not written.
+/// Limit for the messages and SDPs in one record; a larger call is not written.
 const BYTES_MAX: usize = 24 * 1024;
-/// How often one call is written before its answer; later changes are not written.
+/// The maximum number of writes of one call before its answer; later changes are not written.
 const WRITES_MAX: u8 = 16;
-/// How long a write may take before it counts as failed.
+/// The timeout of a write.
 const WAIT: Duration = Duration::from_secs(5);
 
 impl Call {
@@ -135,8 +135,8 @@ impl Call {
     }
 }
 
-/// Start line and headers of the INVITE after its changes; empty if nothing has changed. The body, which
-/// may have keys of media, is only in the INVITE as it came.
+/// Start line and headers of the INVITE after its changes; empty if nothing has changed. The body,
+/// which may have SRTP keys, is only in the INVITE as it came.
 fn changes(received: &Message, invite: &Message) -> Bytes {
     if received.as_bytes() == invite.as_bytes() {
         return Bytes::new();
@@ -166,7 +166,7 @@ fn changed(cx: &Cx<'_>, received: &Message, head: &Bytes, trunk: &TrunkConfig) -
     sip::parse(whole.into(), &cx.env.config.limits).ok()
 }
 
-/// Leaves out descriptions that are also in a message of the record.
+/// Leaves out SDPs that are also in a message of the record.
 fn lean(mut leg: ReplicatedLeg, received: Option<&Bytes>, sent: Option<&Bytes>) -> ReplicatedLeg {
     leg.sdp_remote = leg.sdp_remote.filter(|sdp| Some(sdp) != received);
     leg.sdp_local = leg.sdp_local.filter(|sdp| Some(sdp) != sent);
@@ -275,7 +275,7 @@ impl ParsedTarget {
     }
 }
 
-/// Restores a leg. Descriptions that its record left out are taken from the messages.
+/// Restores a leg. SDPs that its record left out are taken from the messages.
 fn early_leg(
     cx: &Cx<'_>,
     record: &ReplicatedLeg,
@@ -361,8 +361,7 @@ fn restored_setup(
                 leg: leg.clone(),
                 rseq: fork.rseq,
                 reliable: fork.reliable.map(|(a_rseq, b_rseq)| ReliableMap { a_rseq, b_rseq }),
-                // The record does not say whether A has acknowledged a description, so
-                // the 2xx repeats it.
+                // The record does not say whether A has acknowledged an SDP, so the 2xx repeats it.
                 offer_answer: OfferAnswer { described: fork.described, ..OfferAnswer::default() },
                 a_seq: None,
                 settled: false,

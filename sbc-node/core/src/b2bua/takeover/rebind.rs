@@ -1,7 +1,7 @@
 //! Legs that lost their connection, alone or together with their node, and how their peers are
 //! found again.
 //!
-//! A peer that opened a connection to us can be reached only by that one. When it is lost, so is
+//! A peer that opened a connection to us can be reached only by that one. If it is lost, so is
 //! the leg, until one of these happens: the peer sends a request in the dialog by another
 //! connection; the user registers again (the registrar is asked from time to time); or the trunk's
 //! peer sends any request by a new connection. Meanwhile our own re-INVITEs and refreshes wait as
@@ -30,7 +30,7 @@ const BYE_ATTEMPTS: u8 = 32;
 
 impl Leg {
     /// Whether a request can be sent to the peer: by its connection, or to its Contact.
-    pub(crate) fn has_way(&self) -> bool {
+    pub(crate) fn is_reachable(&self) -> bool {
         let config = &self.trunk.config;
         let streams = !matches!(self.hop.target.transport, Transport::Ws | Transport::Wss);
         // A phone does not listen on the port that its connection came from.
@@ -66,7 +66,7 @@ impl Call {
         }
     }
 
-    /// Searches for another way to a leg's peer.
+    /// Searches for another flow to a leg's peer.
     pub(crate) fn recover_flow(&mut self, cx: &mut Cx<'_>, side: Side) {
         let recovery = &mut self.recovery[slot(side)];
         cx.disarm(&mut recovery.timer);

@@ -30,14 +30,14 @@ pub(crate) fn wait_for_capacity(
 /// Decides about a call after the cluster has answered, unless it was cancelled.
 pub(crate) fn answered(cx: &mut Cx<'_>, calls: &mut Calls, id: ResolveId) {
     let Some((call, place)) = cx.env.admission.waiting.remove(&id) else { return };
-    cx.env.admission.judged = Some(place);
+    cx.env.admission.waited_for = Some(place);
     match call {
         PendingAdmission::Invite(candidate) => calls.start_call(cx, candidate),
         PendingAdmission::Forwarded(call) => {
             calls.with(cx, call, |call, cx| call.try_redirection(cx));
         }
     }
-    if let Some(place) = cx.env.admission.judged.take() {
+    if let Some(place) = cx.env.admission.waited_for.take() {
         cx.env.routing.table().user_gates().end_wait(&place);
     }
 }

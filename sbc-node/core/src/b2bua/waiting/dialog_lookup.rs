@@ -17,7 +17,7 @@ use crate::b2bua::env::{Cx, InboundRequest, PendingLookup};
 use crate::contract::{DialogName, Input, Output, Replaced, ResolveId};
 use crate::transaction::ServerId;
 
-/// How long a request waits for an answer.
+/// The time for which a request waits for an answer.
 const WAIT: Duration = Duration::from_secs(1);
 /// Requests of one shard that may wait; further ones go on with what this shard knows.
 const PENDING_MAX: usize = 4_096;

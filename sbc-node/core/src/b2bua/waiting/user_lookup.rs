@@ -37,7 +37,7 @@ pub(crate) fn wait(cx: &mut Cx<'_>, request: InboundRequest) -> Option<InboundRe
     None
 }
 
-/// Handles the answer of the external system. Returns the request if it can be judged now.
+/// Handles the answer of the external system. Returns the request if it can be authenticated now.
 pub(crate) fn found(
     cx: &mut Cx<'_>,
     id: ResolveId,

@@ -62,7 +62,7 @@ fn a_request_that_leaves_no_binding_is_not_recognised_again() {
     assert!(!b.register("").repeatable, "asks only");
     assert!(!b.register("Contact: <sip:alice@198.51.100.7:5060>;expires=0\r\n").repeatable);
     let two = b.message(&format!("{CONTACT}Contact: <sip:gone@h>;expires=0\r\n"));
-    assert!(b.send(&two).repeatable, "the one that stays tells");
+    assert!(b.send(&two).repeatable, "the binding that stays identifies it");
     assert_eq!(b.send(&two).status, 200);
     let star = b.register("Contact: *\r\nExpires: 0\r\n");
     assert_eq!((star.status, star.repeatable), (200, false));

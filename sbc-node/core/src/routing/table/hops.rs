@@ -10,7 +10,7 @@ use super::{CHOSEN, Group, MAX_HOPS, Route, Table};
 use crate::routing::destination::Destination;
 use crate::routing::group::{Choice, Strategy, order};
 use crate::routing::{Hop, Numbers, Plan, Reject, RejectCause, RouteQuery, Trunk};
-use crate::servers::Standing;
+use crate::servers::Availability;
 
 impl Table {
     /// See [`Routing::route_via`](crate::routing::Routing::route_via).
@@ -26,7 +26,7 @@ impl Table {
         let emergency = query.emergency || self.is_emergency(&numbers.ruri);
         let mut plan = Plan { emergency, ..Plan::default() };
         let mut unknown = String::new();
-        // Where the next target goes that rings together with those before it.
+        // The position for the next target that rings together with those before it.
         let mut beside = 0;
         for destination in destinations {
             let mut numbers = numbers.clone();
@@ -186,7 +186,7 @@ impl Table {
                 usable.sort_by_key(|(_, peer)| !leads_there(*peer));
             }
             let mut peers = usable.into_iter().peekable();
-            while let Some((standing, peer)) = peers.next() {
+            while let Some((availability, peer)) = peers.next() {
                 let (numbers, plain) = match peers.peek() {
                     Some(_) => (own.clone(), plain.clone()),
                     None => (std::mem::take(&mut own), plain.take()),
@@ -194,9 +194,9 @@ impl Table {
                 let chosen = None;
                 let together = false;
                 let hop = Hop { trunk: trunk.clone(), peer, numbers, plain, chosen, together };
-                match standing {
-                    Standing::Open => hops.push(hop),
-                    Standing::Silent | Standing::Closed => silent.push(hop),
+                match availability {
+                    Availability::Open => hops.push(hop),
+                    Availability::Silent | Availability::Closed => silent.push(hop),
                 }
             }
         }
@@ -210,10 +210,11 @@ impl Table {
         &self,
         now: Instant,
         trunk: &Trunk,
-    ) -> SmallVec<[(Standing, usize); 2]> {
+    ) -> SmallVec<[(Availability, usize); 2]> {
         let up = trunk.health.iter().enumerate().filter(|(_, health)| health.is_usable());
-        let peers = up
-            .map(|(peer, _)| (self.addresses.standing(now, &self.servers, (trunk.id, peer)), peer));
-        peers.filter(|(standing, _)| *standing != Standing::Closed).collect()
+        let peers = up.map(|(peer, _)| {
+            (self.addresses.availability(now, &self.servers, (trunk.id, peer)), peer)
+        });
+        peers.filter(|(availability, _)| *availability != Availability::Closed).collect()
     }
 }

@@ -189,7 +189,7 @@ fn re_invites_of_many_calls_that_came_at_once_are_spread() {
 
 /// The second node dies after one peer has answered its re-INVITE and the other has not.
 #[test]
-fn a_peer_that_was_not_told_yet_is_told_by_the_next_node() {
+fn a_peer_that_has_not_moved_yet_gets_a_reinvite_from_the_next_node() {
     let (mut record, _) = lost_call();
     from_another_address(&mut record, Side::A);
     from_another_address(&mut record, Side::B);
@@ -208,7 +208,7 @@ fn a_peer_that_was_not_told_yet_is_told_by_the_next_node() {
 
 /// Media does not pass through us, so only the Contact decides whether the peer reaches us.
 #[test]
-fn a_call_without_media_of_ours_moves_by_its_contact() {
+fn a_call_without_anchored_media_moves_by_its_contact() {
     let mut settings = Settings::new();
     settings.calls.anchor_media = false;
     let mut w = settings.begin();
@@ -279,7 +279,7 @@ fn what_is_sent_after_a_takeover_goes_on_where_the_other_node_stopped() {
     // The answer names another target.
     w.expect(Who::B, "ACK sip:peer@192.0.2.1:5060 SIP/2.0");
 
-    // The caller ends the hold: a new description, of a later version of the same session.
+    // The caller ends the hold: a new SDP, of a later version of the same session.
     let resume = a_request(
         &mut w,
         &call.ok,
@@ -471,7 +471,7 @@ fn a_cancel_of_a_reinvite_may_come_by_another_node() {
 }
 
 #[test]
-fn a_call_whose_media_keys_are_lost_ends_with_a_record() {
+fn a_call_whose_srtp_keys_are_lost_ends_with_a_cdr() {
     let (mut record, _) = lost_call();
     for leg in [&mut record.a, &mut record.b] {
         (leg.sdp_local, leg.sdp_remote) = (None, None);

@@ -1,4 +1,4 @@
-//! The media anchor of the tests: gives out ports, and remembers what it was told.
+//! The media anchor of the tests: gives out ports, and records its commands.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,10 +18,10 @@ pub(super) struct FakeAnchor {
     pub(super) next_port: u16,
     pub(super) no_ports: bool,
     pub(super) log: Vec<String>,
-    /// No further call can be converted, or recorded.
+    /// No further call can be transcoded, or recorded.
     pub(super) busy: bool,
     pub(super) cannot_record: bool,
-    /// The keys that were written into the audio for each side.
+    /// The DTMF digits that were written into the audio for each side.
     pub(super) keys: Vec<(Side, char)>,
 }
 

@@ -1,4 +1,4 @@
-//! Announcements, ringback, music on hold, and the sounds of applications.
+//! Announcements, ringback tone, music on hold, and the prompts of applications.
 
 use super::audio::*;
 use super::basic::*;
@@ -28,7 +28,7 @@ fn with_music() -> Settings {
     with_audio(of_a, AudioPolicy::default())
 }
 
-/// The sound that A hears.
+/// The audio file that A hears.
 fn heard(w: &World) -> Option<(String, PlayMode)> {
     processing(w, Side::A).play.map(|play| (play.sound.to_string(), play.mode))
 }
@@ -61,7 +61,7 @@ fn ends_clean(w: &mut World, invite: &str, refusal: &Message) {
 }
 
 #[test]
-fn a_refused_caller_hears_why_and_then_gets_the_refusal() {
+fn a_refused_caller_hears_the_announcement_and_then_gets_the_refusal() {
     let mut w = announcing().begin();
     let invite = busy(&mut w, &format!("P-Early-Media: supported\n{}", sdp(SDP_A)));
     let progress = w.expect(Who::A, "183");
@@ -124,7 +124,7 @@ fn rfc3262_an_announcement_is_reliable_if_the_caller_requires_it() {
 }
 
 #[test]
-fn an_announcement_after_early_media_has_a_dialog_and_keys_of_its_own() {
+fn an_announcement_after_early_media_has_its_own_dialog_and_srtp_keys() {
     let mut w = announcing().begin();
     let invite = offer(&mut w, &audio(Who::A, "8", KEY));
     let of_b = KEY.replace("d0Rm", "AAAA");
@@ -139,7 +139,7 @@ fn an_announcement_after_early_media_has_a_dialog_and_keys_of_its_own() {
 }
 
 #[test]
-fn a_call_that_a_route_refuses_hears_the_sound_of_the_route() {
+fn a_call_that_a_route_refuses_gets_the_announcement_of_the_route() {
     let mut settings = announcing();
     settings.routes = vec![RouteConfig {
         name: "barred".into(),
@@ -272,7 +272,7 @@ fn the_hold_of_an_application_has_music_too() {
 }
 
 #[test]
-fn the_sound_of_an_application_goes_on_at_the_next_node() {
+fn the_prompt_of_an_application_goes_on_at_the_next_node() {
     let mut w = World::new();
     set_up(&mut w, "", "");
     let play = Prompt::Play { sound: "hello".into(), repeat: false };
@@ -284,7 +284,7 @@ fn the_sound_of_an_application_goes_on_at_the_next_node() {
     w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
     assert_eq!(processing(&w, Side::A), before);
     report(&mut w, MediaReport::Played { side: Side::A, began_ms: 5 });
-    assert_eq!(w.audio, [], "that was another sound");
+    assert_eq!(w.audio, [], "that was another prompt");
     sound_ends(&mut w);
     assert_eq!(w.audio[0].what, AudioNews::Played("hello".into()));
     assert_eq!(heard(&w), None);

@@ -58,7 +58,7 @@ fn headers_smuggled_in_any_shape_do_not_cross() {
 }
 
 #[test]
-fn what_may_be_there_once_and_is_there_twice_is_400() {
+fn a_repeated_single_header_is_400() {
     for (header, second) in [
         ("To: ", "To: <sip:other@10.0.0.9>"),
         ("To: ", "t: <sip:other@10.0.0.9>"),
@@ -207,7 +207,7 @@ fn answers_that_belong_to_nothing_of_the_sender_change_nothing() {
 }
 
 #[test]
-fn a_dialog_is_not_hijacked_by_who_knows_a_part_of_it() {
+fn a_dialog_is_not_hijacked_with_a_part_of_its_identifiers() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     let right = b_request(&mut w, &call.invite, "bobtag", "BYE", 1, "");
@@ -252,7 +252,7 @@ fn a_dialog_is_not_hijacked_by_who_knows_a_part_of_it() {
 }
 
 #[test]
-fn refer_from_who_may_not_is_403_and_never_followed_by_us() {
+fn a_forbidden_refer_is_403_and_never_followed_by_us() {
     let mut settings = Settings::new();
     settings.one.transfers = crate::routing::Transfers::Refuse;
     let mut w = settings.begin();

@@ -1,4 +1,4 @@
-//! What the tests of codecs, keys and sounds share.
+//! Helpers for the tests of transcoding, DTMF and announcements.
 
 use super::basic::*;
 use super::world::*;
@@ -13,7 +13,7 @@ pub(super) const EVENTS: &str = "a=rtpmap:101 telephone-event/8000\n";
 pub(super) const KEY: &str =
     "a=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:d0RmdmcmVCspeEc3QGZiNWpVLFJhQX1cfHAwJSoj\n";
 
-/// A description of `who` with these payload types and attributes.
+/// An SDP of `who` with these payload types and attributes.
 pub(super) fn audio(who: Who, formats: &str, attributes: &str) -> String {
     let ip = if who == Who::A { "10.0.0.77" } else { "192.0.2.55" };
     let protocol = if attributes.contains("a=crypto") { "RTP/SAVP" } else { "RTP/AVP" };

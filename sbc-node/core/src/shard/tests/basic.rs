@@ -167,7 +167,7 @@ fn a_call_is_set_up_carried_and_ended() {
 }
 
 #[test]
-fn media_is_bound_on_both_sides_and_written_into_both_descriptions() {
+fn media_is_bound_on_both_sides_and_written_into_both_sdps() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     let to_b = String::from_utf8_lossy(call.invite.body()).into_owned();

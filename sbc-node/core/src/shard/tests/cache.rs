@@ -199,7 +199,7 @@ fn a_phone_that_falls_silent_is_taken_out_of_the_core_too() {
 }
 
 #[test]
-fn the_phone_leaves_and_the_core_hears_it_once() {
+fn the_phone_leaves_and_the_core_is_notified_once() {
     let mut w = cached(UpstreamMode::Contact);
     registered(&mut w);
     register(&mut w, Who::B, 2, "Contact: <sip:bob@192.0.2.1:5060;line=7>;expires=0\n");
@@ -231,7 +231,7 @@ fn what_the_core_changes_its_mind_about_changes_here() {
     w.answer(Who::A, &asked, 404, "core", "");
     w.expect(Who::B, "404");
     assert!(w.core.registrar().unwrap().bindings().is_empty());
-    assert!(resolve(&mut w).is_empty(), "the core is not told what it said itself");
+    assert!(resolve(&mut w).is_empty(), "the core's own refusal is not reported back to it");
 }
 
 #[test]
@@ -373,7 +373,7 @@ fn values(message: &Message, name: HeaderName) -> Vec<&str> {
 }
 
 #[test]
-fn a_core_that_challenges_calls_and_messages_hears_the_phone_itself() {
+fn a_core_that_challenges_calls_and_messages_gets_the_phones_credentials() {
     let theirs = THEIRS.trim_end().strip_prefix("Proxy-Authorization: ").unwrap();
     let challenge = PROXY.trim_end().strip_prefix("Proxy-Authenticate: ").unwrap();
     for method in ["INVITE", "MESSAGE"] {
@@ -383,9 +383,12 @@ fn a_core_that_challenges_calls_and_messages_hears_the_phone_itself() {
         let asked = w.expect(Who::A, method);
         assert!(values(&asked, HeaderName::ProxyAuthorization).is_empty());
         w.answer(Who::A, &asked, 407, "core", PROXY);
-        let told = w.expect(Who::B, "407");
-        assert_eq!(values(&told, HeaderName::ProxyAuthenticate), [challenge]);
-        assert!(!String::from_utf8_lossy(told.as_bytes()).contains("core-1"), "hosts stay hidden");
+        let relayed = w.expect(Who::B, "407");
+        assert_eq!(values(&relayed, HeaderName::ProxyAuthenticate), [challenge]);
+        assert!(
+            !String::from_utf8_lossy(relayed.as_bytes()).contains("core-1"),
+            "hosts stay hidden"
+        );
         w.forget(Who::A);
         // Credentials for our realm stay here, those for the core go to it, and a
         // malformed one is dropped.
@@ -408,8 +411,8 @@ fn without_the_option_a_challenge_is_403_and_credentials_stay_here() {
         let asked = w.expect(Who::A, method);
         assert!(values(&asked, HeaderName::ProxyAuthorization).is_empty());
         w.answer(Who::A, &asked, 407, "core", PROXY);
-        let told = w.expect(Who::B, "403");
-        assert!(values(&told, HeaderName::ProxyAuthenticate).is_empty());
+        let relayed = w.expect(Who::B, "403");
+        assert!(values(&relayed, HeaderName::ProxyAuthenticate).is_empty());
         w.forget(Who::A);
     }
 }
@@ -427,11 +430,11 @@ fn a_phone_challenges_nobody() {
     let invite = w.expect(Who::B, "INVITE");
     assert!(values(&invite, HeaderName::ProxyAuthorization).is_empty());
     w.answer(Who::B, &invite, 407, "b", PROXY);
-    let told = w.expect(Who::A, "403");
-    assert!(values(&told, HeaderName::ProxyAuthenticate).is_empty());
+    let relayed = w.expect(Who::A, "403");
+    assert!(values(&relayed, HeaderName::ProxyAuthenticate).is_empty());
 }
 
-/// The phones refresh, and the core has not told for ten seconds that it still has its contacts.
+/// The phones refresh, and the core has not proved for ten seconds that it still has its contacts.
 #[test]
 fn a_core_that_restarts_between_two_probes_gets_its_contacts_again() {
     let mut w = cached(UpstreamMode::Contact);
@@ -483,7 +486,7 @@ fn a_core_that_missed_a_probe_is_asked_at_the_next_refresh() {
 
 /// The phone's own credentials are needed, so its next refresh goes to the core.
 #[test]
-fn a_core_that_does_not_tell_what_it_has_is_not_asked_again_soon() {
+fn a_core_that_does_not_list_its_contacts_is_not_asked_again_soon() {
     let mut w = cached(UpstreamMode::Contact);
     registered(&mut w);
     w.ms(50_000);
@@ -656,7 +659,7 @@ fn rfc3261_10_3_a_register_without_an_answer_uses_up_its_cseq() {
 }
 
 #[test]
-fn rfc3261_10_3_a_node_that_takes_over_continues_above_cseqs_it_never_heard_of() {
+fn rfc3261_10_3_a_node_that_takes_over_continues_above_unreplicated_cseqs() {
     let mut one = cached(UpstreamMode::Contact);
     registered(&mut one);
     let replicated = state(&one);
@@ -708,7 +711,7 @@ fn a_challenged_question_leaves_the_registration_and_sends_the_next_refresh_to_t
     register(&mut w, Who::B, 4, CONTACT);
     w.expect(Who::B, "200");
     w.nothing(Who::A);
-    // When the phone falls silent, the core hears it.
+    // If the phone falls silent, its contact is removed from the core.
     w.ms(62_000);
     resolve(&mut w);
     assert!(contact_of(&w.expect(Who::A, "REGISTER")).ends_with(";expires=0"));

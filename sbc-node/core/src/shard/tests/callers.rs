@@ -1,4 +1,5 @@
-//! Who calls: the authenticated user is asserted, limited and recorded, whatever From says.
+//! The caller's identity: the authenticated user is asserted, limited and recorded, whatever From
+//! says.
 
 use std::sync::Arc;
 
@@ -113,7 +114,7 @@ fn a_limit_counts_the_user_whatever_name_it_calls_by() {
     assert!(calls(&mut w, 5, "carol", NOBODY, "").is_none());
 }
 
-/// Without authentication, anonymous callers are told apart by their address.
+/// Without authentication, anonymous callers are distinguished by their address.
 #[test]
 fn anonymous_callers_share_no_limit() {
     let mut settings = settings(false);
@@ -144,7 +145,7 @@ fn one_call_makes_one_record_with_its_user() {
     let mut w = settings.begin();
     register(&mut w, Who::B, 1, "");
     assert!(calls(&mut w, 1, "bob", NOBODY, "").is_none());
-    assert!(w.cdrs.is_empty(), "the question for the password is no call");
+    assert!(w.cdrs.is_empty(), "a challenge is not a call");
     // The record of a refused call names the user too.
     assert!(calls(&mut w, 2, "bob", NOBODY, "").is_some());
     let refused = w.cdrs.pop().unwrap();
@@ -159,7 +160,7 @@ fn one_call_makes_one_record_with_its_user() {
 /// RFC 4916: a phone may change its name within a call, but only to another one of its user.
 #[test]
 fn a_phone_takes_no_name_within_a_call_that_is_not_its_own() {
-    for (from, told) in
+    for (from, is_announced) in
         [("<sip:+49110@example.com>", false), ("<sip:+4930123@example.com>", true), (NOBODY, true)]
     {
         let mut w = phones(false).begin();
@@ -176,8 +177,8 @@ fn a_phone_takes_no_name_within_a_call_that_is_not_its_own() {
             .replace("10.0.0.1:5060", "192.0.2.1:5060");
         w.says(Who::B, &update);
         w.expect(Who::B, "200");
-        let news = w.next(Who::A);
-        assert_eq!(news.is_some(), told, "{from}");
+        let announcement = w.next(Who::A);
+        assert_eq!(announcement.is_some(), is_announced, "{from}");
     }
 }
 

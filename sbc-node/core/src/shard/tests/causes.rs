@@ -1,4 +1,4 @@
-//! What an operator learns about requests and calls that fail.
+//! The causes that an operator sees for requests and calls that fail.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -91,7 +91,7 @@ fn a_refused_registration_is_reported_with_its_cause() {
         assert_eq!((&*refused.why, refused.status), (why, status));
         assert_eq!((&*refused.method, &*refused.from), ("REGISTER", "bob@example.com"));
         assert_eq!(refused.source, Who::B.addr());
-        assert!(w.refused.is_empty(), "the first challenge is no refusal");
+        assert!(w.refused.is_empty(), "the first challenge is not a refusal");
         assert_eq!(w.traces.len(), 2, "{:?}", w.traces);
         assert!(w.traces[0].contains("REGISTER") && w.traces[1].contains(answer), "{:?}", w.traces);
     }
@@ -218,7 +218,7 @@ fn the_realm_of_a_challenge_that_no_credentials_fit_is_named() {
 }
 
 #[test]
-fn a_record_has_the_media_addresses_of_both_descriptions() {
+fn a_cdr_has_the_media_addresses_of_both_sdps() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     let bye = a_request(&mut w, &call.ok, "BYE", 102, "");

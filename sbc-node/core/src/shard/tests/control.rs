@@ -1,4 +1,4 @@
-//! What applications do to calls that are up.
+//! Call control by applications, on calls that are up.
 
 use super::basic::*;
 use super::session::hang_up;
@@ -37,7 +37,7 @@ fn a_held_call_is_silent_until_it_is_resumed() {
             w.answer(who, &again, 200, "", &sdp(&format!("{answer}\n{direction}\n")));
             w.expect(who, "ACK");
         }
-        // Nobody hears anything on hold, and that is no reason to end the call.
+        // Nobody hears anything on hold, and that does not end the call.
         if control == Control::Hold {
             w.input(Input::MediaTimeout { session: MediaId(id.0) });
             assert_eq!(w.core.stats().media_timeouts, 0);

@@ -1,4 +1,5 @@
-//! What crosses a call: headers with their parameters, identities, privacy, bodies.
+//! The parts of a message that cross a call: headers with their parameters, identities, privacy,
+//! bodies.
 
 use super::basic::*;
 use super::session::hang_up;
@@ -163,7 +164,7 @@ const WISHES: [(&str, &str); 7] = [
 /// to withhold a number.
 #[test]
 fn a_withheld_number_never_shows() {
-    let telling = "P-Asserted-Identity: \"Alice\" <sip:+4989555@a>, <tel:+49-89-555>
+    let identifying = "P-Asserted-Identity: \"Alice\" <sip:+4989555@a>, <tel:+49-89-555>
 P-Preferred-Identity: <sip:+4989555@a>
 Diversion: \"Alice\" <sip:+4989555@a>;reason=no-answer
 History-Info: <sip:+4989555@a>;index=1
@@ -191,7 +192,7 @@ Call-Info: <http://a/+4989555.jpg>;purpose=icon
             let mut w = settings.begin();
             let anonymous = wish.starts_with("From");
             let wish = if anonymous { "" } else { wish };
-            let mut invite = invite_text(&mut w, &format!("{telling}{wish}{}", sdp(SDP_A)));
+            let mut invite = invite_text(&mut w, &format!("{identifying}{wish}{}", sdp(SDP_A)));
             if anonymous {
                 invite = invite.replace(
                     "\"Alice\" <sip:+4989555@pbx.inside.example>",
@@ -252,7 +253,7 @@ fn with_place(disposition: &str) -> String {
 fn has_place(message: &Message) -> bool {
     let text = text(message);
     assert!(!text.contains("secret") && !text.contains("edge7") && !text.contains("10.0.0.77"));
-    assert!(text.contains("m=audio 3000"), "the description is ours:\n{text}");
+    assert!(text.contains("m=audio 3000"), "the SDP is ours:\n{text}");
     text.contains("Content-ID: <here@example.com>")
         && text.contains("12 Test Street</presence>\r\n")
 }

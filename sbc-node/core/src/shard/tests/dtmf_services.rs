@@ -1,4 +1,4 @@
-//! The keys of a keypad between telephone events, SIP INFO, tones and applications.
+//! DTMF between RFC 4733 events, SIP INFO, in-band tones and applications.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::contract::{AdoptMode, AudioNews, GatherEnd, Input, MediaReport, Press
 use crate::media::{Digit, Side};
 use crate::routing::{AudioPolicy, DtmfMode};
 
-/// A call whose sides offer and answer telephone events if they can.
+/// A call whose sides offer and answer telephone-event if they can.
 fn up(of_a: DtmfMode, of_b: DtmfMode) -> (World, UpCall) {
     let policy = |dtmf| AudioPolicy { dtmf, ..AudioPolicy::default() };
     let mut w = with_audio(policy(of_a), policy(of_b)).begin();
@@ -103,12 +103,12 @@ fn events_become_one_info_after_the_other_and_info_becomes_events() {
     w.expect(Who::B, "200");
     w.nothing(Who::A);
     assert_eq!(w.anchor.keys, [(Side::A, '*')]);
-    assert_eq!(w.audio, [], "no application has asked for keys");
+    assert_eq!(w.audio, [], "no application has asked for DTMF");
     hang_up(&mut w, &call);
 }
 
 #[test]
-fn a_key_that_comes_in_two_forms_counts_once_and_a_repeated_key_twice() {
+fn a_dtmf_digit_in_two_forms_counts_once_and_a_repeated_digit_twice() {
     let (mut w, call) = up(DtmfMode::Auto, DtmfMode::Info);
     for seq in [102, 103] {
         press(&mut w, Side::A, "5");
@@ -131,21 +131,21 @@ fn without_a_setting_info_crosses_as_it_is() {
 }
 
 #[test]
-fn keys_for_a_side_that_does_not_answer_are_bounded() {
+fn dtmf_for_a_side_that_does_not_answer_is_bounded() {
     let (mut w, _) = up(DtmfMode::Auto, DtmfMode::Info);
     press(&mut w, Side::A, &"1".repeat(100));
     assert_eq!(w.core.stats().digits_dropped, 35);
 }
 
 #[test]
-fn gathered_keys_reach_the_application_alone() {
+fn gathered_dtmf_reaches_the_application_alone() {
     let (mut w, call) = up(DtmfMode::Auto, DtmfMode::Info);
     assert_eq!(prompt(&mut w, gather(4, Some("pin"))), Ok(()));
     assert_eq!(processing(&w, Side::A).dtmf_use, DtmfUse::Collect);
     w.ms(20_000);
     assert_eq!(gathered(&mut w), [], "the time does not run during the prompt");
     press(&mut w, Side::A, "12");
-    assert_eq!(processing(&w, Side::A).play, None, "a key ends the prompt");
+    assert_eq!(processing(&w, Side::A).play, None, "a digit ends the prompt");
     let text = a_request(&mut w, &call.ok, "INFO", 102, &info('3'));
     w.says(Who::A, &text);
     w.expect(Who::A, "200");

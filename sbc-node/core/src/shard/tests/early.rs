@@ -22,7 +22,7 @@ fn early_media_crosses_and_the_2xx_repeats_it() {
     assert!(String::from_utf8_lossy(early.body()).contains("c=IN IP4 10.0.0.9"));
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     let ok = w.expect(Who::A, "200");
-    assert_eq!(ok.body(), early.body(), "the same description, the same version");
+    assert_eq!(ok.body(), early.body(), "the same SDP, the same version");
     a_acks(&mut w, &ok);
     w.expect(Who::B, "ACK");
     hang_up(&mut w, &UpCall { invite, ok });

@@ -111,7 +111,11 @@ fn a_cancel_reaches_the_phone_by_the_branch_of_the_dead_node() {
     let ack = w.expect(Who::B, "ACK");
     assert_eq!(ack.branch(), call.invite.branch());
     assert_eq!((w.cdrs.len(), w.cdrs[0].status, w.cdrs[0].ended_by), (1, 487, EndedBy::Caller));
-    assert_eq!(w.cdrs[0].written, Written::Committed, "whose delete finds it tells it");
+    assert_eq!(
+        w.cdrs[0].written,
+        Written::Committed,
+        "the node that deletes the record reports it"
+    );
     w.assert_clean();
 }
 
@@ -216,7 +220,7 @@ fn an_invite_without_any_answer_is_sent_again() {
 }
 
 #[test]
-fn early_media_goes_on_and_the_2xx_repeats_its_description() {
+fn early_media_goes_on_and_the_2xx_repeats_its_sdp() {
     let (mut first, call) = ring("", Some((183, &sdp(SDP_B))));
     let early =
         crate::sip::parse(first.seen.get_mut(&Who::A).unwrap().pop().unwrap(), &Default::default())
@@ -224,9 +228,9 @@ fn early_media_goes_on_and_the_2xx_repeats_its_description() {
     let mut w = survivor(&call);
     for side in [Side::A, Side::B] {
         let stream = &call.record.streams[0];
-        let told = if side == Side::A { &stream.a } else { &stream.b };
-        assert_eq!(w.anchor.side(0, side).local, told.local);
-        assert!(told.local.is_some());
+        let replicated = if side == Side::A { &stream.a } else { &stream.b };
+        assert_eq!(w.anchor.side(0, side).local, replicated.local);
+        assert!(replicated.local.is_some());
     }
     w.answer(Who::B, &call.invite, 200, "bobtag", &sdp(SDP_B));
     let ok = w.expect(Who::A, "200");
@@ -339,7 +343,7 @@ fn a_ringing_call_of_a_living_node_moves() {
     first.input(Input::Command(Command::Forget(call.record.id)));
     first.nothing(Who::A);
     first.nothing(Who::B);
-    assert!(first.cdrs.is_empty(), "the other node tells it");
+    assert!(first.cdrs.is_empty(), "the other node reports it");
     let mut w = survivor(&call);
     w.answer(Who::B, &call.invite, 486, "bobtag", "");
     assert!(w.elsewhere.is_empty(), "although the branch is the first node's");
@@ -349,7 +353,7 @@ fn a_ringing_call_of_a_living_node_moves() {
 }
 
 #[test]
-fn nothing_waits_for_the_write_and_its_loss_is_no_harm() {
+fn nothing_waits_for_the_write_and_its_loss_is_harmless() {
     let mut w = node(1);
     w.hold_stores = true;
     let text = invite_text(&mut w, &sdp(SDP_A));
@@ -359,7 +363,7 @@ fn nothing_waits_for_the_write_and_its_loss_is_no_harm() {
     w.expect(Who::A, "180");
     w.answer(Who::B, &invite, 180, "bobtag", "");
     w.expect(Who::A, "180");
-    assert_eq!(w.records.len(), 2, "the INVITE left, it rings; a repeat is no news");
+    assert_eq!(w.records.len(), 2, "the INVITE left, it rings; a repeat changes nothing");
     for id in std::mem::take(&mut w.held) {
         w.input(Input::Stored { id, replicated: false });
     }
@@ -370,7 +374,7 @@ fn nothing_waits_for_the_write_and_its_loss_is_no_harm() {
 }
 
 #[test]
-fn what_is_too_large_is_counted_and_not_written() {
+fn a_call_that_is_too_large_is_counted_and_not_written() {
     let mut w = node(1);
     let long = format!("X-Long: {}\n", "x".repeat(25_000));
     let text = invite_text(&mut w, &format!("{long}{}", sdp(SDP_A)));
@@ -403,7 +407,7 @@ fn a_call_that_ended_is_not_brought_back_by_its_record() {
 }
 
 #[test]
-fn an_unanswered_call_whose_media_keys_are_lost_ends_with_a_record() {
+fn an_unanswered_call_whose_srtp_keys_are_lost_ends_with_a_cdr() {
     let (_, call) = ring("", Some((180, "")));
     let mut w = node(2);
     w.input(Input::Adopt { record: Box::new(call.record.clone()), mode: AdoptMode::End });

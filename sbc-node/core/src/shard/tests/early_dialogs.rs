@@ -115,7 +115,7 @@ fn rfc3311_5_2_an_update_before_the_first_answer_waits() {
 }
 
 #[test]
-fn an_update_without_a_description_is_answered_before_the_2xx() {
+fn an_update_without_sdp_is_answered_before_the_2xx() {
     let mut w = World::new();
     let invite = begin(&mut w, "");
     w.answer(Who::B, &invite, 180, "bobtag", "");
@@ -455,7 +455,7 @@ fn a_prack_with_an_offer_that_cannot_cross_still_reaches_the_callee() {
     answer_and_end(&mut w, invite);
 }
 
-/// The callee answers in a reliable 183, and its 2xx has no description.
+/// The callee answers in a reliable 183, and its 2xx has no SDP.
 #[test]
 fn a_caller_without_100rel_gets_the_answer_also_without_the_relay() {
     for relayed in [true, false] {

@@ -1,5 +1,5 @@
-//! What a call does between its legs where one rule covers many cases: statuses, failover by code,
-//! glare of our own requests, subscriptions inside a call, several streams, identities.
+//! Behaviour of a call between its legs where one rule covers many cases: statuses, failover by
+//! code, glare of our own requests, subscriptions inside a call, several streams, identities.
 
 use super::basic::*;
 use super::session::hang_up;
@@ -10,7 +10,7 @@ use crate::sip::HeaderName;
 
 /// The status that the caller gets for each final status of the only target left.
 #[test]
-fn rfc3261_16_7_each_final_status_as_the_caller_hears_it() {
+fn rfc3261_16_7_each_final_status_as_the_caller_gets_it() {
     for (from_target, to_caller) in [
         (300, 480),
         (302, 480),
@@ -47,8 +47,8 @@ fn rfc3261_16_7_each_final_status_as_the_caller_hears_it() {
         let invite = w.expect(Who::B, "INVITE");
         w.answer(Who::B, &invite, from_target, "bobtag", "Server: secret\n");
         w.expect(Who::B, "ACK");
-        let told = w.expect(Who::A, &to_caller.to_string());
-        assert!(!told.has(HeaderName::Server));
+        let reported = w.expect(Who::A, &to_caller.to_string());
+        assert!(!reported.has(HeaderName::Server));
         w.nothing(Who::C);
         w.assert_clean();
     }
@@ -135,7 +135,7 @@ fn subscribe_and_notify_cross_inside_a_call() {
 }
 
 #[test]
-fn rfc3264_5_each_stream_of_a_description_is_anchored_or_left_off() {
+fn rfc3264_5_each_stream_of_an_sdp_is_anchored_or_left_off() {
     let mut w = World::new();
     let offer = "v=0
 o=alice 1 1 IN IP4 10.0.0.77
@@ -261,19 +261,22 @@ fn rfc3325_every_identity_header_crosses_by_trust_with_our_host() {
 /// No other node knows the calls of a single node. The CDR to use after a crash is therefore
 /// reported with the answer.
 #[test]
-fn a_node_by_itself_says_what_to_tell_should_it_crash() {
+fn a_standalone_node_reports_the_cdr_to_use_after_a_crash() {
     let mut settings = Settings::new();
     settings.calls.commit_wait = None;
     let mut w = settings.begin();
     let call = set_up(&mut w, "", "");
-    let told = w.answered.pop().unwrap();
+    let reported = w.answered.pop().unwrap();
     assert!(w.answered.is_empty() && w.cdrs.is_empty());
-    assert_eq!(told.ended_by, EndedBy::Sbc(EndCause::Crash));
+    assert_eq!(reported.ended_by, EndedBy::Sbc(EndCause::Crash));
     hang_up(&mut w, &call);
     let cdr = w.cdrs.pop().unwrap();
-    assert_eq!((told.call, told.status, told.answered_ms), (cdr.call, 200, cdr.answered_ms));
-    assert_eq!((&told.a, &told.b, &told.attempts), (&cdr.a, &cdr.b, &cdr.attempts));
-    assert_eq!((told.from, told.to, told.codecs), (cdr.from, cdr.to, cdr.codecs));
+    assert_eq!(
+        (reported.call, reported.status, reported.answered_ms),
+        (cdr.call, 200, cdr.answered_ms)
+    );
+    assert_eq!((&reported.a, &reported.b, &reported.attempts), (&cdr.a, &cdr.b, &cdr.attempts));
+    assert_eq!((reported.from, reported.to, reported.codecs), (cdr.from, cdr.to, cdr.codecs));
     // In a cluster, the call's record serves this purpose.
     let mut w = World::new();
     set_up(&mut w, "", "");

@@ -41,7 +41,7 @@ fn the_first_2xx_wins_and_the_other_phone_stops_ringing() {
     w.answer(Who::B, &cell, 180, "same", "Contact: <sip:c@192.0.2.1>\n");
     let (first, second) = (w.expect(Who::A, "180"), w.expect(Who::A, "180"));
     assert_ne!(first.to_tag(), second.to_tag(), "two early dialogs");
-    // Both phones chose the same tag. Only the Call-ID tells them apart.
+    // Both phones chose the same tag. Only the Call-ID distinguishes them.
     w.answer(Who::B, &cell, 200, "same", &ok());
     let cancel = w.expect(Who::B, "CANCEL");
     assert_eq!(cancel.call_id(), desk.call_id());
@@ -81,7 +81,7 @@ fn an_answer_of_one_fork_too_many_ends_the_call_everywhere() {
 }
 
 #[test]
-fn failures_wait_for_the_last_and_the_best_is_told() {
+fn failures_wait_for_the_last_and_the_best_is_relayed() {
     let mut settings_ = settings(false);
     settings_.two.enabled = false;
     let mut w = settings_.begin();

@@ -51,7 +51,7 @@ fn all_calls_are_forwarded_without_ringing() {
     let diversion = invite.header(HeaderName::Diversion).unwrap();
     assert!(diversion.contains("reason=unconditional"), "{diversion}");
     w.answer(Who::A, &invite, 503, "x", "");
-    // What the route has after the user, such as a voicemail, comes after the target.
+    // The route's targets after the user, such as a voicemail, come after the forwarding target.
     w.expect(Who::C, "INVITE");
 }
 

@@ -1,5 +1,5 @@
-//! Who uses ICE (RFC 8445, RFC 8839): the addresses in `c=` and `m=` count unless both descriptions of a
-//! leg have it, and one of the two agents sends checks.
+//! The use of ICE (RFC 8445, RFC 8839): the addresses in `c=` and `m=` count unless both offer and
+//! answer have ICE, and one of the two agents sends checks.
 
 use media_crypto::{Fingerprint, MasterKey, Suite};
 use media_types::{Keys, Protection, SrtpKeys};
@@ -11,7 +11,7 @@ use crate::media::Side;
 use crate::routing::{MediaSecurity, Transfers};
 use crate::sip::Message;
 
-/// What a peer's description says about ICE.
+/// The ICE attributes in a peer's SDP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Theirs {
     Without,
@@ -45,7 +45,7 @@ impl Leg {
 use Leg::*;
 use Theirs::*;
 
-/// A peer at 192.0.2.55. `name` is its certificate, and the begin of its ICE credentials.
+/// A peer at 192.0.2.55. `name` is its certificate, and the start of its ICE credentials.
 fn description(leg: Leg, ice: Theirs, setup: &str, name: &str) -> String {
     let (protocol, keys) = match leg {
         Plain => ("RTP/AVP", String::new()),
@@ -105,7 +105,7 @@ fn answered(w: &mut World, invite: Message, answer: &str) -> UpCall {
     UpCall { invite, ok }
 }
 
-/// What follows from an answer to our offer, RFC 8839 §4.2.5 and RFC 8445 §6.1.
+/// The effect of an answer to our offer, RFC 8839 §4.2.5 and RFC 8445 §6.1.
 #[test]
 fn rfc8839_4_3_3_the_answer_decides_whether_ice_is_used() {
     for (leg, we_are_full, answer, offered, checks) in [
@@ -138,7 +138,7 @@ fn rfc8839_4_3_3_the_answer_decides_whether_ice_is_used() {
     }
 }
 
-/// What we answer to an offer. The other side of the call is encrypted, or plain.
+/// Our answer to an offer. The other side of the call is encrypted, or plain.
 #[test]
 fn rfc8839_4_3_2_we_answer_with_ice_where_we_use_it() {
     for (leg, we_are_full, offer, checks) in [
@@ -280,7 +280,7 @@ fn an_invite_without_offer_connects_a_browser() {
     found_by(&w, Side::A, true, "the browser calls");
 }
 
-/// The keys of the last DTLS handshake with a side.
+/// The SRTP keys of the last DTLS handshake with a side.
 fn agreed(w: &World, side: Side) -> Option<Box<SrtpKeys>> {
     match w.anchor.side(0, side).protection.keys {
         Keys::Dtls { agreed, .. } => agreed,

@@ -123,7 +123,7 @@ fn rfc4568_an_encrypted_trunk_calls_a_plain_pbx() {
 }
 
 #[test]
-fn keys_pass_end_to_end_without_a_setting() {
+fn srtp_keys_pass_end_to_end_without_a_setting() {
     for setting in [None, Some(EndToEnd)] {
         let mut w = world(setting, setting);
         let invite = call(&mut w, &sdes(KEY));
@@ -271,9 +271,9 @@ fn nothing_falls_back_to_plain_media() {
     }
 }
 
-/// Teams, Webex and others number the lines of their answers anew.
+/// Teams, Webex and others renumber the lines of their answers.
 #[test]
-fn the_suite_of_an_answer_tells_the_key_if_its_number_does_not() {
+fn the_suite_of_an_answer_selects_the_srtp_key_if_its_tag_does_not() {
     let suite = "AES_CM_128_HMAC_SHA1_80";
     let line = |tag: u32, suite: &str, key: &str| format!("a=crypto:{tag} {suite} inline:{key}\n");
     for (lines, key) in [
@@ -365,7 +365,8 @@ fn rfc8643_encryption_is_used_if_the_peer_can() {
     }
 }
 
-/// A call of a browser with a trunk that has SDES, whose node dies. The handshake had given keys.
+/// A call of a browser with a trunk that has SDES, whose node dies. The handshake had given SRTP
+/// keys.
 fn lost_call() -> (ReplicatedCall, UpCall) {
     let mut w = world(None, Some(Sdes));
     let invite = call(&mut w, &browser("actpass"));
@@ -378,7 +379,7 @@ fn lost_call() -> (ReplicatedCall, UpCall) {
 }
 
 #[test]
-fn a_record_tells_another_node_how_packets_are_protected() {
+fn a_record_gives_another_node_the_protection_of_the_packets() {
     let agreed = |protection: &Protection| match &protection.keys {
         Keys::Dtls { agreed, .. } => agreed.is_some(),
         _ => false,
@@ -394,7 +395,7 @@ fn a_record_tells_another_node_how_packets_are_protected() {
 }
 
 #[test]
-fn another_node_goes_on_with_the_keys_of_both_sides() {
+fn another_node_goes_on_with_the_srtp_keys_of_both_sides() {
     let (record, up) = lost_call();
     let mut w = world(None, Some(Sdes));
     w.input(Input::Adopt { record: Box::new(record.clone()), mode: AdoptMode::Address });

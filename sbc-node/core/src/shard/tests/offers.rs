@@ -47,15 +47,15 @@ fn rfc3261_14_1_a_refused_offer_leaves_ports_kinds_and_endpoints_alone() {
         let mut w = World::new();
         let call = set_up(&mut w, "", "");
         let before = running(&w);
-        let told = w.anchor.log.len();
+        let log_len = w.anchor.log.len();
         let re = b_offers(&mut w, &call, 1, &offer);
         w.answer(Who::A, &re, 488, "", "");
         w.expect(Who::A, "ACK");
         w.expect(Who::B, "488");
         assert_eq!(running(&w), before, "{offer}");
         let moves =
-            w.anchor.log[told..].iter().filter(|l| l.starts_with("A0") || l.starts_with("B0"));
-        assert_eq!(moves.count(), 0, "no endpoint is learnt anew: {:?}", w.anchor.log);
+            w.anchor.log[log_len..].iter().filter(|l| l.starts_with("A0") || l.starts_with("B0"));
+        assert_eq!(moves.count(), 0, "no endpoint is latched again: {:?}", w.anchor.log);
         let text = b_request(&mut w, &call.invite, "bobtag", "ACK", 1, "");
         w.says(Who::B, &text);
         hang_up(&mut w, &call);
@@ -129,7 +129,7 @@ fn an_answer_of_nothing_that_was_offered_ends_the_attempt() {
     w.assert_clean();
 }
 
-/// RFC 3264 §8: the relay and the descriptions in force stay as they were.
+/// RFC 3264 §8: the relay and the SDPs in force stay as they were.
 #[test]
 fn a_reinvite_that_nothing_may_pass_of_is_488_and_the_call_goes_on() {
     let tcp = "m=message 40002 TCP/MSRP *\n";
@@ -247,7 +247,7 @@ fn rfc9143_a_bundle_only_stream_is_offered_and_goes_by_its_group() {
 
 /// The phone's router has given it another port, and the phone repeats the same address.
 #[test]
-fn a_reinvite_has_the_peers_endpoint_learnt_anew() {
+fn a_reinvite_latches_the_peers_endpoint_again() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     w.anchor.log.clear();

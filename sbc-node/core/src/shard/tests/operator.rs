@@ -1,4 +1,4 @@
-//! What the node does to calls by itself: commands, limits, media silence, traces, reload.
+//! The node's own actions on calls: commands, limits, media silence, traces, reload.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,7 +82,7 @@ fn silent_media_ends_the_call() {
 }
 
 #[test]
-fn silence_on_hold_is_no_sign_of_death() {
+fn silence_on_hold_does_not_end_the_call() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     let id = w.core.calls().next().unwrap().id;

@@ -1,4 +1,4 @@
-//! Where requests outside calls go: by method and event, and to every device of a user.
+//! Routing of requests outside calls: by method and event, and to every device of a user.
 
 use super::basic::{SDP_A, invite_text, sdp};
 use super::users::{register, settings};

@@ -51,7 +51,7 @@ fn watch(w: &mut World) -> (Message, String) {
     (subscribe, format!(";tag={}", ok.to_tag().unwrap()))
 }
 
-/// The PBX tells about the extension.
+/// The PBX sends a NOTIFY about the extension.
 fn notify(w: &mut World, subscribe: &Message, seq: u32, rest: &str) {
     let branch = w.branch();
     let text = format!(
@@ -92,8 +92,8 @@ fn a_subscription_goes_on_at_the_next_node_whoever_speaks_first() {
         let (subscribe, tag) = watch(&mut w);
         for seq in 1..4 {
             notify(&mut w, &subscribe, seq, "");
-            let told = w.expect(Who::B, "NOTIFY");
-            w.answer(Who::B, &told, 200, "", "Contact: <sip:bob@192.0.2.1:5060>\n");
+            let notification = w.expect(Who::B, "NOTIFY");
+            w.answer(Who::B, &notification, 200, "", "Contact: <sip:bob@192.0.2.1:5060>\n");
             w.expect(Who::A, "200");
         }
         assert_eq!(w.subscriptions.len(), 1, "a NOTIFY is not written");
@@ -106,10 +106,13 @@ fn a_subscription_goes_on_at_the_next_node_whoever_speaks_first() {
             if pbx_first {
                 find(next, &record);
             }
-            let told = next.expect(Who::B, "NOTIFY sip:bob@192.0.2.1:5060 SIP/2.0");
-            assert!(told.cseq().unwrap().number > 3, "the phone has seen the first three");
-            assert_eq!((told.call_id().unwrap(), told.to_tag()), ("blf-1", Some("phone")));
-            next.answer(Who::B, &told, 200, "", "");
+            let notification = next.expect(Who::B, "NOTIFY sip:bob@192.0.2.1:5060 SIP/2.0");
+            assert!(notification.cseq().unwrap().number > 3, "the phone has seen the first three");
+            assert_eq!(
+                (notification.call_id().unwrap(), notification.to_tag()),
+                ("blf-1", Some("phone"))
+            );
+            next.answer(Who::B, &notification, 200, "", "");
             next.expect(Who::A, "200");
         };
         let renewed = |next: &mut World| {
@@ -222,10 +225,10 @@ fn rfc4235_a_phone_picks_up_a_call_that_only_the_pbx_knows() {
     let mut w = node(1);
     let (subscribe, _) = watch(&mut w);
     notify(&mut w, &subscribe, 1, RINGING);
-    let told = w.expect(Who::B, "NOTIFY");
-    w.answer(Who::B, &told, 200, "", "");
+    let notification = w.expect(Who::B, "NOTIFY");
+    w.answer(Who::B, &notification, 200, "", "");
     w.expect(Who::A, "200");
-    let body = String::from_utf8_lossy(told.body()).into_owned();
+    let body = String::from_utf8_lossy(notification.body()).into_owned();
     assert!(body.contains("entity=\"sip:201@example.com\"") && !body.contains("10.0.0"), "{body}");
     let id = body.split("call-id=\"").nth(1).unwrap().split('"').next().unwrap();
 

@@ -1,4 +1,5 @@
-//! What a trunk accepts only in one form, and what the SBC makes of the other forms.
+//! Trunks that accept only one form of hold, offer or DTMF, and the SBC's translation of the other
+//! forms.
 
 use super::basic::*;
 use super::session::hang_up;
@@ -127,7 +128,7 @@ fn our_own_offer_follows_the_codec_policies_and_is_encrypted_as_the_trunk_wants(
     hang_up(&mut w, &UpCall { invite, ok });
 }
 
-/// A browser that answers or offers Opus, with telephone events at these rates.
+/// A browser that answers or offers Opus, with telephone-event at these rates.
 fn browser(setup: &str, events: &[(u8, u32)]) -> String {
     let fingerprint = media_crypto::Fingerprint::of(b"a browser");
     let formats: String = events.iter().map(|(pt, _)| format!(" {pt}")).collect();
@@ -174,7 +175,7 @@ fn rfc4733_a_browser_with_opus_sends_digits_to_a_phone_that_counts_at_8_khz() {
     assert_eq!(dtmf(&w, Side::B), Some([(126, 8_000), (110, 48_000)]));
     a_acks(&mut w, &ok);
     w.expect(Who::B, "ACK");
-    // Another node converts them, too.
+    // Another node translates them, too.
     assert_ne!(w.records.last().unwrap().protections(), [<[Protection; 2]>::default()]);
     hang_up(&mut w, &UpCall { invite, ok });
 }

@@ -1,5 +1,5 @@
-//! Lamps, presence, message waiting and kept messages of an office: B and C are phones of bob and
-//! carol, A is a PBX that calls them.
+//! BLF, presence, MWI and stored messages of an office: B and C are phones of bob and carol, A is a
+//! PBX that calls them.
 
 use std::sync::Arc;
 
@@ -99,7 +99,7 @@ fn has(text: &str, wanted: &[&str]) {
 }
 
 #[test]
-fn rfc4235_a_lamp_follows_the_calls_of_a_user() {
+fn rfc4235_blf_follows_the_calls_of_a_user() {
     let mut w = office(Policy::default()).begin();
     register(&mut w, Who::B);
     says(&mut w, Who::C, "SUBSCRIBE", "bob", "Event: dialog\nExpires: 600\n");
@@ -156,7 +156,7 @@ fn rfc4235_a_lamp_follows_the_calls_of_a_user() {
 }
 
 #[test]
-fn rfc3891_a_colleague_picks_up_the_call_that_a_lamp_shows() {
+fn rfc3891_a_colleague_picks_up_the_call_that_blf_shows() {
     let mut w = office(Policy::default()).begin();
     register(&mut w, Who::B);
     says(&mut w, Who::C, "SUBSCRIBE", "bob", "Event: dialog\n");
@@ -189,7 +189,7 @@ fn rfc3891_a_colleague_picks_up_the_call_that_a_lamp_shows() {
 }
 
 #[test]
-fn what_changes_during_a_notify_is_told_with_the_next_one() {
+fn changes_during_a_notify_go_into_the_next_one() {
     let mut w = office(Policy::default()).begin();
     register(&mut w, Who::B);
     says(&mut w, Who::C, "SUBSCRIBE", "bob", "Event: dialog\n");
@@ -211,7 +211,7 @@ fn what_changes_during_a_notify_is_told_with_the_next_one() {
 }
 
 #[test]
-fn a_lamp_follows_a_speed_dial_to_a_number_elsewhere() {
+fn blf_follows_a_speed_dial_to_a_number_elsewhere() {
     let mut settings = office(Policy::default());
     let registrar = settings.registrar.as_mut().unwrap();
     let mut policy = (*registrar.policy).clone();
@@ -265,7 +265,7 @@ fn a_message_waits_for_its_user_and_arrives_once() {
 }
 
 #[test]
-fn a_message_to_a_phone_that_is_there_is_not_kept() {
+fn a_message_to_a_registered_phone_is_not_stored() {
     let mut w = office(Policy::default()).begin();
     register(&mut w, Who::B);
     says(&mut w, Who::C, "MESSAGE", "bob", "Content-Type: text/plain\n\nhi");
@@ -292,7 +292,7 @@ fn rfc3842_a_phone_shows_messages_of_its_own_mailbox_only() {
 }
 
 #[test]
-fn a_mailbox_behind_the_sbc_says_what_waits() {
+fn a_mailbox_behind_the_sbc_sets_mwi() {
     let mut settings = office(Policy::default());
     settings.pbx.unsolicited_notify = true;
     let mut w = settings.begin();
@@ -334,7 +334,7 @@ fn rfc3903_devices_publish_and_watchers_see_the_newest() {
     let (_, body) = notified(&mut w, Who::C);
     assert!(body.find("In a taxi") < body.find("At my desk"), "{body}");
 
-    // A refresh changes the entity tag and tells nobody; the old tag is no longer valid.
+    // A refresh changes the entity tag and notifies nobody; the old tag becomes invalid.
     let renew = format!("Event: presence\nSIP-If-Match: {etag}\nExpires: 600\n");
     says(&mut w, Who::B, "PUBLISH", "bob", &renew);
     let again = w.expect(Who::B, "200");
@@ -378,14 +378,15 @@ fn rfc4662_a_phone_watches_a_list_of_users() {
     assert!(!body.contains("carol@"), "{body}");
 }
 
-/// Carries what the shards of a node tell each other until they are silent.
+/// Delivers the messages between the shards of a node until none is left.
 fn exchange(shards: &mut [World]) {
     loop {
-        let told: Vec<(u32, Input)> = shards.iter_mut().flat_map(|w| w.shards.drain(..)).collect();
-        if told.is_empty() {
+        let inputs: Vec<(u32, Input)> =
+            shards.iter_mut().flat_map(|w| w.shards.drain(..)).collect();
+        if inputs.is_empty() {
             return;
         }
-        for (to, input) in told {
+        for (to, input) in inputs {
             shards[usize::try_from(to).unwrap()].input(input);
         }
     }

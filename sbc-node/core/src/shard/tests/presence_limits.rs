@@ -1,4 +1,4 @@
-//! What lamps, presence and messages do at their limits, with bad input and after a takeover.
+//! BLF, presence and stored messages at their limits, with bad input and after a takeover.
 
 use super::basic::{SDP_A, invite_text, sdp};
 use super::presence::{notified, office, says};
@@ -140,7 +140,7 @@ fn node(number: u16) -> World {
 }
 
 #[test]
-fn a_lamp_shows_calls_of_another_node_and_outlives_its_own() {
+fn blf_shows_calls_of_another_node_and_outlives_its_own() {
     let mut first = node(1);
     let mut second = node(2);
     says(&mut first, Who::C, "SUBSCRIBE", "bob", "Event: dialog\nExpires: 600\n");
@@ -151,7 +151,7 @@ fn a_lamp_shows_calls_of_another_node_and_outlives_its_own() {
     second.ms(100);
     second.nothing(Who::C);
 
-    // The second node has a call of the user, and the first one tells the phone.
+    // The second node has a call of the user, and the first one notifies the phone.
     super::users::register(&mut second, Who::B, 1, "Contact: <sip:bob@192.0.2.1:5060>\n");
     second.expect(Who::B, "200");
     let invite = invite_text(&mut second, &sdp(SDP_A));
@@ -176,7 +176,7 @@ fn a_lamp_shows_calls_of_another_node_and_outlives_its_own() {
 }
 
 #[test]
-fn lamps_forget_the_calls_of_a_node_that_died_unless_another_carries_them_on() {
+fn blf_forgets_the_calls_of_a_dead_node_unless_another_carries_them_on() {
     let mut first = node(1);
     let mut second = node(2);
     says(&mut first, Who::C, "SUBSCRIBE", "bob", "Event: dialog\nExpires: 600\n");

@@ -57,7 +57,7 @@ fn pushed(w: &mut World) -> (ResolveId, Wake) {
     }
 }
 
-/// Gives the shard what it tells itself.
+/// Delivers the messages that the shard has sent to itself.
 fn settle(w: &mut World) {
     while let Some((_, input)) = w.shards.pop() {
         w.input(input);
@@ -130,7 +130,7 @@ fn a_message_wakes_the_phone_and_waits_for_it() {
 }
 
 #[test]
-fn rfc8599_a_phone_with_an_unknown_push_service_is_told() {
+fn rfc8599_a_phone_with_an_unknown_push_service_gets_555() {
     let mut w = with_push().begin();
     let other = PUSH.replace("apns", "acme");
     assert_eq!(register(&mut w, 1, &other).status(), Some(555));

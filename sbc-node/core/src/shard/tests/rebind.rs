@@ -272,7 +272,7 @@ fn hand_over(shards: &mut [World; 2], from: usize) -> Vec<Input> {
 }
 
 #[test]
-fn a_trunk_that_connects_again_is_heard_by_all_shards() {
+fn a_trunk_that_connects_again_is_found_by_all_shards() {
     let (record, call) = lost_phone();
     let mut shards = two_shards(&record);
     a_hangs_up(&mut shards[0], &call);
@@ -296,9 +296,9 @@ fn a_trunk_that_connects_again_is_heard_by_all_shards() {
     for input in hand_over(&mut shards, 0) {
         shards[1].input(input);
     }
-    let told = hand_over(&mut shards, 1);
-    assert!(matches!(*told, [Input::PeerFound { flow }] if flow == by(9)), "{told:?}");
-    for input in told {
+    let delivered = hand_over(&mut shards, 1);
+    assert!(matches!(*delivered, [Input::PeerFound { flow }] if flow == by(9)), "{delivered:?}");
+    for input in delivered {
         shards[0].input(input);
     }
     bye_by(&mut shards[0], 9);
@@ -308,7 +308,7 @@ fn a_trunk_that_connects_again_is_heard_by_all_shards() {
 
 /// A shard does not report a connection that has been closed since.
 #[test]
-fn a_connection_of_a_trunk_that_closed_is_not_told() {
+fn a_closed_connection_of_a_trunk_is_not_reported() {
     let (record, call) = lost_phone();
     let mut shards = two_shards(&record);
     options(&mut shards[1], 9);

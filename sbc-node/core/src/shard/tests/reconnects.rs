@@ -68,7 +68,7 @@ fn a_phone_that_has_renewed_its_connection_may_call_by_any_shard() {
 }
 
 #[test]
-fn a_core_that_challenges_everybody_hears_phones_from_new_addresses() {
+fn a_core_that_challenges_everybody_gets_requests_of_phones_at_new_addresses() {
     for (challenges_all, status) in [(true, 401), (false, 403)] {
         let mut settings = cache_settings(UpstreamMode::Contact, Some(""));
         let policy = &mut settings.registrar.as_mut().unwrap().policy;

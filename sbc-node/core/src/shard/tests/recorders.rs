@@ -69,7 +69,7 @@ pub(super) fn recorded(w: &mut World) -> (UpCall, Message) {
     (call, invite)
 }
 
-/// The description and the metadata of an INVITE.
+/// The SDP and the metadata of an INVITE.
 pub(super) fn bodies(invite: &Message) -> (String, String) {
     let kind = ContentType::from_value(invite.header(HeaderName::ContentType).unwrap()).unwrap();
     let parts = parse_multipart(&kind, invite.body()).unwrap();
@@ -144,7 +144,7 @@ fn callee_answers(w: &mut World) -> Message {
     invite
 }
 
-/// What the recorder received, without repetitions.
+/// The requests that the recorder received, without repetitions.
 fn distinct(w: &mut World) -> Vec<Message> {
     let mut all = w.all(Who::C);
     all.dedup_by(|one, other| one.as_bytes() == other.as_bytes());

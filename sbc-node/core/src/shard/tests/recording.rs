@@ -1,4 +1,4 @@
-//! Which calls are recorded, their files, and what applications and the two sides may ask for.
+//! The recording policy, the files, and the requests of applications and of the two sides.
 
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ fn sdes(sdp: &str, key: &str) -> String {
     )
 }
 
-/// Sets a call up with further headers of A and these descriptions.
+/// Sets a call up with further headers of A and these SDPs.
 fn set_up_with(w: &mut World, headers: &str, offer: &str, answer: &str) -> UpCall {
     let invite = invite_text(w, &format!("{headers}{}", sdp(offer)));
     w.says(Who::A, &invite);
@@ -219,7 +219,7 @@ fn an_application_learns_why_a_call_cannot_be_recorded() {
 }
 
 #[test]
-fn keys_end_at_the_sbc_if_a_call_may_be_recorded() {
+fn srtp_ends_at_the_sbc_if_a_call_may_be_recorded() {
     let mut w = to_files(Some(RecordMode::Offered)).begin();
     let call = set_up_with(&mut w, "", &sdes(SDP_A, KEY), &sdes(SDP_B, OTHER_KEY));
     assert!(text(&call.invite).contains("RTP/SAVP") && !text(&call.invite).contains(KEY));
@@ -230,7 +230,7 @@ fn keys_end_at_the_sbc_if_a_call_may_be_recorded() {
 }
 
 #[test]
-fn rfc8643_keys_beside_plain_rtp_do_not_pass_in_a_recorded_call() {
+fn rfc8643_srtp_keys_beside_plain_rtp_do_not_pass_in_a_recorded_call() {
     let optional = |sdp, key| sdes(sdp, key).replace("RTP/SAVP", "RTP/AVP");
     let mut w = to_files(Some(RecordMode::Required)).begin();
     let call = set_up_with(&mut w, "", &optional(SDP_A, KEY), &optional(SDP_B, OTHER_KEY));
@@ -239,7 +239,7 @@ fn rfc8643_keys_beside_plain_rtp_do_not_pass_in_a_recorded_call() {
 }
 
 #[test]
-fn a_trunk_that_demands_end_to_end_keys_is_not_recorded_and_the_record_says_so() {
+fn a_trunk_that_demands_end_to_end_srtp_is_not_recorded_and_the_cdr_says_so() {
     let mut settings = to_files(Some(RecordMode::Always));
     settings.one.media_security = Some(MediaSecurity::EndToEnd);
     let mut w = settings.begin();
@@ -347,7 +347,7 @@ fn a_fax_ends_the_file_but_not_a_call_that_must_be_recorded() {
 }
 
 #[test]
-fn rfc7866_7_1_3_a_side_controls_an_offered_recording_and_is_told_its_state() {
+fn rfc7866_7_1_3_a_side_controls_an_offered_recording_and_gets_its_state() {
     let aware = "Supported: record-aware\n";
     let wish = |wish: &str| format!("{SDP_A}a=recordpref:{wish}\n");
     let mut w = to_files(Some(RecordMode::Offered)).begin();
@@ -356,13 +356,17 @@ fn rfc7866_7_1_3_a_side_controls_an_offered_recording_and_is_told_its_state() {
     assert!(!text(&call.invite).contains("a=record:"), "B is not recording-aware");
     assert_eq!(file(&w).map(|(_, paused)| paused), Some(false));
     w.nothing(Who::A);
-    for (seq, asked, told, paused) in
+    for (seq, asked, indicated, paused) in
         [(102, "pause", "paused", Some(true)), (103, "off", "off", None)]
     {
         renegotiate(&mut w, &call, seq, &format!("{aware}{}", sdp(&wish(asked))), SDP_B);
         assert_eq!(file(&w).map(|(_, paused)| paused), paused);
         let reinvite = w.expect(Who::A, "INVITE");
-        assert!(text(&reinvite).contains(&format!("a=record:{told}\n")), "{}", text(&reinvite));
+        assert!(
+            text(&reinvite).contains(&format!("a=record:{indicated}\n")),
+            "{}",
+            text(&reinvite)
+        );
         w.answer(Who::A, &reinvite, 200, "", &sdp(&wish(asked)));
         w.expect(Who::A, "ACK");
         w.nothing(Who::B);

@@ -155,7 +155,7 @@ fn without_its_addresses_the_next_node_reinvites_the_recorder() {
 }
 
 #[test]
-fn encrypted_copies_wait_for_new_keys_and_no_key_is_replicated() {
+fn encrypted_copies_wait_for_new_srtp_keys_and_none_is_replicated() {
     let settings = |node, seed| {
         let mut settings = to_both(node, seed);
         settings.two.media_security = Some(MediaSecurity::Sdes);
@@ -178,7 +178,7 @@ fn encrypted_copies_wait_for_new_keys_and_no_key_is_replicated() {
 }
 
 #[test]
-fn keys_that_were_offered_before_a_transfer_are_not_used_after_it() {
+fn srtp_keys_offered_before_a_transfer_are_not_used_after_it() {
     let mut settings = to_both("n1", 1);
     settings.two.media_security = Some(MediaSecurity::Sdes);
     let mut w = settings.begin();

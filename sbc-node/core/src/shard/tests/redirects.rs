@@ -242,7 +242,7 @@ fn a_trunk_that_takes_no_connection_is_500_and_says_so_in_the_call_record() {
 }
 
 #[test]
-fn a_full_table_of_ours_is_503_with_retry_after() {
+fn a_full_table_on_this_node_is_503_with_retry_after() {
     let mut settings = Settings::new();
     settings.transactions.max_clients = 0;
     let mut w = settings.begin();
@@ -517,7 +517,7 @@ fn a_redirected_call_is_one_call_for_the_fraud_profiles() {
     }
 }
 
-/// RFC 3261 §16.7: the core registrar would challenge a call of ours in the phone's name.
+/// RFC 3261 §16.7: the core registrar would challenge our own call in the phone's name.
 #[test]
 fn a_core_forwards_its_calls_itself_where_a_phone_redirects_them() {
     for (contact, passed) in [

@@ -244,7 +244,7 @@ fn codec_policy_decides_what_is_offered() {
 }
 
 #[test]
-fn a_multipart_body_yields_its_description() {
+fn a_multipart_body_yields_its_sdp() {
     let mut w = World::new();
     let body = format!(
         "Content-Type: multipart/mixed;boundary=b1\n\n--b1\nContent-Type: application/sdp\n\n{SDP_A}\n--b1\nContent-Type: application/isup\n\nsecret\n--b1--\n"

@@ -14,7 +14,7 @@ use crate::sip::{HeaderName, Message, Method};
 const NAME: &str = "sbc.example.com";
 const KEY: &str = "d0RmdmcmVCspeEc3QGZiNWpVLFJhQX1cfHAwJSoj";
 
-/// What `platform = "…"` sets, as far as platforms differ.
+/// The settings of `platform = "…"`, as far as platforms differ.
 struct Platform {
     name: &'static str,
     early_offer: bool,

@@ -12,7 +12,7 @@ fn hold(sdp: &str) -> String {
 }
 
 #[test]
-fn hold_travels_and_tells_the_anchor() {
+fn hold_reaches_the_other_side_and_the_anchor() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     w.ladder.clear();
@@ -191,7 +191,7 @@ fn rfc4028_we_refresh_where_neither_side_will() {
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     // Neither A nor B supports `timer`. After half of 1800 s, both get a re-INVITE with our last
-    // description.
+    // SDP.
     w.ms(900_000);
     for who in [Who::A, Who::B] {
         let re = w.expect(who, "INVITE");
@@ -320,8 +320,8 @@ fn a_refused_offer_ends_the_call_only_where_the_dialog_is_gone() {
                 w.expect(hears, "ACK");
             }
             // An UPDATE never gets a 408 (RFC 4320 §4.2).
-            let told = if (status, method) == (408, "UPDATE") { 504 } else { status };
-            w.expect(asks, &told.to_string());
+            let relayed = if (status, method) == (408, "UPDATE") { 504 } else { status };
+            w.expect(asks, &relayed.to_string());
             if !ends {
                 w.nothing(asks);
                 w.nothing(hears);
@@ -544,19 +544,19 @@ fn rfc4916_another_identity_reaches_the_other_side() {
             let call = set_up(&mut w, "", allow);
             let body = if method == "INVITE" { sdp(SDP_A) } else { String::new() };
             transferred(&mut w, &call, 102, method, &format!("{carol}{body}"));
-            let told = w.expect(Who::B, if allow.is_empty() { "INVITE" } else { "UPDATE" });
-            let asserted = told.header(HeaderName::PAssertedIdentity);
+            let relayed = w.expect(Who::B, if allow.is_empty() { "INVITE" } else { "UPDATE" });
+            let asserted = relayed.header(HeaderName::PAssertedIdentity);
             assert_eq!(asserted.is_some_and(|v| v.contains("<sip:+4989777@203.0.113.9>")), trusted);
             // B does not accept another URI in From, so it gets the name as display name.
-            let from = told.header(HeaderName::From).unwrap();
+            let from = relayed.header(HeaderName::From).unwrap();
             assert!(from.starts_with("\"Carol\" <sip:+4989555@203.0.113.9>;tag="), "{from}");
             match allow.is_empty() {
                 true => {
-                    assert_eq!(told.body(), call.invite.body(), "what we said last");
-                    w.answer(Who::B, &told, 200, "", &sdp(SDP_B));
+                    assert_eq!(relayed.body(), call.invite.body(), "what we said last");
+                    w.answer(Who::B, &relayed, 200, "", &sdp(SDP_B));
                     w.expect(Who::B, "ACK");
                 }
-                false => w.answer(Who::B, &told, 200, "", ""),
+                false => w.answer(Who::B, &relayed, 200, "", ""),
             }
             // The same identity again is only a refresh.
             transferred(&mut w, &call, 103, method, &format!("{carol}{body}"));
@@ -568,7 +568,7 @@ fn rfc4916_another_identity_reaches_the_other_side() {
 }
 
 #[test]
-fn rfc4916_4_4_another_from_goes_to_who_takes_it() {
+fn rfc4916_4_4_another_from_goes_to_peers_that_accept_it() {
     for takes in [true, false] {
         let mut w = World::new();
         let supported = if takes { "Supported: from-change\n" } else { "" };
@@ -578,15 +578,15 @@ fn rfc4916_4_4_another_from_goes_to_who_takes_it() {
         let update = a_request(&mut w, &call.ok, "UPDATE", 102, "");
         w.says(Who::A, &update.replace("\"Alice\" <sip:+4989555@", "<sip:+4989777@"));
         w.expect(Who::A, "200");
-        let told = w.expect(Who::B, "UPDATE");
-        let from = told.header(HeaderName::From).unwrap();
+        let relayed = w.expect(Who::B, "UPDATE");
+        let from = relayed.header(HeaderName::From).unwrap();
         let wanted = match takes {
             true => "<sip:+4989777@203.0.113.9>;tag=",
             false => "\"+4989777\" <sip:+4989555@203.0.113.9>;tag=",
         };
         assert!(from.starts_with(wanted), "{from}");
         // B refuses the new identity. We accept that and do not repeat it.
-        w.answer(Who::B, &told, 488, "", "");
+        w.answer(Who::B, &relayed, 488, "", "");
         w.ms(30_000);
         w.nothing(Who::B);
         hang_up(&mut w, &call);
@@ -609,9 +609,9 @@ fn the_number_of_another_identity_is_translated_as_in_a_new_call() {
         let carol = "P-Asserted-Identity: \"Carol\" <sip:123@pbx.inside.example>\n";
         let update = a_request(&mut w, &call.ok, "UPDATE", 102, &format!("{carol}{body}"));
         w.says(Who::A, &update);
-        let told = w.expect(Who::B, "UPDATE");
+        let relayed = w.expect(Who::B, "UPDATE");
         for name in [HeaderName::From, HeaderName::PAssertedIdentity] {
-            let value = told.header(name).unwrap();
+            let value = relayed.header(name).unwrap();
             assert!(value.starts_with("\"Carol\" <sip:+4989555123@203.0.113.9>"), "{value}");
         }
     }
@@ -632,8 +632,8 @@ fn a_name_that_follows_an_anonymous_one_has_our_host() {
     w.expect(Who::B, "ACK");
     let update = a_request(&mut w, &ok, "UPDATE", 102, "").replace(nobody, alice);
     w.says(Who::A, &update);
-    let told = w.expect(Who::B, "UPDATE");
-    let from = told.header(HeaderName::From).unwrap();
+    let relayed = w.expect(Who::B, "UPDATE");
+    let from = relayed.header(HeaderName::From).unwrap();
     assert!(from.starts_with("\"Alice\" <sip:+4989555@203.0.113.9>;tag="), "{from}");
 }
 
@@ -654,18 +654,18 @@ fn rfc4916_another_identity_before_the_answer() {
         w.says(Who::B, &update);
         w.expect(Who::B, "200");
         if allow == UPDATES {
-            let told = w.expect(Who::A, "UPDATE");
-            assert_eq!(told.from_tag(), ringing.to_tag().unwrap());
-            w.answer(Who::A, &told, 200, "", "");
+            let relayed = w.expect(Who::A, "UPDATE");
+            assert_eq!(relayed.from_tag(), ringing.to_tag().unwrap());
+            w.answer(Who::A, &relayed, 200, "", "");
         }
         w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
         let ok = w.expect(Who::A, "200");
         a_acks(&mut w, &ok);
         w.expect(Who::B, "ACK");
         if allow != UPDATES {
-            let told = w.expect(Who::A, "INVITE");
-            assert!(told.header(HeaderName::PAssertedIdentity).unwrap().contains("+4930777"));
-            w.answer(Who::A, &told, 200, "alicetag", &sdp(SDP_A));
+            let relayed = w.expect(Who::A, "INVITE");
+            assert!(relayed.header(HeaderName::PAssertedIdentity).unwrap().contains("+4930777"));
+            w.answer(Who::A, &relayed, 200, "alicetag", &sdp(SDP_A));
             w.expect(Who::A, "ACK");
         }
         w.nothing(Who::A);

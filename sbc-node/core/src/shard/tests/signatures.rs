@@ -1,4 +1,5 @@
-//! Signatures in our INVITEs: who calls whom, in which form, and by which way (RFC 8224, RFC 8946).
+//! Signatures in our INVITEs: who calls whom, in which form, and through which diversions (RFC
+//! 8224, RFC 8946).
 
 use std::sync::Arc;
 

@@ -30,7 +30,7 @@ struct Sbc {
     /// Commits that are under way: when they are due, and their ids.
     commits: Vec<(Instant, crate::contract::StoreId)>,
     last: Option<Instant>,
-    /// How long messages are gathered, to be handled together.
+    /// The time for which messages are gathered, to be handled together.
     gather: Duration,
     gathered: Vec<(Flow, Bytes)>,
     gathered_at: Option<Instant>,
@@ -115,10 +115,10 @@ struct Ua {
     dialogs: HashMap<String, Dialog>,
     /// INVITEs that wait for our answer.
     ringing: HashMap<ServerId, (Flow, Message, String)>,
-    /// 2xx of ours that wait for their ACK, by Call-ID.
+    /// Our 2xx that wait for their ACK, by Call-ID.
     oks: HashMap<String, (OkRetransmit, ServerId, u16, Bytes)>,
     clients: HashMap<u32, transaction::ClientId>,
-    /// Final responses per call of ours.
+    /// Final responses for each of our calls.
     finals: HashMap<u32, Vec<u16>>,
     unacked: usize,
     tags: u32,

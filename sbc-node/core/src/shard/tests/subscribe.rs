@@ -435,8 +435,8 @@ fn a_subscription_at_a_retired_interface_ends_with_its_running_time() {
     w.input(crate::contract::Input::Configure(std::sync::Arc::new(config)));
     // Existing subscriptions go on.
     notify(&mut w, &sub, "bobtag", 1, "active;expires=500");
-    let told = w.expect(Who::A, "NOTIFY");
-    w.answer(Who::A, &told, 200, "", "");
+    let passed_on = w.expect(Who::A, "NOTIFY");
+    w.answer(Who::A, &passed_on, 200, "", "");
     w.expect(Who::B, "200");
     // It cannot be renewed. The subscriber makes a new one, by the interface that is configured.
     let again = a_request(&mut w, &ok, "SUBSCRIBE", 103, "Event: presence\nExpires: 600\n");
@@ -456,11 +456,11 @@ fn a_failure_in_a_subscription_keeps_its_retry_after() {
     let sub = subscribe(&mut w);
     w.answer(Who::B, &sub, 200, "bobtag", "Expires: 600\n");
     let ok = w.expect(Who::A, "200");
-    for (seq, status, told) in [(102, 500, "500"), (103, 503, "500"), (104, 480, "480")] {
+    for (seq, status, passed_on) in [(102, 500, "500"), (103, 503, "500"), (104, 480, "480")] {
         let again = a_request(&mut w, &ok, "SUBSCRIBE", seq, "Event: presence\nExpires: 600\n");
         w.says(Who::A, &again);
         let again = w.expect(Who::B, "SUBSCRIBE");
         w.answer(Who::B, &again, status, "", "Retry-After: 7\n");
-        assert_eq!(w.expect(Who::A, told).header(HeaderName::RetryAfter), Some("7"));
+        assert_eq!(w.expect(Who::A, passed_on).header(HeaderName::RetryAfter), Some("7"));
     }
 }

@@ -48,7 +48,7 @@ fn accepts(w: &World) {
             let named = contact.uri_str.ends_with("@sbc.example.com:5061;transport=tls")
                 || contact.uri_str == "sip:sbc.example.com:5061;transport=tls"
                 || contact.uri_str == "sip:sbc.example.com;transport=tls";
-            assert!(named, "403: the Contact is no name: {}", contact.uri_str);
+            assert!(named, "403: the Contact is not a name: {}", contact.uri_str);
         }
         assert!(!message.has(HeaderName::Replaces), "refused: {text}");
         let invite = message.method() == Some(&Method::Invite);
@@ -67,7 +67,7 @@ fn accepts(w: &World) {
     }
 }
 
-/// A description of Teams, with ICE if `ufrag` is given.
+/// An SDP of Teams, with ICE if `ufrag` is given.
 fn teams_sdp(ufrag: Option<&str>) -> String {
     let ice = ufrag.map(|ufrag| {
         format!(

@@ -40,7 +40,7 @@ fn check(rfc: &str, table: &[(&str, &str, &str)]) {
 }
 
 #[test]
-fn rfc4475_what_a_trunk_hears_and_what_goes_on() {
+fn rfc4475_responses_to_a_trunk_and_requests_passed_on() {
     check(
         "rfc4475",
         &[
@@ -102,7 +102,7 @@ fn rfc4475_what_a_trunk_hears_and_what_goes_on() {
 }
 
 #[test]
-fn rfc5118_what_a_trunk_hears_and_what_goes_on() {
+fn rfc5118_responses_to_a_trunk_and_requests_passed_on() {
     check(
         "rfc5118",
         &[
@@ -123,7 +123,7 @@ fn rfc5118_what_a_trunk_hears_and_what_goes_on() {
 }
 
 #[test]
-fn rfc4475_what_a_phone_that_registers_hears() {
+fn rfc4475_responses_to_a_phone_that_registers() {
     for (section, name, auth, expected) in [
         ("3.1.1.4", "escnull", false, "200 -"),
         ("3.1.1.8", "dblreq", false, "200 -"),

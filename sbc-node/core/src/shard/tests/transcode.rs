@@ -14,7 +14,7 @@ fn settings(transcode: &[AudioCodec]) -> Settings {
     with_audio(AudioPolicy::default(), of_b)
 }
 
-/// The conversions of what A and B send, as payload types.
+/// The transcodings of the audio that A and B send, as payload types.
 fn transcodings(w: &World) -> [Vec<(u8, u8)>; 2] {
     Side::BOTH.map(|side| {
         let convert = processing(w, side).convert;
@@ -23,7 +23,7 @@ fn transcodings(w: &World) -> [Vec<(u8, u8)>; 2] {
 }
 
 /// A has only Opus, B only G.729.
-fn converted(w: &mut World) -> UpCall {
+fn transcoded(w: &mut World) -> UpCall {
     let invite = offer(w, &audio(Who::A, "96 101", &format!("{OPUS}{EVENTS}")));
     answer(w, invite, &audio(Who::B, "18 101", EVENTS))
 }
@@ -31,7 +31,7 @@ fn converted(w: &mut World) -> UpCall {
 #[test]
 fn sides_without_a_common_codec_each_get_their_own() {
     let mut w = settings(&[Pcma, G729]).begin();
-    let call = converted(&mut w);
+    let call = transcoded(&mut w);
     assert_eq!(formats(&call.invite), "96 8 18 101");
     assert!(body(&call.invite).contains("a=fmtp:18 annexb=no\n"));
     assert_eq!(formats(&call.ok), "96 101");
@@ -44,7 +44,7 @@ fn sides_without_a_common_codec_each_get_their_own() {
 }
 
 #[test]
-fn every_pair_of_codecs_is_converted_only_if_it_differs() {
+fn every_pair_of_codecs_is_transcoded_only_if_it_differs() {
     let line = |codec: AudioCodec| codec.static_payload_type().unwrap_or(96);
     for (of_a, of_b) in AudioCodec::ALL.into_iter().flat_map(|a| AudioCodec::ALL.map(|b| (a, b))) {
         let mut w = settings(&AudioCodec::ALL).begin();
@@ -96,16 +96,16 @@ fn a_codec_that_the_callers_trunk_denies_is_not_answered() {
 }
 
 #[test]
-fn nothing_is_added_to_an_offer_that_cannot_be_converted() {
+fn nothing_is_added_to_an_offer_that_cannot_be_transcoded() {
     let mut w = settings(&[Pcma]).begin();
     let invite = offer(&mut w, &audio(Who::A, "97", "a=rtpmap:97 AMR/8000\n"));
     assert_eq!(formats(&invite), "97");
 }
 
 #[test]
-fn conversion_ends_and_begins_with_new_offers_of_either_side() {
+fn transcoding_ends_and_begins_with_new_offers_of_either_side() {
     let mut w = settings(&[G729]).begin();
-    let call = converted(&mut w);
+    let call = transcoded(&mut w);
     // A's trunk has no `transcode`, and A keeps its codec and its payload type all the same.
     let of_a = audio(Who::A, "96", OPUS);
     let (invite, ok) = b_offers(&mut w, &call, 1, (&audio(Who::B, "8", "a=sendonly\n"), &of_a));
@@ -117,9 +117,9 @@ fn conversion_ends_and_begins_with_new_offers_of_either_side() {
 }
 
 #[test]
-fn rfc3264_8_an_open_or_refused_offer_changes_no_conversion() {
+fn rfc3264_8_an_open_or_refused_offer_changes_no_transcoding() {
     let mut w = settings(&[G729]).begin();
-    let call = converted(&mut w);
+    let call = transcoded(&mut w);
     let before = transcodings(&w);
     let text = b_request(&mut w, &call.invite, "bobtag", "INVITE", 1, &audio(Who::B, "0", ""));
     w.says(Who::B, &text);
@@ -132,9 +132,9 @@ fn rfc3264_8_an_open_or_refused_offer_changes_no_conversion() {
 }
 
 #[test]
-fn a_fax_ends_the_conversion() {
+fn a_fax_ends_transcoding() {
     let mut w = settings(&[G729]).begin();
-    let call = converted(&mut w);
+    let call = transcoded(&mut w);
     let fax = |who| audio(who, "t38", "").replace("audio 40000 RTP/AVP", "image 40000 udptl");
     b_offers(&mut w, &call, 1, (&fax(Who::B), &fax(Who::A)));
     assert_eq!(Side::BOTH.map(|side| processing(&w, side)), <[Processing; 2]>::default());
@@ -185,7 +185,7 @@ fn without_a_gateway_t38_crosses_as_it_is() {
 }
 
 #[test]
-fn early_media_is_converted_too() {
+fn early_media_is_transcoded_too() {
     let mut w = settings(&[G729]).begin();
     let invite = offer(&mut w, &audio(Who::A, "8", ""));
     w.answer(Who::B, &invite, 183, "bobtag", &audio(Who::B, "18", ""));
@@ -217,7 +217,7 @@ fn at_the_limit_the_next_trunk_is_tried_or_the_caller_learns_why() {
 }
 
 #[test]
-fn keys_in_descriptions_end_at_the_sbc_unless_a_trunk_forbids_it() {
+fn sdes_ends_at_the_sbc_unless_a_trunk_forbids_it() {
     let mut w = settings(&[G729]).begin();
     let invite = offer(&mut w, &audio(Who::A, "8", KEY));
     assert!(body(&invite).contains("RTP/SAVP 8 18") && !body(&invite).contains(KEY));
@@ -232,9 +232,9 @@ fn keys_in_descriptions_end_at_the_sbc_unless_a_trunk_forbids_it() {
 }
 
 #[test]
-fn the_next_node_converts_alike_and_notes_the_takeover() {
+fn the_next_node_transcodes_alike_and_notes_the_takeover() {
     let mut w = settings(&[G729]).begin();
-    let call = converted(&mut w);
+    let call = transcoded(&mut w);
     let before = Side::BOTH.map(|side| processing(&w, side));
     let record = w.records[0].clone();
     let prepared = record.transcodings().remove(0).unwrap();
@@ -249,14 +249,14 @@ fn the_next_node_converts_alike_and_notes_the_takeover() {
 }
 
 #[test]
-fn the_relay_hears_nothing_of_a_plain_call_and_its_scores_name_their_trunks() {
+fn the_relay_gets_no_processing_for_a_plain_call_and_its_mos_names_the_trunk() {
     let mut w = World::new();
     set_up(&mut w, "", "");
     assert_eq!(processing(&w, Side::A), Processing::default());
     assert_eq!(w.records[0].transcodings(), [None]);
     let interval = Interval { at_ms: 1, loss: 0, jitter_us: 0, round_trip_ms: None, mos: Mos(300) };
     report(&mut w, MediaReport::Quality([None, Some(interval)]));
-    assert_eq!(w.scores, [("one".into(), Mos(300))]);
+    assert_eq!(w.mos_reports, [("one".into(), Mos(300))]);
 
     let record = Box::new(w.records[0].clone());
     let mut w = Settings { seed: 2, ..Settings::new() }.begin();

@@ -94,7 +94,7 @@ fn rfc3891_an_attended_transfer_names_dialogs_that_the_other_side_knows() {
 }
 
 #[test]
-fn an_invite_that_replaces_nothing_of_ours_is_481() {
+fn an_invite_that_replaces_an_unknown_dialog_is_481() {
     let mut w = World::new();
     let rest = format!("Replaces: nowhere;to-tag=1;from-tag=2\n{}", sdp(SDP_A));
     let text = invite_text(&mut w, &rest);

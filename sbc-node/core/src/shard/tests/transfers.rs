@@ -22,12 +22,12 @@ fn refer(w: &mut World, call: &UpCall, rest: &str) -> Message {
     let refer = a_request(w, &call.ok, "REFER", 102, rest);
     w.says(Who::A, &refer);
     w.expect(Who::A, "202");
-    told(w, "active;expires=300", "100 Trying");
+    notified(w, "active;expires=300", "100 Trying");
     w.expect(Who::B, "INVITE")
 }
 
-/// A is told how far its transfer is.
-fn told(w: &mut World, state: &str, line: &str) {
+/// A is notified of the progress of its transfer.
+fn notified(w: &mut World, state: &str, line: &str) {
     let notify = w.expect(Who::A, "NOTIFY");
     assert_eq!(notify.header(HeaderName::Event), Some("refer;id=102"));
     assert_eq!(notify.header(HeaderName::SubscriptionState), Some(state));
@@ -55,11 +55,11 @@ fn rfc5589_6_a_transfer_is_a_new_call_that_takes_over_the_leg() {
     let from = invite.from().unwrap().uri().unwrap();
     assert_eq!((from.user(), from.host()), (Some("+4930123"), "203.0.113.9"));
     w.answer(Who::B, &invite, 180, "caroltag", "");
-    told(&mut w, "active;expires=300", "180 Ringing");
+    notified(&mut w, "active;expires=300", "180 Ringing");
     let answer = SDP_B.replace("50000", "51000");
     w.answer(Who::B, &invite, 200, "caroltag", &sdp(&answer));
     w.expect(Who::B, "ACK");
-    told(&mut w, "terminated;reason=noresource", "200 OK");
+    notified(&mut w, "terminated;reason=noresource", "200 OK");
     let bye = w.expect(Who::A, "BYE");
     w.answer(Who::A, &bye, 200, "", "");
     let again = reconnected(&mut w, &call);
@@ -114,7 +114,7 @@ fn a_transfer_that_fails_leaves_the_call_as_it_was() {
     let invite = refer(&mut w, &call, TARGET);
     w.answer(Who::B, &invite, BUSY, "caroltag", "");
     w.expect(Who::B, "ACK");
-    told(&mut w, "terminated;reason=noresource", "486 Busy Here");
+    notified(&mut w, "terminated;reason=noresource", "486 Busy Here");
     assert_eq!(format!("{:?}", w.anchor.sessions), format!("{before:?}"));
     assert_eq!(w.cdrs.pop().unwrap().status, BUSY);
     // The next one may do better.
@@ -302,7 +302,7 @@ Referred-By: <sip:10.0.0.1;x-m=8:orgid:4;x-ti=5>\n";
 }
 
 #[test]
-fn an_encrypted_leg_keeps_its_keys_in_the_new_call() {
+fn an_encrypted_leg_keeps_its_srtp_keys_in_the_new_call() {
     const KEYS: [&str; 2] =
         ["d0RmdmcmVCspeEc3QGZiNWpVLFJhQX1cfHAwJSoj", "WVNfX19zZW1jdGwgKCkgewkyMjA7fQp9CnVubGVz"];
     let sdes = |key: &str| {

@@ -55,7 +55,7 @@ fn bob() -> Arc<User> {
 }
 
 #[test]
-fn a_user_is_asked_for_once_and_let_in_by_what_was_told() {
+fn a_user_is_looked_up_once_and_authenticated_by_the_cached_answer() {
     let mut w = with(503);
     answered(&mut w, 1, "secret");
     w.nothing(Who::B);
@@ -73,7 +73,7 @@ fn a_user_is_asked_for_once_and_let_in_by_what_was_told() {
     assert!(w.asked.is_empty());
     w.ms(61_000);
     answered(&mut w, 7, "secret");
-    assert_eq!(w.asked.len(), 1, "old news");
+    assert_eq!(w.asked.len(), 1, "the cached answer is outdated");
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn nobody_and_wrong_credentials_are_challenged_again() {
         w.expect(Who::B, "401");
         assert!(w.aors.is_empty());
     }
-    // The other system judged the password. That is valid for this request only.
+    // The other system checked the password. That is valid for this request only.
     let mut w = with(503);
     answered(&mut w, 1, "secret");
     let (id, _) = w.asked.remove(0);
@@ -117,7 +117,7 @@ fn without_an_answer_and_past_the_bound_the_policy_says_what_they_get() {
 }
 
 #[test]
-fn credentials_that_are_none_of_ours_ask_nobody() {
+fn foreign_credentials_cause_no_lookup() {
     let mut w = with(503);
     register(&mut w, Who::B, 1, CONTACT);
     let challenge = w.expect(Who::B, "401");

@@ -405,7 +405,7 @@ fn rfc3261_22_every_method_of_a_phone_is_challenged_unless_it_is_open() {
 }
 
 #[test]
-fn who_is_no_phone_cannot_register() {
+fn only_phones_can_register() {
     let mut w = settings(false).begin();
     register(&mut w, Who::A, 1, CONTACT);
     w.expect(Who::A, "405");

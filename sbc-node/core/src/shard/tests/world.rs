@@ -107,9 +107,9 @@ pub(super) struct World {
     pub(super) subscriptions: Vec<crate::contract::ReplicatedSubscription>,
     pub(super) unsubscribed: Vec<Box<str>>,
     pub(super) aors: Vec<crate::registrar::AorRecord>,
-    /// What other nodes are told of users.
+    /// The presence rows that other nodes get.
     pub(super) rows: Vec<crate::presence::Row>,
-    /// Who received something, and by which transport.
+    /// The receiver and transport of each message.
     pub(super) sent_by: Vec<(Who, Transport)>,
     /// The address that the last message went to, and ours that it came from.
     pub(super) sent_to: Option<SocketAddr>,
@@ -132,7 +132,7 @@ pub(super) struct World {
     pub(super) drained: bool,
     pub(super) recording: Vec<crate::contract::RecordingEvent>,
     pub(super) audio: Vec<crate::contract::AudioEvent>,
-    pub(super) scores: Vec<(Arc<str>, crate::media::Mos)>,
+    pub(super) mos_reports: Vec<(Arc<str>, crate::media::Mos)>,
     /// Settings that users have changed.
     pub(super) settings: Vec<(Box<str>, crate::registrar::UserSettings)>,
     /// Connections to keep open, and until when.
@@ -401,7 +401,7 @@ impl World {
             drained: false,
             recording: Vec::new(),
             audio: Vec::new(),
-            scores: Vec::new(),
+            mos_reports: Vec::new(),
             settings: Vec::new(),
             kept: Vec::new(),
             resolves: VecDeque::new(),
@@ -488,7 +488,9 @@ impl World {
                 }
                 Output::Event(Event::Refused(refused)) => self.refused.push(*refused),
                 Output::Event(Event::Audio(event)) => self.audio.push(*event),
-                Output::Event(Event::Quality { trunk, mos, .. }) => self.scores.push((trunk, mos)),
+                Output::Event(Event::Quality { trunk, mos, .. }) => {
+                    self.mos_reports.push((trunk, mos))
+                }
                 Output::Event(Event::Recording(event)) => self.recording.push(*event),
                 Output::Event(Event::Drained) => self.drained = true,
                 Output::Event(Event::UserSettings { aor, settings }) => {

@@ -19,7 +19,7 @@ pub use session::{
 pub use via::{BRANCH_COOKIE, Via, has_cookie};
 pub(crate) use via::{Host, parse_ip};
 
-/// Why a value is not in its grammar.
+/// The reason why a value is not in its grammar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum ValueError {
     #[error("not in its grammar")]

@@ -442,7 +442,7 @@ fn a_shorter_timeout_fails_over_sooner() {
 }
 
 #[test]
-fn a_flood_of_late_2xx_is_told_a_few_times_per_second() {
+fn a_flood_of_late_2xx_is_reported_a_few_times_per_second() {
     let mut b = Bench::with(Udp, Config { stray_ok_per_sec: 3, ..Config::default() });
     b.request(Method::Invite, 0, Large::Udp);
     b.run_dry();
@@ -452,8 +452,8 @@ fn a_flood_of_late_2xx_is_told_a_few_times_per_second() {
     }
     b.run_to(33_000);
     b.answer(0, 200);
-    let told = ["32000 ! stray ok", "32000 ! stray ok", "32000 ! stray ok", "33000 ! stray ok"];
-    assert_eq!(b.ladder(), told);
+    let wanted = ["32000 ! stray ok", "32000 ! stray ok", "32000 ! stray ok", "33000 ! stray ok"];
+    assert_eq!(b.ladder(), wanted);
     assert_eq!(b.layer.stats().stray_responses, 11);
 }
 

@@ -188,7 +188,7 @@ fn rfc4320_4_2_no_408_and_nothing_after_the_client_gave_up() {
 }
 
 #[test]
-fn rfc3261_9_2_cancel_is_answered_and_told_once() {
+fn rfc3261_9_2_cancel_is_answered_and_reported_once() {
     let mut b = Bench::new(Udp);
     b.receive(request("INVITE", Udp, "").as_bytes());
     let (id, invite) = b.incoming();
@@ -218,8 +218,8 @@ fn rfc3261_9_2_cancel_is_answered_and_told_once() {
     let ok = parse(&b.sent[1].1);
     assert_eq!(ok.to_tag(), Some("ours"), "the tag of the 180");
     assert_eq!(ok.cseq().expect("CSeq").method, "CANCEL");
-    let told = |e: &Event<u64>| matches!(e, Event::Cancelled { id: told, .. } if *told == id);
-    assert!(b.events.iter().any(told));
+    let is_cancelled = |e: &Event<u64>| matches!(e, Event::Cancelled { id: of, .. } if *of == id);
+    assert!(b.events.iter().any(is_cancelled));
     assert_eq!(b.layer.owner(id), None, "the transaction has ended");
 }
 

@@ -18,14 +18,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Own, PENDING_MAX, Pending, Why, begin, is_here};
+use super::{Own, PENDING_MAX, Pending, RegisterOrigin, begin, is_here};
 use crate::b2bua::env::{Cx, Proof, Renewals, Round};
 use crate::b2bua::users::owner;
 use crate::registrar::{Registrar, Upstream, UpstreamMode, UpstreamPolicy, aor_of, expiry_of};
 use crate::routing::Health;
 use crate::sip::{HeaderName, Message, NameAddr};
 
-/// How often a shard checks for peers that came back and users that were denied.
+/// The interval at which a shard checks for peers that came back and users that were denied.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// REGISTERs that a round has under way at a time, approximately: the core has just been started.
 const TOGETHER: usize = 64;
@@ -38,10 +38,10 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// After a denied user has started a round, the minimum time before another one may start the next.
 const REST: Duration = Duration::from_secs(300);
 
-/// How often the core has to prove that it still knows the contacts, in milliseconds.
+/// The interval at which the core has to prove that it still knows the contacts, in milliseconds.
 const PROOF_EVERY_MS: u64 = 10_000;
-/// How long a core is not asked that does not tell.
-const UNTOLD_MS: u64 = 600_000;
+/// The time for which a core that does not list its contacts is not asked again.
+const UNLISTED_PAUSE_MS: u64 = 600_000;
 /// Contacts in a row that a core may lack soon after a round. Then it does not list them at all.
 const UNLISTED_MAX: u32 = 8;
 
@@ -53,9 +53,9 @@ impl Proof {
         Proof { since_ms, until_ms: now_ms }
     }
 
-    /// Stands for a core that does not tell what it has, and is not asked for a while.
+    /// Stands for a core that does not list its contacts, and is not asked for a while.
     fn none_soon(now_ms: u64) -> Proof {
-        Proof { since_ms: 0, until_ms: now_ms.saturating_add(UNTOLD_MS - PROOF_EVERY_MS) }
+        Proof { since_ms: 0, until_ms: now_ms.saturating_add(UNLISTED_PAUSE_MS - PROOF_EVERY_MS) }
     }
 }
 
@@ -90,7 +90,7 @@ fn look_at_peers(cx: &mut Cx<'_>) {
             let recoveries = health.map_or(0, Health::recoveries);
             let missed = health.map_or(0, Health::missed);
             let place = (policy.trunk.clone(), peer);
-            // A peer that is configured anew counts from 0.
+            // A newly configured peer counts from 0.
             let (recoveries_before, missed_before) =
                 answered.get(&place).copied().unwrap_or((0, 0));
             if recoveries > recoveries_before {
@@ -203,17 +203,17 @@ fn register(cx: &mut Cx<'_>, what: Own, aor: &str, upstream: Upstream) {
     if expires_s == 0 {
         return;
     }
-    let why = Why::Own { contact: upstream.contact, what };
+    let origin = RegisterOrigin::Own { contact: upstream.contact, what };
     let call_id = upstream.call_id;
     let cseq = upstream.cseq;
     cx.env.cache.stats.forwarded += 1;
     cx.env.cache.renewals.under_way += 1;
-    begin(cx, Pending::new(why, aor.into(), policy, trunk, call_id, cseq, expires_s));
+    begin(cx, Pending::new(origin, aor.into(), policy, trunk, call_id, cseq, expires_s));
 }
 
 /// Handles the core's answer to an [`Own::Renew`] or [`Own::Ask`].
 pub(super) fn answered(cx: &mut Cx<'_>, pending: Pending, message: &Message) {
-    let Why::Own { contact, what } = &pending.why else { return };
+    let RegisterOrigin::Own { contact, what } = &pending.origin else { return };
     let now_ms = cx.unix_ms();
     let status = message.status().unwrap_or(0);
     if *what == Own::Ask && status == 404 {
@@ -226,7 +226,8 @@ pub(super) fn answered(cx: &mut Cx<'_>, pending: Pending, message: &Message) {
         if *what == Own::Ask {
             proofs.insert(pending.policy.trunk.clone(), Proof::none_soon(now_ms));
         }
-        // A refusal or a challenge does not tell what the core holds. The phone's next refresh will.
+        // A refusal or a challenge does not reveal which contacts the core holds. The phone's next
+        // refresh will.
         if let Some(registrar) = &mut cx.env.registrar {
             registrar.doubt(&pending.aor, contact);
         }

@@ -1,5 +1,5 @@
-//! Phones that have lost the connection by which they subscribed, alone or together with its node. The
-//! registrar knows by which one they came back.
+//! Phones that have lost the connection by which they subscribed, alone or together with its node.
+//! The registrar knows their new connection.
 
 use crate::b2bua::call::{PendingRequest, Recipient, SubKey};
 use crate::b2bua::env::{Cx, ResolveFor, Seeking, Subscription, Subscriptions};
@@ -13,8 +13,8 @@ const SEEKING_MAX: usize = 4_096;
 
 impl Subscription {
     /// Whether a request can be sent to the subscriber or notifier.
-    pub(super) fn has_way(&self, side: Side) -> bool {
-        self.leg(side).is_none_or(|leg| leg.has_way())
+    pub(super) fn is_reachable(&self, side: Side) -> bool {
+        self.leg(side).is_none_or(|leg| leg.is_reachable())
     }
 }
 
@@ -27,7 +27,7 @@ impl Subscriptions {
         side: Side,
         pending: PendingRequest,
     ) -> Option<PendingRequest> {
-        let leg = self.checked(key).filter(|s| !s.has_way(side)).and_then(|s| s.leg(side));
+        let leg = self.checked(key).filter(|s| !s.is_reachable(side)).and_then(|s| s.leg(side));
         let Some(ask) = leg.and_then(|leg| user_of(cx, leg)) else { return Some(pending) };
         match users::locate(cx, ask, ResolveFor::Subscription { key, side }) {
             Some(found) => self.take_contact(key, side, &found),

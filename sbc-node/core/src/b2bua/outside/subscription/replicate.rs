@@ -17,7 +17,7 @@ use crate::media::Side;
 
 /// CSeq grows by one each time this passes, if nobody knows how many requests were sent.
 const CSEQ_TICK_MS: u64 = 100;
-/// What CSeq grows by in any case, for clocks that differ.
+/// The minimum increase of CSeq, which allows for clocks that differ.
 const CSEQ_STEP: u32 = 100;
 
 impl Subscriptions {
@@ -48,7 +48,7 @@ impl Subscriptions {
         let waits = self.seeking.iter().any(|seeking| seeking.key.index == index);
         let Some(subscription) = self.slots.get(index as usize) else { return };
         let tag = subscription.b.as_ref().map(|b| &b.dialog.local_tag);
-        // Forks share a tag with the first one, and cannot be told apart by it.
+        // Forks share a tag with the first one, so it does not identify them.
         let alone = subscription.forks.is_empty()
             && tag.and_then(|tag| self.tags.get(tag)) == Some(&(index, Side::B));
         let silent = subscription.exchanges.is_empty() && cx.now >= subscription.used + REST;
