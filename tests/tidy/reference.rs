@@ -3,12 +3,14 @@
 //! `make docs` writes them; without it the test fails when a page is out of date. The generated
 //! part of a page lies between two HTML comments, and the rest is written by hand.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::{files, read, report};
+use super::{files, is_test, read, report, shipped};
 
 const BEGIN: &str = "<!-- `make docs` writes this part from the code -->\n";
 const END: &str = "<!-- end of the generated part -->\n";
+const REASON_PHRASES: &str = "sbc-node/core/src/sip/method.rs";
 
 #[test]
 fn reference_pages_are_up_to_date() {
@@ -34,6 +36,105 @@ fn reference_pages_are_up_to_date() {
         }
     }
     report(&bad);
+}
+
+/// The table of response codes has exactly the failure statuses that the code can send.
+#[test]
+fn every_status_that_the_sbc_sends_is_documented() {
+    let table = response_codes();
+    let responses = table.lines().filter_map(|row| row.split('|').nth(1));
+    // "480 with Warning 380" and "491, 500 with Retry-After" name their statuses before "with".
+    let statuses = responses.filter_map(|response| response.split("with").next());
+    let documented: BTreeSet<&str> = statuses
+        .flat_map(|text| text.split([',', ' ']))
+        .filter(|word| word.parse::<u16>().is_ok())
+        .collect();
+    let sent = sent_statuses();
+    let mut bad = Vec::new();
+    for (status, place) in &sent {
+        if !documented.contains(status.as_str()) {
+            bad.push(format!("{place}: add {status} to the doc comment of `reason_phrase`"));
+        }
+    }
+    for status in documented.iter().filter(|status| !sent.contains_key(**status)) {
+        bad.push(format!("the doc comment of `reason_phrase` has {status}, which nothing sends"));
+    }
+    report(&bad);
+}
+
+#[test]
+fn a_sent_status_differs_from_a_matched_one_and_from_other_numbers() {
+    let sending = [
+        r#"return Err(Refuse::new(410, ""));"#,
+        "self.answer(cx, side, &pending, 410, &[]);",
+        "    410,",
+        "Fault::Gone => 410,",
+        "(true, _) => Some(410),",
+        "let status = if gone { 410 } else { 404 };",
+        "Refusal { status: 410, reason }",
+        "const GONE: u16 = 410;",
+    ];
+    for line in sending {
+        assert!(sends(line, "410"), "{line}");
+    }
+    let others = [
+        "(Method::Notify, 410) => end(),",
+        "404 | 410 => end(),",
+        "if matches!(status, 410) {",
+        "if message.status() == Some(410) {",
+        "codes: vec![410, 500],",
+        "Duration::from_secs(410),",
+        "rate: 410,",
+        "take(4100, 1410)",
+        "// Refuse::new(410, reason)",
+    ];
+    for line in others {
+        assert!(!sends(line, "410"), "{line}");
+    }
+}
+
+/// The SIP failure statuses that shipped code produces, each with one place that does.
+///
+/// A status is a plain `u16`, so this searches the text for the numbers that `reason_phrase` has a
+/// phrase for.
+fn sent_statuses() -> BTreeMap<String, String> {
+    let phrases = source(REASON_PHRASES);
+    let arms = phrases.lines().filter_map(|line| line.trim().split_once(" => \""));
+    let failures: Vec<&str> = arms
+        .map(|(status, _)| status)
+        .filter(|status| status.parse::<u16>().is_ok_and(|status| status >= 400))
+        .collect();
+    let root = sbc_tests::root();
+    let crates = ["core", "edge", "policy"].map(|name| root.join(format!("sbc-node/{name}/src")));
+    let mut sent = BTreeMap::new();
+    for path in files("rs") {
+        if is_test(&path) || !crates.iter().any(|folder| path.starts_with(folder)) {
+            continue;
+        }
+        for (index, line) in shipped(&read(&path)).lines().enumerate() {
+            for status in failures.iter().filter(|status| sends(line, status)) {
+                sent.insert((*status).to_owned(), format!("{}:{}", path.display(), index + 1));
+            }
+        }
+    }
+    sent
+}
+
+/// Whether a line has `status` as an argument or a result. Patterns and comparisons concern
+/// received statuses, and do not count.
+fn sends(line: &str, status: &str) -> bool {
+    const BEFORE_VALUE: [&str; 7] = ["(", ",", "{", "=>", "status:", "status =", "u16 ="];
+    const NOT_SENT: [&str; 7] =
+        ["//", "matches!(", "== Some(", "!= Some(", "vec![", "from_secs(", "from_millis("];
+    line.match_indices(status).any(|(at, _)| {
+        let (before, rest) = line.split_at(at);
+        let before = before.trim();
+        let after = rest.trim_start_matches(status).trim();
+        let begins = before.is_empty() || BEFORE_VALUE.iter().any(|mark| before.ends_with(mark));
+        let ends = after.is_empty() || after.starts_with([',', ')', '}', ';']);
+        let is_pattern = after.contains("=>");
+        begins && ends && !is_pattern && !NOT_SENT.iter().any(|mark| before.contains(mark))
+    })
 }
 
 fn source(path: &str) -> String {
@@ -120,8 +221,7 @@ fn call_records() -> String {
     let writer = source("sbc-node/edge/src/telemetry/cdr_json.rs");
     let doc = doc_of(&writer, "pub fn write(");
     let page = tables(&doc[2..], "| key | meaning |");
-    let written =
-        super::shipped(&writer).split("\\\":").filter_map(|text| text.rsplit("\\\"").next());
+    let written = shipped(&writer).split("\\\":").filter_map(|text| text.rsplit("\\\"").next());
     for key in written.filter(|key| key.bytes().all(|b| b.is_ascii_lowercase() || b == b'_')) {
         assert!(key.is_empty() || page.contains(&format!("`{key}`")), "no text for the key {key}");
     }
@@ -136,10 +236,10 @@ fn call_records() -> String {
 }
 
 fn response_codes() -> String {
-    let text = source("sbc-node/core/src/sip/method.rs");
+    let text = source(REASON_PHRASES);
     let doc = doc_of(&text, "pub fn reason_phrase(");
     let begin = doc.iter().position(|line| line.starts_with("- ")).expect("a list");
-    tables(&doc[begin..], "| answer | when |")
+    tables(&doc[begin..], "| response | causes |")
 }
 
 /// A table of the metrics that `samples!` and the like define.
@@ -150,7 +250,7 @@ fn metrics() -> String {
     {
         let text = read(path);
         let mut doc: Vec<String> = Vec::new();
-        for line in super::shipped(&text).lines() {
+        for line in shipped(&text).lines() {
             if let Some(text) = doc_line(line) {
                 doc.push(text);
                 continue;
@@ -205,11 +305,41 @@ fn configuration() -> String {
     let raw = source("sbc-node/config/src/raw.rs");
     let (_, file) = raw.split_once("struct File {\n").expect("the whole file");
     let names = file.lines().map_while(|line| line.trim().strip_prefix("pub(super) "));
-    let mut out = String::new();
+    let mut out = restart_keys(&sections);
     for name in names.filter_map(|line| line.split(':').next()) {
         write_section(&sections, name, &mut out);
     }
     out
+}
+
+/// A table of the keys that a reload cannot change, by section.
+fn restart_keys(sections: &[Section]) -> String {
+    let diff = source("sbc-node/config/src/diff.rs");
+    let mut keys: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for path in strings_of(&diff, "NEEDS_RESTART") {
+        match path.rsplit_once('.') {
+            Some((section, key)) => keys.entry(section).or_default().push(format!("`{key}`")),
+            None => keys.entry(path).or_default().push("every key".to_owned()),
+        }
+    }
+    for path in strings_of(&diff, "RELOADED") {
+        let (section, key) = path.rsplit_once('.').expect(path);
+        keys.get_mut(section).expect(path).push(format!("except `{key}`"));
+    }
+    let mut out = "### Keys that need a restart\n\n| section | keys |\n|---|---|\n".to_owned();
+    for (path, keys) in keys {
+        let section = sections.iter().find(|section| section.path() == path).expect(path);
+        let anchor = path.replace('.', "");
+        out += &format!("| [`{}`](#{anchor}) | {} |\n", section.heading, keys.join(", "));
+    }
+    out + "\n"
+}
+
+/// The strings in the array constant `name`.
+fn strings_of<'t>(text: &'t str, name: &str) -> Vec<&'t str> {
+    let (_, rest) = text.split_once(&format!("const {name}:")).expect(name);
+    let (array, _) = rest.split_once("];\n").expect(name);
+    array.split('"').skip(1).step_by(2).collect()
 }
 
 /// Writes the section at `path`, followed by the sections below it in the order of their keys.
