@@ -491,7 +491,8 @@ pub(super) struct Cluster {
     #[serde(default)]
     pub(super) on_quorum_loss: OnQuorumLoss,
     /// The method by which a node takes over the calls of one that died. `"address"`: it takes the
-    /// addresses over; `"reinvite"`: it sends re-INVITEs from its own addresses. Default: `"none"`.
+    /// addresses over; `"reinvite"`: it sends re-INVITEs from its own addresses. `"none"` does not
+    /// turn the takeover off: it acts like `"reinvite"`. Default: `"none"`.
     pub(super) failover: Option<Spanned<FailoverMode>>,
     /// Also replicates calls that are being set up, for two or three more writes a call; needs
     /// `failover = "address"`. Default: `false`.
@@ -600,6 +601,7 @@ pub enum OnQuorumLoss {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FailoverMode {
+    /// Acts like `Reinvite`.
     #[default]
     None,
     /// The survivor takes the addresses over.

@@ -60,7 +60,7 @@ pub(super) struct Rule {
     /// Replacements in the attributes of SDP.
     #[serde(default)]
     replace_attributes: Vec<ReplaceAttribute>,
-    /// Attributes to add to each stream of a SDP, such as `"ptime:20"`.
+    /// Attributes to add to each stream of the SDP, such as `"ptime:20"`.
     #[serde(default)]
     add_attributes: Vec<Box<str>>,
     /// Status, 300 to 699, that failure responses get instead of their own.

@@ -150,7 +150,8 @@ fn refused_here(record: &Value) -> Option<Finding> {
         ),
         RejectCause::Identity => (
             format!("The caller does not prove that the number {caller} is its own."),
-            "Ask the caller's carrier to sign its calls, or relax `verify` of the trunk.".to_owned(),
+            "Ask the caller's carrier to sign its calls, or relax `missing`, `invalid` or `verify` in `[stir]`."
+                .to_owned(),
         ),
     };
     Finding::new(cause.as_str(), what, advice)
@@ -206,7 +207,8 @@ fn target_not_reached(record: &Value) -> Option<Finding> {
         "no-answer" => (
             "not-answered",
             format!("It rang at {target}, but nobody answered in time."),
-            "Nothing is broken. `ring-time` of the trunk sets how long it may ring.".to_owned(),
+            "Nothing is broken. `ring-timeout` of the trunk, or `ring-time` of the user, sets how long it may ring."
+                .to_owned(),
         ),
         "full" => (
             "limit",
