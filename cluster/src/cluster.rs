@@ -283,7 +283,7 @@ fn run(
     })
 }
 
-/// The free bytes needed on a disk disk that was full before the node uses it again.
+/// The free bytes needed on a disk that was full before the node uses it again.
 const FREE_BYTES_MIN: usize = 8 * 1024 * 1024;
 
 /// Returns the function that reopens the directory of a node whose disk had failed, in the same

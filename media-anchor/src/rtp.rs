@@ -137,8 +137,8 @@ fn blocks(data: &[u8]) -> impl Iterator<Item = &[u8; BLOCK]> {
     parts.flat_map(|(_, blocks, _)| data.get(blocks).unwrap_or_default().as_chunks().0)
 }
 
-/// The report blocks of a compound RTCP packet. sources. Encrypted packets (RFC 3711) give random
-/// blocks: the caller must compare the SSRC.
+/// The report blocks of a compound RTCP packet. Encrypted packets (RFC 3711) give random blocks:
+/// the caller must compare the SSRC.
 pub(crate) fn reports(data: &[u8]) -> impl Iterator<Item = Report> {
     blocks(data).map(|b| Report {
         ssrc: u32::from_be_bytes([b[0], b[1], b[2], b[3]]),

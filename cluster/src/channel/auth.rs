@@ -1,6 +1,6 @@
-//! Mutual authentication of a connection's two ends, each other, with certificates that can be
-//! replaced at run time. A caller without a certificate of the cluster's CA is accepted only while
-//! a join token exists, and may then only call `Join`.
+//! Mutual authentication of a connection's two ends, with certificates that can be replaced at run
+//! time. A caller without a certificate of the cluster's CA is accepted only while a join token
+//! exists, and may then only call `Join`.
 
 use std::fmt;
 use std::io;

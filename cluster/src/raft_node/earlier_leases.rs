@@ -1,4 +1,4 @@
-//! A new leader's knowledge of about the leases that earlier leaders gave.
+//! A new leader's knowledge of the leases that earlier leaders gave.
 //!
 //! ```text
 //! voter      h  the last moment it took a message of a leader, led itself, or started; later by

@@ -1,5 +1,5 @@
-//! The protection of a side's packets: side: SRTP with keys from signalling or from a DTLS
-//! handshake, and connectivity checks (ICE). `protection.rs` applies it to packets.
+//! The protection of a side's packets: SRTP with keys from signalling or from a DTLS handshake,
+//! and connectivity checks (ICE). `protection.rs` applies it to packets.
 
 use std::net::SocketAddr;
 

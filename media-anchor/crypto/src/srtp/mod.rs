@@ -15,7 +15,7 @@ mod tests;
 pub use receiver::Receiver;
 pub use sender::Sender;
 
-/// The most bytes that a packet grows grow by: the authentication tag and the SRTCP index.
+/// The most bytes that a packet can grow by: the authentication tag and the SRTCP index.
 pub const GROWTH_MAX: usize = 20;
 
 /// Number of sources (SSRCs) with state in one direction. Beyond it the source that has been silent

@@ -120,7 +120,7 @@ impl Decoder {
         }
     }
 
-    /// The ticks of earlier audio that a payload repeats, repeats, as forward error correction.
+    /// The ticks of earlier audio that a payload repeats as forward error correction.
     pub(crate) fn repeated_ticks(&self, payload: &[u8]) -> Option<u32> {
         if self.codec == AudioCodec::Opus { opus::repeated_ticks(payload) } else { None }
     }
