@@ -33,10 +33,15 @@ pub(crate) fn start(
     config: &ConsoleConfig,
     runtime: &Runtime,
 ) -> anyhow::Result<()> {
-    let tls = config.tls.as_ref().map(|(certificate, key)| tls::web_server(certificate, key));
+    let tls = match &config.tls {
+        Some((chain, key)) => {
+            Some(tls::web_server(context.open_certificate("console", chain, key)?)?)
+        }
+        None => None,
+    };
     let settings = Settings {
         listen: config.listen,
-        tls: tls.transpose()?,
+        tls,
         accounts: config.accounts.clone(),
         url: config.url.clone(),
         oidc: config.oidc.as_ref().map(single_sign_on),

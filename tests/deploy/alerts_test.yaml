@@ -75,6 +75,9 @@ tests:
       - {series: 'sbc_cdr_queued{instance="n1"}', values: '1000x180'}
       - {series: 'sbc_trunk_registrations_lost{instance="n1", trunk="carrier"}', values: '0x180'}
       - {series: 'sbc_certificate_expiry_seconds{instance="n1", file="sip.pem"}', values: '2678400x180'}
+      # 20 of 64 days are left.
+      - {series: 'sbc_certificate_expiry_seconds{instance="n1", file="short.pem"}', values: '1728000x180'}
+      - {series: 'sbc_certificate_lifetime_seconds{instance="n1", file="short.pem"}', values: '5529600x180'}
       - {series: 'sbc_alarms{instance="n1", kind="billing"}', values: '0x180'}
       - {series: 'process_open_fds{instance="n1"}', values: '79x180'}
       - {series: 'process_max_fds{instance="n1"}', values: '100x180'}

@@ -11,7 +11,7 @@ use sbc_tests::load::end;
 use sbc_tests::{binary, root, skip_tool, wait_for};
 use serde_json::Value;
 
-use super::{have, run};
+use super::have;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -46,13 +46,14 @@ fn fetch(port: u16, path: &str, accept: &str) -> Option<(String, String)> {
     Some((head.to_owned(), body.to_owned()))
 }
 
-/// A node that cannot register and whose certificate expires in ten days.
+/// A node that cannot register and whose certificate has expired.
 fn node(dir: &Path, metrics: u16) -> Running {
-    run(Command::new("openssl").current_dir(dir).args(
-        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=sip.example \
-         -addext subjectAltName=DNS:sip.example -days 10 -keyout key.pem -out cert.pem"
-            .split_whitespace(),
-    ));
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let mut params = rcgen::CertificateParams::new(["sip.example".to_owned()]).expect("a name");
+    params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let certificate = params.self_signed(&key).expect("a certificate");
+    std::fs::write(dir.join("cert.pem"), certificate.pem()).expect("write");
+    std::fs::write(dir.join("key.pem"), key.serialize_pem()).expect("write");
     // Nobody answers there, but the port is taken.
     let registrar = UdpSocket::bind("127.0.0.1:0").expect("bind");
     let config = format!(

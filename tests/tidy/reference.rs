@@ -441,6 +441,7 @@ fn type_name(rust: &str) -> &'static str {
     let inner = rust.trim_end_matches('>').rsplit(['<', ':']).next().unwrap_or(rust);
     match (inner, rust.contains("Vec<")) {
         ("bool", _) => "boolean",
+        ("CertificateOrNone", _) => "table or string",
         ("ProbeSwitch", _) => "boolean or table",
         ("u8" | "u16" | "u32" | "u64" | "usize", false) => "integer",
         ("u8" | "u16" | "u32" | "u64" | "usize", true) => "integers",

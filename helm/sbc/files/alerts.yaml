@@ -53,11 +53,14 @@ groups:
           summary: "{{ $labels.instance }}: trunk {{ $labels.trunk }} accepts no registration, so it sends no calls"
           runbook_url: docs/runbook.md#sbcregistrationlost
       - alert: SbcCertificateExpires
-        expr: sbc_certificate_expiry_seconds - time() < 30 * 86400
+        # In the last quarter of its lifetime, and 30 days before its end at the earliest.
+        expr: >-
+          sbc_certificate_expiry_seconds - time() < 30 * 86400
+          unless sbc_certificate_expiry_seconds - time() > sbc_certificate_lifetime_seconds / 4
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $labels.file }} expires in less than 30 days, or has expired"
+          summary: "{{ $labels.instance }}: {{ $labels.file }} expires soon, or has expired"
           runbook_url: docs/runbook.md#sbccertificateexpires
       - alert: SbcManyFailedCalls
         expr: |

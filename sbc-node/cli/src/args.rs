@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use super::bans::Bans;
 use super::call::Call;
+use super::certificates::Certificates;
 use super::cluster::Cluster;
 use super::history::{Period, Search};
 use super::kube::Kube;
@@ -90,6 +91,9 @@ pub(super) enum Command {
     /// The configuration.
     #[command(subcommand)]
     Config(Config),
+    /// The TLS certificates that the nodes present.
+    #[command(subcommand)]
+    Certificates(Certificates),
     /// Logs.
     #[command(subcommand)]
     Log(Log),

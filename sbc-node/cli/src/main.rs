@@ -14,6 +14,7 @@ macro_rules! println {
 mod args;
 mod bans;
 mod call;
+mod certificates;
 mod client;
 mod cluster;
 mod drain;

@@ -95,6 +95,7 @@ pub(super) async fn run(args: Args) -> Done {
         Command::Registrations(command) => registrations::run(channel, command, json).await,
         Command::Users(command) => users::run(channel, command, json).await,
         Command::Config(command) => config(channel, command, json).await,
+        Command::Certificates(command) => super::certificates::run(channel, command, json).await,
         Command::Log(Log::Level { level }) => {
             let request = pb::LogLevelRequest { level: level.unwrap_or_default() };
             let reply = NodeClient::new(channel).log_level(request).await?.into_inner();

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use sbc_core::routing::Secret;
-use sbc_files::tls::web_server;
+use sbc_files::certificate::OwnCertificate;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -68,7 +68,7 @@ pub(super) fn tls(
     match (certificate, key) {
         (Some(certificate), Some(key)) => {
             let paths = (cx.path(certificate.get_ref()), cx.path(key.get_ref()));
-            if let Err(error) = web_server(&paths.0, &paths.1) {
+            if let Err(error) = OwnCertificate::open(&paths.0, &paths.1) {
                 cx.problem(certificate.span(), error.to_string());
             }
             Some(paths)

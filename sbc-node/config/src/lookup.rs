@@ -66,8 +66,8 @@ impl std::fmt::Debug for SqlText {
 /// `[registrar.radius]`
 ///
 /// RADIUS servers check the credentials (RFC 5090) of users that neither the configuration nor
-/// `users-file` has. This cannot be combined with `[registrar.sql]`. Changes need a restart.
-/// Nothing is cached, so a changed password takes effect at once.
+/// `users-file` has. This cannot be combined with `[registrar.sql]`. Other servers or secrets
+/// need a restart. Nothing is cached, so a changed password takes effect at once.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct RadiusText {

@@ -48,8 +48,9 @@ pub(super) struct Trunk {
     #[serde(default)]
     pub(super) tls_wildcards: bool,
     /// `{ chain = "FILE", key = "FILE" }`, shown to its peers when they ask the SBC for a
-    /// certificate. Trunks with the same peers share it. Default: the interface's first.
-    pub(super) tls_certificate: Option<Spanned<super::secure::Certificate>>,
+    /// certificate, or `"none"` to show them none. Trunks with the same peers share it.
+    /// Default: the interface's first.
+    pub(super) tls_certificate: Option<Spanned<super::secure::CertificateOrNone>>,
     /// `sbcctl trunks enable` and `disable` change it at run time. A reload changes it only if this
     /// key has changed. Default: `true`.
     #[serde(default = "yes")]
@@ -276,8 +277,7 @@ impl Default for Probe {
 /// The rate deck of the trunk: `file`, or `sql` with `database`. A file has lines
 /// `prefix,price[,from[,until]]`: the price of a minute with up to six places or `blocked`, and its
 /// first and last day in UTC. See [Rate decks](#rate-decks) for the forms that are read. It is read
-/// again once it has changed and then stayed the same for 5 seconds. Ten million prefixes take about
-/// 235 MB.
+/// again once it has changed and then stayed the same for 5 seconds.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Rates {

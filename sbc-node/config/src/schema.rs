@@ -70,6 +70,9 @@ impl Builder {
                 let table = self.table(path, keys);
                 json!({ "anyOf": [{ "type": "boolean" }, table] })
             }
+            Shape::NoneOrTable(keys) => {
+                json!({ "anyOf": [{ "enum": ["none"] }, self.table(path, keys)] })
+            }
             Shape::Table(keys) => self.table(path, keys),
         }
     }

@@ -9,21 +9,23 @@ use hashbrown::HashMap;
 use sbc_core::cidr::Cidr;
 use sbc_core::net::{InterfaceId, Transport};
 use serde::Deserialize;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{self, Deserializer, MapAccess, Visitor};
 use toml::Spanned;
 
 use super::convert::Context;
 use super::interface::InterfaceParts;
 use super::raw;
-use super::value::yes;
+use super::value::{NONE_OR_TABLE, yes};
 use sbc_edge::transport::connection_policy::ConnectionPolicy;
 use sbc_edge::transport::revocation::Policy;
-use sbc_edge::transport::tls::{ClientAuth, Demand, Profile, ServerRule, Spec};
+use sbc_edge::transport::tls::{ClientAuth, ClientCertificate, Demand, Profile, ServerRule, Spec};
 use sbc_edge::transport::ws::Rules;
 
 /// `[interface.tls]`
 ///
-/// See [trunks.md](trunks.md#tls). Files are PEM. Every reload reads them again, so a SIGHUP is
-/// enough after a renewal.
+/// See [trunks.md](trunks.md#tls). Files are PEM. A renewed certificate is in use within 5 s,
+/// without a reload.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Tls {
@@ -46,6 +48,9 @@ pub(super) struct Tls {
     /// one. Default: `"off"`.
     #[serde(default)]
     clients: ClientAuth,
+    /// Any client may show a certificate with only the usage `serverAuth`, as public authorities
+    /// issue them. Trunks with `tls-names` always may. Default: `true` without `ca`, else `false`.
+    server_certificates: Option<bool>,
     /// Servers must show a certificate for the domain that was called (RFC 5922). `false` encrypts
     /// without checking who the server is. Default: `true`.
     #[serde(default = "yes")]
@@ -61,6 +66,36 @@ pub(super) struct Tls {
 pub(super) struct Certificate {
     chain: Spanned<PathBuf>,
     key: Spanned<PathBuf>,
+}
+
+/// `"none"`, or a chain with its key.
+#[derive(Debug)]
+pub(super) struct CertificateOrNone(Option<Certificate>);
+
+impl<'de> Deserialize<'de> for CertificateOrNone {
+    fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
+        struct Choice;
+        impl<'de> Visitor<'de> for Choice {
+            type Value = CertificateOrNone;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(NONE_OR_TABLE)
+            }
+
+            fn visit_str<E: de::Error>(self, word: &str) -> Result<CertificateOrNone, E> {
+                if word.eq_ignore_ascii_case("none") {
+                    return Ok(CertificateOrNone(None));
+                }
+                Err(E::custom("write { chain = \"FILE\", key = \"FILE\" }, or \"none\""))
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<CertificateOrNone, A::Error> {
+                let certificate = Certificate::deserialize(MapAccessDeserializer::new(map))?;
+                Ok(CertificateOrNone(Some(certificate)))
+            }
+        }
+        d.deserialize_any(Choice)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -141,6 +176,7 @@ fn tls(cx: &mut Context<'_>, file: &raw::File, interface: &raw::Interface) -> Op
         ca: raw.ca.as_ref().map(path),
         revocation: Policy { files: raw.crl.iter().map(path).collect(), strict: raw.crl_strict },
         clients: raw.clients,
+        server_certificates: raw.server_certificates.unwrap_or(raw.ca.is_none()),
         verify: raw.verify,
         tls13_only: raw.min_version == MinVersion::Tls13,
         ..Spec::default()
@@ -169,7 +205,8 @@ fn tls(cx: &mut Context<'_>, file: &raw::File, interface: &raw::Interface) -> Op
         Ok(profile) => Some(Arc::new(profile)),
         Err(problem) => {
             let of_trunks = file.trunk.iter().filter_map(|t| t.get_ref().tls_certificate.as_ref());
-            let certificates = raw.certificates.iter().chain(of_trunks.map(Spanned::get_ref));
+            let certificates =
+                raw.certificates.iter().chain(of_trunks.filter_map(|c| c.get_ref().0.as_ref()));
             let paths =
                 certificates.flat_map(|c| [&c.chain, &c.key]).chain(&raw.ca).chain(&raw.crl);
             let at = paths.into_iter().find(|p| cx.path(p.get_ref()) == problem.path);
@@ -217,11 +254,17 @@ fn sources(trunk: &raw::Trunk) -> Vec<Cidr> {
 /// The certificate for the servers of a trunk, and the rules for theirs. Requests within a dialog
 /// may go to other names of the carrier, so that its addresses count, too.
 fn servers(cx: &Context<'_>, trunk: &raw::Trunk) -> ServerRule {
-    let certificate = trunk.tls_certificate.as_ref().map(Spanned::get_ref);
+    let certificate = match trunk.tls_certificate.as_ref().map(Spanned::get_ref) {
+        None => ClientCertificate::OfInterface,
+        Some(CertificateOrNone(None)) => ClientCertificate::None,
+        Some(CertificateOrNone(Some(files))) => {
+            ClientCertificate::Files((cx.path(files.chain.get_ref()), cx.path(files.key.get_ref())))
+        }
+    };
     ServerRule {
         names: trunk.peers.iter().map(|p| p.get_ref().host.clone()).collect(),
         addresses: literals(trunk).into_iter().map(Cidr::host).chain(sources(trunk)).collect(),
-        certificate: certificate.map(|c| (cx.path(c.chain.get_ref()), cx.path(c.key.get_ref()))),
+        certificate,
         wildcards: trunk.tls_wildcards,
     }
 }

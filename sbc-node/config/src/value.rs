@@ -35,6 +35,9 @@ macro_rules! from_text {
     )+};
 }
 
+/// The expectation of a key that takes the word or a table. The schema recognises it by this text.
+pub(super) const NONE_OR_TABLE: &str = "\"none\" or a table";
+
 struct TextVisitor<T>(std::marker::PhantomData<T>);
 
 impl<T: FromText> Visitor<'_> for TextVisitor<T> {

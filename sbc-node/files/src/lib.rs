@@ -3,6 +3,7 @@
 
 pub mod bans;
 pub mod call_records;
+pub mod certificate;
 pub mod scanners;
 pub mod story;
 pub mod tables;

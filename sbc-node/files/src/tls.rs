@@ -10,6 +10,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
+use crate::certificate::OwnCertificate;
+
 /// gRPC is HTTP/2.
 const ALPN: &[u8] = b"h2";
 
@@ -46,16 +48,15 @@ pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 ///
 /// # Errors
 /// If a file cannot be read or does not hold what it should.
-pub fn server(ca: &Path, certificate: &Path, private: &Path) -> io::Result<Arc<ServerConfig>> {
+pub fn server(ca: &Path, certificate: Arc<OwnCertificate>) -> io::Result<Arc<ServerConfig>> {
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider())
         .build()
         .map_err(|error| invalid(ca, error))?;
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| invalid(certificate, error))?
+        .map_err(io::Error::other)?
         .with_client_cert_verifier(verifier)
-        .with_single_cert(certificates(certificate)?, key(private)?)
-        .map_err(|error| invalid(certificate, error))?;
+        .with_cert_resolver(certificate);
     config.alpn_protocols = vec![ALPN.to_vec()];
     Ok(Arc::new(config))
 }
@@ -63,14 +64,13 @@ pub fn server(ca: &Path, certificate: &Path, private: &Path) -> io::Result<Arc<S
 /// The configuration of a web server, whose clients show a token.
 ///
 /// # Errors
-/// If a file cannot be read or does not hold what it should.
-pub fn web_server(certificate: &Path, private: &Path) -> io::Result<Arc<ServerConfig>> {
+/// The library supports no version of TLS.
+pub fn web_server(certificate: Arc<OwnCertificate>) -> io::Result<Arc<ServerConfig>> {
     let config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|error| invalid(certificate, error))?
+        .map_err(io::Error::other)?
         .with_no_client_auth()
-        .with_single_cert(certificates(certificate)?, key(private)?)
-        .map_err(|error| invalid(certificate, error))?;
+        .with_cert_resolver(certificate);
     Ok(Arc::new(config))
 }
 

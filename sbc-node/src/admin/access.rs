@@ -45,6 +45,7 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Calls", VIEW, &["list", "show", "explain"]),
     // A live trace shows digest responses.
     ("Calls", OPERATE, &["trace", "hangup", "change", "start"]),
+    ("Certificates", VIEW, &["list"]),
     ("Cluster", VIEW, &["status"]),
     ("Cluster", OPERATE, &["drain", "move_addresses"]),
     ("Cluster", ADMINISTER, &["create_token", "remove", "transfer_leader", "snapshot"]),

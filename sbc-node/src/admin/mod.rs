@@ -9,6 +9,7 @@ mod access;
 mod authority;
 mod bans;
 mod calls;
+mod certificates;
 mod cluster;
 mod configuration;
 pub mod convert;

@@ -12,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use sbc_files::tls;
 use sbc_proto::admin::v1::bans_server::BansServer;
 use sbc_proto::admin::v1::calls_server::CallsServer;
+use sbc_proto::admin::v1::certificates_server::CertificatesServer;
 use sbc_proto::admin::v1::cluster_server::ClusterServer;
 use sbc_proto::admin::v1::config_server::ConfigServer;
 use sbc_proto::admin::v1::events_server::EventsServer;
@@ -69,7 +70,8 @@ pub fn start(
         }
     });
     if let Some((address, files)) = &config.remote {
-        let tls = tls::server(&files.ca, &files.certificate, &files.key)?;
+        let certificate = context.open_certificate("admin", &files.certificate, &files.key)?;
+        let tls = tls::server(&files.ca, certificate)?;
         let listener = runtime
             .block_on(TcpListener::bind(*address))
             .with_context(|| format!("management on {address}"))?;
@@ -135,6 +137,7 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
         .add_service(NodeServer::new(api.clone()))
         .add_service(BansServer::new(api.clone()))
         .add_service(CallsServer::new(api.clone()))
+        .add_service(CertificatesServer::new(api.clone()))
         .add_service(ClusterServer::new(api.clone()))
         .add_service(EventsServer::new(api.clone()))
         .add_service(HistoryServer::new(api.clone()).max_decoding_message_size(COPY_BYTES_MAX))

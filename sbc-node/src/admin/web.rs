@@ -56,7 +56,8 @@ pub fn start(
         runtime.spawn(async move { axum::serve(listener, service).await });
         return Ok(());
     };
-    let acceptor = TlsAcceptor::from(tls::web_server(certificate, key)?);
+    let certificate = context.open_certificate("control", certificate, key)?;
+    let acceptor = TlsAcceptor::from(tls::web_server(certificate)?);
     let address = listener.local_addr()?;
     let (sender, streams) = mpsc::channel(1);
     runtime.spawn(server::accept(listener, acceptor, sender));

@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use media_anchor::MediaAnchor;
 use media_anchor::kernel::Report;
+use sbc_files::certificate::OwnCertificate;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1::AlarmEntry;
 use tokio::sync::Mutex;
@@ -94,6 +95,8 @@ pub struct Context {
     pub(crate) reloading: Mutex<()>,
     pub(crate) reloads: Arc<Reloads>,
     pub(super) open_alarms: std::sync::Mutex<Vec<AlarmEntry>>,
+    /// The certificates of management, API and console, each with the name of its listener.
+    pub(super) listener_certificates: std::sync::Mutex<Vec<(&'static str, Arc<OwnCertificate>)>>,
     state: AtomicU8,
     fetched: Fetched,
 }
@@ -116,6 +119,7 @@ impl Context {
             reloading: Mutex::new(()),
             reloads: components.metrics.with(Arc::default()),
             open_alarms: std::sync::Mutex::default(),
+            listener_certificates: std::sync::Mutex::default(),
             state: AtomicU8::new(0),
             fetched: components.metrics.with(Fetched::default()),
             components,

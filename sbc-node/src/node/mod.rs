@@ -7,6 +7,7 @@
 mod alarm_log;
 mod alarms;
 pub mod cdr_search;
+mod certificates;
 mod context;
 mod interfaces;
 pub(crate) mod media;

@@ -212,6 +212,7 @@ pub(super) fn start(
     runtime.spawn(load::measure(border, context.shards.stats.clone()));
     serve(&context, runtime)?;
     standby::spawn(&context, standby);
+    runtime.spawn(Arc::clone(&context).follow_certificates());
     runtime.spawn(Arc::clone(&context).close_retired());
     runtime.spawn(Arc::clone(&context).follow_settings(changed_settings));
     Arc::clone(&context).follow_users();

@@ -5,6 +5,7 @@ mod admin;
 mod again;
 mod applications;
 mod billing;
+mod certificates;
 mod common;
 mod database;
 mod floating;

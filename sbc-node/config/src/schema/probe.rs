@@ -9,6 +9,7 @@ use serde::de::{
 };
 
 use crate::raw;
+use crate::value::NONE_OR_TABLE;
 
 type Keys = &'static [&'static str];
 
@@ -37,6 +38,8 @@ pub(super) enum Shape {
     Table(Keys),
     /// `true`, `false`, or a table with these keys.
     SwitchOrTable(Keys),
+    /// `"none"`, or a table with these keys.
+    NoneOrTable(Keys),
     /// A table whose keys are free.
     Names,
 }
@@ -255,10 +258,14 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         self.leaf(Shape::Choice(words), || visitor.visit_enum(BorrowedStrDeserializer::new(word)))
     }
 
-    /// Only a switch that may be a table leaves the type to the data.
+    /// Only a switch or `"none"` that may be a table leaves the type to the data.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {
+        let takes_none = (&visitor as &dyn Expected).to_string() == NONE_OR_TABLE;
         match (self.path, self.aim) {
             ([], Aim::Shape) => match visitor.visit_map(Entries::new(&["?"], self)) {
+                Err(ProbeResult::Known(keys)) if takes_none => {
+                    Err(ProbeResult::Shape(Shape::NoneOrTable(keys)))
+                }
                 Err(ProbeResult::Known(keys)) => {
                     Err(ProbeResult::Shape(Shape::SwitchOrTable(keys)))
                 }

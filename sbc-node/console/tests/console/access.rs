@@ -141,7 +141,8 @@ async fn over_tls_the_cookie_is_secure_and_bound_to_the_host() {
     let [certificate, key] = ["certificate", "key"].map(|name| site.dir.path().join(name));
     std::fs::write(&certificate, made.cert.pem()).unwrap();
     std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
-    let tls = Some(sbc_files::tls::web_server(&certificate, &key).unwrap());
+    let own = sbc_files::certificate::OwnCertificate::open(&certificate, &key).unwrap();
+    let tls = Some(sbc_files::tls::web_server(own).unwrap());
     let mut browser = site.console(0, Settings { tls, ..site.settings() }).await;
 
     let page = browser.sign_in("view", PASSWORD).await;

@@ -44,7 +44,7 @@ use sbc_files::time::Utc;
 /// - `answered`, `ended`: The times of the answer and of the end.
 /// - `setup_ms`: From the INVITE to the answer.
 ///
-/// ## Who and where
+/// ## Parties and routing
 ///
 /// - `call`: Id of the call in the whole cluster: in logs, in `sbcctl calls show` and in traces.
 /// - `node`: The node that wrote the record.
@@ -72,7 +72,7 @@ use sbc_files::time::Utc;
 /// - `said`: The target's explanation of its refusal: its own phrase, and its `Reason` and
 ///   `Warning` headers. `null` if it said no more than the status.
 ///
-/// ## How it ended
+/// ## End of the call
 ///
 /// - `hangup`: The reason for the end, as a sentence: `the caller hung up`, `refused here: every
 ///   trunk of the route is down, disabled or full (route out, trunk alpha is disabled)`.

@@ -15,6 +15,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use rustls::Connection as Tls;
+use rustls::pki_types::CertificateDer;
 use sbc_core::contract::{SendError, SendToken};
 use sbc_core::net::{ConnId, Flow, Transport};
 use sbc_core::sip::{self, Frame, Framer, Limits, Message};
@@ -235,6 +236,11 @@ impl Conn {
 
     pub(super) fn is_tls(&self) -> bool {
         self.tls.is_some()
+    }
+
+    /// The certificates that the peer has presented, its own first.
+    pub(super) fn peer_chain(&self) -> &[CertificateDer<'static>] {
+        self.tls.as_ref().and_then(|tls| tls.peer_certificates()).unwrap_or_default()
     }
 
     /// Whether the first bytes have still to show which protocol a shared port speaks.

@@ -20,6 +20,9 @@ pub mod stun_server;
 pub mod tcp;
 pub mod tls;
 mod tls_failure;
+#[cfg(test)]
+mod tls_tests;
+mod tls_verify;
 pub mod udp;
 pub mod unfinished;
 pub mod ws;

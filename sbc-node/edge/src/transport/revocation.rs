@@ -23,8 +23,6 @@ use x509_parser::prelude::{
     CertificateRevocationList, FromDer as _, RevokedCertificate, X509Certificate,
 };
 
-use super::staple;
-
 /// The interval at which changed files are looked for.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
@@ -218,22 +216,18 @@ pub fn alarms() -> Vec<String> {
     let now_s = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
     let lists: Vec<_> = all().iter().filter_map(Weak::upgrade).collect();
     let mut alarms: Vec<_> = lists.iter().flat_map(|lists| lists.alarms(now_s)).collect();
-    alarms.extend(staple::alarms());
     alarms.sort();
     alarms.dedup();
     alarms
 }
 
-/// Keeps all lists and the OCSP responses of our own certificates up to date until the process ends.
+/// Keeps all lists up to date until the process ends.
 pub async fn watch() {
     let mut tick = tokio::time::interval(LOOK_EVERY);
     loop {
         tick.tick().await;
         let lists: Vec<_> = all().iter().filter_map(Weak::upgrade).collect();
-        let refresh = move || {
-            lists.iter().for_each(|lists| lists.refresh());
-            staple::refresh();
-        };
+        let refresh = move || lists.iter().for_each(|lists| lists.refresh());
         if let Err(error) = tokio::task::spawn_blocking(refresh).await {
             tracing::error!("revocation lists: {error}");
         }

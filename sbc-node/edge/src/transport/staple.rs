@@ -4,70 +4,88 @@
 //! authority and replaces the file, which is read again when it changes.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail};
 use arc_swap::ArcSwap;
 use rustls::sign::CertifiedKey;
+use sbc_files::certificate::OwnCertificate;
 use x509_cert::der::Decode as _;
 use x509_ocsp::{BasicOcspResponse, CertStatus, OcspResponse, OcspResponseStatus};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-/// A certificate of the SBC, with the response that is stapled to it.
+use super::identity::Identities;
+
+/// A certificate of an interface, with the OCSP response that is stapled to it.
 #[derive(Debug)]
-pub(super) struct Stapled {
+pub(super) struct StapledCertificate {
+    certificate: Arc<OwnCertificate>,
     file: PathBuf,
-    shown: ArcSwap<CertifiedKey>,
+    presented: ArcSwap<Presented>,
     state: Mutex<State>,
+}
+
+/// The certificate for a handshake, and the names for which clients may ask.
+#[derive(Debug)]
+pub(super) struct Presented {
+    pub(super) names: Identities,
+    pub(super) key: Arc<CertifiedKey>,
+}
+
+impl Presented {
+    fn new(key: &CertifiedKey, ocsp: Option<Vec<u8>>) -> Presented {
+        let names = key.cert.first().map(Identities::of).unwrap_or_default();
+        Presented { names, key: Arc::new(CertifiedKey { ocsp, ..key.clone() }) }
+    }
 }
 
 #[derive(Debug, Default)]
 struct State {
     /// Modification time and size of the file.
     version: Option<(SystemTime, u64)>,
-    /// The expiry of the response.
+    /// The time at which the response expires.
     end: Option<SystemTime>,
     problem: Option<String>,
 }
 
-/// All certificates of the process, for [`refresh`] and [`alarms`].
-static ALL: Mutex<Vec<Weak<Stapled>>> = Mutex::new(Vec::new());
-
-fn all() -> MutexGuard<'static, Vec<Weak<Stapled>>> {
-    ALL.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl Stapled {
-    /// The certificate of a chain file, with a response if there is one for it.
-    pub(super) fn new(chain: &Path, key: &Arc<CertifiedKey>) -> Arc<Stapled> {
-        let mut file = chain.as_os_str().to_owned();
+impl StapledCertificate {
+    /// Staples the response beside the certificate's file, if there is one for it.
+    pub(super) fn new(certificate: Arc<OwnCertificate>) -> StapledCertificate {
+        let mut file = certificate.file().as_os_str().to_owned();
         file.push(".ocsp");
-        let (file, shown) = (PathBuf::from(file), ArcSwap::new(Arc::clone(key)));
-        let stapled = Arc::new(Stapled { file, shown, state: Mutex::default() });
+        let stapled = StapledCertificate {
+            file: PathBuf::from(file),
+            presented: ArcSwap::from_pointee(Presented::new(&certificate.in_use(), None)),
+            certificate,
+            state: Mutex::default(),
+        };
         stapled.refresh(SystemTime::now());
-        let mut all = all();
-        all.retain(|known| known.strong_count() > 0);
-        all.push(Arc::downgrade(&stapled));
         stapled
     }
 
-    /// The certificate for a handshake.
-    pub(super) fn shown(&self) -> Arc<CertifiedKey> {
-        self.shown.load_full()
+    pub(super) fn presented(&self) -> Arc<Presented> {
+        self.presented.load_full()
     }
 
-    /// Reads a changed file, and drops a response that has ended: clients refuse it.
-    fn refresh(&self, now: SystemTime) {
+    /// The reason why the response in the file is not stapled.
+    pub(super) fn problem(&self) -> Option<String> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).problem.clone()
+    }
+
+    /// Follows a renewed certificate and a changed file, and drops a response that has expired:
+    /// clients refuse it.
+    pub(super) fn refresh(&self, now: SystemTime) {
         let version = std::fs::metadata(&self.file)
             .ok()
             .and_then(|data| Some((data.modified().ok()?, data.len())));
+        let key = self.certificate.in_use();
+        let is_renewed = key.cert != self.presented.load().key.cert;
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if version == state.version && state.end.is_none_or(|end| end > now) {
+        if !is_renewed && version == state.version && state.end.is_none_or(|end| end > now) {
             return;
         }
-        let old = self.shown.load();
-        let read = version.map(|_| read(&self.file, &old, now)).transpose();
+        let read = version.map(|_| read(&self.file, &key, now)).transpose();
         let (ocsp, end, problem) = match read {
             Ok(Some((response, end))) => (Some(response), Some(end), None),
             Ok(None) => (None, None, None),
@@ -79,24 +97,9 @@ impl Stapled {
         if let Some(problem) = &problem {
             tracing::error!("{problem}");
         }
-        self.shown.store(Arc::new(CertifiedKey { ocsp, ..CertifiedKey::clone(&old) }));
+        self.presented.store(Arc::new(Presented::new(&key, ocsp)));
         *state = State { version, end, problem };
     }
-}
-
-/// Looks for changed and ended responses.
-pub(super) fn refresh() {
-    let known: Vec<_> = all().iter().filter_map(Weak::upgrade).collect();
-    known.iter().for_each(|stapled| stapled.refresh(SystemTime::now()));
-}
-
-/// Problems that an operator should know about.
-pub(super) fn alarms() -> Vec<String> {
-    let known: Vec<_> = all().iter().filter_map(Weak::upgrade).collect();
-    let state = |one: &Arc<Stapled>| {
-        one.state.lock().unwrap_or_else(PoisonError::into_inner).problem.clone()
-    };
-    known.iter().filter_map(state).collect()
 }
 
 /// A response that says that a certificate is good, and its end.
@@ -139,24 +142,26 @@ mod tests {
         let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/transport/staple");
         let dir = tempfile::tempdir().unwrap();
         let (chain, file) = (dir.path().join("sip.pem"), dir.path().join("sip.pem.ocsp"));
-        let key = KeyPair::generate().unwrap();
-        let mut params = CertificateParams::new(["a.example".to_owned()]).unwrap();
-        params.serial_number = Some(7.into());
-        let certificate = params.self_signed(&key).unwrap().der().clone();
-        let secret = rustls::pki_types::PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-        let provider = rustls::crypto::ring::default_provider();
-        let key = CertifiedKey::from_der(vec![certificate], secret, &provider).unwrap();
-        let stapled = Stapled::new(&chain, &Arc::new(key));
+        let secret = dir.path().join("sip.key");
+        let issue = |name: &str, serial: u64| {
+            let key = KeyPair::generate().unwrap();
+            let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+            params.serial_number = Some(serial.into());
+            std::fs::write(&chain, params.self_signed(&key).unwrap().pem()).unwrap();
+            std::fs::write(&secret, key.serialize_pem()).unwrap();
+        };
+        issue("a.example", 7);
+        let certificate = OwnCertificate::open(&chain, &secret).unwrap();
+        let stapled = StapledCertificate::new(Arc::clone(&certificate));
         let state = |sample: Option<&str>, now| {
             match sample {
                 Some(sample) => drop(std::fs::copy(samples.join(sample), &file).unwrap()),
                 None => std::fs::remove_file(&file).unwrap(),
             }
             stapled.refresh(now);
-            let problem = stapled.state.lock().unwrap().problem.clone().unwrap_or_default();
-            (stapled.shown().ocsp.is_some(), problem)
+            (stapled.presented().key.ocsp.is_some(), stapled.problem().unwrap_or_default())
         };
-        assert!(stapled.shown().ocsp.is_none());
+        assert!(stapled.presented().key.ocsp.is_none());
         let now = SystemTime::now();
         assert_eq!(state(Some("good.der"), now), (true, String::new()));
         // 2120 is the end of the sample.
@@ -167,5 +172,12 @@ mod tests {
             assert!(!shown && problem.contains(why), "{problem}");
         }
         assert_eq!(state(None, now), (false, String::new()));
+        // A renewed certificate brings its names, and loses the response of the old one.
+        assert!(state(Some("good.der"), now).0);
+        issue("b.example", 99);
+        assert!(certificate.refresh(now.duration_since(UNIX_EPOCH).unwrap().as_secs()));
+        stapled.refresh(now);
+        let presented = stapled.presented();
+        assert!(presented.names.domain("b.example") && presented.key.ocsp.is_none());
     }
 }

@@ -24,6 +24,7 @@ use listen::Listener;
 use super::conn::{Beginning, Conn, ConnEvent, Fault, PONG, Serves, alias, used_at_close};
 use super::identity::Identities;
 use super::shared::Domains;
+use super::tls::ClientRefusal;
 use super::unfinished::IncompleteMessages;
 use super::{Settings, send_error, sockopt, tls_failure};
 use crate::telemetry::shard_stats::ShardStats;
@@ -501,17 +502,15 @@ impl Tcp {
                 if !conn.accepted {
                     self.settings.certificates.note(&conn.flow, identities);
                 }
-                let admitted = !conn.accepted
-                    || profile.is_some_and(|p| p.admits(conn.flow.remote.ip(), identities));
-                if !admitted {
-                    let shown: Vec<&str> = identities.served().collect();
-                    let (remote, shown) = (conn.flow.remote, shown.join(", "));
+                let remote = conn.flow.remote;
+                let admission = match profile {
+                    _ if !conn.accepted => Ok(()),
+                    Some(profile) => profile.admit(remote.ip(), identities, conn.peer_chain()),
+                    None => Err(ClientRefusal::NoTls),
+                };
+                if let Err(refusal) = admission {
                     if self.may_log(remote, "certificate") {
-                        tracing::warn!(
-                            %remote,
-                            "refused: its certificate is for {shown}, which the trunk with this source \
-                             does not have"
-                        );
+                        tracing::warn!(%remote, "refused: {refusal}");
                     }
                     stats.tls_identity_refused.add(1);
                     self.close(id, SendError::Closed, stats);

@@ -1,35 +1,33 @@
 //! TLS of the signalling interfaces: certificates by SNI, trusted authorities, and the
 //! identities that peers must prove.
 //!
-//! A profile is immutable and shared. A reload replaces it, and existing connections keep the old
-//! one. Sockets and TLS records are handled in `conn.rs`.
+//! All shards share a profile. A reload replaces it, and existing connections keep the old one.
+//! `tls_verify.rs` checks the chains of peers; `conn.rs` handles sockets and TLS records.
 
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use hashbrown::HashMap;
+use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{
-    ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert,
-    WebPkiClientVerifier,
+    ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier,
 };
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
-    ServerConfig, SignatureScheme, SupportedProtocolVersion,
-};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use sbc_core::cidr::Cidr;
+use sbc_files::certificate::{FileError, OwnCertificate};
+use sbc_files::tls::provider;
 use serde::Deserialize;
 
 use super::identity::{Identities, covers};
 use super::revocation::{Lists, Policy};
-use super::staple::Stapled;
+use super::staple::StapledCertificate;
+use super::tls_verify::{ClientVerifier, SipVerifier, Trust};
 
 /// The file of trusted authorities on a Debian-like system.
 pub const SYSTEM_ROOTS: &str = "/etc/ssl/certs/ca-certificates.crt";
@@ -58,6 +56,9 @@ pub struct Spec {
     /// Revocation lists for these certificates.
     pub revocation: Policy,
     pub clients: ClientAuth,
+    /// Whether any client may show a certificate with only the usage `serverAuth`. If not, only
+    /// the sources of a [`Demand`] may.
+    pub server_certificates: bool,
     /// Whether servers must prove their identity (RFC 5922). If not, TLS only encrypts.
     pub verify: bool,
     /// Refuses TLS 1.2.
@@ -81,18 +82,32 @@ pub struct Demand {
 pub struct ServerRule {
     pub names: Vec<Box<str>>,
     pub addresses: Vec<Cidr>,
-    /// Chain and key files of the certificate that they are shown.
-    pub certificate: Option<(PathBuf, PathBuf)>,
+    pub certificate: ClientCertificate,
     /// They may prove `sip.example.com` by `*.example.com`.
     pub wildcards: bool,
 }
 
-/// A file with invalid content, or one that cannot be read.
-#[derive(Debug, thiserror::Error)]
-#[error("{}: {reason}", path.display())]
-pub struct Problem {
-    pub path: PathBuf,
-    reason: String,
+/// The certificate for servers that request one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum ClientCertificate {
+    /// The first certificate of the interface.
+    #[default]
+    OfInterface,
+    /// None: some servers request one without needing it, and refuse the one that they get.
+    None,
+    /// Chain and key files.
+    Files((PathBuf, PathBuf)),
+}
+
+/// The reason why a client is refused after its handshake.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ClientRefusal {
+    #[error("its certificate is for {0}, which the trunk with this source does not have")]
+    OtherName(String),
+    #[error("{}", super::tls_failure::SERVER_ONLY)]
+    ServerOnly,
+    #[error("a reload has removed TLS from the interface")]
+    NoTls,
 }
 
 /// The TLS of one interface.
@@ -102,7 +117,14 @@ pub struct Profile {
     servers: Vec<(ServerRule, Arc<ClientConfig>)>,
     names: Vec<(IpAddr, Box<str>)>,
     demands: Vec<Demand>,
+    /// The verifier of clients, if only the sources of `demands` may show a server's certificate.
+    client_usage: Option<Arc<ClientVerifier>>,
+    listener: Arc<BySni>,
+    /// The certificates of the interface and of its trunks, by their files.
+    certificates: Certificates,
 }
+
+type Certificates = HashMap<(PathBuf, PathBuf), Arc<OwnCertificate>>;
 
 impl fmt::Debug for Profile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -115,94 +137,56 @@ impl Profile {
     ///
     /// # Errors
     /// The first file that cannot be read or has invalid content.
-    pub fn build(spec: &Spec) -> Result<Profile, Problem> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let versions: &[&SupportedProtocolVersion] =
-            if spec.tls13_only { &[&rustls::version::TLS13] } else { rustls::ALL_VERSIONS };
-        let mut keys = Vec::new();
-        for (chain, key) in &spec.certificates {
-            keys.push(certified(chain, key, &provider)?);
+    pub fn build(spec: &Spec) -> Result<Profile, FileError> {
+        let mut certificates = Certificates::new();
+        let mut stapled = Vec::new();
+        for files in &spec.certificates {
+            stapled.push(StapledCertificate::new(open(&mut certificates, files)?));
         }
-        let chains = spec.certificates.iter().map(|(chain, _)| chain);
-        let shown = keys.iter().zip(chains);
-        let shown = shown.map(|((names, key), chain)| (names.clone(), Stapled::new(chain, key)));
-        let shown = shown.collect();
-        let first = spec.certificates.first().map_or(Path::new(""), |(chain, _)| chain);
-        let at = |path: &Path| {
-            let path = path.to_owned();
-            move |e: Error| Problem { path, reason: e.to_string() }
+        let listener = Arc::new(BySni(stapled));
+        let trust = Trust {
+            roots: Arc::new(roots(spec.ca.as_deref())?),
+            lists: lists(&spec.revocation, spec.ca.as_deref())?,
+            algorithms: provider().signature_verification_algorithms,
         };
-        let roots = Arc::new(roots(spec.ca.as_deref())?);
-        let lists = lists(&spec.revocation, spec.ca.as_deref())?;
-        let ca = spec.ca.clone().unwrap_or_else(|| SYSTEM_ROOTS.into());
-        let verifier = || -> Result<Arc<dyn ClientCertVerifier>, Problem> {
-            let builder =
-                WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider.clone());
-            let builder = match spec.clients {
-                ClientAuth::Require => builder,
-                ClientAuth::Off | ClientAuth::Request => builder.allow_unauthenticated(),
-            };
-            let inner = builder.build();
-            let inner = inner.map_err(|e| Problem { path: ca.clone(), reason: e.to_string() })?;
-            Ok(match &lists {
-                None => inner,
-                Some(lists) => {
-                    let (roots, lists) = (Arc::clone(&roots), Arc::clone(lists));
-                    Arc::new(ClientVerifier { inner, roots, lists })
-                }
-            })
-        };
-        let server = ServerConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(versions)
-            .map_err(at(first))?;
-        let server = match spec.clients {
-            ClientAuth::Off => server.with_no_client_auth(),
-            ClientAuth::Request | ClientAuth::Require => {
-                server.with_client_cert_verifier(verifier()?)
-            }
-        };
-        let mut server = server.with_cert_resolver(Arc::new(BySni(shown)));
-        if lists.is_some() {
-            // A resumed session would not show that its certificate has been revoked.
-            server.session_storage = Arc::new(NoServerSessionStorage {});
-        }
-        let client = |key: Option<&Arc<CertifiedKey>>, wildcards| {
-            let algorithms = provider.signature_verification_algorithms;
-            let (roots, lists) = (Arc::clone(&roots), lists.clone());
-            let is_listed = lists.is_some();
-            let verify = spec.verify;
-            let verifier = SipVerifier { roots, lists, algorithms, verify, wildcards };
-            let client = ClientConfig::builder_with_provider(provider.clone())
-                .with_protocol_versions(versions)
-                .map_err(at(first))?
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(verifier));
-            let mut client = match key {
-                Some(key) => client
-                    .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(key)))),
-                None => client.with_no_client_auth(),
-            };
-            if is_listed {
-                client.resumption = Resumption::disabled();
-            }
-            Ok(Arc::new(client))
-        };
-        let own = keys.first().map(|(_, key)| key);
+        let verifier = client_verifier(spec, &trust)?;
+        let first = spec.certificates.first().map(|files| open(&mut certificates, files));
+        let first = first.transpose()?;
         let mut servers = Vec::new();
         for rule in &spec.servers {
-            let other = match &rule.certificate {
-                Some((chain, key)) => Some(certified(chain, key, &provider)?.1),
-                None => None,
+            let certificate = match &rule.certificate {
+                ClientCertificate::OfInterface => first.clone(),
+                ClientCertificate::None => None,
+                ClientCertificate::Files(files) => Some(open(&mut certificates, files)?),
             };
-            servers.push((rule.clone(), client(other.as_ref().or(own), rule.wildcards)?));
+            servers.push((rule.clone(), client_config(spec, &trust, certificate, rule.wildcards)?));
         }
         Ok(Profile {
-            server: Arc::new(server),
-            client: client(own, false)?,
+            server: server_config(spec, &trust, verifier.clone(), Arc::clone(&listener))?,
+            client: client_config(spec, &trust, first, false)?,
             servers,
             names: spec.names.clone(),
             demands: spec.demands.clone(),
+            client_usage: if spec.server_certificates { None } else { verifier },
+            listener,
+            certificates,
         })
+    }
+
+    /// The certificates of the interface and of its trunks.
+    pub fn certificates(&self) -> impl Iterator<Item = &Arc<OwnCertificate>> {
+        self.certificates.values()
+    }
+
+    /// Follows the OCSP responses. Call this after each refresh of the certificates: the listener
+    /// presents a renewed one from then on.
+    pub fn refresh_staples(&self, now: SystemTime) {
+        self.listener.0.iter().for_each(|stapled| stapled.refresh(now));
+    }
+
+    /// The alarms about OCSP responses that are not stapled.
+    pub fn staple_problems(&self) -> Vec<String> {
+        self.listener.0.iter().filter_map(StapledCertificate::problem).collect()
     }
 
     /// The name that a server must prove: the domain that was resolved, or else the name configured
@@ -226,53 +210,141 @@ impl Profile {
         Arc::clone(rule.map_or(&self.client, |(_, client)| client))
     }
 
-    /// Whether a client from `source` with the `identities` may stay connected.
-    pub(super) fn admits(&self, source: IpAddr, identities: &Identities) -> bool {
-        let mut demands =
-            self.demands.iter().filter(|d| d.sources.iter().any(|net| net.contains(source)));
-        demands.all(|d| d.domains.iter().any(|name| identities.host(name)))
+    /// Decides whether a client may stay connected, once its `chain` has passed the handshake.
+    /// Behind a load balancer, its `source` is not known when the handshake is set up.
+    pub(super) fn admit(
+        &self,
+        source: IpAddr,
+        identities: &Identities,
+        chain: &[CertificateDer<'_>],
+    ) -> Result<(), ClientRefusal> {
+        let mut is_named = false;
+        for demand in &self.demands {
+            if !demand.sources.iter().any(|net| net.contains(source)) {
+                continue;
+            }
+            if !demand.domains.iter().any(|name| identities.host(name)) {
+                let names: Vec<&str> = identities.served().collect();
+                return Err(ClientRefusal::OtherName(names.join(", ")));
+            }
+            is_named = true;
+        }
+        // Without a name to prove, any web server of a private authority would get in.
+        if !is_named && self.client_usage.as_ref().is_some_and(|usage| usage.is_server_only(chain))
+        {
+            return Err(ClientRefusal::ServerOnly);
+        }
+        Ok(())
     }
 }
 
-fn problem(path: &Path, reason: impl fmt::Display) -> Problem {
-    Problem { path: path.to_owned(), reason: reason.to_string() }
+/// Opens each pair of files once, however many trunks name it.
+fn open(
+    known: &mut Certificates,
+    files: &(PathBuf, PathBuf),
+) -> Result<Arc<OwnCertificate>, FileError> {
+    if let Some(certificate) = known.get(files) {
+        return Ok(Arc::clone(certificate));
+    }
+    let certificate = OwnCertificate::open(&files.0, &files.1)?;
+    known.insert(files.clone(), Arc::clone(&certificate));
+    Ok(certificate)
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Problem> {
+impl Spec {
+    fn versions(&self) -> &'static [&'static SupportedProtocolVersion] {
+        static TLS13_ONLY: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
+        if self.tls13_only { TLS13_ONLY } else { rustls::ALL_VERSIONS }
+    }
+
+    /// Reports an error of the library at the first certificate.
+    fn error(&self, error: &Error) -> FileError {
+        FileError::new(self.certificates.first().map_or(Path::new(""), |(chain, _)| chain), error)
+    }
+}
+
+/// `None` if clients are not asked for a certificate.
+fn client_verifier(spec: &Spec, trust: &Trust) -> Result<Option<Arc<ClientVerifier>>, FileError> {
+    let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&trust.roots), provider());
+    let builder = match spec.clients {
+        ClientAuth::Off => return Ok(None),
+        ClientAuth::Request => builder.allow_unauthenticated(),
+        ClientAuth::Require => builder,
+    };
+    let ca = spec.ca.as_deref().unwrap_or(Path::new(SYSTEM_ROOTS));
+    Ok(Some(Arc::new(ClientVerifier {
+        inner: builder.build().map_err(|error| FileError::new(ca, error))?,
+        trust: trust.clone(),
+        server_certificates: spec.server_certificates || !spec.demands.is_empty(),
+    })))
+}
+
+fn server_config(
+    spec: &Spec,
+    trust: &Trust,
+    verifier: Option<Arc<ClientVerifier>>,
+    certificates: Arc<BySni>,
+) -> Result<Arc<ServerConfig>, FileError> {
+    let builder = ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(spec.versions())
+        .map_err(|error| spec.error(&error))?;
+    let builder = match verifier {
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
+        None => builder.with_no_client_auth(),
+    };
+    let mut config = builder.with_cert_resolver(certificates);
+    if trust.lists.is_some() {
+        // A resumed session would not show that its certificate has been revoked.
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+    }
+    Ok(Arc::new(config))
+}
+
+fn client_config(
+    spec: &Spec,
+    trust: &Trust,
+    certificate: Option<Arc<OwnCertificate>>,
+    wildcards: bool,
+) -> Result<Arc<ClientConfig>, FileError> {
+    let verifier = SipVerifier { trust: trust.clone(), verify: spec.verify, wildcards };
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(spec.versions())
+        .map_err(|error| spec.error(&error))?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match certificate {
+        Some(certificate) => builder.with_client_cert_resolver(certificate),
+        None => builder.with_no_client_auth(),
+    };
+    if trust.lists.is_some() {
+        config.resumption = Resumption::disabled();
+    }
+    Ok(Arc::new(config))
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let all: Vec<_> = CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect)
-        .map_err(|e| problem(path, e))?;
-    if all.is_empty() { Err(problem(path, "no certificate")) } else { Ok(all) }
-}
-
-fn certified(
-    chain: &Path,
-    key: &Path,
-    provider: &CryptoProvider,
-) -> Result<(Identities, Arc<CertifiedKey>), Problem> {
-    let certificates = certificates(chain)?;
-    let secret = PrivateKeyDer::from_pem_file(key).map_err(|e| problem(key, e))?;
-    let names = certificates.first().map(Identities::of).unwrap_or_default();
-    let both = CertifiedKey::from_der(certificates, secret, provider);
-    Ok((names, Arc::new(both.map_err(|e| problem(key, e))?)))
+        .map_err(|e| FileError::new(path, e))?;
+    if all.is_empty() { Err(FileError::new(path, "no certificate")) } else { Ok(all) }
 }
 
 /// Opens the revocation lists for certificates of the authorities in a file, or of the system's.
-pub fn lists(policy: &Policy, ca: Option<&Path>) -> Result<Option<Arc<Lists>>, Problem> {
+pub fn lists(policy: &Policy, ca: Option<&Path>) -> Result<Option<Arc<Lists>>, FileError> {
     let authorities = certificates(ca.unwrap_or(Path::new(SYSTEM_ROOTS))).unwrap_or_default();
-    Lists::open(policy, &authorities).map_err(|(path, e)| problem(&path, format!("{e:#}")))
+    Lists::open(policy, &authorities).map_err(|(path, e)| FileError::new(&path, format!("{e:#}")))
 }
 
 /// Reads the authorities of a file, or those of the system.
 ///
 /// # Errors
 /// If the file cannot be read or has no certificate.
-pub fn roots(ca: Option<&Path>) -> Result<RootCertStore, Problem> {
+pub fn roots(ca: Option<&Path>) -> Result<RootCertStore, FileError> {
     let mut roots = RootCertStore::empty();
     match ca {
         Some(ca) => {
             for certificate in certificates(ca)? {
-                roots.add(certificate).map_err(|e| problem(ca, e))?;
+                roots.add(certificate).map_err(|e| FileError::new(ca, e))?;
             }
         }
         None => {
@@ -287,292 +359,19 @@ pub fn roots(ca: Option<&Path>) -> Result<RootCertStore, Problem> {
 
 /// Chooses the certificate for the name that a client requests; the first for any other name.
 #[derive(Debug)]
-struct BySni(Vec<(Identities, Arc<Stapled>)>);
+struct BySni(Vec<StapledCertificate>);
 
 impl ResolvesServerCert for BySni {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let wanted = hello.server_name();
-        let exact = |name: &str| wanted.is_some_and(|w| name.eq_ignore_ascii_case(w));
-        let wild = |name: &str| wanted.is_some_and(|w| covers(name, w));
-        let by = |fits: &dyn Fn(&str) -> bool| {
-            self.0.iter().find(|(names, _)| names.served().any(fits)).map(|(_, key)| key)
-        };
-        let found = by(&exact).or_else(|| by(&wild));
-        Some(found.or_else(|| self.0.first().map(|(_, key)| key))?.shown())
-    }
-}
-
-/// Refuses a chain with a revoked certificate.
-fn check_revocation(
-    lists: &Lists,
-    (first, rest): (&CertificateDer<'_>, &[CertificateDer<'_>]),
-    roots: &RootCertStore,
-    now: UnixTime,
-    usage: webpki::KeyUsage,
-) -> Result<(), Error> {
-    use webpki::Error as Refused;
-    lists.verify((first, rest), &roots.roots, now, usage).map_err(|error| match error {
-        Refused::CertRevoked => CertificateError::Revoked.into(),
-        Refused::CrlExpired { .. } => CertificateError::ExpiredRevocationList.into(),
-        Refused::UnknownRevocationStatus => CertificateError::UnknownRevocationStatus.into(),
-        error => Error::General(format!("revocation list: {error}")),
-    })
-}
-
-/// Verifies clients like rustls, and whether their certificates are revoked.
-#[derive(Debug)]
-struct ClientVerifier {
-    inner: Arc<dyn ClientCertVerifier>,
-    roots: Arc<RootCertStore>,
-    lists: Arc<Lists>,
-}
-
-impl ClientCertVerifier for ClientVerifier {
-    fn offer_client_auth(&self) -> bool {
-        self.inner.offer_client_auth()
-    }
-
-    fn client_auth_mandatory(&self) -> bool {
-        self.inner.client_auth_mandatory()
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.inner.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        let verified = self.inner.verify_client_cert(end_entity, intermediates, now)?;
-        let (chain, usage) = ((end_entity, intermediates), webpki::KeyUsage::client_auth());
-        check_revocation(&self.lists, chain, &self.roots, now, usage)?;
-        Ok(verified)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
-    }
-}
-
-/// Verifies chains as usual, and names by RFC 5922.
-#[derive(Debug)]
-struct SipVerifier {
-    roots: Arc<RootCertStore>,
-    lists: Option<Arc<Lists>>,
-    algorithms: WebPkiSupportedAlgorithms,
-    verify: bool,
-    wildcards: bool,
-}
-
-impl ServerCertVerifier for SipVerifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if !self.verify {
-            return Ok(ServerCertVerified::assertion());
-        }
-        let parsed = ParsedCertificate::try_from(end_entity)?;
-        let all = self.algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, all)?;
-        if let Some(lists) = &self.lists {
-            let (chain, usage) = ((end_entity, intermediates), webpki::KeyUsage::server_auth());
-            check_revocation(lists, chain, &self.roots, now, usage)?;
-        }
-        let (identities, name) = (Identities::of(end_entity), server_name.to_str());
-        if identities.host(&name) || (self.wildcards && identities.wildcard(&name)) {
-            Ok(ServerCertVerified::assertion())
-        } else {
-            Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
-                expected: server_name.to_owned(),
-                presented: identities.served().map(str::to_owned).collect(),
-            }))
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        rustls::crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-
-    use super::*;
-
-    /// Connects in memory; returns the certificate that the client showed.
-    fn shown(client: Arc<ClientConfig>, server: &Profile, name: &str) -> Result<Identities, Error> {
-        let name = ServerName::try_from(name.to_owned()).unwrap();
-        let mut client = rustls::ClientConnection::new(client, name).unwrap();
-        let mut server = rustls::ServerConnection::new(Arc::clone(&server.server)).unwrap();
-        while client.is_handshaking() || server.is_handshaking() {
-            let mut bytes = Vec::new();
-            while client.wants_write() {
-                client.write_tls(&mut bytes).unwrap();
-            }
-            let mut rest = bytes.as_slice();
-            while !rest.is_empty() {
-                server.read_tls(&mut rest).unwrap();
-                server.process_new_packets()?;
-            }
-            let mut bytes = Vec::new();
-            while server.wants_write() {
-                server.write_tls(&mut bytes).unwrap();
-            }
-            let mut rest = bytes.as_slice();
-            while !rest.is_empty() {
-                client.read_tls(&mut rest).unwrap();
-                client.process_new_packets()?;
-            }
-        }
-        Ok(Identities::of(&server.peer_certificates().unwrap()[0]))
-    }
-
-    #[test]
-    fn a_trunk_has_its_own_certificate_and_its_own_rule_for_wildcards() {
-        let dir = tempfile::tempdir().unwrap();
-        let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-        let at = |name: &str| dir.path().join(name);
-        std::fs::write(at("ca"), ca.pem()).unwrap();
-        let paper = |file: &str, name: &str| {
-            let key = KeyPair::generate().unwrap();
-            let params = CertificateParams::new([name.to_owned()]).unwrap();
-            std::fs::write(at(file), params.signed_by(&key, &ca).unwrap().pem()).unwrap();
-            let secret = at(&format!("{file}.key"));
-            std::fs::write(&secret, key.serialize_pem()).unwrap();
-            (at(file), secret)
-        };
-        let spec = |certificate| Spec {
-            certificates: vec![certificate],
-            ca: Some(at("ca")),
-            clients: ClientAuth::Require,
-            verify: true,
-            ..Spec::default()
-        };
-        let carrier = Profile::build(&spec(paper("carrier", "*.carrier.example"))).unwrap();
-        let rule = ServerRule {
-            names: vec!["a.carrier.example".into()],
-            addresses: vec!["198.51.100.0/24".parse().unwrap()],
-            certificate: Some(paper("trunk", "trunk.example")),
-            wildcards: true,
-        };
-        let ours = Spec { servers: vec![rule], ..spec(paper("own", "own.example")) };
-        let ours = Profile::build(&ours).unwrap();
-        let other: IpAddr = "192.0.2.1".parse().unwrap();
-        let to = |name: &str, ip| shown(ours.client(Some(name), ip), &carrier, name);
-        assert!(to("a.carrier.example", other).unwrap().domain("trunk.example"));
-        // Another name of the same carrier, as a Contact may have it.
-        let there = "198.51.100.9".parse().unwrap();
-        assert!(to("b.carrier.example", there).unwrap().domain("trunk.example"));
-        // Other trunks accept no wildcard, and are shown the interface's certificate.
-        let refused = to("b.carrier.example", other);
-        assert!(matches!(
-            refused,
-            Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. }))
-        ));
-        let strict = Profile::build(&spec(paper("strict", "b.carrier.example"))).unwrap();
-        let client = ours.client(Some("b.carrier.example"), other);
-        assert!(shown(client, &strict, "b.carrier.example").unwrap().domain("own.example"));
-    }
-
-    #[test]
-    fn a_revoked_certificate_is_refused_from_servers_and_from_clients() {
-        let dir = tempfile::tempdir().unwrap();
-        let at = |name: &str| dir.path().join(name);
-        let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-        std::fs::write(at("ca"), ca.pem()).unwrap();
-        let certified = |serial: u64| {
-            let key = KeyPair::generate().unwrap();
-            let mut params = CertificateParams::new(["a.example".to_owned()]).unwrap();
-            params.serial_number = Some(serial.into());
-            let (chain, secret) = (at(&serial.to_string()), at(&format!("{serial}.key")));
-            std::fs::write(&chain, params.signed_by(&key, &ca).unwrap().pem()).unwrap();
-            std::fs::write(&secret, key.serialize_pem()).unwrap();
-            (chain, secret)
-        };
-        let list = rcgen::CertificateRevocationListParams {
-            this_update: rcgen::date_time_ymd(2020, 1, 1),
-            next_update: rcgen::date_time_ymd(2100, 1, 1),
-            crl_number: 1.into(),
-            issuing_distribution_point: None,
-            revoked_certs: vec![rcgen::RevokedCertParams {
-                serial_number: 7.into(),
-                revocation_time: rcgen::date_time_ymd(2020, 1, 1),
-                reason_code: None,
-                invalidity_date: None,
-            }],
-            key_identifier_method: rcgen::KeyIdMethod::Sha256,
-        };
-        std::fs::write(at("crl"), list.signed_by(&ca).unwrap().pem().unwrap()).unwrap();
-        let profile = |serial, lists: &[&str]| {
-            let files = lists.iter().map(|name| at(name)).collect();
-            Profile::build(&Spec {
-                certificates: vec![certified(serial)],
-                ca: Some(at("ca")),
-                revocation: Policy { files, strict: true },
-                clients: ClientAuth::Require,
-                verify: true,
-                ..Spec::default()
+        let mut all = self.0.iter().map(StapledCertificate::presented);
+        let named = hello.server_name().and_then(|wanted| {
+            let exact = all
+                .clone()
+                .find(|one| one.names.served().any(|name| name.eq_ignore_ascii_case(wanted)));
+            exact.or_else(|| {
+                all.clone().find(|one| one.names.served().any(|name| covers(name, wanted)))
             })
-            .unwrap()
-        };
-        let ip: IpAddr = "192.0.2.1".parse().unwrap();
-        let connect = |client: &Profile, server: &Profile| {
-            shown(client.client(Some("a.example"), ip), server, "a.example").map(drop)
-        };
-        let (revoked, good) = (profile(7, &[]), profile(8, &["crl"]));
-        let refused = Err(Error::InvalidCertificate(CertificateError::Revoked));
-        assert_eq!(connect(&good, &revoked), refused);
-        assert_eq!(connect(&revoked, &good), refused);
-        assert_eq!(connect(&good, &profile(9, &["crl"])), Ok(()));
-        assert_eq!(connect(&revoked, &profile(9, &[])), Ok(()));
+        });
+        Some(Arc::clone(&named.or_else(|| all.next())?.key))
     }
 }

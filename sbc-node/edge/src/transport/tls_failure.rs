@@ -1,9 +1,13 @@
 //! Failures of TLS in an operator's words, with the dates and names that TLS itself knows.
 
 use rustls::pki_types::UnixTime;
-use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
+use rustls::{AlertDescription as Alert, CertificateError as Bad, Error, ExtendedKeyPurpose};
 use sbc_core::net::TlsFault;
 use sbc_files::time::Utc;
+
+/// The explanation for a client whose certificate has only the usage `serverAuth`.
+pub(super) const SERVER_ONLY: &str = "its certificate is only for servers: give its trunk \
+                                      `tls-names`, or set `server-certificates` in `tls`";
 
 /// The kind of a failure, and its text for the log.
 pub(super) fn explain(error: &Error, accepted: bool) -> (TlsFault, String) {
@@ -53,6 +57,11 @@ fn certificate(bad: &Bad) -> (TlsFault, String) {
         Bad::UnknownIssuer => {
             let text = "its certificate is of an authority that is not in `ca` of `tls`";
             (TlsFault::UnknownAuthority, text.to_owned())
+        }
+        Bad::InvalidPurposeContext { required: ExtendedKeyPurpose::ClientAuth, presented }
+            if presented.contains(&ExtendedKeyPurpose::ServerAuth) =>
+        {
+            (TlsFault::Certificate, SERVER_ONLY.to_owned())
         }
         Bad::Revoked => (TlsFault::Certificate, "its certificate is revoked".to_owned()),
         Bad::UnknownRevocationStatus

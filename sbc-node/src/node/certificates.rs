@@ -1,0 +1,181 @@
+//! The certificates that this node presents: their renewal from the files, and their expiry.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use sbc_edge::transport::tls::Profile;
+use sbc_files::certificate::{Details, FileError, OwnCertificate};
+use sbc_files::time::unix_ms;
+use sbc_files::tls;
+use toml::Table;
+
+use super::Context;
+
+/// The time between two reads of the files.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// The longest time before a certificate's end at which its alarm begins.
+const NOTICE_MAX_S: u64 = 30 * DAY_S;
+const DAY_S: u64 = 86_400;
+
+/// The keys of client certificates for etcd. Their files are read for each connection.
+const ETCD_CERTIFICATES: [&[&str]; 2] =
+    [&["register", "certificate"], &["join", "etcd", "certificate"]];
+
+impl Context {
+    /// Opens the certificate of a listener that runs as long as the process, and follows its files.
+    pub(crate) fn open_certificate(
+        &self,
+        listener: &'static str,
+        chain: &Path,
+        key: &Path,
+    ) -> Result<Arc<OwnCertificate>, FileError> {
+        let certificate = OwnCertificate::open(chain, key)?;
+        let mut all = self.listener_certificates.lock().unwrap_or_else(PoisonError::into_inner);
+        all.push((listener, Arc::clone(&certificate)));
+        Ok(certificate)
+    }
+
+    /// Every certificate in use, with the interface or listener that presents it.
+    pub(crate) fn certificates(&self) -> Vec<(String, Arc<OwnCertificate>)> {
+        let mut all = Vec::new();
+        for (interface, profile) in self.tls_profiles() {
+            let used_by = format!("interface {interface}");
+            all.extend(profile.certificates().map(|one| (used_by.clone(), Arc::clone(one))));
+        }
+        let listeners = self.listener_certificates.lock().unwrap_or_else(PoisonError::into_inner);
+        all.extend(listeners.iter().map(|(name, one)| ((*name).to_owned(), Arc::clone(one))));
+        all
+    }
+
+    /// The interfaces that have TLS, by name.
+    pub(super) fn tls_profiles(&self) -> BTreeMap<String, Arc<Profile>> {
+        let running = self.running.load();
+        let policies = running.config.connection_policies.iter();
+        policies
+            .filter_map(|(id, policy)| Some((self.interface_name(id.0), policy.tls.clone()?)))
+            .collect()
+    }
+
+    /// Uses renewed certificates and OCSP responses until the process ends.
+    pub(crate) async fn follow_certificates(self: Arc<Self>) {
+        let mut tick = tokio::time::interval(REFRESH_INTERVAL);
+        loop {
+            tick.tick().await;
+            let context = Arc::clone(&self);
+            let refresh = tokio::task::spawn_blocking(move || context.refresh_certificates());
+            if let Err(error) = refresh.await {
+                tracing::error!("certificates: {error}");
+            }
+        }
+    }
+
+    fn refresh_certificates(&self) {
+        for (used_by, certificate) in self.certificates() {
+            let file = certificate.file().display().to_string();
+            let known_problem = certificate.problem();
+            if certificate.refresh(unix_ms() / 1_000) {
+                tracing::info!(%file, %used_by, "a renewed certificate is in use");
+                self.events.publish("certificate.renewed", || (file, vec![("used_by", used_by)]));
+            } else if let Some(problem) = certificate.problem()
+                && known_problem.as_ref() != Some(&problem)
+            {
+                tracing::warn!(%file, %used_by, "a changed certificate is not used: {problem}");
+            }
+        }
+        for profile in self.tls_profiles().values() {
+            profile.refresh_staples(SystemTime::now());
+        }
+    }
+
+    /// The certificate in use for each file. If listeners differ, it is the one that expires first.
+    pub(super) fn certificates_by_file(&self) -> BTreeMap<PathBuf, Details> {
+        let in_use = self.certificates().into_iter();
+        let mut all: Vec<_> =
+            in_use.map(|(_, one)| (one.file().to_owned(), one.details())).collect();
+        let running = self.running.load();
+        let base = running.path.parent().unwrap_or(Path::new(""));
+        for file in etcd_certificates(&running.config.document) {
+            let file = base.join(file);
+            let chain = tls::certificates(&file).unwrap_or_default();
+            all.extend(chain.first().and_then(Details::of).map(|details| (file, details)));
+        }
+        // The last entry of a file wins.
+        all.sort_by_key(|(_, details)| std::cmp::Reverse(details.not_after_s));
+        let mut by_file = BTreeMap::new();
+        by_file.extend(all);
+        by_file
+    }
+
+    /// The alarms about changed files that are not in use.
+    pub(super) fn renewal_alarms(&self) -> Vec<String> {
+        let mut alarms = Vec::new();
+        for (_, certificate) in self.certificates() {
+            if let Some(problem) = certificate.problem() {
+                let file = certificate.file().display();
+                alarms.push(format!("certificate {file}: changed, but not in use: {problem}"));
+            }
+        }
+        alarms.sort();
+        alarms.dedup();
+        alarms
+    }
+
+    /// The alarms about certificates that have expired or soon will.
+    pub(super) fn expiry_alarms(&self) -> Vec<String> {
+        let mut alarms = Vec::new();
+        for (file, details) in self.certificates_by_file() {
+            if let Some(expiry) = expiry(&details, unix_ms() / 1_000) {
+                alarms.push(format!("certificate {}: {expiry}", file.display()));
+            }
+        }
+        alarms
+    }
+}
+
+fn etcd_certificates(document: &Table) -> impl Iterator<Item = &str> {
+    ETCD_CERTIFICATES.iter().filter_map(|keys| {
+        keys.iter().try_fold(document.get("cluster")?, |table, key| table.get(*key))?.as_str()
+    })
+}
+
+/// The text of the alarm, once a quarter of the lifetime is left. ACME clients renew when a third
+/// is left, so a short-lived certificate raises no alarm while its renewals work.
+fn expiry(details: &Details, now_s: u64) -> Option<String> {
+    let Some(left_s) = details.not_after_s.checked_sub(now_s) else {
+        return Some("expired".to_owned());
+    };
+    let notice_s = NOTICE_MAX_S.min(details.lifetime_s() / 4);
+    (left_s <= notice_s).then(|| format!("expires in {} days", left_s / DAY_S))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_alarm_begins_with_the_last_quarter_of_the_lifetime_and_30_days_before_the_end_at_most() {
+        for (lifetime_days, now_days, alarm) in [
+            (365, 334, None),
+            (365, 336, Some("expires in 29 days")),
+            (64, 47, None),
+            (64, 48, Some("expires in 16 days")),
+            (6, 4, None),
+            (6, 5, Some("expires in 1 days")),
+            (6, 7, Some("expired")),
+        ] {
+            let details = Details { not_after_s: lifetime_days * DAY_S, ..Details::default() };
+            assert_eq!(expiry(&details, now_days * DAY_S).as_deref(), alarm);
+        }
+    }
+
+    #[test]
+    fn the_certificates_for_etcd_are_found_in_both_sections() {
+        let document: Table = "[cluster.register]\ncertificate = \"a.pem\"\nca = \"ca.pem\"\n\
+            [cluster.join.etcd]\ncertificate = \"b.pem\"\n"
+            .parse()
+            .unwrap();
+        assert_eq!(etcd_certificates(&document).collect::<Vec<_>>(), ["a.pem", "b.pem"]);
+    }
+}
