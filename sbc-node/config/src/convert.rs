@@ -259,6 +259,7 @@ fn file_config(cx: &mut Context<'_>, file: &raw::File, document: toml::Table) ->
     let guard = guard::convert(cx, file, &interfaces, &routing);
     let cluster = file.cluster.as_ref().map(|c| cluster(cx, c.get_ref()));
     let (registrar, users) = registrar::convert(cx, file, node.shards).unzip();
+    super::tenants::check(cx, file, registrar.as_ref());
     let of_users = registrar.as_ref().map(|r| r.policy.clone());
     let presence = presence::convert(cx, file, of_users.as_deref(), node.shards);
     let sip_limits = sip_limits(cx, &file.sip);

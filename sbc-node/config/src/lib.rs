@@ -43,6 +43,7 @@ mod speed_dials;
 mod stir;
 mod stun;
 pub mod template;
+mod tenants;
 mod trunk;
 mod users;
 mod value;

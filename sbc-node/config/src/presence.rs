@@ -59,7 +59,7 @@ pub(super) struct Presence {
 struct List {
     /// Name of the list, `name` or `name@domain`.
     name: Spanned<String>,
-    /// Its users, `user` or `user@domain`; 200 at most.
+    /// Its users, `user` or `user@domain`; 200 at most. With `tenants`, they are of the list's own domain.
     members: Vec<Spanned<String>>,
 }
 
@@ -111,21 +111,37 @@ pub(super) fn convert(
         across_domains: raw.across_domains,
         document_max: cx.bounded(raw.max_document_bytes.as_ref(), 16_384, 1..=60_000),
         messages,
-        lists: Arc::new(lists(cx, &raw.list, registrar)),
+        lists: Arc::new(lists(cx, raw, registrar)),
         ..Policy::default()
     })
 }
 
-fn lists(cx: &mut Context<'_>, raw: &[Spanned<List>], registrar: &RegistrarPolicy) -> Lists {
+fn lists(cx: &mut Context<'_>, raw: &Presence, registrar: &RegistrarPolicy) -> Lists {
     let mut lists = Lists::new();
-    for list in raw {
+    let first = registrar.domains.first().map_or("", |d| d);
+    for list in &raw.list {
         let list = list.get_ref();
         if list.members.is_empty() || list.members.len() > MEMBERS_MAX {
             let message = format!("a list has 1 to {MEMBERS_MAX} members");
             cx.problem(list.name.span(), message);
         }
-        let members = list.members.iter().map(|m| address(cx, m, registrar)).collect();
-        let name = address(cx, &list.name, registrar);
+        if let Some(message) = super::tenants::ambiguity(&list.name, registrar) {
+            cx.mistake(list.name.span(), message);
+        }
+        let name = address(cx, &list.name, first, registrar);
+        let tenant = name.rsplit('@').next().filter(|_| registrar.tenants);
+        let mut members = Vec::new();
+        for text in &list.members {
+            let member = address(cx, text, tenant.unwrap_or(first), registrar);
+            // Every user of the list's domain may subscribe to it.
+            if tenant.is_some() && member.rsplit('@').next() != tenant && !raw.across_domains {
+                let message =
+                    format!("{member} is left out of the list {name}: it is of another tenant");
+                cx.mistake(text.span(), message);
+                continue;
+            }
+            members.push(member);
+        }
         if lists.insert(name, members).is_some() {
             let message = format!("there are two lists \"{}\"", list.name.get_ref());
             cx.problem(list.name.span(), message);
@@ -134,10 +150,14 @@ fn lists(cx: &mut Context<'_>, raw: &[Spanned<List>], registrar: &RegistrarPolic
     lists
 }
 
-/// `user@domain`; the first domain if there is none.
-fn address(cx: &mut Context<'_>, text: &Spanned<String>, registrar: &RegistrarPolicy) -> Box<str> {
-    let first = registrar.domains.first().map_or("", |d| d);
-    let (user, host) = text.get_ref().rsplit_once('@').unwrap_or((text.get_ref(), first));
+/// `user@domain`, with `domain` if the text has none.
+fn address(
+    cx: &mut Context<'_>,
+    text: &Spanned<String>,
+    domain: &str,
+    registrar: &RegistrarPolicy,
+) -> Box<str> {
+    let (user, host) = text.get_ref().rsplit_once('@').unwrap_or((text.get_ref(), domain));
     if user.is_empty() || !registrar.serves(host) {
         cx.problem(text.span(), format!("\"{}\" is not of a domain served", text.get_ref()));
     }

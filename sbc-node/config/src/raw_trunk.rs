@@ -526,6 +526,11 @@ pub(super) struct Route {
     pub(super) domain: Vec<Box<str>>,
     /// From host is one of these. Default: any.
     pub(super) from_domain: Vec<Box<str>>,
+    /// The registered user that dials, forwards or transfers is one of these, whatever its From: `name` or
+    /// `name@domain`, with `tenants` always the latter. Default: any sender.
+    pub(super) user: Vec<Spanned<String>>,
+    /// The domain of that user is one of these. Default: any sender.
+    pub(super) tenant: Vec<Spanned<String>>,
     /// Hours of the day, `"08:00-18:00"`, in `guard.time-zone`. Default: all.
     pub(super) hours: Option<Spanned<String>>,
     /// Days of the week on which these hours begin: `["mon", "tue"]`. Default: all.

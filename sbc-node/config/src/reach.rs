@@ -64,6 +64,8 @@ fn covers(a: &RouteConfig, b: &RouteConfig, routing: &RoutingConfig) -> bool {
         && users(first.to.as_ref(), second.to.as_ref())
         && hosts(&first.domains, &second.domains)
         && hosts(&first.from_domains, &second.from_domains)
+        && hosts(&first.users, &second.users)
+        && hosts(&first.tenants, &second.tenants)
         && match &a.target {
             RouteTarget::To(_) | RouteTarget::Reject(_) => true,
             RouteTarget::Table(table) => knows(table, b),

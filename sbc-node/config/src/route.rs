@@ -131,6 +131,8 @@ fn route(cx: &mut Context<'_>, index: usize, raw: &Spanned<raw::Route>) -> Route
         events: raw.events.iter().map(|e| e.get_ref().as_str().into()).collect(),
         domains: raw.domain.clone(),
         from_domains: raw.from_domain.clone(),
+        users: raw.user.iter().map(|user| user.get_ref().as_str().into()).collect(),
+        tenants: raw.tenant.iter().map(|domain| domain.get_ref().as_str().into()).collect(),
         schedule: schedule(cx, raw),
     };
     RouteConfig {

@@ -111,6 +111,12 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File, policy: &Registrar
 /// The domains that a user belongs to.
 fn domains_of(cx: &mut Context<'_>, text: &UserText, policy: &RegistrarPolicy) -> Vec<Box<str>> {
     let Some(domain) = &text.domain else {
+        if let Some(message) = super::tenants::ambiguity(&text.name, policy) {
+            cx.warning(
+                text.name.span(),
+                format!("{message} by the key domain; the first one applies"),
+            );
+        }
         let all = if policy.tenants { 1 } else { policy.domains.len() };
         return policy.domains.iter().take(all).cloned().collect();
     };

@@ -11,6 +11,8 @@ use hashbrown::HashSet;
 use crate::call_id::CallId;
 use crate::registrar::PushTarget;
 pub use crate::routing::Destination;
+use crate::rules::{Draft, Name, Part};
+use crate::sip::Message;
 
 /// A new call as services see it. It names only what the caller itself has sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +35,29 @@ pub struct Subject {
     pub asserted: Option<Box<str>>,
     /// Values of the Identity headers (RFC 8224).
     pub identities: Vec<Box<str>>,
+}
+
+impl Subject {
+    /// Describes the names in an INVITE, without a user and without signatures.
+    pub(crate) fn of(id: CallId, trunk: Arc<str>, source: IpAddr, invite: &Message) -> Subject {
+        let draft = Draft::of(invite);
+        let part = |name: Name, part| Box::from(&*name.part(part, &draft));
+        let asserted: Box<str> = part(Name::Asserted, Part::User);
+        Subject {
+            id,
+            trunk,
+            source,
+            user: None,
+            caller: part(Name::From, Part::User),
+            caller_host: part(Name::From, Part::Host),
+            caller_name: part(Name::From, Part::Display),
+            called: part(Name::RequestUri, Part::User),
+            called_host: part(Name::RequestUri, Part::Host),
+            called_first: part(Name::To, Part::User),
+            asserted: Some(asserted).filter(|user| !user.is_empty()),
+            identities: Vec::new(),
+        }
+    }
 }
 
 /// A question about a new call.

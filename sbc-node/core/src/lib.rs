@@ -34,4 +34,5 @@ pub mod stun;
 pub mod text;
 pub mod timer;
 pub mod transaction;
+pub mod user_id;
 pub mod zone;

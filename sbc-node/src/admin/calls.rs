@@ -236,7 +236,7 @@ pub(super) async fn start(
     let answer = answer.await.ok_or_else(|| Status::unavailable("the node does not answer"))?;
     let id = answer.map_err(|why| match why {
         NotDialled::UnknownUser => Status::not_found(why.to_string()),
-        NotDialled::Target => Status::invalid_argument(why.to_string()),
+        NotDialled::Target | NotDialled::Ambiguous(_) => Status::invalid_argument(why.to_string()),
         NotDialled::NoRegistrar => Status::failed_precondition(why.to_string()),
         NotDialled::Full => Status::resource_exhausted(why.to_string()),
     })?;

@@ -34,7 +34,9 @@ fn status(error: &UsersError) -> Status {
         UsersError::Edit(EditError::Io(..)) | UsersError::Failed(_) => {
             Status::internal(error.to_string())
         }
-        UsersError::Edit(EditError::Bad(_)) => Status::invalid_argument(error.to_string()),
+        UsersError::Edit(EditError::Bad(_)) | UsersError::Ambiguous(_) => {
+            Status::invalid_argument(error.to_string())
+        }
         UsersError::NoRegistrar | UsersError::NoFile => {
             Status::failed_precondition(error.to_string())
         }
@@ -173,11 +175,35 @@ async fn put(context: Arc<Context>, user: pb::PutUserRequest) -> Result<pb::PutU
         caller_id: given(user.caller_id),
         ..Row::default()
     };
+    if source.tenants && user.create {
+        check_numbers(&context, &row)?;
+    }
     let name = row.name.clone();
     let edit = if user.create { Edit::Add(row) } else { Edit::Passwd(row) };
     context.edit_users(edit).await.map_err(|e| status(&e))?;
     tracing::info!(user = name, create = user.create, "a user was changed by an operator");
     Ok(pb::PutUserReply {})
+}
+
+/// Refuses a new user with a public number of another tenant: calls to it would then reach neither.
+fn check_numbers(context: &Context, row: &Row) -> Result<(), Status> {
+    let running = context.running.load();
+    let Some(registrar) = &running.config.registrar else { return Ok(()) };
+    let names = row.aliases.iter().chain(&row.addresses).chain([&row.name]);
+    let mut numbers = names.filter_map(|name| name.split('@').next());
+    match numbers.find(|number| registrar.users.is_number_of_another(&row.realm, number)) {
+        Some(number) => {
+            Err(Status::invalid_argument(format!("another tenant has the number {number}")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The name of a user as the registrar has it: with tenants `name@domain`.
+fn qualified(context: &Context, name: &str) -> Result<String, Status> {
+    let running = context.running.load();
+    let Some(registrar) = &running.config.registrar else { return Ok(name.to_owned()) };
+    registrar.policy.qualify(&registrar.users, name).map_err(|e| status(&e.into()))
 }
 
 /// The time for which issued credentials are valid, in seconds.
@@ -189,19 +215,30 @@ pub(super) async fn issue_credentials(
     request: pb::IssueCredentialsRequest,
 ) -> Result<pb::IssueCredentialsReply, Status> {
     let pb::IssueCredentialsRequest { name, seconds } = request;
-    if name.is_empty() || name.contains(['@', ':', '"', '\\']) {
+    let name = qualified(&context, &name)?;
+    let running = context.running.load_full();
+    let policy = running.config.registrar.as_ref().map(|registrar| &registrar.policy);
+    // The user of a tenant is challenged with its domain as realm.
+    let (user, tenant) = match name.rsplit_once('@') {
+        Some((user, domain)) if policy.is_some_and(|p| p.tenants && p.serves(domain)) => {
+            (user, Some(domain.to_ascii_lowercase()))
+        }
+        Some(_) | None => (&*name, None),
+    };
+    if user.is_empty() || user.contains(['@', ':', '"', '\\']) {
         return Err(Status::invalid_argument(format!("{name:?} is not a user name")));
     }
     let seconds = if seconds == 0 { VALID_DEFAULT_S } else { seconds };
     if seconds > VALID_MAX_S {
         return Err(Status::invalid_argument(format!("at most {VALID_MAX_S} seconds")));
     }
-    let running = context.running.load_full();
-    let auth = running.config.registrar.as_ref().and_then(|r| r.policy.auth.as_ref());
+    let auth = policy.and_then(|policy| policy.auth.as_ref());
+    let name = tenant.as_ref().map_or_else(|| user.to_owned(), |domain| format!("{user}@{domain}"));
     let until_s = unix_ms() / 1_000 + u64::from(seconds);
     let issued = auth.and_then(|auth| {
         let (name, password) = auth.ephemeral.as_ref()?.issue(&name, until_s)?;
-        Some(pb::IssueCredentialsReply { name, password, realm: auth.realm.clone(), until_s })
+        let realm = tenant.unwrap_or_else(|| auth.realm.clone());
+        Some(pb::IssueCredentialsReply { name, password, realm, until_s })
     });
     issued.ok_or_else(|| Status::failed_precondition("the registrar has no ephemeral-secrets"))
 }
@@ -210,7 +247,7 @@ async fn remove(
     context: Arc<Context>,
     request: pb::RemoveUserRequest,
 ) -> Result<pb::RemoveUserReply, Status> {
-    let name = request.name;
+    let name = qualified(&context, &request.name)?;
     context.edit_users(Edit::Remove(name.clone())).await.map_err(|e| status(&e))?;
     tracing::info!(user = name, "a user was removed by an operator");
     Ok(pb::RemoveUserReply {})

@@ -26,6 +26,7 @@ impl Context {
     pub fn settings_of(&self, user: &str) -> Result<(Box<str>, UserSettings), UsersError> {
         let running = self.running.load();
         let registrar = running.config.registrar.as_ref().ok_or(UsersError::NoRegistrar)?;
+        let user = &*registrar.policy.qualify(&registrar.users, user)?;
         let domains = registrar.policy.domains.iter();
         let mut named = domains.map(|domain| match user.contains('@') {
             true => user.to_owned(),

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use sbc_core::registrar::SettingsFull;
+use sbc_core::registrar::{AmbiguousUser, SettingsFull};
 use sbc_files::tables::Text;
 use sbc_files::users::{self as file, Edit, EditError, Row, change};
 use tokio::sync::Notify;
@@ -28,6 +28,8 @@ pub enum UsersError {
     NoFile,
     #[error("there is no user \"{0}\"")]
     Unknown(String),
+    #[error("{0}")]
+    Ambiguous(#[from] AmbiguousUser),
     #[error("{0}")]
     Full(#[from] SettingsFull),
     #[error("{0}")]

@@ -108,6 +108,12 @@ impl<'c> Stage<'c> {
     /// # Errors
     /// The configuration or the script does not start.
     pub(super) fn new(config: &'c Config, call: &'c Call) -> Result<Stage<'c>, String> {
+        if let Some(registrar) = &config.registrar {
+            let is_phone = registrar.trunks.iter().any(|trunk| **trunk == *call.from);
+            for user in call.registered.iter().chain(is_phone.then_some(&call.caller)) {
+                registrar.policy.qualify(&registrar.users, user).map_err(|e| e.to_string())?;
+            }
+        }
         let now = Instant::now();
         let shared: Arc<Shared> = Arc::default();
         if let Some(script) = config.script.clone() {
@@ -128,9 +134,14 @@ impl<'c> Stage<'c> {
         {
             let mut users = (*registrar.users).clone();
             for name in call.registered.iter().chain([&call.caller]) {
+                let domain = domain_of(config, name);
                 let name = user_of(name);
-                let secret = |by: Algorithm| by.ha1(name, &auth.realm, PASSWORD);
-                users.set_secrets(name, &secret(Algorithm::Md5), &secret(Algorithm::Sha256));
+                let (key, realm) = match registrar.policy.tenants {
+                    true => (format!("{name}@{domain}"), &domain),
+                    false => (name.to_owned(), &auth.realm),
+                };
+                let secret = |by: Algorithm| by.ha1(name, realm, PASSWORD);
+                users.set_secrets(&key, &secret(Algorithm::Md5), &secret(Algorithm::Sha256));
             }
             registrar.users = Arc::new(users);
         }
@@ -169,7 +180,7 @@ impl<'c> Stage<'c> {
         }
         let flow = self.flow_from(trunk)?;
         let host = match trunk.config.users {
-            true => self.domain(),
+            true => domain_of(self.config, &self.call.caller),
             false => flow.local.ip().to_string(),
         };
         let (from, to) = (uri(&self.call.caller, &host), uri(&self.call.called, &host));
@@ -251,7 +262,7 @@ impl<'c> Stage<'c> {
         let interface = trunk.config.interface;
         let address = self.address_of(&format!("phone {user}"), self.is_v4(interface));
         let flow = self.flow(interface, None, SocketAddr::new(address, 5060))?;
-        let (domain, user) = (self.domain(), user_of(user));
+        let (domain, user) = (domain_of(self.config, user), user_of(user));
         let register = Request {
             method: Method::Register,
             uri: format!("sip:{domain}"),
@@ -267,13 +278,6 @@ impl<'c> Stage<'c> {
             Some(200) => Ok(()),
             status => Err(format!("{user} cannot register: {}", status.unwrap_or_default())),
         }
-    }
-
-    /// The domain that users belong to.
-    fn domain(&self) -> String {
-        let registrar = self.config.registrar.as_ref();
-        let domain = registrar.and_then(|registrar| registrar.policy.domains.first());
-        domain.map_or_else(|| "localhost".to_owned(), |domain| domain.to_string())
     }
 
     /// Sends a request and waits for its final response. A challenge is answered as the user would.
@@ -574,7 +578,24 @@ fn ports(config: &Config) -> Ports {
 /// A URI for a number or name.
 fn uri(text: &str, host: &str) -> String {
     let is_uri = ["sip:", "sips:", "tel:", "urn:"].iter().any(|scheme| text.starts_with(scheme));
-    if is_uri { text.to_owned() } else { format!("sip:{text}@{host}") }
+    match (is_uri, text.contains('@')) {
+        (true, _) => text.to_owned(),
+        (false, true) => format!("sip:{text}"),
+        (false, false) => format!("sip:{text}@{host}"),
+    }
+}
+
+/// The domain of a user: the one that it is named with, that of its tenant, or the first.
+fn domain_of(config: &Config, user: &str) -> String {
+    let Some(registrar) = &config.registrar else { return "localhost".to_owned() };
+    let policy = &registrar.policy;
+    let user = policy.qualify(&registrar.users, user).unwrap_or_default();
+    let named =
+        user.rsplit_once('@').map(|(_, domain)| domain).filter(|domain| policy.serves(domain));
+    named
+        .or(policy.domains.first().map(|first| &**first))
+        .unwrap_or("localhost")
+        .to_ascii_lowercase()
 }
 
 /// The user part of a URI, or of a bare name.

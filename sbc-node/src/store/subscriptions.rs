@@ -112,6 +112,7 @@ mod tests {
     fn leg(local_tag: &str) -> ReplicatedLeg {
         ReplicatedLeg {
             trunk: "phones".into(),
+            user: None,
             interface: "access".into(),
             contact: "<sip:203.0.113.10:5060>".into(),
             dialog: Dialog {

@@ -68,3 +68,58 @@ fn phones_have_one_trunk_on_each_interface() {
     let problems = problems_in(&format!("{MINIMAL}{none}")).join("\n");
     assert!(problems.contains("the registrar has no trunk"), "{problems}");
 }
+
+/// A configuration with two tenants.
+fn hoster(more: &str) -> String {
+    let tenants = "[\"a.example\", \"b.example\"]\ntenants = true";
+    format!("{MINIMAL}{}{more}", PHONES.replace("[\"Example.com\"]", tenants))
+}
+
+fn mistakes_about_tenants(config: &Config) -> Vec<&str> {
+    let all = config.mistakes.iter().map(|mistake| &*mistake.message);
+    all.filter(|message| message.contains("a.example")).collect()
+}
+
+#[test]
+fn a_public_number_of_two_tenants_is_a_mistake() {
+    let aliases = "aliases = [\"+4930555100\", \"300\"]\n";
+    let users = ["a", "b"].map(|tenant| user(&format!("domain = \"{tenant}.example\"\n{aliases}")));
+    let config = good(&hoster(&users.concat()));
+    assert_eq!(
+        mistakes_about_tenants(&config),
+        ["a.example and b.example have the number +4930555100: calls to it reach none of them"]
+    );
+}
+
+#[test]
+fn a_list_stays_in_its_tenant() {
+    let list = |name: &str| {
+        format!("[[presence.list]]\nname = \"{name}\"\nmembers = [\"100\", \"101@a.example\"]\n")
+    };
+    let config = good(&hoster(&list("team@b.example")));
+    assert_eq!(config.presence.as_ref().unwrap().lists["team@b.example"], ["100@b.example".into()]);
+    assert_eq!(
+        mistakes_about_tenants(&config),
+        ["101@a.example is left out of the list team@b.example: it is of another tenant"]
+    );
+    assert_eq!(
+        mistakes_about_tenants(&good(&hoster(&list("team")))),
+        ["\"team\" does not tell its tenant: name one of team@a.example, team@b.example"]
+    );
+}
+
+#[test]
+fn users_and_tenants_of_a_route_are_checked() {
+    let route = |condition: &str| hoster(&format!("[[route]]\n{condition}\nreject = 403\n"));
+    let config = good(&route("user = \"100@b.example\"\ntenant = \"b.example\""));
+    let matches = &config.routing.routes.last().unwrap().matches;
+    assert_eq!((&*matches.users[0], &*matches.tenants[0]), ("100@b.example", "b.example"));
+    for (condition, said) in [
+        ("user = \"100\"", "name one of 100@a.example, 100@b.example"),
+        ("user = \"100@c.example\"", "is not of a domain served"),
+        ("tenant = \"c.example\"", "is not served"),
+    ] {
+        let problems = problems_in(&route(condition));
+        assert!(problems.len() == 1 && problems[0].ends_with(said), "{problems:?}");
+    }
+}

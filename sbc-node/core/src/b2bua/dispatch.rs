@@ -34,6 +34,10 @@ impl Calls {
         let flow = candidate.request.flow;
         let message = &candidate.request.message;
         match self.check_replaces(cx, server, message) {
+            Ok(Some(replaced)) if !accepted.originator.may_replace(cx, &replaced) => {
+                accepted.drop_it(cx);
+                return candidate.refuse(cx, Refuse::new(481, ""));
+            }
             Ok(replaced) => accepted.replaced = replaced,
             Err(()) => {
                 if !accepted.replaces_elsewhere(Self::names_dialog(cx, message)) {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::call::{Call, Facts, Phase};
 use super::env::{Cx, FailedTarget, Refuse, Sender};
 use super::numbers;
-use crate::b2bua::query;
+use crate::b2bua::inbound::originator::Originator;
 use crate::consult::{Decision, LookUp, Question};
 use crate::contract::{CdrAttempt, Event, Output, ResolveId};
 use crate::media::Side;
@@ -228,6 +228,7 @@ impl Call {
     fn failure_decided(&mut self, cx: &mut Cx<'_>, scene: Scene, decision: Decision) -> Verdict {
         let caller = self.a.trunk.clone();
         let Phase::Setup(setup) = &mut self.phase else { return Verdict::Usual };
+        let by = Originator::of_call(cx, &self.a, setup, setup.redirections.forwarder.as_ref());
         self.vars = scene.vars;
         self.facts.billing.fields = scene.fields;
         if let Some(mut changed) = scene.draft.changed() {
@@ -240,9 +241,9 @@ impl Call {
             Decision::Reject { status, .. } => return Verdict::Ends(status),
             Decision::Route(destinations) => destinations,
         };
-        let Ok(query) = query::query(cx, &setup.invite, &caller) else { return Verdict::Usual };
+        let Ok(query) = by.query(cx, &setup.invite) else { return Verdict::Usual };
         let query = RouteQuery { emergency: query.emergency || setup.plan.emergency, ..query };
-        match cx.env.routing.route_via(cx.now, &caller, &query, &destinations) {
+        match cx.env.routing.route_via(cx.now, by.trunk(), &query, &destinations) {
             Ok(plan) => {
                 setup.plan = plan;
                 setup.next_hop = 0;

@@ -46,7 +46,7 @@ mod waiting;
 use env::names;
 use in_dialog::control;
 pub(crate) use inbound::refused;
-use inbound::{demands, query, refusal};
+use inbound::{demands, refusal};
 pub(crate) use message::{auth, secure};
 use message::{
     body, dtmf_relay, emergency, gate, hide, identity, numbers, reason, refer_to, uas, wire,

@@ -17,6 +17,7 @@ use super::env::Cx;
 use super::streams::family;
 use super::wire;
 use crate::b2bua::calls::Calls;
+use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::contract::{
     AdoptMode, Record, ReplicatedAnswer, ReplicatedCall, ReplicatedLeg, ReplicatedSessionTimer,
     ReplicatedStream, ReplicatedStreamSide, TAKEOVERS_MAX, Written,
@@ -117,6 +118,7 @@ const UNANNOUNCED: &str = "-";
 pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
     ReplicatedLeg {
         trunk: str::to_owned(&leg.trunk.config.name),
+        user: leg.user.clone(),
         interface: interface_name(cx, leg.hop.interface),
         group: leg.group,
         our_address: cx.listener(&leg.hop).map(|listener| listener.local),
@@ -156,11 +158,12 @@ impl Calls {
             }
             (Some(_), AdoptMode::End) | (None, _) => {}
         }
-        let leg = |leg| {
+        let leg = |side, leg| {
             let restored = restored_leg(cx, leg)?;
-            Some(Leg { group: group_here(cx, record, leg), ..restored })
+            let user = user_in_record(cx, record, side, &restored);
+            Some(Leg { user, group: group_here(cx, record, leg), ..restored })
         };
-        let (Some(a), Some(b)) = (leg(&record.a), leg(&record.b)) else {
+        let (Some(a), Some(b)) = (leg(Side::A, &record.a), leg(Side::B, &record.b)) else {
             // The call's trunk or interface is not configured here.
             cx.env.stats.adopt_failed += 1;
             return;
@@ -204,7 +207,7 @@ fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg,
     // These count the call but never refuse it: it was admitted where it began.
     let source = cx.env.routing.admit(cx.now, &a.trunk, true).ok();
     let target = cx.env.routing.carry_on(cx.now, &b.trunk);
-    let user = record.billing.user.clone().filter(|_| a.trunk.config.users);
+    let user = record.billing.user.clone();
     let number = wire::uri_of(&b.dialog.remote);
     let number = crate::sip::UriRef::parse(number).ok().and_then(|u| u.user()).unwrap_or("");
     let caller =
@@ -259,6 +262,7 @@ pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
     let local_seq = record.dialog.local_seq;
     Some(Leg {
         trunk,
+        user: record.user.clone(),
         dialog: Dialog {
             // The other node may have sent requests without writing them.
             local_seq: local_seq.saturating_add(cx.env.config.calls.adopt_cseq_step),

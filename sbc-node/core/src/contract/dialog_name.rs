@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{ReplicatedCall, ReplicatedLeg};
 use crate::sip::Params;
+use crate::user_id::UserId;
 
 /// A dialog as one of its ends names it in Replaces: Call-ID, its own tag (`to-tag`) and the other
 /// end's.
@@ -43,6 +44,8 @@ impl DialogName {
 pub struct Replaced {
     pub near: Option<(Arc<str>, DialogName)>,
     pub far: Option<(Arc<str>, DialogName)>,
+    /// The registered users that take part in the call.
+    pub users: Vec<UserId>,
 }
 
 impl Replaced {
@@ -68,7 +71,11 @@ impl Replaced {
             (false, true) => (&record.b, &record.a),
             (false, false) => return None,
         };
-        record.early.is_none().then(|| Replaced { near: of(near), far: of(far) })
+        // Records of earlier releases name users only for billing.
+        let billed = [&record.billing.user, &record.billing.called_user];
+        let billed = billed.into_iter().flatten().map(|aor| UserId::new(&**aor));
+        let users = near.user.iter().chain(&far.user).cloned().chain(billed).collect();
+        record.early.is_none().then(|| Replaced { near: of(near), far: of(far), users })
     }
 }
 

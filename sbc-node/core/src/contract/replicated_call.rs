@@ -18,6 +18,7 @@ use crate::dialog::Dialog;
 use crate::media::{Play, Remote, SrtpKeys, StreamKind};
 use crate::net::Transport;
 use crate::routing::RecordPolicy;
+use crate::user_id::UserId;
 
 /// A call as it is replicated. [`ReplicatedCall::early`] is set while it has no final response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,6 +156,9 @@ pub struct ReplicatedFork {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicatedLeg {
     pub trunk: String,
+    /// The registered user at the far end; `None` for the peer of a trunk, and in records of earlier
+    /// releases.
+    pub user: Option<UserId>,
     pub interface: String,
     /// The address group of its media; 0 if the call's addresses do not float, and in records of
     /// earlier releases.

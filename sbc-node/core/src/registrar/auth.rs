@@ -19,7 +19,7 @@ use super::remote::{self, AskUser, Known, Remote};
 use super::settings::UserSettings;
 use crate::digest::{Algorithm, Credentials, Denied, HeaderFault, Presented, Server, Verified};
 use crate::net::Flow;
-use crate::sip::{HeaderName, Message, Method};
+use crate::sip::{HeaderName, Message, Method, NameAddr};
 
 /// A user's stored credentials: HA1 per algorithm, in hex (never the password). No `Debug`.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -115,6 +115,11 @@ impl Users {
         blocks.find_map(|block| self.numbers.get(&*block))?.as_deref()
     }
 
+    /// The domain that has exactly this number or block: `Some(None)` if several have it.
+    pub(super) fn claims(&self, number: &str) -> Option<Option<&str>> {
+        self.numbers.get(number).map(Option::as_deref)
+    }
+
     pub fn get(&self, name: &str) -> Option<&User> {
         self.by_name.get(name)
     }
@@ -194,7 +199,7 @@ fn user_part(aor: &str) -> &str {
 }
 
 /// Whether a text has only digits, with or without a `+`.
-fn is_number(text: &str) -> bool {
+pub(super) fn is_number(text: &str) -> bool {
     let digits = text.strip_prefix('+').unwrap_or(text);
     !digits.is_empty() && digits.len() <= NUMBER_MAX && digits.bytes().all(|b| b.is_ascii_digit())
 }
@@ -374,16 +379,27 @@ impl Guard {
         self.tenant(tenant)
     }
 
-    /// The realm of the challenge to a request: that of the user's domain.
-    fn realm_for(&self, message: &Message) -> Realm<'_> {
-        if self.tenants.is_empty() {
-            return self.tenant(None);
+    /// The realm of the challenge to a request: that of the user's domain. `None` if there are several
+    /// tenants and the request names none of them.
+    fn realm_for(&self, message: &Message) -> Option<Realm<'_>> {
+        // A registrar with one tenant has that tenant's realm.
+        if self.tenants.len() <= 1 {
+            return Some(self.tenant(Some(self.server.realm())));
         }
-        let aor = remote::aor(message).unwrap_or_default();
-        let own = aor.rsplit('@').next().filter(|host| self.tenants.contains_key(*host));
-        let called = message.request_uri().map_or("", |uri| uri.host()).to_ascii_lowercase();
-        let called = Some(&*called).filter(|host| self.tenants.contains_key(*host));
-        self.tenant(own.or(called).or(Some(self.server.realm())))
+        let realm = |domain: &str| {
+            let realm = self.tenant(Some(&domain.to_ascii_lowercase()));
+            realm.tenant.is_some().then_some(realm)
+        };
+        let in_header = |name| realm(message.first::<NameAddr<'_>>(name).ok()??.uri().ok()?.host());
+        let mut credentials = message.values(Self::credentials_header(message));
+        let own = remote::aor(message).unwrap_or_default();
+        // A phone that calls anonymously names itself in an identity header (RFC 3325 §6), or not at all.
+        realm(own.rsplit('@').next().unwrap_or_default())
+            .or_else(|| in_header(HeaderName::PPreferredIdentity))
+            .or_else(|| in_header(HeaderName::PAssertedIdentity))
+            .or_else(|| credentials.find_map(|value| realm(Credentials::parse(value).ok()?.realm)))
+            .or_else(|| realm(message.request_uri().ok()?.host()))
+            .or_else(|| in_header(HeaderName::To))
     }
 
     fn tenant(&self, domain: Option<&str>) -> Realm<'_> {
@@ -424,7 +440,7 @@ impl Guard {
         };
         let header = Self::credentials_header(message);
         let Some((c, realm)) = message.values(header).find_map(to_check) else {
-            let ask = AskUser::for_challenge(self.realm_for(message).server.realm(), message);
+            let ask = AskUser::for_challenge(self.realm_for(message)?.server.realm(), message);
             return (remote.policy.challenges && !self.users.knows(&ask.aor)).then_some(ask);
         };
         let key = realm.key(c.username);
@@ -485,7 +501,12 @@ impl Guard {
             }
         }
         let source = Some(flow.remote.ip());
-        let server = self.realm_for(message).server;
+        let Some(Realm { server, .. }) = self.realm_for(message) else {
+            return Err(RegistrarReply {
+                wrong_password,
+                ..RegistrarReply::new(403, "Name Your Domain")
+            });
+        };
         let challenges = server.challenge(at.now_s, at.salt, source, stale && !wrong_password);
         Err(RegistrarReply { wrong_password, ..challenge(header, challenges) })
     }

@@ -23,6 +23,7 @@ mod remote;
 mod settings;
 mod speed_dials;
 mod table;
+mod tenants;
 mod upstream;
 mod view;
 
@@ -43,6 +44,7 @@ pub use remote::{AskUser, DirectoryReply, RemotePolicy};
 pub use settings::{ChangedSettings, SettingsFull, Unreached, UserSettings};
 pub use speed_dials::SpeedDials;
 pub use table::{Bindings, Change, Changed, Due, Full, Ping, Stats};
+pub use tenants::{AmbiguousUser, NotReachable, is_public_number};
 pub(crate) use upstream::expiry_of;
 pub use upstream::{CheckedRegister, PhoneContact, Upstream, UpstreamMode, UpstreamPolicy};
 pub use view::{Contact, Registration};
@@ -298,6 +300,16 @@ impl Registrar {
     /// # Errors
     /// [`Invalid`] for a temporary GRUU that the SBC did not make.
     pub fn named(&self, user: &str, uri: &UriRef<'_>) -> Result<(String, Device), Invalid> {
+        self.named_at(user, self.served(user, uri.host()), uri)
+    }
+
+    /// Like [`Registrar::named`], with `host` in place of the host of the URI.
+    fn named_at(
+        &self,
+        user: &str,
+        host: &str,
+        uri: &UriRef<'_>,
+    ) -> Result<(String, Device), Invalid> {
         if let Some(opened) = self.policy.gruu_key.open(user) {
             return opened.map(|(aor, print)| (aor, Device::Temporary(print)));
         }
@@ -308,7 +320,7 @@ impl Registrar {
             None | Some("") => Device::Any,
             Some(instance) => Device::Instance(instance.to_owned()),
         };
-        Ok((self.aor(user, uri.host()), device))
+        Ok((register::called(&self.users, user, host), device))
     }
 
     /// The contacts of the user that a Request-URI names, best first; empty if the user is offline
@@ -351,9 +363,9 @@ impl Registrar {
         }
     }
 
-    /// Whether a called number is in the block of a PBX.
-    pub fn is_in_block(&self, user: &str, host: &str) -> bool {
-        self.users.block(&aor::join(user, self.served(user, host))).is_some()
+    /// Whether a called number of a domain is in the block of a PBX.
+    pub fn is_in_block(&self, number: &str, domain: &str) -> bool {
+        self.users.block(&aor::join(number, domain)).is_some()
     }
 
     /// The contacts of an address of record that accept `method` and match `device`, best first.

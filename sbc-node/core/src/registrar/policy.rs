@@ -157,11 +157,6 @@ impl RegistrarPolicy {
         if self.tenants { &self.domains } else { &[] }
     }
 
-    /// Whether a user of the domain `own` calls another tenant at `host`.
-    pub fn leaves_tenant(&self, own: &str, host: &str) -> bool {
-        self.tenants && !own.eq_ignore_ascii_case(host) && self.serves(own) && self.serves(host)
-    }
-
     /// Whether a host is one of the domains served.
     pub fn serves(&self, host: &str) -> bool {
         self.domains.iter().any(|d| d.eq_ignore_ascii_case(host))

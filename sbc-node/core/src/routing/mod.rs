@@ -42,6 +42,7 @@ use smallvec::SmallVec;
 use crate::net::{Flow, Target};
 use crate::servers::Servers;
 use crate::sip::Method;
+use crate::user_id::UserId;
 
 pub use admission::{CallLimits, Permit, Share, Use};
 pub use audio::{Announcements, AudioPolicy, DtmfMode, FaxMode};
@@ -103,11 +104,39 @@ pub struct RouteQuery<'a> {
     pub unix_s: u64,
     /// The number of a user that others than phones see as the caller.
     pub caller_id: Option<&'a str>,
-    /// A user calls the domain of another tenant: only routes for that domain apply.
+    /// The number that others than phones see in P-Asserted-Identity, if another user than the caller
+    /// pays for the call.
+    pub asserted_id: Option<&'a str>,
+    /// The caller withholds its number: a number that we present for it stays out of From.
+    pub withheld: bool,
+    /// The registered user that causes the request: it sends, forwards or transfers it.
+    pub user: Option<&'a UserId>,
+    /// The party that From names, if there is a `user`.
+    pub from_names: FromNames,
+    /// The tenant that the request stays in.
+    pub tenant: Option<&'a str>,
+    /// The request names the domain of another tenant: only routes for that domain apply.
     pub leaves_tenant: bool,
 }
 
+/// The party in the From of a request that a registered user causes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FromNames {
+    /// A name that the user has chosen, and may use.
+    #[default]
+    Sender,
+    /// From is anonymous. Conditions on From also hold for the user's own name.
+    Nobody,
+    /// The caller of a call that the user forwards or transfers. Conditions on From see the user instead.
+    Other,
+}
+
 impl<'a> RouteQuery<'a> {
+    /// The [`Plan::tenant`] of a request that the routes have let pass.
+    fn target_tenant(&self) -> Option<Box<str>> {
+        if self.leaves_tenant { Some(self.ruri_host.into()) } else { self.tenant.map(Into::into) }
+    }
+
     /// The query with a name that we assert ourselves, if there is one.
     pub(crate) fn asserting(self, user: Option<&'a str>) -> RouteQuery<'a> {
         match user {
@@ -141,6 +170,9 @@ pub struct Plan {
     pub emergency: bool,
     /// The application that may choose other targets.
     pub control: Option<Arc<str>>,
+    /// The tenant in which targets at the phones are looked up: that of the sender, unless a route leads to
+    /// the `domain` of another. `None` for senders outside all tenants.
+    pub tenant: Option<Box<str>>,
     /// Counts the calls of the group, also if it has no limits.
     gate: Arc<admission::Gate>,
     group_limits: CallLimits,
@@ -176,6 +208,14 @@ impl Hop {
         let plain = trunk.config.keeps_plain_numbers().then(|| Box::new(plain));
         let chosen = self.chosen.clone();
         Hop { trunk: trunk.clone(), peer: 0, numbers, plain, chosen, together: false }
+    }
+
+    /// Names the caller by its caller ID, although the target is a phone.
+    pub(crate) fn show_caller_id(&mut self) {
+        let Some(plain) = &mut self.plain else { return self.numbers.show_caller_id() };
+        plain.show_caller_id();
+        self.numbers = (**plain).clone();
+        self.numbers.translate(&self.trunk.config.translate_out);
     }
 
     /// The peer's address if its host is a literal.

@@ -48,6 +48,12 @@ pub struct Numbers {
     pub(crate) ported: Option<String>,
     /// The number of a user that others than phones see as the caller.
     pub(crate) caller_id: Option<String>,
+    /// See [`RouteQuery::asserted_id`].
+    pub(crate) asserted_id: Option<String>,
+    /// See [`RouteQuery::withheld`]. An emergency call withholds nothing.
+    pub(crate) withheld: bool,
+    /// From is anonymous, also towards a trusted trunk. `from` still chooses the trunk's account.
+    pub(crate) anonymous: bool,
 }
 
 impl Numbers {
@@ -66,6 +72,9 @@ impl Numbers {
                 number
             }),
             caller_id: query.caller_id.map(str::to_owned),
+            asserted_id: query.asserted_id.map(str::to_owned),
+            withheld: query.withheld,
+            anonymous: false,
         };
         // The URN stays in the message, so that it is translated each time.
         let urn = [Field::RequestUri, Field::To];
@@ -85,11 +94,22 @@ impl Numbers {
     /// Names the caller by the number that others than phones see.
     pub(super) fn show_caller_id(&mut self) {
         if let Some(number) = self.caller_id.take() {
-            if let Some(pai) = &mut self.pai {
-                pai.clone_from(&number);
-            }
-            self.from = number;
+            self.present(number);
         }
+        if let Some(number) = self.asserted_id.take() {
+            self.pai = Some(number);
+            self.anonymous = self.withheld;
+        }
+    }
+
+    /// Gives the caller a number of our choice.
+    fn present(&mut self, number: String) {
+        // `Privacy: id` makes the network remove P-Asserted-Identity, not From (RFC 3325 §7).
+        self.anonymous = self.withheld;
+        if self.pai.is_some() || self.withheld {
+            self.pai = Some(number.clone());
+        }
+        self.from = number;
     }
 
     /// Takes the numbers that were chosen for a destination.
@@ -103,11 +123,9 @@ impl Numbers {
             }
         }
         if let Some(caller) = &destination.caller {
-            self.from = caller.to_string();
             self.caller_id = None;
-            if let Some(pai) = &mut self.pai {
-                pai.clone_from(&self.from);
-            }
+            self.asserted_id = None;
+            self.present(caller.to_string());
         }
     }
 
@@ -218,8 +236,7 @@ mod tests {
             from: "030123".into(),
             to: "030456".into(),
             pai: Some("0089".into()),
-            ported: None,
-            caller_id: None,
+            ..Numbers::default()
         };
         n.translate(&rules);
         assert_eq!(n.ruri, "+33123");

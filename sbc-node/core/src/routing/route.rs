@@ -9,8 +9,9 @@ use regex::Regex;
 
 use super::prefix::PrefixTable;
 use super::schedule::Schedule;
-use super::{Numbers, RouteQuery, Trunk};
+use super::{Field, FromNames, Numbers, RouteQuery, Trunk, translate_number};
 use crate::sip::Method;
+use crate::user_id::UserId;
 use crate::zone::Zone;
 
 /// A condition on a user part.
@@ -49,6 +50,10 @@ pub struct RouteMatch {
     pub domains: Vec<Box<str>>,
     /// From hosts, compared without case; empty for any.
     pub from_domains: Vec<Box<str>>,
+    /// Registered users that cause the request, each `name` or `name@domain`; empty for any sender.
+    pub users: Vec<Box<str>>,
+    /// Domains of such users, compared without case; empty for any sender.
+    pub tenants: Vec<Box<str>>,
     pub schedule: Option<Schedule>,
 }
 
@@ -82,9 +87,7 @@ impl RouteMatch {
         zone: &Zone,
     ) -> Option<&'static str> {
         let user = |m: &Option<UserMatch>, user: &str| m.as_ref().is_none_or(|m| m.holds(user));
-        let host = |list: &[Box<str>], host: &str| {
-            list.is_empty() || list.iter().any(|d| d.eq_ignore_ascii_case(host))
-        };
+
         let event = |package: &str| self.events.iter().any(|e| e.eq_ignore_ascii_case(package));
         let trunk = self.trunks.is_empty() || self.trunks.contains(&source.config.name);
         if !trunk {
@@ -95,15 +98,19 @@ impl RouteMatch {
             Some("events")
         } else if !self.realms.is_empty() && !self.realms.contains(&source.config.realm) {
             Some("realm")
-        } else if !host(&self.domains, query.ruri_host)
+        } else if !is_among(&self.domains, query.ruri_host)
             || (query.leaves_tenant && self.domains.is_empty())
         {
             Some("domain")
-        } else if !host(&self.from_domains, query.from_host) {
+        } else if !is_among(&self.tenants, query.user.map_or("", UserId::domain)) {
+            Some("tenant")
+        } else if !self.takes_user(query.user) {
+            Some("user")
+        } else if !self.takes_from_domain(query) {
             Some("from-domain")
         } else if !user(&self.ruri, &numbers.ruri) {
             Some("ruri")
-        } else if !user(&self.from, &numbers.from) {
+        } else if !self.takes_from(source, query, numbers) {
             Some("from")
         } else if !user(&self.to, &numbers.to) {
             Some("to")
@@ -113,6 +120,46 @@ impl RouteMatch {
             None
         }
     }
+
+    fn takes_user(&self, user: Option<&UserId>) -> bool {
+        if self.users.is_empty() {
+            return true;
+        }
+        user.is_some_and(|user| {
+            is_among(&self.users, user.aor()) || is_among(&self.users, user.name())
+        })
+    }
+
+    fn takes_from_domain(&self, query: &RouteQuery<'_>) -> bool {
+        let takes = |host| is_among(&self.from_domains, host);
+        let Some(user) = query.user else { return takes(query.from_host) };
+        match query.from_names {
+            // A PBX with foreign callers cannot pass as another tenant.
+            FromNames::Sender => takes(query.tenant.unwrap_or(query.from_host)),
+            FromNames::Nobody => takes(user.domain()) || takes(query.from_host),
+            FromNames::Other => takes(user.domain()),
+        }
+    }
+
+    fn takes_from(&self, source: &Trunk, query: &RouteQuery<'_>, numbers: &Numbers) -> bool {
+        let Some(condition) = &self.from else { return true };
+        let Some(user) = query.user else { return condition.holds(&numbers.from) };
+        let holds_for_user = || {
+            let mut name = user.name().to_owned();
+            translate_number(&source.config.translate_in, Field::From, &mut name);
+            condition.holds(&name)
+        };
+        match query.from_names {
+            FromNames::Sender => condition.holds(&numbers.from),
+            FromNames::Nobody => holds_for_user() || condition.holds(&numbers.from),
+            FromNames::Other => holds_for_user(),
+        }
+    }
+}
+
+/// Whether a name is in a list, without regard to case. An empty list stands for all names.
+fn is_among(list: &[Box<str>], name: &str) -> bool {
+    list.is_empty() || list.iter().any(|listed| listed.eq_ignore_ascii_case(name))
 }
 
 /// The target of a route.

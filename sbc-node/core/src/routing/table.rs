@@ -495,6 +495,7 @@ impl Table {
         let emergency = query.emergency
             || self.is_emergency(query.ruri_user)
             || self.is_emergency(&numbers.ruri);
+        numbers.withheld &= !emergency;
         let (route, group) = self
             .routes
             .iter()
@@ -509,6 +510,7 @@ impl Table {
             targets,
             emergency,
             control: route.config.control.clone(),
+            tenant: query.target_tenant(),
             gate: group.gate.clone(),
             group_limits: group.limits,
         })

@@ -1,5 +1,7 @@
 //! The connected identity of each side of a call (RFC 4916).
 
+use std::sync::Arc;
+
 use crate::sip::Message;
 
 /// The identity that a side has announced.
@@ -14,8 +16,18 @@ pub(crate) struct ConnectedIdentity {
     /// It withholds its identity. After a takeover, only our anonymous From towards the other side
     /// says so.
     pub(crate) private: bool,
-    /// Address of record of the registered user that called; unknown after a takeover.
-    pub(crate) user: Option<Box<str>>,
     /// The request with the new identity, until the other side has it.
     pub(crate) unannounced: Option<Message>,
+}
+
+/// The identity that the SBC presents for a caller.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CallerId {
+    /// From names a registered user, or is anonymous in its place. `false` for the caller of a trunk, and
+    /// for a call that a registered PBX forwards.
+    pub(crate) is_user: bool,
+    /// The `caller-id` of the user.
+    pub(crate) number: Option<Arc<str>>,
+    /// The user part for P-Asserted-Identity, as the user wrote it.
+    pub(crate) asserted: Option<String>,
 }

@@ -12,6 +12,7 @@ use crate::net::{Flow, InterfaceId, Target};
 use crate::routing::{MediaSecurity, Trunk};
 use crate::sdp::first_address;
 use crate::sip::Method;
+use crate::user_id::UserId;
 
 /// The capabilities that the far end of a leg has announced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,6 +78,8 @@ pub(crate) struct SdpState {
 #[derive(Clone, Debug)]
 pub(crate) struct Leg {
     pub(crate) trunk: Arc<Trunk>,
+    /// The registered user at the far end; `None` for the peer of a trunk.
+    pub(crate) user: Option<UserId>,
     pub(crate) dialog: Dialog,
     pub(crate) hop: PeerPath,
     pub(crate) peer: Peer,

@@ -5,9 +5,12 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::facts::FraudEntry;
-use crate::contract::Billing;
+use super::identity::CallerId;
+use crate::consult::Decision;
+use crate::contract::{Billing, RegistrarConfig};
 use crate::routing::{Plan, Trunk};
 use crate::sip::Message;
+use crate::user_id::UserId;
 
 /// The redirections of a call.
 #[derive(Debug, Default)]
@@ -29,6 +32,8 @@ pub(crate) struct Redirections {
     pub(crate) counted: (bool, bool),
     /// The caller's fraud profile entry, while a contact that no phone forwarded replaces it.
     pub(crate) replaced: Option<FraudEntry>,
+    /// The identity of a calling user as its authentication has found it.
+    pub(crate) caller: Option<CallerId>,
 }
 
 #[derive(Debug)]
@@ -43,7 +48,40 @@ pub(crate) enum Redirection {
 pub(crate) struct Forwarder {
     pub(crate) trunk: Arc<Trunk>,
     /// The registered user, if the party is a phone.
-    pub(crate) user: Option<Box<str>>,
+    pub(crate) user: Option<UserId>,
+}
+
+impl Forwarder {
+    /// Names the user by its first address, as its own calls do, whichever address was called.
+    pub(crate) fn new(
+        config: Option<&RegistrarConfig>,
+        trunk: Arc<Trunk>,
+        user: Option<UserId>,
+    ) -> Forwarder {
+        let user = match (config, user) {
+            (Some(config), Some(user)) => Some(UserId::new(config.users.main_address(user.aor()))),
+            (_, user) => user,
+        };
+        Forwarder { trunk, user }
+    }
+}
+
+/// The progress of a contact through the script and the application (`setup/clearance.rs`). `invite` is the
+/// caller's INVITE for the contact, `route` the route whose application was asked.
+#[derive(Debug, Default)]
+pub(crate) enum Clearance {
+    #[default]
+    New,
+    /// The script looks something up, or the application decides.
+    Waiting {
+        invite: Message,
+        route: Option<Arc<str>>,
+    },
+    Decided {
+        invite: Message,
+        decision: Decision,
+        route: Option<Arc<str>>,
+    },
 }
 
 /// A contact of a redirection, or the target of a transfer.
@@ -54,6 +92,7 @@ pub(crate) struct Contact {
     pub(crate) from: Arc<Trunk>,
     /// It was named by REFER.
     pub(crate) referred: bool,
+    pub(crate) clearance: Clearance,
     pub(crate) forwarder: Option<Forwarder>,
     /// The parties that have diverted the call, including this redirection.
     pub(crate) diverted: SmallVec<[Diverted; 1]>,

@@ -18,6 +18,7 @@ use crate::routing::{MediaSecurity, Permit, Plan, Trunk};
 use crate::sip::{HeaderName, Message, NameAddr, bare_user};
 use crate::timer::TimerKey;
 use crate::transaction::{ClientId, ServerId};
+use crate::user_id::UserId;
 
 /// An early (or winning) dialog on leg B and the tag that leg A knows it by.
 #[derive(Debug)]
@@ -83,11 +84,21 @@ pub(crate) struct Trying {
     /// One of the failures so far allows the plan's next target to be tried.
     pub(crate) over: bool,
     /// The registered users whose phones are tried.
-    pub(crate) users: SmallVec<[Box<str>; 1]>,
+    pub(crate) users: SmallVec<[CalledUser; 1]>,
     /// The ring timeout of the user's phones, if the user has set one.
     pub(crate) ring: Option<Duration>,
     /// The reason why the user's phones did not take the call.
     pub(crate) unreached: Option<Unreached>,
+}
+
+/// A registered user whose phones are tried.
+#[derive(Clone, Debug)]
+pub(crate) struct CalledUser {
+    pub(crate) user: UserId,
+    /// The attempt that asks for the user's contacts.
+    pub(crate) attempt: u16,
+    /// The user's own trunk, whose routes apply if it forwards the call.
+    pub(crate) trunk: Arc<Trunk>,
 }
 
 impl Trying {

@@ -11,6 +11,7 @@ use crate::net::Flow;
 use crate::routing::Trunk;
 use crate::sip::Message;
 use crate::transaction::ServerId;
+use crate::user_id::UserId;
 
 /// A transfer that the SBC is carrying out, in the call that it changes.
 #[derive(Debug)]
@@ -81,7 +82,7 @@ pub(crate) struct Begin {
     /// The trunk whose routes lead to the target.
     pub(crate) trunk: Arc<Trunk>,
     /// The registered user that transfers the call.
-    pub(crate) user: Option<Box<str>>,
+    pub(crate) user: Option<UserId>,
     /// The INVITE that the transferring side would have sent.
     pub(crate) invite: Message,
     pub(crate) replaced: Option<Replaced>,

@@ -17,6 +17,7 @@ use crate::registrar::LocatedContact;
 use crate::routing::{Plan, Trunk};
 use crate::sip::{Message, Method};
 use crate::timer::TimerKey;
+use crate::user_id::UserId;
 
 /// A request that is being forwarded outside any dialog.
 pub(crate) struct Relay {
@@ -26,6 +27,8 @@ pub(crate) struct Relay {
     /// The request as the script has left it.
     pub(crate) request: Message,
     pub(crate) from: Arc<Trunk>,
+    /// The registered user that has sent it.
+    pub(crate) user: Option<UserId>,
     pub(crate) plan: Plan,
     pub(crate) next_hop: usize,
     pub(crate) hop: usize,

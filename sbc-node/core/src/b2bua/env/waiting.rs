@@ -55,15 +55,17 @@ pub(crate) struct Candidates {
     pub(crate) new: HashMap<ResolveId, (Box<Candidate>, Option<u64>)>,
     /// Calls whose `on_failure` looks something up.
     pub(crate) failed: HashMap<ResolveId, FailedTarget>,
+    /// Calls that a user forwards or transfers, with the ticket of the script if that has asked.
+    pub(crate) diverted: HashMap<ResolveId, (CallKey, Option<u64>)>,
 }
 
 impl Candidates {
     pub(crate) fn is_empty(&self) -> bool {
-        self.new.is_empty() && self.failed.is_empty()
+        self.new.is_empty() && self.failed.is_empty() && self.diverted.is_empty()
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.new.len() + self.failed.len() >= CANDIDATES_MAX
+        self.new.len() + self.failed.len() + self.diverted.len() >= CANDIDATES_MAX
     }
 }
 

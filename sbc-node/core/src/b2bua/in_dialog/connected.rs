@@ -14,6 +14,7 @@ use crate::registrar::{ANONYMOUS, aor_of};
 use crate::routing::{Field, Numbers, Trunk, TrunkConfig};
 use crate::sip::value::FromValue;
 use crate::sip::{Builder, HeaderName, Lines, Message, Method, NameAddr, bare_user};
+use crate::user_id::UserId;
 
 /// The option tag of peers that accept another From within a dialog.
 const FROM_CHANGE: &str = "from-change";
@@ -41,9 +42,8 @@ impl Call {
     /// Remembers the identity in a message of the set-up. The message itself takes it
     /// to the other side.
     pub(crate) fn set_identity(&mut self, side: Side, message: &Message) {
-        let user = self.facts.billing.user.as_ref().filter(|_| side == Side::A).cloned();
         let announced = &mut self.identities[slot(side)];
-        announced.user = user;
+
         announced.from_change |= message.lists(HeaderName::Supported, FROM_CHANGE);
         announced.private = identity::privacy(message).unwrap_or(announced.private);
         self.set_asserted(side, message);
@@ -109,11 +109,6 @@ impl Call {
         self.identities[slot(side)].private || self.leg(side.other()).is_some_and(anonymous)
     }
 
-    /// Address of record of the registered user that called.
-    pub(crate) fn caller(&self) -> Option<&str> {
-        self.identities[slot(Side::A)].user.as_deref()
-    }
-
     /// Whether a side may take another name within its dialog. A registered phone may use only the
     /// names of its user, as in its INVITE.
     fn may_claim(&self, cx: &Cx<'_>, side: Side, leg: &Leg, from: &NameAddr<'_>) -> bool {
@@ -122,7 +117,8 @@ impl Call {
             return true;
         };
         let policy = registrar.policy();
-        let owner = self.caller().and_then(|user| config.users.owner(user));
+        let user = leg.user.as_ref().map(UserId::aor);
+        let owner = user.and_then(|user| config.users.owner(user));
         let foreign = leg.trunk.config.foreign_callers
             || (side == Side::A && owner.is_some_and(|owner| owner.foreign_callers));
         let anybody = foreign || (policy.auth.is_none() && policy.upstream.is_empty());
@@ -134,8 +130,7 @@ impl Call {
         let is_own = |aor: &str| users.resolve(aor).eq_ignore_ascii_case(users.resolve(&claimed));
         let first = NameAddr::from_value(&leg.dialog.remote).ok();
         let first = first.and_then(|name| name.uri().ok().and_then(|uri| aor_of(&uri)));
-        let owner = self.caller().filter(|_| side == Side::A);
-        first.as_deref().is_some_and(is_own) || owner.is_some_and(is_own)
+        first.as_deref().is_some_and(is_own) || user.is_some_and(is_own)
     }
 
     /// Announces a new identity to the other side.

@@ -8,7 +8,7 @@ use super::prompts::Prompt;
 use crate::b2bua::call::{Begin, Call, Leg};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
-use crate::b2bua::{hold_music, rebind};
+use crate::b2bua::hold_music;
 use crate::call_id::CallId;
 use crate::contract::RecordingAction;
 use crate::media::Side;
@@ -102,6 +102,7 @@ impl Call {
         }
         let uri = match to.contains(':') {
             true => to.to_owned(),
+            false if to.contains('@') => format!("sip:{to}"),
             // The routes look at the number alone.
             false => format!("sip:{to}@{}", listener.advertise_host),
         };
@@ -116,13 +117,13 @@ impl Call {
         let transport = peer.transport;
         let local = listener.local;
         let flow = Flow { interface, transport, local, remote: peer.addr, conn: None };
-        let user = self.caller().filter(|_| stays == Side::A).map(Into::into);
+
         let begin = Begin {
             by: self.key,
             hint: self.hint,
             leg: leg.clone(),
             trunk: leg.trunk.clone(),
-            user: user.or_else(|| rebind::user_of(cx, leg).map(|ask| ask.aor.into())),
+            user: leg.user.clone(),
             invite: invite.ok_or(Obstacle::Target)?,
             replaced: None,
             server: ServerId::NONE,

@@ -6,6 +6,8 @@ use crate::b2bua::call::{Call, PendingRequest, Referral};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
 use crate::b2bua::hide::{self, Crossing};
+use crate::b2bua::inbound::originator::Originator;
+use crate::b2bua::inbound::tenancy;
 use crate::b2bua::refer_to;
 use crate::b2bua::refer_to::{escape, named, referred_by};
 use crate::media::Side;
@@ -41,10 +43,19 @@ impl Call {
         pending: PendingRequest,
         referral: Referral,
     ) {
-        match self.leg(side).map(|leg| leg.trunk.config.transfers) {
-            Some(Transfers::Refuse) => return self.answer(cx, side, &pending, 403, &[]),
-            Some(Transfers::CarryOut) => return self.carry_out(cx, side, &pending, referral),
-            Some(Transfers::Pass) | None => {}
+        let (Some(from), Some(to)) = (self.leg(side), self.leg(side.other())) else {
+            return cx.bug("a REFER was taken by a call that is not up");
+        };
+        let referrer = Originator::of_leg(cx, from);
+        let referral = referrer.confine(cx, referral);
+        match from.trunk.config.transfers {
+            Transfers::Refuse => return self.answer(cx, side, &pending, 403, &[]),
+            Transfers::CarryOut => return self.carry_out(cx, side, &pending, referral),
+            // The phone of another tenant would call the target in its own tenant, and at its cost.
+            Transfers::Pass if tenancy::are_apart(cx, from.user.as_ref(), to.user.as_ref()) => {
+                return self.carry_out(cx, side, &pending, referral);
+            }
+            Transfers::Pass => {}
         }
         let value = pending.request.first::<NameAddr<'_>>(HeaderName::ReferTo).ok().flatten();
         let Some(uri) = value.and_then(|v| v.uri().ok()) else {
@@ -57,9 +68,7 @@ impl Call {
         let Some(listener) = self.listener_of(cx, side.other()) else {
             return self.answer(cx, side, &pending, 481, &[]);
         };
-        let Some((from, to)) = self.leg(side).zip(self.leg(side.other())) else {
-            return cx.bug("a REFER was taken by a call that is not up");
-        };
+
         let host = &listener.advertise_host;
         let way = Crossing::new(&from.trunk.config, &to.trunk.config, host);
         let way = Crossing { private: self.is_private(side), ..way };

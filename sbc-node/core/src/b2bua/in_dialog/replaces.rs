@@ -10,6 +10,7 @@ pub(crate) use crate::contract::Replaced;
 use crate::media::Side;
 use crate::sip::Message;
 use crate::transaction::ServerId;
+use crate::user_id::UserId;
 
 /// The dialog with a leg's peer as that peer names it. `to-tag` is the tag of the peer, which
 /// receives the INVITE with Replaces.
@@ -50,7 +51,9 @@ impl Calls {
             from_tag: fork.a_tag.to_string(),
             ..named_for_peer(&call.a, name.early_only)
         };
-        Some(Replaced { near: None, far: Some((call.a.trunk.config.name.clone(), caller)) })
+        let far = Some((call.a.trunk.config.name.clone(), caller));
+        let users = call.a.user.iter().chain(&fork.leg.user).cloned().collect();
+        Some(Replaced { near: None, far, users })
     }
 
     fn find_answered(&self, cx: &Cx<'_>, name: &DialogName) -> Option<Replaced> {
@@ -69,7 +72,10 @@ impl Calls {
             let leg = call.leg(side)?;
             Some((leg.trunk.config.name.clone(), named_for_peer(leg, name.early_only)))
         };
-        Some(Replaced { near: of(side), far: of(side.other()) })
+        let users = Side::BOTH.into_iter().filter_map(|side| call.leg(side)?.user.clone());
+        // A call between two trunks belongs to the user that has forwarded it.
+        let users = users.chain(call.facts.billing.user.as_deref().map(UserId::new)).collect();
+        Some(Replaced { near: of(side), far: of(side.other()), users })
     }
 
     /// Finds the dialog that a request names, on any shard or node. The others were asked before,
@@ -98,7 +104,7 @@ impl Calls {
         server: ServerId,
         name: &DialogName,
     ) -> Option<Replaced> {
-        let Replaced { near, far } = self.find_anywhere(cx, server, name)?;
-        Some(Replaced { near: Some(far?), far: near })
+        let Replaced { near, far, users } = self.find_anywhere(cx, server, name)?;
+        Some(Replaced { near: Some(far?), far: near, users })
     }
 }

@@ -17,14 +17,15 @@
 use std::sync::Arc;
 
 use crate::b2bua::call::{
-    Begin, Call, CallKey, DialogRef, ExchangeKind, Facts, Leg, Peer, PendingRequest, Phase,
-    Recording, Redirections, Referral, Referred, Request, SdpState, Setup, Step, Transfer, slot,
+    Begin, Call, CallKey, DialogRef, ExchangeKind, Facts, Forwarder, Leg, Peer, PendingRequest,
+    Phase, Recording, Redirections, Referral, Referred, Request, SdpState, Setup, Step, Transfer,
+    slot,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, new_call_id};
 use crate::b2bua::reason::{EndHeaders, cause};
 use crate::b2bua::restore::leg_record;
-use crate::b2bua::{body, hide, numbers, rebind, wire};
+use crate::b2bua::{body, hide, numbers, wire};
 use crate::contract::{Billing, EndCause, EndedBy, Record, ReplicatedStreamSide, Written};
 use crate::dialog::Dialog;
 use crate::media::Side;
@@ -101,13 +102,13 @@ impl Call {
         let (Some(transferor), Some(transferee)) = (self.leg(side), self.leg(side.other())) else {
             return cx.bug("a REFER was taken by a call that is not up");
         };
-        let user = self.caller().filter(|_| side == Side::A).map(Into::into);
+
         let begin = Begin {
             by: self.key,
             hint: self.hint,
             leg: transferee.clone(),
             trunk: transferor.trunk.clone(),
-            user: user.or_else(|| rebind::user_of(cx, transferor).map(|ask| ask.aor.into())),
+            user: transferor.user.clone(),
             invite,
             replaced: referral.replaced,
             server: pending.server,
@@ -429,7 +430,12 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
     cx.env.tags.insert(a_tag.clone(), DialogRef { call: key, side: Side::A, fork: 0 });
     cx.env.stats.attempts += 1;
     let dialled: Box<str> = invite.request_uri_str().into();
-    let billing = Billing { user: user.clone(), transfer_of: Some(by.id), ..Billing::default() };
+    let forwarder = Forwarder::new(cx.env.config.registrar.as_ref(), trunk.clone(), user);
+    let billing = Billing {
+        user: forwarder.user.as_ref().map(Into::into),
+        transfer_of: Some(by.id),
+        ..Billing::default()
+    };
     let facts = Facts::new(cx.unix_ms(), dialled.clone(), billing);
     let a = Leg {
         dialog: Dialog { local_tag: a_tag.clone(), ..leg.dialog },
@@ -443,7 +449,7 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
     let offered = body::sdp(&invite).is_some();
     let setup = Setup {
         replaced,
-        redirections: Redirections::referred(dialled, trunk.clone(), user),
+        redirections: Redirections::referred(dialled, forwarder),
         referred: Some(Referred { by, trunk, dials: None }),
         received: named.clone(),
         ..Setup::new(server, invite, offered, flow, a_tag, Plan::default())

@@ -1,6 +1,7 @@
 //! Requests that begin something: what they ask of us, and how they are refused.
 
 pub(crate) mod demands;
-pub(crate) mod query;
+pub(crate) mod originator;
 pub(crate) mod refusal;
 pub(crate) mod refused;
+pub(crate) mod tenancy;

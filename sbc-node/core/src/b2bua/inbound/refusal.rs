@@ -63,6 +63,7 @@ pub(crate) fn record_refused(
     }
     let text = |uri: Option<&str>| uri.unwrap_or("").to_owned();
     let user = why.sender.as_ref().and_then(|sender| sender.owner(message));
+    let user = user.as_ref().map(Into::into);
     let mut reason = match &*why.reason {
         "" => crate::sip::reason_phrase(why.status).to_owned(),
         reason => reason.to_owned(),

@@ -107,7 +107,8 @@ pub(crate) fn cross_all(
         // A caller with an anonymous From wants its number withheld too (RFC 3325 §7).
         if !message.has(HeaderName::Privacy)
             && (pai_user.is_some() || message.has(HeaderName::PAssertedIdentity))
-            && identity::is_nameless(message)
+            && (identity::is_nameless(message)
+                || (way.from.users && identity::privacy(message) == Some(true)))
         {
             out.header(HeaderName::Privacy, "id");
         }

@@ -9,6 +9,7 @@ use crate::registrar::{ANONYMOUS as HOST, Access, Registrar, Users, aor_of};
 use crate::routing::TrunkConfig;
 use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, Message, NameAddr, bare_user, escape_user, unescaped};
+use crate::user_id::UserId;
 
 /// The From of a caller that withholds its name (RFC 3323 §4.1.1.3).
 pub(crate) const ANONYMOUS: &str = "\"Anonymous\" <sip:anonymous@anonymous.invalid>";
@@ -29,11 +30,13 @@ impl Sender {
         })
     }
 
-    /// The registered user for the CDR: verified by its password or, without authentication, the
+    /// The registered user that sends a request: verified by its password or, without authentication, the
     /// one in From.
-    pub(crate) fn owner(&self, message: &Message) -> Option<Box<str>> {
-        let user = || self.user.clone().or_else(|| named(message));
-        self.trunk.config.users.then(user)?.map(|user| (*user).into())
+    pub(crate) fn owner(&self, message: &Message) -> Option<UserId> {
+        if !self.trunk.config.users {
+            return None;
+        }
+        self.user.clone().or_else(|| named(message)).map(UserId::new)
     }
 
     /// The user part that we assert for a user (RFC 3325 §5): the name in From, which was checked
@@ -115,10 +118,12 @@ pub(crate) fn named(message: &Message) -> Option<Arc<str>> {
 
 /// Whether a name is anonymous.
 pub(crate) fn is_nobody(name: &NameAddr<'_>) -> bool {
-    name.uri().is_ok_and(|uri| {
-        uri.host().eq_ignore_ascii_case(HOST)
-            || uri.user().is_some_and(|user| user.eq_ignore_ascii_case("anonymous"))
-    })
+    name.uri().is_ok_and(|uri| is_nobody_at(uri.user().unwrap_or(""), uri.host()))
+}
+
+/// Whether the user part and host of a URI are anonymous.
+pub(crate) fn is_nobody_at(user: &str, host: &str) -> bool {
+    host.eq_ignore_ascii_case(HOST) || user.eq_ignore_ascii_case("anonymous")
 }
 
 /// Whether the From of a message is anonymous.

@@ -13,19 +13,20 @@ use crate::b2bua::call::{Call, PeerPath, PendingRequest, Recipient, Referral, Su
 use crate::b2bua::env::{Cx, Incoming, Purpose, Refuse, Relay, Relays, ResolveFor, Sender, Sent};
 use crate::b2bua::failure::{held_back, mapped, relayed_status};
 use crate::b2bua::hide::{self, Crossing};
+use crate::b2bua::inbound::originator::Originator;
+use crate::b2bua::inbound::tenancy;
 use crate::b2bua::outgoing::outgoing_dialog;
 use crate::b2bua::wire::{self, NextHop};
-use crate::b2bua::{
-    auth, demands, hooks, query, redirect, refer_to, refusal, secure, served, users,
-};
+use crate::b2bua::{auth, demands, hooks, redirect, refer_to, refusal, secure, served, users};
 use crate::contract::ResolveError;
 use crate::dialog::Dialog;
 use crate::media::Side;
 use crate::net::Target;
 use crate::registrar::LocatedContact;
-use crate::routing::{Transfers, Trunk};
+use crate::routing::{Field, RouteQuery, Transfers, Trunk};
 use crate::servers::Server;
 use crate::sip::{HeaderName, MAX_FORWARDS, Message, Method, NameAddr, parse};
+use crate::user_id::UserId;
 
 impl Call {
     /// Answers OPTIONS inside a dialog, which is a question to us (RFC 3261 §11.2).
@@ -76,7 +77,9 @@ impl Relays {
         let trunk = &sender.trunk;
         let mut message = incoming.message.clone();
         cx.apply_inbound_rules(trunk, &mut message);
-        users::name_tenant(cx, &sender, &mut message);
+        let originator = Originator::of_sender(&sender, &message, None);
+        tenancy::name_tenant(cx, &originator, &mut message);
+        let referral = referral.map(|referral| originator.confine(cx, referral));
         let incoming = &Incoming { message: &message, ..*incoming };
         let refusal = match incoming.message.method() {
             Some(Method::Options) if !routes_options(incoming.message, trunk) => {
@@ -140,7 +143,10 @@ impl Relays {
         }
         let (changed, decision) = hooks::on_other_request(cx, sender, message)?;
         let request = changed.unwrap_or_else(|| message.clone());
-        let plan = query::route_received(cx, &request, sender, &decision);
+        let by = Originator::of_sender(sender, message, sender.asserted(&request));
+        // The numbers of these requests are as their sender wrote them.
+        let query = by.query(cx, &request).map(|query| RouteQuery { foreign: Field::ALL, ..query });
+        let plan = query.and_then(|query| by.route(cx, &query, &decision));
         if served::takes(cx, incoming, sender, &plan) {
             return Ok(());
         }
@@ -161,6 +167,7 @@ impl Relays {
             pending,
             request,
             from,
+            user: by.user().cloned(),
             plan,
             next_hop: 0,
             hop: 0,
@@ -232,7 +239,14 @@ impl Relays {
                 relay.failure.get_or_insert(480);
                 let place = u32::try_from(index).unwrap_or(u32::MAX);
                 let whom = ResolveFor::Relay { index: place, number: relay.number };
-                let ask = users::lookup_of(cx, &relay.request, &hop.numbers.ruri);
+                let ask = users::lookup_of(cx, &relay.request, &relay.plan, hop);
+                // In another tenant, the sender's extension is that of somebody else.
+                let callee = ask.as_ref().ok().map(|ask| UserId::new(&*ask.aor));
+                if tenancy::are_apart(cx, relay.user.as_ref(), callee.as_ref())
+                    && let Some(hop) = relay.plan.targets.get_mut(relay.hop)
+                {
+                    hop.show_caller_id();
+                }
                 match ask.map(|ask| users::locate(cx, ask, whom)) {
                     Ok(Some(found)) => relay.take_contacts(cx, found),
                     Ok(None) => return,
@@ -271,6 +285,7 @@ impl Relays {
                 pending: pending.again(),
                 request: request.clone(),
                 from: from.clone(),
+                user: None,
                 plan: plan.clone(),
                 // No target comes after the device.
                 next_hop: plan.targets.len(),
@@ -414,7 +429,8 @@ impl Relays {
         };
         let called = relay.plan.targets.get(relay.hop).filter(|hop| hop.trunk.config.users);
         if let Some(called) = called.filter(|_| status == 480 && message.is_none())
-            && served::offline(cx, pending, &relay.from, &called.numbers.ruri)
+            && let Some(user) = users::callee(cx, &relay.request, &relay.plan, called)
+            && served::offline(cx, pending, &relay.from, &user)
         {
             return;
         }
@@ -463,12 +479,13 @@ fn send(
     let request = &relay.request;
     let hint = cx.ids().hints().of_call_id(request.call_id().unwrap_or("").as_bytes());
     let target = users::expected(target, relay.contact.as_ref());
-    let (mut dialog, mut route) = outgoing_dialog(cx, hint, request, hop, target)?;
+    let callee = users::callee(cx, request, &relay.plan, hop);
+    let (mut dialog, mut route) = outgoing_dialog(cx, hint, request, hop, callee.as_ref(), target)?;
     if let Some(tag) = &relay.tag {
         dialog.local_tag = tag.clone();
     }
     if let Some(contact) = &relay.contact {
-        let called = (request, &*hop.numbers.ruri);
+        let called = (callee.as_ref(), &*hop.numbers.ruri);
         users::point(cx, contact, called, &mut dialog, &mut route);
     }
     let method = request.method()?;

@@ -681,6 +681,7 @@ impl Subscriptions {
 fn leg(trunk: Arc<Trunk>, dialog: Dialog, hop: PeerPath) -> Leg {
     Leg {
         trunk,
+        user: None,
         dialog,
         origin: Some(hop.target.addr.ip()),
         hop,

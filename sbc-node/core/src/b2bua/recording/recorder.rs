@@ -168,6 +168,7 @@ fn new_leg(cx: &mut Cx<'_>, scope: Scope, name: &str, hop: &Hop, target: Target)
         secure: false,
     };
     Some(Leg {
+        user: None,
         trunk: hop.trunk.clone(),
         dialog,
         hop: path,

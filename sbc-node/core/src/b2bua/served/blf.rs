@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use super::requests::aor_in;
 use crate::b2bua::call::{Call, Leg, Phase, Setup};
 use crate::b2bua::env::{BlfState, Cx, UserCalls};
-use crate::b2bua::users;
+use crate::b2bua::wire;
 use crate::call_id::CallId;
 use crate::media::Side;
 use crate::presence::{CallPhase, PresenceUpdate, UserCall};
-use crate::sip::NameAddr;
 use crate::sip::value::FromValue;
+use crate::sip::{NameAddr, UriRef};
+use crate::user_id::UserId;
 
 impl Call {
     /// Reports changes of the call to the shards of its users.
@@ -92,16 +92,14 @@ fn ringing(cx: &mut Cx<'_>, call: &Call, setup: &Setup, blf: &mut BlfState) -> U
     let attempts = setup.trying.iter().flat_map(|trying| &trying.attempts);
     let mut rings = None;
     for attempt in attempts {
-        let (Some(leg), Some(hop)) = (&attempt.leg, setup.plan.targets.get(attempt.hop)) else {
-            continue;
-        };
+        let Some(leg) = &attempt.leg else { continue };
         let call_id = &leg.dialog.call_id;
         let known = blf.called.iter().find(|(leg, _)| leg == call_id).map(|(_, aor)| aor.clone());
         let aor = known.or_else(|| {
-            let found = match hop.trunk.config.users {
-                true => users::lookup_of(cx, &setup.invite, &hop.numbers.ruri).ok()?.aor.into(),
+            let found = match &leg.user {
+                Some(user) => user.into(),
                 // A speed dial may stand for a number elsewhere.
-                false => aor_in(cx, setup.invite.request_uri_str(), None)?,
+                None => aor_in(cx, call, setup.invite.request_uri_str(), None)?,
             };
             blf.called.push((call_id.clone(), Arc::clone(&found)));
             Some(found)
@@ -128,12 +126,13 @@ fn ringing(cx: &mut Cx<'_>, call: &Call, setup: &Setup, blf: &mut BlfState) -> U
 fn connected(cx: &Cx<'_>, call: &Call, b: &Leg, blf: &BlfState) -> UserCalls {
     let mut now = UserCalls::new();
     let known = blf.called.iter().find(|(leg, _)| *leg == b.dialog.call_id);
-    let called = match known {
-        Some((_, aor)) => Some(aor.clone()),
+    let called = match (&b.user, known) {
+        (Some(user), _) => Some(user.into()),
+        (None, Some((_, aor))) => Some(aor.clone()),
         // The call has come from another node.
-        None => {
+        (None, None) => {
             let number = Some(&*call.facts.billing.number).filter(|number| !number.is_empty());
-            aor_in(cx, &b.dialog.remote, number)
+            aor_in(cx, call, &b.dialog.remote, number)
         }
     };
     if let Some(aor) = called {
@@ -147,9 +146,21 @@ fn connected(cx: &Cx<'_>, call: &Call, b: &Leg, blf: &BlfState) -> UserCalls {
 
 /// The address of record of the caller, if it is a user.
 fn caller(cx: &Cx<'_>, call: &Call) -> Option<Arc<str>> {
-    let user = call.facts.billing.user.as_deref().filter(|_| call.a.trunk.config.users)?;
+    let user = call.a.user.as_ref()?.aor();
     let users = cx.env.config.registrar.as_ref().map(|c| &c.users);
     Some(users.map_or(user, |users| users.resolve(user)).into())
+}
+
+/// The address of record of a party that is called by a trunk, in the tenant that pays for the call.
+/// `number` takes the place of the user part of `name`.
+fn aor_in(cx: &Cx<'_>, call: &Call, name: &str, number: Option<&str>) -> Option<Arc<str>> {
+    let registrar = cx.env.registrar.as_ref()?;
+    let uri = UriRef::parse(wire::uri_of(name)).ok()?;
+    let own = uri.user_decoded();
+    let user = Some(number.unwrap_or(&own)).filter(|user| !user.is_empty())?;
+    let payer = call.facts.billing.user.as_deref().map(UserId::new);
+    let tenant = payer.as_ref().and_then(|payer| registrar.policy().tenant_of(Some(payer)));
+    registrar.in_tenant(tenant, user, &uri).ok().map(|(aor, _)| aor.into())
 }
 
 /// A call as the phone at the far end of a leg knows it.

@@ -7,13 +7,15 @@ use rand::Rng;
 
 use crate::b2bua::call::{PendingRequest, Recipient};
 use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, users_trunk};
+use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::uas::uas_dialog;
 use crate::b2bua::{identity, secure, users, wire};
 use crate::contract::{Input, Locate, Output, ResolveId};
 use crate::presence::{Ask, Mwi, Package, PresenceReply, PresenceUpdate};
 use crate::registrar::Device;
 use crate::routing::{Plan, RejectCause, Trunk};
-use crate::sip::{HeaderName, Message, Method, UriRef};
+use crate::sip::{HeaderName, Message, Method};
+use crate::user_id::UserId;
 
 /// Requests that may wait for other shards; further ones get 503.
 const PENDING_MAX: usize = 16_384;
@@ -94,10 +96,16 @@ fn user_of(cx: &Cx<'_>, incoming: &Incoming<'_>, sender: &Sender) -> Option<Box<
     let dialling = sender.user.clone().or_else(|| identity::named(incoming.message));
     let dials = &registrar.policy().speed_dials;
     let number = dials.number(dialling.as_deref().unwrap_or_default(), &user);
-    if let Some(number) = number {
-        return Some(registrar.aor(number, uri.host()).into());
+    let by = Originator::of_sender(sender, incoming.message, None);
+    // `across-domains` opens other tenants to watchers that name their domain.
+    let watches = incoming.message.method() == Some(&Method::Subscribe);
+    let is_open =
+        watches && presence.policy().across_domains && registrar.policy().serves(uri.host());
+    let tenant = if is_open { None } else { by.tenant(cx) };
+    let (aor, _) = registrar.in_tenant(tenant, number.unwrap_or(&user), &uri).ok()?;
+    if number.is_some() {
+        return Some(aor.into());
     }
-    let (aor, _) = registrar.named(&user, &uri).ok()?;
     // Without a list of users, everybody who registers is one.
     let listed = config.users.is_empty() || registrar.remote().is_some();
     let known = listed || config.users.knows(&aor) || presence.policy().lists.contains_key(&*aor);
@@ -251,13 +259,13 @@ pub(crate) fn offline(
     cx: &mut Cx<'_>,
     pending: &PendingRequest,
     trunk: &Arc<Trunk>,
-    called: &str,
+    callee: &UserId,
 ) -> bool {
     let keeps = cx.env.presence.as_ref().is_some_and(|p| p.policy().messages.count > 0);
     if !keeps || pending.request.method() != Some(&Method::Message) {
         return false;
     }
-    let Ok(lookup) = users::lookup_of(cx, &pending.request, called) else { return false };
+
     let known = |aor: &str| {
         let config = cx.env.config.registrar.as_ref();
         config.is_some_and(|c| c.users.is_empty() || c.users.knows(aor))
@@ -266,20 +274,9 @@ pub(crate) fn offline(
         let host = aor.rsplit('@').next().unwrap_or_default();
         cx.env.registrar.as_ref().is_some_and(|r| r.policy().upstream_of(host).is_some())
     };
-    if !known(&lookup.aor) || upstream(&lookup.aor) {
+    if !known(callee.aor()) || upstream(callee.aor()) {
         return false;
     }
-    ask(cx, pending.again(), trunk, lookup.aor.into(), None);
+    ask(cx, pending.again(), trunk, callee.into(), None);
     true
-}
-
-/// The user part and host of a name-addr or URI, as an address of record.
-pub(super) fn aor_in(cx: &Cx<'_>, name: &str, user: Option<&str>) -> Option<Arc<str>> {
-    let uri = UriRef::parse(wire::uri_of(name)).ok()?;
-    let own = uri.user_decoded();
-    let user = user.unwrap_or(&own);
-    if user.is_empty() {
-        return None;
-    }
-    Some(cx.env.registrar.as_ref()?.aor(user, uri.host()).into())
 }

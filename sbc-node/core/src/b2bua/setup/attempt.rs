@@ -217,7 +217,9 @@ impl Call {
         let hop = setup.plan.targets.get(attempt.hop)?;
         let target = super::users::expected(target, attempt.contact.as_ref());
         let target = near(cx, &hop.trunk.config, target, self.a.group)?;
-        let (mut dialog, mut route) = outgoing_dialog(cx, hint, &setup.invite, hop, target)?;
+        let user = super::users::callee(cx, &setup.invite, &setup.plan, hop);
+        let (mut dialog, mut route) =
+            outgoing_dialog(cx, hint, &setup.invite, hop, user.as_ref(), target)?;
         let group = match self.a.group {
             0 => cx.listener(&route)?.group,
             group => group,
@@ -228,7 +230,7 @@ impl Call {
             return None;
         }
         if let Some(contact) = &attempt.contact {
-            let called = (&setup.invite, &*hop.numbers.ruri);
+            let called = (user.as_ref(), &*hop.numbers.ruri);
             super::users::point(cx, contact, called, &mut dialog, &mut route);
         }
         if let Some(referred) = &setup.referred {
@@ -236,6 +238,7 @@ impl Call {
         }
         Some(Leg {
             trunk: hop.trunk.clone(),
+            user,
             dialog,
             origin: Some(route.target.addr.ip()),
             hop: route,
@@ -491,7 +494,7 @@ impl Call {
                 let unreached = trying.unreached;
                 setup.trying = None;
                 let trunk = setup.plan.targets.get(hop).map(|hop| hop.trunk.name().clone());
-                self.forward_unreached(cx, hop, &users, unreached);
+                self.forward_unreached(cx, &users, unreached);
                 let verdict =
                     trunk.map_or(Verdict::Usual, |trunk| self.on_failure(cx, &trunk, over));
                 self.after_failure(cx, over, verdict);

@@ -7,12 +7,14 @@
 //! Services, look-ups of the script and applications answer later. Meanwhile the candidate waits here;
 //! its caller has got 100 Trying and may cancel. Emergency calls wait for nobody.
 
-use super::codes;
 use super::invite::{self, NotYet};
 use super::verstat;
+use super::{clearance, codes};
 use crate::b2bua::admission::wait_for_capacity;
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Candidate, Cx, InboundRequest, PendingAdmission, Refuse, new_call_id};
+use crate::b2bua::inbound::originator::Originator;
+use crate::b2bua::inbound::tenancy;
 use crate::b2bua::users;
 use crate::b2bua::{emergency, numbers};
 use crate::b2bua::{refusal, user_lookup};
@@ -37,7 +39,8 @@ impl Calls {
         if let Some(user) = &sender.user {
             expand(cx, user, &mut request.message);
         }
-        users::name_tenant(cx, &sender, &mut request.message);
+        let originator = Originator::of_sender(&sender, &request.message, None);
+        tenancy::name_tenant(cx, &originator, &mut request.message);
         let named = request.message.clone();
         let asserted = sender.asserted(&named);
         let emergency = is_emergency(cx, &named);
@@ -83,6 +86,9 @@ impl Calls {
 
     /// Takes the answer of a service, unless the call was cancelled.
     pub(crate) fn answered_from_outside(&mut self, cx: &mut Cx<'_>, id: ResolveId, reply: Reply) {
+        if let Some((call, ticket)) = cx.env.candidates.diverted.remove(&id) {
+            return clearance::answered(self, cx, call, ticket, reply);
+        }
         let Some((mut candidate, ticket)) = cx.env.candidates.new.remove(&id) else {
             return self.failure_answered(cx, id, reply);
         };
@@ -241,6 +247,10 @@ fn is_emergency(cx: &Cx<'_>, message: &Message) -> bool {
 }
 
 impl Candidate {
+    pub(super) fn originator(&self) -> Originator {
+        Originator::of_sender(&self.sender, &self.named, self.asserted.clone())
+    }
+
     /// Takes the INVITE from the script. Numbers that the script has written are translated like those
     /// of the caller.
     fn rename(&mut self, mut changed: Message) {
@@ -298,22 +308,12 @@ impl Candidate {
     }
 
     fn subject(&self) -> Subject {
-        let draft = Draft::of(&self.request.message);
-        let part = |name: Name, part| Box::from(&*name.part(part, &draft));
-        let asserted: Box<str> = part(Name::Asserted, Part::User);
+        let trunk = self.sender.trunk.name().clone();
+        let source = self.request.flow.remote.ip();
         Subject {
-            id: self.id,
-            trunk: self.sender.trunk.name().clone(),
-            source: self.request.flow.remote.ip(),
             user: self.sender.user.clone(),
-            caller: part(Name::From, Part::User),
-            caller_host: part(Name::From, Part::Host),
-            caller_name: part(Name::From, Part::Display),
-            called: part(Name::RequestUri, Part::User),
-            called_host: part(Name::RequestUri, Part::Host),
-            called_first: part(Name::To, Part::User),
-            asserted: Some(asserted).filter(|user| !user.is_empty()),
             identities: self.received.lines(HeaderName::Identity).map(Box::from).collect(),
+            ..Subject::of(self.id, trunk, source, &self.request.message)
         }
     }
 }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::forward::settings_of;
-use super::invite;
+use super::{clearance, invite};
 use crate::b2bua::call::{Answered, Call, Leg, Phase};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Candidate, Cx, Refuse};
@@ -40,10 +40,10 @@ impl Calls {
 }
 
 fn change(cx: &mut Cx<'_>, candidate: &Candidate, wish: &Wish) -> Result<(), Refuse> {
-    let aor = candidate.sender.owner(&candidate.named).ok_or_else(|| Refuse::new(403, ""))?;
+    let user = candidate.sender.owner(&candidate.named).ok_or_else(|| Refuse::new(403, ""))?;
     let config = cx.env.config.clone();
     let Some(registrar) = &config.registrar else { return Err(Refuse::new(404, "")) };
-    let aor = registrar.users.main_address(&aor);
+    let aor = registrar.users.main_address(user.aor());
     if *wish == Wish::Incomplete {
         return Err(Refuse::new(484, ""));
     }
@@ -51,6 +51,9 @@ fn change(cx: &mut Cx<'_>, candidate: &Candidate, wish: &Wish) -> Result<(), Ref
         && cx.env.routing.table().is_emergency(to)
     {
         return Err(Refuse::new(403, "Not To An Emergency Number"));
+    }
+    if let Wish::Forward { to: Some(to), .. } = wish {
+        clearance::check_forwarding(cx, candidate, &user, to)?;
     }
     let settings = settings_of(cx, aor).unwrap_or_default().after(wish);
     let full = |_| Refuse::new(503, "Too Many Settings");
@@ -76,7 +79,7 @@ impl Call {
             remote_tag: "".into(),
             ..self.a.dialog.clone()
         };
-        let b = Leg { dialog: nobody, ..self.a.clone() };
+        let b = Leg { dialog: nobody, user: None, ..self.a.clone() };
         self.facts.answered_ms = Some(cx.unix_ms());
         let answered = Answered { status: 200, ok, client_seq: 0, offer_in_ok: !setup.offered };
         self.relay_ok(cx, b, answered);

@@ -17,17 +17,19 @@ use crate::b2bua::call::{
 use crate::b2bua::calls::Calls;
 use crate::b2bua::early_offer::our_offer;
 use crate::b2bua::env::{Cx, new_call_id};
+use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::uas::uas_dialog;
-use crate::b2bua::{query, users, wire};
+use crate::b2bua::{users, wire};
 use crate::call_id::CallId;
 use crate::contract::{Billing, EndedBy};
 use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::{Flow, Listener, Transport};
-use crate::registrar::UserSettings;
+use crate::registrar::{AmbiguousUser, UserSettings};
 use crate::routing::{Plan, Trunk};
 use crate::sip::{self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, escape_user};
 use crate::transaction::ServerId;
+use crate::user_id::UserId;
 
 /// A call to start for a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,12 +41,14 @@ pub struct Dial {
 }
 
 /// The reason why a call was not started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotDialled {
     #[error("nobody registers here: there is no [registrar]")]
     NoRegistrar,
     #[error("there is no such user")]
     UnknownUser,
+    #[error(transparent)]
+    Ambiguous(#[from] AmbiguousUser),
     #[error("the party to call is neither a number nor a user")]
     Target,
     #[error("the node takes no more calls at the moment")]
@@ -57,7 +61,8 @@ impl Calls {
         let config = cx.env.config.clone();
         let registrar = cx.env.registrar.as_ref().ok_or(NotDialled::NoRegistrar)?;
         let users = &config.registrar.as_ref().ok_or(NotDialled::NoRegistrar)?.users;
-        let (name, host) = dial.user.rsplit_once('@').unwrap_or((&dial.user, ""));
+        let user = registrar.policy().qualify(users, &dial.user)?;
+        let (name, host) = user.rsplit_once('@').unwrap_or((&user, ""));
         let aor = registrar.aor(name, host);
         // Another system may know further users.
         if !UserSettings::is_target(&aor)
@@ -127,7 +132,8 @@ impl First {
         let offer = our_offer([&trunk.config.codecs, &trunk.config.codecs]);
         let text = out.finish_with("application/sdp", offer.as_bytes());
         let invite = sip::parse(text, &cx.env.config.limits).ok()?;
-        let query = query::query(cx, &invite, &trunk).ok()?;
+        let user = Originator::of_user(cx, trunk.clone(), Some(UserId::new(aor)));
+        let query = user.query(cx, &invite).ok()?;
         let plan = cx.env.routing.route_to(cx.now, &trunk, &query, &trunk, 0, name.to_owned());
         Some(First { trunk, flow, invite, plan, aor: aor.into(), to: to.into() })
     }
@@ -144,6 +150,7 @@ impl First {
         let hop = wire::hop_of_flow(&flow);
         let a = Leg {
             trunk: trunk.clone(),
+            user: None,
             dialog: uas_dialog(&invite, &a_tag, &flow),
             group: cx.listener(&hop).map_or(0, |listener| listener.group),
             hop,

@@ -6,10 +6,11 @@
 
 use std::sync::Arc;
 
-use crate::b2bua::call::{Call, Failure, Phase};
-use crate::b2bua::env::Cx;
+use crate::b2bua::call::{Call, CalledUser, Failure, Phase};
+use crate::b2bua::env::{Cx, users_trunk_on};
 use crate::contract::AttemptCause;
-use crate::registrar::{Unreached, UserSettings};
+use crate::registrar::{LocatedContact, Unreached, UserSettings};
+use crate::routing::Trunk;
 
 /// The settings of a registered user; `None` if it has none.
 pub(crate) fn settings_of(cx: &Cx<'_>, aor: &str) -> Option<Arc<UserSettings>> {
@@ -43,26 +44,44 @@ pub(super) fn unreached(failure: &Failure, rang: bool) -> Option<Unreached> {
     }
 }
 
+/// The trunk of a user's best contact, if none of its phones is on the trunk that the route has `named`.
+fn own_trunk(cx: &Cx<'_>, named: &Trunk, contacts: &[LocatedContact]) -> Option<Arc<Trunk>> {
+    if contacts.iter().any(|contact| contact.interface() == named.config.interface) {
+        return None;
+    }
+    contacts.iter().find_map(|contact| users_trunk_on(cx, contact.interface())).cloned()
+}
+
 impl Call {
-    /// Looks at the settings of a called user before its phones ring. Returns `true` if they do not ring,
-    /// because the attempt is over.
-    pub(super) fn is_turned_away(&mut self, cx: &mut Cx<'_>, number: u16, aor: &str) -> bool {
-        let settings = settings_of(cx, aor);
-        self.facts.billing.called_user.get_or_insert_with(|| aor.into());
+    /// Applies the settings of a called user once its `contacts` are known. Returns `true` if the phones do
+    /// not ring, because the attempt is over.
+    pub(super) fn is_turned_away(
+        &mut self,
+        cx: &mut Cx<'_>,
+        number: u16,
+        contacts: &[LocatedContact],
+    ) -> bool {
         let Phase::Setup(setup) = &mut self.phase else { return false };
+        let Some(trying) = &mut setup.trying else { return false };
         // The user itself has asked for the call.
         if setup.referred.as_ref().is_some_and(|referred| referred.dials.is_some()) {
+            trying.users.clear();
             return false;
         }
-        let Some(trying) = &mut setup.trying else { return false };
-        let hop = trying.attempt(number).map(|attempt| attempt.hop);
-        trying.users.push(aor.into());
+        // Other attempts wait for a phone that sleeps.
+        let Some(called) = trying.users.iter_mut().find(|called| called.attempt == number) else {
+            return false;
+        };
+        let Some(settings) = settings_of(cx, called.user.aor()) else { return false };
+        if let Some(trunk) = own_trunk(cx, &called.trunk, contacts) {
+            called.trunk = trunk;
+        }
+        let called = called.clone();
         // Users that ring together stand in for one another, so that none of them forwards the call.
-        let is_alone = trying.attempts.len() == 1;
-        trying.ring = settings.as_ref().and_then(|settings| settings.ring());
-        let (Some(settings), Some(hop)) = (settings, hop) else { return false };
+        let is_alone = trying.attempts.len() == 1 && trying.users.len() == 1;
+        trying.ring = settings.ring();
         if let Some(to) = &settings.always {
-            let followed = is_alone && self.forward(cx, hop, aor, to, "unconditional");
+            let followed = is_alone && self.forward(cx, &called, to, "unconditional");
             let failure = Failure::own(480, AttemptCause::Forwarded);
             self.end_attempt(cx, number, Failure { followed, ..failure });
             return true;
@@ -79,18 +98,17 @@ impl Call {
     pub(super) fn forward_unreached(
         &mut self,
         cx: &Cx<'_>,
-        hop: usize,
-        users: &[Box<str>],
+        users: &[CalledUser],
         why: Option<Unreached>,
     ) {
-        let ([aor], Some(why)) = (users, why) else { return };
-        let settings = settings_of(cx, aor);
+        let ([called], Some(why)) = (users, why) else { return };
+        let settings = settings_of(cx, called.user.aor());
         let Some(to) = settings.as_ref().and_then(|settings| settings.target(why)) else { return };
         let reason = match why {
             Unreached::Busy => "user-busy",
             Unreached::NoAnswer => "no-answer",
             Unreached::Offline => "unavailable",
         };
-        self.forward(cx, hop, aor, to, reason);
+        self.forward(cx, called, to, reason);
     }
 }

@@ -3,18 +3,19 @@
 //! Choosing the next target and sending our INVITE to it is in `attempt.rs`.
 
 use crate::b2bua::call::{
-    Call, CallKey, DialogRef, Facts, FraudEntry, Leg, Peer, Phase, SdpState, Setup,
+    Call, CallKey, DialogRef, Facts, FraudEntry, Leg, Peer, Phase, Redirections, SdpState, Setup,
 };
 use crate::b2bua::demands::{encoding, not_understood, require};
 use crate::b2bua::env::{Candidate, Cx, Incoming, Refuse};
+use crate::b2bua::inbound::originator::{Originator, application_for};
 use crate::b2bua::uas::{remote_target, uas_dialog};
-use crate::b2bua::{body, gate, query, wire};
-use crate::consult::Decision;
+use crate::b2bua::{body, gate, wire};
+
 use crate::contract::{Billing, DialogName, Replaced};
 use crate::dialog::MIN_SE_S;
 use crate::media::Side;
 use crate::routing::{
-    Caller, Field, Permit, Plan, RejectCause, RouteQuery, SessionTimerMode, Trunk, UserLimitKey,
+    Caller, Permit, Plan, RejectCause, RouteQuery, SessionTimerMode, Trunk, UserLimitKey,
 };
 use crate::sip::{HeaderName, Message};
 use std::sync::Arc;
@@ -22,12 +23,10 @@ use std::time::Duration;
 
 /// The data that an accepted INVITE needs to become a call.
 pub(crate) struct Accepted {
-    trunk: Arc<Trunk>,
+    pub(crate) originator: Originator,
     plan: Plan,
     permit: Permit,
     fraud_entry: Option<FraudEntry>,
-    /// The registered user that calls, if it has named itself.
-    user: Option<Box<str>>,
     pub(crate) replaced: Option<Replaced>,
 }
 
@@ -37,10 +36,11 @@ impl Accepted {
     /// not a phone or its call does not lead to a PBX.
     pub(crate) fn replaces_elsewhere(&mut self, name: Option<DialogName>) -> bool {
         let pbx = self.plan.targets.iter().find(|hop| !hop.trunk.config.users);
-        let pbx = pbx.filter(|_| self.trunk.config.users).map(|hop| hop.trunk.clone());
+        let pbx = pbx.filter(|_| self.originator.trunk().config.users).map(|hop| hop.trunk.clone());
         let (Some(pbx), Some(name)) = (pbx, name) else { return false };
         self.plan.targets.retain(|hop| hop.trunk.id == pbx.id);
-        self.replaced = Some(Replaced { near: Some((pbx.name().clone(), name)), far: None });
+        self.replaced =
+            Some(Replaced { near: Some((pbx.name().clone(), name)), ..Replaced::default() });
         true
     }
 }
@@ -74,28 +74,13 @@ pub(crate) fn accept(
     let message = incoming.message;
     let trunk = &sender.trunk;
     check(cx, &incoming, trunk, calls)?;
-    let query = || -> Result<RouteQuery<'_>, Refuse> {
-        let query = query::query(cx, message, trunk)?.asserting(candidate.asserted.as_deref());
-        let query = query::by_user(cx, sender, query);
-        // The asserted name is as the user wrote it.
-        let foreign = if candidate.asserted.is_some() { &[Field::Pai][..] } else { &[] };
-        Ok(RouteQuery { foreign, emergency: query.emergency || candidate.emergency, ..query })
-    };
-    let mut plan = match &candidate.decision {
-        Decision::None => cx.env.routing.route(cx.now, trunk, &query()?)?,
-        Decision::Route(destinations) => {
-            cx.env.routing.route_via(cx.now, trunk, &query()?, destinations)?
-        }
-        Decision::Reject { status, reason } => {
-            let cause = Some(RejectCause::Script);
-            return Err(Refuse { cause, ..Refuse::new(*status, reason) }.into());
-        }
-    };
-    // An application decides once, and neither about emergencies nor after the script.
-    let may_control = candidate.controlled_route.is_none() && !plan.emergency;
-    if may_control
-        && candidate.decision == Decision::None
-        && let Some(application) = plan.control.clone()
+    let originator = candidate.originator();
+    let query = originator.query(cx, message)?;
+    let query = RouteQuery { emergency: query.emergency || candidate.emergency, ..query };
+    let mut plan = originator.route(cx, &query, &candidate.decision)?;
+    // An application decides once.
+    if candidate.controlled_route.is_none()
+        && let Some(application) = application_for(&plan, &candidate.decision)
     {
         return Err(NotYet::Control { application, route: plan.route.clone() });
     }
@@ -111,9 +96,7 @@ pub(crate) fn accept(
     let mut permit = cx.env.routing.admit(cx.now, trunk, plan.emergency)?;
     permit.join(caller(cx, user, &plan)?);
     let fraud_entry = check_fraud(cx, user, trunk, &plan)?;
-    let trunk = trunk.clone();
-    let user = sender.owner(&candidate.named);
-    Ok(Accepted { trunk, plan, permit, fraud_entry, user, replaced: None })
+    Ok(Accepted { originator, plan, permit, fraud_entry, replaced: None })
 }
 
 /// Checks that do not depend on where the call goes.
@@ -156,11 +139,11 @@ impl Accepted {
     /// Accepts an INVITE that the SBC answers itself, without targets.
     pub(crate) fn unrouted(candidate: &Candidate, permit: Permit) -> Accepted {
         Accepted {
-            trunk: candidate.sender.trunk.clone(),
+            originator: candidate.originator(),
             plan: Plan::default(),
             permit,
             fraud_entry: None,
-            user: candidate.sender.owner(&candidate.named),
+
             replaced: None,
         }
     }
@@ -242,7 +225,8 @@ pub(crate) fn make(
     wire::read_peer(received, &mut peer);
     let hop = wire::hop_of_flow(&flow);
     let a = Leg {
-        trunk: accepted.trunk,
+        trunk: accepted.originator.trunk().clone(),
+        user: accepted.originator.user().cloned(),
         dialog: uas_dialog(received, &a_tag, &flow),
         group: cx.listener(&hop).map_or(0, |listener| listener.group),
         hop,
@@ -256,7 +240,7 @@ pub(crate) fn make(
     };
     let billing = Billing {
         route: accepted.plan.route.clone(),
-        user: accepted.user,
+        user: a.user.as_ref().map(Into::into),
         fields: candidate.fields.clone(),
         ..Billing::default()
     };
@@ -264,8 +248,10 @@ pub(crate) fn make(
     let server = candidate.request.server;
     let invite = candidate.request.message.clone();
     let offered = body::sdp(&invite).is_some();
+    let caller = a.user.is_some().then(|| accepted.originator.caller_id().clone());
     let setup = Setup {
         replaced: accepted.replaced,
+        redirections: Redirections { caller, ..Redirections::default() },
         attestation: candidate.findings.identity.as_ref().and_then(|found| found.attestation),
         received: received.clone(),
         ..Setup::new(server, invite, offered, flow, a_tag.clone(), accepted.plan)

@@ -19,6 +19,7 @@ use crate::registrar::ANONYMOUS;
 use crate::routing::{HeaderPolicy, SessionTimerMode, TrunkConfig, is_service};
 use crate::sip::{Builder, HeaderName, Message, NameAddr, Repeat, UriRef, push_escaped};
 use crate::text::push_number;
+use crate::user_id::UserId;
 
 /// The dialog that a request of A opens on a trunk, with our identifiers and the names that the
 /// trunk may see, and the next hop. `None` when the trunk's interface cannot reach `target`.
@@ -27,6 +28,7 @@ pub(crate) fn outgoing_dialog(
     hint: ShardHint,
     request: &Message,
     to: &crate::routing::Hop,
+    callee: Option<&UserId>,
     target: Target,
 ) -> Option<(Dialog, PeerPath)> {
     let config = &to.trunk.config;
@@ -39,7 +41,9 @@ pub(crate) fn outgoing_dialog(
     };
     let domain = match &config.domain {
         Some(domain) => Some(Host::Name(domain.clone())),
-        None => kept_domain(cx, config, request.request_uri_str()),
+        None => {
+            tenant_domain(cx, callee).or_else(|| kept_domain(cx, config, request.request_uri_str()))
+        }
     };
     let sips = secure::wants_tls(request);
     let scheme = if sips { "sips:" } else { "sip:" };
@@ -77,7 +81,7 @@ pub(crate) fn outgoing_dialog(
     text.push('>');
     let remote = Arc::from(&*text);
     text.clear();
-    match identity::shown_name(request, config) {
+    match identity::shown_name(request, config).filter(|_| !numbers.anonymous) {
         Some(from) => push_local_name(&mut text, &from, &numbers.from, &own_host),
         None => text.push_str(identity::ANONYMOUS),
     }
@@ -97,6 +101,12 @@ pub(crate) fn outgoing_dialog(
         secure: sips,
     };
     Some((dialog, route))
+}
+
+/// The domain of a called user, if that is its tenant. The trunk of the phones serves all tenants.
+fn tenant_domain(cx: &Cx<'_>, callee: Option<&UserId>) -> Option<Host> {
+    let registrar = cx.env.registrar.as_ref()?;
+    registrar.policy().tenant_of(Some(callee?)).map(|tenant| Host::Name(tenant.into()))
 }
 
 /// The domain of a URI if it is that of the core registrar on this trunk. Users keep their own

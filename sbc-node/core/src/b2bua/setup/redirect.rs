@@ -16,28 +16,27 @@
 
 use std::cmp::Reverse;
 
-use bytes::{BufMut, BytesMut};
 use smallvec::SmallVec;
 
-use super::invite;
-use super::users;
+use super::clearance::{self, Cleared};
+use super::{invite, loops, users};
 use crate::b2bua::admission::wait_for_capacity;
 use crate::b2bua::call::{
-    Call, Contact, Diverted, Failure, Forwarder, FraudEntry, Phase, Redirection, Redirections, Rest,
+    Call, CalledUser, Clearance, Contact, Diverted, Failure, Forwarder, FraudEntry, Phase,
+    Redirection, Redirections, Rest,
 };
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
 use crate::b2bua::hide::Hosted;
+use crate::b2bua::inbound::originator::caller_id_of;
 use crate::b2bua::refer_to::refer_to;
 use crate::b2bua::secure;
-use crate::b2bua::{numbers, query};
 use crate::contract::{AttemptCause, Billing};
 use crate::net::{Host, Listener, Transport};
-use crate::registrar::aor_of;
-use crate::routing::{
-    Caller, Field, Peer, Permit, Plan, Redirects, RejectCause, RouteQuery, Trunk,
-};
+use crate::presence::uri_of;
+use crate::routing::{Caller, Peer, Permit, Redirects, Trunk};
 use crate::sip::value::FromValue;
-use crate::sip::{self, Builder, HeaderName, Message, NameAddr, Scheme, UriRef, escape_user};
+use crate::sip::{Builder, HeaderName, Message, NameAddr, Scheme, UriRef};
+use crate::user_id::UserId;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,16 +55,16 @@ pub(crate) enum Next {
 }
 
 impl Redirections {
-    /// The single redirection of a call that a side of another call asks for by REFER. `user` is
-    /// its registered user, if it is a phone.
-    pub(crate) fn referred(
-        uri: Box<str>,
-        from: Arc<Trunk>,
-        user: Option<Box<str>>,
-    ) -> Redirections {
-        let forwarder = Some(Forwarder { trunk: from.clone(), user });
-        let diverted = SmallVec::new();
-        let contact = Contact { uri, from, referred: true, forwarder, diverted };
+    /// The only way of a call that a side of another call asks for by REFER.
+    pub(crate) fn referred(uri: Box<str>, by: Forwarder) -> Redirections {
+        let contact = Contact {
+            uri,
+            from: by.trunk.clone(),
+            referred: true,
+            clearance: Clearance::New,
+            forwarder: Some(by),
+            diverted: SmallVec::new(),
+        };
         Redirections {
             left: vec![Redirection::Contact(Box::new(contact))],
             ..Redirections::default()
@@ -107,7 +106,9 @@ impl Call {
     pub(crate) fn redirected(&mut self, cx: &mut Cx<'_>, number: u16, message: &Message) -> bool {
         let rang = self.attempt_mut(number).is_some_and(|a| !a.forks.is_empty());
         let Phase::Setup(setup) = &mut self.phase else { return false };
-        let hop = setup.trying.as_ref().and_then(|t| setup.plan.targets.get(t.hop));
+        // The phones of a user may ring by several trunks at once.
+        let attempt = setup.trying.as_ref().and_then(|trying| trying.attempt(number));
+        let hop = attempt.and_then(|attempt| setup.plan.targets.get(attempt.hop));
         let Some(hop) = hop.filter(|hop| hop.trunk.config.redirects == Redirects::Follow) else {
             return false;
         };
@@ -117,16 +118,16 @@ impl Call {
             return false;
         }
         let trunk = hop.trunk.clone();
-        let user =
-            trunk.config.users.then(|| users::lookup_of(cx, &setup.invite, &hop.numbers.ruri));
-        let user = user.and_then(Result::ok);
-        let domain = user.as_ref().and_then(|ask| ask.aor.rsplit_once('@')).map(|(_, d)| d);
+        let user = users::callee(cx, &setup.invite, &setup.plan, hop);
+        let domain = user.as_ref().map(UserId::domain);
         if let Some(domain) = domain.filter(|domain| is_core_of(cx, &self.a.trunk, domain)) {
             setup.redirections.passed = Some(domain.into());
             return true;
         }
+        let diverting = diverting_uri(cx, &setup.invite, user.as_ref());
+        let is_phone = user.is_some();
         let forwarder = match user {
-            Some(ask) => Some(Forwarder { trunk: trunk.clone(), user: Some(ask.aor.into()) }),
+            Some(_) => Some(Forwarder::new(cx.env.config.registrar.as_ref(), trunk.clone(), user)),
             // A server that the phone's call has reached redirects the user's call.
             None => setup.redirections.forwarder.clone(),
         };
@@ -140,19 +141,21 @@ impl Call {
             // A call to a `sips:` URI does not go on without TLS.
             let clear = secure::wants_tls(&setup.invite) && !secure::is_sips(uri);
             let known = is_ours(cx, &trunk, parsed) || trunk_of(cx, &trunk, parsed).is_some();
-            if clear || !known || !setup.redirections.is_new(parsed) {
+            let returns = is_phone && loops::returns(&setup.invite, &diverting, uri);
+            if clear || !known || returns || !setup.redirections.is_new(parsed) {
                 continue;
             }
             let mut diverted = setup.redirections.diverted.clone();
             // The same number at another address is not a diversion.
             if dialled.is_none_or(|uri| uri.user_decoded() != parsed.user_decoded()) {
-                let uri = setup.invite.request_uri_str().into();
+                let uri = diverting.clone();
                 diverted.push(Diverted { uri, reason: reason(message, rang).into() });
             }
             let uri = uri.into();
             let from = trunk.clone();
             let forwarder = forwarder.clone();
-            let contact = Contact { uri, from, referred: false, forwarder, diverted };
+            let clearance = Clearance::New;
+            let contact = Contact { uri, from, referred: false, clearance, forwarder, diverted };
             contacts.push(Redirection::Contact(Box::new(contact)));
         }
         if contacts.is_empty() {
@@ -162,44 +165,34 @@ impl Call {
         true
     }
 
-    /// Sends the call where the registered user `aor` forwards it. Returns `false` if it was there already,
-    /// or was redirected too often.
-    pub(super) fn forward(
-        &mut self,
-        cx: &Cx<'_>,
-        hop: usize,
-        aor: &str,
-        to: &str,
-        reason: &str,
-    ) -> bool {
+    /// Sends the call where a registered user forwards it. Returns `false` if it was there already, or was
+    /// redirected too often.
+    pub(super) fn forward(&mut self, cx: &Cx<'_>, by: &CalledUser, to: &str, reason: &str) -> bool {
         let Phase::Setup(setup) = &mut self.phase else { return false };
-        let Some(trunk) = setup.plan.targets.get(hop).map(|hop| hop.trunk.clone()) else {
-            return false;
-        };
-        let (name, domain) = aor.rsplit_once('@').unwrap_or((aor, ""));
-        let at = |user: &str, domain: &str| format!("sip:{}@{domain}", escape_user(user));
-        let (user, host) = to.rsplit_once('@').unwrap_or((to, domain));
-        let (own, uri) = (at(name, domain), at(user, host));
+        let own = uri_of(by.user.aor());
+        let uri = target_uri(&by.user, to);
         let (Ok(own), Ok(parsed)) = (UriRef::parse(&own), UriRef::parse(&uri)) else {
             return false;
         };
         setup.redirections.is_new(own);
-        if setup.redirections.followed >= FOLLOWED_MAX || !setup.redirections.is_new(parsed) {
+        let diverting = diverting_uri(cx, &setup.invite, Some(&by.user));
+        if setup.redirections.followed >= FOLLOWED_MAX
+            || loops::returns(&setup.invite, &diverting, &uri)
+            || !setup.redirections.is_new(parsed)
+        {
             return false;
         }
-        // Carriers want to see a number of their customer.
-        let config = cx.env.config.registrar.as_ref();
-        let user = config.and_then(|config| config.users.owner(aor));
-        let number = user.and_then(|user| user.caller_id.as_deref());
-        let diverting = match number {
-            Some(number) => at(number, domain),
-            None => setup.invite.request_uri_str().to_owned(),
-        };
         let mut diverted = setup.redirections.diverted.clone();
-        diverted.push(Diverted { uri: diverting.into(), reason: reason.into() });
-        let forwarder = Some(Forwarder { trunk: trunk.clone(), user: Some(aor.into()) });
-        let uri = uri.as_str().into();
-        let contact = Contact { uri, from: trunk, referred: false, forwarder, diverted };
+        diverted.push(Diverted { uri: diverting, reason: reason.into() });
+        let config = cx.env.config.registrar.as_ref();
+        let contact = Contact {
+            uri: uri.into(),
+            from: by.trunk.clone(),
+            referred: false,
+            clearance: Clearance::New,
+            forwarder: Some(Forwarder::new(config, by.trunk.clone(), Some(by.user.clone()))),
+            diverted,
+        };
         self.try_first(vec![Redirection::Contact(Box::new(contact))]);
         true
     }
@@ -228,7 +221,7 @@ impl Call {
         let mut refused = false;
         while let Some(redirection) = self.setup_mut().and_then(|s| s.redirections.left.pop()) {
             self.uncount(cx);
-            let contact = match redirection {
+            let mut contact = match redirection {
                 // A redirection to a forbidden destination is not a failed target, so the rest of
                 // the plan is not tried.
                 Redirection::Plan(_) if refused => continue,
@@ -238,13 +231,19 @@ impl Call {
                 }
                 Redirection::Contact(contact) => contact,
             };
-            if self.waits_for_capacity(cx, &contact) {
-                if let Some(setup) = self.setup_mut() {
-                    setup.redirections.left.push(Redirection::Contact(contact));
+            let entered = match clearance::clear(cx, self, &mut contact) {
+                Ok(Some(cleared)) if !self.waits_for_capacity(cx, &contact) => {
+                    self.enter(cx, &contact, cleared)
                 }
-                return Next::Waits;
-            }
-            match self.enter(cx, &contact) {
+                Ok(_) => {
+                    if let Some(setup) = self.setup_mut() {
+                        setup.redirections.left.push(Redirection::Contact(contact));
+                    }
+                    return Next::Waits;
+                }
+                Err(refuse) => Err(refuse),
+            };
+            match entered {
                 Ok(()) => return Next::Taken,
                 Err(refuse) => {
                     refused = true;
@@ -260,28 +259,33 @@ impl Call {
         let forwarder =
             contact.forwarder.as_ref().filter(|_| cx.env.admission.waited_for.is_none());
         let user = forwarder.and_then(|by| by.user.as_ref());
-        let place = user.and_then(|user| cx.env.routing.needs_capacity(cx.now, user));
+        let place = user.and_then(|user| cx.env.routing.needs_capacity(cx.now, user.aor()));
         let call = PendingAdmission::Forwarded(self.key);
         place.is_some_and(|place| wait_for_capacity(cx, call, place).is_ok())
     }
 
-    /// Routes a contact as if the caller had called its URI, and makes the result the call's plan.
-    /// Limits, fraud profiles and CDR are then those of a call to the contact.
-    fn enter(&mut self, cx: &mut Cx<'_>, contact: &Contact) -> Result<(), Refuse> {
-        let caller = self.a.trunk.clone();
-        let Some(setup) = self.setup_mut() else { return Err(Refuse::new(480, "")) };
-        let mut invite = readdressed(cx, &setup.invite, &contact.uri)?;
-        let plan = plan(cx, &caller, &invite, contact)?;
-        let source = contact.forwarder.as_ref().map_or(&caller, |by| &by.trunk);
-        numbers::internationalise(&mut invite, &source.config, &[Field::RequestUri]);
+    /// Makes the plan for a contact that of the call. Limits, fraud profiles and CDR are then those of a call
+    /// to the contact.
+    fn enter(
+        &mut self,
+        cx: &mut Cx<'_>,
+        contact: &Contact,
+        cleared: Cleared,
+    ) -> Result<(), Refuse> {
+        let Cleared { by, invite, plan, controlled_route } = cleared;
         let forwarder = contact.forwarder.as_ref().and_then(|by| by.user.as_ref());
-        let caller = contact.forwarder.as_ref().map_or(caller, |by| by.trunk.clone());
         self.permits.iter_mut().for_each(Permit::leave_prefixes);
-        let permit = invite::caller(cx, forwarder.map(|user| &**user), &plan)?;
-        let account = forwarder.cloned().or_else(|| self.replace_fraud_entry(cx));
-        let fraud_entry = invite::check_fraud(cx, account.as_deref(), &caller, &plan)?;
+        let permit = invite::caller(cx, forwarder.map(UserId::aor), &plan)?;
+        let account = match forwarder {
+            Some(user) => Some(user.aor().to_ascii_lowercase().into()),
+            None => self.replace_fraud_entry(cx),
+        };
+        let fraud_entry = invite::check_fraud(cx, account.as_deref(), by.trunk(), &plan)?;
         self.facts.billing.route = plan.route.clone();
-        self.facts.billing.user = forwarder.cloned().or_else(|| self.caller().map(Into::into));
+        self.facts.billing.user = by.user().map(Into::into);
+        if let Some(route) = controlled_route {
+            self.demand_recording_of_route(cx, &route);
+        }
         self.permits.push(permit);
         let counted = (true, fraud_entry.is_some());
         self.fraud_entries.extend(fraud_entry);
@@ -302,7 +306,8 @@ impl Call {
         let Rest { invite, plan, next_hop, diverted, forwarder, billing } = rest;
         let caller = self.a.trunk.clone();
         let Some(setup) = self.setup_mut() else { return };
-        let user = forwarder.as_ref().and_then(|by| by.user.clone());
+        let user: Option<Box<str>> =
+            forwarder.as_ref().and_then(|by| by.user.as_ref()).map(Into::into);
         let account = match &user {
             Some(user) => Some(user.clone()),
             None => setup.redirections.replaced.take().map(|fraud_entry| fraud_entry.user),
@@ -414,7 +419,7 @@ fn is_ours(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> bool {
 
 /// The trunk whose peer or domain a URI names, and the peer's index. Trunks on the interface of the
 /// redirecting trunk come first.
-fn trunk_of(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> Option<(Arc<Trunk>, usize)> {
+pub(super) fn trunk_of(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> Option<(Arc<Trunk>, usize)> {
     if !uri.is_sip() {
         return None;
     }
@@ -447,83 +452,15 @@ fn trunk_of(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> Option<(Arc<Trunk>, u
     best.map(|(trunk, peer)| (trunk.clone(), peer))
 }
 
-/// Routes the INVITE for a contact.
-fn plan(
-    cx: &mut Cx<'_>,
-    caller: &Trunk,
-    invite: &Message,
-    contact: &Contact,
-) -> Result<Plan, Refuse> {
-    // The contact is in the form of the trunk that the call now comes from.
-    let foreign = &[Field::RequestUri];
-    let config = cx.env.config.clone();
-    let user = contact.forwarder.as_ref().and_then(|by| by.user.as_deref());
-    let users = config.registrar.as_ref().map(|registrar| &registrar.users);
-    let is_own = invite.from().ok().and_then(|from| aor_of(&from.uri().ok()?)).as_deref() == user;
-    let owner = users.zip(user.filter(|_| is_own)).and_then(|(users, user)| users.owner(user));
-    let caller_id = owner.and_then(|owner| owner.caller_id.as_deref());
-    let query = RouteQuery { foreign, caller_id, ..query::query(cx, invite, caller)? };
-    let uri = invite.request_uri().map_err(|_| Refuse::new(480, ""))?;
-    let (source, own) = match &contact.forwarder {
-        None => (caller, query),
-        Some(Forwarder { trunk, user: None }) => (&**trunk, query),
-        Some(Forwarder { trunk, user: Some(user) }) => {
-            let (name, host) = user.rsplit_once('@').unwrap_or((user, ""));
-            let foreign = &[Field::RequestUri, Field::From];
-            let leaves_tenant = query::leaves_tenant(cx, host, query.ruri_host);
-            let query = RouteQuery { from_user: name, from_host: host, foreign, ..query };
-            (&**trunk, RouteQuery { leaves_tenant, ..query })
-        }
-    };
-    let routed = cx.env.routing.route(cx.now, source, &own);
-    // A phone names only numbers and users, a server may name the trunk too.
-    let named = match contact.from.config.users {
-        true => None,
-        false => trunk_of(cx, &contact.from, uri),
-    };
-    let named = match contact.referred {
-        // Only a URI without a number stands for the trunk itself: its parameters name the target.
-        true if !query.ruri_user.is_empty() => None,
-        true => named.filter(|(trunk, _)| trunk.id == contact.from.id),
-        false => named,
-    };
-    let mut plan = match (routed, named) {
-        (Err(_), Some((trunk, peer))) if contact.referred => {
-            cx.env.routing.route_to(cx.now, source, &own, &trunk, peer, String::new())
-        }
-        // A redirection does not reach numbers that its user may not call.
-        (Err(reject), Some(_)) if reject.cause != RejectCause::NoTrunk => return Err(reject.into()),
-        (_, Some((trunk, peer))) => {
-            // The redirecting server knows which number format this trunk wants, so the number is
-            // not translated.
-            let number = query.ruri_user.to_owned();
-            cx.env.routing.route_to(cx.now, source, &own, &trunk, peer, number)
-        }
-        (routed, None) => routed?,
-    };
-    if contact.forwarder.is_some() {
-        // From still names the caller, translated for each target as in any call.
-        let named = cx.env.routing.route(cx.now, source, &query).ok();
-        for hop in &mut plan.targets {
-            let mut hops = named.iter().flat_map(|plan| &plan.targets);
-            let same = hops.find(|named| named.trunk.id == hop.trunk.id);
-            hop.numbers.from = same.map_or(query.from_user, |n| &n.numbers.from).to_owned();
-        }
-    }
-    Ok(plan)
+/// The URI of a number or user that a user forwards its calls to.
+pub(super) fn target_uri(user: &UserId, to: &str) -> String {
+    if to.contains('@') { uri_of(to) } else { uri_of(&format!("{to}@{}", user.domain())) }
 }
 
-/// The caller's INVITE with another Request-URI.
-fn readdressed(cx: &Cx<'_>, invite: &Message, uri: &str) -> Result<Message, Refuse> {
-    let bytes = invite.as_bytes();
-    let rest =
-        memchr::memchr(b'\n', bytes).and_then(|end| bytes.get(end + 1..)).unwrap_or_default();
-    let mut text = BytesMut::with_capacity(bytes.len() + uri.len());
-    text.put_slice(b"INVITE ");
-    text.put_slice(uri.as_bytes());
-    text.put_slice(b" SIP/2.0\r\n");
-    text.put_slice(rest);
-    sip::parse(text.freeze(), &cx.env.config.limits).map_err(|_| Refuse::new(480, ""))
+/// The URI that Diversion names for a party. Carriers want to see a number of their customer.
+fn diverting_uri(cx: &Cx<'_>, invite: &Message, user: Option<&UserId>) -> Box<str> {
+    let own = user.and_then(|user| Some(target_uri(user, &caller_id_of(cx, user)?)));
+    own.map_or_else(|| invite.request_uri_str().into(), Into::into)
 }
 
 /// Writes the contacts of a redirection that is passed on: the same users at our own address. A

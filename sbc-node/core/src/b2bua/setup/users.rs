@@ -8,21 +8,22 @@ use std::sync::Arc;
 use rand::Rng;
 use smallvec::SmallVec;
 
-use crate::b2bua::call::{Attempt, Call, PeerPath, Recipient};
+use crate::b2bua::call::{Attempt, Call, CalledUser, PeerPath, Phase, Recipient};
 use crate::b2bua::env::{
     Cx, Incoming, NO_ATTEMPT, Refuse, ResolveFor, Sender, users_trunk, users_trunk_on,
 };
 use crate::b2bua::identity;
+use crate::b2bua::inbound::tenancy;
 use crate::b2bua::secure;
 use crate::b2bua::wire::{self, NextHop};
 use crate::contract::{Input, Locate, Output, ResolveId};
 use crate::dialog::Dialog;
 use crate::net::{Target, Transport};
-use crate::registrar::{Device, Invalid, LocatedContact, Reach, Registrar, RegistrarReply};
-use crate::routing::{Plan, RejectCause, Trunk, TrunkId};
-use crate::rules::Draft;
+use crate::registrar::{Device, LocatedContact, NotReachable, Reach, Registrar, RegistrarReply};
+use crate::routing::{Hop, Plan, RejectCause, Trunk, TrunkId};
 use crate::sip::value::FromValue;
 use crate::sip::{Message, Method, NameAddr, Uri, UriRef, escape_user};
+use crate::user_id::UserId;
 
 /// The sender of a request outside dialogs: a trunk, or a user of the registrar. On the users'
 /// interface an unknown sender must authenticate as a user, whatever the method, unless the policy
@@ -91,26 +92,6 @@ impl Cx<'_> {
             return self.respond(towards, flow, incoming.server, status, data);
         }
         self.env.txn.answer_once(incoming.server, data);
-    }
-}
-
-/// Puts the domain of a user of a tenant in place of our own address, which many phones call.
-pub(crate) fn name_tenant(cx: &Cx<'_>, sender: &Sender, message: &mut Message) {
-    let Some(registrar) = cx.env.registrar.as_ref().filter(|r| r.policy().tenants) else { return };
-    let policy = registrar.policy();
-    let user = sender.owner(message);
-    let domain = user.as_ref().and_then(|user| user.rsplit_once('@')).map(|(_, domain)| domain);
-    let Some(domain) = domain.filter(|domain| policy.serves(domain)) else { return };
-    let uri = message.request_uri_str();
-    let Some((user, rest)) = uri.split_once('@') else { return };
-    if message.request_uri().is_ok_and(|uri| uri.is_sip() && !policy.serves(uri.host())) {
-        let params = rest.find([';', '?']).and_then(|at| rest.get(at..)).unwrap_or("");
-        let mut draft = Draft::renaming(message);
-        if draft.set_request_uri(&format!("{user}@{domain}{params}")).is_ok()
-            && let Some(changed) = draft.changed()
-        {
-            *message = changed;
-        }
     }
 }
 
@@ -226,20 +207,33 @@ pub(crate) fn own_targets(
     targets
 }
 
-/// The question for the registrar about a request to a user. `user` is the user part of the
-/// translated Request-URI.
+/// The question for the registrar about a request that a target of its plan leads to the phones.
 ///
 /// # Errors
-/// The status to answer if the request names no user.
-pub(crate) fn lookup_of(cx: &Cx<'_>, request: &Message, user: &str) -> Result<Locate, u16> {
+/// The status to answer if the request names no user that its sender may reach.
+pub(crate) fn lookup_of(
+    cx: &Cx<'_>,
+    request: &Message,
+    plan: &Plan,
+    hop: &Hop,
+) -> Result<Locate, u16> {
     let (Some(registrar), Ok(uri), Some(method)) =
         (&cx.env.registrar, request.request_uri(), request.method())
     else {
         return Err(480);
     };
-    let named = registrar.named(&crate::sip::percent_decode(user), &uri);
-    let (aor, device) = named.map_err(|Invalid| 404u16)?;
+    let user = crate::sip::percent_decode(&hop.numbers.ruri);
+    let named = registrar.callee(plan.tenant.as_deref(), method, &user, &uri);
+    let (aor, device) = named.map_err(|NotReachable| 404u16)?;
     Ok(Locate { aor, method: method.clone(), device })
+}
+
+/// The user that a target of a plan calls; `None` for the peer of a trunk.
+pub(crate) fn callee(cx: &Cx<'_>, request: &Message, plan: &Plan, hop: &Hop) -> Option<UserId> {
+    if !hop.trunk.config.users {
+        return None;
+    }
+    lookup_of(cx, request, plan, hop).ok().map(|ask| UserId::new(ask.aor))
 }
 
 /// The contacts of a user. `None` if another shard has to be asked; its answer goes to `whom`.
@@ -320,7 +314,7 @@ fn bulk_contact(contact: &str, called: &str) -> Option<String> {
 pub(crate) fn point(
     cx: &Cx<'_>,
     contact: &LocatedContact,
-    (request, called): (&Message, &str),
+    (callee, called): (Option<&UserId>, &str),
     dialog: &mut Dialog,
     hop: &mut PeerPath,
 ) {
@@ -335,8 +329,9 @@ pub(crate) fn point(
     if let Some(uri) = bulk_contact(&dialog.target, called) {
         dialog.target = uri.into();
     }
-    let host = request.request_uri().map_or("", |uri| uri.host());
-    let in_block = |registrar: &Registrar| registrar.is_in_block(called, host);
+
+    let domain = callee.map_or("", UserId::domain);
+    let in_block = |registrar: &Registrar| registrar.is_in_block(called, domain);
     if cx.env.registrar.as_ref().is_some_and(in_block)
         && let Ok(uri) = Uri::parse(&dialog.target).and_then(|uri| uri.with_user(Some(called)))
     {
@@ -352,17 +347,25 @@ impl Call {
     /// The current target is the registrar's users: looks up the contacts of the called one.
     pub(crate) fn locate(&mut self, cx: &mut Cx<'_>, number: u16) {
         let whom = ResolveFor::Attempt { call: self.key, attempt: number };
-        let Some(setup) = self.setup_mut() else { return };
-        let attempt = setup.trying.as_ref().and_then(|t| t.attempt(number));
-        let hop = attempt.and_then(|attempt| setup.plan.targets.get(attempt.hop));
-        let wanted = hop.map(|hop| lookup_of(cx, &setup.invite, &hop.numbers.ruri));
-        let found = match wanted {
-            Some(Ok(ask)) if self.is_turned_away(cx, number, &ask.aor) => return,
-            Some(Ok(ask)) => locate(cx, ask, whom),
-            Some(Err(status)) => return self.attempt_failed(cx, number, status, None),
-            None => Some(Vec::new()),
+        let Phase::Setup(setup) = &mut self.phase else { return };
+        let Some(trying) = &mut setup.trying else { return };
+        let Some(at) = trying.attempt(number).map(|attempt| attempt.hop) else { return };
+        let Some(hop) = setup.plan.targets.get(at) else { return cx.bug(NO_ATTEMPT) };
+        let ask = match lookup_of(cx, &setup.invite, &setup.plan, hop) {
+            Ok(ask) => ask,
+            Err(status) => return self.attempt_failed(cx, number, status, None),
         };
-        if let Some(found) = found {
+        let user = UserId::new(&*ask.aor);
+        let trunk = hop.trunk.clone();
+        // In another tenant, the caller's extension is that of somebody else.
+        if tenancy::are_apart(cx, self.a.user.as_ref(), Some(&user))
+            && let Some(hop) = setup.plan.targets.get_mut(at)
+        {
+            hop.show_caller_id();
+        }
+        self.facts.billing.called_user.get_or_insert_with(|| (&user).into());
+        trying.users.push(CalledUser { user, attempt: number, trunk });
+        if let Some(found) = locate(cx, ask, whom) {
             self.located(cx, number, found);
         }
     }
@@ -371,6 +374,9 @@ impl Call {
     /// `number` is the attempt that waited for them.
     pub(crate) fn located(&mut self, cx: &mut Cx<'_>, number: u16, mut found: Vec<LocatedContact>) {
         if self.attempt_mut(number).is_none_or(|a| a.leg.is_some()) {
+            return;
+        }
+        if self.is_turned_away(cx, number, &found) {
             return;
         }
         if let Some(setup) = self.setup_mut().filter(|s| secure::wants_tls(&s.invite)) {
@@ -446,7 +452,7 @@ impl Call {
         let Some(setup) = self.setup_mut() else { return };
         let attempt = setup.trying.as_ref().and_then(|t| t.attempt(number));
         let hop = attempt.and_then(|attempt| setup.plan.targets.get(attempt.hop));
-        let wanted = hop.and_then(|hop| lookup_of(cx, &setup.invite, &hop.numbers.ruri).ok());
+        let wanted = hop.and_then(|hop| lookup_of(cx, &setup.invite, &setup.plan, hop).ok());
         let Some(ask) = wanted else { return self.attempt_failed(cx, number, 480, None) };
         if let Some(attempt) = self.attempt_mut(number) {
             attempt.contact = None;

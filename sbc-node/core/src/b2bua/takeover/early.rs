@@ -17,9 +17,11 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, Purpose};
+use crate::b2bua::inbound::originator::Originator;
+use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::b2bua::progress::end_forks;
 use crate::b2bua::restore::{leg_record, restored_leg};
-use crate::b2bua::{body, numbers, query, wire};
+use crate::b2bua::{body, numbers, wire};
 use crate::contract::{
     CdrAttempt, Destination, Record, ReplicatedAttempt, ReplicatedCall, ReplicatedFailure,
     ReplicatedFork, ReplicatedLeg, ReplicatedSetup, Written,
@@ -242,7 +244,8 @@ impl ParsedRecord {
         let received = sip::parse(early.invite.clone(), &cx.env.config.limits).ok()?;
         let trunk = cx.env.routing.table().trunk_by_name(&record.a.trunk)?;
         let invite = changed(cx, &received, &early.changed, &trunk.config)?;
-        let a = early_leg(cx, &record.a, body::sdp(&invite).as_ref(), None)?;
+        let mut a = early_leg(cx, &record.a, body::sdp(&invite).as_ref(), None)?;
+        a.user = user_in_record(cx, record, Side::A, &a);
         let flow = Flow {
             interface: a.hop.interface,
             transport: early.transport,
@@ -304,7 +307,8 @@ impl Calls {
                 invite: found.received.clone(),
                 provisional: early.provisional.clone(),
             };
-            let query = query::query(cx, &found.invite, &found.a.trunk).ok()?;
+            let caller = Originator::of_leg(cx, &found.a);
+            let query = caller.query(cx, &found.invite).ok()?;
             let dialled = found.received.request_uri().ok()?.user().unwrap_or("");
             let emergency = query.emergency || cx.env.routing.table().is_emergency(dialled);
             let query = RouteQuery { emergency, ..query };

@@ -18,7 +18,7 @@ use crate::b2bua::{secure, users, wire};
 use crate::contract::{EndCause, EndedBy, Locate};
 use crate::media::Side;
 use crate::net::{Flow, Transport};
-use crate::registrar::{LocatedContact, Reach};
+use crate::registrar::{Device, LocatedContact, Reach};
 use crate::sip::{Method, UriRef};
 
 /// The longest wait between two searches for a leg of a call that is up.
@@ -253,7 +253,16 @@ pub(crate) fn flow_of_device(leg: &Leg, found: &[LocatedContact]) -> Option<Flow
 /// The user whose registration shows where a leg's peer is now.
 pub(crate) fn user_of(cx: &Cx<'_>, leg: &Leg) -> Option<Locate> {
     let registrar = cx.env.registrar.as_ref().filter(|_| leg.trunk.config.users)?;
+    let users = &cx.env.config.registrar.as_ref()?.users;
     let uri = UriRef::parse(wire::uri_of(&leg.dialog.remote)).ok()?;
     let (aor, device) = registrar.named(&uri.user_decoded(), &uri).ok()?;
+    // The dialog may name the one of the user's addresses at which this phone registers. It names
+    // somebody else if the phone calls anonymously, or the call was forwarded to it.
+    let (aor, device) = match &leg.user {
+        Some(user) if users.main_address(user.aor()) != users.main_address(&aor) => {
+            (user.aor().to_owned(), Device::Any)
+        }
+        Some(_) | None => (aor, device),
+    };
     Some(Locate { aor, method: Method::Bye, device })
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use rand::Rng;
 use smallvec::SmallVec;
 
-use super::{CHOSEN, Group, MAX_HOPS, Route, Table};
+use super::{CHOSEN, Group, MAX_HOPS, Route, Table, Target};
 use crate::routing::destination::Destination;
 use crate::routing::group::{Choice, Strategy, order};
 use crate::routing::{Hop, Numbers, Plan, Reject, RejectCause, RouteQuery, Trunk};
@@ -22,9 +22,17 @@ impl Table {
         destinations: &[Destination],
         rng: &mut impl Rng,
     ) -> Result<Plan, Reject> {
-        let numbers = Numbers::of(query, &source.config);
+        let mut numbers = Numbers::of(query, &source.config);
+        // Choosing the trunk does not open another tenant: only a route for its domain does.
+        let holds =
+            |route: &&Route| route.config.matches.holds(source, query, &numbers, &self.zone);
+        let is_open = |route: &Route| !matches!(route.target, Target::Reject(_));
+        if query.leaves_tenant && !self.routes.iter().find(holds).is_some_and(is_open) {
+            return Err(Reject::new(404, "Not Found", RejectCause::NoRoute));
+        }
         let emergency = query.emergency || self.is_emergency(&numbers.ruri);
-        let mut plan = Plan { emergency, ..Plan::default() };
+        numbers.withheld &= !emergency;
+        let mut plan = Plan { emergency, tenant: query.target_tenant(), ..Plan::default() };
         let mut unknown = String::new();
         // The position for the next target that rings together with those before it.
         let mut beside = 0;
@@ -83,9 +91,11 @@ impl Table {
         tried: &[&str],
         rng: &mut impl Rng,
     ) -> Plan {
-        let mut plan = self
-            .route(now, source, query, rng)
-            .unwrap_or_else(|_| Plan { emergency: query.emergency, ..Plan::default() });
+        let mut plan = self.route(now, source, query, rng).unwrap_or_else(|_| Plan {
+            emergency: query.emergency,
+            tenant: query.tenant.map(Into::into),
+            ..Plan::default()
+        });
         let same = |hop: &Hop| hop.trunk.config.name == current.config.name;
         let first = plan.targets.iter().position(same).map(|at| plan.targets.remove(at));
         plan.targets.retain(|hop| !same(hop) && !tried.contains(&&*hop.trunk.config.name));

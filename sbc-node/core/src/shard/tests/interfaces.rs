@@ -4,9 +4,11 @@
 use std::sync::Arc;
 
 use super::basic::{SDP_A, SDP_B, sdp};
+use super::hoster;
 use super::users::{register, settings};
 use super::world::*;
-use crate::routing::{Field, Peer, Translation};
+use crate::registrar::UserSettings;
+use crate::routing::{Field, Peer, RouteMatch, RouteTarget, Translation};
 use crate::sip::{HeaderName, Message, Method};
 
 /// Phones on both sides. C is a carrier, whose calls go to the trunk of the inner phones.
@@ -147,4 +149,39 @@ fn requests_of_phones_come_from_the_trunk_of_their_interface() {
     w.expect(Who::B, "INVITE");
     let cdr_trunk = w.core.calls().next().map(|call| call.a.leg.trunk.to_string());
     assert_eq!(cdr_trunk.as_deref(), Some("pbx"));
+}
+
+#[test]
+fn a_forwarded_call_takes_the_routes_of_the_trunk_where_its_user_is() {
+    for (who, is_barred) in [(Who::B, true), (Who::A, false)] {
+        for by_phone in [false, true] {
+            let mut settings = both();
+            let premium = || hoster::prefixes(&["+1900"]);
+            let at_home = RouteMatch { trunks: vec!["one".into()], ..premium() };
+            settings.routes = vec![
+                hoster::route(at_home, RouteTarget::Reject(403)),
+                hoster::route(premium(), hoster::to("two")),
+            ];
+            let always = (!by_phone).then(|| "+1900555".into());
+            let wanted = UserSettings { always, ..UserSettings::default() };
+            settings
+                .registrar
+                .as_ref()
+                .unwrap()
+                .settings
+                .set("bob@example.com", Some(wanted))
+                .unwrap();
+            let mut w = settings.begin();
+            register(&mut w, who, 1, &format!("Contact: <sip:bob@{}>\n", who.addr()));
+            w.expect(who, "200");
+            let invite = request(&mut w, "INVITE", &sdp(SDP_A));
+            w.says(Who::C, &invite);
+            if by_phone {
+                let invite = w.expect(who, "INVITE");
+                w.answer(who, &invite, 302, "x", "Contact: <sip:+1900555@example.com>\n");
+            }
+            let is_forwarded = w.all(Who::C).iter().any(Message::is_request);
+            assert_eq!(is_forwarded, !is_barred, "{who:?} {by_phone}\n{}", w.ladder);
+        }
+    }
 }

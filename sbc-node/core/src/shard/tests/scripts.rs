@@ -11,10 +11,10 @@ use crate::rules::{Name, Part};
 use crate::script::{Hook, HookResult, Scene, Script, Source};
 use crate::sip::Method;
 
-type LookupResult = Result<Option<Box<str>>, Box<str>>;
+pub(super) type LookupResult = Result<Option<Box<str>>, Box<str>>;
 type Act = dyn Fn(Hook, &mut Scene, Option<&LookupResult>) -> Verdict + Send + Sync;
 
-enum Verdict {
+pub(super) enum Verdict {
     Go(Decision),
     Ask(&'static str),
     Fail(Option<u16>),
@@ -82,6 +82,13 @@ impl Script for Running {
     fn tick(&mut self, _: Instant) {}
 }
 
+/// A script whose hooks are `act`.
+pub(super) fn script(
+    act: impl Fn(Hook, &mut Scene, Option<&LookupResult>) -> Verdict + Send + Sync + 'static,
+) -> Arc<dyn Source> {
+    Arc::new(Fake { act: Arc::new(act), events: Arc::default() })
+}
+
 fn scripted(
     act: impl Fn(Hook, &mut Scene, Option<&LookupResult>) -> Verdict + Send + Sync + 'static,
 ) -> (World, Arc<Mutex<Vec<String>>>) {
@@ -93,7 +100,7 @@ fn scripted(
     (w, events)
 }
 
-fn to(trunk: &str) -> Verdict {
+pub(super) fn to(trunk: &str) -> Verdict {
     let to = trunk.into();
     Verdict::Go(Decision::Route(vec![Destination { to, ..Destination::default() }]))
 }

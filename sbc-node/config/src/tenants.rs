@@ -1,0 +1,54 @@
+//! Checks that names and numbers in the configuration tell their tenant.
+
+use sbc_core::contract::RegistrarConfig;
+use sbc_core::registrar::RegistrarPolicy;
+use toml::Spanned;
+
+use super::convert::Context;
+use super::raw;
+
+pub(super) fn check(cx: &mut Context<'_>, file: &raw::File, registrar: Option<&RegistrarConfig>) {
+    for route in &file.route {
+        senders(cx, route.get_ref(), registrar.map(|registrar| &*registrar.policy));
+    }
+    let (Some(registrar), Some(raw)) = (registrar, &file.registrar) else { return };
+    if !registrar.policy.tenants {
+        return;
+    }
+    for (number, domains) in registrar.users.contested_numbers() {
+        let domains = domains.join(" and ");
+        let message = format!("{domains} have the number {number}: calls to it reach none of them");
+        cx.mistake(raw.span(), message);
+    }
+}
+
+/// Checks `user` and `tenant` of a route. A wrong name there would silently lift a barring.
+fn senders(cx: &mut Context<'_>, route: &raw::Route, policy: Option<&RegistrarPolicy>) {
+    let Some(policy) = policy else {
+        if let Some(name) = route.user.first().or(route.tenant.first()) {
+            cx.dependent(name.span(), "user and tenant of a route need a [registrar]");
+        }
+        return;
+    };
+    for domain in route.tenant.iter().filter(|domain| !policy.serves(domain.get_ref())) {
+        cx.problem(domain.span(), format!("the domain \"{}\" is not served", domain.get_ref()));
+    }
+    for user in &route.user {
+        if user.get_ref().rsplit_once('@').is_some_and(|(_, domain)| !policy.serves(domain)) {
+            cx.problem(user.span(), format!("\"{}\" is not of a domain served", user.get_ref()));
+        }
+        if let Some(message) = ambiguity(user, policy) {
+            cx.problem(user.span(), message);
+        }
+    }
+}
+
+/// The complaint about a name without a domain, if there are several tenants.
+pub(super) fn ambiguity(name: &Spanned<String>, policy: &RegistrarPolicy) -> Option<String> {
+    let name = name.get_ref();
+    if !policy.tenants || policy.domains.len() < 2 || name.contains('@') {
+        return None;
+    }
+    let choices: Vec<String> = policy.domains.iter().map(|d| format!("{name}@{d}")).collect();
+    Some(format!("\"{name}\" does not tell its tenant: name one of {}", choices.join(", ")))
+}

@@ -1,0 +1,248 @@
+//! The party that causes a request, and whose rules therefore apply to it.
+//!
+//! Routing sees a request only through [`Originator::query`]. A call that is dialled, forwarded,
+//! transferred or started by the API therefore gets the same trunk, routes, tenant and caller ID.
+
+use std::sync::Arc;
+
+use crate::b2bua::call::{CallerId, Forwarder, Leg, Referral, Setup};
+use crate::b2bua::emergency::is_emergency;
+use crate::b2bua::env::{Cx, Refuse, Sender};
+use crate::b2bua::identity;
+use crate::consult::Decision;
+use crate::contract::Replaced;
+use crate::routing::{Field, FromNames, Phones, Plan, RejectCause, RouteQuery, Trunk};
+use crate::sip::{HeaderName, Message, NameAddr, Scheme, UriRef, escape_user};
+use crate::user_id::UserId;
+
+/// A trunk, or a registered user on its own trunk.
+#[derive(Clone, Debug)]
+pub(crate) struct Originator {
+    trunk: Arc<Trunk>,
+    user: Option<UserId>,
+    caller: CallerId,
+    /// Set if this party forwards or transfers the call of another.
+    diverted: Option<DivertedCall>,
+}
+
+#[derive(Clone, Debug)]
+struct DivertedCall {
+    /// The trunk that the caller's INVITE came from.
+    caller_trunk: Arc<Trunk>,
+    /// The `caller-id` of the user that diverts it.
+    number: Option<Arc<str>>,
+}
+
+impl Originator {
+    /// The sender of a new request. `named` is the request after the rules, `asserted` the result of
+    /// [`Sender::asserted`].
+    pub(crate) fn of_sender(sender: &Sender, named: &Message, asserted: Option<String>) -> Self {
+        let user = sender.owner(named);
+        let is_user = user.is_some() && sender.own_name.is_none();
+        let caller = CallerId { is_user, number: sender.caller_id.clone(), asserted };
+        Originator { trunk: sender.trunk.clone(), user, caller, diverted: None }
+    }
+
+    /// The party of a leg, if its request is not at hand: after a takeover, or in a transfer.
+    pub(crate) fn of_leg(cx: &Cx<'_>, leg: &Leg) -> Self {
+        Originator::of_user(cx, leg.trunk.clone(), leg.user.clone())
+    }
+
+    /// A party with the caller ID that the configuration gives it.
+    pub(crate) fn of_user(cx: &Cx<'_>, trunk: Arc<Trunk>, user: Option<UserId>) -> Self {
+        let mut caller = CallerId::default();
+        if let (Some(user), Some(config)) = (&user, &cx.env.config.registrar) {
+            let owner = config.users.owner(user.aor());
+            // From may name anybody in the call of a PBX with foreign callers.
+            caller.is_user = !owner.is_some_and(|owner| owner.foreign_callers);
+            caller.number = caller_id_of(cx, user).filter(|_| caller.is_user);
+            // Only a name that a password has proved is asserted (RFC 3325 §5).
+            caller.asserted = config.policy.auth.as_ref().map(|_| escape_user(user.name()));
+        }
+        Originator { trunk, user, caller, diverted: None }
+    }
+
+    /// The originator of a call in set-up: `forwarder` if there is one, otherwise the caller on leg `a`.
+    pub(crate) fn of_call(
+        cx: &Cx<'_>,
+        a: &Leg,
+        setup: &Setup,
+        forwarder: Option<&Forwarder>,
+    ) -> Self {
+        let mut caller = Originator::of_leg(cx, a);
+        if let Some(id) = &setup.redirections.caller {
+            caller.caller = id.clone();
+        }
+        let Some(Forwarder { trunk, user }) = forwarder else { return caller };
+        let number = user.as_ref().and_then(|user| caller_id_of(cx, user));
+        Originator {
+            trunk: trunk.clone(),
+            user: user.clone(),
+            caller: caller.caller,
+            diverted: Some(DivertedCall { caller_trunk: caller.trunk, number }),
+        }
+    }
+
+    pub(crate) fn trunk(&self) -> &Arc<Trunk> {
+        &self.trunk
+    }
+
+    pub(crate) fn user(&self) -> Option<&UserId> {
+        self.user.as_ref()
+    }
+
+    pub(crate) fn caller_id(&self) -> &CallerId {
+        &self.caller
+    }
+
+    /// The tenant that the requests of this party stay in; `None` for a trunk, and without tenants.
+    pub(crate) fn tenant(&self, cx: &Cx<'_>) -> Option<&str> {
+        let registrar = cx.env.registrar.as_ref().filter(|_| self.trunk.config.users)?;
+        registrar.policy().tenant_of(self.user.as_ref())
+    }
+
+    /// Whether this party may replace or pick up a call. The calls of other tenants do not exist for it.
+    pub(crate) fn may_replace(&self, cx: &Cx<'_>, replaced: &Replaced) -> bool {
+        let Some(tenant) = self.tenant(cx) else { return true };
+        replaced.users.is_empty() || replaced.users.iter().any(|user| user.domain() == tenant)
+    }
+
+    /// Makes the dialog in a REFER of this party unknown, if the party may not replace it.
+    pub(crate) fn confine(&self, cx: &Cx<'_>, referral: Referral) -> Referral {
+        match &referral.replaced {
+            Some(replaced) if !self.may_replace(cx, replaced) => {
+                Referral { replaces: None, replaced: None, unknown: true }
+            }
+            Some(_) | None => referral,
+        }
+    }
+
+    /// Routes a request of this party, or follows the decision of the script or an application.
+    pub(crate) fn route(
+        &self,
+        cx: &mut Cx<'_>,
+        query: &RouteQuery<'_>,
+        decision: &Decision,
+    ) -> Result<Plan, Refuse> {
+        match decision {
+            Decision::None => Ok(cx.env.routing.route(cx.now, &self.trunk, query)?),
+            Decision::Route(to) => Ok(cx.env.routing.route_via(cx.now, &self.trunk, query, to)?),
+            Decision::Reject { status, reason } => {
+                Err(Refuse { cause: Some(RejectCause::Script), ..Refuse::new(*status, reason) })
+            }
+        }
+    }
+
+    /// Describes a request of this party to routing. Its numbers are international already.
+    pub(crate) fn query<'m>(
+        &'m self,
+        cx: &Cx<'_>,
+        message: &'m Message,
+    ) -> Result<RouteQuery<'m>, Refuse> {
+        let writer = self.diverted.as_ref().map_or(&self.trunk, |call| &call.caller_trunk);
+        let mut query = read(message, writer, cx.unix_ms() / 1_000)?;
+        self.present_caller(&mut query, message);
+        query.user = self.user.as_ref();
+        query.tenant = self.tenant(cx);
+        // A request to our Contact at a core registrar is for a user of the domain in `rd`. A phone cannot
+        // use the parameter to make routes see another domain than the registrar does.
+        let policy = cx.env.registrar.as_ref().map(|registrar| registrar.policy());
+        let is_believed = |domain: &&str| {
+            query.tenant.is_none() || policy.is_some_and(|p| p.upstream_of(domain).is_some())
+        };
+        let domain = message.request_uri().ok().and_then(|uri| uri.params().get("rd"));
+        query.ruri_host = domain.filter(is_believed).unwrap_or(query.ruri_host);
+        if let (Some(tenant), Some(policy)) = (query.tenant, policy) {
+            // A `tel:` URI has no host.
+            if query.ruri_host.is_empty() {
+                query.ruri_host = tenant;
+            }
+            query.leaves_tenant = policy.serves(tenant)
+                && policy.serves(query.ruri_host)
+                && !tenant.eq_ignore_ascii_case(query.ruri_host);
+        }
+        Ok(query)
+    }
+
+    /// Adds the numbers that the SBC presents for the caller.
+    fn present_caller<'m>(&'m self, query: &mut RouteQuery<'m>, message: &Message) {
+        if let Some(asserted) = &self.caller.asserted {
+            *query = query.asserting(Some(asserted));
+            query.foreign = &[Field::Pai];
+        }
+        query.caller_id = self.caller.number.as_deref();
+        let is_nameless = identity::is_nobody_at(query.from_user, query.from_host);
+        if let Some(DivertedCall { number, .. }) = &self.diverted {
+            query.from_names = FromNames::Other;
+            // Carriers refuse an extension in From, and want a number of their customer asserted.
+            if self.caller.is_user {
+                query.caller_id = query.caller_id.or(number.as_deref());
+            }
+            // The caller's signature is about the asserted number (RFC 8224 §8), which therefore stays.
+            if !message.has(HeaderName::Identity) {
+                query.asserted_id = number.as_deref();
+            }
+        } else if is_nameless {
+            query.from_names = FromNames::Nobody;
+        }
+        let is_presented = query.caller_id.is_some() || query.asserted_id.is_some();
+        query.withheld = is_nameless || (is_presented && identity::privacy(message) == Some(true));
+    }
+}
+
+/// The `caller-id` of a configured user.
+pub(crate) fn caller_id_of(cx: &Cx<'_>, user: &UserId) -> Option<Arc<str>> {
+    let users = &cx.env.config.registrar.as_ref()?.users;
+    users.owner(users.resolve(user.aor()))?.caller_id.as_deref().map(Arc::from)
+}
+
+/// The application that has to decide about a call before it goes to the targets of `plan`. It decides
+/// neither about emergencies nor after the script.
+pub(crate) fn application_for(plan: &Plan, decision: &Decision) -> Option<Arc<str>> {
+    plan.control.clone().filter(|_| !plan.emergency && *decision == Decision::None)
+}
+
+/// The names in a request that the peer of `trunk` has written.
+fn read<'m>(message: &'m Message, trunk: &Trunk, unix_s: u64) -> Result<RouteQuery<'m>, Refuse> {
+    let bad = |_| Refuse::new(400, "Bad Request: malformed URI");
+    let ruri = message.request_uri().map_err(bad)?;
+    let from = message.from().map_err(|_| Refuse::new(400, ""))?.uri().map_err(bad)?;
+    let to = message.to().map_err(|_| Refuse::new(400, ""))?.uri().map_err(bad)?;
+    if ruri.scheme() == Scheme::Other && ruri.service().is_none() {
+        return Err(Refuse::new(416, ""));
+    }
+    let config = &trunk.config;
+    let pai = match config.trusted || config.headers.accepts(HeaderName::PAssertedIdentity) {
+        true => message.first::<NameAddr<'_>>(HeaderName::PAssertedIdentity).ok().flatten(),
+        false => None,
+    };
+    let pai = pai.and_then(|p| p.uri().ok());
+    let event = message.header(HeaderName::Event);
+    Ok(RouteQuery {
+        method: message.method(),
+        event: event.map(|event| event.split(';').next().unwrap_or(event).trim()),
+        ruri_user: called(ruri),
+        ruri_host: ruri.host(),
+        from_user: from.user().unwrap_or(""),
+        from_host: from.host(),
+        to_user: called(to),
+        to_host: to.host(),
+        pai_user: pai.and_then(|p| p.user()),
+        // In the number, or as a parameter of the whole URI.
+        routing_number: ruri.number_params().get("rn").or_else(|| ruri.params().get("rn")),
+        phones: Phones {
+            ruri: ruri.is_phone(),
+            from: from.is_phone(),
+            to: to.is_phone(),
+            pai: pai.is_some_and(|p| p.is_phone()),
+        },
+        emergency: is_emergency(message),
+        unix_s,
+        ..RouteQuery::default()
+    })
+}
+
+/// The service URN or the user part of a called URI.
+pub(crate) fn called(uri: UriRef<'_>) -> &str {
+    uri.service().or(uri.user()).unwrap_or("")
+}

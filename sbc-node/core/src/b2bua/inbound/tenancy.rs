@@ -1,0 +1,66 @@
+//! The tenants of the parties of a call. The gate between tenants is `registrar/tenants.rs`.
+
+use super::originator::Originator;
+use crate::b2bua::call::Leg;
+use crate::b2bua::env::Cx;
+use crate::b2bua::wire;
+use crate::contract::ReplicatedCall;
+use crate::media::Side;
+use crate::rules::Draft;
+use crate::sip::{Message, UriRef};
+use crate::user_id::UserId;
+
+/// Whether both parties are users, and of different tenants.
+pub(crate) fn are_apart(cx: &Cx<'_>, one: Option<&UserId>, other: Option<&UserId>) -> bool {
+    let has_tenants = cx.env.registrar.as_ref().is_some_and(|r| r.policy().tenants);
+    has_tenants && one.zip(other).is_some_and(|(one, other)| one.domain() != other.domain())
+}
+
+/// Puts the domain of a tenant's user in place of our own address, which many phones call.
+pub(crate) fn name_tenant(cx: &Cx<'_>, by: &Originator, message: &mut Message) {
+    let (Some(registrar), Some(tenant)) = (&cx.env.registrar, by.tenant(cx)) else { return };
+    let policy = registrar.policy();
+    let Some((user, rest)) = message.request_uri_str().split_once('@') else { return };
+    let is_elsewhere = |uri: UriRef<'_>| uri.is_sip() && !policy.serves(uri.host());
+    if !policy.serves(tenant) || !message.request_uri().is_ok_and(is_elsewhere) {
+        return;
+    }
+    let params = rest.find([';', '?']).and_then(|at| rest.get(at..)).unwrap_or("");
+    let mut draft = Draft::renaming(message);
+    if draft.set_request_uri(&format!("{user}@{tenant}{params}")).is_ok()
+        && let Some(changed) = draft.changed()
+    {
+        *message = changed;
+    }
+}
+
+/// The user of a leg that was restored from a record. Records of earlier releases do not name it: it then
+/// follows from the dialog and from the users that the record has for billing.
+pub(crate) fn user_in_record(
+    cx: &Cx<'_>,
+    record: &ReplicatedCall,
+    side: Side,
+    leg: &Leg,
+) -> Option<UserId> {
+    if leg.user.is_some() || !leg.trunk.config.users {
+        return leg.user.clone();
+    }
+    let registrar = cx.env.registrar.as_ref()?;
+    let billing = &record.billing;
+    let uri = UriRef::parse(wire::uri_of(&leg.dialog.remote)).ok()?;
+    let named = uri.user_decoded();
+    // A phone that has called wrote this name itself, unless it is anonymous.
+    if side == Side::A && billing.transfer_of.is_none() {
+        return match registrar.policy().serves(uri.host()) {
+            true => Some(UserId::new(registrar.aor(&named, uri.host()))),
+            false => billing.user.as_deref().map(UserId::new),
+        };
+    }
+    // The earlier release wrote the first domain into the To of every phone that it called.
+    let billed = billing.user.as_deref().or(billing.called_user.as_deref()).map(UserId::new);
+    let billed = billed.filter(|_| registrar.policy().tenants);
+    let domain = billed.as_ref().map_or(uri.host(), UserId::domain);
+    let name =
+        if side == Side::B && !billing.number.is_empty() { &*billing.number } else { &*named };
+    Some(UserId::new(registrar.aor(name, domain)))
+}

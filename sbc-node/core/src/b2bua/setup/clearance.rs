@@ -1,0 +1,254 @@
+//! Decides whether a call may go to the target of a forwarding, a 3xx, a transfer or click-to-dial.
+//!
+//! ```text
+//! contact ─ numbers ─▶ on_request ─▶ route ─▶ application ─▶ limits and fraud profiles (`redirect.rs`)
+//! ```
+//!
+//! A target that a registered user names passes the same steps as a call that this user dials
+//! (`candidate.rs`). For a target that a trunk names, only the routes are asked. The script and the
+//! application may answer later; the contact then waits at the head of the call's redirections.
+
+use std::sync::Arc;
+
+use bytes::{BufMut, BytesMut};
+
+use super::redirect::{target_uri, trunk_of};
+use crate::b2bua::call::{Call, CallKey, Clearance, Contact, Phase, Redirection};
+use crate::b2bua::calls::Calls;
+use crate::b2bua::env::{Candidate, Cx, Refuse};
+use crate::b2bua::inbound::originator::{Originator, application_for, called};
+use crate::b2bua::inbound::tenancy;
+use crate::b2bua::numbers;
+use crate::consult::{Decision, Question, Reply, Subject};
+use crate::contract::{Output, ResolveId};
+use crate::routing::{Field, Plan, RejectCause, RouteQuery};
+use crate::rules::Draft;
+use crate::script::{Hook, HookResult, Scene};
+use crate::sip::{self, Message, UriRef};
+use crate::user_id::UserId;
+
+/// A contact that the call may go to, if the limits allow it.
+pub(super) struct Cleared {
+    pub(super) by: Originator,
+    /// The caller's INVITE for the contact.
+    pub(super) invite: Message,
+    pub(super) plan: Plan,
+    /// The route whose application was asked.
+    pub(super) controlled_route: Option<Arc<str>>,
+}
+
+/// Takes a contact through the steps that are left. `None` if it waits for [`answered`].
+///
+/// # Errors
+/// The call may not go there.
+pub(super) fn clear(
+    cx: &mut Cx<'_>,
+    call: &mut Call,
+    contact: &mut Contact,
+) -> Result<Option<Cleared>, Refuse> {
+    let Phase::Setup(setup) = &call.phase else { return Err(Refuse::new(480, "")) };
+    let by = Originator::of_call(cx, &call.a, setup, contact.forwarder.as_ref());
+    let source = setup.flow.remote.ip();
+    let user = contact.forwarder.as_ref().and_then(|by| by.user.as_ref()).map(Arc::from);
+    if matches!(contact.clearance, Clearance::New) {
+        let invite = readdressed(cx, &by, &setup.invite, &contact.uri)?;
+        contact.clearance = run_script(cx, call, &by, user.clone(), invite);
+    }
+    let Clearance::Decided { invite, decision, route } = &contact.clearance else {
+        return Ok(None);
+    };
+    let plan = plan(cx, &by, invite, contact, decision)?;
+    let invite = invite.clone();
+    if user.is_some()
+        && route.is_none()
+        && let Some(application) = application_for(&plan, decision)
+    {
+        let subject = Subject::of(call.key.id, by.trunk().name().clone(), source, &invite);
+        let subject = Subject { user, ..subject };
+        let question = Question::Control { application, subject, route: plan.route.clone() };
+        if ask(cx, call.key, question, None) {
+            contact.clearance = Clearance::Waiting { invite, route: Some(plan.route) };
+            return Ok(None);
+        }
+    }
+    Ok(Some(Cleared { by, invite, plan, controlled_route: route.clone() }))
+}
+
+/// Takes the answer that a contact waits for. The caller may have given up meanwhile.
+pub(super) fn answered(
+    calls: &mut Calls,
+    cx: &mut Cx<'_>,
+    key: CallKey,
+    mut ticket: Option<u64>,
+    reply: Reply,
+) {
+    calls.with(cx, key, |call, cx| {
+        let Phase::Setup(setup) = &mut call.phase else { return };
+        let Some(Redirection::Contact(contact)) = setup.redirections.left.last() else { return };
+        let Clearance::Waiting { invite, route } = &contact.clearance else { return };
+        let by = Originator::of_call(cx, &call.a, setup, contact.forwarder.as_ref());
+        let invite = invite.clone();
+        let route = route.clone();
+        let clearance = match (reply, ticket.take(), &mut cx.env.script) {
+            (Reply::Found(found), Some(ticket), Some(script)) => {
+                let result = script.resume(ticket, found);
+                scripted(cx, call, &by, invite, result)
+            }
+            (Reply::Controlled(decision), _, _) => Clearance::Decided { invite, decision, route },
+            // A reload has removed the script.
+            (_, _, _) => Clearance::Decided { invite, decision: Decision::None, route },
+        };
+        let next = call.setup_mut().and_then(|setup| setup.redirections.left.last_mut());
+        if let Some(Redirection::Contact(contact)) = next {
+            contact.clearance = clearance;
+        }
+        call.try_redirection(cx);
+    });
+    if let (Some(ticket), Some(script)) = (ticket, &mut cx.env.script) {
+        script.forget(ticket);
+    }
+}
+
+/// Refuses a feature code that forwards calls to a number which a route bars for the dialling phone.
+/// Later the user may have no phone registered, and so no trunk of its own whose routes could apply.
+pub(super) fn check_forwarding(
+    cx: &mut Cx<'_>,
+    code: &Candidate,
+    user: &UserId,
+    to: &str,
+) -> Result<(), Refuse> {
+    let by = code.originator();
+    let invite = readdressed(cx, &by, &code.request.message, &target_uri(user, to))?;
+    let query = by.query(cx, &invite)?;
+    match by.route(cx, &query, &Decision::None) {
+        Err(refuse) if refuse.cause == Some(RejectCause::Blocked) => Err(refuse),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Runs `on_request` for a call that `user` causes.
+fn run_script(
+    cx: &mut Cx<'_>,
+    call: &mut Call,
+    by: &Originator,
+    user: Option<Arc<str>>,
+    invite: Message,
+) -> Clearance {
+    let script = cx.env.script.as_mut().filter(|script| script.has(Hook::Request));
+    let (Some(script), Some(_)) = (script, &user) else {
+        return Clearance::Decided { invite, decision: Decision::None, route: None };
+    };
+    let scene = Scene {
+        user,
+        vars: call.vars.clone(),
+        fields: call.facts.billing.fields.clone(),
+        ..Scene::new(Draft::renaming(&invite), by.trunk().name())
+    };
+    let result = script.run(Hook::Request, scene);
+    scripted(cx, call, by, invite, result)
+}
+
+/// Applies the result of `on_request`.
+fn scripted(
+    cx: &mut Cx<'_>,
+    call: &mut Call,
+    by: &Originator,
+    mut invite: Message,
+    mut result: HookResult,
+) -> Clearance {
+    let decision = loop {
+        match result {
+            HookResult::Done(scene, decision) => {
+                if let Some(mut changed) = scene.draft.changed() {
+                    let renamed = numbers::renamed(&invite, &changed);
+                    numbers::internationalise(&mut changed, &by.trunk().config, &renamed);
+                    invite = changed;
+                }
+                call.vars = scene.vars;
+                call.facts.billing.fields = scene.fields;
+                break decision;
+            }
+            HookResult::Failed(None) => break Decision::None,
+            HookResult::Failed(Some(status)) => {
+                break Decision::Reject { status, reason: "".into() };
+            }
+            HookResult::Waits(ticket, look_up) => {
+                if ask(cx, call.key, Question::LookUp(look_up), Some(ticket)) {
+                    return Clearance::Waiting { invite, route: None };
+                }
+                let Some(script) = &mut cx.env.script else { break Decision::None };
+                result = script.resume(ticket, Err("too many look-ups wait".into()));
+            }
+        }
+    };
+    Clearance::Decided { invite, decision, route: None }
+}
+
+/// Asks a service about a call; `false` if too many questions wait already.
+fn ask(cx: &mut Cx<'_>, call: CallKey, question: Question, ticket: Option<u64>) -> bool {
+    if cx.env.candidates.is_full() {
+        cx.env.stats.unconsulted += 1;
+        return false;
+    }
+    let id = ResolveId(cx.next_id());
+    cx.env.candidates.diverted.insert(id, (call, ticket));
+    cx.env.out.push_back(Output::Ask { id, question: Box::new(question) });
+    true
+}
+
+/// Routes the INVITE for a contact.
+fn plan(
+    cx: &mut Cx<'_>,
+    by: &Originator,
+    invite: &Message,
+    contact: &Contact,
+    decision: &Decision,
+) -> Result<Plan, Refuse> {
+    let uri = UriRef::parse(&contact.uri).map_err(|_| Refuse::new(480, ""))?;
+    let number = called(uri);
+    let query = by.query(cx, invite)?;
+    // An emergency number counts before its translation too.
+    let emergency = query.emergency || cx.env.routing.table().is_emergency(number);
+    let query = RouteQuery { emergency, ..query };
+    let routed = by.route(cx, &query, decision);
+    // A phone names only numbers and users, a server may name the trunk too.
+    if contact.from.config.users || *decision != Decision::None {
+        return routed;
+    }
+    let Some((trunk, peer)) = trunk_of(cx, &contact.from, uri) else { return routed };
+    let number = match routed {
+        // Only a URI without a number stands for the trunk itself: its parameters name the target.
+        _ if contact.referred && (!number.is_empty() || trunk.id != contact.from.id) => {
+            return routed;
+        }
+        // A redirection does not reach numbers that its user may not call.
+        Err(refuse) if !contact.referred && refuse.cause != Some(RejectCause::NoTrunk) => {
+            return Err(refuse);
+        }
+        // The redirecting server knows which format this trunk wants, so the number is not translated.
+        Ok(_) | Err(_) => number.to_owned(),
+    };
+    Ok(cx.env.routing.route_to(cx.now, by.trunk(), &query, &trunk, peer, number))
+}
+
+/// An INVITE with another Request-URI, which is read as if `by` had dialled it.
+fn readdressed(
+    cx: &Cx<'_>,
+    by: &Originator,
+    invite: &Message,
+    uri: &str,
+) -> Result<Message, Refuse> {
+    let bytes = invite.as_bytes();
+    let rest =
+        memchr::memchr(b'\n', bytes).and_then(|end| bytes.get(end + 1..)).unwrap_or_default();
+    let mut text = BytesMut::with_capacity(bytes.len() + uri.len());
+    text.put_slice(b"INVITE ");
+    text.put_slice(uri.as_bytes());
+    text.put_slice(b" SIP/2.0\r\n");
+    text.put_slice(rest);
+    let parsed = sip::parse(text.freeze(), &cx.env.config.limits);
+    let mut invite = parsed.map_err(|_| Refuse::new(480, ""))?;
+    tenancy::name_tenant(cx, by, &mut invite);
+    numbers::internationalise(&mut invite, &by.trunk().config, &[Field::RequestUri]);
+    Ok(invite)
+}

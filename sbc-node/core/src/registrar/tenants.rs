@@ -1,0 +1,139 @@
+//! The gate between tenants: the users that a request of a tenant can name.
+//!
+//! Every request for a user is resolved here, whatever its method and the form of its URI. A `tenant`
+//! of `None` stands for a sender outside all tenants: a trunk, or any sender if domains are not tenants.
+
+use super::auth::is_number;
+use super::{ANONYMOUS, Device, Invalid, Registrar, RegistrarPolicy, Users, register};
+use crate::sip::{Method, UriRef};
+use crate::user_id::UserId;
+
+/// Numbers without `+` are extensions or short aliases if they have fewer digits.
+const PUBLIC_DIGITS_MIN: usize = 7;
+
+/// Whether an alias is a number, or a block of numbers, of the public network.
+pub fn is_public_number(alias: &str) -> bool {
+    let number = alias.strip_suffix('*').unwrap_or(alias);
+    is_number(number) && (number.starts_with('+') || number.len() >= PUBLIC_DIGITS_MIN)
+}
+
+/// A request names a user of another tenant, or a GRUU that the SBC did not make. The sender gets 404,
+/// whether or not such a user exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotReachable;
+
+/// An operator has named a user without its domain, and the name does not tell the tenant.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("name one of {}", .0.join(", "))]
+pub struct AmbiguousUser(Vec<String>);
+
+impl RegistrarPolicy {
+    /// The tenant that confines the requests of a phone. `user` is `None` if the phone is anonymous and
+    /// was not challenged.
+    pub fn tenant_of<'a>(&self, user: Option<&'a UserId>) -> Option<&'a str> {
+        if !self.tenants {
+            return None;
+        }
+        match user.map(UserId::domain).filter(|domain| self.serves(domain)) {
+            Some(domain) => Some(domain),
+            // Without any authentication, a phone can claim every domain anyway.
+            None if self.auth.is_none() && self.upstream.is_empty() => None,
+            // A tenant without users.
+            None => Some(ANONYMOUS),
+        }
+    }
+
+    /// Completes the name of a user that an operator gives without its domain: with the only tenant that
+    /// has such a user. Names with a domain stay as they are, and so do all names without tenants.
+    ///
+    /// # Errors
+    /// Several tenants have the user, or none is known to have it.
+    pub fn qualify(&self, users: &Users, name: &str) -> Result<String, AmbiguousUser> {
+        if !self.tenants || name.contains('@') {
+            return Ok(name.to_owned());
+        }
+        let mut choices: Vec<String> = self.domains.iter().map(|d| format!("{name}@{d}")).collect();
+        let is_known = |aor: &String| users.knows(aor) || users.get(aor).is_some();
+        if choices.iter().any(is_known) {
+            choices.retain(is_known);
+        }
+        match &*choices {
+            [only] => Ok(only.clone()),
+            _ => Err(AmbiguousUser(choices)),
+        }
+    }
+}
+
+impl Registrar {
+    /// The address of record and device that a request names inside the sender's tenant. `user` is the
+    /// user part after number translation, `uri` the Request-URI.
+    ///
+    /// # Errors
+    /// The request names somebody outside.
+    pub fn in_tenant(
+        &self,
+        tenant: Option<&str>,
+        user: &str,
+        uri: &UriRef<'_>,
+    ) -> Result<(String, Device), NotReachable> {
+        // A `tel:` URI, an address of the SBC and any unknown host mean the sender's own domain.
+        let host = match tenant {
+            Some(tenant) if !self.policy.serves(uri.host()) => tenant,
+            Some(_) | None => self.served(user, uri.host()),
+        };
+        let (aor, device) = self.named_at(user, host, uri).map_err(|Invalid| NotReachable)?;
+        // The result counts, because a GRUU or the parameter `rd` may name another domain than the host.
+        let domain = aor.rsplit('@').next().unwrap_or_default();
+        if tenant.is_some_and(|tenant| !tenant.eq_ignore_ascii_case(domain)) {
+            return Err(NotReachable);
+        }
+        Ok((aor, device))
+    }
+
+    /// Like [`Registrar::in_tenant`], for a request that a route leads to the phones. Calls and messages
+    /// also reach other tenants by their public numbers, as they do from a carrier.
+    ///
+    /// # Errors
+    /// The request names somebody outside in another way.
+    pub fn callee(
+        &self,
+        tenant: Option<&str>,
+        method: &Method,
+        user: &str,
+        uri: &UriRef<'_>,
+    ) -> Result<(String, Device), NotReachable> {
+        let (aor, device) = self.in_tenant(tenant, user, uri)?;
+        let may_leave = tenant.is_some() && matches!(method, Method::Invite | Method::Message);
+        if may_leave
+            && is_public_number(user)
+            && let Some(domain) = self.users.domain_of(user)
+        {
+            return Ok((register::called(&self.users, user, domain), device));
+        }
+        Ok((aor, device))
+    }
+}
+
+impl Users {
+    /// The public numbers that several domains have, each with these domains, in order. With tenants,
+    /// calls from carriers to such a number reach nobody.
+    pub fn contested_numbers(&self) -> Vec<(&str, Vec<&str>)> {
+        let aors = self.iter().flat_map(|(_, user)| &user.aors).map(|aor| &**aor);
+        let addresses = self.aliases().map(|(alias, _)| alias).chain(aors);
+        let mut contested: Vec<(&str, &str)> = addresses
+            .filter_map(|address| address.split_once('@'))
+            .filter(|(number, _)| is_public_number(number) && self.claims(number) == Some(None))
+            .collect();
+        contested.sort_unstable();
+        contested.dedup();
+        let by_number = contested.chunk_by(|a, b| a.0 == b.0);
+        by_number
+            .filter_map(|all| Some((all.first()?.0, all.iter().map(|a| a.1).collect())))
+            .collect()
+    }
+
+    /// Whether another domain has exactly this public number, or this block.
+    pub fn is_number_of_another(&self, domain: &str, number: &str) -> bool {
+        is_public_number(number) && self.claims(number).is_some_and(|owner| owner != Some(domain))
+    }
+}

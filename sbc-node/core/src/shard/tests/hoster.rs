@@ -1,0 +1,315 @@
+//! A hoster with two tenants, for tests: the phones of `a.example` are at B, those of `b.example` at C,
+//! and A is a trusted carrier.
+
+use std::sync::Arc;
+
+use super::basic::{SDP_A, SDP_B, sdp};
+use super::users;
+use super::world::*;
+use crate::b2bua::{Control, Dial};
+use crate::digest::{Account, Algorithm, Answerer};
+use crate::media::Side;
+use crate::registrar::{User, UserSettings, Users};
+use crate::routing::{RouteConfig, RouteMatch, RouteTarget, Transfers, UserMatch};
+use crate::sip::{HeaderName, Message};
+
+pub(super) const ANONYMOUS: &str = "\"Anonymous\" <sip:anonymous@anonymous.invalid>";
+
+/// Both tenants have the users 100 to 102, with the numbers +4930111… and +4940222…. User 102 has no
+/// caller ID, and 101 has a short alias: 200 and 300. The routes lead everything to the phones, except
+/// the calls of phones to numbers outside.
+pub(super) fn hoster() -> Settings {
+    let mut settings = users::settings(true);
+    settings.pbx.trusted = true;
+    settings.one.transfers = Transfers::CarryOut;
+    settings.one.peers[0].host = "a.example".into();
+    settings.two.peers = vec![peer("192.0.2.77")];
+    settings.two.enabled = false;
+    settings.routes = vec![
+        route(prefixes(&["+4930111", "+4940222"]), to("one")),
+        route(RouteMatch { trunks: vec!["one".into()], ..prefixes(&["+"]) }, to("pbx")),
+        route(RouteMatch::default(), to("one")),
+    ];
+    let registrar = settings.registrar.as_mut().unwrap();
+    let mut policy = (*registrar.policy).clone();
+    policy.domains = vec!["a.example".into(), "b.example".into()];
+    policy.tenants = true;
+    policy.auth.as_mut().unwrap().realm = "a.example".into();
+    policy.codes.always = Some("21".into());
+    registrar.policy = Arc::new(policy);
+    let mut users = Users::default();
+    for (domain, prefix, short) in [("a.example", "+4930111", 200), ("b.example", "+4940222", 300)]
+    {
+        for name in ["100", "101", "102"] {
+            let aor = format!("{name}@{domain}");
+            let user = User {
+                md5: Some(Algorithm::Md5.ha1(name, domain, domain).into()),
+                aors: vec![aor.as_str().into()],
+                caller_id: (name != "102").then(|| format!("{prefix}{name}").into()),
+                ..User::default()
+            };
+            assert!(users.insert(&aor, user));
+            assert!(users.alias(&format!("{prefix}{name}@{domain}"), &aor));
+        }
+        assert!(users.alias(&format!("{short}@{domain}"), &format!("101@{domain}")));
+    }
+    registrar.users = Arc::new(users);
+    settings
+}
+
+pub(super) fn route(matches: RouteMatch, target: RouteTarget) -> RouteConfig {
+    RouteConfig {
+        name: "route".into(),
+        matches,
+        target,
+        strip: 0,
+        prefix: "".into(),
+        control: None,
+    }
+}
+
+pub(super) fn to(trunk: &str) -> RouteTarget {
+    RouteTarget::To(trunk.into())
+}
+
+pub(super) fn prefixes(prefixes: &[&str]) -> RouteMatch {
+    let ruri = Some(UserMatch::Prefix(prefixes.iter().map(|prefix| (*prefix).into()).collect()));
+    RouteMatch { ruri, ..RouteMatch::default() }
+}
+
+/// The phone of a user, by its address of record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Phone(pub(super) &'static str);
+
+pub(super) const A100: Phone = Phone("100@a.example");
+pub(super) const A101: Phone = Phone("101@a.example");
+pub(super) const A102: Phone = Phone("102@a.example");
+pub(super) const B100: Phone = Phone("100@b.example");
+pub(super) const B101: Phone = Phone("101@b.example");
+
+impl Phone {
+    pub(super) fn who(self) -> Who {
+        if self.0.ends_with("a.example") { Who::B } else { Who::C }
+    }
+
+    fn contact(self) -> String {
+        format!("sip:{}@{}", self.0.replace('@', "."), self.who().addr())
+    }
+
+    /// Sends a request outside dialogs and answers its challenge.
+    pub(super) fn sends(self, w: &mut World, method: &str, uri: &str, rest: &str) {
+        self.sends_as(w, &format!("<sip:{}>", self.0), method, uri, rest);
+    }
+
+    pub(super) fn sends_as(self, w: &mut World, from: &str, method: &str, uri: &str, rest: &str) {
+        let (name, domain) = self.0.split_once('@').unwrap();
+        let to = if method == "REGISTER" { format!("sip:{}", self.0) } else { uri.to_owned() };
+        let call_id = w.branch();
+        let send = |w: &mut World, seq: u32, credentials: &str| {
+            let text = format!(
+                "{method} {uri} SIP/2.0\nVia: SIP/2.0/UDP {};branch={};rport\nMax-Forwards: 70\n\
+                 From: {from};tag=phone\nTo: <{to}>\nCall-ID: {call_id}\nCSeq: {seq} {method}\n\
+                 Contact: <{}>\n{credentials}{rest}",
+                self.who().addr(),
+                w.branch(),
+                self.contact()
+            );
+            w.says(self.who(), &text);
+        };
+        send(w, 1, "");
+        let reply = received(w, self.who()).pop().unwrap();
+        let (challenge, header) = match reply.status() {
+            Some(401) => (HeaderName::WwwAuthenticate, "Authorization"),
+            Some(407) => (HeaderName::ProxyAuthenticate, "Proxy-Authorization"),
+            _ => return,
+        };
+        let account = Account { username: name.into(), realm: None, password: domain.into() };
+        let mut answerer = Answerer::choose(reply.values(challenge), &account).unwrap();
+        send(w, 2, &format!("{header}: {}\n", answerer.authorize(method, uri, b"", "cn")));
+    }
+
+    pub(super) fn calls(self, w: &mut World, uri: &str) {
+        self.sends(w, "INVITE", uri, &sdp(SDP_A));
+    }
+
+    /// The last request outside dialogs that the phone has got.
+    pub(super) fn got(self, w: &World) -> Option<Message> {
+        let is_new = |m: &Message| m.request_uri_str() == self.contact() && m.to_tag().is_none();
+        received(w, self.who()).into_iter().rfind(|m| m.is_request() && is_new(m))
+    }
+
+    /// Answers the last INVITE, and returns it.
+    pub(super) fn answers(self, w: &mut World) -> Message {
+        let invite = self.got(w).unwrap_or_else(|| panic!("{self:?} is not called\n{}", w.ladder));
+        let rest = format!("Contact: <{}>\n{}", self.contact(), sdp(SDP_B));
+        w.answer(self.who(), &invite, 200, "phone", &rest);
+        invite
+    }
+
+    /// Sends a REFER in the dialog of an INVITE that the phone has answered.
+    pub(super) fn refers(self, w: &mut World, invite: &Message, uri: &str) {
+        let text = format!(
+            "REFER {} SIP/2.0\nVia: SIP/2.0/UDP {};branch={};rport\nMax-Forwards: 70\n\
+             From: {};tag=phone\nTo: {}\nCall-ID: {}\nCSeq: 1 REFER\nContact: <{}>\nRefer-To: <{uri}>\n",
+            invite.contact().unwrap().unwrap().uri_str,
+            self.who().addr(),
+            w.branch(),
+            invite.header(HeaderName::To).unwrap(),
+            invite.header(HeaderName::From).unwrap(),
+            invite.call_id().unwrap(),
+            self.contact()
+        );
+        w.says(self.who(), &text);
+    }
+
+    /// The last final response that a phone of this tenant has got.
+    pub(super) fn status(self, w: &World) -> Option<u16> {
+        last_status(w, self.who())
+    }
+}
+
+/// A running hoster whose phones are registered.
+pub(super) struct Hoster {
+    pub(super) w: World,
+    registrar: crate::contract::RegistrarConfig,
+}
+
+/// Every way in which a user makes the SBC call somebody.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    Dial,
+    DialAnonymously,
+    Forward,
+    ForwardBusy,
+    Redirect,
+    Transfer,
+    TransferByApi,
+    ClickToDial,
+}
+
+impl Cause {
+    pub(super) const ALL: [Cause; 8] = [
+        Cause::Dial,
+        Cause::DialAnonymously,
+        Cause::Forward,
+        Cause::ForwardBusy,
+        Cause::Redirect,
+        Cause::Transfer,
+        Cause::TransferByApi,
+        Cause::ClickToDial,
+    ];
+}
+
+impl Hoster {
+    pub(super) fn begin(settings: Settings) -> Hoster {
+        let registrar = settings.registrar.clone().unwrap();
+        let mut w = settings.begin();
+        w.core.start_script(w.now);
+        for phone in [A100, A101, A102, B100, B101] {
+            let domain = phone.0.split_once('@').unwrap().1;
+            phone.sends(&mut w, "REGISTER", &format!("sip:{domain}"), "");
+            assert_eq!(phone.status(&w), Some(200));
+        }
+        w.seen.clear();
+        Hoster { w, registrar }
+    }
+
+    pub(super) fn set(&self, phone: Phone, settings: UserSettings) {
+        self.registrar.settings.set(phone.0, Some(settings)).unwrap();
+    }
+
+    /// The carrier calls the public number of a user.
+    pub(super) fn carrier_calls(&mut self, phone: Phone, headers: &str) {
+        let prefix = if phone.who() == Who::B { "+4930111" } else { "+4940222" };
+        let uri = format!("sip:{prefix}{}@10.0.0.9", phone.0.split_once('@').unwrap().0);
+        let branch = self.w.branch();
+        let text = format!(
+            "INVITE {uri} SIP/2.0\nVia: SIP/2.0/UDP 10.0.0.1:5060;branch={branch}\nMax-Forwards: 70\n\
+             From: <sip:+4989555@10.0.0.1>;tag=carrier\nTo: <{uri}>\nCall-ID: {branch}\nCSeq: 1 INVITE\n\
+             Contact: <sip:carrier@10.0.0.1>\n{headers}{}",
+            sdp(SDP_A)
+        );
+        self.w.says(Who::A, &text);
+    }
+
+    /// Sets up a call from the carrier to a user. Returns the INVITE that the phone has got.
+    pub(super) fn talks(&mut self, phone: Phone) -> Message {
+        self.carrier_calls(phone, "");
+        let invite = phone.answers(&mut self.w);
+        acknowledge(&mut self.w, Who::A);
+        invite
+    }
+
+    /// The user of `phone` causes a call to a URI. Where the feature takes no URI, it gets the user
+    /// part and host.
+    pub(super) fn causes(&mut self, phone: Phone, cause: Cause, uri: &str) {
+        let target = uri.split([':', ';']).nth(1).unwrap();
+        match cause {
+            Cause::Dial => phone.calls(&mut self.w, uri),
+            Cause::DialAnonymously => {
+                let rest = format!("P-Preferred-Identity: <sip:{}>\n{}", phone.0, sdp(SDP_A));
+                phone.sends_as(&mut self.w, ANONYMOUS, "INVITE", uri, &rest);
+            }
+            Cause::Forward => {
+                self.set(phone, UserSettings { always: Some(target.into()), ..Default::default() });
+                self.carrier_calls(phone, "");
+            }
+            Cause::ForwardBusy => {
+                self.set(phone, UserSettings { busy: Some(target.into()), ..Default::default() });
+                self.carrier_calls(phone, "");
+                let invite = phone.got(&self.w).unwrap();
+                self.w.answer(phone.who(), &invite, 486, "phone", "");
+            }
+            Cause::Redirect => {
+                self.carrier_calls(phone, "");
+                let invite = phone.got(&self.w).unwrap();
+                self.w.answer(phone.who(), &invite, 302, "phone", &format!("Contact: <{uri}>\n"));
+            }
+            Cause::Transfer => {
+                let invite = self.talks(phone);
+                phone.refers(&mut self.w, &invite, uri);
+            }
+            Cause::TransferByApi => {
+                self.talks(phone);
+                let call = self.w.core.calls().next().unwrap().id;
+                self.w.control(call, &Control::Connect { stays: Side::B, to: uri.into() }).unwrap();
+            }
+            Cause::ClickToDial => {
+                if self.w.dial(&Dial { user: phone.0.into(), to: target.into() }).is_ok() {
+                    phone.answers(&mut self.w);
+                }
+            }
+        }
+    }
+
+    /// The last INVITE outside dialogs that the carrier has got.
+    pub(super) fn carrier_got(&self) -> Option<Message> {
+        received(&self.w, Who::A).into_iter().rfind(|m| m.is_request() && m.to_tag().is_none())
+    }
+}
+
+/// Acknowledges the last 2xx to an INVITE that a peer has got.
+pub(super) fn acknowledge(w: &mut World, who: Who) {
+    let ok = received(w, who).into_iter().rfind(|m| m.status() == Some(200)).unwrap();
+    let text = format!(
+        "ACK {} SIP/2.0\nVia: SIP/2.0/UDP {};branch={}\nMax-Forwards: 70\nFrom: {}\nTo: {}\n\
+         Call-ID: {}\nCSeq: {} ACK\n",
+        ok.contact().unwrap().unwrap().uri_str,
+        who.addr(),
+        w.branch(),
+        ok.header(HeaderName::From).unwrap(),
+        ok.header(HeaderName::To).unwrap(),
+        ok.call_id().unwrap(),
+        ok.cseq().unwrap().number
+    );
+    w.says(who, &text);
+}
+
+pub(super) fn received(w: &World, who: Who) -> Vec<Message> {
+    let all = w.seen.get(&who).into_iter().flatten();
+    all.map(|data| crate::sip::parse(data.clone(), &Default::default()).unwrap()).collect()
+}
+
+pub(super) fn last_status(w: &World, who: Who) -> Option<u16> {
+    received(w, who).iter().filter_map(Message::status).rfind(|status| *status >= 200)
+}

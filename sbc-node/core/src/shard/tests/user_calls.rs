@@ -1,0 +1,161 @@
+//! Every call that a user causes passes that user's routes, script and application, and loops end.
+
+use super::hoster::*;
+use super::scripts::{Verdict, script};
+use super::world::*;
+use crate::consult::{Decision, Question, Reply};
+use crate::contract::{Command, Input};
+use crate::registrar::UserSettings;
+use crate::routing::{RouteMatch, RouteTarget, UserMatch};
+use crate::rules::{Name, Part};
+use crate::script::Hook;
+
+const PREMIUM: &str = "sip:+1900555@b.example";
+
+#[test]
+fn a_barring_holds_however_its_user_causes_the_call() {
+    let premium = || prefixes(&["+1900"]);
+    let barrings = [
+        (RouteMatch { users: vec![B100.0.into()], ..premium() }, B101),
+        (RouteMatch { tenants: vec!["b.example".into()], ..premium() }, A100),
+        (RouteMatch { from_domains: vec!["b.example".into()], ..premium() }, A100),
+        (RouteMatch { domains: vec!["b.example".into()], ..premium() }, A100),
+        (RouteMatch { from: Some(UserMatch::Prefix(vec!["100".into()])), ..premium() }, B101),
+    ];
+    for (matches, free) in barrings {
+        for cause in Cause::ALL {
+            for uri in ["sip:+1900555@203.0.113.9", "tel:+1900555"] {
+                for (phone, is_barred) in [(B100, true), (free, false)] {
+                    let mut settings = hoster();
+                    settings.routes.insert(0, route(matches.clone(), RouteTarget::Reject(403)));
+                    let mut h = Hoster::begin(settings);
+                    h.causes(phone, cause, uri);
+                    let what = format!("{phone:?} {cause:?} {uri} {matches:?}");
+                    assert_eq!(h.carrier_got().is_none(), is_barred, "{what}\n{}", h.w.ladder);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_code_cannot_forward_to_a_barred_number() {
+    let mut settings = hoster();
+    settings.routes.insert(0, route(prefixes(&["+1900"]), RouteTarget::Reject(403)));
+    let mut h = Hoster::begin(settings);
+    B100.calls(&mut h.w, "sip:*21*+1900555%23@b.example");
+    assert_eq!(B100.status(&h.w), Some(403));
+    assert!(h.w.settings.is_empty());
+}
+
+fn prepaid() -> Hoster {
+    let mut settings = hoster();
+    settings.routes[1].control = Some("credit".into());
+    Hoster::begin(settings)
+}
+
+#[test]
+fn the_application_of_the_route_decides_once_about_every_call_of_a_user() {
+    let no_credit = Decision::Reject { status: 402, reason: "".into() };
+    for cause in Cause::ALL {
+        for decision in [Decision::None, no_credit.clone()] {
+            let mut h = prepaid();
+            h.causes(B100, cause, PREMIUM);
+            assert!(h.carrier_got().is_none(), "{cause:?} does not wait");
+            let Some((id, Question::Control { subject, .. })) = h.w.questions.pop_front() else {
+                panic!("{cause:?} asks nobody\n{}", h.w.ladder);
+            };
+            assert_eq!((subject.user.as_deref(), &*subject.called), (Some(B100.0), "+1900555"));
+            let is_allowed = decision == Decision::None;
+            h.w.input(Input::Answered { id, reply: Reply::Controlled(decision) });
+            assert_eq!(h.carrier_got().is_some(), is_allowed, "{cause:?}\n{}", h.w.ladder);
+            assert!(h.w.questions.is_empty());
+        }
+    }
+}
+
+#[test]
+fn a_forwarded_call_that_ends_while_its_application_decides_is_not_made() {
+    let mut h = prepaid();
+    h.causes(B100, Cause::Forward, PREMIUM);
+    let (id, _) = h.w.questions.pop_front().unwrap();
+    let call = h.w.core.calls().next().unwrap().id;
+    h.w.input(Input::Command(Command::Hangup(call)));
+    h.w.input(Input::Answered { id, reply: Reply::Controlled(Decision::None) });
+    assert!(h.carrier_got().is_none());
+    h.w.assert_clean();
+}
+
+#[test]
+fn the_script_may_look_up_and_refuse_every_call_of_a_user() {
+    for cause in Cause::ALL {
+        for credit in [Some("5"), None] {
+            let act = script(|hook, scene, found| {
+                let is_premium = Name::RequestUri.part(Part::User, &scene.draft) == "+1900555";
+                if hook != Hook::Request || !is_premium {
+                    return Verdict::Go(Decision::None);
+                }
+                assert_eq!((scene.user.as_deref(), &*scene.trunk), (Some(B100.0), "one"));
+                match found {
+                    None => Verdict::Ask("credit"),
+                    Some(Ok(Some(_))) => Verdict::Go(Decision::None),
+                    Some(_) => Verdict::Go(Decision::Reject { status: 402, reason: "".into() }),
+                }
+            });
+            let mut h = Hoster::begin(Settings { script: Some(act), ..hoster() });
+            h.causes(B100, cause, PREMIUM);
+            let (id, _) =
+                h.w.questions.pop_front().unwrap_or_else(|| panic!("{cause:?} asks nobody"));
+            let reply = Reply::Found(Ok(credit.map(Into::into)));
+            h.w.input(Input::Answered { id, reply });
+            assert_eq!(h.carrier_got().is_some(), credit.is_some(), "{cause:?}\n{}", h.w.ladder);
+        }
+    }
+}
+
+#[test]
+fn the_user_that_causes_a_call_pays_for_it() {
+    for cause in Cause::ALL {
+        let mut h = Hoster::begin(hoster());
+        h.causes(B100, cause, PREMIUM);
+        let invite = h.carrier_got().unwrap();
+        h.w.answer(Who::A, &invite, 603, "carrier", "");
+        let is_outgoing = |cdr: &&crate::contract::Cdr| &*cdr.billing.number == "+1900555";
+        let cdr = h.w.cdrs.iter().find(is_outgoing).unwrap();
+        assert_eq!(cdr.billing.user.as_deref(), Some(B100.0), "{cause:?}");
+    }
+}
+
+#[test]
+fn rfc5806_a_call_that_a_carrier_brings_back_is_not_forwarded_again() {
+    let mobile = "sip:+4915112345@b.example";
+    for (headers, is_loop) in [
+        ("Diversion: <sip:+4917000@x>, <sip:+4940222100@10.0.0.9>\n", true),
+        ("Diversion: <sip:+4917000@x>\nDiversion: <tel:040-222100>\n", true),
+        ("Diversion: <sip:015112345@x>;reason=unconditional\n", true),
+        (
+            "History-Info: <sip:+4915112345@x>;index=1, <sip:+4940222100@x;cause=302>;index=1.1\n",
+            true,
+        ),
+        // Another carrier hosts the user's number, and sends its calls here.
+        ("Diversion: <sip:+4940222100@x>\n", false),
+        ("Diversion: <sip:+4917000@x>, <sip:100@x>\n", false),
+        ("History-Info: <sip:+4940222100@x>;index=1, <sip:+4940222100@y>;index=1.1\n", false),
+    ] {
+        for by_phone in [false, true] {
+            let mut h = Hoster::begin(hoster());
+            if !by_phone {
+                h.set(
+                    B100,
+                    UserSettings { always: Some("+4915112345".into()), ..Default::default() },
+                );
+            }
+            h.carrier_calls(B100, headers);
+            if let Some(invite) = B100.got(&h.w) {
+                h.w.answer(Who::C, &invite, 302, "phone", &format!("Contact: <{mobile}>\n"));
+            }
+            assert_eq!(h.carrier_got().is_none(), is_loop, "{headers}");
+            assert_eq!(last_status(&h.w, Who::A), is_loop.then_some(480), "{headers}");
+        }
+    }
+}
