@@ -191,6 +191,7 @@ impl Context {
             cluster.configured(&core);
         }
         self.give(&core, opened).await;
+        self.forget_removed(&running.config, &new).await;
         let retiring = retiring(&core.interfaces, &running);
         self.running.store(Arc::new(Running {
             path: running.path.clone(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use hashbrown::HashSet;
 use sbc_cluster::Command;
+use sbc_core::contract::RegistrarConfig;
 use sbc_core::registrar::{ChangedSettings, UserSettings};
 use sbc_files::users::Edit;
 use tokio::sync::mpsc;
@@ -11,6 +12,7 @@ use tokio::sync::mpsc;
 use super::context::Context;
 use super::replication::Replication;
 use super::users::UsersError;
+use crate::config::Config;
 use crate::store::items::{ItemChange, ItemError};
 use crate::store::users as stored;
 
@@ -86,6 +88,28 @@ impl Context {
         // From now on those of the file apply, which an operator may edit.
         registrar.settings.set(aor, None)?;
         Ok(())
+    }
+
+    /// Deletes the settings of the users that `before` had and `after` has not.
+    pub(super) async fn forget_removed(&self, before: &Config, after: &Config) {
+        let (Some(before), Some(after)) = (&before.registrar, &after.registrar) else { return };
+        for user in after.removed_since(before) {
+            self.forget_settings(after, user.aor()).await;
+        }
+    }
+
+    /// Deletes the settings that a user has changed, on all nodes.
+    pub(super) async fn forget_settings(&self, registrar: &RegistrarConfig, aor: &str) {
+        if registrar.settings.get(aor).is_none() || registrar.settings.set(aor, None).is_err() {
+            return;
+        }
+        let Some(cluster) = &self.cluster else { return };
+        match cluster.items.write(Command::delete_item(&stored::settings_key(aor))).await {
+            Ok(()) | Err(ItemError::NotYet) => {}
+            Err(error) => {
+                tracing::warn!(user = aor, %error, "settings of a removed user stay stored")
+            }
+        }
     }
 
     /// Stores the settings that users change by feature codes.

@@ -101,11 +101,31 @@ impl Context {
         if let Some(row) = &row {
             row.check().and_then(|()| source.accepts(row)).map_err(EditError::Bad)?;
         }
+        if let Edit::Add(_) = edit {
+            self.forget_former_owner(&source, &name, &realm).await;
+        }
         let key = stored::user_key(&name, &realm);
         let value = stored::user_out(&SharedUser { name, realm, row });
         cluster.items.write(Command::put_item(&key, None, value)).await?;
         self.take_shared(cluster).await;
         Ok(())
+    }
+
+    /// Deletes settings that a former user of this name has left in the cluster: an earlier release has
+    /// removed it, or it left the configuration while all nodes were stopped.
+    async fn forget_former_owner(&self, source: &Source, name: &str, realm: &str) {
+        let running = self.running.load_full();
+        let Some(registrar) = running.config.registrar.as_ref().filter(|r| r.knows_all_users())
+        else {
+            return;
+        };
+        for domain in source.domains.iter().filter(|domain| !source.tenants || ***domain == *realm)
+        {
+            let aor = format!("{name}@{domain}");
+            if !registrar.users.has(&aor) {
+                self.forget_settings(registrar, &aor).await;
+            }
+        }
     }
 
     /// Follows the users and settings of the cluster.
@@ -154,6 +174,7 @@ impl Context {
         core.registrar = Some(running.keys.add_to(registrar.clone()));
         let core = Arc::new(core);
         self.give(&core, Vec::new()).await;
+        self.forget_removed(&running.config, &config).await;
         self.running.store(Arc::new(Running { config, core, ..(*running).clone() }));
     }
 }

@@ -9,6 +9,7 @@ use sbc_core::presence::{
     CallPhase, Document, HeldDocument, HeldWatcher, Mwi, Package, Row, StoredMessage, Tuple,
     UserCall, Value, WatcherRoute,
 };
+use sbc_core::user_id::UserId;
 use sbc_proto::record::v1 as wire;
 
 use super::binding::{Names, aor_key};
@@ -127,6 +128,7 @@ fn watcher_out(held: &HeldWatcher, names: &Names) -> wire::WatcherState {
     let Flow { interface, transport, .. } = held.way.flow;
     let dialog = wire::Leg {
         interface: names.name(interface),
+        user: held.subscriber.as_ref().map(UserId::to_string).unwrap_or_default(),
         transport: transport_out(transport).into(),
         ..dialog_out(&held.dialog)
     };
@@ -171,6 +173,7 @@ fn watcher_in(
         package,
         event: state.event.into(),
         dialog: dialog_in(&d),
+        subscriber: Some(d.user).filter(|user| !user.is_empty()).map(UserId::new),
         way: WatcherRoute { flow, natted: state.natted },
         version: state.version,
         until_ms,
@@ -294,6 +297,7 @@ mod tests {
         HeldWatcher {
             package: Package::Presence,
             event: "presence;id=3".into(),
+            subscriber: Some(UserId::new("carol@example.com")),
             dialog: Dialog {
                 call_id: text("call"),
                 local_tag: text("ours"),

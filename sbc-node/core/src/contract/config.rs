@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use hashbrown::HashSet;
+
 use super::CallPolicy;
 use crate::consult::Consulting;
 use crate::elsewhere::Elsewhere;
@@ -13,6 +15,7 @@ use crate::registrar::{ChangedSettings, Flows, RegistrarPolicy, Replays, UserSet
 use crate::routing::Table;
 use crate::rules::Rules;
 use crate::stir::Signer;
+use crate::user_id::UserId;
 use crate::{presence, script, sip, transaction};
 
 /// The whole configuration of a shard's core. `Input::Configure` replaces it as a whole.
@@ -74,8 +77,32 @@ pub struct RegistrarConfig {
 impl RegistrarConfig {
     /// The settings for calls to a user: those that it has changed, or else the configured ones.
     pub fn settings_of(&self, aor: &str) -> Option<Arc<UserSettings>> {
+        // Stored settings can outlast their user, if it was removed while the cluster was stopped.
+        if self.knows_all_users() && !self.users.has(aor) {
+            return None;
+        }
         let changed = self.settings.get(self.users.main_address(aor));
         changed.or_else(|| self.users.owner(aor)?.settings.clone())
+    }
+
+    /// Whether nobody but the configured users can register.
+    pub fn knows_all_users(&self) -> bool {
+        self.policy
+            .auth
+            .as_ref()
+            .is_some_and(|auth| auth.remote.is_none() && auth.ephemeral.is_none())
+    }
+
+    /// The addresses of record whose users `before` had and this configuration has not. Without
+    /// authentication, or with a user directory or a core registrar, a user needs no entry and so is not gone.
+    pub fn removed_since(&self, before: &RegistrarConfig) -> HashSet<UserId> {
+        let needs_entry = self.policy.auth.as_ref().is_some_and(|auth| auth.remote.is_none());
+        if !needs_entry || Arc::ptr_eq(&self.users, &before.users) {
+            return HashSet::new();
+        }
+        let aors = before.users.iter().flat_map(|(_, user)| &user.aors);
+        let gone = aors.filter(|aor| !self.users.has(aor)).map(|aor| UserId::new(&**aor));
+        gone.filter(|user| self.policy.upstream_of(user.domain()).is_none()).collect()
     }
 }
 

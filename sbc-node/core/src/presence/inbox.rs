@@ -168,6 +168,16 @@ impl Presence {
         count
     }
 
+    /// Deletes all messages of a user, on all nodes.
+    pub(super) fn drop_messages(&mut self, aor: &Arc<str>) {
+        let stored = self.resources.get(&**aor).into_iter().flat_map(|r| &r.inbox.waiting);
+        let ids: Vec<u64> = stored.map(|message| message.id).collect();
+        for id in ids {
+            self.store(aor, Value::Message { id, held: None }, None);
+        }
+        self.stats.messages_dropped += self.take_out(aor, |_| true);
+    }
+
     pub(super) fn expire_messages(&mut self, now: Instant, aor: &Arc<str>) {
         self.stats.messages_dropped += self.take_out(aor, |waits| waits.until <= now);
     }

@@ -285,6 +285,19 @@ impl Presence {
         self.tidy(&aor);
     }
 
+    /// Deletes the stored messages, publications and MWI of a removed user, and ends the subscriptions to it.
+    pub fn forget_user(&mut self, now: Instant, aor: &str) {
+        let Some(resource) = self.resources.get(aor) else { return };
+        let watchers = resource.watchers.clone();
+        let aor = self.name_of(aor);
+        self.drop_messages(&aor);
+        self.drop_publications(&aor);
+        for index in watchers {
+            self.revoke(now, index, "noresource");
+        }
+        self.set_waiting(now, &aor, Mwi::default());
+    }
+
     /// A phone of the user has registered, or the last one has left.
     pub fn registered(&mut self, now: Instant, aor: &str, registered: bool) {
         let Some(resource) = self.resources.get_mut(aor) else { return };

@@ -147,6 +147,15 @@ impl Presence {
         self.store(aor, Value::Publication { id, held }, Some(ttl));
     }
 
+    /// Deletes all documents of a user, on all nodes.
+    pub(super) fn drop_publications(&mut self, aor: &Arc<str>) {
+        let Some(resource) = self.resources.get_mut(&**aor) else { return };
+        for Publication { id, .. } in std::mem::take(&mut resource.publications) {
+            self.stats.publications -= 1;
+            self.store(aor, Value::Publication { id, held: None }, None);
+        }
+    }
+
     pub(super) fn expire_publications(&mut self, now: Instant, aor: &Arc<str>) {
         let Some(resource) = self.resources.get_mut(&**aor) else { return };
         let before = resource.publications.len();

@@ -11,6 +11,7 @@ use super::mwi::Mwi;
 use super::pidf::Document;
 use super::{Package, WatcherRoute};
 use crate::dialog::Dialog;
+use crate::user_id::UserId;
 
 /// One row of the replicated table: `None` as its value deletes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +53,8 @@ pub struct HeldWatcher {
     /// The subscriber's Event header.
     pub event: Box<str>,
     pub dialog: Dialog,
+    /// The user that has subscribed; `None` in rows of earlier releases.
+    pub subscriber: Option<UserId>,
     pub way: WatcherRoute,
     /// Version of the last document.
     pub version: u32,

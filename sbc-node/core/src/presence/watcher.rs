@@ -22,6 +22,7 @@ use crate::net::Flow;
 use crate::registrar::is_natted;
 use crate::sip::{HeaderName, Message};
 use crate::timer::TimerKey;
+use crate::user_id::UserId;
 
 /// The first NOTIFY leaves this long after the answer to SUBSCRIBE, which another shard sends: some
 /// phones ignore a NOTIFY that comes before it.
@@ -65,6 +66,7 @@ pub(super) struct Watcher {
     /// The subscriber's Event header, which NOTIFYs repeat.
     event: Box<str>,
     dialog: Dialog,
+    subscriber: Option<UserId>,
     way: WatcherRoute,
     until: Instant,
     /// Version of the last document.
@@ -147,6 +149,7 @@ impl Presence {
             package,
             event: ask.message.header(HeaderName::Event).unwrap_or_default().into(),
             dialog,
+            subscriber: ask.sender.clone().map(UserId::new),
             way: way_of(&ask.message, ask.flow),
             version: 0,
             until_ms: self.unix_ms(until),
@@ -181,7 +184,9 @@ impl Presence {
     ) -> Option<PresenceReply> {
         let index = *self.tags.get(message.to_tag()?)?;
         let watcher = self.watchers.get_mut(index as usize)?;
-        if !watcher.dialog.is(message.call_id().ok()?, message.from_tag()) {
+        // A subscription that is ending cannot be renewed, although its last NOTIFY is not answered yet.
+        let is_revoked = watcher.ends.is_some_and(|reason| reason != "timeout");
+        if is_revoked || !watcher.dialog.is(message.call_id().ok()?, message.from_tag()) {
             return None;
         }
         let seq = message.cseq().map_or(0, |c| c.number);
@@ -259,6 +264,33 @@ impl Presence {
                 watcher.pause = None;
                 self.notify(now, key.index);
             }
+        }
+    }
+
+    /// Ends the subscriptions of the phones for whose user or From `is_removed` holds.
+    pub fn reject_subscribers(
+        &mut self,
+        now: Instant,
+        is_removed: impl Fn(Option<&UserId>, &str) -> bool,
+    ) {
+        let is_gone = |w: &Watcher| is_removed(w.subscriber.as_ref(), &w.dialog.remote);
+        let gone = self.watchers.iter().filter(|(_, watcher)| is_gone(watcher));
+        let gone: Vec<u32> = gone.filter_map(|(index, _)| u32::try_from(index).ok()).collect();
+        for index in gone {
+            self.revoke(now, index, "rejected");
+        }
+    }
+
+    /// Ends a subscription for a reason of RFC 6665 §4.1.3. One that another node serves is only forgotten,
+    /// so that its phone cannot renew it here.
+    pub(super) fn revoke(&mut self, now: Instant, index: u32, reason: &'static str) {
+        match self.watchers.get(index as usize).map(|watcher| watcher.here) {
+            Some(true) => {
+                self.end(index, reason);
+                self.touch(now, index);
+            }
+            Some(false) => self.forget(index),
+            None => {}
         }
     }
 
@@ -355,6 +387,7 @@ impl Presence {
             package: held.package,
             event: held.event,
             dialog: held.dialog,
+            subscriber: held.subscriber,
             way: held.way,
             until,
             version: held.version,
@@ -396,6 +429,7 @@ impl Presence {
         }
         let held = HeldWatcher {
             package: watcher.package,
+            subscriber: watcher.subscriber.clone(),
             event: watcher.event.clone(),
             dialog: watcher.dialog.clone(),
             way: watcher.way,

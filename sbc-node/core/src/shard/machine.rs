@@ -284,7 +284,11 @@ impl Core {
                 crate::b2bua::admission::answered(&mut cx, &mut self.calls, id);
             }
             Input::Configure(config) => {
+                let before = cx.env.config.registrar.clone();
                 configure(&mut cx, config);
+                if let Some(before) = before {
+                    super::removed_users::forget(&mut cx, &mut self.calls, &before);
+                }
                 if let Some(prober) = &mut self.prober {
                     prober.configure(&mut OwnCx::new(cx.env, now));
                 }

@@ -10,6 +10,7 @@ mod own_requests;
 mod probe;
 mod received;
 mod registrant;
+mod removed_users;
 mod stateless_register;
 mod stun_pings;
 #[cfg(test)]

@@ -159,7 +159,7 @@ impl Relays {
         };
         let subscribes = matches!(message.method(), Some(Method::Subscribe | Method::Refer));
         let subscription =
-            subscribes.then(|| self.subscriptions.begin(cx, &pending, &from)).transpose()?;
+            subscribes.then(|| self.subscriptions.begin(cx, &pending, &by)).transpose()?;
         let (subscription, tag) = subscription.unzip();
         cx.env.stats.relayed += 1;
         let relay = Relay {

@@ -31,6 +31,7 @@ use crate::b2bua::env::{
 };
 use crate::b2bua::failure::relayed_status;
 use crate::b2bua::hide::{self, Crossing};
+use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::uas::uas_dialog;
 use crate::b2bua::{demands, secure, wire};
 use crate::call_id::CallId;
@@ -41,6 +42,7 @@ use crate::media::Side;
 use crate::net::{InterfaceId, Target};
 use crate::routing::Trunk;
 use crate::sip::{HeaderName, MAX_FORWARDS, Message, Method};
+use crate::user_id::UserId;
 use std::sync::Arc;
 
 /// The time for which a subscription is kept after its expiry, for requests that are still under
@@ -94,8 +96,9 @@ impl Subscriptions {
         &mut self,
         cx: &mut Cx<'_>,
         pending: &PendingRequest,
-        trunk: &Arc<Trunk>,
+        by: &Originator,
     ) -> Result<(SubKey, Arc<str>), Refuse> {
+        let trunk = by.trunk();
         let message = &pending.request;
         let policy = &cx.env.config.calls;
         let user = user_of(cx, trunk, message.from().map_or("", |from| from.uri_str));
@@ -122,11 +125,28 @@ impl Subscriptions {
             uas_dialog(message, &tag, &pending.flow),
             wire::hop_of_flow(&pending.flow),
         );
+        let a = Leg { user: by.user().cloned(), ..a };
         let theirs = message.cseq().map_or(0, |c| c.number);
         let key = self.insert(cx, hint, a, refers.then_some((theirs, 0)));
         self.tags.insert(tag, (key.index, Side::A));
         self.follow(cx, key.index, Side::A);
         Ok((key, far_tag))
+    }
+
+    /// Drops the subscriptions of the phones for whose user or From `is_removed` holds. Both sides get 481
+    /// for their next request, which ends a subscription (RFC 6665 §4.1.2.2, §4.2.2).
+    pub(crate) fn drop_subscribers(
+        &mut self,
+        cx: &mut Cx<'_>,
+        is_removed: impl Fn(Option<&UserId>, &str) -> bool,
+    ) {
+        let is_gone =
+            |a: &Leg| a.trunk.config.users && is_removed(a.user.as_ref(), &a.dialog.remote);
+        let gone = self.slots.iter().filter(|(_, subscription)| is_gone(&subscription.a));
+        let gone: Vec<u32> = gone.filter_map(|(index, _)| u32::try_from(index).ok()).collect();
+        for index in gone {
+            self.remove(cx, index);
+        }
     }
 
     fn insert(

@@ -171,7 +171,7 @@ impl Phone {
 /// A running hoster whose phones are registered.
 pub(super) struct Hoster {
     pub(super) w: World,
-    registrar: crate::contract::RegistrarConfig,
+    pub(super) registrar: crate::contract::RegistrarConfig,
 }
 
 /// Every way in which a user makes the SBC call somebody.

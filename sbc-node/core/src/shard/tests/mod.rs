@@ -49,6 +49,7 @@ mod recording;
 mod recording_moves;
 mod redirects;
 mod refuse;
+mod removed_users;
 mod rules;
 mod scripts;
 mod sdes_platforms;

@@ -1,0 +1,39 @@
+//! Ends everything that a shard holds for users who were removed, so that their phones lose access and
+//! the next owner of a name inherits nothing. Calls that are up go on.
+
+use crate::b2bua::{Calls, Cx};
+use crate::contract::RegistrarConfig;
+use crate::registrar::aor_of;
+use crate::sip::NameAddr;
+use crate::sip::value::FromValue;
+use crate::user_id::UserId;
+
+/// Compares the users in force with those of `before`.
+pub(super) fn forget(cx: &mut Cx<'_>, calls: &mut Calls, before: &RegistrarConfig) {
+    let config = cx.env.config.clone();
+    let Some(registrar) = &config.registrar else { return };
+    let removed = registrar.removed_since(before);
+    if removed.is_empty() {
+        return;
+    }
+    for user in &removed {
+        if let Some(registrar) = &mut cx.env.registrar {
+            registrar.remove(cx.now, user.aor(), "");
+        }
+        if let Some(presence) = &mut cx.env.presence {
+            presence.forget_user(cx.now, user.aor());
+        }
+    }
+    // Subscriptions that an earlier release has written name their subscriber only in From.
+    let is_removed = |user: Option<&UserId>, from: &str| match user {
+        Some(user) => removed.contains(user),
+        None => {
+            let named = NameAddr::from_value(from).ok().and_then(|from| aor_of(&from.uri().ok()?));
+            named.is_some_and(|aor| removed.contains(&UserId::new(before.users.resolve(&aor))))
+        }
+    };
+    if let Some(presence) = &mut cx.env.presence {
+        presence.reject_subscribers(cx.now, is_removed);
+    }
+    calls.relays.subscriptions.drop_subscribers(cx, is_removed);
+}

@@ -1,0 +1,91 @@
+//! A user that is removed loses its registrations and subscriptions, and leaves nothing to the next one.
+
+use std::sync::Arc;
+
+use super::hoster::*;
+use super::world::*;
+use crate::contract::Input;
+use crate::presence::Policy;
+use crate::registrar::{UserSettings, Users};
+use crate::sip::{HeaderName, Message};
+
+fn with_presence() -> Settings {
+    Settings { presence: Some(Arc::new(Policy::default())), ..hoster() }
+}
+
+/// Applies `settings`, without the user of `removed`.
+fn configure(h: &mut Hoster, mut settings: Settings, removed: Option<Phone>) {
+    let mut registrar = h.registrar.clone();
+    let mut users = Users::default();
+    for (name, user) in
+        registrar.users.iter().filter(|(name, _)| removed.is_none_or(|r| r.0 != *name))
+    {
+        users.insert(name, user.clone());
+    }
+    registrar.users = Arc::new(users);
+    settings.registrar = Some(registrar);
+    h.w.input(Input::Configure(Arc::new(settings.config(h.w.now))));
+}
+
+/// Answers the NOTIFYs to the phones of `b.example`, and returns their Subscription-States.
+fn notified(h: &mut Hoster) -> Vec<String> {
+    h.w.ms(200);
+    let notifies = h.w.all(Who::C).into_iter().filter(|m| m.has(HeaderName::SubscriptionState));
+    let state = |notify: Message| {
+        h.w.answer(Who::C, &notify, 200, "", "");
+        notify.header(HeaderName::SubscriptionState).unwrap().to_owned()
+    };
+    notifies.map(state).collect()
+}
+
+#[test]
+fn rfc6665_4_2_2_subscriptions_of_and_to_a_removed_user_end() {
+    for (removed, ends) in [
+        (B100, &["terminated;reason=rejected"][..]),
+        (B101, &["terminated;reason=noresource"]),
+        (A100, &[]),
+    ] {
+        let mut h = Hoster::begin(with_presence());
+        B100.sends_as(&mut h.w, ANONYMOUS, "SUBSCRIBE", "sip:101@b.example", "Event: dialog\n");
+        assert_eq!(notified(&mut h).len(), 1);
+        configure(&mut h, with_presence(), Some(removed));
+        assert_eq!(notified(&mut h), ends, "{removed:?}");
+    }
+}
+
+#[test]
+fn a_relayed_subscription_of_a_removed_user_ends() {
+    let mut h = Hoster::begin(hoster());
+    B100.sends(&mut h.w, "SUBSCRIBE", "sip:+4989777@b.example", "Event: dialog\nExpires: 600\n");
+    let subscribe = h.carrier_got().unwrap();
+    h.w.answer(Who::A, &subscribe, 200, "pbx", "Expires: 600\n");
+    assert_eq!(h.w.core.stats().subscriptions, 1);
+    configure(&mut h, hoster(), Some(B100));
+    assert_eq!(h.w.core.stats().subscriptions, 0);
+}
+
+#[test]
+fn the_next_owner_of_a_name_gets_neither_the_old_phone_nor_its_messages() {
+    let mut h = Hoster::begin(with_presence());
+    let absent = Phone("102@b.example");
+    B100.sends(&mut h.w, "MESSAGE", "sip:102@b.example", "Content-Type: text/plain\n\nprivate");
+    assert_eq!(B100.status(&h.w), Some(202));
+    for removed in [Some(absent), Some(B101), None] {
+        configure(&mut h, with_presence(), removed);
+    }
+    absent.sends(&mut h.w, "REGISTER", "sip:b.example", "");
+    h.w.ms(1_000);
+    assert!(absent.got(&h.w).is_none());
+    B100.calls(&mut h.w, "sip:101@b.example");
+    assert_eq!(B100.status(&h.w), Some(480));
+}
+
+#[test]
+fn calls_to_a_removed_user_are_not_forwarded() {
+    let mut h = Hoster::begin(hoster());
+    h.set(B101, UserSettings { always: Some("+4989777".into()), ..UserSettings::default() });
+    configure(&mut h, hoster(), Some(B101));
+    B100.calls(&mut h.w, "sip:101@b.example");
+    assert_eq!(B100.status(&h.w), Some(480));
+    assert!(h.carrier_got().is_none());
+}
