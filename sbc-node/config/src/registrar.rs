@@ -1,7 +1,7 @@
 //! `[registrar]`, converted for the core's registrar.
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -244,10 +244,19 @@ pub(super) fn convert(
     let raw = raw.get_ref();
     trunks(cx, file, raw, span.clone());
     let mut policy = policy(cx, raw, span, shards);
+    let users_file = raw.users_file.as_ref().map(|path| cx.path(path.get_ref()));
+    // A missing directory is more likely a wrong path, or a volume that is not mounted.
+    let is_file_new = users_file.as_ref().is_some_and(|path| {
+        matches!(path.try_exists(), Ok(false)) && path.parent().is_some_and(Path::is_dir)
+    });
+    if let Some(path) = raw.users_file.as_ref().filter(|_| is_file_new) {
+        cx.warning(path.span(), "the users file does not exist; sbcctl users add creates it");
+    }
     let source = Source {
         fixed: users::convert(cx, file, &policy),
         shared: Arc::default(),
-        file: raw.users_file.as_ref().map(|path| cx.path(path.get_ref())),
+        file: users_file,
+        is_file_new,
         domains: policy.domains.clone(),
         tenants: policy.tenants,
         realm: policy.auth.as_ref().map(|auth| auth.realm.clone()),

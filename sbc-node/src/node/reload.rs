@@ -137,6 +137,14 @@ impl Context {
             Ok(Err(problems)) => return ReloadResult { problems, ..ReloadResult::default() },
             Err(error) => return ReloadResult::refused(error.to_string()),
         };
+        // Without their file, all its users would count as removed.
+        if let (Some(before), Some(after)) = (&running.config.users, &new.users)
+            && after.is_file_new
+            && !before.is_file_new
+            && before.file.is_some()
+        {
+            return ReloadResult::refused("the users file does not exist".to_owned());
+        }
         if let Some(cluster) = &self.cluster {
             add_shared(&mut new, cluster);
         }

@@ -69,7 +69,7 @@ impl Context {
         };
         let loaded = tokio::task::spawn_blocking(work).await;
         let loaded = loaded.map_err(|e| UsersError::Failed(e.to_string()))??;
-        self.take_users(source, loaded).await;
+        self.take_users(Source { is_file_new: false, ..source }, loaded).await;
         Ok(())
     }
 
@@ -185,7 +185,7 @@ async fn known(source: &Source, name: &str, realm: &str) -> Result<Option<Row>, 
     if let Some(user) = shared.find(|user| user.name == name && user.realm == realm) {
         return Ok(user.row.clone());
     }
-    let Some(path) = source.file.clone() else { return Ok(None) };
+    let Some(path) = source.existing_file().cloned() else { return Ok(None) };
     let (name, realm) = (name.to_owned(), realm.to_owned());
     let find = move || file::find(&path, &name, &realm);
     let found = tokio::task::spawn_blocking(find).await;

@@ -255,6 +255,7 @@ fn the_examples_give_the_expected_results() {
         ("office", 5),
         ("balancer", 5),
         ("phones-pbx", 7),
+        ("tenants", 6),
     ] {
         let report = run(&folder.join(name).join(format!("{name}.calls"))).unwrap();
         assert_eq!(report.failed, 0, "{name}: {}", report.text);

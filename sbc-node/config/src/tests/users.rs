@@ -97,7 +97,10 @@ fn a_list_stays_in_its_tenant() {
         format!("[[presence.list]]\nname = \"{name}\"\nmembers = [\"100\", \"101@a.example\"]\n")
     };
     let config = good(&hoster(&list("team@b.example")));
-    assert_eq!(config.presence.as_ref().unwrap().lists["team@b.example"], ["100@b.example".into()]);
+    assert_eq!(
+        config.presence.as_ref().unwrap().lists["team@b.example"],
+        [Box::<str>::from("100@b.example")]
+    );
     assert_eq!(
         mistakes_about_tenants(&config),
         ["101@a.example is left out of the list team@b.example: it is of another tenant"]
@@ -122,4 +125,14 @@ fn users_and_tenants_of_a_route_are_checked() {
         let problems = problems_in(&route(condition));
         assert!(problems.len() == 1 && problems[0].ends_with(said), "{problems:?}");
     }
+}
+
+#[test]
+fn a_users_file_may_be_created_later_but_its_directory_must_exist() {
+    let with = |path: &str| format!("{MINIMAL}{PHONES}users-file = \"{path}\"\n");
+    let config = good(&with(concat!(env!("CARGO_MANIFEST_DIR"), "/no-users-yet")));
+    assert!(config.users.unwrap().is_file_new);
+    assert!(config.registrar.unwrap().users.is_empty());
+    let problems = problems_in(&with("/no/such/directory/users"));
+    assert!(problems.len() == 1 && problems[0].contains("users-file"), "{problems:?}");
 }

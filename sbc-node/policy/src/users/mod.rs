@@ -40,6 +40,8 @@ pub struct Source {
     /// The users of the cluster.
     pub shared: Arc<Vec<SharedUser>>,
     pub file: Option<PathBuf>,
+    /// The file did not exist when the configuration was read. It counts as empty until a user is added.
+    pub is_file_new: bool,
     /// Domains served, in lower case; the first stands for a user part alone.
     pub domains: Vec<Box<str>>,
     /// Each domain is a tenant with its own realm and users.
@@ -82,7 +84,7 @@ impl Source {
     /// # Errors
     /// Everything that is wrong with it; line 0 when it cannot be read.
     pub fn load(&self) -> Result<Loaded, Faults> {
-        let text = match &self.file {
+        let text = match self.existing_file() {
             None => Text { text: String::new(), guessed: false },
             Some(path) => {
                 let read = std::fs::read(path).map_err(|e| e.to_string()).and_then(Text::of);
@@ -90,6 +92,11 @@ impl Source {
             }
         };
         self.with(&text)
+    }
+
+    /// The users file, unless it has yet to be created.
+    pub fn existing_file(&self) -> Option<&PathBuf> {
+        self.file.as_ref().filter(|path| !self.is_file_new || path.exists())
     }
 
     /// Like [`Source::load`], with this text instead of the file's.
