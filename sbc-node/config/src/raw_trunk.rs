@@ -526,8 +526,8 @@ pub(super) struct Route {
     pub(super) domain: Vec<Box<str>>,
     /// From host is one of these. Default: any.
     pub(super) from_domain: Vec<Box<str>>,
-    /// The registered user that dials, forwards or transfers is one of these, whatever its From: `name` or
-    /// `name@domain`, with `tenants` always the latter. Default: any sender.
+    /// The registered user that dials, forwards or transfers is one of these, whatever its From: its first
+    /// address, as `name@domain` or, without `tenants`, as `name`. Default: any sender.
     pub(super) user: Vec<Spanned<String>>,
     /// The domain of that user is one of these. Default: any sender.
     pub(super) tenant: Vec<Spanned<String>>,

@@ -9,7 +9,7 @@ use super::raw;
 
 pub(super) fn check(cx: &mut Context<'_>, file: &raw::File, registrar: Option<&RegistrarConfig>) {
     for route in &file.route {
-        senders(cx, route.get_ref(), registrar.map(|registrar| &*registrar.policy));
+        senders(cx, route.get_ref(), registrar);
     }
     let (Some(registrar), Some(raw)) = (registrar, &file.registrar) else { return };
     if !registrar.policy.tenants {
@@ -23,8 +23,8 @@ pub(super) fn check(cx: &mut Context<'_>, file: &raw::File, registrar: Option<&R
 }
 
 /// Checks `user` and `tenant` of a route. A wrong name there would silently lift a barring.
-fn senders(cx: &mut Context<'_>, route: &raw::Route, policy: Option<&RegistrarPolicy>) {
-    let Some(policy) = policy else {
+fn senders(cx: &mut Context<'_>, route: &raw::Route, registrar: Option<&RegistrarConfig>) {
+    let Some(RegistrarConfig { policy, users, .. }) = registrar else {
         if let Some(name) = route.user.first().or(route.tenant.first()) {
             cx.dependent(name.span(), "user and tenant of a route need a [registrar]");
         }
@@ -39,6 +39,10 @@ fn senders(cx: &mut Context<'_>, route: &raw::Route, policy: Option<&RegistrarPo
         }
         if let Some(message) = ambiguity(user, policy) {
             cx.problem(user.span(), message);
+        }
+        let first = users.main_address(users.resolve(user.get_ref()));
+        if first != user.get_ref() {
+            cx.mistake(user.span(), format!("routes know this user by its first address, {first}"));
         }
     }
 }

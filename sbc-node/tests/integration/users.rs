@@ -169,3 +169,42 @@ fn users_are_imported_from_a_table_and_exported_into_one() {
     assert_eq!(node.ctl(&format!("users export --file {file}")).1.lines().count(), 3);
     node.stop();
 }
+
+#[test]
+fn commands_do_not_guess_the_tenant_and_a_removed_user_leaves_nothing() {
+    let node = crate::process::Node::start();
+    crate::process::register::add_registrar(&node, "tenants = true\n");
+    node.edit(|text| text.replace("[\"example.com\"]", "[\"a.example\", \"example.com\"]"));
+    // The first user creates the file.
+    std::fs::remove_file(node.path("users")).unwrap();
+    let run = |words: &str| ctl_with_input(&node, words, "secret\n");
+    for words in [
+        "config reload",
+        "users add 100@a.example --alias +4930111100",
+        "users add 100@example.com --alias 300",
+        "users set 300 --forward +4915112345",
+    ] {
+        let (code, out) = run(words);
+        assert_eq!(code, 0, "{words}: {out}");
+    }
+    let choices = "name one of 100@a.example, 100@example.com";
+    for (words, why) in [
+        ("users set 100 --forward 101", choices),
+        ("users remove 100", choices),
+        ("calls start 100 101", choices),
+        ("users add 101@example.com --alias +4930111100", "another tenant has the number"),
+    ] {
+        let (code, out) = run(words);
+        assert!(code != 0 && out.contains(why), "{words}: {code} {out}");
+    }
+    assert!(run("users set 100@example.com").1.contains("+4915112345"));
+    assert_eq!(registering(&node).register("100", "secret", 600), "200");
+    assert_eq!(run("users remove 100@example.com").0, 0);
+    assert_eq!(node.json("registrations list")["total"], 0);
+    assert_eq!(run("users add 100@example.com").0, 0);
+    assert!(!run("users set 100@example.com").1.contains("+4915112345"));
+    // A lost file does not remove its users.
+    std::fs::remove_file(node.path("users")).unwrap();
+    assert!(run("config reload").1.contains("the users file does not exist"));
+    node.stop();
+}

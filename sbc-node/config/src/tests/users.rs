@@ -117,6 +117,12 @@ fn users_and_tenants_of_a_route_are_checked() {
     let config = good(&route("user = \"100@b.example\"\ntenant = \"b.example\""));
     let matches = &config.routing.routes.last().unwrap().matches;
     assert_eq!((&*matches.users[0], &*matches.tenants[0]), ("100@b.example", "b.example"));
+    let by_alias =
+        route("user = \"300@a.example\"") + &user("domain = \"a.example\"\naliases = \"300\"\n");
+    assert_eq!(
+        mistakes_about_tenants(&good(&by_alias)),
+        ["routes know this user by its first address, 100@a.example"]
+    );
     for (condition, said) in [
         ("user = \"100\"", "name one of 100@a.example, 100@b.example"),
         ("user = \"100@c.example\"", "is not of a domain served"),

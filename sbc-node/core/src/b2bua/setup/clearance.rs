@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
-use super::redirect::{target_uri, trunk_of};
 use crate::b2bua::call::{Call, CallKey, Clearance, Contact, Phase, Redirection};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Candidate, Cx, Refuse};
@@ -21,7 +20,9 @@ use crate::b2bua::inbound::tenancy;
 use crate::b2bua::numbers;
 use crate::consult::{Decision, Question, Reply, Subject};
 use crate::contract::{Output, ResolveId};
-use crate::routing::{Field, Plan, RejectCause, RouteQuery};
+use crate::net::Transport;
+use crate::presence::uri_of;
+use crate::routing::{Field, Peer, Plan, RejectCause, RouteQuery, Trunk};
 use crate::rules::Draft;
 use crate::script::{Hook, HookResult, Scene};
 use crate::sip::{self, Message, UriRef};
@@ -251,4 +252,44 @@ fn readdressed(
     tenancy::name_tenant(cx, by, &mut invite);
     numbers::internationalise(&mut invite, &by.trunk().config, &[Field::RequestUri]);
     Ok(invite)
+}
+
+/// The trunk whose peer or domain a URI names, and the peer's index. Trunks on the interface of the
+/// redirecting trunk come first.
+pub(super) fn trunk_of(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> Option<(Arc<Trunk>, usize)> {
+    if !uri.is_sip() {
+        return None;
+    }
+    let host = uri.host();
+    let found = cx.env.routing.table().trunks().filter_map(|trunk| {
+        let config = &trunk.config;
+        if config.users || !trunk.is_enabled() {
+            return None;
+        }
+        let has_port = |peer: &Peer| {
+            let default = peer.transport.unwrap_or(Transport::Udp).default_port();
+            uri.port().unwrap_or(default) == peer.port.unwrap_or(default)
+        };
+        let peer = config.peers.iter().position(|peer| {
+            let same = match (peer.ip(), uri.ip()) {
+                (Some(peer), Some(ip)) => peer == ip,
+                (None, Some(ip)) => cx.env.routing.is_address_of(trunk, ip),
+                (_, None) => peer.host.eq_ignore_ascii_case(host),
+            };
+            same && has_port(peer)
+        });
+        let domain = || {
+            let is = config.domain.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(host));
+            let any = |peer: &Peer| uri.port().is_none_or(|port| port == 5060) || has_port(peer);
+            is.then(|| config.peers.iter().position(any)).flatten()
+        };
+        Some((trunk, peer.or_else(domain)?))
+    });
+    let best = found.min_by_key(|(trunk, _)| trunk.config.interface != from.config.interface);
+    best.map(|(trunk, peer)| (trunk.clone(), peer))
+}
+
+/// The URI of a number or user that a user forwards its calls to.
+pub(super) fn target_uri(user: &UserId, to: &str) -> String {
+    if to.contains('@') { uri_of(to) } else { uri_of(&format!("{to}@{}", user.domain())) }
 }

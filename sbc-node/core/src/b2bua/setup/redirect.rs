@@ -18,7 +18,7 @@ use std::cmp::Reverse;
 
 use smallvec::SmallVec;
 
-use super::clearance::{self, Cleared};
+use super::clearance::{self, Cleared, target_uri, trunk_of};
 use super::{invite, loops, users};
 use crate::b2bua::admission::wait_for_capacity;
 use crate::b2bua::call::{
@@ -33,7 +33,7 @@ use crate::b2bua::secure;
 use crate::contract::{AttemptCause, Billing};
 use crate::net::{Host, Listener, Transport};
 use crate::presence::uri_of;
-use crate::routing::{Caller, Peer, Permit, Redirects, Trunk};
+use crate::routing::{Caller, Permit, Redirects, Trunk};
 use crate::sip::value::FromValue;
 use crate::sip::{Builder, HeaderName, Message, NameAddr, Scheme, UriRef};
 use crate::user_id::UserId;
@@ -415,46 +415,6 @@ fn is_ours(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> bool {
         && (served
             || from.config.from_domain.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(host))
             || cx.env.config.interfaces.iter().flat_map(|i| &i.listeners).any(listens))
-}
-
-/// The trunk whose peer or domain a URI names, and the peer's index. Trunks on the interface of the
-/// redirecting trunk come first.
-pub(super) fn trunk_of(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> Option<(Arc<Trunk>, usize)> {
-    if !uri.is_sip() {
-        return None;
-    }
-    let host = uri.host();
-    let found = cx.env.routing.table().trunks().filter_map(|trunk| {
-        let config = &trunk.config;
-        if config.users || !trunk.is_enabled() {
-            return None;
-        }
-        let has_port = |peer: &Peer| {
-            let default = peer.transport.unwrap_or(Transport::Udp).default_port();
-            uri.port().unwrap_or(default) == peer.port.unwrap_or(default)
-        };
-        let peer = config.peers.iter().position(|peer| {
-            let same = match (peer.ip(), uri.ip()) {
-                (Some(peer), Some(ip)) => peer == ip,
-                (None, Some(ip)) => cx.env.routing.is_address_of(trunk, ip),
-                (_, None) => peer.host.eq_ignore_ascii_case(host),
-            };
-            same && has_port(peer)
-        });
-        let domain = || {
-            let is = config.domain.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(host));
-            let any = |peer: &Peer| uri.port().is_none_or(|port| port == 5060) || has_port(peer);
-            is.then(|| config.peers.iter().position(any)).flatten()
-        };
-        Some((trunk, peer.or_else(domain)?))
-    });
-    let best = found.min_by_key(|(trunk, _)| trunk.config.interface != from.config.interface);
-    best.map(|(trunk, peer)| (trunk.clone(), peer))
-}
-
-/// The URI of a number or user that a user forwards its calls to.
-pub(super) fn target_uri(user: &UserId, to: &str) -> String {
-    if to.contains('@') { uri_of(to) } else { uri_of(&format!("{to}@{}", user.domain())) }
 }
 
 /// The URI that Diversion names for a party. Carriers want to see a number of their customer.
