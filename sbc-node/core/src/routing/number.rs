@@ -47,9 +47,9 @@ pub struct Numbers {
     /// The routing number of a ported number (RFC 4694), which decides its price.
     pub(crate) ported: Option<String>,
     /// The number of a user that others than phones see as the caller.
-    pub(crate) caller_id: Option<String>,
+    pub(crate) caller_id: Option<Box<str>>,
     /// See [`RouteQuery::asserted_id`].
-    pub(crate) asserted_id: Option<String>,
+    pub(crate) asserted_id: Option<Box<str>>,
     /// See [`RouteQuery::withheld`]. An emergency call withholds nothing.
     pub(crate) withheld: bool,
     /// From is anonymous, also towards a trusted trunk. `from` still chooses the trunk's account.
@@ -71,8 +71,8 @@ impl Numbers {
                 apply(&source.translate_in, Field::RequestUri, &mut number);
                 number
             }),
-            caller_id: query.caller_id.map(str::to_owned),
-            asserted_id: query.asserted_id.map(str::to_owned),
+            caller_id: query.caller_id.map(Into::into),
+            asserted_id: query.asserted_id.map(Into::into),
             withheld: query.withheld,
             anonymous: false,
         };
@@ -94,10 +94,10 @@ impl Numbers {
     /// Names the caller by the number that others than phones see.
     pub(super) fn show_caller_id(&mut self) {
         if let Some(number) = self.caller_id.take() {
-            self.present(number);
+            self.present(number.into());
         }
         if let Some(number) = self.asserted_id.take() {
-            self.pai = Some(number);
+            self.pai = Some(number.into());
             self.anonymous = self.withheld;
         }
     }

@@ -74,10 +74,12 @@ impl fmt::Display for Method {
 /// - 403: an unknown source (`unknown-source = "reject"`); an access rule, a limit or a fraud
 ///   profile; a route or prefix with `reject`; REFER from a trunk with `transfers = "refuse"`; a
 ///   phone that is not registered, uses another user's address, or registers too many contacts; a
-///   subscription or publication that its sender may not make; call forwarding to an emergency
+///   subscription or publication that its sender may not make; a phone's request that names
+///   none of the tenants; call forwarding to an emergency
 ///   number; a stale STIR/SHAKEN signature with `invalid = "refuse"`; a challenge of the target
 ///   that the SBC cannot answer
-/// - 404: no route matches; a REGISTER for an unknown user, or for a domain that is not served
+/// - 404: no route matches; a request for a user of another tenant;
+///   a REGISTER for an unknown user, or for a domain that is not served
 /// - 405 with Allow: a known method that is not accepted here, such as REGISTER from a trunk; in a
 ///   subscription, anything except SUBSCRIBE from the subscriber and NOTIFY from the notifier
 /// - 406 with Accept: a SUBSCRIBE for BLF, presence or MWI that does not accept the SBC's document

@@ -37,7 +37,6 @@ use crate::routing::{Caller, Permit, Redirects, Trunk};
 use crate::sip::value::FromValue;
 use crate::sip::{Builder, HeaderName, Message, NameAddr, Scheme, UriRef};
 use crate::user_id::UserId;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Redirections followed in one call, so that two servers that point at each other do not loop.

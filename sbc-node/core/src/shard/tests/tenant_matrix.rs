@@ -41,8 +41,11 @@ const REQUESTS: [(&str, &str); 6] = [
     ("NOTIFY", "Event: check-sync\nSubscription-State: active\n"),
 ];
 
+/// A configuration and its name.
+type Variant = (&'static str, fn() -> Settings);
+
 /// The configurations in which the gate has to hold.
-fn variants() -> [(&'static str, fn() -> Settings); 3] {
+fn variants() -> [Variant; 3] {
     [("routes", open), ("presence", with_presence), ("script", scripted)]
 }
 
