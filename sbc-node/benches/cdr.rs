@@ -54,6 +54,7 @@ fn cdr(n: u64, ended_by: EndedBy) -> Box<Cdr> {
         ended_ms: 1_767_225_601_020 + n,
         dialled: "sip:+4930123456@10.0.0.9:5060".to_owned(),
         from: "sip:sipp@10.0.0.1:5060".to_owned(),
+        from_name: "sipp".to_owned(),
         to: "sip:+4930123456@10.0.0.9:5060".to_owned(),
         attempts: vec![CdrAttempt {
             trunk: b.trunk.clone(),

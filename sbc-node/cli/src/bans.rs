@@ -135,7 +135,7 @@ fn table(reply: &pb::ListBansReply) {
         let from = if ban.shared { "cluster or list" } else { "this node" };
         rows.add_row([&ban.net, &ban.reason, &ban.by, &left, from]);
     }
-    println!("{rows}");
+    rows.print();
     println!();
     println!(
         "{} of {} bans; kernel: {} ({} bans, {} packets dropped)",

@@ -6,7 +6,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::certificates_client::CertificatesClient;
 use tonic::transport::Channel;
 
-use super::output::{self, printable};
+use super::output;
 use super::run::{Done, show};
 
 /// The hexadecimal digits of a fingerprint that the table shows.
@@ -38,18 +38,15 @@ fn table(reply: &pb::ListCertificatesReply) {
             certificate.fingerprint.chars().take(FINGERPRINT_DIGITS).collect(),
             certificate.file.clone(),
         ];
-        table.add_row(row.map(|cell| printable(&cell)));
+        table.add_row(row);
     }
-    println!("{table}");
+    table.print();
     for pb::CertificateInUse { node, file, problem, .. } in &reply.certificates {
         if !problem.is_empty() {
-            println!(
-                "{}",
-                printable(&format!("{node}: {file} is changed, but not in use: {problem}"))
-            );
+            println!("{node}: {file} is changed, but not in use: {problem}");
         }
     }
     for sentence in &reply.unanswered {
-        eprintln!("{}", printable(sentence));
+        eprintln!("{sentence}");
     }
 }

@@ -141,7 +141,7 @@ pub(super) async fn offline(command: &Cluster, json: bool) -> Option<Done> {
     Some(match made {
         Ok(Ok(node)) => {
             match json {
-                true => println!("{}", serde_json::json!({ "node": node.0 })),
+                true => crate::terminal::json(&serde_json::json!({ "node": node.0 }).to_string()),
                 false => println!("node {node} in {}", place.data.display()),
             }
             Ok(())
@@ -159,10 +159,10 @@ fn recover(data: &Path, sure: bool, json: bool) -> Done {
         println!("node {} knows {} calls, up to write {}", found.node, found.dialogs, found.last);
         println!("given up for ever: {}", found.others.join(", "));
         println!(
-            "lost: what the others wrote after {} and this node never got; if they still run, both sides\n\
-             will serve the same addresses and calls",
+            "lost: what the others wrote after {} and this node never got; if they still run, both sides",
             found.last
         );
+        println!("will serve the same addresses and calls");
     }
     if !sure {
         let why = "nothing was changed: confirm with --the-others-are-lost";
@@ -170,13 +170,17 @@ fn recover(data: &Path, sure: bool, json: bool) -> Done {
     }
     let kept = sbc_cluster::recover(data).map_err(refused)?;
     match json {
-        true => println!("{}", serde_json::json!({ "node": found.node.0, "kept": kept })),
-        false => println!(
-            "node {} is a cluster of one; the former files are in {}\n\
-             other machines join it with an empty data directory",
-            found.node,
-            kept.display()
+        true => crate::terminal::json(
+            &serde_json::json!({ "node": found.node.0, "kept": kept }).to_string(),
         ),
+        false => {
+            println!(
+                "node {} is a cluster of one; the former files are in {}",
+                found.node,
+                kept.display()
+            );
+            println!("other machines join it with an empty data directory");
+        }
     }
     Ok(())
 }
@@ -191,7 +195,7 @@ pub(super) async fn run(channel: Channel, command: Cluster, json: bool) -> Done 
         }
         Cluster::Members => {
             let reply = client.status(pb::ClusterStatusRequest {}).await?.into_inner();
-            show(json, &reply.nodes, |nodes| println!("{}", members(nodes)))
+            show(json, &reply.nodes, |nodes| members(nodes).print())
         }
         Cluster::Leave { timeout } => {
             let status = client.status(pb::ClusterStatusRequest {}).await?.into_inner();
@@ -246,21 +250,23 @@ fn status(reply: &pb::ClusterStatusReply) {
         reply.term, reply.applied, reply.last, reply.digest
     );
     println!(
-        "  {} dialogs, log {} bytes, snapshot at {}, format {}\n",
+        "  {} dialogs, log {} bytes, snapshot at {}, format {}",
         reply.dialogs, reply.log_bytes, reply.snapshot, reply.format
     );
-    println!("{}", members(&reply.nodes));
+    println!();
+    members(&reply.nodes).print();
     if !reply.addresses.is_empty() {
         let mut rows = output::table(&["floating address", "group", "holder"]);
         for address in &reply.addresses {
             let holder = if address.holder == 0 { "-".into() } else { address.holder.to_string() };
             rows.add_row([address.address.clone(), address.group.to_string(), holder]);
         }
-        println!("\n{rows}");
+        println!();
+        rows.print();
     }
 }
 
-fn members(nodes: &[pb::ClusterNode]) -> impl std::fmt::Display {
+fn members(nodes: &[pb::ClusterNode]) -> crate::terminal::Table {
     let mut rows =
         output::table(&["id", "name", "address", "state", "role", "dialogs", "rtt", "lag"]);
     for node in nodes {

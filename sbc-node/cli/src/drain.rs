@@ -33,7 +33,7 @@ pub(super) struct Order {
 impl Order {
     fn say(&self, state: &str) {
         match self.json {
-            true => println!("{}", serde_json::json!({ "state": state })),
+            true => crate::terminal::json(&serde_json::json!({ "state": state }).to_string()),
             false => println!("{state}"),
         }
     }

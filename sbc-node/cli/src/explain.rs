@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use sbc_files::{call_records, story};
+use sbc_files::{call_records, printable, story};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
 use sbc_proto::admin::v1::history_client::HistoryClient;
@@ -44,7 +44,7 @@ pub(super) async fn with_ladder(channel: Channel, id: &str, full: bool, json: bo
         println!("The messages of this call were not kept: see `ladders` in `[history]`.");
     }
     for event in &past.ladder {
-        println!("{}", ladder::line(event, full));
+        ladder::print(event, full);
     }
     Ok(())
 }
@@ -88,10 +88,12 @@ fn show(record: &Value, summary: Option<&pb::PastCall>, json: bool) -> Done {
     if let (Some(own), Some(call)) = (story::finding(record), summary)
         && !call.finding.is_empty()
     {
-        story = story.replacen(&own.what, &call.finding, 1).replacen(&own.advice, &call.advice, 1);
+        for (own, better) in [(&own.what, &call.finding), (&own.advice, &call.advice)] {
+            story = story.replacen(&*printable::line(own), &printable::line(better), 1);
+        }
     }
     for line in story.lines() {
-        println!("{}", output::printable(line));
+        println!("{line}");
     }
     Ok(())
 }

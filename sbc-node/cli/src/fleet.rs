@@ -257,7 +257,7 @@ async fn status(places: Vec<CellAccess>, json: bool) -> Done {
             let alarms = reply.alarms.join("; ");
             rows.add_row([cell, &reply.node, &reply.state, &calls, &up, &alarms]);
         }
-        println!("{rows}");
+        rows.print();
         println!("{} calls in {} cells", merged.total, there.len());
     })?;
     report(&cells, &there, &merged.silent)
@@ -285,7 +285,7 @@ async fn calls(places: Vec<CellAccess>, filter: String, limit: u32, json: bool) 
         for CellReply { cell, reply } in &merged.rows.calls {
             rows.add_row([cell.clone()].into_iter().chain(output::call_row(reply)));
         }
-        println!("{rows}");
+        rows.print();
         println!("{} of {} calls", merged.rows.calls.len(), merged.total);
     })?;
     report(&cells, &there, &merged.silent)
@@ -318,7 +318,7 @@ async fn past_calls(places: Vec<CellAccess>, request: pb::SearchCallsRequest, js
         for CellReply { cell, reply } in &merged.rows.calls {
             rows.add_row([cell.clone()].into_iter().chain(history::call_row(reply)));
         }
-        println!("{}", rows.trim_fmt());
+        rows.print();
     })?;
     report(&cells, &there, &merged.silent)
 }
@@ -348,7 +348,7 @@ async fn registrations(places: Vec<CellAccess>, filter: String, limit: u32, json
                 rows.add_row([cell, &reply.aor, &contact.uri, &contact.remote, &expires]);
             }
         }
-        println!("{rows}");
+        rows.print();
         println!("{} users online in {} cells", merged.total, there.len());
     })?;
     report(&cells, &there, &merged.silent)

@@ -122,7 +122,7 @@ pub(super) async fn search(channel: Channel, search: Search, json: bool) -> Done
         for call in &reply.calls {
             rows.add_row(call_row(call));
         }
-        println!("{}", rows.trim_fmt());
+        rows.print();
         for remark in remarks(reply) {
             eprintln!("{remark}");
         }
@@ -133,7 +133,7 @@ pub(super) async fn search(channel: Channel, search: Search, json: bool) -> Done
 }
 
 /// A table of past calls, with other columns before theirs.
-pub(super) fn call_table(before: &[&str]) -> comfy_table::Table {
+pub(super) fn call_table(before: &[&str]) -> crate::terminal::Table {
     let own = ["started (utc)", "id", "from", "to", "trunks", "status", "duration", "mos", "cause"];
     output::table(&[before, &own].concat())
 }
@@ -145,18 +145,17 @@ pub(super) fn call_row(call: &pb::PastCall) -> [String; 9] {
         ("", false) => call.hangup.clone(),
         (finding, _) => format!("{}: {finding}", call.cause),
     };
-    let cells = [
+    [
         seconds(call.started_ms),
         call.id.clone(),
-        call.caller.clone(),
+        output::party(&call.caller, &call.caller_name),
         call.called.clone(),
         format!("{} > {}", output::or_dash(&call.trunk_a), output::or_dash(&call.trunk_b)),
         call.status.to_string(),
         if is_answered { output::duration(call.duration_ms) } else { "-".to_owned() },
         if call.score > 0.0 { format!("{:.1}", call.score) } else { "-".to_owned() },
         cause,
-    ];
-    cells.map(|cell| output::printable(&cell))
+    ]
 }
 
 /// `2026-12-21 10:00:00`.
@@ -171,7 +170,7 @@ pub(super) fn remarks(reply: &pb::SearchCallsReply) -> Vec<String> {
         remarks.push("Some calls of these days were only counted: see `[history]`.".to_owned());
     }
     if let Some(finding) = &reply.finding {
-        remarks.push(output::printable(&format!("{} {}", finding.what, finding.advice)));
+        remarks.push(format!("{} {}", finding.what, finding.advice));
     }
     remarks
 }
@@ -208,10 +207,16 @@ pub(super) async fn alarms(channel: Channel, period: Period, current: bool, json
         let mut rows = output::table(&["began (utc)", "ended", "node", "severity", "alarm"]);
         for alarm in &reply.alarms {
             let ended = if alarm.ended_ms == 0 { "-".to_owned() } else { seconds(alarm.ended_ms) };
-            let text = output::printable(&alarm.text);
-            rows.add_row([&seconds(alarm.began_ms), &ended, &alarm.node, &alarm.severity, &text]);
+
+            rows.add_row([
+                &seconds(alarm.began_ms),
+                &ended,
+                &alarm.node,
+                &alarm.severity,
+                &alarm.text,
+            ]);
         }
-        println!("{}", rows.trim_fmt());
+        rows.print();
         for gap in gaps(reply.coverage.as_ref()) {
             eprintln!("{gap}");
         }
@@ -259,11 +264,12 @@ mod tests {
     }
 
     #[test]
-    fn the_row_of_a_failed_call_has_its_finding_and_no_control_characters() {
+    fn the_row_of_a_failed_call_has_its_finding_and_the_name_of_its_caller() {
         let call = pb::PastCall {
             id: "8a".into(),
             started_ms: DAY_MS + 1_999,
-            caller: "\u{1b}[2J".into(),
+            caller: "30".into(),
+            caller_name: "Jürgen".into(),
             called: "112".into(),
             trunk_a: "pbx".into(),
             status: 404,
@@ -271,7 +277,7 @@ mod tests {
             finding: "No route.".into(),
             ..Default::default()
         };
-        let row = "2026-12-21 00:00:01|8a|.[2J|112|pbx > -|404|-|-|no-route: No route.";
+        let row = "2026-12-21 00:00:01|8a|30 (Jürgen)|112|pbx > -|404|-|-|no-route: No route.";
         assert_eq!(call_row(&call).join("|"), row);
     }
 

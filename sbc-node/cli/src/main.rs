@@ -4,12 +4,9 @@
 //! and `ladder.rs` print the results. Exit codes: 0 done, 1 refused or not found, 2 bad usage, 3
 //! node not reachable.
 
-/// Like `println!`, but a closed pipe (`sbcctl stats | head`) ends the program quietly. It is
-/// defined before the modules, so that they can use it.
-macro_rules! println {
-    () => { $crate::print("\n") };
-    ($($arg:tt)*) => { $crate::print(&(format!($($arg)*) + "\n")) };
-}
+// First, so that the other modules get its macros.
+#[macro_use]
+mod terminal;
 
 mod args;
 mod bans;
@@ -55,25 +52,12 @@ impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Self {
         // Only errors of this side have a source: a connection was refused or cut off.
         let ours = std::error::Error::source(&status).is_some();
+        let message = sbc_files::printable::line(status.message()).into_owned();
         match status.code() {
-            tonic::Code::Unavailable => Failure::Unreachable(status.message().to_owned()),
-            _ if ours => Failure::Unreachable(status.message().to_owned()),
-            _ => Failure::Refused(status.message().to_owned()),
+            tonic::Code::Unavailable => Failure::Unreachable(message),
+            _ if ours => Failure::Unreachable(message),
+            _ => Failure::Refused(message),
         }
-    }
-}
-
-/// Writes to standard output. A closed pipe ends the program quietly, because the reader has seen
-/// enough. Any other error is shown on standard error and ends the program, too.
-pub(crate) fn print(text: &str) {
-    use std::io::Write as _;
-    let mut out = std::io::stdout().lock();
-    if let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        if error.kind() == std::io::ErrorKind::BrokenPipe {
-            std::process::exit(0);
-        }
-        eprintln!("sbcctl: standard output: {error}");
-        std::process::exit(EXIT_REFUSED.into());
     }
 }
 
@@ -87,7 +71,9 @@ fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            eprintln!("sbcctl: {failure}");
+            for line in format!("sbcctl: {failure}").lines() {
+                eprintln!("{line}");
+            }
             ExitCode::from(match failure {
                 Failure::Refused(_) => EXIT_REFUSED,
                 Failure::Unreachable(_) => EXIT_UNREACHABLE,

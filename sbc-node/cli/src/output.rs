@@ -1,32 +1,29 @@
 //! Prints replies: tables for people, JSON for scripts.
 
-use comfy_table::presets::NOTHING;
-use comfy_table::{ContentArrangement, Table};
+use sbc_files::names;
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 use serde::Serialize;
 
 use super::Failure;
+use super::terminal::{self, Table};
 
 /// Prints a reply as one JSON document.
 pub(super) fn json(value: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string_pretty(value).map_err(|e| Failure::Refused(e.to_string()))?;
-    println!("{text}");
+    terminal::json(&text);
     Ok(())
 }
 
 /// Prints one item of a stream as one line of JSON.
 pub(super) fn json_line(value: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string(value).map_err(|e| Failure::Refused(e.to_string()))?;
-    println!("{text}");
+    terminal::json(&text);
     Ok(())
 }
 
 pub(super) fn table(head: &[&str]) -> Table {
-    let mut table = Table::new();
-    table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(head.iter().map(|h| h.to_uppercase()));
-    table
+    Table::new(head)
 }
 
 /// `1d 02:03:04`.
@@ -36,9 +33,9 @@ pub(super) fn duration(ms: u64) -> String {
     if days > 0 { format!("{days}d {h:02}:{m:02}:{s:02}") } else { format!("{h:02}:{m:02}:{s:02}") }
 }
 
-/// Text of a peer must not control the terminal.
-pub(super) fn printable(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '.' } else { c }).collect()
+/// A number or URI with its display name, if that says more.
+pub(super) fn party(address: &str, name: &str) -> String {
+    if address.contains(name) { address.to_owned() } else { format!("{address} ({name})") }
 }
 
 pub(super) fn or_dash(text: &str) -> &str {
@@ -73,7 +70,7 @@ pub(super) fn status(status: &pb::StatusReply) {
         let retired = if l.retired { "retired" } else { "" };
         rows.add_row([&l.interface, &l.realm, &l.transport, &l.local, &l.advertise, retired]);
     }
-    println!("{rows}");
+    rows.print();
 }
 
 /// A table of calls, with other columns before theirs.
@@ -87,8 +84,8 @@ pub(super) fn call_row(call: &pb::CallSummary) -> [String; 6] {
         0 => "-".to_owned(),
         _ => duration(call.duration_ms),
     };
-    let [id, state, from, to] = [&call.id, &call.state, &call.from, &call.to].map(String::clone);
-    [id, state, from, to, trunks, duration]
+    let from = party(&names::readable(&call.from), &call.from_name);
+    [call.id.clone(), call.state.clone(), from, names::readable(&call.to), trunks, duration]
 }
 
 pub(super) fn calls(reply: &pb::ListCallsReply) {
@@ -96,7 +93,7 @@ pub(super) fn calls(reply: &pb::ListCallsReply) {
     for call in &reply.calls {
         rows.add_row(call_row(call));
     }
-    println!("{rows}");
+    rows.print();
     let shown = u64::try_from(reply.calls.len()).unwrap_or(u64::MAX);
     if shown < reply.total {
         println!("{shown} of {} calls", reply.total);
@@ -106,9 +103,9 @@ pub(super) fn calls(reply: &pb::ListCallsReply) {
 pub(super) fn call(reply: &pb::ShowCallReply) {
     if let Some(call) = &reply.summary {
         println!("call {}  {}", call.id, call.state);
-        println!("  from      {}", call.from);
-        println!("  to        {}", call.to);
-        println!("  dialled   {}", call.dialled);
+        println!("  from      {}", party(&names::readable(&call.from), &call.from_name));
+        println!("  to        {}", names::readable(&call.to));
+        println!("  dialled   {}", names::readable(&call.dialled));
         println!("  started   {}", Utc(call.started_ms));
         if call.answered_ms > 0 {
             let (at, lasting) = (Utc(call.answered_ms), duration(call.duration_ms));
@@ -131,12 +128,13 @@ pub(super) fn call(reply: &pb::ShowCallReply) {
             &codecs,
         ]);
     }
-    println!("{legs}\n");
+    legs.print();
+    println!();
     let mut media = stream_table();
     for stream in &reply.streams {
         stream_rows(&mut media, "", stream);
     }
-    println!("{media}");
+    media.print();
 }
 
 fn stream_table() -> Table {
@@ -206,7 +204,7 @@ pub(super) fn refusals(reply: &pb::RefusalsReply) {
             &r.reason,
         ]);
     }
-    println!("{rows}");
+    rows.print();
 }
 
 pub(super) fn trunks(trunks: &[pb::TrunkStatus]) {
@@ -230,7 +228,7 @@ pub(super) fn trunks(trunks: &[pb::TrunkStatus]) {
             peers.join(" "),
         ]);
     }
-    println!("{rows}");
+    rows.print();
     registrations_with(trunks);
 }
 
@@ -254,7 +252,7 @@ fn registrations_with(trunks: &[pb::TrunkStatus]) {
         ]);
     }
     if !rows.is_empty() {
-        println!("{rows}");
+        rows.print();
     }
 }
 
@@ -265,14 +263,15 @@ pub(super) fn media(reply: &pb::ListMediaReply) {
             stream_rows(&mut sessions, &session.call, stream);
         }
     }
-    println!("{sessions}\n");
+    sessions.print();
+    println!();
     let mut ports = table(&["interface", "address", "pairs used", "of", "held by others"]);
     for p in &reply.ports {
         let (used, total, occupied) =
             (p.used.to_string(), p.total.to_string(), p.occupied.to_string());
         ports.add_row([&p.interface, &p.address, &used, &total, &occupied]);
     }
-    println!("{ports}");
+    ports.print();
 }
 
 pub(super) fn stats(reply: &pb::StatsReply) {
@@ -280,7 +279,7 @@ pub(super) fn stats(reply: &pb::StatsReply) {
     for stat in &reply.stats {
         rows.add_row([stat.name.clone(), stat.labels.clone(), stat.value.to_string()]);
     }
-    println!("{rows}");
+    rows.print();
 }
 
 pub(super) fn top(sample: &pb::TopSample, first: bool) {

@@ -122,7 +122,7 @@ fn list(reply: &pb::ListRegistrationsReply) {
             rows.add_row([&user.aor, &c.uri, &by, &c.remote, nat, &expires]);
         }
     }
-    println!("{rows}");
+    rows.print();
     println!("{} users online", reply.total);
 }
 

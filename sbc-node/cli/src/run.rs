@@ -26,7 +26,7 @@ pub(super) type Done = Result<(), Failure>;
 
 pub(super) async fn run(args: Args) -> Done {
     if let Command::Completions { shell } = &args.command {
-        super::print(&shell::completions(*shell));
+        super::terminal::document(&shell::completions(*shell));
         return Ok(());
     }
     if let Command::Man { folder } = &args.command {
@@ -177,7 +177,7 @@ async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
                 if json {
                     output::json_line(&ladder::json(&event))?;
                 } else {
-                    println!("{}", ladder::line(&event, full));
+                    ladder::print(&event, full);
                 }
             }
             Ok(())
@@ -247,7 +247,7 @@ async fn config(channel: Channel, command: Config, json: bool) -> Done {
     match command {
         Config::Show => {
             let reply = client.show(pb::ShowConfigRequest {}).await?.into_inner();
-            show(json, &reply, |reply| super::print(&reply.toml))
+            show(json, &reply, |reply| super::terminal::document(&reply.toml))
         }
         Config::Check { file } => {
             let request = check_request(file)?;

@@ -2,7 +2,7 @@
 
 mod sheet;
 
-use std::io::{BufRead, IsTerminal, Read, Write};
+use std::io::{BufRead, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use clap::{Subcommand, ValueEnum};
@@ -255,7 +255,9 @@ impl Count {
     fn show(&self, json: bool) -> Done {
         let Count { added, there } = self;
         match json {
-            true => println!("{}", serde_json::json!({ "added": added, "there": there })),
+            true => crate::terminal::json(
+                &serde_json::json!({ "added": added, "there": there }).to_string(),
+            ),
             false => println!("{added} added, {there} were there already"),
         }
         Ok(())
@@ -419,8 +421,7 @@ impl Hidden {
     }
 
     fn ask(&self, prompt: &str) -> Result<Secret, Failure> {
-        eprint!("{prompt}");
-        std::io::stderr().flush().map_err(|e| refused(&e))?;
+        crate::terminal::prompt(prompt);
         let text = line()?;
         match text.expose().contains('\u{3}') {
             true => Err(refused(&"interrupted")),
@@ -448,7 +449,7 @@ fn list(reply: &pb::ListUsersReply) {
             &user.settings.as_ref().map(phrase).unwrap_or_default(),
         ]);
     }
-    println!("{table}");
+    table.print();
     match reply.tenants.is_empty() {
         true => println!("{} users, realm \"{}\"", reply.total, reply.realm),
         false => println!("{} users of {}", reply.total, reply.tenants.join(", ")),

@@ -19,6 +19,7 @@ mod lines;
 pub mod media;
 pub mod net;
 pub mod presence;
+pub mod redact;
 pub mod registrar;
 pub mod routing;
 pub mod rules;

@@ -4,6 +4,8 @@
 pub mod bans;
 pub mod call_records;
 pub mod certificate;
+pub mod names;
+pub mod printable;
 pub mod scanners;
 pub mod story;
 pub mod tables;

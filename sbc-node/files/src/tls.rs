@@ -12,6 +12,8 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::certificate::OwnCertificate;
 
+/// The authorities that the system trusts.
+pub const SYSTEM_ROOTS: &str = "/etc/ssl/certs/ca-certificates.crt";
 /// gRPC is HTTP/2.
 const ALPN: &[u8] = b"h2";
 

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use sbc_files::story::{self, Finding};
 use sbc_files::time::Utc;
+use sbc_files::{names, printable};
 use sbc_proto::admin::v1 as pb;
 use serde_json::Value;
 
@@ -87,12 +88,6 @@ fn attempts(record: &Value) -> &[Value] {
     record["attempts"].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The user part of a SIP URI, or the number of a `tel:` URI.
-fn user_part(uri: &str) -> &str {
-    let rest = uri.split_once(':').map_or(uri, |(_, rest)| rest);
-    rest.split(['@', ';']).next().unwrap_or_default()
-}
-
 /// A MOS in hundredths.
 #[expect(clippy::cast_possible_truncation, reason = "the value is between 0 and 1,000")]
 pub(crate) fn hundredths(score: f64) -> u64 {
@@ -152,12 +147,12 @@ impl<'a> Record<'a> {
     }
 
     fn caller(&self) -> &str {
-        user_part(text(&self.value, "from"))
+        names::user_part(text(&self.value, "from"))
     }
 
     fn dialled(&self) -> &str {
         match text(&self.value, "dialled_number") {
-            "" => user_part(text(&self.value, "dialled")),
+            "" => names::user_part(text(&self.value, "dialled")),
             number => number,
         }
     }
@@ -197,9 +192,10 @@ impl<'a> Record<'a> {
     /// The terms that filters of a search ask for.
     pub(crate) fn filter_terms(&self) -> BTreeSet<String> {
         let record = &self.value;
-        let mut terms = BTreeSet::from([term::party(Party::Caller, self.caller())]);
+        let mut terms = BTreeSet::from_iter(term::party(Party::Caller, self.caller()));
+        terms.extend(term::display_name(text(record, "from_name")));
         for number in distinct([self.dialled(), text(record, "called_number")]) {
-            terms.insert(term::party(Party::Called, number));
+            terms.extend(term::party(Party::Called, number));
         }
         for user in distinct([text(record, "user"), text(record, "called_user")]) {
             terms.insert(term::user(user));
@@ -300,8 +296,9 @@ impl<'a> Record<'a> {
             id: owned("call"),
             node: owned("node"),
             started_ms: self.key.started_ms,
-            caller: self.caller().to_owned(),
-            called: self.dialled().to_owned(),
+            caller: names::readable(self.caller()),
+            caller_name: printable::line(text(record, "from_name")).into_owned(),
+            called: names::readable(self.dialled()),
             trunk_a: text(&record["a"], "trunk").to_owned(),
             trunk_b: record["trunk"].as_str().unwrap_or(text(&record["b"], "trunk")).to_owned(),
             outcome: self.outcome.as_str().to_owned(),

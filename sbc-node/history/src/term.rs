@@ -6,12 +6,16 @@
 
 use std::net::IpAddr;
 
+use sbc_files::names;
+
 use crate::key::hash;
 
 /// Ends a term, and separates the words of a list. No value has it.
 pub(crate) const END: char = '\n';
 /// Longer values are cut.
 const VALUE_CHARS_MAX: usize = 100;
+/// Further words of a display name are not indexed.
+const NAME_WORDS_MAX: usize = 6;
 /// In a shorter number, leading zeros are digits and not a prefix for dialling.
 const SUBSCRIBER_DIGITS_MIN: usize = 6;
 
@@ -53,22 +57,76 @@ fn reversed(party: Party, digits: &str) -> String {
     whole(party.letter(), &digits.chars().rev().collect::<String>())
 }
 
-fn name(party: Party, text: &str) -> String {
-    whole(party.letter(), &format!("={}", text.to_lowercase()))
+fn name(party: Party, form: &str) -> String {
+    whole(party.letter(), &format!("={form}"))
 }
 
-/// The term of a party's number or name.
-pub(crate) fn party(party: Party, text: &str) -> String {
-    match digits(text) {
-        Some(digits) => reversed(party, &digits),
-        None => name(party, text),
+/// A user part with the escapes that it needs in a URI (RFC 3261 §25.1), and with `+` escaped.
+fn escaped(text: &str) -> String {
+    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-_.!~*'()".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02x}"),
+    };
+    text.bytes().map(escape).collect()
+}
+
+/// The terms of a party's number or user name, which may have escapes.
+pub(crate) fn party(party: Party, text: &str) -> Vec<String> {
+    let text = names::readable(text);
+    match digits(&text) {
+        Some(digits) => vec![reversed(party, &digits)],
+        None => names::search_forms(&text).iter().map(|form| name(party, form)).collect(),
     }
 }
 
+/// The words of a display name in each of its forms, sorted: people also write the last name first.
+fn name_words(name: &str) -> Vec<Vec<String>> {
+    let words = |form: &String| {
+        let words = form.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
+        let mut words: Vec<String> = words.take(NAME_WORDS_MAX).map(str::to_owned).collect();
+        words.sort();
+        words
+    };
+    // Many phones repeat their number as their name.
+    if digits(name).is_some() {
+        return Vec::new();
+    }
+    names::search_forms(name).iter().map(words).filter(|words| !words.is_empty()).collect()
+}
+
+/// The terms of the caller's display name: the whole name, and each word of it.
+pub(crate) fn display_name(name: &str) -> Vec<String> {
+    let mut terms = Vec::new();
+    for words in name_words(name) {
+        terms.push(whole('n', &words.join(" ")));
+        terms.extend(words.iter().map(|word| whole('n', word)));
+    }
+    terms
+}
+
 /// The beginnings of the terms that fit what an operator has typed for a party.
-pub(crate) fn party_search(party: Party, text: &str) -> Vec<String> {
-    let Some(digits) = digits(text) else { return vec![name(party, text)] };
-    let significant = without_zeros(&digits);
+pub(crate) fn party_search(party: Party, typed: &str) -> Vec<String> {
+    let text = names::readable(typed);
+    let mut beginnings = match digits(&text) {
+        Some(digits) => number_search(party, &text, &digits),
+        None => self::party(party, typed),
+    };
+    if let Party::Caller = party {
+        beginnings.extend(name_words(&text).iter().map(|words| whole('n', &words.join(" "))));
+    }
+    // Days that an earlier release wrote have user parts as the peer sent them, in lower case.
+    for written in [typed, &text, &escaped(&text)] {
+        if digits(written).is_none() {
+            beginnings.push(name(party, &written.to_lowercase()));
+        }
+    }
+    beginnings.sort();
+    beginnings.dedup();
+    beginnings
+}
+
+fn number_search(party: Party, text: &str, digits: &str) -> Vec<String> {
+    let significant = without_zeros(digits);
     let mut ending = reversed(party, significant);
     ending.pop();
     let mut beginnings = vec![ending];
@@ -132,7 +190,10 @@ mod tests {
     use super::*;
 
     fn finds(typed: &str, stored: &str) -> bool {
-        let term = party(Party::Called, stored);
+        party(Party::Called, stored).iter().any(|term| fits(typed, term))
+    }
+
+    fn fits(typed: &str, term: &str) -> bool {
         party_search(Party::Called, typed).iter().any(|beginning| term.starts_with(beginning))
     }
 
@@ -171,5 +232,27 @@ mod tests {
         assert!(term.starts_with(&user_search("Alice@example.net")));
         assert!(!term.starts_with(&user_search("ali")));
         assert!(!term.starts_with(&user_search("alice@example")));
+    }
+
+    #[test]
+    fn escapes_and_umlauts_are_found_as_people_write_them() {
+        for typed in ["jürgen", "JÜRGEN", "Juergen", "jurgen", "j%C3%BCrgen"] {
+            assert!(finds(typed, "J%C3%BCrgen") && finds(typed, "jürgen"), "{typed}");
+        }
+        assert!(finds("4567", "%2B49301234567") && finds("#31#", "%2331%23"));
+    }
+
+    #[test]
+    fn the_terms_of_earlier_releases_are_still_found() {
+        for (typed, term) in [
+            ("Alice", "b=alice\n"),
+            ("Jürgen", "b=jürgen\n"),
+            ("Jürgen", "b=j%c3%bcrgen\n"),
+            ("j%C3%BCrgen", "b=j%c3%bcrgen\n"),
+            ("+4930123", "b=%2b4930123\n"),
+            ("0123", "b32100394\n"),
+        ] {
+            assert!(fits(typed, term), "{typed}");
+        }
     }
 }

@@ -43,7 +43,6 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Bans", VIEW, &["list"]),
     ("Bans", OPERATE, &["add", "remove", "flush"]),
     ("Calls", VIEW, &["list", "show", "explain"]),
-    // A live trace shows digest responses.
     ("Calls", OPERATE, &["trace", "hangup", "change", "start"]),
     ("Certificates", VIEW, &["list"]),
     ("Cluster", VIEW, &["status"]),
@@ -165,7 +164,7 @@ pub(super) fn subject(request: Value) -> String {
 
 /// A short text that cannot forge a line of the log.
 fn one_line(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(TEXT_MAX).collect()
+    sbc_files::printable::line(text).chars().take(TEXT_MAX).collect()
 }
 
 /// Writes an audit entry to the log, the event stream and history.
@@ -243,6 +242,6 @@ mod tests {
             "id": "8a\n3f", "side": "", "nets": ["192.0.2.1", "192.0.2.2"], "undo": true, "cluster": false,
             "user": { "name": "alice", "ha1": "secret" }, "keys": "1234", "toml": "password",
         });
-        assert_eq!(subject(request), "id=8a3f user=alice nets=192.0.2.1,192.0.2.2 undo");
+        assert_eq!(subject(request), "id=8a 3f user=alice nets=192.0.2.1,192.0.2.2 undo");
     }
 }

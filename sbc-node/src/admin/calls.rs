@@ -7,6 +7,7 @@ use sbc_core::b2bua::{CallState, Control, Dial, NotDialled, Obstacle};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command as CoreCommand, Input, RecordingAction};
 use sbc_core::media::Side;
+use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_server::Calls;
@@ -109,7 +110,7 @@ pub(super) async fn list(
         Ok(0) | Err(_) => ROWS_MAX,
         Ok(limit) => limit.min(ROWS_MAX),
     };
-    let filter: Arc<str> = Arc::from(filter.as_str());
+    let filter = Filter::new(&filter);
     let now_ms = unix_ms();
     let answers = context
         .shards
@@ -268,11 +269,9 @@ async fn trace(
     Ok(Box::pin(ReceiverStream::new(receiver)))
 }
 
-fn matches(row: &pb::CallSummary, filter: &str) -> bool {
-    filter.is_empty()
-        || [&row.id, &row.from, &row.to, &row.dialled, &row.trunk_a, &row.trunk_b]
-            .iter()
-            .any(|text| text.contains(filter))
+fn matches(row: &pb::CallSummary, filter: &Filter) -> bool {
+    let parties = [&row.from, &row.from_name, &row.to, &row.dialled];
+    [&row.id, &row.trunk_a, &row.trunk_b].into_iter().chain(parties).any(|text| filter.fits(text))
 }
 
 /// Copies events to one watcher until it or its call is gone.

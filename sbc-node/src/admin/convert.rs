@@ -17,6 +17,7 @@ pub fn call(shard: usize, call: &CallSummary, now_ms: u64) -> pb::CallSummary {
         id: call.id.to_string(),
         state: state(call.state).to_owned(),
         from: call.from.clone(),
+        from_name: call.from_name.clone(),
         to: call.to.clone(),
         dialled: call.dialled.clone(),
         trunk_a: call.a.leg.trunk.to_string(),

@@ -200,6 +200,10 @@ async fn call(
         let request = pb::PastCallRequest { id: summary.id.clone(), ..request };
         reply = question(request).answer(&context).await?;
     }
+    // A node of an earlier release may have stored the ladder, with more secrets in it.
+    for event in &mut reply.ladder {
+        event.message = sbc_core::redact::message(&event.message);
+    }
     explain_offline(context, &mut reply).await;
     Ok(reply)
 }

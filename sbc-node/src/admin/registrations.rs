@@ -35,7 +35,17 @@ service! {
     }
 }
 
+/// A registration as people see it: without push tokens.
 fn convert(context: &Context, shard: usize, registration: Registration) -> pb::Registration {
+    let mut shown = exported(context, shard, registration);
+    for contact in &mut shown.contacts {
+        contact.uri = sbc_core::redact::uri(&contact.uri).into_owned();
+    }
+    shown
+}
+
+/// A registration with all that another cluster needs to reach the phones, push tokens included.
+fn exported(context: &Context, shard: usize, registration: Registration) -> pb::Registration {
     let contacts = registration.contacts.into_iter().map(|c| pb::RegisteredContact {
         uri: c.uri.into(),
         path: c.path.into(),
@@ -295,7 +305,7 @@ async fn send_all(context: Arc<Context>, sender: mpsc::Sender<Result<pb::Registr
         for (shard, (next, page)) in answers {
             from = from.max(next);
             for registration in page {
-                let row = convert(&context, shard, registration);
+                let row = exported(&context, shard, registration);
                 if sender.send(Ok(row)).await.is_err() {
                     return;
                 }

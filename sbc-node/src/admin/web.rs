@@ -94,7 +94,7 @@ impl axum::serve::Listener for Secured {
 }
 
 fn router(context: &Arc<Context>, token: &Secret) -> Router {
-    let digest: [u8; 32] = Sha256::digest(format!("Bearer {}", token.expose())).into();
+    let digest: [u8; 32] = Sha256::digest(token.expose()).into();
     Router::new()
         .route("/v1/calls", get(list).post(dial))
         .route("/v1/calls/{id}", get(show))
@@ -112,11 +112,18 @@ fn router(context: &Arc<Context>, token: &Secret) -> Router {
 /// Passes requests with the token. Compares digests, so that the time reveals nothing about the
 /// token.
 async fn authorize(State(digest): State<[u8; 32]>, request: Request, next: Next) -> Response {
-    let given = request.headers().get(header::AUTHORIZATION).map(|value| value.as_bytes());
-    match Sha256::digest(given.unwrap_or_default())[..] == digest {
+    let credentials = request.headers().get(header::AUTHORIZATION);
+    let given = credentials.and_then(|value| bearer_token(value.as_bytes()));
+    match given.is_some_and(|token| Sha256::digest(token)[..] == digest) {
         true => next.run(request).await,
         false => Fault(Status::unauthenticated("the token is missing or wrong")).into_response(),
     }
+}
+
+/// RFC 9110 §11.1, §11.4: the scheme has no letter case, and one or more spaces follow it.
+fn bearer_token(credentials: &[u8]) -> Option<&[u8]> {
+    let (scheme, token) = credentials.split_at_checked("Bearer ".len())?;
+    scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii_start())
 }
 
 /// A refusal of a service.
@@ -346,4 +353,19 @@ async fn events(
         Some(Ok(if event.id.is_empty() { written } else { written.id(event.id) }))
     });
     Ok(Sse::new(events).keep_alive(KeepAlive::new().interval(ALIVE_EVERY)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rfc9110_11_1_the_scheme_has_no_letter_case_and_the_token_has() {
+        for credentials in ["Bearer aB", "bearer aB", "BEARER   aB"] {
+            assert_eq!(bearer_token(credentials.as_bytes()), Some(&b"aB"[..]));
+        }
+        for other in ["", "aB", "BeareraB", "Basic aB"] {
+            assert_eq!(bearer_token(other.as_bytes()), None);
+        }
+    }
 }

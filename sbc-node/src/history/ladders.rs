@@ -13,7 +13,6 @@ use prost::Message as _;
 use sbc_cluster::NodeId;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::Trace;
-use sbc_edge::telemetry::mask::without_digests;
 use sbc_proto::admin::v1 as pb;
 
 use super::events;
@@ -52,7 +51,6 @@ impl Rung {
             Rung::Message(trace) => {
                 let mut event = events::trace(trace);
                 event.message.truncate(MESSAGE_BYTES_MAX);
-                event.message = without_digests(&event.message);
                 event
             }
             Rung::Event(event) => (**event).clone(),

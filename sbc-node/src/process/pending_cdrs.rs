@@ -126,6 +126,7 @@ mod tests {
             ended_ms: 5_000,
             dialled: String::new(),
             from: String::new(),
+            from_name: String::new(),
             to: String::new(),
             a: CdrLeg::default(),
             b: None,

@@ -107,7 +107,7 @@ pub(super) fn export(file: &Path) -> Done {
         return Err(refused(&format!("{}: {faults}", file.display())));
     }
     let sheet = written(&rows).map_err(|e| refused(&e))?;
-    crate::print(&sheet);
+    crate::terminal::document(&sheet);
     Ok(())
 }
 

@@ -4,6 +4,7 @@ use askama::Template;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
+use sbc_files::names;
 use sbc_files::story;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
@@ -50,7 +51,7 @@ pub(crate) async fn show(visit: Visitor, Path(id): Path<String>) -> Response {
 }
 
 fn title(from: &str, dialled: &str) -> String {
-    format!("{} → {}", words::user(from), words::user(dialled))
+    format!("{} → {}", names::user(from), names::user(dialled))
 }
 
 #[derive(Template)]
@@ -146,7 +147,7 @@ fn live_page<'a>(
     let mut facts = Facts::default();
     facts.add("State", state(&call.state) + format!(" for {}", words::span(calls::live_ms(&call))));
     facts.add("Began", Time::full(call.started_ms));
-    facts.add("Caller", party_link(&call.from));
+    facts.add("Caller", record::caller(&call.from, &call.from_name));
     facts.add("Called", party_link(&call.dialled));
     let protection =
         if reply.protected { "the call survives it" } else { "no other node has a copy" };

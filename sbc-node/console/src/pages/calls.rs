@@ -1,6 +1,7 @@
 //! Lists of calls, live and past, as several views show them.
 
 use sbc_files::time::unix_ms;
+use sbc_files::{names, printable};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
 
@@ -56,8 +57,8 @@ pub(super) fn live_table(visit: &Visit, calls: &[(String, pb::CallSummary)]) -> 
     for (node, call) in calls {
         let cells = [
             Time::short(call.started_ms).into(),
-            text(words::user(&call.from)),
-            text(words::user(&call.dialled)),
+            caller(&names::user(&call.from), &call.from_name),
+            text(names::user(&call.dialled)),
             trunks(&call.trunk_a, &call.trunk_b),
             state(&call.state),
             text(node),
@@ -78,8 +79,8 @@ pub(super) fn live_ms(call: &pb::CallSummary) -> u64 {
 }
 
 pub(super) fn hang_up(visit: &Visit, node: &str, call: &pb::CallSummary) -> Inline {
-    let caller = words::user(&call.from);
-    let question = format!("Hang up the call of {caller} to {}?", words::user(&call.dialled));
+    let caller = names::user(&call.from);
+    let question = format!("Hang up the call of {caller} to {}?", names::user(&call.dialled));
     let fields = [("node", node), ("id", &call.id), ("action", "hangup")];
     visit.button("/change/call", "Hang up", &fields, &question)
 }
@@ -91,7 +92,7 @@ pub(super) fn past_table(calls: &[pb::PastCall], empty: &'static str) -> Table {
         let is_answered = call.outcome == "answered";
         let cells = [
             Time::short(call.started_ms).into(),
-            text(&call.caller),
+            caller(&call.caller, &call.caller_name),
             text(&call.called),
             trunks(&call.trunk_a, &call.trunk_b),
             state(&call.outcome),
@@ -105,6 +106,10 @@ pub(super) fn past_table(calls: &[pb::PastCall], empty: &'static str) -> Table {
         table.linked_row(address::call(&call.id), cells);
     }
     table
+}
+
+fn caller(user: &str, name: &str) -> Inline {
+    if name == user { text(user) } else { text(user).detail(&*printable::line(name)) }
 }
 
 fn trunks(from: &str, to: &str) -> Inline {

@@ -2,6 +2,7 @@
 //! may be missing, and all of them are also listed as they are.
 
 use sbc_files::time::Utc;
+use sbc_files::{names, printable};
 use sbc_proto::admin::v1 as pb;
 use serde_json::Value;
 
@@ -44,7 +45,15 @@ pub(super) fn trunk_link(name: &str) -> Inline {
 
 /// Leads to all calls of this party.
 pub(super) fn party_link(party: &str) -> Inline {
-    link(address::search(&[("q", words::user(party))]), words::user(party))
+    link(address::search(&[("q", names::user_part(party))]), names::user(party))
+}
+
+/// The caller's number, and its display name if that says more.
+pub(super) fn caller(from: &str, name: &str) -> Inline {
+    if name == names::user(from) {
+        return party_link(from);
+    }
+    join([party_link(from), text(printable::line(name))], " ")
 }
 
 pub(super) fn facts(record: &Value) -> Facts {
@@ -57,7 +66,8 @@ pub(super) fn facts(record: &Value) -> Facts {
         let utc = Time::minute(ms).text();
         facts.add("Began", Inline::from(Time::full(ms)).detail(format!("{utc} UTC")));
     }
-    facts.add("Caller", party_link(string(record, "from")).detail(leg("a")));
+    let caller = caller(string(record, "from"), string(record, "from_name"));
+    facts.add("Caller", caller.detail(leg("a")));
     facts.add("Called", party_link(string(record, "dialled")).detail(leg("b")));
     facts.add("Route", string(record, "route"));
     if let Some(status) = record["status"].as_u64() {

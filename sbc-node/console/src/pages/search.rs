@@ -9,6 +9,7 @@ use axum::Form;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
+use sbc_files::names;
 use sbc_files::story;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::bans_client::BansClient;
@@ -83,7 +84,7 @@ impl<'a> Subject<'a> {
         } else if query.contains('@') && !query.contains(':') {
             Subject::User(query)
         } else {
-            Subject::Number(words::user(query))
+            Subject::Number(names::user_part(query))
         }
     }
 }
@@ -268,7 +269,7 @@ async fn refusals(ask: &Ask, subject: &Subject<'_>) -> Table {
     let filter = match *subject {
         Subject::Number("") | Subject::Trunk(_) => return refusals_table(Vec::new()),
         Subject::Address(address) => address.to_string(),
-        Subject::User(text) | Subject::Number(text) => words::user(text).to_owned(),
+        Subject::User(text) | Subject::Number(text) => names::user_part(text).to_owned(),
     };
     let mut refusals = refused(ask, &filter).await;
     // The nodes match by text: 192.0.2.1 also finds 192.0.2.10.

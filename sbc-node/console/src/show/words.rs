@@ -45,13 +45,6 @@ pub(crate) fn measure(value: Option<f64>, decimals: usize, unit: &str) -> String
     format!("{value:.decimals$} {unit}").trim_end().to_owned()
 }
 
-/// The user part of a URI, or its host if it has none.
-pub(crate) fn user(uri: &str) -> &str {
-    let schemes = ["sip:", "sips:", "tel:"];
-    let rest = schemes.iter().find_map(|scheme| uri.strip_prefix(scheme)).unwrap_or(uri);
-    rest.split(['@', ';']).next().unwrap_or(rest)
-}
-
 /// Begins with a capital letter and ends with a full stop.
 pub(crate) fn sentence(text: &str) -> String {
     let mut letters = text.trim_end_matches('.').chars();
@@ -69,7 +62,5 @@ mod tests {
         let spans = [120, 7_850, 42_000, 122_000, 3_900_000, 273_600_000].map(span);
         assert_eq!(spans, ["120 ms", "7.8 s", "42 s", "2 min 2 s", "1 h 5 min", "3 d 4 h"]);
         assert_eq!(measure(quotient(1, 0), 1, "%"), UNKNOWN);
-        let users = ["sip:+4930@x;user=phone", "tel:112;x", "sip:pbx.example", "7"].map(user);
-        assert_eq!(users, ["+4930", "112", "pbx.example", "7"]);
     }
 }

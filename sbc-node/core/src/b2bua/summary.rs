@@ -9,6 +9,7 @@ use super::processing::note_transcodings;
 use crate::call_id::CallId;
 use crate::contract::{CdrLeg, RecordingState};
 use crate::media::{Encryption, MediaId, StreamStats, Transcoding};
+use crate::redact;
 
 /// The state of a call, as it is shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -38,6 +39,8 @@ pub struct CallSummary {
     pub id: CallId,
     pub state: CallState,
     pub from: String,
+    /// The display name in From; empty if there is none.
+    pub from_name: String,
     pub to: String,
     pub dialled: String,
     /// Address of record of the registered user who called.
@@ -78,8 +81,9 @@ impl CallSummary {
             id: call.key.id,
             state,
             from: call.parties().0.to_owned(),
-            to: call.parties().1.to_owned(),
-            dialled: call.facts.dialled.to_string(),
+            from_name: call.caller_name(),
+            to: redact::uri(call.parties().1).into_owned(),
+            dialled: redact::uri(&call.facts.dialled).into_owned(),
             user: call.facts.billing.user.as_deref().map(str::to_owned),
             nas: call.facts.billing.nas,
             started_ms: call.facts.started_ms,

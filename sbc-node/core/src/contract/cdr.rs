@@ -383,6 +383,8 @@ pub struct Cdr {
     pub dialled: String,
     pub from: String,
     pub to: String,
+    /// The display name in From, without quotes; empty if there is none.
+    pub from_name: String,
     pub a: CdrLeg,
     /// `None` when no target was ever tried.
     pub b: Option<CdrLeg>,

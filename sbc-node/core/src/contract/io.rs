@@ -330,6 +330,7 @@ pub struct Trace {
     pub transport: Transport,
     /// Unix milliseconds.
     pub at_ms: u64,
+    /// The message without its secrets; see [`crate::redact::message`].
     pub data: Bytes,
     /// The rules that have changed the message. A received message is as they left it.
     pub rules: crate::rules::Names,

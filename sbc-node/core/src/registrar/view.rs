@@ -6,6 +6,7 @@ use std::time::Instant;
 use super::binding::{Binding, BindingRecord};
 use super::{AorRecord, Registrar};
 use crate::net::{InterfaceId, Transport};
+use crate::redact;
 
 /// One contact, as `sbcctl registrations` shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +76,9 @@ impl Registrar {
                 continue;
             }
             total += 1;
-            let wanted = aor.contains(filter) || live().any(|b| b.contact().contains(filter));
+            // A filter must not reveal a push token letter by letter.
+            let fits = |uri: &str| uri.contains(filter) && redact::uri(uri).contains(filter);
+            let wanted = aor.contains(filter) || live().any(|b| fits(b.contact()));
             if found.len() < limit && wanted {
                 let contacts = live().map(|b| contact(b, now_s)).collect();
                 found.push(Registration { aor: aor.into(), contacts });
@@ -113,10 +116,12 @@ impl Registrar {
     /// Removes one contact of a user, or all of them if `uri` is empty, and returns how many it
     /// removed. The device is not notified and may register again.
     pub fn remove(&mut self, now: Instant, aor: &str, uri: &str) -> usize {
+        // Operators know a contact only without its push token.
+        let is_named = |contact: &str| contact == uri || redact::uri(contact) == uri;
         let all = self.bindings.of(aor);
         let kept: Vec<Binding> = all
             .iter()
-            .filter(|b| !uri.is_empty() && b.contact() != uri)
+            .filter(|b| !uri.is_empty() && !is_named(b.contact()))
             .map(Binding::copy)
             .collect();
         let gone = all.len() - kept.len();

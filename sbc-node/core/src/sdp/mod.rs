@@ -26,7 +26,7 @@ pub use line::Line;
 pub use media::{Direction, Media, Protocol};
 pub use parse::{SdpError, SdpErrorKind, formats};
 pub use rewrite::{Anchoring, StreamAnchor};
-pub use security::{Scheme, Security, Setup, has_keys, without_keys};
+pub use security::{Scheme, Security, Setup, has_keys};
 pub use session::{Sdp, Stream};
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 use std::borrow::Cow;
 use std::cmp::Reverse;
 
-use bytes::Bytes;
 use media_crypto::ice::{self, Candidate, Credentials};
 use media_crypto::sdes::Crypto;
 use media_crypto::{Fingerprint, Role};
@@ -250,26 +249,6 @@ pub fn has_keys(text: &[u8]) -> bool {
     SECRETS.iter().any(|start| memchr::memmem::find(text, start).is_some())
 }
 
-/// A message for logs and traces: the SRTP keys and other secrets in its SDP are replaced by as
-/// many `x`.
-pub fn without_keys(message: &Bytes) -> Bytes {
-    if !has_keys(message) {
-        return message.clone();
-    }
-    let mut masked = message.to_vec();
-    for line in masked.split_mut(|byte| *byte == b'\n') {
-        let mut starts = SECRETS.iter().filter_map(|start| start.strip_prefix(b"\n"));
-        let Some(start) = starts.find(|start| line.starts_with(start)) else {
-            continue;
-        };
-        // The name of the suite before the key says which one was agreed on.
-        let key = memchr::memmem::find(line, b"inline:").map_or(start.len(), |at| at + 7);
-        let secret = line.get_mut(key..).unwrap_or_default();
-        secret.iter_mut().filter(|byte| !byte.is_ascii_whitespace()).for_each(|byte| *byte = b'x');
-    }
-    masked.into()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -359,14 +338,9 @@ mod tests {
     }
 
     #[test]
-    fn traces_show_no_srtp_keys() {
-        let text = |key: &str, password: &str| {
-            Bytes::from(format!(
-                "INVITE sip:a@b SIP/2.0\r\n\r\nv=0\r\n\
-                a=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:{key}\r\na=ice-pwd:{password}\r\na=mid:0"
-            ))
-        };
-        assert!(has_keys(&text("abc", "secret")) && !has_keys(b"v=0\r\na=mid:0\r\n"));
-        assert_eq!(without_keys(&text("abc|2^31", "secret")), text("xxxxxxxx", "xxxxxx"));
+    fn srtp_keys_and_ice_passwords_are_noticed() {
+        assert!(has_keys(b"v=0\r\na=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:abc\r\n"));
+        assert!(has_keys(BROWSER.as_bytes()));
+        assert!(!has_keys(b"v=0\r\na=mid:0\r\n"));
     }
 }

@@ -446,6 +446,7 @@ pub(crate) mod tests {
             ended_ms: 5_000,
             dialled: "sip:1\"2\n@example.com".to_owned(),
             from: "sip:a@example.com".to_owned(),
+            from_name: "Jürgen \"J\"".to_owned(),
             to: "sip:b@example.com".to_owned(),
             a: CdrLeg { trunk: Arc::from("carrier"), ..CdrLeg::default() },
             b: None,
@@ -488,6 +489,7 @@ pub(crate) mod tests {
         assert_eq!(records.len(), 2);
         assert_eq!(records[0]["dialled"], "sip:1\"2\n@example.com");
         assert_eq!(records[0]["answered"], "1970-01-01T00:00:02.000Z");
+        assert_eq!(records[0]["from_name"], "Jürgen \"J\"");
         assert_eq!(records[0]["duration_ms"], 3_000);
         assert_eq!(records[0]["cause"], "operator");
         assert_eq!(records[1]["call"], "0000000000000002");

@@ -49,6 +49,8 @@ use sbc_files::time::Utc;
 /// - `call`: Id of the call in the whole cluster: in logs, in `sbcctl calls show` and in traces.
 /// - `node`: The node that wrote the record.
 /// - `dialled`, `from`, `to`: The URIs of Request-URI, From and To as the caller sent them.
+///   A push token (`pn-prid`) in `dialled` or `to` is replaced by `x`.
+/// - `from_name`: The display name in From; `null` if there is none.
 /// - `a`, `b`: The leg of the caller, and the leg of the target that answered or was tried last:
 ///   `trunk`, `call_id`, `local_tag`, `remote_tag` and `peer` (address and port). `trunk` of `a` is
 ///   empty for an unknown source. `b` is `null` if no target was tried. `media_address` is the
@@ -203,6 +205,8 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str) {
     json.maybe(cdr.billing.nas, |json, ip| json.text(&ip.to_string()));
     json.raw(",\"recordings\":");
     json.list(&cdr.recordings, Json::recording);
+    json.raw(",\"from_name\":");
+    json.maybe(known(&cdr.from_name), Json::text);
     json.raw(",\"fields\":{");
     for (place, (name, value)) in cdr.billing.fields.iter().enumerate() {
         json.raw(if place == 0 { "" } else { "," });
@@ -484,6 +488,7 @@ mod tests {
                 "takeovers": [],
                 "nas": null,
                 "recordings": [],
+                "from_name": "Jürgen \"J\"",
                 "fields": {},
             });
             let text = written(&cdr);
@@ -563,7 +568,8 @@ mod tests {
              \"codecs\":[],\"media\":[],\"protected\":true,\"dialled_number\":\"12\",\
              \"called_number\":\"+1\",\"route\":\"gold\",\"trunk\":\"pbx\",\"user\":null,\"called_user\":null,\"billable_s\":0,\
              \"hangup\":\"the called side is busy\",\"refusal\":null,\"transfer_of\":null,\
-             \"takeovers\":[],\"nas\":null,\"recordings\":[],\"fields\":{}}"
+             \"takeovers\":[],\"nas\":null,\"recordings\":[],\
+             \"from_name\":\"Jürgen \\\"J\\\"\",\"fields\":{}}"
         );
     }
 }

@@ -7,7 +7,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
-use super::log_lines::{self, Fields, Lines};
+use super::log_lines::{self, Fields, JsonLines, Lines};
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -114,7 +114,8 @@ pub fn init(format: Format, level: &str) -> Result<LogControl, BadLevel> {
             registry.with(layer).try_init()
         }
         Format::Json => {
-            let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+            let layer =
+                tracing_subscriber::fmt::layer().with_writer(|| JsonLines(std::io::stderr()));
             registry.with(layer.json().flatten_event(true)).try_init()
         }
     };

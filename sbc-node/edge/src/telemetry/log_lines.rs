@@ -1,9 +1,10 @@
 //! The lines of the log for people, and their priorities in systemd's journal (sd-daemon(3)): a line
 //! that begins with `<3>` is an error there, so that `journalctl -p err` finds it.
 
-use std::fmt;
 use std::os::linux::fs::MetadataExt as _;
+use std::{fmt, io};
 
+use sbc_files::printable;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::field::RecordFields;
@@ -23,7 +24,7 @@ pub fn print_error(text: &str) {
     let mut lines = String::new();
     let priority = if is_journal() { priority(Level::ERROR) } else { "" };
     // Writing to a String cannot fail.
-    let _ = prefixed(&mut lines, priority, text);
+    let _ = prefixed(&mut lines, priority, &printable::document(text));
     eprint!("{lines}");
 }
 
@@ -79,7 +80,22 @@ where
     }
 }
 
-/// Writes the fields of an event as `name=value`, texts as they are.
+/// Passes JSON lines on with their control characters escaped. Each write is one whole event.
+pub struct JsonLines<W>(pub W);
+
+impl<W: io::Write> io::Write for JsonLines<W> {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        self.0.write_all(printable::json(&String::from_utf8_lossy(event)).as_bytes())?;
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// Writes the fields of events and spans as `name=value`. Every value passes [`printable::line`]
+/// here, so that no text of a peer controls a terminal or forges a line.
 pub struct Fields;
 
 impl<'w> FormatFields<'w> for Fields {
@@ -102,6 +118,8 @@ impl Visitor<'_> {
             return;
         }
         let gap = if std::mem::take(&mut self.is_first) { "" } else { " " };
+        let value = value.to_string();
+        let value = printable::line(&value);
         self.result = match field.name() {
             "message" => write!(self.writer, "{gap}{value}"),
             name => write!(self.writer, "{gap}{name}={value}"),
@@ -124,7 +142,6 @@ impl Visit for Visitor<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::io;
     use std::sync::{Arc, Mutex};
 
     use tracing_subscriber::layer::SubscriberExt;
@@ -155,7 +172,7 @@ mod tests {
             .with_writer(move || writer.clone());
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
             let source = "192.0.2.1".to_owned();
-            tracing::error!(error = "socket \"a\": in use\nby b", "cannot start");
+            tracing::error!(error = "socket \"a\": in use\nby \u{1b}b", "cannot start");
             tracing::warn!(source, status = 403, "refused");
             tracing::debug!("detail");
         });
@@ -169,15 +186,46 @@ mod tests {
             let starts = lines(journal).into_iter().map(|line| line[..3].to_owned());
             starts.collect()
         };
-        assert_eq!(priorities(true), ["<3>", "<3>", "<4>", "<7>"]);
+        assert_eq!(priorities(true), ["<3>", "<4>", "<7>"]);
         assert!(priorities(false).iter().all(|start| !start.starts_with('<')));
     }
 
     #[test]
-    fn lines_have_texts_as_they_are_and_modules_only_for_details() {
+    fn lines_have_printable_texts_and_modules_only_for_details() {
         let lines = lines(false);
-        assert!(lines[0].ends_with("ERROR cannot start error=\"socket \"a\": in use"), "{lines:?}");
-        assert!(lines[2].ends_with("WARN refused source=192.0.2.1 status=403"), "{lines:?}");
-        assert!(lines[3].ends_with("log_lines::tests: detail"), "{lines:?}");
+        let error = "ERROR cannot start error=\"socket \"a\": in use by .b\"";
+        assert!(lines[0].ends_with(error), "{lines:?}");
+        assert!(lines[1].ends_with("WARN refused source=192.0.2.1 status=403"), "{lines:?}");
+        assert!(lines[2].ends_with("log_lines::tests: detail"), "{lines:?}");
+    }
+
+    #[test]
+    fn no_kind_of_field_brings_a_control_character_into_either_format() {
+        const TEXT: &str = "ü\u{1b}\u{9b}\u{202e}\n";
+        let written = Written::default();
+        let (for_people, for_json) = (written.clone(), written.clone());
+        let people = tracing_subscriber::fmt::layer()
+            .with_ansi(false)
+            .fmt_fields(Fields)
+            .event_format(Lines::new(false))
+            .with_writer(move || for_people.clone());
+        let json = tracing_subscriber::fmt::layer()
+            .json()
+            .with_writer(move || JsonLines(for_json.clone()));
+        let subscriber = tracing_subscriber::registry().with(people).with(json);
+        tracing::subscriber::with_default(subscriber, || {
+            let error = io::Error::other(TEXT);
+            let error: &dyn std::error::Error = &error;
+            let _span = tracing::info_span!("call", from = TEXT).entered();
+            tracing::info!(text = TEXT, shown = %TEXT, error, "{TEXT}");
+        });
+        let text = String::from_utf8(written.0.lock().unwrap().clone()).unwrap();
+        let [people, json] = text.lines().collect::<Vec<_>>()[..] else { panic!("{text:?}") };
+        assert_eq!(people.matches("ü... ").count(), 5, "{people}");
+        assert_eq!(printable::line(json), json);
+        assert_eq!(
+            serde_json::from_str::<serde_json::Value>(json).unwrap()["fields"]["text"],
+            TEXT
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Hides DTMF and digest responses in a traced message. The length stays, so that `Content-Length`
-//! remains right. The core has removed the SRTP keys before.
+//! Hides DTMF in a traced message. The length stays, so that `Content-Length` remains right. The
+//! core has removed the secrets before (`sbc_core::redact`).
 
 use bytes::Bytes;
 use sbc_core::sip::{self, HeaderName, Limits};
@@ -62,21 +62,10 @@ fn hide(text: &mut [u8]) {
     text.iter_mut().filter(|byte| **byte != b'\r').for_each(|byte| *byte = b'x');
 }
 
-/// A message with `x` in place of digest responses: they allow guessing the password at leisure.
-pub fn without_digests(message: &Bytes) -> Bytes {
-    const START: &[u8] = b"response=";
-    let mut masked = message.to_vec();
-    let mut rest = masked.as_mut_slice();
-    while let Some(at) = rest.windows(START.len()).position(|w| w.eq_ignore_ascii_case(START)) {
-        rest = rest.get_mut(at + START.len()..).unwrap_or_default();
-        let value = rest.iter_mut().skip_while(|byte| matches!(byte, b'"' | b' '));
-        value.take_while(|byte| byte.is_ascii_hexdigit()).for_each(|byte| *byte = b'x');
-    }
-    masked.into()
-}
-
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn request(method: &str, kind: &str, body: &str) -> Bytes {
@@ -112,21 +101,24 @@ mod tests {
         }
     }
 
-    #[test]
-    fn digest_responses_are_hidden() {
-        let with = |value: &str| {
-            let header = format!("Authorization: Digest nonce=\"ab\", Response=\"{value}\", nc=01");
-            request("INVITE", &header, "")
-        };
-        assert_eq!(without_digests(&with("09afAF")), with("xxxxxx"));
-    }
+    proptest! {
+        #[test]
+        fn no_digit_of_a_dtmf_body_is_shown(
+            kind in "(Content-Type|c|CONTENT-TYPE) ?:( |\r\n )?application/(dtmf-relay|DTMF)",
+            body in "(([Ss]ignal ?= ?|d=|[ -~]{0,5})[1-9*#]\r?\n?){1,4}",
+        ) {
+            let message = request("INFO", &kind, &body);
+            let shown = without_digits(&message);
+            let (head, shown_body) = shown.split_at(message.len() - body.len());
+            prop_assert!(message.starts_with(head) && shown_body.len() == body.len());
+            prop_assert!(!shown_body.iter().any(|byte| b"123456789*#".contains(byte)), "{shown:?}");
+        }
 
-    #[test]
-    fn every_beginning_of_a_message_keeps_its_length() {
-        let whole =
-            request("INFO", "c: application/dtmf-relay;response=\"a\"", "Signal=5\r\nDuration=");
-        for length in 0..=whole.len() {
-            assert_eq!(without_digests(&without_digits(&whole.slice(..length))).len(), length);
+        #[test]
+        fn every_beginning_of_a_message_keeps_its_length(body in "(?s).{0,20}", cut in 0..220usize) {
+            let whole = request("INFO", "c: application/dtmf-relay", &body);
+            let length = cut.min(whole.len());
+            prop_assert_eq!(without_digits(&whole.slice(..length)).len(), length);
         }
     }
 }

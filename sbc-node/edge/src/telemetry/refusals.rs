@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use sbc_core::contract::RefusedRequest;
+use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
 
 /// Number of refusals that are kept.
@@ -37,10 +38,11 @@ impl Refusals {
 
     /// Those whose user or source contains `filter`, newest first.
     pub fn list(&self, filter: &str) -> Vec<Refusal> {
+        let filter = Filter::new(filter);
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let fits = |refusal: &&Refusal| {
             let request = &refusal.request;
-            request.from.contains(filter) || request.source.to_string().contains(filter)
+            filter.fits(&request.from) || filter.fits(&request.source.to_string())
         };
         kept.iter().rev().filter(fits).cloned().collect()
     }

@@ -114,8 +114,12 @@ impl Spans {
             let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem));
             exporter = exporter.with_tls_config(tls);
         }
-        let mut exporter =
-            exporter.build().with_context(|| format!("trace.endpoint {}", config.endpoint))?;
+        let mut exporter = exporter.build().map_err(|error| {
+            // The exporter's message may quote the endpoint.
+            let endpoint = sbc_core::redact::url(&config.endpoint);
+            let why = error.to_string().replace(&config.endpoint, &endpoint);
+            anyhow::anyhow!("trace.endpoint {endpoint}: {why}")
+        })?;
         let resource = Resource::builder_empty()
             .with_attributes([
                 KeyValue::new("service.name", "sbc"),

@@ -11,6 +11,7 @@ use sbc_core::routing::RejectCause;
 use serde_json::Value;
 
 use super::{leg, span, user};
+use crate::names;
 use crate::time::Utc;
 
 /// The cause of a failed or bad call.
@@ -70,8 +71,8 @@ fn is_answered(record: &Value) -> bool {
 }
 
 /// The number that the caller dialled.
-fn dialled(record: &Value) -> &str {
-    text(record, "dialled_number").or(text(record, "dialled")).unwrap_or("?")
+fn dialled(record: &Value) -> String {
+    names::readable(text(record, "dialled_number").or(text(record, "dialled")).unwrap_or("?"))
 }
 
 /// The reason in parentheses at the end of `hangup`: the route, trunk or limit concerned.
@@ -272,7 +273,7 @@ fn target_refused(record: &Value) -> Option<Finding> {
     let status = attempt["status"].as_u64()?;
     let target = leg(attempt);
     let said = text(attempt, "said").map(|said| format!(" It said: {said}.")).unwrap_or_default();
-    let number = text(record, "called_number").unwrap_or(dialled(record));
+    let number = text(record, "called_number").map_or_else(|| dialled(record), names::readable);
     let (kind, what, advice) = match status {
         486 | 600 => ("busy", format!("{number} was busy."), "Nothing is broken."),
         603 | 607 | 608 => (

@@ -6,6 +6,7 @@ mod finding;
 use serde_json::Value;
 
 use crate::time::Utc;
+use crate::{names, printable};
 
 pub use circumstances::{RegistrationEnd, banned, offline};
 pub use finding::{Finding, finding};
@@ -26,12 +27,13 @@ pub fn describe(record: &Value) -> String {
         text("node").unwrap_or("?")
     );
     if let Some(finding) = finding(record) {
-        lines.push_str(&format!("Cause: {}\nTo do: {}\n\n", finding.what, finding.advice));
+        let what = printable::line(&finding.what);
+        lines.push_str(&format!("Cause: {what}\nTo do: {}\n\n", printable::line(&finding.advice)));
     }
     for step in steps(record) {
         let time = step.at_ms.map(|ms| Utc(ms).to_string()).unwrap_or_default();
         let time = time.split_once('T').map_or("", |(_, time)| time.trim_end_matches('Z'));
-        lines.push_str(&format!("{time:TIME_WIDTH$}{}\n", step.text));
+        lines.push_str(&format!("{time:TIME_WIDTH$}{}\n", printable::line(&step.text)));
     }
     lines
 }
@@ -51,8 +53,9 @@ pub fn steps(record: &Value) -> Vec<Step> {
     let started = text("started").unwrap_or_default();
     let dialled = text("dialled_number").filter(|number| !number.is_empty());
     let dialled = dialled.or(text("dialled")).unwrap_or("?");
-    let caller = user(text("from").unwrap_or_default());
-    story.at(started, &format!("{caller} called {dialled}, from {}.", leg(&record["a"])));
+    let caller = caller(record);
+    let called = names::readable(dialled);
+    story.at(started, &format!("{caller} called {called}, from {}.", leg(&record["a"])));
     if let Some(user) = text("user") {
         story.more(&format!("The caller was the registered user {user}."));
     }
@@ -109,12 +112,18 @@ fn leg(leg: &Value) -> String {
     leg["peer"].as_str().map_or(name.clone(), |peer| format!("{name} ({peer})"))
 }
 
-/// The user part of a URI, or all of it.
-fn user(uri: &str) -> &str {
-    let rest = uri.split_once(':').map_or(uri, |(_, rest)| rest);
-    match rest.split('@').next().unwrap_or_default() {
-        "" => "Somebody",
-        user => user,
+/// The caller's number or user name.
+fn user(uri: &str) -> String {
+    let user = names::user(uri);
+    if user.is_empty() { "Somebody".to_owned() } else { user }
+}
+
+/// The caller, with its display name if that says more.
+fn caller(record: &Value) -> String {
+    let user = user(record["from"].as_str().unwrap_or_default());
+    match record["from_name"].as_str() {
+        Some(name) if name != user => format!("{user} ({name})"),
+        Some(_) | None => user,
     }
 }
 

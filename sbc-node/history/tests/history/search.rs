@@ -59,6 +59,20 @@ fn each_filter_finds_its_calls_the_latest_first() {
 }
 
 #[test]
+fn a_caller_is_shown_and_found_by_its_display_name() {
+    let mut node = mixed_calls();
+    let named = json!({ "from": "sip:%2B49171555@x", "from_name": "Erika Müller-Lang" });
+    node.add(&[with(answered("named", NOW), named)]);
+    for typed in ["Müller", "MUELLER", "erika", "Müller-Lang, Erika", "171555"] {
+        assert_eq!(found(&[&node], |r| r.number = typed.into()), ["named"], "{typed}");
+    }
+    assert_eq!(found(&[&node], |r| r.number = "Hans Müller".into()), [""; 0]);
+    assert_eq!(found(&[&node], |r| r.called = "Müller".into()), [""; 0]);
+    let call = search(&[&node], &pb::SearchCallsRequest::default()).calls.remove(0);
+    assert_eq!((&*call.caller, &*call.caller_name), ("+49171555", "Erika Müller-Lang"));
+}
+
+#[test]
 fn a_failed_call_comes_with_its_finding() {
     let request = pb::SearchCallsRequest { status: 404, ..Default::default() };
     let call = search(&[&mixed_calls()], &request).calls.remove(0);

@@ -51,11 +51,11 @@ use crate::ids::{Branch, Ids};
 use crate::media::{Anchor, Side};
 use crate::net::{ConnId, Flow, InterfaceId, Listener, Target, Transport};
 use crate::presence::Presence;
+use crate::redact;
 use crate::registrar::Registrar;
 use crate::routing::{Routing, Trunk};
 use crate::rules::{self, RuleDirection};
 use crate::script::Script;
-use crate::sdp::without_keys;
 use crate::sip::{HeaderName, Limits, Lines, Message, Method, parse};
 use crate::timer::{TimerKey, TimerWheel};
 use crate::transaction::{ClientId, ClientRequest, Large, ServerId, TransactionLayer, UDP_LIMIT};
@@ -250,7 +250,7 @@ impl Env {
             remote,
             transport,
             at_ms: self.clock.unix_ms(now),
-            data: without_keys(data),
+            data: redact::message(data),
             rules,
         };
         self.out.push_back(Output::Event(Event::Trace(Box::new(trace))));

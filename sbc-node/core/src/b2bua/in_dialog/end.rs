@@ -18,6 +18,7 @@ use crate::contract::{
     AttemptCause, Cdr, CdrAttempt, CdrLeg, EndCause, EndedBy, Event, Record, Written,
 };
 use crate::media::Side;
+use crate::redact;
 use crate::sip::{HeaderName, Lines, Message, Method};
 use crate::transaction::OkDue;
 
@@ -504,9 +505,10 @@ impl Call {
             ringing_ms: facts.ringing_ms,
             answered_ms,
             ended_ms: cx.unix_ms(),
-            dialled: str::to_owned(&facts.dialled),
+            dialled: redact::uri(&facts.dialled).into_owned(),
             from: from.to_owned(),
-            to: to.to_owned(),
+            to: redact::uri(to).into_owned(),
+            from_name: self.caller_name(),
             a: CdrLeg::of(&self.a),
             b,
             attempts,
@@ -527,6 +529,11 @@ impl Call {
     /// The URIs in From and To of the caller's INVITE.
     pub(crate) fn parties(&self) -> (&str, &str) {
         (wire::uri_of(&self.a.dialog.remote), wire::uri_of(&self.a.dialog.local))
+    }
+
+    /// The display name in From of the caller's INVITE.
+    pub(crate) fn caller_name(&self) -> String {
+        wire::display_name_of(&self.a.dialog.remote)
     }
 
     /// The listener that a side's peer uses.

@@ -14,6 +14,7 @@ use crate::contract::{
 use crate::guard::Guard;
 use crate::media::Side;
 use crate::net::Flow;
+use crate::redact;
 use crate::routing::RejectCause;
 use crate::rules::Names;
 use crate::sip::{HeaderName, Message, Method};
@@ -61,7 +62,7 @@ pub(crate) fn record_refused(
             cx.trace(whom, Direction::Sent, &way, answer, Names::new());
         }
     }
-    let text = |uri: Option<&str>| uri.unwrap_or("").to_owned();
+    let text = |uri: Option<&str>| redact::uri(uri.unwrap_or("")).into_owned();
     let user = why.sender.as_ref().and_then(|sender| sender.owner(message));
     let user = user.as_ref().map(Into::into);
     let mut reason = match &*why.reason {
@@ -77,9 +78,10 @@ pub(crate) fn record_refused(
         ringing_ms: None,
         answered_ms: None,
         ended_ms: cx.unix_ms(),
-        dialled: message.request_uri_str().to_owned(),
+        dialled: redact::uri(message.request_uri_str()).into_owned(),
         from: text(message.from().ok().map(|f| f.uri_str)),
         to: text(message.to().ok().map(|t| t.uri_str)),
+        from_name: message.from().map(|from| from.display_name().into_owned()).unwrap_or_default(),
         a: CdrLeg {
             trunk,
             call_id: message.call_id().unwrap_or("").to_owned(),

@@ -38,7 +38,7 @@ pub(crate) fn report(
     let from = from.split_once(':').map_or(from, |(_, rest)| rest);
     let refused = RefusedRequest {
         method: method.into(),
-        from: from.split([';', '?']).next().unwrap_or("").into(),
+        from: crate::sip::percent_decode(from.split([';', '?']).next().unwrap_or("")).into(),
         source: flow.remote,
         transport: flow.transport,
         status: answer.status,

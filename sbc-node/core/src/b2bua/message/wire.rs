@@ -364,3 +364,8 @@ pub(crate) fn session_expires(message: &Message) -> Option<SessionExpires> {
 pub(crate) fn uri_of(name: &str) -> &str {
     NameAddr::from_value(name).map_or(name, |name| name.uri_str)
 }
+
+/// The display name of a `name-addr`, without quotes and escapes; empty if there is none.
+pub(crate) fn display_name_of(name: &str) -> String {
+    NameAddr::from_value(name).map(|name| name.display_name().into_owned()).unwrap_or_default()
+}

@@ -7,7 +7,7 @@ use super::basic::{SDP_A, SDP_B, invite_text, sdp};
 use super::presence::{office, says};
 use super::world::*;
 use crate::consult::{Question, Reply, Wake};
-use crate::contract::{Input, ResolveId};
+use crate::contract::{Command, Input, ResolveId};
 use crate::net::{ConnId, Flow, Transport};
 use crate::presence::Policy;
 use crate::registrar::PushPolicy;
@@ -146,4 +146,31 @@ fn rfc8599_a_phone_with_an_unknown_push_service_gets_555() {
     w.input(Input::ConnClosed { flow: flow(1) });
     call(&mut w);
     w.expect(Who::A, "480");
+}
+
+#[test]
+fn the_push_token_is_in_no_ladder_and_no_cdr() {
+    let mut w = with_push().begin();
+    w.input(Input::Command(Command::Trace { call: None, on: true }));
+    register(&mut w, 1, PUSH);
+    let invite = invite_text(&mut w, &sdp(SDP_A)).replace("@10.0.0.9", &format!("@10.0.0.9{PUSH}"));
+    w.says(Who::A, &invite);
+    settle(&mut w);
+    w.ms(400_000);
+    settle(&mut w);
+    let shown = format!("{:?} {:?}", w.traces, w.cdrs);
+    assert!(shown.contains("pn-prid=xxxxxxxxxx") && !shown.contains("00fc13adff"), "{shown}");
+    assert_eq!(w.cdrs[0].from_name, "Alice");
+}
+
+#[test]
+fn operators_find_and_remove_a_contact_without_its_push_token() {
+    let mut w = with_push().begin();
+    register(&mut w, 1, PUSH);
+    let now = w.now;
+    let registrar = w.core.registrar().unwrap();
+    assert!(registrar.registrations(now, "pn-prid=00", 9).1.is_empty());
+    let (_, found) = registrar.registrations(now, "pn-provider=apns", 9);
+    let shown = crate::redact::uri(&found[0].contacts[0].uri);
+    assert_eq!(registrar.remove(now, "bob@example.com", &shown), 1);
 }

@@ -1,0 +1,376 @@
+//! Removes secrets from SIP messages and URLs before people see them.
+//!
+//! A message keeps its length, so that `Content-Length` stays right: each byte of a secret becomes
+//! `x`. The search is more tolerant than any parser, because a peer that spells a secret in a way
+//! that the SBC refuses has still sent it.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::sip::{is_token_byte, percent_decode};
+
+/// Stands for a secret in a text that need not keep its length.
+pub const SECRET: &str = "<secret>";
+
+/// Proofs of a password (RFC 7616 §3.4, §3.5). They allow guessing the password offline.
+const DIGEST_PARAMS: [&str; 2] = ["response", "rspauth"];
+/// Push tokens (RFC 8599 §4.1.1), and Linphone's older name. They let anybody wake the phone.
+const PUSH_PARAMS: [&str; 2] = ["pn-prid", "pn-tok"];
+/// Beginnings of the SDP attributes with keys or passwords (RFC 4568, RFC 8839, RFC 4567).
+const KEY_ATTRIBUTES: [&str; 3] = ["crypto", "ice-pwd", "key-mgmt"];
+/// Endings of the words that name a header with a credential: `X-Api-Key`, `X-AuthToken`.
+const CREDENTIAL_WORDS: [&str; 10] = [
+    "auth",
+    "authorization",
+    "cookie",
+    "credential",
+    "credentials",
+    "key",
+    "passwd",
+    "password",
+    "secret",
+    "token",
+];
+/// The longest name of a parameter above, with every letter escaped, and one escape before it.
+const ESCAPED_NAME_BYTES_MAX: usize = 27;
+
+/// A message without digest responses, credentials in headers, media keys and push tokens.
+pub fn message(message: &Bytes) -> Bytes {
+    let mut secrets = secret_params(message);
+    secrets.extend(secret_lines(message));
+    if secrets.is_empty() {
+        return message.clone();
+    }
+    overwritten(message, secrets).into()
+}
+
+/// A SIP URI without its push token.
+pub fn uri(uri: &str) -> Cow<'_, str> {
+    let secrets = secret_params(uri.as_bytes());
+    if secrets.is_empty() {
+        return Cow::Borrowed(uri);
+    }
+    Cow::Owned(String::from_utf8_lossy(&overwritten(uri.as_bytes(), secrets)).into_owned())
+}
+
+/// Whether the name of a header says that its value is a credential.
+pub fn is_secret_header(name: &[u8]) -> bool {
+    let mut words = name.split(|byte| matches!(byte, b'-' | b'_' | b'.'));
+    words.any(|word| CREDENTIAL_WORDS.iter().any(|ending| ends_with(word, ending)))
+}
+
+/// A URL without user information, the values of its query, and its fragment. Placeholders such as
+/// `{1}` stay. The text need not be a valid URL.
+pub fn url(url: &str) -> String {
+    let is_scheme = |scheme: &str| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let start = match url.split_once("://") {
+        Some((scheme, _)) if is_scheme(scheme) => scheme.len() + "://".len(),
+        Some(_) | None => 0,
+    };
+    let (scheme, rest) = url.split_at(start);
+    let (authority, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    // People write `/`, `?` and `#` in a password without escapes. Then its end is not certain.
+    if tail.contains('@') && !is_host_and_port(authority) {
+        return format!("{scheme}{SECRET}");
+    }
+    let mut shown = match authority.rsplit_once('@') {
+        Some((_, host)) => format!("{scheme}{SECRET}@{host}"),
+        None => format!("{scheme}{authority}"),
+    };
+    let (located, fragment) = tail.split_once('#').unwrap_or((tail, ""));
+    match located.split_once('?') {
+        Some((path, query)) => {
+            let pairs: Vec<String> = query.split('&').map(query_pair).collect();
+            shown.push_str(&format!("{path}?{}", pairs.join("&")));
+        }
+        None => shown.push_str(located),
+    }
+    if !fragment.is_empty() {
+        shown.push_str(&format!("#{SECRET}"));
+    }
+    shown
+}
+
+fn is_host_and_port(authority: &str) -> bool {
+    let ipv6 = authority.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+    let after_address = ipv6.map_or(authority, |(_, rest)| rest);
+    let port = after_address.split_once(':').map(|(_, port)| port);
+    !authority.contains('@') && port.is_none_or(|port| port.parse::<u16>().is_ok())
+}
+
+fn query_pair(pair: &str) -> String {
+    let is_placeholder = |value: &str| {
+        let inner = value.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
+        inner.is_some_and(|number| number.parse::<u8>().is_ok())
+    };
+    match pair.split_once('=') {
+        Some((_, value)) if is_placeholder(value) => pair.to_owned(),
+        // A bare token in base64 may end in `=`, and has no name.
+        Some((name, value)) if !value.trim_matches('=').is_empty() => format!("{name}={SECRET}"),
+        _ if pair.is_empty() || is_placeholder(pair) => pair.to_owned(),
+        _ => SECRET.to_owned(),
+    }
+}
+
+/// White space stays, and with it the lines of the message.
+fn overwritten(text: &[u8], secrets: Vec<Range<usize>>) -> Vec<u8> {
+    let mut text = text.to_vec();
+    for secret in secrets {
+        let bytes = text.get_mut(secret).unwrap_or_default().iter_mut();
+        bytes.filter(|byte| !byte.is_ascii_whitespace()).for_each(|byte| *byte = b'x');
+    }
+    text
+}
+
+/// The values of secret parameters anywhere in the text: in headers, in the headers of a URI, and in
+/// bodies that quote either.
+fn secret_params(text: &[u8]) -> Vec<Range<usize>> {
+    let mut secrets = Vec::new();
+    let mut searched = 0;
+    for at in memchr::memchr2_iter(b'=', b'%', text) {
+        if at < searched {
+            continue;
+        }
+        let (before, sign) = text.split_at(at);
+        let value = match sign {
+            [b'=', value @ ..] | [b'%', b'3', b'd' | b'D', value @ ..] => value,
+            _ => continue,
+        };
+        let name = last_name(before);
+        let is_one_of = |names: [&str; 2]| names.iter().any(|own| is_name(&name, own));
+        let ends: &[u8] = if is_one_of(DIGEST_PARAMS) {
+            b","
+        } else if is_one_of(PUSH_PARAMS) {
+            b";<>\""
+        } else {
+            continue;
+        };
+        let start = text.len() - value.len();
+        let secret = param_value(value, ends);
+        searched = start + secret.end;
+        secrets.push(start + secret.start..searched);
+    }
+    secrets
+}
+
+/// The last bytes before an equals sign, without escapes.
+fn last_name(before: &[u8]) -> Cow<'_, [u8]> {
+    let before = before.trim_ascii_end();
+    let (_, last) = before.split_at(before.len().saturating_sub(ESCAPED_NAME_BYTES_MAX));
+    if !last.contains(&b'%') {
+        return Cow::Borrowed(last);
+    }
+    Cow::Owned(percent_decode(&String::from_utf8_lossy(last)).into_owned().into_bytes())
+}
+
+/// Whether `name` is the last word of the text.
+fn is_name(text: &[u8], name: &str) -> bool {
+    let before = || text.iter().rev().nth(name.len());
+    ends_with(text, name) && before().is_none_or(|byte| !is_token_byte(*byte))
+}
+
+/// The place of the value at the start of `text`: inside its quotes, or up to one of `ends`.
+fn param_value(text: &[u8], ends: &[u8]) -> Range<usize> {
+    // RFC 3261 §25.1: white space may follow the equals sign, also with a folded line.
+    let mut start = 0;
+    while text.get(start).is_some_and(u8::is_ascii_whitespace) && !ends_line(text, start) {
+        start += 1;
+    }
+    let is_quoted = text.get(start) == Some(&b'"');
+    start += usize::from(is_quoted);
+    let mut end = start;
+    let mut is_escaped = false;
+    while let Some(byte) = text.get(end) {
+        let is_last = match is_quoted {
+            true => (*byte == b'"' && !is_escaped) || ends_line(text, end),
+            false => byte.is_ascii_whitespace() || ends.contains(byte),
+        };
+        if is_last {
+            break;
+        }
+        is_escaped = *byte == b'\\' && !is_escaped;
+        end += 1;
+    }
+    start..end
+}
+
+/// Whether a line ends at this place and is not continued (RFC 3261 §7.3.1).
+fn ends_line(text: &[u8], at: usize) -> bool {
+    match text.get(at..).unwrap_or_default() {
+        [b'\r', b'\n', b' ' | b'\t', ..] | [b'\r' | b'\n', b' ' | b'\t', ..] => false,
+        [b'\r' | b'\n', ..] | [] => true,
+        _ => false,
+    }
+}
+
+/// The secret parts of headers and SDP lines, each to the end of its folded line.
+fn secret_lines(text: &[u8]) -> Vec<Range<usize>> {
+    let mut secrets: Vec<Range<usize>> = Vec::new();
+    let mut next = 0;
+    for end in memchr::memchr2_iter(b'\r', b'\n', text).chain([text.len()]) {
+        let start = std::mem::replace(&mut next, end + 1);
+        if start == end || secrets.last().is_some_and(|secret| start < secret.end) {
+            continue;
+        }
+        let (_, rest) = text.split_at(start);
+        let (line, _) = rest.split_at(end - start);
+        if let Some(shown) = shown_bytes(line, rest) {
+            let folded_end = (end..text.len()).find(|at| ends_line(text, *at));
+            secrets.push(start + shown..folded_end.unwrap_or(text.len()));
+        }
+    }
+    secrets
+}
+
+/// The number of bytes before the secret of a line; `None` if it has none. `rest` is the message
+/// from the start of the line on.
+fn shown_bytes(line: &[u8], rest: &[u8]) -> Option<usize> {
+    let named = line.trim_ascii_start();
+    let (name, after) = named.split_at(named.iter().position(|byte| !is_token_byte(*byte))?);
+    let (sign, value) = after.trim_ascii_start().split_first()?;
+    let value_at = line.len() - value.len();
+    match (name, sign) {
+        // RFC 8866 §5.12.
+        (b"k" | b"K", b'=') => Some(value_at),
+        (b"a" | b"A", b'=') => Some(value_at + shown_of_attribute(value)?),
+        (_, b':') if is_secret_header(name) => {
+            // The other parameters of a digest explain a failed authentication.
+            let credential = rest.get(value_at..)?.trim_ascii_start();
+            let is_digest = starts_with(credential, "digest")
+                && credential.get("digest".len()).is_some_and(u8::is_ascii_whitespace);
+            (!is_digest).then_some(value_at)
+        }
+        _ => None,
+    }
+}
+
+fn shown_of_attribute(attribute: &[u8]) -> Option<usize> {
+    // The suite before the key says which one was agreed on. Keys also stand in `a=acap` (RFC 5939).
+    let mut colons = memchr::memchr_iter(b':', attribute);
+    let is_inline = |at: &usize| ends_with(attribute.split_at(*at).0.trim_ascii_end(), "inline");
+    if let Some(colon) = colons.find(is_inline) {
+        return Some(colon + 1);
+    }
+    let named = attribute.trim_ascii_start();
+    let name = KEY_ATTRIBUTES.iter().find(|name| starts_with(named, name))?;
+    let name_end = attribute.len() - named.len() + name.len();
+    Some(name_end + usize::from(attribute.get(name_end) == Some(&b':')))
+}
+
+fn starts_with(text: &[u8], word: &str) -> bool {
+    text.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+fn ends_with(text: &[u8], word: &str) -> bool {
+    let (_, end) = text.split_at(text.len().saturating_sub(word.len()));
+    end.eq_ignore_ascii_case(word.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Lines with a secret at `$`. A `~` stands for optional white space, which may fold the line.
+    const PLACES: [&str; 17] = [
+        "Authorization:~Digest nonce=\"n\",~response~=~\"$\"~, nc=00000001",
+        "Proxy-Authorization :~Digest response~=~$~,nonce=\"n\"",
+        "Authorization: Digest response=\"a\\\"~$\"",
+        "Authorization: Digest response='$'",
+        "Authentication-Info:~qop=auth,~rspauth~=~\"$\"",
+        "Authorization:~Bearer ~$",
+        "X-Api-Key:~$",
+        "X-AuthToken\t:~a ~$",
+        "Refer-To: <sip:a@b?Authorization=Digest%20response%3D%22$%22>",
+        "m:~<sip:a@b;pn-provider=fcm;pn-prid=a:$&$;ob>",
+        "Contact: <sip:a@b;pn%2Dprid=%41$>;pn-tok~=~\"$\"",
+        "<target uri=\"sip:a@b;pn-prid=$\"/>",
+        "a=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:~$|2^31|1:1;inline:$",
+        " a = crypto:1 AES_CM_128_HMAC_SHA1_80 ~$",
+        "a=acap:1 crypto:1 AES_CM_128_HMAC_SHA1_80 inline:$",
+        "a=ice-pwd:~$",
+        "k=clear:$",
+    ];
+
+    fn shown(text: &str) -> String {
+        String::from_utf8(message(&Bytes::copy_from_slice(text.as_bytes())).into()).unwrap()
+    }
+
+    #[test]
+    fn only_the_secrets_of_a_message_are_replaced() {
+        let text = "INVITE sip:a@b;pn-prid=$;ob SIP/2.0\r\n\
+            WWW-Authenticate: Digest realm=\"r\", nonce=\"ab\"\r\n\
+            Authorization: Digest username=\"u\", response=\"$\", nc=01\r\n\
+            k: timer\r\nX-Response=200\r\nX-Token: $\r\nContent-Disposition: inline\r\n\r\n\
+            v=0\r\na=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:$\r\na=ice-pwd:$\r\na=mid:0";
+        assert_eq!(shown(&text.replace('$', "09aF")), text.replace('$', "xxxx"));
+    }
+
+    #[test]
+    fn a_uri_loses_only_its_push_token() {
+        let contact = "sip:jü@h;pn-provider=apns;pn-prid=ä1:voip;pn-param=T.app";
+        assert_eq!(uri(contact), "sip:jü@h;pn-provider=apns;pn-prid=xxxxxxxx;pn-param=T.app");
+        assert_eq!(uri("sip:pn-prid@h;transport=tcp"), "sip:pn-prid@h;transport=tcp");
+    }
+
+    #[test]
+    fn a_url_keeps_its_host_path_and_placeholders() {
+        for (written, expected) in [
+            ("https://h.example:8/a/{1}@b?n={1}", "https://h.example:8/a/{1}@b?n={1}"),
+            ("https://u:p@ss@[::1]:8/a", "https://$@[::1]:8/a"),
+            ("https://h/a?key=k&n={2}&bare&cGFk==#part", "https://h/a?key=$&n={2}&$&$#$"),
+            ("https://u:p/w@h/a", "https://$"),
+            ("u:p@h?to=https://other", "$@h?to=$"),
+        ] {
+            assert_eq!(url(written), expected.replace('$', SECRET));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_spelling_of_a_line_shows_its_secret(
+            place in prop::sample::select(&PLACES[..]),
+            secret in "Z[A-Za-z0-9+/]{8,40}={0,2}",
+            line_end in prop::sample::select(&["\r\n", "\n", "\r"][..]),
+            gaps in prop::collection::vec(prop::sample::select(&["", " ", "\t", "\n ", "\n\t "][..]), 8),
+            capitals in prop::collection::vec(any::<bool>(), 7),
+        ) {
+            let mut gaps = gaps.iter();
+            let mut line = String::new();
+            for (letter, is_capital) in place.chars().zip(capitals.iter().cycle()) {
+                match letter {
+                    '$' => line.push_str(&secret),
+                    '~' => line.push_str(gaps.next().unwrap()),
+                    _ if *is_capital => line.push(letter.to_ascii_uppercase()),
+                    _ => line.push(letter.to_ascii_lowercase()),
+                }
+            }
+            let text = format!("INVITE sip:a SIP/2.0\n{line}\nCall-ID: next\n").replace('\n', line_end);
+            let shown = shown(&text);
+            prop_assert!(!shown.contains(&secret[..4]) && !shown.contains(&secret[3..]), "{shown}");
+            prop_assert!(shown.contains("Call-ID: next"), "{shown}");
+        }
+
+        #[test]
+        fn any_bytes_keep_their_length_and_change_only_to_x(
+            pieces in prop::collection::vec((prop::sample::select(&PLACES[..]), 0..80usize, any::<[u8; 2]>()), 0..6),
+        ) {
+            let mut text = Vec::new();
+            for (place, length, noise) in pieces {
+                text.extend(place.bytes().filter(|byte| *byte != b'~').take(length).chain(noise));
+            }
+            let shown = message(&Bytes::from(text.clone()));
+            prop_assert_eq!(shown.len(), text.len());
+            prop_assert!(shown.iter().zip(&text).all(|(shown, own)| shown == own || *shown == b'x'));
+        }
+
+        #[test]
+        fn no_password_of_a_url_is_shown(password in "[a-z][ -~]{0,6}", rest in "[ -~]{0,12}") {
+            let shown = url(&format!("https://user:{password}MARK@host/{rest}?key=MARK"));
+            prop_assert!(!shown.contains("MARK"), "{shown}");
+        }
+    }
+}
