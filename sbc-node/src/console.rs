@@ -68,7 +68,7 @@ fn single_sign_on(config: &OidcConfig) -> SingleSignOn {
         provider: oidc::Settings {
             issuer: config.issuer.clone(),
             client_id: config.client_id.clone(),
-            client_secret: config.client_secret.as_ref().map(|secret| secret.expose().to_owned()),
+            client_secret: config.client_secret.clone(),
             scopes: config.scopes.clone(),
             groups_claim: config.groups_claim.clone(),
             ca: config.ca.clone(),
@@ -112,6 +112,15 @@ impl sbc_console::Cluster for Host {
     fn session(&self, key: &str) -> Option<String> {
         let value = self.items()?.get(&item_name(key))?;
         String::from_utf8(value.to_vec()).ok()
+    }
+
+    fn sessions(&self) -> Vec<(String, String)> {
+        let items = self.items().map(|items| items.list(SESSIONS.as_bytes())).unwrap_or_default();
+        let sessions = items.iter().filter_map(|(name, value)| {
+            let key = str::from_utf8(&name.0).ok()?.strip_prefix(SESSIONS)?;
+            Some((key.to_owned(), str::from_utf8(value).ok()?.to_owned()))
+        });
+        sessions.collect()
     }
 
     fn put_session(

@@ -323,7 +323,7 @@ fn restart_keys(sections: &[Section]) -> String {
         }
     }
     for path in strings_of(&diff, "RELOADED") {
-        let (section, key) = path.rsplit_once('.').expect(path);
+        let (section, key) = path.split_once('.').expect(path);
         keys.get_mut(section).expect(path).push(format!("except `{key}`"));
     }
     let mut out = "### Keys that need a restart\n\n| section | keys |\n|---|---|\n".to_owned();

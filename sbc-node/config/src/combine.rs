@@ -30,7 +30,7 @@ pub fn with_platform(
     template: &str,
     numbers: &str,
 ) -> Result<String, String> {
-    let table: Table = text.parse().map_err(|error: toml::de::Error| error.to_string())?;
+    let table: Table = text.parse().map_err(|error: toml::de::Error| error.message().to_owned())?;
     let trunks: Vec<&str> =
         entries(&table, "trunk").filter_map(|t| t.get("name")?.as_str()).collect();
     if trunks.contains(&name) {

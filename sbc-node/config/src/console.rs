@@ -9,6 +9,7 @@ use toml::Spanned;
 
 use super::control;
 use super::convert::Context;
+use super::secret::{SecretText, UrlText};
 
 /// `[console]`
 ///
@@ -26,7 +27,7 @@ pub(super) struct Console {
     key: Option<Spanned<PathBuf>>,
     /// The URL of the console behind a proxy, such as `"https://sbc.example.net"`. Default: the
     /// `Host` of each request.
-    url: Option<Spanned<String>>,
+    url: Option<Spanned<UrlText>>,
     /// The file of accounts, which `sbc-node account add` writes. A change needs no reload.
     accounts: Option<PathBuf>,
     /// Single sign-on, beside or instead of `accounts`.
@@ -37,15 +38,15 @@ pub(super) struct Console {
 ///
 /// Single sign-on by OpenID Connect. The provider must accept `/login/sso/done` of the console as
 /// redirect URI. People get the highest role among their groups, and are refused without one.
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Oidc {
     /// The provider's address, without `/.well-known/openid-configuration`.
-    issuer: Spanned<String>,
+    issuer: Spanned<UrlText>,
     /// The name of the console at the provider.
     client_id: String,
     /// Its secret there; `${file:…}` keeps it out of this file. A public client has none.
-    client_secret: Option<String>,
+    client_secret: Option<SecretText>,
     /// The scopes to ask for besides `openid`. Default: `["profile", "email"]`.
     scopes: Option<Vec<String>>,
     /// The claim that lists a person's groups. Default: `"groups"`.
@@ -63,12 +64,6 @@ struct Oidc {
     /// Groups that may also check and reload the configuration.
     #[serde(default)]
     administer: Vec<String>,
-}
-
-impl std::fmt::Debug for Oidc {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Oidc").field("issuer", &self.issuer).finish_non_exhaustive()
-    }
 }
 
 /// `[console]`; values only.
@@ -120,16 +115,16 @@ fn split(url: &str) -> Option<(&str, &str)> {
     (!host.is_empty()).then_some((host, path))
 }
 
-fn origin(cx: &mut Context<'_>, url: &Spanned<String>) -> String {
-    if !split(url.get_ref()).is_some_and(|(_, path)| path.is_empty()) {
+fn origin(cx: &mut Context<'_>, url: &Spanned<UrlText>) -> String {
+    if !split(url.get_ref().expose()).is_some_and(|(_, path)| path.is_empty()) {
         cx.problem(url.span(), "url is https://HOST or https://HOST:PORT, without a path");
     }
-    url.get_ref().trim_end_matches('/').to_owned()
+    url.get_ref().expose().trim_end_matches('/').to_owned()
 }
 
 fn oidc(cx: &mut Context<'_>, section: &Spanned<Oidc>) -> OidcConfig {
     let raw = section.get_ref();
-    let issuer = raw.issuer.get_ref();
+    let issuer = raw.issuer.get_ref().expose();
     let is_secure =
         split(issuer).is_some_and(|(host, _)| issuer.starts_with("https://") || is_local(host));
     if !is_secure {
@@ -140,9 +135,9 @@ fn oidc(cx: &mut Context<'_>, section: &Spanned<Oidc>) -> OidcConfig {
     }
     let scopes = || vec!["profile".to_owned(), "email".to_owned()];
     OidcConfig {
-        issuer: issuer.clone(),
+        issuer: issuer.to_owned(),
         client_id: raw.client_id.clone(),
-        client_secret: raw.client_secret.as_deref().map(Secret::new),
+        client_secret: raw.client_secret.as_ref().map(SecretText::secret),
         scopes: raw.scopes.clone().unwrap_or_else(scopes),
         groups_claim: raw.groups_claim.as_deref().unwrap_or("groups").to_owned(),
         ca: raw.ca.as_ref().and_then(|ca| cx.text(ca).map(|_| cx.path(ca.get_ref()))),

@@ -9,12 +9,13 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
+use super::secret::SecretText;
 
 /// `[control]`
 ///
 /// The HTTP API with which applications follow and control live calls
 /// ([applications.md](applications.md)).
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Control {
     /// `"ADDR:PORT"`. Any address but that of the machine itself (`127.0.0.1`, `::1`) needs
@@ -22,17 +23,11 @@ pub(super) struct Control {
     listen: Spanned<SocketAddr>,
     /// The token that applications send as `Authorization: Bearer`, at least 16 characters;
     /// `${file:…}` keeps it out of this file.
-    token: Spanned<String>,
+    token: Spanned<SecretText>,
     /// PEM file with the certificate and its chain.
     certificate: Option<Spanned<PathBuf>>,
     /// PEM file with its private key.
     key: Option<Spanned<PathBuf>>,
-}
-
-impl std::fmt::Debug for Control {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Control").field("listen", &self.listen).finish_non_exhaustive()
-    }
 }
 
 /// `[control]`; values only.
@@ -49,12 +44,12 @@ pub struct ControlConfig {
 const TOKEN_MIN: usize = 16;
 
 pub(super) fn convert(cx: &mut Context<'_>, raw: &Control) -> ControlConfig {
-    if raw.token.get_ref().len() < TOKEN_MIN {
+    if raw.token.get_ref().expose().len() < TOKEN_MIN {
         let message = format!("the token has fewer than {TOKEN_MIN} characters");
         cx.problem(raw.token.span(), message);
     }
     let tls = tls(cx, "control", &raw.listen, raw.certificate.as_ref(), raw.key.as_ref());
-    ControlConfig { listen: *raw.listen.get_ref(), token: Secret::new(raw.token.get_ref()), tls }
+    ControlConfig { listen: *raw.listen.get_ref(), token: raw.token.get_ref().secret(), tls }
 }
 
 /// The certificate and key of the web server of `section`. Only one on a loopback address may have none.

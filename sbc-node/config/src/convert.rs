@@ -14,10 +14,10 @@ use sbc_core::contract::CallPolicy;
 use sbc_core::routing::{AdmissionConfig, CallLimits, Secret};
 use sbc_core::transaction::TimerConfig;
 use sbc_files::tables::{Faults, Text};
+use sbc_files::tls::SYSTEM_ROOTS;
 use toml::Spanned;
 
-use super::parse::{Lines, read, texts};
-use super::platform;
+use super::parse::{Lines, texts};
 use super::value::{Span, swallowed_port};
 use super::{
     AdminConfig, CdrConfig, ClusterConfig, Config, FloatingConfig, JoinConfig, JoinToken,
@@ -29,7 +29,6 @@ use sbc_edge::floating::Lifetime;
 use sbc_edge::resolve::dns as resolver;
 use sbc_edge::telemetry::hep::{HepConfig, HepTransport};
 use sbc_edge::telemetry::spans::TraceConfig;
-use sbc_edge::transport::tls::SYSTEM_ROOTS;
 
 /// Re-INVITEs 1,000 calls within 5 s of their node's death, of which the hand-over takes 1.3 s. A
 /// node with nothing else to do could keep that promise at half this rate.
@@ -194,15 +193,14 @@ impl Context<'_> {
 /// See [`super::check_in`].
 pub(super) fn convert(text: &str, surroundings: &Surroundings<'_>) -> Result<Config, Vec<Problem>> {
     let lines = Lines::new(text);
-    let fill = |name: &str| place::value(name, surroundings);
-    let reading = read::<raw::File>(text, &lines, &fill, |document| platform::complete(document));
+    let reading = place::read(text, &lines, surroundings);
     let incomplete = !reading.problems.is_empty();
     let (problems, mistakes) = (reading.problems, Vec::new());
     let (warnings, with_plus) = (Vec::new(), Vec::new());
     let mut cx =
         Context { surroundings, lines, problems, mistakes, warnings, with_plus, incomplete };
     let bare = reading.raw.as_ref().map(bare_addresses).unwrap_or_default();
-    texts(&reading.document, &mut |span, text| {
+    texts(&reading.shown, &mut |span, text| {
         if let Some(fix) = swallowed_port(text)
             && !text.parse().is_ok_and(|address| bare.contains(&address))
         {
@@ -210,8 +208,9 @@ pub(super) fn convert(text: &str, surroundings: &Surroundings<'_>) -> Result<Con
             cx.mistake(span, message);
         }
     });
-    let config =
-        reading.raw.map(|file| file_config(&mut cx, &file, diff::document(&reading.document)));
+    let written = diff::Written::new(&reading.document);
+    let shown = diff::document(&reading.shown);
+    let config = reading.raw.map(|file| file_config(&mut cx, &file, shown, written));
     cx.problems.sort();
     cx.problems.dedup();
     cx.mistakes.sort();
@@ -233,7 +232,12 @@ fn bare_addresses(file: &raw::File) -> Vec<IpAddr> {
     media.map(|ip| *ip.get_ref()).chain(floating.map(|row| row.get_ref().address)).collect()
 }
 
-fn file_config(cx: &mut Context<'_>, file: &raw::File, document: toml::Table) -> Config {
+fn file_config(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    document: toml::Table,
+    written: diff::Written,
+) -> Config {
     let node = node(cx, &file.node);
     let interfaces = interface::convert(cx, file);
     let trunks = trunk::convert(cx, file, &interfaces);
@@ -309,6 +313,7 @@ fn file_config(cx: &mut Context<'_>, file: &raw::File, document: toml::Table) ->
         cluster,
         node,
         document,
+        written,
         mistakes: Vec::new(),
         mentioned,
     };
@@ -469,7 +474,7 @@ pub(super) fn share(cx: &mut Context<'_>, value: Option<&Spanned<f64>>, default:
 }
 
 fn trace(cx: &mut Context<'_>, raw: &raw::Trace) -> TraceConfig {
-    let endpoint = raw.endpoint.get_ref();
+    let endpoint = raw.endpoint.get_ref().expose();
     let (secure, rest) = match endpoint.strip_prefix("https://") {
         Some(rest) => (true, Some(rest)),
         None => (false, endpoint.strip_prefix("http://")),
@@ -485,7 +490,7 @@ fn trace(cx: &mut Context<'_>, raw: &raw::Trace) -> TraceConfig {
         }
         None => secure.then(|| PathBuf::from(SYSTEM_ROOTS)),
     };
-    TraceConfig { endpoint: endpoint.clone(), ca, share: share(cx, raw.sample.as_ref(), 0.01) }
+    TraceConfig { endpoint: endpoint.to_owned(), ca, share: share(cx, raw.sample.as_ref(), 0.01) }
 }
 
 fn hep(cx: &mut Context<'_>, raw: &raw::Hep) -> HepConfig {
@@ -658,7 +663,7 @@ fn cluster_timing(cx: &mut Context<'_>, raw: &raw::Cluster) -> sbc_cluster::Timi
 fn cluster_join(cx: &mut Context<'_>, join: &Spanned<raw::Join>, port: u16) -> Option<JoinConfig> {
     let raw = join.get_ref();
     let token = match (&raw.token, &raw.token_file, &raw.key_file) {
-        (Some(token), None, None) => JoinToken::Text(Secret::new(token)),
+        (Some(token), None, None) => JoinToken::Text(token.secret()),
         (None, Some(file), None) => JoinToken::File(cx.path(file)),
         (None, None, Some(file)) => join_key(cx, file)?,
         (_, _, _) => {
@@ -695,14 +700,15 @@ fn cluster_join(cx: &mut Context<'_>, join: &Spanned<raw::Join>, port: u16) -> O
 fn etcd(cx: &mut Context<'_>, raw: &raw::Etcd) -> Discovery {
     let identity = both(cx, &raw.certificate, &raw.key, "certificate and key go together");
     let user = both(cx, &raw.user, &raw.password_file, "user and password-file go together");
-    let bare = raw.endpoints.iter().any(|endpoint| endpoint.starts_with("http://"));
+    let endpoints: Vec<String> = raw.endpoints.iter().map(|url| url.expose().to_owned()).collect();
+    let bare = endpoints.iter().any(|endpoint| endpoint.starts_with("http://"));
     match (&raw.ca, &raw.certificate) {
         (Some(ca), _) if bare => cx.problem(ca.span(), "with ca, the endpoints are https://"),
         (None, Some(certificate)) => cx.problem(certificate.span(), "a certificate needs ca"),
         (_, _) => {}
     }
     Discovery::Etcd(sbc_cluster::Etcd {
-        endpoints: raw.endpoints.clone(),
+        endpoints,
         prefix: raw.prefix.clone(),
         ca: raw.ca.as_ref().map(|ca| cx.path(ca.get_ref())),
         identity: identity.map(|(certificate, key)| (cx.path(certificate), cx.path(key))),

@@ -1,9 +1,9 @@
 //! Describes the differences between two configurations, and which of them need a restart.
 //!
-//! It compares the documents as written, so that no key can be forgotten. Secrets are blanked
-//! before.
+//! It compares the documents as written, so that no key can be forgotten, and quotes values only
+//! from the documents without secrets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 
 use toml::de::{DeTable, DeValue};
@@ -11,10 +11,6 @@ use toml::{Table, Value};
 
 use super::Config;
 use sbc_policy::users::lookup::LookupConfig;
-
-/// Keys whose values are never shown.
-pub(super) const SECRET_KEYS: [&str; 8] =
-    ["password", "database", "token", "ha1-md5", "ha1-sha256", "secret", "server", "client-secret"];
 
 /// Keys that only a restart changes, with everything below them.
 const NEEDS_RESTART: [&str; 32] = [
@@ -52,8 +48,24 @@ const NEEDS_RESTART: [&str; 32] = [
     "cluster",
 ];
 
-/// Parts of those keys that a reload applies.
-const RELOADED: [&str; 1] = ["cdr.sink"];
+/// Parts of those keys that do not stop a reload. The token for joining is of no use to a member.
+const RELOADED: [&str; 2] = ["cdr.sink", "cluster.join.token"];
+
+/// A document with its secrets. Nothing outside this file can read it.
+#[derive(Clone)]
+pub(super) struct Written(Table);
+
+impl Written {
+    pub(super) fn new(table: &DeTable<'_>) -> Written {
+        Written(document(table))
+    }
+}
+
+impl fmt::Debug for Written {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(sbc_core::redact::SECRET)
+    }
+}
 
 /// One difference.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,12 +88,20 @@ impl fmt::Display for Change {
 /// Every difference from `old` to `new`, in the order of the keys.
 pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     let mut changes = Vec::new();
-    tables(&old.document, &new.document, "", "", &mut changes);
+    tables(&old.written.0, &new.written.0, "", "", &mut changes);
+    let mut shown = Vec::new();
+    tables(&old.document, &new.document, "", "", &mut shown);
+    let shown: HashMap<_, _> =
+        shown.into_iter().map(|change| (change.place, change.what)).collect();
+    for change in &mut changes {
+        // The documents without secrets are equal where only a secret has changed.
+        change.what = shown.get(&change.place).map_or("changed", String::as_str).to_owned();
+    }
     changes.extend(files(old, new));
     changes
 }
 
-/// Differences that the documents do not show: the contents of files, and secrets.
+/// Differences that the documents do not show: the contents of files, and the users of other systems.
 fn files(old: &Config, new: &Config) -> Vec<Change> {
     use sbc_core::routing::RouteTarget;
     let mut changes = Vec::new();
@@ -112,7 +132,7 @@ fn files(old: &Config, new: &Config) -> Vec<Change> {
         && old.users.as_ref().map(|u| &u.file) == new.users.as_ref().map(|u| &u.file)
         && before != after
         && (new.users.as_ref().is_some_and(|u| u.file.is_some())
-            || old.document.get("user") == new.document.get("user"))
+            || old.written.0.get("user") == new.written.0.get("user"))
     {
         changes.push(change("users".to_owned()));
     }
@@ -124,14 +144,6 @@ fn files(old: &Config, new: &Config) -> Vec<Change> {
         };
         changes.push(Change { place, what, restart: true });
     }
-    let sinks = |c: &Config| c.cdr.as_ref().map(|cdr| cdr.sinks.clone()).unwrap_or_default();
-    if sinks(old) != sinks(new) && old.document.get("cdr") == new.document.get("cdr") {
-        changes.push(change("secrets of cdr sinks".to_owned()));
-    }
-    if old.console != new.console && old.document.get("console") == new.document.get("console") {
-        let (place, what) = ("console oidc client-secret".to_owned(), "changed".to_owned());
-        changes.push(Change { place, what, restart: true });
-    }
     for trunk in &new.routing.trunks {
         let before = old.routing.trunks.iter().find(|t| t.name == trunk.name);
         if before.is_some_and(|t| t.credentials != trunk.credentials) {
@@ -141,18 +153,9 @@ fn files(old: &Config, new: &Config) -> Vec<Change> {
     changes
 }
 
-/// The document as plain values, secrets blanked.
+/// The document as plain values.
 pub(super) fn document(table: &DeTable<'_>) -> Table {
-    let entry = |(key, value): (&toml::Spanned<_>, &toml::Spanned<DeValue<'_>>)| {
-        let key: &std::borrow::Cow<'_, str> = key.get_ref();
-        let value = if SECRET_KEYS.contains(&&**key) {
-            Value::String("<secret>".to_owned())
-        } else {
-            plain(value.get_ref())
-        };
-        (key.to_string(), value)
-    };
-    table.iter().map(entry).collect()
+    table.iter().map(|(key, value)| (key.get_ref().to_string(), plain(value.get_ref()))).collect()
 }
 
 fn plain(value: &DeValue<'_>) -> Value {

@@ -10,6 +10,7 @@
 mod audio;
 mod captures;
 pub mod combine;
+mod conceal;
 mod console;
 mod control;
 mod convert;
@@ -35,6 +36,7 @@ mod registrar;
 mod route;
 mod rule;
 pub mod schema;
+mod secret;
 mod secure;
 mod services;
 mod settings;
@@ -136,6 +138,8 @@ pub struct Config {
     pub cluster: Option<ClusterConfig>,
     /// The file with variables filled in and without secrets, for `config show` and [`diff`].
     pub document: toml::Table,
+    /// The same with its secrets, which only [`diff`] compares.
+    written: diff::Written,
     /// Mistakes that `check` refuses although a node can run with them, such as a route that no
     /// call reaches. A node starts with such a file, because an earlier release may have accepted
     /// it.

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use sbc_core::registrar::RemotePolicy;
-use sbc_core::routing::Secret;
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
 use super::raw;
 use super::registrar::Registrar;
+use super::secret::SecretText;
 use super::value::{Span, yes};
 use sbc_policy::database::DatabaseConfig;
 use sbc_policy::users::lookup::LookupConfig;
@@ -26,13 +26,13 @@ use sbc_policy::users::sql::SqlConfig;
 /// of `database`, `ca`, `query`, `connections` or `wait` needs a restart. Phones are challenged as
 /// usual. If the database does not answer in time, its users get `unavailable`; nobody else is
 /// affected.
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct SqlText {
     /// Connection string or `postgresql://` URL; `${file:…}` keeps it out of this file.
     /// `sslmode=require` uses TLS and verifies the server's certificate, its name included. Every
     /// other mode goes without TLS.
-    database: Spanned<String>,
+    database: Spanned<SecretText>,
     /// PEM file of authorities for `sslmode=require`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Has `$1` for the name and, if wanted, `$2` for the realm. It returns at most one row with
@@ -55,12 +55,6 @@ pub(super) struct SqlText {
     max_waiting: Option<Spanned<usize>>,
     /// Answer while the database does not respond: 503 with Retry-After, or 480. Default: `503`.
     unavailable: Option<Spanned<u16>>,
-}
-
-impl std::fmt::Debug for SqlText {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SqlText").field("query", &self.query).finish_non_exhaustive()
-    }
 }
 
 /// `[registrar.radius]`
@@ -114,17 +108,11 @@ pub(super) struct RadiusText {
 }
 
 /// One server as written.
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct ServerText {
     address: SocketAddr,
-    secret: Spanned<String>,
-}
-
-impl std::fmt::Debug for ServerText {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ServerText").field("address", &self.address).finish_non_exhaustive()
-    }
+    secret: Spanned<SecretText>,
 }
 
 /// The source of the nonces in challenges.
@@ -162,12 +150,12 @@ fn sql(cx: &mut Context<'_>, raw: &SqlText) -> SqlConfig {
 /// The access to a database: its connection string, and the authorities for its certificate.
 pub(super) fn database(
     cx: &mut Context<'_>,
-    address: &Spanned<String>,
+    address: &Spanned<SecretText>,
     ca: Option<&Spanned<PathBuf>>,
     connections: usize,
     wait: Duration,
 ) -> DatabaseConfig {
-    let secure = sbc_policy::database::check(address.get_ref());
+    let secure = sbc_policy::database::check(address.get_ref().expose());
     if let Err(why) = &secure {
         cx.problem(address.span(), format!("database: {why}"));
     }
@@ -177,7 +165,7 @@ pub(super) fn database(
         cx.problem(ca.span(), "ca is for a database with sslmode=require");
     }
     let ca = ca.and_then(|path| authorities(cx, path));
-    DatabaseConfig { address: Secret::new(address.get_ref()), ca, connections, wait }
+    DatabaseConfig { address: address.get_ref().secret(), ca, connections, wait }
 }
 
 /// A file of authorities, if it can be read.
@@ -198,13 +186,13 @@ fn radius(cx: &mut Context<'_>, text: &Spanned<RadiusText>, node: &str) -> Radiu
         cx.problem(text.span(), "radius has 1 to 8 servers");
     }
     for server in raw.servers.iter().map(Spanned::get_ref) {
-        if server.secret.get_ref().is_empty() {
+        if server.secret.get_ref().expose().is_empty() {
             cx.problem(server.secret.span(), "the secret is empty: anybody could answer");
         }
     }
     let server = |s: &Spanned<ServerText>| {
         let server = s.get_ref();
-        (server.address, Secret::new(server.secret.get_ref()))
+        (server.address, server.secret.get_ref().secret())
     };
     let name = raw.nas_identifier.as_ref();
     if let Some(name) = name.filter(|n| !(1..=253).contains(&n.get_ref().len())) {

@@ -10,6 +10,7 @@ mod wrong_type;
 use std::ops::Range;
 use std::path::Path;
 
+use sbc_core::redact;
 use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
@@ -64,6 +65,8 @@ pub(super) struct Reading<'a, T> {
     pub(super) raw: Option<T>,
     /// The whole document with environment variables filled in.
     pub(super) document: DeTable<'a>,
+    /// The same without secrets. Messages quote only this one.
+    pub(super) shown: DeTable<'a>,
     pub(super) problems: Vec<Problem>,
 }
 
@@ -72,11 +75,13 @@ pub(super) type Fill<'a> = &'a dyn Fn(&str) -> Option<Result<String, String>>;
 
 /// Reads `text` as `T`. `fill` looks up what stands in `${…}`; `complete` adds entries that others
 /// stand for.
+/// `conceal` hides the secrets of a document.
 pub(super) fn read<'a, T: DeserializeOwned>(
     text: &'a str,
     lines: &Lines,
     fill: Fill<'_>,
     complete: impl FnOnce(&mut DeTable<'a>),
+    conceal: impl FnOnce(&mut DeTable<'a>),
 ) -> Reading<'a, T> {
     let (document, errors) = DeTable::parse_recoverable(text);
     let at = |span: Option<Range<usize>>| span.map_or(0, |s| lines.line(s.start));
@@ -87,7 +92,7 @@ pub(super) fn read<'a, T: DeserializeOwned>(
     let span = document.span();
     let mut document = document.into_inner();
     if !problems.is_empty() {
-        return Reading { raw: None, document, problems };
+        return Reading { raw: None, document, shown: DeTable::new(), problems };
     }
     let mut unset = Vec::new();
     substitute_table(&mut document, fill, &mut |span, message| {
@@ -95,6 +100,8 @@ pub(super) fn read<'a, T: DeserializeOwned>(
         unset.push(span);
     });
     complete(&mut document);
+    let mut shown = document.clone();
+    conceal(&mut shown);
     let mut rest = document.clone();
     for span in unset {
         remove_from_table(&mut rest, &span);
@@ -102,7 +109,7 @@ pub(super) fn read<'a, T: DeserializeOwned>(
     while problems.len() < MAX_PROBLEMS {
         let source = Spanned::new(span.clone(), rest.clone());
         let error = match T::deserialize(toml::de::Deserializer::from(source)) {
-            Ok(raw) => return Reading { raw: Some(raw), document, problems },
+            Ok(raw) => return Reading { raw: Some(raw), document, shown, problems },
             Err(error) => error,
         };
         if error.message().trim_end().ends_with(LIST_WANTED)
@@ -112,22 +119,32 @@ pub(super) fn read<'a, T: DeserializeOwned>(
             continue;
         }
         if !is_consequence(&error, &document) {
-            let entry = error.span().and_then(|span| entry_at(&document, &span));
-            let message = entry
-                .and_then(|(key, value)| match value {
-                    DeValue::String(text) if error.message().contains(NO_SOCKET_ADDRESS) => {
-                        Some(no_socket_address(text))
-                    }
-                    _ => wrong_type::message(error.message(), key, value),
-                })
-                .unwrap_or_else(|| reword(error.message()));
+            let entry = error.span().and_then(|span| entry_at(&shown, &span));
+            let message = message(error.message(), entry);
             problems.push(Problem { line: at(error.span()), message });
         }
         if !error.span().is_some_and(|span| remove_from_table(&mut rest, &span)) {
             break;
         }
     }
-    Reading { raw: None, document, problems }
+    Reading { raw: None, document, shown, problems }
+}
+
+/// The message for an error of serde. `entry` is the key and the value that it concerns, from the
+/// document without secrets. serde's own text may quote the value as it was written.
+fn message(said: &str, entry: Option<(&str, &DeValue<'_>)>) -> String {
+    let Some((key, value)) = entry else { return reword(said) };
+    let message = match (wrong_type::message(said, key, value), value.as_str()) {
+        (Some(message), _) => message,
+        (None, Some(redact::SECRET)) => format!("{key} has a wrong value"),
+        (None, Some(text)) if said.contains(NO_SOCKET_ADDRESS) => no_socket_address(text),
+        (None, _) => reword(said),
+    };
+    // A URL with a password may stand where none belongs, such as among the peers.
+    match value.as_str() {
+        Some(text) if text.contains("://") => message.replace(text, &redact::url(text)),
+        Some(_) | None => message,
+    }
 }
 
 /// Whether a key is missing only because its wrong value was taken out before.
@@ -388,7 +405,7 @@ mod tests {
         let base = std::path::Path::new(".");
         let around = Surroundings { base, env: &env, hostname: "node", cores: 1, interfaces: &[] };
         let fill = |name: &str| place::value(name, &around);
-        let reading = read::<File>(text, &lines, &fill, |_| ());
+        let reading = read::<File>(text, &lines, &fill, |_| (), |_| ());
         let mut problems = reading.problems;
         problems.sort();
         if let Some(file) = reading.raw {

@@ -12,11 +12,35 @@
 //! A variable that is unset or empty, a missing file or device, and a list that is too short are
 //! errors. Any other `${…}` stays as it is, because translations use `${1}` and `${name}`.
 
+use std::cell::RefCell;
 use std::net::IpAddr;
 
 use sbc_files::tables::Text;
 
-use super::Surroundings;
+use super::conceal::conceal;
+use super::parse::{self, Lines, Reading};
+use super::{Surroundings, platform, raw};
+
+/// Reads the text of a configuration with the values of its surroundings.
+pub(super) fn read<'a>(
+    text: &'a str,
+    lines: &Lines,
+    around: &Surroundings<'_>,
+) -> Reading<'a, raw::File> {
+    let from_files = RefCell::new(Vec::new());
+    let fill = |name: &str| {
+        let value = value(name, around);
+        if let Some(Ok(content)) = &value
+            && name.starts_with("file:")
+        {
+            from_files.borrow_mut().push(content.clone());
+        }
+        value
+    };
+    parse::read(text, lines, &fill, platform::complete, |shown| {
+        conceal(shown, &from_files.borrow())
+    })
+}
 
 /// The value for the text between the braces; `None` when it has none of the forms above.
 pub(super) fn value(name: &str, around: &Surroundings<'_>) -> Option<Result<String, String>> {

@@ -9,6 +9,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
+use super::secret::{SecretText, UrlText};
 use super::services;
 use super::value::Span;
 
@@ -17,11 +18,11 @@ use super::value::Span;
 /// Phones that sleep until a push notification wakes them (RFC 8599). The SBC asks the operator's
 /// server, which passes the notification on to the push service; see
 /// [office.md](office.md#push-notifications).
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Push {
     /// `https://…` of the server. It gets a POST for each phone to wake.
-    url: Spanned<String>,
+    url: Spanned<UrlText>,
     /// Push services that the server reaches, as phones name them in `pn-provider`: `["apns",
     /// "fcm"]`. Phones with others get 555.
     providers: Vec<Spanned<String>>,
@@ -31,15 +32,9 @@ pub(super) struct Push {
     /// PEM file with the authorities for the server's certificate. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Signs each request ([applications.md](applications.md)).
-    secret: Option<Spanned<String>>,
+    secret: Option<Spanned<SecretText>>,
     /// Sent as `Authorization: Bearer`.
-    token: Option<Spanned<String>>,
-}
-
-impl std::fmt::Debug for Push {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Push").field("providers", &self.providers).finish_non_exhaustive()
-    }
+    token: Option<Spanned<SecretText>>,
 }
 
 /// The registrar's part.

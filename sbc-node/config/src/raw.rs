@@ -20,6 +20,7 @@ pub(super) use super::raw_trunk::{
     Credential, Failover, Group, Headers, MediaFamily, Platform, Rates, Register, RegisterMatch,
     Route, SessionTimer, Translate, Trunk,
 };
+use super::secret::{SecretText, UrlText};
 use super::value::{Advertise, Listen, Net, PeerText, Ports, Span, SpanOrOff};
 
 #[derive(Debug, Default, Deserialize)]
@@ -392,7 +393,7 @@ pub(super) struct Metrics {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Trace {
     /// `"http://HOST:PORT"` or `"https://HOST:PORT"` of a collector.
-    pub(super) endpoint: Spanned<String>,
+    pub(super) endpoint: Spanned<UrlText>,
     /// For `https`: PEM file of the authority that signs the collector's certificate. Default: the
     /// system's.
     pub(super) ca: Option<Spanned<PathBuf>>,
@@ -514,11 +515,11 @@ pub(super) struct Cluster {
 /// Exactly one of `token`, `token-file` and `key-file`, and one of `seeds`, `dns` and `etcd`. With
 /// a key, all nodes have the same configuration and join without an operator; see
 /// [cluster.md](cluster.md).
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Join {
     /// The join token that a member gave out.
-    pub(super) token: Option<String>,
+    pub(super) token: Option<SecretText>,
     /// A file that holds it.
     pub(super) token_file: Option<PathBuf>,
     /// A file with a secret of 32 bytes or more that all nodes share. A node that has it may join.
@@ -538,12 +539,6 @@ pub(super) struct Join {
     pub(super) etcd: Option<Etcd>,
 }
 
-impl std::fmt::Debug for Join {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Join").field("seeds", &self.seeds).finish_non_exhaustive()
-    }
-}
-
 /// `[cluster.register]`
 ///
 /// An etcd. Its files are read for each connection, so renewed ones need no restart.
@@ -551,7 +546,7 @@ impl std::fmt::Debug for Join {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Etcd {
     /// URLs, such as `"https://10.0.0.5:2379"`.
-    pub(super) endpoints: Vec<String>,
+    pub(super) endpoints: Vec<UrlText>,
     /// Begins the keys of all nodes, such as `"/sbc/"`.
     pub(super) prefix: String,
     /// PEM file: the authority that signed the servers' certificates. Needed for `https://`.

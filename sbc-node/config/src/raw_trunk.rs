@@ -13,6 +13,7 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use toml::Spanned;
 
+use super::secret::{HeaderText, SecretText};
 use super::value::{Pattern, PeerText, SourceText, Span, SpanOrOff, Transport_, yes};
 
 /// `[[trunk]]`
@@ -278,7 +279,7 @@ impl Default for Probe {
 /// `prefix,price[,from[,until]]`: the price of a minute with up to six places or `blocked`, and its
 /// first and last day in UTC. See [Rate decks](#rate-decks) for the forms that are read. It is read
 /// again once it has changed and then stayed the same for 5 seconds.
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Rates {
     /// The file.
@@ -287,17 +288,11 @@ pub(super) struct Rates {
     /// times.
     pub(super) sql: Option<String>,
     /// PostgreSQL, as in `[registrar.sql]`.
-    pub(super) database: Option<Spanned<String>>,
+    pub(super) database: Option<Spanned<SecretText>>,
     /// PEM file of authorities for the database. Default: the system's.
     pub(super) ca: Option<Spanned<PathBuf>>,
     /// Time between two queries. Default: `"1h"`.
     pub(super) every: Option<Spanned<Span>>,
-}
-
-impl std::fmt::Debug for Rates {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Rates").field("file", &self.file).finish_non_exhaustive()
-    }
 }
 
 /// `[trunk.codecs]`
@@ -372,7 +367,7 @@ pub(super) struct Headers {
     /// Names written into messages to it.
     pub(super) pass: Vec<Spanned<Box<str>>>,
     /// Headers added to its dialog-starting requests.
-    pub(super) set: BTreeMap<Box<str>, Spanned<Box<str>>>,
+    pub(super) set: BTreeMap<Box<str>, Spanned<HeaderText>>,
 }
 
 /// `[[trunk.register]]`
@@ -415,7 +410,7 @@ pub(super) enum RegisterMatch {
 /// `[[trunk.credentials]]`
 ///
 /// Used when the trunk challenges with exactly this realm; no other realm gets an answer.
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Credential {
     /// Realm of the challenge.
@@ -423,15 +418,9 @@ pub(super) struct Credential {
     /// User name of the digest.
     pub(super) username: String,
     /// Either this or `password-file` is needed.
-    pub(super) password: Option<String>,
+    pub(super) password: Option<SecretText>,
     /// File that holds the password.
     pub(super) password_file: Option<Spanned<PathBuf>>,
-}
-
-impl std::fmt::Debug for Credential {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credential").field("realm", &self.realm).finish_non_exhaustive()
-    }
 }
 
 /// `[trunk.failover]`

@@ -16,20 +16,10 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
+use super::secret::SecretText;
 use super::value::{Span, yes};
 use super::{lookup, raw, speed_dials, users};
 use sbc_policy::users::Source;
-
-/// A text that no log shows.
-#[derive(Deserialize)]
-#[serde(transparent)]
-struct Hidden(Box<str>);
-
-impl std::fmt::Debug for Hidden {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Hidden")
-    }
-}
 
 /// `[registrar]`
 ///
@@ -75,7 +65,7 @@ pub(super) struct Registrar {
     /// `UNIXTIME:USER`, the password base64 of HMAC-SHA-1 over that name. Such a user needs no entry.
     /// `${file:…}` keeps them out of this file. Default: none.
     #[serde(default)]
-    ephemeral_secrets: Vec<Spanned<Hidden>>,
+    ephemeral_secrets: Vec<Spanned<SecretText>>,
     /// Shorter registrations get 423. Default: `"60s"`.
     min_expires: Option<Spanned<Span>>,
     /// For a REGISTER that names no time. Default: `"1h"`.
@@ -511,11 +501,12 @@ fn auth(cx: &mut Context<'_>, raw: &Registrar, shards: usize) -> AuthPolicy {
         let first = raw.domains.first().map_or(String::new(), |d| d.get_ref().clone());
         if raw.tenants { first.to_ascii_lowercase() } else { first }
     };
-    for secret in raw.ephemeral_secrets.iter().filter(|secret| secret.get_ref().0.is_empty()) {
+    for secret in raw.ephemeral_secrets.iter().filter(|secret| secret.get_ref().expose().is_empty())
+    {
         cx.problem(secret.span(), "the text is empty");
     }
     let ephemeral = (!raw.ephemeral_secrets.is_empty()).then(|| Ephemeral {
-        secrets: raw.ephemeral_secrets.iter().map(|s| s.get_ref().0.clone()).collect(),
+        secrets: raw.ephemeral_secrets.iter().map(|s| s.get_ref().expose().into()).collect(),
         domains: raw.domains.iter().map(|d| d.get_ref().to_ascii_lowercase().into()).collect(),
     });
     AuthPolicy {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sbc_core::redact::is_secret_header;
 use sbc_core::routing::HeaderPolicy;
 use sbc_core::rules::{self, Action, Attributes, Field, Kind, RuleDirection, Rules, Template};
 use sbc_core::sip::{Method, is_token};
@@ -10,6 +11,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
+use super::secret::HeaderText;
 use super::value::Pattern;
 use super::{captures, raw};
 
@@ -50,10 +52,10 @@ pub(super) struct Rule {
     /// Headers to write in place of what is there. `{FIELD}` in a value stands for a field, `{{`
     /// for a brace.
     #[serde(default)]
-    set: BTreeMap<Box<str>, Spanned<String>>,
+    set: BTreeMap<Box<str>, Spanned<HeaderText>>,
     /// Headers to add beside what is there.
     #[serde(default)]
-    add: BTreeMap<Box<str>, Spanned<String>>,
+    add: BTreeMap<Box<str>, Spanned<HeaderText>>,
     /// Names of attributes (`a=`) to remove from SDP.
     #[serde(default)]
     remove_attributes: Vec<Box<str>>,
@@ -178,11 +180,18 @@ fn actions(cx: &mut Context<'_>, raw: &Rule) -> Vec<Action> {
         [(&raw.set, Action::Set as fn(Box<str>, Template) -> Action), (&raw.add, Action::Add)]
     {
         for (name, value) in written {
-            match Template::parse(value.get_ref()) {
+            match Template::parse(value.get_ref().expose()) {
                 Ok(template) if header(cx, name, name, value.span()) => {
                     actions.push(make(name.clone(), template));
                 }
                 Ok(_) => {}
+                // The message quotes a part of the value.
+                Err(_) if is_secret_header(name.as_bytes()) => {
+                    let message = format!(
+                        "a brace in \"{name}\" begins no field; write {{{{ for a brace itself"
+                    );
+                    cx.problem(value.span(), message);
+                }
                 Err(message) => cx.problem(value.span(), message),
             }
         }

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
+use crate::secret::Secrecy;
 use probe::{Shape, Step, needed, shape};
 
 const PAGE: &str = include_str!("../../../docs/configuration.md");
@@ -34,6 +35,45 @@ pub fn schema() -> Value {
     schema
 }
 
+/// Stands in a path for each key of a table whose keys are free.
+pub(crate) const ANY_NAME: &str = "*";
+
+/// A key whose value is a text, or a list of texts.
+pub(crate) struct TextKey {
+    /// The keys from the whole file on. Lists add nothing to it.
+    pub(crate) path: Vec<&'static str>,
+    pub(crate) secrecy: Option<Secrecy>,
+}
+
+/// All keys of the raw form that take text.
+pub(crate) fn text_keys() -> Vec<TextKey> {
+    let mut found = Vec::new();
+    let mut open = vec![Vec::new()];
+    while let Some(steps) = open.pop() {
+        let below = |step: Step| [&steps[..], &[step]].concat();
+        let text = |secrecy| TextKey { path: keys_of(&steps), secrecy };
+        match shape(&steps) {
+            Shape::Text => found.push(text(None)),
+            Shape::Secret(secrecy) => found.push(text(Some(secrecy))),
+            Shape::List | Shape::Fixed(_) => open.push(below(Step::Item)),
+            Shape::Names => open.push(below(Step::Key(ANY_NAME))),
+            Shape::Table(keys) | Shape::SwitchOrTable(keys) | Shape::NoneOrTable(keys) => {
+                open.extend(keys.iter().map(|key| below(Step::Key(key))));
+            }
+            Shape::Switch | Shape::Whole(_) | Shape::Number | Shape::Choice(_) => {}
+        }
+    }
+    found
+}
+
+fn keys_of(path: &[Step]) -> Vec<&'static str> {
+    let keys = path.iter().filter_map(|step| match step {
+        Step::Key(key) => Some(*key),
+        Step::Item => None,
+    });
+    keys.collect()
+}
+
 struct Builder {
     /// The schemas of tables by their name in the page, such as `trunk.probe`.
     tables: Map<String, Value>,
@@ -48,7 +88,10 @@ impl Builder {
             Shape::Switch => json!({ "type": "boolean" }),
             Shape::Whole(max) => json!({ "type": "integer", "minimum": 0, "maximum": max }),
             Shape::Number => json!({ "type": "number" }),
-            Shape::Text => json!({ "type": "string" }),
+            Shape::Text | Shape::Secret(Secrecy::Url | Secrecy::Header) => {
+                json!({ "type": "string" })
+            }
+            Shape::Secret(Secrecy::Whole) => json!({ "type": "string", "writeOnly": true }),
             // Any text may come from `${…}`.
             Shape::Choice(words) => json!({
                 "anyOf": [{ "enum": words }, { "type": "string", "pattern": "\\$\\{" }],
@@ -86,11 +129,7 @@ impl Builder {
 
     /// Adds a table to those of the schema; returns the reference to it.
     fn table(&mut self, path: &mut Vec<Step>, keys: &'static [&'static str]) -> Value {
-        let names = path.iter().filter_map(|step| match step {
-            Step::Key(key) => Some(*key),
-            Step::Item => None,
-        });
-        let name = names.collect::<Vec<_>>().join(".");
+        let name = keys_of(path).join(".");
         let mut properties = Map::new();
         for key in keys {
             let mut value = self.at(path, Step::Key(key));
@@ -201,7 +240,7 @@ mod tests {
                     }
                     true
                 }
-                "$schema" | "title" | "description" | "$defs" => true,
+                "$schema" | "title" | "description" | "writeOnly" | "$defs" => true,
                 other => panic!("the test does not know {other}"),
             };
             if !fits {

@@ -4,14 +4,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_core::routing::{RoutingConfig, Secret};
+use sbc_core::routing::RoutingConfig;
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
+use super::secret::{SecretText, UrlText};
 use super::value::Span;
 use super::{lookup, raw, stir};
-use sbc_edge::http::{self, Endpoint};
+use sbc_http::Endpoint;
 use sbc_policy::script::{LuaSource, ScriptConfig, shown_name};
 use sbc_policy::services::control::ApplicationConfig;
 use sbc_policy::services::lookup::LookupConfig;
@@ -28,7 +29,7 @@ const CONNECT_TIME: Duration = Duration::from_secs(2);
 /// (`sbc.lookup`). It needs exactly one of `url`, `sql`, `redis`, `txt` and `enum`. `{1}`, `{2}` …
 /// in these texts stand for the arguments; for `use`, `{1}` is the number. A failing service delays
 /// a call by its `deadline` at most, and raises an alarm. Emergency calls are not looked up.
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Lookup {
     /// Name for the script, logs and metrics.
@@ -44,7 +45,7 @@ pub(super) struct Lookup {
     trunk: Vec<Spanned<String>>,
     /// `"https://HOST/PATH?number={1}"`, requested by GET. 404 and 204 mean that there is no
     /// result.
-    url: Option<Spanned<String>>,
+    url: Option<Spanned<UrlText>>,
     /// Member of a JSON answer, such as `"result.name"` or `"names.0"`. Default: the whole answer.
     #[serde(default)]
     answer: String,
@@ -53,14 +54,14 @@ pub(super) struct Lookup {
     ca: Option<Spanned<PathBuf>>,
     /// Signs requests to `url` ([policy.md](policy.md#signatures)); `${file:…}` keeps it out of
     /// this file.
-    secret: Option<Spanned<String>>,
+    secret: Option<Spanned<SecretText>>,
     /// Sent to `url` as `Authorization: Bearer`.
-    token: Option<Spanned<String>>,
+    token: Option<Spanned<SecretText>>,
     /// A query whose first column is the answer; `$1`, `$2` … are the arguments. Columns may be texts,
     /// numbers or times. Needs `database`.
     sql: Option<Spanned<String>>,
     /// PostgreSQL, as in `[registrar.sql]`.
-    database: Option<Spanned<String>>,
+    database: Option<Spanned<SecretText>>,
     /// Questions to `database` at the same time, 1 to 256, each with a connection. Default: `16`.
     connections: Option<Spanned<usize>>,
     /// A command, such as `"GET blocked:{1}"`. Needs `server`.
@@ -68,7 +69,7 @@ pub(super) struct Lookup {
     /// `"redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]"`, or `rediss://…` for TLS. Redis Cluster
     /// needs one of its members or, in case that one fails, several.
     #[serde(default)]
-    server: Vec<Spanned<String>>,
+    server: Vec<Spanned<SecretText>>,
     /// `server` names sentinels (port 26379), which know the master by this name. User, password
     /// and `DB` are those of Redis; the password may also be that of the sentinels.
     sentinel: Option<String>,
@@ -91,37 +92,25 @@ pub(super) struct Lookup {
     fallback: Option<Box<str>>,
 }
 
-impl std::fmt::Debug for Lookup {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Lookup").field("name", &self.name).finish_non_exhaustive()
-    }
-}
-
 /// `[[application]]`
 ///
 /// An HTTP service that decides about the calls of routes with `control`, and may control live ones
 /// ([applications.md](applications.md)).
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Application {
     /// Name for routes, logs and metrics.
     name: Spanned<String>,
     /// `"https://HOST/PATH"`, which gets a JSON document by POST for each call.
-    url: Spanned<String>,
+    url: Spanned<UrlText>,
     /// PEM file of authorities for its certificate. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Signs the requests; `${file:…}` keeps it out of this file.
-    secret: Option<Spanned<String>>,
+    secret: Option<Spanned<SecretText>>,
     /// Sent as `Authorization: Bearer`.
-    token: Option<Spanned<String>>,
+    token: Option<Spanned<SecretText>>,
     /// Longest time for a decision; then the call takes its route. Default: `"500ms"`.
     deadline: Option<Spanned<Span>>,
-}
-
-impl std::fmt::Debug for Application {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Application").field("name", &self.name).finish_non_exhaustive()
-    }
 }
 
 /// `[script]`
@@ -220,8 +209,8 @@ pub(super) fn trunks(
 }
 
 fn backend(cx: &mut Context<'_>, raw: &Lookup, deadline: Duration) -> Option<BackendConfig> {
-    let given = [&raw.url, &raw.sql, &raw.redis, &raw.txt, &raw.zone];
-    if given.iter().filter(|source| source.is_some()).count() != 1 {
+    let others = [&raw.sql, &raw.redis, &raw.txt, &raw.zone];
+    if usize::from(raw.url.is_some()) + others.into_iter().flatten().count() != 1 {
         let message = "a lookup needs exactly one of url, sql, redis, txt and enum";
         cx.problem(raw.name.span(), message);
         return None;
@@ -247,12 +236,12 @@ fn backend(cx: &mut Context<'_>, raw: &Lookup, deadline: Duration) -> Option<Bac
             return None;
         }
         for server in &raw.server {
-            if !is_redis_server(server.get_ref()) {
+            if !is_redis_server(server.get_ref().expose()) {
                 cx.problem(server.span(), "the server is redis://HOST[:PORT] or rediss://…");
             }
         }
         let servers = RedisConfig {
-            servers: raw.server.iter().map(|server| Secret::new(server.get_ref())).collect(),
+            servers: raw.server.iter().map(|server| server.get_ref().secret()).collect(),
             master: raw.sentinel.clone(),
             ca: raw.ca.as_ref().and_then(|path| lookup::authorities(cx, path)),
             deadline,
@@ -271,22 +260,22 @@ fn backend(cx: &mut Context<'_>, raw: &Lookup, deadline: Duration) -> Option<Bac
 /// An HTTP service.
 pub(super) fn endpoint(
     cx: &mut Context<'_>,
-    url: &Spanned<String>,
+    url: &Spanned<UrlText>,
     ca: Option<&Spanned<PathBuf>>,
-    secret: Option<&Spanned<String>>,
-    token: Option<&Spanned<String>>,
+    secret: Option<&Spanned<SecretText>>,
+    token: Option<&Spanned<SecretText>>,
 ) -> Endpoint {
-    if let Err(problem) = http::check(url.get_ref()) {
+    if let Err(problem) = sbc_http::check(url.get_ref().expose()) {
         cx.problem(url.span(), problem);
     }
     for text in [secret, token].into_iter().flatten() {
-        if text.get_ref().is_empty() {
+        if text.get_ref().expose().is_empty() {
             cx.problem(text.span(), "the text is empty");
         }
     }
-    let hidden = |text: &Spanned<String>| Secret::new(text.get_ref());
+    let hidden = |text: &Spanned<SecretText>| text.get_ref().secret();
     Endpoint {
-        url: url.get_ref().clone(),
+        url: url.get_ref().expose().to_owned(),
         ca: ca.and_then(|path| lookup::authorities(cx, path)),
         secret: secret.map(hidden),
         token: token.map(hidden),

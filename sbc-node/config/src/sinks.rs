@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use sbc_core::routing::Secret;
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
+use super::secret::{SecretText, UrlText};
 use super::value::Span;
 use super::{lookup, services};
 use sbc_policy::accounting::{AccountingConfig, SinkConfig, Statement, TargetConfig};
@@ -18,22 +18,22 @@ use sbc_policy::accounting::{AccountingConfig, SinkConfig, Statement, TargetConf
 /// A system that gets each CDR once; see [Billing systems](call-records.md#billing-systems). It
 /// needs exactly one of `url`, `database` and `radius`. While it is unreachable, records wait in
 /// the files of CDRs.
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Sink {
     /// Name for logs, metrics, and the file with the position of the sink.
     name: Spanned<String>,
     /// `"https://HOST/PATH"`, which gets a JSON array of records by POST.
-    url: Option<Spanned<String>>,
+    url: Option<Spanned<UrlText>>,
     /// PEM file of authorities for the certificate of `url` or `database`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Signs requests to `url`, or is shared with the RADIUS servers; `${file:…}` keeps it out of
     /// this file.
-    secret: Option<Spanned<String>>,
+    secret: Option<Spanned<SecretText>>,
     /// Sent to `url` as `Authorization: Bearer`.
-    token: Option<Spanned<String>>,
+    token: Option<Spanned<SecretText>>,
     /// PostgreSQL, as in `[registrar.sql]`. Needs `table` or `sql`.
-    database: Option<Spanned<String>>,
+    database: Option<Spanned<SecretText>>,
     /// A table whose columns are named like fields of the records; others keep their defaults.
     table: Option<Spanned<String>>,
     /// A statement instead; `$1::json` is an array of records.
@@ -49,12 +49,6 @@ pub(super) struct Sink {
     /// `false`.
     #[serde(default)]
     unanswered: bool,
-}
-
-impl std::fmt::Debug for Sink {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Sink").field("name", &self.name).finish_non_exhaustive()
-    }
 }
 
 /// Packets to one RADIUS server, and the wait after each.
@@ -122,7 +116,8 @@ fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
         let database = lookup::database(cx, database, ca, 1, Duration::from_secs(5));
         return Some(TargetConfig::Sql { database, statement });
     }
-    let Some(secret) = raw.secret.as_ref().filter(|secret| !secret.get_ref().is_empty()) else {
+    let Some(secret) = raw.secret.as_ref().filter(|secret| !secret.get_ref().expose().is_empty())
+    else {
         cx.problem(raw.name.span(), "radius needs secret");
         return None;
     };
@@ -133,7 +128,7 @@ fn target(cx: &mut Context<'_>, raw: &Sink) -> Option<TargetConfig> {
     let interim = raw.interim.as_ref().map(|every| cx.span(Some(every), Duration::ZERO));
     Some(TargetConfig::Radius(AccountingConfig {
         servers: raw.radius.clone(),
-        secret: Secret::new(secret.get_ref()),
+        secret: secret.get_ref().secret(),
         nas_identifier: nas_identifier.map_or_else(|| "sbc".to_owned(), |n| n.get_ref().clone()),
         attempts: RADIUS_ATTEMPTS,
         timeout: RADIUS_TIMEOUT,

@@ -6,8 +6,8 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
+use super::secret::UrlText;
 use super::{lookup, raw, services};
-use sbc_edge::http;
 use sbc_edge::transport::{revocation, tls};
 use sbc_policy::stir::{Key, KeyConfig, Policy, VerifierConfig};
 
@@ -21,7 +21,7 @@ pub(super) struct Stir {
     /// PEM file with the provider's private key (EC, curve P-256).
     key: Option<Spanned<PathBuf>>,
     /// URL at which others find its certificate.
-    certificate: Option<Spanned<String>>,
+    certificate: Option<Spanned<UrlText>>,
     /// Trunks whose calls are verified. Default: `[]`.
     #[serde(default)]
     verify: Vec<Spanned<String>>,
@@ -64,10 +64,11 @@ pub(super) fn key(cx: &mut Context<'_>, file: &raw::File) -> Option<KeyConfig> {
         }
         return None;
     };
-    if let Err(problem) = http::check(url.get_ref()) {
+    if let Err(problem) = sbc_http::check(url.get_ref().expose()) {
         cx.problem(url.span(), problem);
     }
-    let config = KeyConfig { path: cx.path(path.get_ref()), url: url.get_ref().clone() };
+    let config =
+        KeyConfig { path: cx.path(path.get_ref()), url: url.get_ref().expose().to_owned() };
     if let Err(error) = Key::read(&config, Default::default()) {
         cx.problem(path.span(), format!("{error:#}"));
     }

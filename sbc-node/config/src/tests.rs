@@ -10,6 +10,7 @@ mod console;
 mod platforms;
 mod recording;
 mod rules;
+mod secrets;
 mod tls;
 mod users;
 
@@ -511,7 +512,7 @@ fn differences_in_words() {
     let changes = diff(&user(&"1".repeat(32)), &user(&"2".repeat(32)));
     assert_eq!(
         changes.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        ["users: content changed"]
+        ["user \"a\" ha1-md5: changed"]
     );
     assert!(!new.document.to_string().contains("hunter2"));
     assert!(!format!("{new:?}").contains("hunter2"));

@@ -257,7 +257,7 @@ fn headers(cx: &mut Context<'_>, raw: &raw::Headers) -> HeaderPolicy {
         } else if !HeaderPolicy::may_name(name) {
             refuse(cx, name, value.span(), format!("the header \"{name}\" cannot be set"));
         }
-        if value.get_ref().bytes().any(|b| b < b' ' || b == 0x7f) {
+        if value.get_ref().expose().bytes().any(|b| b < b' ' || b == 0x7f) {
             cx.problem(value.span(), format!("the value of \"{name}\" has control characters"));
         }
     }
@@ -266,7 +266,7 @@ fn headers(cx: &mut Context<'_>, raw: &raw::Headers) -> HeaderPolicy {
     HeaderPolicy {
         accept: names(&raw.accept),
         pass: names(&raw.pass),
-        set: set.map(|(name, value)| (name.clone(), value.get_ref().clone())).collect(),
+        set: set.map(|(name, value)| (name.clone(), value.get_ref().expose().into())).collect(),
     }
 }
 
@@ -335,7 +335,7 @@ fn is_token(text: &str) -> bool {
 
 fn credential(cx: &mut Context<'_>, raw: &raw::Credential) -> Option<Credential> {
     let password = match (&raw.password, &raw.password_file) {
-        (Some(password), None) => password.clone(),
+        (Some(password), None) => password.expose().to_owned(),
         (None, Some(file)) => cx.text(file)?.trim_end_matches(['\r', '\n']).to_owned(),
         (Some(_), Some(_)) | (None, None) => {
             cx.dependent(raw.realm.span(), "credentials need password or password-file");

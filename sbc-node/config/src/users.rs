@@ -10,10 +10,11 @@ use toml::Spanned;
 
 use super::convert::Context;
 use super::raw;
+use super::secret::SecretText;
 use super::value::Span;
 
 /// `[[user]]`
-#[derive(Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct UserText {
     /// User name of the digest.
@@ -21,9 +22,9 @@ pub(super) struct UserText {
     /// The only domain of the user. Default: with `tenants` the first domain, otherwise all.
     domain: Option<Spanned<String>>,
     /// Hex of MD5 of `name:realm:password`.
-    ha1_md5: Option<Spanned<String>>,
+    ha1_md5: Option<Spanned<SecretText>>,
     /// Hex of SHA-256 of `name:realm:password`. One of the two is needed while `auth` is on.
-    ha1_sha256: Option<Spanned<String>>,
+    ha1_sha256: Option<Spanned<SecretText>>,
     /// Addresses of record that the user may register and call from; `user` or
     /// `user@domain`. Default: the name at every domain.
     #[serde(default)]
@@ -53,12 +54,6 @@ pub(super) struct UserText {
     /// `false`.
     #[serde(default)]
     foreign_callers: bool,
-}
-
-impl std::fmt::Debug for UserText {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("UserText").field("name", &self.name).finish_non_exhaustive()
-    }
 }
 
 /// The users of a file.
@@ -174,11 +169,15 @@ fn addresses(
     all
 }
 
-fn ha1(cx: &mut Context<'_>, text: Option<&Spanned<String>>, digits: usize) -> Option<Box<str>> {
+fn ha1(
+    cx: &mut Context<'_>,
+    text: Option<&Spanned<SecretText>>,
+    digits: usize,
+) -> Option<Box<str>> {
     let text = text?;
-    let hex = text.get_ref().bytes().all(|b| b.is_ascii_hexdigit());
-    if !hex || text.get_ref().len() != digits {
+    let hex = text.get_ref().expose().bytes().all(|b| b.is_ascii_hexdigit());
+    if !hex || text.get_ref().expose().len() != digits {
         cx.problem(text.span(), format!("an HA1 of this kind has {digits} hexadecimal digits"));
     }
-    Some(text.get_ref().to_ascii_lowercase().into())
+    Some(text.get_ref().expose().to_ascii_lowercase().into())
 }

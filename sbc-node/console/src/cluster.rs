@@ -31,6 +31,9 @@ pub trait Cluster: Send + Sync + 'static {
     /// Reads a session from this node's copy of the table.
     fn session(&self, key: &str) -> Option<String>;
 
+    /// The keys and values of all sessions in this node's copy of the table.
+    fn sessions(&self) -> Vec<(String, String)>;
+
     /// Stores or replaces a session, which may be dropped after the Unix time `until_ms`.
     ///
     /// If this fails for a new session, the console keeps the session in its own memory.

@@ -36,10 +36,11 @@ pub use settings::{Settings, SingleSignOn};
 /// # Errors
 /// The address cannot be bound, or `url` or the settings of single sign-on cannot be used.
 pub async fn start(settings: Settings, cluster: Arc<dyn Cluster>) -> io::Result<SocketAddr> {
-    let gate = access::gate::Gate::new(&settings, cluster)?;
+    let gate = Arc::new(access::gate::Gate::new(&settings, cluster)?);
     let listener = TcpListener::bind(settings.listen).await?;
     let address = listener.local_addr()?;
     let tls = settings.tls.map(TlsAcceptor::from);
-    tokio::spawn(listener::serve(listener, tls, routes::router(Arc::new(gate))));
+    tokio::spawn(Arc::clone(&gate).watch_accounts());
+    tokio::spawn(listener::serve(listener, tls, routes::router(gate)));
     Ok(address)
 }

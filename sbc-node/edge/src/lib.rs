@@ -4,7 +4,6 @@
 //! Protocol logic belongs in `sbc-core`, which `shard` runs.
 
 pub mod floating;
-pub mod http;
 pub mod resolve;
 pub mod shard;
 pub mod telemetry;

@@ -55,13 +55,24 @@ pub struct Database {
 /// # Errors
 /// The mistake in the string, without its contents.
 pub fn check(address: &str) -> Result<bool, String> {
-    let config: tokio_postgres::Config = address.parse().map_err(|e| cause(&e))?;
+    let config: tokio_postgres::Config = address.parse().map_err(|e| mistake(&e))?;
     let secure = config.get_ssl_mode() == SslMode::Require;
     let unix = config.get_hosts().iter().any(|host| matches!(host, Host::Unix(_)));
     match secure && unix {
         true => Err("sslmode=require needs a host, not a unix socket".to_owned()),
         false => Ok(secure),
     }
+}
+
+/// The mistake in a connection string. After a password with a space, the parser takes the rest of the
+/// password for an option and quotes it. So only the messages about real options are passed on.
+fn mistake(error: &tokio_postgres::Error) -> String {
+    let why = cause(error);
+    if why.contains("invalid value for option") || why.contains("unknown option `ssl") {
+        return why;
+    }
+    "invalid connection string: an option is unknown, or a value with spaces lacks its '…'"
+        .to_owned()
 }
 
 fn cause(error: &dyn std::error::Error) -> String {

@@ -3,9 +3,8 @@
 //! serde says what it found and what it expected (`invalid type: string "30", expected u32`). The
 //! value itself shows what was meant.
 
+use sbc_core::redact::SECRET;
 use toml::de::DeValue;
-
-use crate::diff::SECRET_KEYS;
 
 /// The type that a key expects, according to serde's message.
 #[derive(Clone, Copy)]
@@ -98,8 +97,9 @@ pub(super) fn message(said: &str, key: &str, value: &DeValue<'_>) -> Option<Stri
     }
     let (_, expected) = said.rsplit_once(", expected ")?;
     let wanted = ExpectedType::of(expected);
-    if SECRET_KEYS.contains(&key) {
-        return Some(format!("{key} is {}: write it in quotes", wanted.describe()));
+    if value.as_str() == Some(SECRET) {
+        let fix = if matches!(wanted, ExpectedType::Text(_)) { ": write it in quotes" } else { "" };
+        return Some(format!("{key} is {}{fix}", wanted.describe()));
     }
     if wrong_value && matches!(wanted, ExpectedType::Whole) {
         let number = written(value);

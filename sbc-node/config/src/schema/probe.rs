@@ -9,6 +9,7 @@ use serde::de::{
 };
 
 use crate::raw;
+use crate::secret::Secrecy;
 use crate::value::NONE_OR_TABLE;
 
 type Keys = &'static [&'static str];
@@ -29,6 +30,8 @@ pub(super) enum Shape {
     Whole(u64),
     Number,
     Text,
+    /// A text that holds a secret, or may.
+    Secret(Secrecy),
     /// One of these words.
     Choice(Keys),
     List,
@@ -207,10 +210,15 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        name: &'static str,
         visitor: V,
     ) -> Result<V::Value, ProbeResult> {
-        visitor.visit_newtype_struct(self)
+        match Secrecy::of_type(name) {
+            Some(secrecy) => {
+                self.leaf(Shape::Secret(secrecy), || visitor.visit_newtype_struct(self))
+            }
+            None => visitor.visit_newtype_struct(self),
+        }
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ProbeResult> {

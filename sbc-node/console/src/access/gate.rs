@@ -2,12 +2,15 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
 use tokio::sync::Semaphore;
+use tokio::time::MissedTickBehavior;
 
 use super::cookie::Cookies;
+use super::passwords::{Passwords, Validity};
 use super::sessions::{Session, Sessions};
 use super::throttle::Throttle;
 use crate::accounts::{self, Account};
@@ -20,6 +23,8 @@ use crate::settings::{Settings, SingleSignOn};
 pub(crate) const PAGES_MAX: usize = 32;
 /// Passwords that are being checked at once, so that guessing takes one core from calls at most.
 const PASSWORD_CHECKS_MAX: usize = 1;
+/// Time between two looks at the file of accounts.
+const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Gate {
     pub(super) cluster: Arc<dyn Cluster>,
@@ -30,6 +35,7 @@ pub(crate) struct Gate {
     pub(super) pages: Semaphore,
     pub(super) password_checks: Arc<Semaphore>,
     accounts: Option<PathBuf>,
+    passwords: Arc<Mutex<Passwords>>,
     /// The origin of `url`.
     origin: Option<String>,
 }
@@ -55,6 +61,7 @@ impl Gate {
             pages: Semaphore::new(PAGES_MAX),
             password_checks: Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX)),
             accounts: settings.accounts.clone(),
+            passwords: Arc::default(),
             origin,
         })
     }
@@ -96,30 +103,74 @@ impl Gate {
         here.map(|node| node.name).unwrap_or_default()
     }
 
+    /// This node's accounts as they are now; `None` if the file cannot be read.
+    async fn passwords(&self) -> Option<Passwords> {
+        let path = self.accounts.clone()?;
+        let passwords = Arc::clone(&self.passwords);
+        // The file is read under the lock, so that an older content never replaces a newer one.
+        let read = tokio::task::spawn_blocking(move || {
+            let mut passwords = passwords.lock().unwrap_or_else(PoisonError::into_inner);
+            passwords.read(&path).ok().map(|()| passwords.clone())
+        });
+        read.await.ok()?
+    }
+
     /// The role of a session today; `None` if its account is gone or has a new password.
     pub(super) async fn role_of(&self, session: &Session) -> Option<Role> {
         let Some(password) = &session.password else {
             return self.sign_on.as_ref().map(|_| session.role);
         };
-        let accounts = self.accounts().await.ok()?;
-        let account = accounts.iter().find(|account| account.name == session.account)?;
-        if password.node == self.node_name() && password.mark != account.password_mark() {
-            return None;
+        match self.passwords().await?.validity(session, password, &self.node_name()) {
+            // An account of this name may have more rights here than where its password was checked.
+            Validity::Valid(role) => Some(role.min(session.role)),
+            Validity::Unknown | Validity::Revoked => None,
         }
-        // An account of this name may have more rights here than where its password was checked.
-        Some(account.role.min(session.role))
+    }
+
+    /// Ends the sessions of changed accounts in the whole cluster, also if only this node's file has
+    /// the change. Never returns.
+    pub(crate) async fn watch_accounts(self: Arc<Gate>) {
+        let mut turns = tokio::time::interval(WATCH_EVERY);
+        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            turns.tick().await;
+            // Without a majority it fails, and the next turn tries again.
+            if let Err(error) = self.end_revoked_sessions().await {
+                tracing::debug!(%error, "a revoked session has ended on this node only");
+            }
+        }
+    }
+
+    async fn end_revoked_sessions(&self) -> Result<(), String> {
+        // The sessions are read first, so that none is newer than the accounts.
+        let sessions = self.sessions.stored();
+        let Some(passwords) = self.passwords().await else { return Ok(()) };
+        let here = self.node_name();
+        for (key, session) in sessions {
+            let Some(password) = &session.password else { continue };
+            if passwords.validity(&session, password, &here) == Validity::Revoked {
+                self.sessions.remove(key).await?;
+                let account = session.account;
+                tracing::info!(
+                    account,
+                    "a session of the console has ended: its account has changed"
+                );
+            }
+        }
+        Ok(())
     }
 }
 
 fn origin_of(url: &str) -> io::Result<String> {
-    match reqwest::Url::parse(url) {
+    match sbc_http::Url::parse(url) {
         Ok(url) if matches!(url.scheme(), "http" | "https") && url.path() == "/" => {
             Ok(url.origin().ascii_serialization())
         }
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidInput,
             format!(
-                "`url` is {url:?}, but has to be like \"https://sbc.example.net\", with no path"
+                "`url` is {:?}, but has to be like \"https://sbc.example.net\", with no path",
+                sbc_core::redact::url(url)
             ),
         )),
     }

@@ -4,5 +4,6 @@ pub(crate) mod cookie;
 pub(crate) mod gate;
 pub(crate) mod guard;
 pub(crate) mod login;
+mod passwords;
 pub(crate) mod sessions;
 mod throttle;

@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 use crate::role::Role;
 use crate::secret;
 
-const LIFETIME_MS: u64 = 12 * 3_600_000;
+pub(super) const LIFETIME_MS: u64 = 12 * 3_600_000;
 const IDLE_MS: u64 = 3_600_000;
 /// Use is noted this rarely, because each note is a command in the cluster's log.
 const NOTE_USE_EVERY_MS: u64 = 5 * 60_000;
@@ -117,6 +117,17 @@ impl Sessions {
         if let Err(error) = in_time(self.cluster.remove_session(key)).await {
             tracing::debug!(%error, "a session of the console has ended on this node only");
         }
+    }
+
+    /// The sessions in the cluster's table, each with its key.
+    pub(super) fn stored(&self) -> Vec<(String, Session)> {
+        let rows = self.cluster.sessions().into_iter();
+        rows.filter_map(|(key, value)| Some((key, serde_json::from_str(&value).ok()?))).collect()
+    }
+
+    /// Removes one of the [`Sessions::stored`] ones.
+    pub(super) async fn remove(&self, key: String) -> Result<(), String> {
+        in_time(self.cluster.remove_session(key)).await
     }
 
     fn put(&self, key: String, session: &Session) -> BoxFuture<'static, Result<(), String>> {

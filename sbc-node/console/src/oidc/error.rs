@@ -40,11 +40,19 @@ pub enum Error {
     Nonce,
     #[error("The provider's user information is about another person than its token.")]
     Subject,
+    #[error("The provider has not verified the address {0}, so it gives no role.")]
+    Unverified(String),
+    #[error(
+        "The provider has left the claim `{0}` out of its token, as Entra ID does for people with \
+         too many groups (more than 200). Let it send only the groups that are assigned to the \
+         application, or use roles of the application and set `groups-claim` to `roles`."
+    )]
+    GroupsLeftOut(String),
 }
 
 /// A text from outside, short and on one line.
 pub(super) fn quote(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(QUOTE_CHARS_MAX).collect()
+    sbc_files::printable::line(text).chars().take(QUOTE_CHARS_MAX).collect()
 }
 
 /// An error of OAuth 2.0 (RFC 6749 §4.1.2.1, §5.2).

@@ -12,11 +12,12 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use data_encoding::{BASE64, BASE64URL_NOPAD};
-use reqwest::Url;
 use ring::digest::{SHA256, digest};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair};
+use sbc_core::routing::Secret;
 use sbc_files::time::unix_ms;
+use sbc_http::Url;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -85,7 +86,7 @@ impl MockProvider {
         Settings {
             issuer: self.realm.lock().issuer.clone(),
             client_id: CLIENT_ID.to_owned(),
-            client_secret: Some(CLIENT_SECRET.to_owned()),
+            client_secret: Some(Secret::new(CLIENT_SECRET)),
             scopes: vec!["profile".to_owned()],
             groups_claim: "groups".to_owned(),
             ca: None,

@@ -4,30 +4,33 @@
 //! the browser back with a [`Callback`], and [`Provider::finish`] says who has signed in. All that
 //! belongs to a sign-in is in the cookie, so any node can finish it and no table can fill up.
 
+mod answer;
+mod claims;
 mod error;
-mod http;
 pub mod mock;
 #[cfg(test)]
 mod tests;
 mod token;
 
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use data_encoding::BASE64URL_NOPAD;
-use reqwest::{Client, Url};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
+use sbc_core::redact;
+use sbc_core::routing::Secret;
 use sbc_files::time::unix_ms;
+use sbc_http::{Client, Url};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 
+use answer::{ANSWER_BYTES_MAX, Answer, secure_url};
+use claims::Claims;
 pub use error::Error;
 use error::quote;
-use http::Answer;
 
 /// The time for which the provider's addresses are used before it is asked for them again.
 const DISCOVERY_LIFETIME: Duration = Duration::from_secs(600);
@@ -36,27 +39,19 @@ const AT_ONCE: usize = 32;
 /// Browsers drop a cookie of more than 4,096 bytes. A longer address is forgotten.
 const RETURN_TO_BYTES_MAX: usize = 2_000;
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The provider's address, below which `/.well-known/openid-configuration` is.
     pub issuer: String,
     pub client_id: String,
     /// `None` for a public client.
-    pub client_secret: Option<String>,
+    pub client_secret: Option<Secret>,
     /// Asked for beside `openid`.
     pub scopes: Vec<String>,
     /// The claim with the groups: its name, or a path such as `realm_access.roles`.
     pub groups_claim: String,
     /// The authorities for the provider's certificate; `None` for those of the system.
     pub ca: Option<PathBuf>,
-}
-
-impl fmt::Debug for Settings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut out = f.debug_struct("Settings");
-        out.field("issuer", &self.issuer).field("client_id", &self.client_id);
-        out.finish_non_exhaustive()
-    }
 }
 
 /// A sign-in that has begun.
@@ -141,12 +136,13 @@ impl Provider {
     /// # Errors
     /// The issuer is not a secure URL, or the authorities cannot be read.
     pub fn new(settings: Settings) -> Result<Provider, Error> {
-        http::secure_url(&settings.issuer).map_err(Error::Settings)?;
+        secure_url(&settings.issuer).map_err(Error::Settings)?;
         let issuer = settings.issuer.trim_end_matches('/');
         let discovery = format!("{issuer}/.well-known/openid-configuration");
         Ok(Provider {
-            discovery: http::secure_url(&discovery).map_err(Error::Settings)?,
-            client: http::client(settings.ca.as_deref())?,
+            discovery: secure_url(&discovery).map_err(Error::Settings)?,
+            client: Client::new(settings.ca.as_deref(), ANSWER_BYTES_MAX)
+                .map_err(|error| Error::Settings(error.to_string()))?,
             settings,
             endpoints: Mutex::default(),
             turns: Semaphore::new(AT_ONCE),
@@ -214,27 +210,28 @@ impl Provider {
             nonce: &pending.nonce,
             now_ms: unix_ms(),
         };
-        let subject = expected.check(&claims)?;
+        let subject = expected.check(&claims)?.to_owned();
+        let mut claims = Claims::new(claims);
+        let groups_claim = &self.settings.groups_claim;
         // Some providers keep their tokens small, and have the groups only in the user information.
-        let more = match groups(&claims, &self.settings.groups_claim) {
-            Some(_) => Value::Null,
-            None => self.user_information(&endpoints, &tokens, subject).await?,
-        };
-        let sources = [&claims, &more];
-        let names = ["preferred_username", "email", "name"].into_iter();
-        let mut names =
-            names.flat_map(|claim| sources.map(|source| source[claim].as_str())).flatten();
-        let groups = sources.iter().find_map(|source| groups(source, &self.settings.groups_claim));
+        if !claims.has(groups_claim) {
+            match self.user_information(&endpoints, &tokens, &subject).await {
+                Ok(more) => claims.add(more),
+                // The token names the cause, which this failure must not hide.
+                Err(_) if claims.is_left_out(groups_claim) => {}
+                Err(error) => return Err(error),
+            }
+        }
         Ok(Identity {
-            name: quote(names.find(|name| !name.is_empty()).unwrap_or(subject)),
-            subject: subject.to_owned(),
-            groups: groups.unwrap_or_default(),
+            name: quote(claims.name().unwrap_or(&subject)),
+            groups: claims.groups(groups_claim)?,
+            subject,
             return_to: pending.return_to,
         })
     }
 
     async fn get(&self, url: &Url) -> Result<Answer, Error> {
-        Answer::to(self.client.get(url.clone()), url).await
+        Answer::to(&self.client, self.client.get(url.clone()), url).await
     }
 
     async fn endpoints(&self) -> Result<Arc<Endpoints>, Error> {
@@ -255,10 +252,10 @@ impl Provider {
         if metadata.issuer.trim_end_matches('/') != expected.trim_end_matches('/') {
             return Err(Error::Issuer {
                 found: quote(&metadata.issuer),
-                expected: expected.clone(),
+                expected: redact::url(expected),
             });
         }
-        let url = |text: &str| http::secure_url(text).map_err(|why| answer.unusable(why));
+        let url = |text: &str| secure_url(text).map_err(|why| answer.unusable(why));
         let methods = metadata.token_endpoint_auth_methods_supported.unwrap_or_default();
         let supports = |method: &str| methods.iter().any(|supported| supported == method);
         Ok(Endpoints {
@@ -288,20 +285,21 @@ impl Provider {
             ("redirect_uri", &pending.redirect_uri),
             ("code_verifier", &pending.verifier),
         ];
-        match &self.settings.client_secret {
+        match self.settings.client_secret.as_ref().map(Secret::expose) {
             None => form.push(("client_id", client_id)),
             Some(secret) if endpoints.wants_secret_in_body => {
                 form.extend([("client_id", client_id), ("client_secret", secret)]);
             }
             Some(secret) => {
                 // §2.3.1: both are form-encoded first.
-                let encoded = http::form(&[(client_id, secret)]);
+                let encoded = form_encoded(&[(client_id, secret)]);
                 let (client_id, secret) = encoded.split_once('=').unwrap_or_default();
                 request = request.basic_auth(client_id, Some(secret));
             }
         }
         let request = request.header("Content-Type", "application/x-www-form-urlencoded");
-        let answer = Answer::to(request.body(http::form(&form)), &endpoints.token).await?;
+        let request = request.body(form_encoded(&form));
+        let answer = Answer::to(&self.client, request, &endpoints.token).await?;
         let refusal: Value = answer.body().unwrap_or_default();
         if let Some(error) = refusal["error"].as_str() {
             return Err(Error::NoToken(error::oauth(error, refusal["error_description"].as_str())));
@@ -319,7 +317,8 @@ impl Provider {
         let (Some(url), Some(token)) = (&endpoints.userinfo, &tokens.access_token) else {
             return Ok(Value::Null);
         };
-        let answer = Answer::to(self.client.get(url.clone()).bearer_auth(token), url).await?;
+        let request = self.client.get(url.clone()).bearer_auth(token);
+        let answer = Answer::to(&self.client, request, url).await?;
         let claims: Value = answer.document("user information in JSON")?;
         if claims["sub"] != subject {
             return Err(Error::Subject);
@@ -328,17 +327,10 @@ impl Provider {
     }
 }
 
-/// The groups in a claim: a list, or one name. `None` if it is missing.
-fn groups(claims: &Value, claim: &str) -> Option<Vec<String>> {
-    // A name may have dots of its own: `https://example.net/groups`.
-    let by_path = || claim.split('.').try_fold(claims, |value, key| value.get(key));
-    match claims.get(claim).or_else(by_path)? {
-        Value::Array(groups) => {
-            Some(groups.iter().filter_map(Value::as_str).map(str::to_owned).collect())
-        }
-        Value::String(group) => Some(vec![group.clone()]),
-        _ => None,
-    }
+/// Encodes pairs as `application/x-www-form-urlencoded`.
+fn form_encoded(pairs: &[(&str, &str)]) -> String {
+    let url = Url::parse_with_params("form:", pairs).ok();
+    url.as_ref().and_then(Url::query).unwrap_or_default().to_owned()
 }
 
 fn random() -> Result<String, Error> {

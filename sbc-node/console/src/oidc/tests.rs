@@ -93,7 +93,7 @@ async fn a_refusal_of_the_provider_is_quoted() {
     let (mock, provider) = alice().await;
     let (mut callback, cookie) = come_back(&mock, &provider).await;
     callback.error = Some("access_denied".to_owned());
-    callback.error_description = Some("not\n assigned".to_owned());
+    callback.error_description = Some("not\nassigned".to_owned());
     let error = provider.finish(&callback, Some(&cookie)).await.unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -108,7 +108,7 @@ async fn the_secret_goes_where_the_provider_wants_it_and_never_shows() {
     mock.change(json!({ "discovery": methods }));
     sign_in(&mock, &provider).await.unwrap();
 
-    let settings = Settings { client_secret: Some("outdated".to_owned()), ..mock.settings() };
+    let settings = Settings { client_secret: Some(Secret::new("outdated")), ..mock.settings() };
     assert!(!format!("{settings:?}").contains("outdated"));
     let refusal = Err(Error::NoToken("invalid_client".to_owned()));
     assert_eq!(sign_in(&mock, &Provider::new(settings).unwrap()).await, refusal);
@@ -167,9 +167,55 @@ async fn a_provider_that_is_down_is_named() {
 #[test]
 fn plain_http_is_accepted_only_on_this_machine() {
     for url in ["https://id.example", "http://localhost:8080/realm", "http://[::1]"] {
-        assert!(http::secure_url(url).is_ok(), "{url}");
+        assert!(secure_url(url).is_ok(), "{url}");
     }
     for url in ["http://id.example", "http://127.0.0.1.example", "id.example"] {
-        assert!(http::secure_url(url).is_err(), "{url}");
+        assert!(secure_url(url).is_err(), "{url}");
     }
+}
+
+#[tokio::test]
+async fn an_unverified_address_gives_neither_a_role_nor_a_name() {
+    const GINA: &str = "gina@example.net";
+    let (mock, by_groups) = alice().await;
+    let by = |claim: &str| {
+        Provider::new(Settings { groups_claim: claim.to_owned(), ..mock.settings() }).unwrap()
+    };
+    for verified in [json!(true), json!("true"), json!(null)] {
+        mock.change(json!({ "claims": { "email": GINA, "email_verified": verified } }));
+        assert_eq!(sign_in(&mock, &by("email")).await.unwrap().groups, [GINA]);
+    }
+    for changes in [
+        json!({ "claims": { "email": GINA, "email_verified": false } }),
+        json!({ "claims": { "email": GINA, "email_verified": "false" } }),
+        json!({ "claims": { "email": GINA, "xms_edov": false } }),
+        json!({ "claims": { "email_verified": false }, "userinfo": { "email": GINA } }),
+        json!({ "userinfo": { "email": GINA, "email_verified": false } }),
+    ] {
+        mock.change(changes.clone());
+        let refusal = Err(Error::Unverified(GINA.to_owned()));
+        assert_eq!(sign_in(&mock, &by("email")).await, refusal, "{changes}");
+    }
+    mock.sign_in_as(GINA, &["noc"]);
+    mock.change(json!({ "claims": { "email": GINA, "email_verified": false } }));
+    assert!(sign_in(&mock, &by("preferred_username")).await.is_err());
+    let identity = sign_in(&mock, &by_groups).await.unwrap();
+    assert_eq!((identity.name, identity.groups), (identity.subject, vec!["noc".to_owned()]));
+}
+
+#[tokio::test]
+async fn groups_that_the_provider_leaves_out_are_named_as_the_cause() {
+    let (mock, provider) = alice().await;
+    let elsewhere = json!({ "groups": null, "_claim_names": { "groups": "src1" } });
+    for changes in [
+        json!({ "claims": elsewhere }),
+        json!({ "claims": elsewhere, "userinfo": { "sub": "bob" } }),
+        json!({ "claims": { "groups": null, "hasgroups": true } }),
+    ] {
+        mock.change(changes.clone());
+        let refusal = Err(Error::GroupsLeftOut("groups".to_owned()));
+        assert_eq!(sign_in(&mock, &provider).await, refusal, "{changes}");
+    }
+    mock.change(json!({ "claims": elsewhere, "userinfo": { "groups": ["noc"] } }));
+    assert_eq!(sign_in(&mock, &provider).await.unwrap().groups, ["noc"]);
 }

@@ -6,7 +6,7 @@
 
 use data_encoding::BASE64URL_NOPAD;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::error::{Error, quote};
@@ -17,7 +17,18 @@ const LEEWAY_S: f64 = 60.0;
 /// The public keys of the provider (RFC 7517).
 #[derive(Deserialize)]
 pub(super) struct KeySet {
+    #[serde(deserialize_with = "usable_keys")]
     keys: Vec<Key>,
+}
+
+/// RFC 7517 §5: a key that cannot be used is ignored. Some providers write `null` for the members
+/// that a type of key does not have.
+fn usable_keys<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Key>, D::Error> {
+    let usable = |mut key: Value| {
+        key.as_object_mut()?.retain(|_, member| !member.is_null());
+        serde_json::from_value(key).ok()
+    };
+    Ok(Vec::<Value>::deserialize(deserializer)?.into_iter().filter_map(usable).collect())
 }
 
 #[derive(Default, Deserialize)]
@@ -169,6 +180,9 @@ impl Expected<'_> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
     use super::*;
 
     /// Public keys, and a token for each algorithm that OpenSSL has signed.
@@ -213,6 +227,63 @@ mod tests {
                 let changed = format!("{}{other}{}", &token[..at], &token[at + 1..]);
                 assert!(signed_claims(&changed, &keys).is_err(), "{changed}");
             }
+        }
+    }
+
+    /// Any JSON, with the names and words that keys, headers and claims have.
+    fn any_json() -> impl Strategy<Value = Value> {
+        let leaf = prop_oneof![
+            Just(Value::Null),
+            any::<bool>().prop_map(Value::from),
+            any::<f64>().prop_map(Value::from),
+            "RSA|EC|P-256|Ed25519|RS256|ES256|EdDSA|sig|AQAB|\\PC{0,8}".prop_map(Value::from),
+        ];
+        leaf.prop_recursive(2, 16, 8, |inner| {
+            let name = "kty|kid|alg|use|n|e|crv|x|y|crit|iss|aud|exp|sub";
+            prop_oneof![
+                prop::collection::vec(inner.clone(), 0..3).prop_map(Value::from),
+                prop::collection::vec((name, inner), 0..8).prop_map(Value::from_iter),
+            ]
+        })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn rfc7517_5_no_other_key_spoils_the_set(others in prop::collection::vec(any_json(), 0..4), at in 0..9usize) {
+            let fixture: Value = serde_json::from_str(include_str!("tokens.json")).unwrap();
+            let mut keys = others;
+            for mut key in fixture["keys"].as_array().unwrap().clone() {
+                for member in ["crv", "n", "use"] {
+                    key.as_object_mut().unwrap().entry(member).or_insert(Value::Null);
+                }
+                keys.push(key);
+            }
+            let keys = serde_json::from_value(json!({ "keys": keys })).unwrap();
+            let claims = signed_claims(fixture["tokens"][at].as_str().unwrap(), &keys);
+            prop_assert_eq!(claims, Ok(json!({ "sub": "alice" })));
+        }
+
+        #[test]
+        fn no_header_or_claims_fit_the_signature_of_others(json in any_json(), part in 0..3usize, at in 0..9usize) {
+            let (keys, tokens) = signed_by_openssl();
+            let encoded = BASE64URL_NOPAD.encode(json.to_string().as_bytes());
+            let mut parts: Vec<&str> = tokens[at].split('.').collect();
+            parts[part] = &encoded;
+            prop_assert!(signed_claims(&parts.join("."), &keys).is_err());
+        }
+
+        #[test]
+        fn no_other_value_of_a_checked_claim_is_accepted(claim in "iss|aud|azp|nonce", value in any_json()) {
+            let expected = Expected { issuer: "the issuer", client_id: "the client", nonce: "the nonce", now_ms: 0 };
+            let mut claims = json!({
+                "iss": "the issuer", "aud": ["the client", "another"], "azp": "the client",
+                "nonce": "the nonce", "exp": 1, "sub": "alice",
+            });
+            prop_assert_eq!(expected.check(&claims), Ok("alice"));
+            claims[claim] = value;
+            prop_assert!(expected.check(&claims).is_err());
         }
     }
 }

@@ -88,7 +88,7 @@ mod tests {
         fn any_text_comes_back_from_a_query(text in "\\PC{1,30}") {
             let address = search(&[("q", &text), ("trunk", "")]);
             prop_assert_eq!(local(&address), &address);
-            let url = reqwest::Url::parse(&format!("http://localhost{address}")).unwrap();
+            let url = sbc_http::Url::parse(&format!("http://localhost{address}")).unwrap();
             let pairs: Vec<_> = url.query_pairs().into_owned().collect();
             prop_assert_eq!(pairs, [("q".to_owned(), text)]);
         }

@@ -1,6 +1,8 @@
 //! Signing in, sessions, and single sign-on.
 
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use sbc_console::oidc::mock::MockProvider;
 use sbc_console::{Role, Settings, SingleSignOn, accounts};
@@ -132,6 +134,63 @@ async fn a_session_ends_with_its_account_or_password_and_loses_its_role() {
     assert_eq!(removed.get("/").await.status, 303);
     assert_eq!(changed.get("/").await.status, 303);
     demoted.submit("/change/configuration", &[]).await.says(403, "yours is view");
+}
+
+/// One session at two nodes whose files have the same password with different hashes. The second
+/// node's file is returned too.
+async fn session_at_two_nodes(site: &Site) -> ([Browser; 2], PathBuf) {
+    let file = site.dir.path().join("accounts of n2");
+    accounts::add(&file, "view", Role::View, PASSWORD).unwrap();
+    let settings = Settings { accounts: Some(file.clone()), ..site.settings() };
+    let mut second = site.console(1, settings).await;
+    // The session begins after the file was written, by more than a tick of the file's clock.
+    assert_eq!(second.sign_in("view", "a wrong guess").await.status, 403);
+    let first = site.signed_in(Role::View).await;
+    second.cookies = first.cookies.clone();
+    assert_eq!(second.get("/").await.status, 200);
+    ([first, second], file)
+}
+
+#[tokio::test]
+async fn a_new_password_or_a_removal_at_either_node_ends_the_session_at_both() {
+    let changes: [fn(&Path); 2] = [
+        |file| accounts::add(file, "view", Role::View, "another password").unwrap(),
+        |file| assert!(accounts::remove(file, "view").unwrap()),
+    ];
+    for change in changes {
+        for changed in [0, 1] {
+            let site = Site::start().await;
+            let (mut browsers, file) = session_at_two_nodes(&site).await;
+            change(&[site.accounts(), file][changed]);
+            assert_eq!(browsers[changed].get("/").await.status, 303);
+            let other = &mut browsers[1 - changed];
+            let ended = async { while other.get("/nodes").await.status != 303 {} };
+            tokio::time::timeout(Duration::from_secs(60), ended).await.expect("the session ends");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_change_of_another_account_ends_no_session() {
+    let site = Site::start().await;
+    let (browsers, file) = session_at_two_nodes(&site).await;
+    for file in [site.accounts(), file] {
+        accounts::add(&file, "operate", Role::Operate, "another password").unwrap();
+    }
+    for mut browser in browsers {
+        assert_eq!(browser.get("/").await.status, 200);
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_was_down_during_a_new_password_refuses_the_session() {
+    let site = Site::start().await;
+    let first = site.signed_in(Role::View).await;
+    let file = site.dir.path().join("accounts of n2");
+    accounts::add(&file, "view", Role::View, "another password").unwrap();
+    let mut second = site.console(1, Settings { accounts: Some(file), ..site.settings() }).await;
+    second.cookies = first.cookies;
+    assert_eq!(second.get("/").await.status, 303);
 }
 
 #[tokio::test]

@@ -146,6 +146,10 @@ impl Cluster for Member {
         self.0.sessions.lock().unwrap().get(key).cloned()
     }
 
+    fn sessions(&self) -> Vec<(String, String)> {
+        self.0.sessions.lock().unwrap().clone().into_iter().collect()
+    }
+
     fn put_session(
         &self,
         key: String,

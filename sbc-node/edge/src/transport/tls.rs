@@ -21,6 +21,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use sbc_core::cidr::Cidr;
 use sbc_files::certificate::{FileError, OwnCertificate};
+use sbc_files::tls::SYSTEM_ROOTS;
 use sbc_files::tls::provider;
 use serde::Deserialize;
 
@@ -28,9 +29,6 @@ use super::identity::{Identities, covers};
 use super::revocation::{Lists, Policy};
 use super::staple::StapledCertificate;
 use super::tls_verify::{ClientVerifier, SipVerifier, Trust};
-
-/// The file of trusted authorities on a Debian-like system.
-pub const SYSTEM_ROOTS: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// Whether clients must show a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]

@@ -34,10 +34,10 @@ pub use follow::{Batch, Follower};
 pub use radius::AccountingConfig;
 use radius::Starts;
 use refused::Refused;
-use sbc_edge::http::Endpoint;
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_edge::telemetry::metrics::{Sample, Source, samples};
+use sbc_http::Endpoint;
 use target::Target;
 
 /// `[[cdr.sink]]`; values only.

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::radius::{Accountant, Starts};
 use super::{Statement, TargetConfig, table};
 use crate::database::{self, Database};
-use sbc_edge::http::{HttpResponse, Service};
+use sbc_http::{HttpResponse, Service};
 
 /// Bytes of an answer that go into alarms and logs.
 const EXCERPT: usize = 160;

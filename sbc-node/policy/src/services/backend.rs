@@ -12,8 +12,8 @@ use tokio_postgres::error::SqlState;
 
 use super::redis::{Redis, RedisConfig};
 use crate::database::{Database, DatabaseConfig, text_at};
-use sbc_edge::http::{Endpoint, Service};
 use sbc_edge::resolve::servers::Client;
+use sbc_http::{Endpoint, Service};
 
 /// Largest compiled expression of an ENUM record: it comes from outside.
 const REGEX_BYTES_MAX: usize = 64 * 1024;

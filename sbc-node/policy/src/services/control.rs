@@ -22,7 +22,7 @@ use sbc_files::tables::dialled;
 use serde::Deserialize;
 use serde_json::json;
 
-use sbc_edge::http::{Endpoint, Service};
+use sbc_http::{Endpoint, Service};
 
 /// Most targets that an application may name.
 const TARGETS_MAX: usize = 16;

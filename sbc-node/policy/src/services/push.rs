@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use sbc_core::consult::Wake;
-use sbc_edge::http::{Endpoint, Service};
+use sbc_http::{Endpoint, Service};
 use serde_json::json;
 
 /// `[registrar.push]`; values only.

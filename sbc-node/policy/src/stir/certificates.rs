@@ -21,8 +21,8 @@ use tokio::sync::watch;
 use x509_parser::prelude::FromDer as _;
 
 use super::verify::Fault;
-use sbc_edge::http::{Endpoint, HttpResponse, Service};
 use sbc_edge::transport::revocation::Lists;
+use sbc_http::{Endpoint, HttpResponse, Service};
 
 const CERTIFICATES_MAX: usize = 1_000;
 /// The time for which a certificate is cached if its server names none; also the maximum.
@@ -219,7 +219,7 @@ impl Certificates {
 
     /// Whether certificates may come from a URL. ATIS-1000080 knows two ports.
     pub(super) fn is_allowed(&self, url: &str) -> bool {
-        let Ok(url) = reqwest::Url::parse(url) else { return false };
+        let Ok(url) = sbc_http::Url::parse(url) else { return false };
         let host = url.host_str().unwrap_or_default();
         let allowed = |pattern: &str| match pattern.strip_prefix("*.") {
             Some(domain) => host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.')),

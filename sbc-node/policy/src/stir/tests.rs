@@ -12,8 +12,8 @@ use sbc_files::time::unix_ms;
 
 use super::certificates::{Certificates, Download};
 use super::{Key, KeyConfig, Policy, Verifier, VerifierConfig};
-use sbc_edge::http::HttpResponse;
 use sbc_edge::transport::{revocation, tls};
+use sbc_http::HttpResponse;
 
 const URL: &str = "https://certs.example/sp.pem";
 

@@ -1,0 +1,247 @@
+//! Every secret of the schema is marked, and searched in all that a configuration shows.
+
+use toml::Value;
+
+use super::*;
+use crate::schema::{ANY_NAME, TextKey, text_keys};
+use crate::secret::Secrecy;
+
+/// Stands in each secret. It has hexadecimal digits, as an HA1 needs.
+const MARK: &str = "5ec2e7";
+const OTHER_MARK: &str = "0dd5ec";
+
+/// Sets each secret key, with `§` for the mark. It follows the route at the end of [`MINIMAL`].
+const SECRETS: &str = r#"
+[[trunk]]
+name = "phones"
+interface = "inside"
+
+[[trunk]]
+name = "cloud"
+interface = "outside"
+peers = "192.0.2.77"
+credentials = { realm = "r", username = "u", password = "§" }
+rates = { sql = "SELECT 1", database = "host=db.example password=§" }
+headers = { set = { X-Api-Key = "§", X-Tenant = "blue" } }
+
+[[rule]]
+direction = "out"
+set = { X-Auth-Token = "§" }
+add = { X-Password = "a §" }
+
+[registrar]
+trunk = "phones"
+domains = "example.com"
+ephemeral-secrets = ["old-§", "new-§"]
+push = { url = "https://u:§@push.example/", providers = "apns", secret = "§", token = "§" }
+
+[[user]]
+name = "alice"
+ha1-md5 = "§00000000000000000000000000"
+ha1-sha256 = "§0000000000000000000000000000000000000000000000000000000000"
+
+[[lookup]]
+name = "web"
+url = "https://crm.example/who?number={1}&key=§"
+secret = "§"
+token = "§"
+
+[[lookup]]
+name = "sql"
+sql = "SELECT 1"
+database = "host=db.example password=§"
+
+[[lookup]]
+name = "redis"
+redis = "GET {1}"
+server = "redis://:§@redis.example"
+
+[[application]]
+name = "ivr"
+url = "https://§@ivr.example/"
+secret = "§"
+token = "§"
+
+[stir]
+certificate = "https://cr.example/sbc.pem?§"
+
+[cdr]
+file = "/cdr"
+sink = [
+    { name = "web", url = "https://bill.example/#§", secret = "§", token = "§" },
+    { name = "sql", database = "postgresql://u:§@db.example/bill", table = "cdr" },
+]
+
+[trace]
+endpoint = "http://u:§@otel.example:4317"
+
+[control]
+listen = "127.0.0.1:8088"
+token = "§-0123456789"
+
+[console]
+listen = "127.0.0.1:8080"
+url = "https://u:§@sbc.example"
+oidc = { issuer = "https://u:§@id.example", client-id = "sbc", client-secret = "§", view = "noc" }
+
+[cluster]
+data = "/var/lib/sbc"
+listen = "10.0.0.10:7000"
+join = { token = "§", etcd = { endpoints = "http://u:§@10.0.0.5:2379", prefix = "/sbc/" } }
+register = { endpoints = ["http://u:§@10.0.0.5:2379"], prefix = "/sbc/" }
+"#;
+
+/// Sections that exclude each other.
+const USER_SOURCES: [&str; 2] = [
+    "[registrar.sql]\ndatabase = \"host=db.example password=§\"\nquery = \"SELECT $1\"\n",
+    "[registrar.radius]\nservers = [{ address = \"192.0.2.8:1812\", secret = \"§\" }]\n",
+];
+
+fn marked_files() -> [String; 2] {
+    USER_SOURCES.map(|users| format!("{MINIMAL}{SECRETS}{users}").replace('§', MARK))
+}
+
+fn secret_keys() -> Vec<TextKey> {
+    text_keys().into_iter().filter(|key| key.secrecy.is_some()).collect()
+}
+
+/// Gives the marked values at `path` the other mark; returns their number.
+fn change(value: &mut Value, path: &[&str]) -> usize {
+    match (value, path) {
+        (Value::Array(items), _) => items.iter_mut().map(|item| change(item, path)).sum(),
+        (Value::Table(table), [key, below @ ..]) => {
+            let named = table.iter_mut().filter(|(own, _)| *key == ANY_NAME || own == key);
+            named.map(|(_, value)| change(value, below)).sum()
+        }
+        (Value::String(text), []) if text.contains(MARK) => {
+            *text = text.replace(MARK, OTHER_MARK);
+            1
+        }
+        (_, _) => 0,
+    }
+}
+
+#[track_caller]
+fn assert_no_secret(shown: &str) {
+    assert!(!shown.contains(MARK) && !shown.contains(OTHER_MARK), "{shown}");
+}
+
+#[test]
+fn a_key_that_is_named_like_a_secret_or_a_url_has_such_a_type() {
+    let words =
+        "secret secrets password passphrase token ha1 database url endpoint endpoints issuer";
+    for key in text_keys().iter().filter(|key| key.secrecy.is_none()) {
+        let name = key.path.last().unwrap();
+        let is_suspect = name.split('-').any(|word| words.split(' ').any(|own| own == word));
+        assert!(!is_suspect || name.ends_with("-file"), "{:?} is a plain text", key.path);
+    }
+}
+
+#[test]
+fn no_secret_of_the_schema_is_shown_and_each_change_of_one_is_noticed() {
+    let files = marked_files();
+    let configs = files.each_ref().map(|text| good(text));
+    for key in secret_keys() {
+        let mut changed = 0;
+        for (text, old) in files.iter().zip(&configs) {
+            let mut document = Value::Table(text.parse().unwrap());
+            if change(&mut document, &key.path) == 0 {
+                continue;
+            }
+            changed += 1;
+            let new = good(&toml::to_string(&document).unwrap());
+            assert_no_secret(&format!("{} {:?}", new.document, new.mistakes));
+            let changes = diff(old, &new);
+            assert!(changes.iter().any(|change| change.what == "changed"), "{:?}", key.path);
+            assert_no_secret(&format!("{changes:?}"));
+            if key.secrecy == Some(Secrecy::Whole) {
+                assert!(!format!("{new:?}").contains(OTHER_MARK), "Debug of {:?}", key.path);
+            }
+        }
+        assert!(changed > 0, "SECRETS has no mark in {:?}", key.path);
+    }
+    let plain = good(MINIMAL);
+    for config in &configs {
+        assert_no_secret(&format!("{:?} {:?}", diff(&plain, config), diff(config, &plain)));
+    }
+}
+
+#[test]
+fn all_but_the_secrets_is_shown() {
+    let shown = good(&marked_files()[0]).document.to_string();
+    for text in ["https://crm.example/who?number={1}&key=<secret>", "X-Tenant = \"blue\""] {
+        assert!(shown.contains(text), "{shown}");
+    }
+}
+
+#[test]
+fn a_reload_takes_a_new_secret_unless_only_a_restart_applies_it() {
+    let text = &marked_files()[0];
+    for (line, expected) in [
+        ("\"new-§\"", "registrar ephemeral-secrets: changed"),
+        ("join = { token = \"§\"", "cluster join token: changed"),
+        ("§-0123456789", "control token: changed (needs a restart)"),
+    ] {
+        let new = text.replace(&line.replace('§', MARK), &line.replace('§', OTHER_MARK));
+        let changes = diff(&good(text), &good(&new));
+        assert_eq!(changes.iter().map(ToString::to_string).collect::<Vec<_>>(), [expected]);
+    }
+}
+
+#[test]
+fn no_message_quotes_a_secret_of_the_wrong_form() {
+    for key in secret_keys() {
+        let path = key.path.join(".").replace(ANY_NAME, "X-Token");
+        let table = key.path[..key.path.len() - 1].join(".");
+        let mut lines = vec![
+            format!("{path} = [[\"u:{MARK}@h\"]]"),
+            format!("{path} = {{ a = \"{MARK}\" }}"),
+            format!("{path} = {MARK}"),
+            format!("{path} = \"{MARK}"),
+            format!("{table} = \"u:{MARK}\""),
+            format!("{table} = [[\"u\", \"{MARK}\"]]"),
+        ];
+        if key.secrecy != Some(Secrecy::Url) {
+            lines.push(format!("{path} = 0x{MARK}"));
+        }
+        for line in lines {
+            let problems = problems_in(&line).join("\n");
+            assert!(!problems.is_empty(), "{line}");
+            assert_no_secret(&problems);
+            assert!(!problems.contains("6210279"), "the mark as a number: {problems}");
+        }
+    }
+}
+
+#[test]
+fn no_message_quotes_a_secret_that_cannot_be_used() {
+    let text = &marked_files()[0];
+    for (right, wrong) in [
+        ("https://crm", "ftp://crm"),
+        ("https://§@ivr.example/", "https://u:§/§@ivr example"),
+        ("password=§", "password=a §=b"),
+        ("redis://", "radis://"),
+        ("X-Auth-Token = \"§", "X-Auth-Token = \"{§ §}"),
+        ("\"192.0.2.77\"", "\"tls://u:§@192.0.2.77\""),
+    ] {
+        let wrong = text.replace(&right.replace('§', MARK), &wrong.replace('§', MARK));
+        let problems = problems_in(&wrong).join("\n");
+        assert!(!problems.is_empty(), "{right}");
+        assert_no_secret(&problems);
+    }
+}
+
+#[test]
+fn the_content_of_a_file_is_secret_anywhere_in_a_url_or_header() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("key"), MARK).unwrap();
+    let text = format!(
+        "{MINIMAL}[[application]]\nname = \"a\"\nurl = \"https://h.example/${{file:key}}/call\"\n\
+         [[rule]]\ndirection = \"out\"\nset = {{ X-Account = \"7-${{file:key}}\" }}\n"
+    );
+    let shown = check_with(&text, dir.path()).unwrap().document.to_string();
+    assert!(
+        shown.contains("https://h.example/<secret>/call") && shown.contains("7-<secret>"),
+        "{shown}"
+    );
+}

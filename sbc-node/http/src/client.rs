@@ -1,0 +1,129 @@
+//! The rules for every request: no proxy, no redirection, every certificate is checked, and responses
+//! are bounded. No error names the URL, which may hold credentials or the numbers of callers.
+
+use std::path::Path;
+use std::time::Duration;
+
+use reqwest::{RequestBuilder, Url};
+use rustls::RootCertStore;
+use sbc_files::tls;
+
+const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+/// Longest wait for the body of a response whose status is all that matters.
+const BODY_WITHIN: Duration = Duration::from_secs(1);
+/// Connections to one host that are kept for the next requests.
+const IDLE_MAX: usize = 32;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("the HTTP client: {0}")]
+    Setup(String),
+    #[error(transparent)]
+    NoResponse(reqwest::Error),
+    #[error("the answer is longer than {0} bytes")]
+    TooLong(usize),
+}
+
+impl From<reqwest::Error> for Error {
+    fn from(error: reqwest::Error) -> Error {
+        Error::NoResponse(error.without_url())
+    }
+}
+
+/// The response of a server.
+#[derive(Debug)]
+pub struct HttpResponse {
+    pub status: u16,
+    /// The value of `Cache-Control`.
+    pub cache_control: Option<Box<str>>,
+    pub body: Vec<u8>,
+}
+
+impl HttpResponse {
+    fn new(response: &reqwest::Response, body: Vec<u8>) -> HttpResponse {
+        let cache_control = response.headers().get("Cache-Control");
+        let cache_control = cache_control.and_then(|value| value.to_str().ok()).map(Into::into);
+        HttpResponse { status: response.status().as_u16(), cache_control, body }
+    }
+}
+
+/// A pool of connections with the authorities that it trusts. The caller bounds the time of a request.
+#[derive(Debug)]
+pub struct Client {
+    pool: reqwest::Client,
+    body_bytes_max: usize,
+}
+
+impl Client {
+    /// `ca` is a PEM file of authorities; `None` for those of the system.
+    ///
+    /// # Errors
+    /// The authorities cannot be read.
+    pub fn new(ca: Option<&Path>, body_bytes_max: usize) -> Result<Client, Error> {
+        let setup = |error: &dyn std::error::Error| Error::Setup(error.to_string());
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(match ca {
+            Some(ca) => tls::certificates(ca).map_err(|error| setup(&error))?,
+            // Without them no server is trusted, which is safe and noticed at once.
+            None => tls::certificates(Path::new(tls::SYSTEM_ROOTS)).unwrap_or_default(),
+        });
+        let tls = rustls::ClientConfig::builder_with_provider(tls::provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| setup(&error))?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let pool = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls)
+            .redirect(reqwest::redirect::Policy::none())
+            .no_proxy()
+            .http1_only()
+            .connect_timeout(CONNECT_WITHIN)
+            .pool_max_idle_per_host(IDLE_MAX)
+            .build()
+            .map_err(|error| setup(&error))?;
+        Ok(Client { pool, body_bytes_max })
+    }
+
+    pub fn get(&self, url: Url) -> RequestBuilder {
+        self.pool.get(url)
+    }
+
+    pub fn post(&self, url: Url) -> RequestBuilder {
+        self.pool.post(url)
+    }
+
+    /// Sends a request, and reads the whole response.
+    ///
+    /// # Errors
+    /// The server has not answered, or its body is too long.
+    pub async fn send(&self, request: RequestBuilder) -> Result<HttpResponse, Error> {
+        let mut response = request.send().await?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await? {
+            if body.len() + chunk.len() > self.body_bytes_max {
+                return Err(Error::TooLong(self.body_bytes_max));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok(HttpResponse::new(&response, body))
+    }
+
+    /// Sends a request whose status is all that matters. Of the body, only the beginning is read.
+    ///
+    /// # Errors
+    /// The server has not answered.
+    pub async fn deliver(&self, request: RequestBuilder) -> Result<HttpResponse, Error> {
+        let mut response = request.send().await?;
+        let mut body = Vec::new();
+        let reading = async {
+            while body.len() < self.body_bytes_max
+                && let Ok(Some(chunk)) = response.chunk().await
+            {
+                body.extend_from_slice(&chunk);
+            }
+        };
+        // A body that does not end changes nothing about the status.
+        let _ = tokio::time::timeout(BODY_WITHIN, reading).await;
+        Ok(HttpResponse::new(&response, body))
+    }
+}

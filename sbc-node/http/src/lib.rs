@@ -1,0 +1,12 @@
+//! The node's HTTP client, for the operator's services and for the provider of single sign-on.
+//!
+//! [`Client`] holds the rules for every request. [`Service`] adds the address and the credentials of
+//! one configured service.
+
+mod client;
+mod service;
+
+pub use reqwest::{RequestBuilder, StatusCode, Url};
+
+pub use client::{Client, Error, HttpResponse};
+pub use service::{Endpoint, Service, check, signature};
