@@ -1,7 +1,7 @@
 """Installs the chart into a real Kubernetes API, in every network mode, and checks the result.
 
 Usage: apiserver.py ROOT HELM BINARIES SBCCTL
-ROOT is the source tree, HELM a Helm 3 binary, BINARIES a folder with kube-apiserver and, optionally,
+ROOT is the source tree, HELM a Helm 3 binary, BINARIES a folder with kube-apiserver and
 kube-controller-manager; etcd is found by its name. No kubelet: pods are objects here, and this script
 says in a kubelet's place that they run. Prints one line per check and ends with "N checks"; exits 1 at the
 first that fails.
@@ -23,7 +23,7 @@ import urllib.error
 import urllib.request
 
 import yaml
-from upgrades import RELEASES, Upgrades, released
+from upgrades import Upgrades, released
 
 ROOT, HELM, BINARIES, SBCCTL = sys.argv[1:5]
 CHART = os.path.join(ROOT, "helm", "sbc")
@@ -59,12 +59,8 @@ def free_port():
         return one.getsockname()[1]
 
 
-def helped(program):
-    return subprocess.run([program, "--help"], capture_output=True, text=True).stdout
-
-
 class Api:
-    """etcd, the API server and, where it is there, the controllers of StatefulSets and accounts."""
+    """etcd, the API server and the controllers of StatefulSets and accounts."""
 
     def __init__(self, place):
         self.place, self.running, self.port = place, [], free_port()
@@ -81,9 +77,8 @@ class Api:
         with open(self.at("tokens.csv"), "w") as file:
             file.write(f'{ADMIN},admin,admin,"system:masters"\n')
         server = os.path.join(BINARIES, "kube-apiserver")
-        # Before Kubernetes 1.24, a Service with UDP and TCP in one is off by default.
-        gates = ["--feature-gates", "MixedProtocolLBService=true"]
-        self.start("apiserver", server, *(gates if "MixedProtocolLBService" in helped(server) else []),
+        # The network namespace of the test has only the loopback address, which cannot be a Service's endpoint.
+        self.start("apiserver", server, "--advertise-address", "127.0.0.1", "--endpoint-reconciler-type", "none",
                    "--etcd-servers", client, "--bind-address", "127.0.0.1",
                    "--secure-port", str(self.port), "--cert-dir", self.at("certs"),
                    "--token-auth-file", self.at("tokens.csv"), "--authorization-mode", "RBAC",
@@ -102,14 +97,10 @@ class Api:
                 "contexts": [{"name": "test", "context": {"cluster": "test", "user": "admin"}}],
             }, file)
         manager = os.path.join(BINARIES, "kube-controller-manager")
-        self.controllers = os.path.exists(manager)
-        if self.controllers:
-            plain = ["--port", "0"] if " --port int" in helped(manager) else []
-            self.start("controllers", manager, "--kubeconfig", self.kubeconfig, "--leader-elect=false", *plain,
-                       "--service-account-private-key-file", self.at("accounts.key"),
-                       "--bind-address", "127.0.0.1", "--secure-port", str(free_port()),
-                       "--cert-dir", self.at("certs-of-controllers"))
-        self.policy = "v1" if self.get("/apis/policy/v1") else "v1beta1"
+        self.start("controllers", manager, "--kubeconfig", self.kubeconfig, "--leader-elect=false",
+                   "--service-account-private-key-file", self.at("accounts.key"),
+                   "--bind-address", "127.0.0.1", "--secure-port", str(free_port()),
+                   "--cert-dir", self.at("certs-of-controllers"))
 
     def at(self, name):
         return os.path.join(self.place, name)
@@ -189,9 +180,6 @@ def surroundings(api):
         wait_for(f"the API serves {kind}", lambda: api.get(f"/apis/{group}/v1/namespaces/{NS}/{plural}"))
     api.make("/apis/scheduling.k8s.io/v1/priorityclasses", {
         "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "voice"}, "value": 1000})
-    if not api.controllers:
-        api.make(f"/api/v1/namespaces/{NS}/serviceaccounts", {
-            "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}})
     for name, key in [("my-join-key", "join-key"), ("trunk-passwords", "carrier")]:
         api.make(f"/api/v1/namespaces/{NS}/secrets", {
             "apiVersion": "v1", "kind": "Secret", "metadata": {"name": name},
@@ -269,8 +257,9 @@ def run_pods(api):
     base = f"/api/v1/namespaces/{NS}/pods"
     for name, pod in pods(api).items():
         if not pod["status"].get("conditions"):
+            # A pod counts as available once it has been ready for `minReadySeconds`.
             api.merge(f"{base}/{name}/status", {"status": {"phase": "Running", "conditions": [
-                {"type": "Ready", "status": "True"}]}})
+                {"type": "Ready", "status": "True", "lastTransitionTime": "2020-01-01T00:00:00Z"}]}})
 
 
 def set_of(api):
@@ -279,7 +268,7 @@ def set_of(api):
 
 def evict(api, name):
     return api.call("POST", f"/api/v1/namespaces/{NS}/pods/{name}/eviction", {
-        "apiVersion": f"policy/{api.policy}", "kind": "Eviction", "metadata": {"name": name, "namespace": NS}})
+        "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name, "namespace": NS}})
 
 
 def life(api, mode, replicas):
@@ -299,7 +288,7 @@ def life(api, mode, replicas):
     wait_for(f"{mode}: the set is ready", lambda: api.get(set_of(api))["status"].get("readyReplicas") == replicas)
     if replicas == 1:
         return
-    path = f"/apis/policy/{api.policy}/namespaces/{NS}/poddisruptionbudgets/voice-sbc"
+    path = f"/apis/policy/v1/namespaces/{NS}/poddisruptionbudgets/voice-sbc"
     wait_for(f"{mode}: the budget lets one go", lambda: api.get(path)["status"].get("disruptionsAllowed") == 1)
     name = sorted(names)[0]
     status, answer = evict(api, name)
@@ -316,9 +305,8 @@ def scale(api, mode, replicas):
     for wanted in (replicas + 2, replicas):
         status, answer = api.merge(f"{set_of(api)}/scale", {"spec": {"replicas": wanted}})
         check(f"{mode}: scaled to {wanted}", status == 200, answer)
-        if api.controllers:
-            names = {f"voice-sbc-{n}" for n in range(wanted)}
-            wait_for(f"{mode}: {wanted} pods", lambda: (run_pods(api), pods(api).keys() == names)[1])
+        names = {f"voice-sbc-{n}" for n in range(wanted)}
+        wait_for(f"{mode}: {wanted} pods", lambda: (run_pods(api), pods(api).keys() == names)[1])
 
 
 def scaled_by_helm(api, mode, replicas):
@@ -327,9 +315,8 @@ def scaled_by_helm(api, mode, replicas):
     for wanted in (replicas + 2, replicas):
         done = helm(api, "upgrade", "voice", CHART, "-f", values_of(mode), "--set", f"replicas={wanted}")
         check(f"{mode}: helm upgrade to {wanted}", done.returncode == 0, done.stdout + done.stderr)
-        if api.controllers:
-            names = {f"voice-sbc-{n}" for n in range(wanted)}
-            wait_for(f"{mode}: {wanted} pods", lambda: (run_pods(api), pods(api).keys() == names)[1])
+        names = {f"voice-sbc-{n}" for n in range(wanted)}
+        wait_for(f"{mode}: {wanted} pods", lambda: (run_pods(api), pods(api).keys() == names)[1])
     after = {name: pod["metadata"]["uid"] for name, pod in pods(api).items()}
     check(f"{mode}: scaling by Helm restarts no pod", after == before, (before, after))
 
@@ -338,7 +325,7 @@ def upgraded(api, mode):
     """A change rolls through the pods from the last one on, one at a time; the join key stays."""
     secret = f"/api/v1/namespaces/{NS}/secrets/voice-sbc-join"
     key = api.get(secret)
-    before = {name: pod["metadata"]["uid"] for name, pod in pods(api).items()} if api.controllers else {}
+    before = {name: pod["metadata"]["uid"] for name, pod in pods(api).items()}
     done = helm(api, "upgrade", "voice", CHART, "-f", values_of(mode), "--set", "log.level=debug")
     check(f"{mode}: helm upgrade", done.returncode == 0, done.stdout + done.stderr)
     config = api.get(f"/api/v1/namespaces/{NS}/configmaps/voice-sbc")["data"]["sbc.toml"]
@@ -346,7 +333,7 @@ def upgraded(api, mode):
     after = api.get(secret)
     check(f"{mode}: the join key is the same", (key or {}).get("data") == (after or {}).get("data"))
     seen = []
-    while api.controllers and len(seen) < len(before):
+    while len(seen) < len(before):
         def next_one():
             now = pods(api)
             new = [name for name, pod in now.items() if pod["metadata"]["uid"] != before[name] and name not in seen]
@@ -401,8 +388,7 @@ def one_mode(api, mode):
     check(f"{mode}: without a warning", "warning" not in done.stderr.lower(), done.stderr)
     replicas = api.get(set_of(api))["spec"]["replicas"]
     rights(api, mode)
-    if api.controllers:
-        life(api, mode, replicas)
+    life(api, mode, replicas)
     if replicas > 1:
         scale(api, mode, replicas)
         if mode != "multus":  # its list of addresses ends with its replicas
@@ -412,8 +398,7 @@ def one_mode(api, mode):
     upgraded(api, mode)
     done = helm(api, "uninstall", "voice")
     check(f"{mode}: helm uninstall", done.returncode == 0, done.stdout + done.stderr)
-    if api.controllers:
-        wait_for(f"{mode}: no pod is left", lambda: not pods(api))
+    wait_for(f"{mode}: no pod is left", lambda: not pods(api))
     check(f"{mode}: nothing is left behind", left(api) == [], left(api))
     for kind in ("persistentvolumeclaims", "secrets"):
         for item in api.get(f"/api/v1/namespaces/{NS}/{kind}")["items"]:
@@ -427,11 +412,9 @@ def upgrades(api):
         return api.get(f"/api/v1/namespaces/{NS}/services")["items"]
 
     steps = Upgrades(api.place, CHART, lambda *words: helm(api, *words), services, check, addresses=False)
-    for commit in RELEASES:
-        chart = released(ROOT, commit, api.place)
-        if chart:
-            steps.from_release(commit, chart)
-            steps.grown(commit, chart)
+    for commit, chart in released(ROOT, api.place).items():
+        steps.from_release(commit, chart)
+        steps.grown(commit, chart)
     steps.between_values(8, 0)
 
 
@@ -441,7 +424,7 @@ def main():
     try:
         api.begin()
         version = api.get("/version")["gitVersion"]
-        print(f"Kubernetes {version}, {'with' if api.controllers else 'without'} controllers", flush=True)
+        print(f"Kubernetes {version}", flush=True)
         surroundings(api)
         for mode in MODES:
             one_mode(api, mode)

@@ -1,37 +1,33 @@
 """Upgrades the chart in a Kubernetes API, from each released chart and between its own values.
 
 Usage: upgrades.py ROOT HELM
-ROOT is the source tree with its history, HELM a Helm 3 binary. `merging.py` is the API; `apiserver.py` runs
+ROOT is the source tree, HELM a Helm 3 binary. `merging.py` is the API; `apiserver.py` runs
 the same upgrades in a real one. SEEDS sets how many sequences of random values are tried. Prints one line
 per check and ends with "N checks"; exits 1 at the first that fails.
 """
 
 import itertools
 import os
+import pathlib
 import random
 import subprocess
 import sys
-import tarfile
 import tempfile
 
 import yaml
 
-# The charts that installations may come from.
-RELEASES = ["a382893", "99b7e30"]
 
-
-def released(root, commit, place):
-    """The chart of a commit; None where the history does not reach back to it."""
-    chart = os.path.join(place, commit)
-    packed = subprocess.run(["git", "-C", root, "archive", commit, "helm/sbc"], capture_output=True)
-    if packed.returncode:
-        return None
-    file = os.path.join(place, f"{commit}.tar")
-    with open(file, "wb") as out:
-        out.write(packed.stdout)
-    with tarfile.open(file) as archive:
-        archive.extractall(chart, filter="data")
-    return os.path.join(chart, "helm", "sbc")
+def released(root, place):
+    """Unpacks the chart of each fixture in tests/released. Returns their folders by commit."""
+    charts = {}
+    for archive in sorted(pathlib.Path(root, "tests", "released").glob("*/files.tar.xz")):
+        commit = archive.parent.name
+        folder = os.path.join(place, commit)
+        os.mkdir(folder)
+        subprocess.run(["tar", "-xf", archive, "-C", folder, "chart"], check=True)
+        charts[commit] = os.path.join(folder, "chart")
+    assert len(charts) >= 3, charts
+    return charts
 
 
 class Upgrades:
@@ -160,22 +156,17 @@ def main():
             return [found for found in api.objects.values() if found["kind"] == "Service"]
 
         upgrades = Upgrades(place, os.path.join(root, "helm", "sbc"), run, services, check)
-        for commit in RELEASES:
-            chart = released(root, commit, place)
-            if chart is None:
-                print(f"note: the history does not reach back to {commit}")
-                continue
+        charts = released(root, place)
+        for commit, chart in charts.items():
             upgrades.from_release(commit, chart)
             upgrades.grown(commit, chart)
         # A cloud that refuses a load balancer with both protocols has given it no address.
         api.address = lambda mixed: not mixed
-        chart = released(root, RELEASES[0], place)
-        if chart:
-            upgrades.to("a load balancer without an address", chart)
-            upgrades.to("is replaced", upgrades.chart)
-            found = upgrades.carried("by two that have one", "outside", ["udp:5080", "tcp:5080"])
-            check("by two that have one", len(found) == 2, found)
-            run("uninstall", "voice")
+        upgrades.to("a load balancer without an address", charts["a382893"])
+        upgrades.to("is replaced", upgrades.chart)
+        found = upgrades.carried("by two that have one", "outside", ["udp:5080", "tcp:5080"])
+        check("by two that have one", len(found) == 2, found)
+        run("uninstall", "voice")
         api.address = lambda mixed: True
         for seed in range(int(os.environ.get("SEEDS", "3"))):
             upgrades.between_values(8, seed)

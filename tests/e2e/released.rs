@@ -1,5 +1,6 @@
-//! The data that a release stored still opens, and its interfaces still exist: `tests/released` has
-//! both for each release, written by its own binaries.
+//! The two promises to users of a release: its interfaces keep working, and its data still opens.
+//!
+//! `tests/released` has a fixture of each release. `make.py` there describes and writes them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -10,18 +11,42 @@ use sbc_tests::net::Net;
 use sbc_tests::node::Node;
 use sbc_tests::{binary, can_make_namespaces, root, wait_for};
 use serde_json::Value;
+use tempfile::TempDir;
 
+const LONG: Duration = Duration::from_secs(20);
+
+/// The folders of all fixtures.
 fn releases() -> Vec<PathBuf> {
     let entries = std::fs::read_dir(root().join("tests/released")).expect("tests/released");
     let folders = entries.flatten().map(|entry| entry.path());
-    let found: Vec<PathBuf> = folders.filter(|path| path.join("state").is_dir()).collect();
-    assert!(!found.is_empty());
+    let found: Vec<PathBuf> = folders.filter(|path| path.join("stored.json").exists()).collect();
+    assert!(found.len() >= 3, "{found:?}");
     found
 }
 
+fn read(path: &Path) -> String {
+    std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
+}
+
 fn lines(folder: &Path, name: &str) -> BTreeSet<String> {
-    let text = std::fs::read_to_string(folder.join(name)).expect(name);
-    text.lines().map(str::to_owned).collect()
+    read(&folder.join(name)).lines().map(str::to_owned).collect()
+}
+
+/// Asserts that `now` has every line of one of the release's lists.
+fn assert_still_offered(release: &Path, list: &str, now: &BTreeSet<String>) {
+    let then = lines(release, list);
+    assert!(!then.is_empty(), "{}: {list} is empty", release.display());
+    let gone: Vec<_> = then.difference(now).collect();
+    assert!(gone.is_empty(), "{}: gone from {list}: {gone:#?}", release.display());
+}
+
+/// A directory with the content of the release's archive.
+fn unpack(release: &Path) -> TempDir {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut tar = Command::new("tar");
+    tar.arg("-xf").arg(release.join("files.tar.xz")).arg("-C").arg(dir.path());
+    assert!(tar.status().expect("tar").success());
+    dir
 }
 
 /// Each command with its options.
@@ -34,7 +59,7 @@ fn commands(folder: &Path) -> BTreeMap<String, BTreeSet<String>> {
 }
 
 #[test]
-fn what_a_release_offered_is_still_there() {
+fn keys_commands_apis_and_chart_values_of_each_release_still_exist() {
     let now = tempfile::tempdir().expect("a directory");
     let binaries = binary("sbc-node").parent().expect("their directory").to_owned();
     let written = Command::new("python3")
@@ -46,10 +71,8 @@ fn what_a_release_offered_is_still_there() {
     assert!(written.success());
     let offered = commands(now.path());
     for release in releases() {
-        for name in ["keys.txt", "management.txt"] {
-            let (then, now) = (lines(&release, name), lines(now.path(), name));
-            let gone: Vec<_> = then.difference(&now).collect();
-            assert!(gone.is_empty(), "{}: {name}: {gone:#?}", release.display());
+        for list in ["keys.txt", "management.txt", "http.txt", "values.txt"] {
+            assert_still_offered(&release, list, &lines(now.path(), list));
         }
         for (command, options) in commands(&release) {
             let now = offered.get(&command).unwrap_or_else(|| panic!("{command} is gone"));
@@ -59,19 +82,55 @@ fn what_a_release_offered_is_still_there() {
     }
 }
 
-fn copy(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("a directory");
-    for entry in std::fs::read_dir(from).expect("the state").flatten() {
-        let target = to.join(entry.file_name());
+fn files_below(folder: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder).expect("a folder").flatten() {
         if entry.path().is_dir() {
-            copy(&entry.path(), &target);
+            found.extend(files_below(&entry.path()));
         } else {
-            std::fs::copy(entry.path(), target).expect("a copy");
+            found.push(entry.path());
         }
+    }
+    found
+}
+
+/// Example configurations are accepted, and their scripts route the example calls as they did.
+#[test]
+fn the_examples_of_each_release_still_work() {
+    if !can_make_namespaces("examples of releases") {
+        return;
+    }
+    // `check` resolves the examples' host names, which must not reach a real DNS server.
+    let net = Net::new(&["sbc"]);
+    for release in releases() {
+        let files = unpack(&release);
+        let mut tried = 0;
+        for file in files_below(&files.path().join("examples")) {
+            let command = match file.extension().and_then(|extension| extension.to_str()) {
+                Some("toml") => "check",
+                Some("calls") => "test",
+                _ => continue,
+            };
+            let out = Command::new("ip")
+                .args(["netns", "exec", &net.ns("sbc")])
+                .arg(binary("sbc-node"))
+                .arg(command)
+                .arg(&file)
+                .envs([("NODE_NAME", "0"), ("NODE_IP", "10.0.0.1"), ("PUBLIC_IP", "203.0.113.1")])
+                .envs([("SBC_SECRET", "s".repeat(32)), ("SBC_TOKEN", "t".repeat(32))])
+                .output()
+                .expect("sbc-node");
+            let said = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
+            assert!(out.status.success(), "{}: {}: {said}", release.display(), file.display());
+            tried += 1;
+        }
+        assert!(tried > 5, "{}", release.display());
     }
 }
 
+/// Collects the paths of all fields of a CDR.
 fn paths(value: &Value, path: &str, found: &mut BTreeSet<String>) {
+    found.insert(path.to_owned());
     match value {
         Value::Object(fields) => {
             for (key, below) in fields {
@@ -80,53 +139,60 @@ fn paths(value: &Value, path: &str, found: &mut BTreeSet<String>) {
             }
         }
         Value::Array(items) => items.iter().for_each(|item| paths(item, path, found)),
-        _ => {
-            found.insert(path.to_owned());
-        }
+        _ => {}
     }
 }
 
+fn texts(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().expect("a list").iter().map(|text| text.as_str().expect("a text"))
+}
+
 #[test]
-fn what_a_release_stored_opens_whole() {
-    if !can_make_namespaces("what_a_release_stored_opens_whole") {
+fn the_state_of_each_release_opens_and_its_calls_get_the_same_cdr_fields_and_metrics() {
+    if !can_make_namespaces("state of releases") {
         return;
     }
-    let config = std::fs::read_to_string(root().join("tests/released/sbc.toml")).expect("config");
     for release in releases() {
+        println!("{}", release.display());
+        let stored: Value =
+            serde_json::from_str(&read(&release.join("stored.json"))).expect("JSON");
+        let files = unpack(&release);
+        let earlier_cdrs = read(&files.path().join("state/cdr.jsonl")).lines().count();
+        let config = read(&files.path().join("sbc.toml"));
         let net = Net::new(&["sbc"]);
-        let dir = tempfile::tempdir().expect("a directory");
-        copy(&release.join("state"), &dir.path().join("node"));
-        let node = Node::start(&net.ns("sbc"), dir.path(), "node", &config);
-        let ctl_output = |words: &str| node.ctl(words).to_string();
-        let online = ctl_output("registrations list");
-        for number in 0..20 {
-            let user = format!("phone{number}@example.org");
-            assert!(online.contains(&user), "{user} is not online: {online}");
-        }
-        let (users, bans) = (ctl_output("users list"), ctl_output("bans list"));
-        assert!(users.contains("ada") && users.contains("grace"), "{users}");
-        assert!(bans.contains("198.51.100.0/25") && bans.contains("192.0.2.66"), "{bans}");
-        let calls = wait_for("the calls to be carried on", Duration::from_secs(20), || {
+        let node = Node::start(&net.ns("sbc"), files.path(), "state", &config);
+
+        let count = usize::try_from(stored["calls"].as_u64().expect("a number")).expect("few");
+        let calls = wait_for("the calls to be restored", LONG, || {
             let listed = node.ctl("calls list")["calls"].as_array()?.clone();
-            (listed.len() == 3).then_some(listed)
+            (listed.len() == count).then_some(listed)
         });
+        for kind in ["registrations", "users", "bans"] {
+            let listed = node.ctl(&format!("{kind} list")).to_string();
+            for name in texts(&stored[kind]) {
+                assert!(listed.contains(name), "{name} is not among the {kind}: {listed}");
+            }
+        }
+        for number in texts(&stored["history"]) {
+            let found = node.ctl(&format!("calls search {number} --since 2026-01-01"));
+            assert_eq!(found["calls"].as_array().map(Vec::len), Some(1), "{number}: {found}");
+        }
+
         for call in &calls {
             node.order(&format!("calls hangup {}", call["id"].as_str().expect("an id")));
         }
-        let records = node.wait_cdrs(3);
-        assert_eq!(records.len(), 3);
+        let cdrs = node.wait_cdrs(earlier_cdrs + count);
+        assert_eq!(cdrs.len(), earlier_cdrs + count, "one CDR for each call");
         let mut fields = BTreeSet::new();
-        records.iter().for_each(|record| paths(record, "", &mut fields));
-        let gone: Vec<_> = lines(&release, "records.txt").difference(&fields).cloned().collect();
-        assert!(gone.is_empty(), "fields of CDRs: {gone:?}");
-        let metrics = wait_for("all metrics", Duration::from_secs(20), || {
+        cdrs[earlier_cdrs..].iter().for_each(|cdr| paths(cdr, "", &mut fields));
+        assert_still_offered(&release, "records.txt", &fields);
+
+        let metrics = wait_for("all metrics", LONG, || {
             let stats = node.try_ctl("stats")?;
             let rows = stats["stats"].as_array()?.clone();
             Some(rows.iter().filter_map(|row| Some(row["name"].as_str()?.to_owned())).collect())
         });
-        let metrics: BTreeSet<String> = metrics;
-        let gone: Vec<_> = lines(&release, "metrics.txt").difference(&metrics).cloned().collect();
-        assert!(gone.is_empty(), "metrics: {gone:?}");
+        assert_still_offered(&release, "metrics.txt", &metrics);
         node.stop();
     }
 }
