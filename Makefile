@@ -8,10 +8,10 @@ IMAGE ?=
 # rustc's allocator takes large pages where the kernel offers them: a build ends a fifth sooner.
 export MALLOC_CONF ?= thp:always
 
-.PHONY: help deps build-deps build image package run run-browser test verify docs fix sim e2e soak faults fuzz bench install clean
+.PHONY: help deps build-deps build image package run run-browser test test-kubernetes verify docs fix sim e2e soak faults fuzz bench install clean
 
 help: ## list the targets
-	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 12
+	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 17
 
 deps: ## install all that the tests need and that is missing, saying what
 	@tests/scripts/deps.sh
@@ -45,7 +45,16 @@ run-browser: build ## a browser calls a plain SIP phone through the SBC, visibly
 test: deps ## run every test: unit, property, simulation, end to end
 	@tests/scripts/test.sh
 
-verify: build-deps ## read-only checks: format, clippy, tidy
+# The network namespace keeps the API server and its made-up nodes away from any real network.
+test-kubernetes: PROFILE = dev
+test-kubernetes: build ## install, scale and upgrade the chart in a real Kubernetes API (needs micromamba)
+	@tests/scripts/deps.sh kubernetes
+	unshare -rn sh -c 'PATH=$$PATH:/usr/sbin:/sbin; ip link set lo up && exec "$$@"' sh /usr/bin/python3 -B tests/deploy/apiserver.py \
+		$(CURDIR) $(CURDIR)/target/kubernetes/bin/helm $(CURDIR)/target/kubernetes/bin $(BIN)/sbcctl
+
+verify: ## read-only checks: format, clippy, and the linters of scripts
+	@tests/scripts/deps.sh verify
+	@tests/scripts/lint.sh
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
 	@if command -v cargo-deny >/dev/null; then cargo deny check; else echo "verify: cargo-deny is not installed: licences and advisories were not checked"; fi

@@ -27,8 +27,7 @@ fn main() {
     }
     a_missing_or_failing_program_is_counted();
     if !media_fax::is_installed() {
-        assert!(std::env::var_os("CI").is_none(), "libspandsp2 is needed in CI");
-        return println!("SKIPPED: libspandsp2 is not installed");
+        return sbc_skip::skip("fax gateway", "libspandsp2 is not installed");
     }
     an_indicator_of_t38_becomes_its_tone();
 }

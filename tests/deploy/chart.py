@@ -1,7 +1,7 @@
 """Renders the chart for every mode with a real Helm and holds the manifests to what is promised.
 
 Usage: chart.py ROOT HELM SBC_NODE
-ROOT is the source tree, HELM a Helm binary ("" for none), SBC_NODE the node's binary. Prints one
+ROOT is the source tree, HELM a Helm 3 binary, SBC_NODE the node's binary. Prints one
 line per check and ends with "N checks"; exits 1 at the first that fails.
 """
 
@@ -15,6 +15,7 @@ import tomllib
 
 import kubernetes_validate
 import yaml
+from helm_python.chart import Chart
 
 ROOT, HELM, SBC_NODE = sys.argv[1:4]
 CHART = os.path.join(ROOT, "helm", "sbc")
@@ -498,9 +499,6 @@ EXCEPT_OF = {
 
 def checkov(mode, text):
     program = os.path.join(os.path.dirname(sys.executable), "checkov")
-    if not os.path.exists(program):
-        print("note: checkov is not installed")
-        return
     with tempfile.TemporaryDirectory() as place:
         file = os.path.join(place, "rendered.yaml")
         with open(file, "w") as out:
@@ -514,79 +512,65 @@ def checkov(mode, text):
 
 
 def helm4():
-    """Renders the chart with the SDK of Helm 4, where it is installed."""
-    try:
-        from helm_python.chart import Chart
-    except Exception as error:  # its native library may not load here
-        print(f"note: no Helm 4 SDK: {error}")
-        return
+    """Renders the chart with the SDK of Helm 4."""
     chart = Chart.load(CHART)
     for mode in MODES:
         with open(values_of(mode)) as file:
             values = yaml.safe_load(file)
         chart.validate_schema(values)
-        rendered = {}
-
-        def manifests_of():
-            rendered.update(chart.render(values, name="voice", namespace="voice"))
-            return [m for file, text in rendered.items() if file.endswith(".yaml")
-                    for m in yaml.safe_load_all(text) if isinstance(m, dict)]
-
-        manifests = manifests_of()
-        if not HELM:
-            promises(mode, manifests, manifests_of)
-            configuration(mode, manifests)
+        rendered = chart.render(values, name="voice", namespace="voice")
+        manifests = [m for file, text in rendered.items() if file.endswith(".yaml")
+                     for m in yaml.safe_load_all(text) if isinstance(m, dict)]
         notes(mode, "".join(text for file, text in rendered.items() if file.endswith("NOTES.txt")))
         check(f"{mode}: Helm 4 renders it too", one(manifests, "StatefulSet", "voice-sbc") is not None)
 
 
 def main():
-    if HELM:
-        print(helm("version", "--short").stdout.strip())
-        for mode in MODES:
-            linted = helm("lint", "--strict", CHART, "-f", values_of(mode))
-            check(f"{mode}: helm lint", linted.returncode == 0, linted.stdout + linted.stderr)
-            done = render(mode)
-            check(f"{mode}: helm template", done.returncode == 0, done.stderr)
-            manifests = [m for m in yaml.safe_load_all(done.stdout) if m]
-            for version in KUBERNETES:
-                for manifest in manifests:
-                    if manifest["kind"] not in CUSTOM:
-                        kubernetes_validate.validate(manifest, version, strict=True)
-            check(f"{mode}: {len(manifests)} manifests fit the API of Kubernetes {', '.join(KUBERNETES)}", True)
-            promises(mode, manifests, lambda: list(yaml.safe_load_all(render(mode).stdout)))
-            configuration(mode, manifests)
-            if mode == "multus":
-                ordinals(manifests)
-            lasting = [m for m in manifests if "helm.sh/hook" not in m["metadata"].get("annotations", {})]
-            checkov(mode, yaml.safe_dump_all(lasting))
-        done = render("pod", "--set", "ipFamily=IPv6", "--set-string", "config=")
+    print(helm("version", "--short").stdout.strip())
+    for mode in MODES:
+        linted = helm("lint", "--strict", CHART, "-f", values_of(mode))
+        check(f"{mode}: helm lint", linted.returncode == 0, linted.stdout + linted.stderr)
+        done = render(mode)
+        check(f"{mode}: helm template", done.returncode == 0, done.stderr)
         manifests = [m for m in yaml.safe_load_all(done.stdout) if m]
-        configuration("pod, IPv6", manifests, "2001:db8::5")
-        families = [m["spec"]["ipFamilies"] for m in manifests if m["kind"] == "Service" and "ipFamilies" in m["spec"]]
-        check("pod, IPv6: and so are the Services", families and all(f == ["IPv6"] for f in families), families)
-        old = list(yaml.safe_load_all(helm("template", "voice", CHART, "-f", values_of("host"), "--kube-version", "1.20.2").stdout))
-        sts = one([m for m in old if m], "StatefulSet", "voice-sbc")
-        check("an old API is not asked for what it lacks", "persistentVolumeClaimRetentionPolicy" not in sts["spec"])
-        scaled()
-        rights()
-        listed()
-        spread()
-        merged()
-        same_ports()
-        encrypted()
-        console()
-        allowed()
-        roles()
-        manual()
-        refused("an even number of replicas", "use an odd number", "--set", "replicas=4")
-        refused("floating addresses of pods", "pod addresses cannot move", "--set", "cluster.failover=address")
-        refused("a key that does not exist", "Additional property replica is not allowed", "--set", "replica=3")
-        refused("a section that the chart writes", "[cluster.join]", "--set", "config=[cluster.join]")
-        for what, message, value in WRONG:
-            refused(what, message, "--set", value)
-        refused("a sysctl of the node's network", "set it there", "--set",
-                "network.mode=hostNetwork,sysctls[0].name=net.ipv4.tcp_rmem,sysctls[0].value=4096 8192")
+        for version in KUBERNETES:
+            for manifest in manifests:
+                if manifest["kind"] not in CUSTOM:
+                    kubernetes_validate.validate(manifest, version, strict=True)
+        check(f"{mode}: {len(manifests)} manifests fit the API of Kubernetes {', '.join(KUBERNETES)}", True)
+        promises(mode, manifests, lambda: list(yaml.safe_load_all(render(mode).stdout)))
+        configuration(mode, manifests)
+        if mode == "multus":
+            ordinals(manifests)
+        lasting = [m for m in manifests if "helm.sh/hook" not in m["metadata"].get("annotations", {})]
+        checkov(mode, yaml.safe_dump_all(lasting))
+    done = render("pod", "--set", "ipFamily=IPv6", "--set-string", "config=")
+    manifests = [m for m in yaml.safe_load_all(done.stdout) if m]
+    configuration("pod, IPv6", manifests, "2001:db8::5")
+    families = [m["spec"]["ipFamilies"] for m in manifests if m["kind"] == "Service" and "ipFamilies" in m["spec"]]
+    check("pod, IPv6: and so are the Services", families and all(f == ["IPv6"] for f in families), families)
+    old = list(yaml.safe_load_all(helm("template", "voice", CHART, "-f", values_of("host"), "--kube-version", "1.20.2").stdout))
+    sts = one([m for m in old if m], "StatefulSet", "voice-sbc")
+    check("an old API is not asked for what it lacks", "persistentVolumeClaimRetentionPolicy" not in sts["spec"])
+    scaled()
+    rights()
+    listed()
+    spread()
+    merged()
+    same_ports()
+    encrypted()
+    console()
+    allowed()
+    roles()
+    manual()
+    refused("an even number of replicas", "use an odd number", "--set", "replicas=4")
+    refused("floating addresses of pods", "pod addresses cannot move", "--set", "cluster.failover=address")
+    refused("a key that does not exist", "Additional property replica is not allowed", "--set", "replica=3")
+    refused("a section that the chart writes", "[cluster.join]", "--set", "config=[cluster.join]")
+    for what, message, value in WRONG:
+        refused(what, message, "--set", value)
+    refused("a sysctl of the node's network", "set it there", "--set",
+            "network.mode=hostNetwork,sysctls[0].name=net.ipv4.tcp_rmem,sysctls[0].value=4096 8192")
     helm4()
     print(f"{checks} checks")
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use sbc_tests::net::ip;
 use sbc_tests::proc::Proc;
-use sbc_tests::{can_make_namespaces, root, skip_tool, wait_for};
+use sbc_tests::{can_make_namespaces, root, skip, wait_for};
 
 use super::image::Engine;
 use super::{have, run, tools};
@@ -64,18 +64,18 @@ fn the_compose_file_makes_a_cluster_of_three_that_carries_a_call() {
     }
     for program in ["podman", "buildah", "runc", "nsenter"] {
         if !have(program) {
-            return skip_tool("compose", &format!("no {program} here"));
+            return skip("compose", &format!("no {program} here"));
         }
     }
     if !tools().join("venv/bin/podman-compose").exists() {
-        return skip_tool("compose", "no podman-compose here: make deps installs it from PyPI");
+        return skip("compose", "no podman-compose here: make deps installs it from PyPI");
     }
     let engine = Engine::new();
     let Some(backend) = ["/usr/lib/podman/netavark", "/usr/lib/cni/bridge"]
         .into_iter()
         .find(|program| Path::new(program).exists())
     else {
-        return skip_tool("compose", "podman has neither netavark nor CNI plugins");
+        return skip("compose", "podman has neither netavark nor CNI plugins");
     };
     let backend = if backend.ends_with("netavark") { "netavark" } else { "cni" };
     engine.configure(&format!(

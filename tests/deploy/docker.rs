@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use sbc_tests::net::ip;
-use sbc_tests::{can_make_namespaces, root, skip_tool, wait_for};
+use sbc_tests::{can_make_namespaces, root, skip, wait_for};
 use tempfile::TempDir;
 
 use super::compose::{call, copied};
@@ -116,12 +116,12 @@ fn docker_builds_the_image_and_runs_it_alone_and_by_compose() {
     }
     for program in ["dockerd", "docker", "nsenter"] {
         if !have(program) {
-            return skip_tool("docker", &format!("no {program} here: make deps installs it"));
+            return skip("docker", &format!("no {program} here: make deps installs it"));
         }
     }
     let docker = match Docker::start() {
         Ok(docker) => docker,
-        Err(why) => return skip_tool("docker", &format!("its daemon does not run here: {why}")),
+        Err(why) => return skip("docker", &format!("its daemon does not run here: {why}")),
     };
     let image = format!("sbc-test:{}", std::process::id());
     let script = root().join("deploy/image/build.sh").to_string_lossy().into_owned();
@@ -132,7 +132,7 @@ fn docker_builds_the_image_and_runs_it_alone_and_by_compose() {
     if have("docker-compose") {
         composed(&docker, &image);
     } else {
-        skip_tool("docker-compose", "none here: make deps installs it");
+        skip("docker-compose", "none here: make deps installs it");
     }
 }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use sbc_tests::proc::Proc;
-use sbc_tests::{binary, can_make_namespaces, root, skip_tool, wait_for};
+use sbc_tests::{binary, can_make_namespaces, root, skip, wait_for};
 
 use super::{have, run};
 
@@ -46,13 +46,14 @@ fn the_image_holds_the_binaries_their_libraries_and_a_bill() {
     assert_eq!(listed(&one), listed(&two), "same files, modes, sizes and times");
     assert_eq!(bill_of(&one)["bomFormat"], "CycloneDX");
     assert!(!one.join("bin/sh").exists() && !one.join("usr/bin/sh").exists(), "no shell");
+    if !nix::unistd::geteuid().is_root() {
+        return skip("binaries in the image", "only root can chroot");
+    }
     // The binaries start with the image as their root, so no library is missing.
-    if nix::unistd::geteuid().is_root() {
-        for program in ["sbc-node", "sbcctl"] {
-            let at = format!("/usr/bin/{program}");
-            let out = run(Command::new("chroot").arg(&one).arg(at).arg("--version"));
-            assert!(out.contains("0."), "{out}");
-        }
+    for program in ["sbc-node", "sbcctl"] {
+        let at = format!("/usr/bin/{program}");
+        let out = run(Command::new("chroot").arg(&one).arg(at).arg("--version"));
+        assert!(out.contains("0."), "{out}");
     }
 }
 
@@ -187,7 +188,7 @@ fn three_containers_make_a_cluster_and_carry_a_call() {
         return;
     }
     if !have("buildah") || !have("podman") || !have("runc") {
-        return skip_tool("containers", "no buildah, podman and runc here");
+        return skip("containers", "no buildah, podman and runc here");
     }
     let mut engine = Engine::new();
     let image = engine.image();

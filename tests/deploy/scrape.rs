@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use sbc_tests::load::end;
-use sbc_tests::{binary, root, skip_tool, wait_for};
+use sbc_tests::{binary, root, skip, wait_for};
 use serde_json::Value;
 
 use super::have;
@@ -74,7 +74,7 @@ fn node(dir: &Path, metrics: u16) -> Running {
 #[test]
 fn prometheus_reads_the_metrics_and_its_alerts_see_what_is_lost() {
     if !have("prometheus") || !have("promtool") {
-        return skip_tool("scrape", "no Prometheus here: make deps installs it");
+        return skip("scrape", "no Prometheus here: make deps installs it");
     }
     let dir = tempfile::tempdir().expect("tempdir");
     let (metrics, web) = (free_port(), free_port());

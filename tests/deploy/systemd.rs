@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use sbc_tests::{binary, can_make_namespaces, root, skip_tool, wait_for};
+use sbc_tests::{binary, can_make_namespaces, root, skip, wait_for};
 
 use super::image::Engine;
 use super::{have, run, tools};
@@ -38,28 +38,14 @@ file = "/var/lib/sbc/cdr.jsonl"
 "#;
 
 /// A Debian with only the package's dependencies, built once and kept next to the other tools.
-/// `None` if no mirror can be reached.
-fn debian(package: &Path) -> Option<PathBuf> {
+fn debian(package: &Path) -> PathBuf {
     let depends = run(Command::new("dpkg-deb").arg("-f").arg(package).arg("Depends"));
     let names = depends.split(", ").filter_map(|d| d.split([' ', '|', '\n']).next());
     let include = format!("apt,systemd-sysv,{}", names.collect::<Vec<_>>().join(","));
     let place = tools().join("debian");
-    let made_of = place.join("made-of");
-    if std::fs::read_to_string(&made_of).is_ok_and(|text| text == include) {
-        return Some(place);
-    }
-    drop(std::fs::remove_dir_all(&place));
-    let made = Command::new("mmdebstrap")
-        .args(["--quiet", "--variant=essential", &format!("--include={include}"), "bookworm"])
-        .arg(&place)
-        .output();
-    let made = made.expect("mmdebstrap");
-    if !made.status.success() {
-        eprintln!("{}", String::from_utf8_lossy(&made.stderr));
-        return None;
-    }
-    std::fs::write(made_of, include).expect("write");
-    Some(place)
+    let mut chroot = Command::new(root().join("tests/scripts/chroot.sh"));
+    run(chroot.arg(&place).args(["bookworm", "essential", &include]));
+    place
 }
 
 /// Builds the package again with the next version number.
@@ -128,7 +114,7 @@ fn the_package_lives_under_systemd_from_installation_to_purge() {
     }
     for program in ["podman", "runc", "dpkg-shlibdeps", "mmdebstrap"] {
         if !have(program) {
-            return skip_tool("package under systemd", &format!("no {program} here"));
+            return skip("package under systemd", &format!("no {program} here"));
         }
     }
     let mut engine = Engine::new();
@@ -136,9 +122,7 @@ fn the_package_lives_under_systemd_from_installation_to_purge() {
     let mut build = Command::new(root().join("deploy/debian/build.sh"));
     build.arg(bin).arg(engine.path()).env("SBC_DEB_COMPRESSION", "none");
     let package = PathBuf::from(run(&mut build).trim());
-    let Some(debian) = debian(&package) else {
-        return skip_tool("package under systemd", "no Debian mirror can be reached");
-    };
+    let debian = debian(&package);
     // Use a copy, because the installation writes to it.
     let disk = engine.path().join("disk");
     run(Command::new("cp").arg("-a").arg(&debian).arg(&disk));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
 use sbc_tests::net::{Net, nft};
-use sbc_tests::{can_make_namespaces, root, skip_tool};
+use sbc_tests::{can_make_namespaces, root, skip};
 use serde_json::{Value, json};
 
 use super::{have, run};
@@ -63,7 +63,7 @@ fn every_alert_has_its_entry_and_its_metrics() {
 #[test]
 fn prometheus_fires_the_alerts_when_it_should() {
     if !have("promtool") {
-        return skip_tool("alerts", "no promtool here: make deps installs it with prometheus");
+        return skip("alerts", "no promtool here: make deps installs it with prometheus");
     }
     let path = |file: &str| root().join(file);
     run(Command::new("promtool").args(["check", "rules"]).arg(path("helm/sbc/files/alerts.yaml")));
@@ -79,7 +79,7 @@ fn prometheus_fires_the_alerts_when_it_should() {
 #[test]
 fn the_dashboard_shows_the_ratios_and_the_quality_of_a_trunk() {
     if !have("promtool") {
-        return skip_tool("dashboard", "no promtool here: make deps installs it with prometheus");
+        return skip("dashboard", "no promtool here: make deps installs it with prometheus");
     }
     let dashboard = read("helm/sbc/files/dashboard.json").replace("$namespace", ".*");
     let dashboard: Value = serde_json::from_str(&dashboard).expect("JSON");

@@ -31,8 +31,7 @@ fn call_with_audio(plan: Plan, transport: &str) {
     });
     assert!(calls.to_string().contains("outside"), "{calls}");
     // Userspace relays the first packets, and the kernel relay the rest, if there is one.
-    let status = bed.node().ctl("status");
-    if status["kernel_way"] != "off" {
+    if bed.node().has_kernel_relay() {
         wait_for("the stream to be in the kernel", Duration::from_secs(5), || {
             let streams = bed.node().ctl("media list").to_string();
             streams.contains("\"path\":\"kernel\"").then_some(())

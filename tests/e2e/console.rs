@@ -40,7 +40,7 @@ fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
         return;
     }
     if Command::new("chromium").arg("--version").output().is_err() {
-        return sbc_tests::skip_tool("console", "no chromium here");
+        return sbc_tests::skip("console", "no chromium here");
     }
     let mut site = Site::start();
     let (bans, faults): (Vec<_>, Vec<_>) =

@@ -362,7 +362,7 @@ pub(crate) fn tone(dir: &Path, hz: u32) -> String {
 fn jssip() -> Option<std::path::PathBuf> {
     let has = |program: &str| Command::new(program).arg("--version").output().is_ok();
     if !has("node") || !has("npm") {
-        sbc_tests::skip_tool("web phones", "no node.js and npm here");
+        sbc_tests::skip("web phones", "no node.js and npm here");
         return None;
     }
     let source = sbc_tests::root().join("tests/jssip");
@@ -425,7 +425,7 @@ fn web_phones_register_and_send_messages_over_secure_websocket() {
 /// JsSIP for a browser; `None` without Chromium or node.js.
 pub(crate) fn chromium() -> Option<std::path::PathBuf> {
     if Command::new("chromium").arg("--version").output().is_err() {
-        sbc_tests::skip_tool("browsers", "no chromium here");
+        sbc_tests::skip("browsers", "no chromium here");
         return None;
     }
     jssip()

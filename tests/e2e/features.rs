@@ -198,7 +198,7 @@ fn sdes_keys_and_the_media_that_they_encrypt_pass_end_to_end() {
     bed.wait_listening("in", 5060);
     let dial = Some("sip:1234@203.0.113.5");
     let mut alice = start("out", &phone("alice", "10.1.0.10:5060", 440, dial, 6));
-    if bed.node().ctl("status")["kernel_way"] != "off" {
+    if bed.node().has_kernel_relay() {
         wait_for("the audio to be in the kernel", Duration::from_secs(10), || {
             let streams = bed.node().ctl("media list").to_string();
             (streams.matches("\"way\":\"kernel\"").count() == 2).then_some(())

@@ -10,10 +10,10 @@ mod desk;
 use std::path::Path;
 use std::time::Duration;
 
-use sbc_tests::net::{Net, wait_listening};
+use sbc_tests::net::Net;
 use sbc_tests::node::Node;
 use sbc_tests::proc::Proc;
-use sbc_tests::{can_make_namespaces, root, skip_tool, wait_for};
+use sbc_tests::{can_make_namespaces, root, skip, wait_for};
 
 use crate::three::{LONG, Plan, Three};
 use crate::upstream::{CACHE, Core, between};
@@ -296,30 +296,36 @@ fn a_pbx_with_a_ring_group_updates_early_and_takes_itself_out_of_the_media() {
     node.stop();
 }
 
-/// The same test with Asterisk itself, if it is installed.
+/// The same test with Asterisk itself: the machine's, or that of the chroot that `make deps` makes.
 #[test]
 fn a_ring_group_of_asterisk_with_direct_media() {
     const NAME: &str = "ring group of Asterisk";
     if !can_make_namespaces(NAME) {
         return;
     }
-    let programs = ["/usr/sbin/asterisk", "/usr/local/sbin/asterisk"].map(Path::new);
-    let Some(program) = programs.into_iter().find(|path| path.exists()) else {
-        return skip_tool(NAME, "no asterisk here: Debian 12 has no package of it");
+    let systems = [Path::new("/").to_owned(), root().join("target/asterisk")];
+    let Some(system) = systems.iter().find(|path| path.join("usr/sbin/asterisk").exists()) else {
+        return skip(NAME, "no Asterisk here: make deps installs it");
     };
     let (net, dir, node, [mut alice, mut bob, mut carol]) = phones_of_a_pbx();
-    let modules = ["/usr/lib/x86_64-linux-gnu/asterisk/modules", "/usr/lib/asterisk/modules"];
-    let modules = modules.into_iter().find(|path| Path::new(path).exists()).expect("its modules");
+    let files = tempfile::tempdir_in(system.join("tmp")).expect("a directory");
+    let inside = Path::new("/").join(files.path().strip_prefix(system).expect("below it"));
+    let modules = format!("usr/lib/{}-linux-gnu/asterisk/modules", std::env::consts::ARCH);
+    let modules = [&modules, "usr/lib/asterisk/modules"];
+    let modules = modules.into_iter().find(|path| system.join(path).exists()).expect("modules");
     for file in ["asterisk.conf", "modules.conf", "pjsip.conf", "extensions.conf"] {
         let text = std::fs::read_to_string(root().join("tests/peers/asterisk").join(file));
-        let text = text.expect("configuration").replace("@MODULES@", modules);
-        let text = text.replace("@DIR@", &dir.path().to_string_lossy());
-        std::fs::write(dir.path().join(file), text).expect("configuration");
+        let text = text.expect("configuration").replace("@MODULES@", &format!("/{modules}"));
+        let text = text.replace("@DIR@", &inside.to_string_lossy());
+        std::fs::write(files.path().join(file), text).expect("configuration");
     }
-    let config = dir.path().join("asterisk.conf").to_string_lossy().into_owned();
-    let args = ["-f", "-C", &config].map(str::to_owned);
-    let _asterisk = Proc::start(&net.ns("core"), dir.path(), "asterisk", program, &args);
-    wait_listening(&net.ns("core"), 5060);
+    // The mount ends with the process: `ip netns exec` gives it a mount namespace of its own.
+    let script = r#"mount --rbind /dev "$0/dev" && exec chroot "$0" asterisk -f -C "$1""#;
+    let config = inside.join("asterisk.conf");
+    let args = ["-c", script, &system.to_string_lossy(), &config.to_string_lossy()];
+    let args = args.map(str::to_owned);
+    let asterisk = Proc::start(&net.ns("core"), dir.path(), "asterisk", Path::new("sh"), &args);
+    asterisk.wait_output("Asterisk Ready", LONG);
     alice.calls("600");
     let (at_bob, at_carol) = (bob.hears("INVITE"), carol.hears("INVITE"));
     bob.says(&at_bob, 180, "");
@@ -327,14 +333,25 @@ fn a_ring_group_of_asterisk_with_direct_media() {
     carol.picks_up(&at_carol, "sendrecv");
     alice.is_answered();
     bob.stops_ringing(&at_bob);
-    // Asterisk moves the media a moment later.
+    // Asterisk takes itself out of the media path by a re-INVITE to each phone.
+    for phone in [&mut carol, &mut alice] {
+        let reinvite = phone.hears("INVITE");
+        phone.picks_up(&reinvite, "sendrecv");
+    }
+    let mut packet = 0;
     wait_for("both to hear each other", Duration::from_secs(20), || {
         alice.agrees();
         carol.agrees();
-        is_heard(&alice, &carol).then_some(())
+        packet += 1;
+        is_heard(&alice, &carol, packet).then_some(())
     });
     talk(&alice, &carol);
     alice.asks("BYE", "", "");
+    // It takes the media back by another re-INVITE before it hangs up.
+    wait_for("the BYE", LONG, || {
+        carol.agrees();
+        carol.has("BYE ").then_some(())
+    });
     let bye = carol.hears("BYE");
     carol.says(&bye, 200, "");
     node.wait_cdrs(3);

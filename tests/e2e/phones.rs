@@ -30,7 +30,7 @@ fn talk(plan: Plan, transport: &'static str) {
         bed.dir.path(),
         &phone("alice", &outside, 440, Some(&dial), 6),
     );
-    if bed.node().ctl("status")["kernel_way"] != "off" {
+    if bed.node().has_kernel_relay() {
         wait_for("the audio to be in the kernel", Duration::from_secs(10), || {
             let streams = bed.node().ctl("media list").to_string();
             (streams.matches("\"way\":\"kernel\"").count() == 2).then_some(())

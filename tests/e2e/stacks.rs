@@ -11,7 +11,7 @@ use sbc_tests::baresip::frequency;
 use sbc_tests::net::run;
 use sbc_tests::proc::Proc;
 use sbc_tests::rtpengine::Rtpengine;
-use sbc_tests::{can_make_namespaces, skip_tool, wait_for};
+use sbc_tests::{can_make_namespaces, skip, wait_for};
 
 use crate::bed::{Bed, V4};
 
@@ -29,7 +29,7 @@ fn has(module: &str) -> bool {
         Command::new("python3").env("PYTHONPATH", packages()).args(["-c", &import]).output();
     let found = status.is_ok_and(|out| out.status.success());
     if !found {
-        skip_tool(module, "not installed: tests/scripts/deps.sh does it");
+        skip(module, "not installed: tests/scripts/deps.sh does it");
     }
     found
 }
@@ -130,7 +130,7 @@ fn other_stacks_hear_themselves_through_a_plain_trunk() {
             behind_rtpengine(&bed, &mut rtpengine, port, protocol);
         }
     } else {
-        skip_tool("rtpengine", "not installed");
+        skip("rtpengine", "not installed");
     }
     phones.into_iter().for_each(Script::expect_echo);
     drop(callee);

@@ -27,8 +27,7 @@ fn media_is_in_the_kernel_of_the_survivor_before_the_node_dies() {
     }
     let mut three = Three::with(crate::three::Plan::default());
     let owner = three.holder();
-    if three.node(owner).ctl("status")["kernel_way"] == "off" {
-        sbc_tests::skip("standby in the kernel", "no kernel way here");
+    if !three.node(owner).has_kernel_relay() {
         return;
     }
     let load = Load::start(&three, CALLS, CALLS);

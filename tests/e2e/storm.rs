@@ -106,8 +106,7 @@ fn phones_that_register_at_once_on_a_busy_machine_take_no_lease() {
     let three = Three::with(Plan { edit, ..Plan::default() });
     let holder = three.holder();
     if !has_priority(three.node(holder)) {
-        eprintln!("a storm of registrations: skipped without the privilege to raise priorities");
-        return;
+        return sbc_tests::skip("a storm of registrations", "no right to raise priorities");
     }
     let over = AtomicBool::new(false);
     let unanswered = std::thread::scope(|scope| {

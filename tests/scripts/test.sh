@@ -3,24 +3,19 @@
 # Usage: test.sh [e2e]     e2e: only the end-to-end tests.
 #
 # End-to-end tests create network namespaces, as root directly, and as another user in a user
-# namespace if the kernel allows it. Skipped tests are listed at the end. They count as failures in
-# CI, unless only a tool from npm, PyPI or a container runtime is missing.
+# namespace if the kernel allows it. A test that lacks a tool or a right fails in CI; elsewhere it is
+# listed at the end as skipped (tests/skip).
 set -uo pipefail
 export PATH="$PATH:$HOME/.cargo/bin:/usr/sbin:/sbin"
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/../.." || exit 1
 
 log=$(mktemp); skips=$(mktemp)
 trap 'rm -f "$log" "$skips"' EXIT
 export SBC_TEST_SKIPS="$skips"
 
 inner=()
-if [ "$(id -u)" != 0 ]; then
-    if unshare -Urnm true 2>/dev/null; then
-        inner=(unshare -Urnm --keep-caps sh -c 'mount -t tmpfs tmpfs /run && ip link set lo up && exec "$@"' sh)
-    else
-        echo "end to end: not root and no user namespaces" >>"$skips"
-        export SBC_TEST_NO_NETNS=1
-    fi
+if [ "$(id -u)" != 0 ] && unshare -Urnm true 2>/dev/null; then
+    inner=(unshare -Urnm --keep-caps sh -c 'mount -t tmpfs tmpfs /run && ip link set lo up && exec "$@"' sh)
 fi
 
 status=0
@@ -45,13 +40,10 @@ run "${e2e[@]}" --test-threads=1 browser soak
 
 passed=$(awk '/^test result:/ {n += $4} END {print n + 0}' "$log")
 failed=$(awk '/^test result:/ {n += $6} END {print n + 0}' "$log")
+sort -u -o "$skips" "$skips"
 skipped=$(wc -l <"$skips")
 grep -E '^test .* FAILED$' "$log" | sort -u
 sed 's/^/skipped: /' "$skips"
-if grep -qv '^tool: ' "$skips" && [ "${CI:-}" = true ]; then
-    echo "in CI only what lacks a tool of another registry may be skipped"
-    status=1
-fi
 [ "$failed" = 0 ] || status=1
 [ "$passed" -gt 0 ] || status=1
 if [ "$status" != 0 ] && [ "$failed" = 0 ]; then failed=1; fi

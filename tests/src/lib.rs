@@ -18,6 +18,8 @@ pub mod slow;
 
 use std::time::{Duration, Instant};
 
+pub use sbc_skip::skip;
+
 /// Polls `condition` every 20 ms until it returns a value; panics with `what` after `limit`.
 pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
     let end = Instant::now() + limit;
@@ -33,30 +35,11 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> O
 
 /// Whether network namespaces can be made. If not, records the test as skipped.
 pub fn can_make_namespaces(test: &str) -> bool {
-    if std::env::var_os("SBC_TEST_NO_NETNS").is_none() && nix::unistd::geteuid().is_root() {
+    if nix::unistd::geteuid().is_root() {
         return true;
     }
     skip(test, "no network namespaces here (not root, or user namespaces are off)");
     false
-}
-
-/// Records a test as skipped because it lacks a tool from npm, PyPI or a container runtime. Such a
-/// skip does not fail CI, because those registries may be unavailable.
-pub fn skip_tool(test: &str, reason: &str) {
-    skip(&format!("tool: {test}"), reason);
-}
-
-/// Records a skipped test with its reason. The runner prints it, and CI fails.
-pub fn skip(test: &str, reason: &str) {
-    use std::io::Write as _;
-    eprintln!("skipped {test}: {reason}");
-    if let Some(path) = std::env::var_os("SBC_TEST_SKIPS")
-        && let Ok(mut file) = std::fs::OpenOptions::new().append(true).create(true).open(path)
-    {
-        // The runner counts the lines. If one cannot be written, it has at
-        // least been printed above.
-        drop(writeln!(file, "{test}: {reason}"));
-    }
 }
 
 /// The root of the source tree.

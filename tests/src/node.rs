@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::proc::Proc;
-use crate::{binary, wait_for};
+use crate::{binary, skip, wait_for};
 
 /// A running node.
 pub struct Node {
@@ -82,6 +82,17 @@ impl Node {
     /// Runs `sbcctl` with JSON output; panics if it fails.
     pub fn ctl(&self, words: &str) -> Value {
         self.try_ctl(words).unwrap_or_else(|| panic!("sbcctl {words} failed"))
+    }
+
+    /// Whether the node relays media in the kernel. If not, records that part of the calling test as
+    /// skipped.
+    pub fn has_kernel_relay(&self) -> bool {
+        let has_relay = self.ctl("status")["kernel_way"] != "off";
+        if !has_relay {
+            let test = std::thread::current();
+            skip(test.name().unwrap_or("media in the kernel"), "no kernel relay here");
+        }
+        has_relay
     }
 
     /// The sum of all counters whose name begins with `name`, over shards and labels.

@@ -21,9 +21,7 @@ pub(crate) fn opened_with(
 ) -> Option<(Box<dyn Offload>, Arc<Report>)> {
     let opened = open(&config);
     if opened.offload.is_none() {
-        let reason = opened.report.status().reason;
-        assert!(std::env::var_os("CI").is_none(), "{test}: {reason}");
-        println!("SKIPPED {test}: {reason}");
+        sbc_skip::skip(test, &opened.report.status().reason);
     }
     opened.offload.map(|offload| (offload, opened.report))
 }

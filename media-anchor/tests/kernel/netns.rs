@@ -1,7 +1,7 @@
 //! Anonymous network namespaces, created by a thread and kept alive by a descriptor. They end with
 //! the test.
 //!
-//! They need root or `unshare -Urn`. Without it, the tests print that they were skipped.
+//! They need root or `unshare -Urn`. Without it, the tests are skipped.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -93,12 +93,11 @@ impl Ns {
     }
 }
 
-/// Whether namespaces can be created. Prints a message if not.
+/// Whether namespaces can be created. If not, records the test as skipped.
 pub(crate) fn available(test: &str) -> bool {
     let can = std::thread::spawn(|| unshare(CloneFlags::CLONE_NEWNET)).join().expect("thread");
     if let Err(errno) = can {
-        assert!(std::env::var_os("CI").is_none(), "network namespaces are needed in CI: {errno}");
-        println!("SKIPPED {test}: no network namespaces here ({errno}); try `unshare -Urn`");
+        sbc_skip::skip(test, &format!("no network namespaces here ({errno}); try `unshare -Urn`"));
     }
     can.is_ok()
 }

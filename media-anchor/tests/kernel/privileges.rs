@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use media_anchor::Side;
 use media_anchor::kernel::{KernelConfig, KernelMode, open};
 use media_anchor::offload::{Flow, FlowChange, FlowOutcome};
+use sbc_skip::skip;
 
 use crate::call::{Call, addr, apply, flow, waits};
 use crate::netns::{Net, available};
@@ -49,6 +50,16 @@ fn ask() {
     }
 }
 
+/// Whether this process can make namespaces and become another user. If not, records the test as
+/// skipped.
+fn can_drop_privileges(test: &str) -> bool {
+    if !nix::unistd::geteuid().is_root() {
+        skip(test, "only root can become another user");
+        return false;
+    }
+    available(test)
+}
+
 /// A copy of this program that all users can execute, and the command line that runs it as an
 /// ordinary user.
 fn as_nobody(dir: &tempfile::TempDir) -> (String, Vec<String>) {
@@ -67,7 +78,7 @@ fn as_nobody(dir: &tempfile::TempDir) -> (String, Vec<String>) {
 /// root, nftables relays. The reason names the missing CAP_BPF.
 #[test]
 fn an_ordinary_user_with_cap_net_admin_relays_by_nftables() {
-    if !available("an_ordinary_user_with_cap_net_admin") || !nix::unistd::geteuid().is_root() {
+    if !can_drop_privileges("an_ordinary_user_with_cap_net_admin") {
         return;
     }
     let net = Net::new();
@@ -84,7 +95,7 @@ fn an_ordinary_user_with_cap_net_admin_relays_by_nftables() {
 #[test]
 fn an_ordinary_user_relays_with_file_capabilities() {
     let test = "an_ordinary_user_relays_with_file_capabilities";
-    if !available(test) || !nix::unistd::geteuid().is_root() {
+    if !can_drop_privileges(test) {
         return;
     }
     let dir = tempfile::tempdir().expect("directory");
@@ -92,14 +103,8 @@ fn an_ordinary_user_relays_with_file_capabilities() {
     let set = Command::new("setcap").args(["cap_net_admin+ep", &program]).output();
     match set {
         Ok(out) if out.status.success() => {}
-        Ok(out) => {
-            println!("SKIPPED {test}: {}", String::from_utf8_lossy(&out.stderr));
-            return;
-        }
-        Err(error) => {
-            println!("SKIPPED {test}: setcap: {error}");
-            return;
-        }
+        Ok(out) => return skip(test, &String::from_utf8_lossy(&out.stderr)),
+        Err(error) => return skip(test, &format!("setcap: {error}")),
     }
     let net = Net::new();
     let call = Call::v4(&net, SESSION);
@@ -140,7 +145,7 @@ fn relays_by_nftables(net: &Net, call: &Call, program: &str, words: Vec<String>)
 /// relays.
 #[test]
 fn an_unprivileged_user_namespace_relays_by_nftables_or_says_why_not() {
-    if !available("an_unprivileged_user_namespace") || !nix::unistd::geteuid().is_root() {
+    if !can_drop_privileges("an_unprivileged_user_namespace") {
         return;
     }
     let dir = tempfile::tempdir().expect("directory");
@@ -156,10 +161,7 @@ fn an_unprivileged_user_namespace_relays_by_nftables_or_says_why_not() {
     };
     let can = run(&["true"]);
     if !can.status.success() {
-        let why = String::from_utf8_lossy(&can.stderr).into_owned();
-        assert!(std::env::var_os("CI").is_none(), "user namespaces are needed in CI: {why}");
-        println!("SKIPPED an_unprivileged_user_namespace: {why}");
-        return;
+        return skip("an_unprivileged_user_namespace", &String::from_utf8_lossy(&can.stderr));
     }
     let out =
         run(&["env", &format!("{CHILD}=1"), &program, "--exact", "privileges::ask", "--nocapture"]);
@@ -172,5 +174,5 @@ fn an_unprivileged_user_namespace_relays_by_nftables_or_says_why_not() {
     let out = run(&[&program, "--exact", test, "--nocapture"]);
     let said = String::from_utf8_lossy(&out.stdout);
     let errors = String::from_utf8_lossy(&out.stderr);
-    assert!(said.contains("1 passed") && !said.contains("SKIPPED"), "{said}\n{errors}");
+    assert!(said.contains("1 passed") && !errors.contains("skipped"), "{said}\n{errors}");
 }

@@ -18,10 +18,13 @@ use support::{Bench, until};
 const STEER: bool = true;
 
 /// Whether the anchor has steered ports. Ordinary users cannot have them, not even as root of a
-/// user namespace.
+/// user namespace: then this records the calling test as skipped.
 fn steers(bench: &Bench) -> bool {
     let reason = bench.anchor.own_sockets();
     assert!(reason.is_none_or(|reason| reason.starts_with("not permitted")), "{reason:?}");
+    if let Some(reason) = reason {
+        sbc_skip::skip(std::thread::current().name().unwrap_or("steered ports"), reason);
+    }
     reason.is_none()
 }
 

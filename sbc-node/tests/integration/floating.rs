@@ -16,8 +16,7 @@ fn ip(words: &str) -> String {
 /// Runs `test` on a thread in a fresh network namespace with a veth pair `f0`/`f1`, both up.
 fn in_namespace(test: impl AsyncFnOnce() + Send + 'static) {
     if !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: needs root (or a user namespace) to make a network namespace");
-        return;
+        return sbc_skip::skip("floating addresses", "only root can make a network namespace");
     }
     let thread = std::thread::spawn(move || {
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).expect("namespace");

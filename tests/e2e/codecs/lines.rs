@@ -101,7 +101,7 @@ impl Lines {
 
     /// Waits until the kernel relays both directions of a call, if it can relay at all.
     pub(crate) fn wait_in_kernel(&self, line: usize) {
-        if self.node().ctl("status")["kernel_way"] == "off" {
+        if !self.node().has_kernel_relay() {
             return;
         }
         let show = format!("calls show {}", self.call_id(line));

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use sbc_tests::baresip::{Baresip, Codec, Phone};
 use sbc_tests::net::run;
 use sbc_tests::proc::Proc;
-use sbc_tests::{can_make_namespaces, skip_tool, wait_for};
+use sbc_tests::{can_make_namespaces, skip, wait_for};
 
 use super::dtmf::{DIGITS, Form};
 use super::ear::{frames_of, has_tone};
@@ -138,7 +138,7 @@ fn pjsip_with_g722_talks_to_opus_and_its_dtmf_becomes_inband() {
     }
     let import = [&python_path(), "python3", "-c", "import pjsua2"];
     if !Command::new("env").args(import).output().is_ok_and(|out| out.status.success()) {
-        return skip_tool("pjsua2", "not installed: tests/scripts/deps.sh does it");
+        return skip("pjsua2", "not installed: tests/scripts/deps.sh does it");
     }
     let with_tones = format!("{}\ncodecs = {{ transcode = [\"PCMA\"] }}", Form::Tones.setting());
     let lines = Lines::new(&[["", ANY_CODEC], ["", &with_tones]]);

@@ -420,10 +420,11 @@ impl Phone {
     }
 }
 
-/// Whether both phones now receive each other's audio.
-pub(super) fn is_heard(a: &Phone, b: &Phone) -> bool {
-    a.speaks(0);
-    b.speaks(0);
+/// Whether both phones now receive each other's audio. `packet` must advance from call to call, or
+/// the relay does not latch.
+pub(super) fn is_heard(a: &Phone, b: &Phone, packet: u16) -> bool {
+    a.speaks(packet);
+    b.speaks(packet);
     std::thread::sleep(Duration::from_millis(20));
     let name = |phone: &Phone| phone.name.chars().take(4).collect::<String>();
     b.listens().contains(&name(a)) && a.listens().contains(&name(b))

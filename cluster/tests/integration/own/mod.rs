@@ -1,6 +1,6 @@
 //! Private namespaces for a test, in which it may mount file systems and use any port.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 const INSIDE: &str = "SBC_TEST_OWN_NAMESPACES";
 
@@ -16,13 +16,16 @@ pub(crate) fn inside(test: &str) -> bool {
         unshare.arg("--map-root-user");
     }
     let program = std::env::current_exe().expect("this program");
-    let status = unshare
+    let out = unshare
         .args(["sh", "-c", "PATH=$PATH:/sbin:/usr/sbin; ip link set lo up && exec \"$@\"", "sh"])
         .arg(program)
         .args(["--exact", test, "--nocapture"])
         .env(INSIDE, "1")
-        .status()
+        .stderr(Stdio::inherit())
+        .output()
         .expect("unshare");
-    assert!(status.success(), "inside of its namespaces: {status}");
+    // The harness also succeeds if no test has that name.
+    let said = String::from_utf8_lossy(&out.stdout);
+    assert!(out.status.success() && said.contains("ok. 1 passed"), "{}:\n{said}", out.status);
     false
 }

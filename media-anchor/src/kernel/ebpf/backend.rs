@@ -472,10 +472,7 @@ mod tests {
     fn elements_are_removed_without_lookup_and_delete() {
         let mut ebpf = match Ebpf::open(16) {
             Ok(ebpf) => ebpf,
-            Err(error) => {
-                assert!(std::env::var_os("CI").is_none(), "{error}");
-                return println!("SKIPPED: {error}");
-            }
+            Err(error) => return sbc_skip::skip("removal of eBPF elements", &error.to_string()),
         };
         for takes_at_once in [true, false] {
             let before = ebpf.inexact();
