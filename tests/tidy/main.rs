@@ -86,6 +86,21 @@ fn no_stub_no_ignored_test_no_unbounded_channel() {
     report(&bad);
 }
 
+/// A test that decides by itself whether it may be skipped is missing from the summary.
+#[test]
+fn only_sbc_skip_reports_a_skipped_test() {
+    let marks = ["(\"CI\")", "println!(\"skip", "println!(\"SKIP"];
+    let mut bad = Vec::new();
+    for path in files("rs").iter().filter(|p| !p.ends_with("tests/skip/src/lib.rs")) {
+        for (n, line) in read(path).lines().enumerate() {
+            if marks.iter().any(|mark| line.contains(mark)) {
+                bad.push(format!("{}:{}: call sbc_skip::skip", path.display(), n + 1));
+            }
+        }
+    }
+    report(&bad);
+}
+
 /// Core crates get time and randomness as arguments, and use no sockets and no runtime.
 #[test]
 fn the_core_has_no_clock_no_socket_no_runtime() {
@@ -240,7 +255,7 @@ fn anchors(page: &str) -> Vec<String> {
 #[test]
 fn links_in_the_manual_work() {
     let root = sbc_tests::root();
-    let mut pages = vec![root.join("README.md")];
+    let mut pages = ["README.md", "CONTRIBUTING.md", "SECURITY.md"].map(|p| root.join(p)).to_vec();
     walk(&root.join("docs"), "md", &mut pages);
     let mut bad = Vec::new();
     for path in &pages {
