@@ -36,7 +36,10 @@ STORED = {
 
 
 def output(*command, said=None):
-    return subprocess.run([*map(str, command)], input=said, stdout=subprocess.PIPE, text=True, check=True).stdout
+    done = subprocess.run([*map(str, command)], input=said, capture_output=True, text=True)
+    if done.returncode:
+        raise RuntimeError(f"{command}: {done.stderr}")
+    return done.stdout
 
 
 def commands(help_of, words):
@@ -178,7 +181,7 @@ def wait_for(what, condition):
         try:
             if condition():
                 return
-        except subprocess.CalledProcessError:
+        except RuntimeError:  # The node does not answer yet.
             pass
         time.sleep(0.1)
     sys.exit(f"waited in vain for {what}")
