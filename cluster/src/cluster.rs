@@ -207,7 +207,7 @@ fn run(
         Err(_) => return Err(StartError::RaftNode("the log contradicts itself".to_owned())),
     };
     let (mailbox, inbox) = Mailbox::new();
-    let (events, _) = broadcast::channel(EVENTS_MAX);
+    let (events, first_subscriber) = broadcast::channel(EVENTS_MAX);
     let (changes, _) = broadcast::channel(CHANGES_MAX);
     let (relayed, _) = broadcast::channel(EVENTS_MAX);
     let published = Arc::new(Published::default());
@@ -272,6 +272,7 @@ fn run(
             lease,
             boot: boots,
             events,
+            first_subscriber: Mutex::new(Some(first_subscriber)),
             changes,
             relayed,
             published,

@@ -39,6 +39,8 @@ pub(crate) struct Shared {
     pub(crate) lease: LeaseCell,
     pub(crate) boot: Arc<AtomicU64>,
     pub(crate) events: broadcast::Sender<Event>,
+    /// Subscribed before the node ran, until [`Handle::subscribe_from_start`] takes it.
+    pub(crate) first_subscriber: Mutex<Option<broadcast::Receiver<Event>>>,
     pub(crate) changes: broadcast::Sender<Event>,
     pub(crate) relayed: broadcast::Sender<(NodeId, Bytes)>,
     pub(crate) published: Arc<Published>,
@@ -132,6 +134,14 @@ impl Handle {
     /// Events from now on.
     pub fn subscribe(&self) -> Events {
         Events(self.shared.events.subscribe())
+    }
+
+    /// All events since the node started, for the one task that must miss none: a restarted node
+    /// may report its calls to adopt before its caller runs again. Later calls of this method get
+    /// the events from now on.
+    pub fn subscribe_from_start(&self) -> Events {
+        let first = self.shared.first_subscriber.lock().unwrap_or_else(|e| e.into_inner()).take();
+        first.map_or_else(|| self.subscribe(), Events)
     }
 
     /// Whether a majority has confirmed this node within the lease. Ask this before using a

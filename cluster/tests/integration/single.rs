@@ -40,7 +40,10 @@ fn commits_and_keeps_over_a_restart() {
     });
     runtime().block_on(async {
         let node = Cluster::start(config).expect("restart");
-        let mut events = node.subscribe();
+        // On a busy machine the node is at work long before its caller subscribes.
+        let other = Command::delete_dialog(DialogKey([8; 16]));
+        node.propose_within(other, WAIT).await.expect("commit");
+        let mut events = node.subscribe_from_start();
         loop {
             if let Some(Event::AdoptDialogs { from, dialogs }) = events.next().await {
                 assert_eq!((from, dialogs), (node.id(), vec![key]));

@@ -151,7 +151,7 @@ impl Takeover {
             )
         });
         Ok(Takeover {
-            events: handle.subscribe(),
+            events: handle.subscribe_from_start(),
             handle,
             delivery,
             floating,
