@@ -51,18 +51,13 @@ use crate::types::{BindingChange, CommandResult, DialogKey, NodeId, Rejection, T
 /// The highest version of commands and snapshots that this build reads. It writes the highest one
 /// that every member reads ([`Tables::format`]).
 ///
-/// - 1: the first.
-/// - 2: a used token remembers the key of the node that used it ([`JOINER_KEPT`]).
-/// - 3: the fingerprint of a dialog has a separate part for the owner ([`OWNER_APART`]).
+/// - 3: the format of the first release ([`OLDEST_FORMAT`]).
 /// - 4: members have common keys for sealed values ([`SEALED`]).
 /// - 5: there are items ([`ITEMS`]).
 pub const FORMAT_VERSION: u32 = 5;
 
-/// First version in which a used token remembers the node that joined with it.
-pub(crate) const JOINER_KEPT: u32 = 2;
-
-/// First version in which a dialog that changes its owner need not be hashed again.
-pub(crate) const OWNER_APART: u32 = 3;
+/// The lowest version that a member or a snapshot may have. No release wrote an earlier one.
+pub(crate) const OLDEST_FORMAT: u32 = 3;
 
 /// First version in which every member can open sealed values.
 pub(crate) const SEALED: u32 = 4;

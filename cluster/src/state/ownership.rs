@@ -21,7 +21,7 @@ use super::apply::name;
 use super::digest::spread;
 use super::record::{Address, Next, Node, NodeState, node_id};
 use super::tables::Tables;
-use super::{Effect, ITEMS, JOINER_KEPT, Writer};
+use super::{Effect, ITEMS, OLDEST_FORMAT, Writer};
 use crate::types::{CommandResult, DialogKey, NodeId, Rejection, Table};
 
 type Result<T = CommandResult> = std::result::Result<T, Rejection>;
@@ -32,29 +32,15 @@ const SHARE_HELD_MS: u64 = 10_000;
 
 const UNCHANGED: CommandResult = CommandResult::Done { changed: false };
 
-/// The key with which a node asks to join. Entries have it since [`JOINER_KEPT`]. In older entries
-/// it is ignored, as nodes of that version ignore it too.
-fn joiner(writer: Writer, op: &pb::AddNode) -> Result<Option<[u8; 32]>> {
-    if writer.version < JOINER_KEPT {
-        return Ok(None);
-    }
-    (&*op.joiner).try_into().map(Some).map_err(|_| Rejection::Malformed)
-}
-
 impl Tables {
-    pub(super) fn exec_add_node(
-        &mut self,
-        writer: Writer,
-        op: pb::AddNode,
-        effects: &mut Vec<Effect>,
-    ) -> Result {
+    pub(super) fn exec_add_node(&mut self, op: pb::AddNode, effects: &mut Vec<Effect>) -> Result {
         name(&op.name)?;
         name(&op.address)?;
-        if op.format.max(1) < self.format() {
+        if op.format < self.format() {
             return Err(Rejection::Format);
         }
         let token: [u8; 32] = (&*op.token).try_into().map_err(|_| Rejection::Malformed)?;
-        let joiner = joiner(writer, &op)?;
+        let joiner: [u8; 32] = (&*op.joiner).try_into().map_err(|_| Rejection::Malformed)?;
         if let Some(id) = self.check_token(&token, &op.name, joiner)? {
             return Ok(CommandResult::Node(id));
         }
@@ -83,12 +69,12 @@ impl Tables {
             epoch: 1,
             voter: op.voter,
             software: String::new(),
-            format: op.format.max(1),
+            format: op.format,
             drains: 0,
         };
         self.put_node(id, node);
         if let Some(token) = Arc::make_mut(&mut self.rows.tokens).get_mut(&token) {
-            (token.used_by, token.joiner) = (Some(id), joiner);
+            (token.used_by, token.joiner) = (Some(id), Some(joiner));
         }
         effects.push(Effect::Nodes);
         Ok(CommandResult::Node(id))
@@ -98,14 +84,7 @@ impl Tables {
     /// until it has been up, as the first answer may have been lost: then its id is returned. A
     /// node that has been up did get its answer. If it asks again its log is lost, and under the
     /// same id it could vote twice.
-    ///
-    /// A token used before [`JOINER_KEPT`] recognises its node only by name.
-    fn check_token(
-        &self,
-        hash: &[u8; 32],
-        name: &str,
-        joiner: Option<[u8; 32]>,
-    ) -> Result<Option<NodeId>> {
+    fn check_token(&self, hash: &[u8; 32], name: &str, joiner: [u8; 32]) -> Result<Option<NodeId>> {
         let token = self.rows.tokens.get(hash).ok_or(Rejection::Token)?;
         if token.expires_ms <= self.rows.clock_ms {
             return Err(Rejection::Token);
@@ -113,7 +92,7 @@ impl Tables {
         let Some(id) = token.used_by else {
             return Ok(None);
         };
-        if token.joiner.is_some() && token.joiner != joiner {
+        if token.joiner != Some(joiner) {
             return Err(Rejection::Token);
         }
         match self.node(id) {
@@ -180,7 +159,7 @@ impl Tables {
     ) -> Result {
         let id = NodeId(op.id);
         let mut node = self.node(id).ok_or(Rejection::NotFound)?.clone();
-        if op.format == 0 {
+        if op.format < OLDEST_FORMAT {
             return Err(Rejection::Malformed);
         }
         if node.format == op.format {
@@ -188,22 +167,11 @@ impl Tables {
         }
         node.format = op.format;
         self.put_node(id, node);
-        if self.format() < JOINER_KEPT {
-            self.forget_joiners();
-        }
         if self.format() < ITEMS {
             self.forget_items();
         }
         effects.push(Effect::Nodes);
         Ok(CHANGED)
-    }
-
-    /// Forgets which nodes used tokens, as the former format version does not store that.
-    fn forget_joiners(&mut self) {
-        if self.rows.tokens.values().any(|token| token.joiner.is_some()) {
-            let tokens = Arc::make_mut(&mut self.rows.tokens).values_mut();
-            tokens.for_each(|token| token.joiner = None);
-        }
     }
 
     pub(super) fn set_state(

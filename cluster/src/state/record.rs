@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sbc_proto::cluster::v1 as pb;
 
-use super::OWNER_APART;
+use super::OLDEST_FORMAT;
 use super::cow::ChunkKey;
 use super::digest::{Hasher, spread};
 use super::packed::Packed;
@@ -117,8 +117,7 @@ pub enum Next {
 pub(crate) struct Token {
     pub(crate) expires_ms: u64,
     pub(crate) used_by: Option<NodeId>,
-    /// SHA-256 of the key of the node that used it. `None` if the entry was written in a version
-    /// before [`JOINER_KEPT`](super::JOINER_KEPT).
+    /// SHA-256 of the key of the node that used it.
     pub(crate) joiner: Option<[u8; 32]>,
 }
 
@@ -238,21 +237,15 @@ impl Dialog {
         self.parts().2
     }
 
-    /// The fingerprint in format `version`. From [`OWNER_APART`] on it is the sum of one part for
-    /// the row and one for the owner, so that thousands of calls can change hands without being
-    /// hashed.
-    pub(crate) fn fingerprint(&self, key: &DialogKey, version: u32) -> u128 {
-        let apart = version >= OWNER_APART;
-        let mut hasher = Hasher::new(1).bytes(&key.0);
-        if !apart {
-            hasher = hasher.u64(self.owner.0);
-        }
-        hasher = hasher.u64(self.index()).u64(u64::from(self.group));
+    /// The sum of one part for the row and one for the owner, so that thousands of calls can change
+    /// their owner without being hashed.
+    pub(crate) fn fingerprint(&self, key: &DialogKey) -> u128 {
+        let mut hasher = Hasher::new(1).bytes(&key.0).u64(self.index()).u64(u64::from(self.group));
         for lookup in self.lookups() {
             hasher = hasher.u64(lookup);
         }
         let row = hasher.bytes(self.value()).finish();
-        if apart { row.wrapping_add(key.owned_by(self.owner)) } else { row }
+        row.wrapping_add(key.owned_by(self.owner))
     }
 }
 
@@ -405,7 +398,7 @@ impl Node {
             epoch: record.epoch,
             voter: record.voter,
             software: record.software,
-            format: record.format.max(1),
+            format: record.format.max(OLDEST_FORMAT),
             drains: record.drains,
         };
         (record.id != 0).then_some((NodeId(record.id), node))

@@ -12,6 +12,7 @@ use prost::Message as _;
 use sbc_proto::cluster::v1 as pb;
 use sbc_proto::cluster::v1::snapshot_record::Record;
 
+use super::OLDEST_FORMAT;
 use super::digest::Hasher;
 use super::record::{
     Address, Ban, Binding, BindingKey, Count, Dialog, Item, ItemKey, Node, Token, node_id,
@@ -49,6 +50,8 @@ pub enum SnapshotError {
     Damaged(&'static str),
     #[error("snapshot of format version {version}, this build reads up to {reads}")]
     Unsupported { version: u32, reads: u32 },
+    #[error("snapshot of format version {0}, this build reads from {OLDEST_FORMAT} on")]
+    Outdated(u32),
 }
 
 /// The rows as they were at one index, to be written to a file while the tables go on changing.
@@ -77,6 +80,9 @@ impl Tables {
             .map_err(|_| SnapshotError::Damaged("header does not decode"))?;
         if header.version > reads {
             return Err(SnapshotError::Unsupported { version: header.version, reads });
+        }
+        if header.version < OLDEST_FORMAT {
+            return Err(SnapshotError::Outdated(header.version));
         }
         let mut tables = Tables::new(&header.cluster_id);
         tables.reads = reads;

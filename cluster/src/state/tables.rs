@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::OWNER_APART;
+use super::OLDEST_FORMAT;
 use super::changes::{ChangePlace, Changes};
 use super::cow::CowMap;
 use super::digest::Hasher;
@@ -58,8 +58,6 @@ pub(super) struct Rows {
     /// Sum of the fingerprints of dialogs, bindings, bans and items. The small tables are hashed on
     /// demand.
     pub(super) digest: u128,
-    /// The format version of the dialogs' fingerprints in `digest`: [`Rows::format`].
-    prints: u32,
 }
 
 impl Tables {
@@ -81,7 +79,6 @@ impl Tables {
                 sweep: 0,
                 cluster_id: cluster_id.into(),
                 digest: 0,
-                prints: 1,
             },
             by_lookup: CowMap::new(),
             changes: Changes::new(),
@@ -287,7 +284,7 @@ impl Tables {
         for lookup in dialog.lookups() {
             self.by_lookup.insert(Lookup(lookup), key);
         }
-        let print = dialog.fingerprint(&key, self.rows.prints);
+        let print = dialog.fingerprint(&key);
         self.rows.digest = self.rows.digest.wrapping_add(print);
         self.rows.dialogs.insert(key, dialog);
         self.changes.note(key);
@@ -297,13 +294,9 @@ impl Tables {
     /// all of them have a new owner.
     pub(super) fn give_dialog(&mut self, key: &DialogKey, to: NodeId) {
         let Some(dialog) = self.rows.dialogs.get_mut(key) else { return };
-        let print = |dialog: &Dialog| match self.rows.prints {
-            OWNER_APART.. => key.owned_by(dialog.owner),
-            version => dialog.fingerprint(key, version),
-        };
-        let before = print(dialog);
+        let before = key.owned_by(dialog.owner);
         dialog.owner = to;
-        self.rows.digest = self.rows.digest.wrapping_sub(before).wrapping_add(print(dialog));
+        self.rows.digest = self.rows.digest.wrapping_sub(before).wrapping_add(key.owned_by(to));
         self.changes.note(*key);
     }
 
@@ -324,7 +317,7 @@ impl Tables {
                 self.by_lookup.remove(&lookup);
             }
         }
-        let print = old.fingerprint(key, self.rows.prints);
+        let print = old.fingerprint(key);
         self.rows.digest = self.rows.digest.wrapping_sub(print);
         true
     }
@@ -359,32 +352,16 @@ impl Tables {
 
     pub(super) fn put_node(&mut self, id: NodeId, node: Node) {
         Arc::make_mut(&mut self.rows.nodes).insert(id, node);
-        self.rows.follow_format();
     }
 
     pub(super) fn remove_node(&mut self, id: NodeId) {
         Arc::make_mut(&mut self.rows.nodes).remove(&id);
-        self.rows.follow_format();
     }
 }
 
 impl Rows {
     pub(super) fn format(&self) -> u32 {
-        self.nodes.values().map(|node| node.format).min().unwrap_or(1)
-    }
-
-    /// Converts the digest when the format version changes, so that all nodes have the same one at
-    /// the same entry, whatever their build.
-    fn follow_format(&mut self) {
-        let (before, now) = (self.prints, self.format());
-        self.prints = now;
-        if (before < OWNER_APART) == (now < OWNER_APART) {
-            return;
-        }
-        for (key, dialog) in self.dialogs.iter() {
-            let (before, now) = (dialog.fingerprint(key, before), dialog.fingerprint(key, now));
-            self.digest = self.digest.wrapping_sub(before).wrapping_add(now);
-        }
+        self.nodes.values().map(|node| node.format).min().unwrap_or(OLDEST_FORMAT)
     }
 
     pub(super) fn digest(&self) -> u128 {

@@ -23,7 +23,7 @@ const DONE: CommandResult = CommandResult::Done { changed: true };
 const NOTHING: CommandResult = CommandResult::Done { changed: false };
 
 fn node(n: u64) -> Node {
-    Node::founder(format!("n{n}"), format!("192.0.2.{n}:7000"), 1)
+    Node::founder(format!("n{n}"), format!("192.0.2.{n}:7000"), OLDEST_FORMAT)
 }
 
 /// The tables of three nodes, and the log that produced them.
@@ -372,8 +372,8 @@ fn tokens_let_one_node_in() {
             address: "192.0.2.4:7000".to_owned(),
             voter: true,
             token: token.clone(),
-            format: 1,
-            ..pb::AddNode::default()
+            format: OLDEST_FORMAT,
+            joiner: Bytes::from_static(&[1; 32]),
         })
     };
     let in_use = m.system(add("n1", &token)).outcome;
@@ -489,7 +489,7 @@ proptest! {
     fn snapshot_and_replay_equal_direct(
         commands in prop::collection::vec(any_command(), 1..80),
         cut in 0usize..80,
-        format in 1..=FORMAT_VERSION,
+        format in OLDEST_FORMAT..=FORMAT_VERSION,
     ) {
         let mut direct = Machine::of(format);
         let mut log = Vec::new();
@@ -619,50 +619,48 @@ fn an_entry_of_a_later_release_is_refused_with_its_version() {
     assert!(m.tables.apply(9, entry(later)).is_ok());
 }
 
-/// The digest does not depend on the format version at which a call was written, changed hands or
-/// was read. A reader of the snapshot, who hashes every row, gets the same digest.
+/// A reader of the snapshot, who hashes every row, gets the digest that was updated step by step.
 #[test]
-fn the_digest_follows_the_format_and_the_owners() {
+fn the_digest_follows_the_owners() {
     let whole = |m: &Machine| {
         let read = Tables::restore(&mut snapshot(&m.tables).as_slice(), FORMAT_VERSION);
         assert_eq!(read.unwrap().0.digest(), m.tables.digest());
     };
-    let mut seen = Vec::new();
-    for (format, later) in [(2, 3), (3, 3), (3, 2), (2, 2)] {
-        let mut m = Machine::of(format);
-        for n in 0..20 {
-            m.write(1, put(n, 0));
-        }
-        whole(&m);
-        m.down(1);
-        whole(&m);
-        for id in 1..=3 {
-            m.system(Op::SetFormat(pb::SetFormat { id, format: later }));
-            whole(&m);
-        }
-        for writer in [2, 3] {
-            m.write(writer, Command::delete_dialog(key(3)));
-        }
-        m.down(3);
-        whole(&m);
-        assert_eq!(m.tables.dialogs_of(NodeId(2)).count(), 19);
-        seen.push((later, m.index, m.tables.digest()));
+    let mut m = Machine::new();
+    for n in 0..20 {
+        m.write(1, put(n, 0));
     }
-    // The steps by which the format was reached do not matter.
-    assert_eq!(seen[0], seen[1]);
-    assert_eq!(seen[2], seen[3]);
+    whole(&m);
+    m.down(1);
+    whole(&m);
+    for writer in [2, 3] {
+        m.write(writer, Command::delete_dialog(key(3)));
+    }
+    m.down(3);
+    whole(&m);
+    assert_eq!(m.tables.dialogs_of(NodeId(2)).count(), 19);
+}
+
+#[test]
+fn formats_before_the_first_release_are_refused() {
+    let format = OLDEST_FORMAT - 1;
+    let outcome = Machine::new().system(Op::SetFormat(pb::SetFormat { id: 1, format })).outcome;
+    assert_eq!(outcome, Some(CommandResult::Rejected(Rejection::Malformed)));
+    let tables = Tables::genesis(b"test", &[(NodeId(1), Node { format, ..node(1) })]);
+    let error = Tables::restore(&mut snapshot(&tables).as_slice(), FORMAT_VERSION).err().unwrap();
+    assert_eq!(error.to_string(), "snapshot of format version 2, this build reads from 3 on");
 }
 
 #[test]
 fn the_written_format_is_the_lowest_that_members_read() {
     let mut m = Machine::new();
     let set = |id, format| Op::SetFormat(pb::SetFormat { id, format });
-    assert_eq!(m.tables.format(), 1);
-    m.system(set(1, 2));
-    m.system(set(2, 2));
-    assert_eq!(m.tables.format(), 1, "the third is of the former release");
-    m.system(set(3, 2));
-    assert_eq!(m.tables.format(), 2);
+    assert_eq!(m.tables.format(), 3);
+    m.system(set(1, 4));
+    m.system(set(2, 4));
+    assert_eq!(m.tables.format(), 3, "the third is of the former release");
+    m.system(set(3, 4));
+    assert_eq!(m.tables.format(), 4);
     // A node that reads only an older format is refused. One of the next release is accepted.
     let token = Bytes::copy_from_slice(&[9; 32]);
     m.system(Op::PutToken(pb::PutToken { hash: token.clone(), ttl_ms: 1_000 }));
@@ -673,13 +671,13 @@ fn the_written_format_is_the_lowest_that_members_read() {
             voter: true,
             token: token.clone(),
             format,
-            ..pb::AddNode::default()
+            joiner: Bytes::from_static(&[1; 32]),
         })
     };
-    assert_eq!(m.system(add(0)).outcome, Some(CommandResult::Rejected(Rejection::Format)));
-    assert_eq!(m.system(add(3)).outcome, Some(CommandResult::Node(NodeId(4))));
-    assert_eq!(m.tables.format(), 2);
-    assert_eq!(m.system(set(9, 2)).outcome, Some(CommandResult::Rejected(Rejection::NotFound)));
+    assert_eq!(m.system(add(3)).outcome, Some(CommandResult::Rejected(Rejection::Format)));
+    assert_eq!(m.system(add(5)).outcome, Some(CommandResult::Node(NodeId(4))));
+    assert_eq!(m.tables.format(), 4);
+    assert_eq!(m.system(set(9, 4)).outcome, Some(CommandResult::Rejected(Rejection::NotFound)));
 }
 
 #[test]
@@ -701,8 +699,8 @@ fn the_last_voter_stays_and_a_token_said_twice_lets_one_in() {
             address: "192.0.2.4:7000".to_owned(),
             voter: true,
             token: hash.clone(),
-            format: 1,
-            ..pb::AddNode::default()
+            format: OLDEST_FORMAT,
+            joiner: Bytes::from_static(&[1; 32]),
         })
     };
     let put = Op::PutToken(pb::PutToken { hash: hash.clone(), ttl_ms: 1_000 });

@@ -11,11 +11,8 @@ fn four() -> Option<CommandResult> {
     Some(CommandResult::Node(NodeId(4)))
 }
 
-/// An entry in the given format version.
-fn say(m: &mut Machine, version: u32, op: Op) -> Option<CommandResult> {
-    let command = Some(pb::Command { op: Some(op) });
-    let proposal = pb::Proposal { version, command, ..pb::Proposal::default() };
-    m.apply(proposal.encode_to_vec().into()).outcome
+fn say(m: &mut Machine, op: Op) -> Option<CommandResult> {
+    m.system(op).outcome
 }
 
 fn put_token(m: &mut Machine) {
@@ -48,34 +45,34 @@ fn up(m: &mut Machine, id: u64) {
 #[test]
 fn only_the_same_joiner_gets_the_same_id() {
     let mut m = present();
-    assert_eq!(say(&mut m, 2, add("n4", &KEY)), four());
+    assert_eq!(say(&mut m, add("n4", &KEY)), four());
     let (rows, digest) = (m.tables.nodes().count(), m.tables.digest());
-    assert_eq!(say(&mut m, 2, add("n4", &KEY)), four(), "the answer was lost");
-    assert_eq!(say(&mut m, 2, add("n4", &OTHER)), REFUSED, "another with its name");
-    assert_eq!(say(&mut m, 2, add("n5", &OTHER)), REFUSED);
-    assert_eq!(say(&mut m, 2, add("n5", &KEY)), REFUSED, "under another name it is another node");
+    assert_eq!(say(&mut m, add("n4", &KEY)), four(), "the answer was lost");
+    assert_eq!(say(&mut m, add("n4", &OTHER)), REFUSED, "another with its name");
+    assert_eq!(say(&mut m, add("n5", &OTHER)), REFUSED);
+    assert_eq!(say(&mut m, add("n5", &KEY)), REFUSED, "under another name it is another node");
     assert_eq!((m.tables.nodes().count(), m.tables.digest()), (rows, digest), "nothing changed");
     // A node that has been up did get its answer. If it asks again it has lost its log, and it has
     // voted under this id.
     up(&mut m, 4);
-    assert_eq!(say(&mut m, 2, add("n4", &KEY)), REFUSED);
+    assert_eq!(say(&mut m, add("n4", &KEY)), REFUSED);
     m.down(4);
-    assert_eq!(say(&mut m, 2, add("n4", &KEY)), REFUSED);
+    assert_eq!(say(&mut m, add("n4", &KEY)), REFUSED);
 }
 
 #[test]
 fn a_joiner_is_forgotten_with_its_token() {
     let mut m = present();
-    assert_eq!(say(&mut m, 2, add("n4", &KEY)), four());
+    assert_eq!(say(&mut m, add("n4", &KEY)), four());
     m.clock(999);
-    assert_eq!(say(&mut m, 2, add("n4", &KEY)), four());
+    assert_eq!(say(&mut m, add("n4", &KEY)), four());
     m.clock(1_000);
     assert_eq!(m.tables.len(Table::Tokens), 0);
-    assert_eq!(say(&mut m, 2, add("n4", &KEY)), REFUSED);
+    assert_eq!(say(&mut m, add("n4", &KEY)), REFUSED);
     // A token that was created again counts as a new one. A node that uses it replaces the node of
     // the same name that never came up.
     put_token(&mut m);
-    assert_eq!(say(&mut m, 2, add("n4", &OTHER)), Some(CommandResult::Node(NodeId(5))));
+    assert_eq!(say(&mut m, add("n4", &OTHER)), Some(CommandResult::Node(NodeId(5))));
     assert!(m.tables.node(NodeId(4)).is_none());
 }
 
@@ -83,16 +80,16 @@ fn a_joiner_is_forgotten_with_its_token() {
 fn a_joiner_without_a_key_is_malformed_and_uses_nothing_up() {
     let mut m = present();
     for key in [&[][..], &[1; 31], &[1; 33]] {
-        let outcome = say(&mut m, 2, add("n4", key));
+        let outcome = say(&mut m, add("n4", key));
         assert_eq!(outcome, Some(CommandResult::Rejected(Rejection::Malformed)));
     }
-    assert_eq!(say(&mut m, 2, add("n4", &KEY)), four());
+    assert_eq!(say(&mut m, add("n4", &KEY)), four());
 }
 
 #[test]
 fn a_snapshot_keeps_who_used_a_token() {
     let mut m = present();
-    say(&mut m, 2, add("n4", &KEY));
+    say(&mut m, add("n4", &KEY));
     let bytes = snapshot(&m.tables);
     let (tables, _) = Tables::restore(&mut bytes.as_slice(), FORMAT_VERSION).unwrap();
     assert_eq!(tables.digest(), m.tables.digest());
@@ -100,50 +97,6 @@ fn a_snapshot_keeps_who_used_a_token() {
     let expected = format!("snapshot of format version {FORMAT_VERSION}, this build reads up to 1");
     assert_eq!(former, expected);
     m.tables = tables;
-    assert_eq!(say(&mut m, 2, add("n4", &OTHER)), REFUSED);
-    assert_eq!(say(&mut m, 2, add("n4", &KEY)), four());
-}
-
-/// While a node of the former release is a member, entries are written in its version. It ignores
-/// the joining node's key, and so must all others.
-#[test]
-fn the_key_counts_once_all_read_it() {
-    let mut m = Machine::new();
-    let mut former = Machine::new();
-    put_token(&mut m);
-    put_token(&mut former);
-    assert_eq!(say(&mut m, 1, add("n4", &KEY)), four());
-    assert_eq!(say(&mut former, 1, add("n4", &[])), four(), "as a node reads it that knows no key");
-    assert_eq!(m.tables.digest(), former.tables.digest());
-    assert_eq!(snapshot(&m.tables), snapshot(&former.tables), "byte for byte");
-    assert!(Tables::restore(&mut snapshot(&m.tables).as_slice(), 1).is_ok());
-    assert_eq!(say(&mut m, 1, add("n4", &OTHER)), four(), "known by its name alone");
-    assert_eq!(say(&mut m, 1, add("n5", &KEY)), REFUSED);
-}
-
-/// A late entry of the former version does not open a token that an entry of the present version
-/// has closed.
-#[test]
-fn a_late_entry_of_the_former_version_admits_no_node() {
-    let mut m = present();
-    assert_eq!(say(&mut m, 2, add("n4", &KEY)), four());
-    assert_eq!(say(&mut m, 1, add("n4", &KEY)), REFUSED);
-    assert_eq!(say(&mut m, 2, add("n4", &KEY)), four());
-}
-
-/// If a node of the former release is started by mistake, the others write its version again.
-#[test]
-fn joiners_are_forgotten_when_the_former_version_is_written_again() {
-    let mut m = present();
-    say(&mut m, 2, add("n4", &KEY));
-    let mut never = Machine::new();
-    put_token(&mut never);
-    say(&mut never, 1, add("n4", &KEY));
-    for (id, format) in [(2, 2), (3, 2), (4, 2), (1, 1)] {
-        m.system(Op::SetFormat(pb::SetFormat { id, format }));
-        never.system(Op::SetFormat(pb::SetFormat { id, format }));
-    }
-    assert_eq!(m.tables.format(), 1);
-    assert_eq!(m.tables.digest(), never.tables.digest());
-    assert!(Tables::restore(&mut snapshot(&m.tables).as_slice(), 1).is_ok());
+    assert_eq!(say(&mut m, add("n4", &OTHER)), REFUSED);
+    assert_eq!(say(&mut m, add("n4", &KEY)), four());
 }
