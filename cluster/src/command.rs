@@ -68,7 +68,8 @@ impl Command {
     }
 
     /// Deletes every contact of an AOR.
-    pub fn delete_bindings(aor: AorKey) -> Self {
+    #[cfg(test)]
+    pub(crate) fn delete_bindings(aor: AorKey) -> Self {
         Command::delete(aor, 0, true, false)
     }
 
@@ -130,7 +131,8 @@ impl Command {
         }))
     }
 
-    pub fn delete_address(address: &str) -> Self {
+    #[cfg(test)]
+    pub(crate) fn delete_address(address: &str) -> Self {
         let address = address.to_owned();
         Command::new(Op::DeleteAddress(pb::DeleteAddress { address }))
     }

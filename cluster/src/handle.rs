@@ -359,15 +359,6 @@ impl Events {
         }
     }
 
-    /// The next event, waiting on a thread without a runtime.
-    pub fn next_blocking(&mut self) -> Option<Event> {
-        match self.0.blocking_recv() {
-            Ok(event) => Some(event),
-            Err(broadcast::error::RecvError::Lagged(_)) => Some(Event::Reloaded),
-            Err(broadcast::error::RecvError::Closed) => None,
-        }
-    }
-
     /// The next event if there is one.
     pub fn try_next(&mut self) -> Option<Event> {
         match self.0.try_recv() {

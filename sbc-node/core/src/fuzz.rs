@@ -114,7 +114,7 @@ fn look_at_everything(m: &Message) {
         && let Ok(parts) = sip::parse_multipart(&kind, m.body())
     {
         for part in parts {
-            let _ = (part.content_type(), part.disposition());
+            let _ = part.content_type();
         }
     }
 }
@@ -221,15 +221,13 @@ pub fn fuzz_uri(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let Ok(uri) = UriRef::parse(text) else { return };
     assert!(uri.is_equivalent(&uri), "{text:?}");
-    let _ = (uri.telephone_number(), uri.ip(), uri.is_loose(), uri.user_decoded());
+    let _ = (uri.ip(), uri.is_loose(), uri.user_decoded());
     let owned = uri.to_uri();
     assert_eq!(owned.view(), uri);
     if uri.is_sip() {
         let changed = owned.with_user(Some("a b@c")).expect("any user can be set");
         assert_eq!(changed.view().user_decoded(), "a b@c");
         assert_eq!((changed.view().host(), changed.view().port()), (uri.host(), uri.port()));
-        let changed = owned.with_host("2001:db8::1", Some(5070)).expect("any address can be set");
-        assert_eq!(changed.view().user(), uri.user());
         let plain = owned.without_param("lr").expect("parameters can be taken out");
         assert!(!plain.view().is_loose());
         assert!(Uri::parse(plain.as_str()).is_ok());

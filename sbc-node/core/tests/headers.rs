@@ -77,7 +77,7 @@ fn via() {
     let seen: Vec<_> = vias.iter().map(|v| (v.transport, v.host, v.port)).collect();
     let last = ("UDP", "192.0.2.1", None);
     assert_eq!(seen, [("TCP", "[2001:db8::9]", Some(5070)), ("UDP", "h", None), last]);
-    assert!(vias[0].wants_rport() && vias[0].branch() == "z9hG4bK9");
+    assert!(vias[0].params.get("rport") == Some("") && vias[0].branch() == "z9hG4bK9");
     assert_eq!(vias[1].received(), "192.0.2.9".parse().ok());
 }
 
@@ -267,7 +267,11 @@ fn event_and_subscription_state() {
     let read = |m: &Message| {
         let state =
             m.first::<SubscriptionState<'_>>(H::SubscriptionState).expect("x").expect("one");
-        (state.is_terminated(), state.reason.map(str::to_owned), state.retry_after_s)
+        (
+            state.state.eq_ignore_ascii_case("terminated"),
+            state.reason.map(str::to_owned),
+            state.retry_after_s,
+        )
     };
     let value = "Terminated;reason=probation;retry-after=30";
     let found = one(&["Subscription-State"], H::SubscriptionState, value, read);

@@ -32,8 +32,6 @@ mod publication;
 mod replicated;
 mod resource;
 mod stats;
-#[cfg(test)]
-mod tests;
 mod watcher;
 pub(crate) mod xml;
 

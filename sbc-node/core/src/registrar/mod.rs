@@ -334,7 +334,8 @@ impl Registrar {
 
     /// The contacts of the user `user@host`, best first. Routing passes the parts after number
     /// translation.
-    pub fn locate_user(
+    #[cfg(test)]
+    pub(crate) fn locate_user(
         &self,
         now: Instant,
         user: &str,

@@ -28,14 +28,6 @@ impl<'a> Origin<'a> {
         let address = next()?;
         Some(Origin { username, session_id, version, address_type, address })
     }
-
-    /// Whether both name the same version of the same session (RFC 3264 §8): nothing has changed.
-    pub fn same_version(&self, other: &Origin<'_>) -> bool {
-        self.session_id == other.session_id
-            && self.version == other.version
-            && self.username == other.username
-            && self.address == other.address
-    }
 }
 
 /// The address at which a stream is received, from `c=`.

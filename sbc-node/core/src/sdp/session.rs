@@ -1,6 +1,5 @@
 //! A whole SDP: session lines, media sections, and the streams that they describe.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
@@ -181,12 +180,6 @@ impl<'a> Sdp<'a> {
         value.push(' ');
         push_net_address(&mut value, address);
         line::set(&mut self.session, Line::new(b'o', value));
-    }
-
-    /// Replaces `s=`.
-    pub fn set_session_name(&mut self, name: &'a str) {
-        let name = if name.is_empty() { "-" } else { name };
-        line::set(&mut self.session, Line::new(b's', Cow::Borrowed(name)));
     }
 
     /// Replaces every `c=`: at session level, and in sections that have their own.

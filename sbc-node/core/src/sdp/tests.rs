@@ -234,11 +234,11 @@ fn rfc3264_6_answers_must_match() {
 #[test]
 fn text_that_we_set_cannot_break_a_line() {
     let mut sdp = Sdp::parse(OFFER.as_bytes()).expect("offer");
-    sdp.set_session_name("x\r\na=evil");
+    sdp.set_origin("x\r\na=evil", 1, 1, [192, 0, 2, 1].into());
     let media = sdp.media_mut().first_mut().expect("audio");
     media.push_attribute("label", "1\r\nm=audio 1 RTP/AVP 0");
     let text = sdp.to_string();
-    assert!(text.contains("s=x  a=evil\r\n"));
+    assert!(text.contains("o=x  a=evil 1 1 "));
     assert_eq!(text.matches("\r\nm=").count(), 4);
 }
 

@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::name::HeaderName;
 use super::scan::{is_token, trim, unquote};
-use super::value::{ContentType, Disposition, FromValue};
+use super::value::{ContentType, FromValue};
 
 /// Most parts that are read. A nested multipart counts as one part; the caller may open it.
 const PARTS_MAX: usize = 16;
@@ -57,10 +57,6 @@ impl<'a> Part<'a> {
     /// Content-Type; `None` if there is none (`text/plain` is not assumed).
     pub fn content_type(&self) -> Option<ContentType<'a>> {
         self.header("Content-Type").and_then(|v| ContentType::from_value(v).ok())
-    }
-
-    pub fn disposition(&self) -> Option<Disposition<'a>> {
-        self.header("Content-Disposition").and_then(|v| Disposition::from_value(v).ok())
     }
 }
 
@@ -204,7 +200,7 @@ mod tests {
         assert!(sdp.content_type().is_some_and(|t| t.is_sdp()));
         assert_eq!(sdp.body, b"v=0\r\n");
         assert_eq!(isup.body, b"\x01\0\r\n\x02");
-        assert_eq!(isup.disposition().map(|d| (d.kind, d.optional)), Some(("signal", true)));
+        assert_eq!(isup.header("Content-Disposition"), Some("signal; handling=optional"));
         let (kind, body) = write_multipart("mixed", "zz", &parts);
         let again = parse_multipart(&ContentType::from_value(&kind).expect("type"), &body)
             .expect("own output");

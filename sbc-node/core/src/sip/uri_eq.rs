@@ -1,6 +1,5 @@
 //! Comparison of URIs (RFC 3261 §19.1.4, RFC 3966 §5), and changed copies of them.
 
-use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use super::scan::{is_user_byte, percent_decode};
@@ -92,20 +91,6 @@ impl UriRef<'_> {
         digits(self.user().unwrap_or("")) == digits(other.user().unwrap_or(""))
             && params(self) == params(other)
     }
-
-    /// The telephone number in a tel URI, or in a user part that is one (RFC 3261 §19.1.6), without
-    /// separators, parameters and password. `None` if it is not a number.
-    pub fn telephone_number(&self) -> Option<Cow<'_, str>> {
-        let user = self.user_decoded();
-        let number = user.split(';').next().unwrap_or("");
-        let plain = number.strip_prefix('+').unwrap_or(number);
-        let legal =
-            |b: u8| b.is_ascii_digit() || matches!(b, b'*' | b'#' | b'-' | b'.' | b'(' | b')');
-        if !plain.bytes().any(|b| b.is_ascii_digit()) || !plain.bytes().all(legal) {
-            return None;
-        }
-        Some(Cow::Owned(digits(number)))
-    }
 }
 
 /// A telephone number without visual separators (RFC 3966 §5.1.1).
@@ -165,27 +150,6 @@ impl Uri {
         }
         let user = user.filter(|u| !u.is_empty()).map(escape_user);
         rebuild(&view, user.as_deref(), view.host(), view.port(), view.params().0)
-    }
-
-    /// This URI at another host.
-    ///
-    /// # Errors
-    /// [`ValueError`] if the result is not a URI.
-    pub fn with_host(&self, host: &str, port: Option<u16>) -> Result<Uri, ValueError> {
-        let view = self.view();
-        rebuild(&view, view.user(), host, port, view.params().0)
-    }
-
-    /// This URI with a parameter set. An empty value writes the name alone.
-    ///
-    /// # Errors
-    /// [`ValueError`] if the result is not a URI.
-    pub fn with_param(&self, name: &str, value: &str) -> Result<Uri, ValueError> {
-        let stripped = self.without_param(name)?;
-        let view = stripped.view();
-        let separator = if value.is_empty() { "" } else { "=" };
-        let params = format!("{};{name}{separator}{value}", view.params().0);
-        rebuild(&view, view.user(), view.host(), view.port(), &params)
     }
 
     /// This URI without a parameter.
@@ -314,39 +278,12 @@ mod tests {
         );
         assert_eq!(text(uri.with_user(None)), "sips:h.example:5061;transport=tcp;lr?Subject=x");
         assert_eq!(
-            text(uri.with_host("2001:db8::1", None)),
-            "sips:bob@[2001:db8::1];transport=tcp;lr?Subject=x"
-        );
-        assert_eq!(
             text(uri.without_param("LR")),
             "sips:bob@h.example:5061;transport=tcp?Subject=x"
         );
-        assert_eq!(
-            text(uri.with_param("transport", "ws")),
-            "sips:bob@h.example:5061;lr;transport=ws?Subject=x"
-        );
         assert_eq!(text(Uri::sip(Some("+1"), "192.0.2.1", Some(5080))), "sip:+1@192.0.2.1:5080");
         assert!(Uri::sip(None, "bad host", None).is_err());
-        assert!(uri.with_param("x", "a b\r\nEvil: 1").is_err());
         let tel = Uri::parse("tel:+1-2;ext=3").expect("tel");
         assert_eq!(text(tel.with_user(Some("+44"))), "tel:+44;ext=3");
-    }
-
-    #[test]
-    fn telephone_numbers() {
-        for (uri, number) in [
-            ("tel:+1-201-555-0123;ext=9", Some("+12015550123")),
-            ("sip:+1(201)555@h;user=phone", Some("+1201555")),
-            ("sip:00441%32;phone-context=+1@h", Some("004412")),
-            ("sip:*31%23@h", Some("*31#")),
-            ("sip:bob@h", None),
-            ("sip:h", None),
-        ] {
-            assert_eq!(
-                UriRef::parse(uri).expect(uri).telephone_number().as_deref(),
-                number,
-                "{uri}"
-            );
-        }
     }
 }

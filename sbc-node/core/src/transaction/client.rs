@@ -253,7 +253,8 @@ impl<O: Copy> TransactionLayer<O> {
     }
 
     /// Whether a client transaction still exists.
-    pub fn is_client_alive(&self, id: ClientId) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_client_alive(&self, id: ClientId) -> bool {
         self.clients.check(id.index, id.generation).is_some()
     }
 

@@ -224,12 +224,6 @@ pub struct SubscriptionState<'a> {
     pub retry_after_s: Option<u32>,
 }
 
-impl SubscriptionState<'_> {
-    pub fn is_terminated(&self) -> bool {
-        self.state.eq_ignore_ascii_case("terminated")
-    }
-}
-
 impl<'a> FromValue<'a> for SubscriptionState<'a> {
     fn from_value(text: &'a str) -> Result<Self, ValueError> {
         let (state, params) = token_with_params(text)?;
@@ -366,7 +360,7 @@ mod tests {
         assert_eq!((event.package, event.id()), ("refer", Some("93809824")));
         let state = SubscriptionState::from_value("terminated;reason=noresource;retry-after=5")
             .expect("state");
-        assert!(state.is_terminated());
+        assert!(state.state.eq_ignore_ascii_case("terminated"));
         assert_eq!(
             (state.reason, state.retry_after_s, state.expires_s),
             (Some("noresource"), Some(5), None)

@@ -56,11 +56,6 @@ impl<'a> Via<'a> {
         self.params.get("received").and_then(parse_ip)
     }
 
-    /// Whether the client asks for a symmetric response (RFC 3581 §3): `rport` with no value.
-    pub fn wants_rport(&self) -> bool {
-        self.params.get("rport") == Some("")
-    }
-
     /// The value of `rport`, when it has one.
     pub fn rport(&self) -> Option<u16> {
         self.params.get("rport").and_then(number).and_then(|n| u16::try_from(n).ok())
@@ -260,11 +255,11 @@ mod tests {
     #[test]
     fn rfc3581_and_rfc5118_received() {
         let via = Via::from_value("SIP/2.0/UDP h;rport;received=[2001:db8::9]").expect("via");
-        assert!(via.wants_rport());
+        assert_eq!(via.params.get("rport"), Some(""));
         assert_eq!(via.received(), "2001:db8::9".parse().ok());
         let via = Via::from_value("SIP/2.0/UDP h;received=2001:db8::9;rport=99;branch=z9hG4bK")
             .expect("via");
-        assert_eq!((via.rport(), via.wants_rport(), via.has_cookie()), (Some(99), false, false));
+        assert_eq!((via.rport(), via.has_cookie()), (Some(99), false));
         assert_eq!(via.received(), "2001:db8::9".parse().ok());
     }
 }
