@@ -183,6 +183,7 @@ impl Handle {
             interface: address.interface,
             rtp: new.rtp,
             dscp: address.dscp.of(kind),
+            taken: new.taken,
             sockets: pair.sockets,
             cell: cell.clone(),
         }));

@@ -8,6 +8,7 @@ use std::time::Instant;
 use media_types::Side;
 
 use super::flow_state::FlowState;
+use super::inherited::InheritedFlow;
 use super::session::{SideState, Stream};
 use super::work::Work;
 use super::{Engine, NO_SHARD, Output};
@@ -38,9 +39,19 @@ impl Engine {
         let (mut requested, mut provisional) = (false, false);
         for (index, stream) in (0u8..).zip(session.slots_mut()) {
             let Some(stream) = stream.filter(|stream| !stream.dropped) else { continue };
+            let is_signalled = Side::BOTH.iter().all(|side| stream.side(*side).has_remote());
             for (from, component) in DIRECTIONS {
                 let flow_id = FlowId { session: id, stream: index, from, component };
                 let wanted = wanted(now, stream, flow_id, &offload);
+                if component == Component::Rtp && (is_signalled || install) {
+                    let inherited = &mut stream.side_mut(from).inherited;
+                    if inherited.is_outdated_by(wanted.as_ref().ok()) {
+                        self.outputs.push_back(Output::Flow(FlowChange::Remove(flow_id.standby())));
+                    } else if install {
+                        // The kernel relay replaces it by the flow that is installed below.
+                        inherited.end();
+                    }
+                }
                 provisional |= stream.side(from).latch.closes().is_some_and(|at| at > now);
                 let flow = stream.side_mut(from).flow_mut(component);
                 let (change, path) = flow.steer(now, flow_id, wanted, install);
@@ -66,11 +77,26 @@ impl Engine {
                 continue;
             };
             for (from, component) in DIRECTIONS {
-                if stream.side_mut(from).flow_mut(component).withdraw() {
-                    let flow_id = FlowId { session: id, stream: index, from, component };
+                let flow_id = FlowId { session: id, stream: index, from, component };
+                let side = stream.side_mut(from);
+                if side.flow_mut(component).withdraw() {
                     self.outputs.push_back(Output::Flow(FlowChange::Remove(flow_id)));
                 }
+                if component == Component::Rtp && side.inherited.end() {
+                    self.outputs.push_back(Output::Flow(FlowChange::Remove(flow_id.standby())));
+                }
             }
+        }
+    }
+
+    /// Makes a session responsible for the standby flows of a stream that it takes over.
+    pub(super) fn inherit(&mut self, id: SessionId, index: u8) {
+        if !self.kernel || self.is_dormant(id) {
+            return;
+        }
+        let Some(stream) = self.session_mut(id).and_then(|s| s.stream_mut(index)) else { return };
+        for side in Side::BOTH {
+            stream.side_mut(side).inherited = InheritedFlow::Restoring;
         }
     }
 

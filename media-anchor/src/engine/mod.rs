@@ -30,6 +30,9 @@ mod flows;
 mod forks;
 pub(crate) mod fuzz;
 mod handshake;
+mod inherited;
+#[cfg(test)]
+mod inherited_tests;
 #[cfg(test)]
 mod model_tests;
 mod mos;
@@ -186,6 +189,11 @@ pub(crate) enum Command {
         /// The address is a media port of another session of this node.
         linked: bool,
         relearn: bool,
+    },
+    /// The stream comes from another node, so the kernel may have standby flows for it.
+    Inherit {
+        id: SessionId,
+        stream: u8,
     },
     /// Restores the source that another node had latched. `Remote` follows.
     Restore {
@@ -414,6 +422,7 @@ impl Engine {
                 let change = |side: &mut SideState| side.signal(&remote, linked, relearn);
                 self.remote(now, id, stream, side, change);
             }
+            Command::Inherit { id, stream } => self.inherit(id, stream),
             Command::Restore { id, stream, side, latched } => {
                 if let Some(stream) = self.session_mut(id).and_then(|s| s.stream_mut(stream)) {
                     stream.side_mut(side).restore(latched);

@@ -9,9 +9,8 @@ use media_types::{Digit, Processing, Side};
 use super::mos::KernelStats;
 use super::session::Stream;
 use super::work::{Done, StreamContext, Work};
-use super::{At, Engine, NO_SHARD, Output, Process};
-use crate::ids::{Component, SessionId};
-use crate::offload::{FlowChange, FlowId};
+use super::{At, Engine, Process};
+use crate::ids::SessionId;
 
 impl Engine {
     /// The time at which [`Engine::pace`] must be called next.
@@ -30,7 +29,7 @@ impl Engine {
         }
     }
 
-    /// Takes the result of an [`Output::Job`].
+    /// Takes the result of an [`Output::Job`](super::Output::Job).
     pub(crate) fn done(&mut self, now: Instant, done: Done) {
         if let Some(slot) = self.slot(done.place.session) {
             self.work(now, slot, done.place.stream, |work, site| work.done(site, done));
@@ -63,22 +62,6 @@ impl Engine {
         stream.name_codec(side, &processing.formats);
         stream.work.get_or_insert_with(|| Box::new(Work::new(now, seed)));
         self.work(now, slot, index, |work, site| work.set(site, side, processing, taken));
-        let stream = self.session_mut(id).and_then(|session| session.stream_mut(index));
-        if taken && stream.is_some_and(|stream| stream.takes_packets()) {
-            self.end_standby(id, index);
-        }
-    }
-
-    /// Removes the standby flows of a stream that was taken over. They would relay its packets
-    /// unprocessed for some seconds.
-    fn end_standby(&mut self, session: SessionId, stream: u8) {
-        if !self.kernel || self.session_mut(session).is_none_or(|known| known.shard == NO_SHARD) {
-            return;
-        }
-        for from in Side::BOTH {
-            let id = FlowId { session, stream, from, component: Component::Rtp };
-            self.outputs.push_back(Output::Flow(FlowChange::Remove(id.standby())));
-        }
     }
 
     pub(super) fn press(

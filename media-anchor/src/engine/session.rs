@@ -9,6 +9,7 @@ use media_types::{Remote, Side, StreamKind};
 
 use super::dtmf::EventTranslator;
 use super::flow_state::FlowState;
+use super::inherited::InheritedFlow;
 use super::secure::Secure;
 use super::work::Work;
 use super::{At, Bound, Output, Token, Verdict};
@@ -78,6 +79,7 @@ pub(super) struct SideState {
     /// The endpoint's losses while a kernel relay only counts its packets.
     pub(super) estimate: Option<Box<Estimate>>,
     flows: [FlowState; 2],
+    pub(super) inherited: InheritedFlow,
 }
 
 impl Session {
@@ -284,6 +286,11 @@ impl Stream {
 }
 
 impl SideState {
+    /// Whether signalling has described the endpoint, with or without an address.
+    pub(super) fn has_remote(&self) -> bool {
+        self.remote.is_some()
+    }
+
     /// Sends media from another port pair from now on. The former pair stays open.
     pub(super) fn bind(&mut self, bound: Bound) {
         self.spares.extend(self.bound.replace(bound));

@@ -53,6 +53,8 @@ pub(crate) struct NewSide {
     pub(crate) interface: InterfaceId,
     pub(crate) rtp: SocketAddr,
     pub(crate) dscp: Option<u8>,
+    /// The port is that of a call of another node.
+    pub(crate) taken: bool,
     pub(crate) sockets: Sockets,
     pub(crate) cell: Arc<StreamCell>,
 }

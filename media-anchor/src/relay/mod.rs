@@ -414,6 +414,9 @@ impl Relay {
                 cell: new.cell,
             },
         );
+        if new.taken {
+            self.engine.command(now, Command::Inherit { id: new.id, stream: new.stream });
+        }
     }
 
     fn watch(&mut self, port: Port) -> Option<Token> {

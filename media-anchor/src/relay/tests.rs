@@ -39,6 +39,7 @@ fn open(id: u64, ports: [UdpSocket; 2], cell: &Arc<StreamCell>) -> [Message; 3] 
         interface: InterfaceId(0),
         rtp: rtp_addr,
         dscp: None,
+        taken: false,
         sockets: Sockets::Own { rtp, rtcp },
         cell: cell.clone(),
     };

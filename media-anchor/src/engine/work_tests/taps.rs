@@ -158,6 +158,7 @@ fn collected_digits_reach_neither_file_nor_recorder() {
 fn standby_flows_end_when_a_recorded_call_is_taken_over() {
     let mut call = Call::new(KernelStats::Counts);
     let (id, kind, cell) = (call.bench.id(), StreamKind::Audio, call.bench.cell.clone());
+    call.bench.command(Command::Inherit { id, stream: 0 });
     let processing = to_file("a.wav", false);
     let process = Box::new(Process { processing, kind, cell, taken: true, seed: [1, 2] });
     call.bench.command(Command::Process { id, stream: 0, side: Side::A, process });
