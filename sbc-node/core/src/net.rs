@@ -353,13 +353,28 @@ impl Interface {
         Target { local: target.local.or(first), ..target }
     }
 
-    /// Whether a call of an address group can have its media here: its ports would be at an address of
-    /// the group, at one that does not float, or at the first one, as in
+    /// The target as a connection reaches it, which can only begin at an address of this node.
+    pub fn from_here(&self, target: Target) -> Target {
+        Target { local: target.local.filter(|local| self.is_here(local.ip())), ..target }
+    }
+
+    /// Whether no other node holds this address of the interface.
+    pub fn is_here(&self, local: IpAddr) -> bool {
+        !self.listeners.iter().any(|l| l.local.ip() == local && self.elsewhere.has(l.group))
+    }
+
+    /// The group of the media address for a call of an address group: the same group, else 0 for an
+    /// address that does not float, else the first one, as in
     /// [`SideSpec::group`](crate::media::SideSpec::group).
-    pub fn has_media_for(&self, group: u32) -> bool {
+    pub fn media_group(&self, group: u32) -> u32 {
         let groups = &self.media_groups;
-        groups.contains(&group)
-            || groups.contains(&0)
-            || groups.first().is_none_or(|first| !self.elsewhere.has(*first))
+        let fitting = [group, 0].into_iter().find(|group| groups.contains(group));
+        fitting.or(groups.first().copied()).unwrap_or(0)
+    }
+
+    /// Whether a call of an address group can have its media on this node.
+    pub fn has_media_for(&self, group: u32) -> bool {
+        let media = self.media_group(group);
+        media == group || !self.elsewhere.has(media)
     }
 }

@@ -140,6 +140,7 @@ fn went_by(dest: &Destination, flow: &Flow) -> bool {
             *interface == flow.interface
                 && target.transport == flow.transport
                 && target.addr == flow.remote
+                && target.local.is_none_or(|local| local.ip() == flow.local.ip())
         }
     }
 }

@@ -4,10 +4,11 @@
 //! No thread ever waits here: with a full queue, the sender gets its item back, or its task waits.
 
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, Sender, SyncSender, TrySendError, sync_channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -39,6 +40,9 @@ pub enum Parcel {
     KeepOpen { conn: ConnId, until: Instant },
     /// An ICMP error that matches no datagram of the shard that received it.
     Unreached(Unreached),
+    /// These floating addresses leave the node, so their connections end. This comes after the last
+    /// messages that other shards send on them. The shard drops `done` afterwards.
+    Disconnect { addresses: Arc<[IpAddr]>, done: Sender<usize> },
 }
 
 #[derive(Debug)]

@@ -432,6 +432,10 @@ impl<M: Machine> Shard<M> {
                 }
                 Parcel::KeepOpen { conn, until } => self.tcp.keep_open(conn, until),
                 Parcel::Unreached(error) => self.unreached(&error),
+                Parcel::Disconnect { addresses, done } => {
+                    self.disconnect(&addresses, now);
+                    drop(done);
+                }
             }
         }
         self.taken += commands + inputs + parcels;

@@ -1,7 +1,7 @@
 //! Sends a shard's messages: chooses the socket or connection and reports failures. Messages are
 //! queued here and leave in batches at the end of a wake-up.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -127,14 +127,14 @@ impl<M: Machine> Shard<M> {
             }
             Transport::Tcp | Transport::Tls => {
                 let domain = self.front.domain(target.domain);
-                let shared = self.transport.shared.find(interface, &target, domain.as_deref());
-                if let Some((flow, conn)) = shared.and_then(|flow| Some((flow, flow.conn?))) {
+                let from = self.interfaces.iter().find(|i| i.id == interface);
+                let from = from.ok_or(SendError::Unreachable)?;
+                let target = from.from_here(target);
+                let known = self.tcp.find(from, &target, domain.as_deref());
+                if let Some(flow @ Flow { conn: Some(conn), .. }) = known {
                     return self.send_conn(conn, flow, data, token);
                 }
-                let conn = match self.tcp.find(interface, target) {
-                    Some(conn) => conn,
-                    None => self.open_conn(interface, target, domain.as_deref(), now)?,
-                };
+                let conn = self.open_conn(interface, target, domain.as_deref(), now)?;
                 self.tcp.send(conn, data, token, self.index)
             }
             Transport::Ws | Transport::Wss => Err(SendError::Unreachable),
@@ -144,7 +144,15 @@ impl<M: Machine> Shard<M> {
     /// Keeps the connection to a server open that has accepted a registration.
     pub(super) fn keep(&mut self, interface: InterfaceId, target: Target, until: Instant) {
         let domain = self.front.domain(target.domain);
-        self.tcp.keep(interface, target, domain.as_deref(), until);
+        if let Some(interface) = self.interfaces.iter().find(|i| i.id == interface) {
+            self.tcp.keep(interface, interface.from_here(target), domain.as_deref(), until);
+        }
+    }
+
+    /// Sends all that is queued, and closes the connections at these local addresses.
+    pub(super) fn disconnect(&mut self, addresses: &[IpAddr], now: Instant) {
+        self.flush(now);
+        self.tcp.close_at(addresses, now, &self.stats);
     }
 
     /// The address from which an interface sends to `target`: that of the listener which the

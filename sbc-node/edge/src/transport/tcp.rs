@@ -5,6 +5,7 @@
 //! are queued and leave with one `writev` at the end of a wake-up. The layers between a socket
 //! and SIP are in `conn.rs`.
 
+mod index;
 mod listen;
 
 use std::collections::VecDeque;
@@ -17,8 +18,9 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use media_sockets::{Interest, Poller};
 use sbc_core::contract::{SendError, SendToken};
-use sbc_core::net::{ConnId, DomainId, Flow, InterfaceId, Target, TlsFault, Transport};
+use sbc_core::net::{ConnId, Flow, Interface, InterfaceId, Target, TlsFault, Transport};
 
+use index::{ConnIndex, Opener};
 use listen::Listener;
 
 use super::conn::{Beginning, Conn, ConnEvent, Fault, PONG, Serves, alias, used_at_close};
@@ -64,21 +66,13 @@ pub enum TcpEvent {
     },
 }
 
-/// The key of a connection: its remote address, transport, and the domain for which it was opened.
-type Key = (InterfaceId, Transport, SocketAddr, DomainId);
-
-fn plain(flow: &Flow) -> Key {
-    (flow.interface, flow.transport, flow.remote, DomainId::default())
-}
-
 /// Every TCP socket of one shard.
 pub struct Tcp {
     shard: u64,
     settings: Settings,
     listeners: Vec<Option<Listener>>,
     conns: HashMap<ConnId, Conn>,
-    /// The newest usable connection to a remote address.
-    by_remote: HashMap<Key, ConnId>,
+    by_remote: ConnIndex,
     next: u64,
     waiting: IncompleteMessages,
     dirty: Vec<ConnId>,
@@ -105,7 +99,7 @@ impl Tcp {
             settings,
             listeners: Vec::new(),
             conns: HashMap::new(),
-            by_remote: HashMap::new(),
+            by_remote: ConnIndex::default(),
             next: 1,
             waiting: IncompleteMessages::default(),
             dirty: Vec::new(),
@@ -134,24 +128,27 @@ impl Tcp {
         self.conns.values().all(Conn::is_idle)
     }
 
-    /// The existing connection of this shard on which to send to a target, opened by either side. A
-    /// TLS connection carries requests for a domain only if it was opened for that domain.
-    pub fn find(&self, interface: InterfaceId, target: Target) -> Option<ConnId> {
-        let key = (interface, target.transport, target.addr, target.domain);
-        self.by_remote.get(&key).copied()
+    /// The existing connection on which to send to a target: one that all shards share, or else one
+    /// of this shard. It is never at an address that another node holds.
+    pub fn find(&self, interface: &Interface, target: &Target, domain: Option<&str>) -> Option<Flow> {
+        let shared = self.settings.shared.find(interface.id, target, domain);
+        if let Some(flow) = shared.filter(|flow| interface.is_here(flow.local.ip())) {
+            return Some(flow);
+        }
+        let id = self.by_remote.find(interface, target)?;
+        self.conns.get(&id).map(|conn| conn.flow)
     }
 
     /// Keeps the connection to a server open, and lets all shards send by it: a registration of
     /// this node was made by it, so the server sends calls by it and may accept them only there.
     pub fn keep(
         &mut self,
-        interface: InterfaceId,
+        interface: &Interface,
         target: Target,
         domain: Option<&str>,
         until: Instant,
     ) {
-        let shared = self.settings.shared.find(interface, &target, domain);
-        let id = shared.and_then(|flow| flow.conn).or_else(|| self.find(interface, target));
+        let id = self.find(interface, &target, domain).and_then(|flow| flow.conn);
         // A connection that the peer has opened to another shard is the peer's to keep.
         let Some(conn) = id.and_then(|id| self.conns.get_mut(&id)) else { return };
         conn.needed_until = Some(until);
@@ -211,9 +208,7 @@ impl Tcp {
         let mut conn = Conn::new(socket, flow, false, now, beginning);
         (conn.connecting, conn.want_write) = (Some(now), true);
         let id = self.insert(conn, now, poller, stats).ok_or(SendError::Full)?;
-        for domain in [to.target.domain, DomainId::default()] {
-            self.by_remote.insert((to.interface, transport, remote, domain), id);
-        }
+        self.by_remote.insert(id, &flow, Opener::Node(to.target.domain));
         Ok(id)
     }
 
@@ -463,7 +458,7 @@ impl Tcp {
             ConnEvent::Source(source, balancer) => {
                 // From now on the client is counted instead of the balancer.
                 let flow = conn.flow;
-                self.forget(id, &Flow { remote: balancer, ..flow });
+                self.by_remote.remove(id, &Flow { remote: balancer, ..flow });
                 self.uncount(balancer.ip());
                 if !self.count(source.ip()) {
                     // It was not counted, so closing it must not change the count.
@@ -487,7 +482,7 @@ impl Tcp {
                 }
                 // Otherwise `Speaks` follows, with the right transport.
                 if self.conns.get(&id).is_some_and(|conn| !conn.is_undecided()) {
-                    self.by_remote.insert(plain(&Flow { remote: source, ..flow }), id);
+                    self.by_remote.insert(id, &Flow { remote: source, ..flow }, Opener::Peer);
                 }
             }
             ConnEvent::Secured => {
@@ -518,7 +513,7 @@ impl Tcp {
                 }
             }
             ConnEvent::Protocol(transport) => {
-                self.by_remote.insert(plain(&Flow { transport, ..conn.flow }), id);
+                self.by_remote.insert(id, &Flow { transport, ..conn.flow }, Opener::Peer);
             }
         }
         true
@@ -672,10 +667,23 @@ impl Tcp {
         }
     }
 
+    /// Closes the connections at addresses that leave this node. Their last messages are read first,
+    /// because a peer repeats nothing that it has sent by a connection.
+    pub fn close_at(&mut self, addresses: &[IpAddr], now: Instant, stats: &ShardStats) {
+        let leaving = self.conns.iter().filter(|(_, conn)| addresses.contains(&conn.flow.local.ip()));
+        for id in leaving.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.read(id, now, stats);
+            if let Some(conn) = self.conns.get_mut(&id) {
+                conn.farewell(None, stats);
+            }
+            self.close(id, SendError::Closed, stats);
+        }
+    }
+
     fn close(&mut self, id: ConnId, error: SendError, stats: &ShardStats) {
         let Some(mut conn) = self.conns.remove(&id) else { return };
         let (flow, users) = (conn.flow, conn.users);
-        self.forget(id, &flow);
+        self.by_remote.remove(id, &flow);
         if conn.shared {
             self.settings.shared.remove(id);
         }
@@ -692,17 +700,6 @@ impl Tcp {
         let _ = conn.socket.shutdown(Shutdown::Both);
         self.events.push_back(TcpEvent::Closed { flow, users });
         stats.connections.set(u64::try_from(self.conns.len()).unwrap_or(u64::MAX));
-    }
-
-    /// Removes a connection from the tables by which it is found.
-    fn forget(&mut self, id: ConnId, flow: &Flow) {
-        if self.by_remote.get(&plain(flow)) == Some(&id) {
-            self.by_remote.remove(&plain(flow));
-        }
-        if flow.transport == Transport::Tls {
-            // Few entries have a named domain, so the table is searched.
-            self.by_remote.retain(|key, at| *at != id || key.3 == DomainId::default());
-        }
     }
 
     fn count(&self, source: IpAddr) -> bool {

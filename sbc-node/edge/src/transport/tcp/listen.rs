@@ -12,7 +12,7 @@ use socket2::Socket;
 
 use super::super::conn::{Beginning, Conn, Serves, accepting};
 use super::super::sockopt;
-use super::{SWEEP_EVERY, Tcp, plain};
+use super::{Opener, SWEEP_EVERY, Tcp};
 use crate::telemetry::shard_stats::ShardStats;
 
 /// Connections accepted per listener and wake-up.
@@ -191,7 +191,7 @@ impl Tcp {
                 }
             }
             if let (Some(id), false) = (id, shared) {
-                self.by_remote.insert(plain(&flow), id);
+                self.by_remote.insert(id, &flow, Opener::Peer);
             }
         }
     }
