@@ -25,6 +25,7 @@ mod leave;
 mod line;
 mod media_security;
 mod members;
+mod moves;
 mod office;
 mod phones;
 mod pods;

@@ -208,11 +208,12 @@ impl Agent {
         panic!("{} saw no {wanted:?} within {within:?}; the last NOTIFY:\n{last}", self.name)
     }
 
-    /// Answers the next INVITE with 180 and leaves it at that.
-    pub fn ring(&mut self) {
+    /// Answers the next INVITE with 180. Returns it and its source, for [`Agent::pick_up`].
+    pub fn ring(&mut self) -> (String, SocketAddr) {
         let (request, from) = self.wait("an INVITE", |m| m.starts_with("INVITE "));
         self.local = format!("{};tag=t{}", header(&request, "To"), self.name);
         self.respond(&request, from, "180 Ringing", "");
+        (request, from)
     }
 
     /// Calls `number` with media at `media`. [`Agent::answered`] waits for the answer.
@@ -259,7 +260,17 @@ impl Agent {
     /// Answers the next INVITE, of a new call or within one; returns the address to which the SBC
     /// wants our media. The ACK comes once the other side has sent its own.
     pub fn answer(&mut self, media: SocketAddr, direction: Direction) -> SocketAddr {
-        let (request, from) = self.wait("an INVITE", |m| m.starts_with("INVITE "));
+        let invite = self.wait("an INVITE", |m| m.starts_with("INVITE "));
+        self.pick_up(invite, media, direction)
+    }
+
+    /// Like [`Agent::answer`], for an INVITE that has come already.
+    pub fn pick_up(
+        &mut self,
+        (request, from): (String, SocketAddr),
+        media: SocketAddr,
+        direction: Direction,
+    ) -> SocketAddr {
         self.call_id = header(&request, "Call-ID").to_owned();
         let mut to = header(&request, "To").to_owned();
         if !to.contains(";tag=") {

@@ -236,7 +236,7 @@ async fn stop(context: &Context) {
     let drain = context.running.load().config.node.drain_time;
     tracing::info!(drain_s = drain.as_secs(), "stopping: new calls get 503");
     context.set_state(NodeState::Stopping);
-    context.shards.broadcast(|| Input::Command(CoreCommand::Drain(true))).await;
+    // A call that begins before the hand-over moves with the others.
     if let Some(cluster) = &context.cluster {
         let moved = cluster.move_away(drain.min(MOVE_TIME)).await;
         tracing::info!(moved, "hand-over of calls and addresses to the other nodes");
@@ -244,6 +244,7 @@ async fn stop(context: &Context) {
             cluster.withdraw_registrations();
         }
     }
+    context.shards.broadcast(|| Input::Command(CoreCommand::Drain(true))).await;
     if !context.shards.calls_gone(Instant::now() + drain).await {
         let left = context.shards.call_count().await;
         tracing::warn!(calls = left, "drain time over: hanging up");

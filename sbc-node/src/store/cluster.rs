@@ -29,6 +29,7 @@ use super::delivery::Delivery;
 use super::holders::{Holder, Holders};
 use super::items::ClusterItems;
 use super::link::{self, LinkStats};
+use super::moved_call::{self, CallOwner};
 use super::registrants;
 use super::replicated_call;
 use super::subscriptions;
@@ -396,6 +397,11 @@ impl Store for ClusterStore {
                 }
             },
             MessageOwner::Node(number) => {
+                match moved_call::owner(&self.handle, &self.delivery, data) {
+                    Some(CallOwner::Here(adopt)) => return Forwarding::Local(Some(adopt)),
+                    Some(CallOwner::Other(owner)) => return self.pass_on(owner, flow, data),
+                    None => {}
+                }
                 let own = self.handle.id();
                 let there = self.handle.read(|tables| link::node(tables, *number));
                 match there.filter(|node| *node != own) {

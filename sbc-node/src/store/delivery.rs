@@ -1,11 +1,13 @@
 //! Delivers inputs to the shards, also when their queues are full for a moment.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, OnceLock};
+use std::net::IpAddr;
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use sbc_core::call_id::CallId;
-use sbc_core::contract::Input;
+use sbc_core::contract::{HandOverRound, Input};
 use sbc_core::ids::ShardHint;
 use sbc_core::media::Anchor;
 use sbc_core::net::Flow;
@@ -91,6 +93,32 @@ impl Delivery {
         }));
         handle.put(job).await;
         receiver.await.ok()
+    }
+
+    /// Starts a round of [`Core::hand_over`] on every shard. Each sends its result to a clone of `done`.
+    pub fn hand_over(&self, groups: &[u32], round: HandOverRound, done: &Sender<usize>) {
+        for handle in &self.shards {
+            let groups = groups.to_vec();
+            let answer = done.clone();
+            let job = Box::new(move |core: &mut Core, now, anchor: &mut dyn Anchor| {
+                // The move may have gone on without this answer.
+                let _ = answer.send(core.hand_over(now, anchor, &groups, round));
+            });
+            if handle.command(Command::Job(job)).is_err() {
+                // A shard with a full queue needs another round.
+                let _ = done.send(1);
+            }
+        }
+    }
+
+    /// Lets every shard close its connections at these addresses. Each drops a clone of `done` then.
+    pub fn disconnect(&self, addresses: &Arc<[IpAddr]>, done: &Sender<usize>) {
+        for handle in &self.shards {
+            let parcel = Parcel::Disconnect { addresses: addresses.clone(), done: done.clone() };
+            // With a full queue the connections stay until they time out, and are not chosen.
+            let _ = handle.parcel(parcel);
+            handle.wake();
+        }
     }
 
     /// Gives `input` to a shard. Drops it if the queue is full, as a datagram may be lost.

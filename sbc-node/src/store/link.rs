@@ -26,6 +26,7 @@ use super::binding::Names;
 use super::cdr_search::CdrSearch;
 use super::cluster::lookup;
 use super::delivery::Delivery;
+use super::moved_call::{self, CallOwner};
 use super::replicated_call::{
     self, RecordError, VERSION, address_in, address_out, transport_in, transport_out,
 };
@@ -144,7 +145,15 @@ impl Link {
                 let mut flow = flow_in(&flow, &self.names)?;
                 flow.conn = Some(remote(from, flow.conn));
                 let shard = self.delivery.shard_of(self.hints.of_message(&message.data).0);
-                Ok(self.delivery.offer_now(shard, Input::Here { flow, data: message.data }))
+                let is_ready = match moved_call::owner(&self.handle, &self.delivery, &message.data)
+                {
+                    Some(CallOwner::Here(adopt)) => self.delivery.offer_now(shard, *adopt),
+                    // The two nodes' tables differ for a moment, and the peer repeats its message.
+                    Some(CallOwner::Other(_)) => false,
+                    None => true,
+                };
+                let here = Input::Here { flow, data: message.data };
+                Ok(is_ready && self.delivery.offer_now(shard, here))
             }
             Body::Transmit(message) => {
                 let flow = message.flow.ok_or(RecordError::Missing("a flow"))?;

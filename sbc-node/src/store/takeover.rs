@@ -19,9 +19,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use super::cluster::call_of;
 use super::delivery::Delivery;
 use super::drain_confirmation::{DrainConfirmation, release_requests};
+use super::group_moves::PATIENCE;
 use super::links::Links;
 use super::rate_limit::RateLimit;
 use super::replicated_call::{self, RecordError};
+use super::shard_groups::ShardGroups;
 use crate::config::{ClusterConfig, FailoverMode, JoinToken, OnQuorumLoss};
 use sbc_edge::floating::{Floating, FloatingError, Lifetime, Placed};
 
@@ -30,6 +32,8 @@ const TICK: Duration = Duration::from_millis(50);
 /// The interval at which to check whether the lease has been confirmed again, which extends the
 /// lifetime of addresses.
 const KEEP: Duration = Duration::from_millis(10);
+/// The interval at which the hand-over of an address group takes its steps.
+const MOVE_STEP: Duration = Duration::from_millis(5);
 /// After this long without a fresh confirmation, an older one is accepted.
 const LATE: Duration = Duration::from_millis(400);
 /// Calls adopted before events and the lease are checked again.
@@ -86,6 +90,7 @@ pub struct Takeover {
     events: Events,
     delivery: Arc<Delivery>,
     floating: Option<Floating>,
+    groups: ShardGroups,
     /// Maximum age of the lease confirmation by which addresses are kept or taken.
     fresh: Duration,
     /// The time at which addresses were last kept or first wanted, and the time at which the
@@ -152,6 +157,7 @@ impl Takeover {
         });
         Ok(Takeover {
             events: handle.subscribe_from_start(),
+            groups: ShardGroups::new(handle.clone(), Arc::clone(&delivery), &config.addresses),
             handle,
             delivery,
             floating,
@@ -191,6 +197,8 @@ impl Takeover {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut keep = interval(KEEP);
         keep.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut step = interval(MOVE_STEP);
+        step.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
@@ -202,11 +210,20 @@ impl Takeover {
                         self.report_majority_lost(true);
                         break;
                     }
+                    self.follow_groups().await;
                     self.event(event).await;
                 }
                 _ = keep.tick(), if self.holds_or_wants() => self.keep().await,
+                _ = step.tick(), if self.groups.is_busy() => {
+                    self.follow_groups().await;
+                    if !self.groups.is_busy() && self.handle.lease_valid() {
+                        self.hand_over().await;
+                        self.confirm_releases().await;
+                    }
+                }
                 _ = tick.tick() => {
                     self.fence().await;
+                    self.follow_groups().await;
                     self.delivery.flush();
                     self.reinvite_some();
                     self.try_keyless();
@@ -255,6 +272,15 @@ impl Takeover {
                 }
             }
         }
+    }
+
+    /// Lets the shards know the address groups of this node, and hand over those that are asked for.
+    async fn follow_groups(&mut self) {
+        // Without a link, no exchange that is under way can end.
+        let has_link = self.stats.link_lost.load(Ordering::Relaxed) == 0;
+        let patience = if has_link { PATIENCE } else { Duration::ZERO };
+        let retake = self.groups.step(self.hands_over(), patience);
+        self.add(retake).await;
     }
 
     fn holds_or_wants(&self) -> bool {
@@ -445,7 +471,15 @@ impl Takeover {
         }
     }
 
-    async fn remove(&mut self, addresses: Vec<String>) {
+    /// Gives up addresses at once, except those that a move asks for: they stay until their calls are
+    /// handed over.
+    async fn remove(&mut self, mut addresses: Vec<String>) {
+        let id = self.handle.id();
+        if self.handle.lease_valid() {
+            self.handle.read(|tables| {
+                addresses.retain(|a| tables.address(a).is_none_or(|row| row.holder != Some(id)));
+            });
+        }
         self.off(&addresses).await;
         self.confirm_releases().await;
     }
@@ -479,7 +513,8 @@ impl Takeover {
     async fn confirm_releases(&mut self) {
         let id = self.handle.id();
         for request in self.handle.read(|tables| release_requests(tables.addresses(), id)) {
-            if self.off(&request.addresses).await
+            if self.groups.may_release(&request.addresses)
+                && self.off(&request.addresses).await
                 && let Err(error) = self.handle.addresses_dropped(request.group, request.at).await
             {
                 tracing::warn!(group = request.group, %error, "the release of addresses was not confirmed: trying again");
@@ -668,11 +703,13 @@ impl Takeover {
     async fn drain(&mut self, drain: u64) {
         tracing::warn!("draining: calls and addresses go to the other nodes");
         self.draining = true;
-        self.delivery.broadcast(|| Input::Command(CoreCommand::Drain(true)));
         self.undrained = Some(drain);
         self.stats.stranded.store(false, Ordering::Relaxed);
+        // First, so that no call at an address that is about to move is refused.
+        self.follow_groups().await;
+        self.delivery.broadcast(|| Input::Command(CoreCommand::Drain(true)));
         self.hand_over().await;
-        if self.undrained.is_some() {
+        if self.undrained.is_some() && !self.hands_over() {
             tracing::warn!(
                 "no other node can take the calls: they stay here until one can, or until they end"
             );
@@ -685,12 +722,9 @@ impl Takeover {
     async fn hand_over(&mut self) {
         let Some(drain) = self.undrained else { return };
         let id = self.handle.id();
-        let (due, may) = self.handle.read(|tables| {
-            let own = tables.node(id).map(|node| (node.state, node.drains));
-            let idle = tables.dialogs_of(id).next().is_none();
-            (own == Some((NodeState::Draining, drain)), others_serve(tables, id) || idle)
-        });
-        if due && !may {
+        let own = self.handle.read(|tables| tables.node(id).map(|node| (node.state, node.drains)));
+        let due = own == Some((NodeState::Draining, drain));
+        if due && !(self.hands_over() && self.groups.may_release(self.places.keys())) {
             return;
         }
         self.undrained = None;
@@ -699,6 +733,17 @@ impl Takeover {
             self.drain_confirmation.begin(drain);
             self.drain_confirmation.send(&self.handle).await;
         }
+    }
+
+    /// Whether a drain asks for all addresses: it has dropped them already, another node can take
+    /// them, or no call needs them.
+    fn hands_over(&self) -> bool {
+        if !self.draining || self.state() != Some(NodeState::Draining) {
+            return false;
+        }
+        let id = self.handle.id();
+        let is_idle = |tables: &Tables| tables.dialogs_of(id).next().is_none();
+        self.undrained.is_none() || self.handle.read(|t| others_serve(t, id) || is_idle(t))
     }
 
     /// Undoes a drain that left calls without a node, because the other nodes began to drain during
@@ -739,54 +784,5 @@ pub fn drained(handle: &Handle) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use sbc_cluster::{Cluster, Config, Timing};
-    use sbc_core::shard::Core;
-
-    use super::*;
-    use sbc_edge::shard::command::Command as ShardCommand;
-    use sbc_edge::shard::queue::{Mailbox, mailbox};
-
-    /// The shard's last command about new calls: `true` refuses them.
-    fn drains(mailbox: &Mailbox<Core>) -> Vec<bool> {
-        let commands = std::iter::from_fn(|| mailbox.next_command());
-        let drain = |command| match command {
-            ShardCommand::Input(Input::Command(CoreCommand::Drain(on))) => Some(on),
-            _ => None,
-        };
-        commands.filter_map(drain).collect()
-    }
-
-    #[tokio::test]
-    async fn a_regained_quorum_reopens_no_node_that_drains_or_stops() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let handle = Cluster::start(Config::new(dir.path(), "n1")).expect("starts");
-        let (shard, mailbox) = mailbox().expect("mailbox");
-        let config = ClusterConfig {
-            data: dir.path().to_owned(),
-            listen: None,
-            advertise: None,
-            join: None,
-            register: None,
-            timing: Timing::DEFAULT,
-            on_quorum_loss: OnQuorumLoss::Reject,
-            failover: FailoverMode::None,
-            early_dialogs: false,
-            reinvite_rate: 1,
-            balance: false,
-            addresses: Vec::new(),
-        };
-        let delivery = Arc::new(Delivery::new(vec![shard]));
-        let mut takeover = Takeover::new(handle.clone(), delivery, &config).expect("no addresses");
-        for (draining, closed) in [(false, false), (true, false), (false, true)] {
-            takeover.draining = draining;
-            takeover.stats.closed.store(closed, Ordering::Relaxed);
-            takeover.event(Event::QuorumLost).await;
-            assert_eq!(drains(&mailbox), [true]);
-            takeover.event(Event::QuorumRegained).await;
-            let reopened = drains(&mailbox) == [false];
-            assert_eq!(reopened, !draining && !closed, "draining {draining}, closed {closed}");
-        }
-        handle.stop();
-    }
-}
+#[path = "takeover_tests.rs"]
+mod tests;

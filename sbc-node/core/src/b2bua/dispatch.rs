@@ -387,21 +387,17 @@ impl Calls {
                 }
             }
             Command::HangupAll => {
+                for group in cx.env.groups.with_suspended() {
+                    self.resume(cx, group, &[]);
+                }
                 let keys: Vec<CallKey> = self.iter().map(|c| c.key).collect();
                 for key in keys {
                     self.with(cx, key, |call, cx| hang_up(call, cx, EndCause::Shutdown));
                 }
             }
-            Command::Forget(id) => {
-                if let Some(key) = self.key_of(*id) {
-                    self.with(cx, key, |call, cx| call.leave(cx));
-                    self.by_id.remove(id);
-                }
-            }
-            Command::TakeOver => {
-                let early = cx.env.config.calls.early_records;
-                cx.env.taking_over_until = early.then(|| cx.now + TAKE_OVER);
-            }
+            Command::Forget(id) => self.forget_call(cx, *id),
+            Command::Group { group, change } => self.group_changed(cx, *group, change),
+            Command::TakeOver => cx.env.taking_over_until = Some(cx.now + TAKE_OVER),
             Command::NoMajority(on) => {
                 cx.env.no_majority = *on;
                 let waits = |call: &&Call| !on && call.up().is_some_and(|up| up.put_off.is_some());

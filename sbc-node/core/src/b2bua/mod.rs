@@ -58,7 +58,7 @@ use offer_answer::{
 pub(crate) use outside::cache;
 pub(crate) use setup::users;
 use setup::{answered, attempt, candidate, failure, invite, outgoing, progress, redirect, stray};
-use takeover::{peers, rebind};
+use takeover::{hand_over, peers, rebind};
 pub(crate) use waiting::{admission, dialog_lookup, user_lookup};
 
 pub use control::Control;
@@ -76,6 +76,7 @@ pub(crate) use env::{
     Bugs, Cache, ClientResult, Cx, Env, InboundRequest, Incoming, Purpose, Refuse, Transactions,
     users_trunk,
 };
+pub(crate) use hand_over::holds_back;
 pub(crate) use hooks::{Running, finish_local};
 pub(crate) use names::{OurNames, begin_own_request, contact as our_contact};
 pub(crate) use peers::{answer_find_peer, peer_connected};

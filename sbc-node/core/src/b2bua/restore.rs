@@ -146,11 +146,14 @@ const VERSION_STEP: u64 = 100;
 impl Calls {
     /// Carries on a call of another node.
     pub(crate) fn adopt(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall, mode: AdoptMode) {
-        if self.find(record.id).is_some() || self.has_ended(record.id) {
+        let is_here = self.find(record.id).is_some() || cx.env.groups.is_suspended(record.id);
+        if is_here || self.has_ended(record.id) {
             return;
         }
         match (&record.early, mode) {
-            (Some(early), AdoptMode::Address) => return self.adopt_early(cx, record, early),
+            (Some(early), AdoptMode::Address) => {
+                return self.adopt_early(cx, record, early, Written::Committed);
+            }
             // The phone's answer would go to the dead node's address.
             (Some(_), AdoptMode::Reinvite) => {
                 cx.env.stats.adopt_failed += 1;
@@ -374,9 +377,10 @@ pub(crate) fn bind_side(
 }
 
 impl Call {
-    /// Opens the media of another node's call whose addresses moved to this node.
-    pub(crate) fn take_media(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
-        self.open_media(cx, record, AdoptMode::Address);
+    /// Opens the media of another node's call whose addresses moved to this node. Returns false if
+    /// it did not get the addresses and ports that the peers know.
+    pub(crate) fn take_media(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) -> bool {
+        self.open_media(cx, record, AdoptMode::Address) == [false; 2]
     }
 
     /// Opens the media of another node's call. Returns for each side whether its peer sends to an

@@ -54,6 +54,8 @@ pub enum EndCause {
     Operator,
     /// The node was stopped and its drain time was over.
     Shutdown,
+    /// The floating address of the call left its node, and the call could not follow.
+    AddressMoved,
     /// Nobody answered in time.
     SetupTimeout,
     /// No target could be reached: names that do not resolve, refused connections.
@@ -91,6 +93,7 @@ impl EndCause {
             EndCause::PeerGone => "a side no longer knows the call or does not answer",
             EndCause::Operator => "ended by an operator",
             EndCause::Shutdown => "the node was stopped",
+            EndCause::AddressMoved => "its address moved to another node, and it could not follow",
             EndCause::SetupTimeout => "nobody answered in time",
             EndCause::Unreachable => "no target could be reached",
             EndCause::Media => "the two sides have no media in common",
@@ -115,6 +118,7 @@ impl EndCause {
             EndCause::PeerGone => "peer-gone",
             EndCause::Operator => "operator",
             EndCause::Shutdown => "shutdown",
+            EndCause::AddressMoved => "address-moved",
             EndCause::SetupTimeout => "setup-timeout",
             EndCause::Unreachable => "unreachable",
             EndCause::Media => "media",

@@ -302,6 +302,8 @@ pub enum Command {
     HangupAll,
     /// Another node carries on this call: drop it without a BYE and without a CDR.
     Forget(CallId),
+    /// A group of floating addresses has come to this node or left it.
+    Group { group: u32, change: GroupChange },
     /// This node is taking over addresses and calls of another node. For a while an INVITE may
     /// belong to a call that is in the replicated state but not yet adopted here.
     TakeOver,
@@ -309,6 +311,27 @@ pub enum Command {
     Drain(bool),
     /// Emit [`Event::Trace`] for each message of this call, or of every new call if `None`.
     Trace { call: Option<CallId>, on: bool },
+}
+
+/// The new place of a group of floating addresses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GroupChange {
+    /// This node holds it. Calls that were suspended for a move go on here.
+    Held,
+    /// This node does not hold it, but may get it back. Its calls stay, and none is answered.
+    Lost,
+    /// Another node holds it. `calls` are those that other nodes have records of, sorted. The group's
+    /// other calls end.
+    Moved { calls: Arc<[CallId]> },
+}
+
+/// A round of [`Core::hand_over`](crate::shard::Core::hand_over).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandOverRound {
+    /// Calls with an exchange or a look-up under way wait for another round.
+    Patient,
+    /// The addresses leave after this round.
+    Last,
 }
 
 /// The direction of a traced message.

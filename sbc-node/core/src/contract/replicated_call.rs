@@ -18,6 +18,7 @@ use crate::dialog::Dialog;
 use crate::media::{Play, Remote, SrtpKeys, StreamKind};
 use crate::net::Transport;
 use crate::routing::RecordPolicy;
+use crate::sip::Message;
 use crate::user_id::UserId;
 
 /// A call as it is replicated. [`ReplicatedCall::early`] is set while it has no final response.
@@ -55,6 +56,21 @@ impl ReplicatedCall {
     /// address of leg A does not float.
     pub fn group(&self) -> u32 {
         if self.a.group == 0 { self.b.group } else { self.a.group }
+    }
+
+    /// Whether a message of this call belongs to the node that owns the record, whichever node began
+    /// its transaction. That node has the transactions of an unanswered call, and acknowledges a
+    /// repeated 2xx to an INVITE that the record knows (RFC 3261 §13.2.2.4).
+    pub fn expects(&self, message: &Message) -> bool {
+        if self.early.is_some() {
+            return true;
+        }
+        let Ok(cseq) = message.cseq() else { return false };
+        let is_ok = message.status().is_some_and(|status| (200..300).contains(&status));
+        let sent = |leg: &&ReplicatedLeg| {
+            *leg.dialog.local_tag == *message.from_tag() && cseq.number <= leg.dialog.local_seq
+        };
+        is_ok && cseq.method == "INVITE" && [&self.a, &self.b].iter().any(sent)
     }
 }
 

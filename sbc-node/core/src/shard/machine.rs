@@ -23,7 +23,7 @@ use crate::b2bua::{
 };
 use crate::call_id::CallId;
 use crate::consult::Reply;
-use crate::contract::{Command, Config, Destination, Event, Input, Output};
+use crate::contract::{Command, Config, Destination, Event, HandOverRound, Input, Output};
 use crate::ids::{Ids, ShardHint};
 use crate::media::Anchor;
 use crate::net::{Flow, InterfaceId};
@@ -87,6 +87,7 @@ impl Core {
             stores: HashMap::new(),
             transfers: Default::default(),
             clock,
+            groups: Default::default(),
             draining: false,
             no_majority: false,
             here: false,
@@ -378,7 +379,8 @@ impl Core {
     }
 
     pub fn stats(&self) -> Stats {
-        Stats { calls: self.calls.len() as u64, ..self.env.stats }
+        let calls = self.calls.len() + self.env.groups.suspended_calls();
+        Stats { calls: calls as u64, ..self.env.stats }
     }
 
     pub fn cache_stats(&self) -> CacheStats {
@@ -412,6 +414,7 @@ impl Core {
             && self.env.recorders.is_empty()
             && self.env.conns.is_empty()
             && self.env.stores.is_empty()
+            && !self.env.groups.has_suspended()
             && self.env.lookups.is_empty()
             && self.env.admission.is_empty()
             && self.env.candidates.is_empty()
@@ -462,6 +465,22 @@ impl Core {
         let result = self.calls.dial(&mut cx, dial);
         self.settle(now, anchor);
         result
+    }
+
+    /// Prepares the calls of address groups for a move: writes and suspends those that ring, and ends
+    /// those that cannot move. Returns the number of calls that need another round. Drain
+    /// [`Core::poll`] afterwards. A [`Command::Group`] ends the move.
+    pub fn hand_over(
+        &mut self,
+        now: Instant,
+        anchor: &mut dyn Anchor,
+        groups: &[u32],
+        round: HandOverRound,
+    ) -> usize {
+        let mut cx = Cx { now, env: &mut self.env, anchor };
+        let waiting = self.calls.hand_over(&mut cx, groups, round);
+        self.settle(now, anchor);
+        waiting
     }
 
     /// Lets a call find a broken invariant, as in production.
@@ -628,6 +647,9 @@ fn dispatch(cx: &mut Cx<'_>, calls: &mut Calls, event: transaction::Event<Purpos
         E::ClientTimeout { owner, .. } => calls.client_failed(cx, owner, None),
         E::ClientTransportError { owner, error, .. } => {
             calls.client_failed(cx, owner, Some(error));
+        }
+        E::ServerTransportError { owner: Some(Purpose::Invite { call, .. }), .. } => {
+            calls.caller_unreachable(cx, call);
         }
         // No action: a final response without ACK, or one that could not be sent, does not concern
         // the call. It has moved on, or its peer will notice.

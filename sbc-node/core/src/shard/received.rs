@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::guarded;
 use super::stateless_register::StatelessRegister;
 use super::stun_pings::StunPings;
-use crate::b2bua::{Cx, Refuse, record_refused, refused};
+use crate::b2bua::{Cx, Refuse, holds_back, record_refused, refused};
 use crate::contract::{Destination, MessageOwner};
 use crate::ids::Branch;
 use crate::net::Flow;
@@ -67,7 +67,10 @@ impl Received {
 }
 
 fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, message: Message) {
-    if let Some(node) = other_node(cx, &message) {
+    if holds_back(cx, &flow, &message) {
+        return;
+    }
+    if let Some(node) = node_of_branch(cx, &message) {
         return cx.find_node(MessageOwner::Node(node), flow, &message);
     }
     if asks_for_its_invite(cx, &message) {
@@ -84,12 +87,17 @@ fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, me
     }
 }
 
-/// The node whose transaction a response answers, if it is another one.
-fn other_node(cx: &Cx<'_>, message: &Message) -> Option<u16> {
+/// The node that sent the request of a response which matches no transaction here. That may be this
+/// node, if the request is an INVITE: its call may have moved away since, or back.
+fn node_of_branch(cx: &Cx<'_>, message: &Message) -> Option<u16> {
     let own = cx.env.config.node.filter(|_| !cx.env.here && !message.is_request())?;
     let branch = Branch::parse(message.via().ok()?.branch().as_bytes())?;
     // A transaction of another node may have been taken over with its call.
-    (branch.node() != own && !cx.env.txn.knows_branch(branch)).then(|| branch.node())
+    if cx.env.txn.knows_branch(branch) {
+        return None;
+    }
+    let is_invite = message.cseq().is_ok_and(|cseq| cseq.method == "INVITE");
+    (branch.node() != own || is_invite).then(|| branch.node())
 }
 
 /// Whether another node may have received the INVITE that this request belongs to: a CANCEL of an

@@ -416,9 +416,13 @@ impl<O: Copy> TransactionLayer<O> {
         let original = original.filter(|print| !self.originals.contains(print));
         let (fresh, actions) = InviteServer::start(&self.config.timers);
         let answered = !provisional.is_empty();
-        let (state, actions) = match answered {
-            true => (InviteServer::Proceeding { answered }, &[][..]),
-            false => (fresh, &actions[..]),
+        let (state, actions) = match (answered, lost) {
+            // This opens the new connection, and shows before the answer whether the caller takes it.
+            (true, true) => {
+                (InviteServer::Proceeding { answered }, &[ist::Action::ResendResponse][..])
+            }
+            (true, false) => (InviteServer::Proceeding { answered }, &[][..]),
+            (false, _) => (fresh, &actions[..]),
         };
         let server = Server {
             owner: None,

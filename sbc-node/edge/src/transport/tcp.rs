@@ -130,7 +130,12 @@ impl Tcp {
 
     /// The existing connection on which to send to a target: one that all shards share, or else one
     /// of this shard. It is never at an address that another node holds.
-    pub fn find(&self, interface: &Interface, target: &Target, domain: Option<&str>) -> Option<Flow> {
+    pub fn find(
+        &self,
+        interface: &Interface,
+        target: &Target,
+        domain: Option<&str>,
+    ) -> Option<Flow> {
         let shared = self.settings.shared.find(interface.id, target, domain);
         if let Some(flow) = shared.filter(|flow| interface.is_here(flow.local.ip())) {
             return Some(flow);
@@ -670,7 +675,8 @@ impl Tcp {
     /// Closes the connections at addresses that leave this node. Their last messages are read first,
     /// because a peer repeats nothing that it has sent by a connection.
     pub fn close_at(&mut self, addresses: &[IpAddr], now: Instant, stats: &ShardStats) {
-        let leaving = self.conns.iter().filter(|(_, conn)| addresses.contains(&conn.flow.local.ip()));
+        let leaving =
+            self.conns.iter().filter(|(_, conn)| addresses.contains(&conn.flow.local.ip()));
         for id in leaving.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.read(id, now, stats);
             if let Some(conn) = self.conns.get_mut(&id) {

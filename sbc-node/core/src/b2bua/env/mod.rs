@@ -4,6 +4,7 @@
 mod bugs;
 mod client_result;
 mod dialog_lookups;
+mod groups;
 mod incoming;
 pub(crate) mod names;
 mod peers;
@@ -16,6 +17,7 @@ mod waiting;
 pub(crate) use bugs::*;
 pub(crate) use client_result::ClientResult;
 pub(crate) use dialog_lookups::*;
+pub(crate) use groups::*;
 pub(crate) use incoming::*;
 pub(crate) use peers::*;
 pub use registers::CacheStats;
@@ -198,6 +200,7 @@ pub(crate) struct Env {
     /// Requests between the calls of transfers.
     pub(crate) transfers: VecDeque<Step>,
     pub(crate) clock: WallClock,
+    pub(crate) groups: AddressGroups,
     pub(crate) draining: bool,
     /// No majority of the cluster confirms this node.
     pub(crate) no_majority: bool,
@@ -443,7 +446,14 @@ impl Cx<'_> {
         interface.listener_for(&dest.target)
     }
 
-    /// Our names by the listener that [`Cx::listener`] returned for this hop.
+    /// The state of the address group at whose address a message arrived.
+    pub(crate) fn group_state(&self, flow: &Flow) -> GroupState {
+        let interface = self.env.config.interfaces.get(usize::from(flow.interface.0));
+        let listener = interface.and_then(|i| i.listeners.iter().find(|l| l.local == flow.local));
+        listener.map_or(GroupState::Here, |listener| self.env.groups.state(listener.group))
+    }
+
+    /// Our names at the listener that [`Cx::listener`] returned for this hop.
     pub(crate) fn names(&self, dest: &PeerPath, listener: &Listener) -> Option<&Names> {
         self.env.names.of(&self.env.config.interfaces, dest.interface, listener)
     }

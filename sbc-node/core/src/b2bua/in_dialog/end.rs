@@ -175,7 +175,9 @@ impl Call {
             Phase::Ending(_) => {}
             Phase::Setup(_) => {
                 let status = match by {
-                    EndedBy::Sbc(EndCause::Operator | EndCause::Shutdown) => 503,
+                    EndedBy::Sbc(
+                        EndCause::Operator | EndCause::Shutdown | EndCause::AddressMoved,
+                    ) => 503,
                     EndedBy::Sbc(EndCause::InternalError) => 500,
                     EndedBy::Caller => 487,
                     EndedBy::Sbc(_) | EndedBy::Callee => 480,

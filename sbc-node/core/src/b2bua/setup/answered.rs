@@ -17,7 +17,7 @@ use crate::b2bua::passing::{Passing, Refusal, Role};
 use crate::b2bua::reason::EndHeaders;
 use crate::b2bua::restore::{answer_record, leg_record};
 use crate::b2bua::stray::hang_up_stray;
-use crate::b2bua::{body, wire};
+use crate::b2bua::{body, hand_over, wire};
 use crate::contract::{CdrAttempt, EndCause, EndedBy, Record, Written};
 use crate::dialog::{self, Dialog, SessionTimer, Wish};
 use crate::media::Side;
@@ -33,6 +33,9 @@ impl Call {
             if !is_answer_in(&committing.b.dialog, message) {
                 hang_up_stray(cx, message, None);
             }
+            return;
+        }
+        if hand_over::refuses_answer(self, cx, number, message) {
             return;
         }
         if let Err(refusal) = self.win(cx, number, message) {
@@ -290,6 +293,16 @@ impl Call {
     ) {
         if replicated {
             self.facts.written = Written::Committed;
+        }
+        let is_held = |setup: &mut Setup| {
+            setup.committing.as_ref().is_some_and(|committing| committing.store == Some(store))
+        };
+        if !replicated
+            && self.setup_mut().is_some_and(is_held)
+            && !hand_over::has_media_addresses(cx, self)
+        {
+            // The next holder of the address does not know this answer.
+            return hand_over::end_without_address(self, cx);
         }
         let Phase::Setup(setup) = &mut self.phase else {
             // Only the first write of a transferred call is waited for after the answer.

@@ -16,7 +16,7 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::early_offer::our_offer;
-use crate::b2bua::env::{Cx, new_call_id};
+use crate::b2bua::env::{Cx, GroupState, new_call_id};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::uas::uas_dialog;
 use crate::b2bua::{users, wire};
@@ -115,8 +115,10 @@ impl First {
         let trunk = users::first_trunk(cx)?.clone();
         let interface = trunk.config.interface;
         let listeners = &cx.env.config.interfaces.iter().find(|i| i.id == interface)?.listeners;
-        let by_udp = listeners.iter().find(|l| l.transport == Transport::Udp);
-        let Listener { transport, local, .. } = *by_udp.or(listeners.first())?;
+        // The call gets its media addresses from the group of this listener.
+        let is_away = |l: &Listener| cx.env.groups.state(l.group) != GroupState::Here;
+        let best = listeners.iter().min_by_key(|l| (is_away(l), l.transport != Transport::Udp));
+        let Listener { transport, local, .. } = *best?;
         let flow = Flow { interface, transport, local, remote: local, conn: None };
         let (name, domain) = aor.rsplit_once('@')?;
         let (called, caller) = (uri_of(aor, domain), uri_of(to, domain));

@@ -6,7 +6,7 @@ use crate::b2bua::call::{
     Call, CallKey, DialogRef, Facts, FraudEntry, Leg, Peer, Phase, Redirections, SdpState, Setup,
 };
 use crate::b2bua::demands::{encoding, not_understood, require};
-use crate::b2bua::env::{Candidate, Cx, Incoming, Refuse};
+use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, Refuse};
 use crate::b2bua::inbound::originator::{Originator, application_for};
 use crate::b2bua::uas::{remote_target, uas_dialog};
 use crate::b2bua::{body, gate, wire};
@@ -109,8 +109,15 @@ pub(crate) fn check(
     let message = incoming.message;
     let policy = &cx.env.config.calls;
     let retry = || policy.retry_after_s.to_string();
-    if cx.env.draining {
-        return Err(Refuse::with(503, "Shutting Down", HeaderName::RetryAfter, retry()));
+    match cx.group_state(&incoming.flow) {
+        GroupState::Here if cx.env.draining => {
+            return Err(Refuse::with(503, "Shutting Down", HeaderName::RetryAfter, retry()));
+        }
+        GroupState::Absent => {
+            return Err(Refuse::with(503, "Address Moved", HeaderName::RetryAfter, retry()));
+        }
+        // A call at an address that is leaving moves with it.
+        GroupState::Here | GroupState::Leaving => {}
     }
     // RFC 3261 §8.2.2.2: the same request came by another path.
     if incoming.merged {

@@ -1,9 +1,9 @@
-//! Unanswered calls as records, and their restoration (`early-dialogs`). If a node dies while a
-//! phone rings, the caller still gets its answer from another node.
+//! Unanswered calls as records, and their restoration: the caller gets its answer from another node.
 //!
-//! A call is written when our INVITE leaves, and when a provisional response or a request in an
-//! early dialog changes what another node would need. Nothing waits for the write. The record has
-//! the same key as that of the answered call, and is deleted when the call ends.
+//! A call is written before its address group moves (`hand_over.rs`). With `early-dialogs` it is also
+//! written when our INVITE leaves, and when a provisional response or a request in an early dialog
+//! changes what another node would need. Nothing waits for the write. The record has the same key as
+//! that of the answered call, and is deleted when the call ends.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -17,6 +17,7 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, Purpose};
+use crate::b2bua::hand_over::end_without_address;
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::b2bua::progress::end_forks;
@@ -45,7 +46,9 @@ impl Call {
     /// Writes a call without a final response, if that is configured.
     pub(crate) fn store_early(&mut self, cx: &mut Cx<'_>) {
         let policy = &cx.env.config.calls;
-        let wanted = policy.early_records && policy.commit_wait.is_some();
+        // A call that has moved has a record in any case, which must not become outdated.
+        let has_record = self.facts.written != Written::Never;
+        let wanted = (policy.early_records || has_record) && policy.commit_wait.is_some();
         let done = |s: &mut Setup| s.early_writes >= WRITES_MAX || s.referred.is_some();
         if !wanted || self.setup_mut().is_none_or(done) {
             return;
@@ -64,7 +67,7 @@ impl Call {
         cx.store(self.key, Record::Call(Box::new(record)), Some(WAIT));
     }
 
-    fn early_record(&mut self, cx: &mut Cx<'_>) -> Option<ReplicatedCall> {
+    pub(super) fn early_record(&mut self, cx: &mut Cx<'_>) -> Option<ReplicatedCall> {
         let Phase::Setup(setup) = &self.phase else { return None };
         let trying = setup.trying.as_ref()?;
         let received = body::sdp(&setup.invite);
@@ -300,6 +303,7 @@ impl Calls {
         cx: &mut Cx<'_>,
         record: &ReplicatedCall,
         early: &ReplicatedSetup,
+        written: Written,
     ) {
         let adopted = ParsedRecord::read(cx, record, early).and_then(|found| {
             let server = AdoptedServer {
@@ -332,9 +336,14 @@ impl Calls {
         };
         cx.env.stats.adopted += 1;
         self.with(cx, key, |call, cx| {
-            call.take_media(cx, record);
+            call.facts.written = written;
+            let has_its_ports = call.take_media(cx, record);
             for ((number, attempt), (branch, by_tcp)) in (1..).zip(&early.attempts).zip(ways) {
                 call.resume_attempt(cx, number, attempt, branch, by_tcp);
+            }
+            // An offer cannot be corrected before its answer (RFC 3264 §4).
+            if !has_its_ports {
+                end_without_address(call, cx);
             }
         });
     }

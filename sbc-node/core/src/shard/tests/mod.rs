@@ -31,6 +31,7 @@ mod interfaces;
 mod limits;
 mod listeners;
 mod media_security;
+mod moves;
 mod moving_legs;
 mod numbers;
 mod offers;

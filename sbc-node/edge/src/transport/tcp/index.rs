@@ -108,7 +108,8 @@ mod tests {
     #[test]
     fn each_address_group_has_its_own_connection_to_a_trunk() {
         let (mut index, interface) = (ConnIndex::default(), interface());
-        let find = |index: &ConnIndex, group| index.find(&interface, &Target::of_flow(&flow(group)));
+        let find =
+            |index: &ConnIndex, group| index.find(&interface, &Target::of_flow(&flow(group)));
         index.insert(ConnId(2), &flow(2), OURS);
         assert_eq!([find(&index, 1), find(&index, 2)], [None, Some(ConnId(2))]);
         index.insert(ConnId(1), &flow(1), OURS);

@@ -1,0 +1,97 @@
+//! The address groups that leave this node or are not on it, and the ringing calls that are on their
+//! way to another node. The operations are in `takeover/hand_over.rs`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hashbrown::{HashMap, HashSet};
+
+use crate::call_id::CallId;
+use crate::contract::ReplicatedCall;
+use crate::net::Flow;
+
+/// Messages that wait for the move of one group. Further ones are dropped.
+const PARKED_MAX: usize = 16_384;
+
+/// The place of an address group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GroupState {
+    Here,
+    /// The addresses are here until the ringing calls are handed over.
+    Leaving,
+    Absent,
+}
+
+/// The ringing calls of a group between their last write and the end of the move.
+#[derive(Debug, Default)]
+pub(crate) struct SuspendedCalls {
+    pub(crate) records: HashMap<CallId, ReplicatedCall>,
+    /// The Call-IDs of their legs.
+    call_ids: HashSet<Arc<str>>,
+    /// Their messages, oldest first.
+    pub(crate) parked: Vec<(Flow, Bytes)>,
+}
+
+/// One shard's view of the address groups. A group without an entry is here.
+#[derive(Debug, Default)]
+pub(crate) struct AddressGroups {
+    states: HashMap<u32, GroupState>,
+    suspended: HashMap<u32, SuspendedCalls>,
+}
+
+impl AddressGroups {
+    pub(crate) fn state(&self, group: u32) -> GroupState {
+        self.states.get(&group).copied().unwrap_or(GroupState::Here)
+    }
+
+    pub(crate) fn set(&mut self, group: u32, state: GroupState) {
+        self.states.insert(group, state);
+    }
+
+    pub(crate) fn suspend(&mut self, record: ReplicatedCall) {
+        let suspended = self.suspended.entry(record.group()).or_default();
+        let attempts = record.early.iter().flat_map(|early| &early.attempts);
+        let legs = attempts.map(|attempt| &attempt.leg).chain([&record.a]);
+        suspended.call_ids.extend(legs.map(|leg| leg.dialog.call_id.clone()));
+        suspended.records.insert(record.id, record);
+    }
+
+    pub(crate) fn is_suspended(&self, call: CallId) -> bool {
+        self.suspended.values().any(|suspended| suspended.records.contains_key(&call))
+    }
+
+    pub(crate) fn has_suspended(&self) -> bool {
+        !self.suspended.is_empty()
+    }
+
+    /// The number of suspended calls, including those that only wait to pass their messages on.
+    pub(crate) fn suspended_calls(&self) -> usize {
+        self.suspended.values().map(|suspended| suspended.records.len().max(1)).sum()
+    }
+
+    /// The groups that have suspended calls.
+    pub(crate) fn with_suspended(&self) -> Vec<u32> {
+        self.suspended.keys().copied().collect()
+    }
+
+    /// Another node has the call now. Its messages still wait, because that node may not know it yet.
+    pub(crate) fn forget(&mut self, call: CallId) {
+        for suspended in self.suspended.values_mut() {
+            suspended.records.remove(&call);
+        }
+    }
+
+    /// Keeps a message until the end of the move. False if it belongs to no suspended call.
+    pub(crate) fn park(&mut self, call_id: &str, flow: Flow, data: &Bytes) -> bool {
+        let mut groups = self.suspended.values_mut();
+        let Some(suspended) = groups.find(|s| s.call_ids.contains(call_id)) else { return false };
+        if suspended.parked.len() < PARKED_MAX {
+            suspended.parked.push((flow, data.clone()));
+        }
+        true
+    }
+
+    pub(crate) fn take_suspended(&mut self, group: u32) -> SuspendedCalls {
+        self.suspended.remove(&group).unwrap_or_default()
+    }
+}

@@ -1,0 +1,330 @@
+//! A call is where its address is: ringing calls follow their address group to another node, and no
+//! call is answered at a media address that this node does not hold.
+//!
+//! ```text
+//! ringing ─ hand_over ─▶ suspended ─ GroupChange::Moved ─▶ the other node adopts its record
+//!                            └────── GroupChange::Held ──▶ this shard adopts it again
+//! ```
+//!
+//! A suspended call is only its record, so nothing can change it after its last write. Its messages
+//! wait, and then go to the node that has the call. A call that cannot move ends while its address is
+//! still here.
+
+use crate::b2bua::call::{Attempt, Call, CallKey, Leg, Phase, Setup};
+use crate::b2bua::calls::Calls;
+use crate::b2bua::env::{Cx, GroupState, PendingAdmission};
+use crate::b2bua::stray::hang_up_stray;
+use crate::call_id::CallId;
+use crate::contract::{
+    EndCause, EndedBy, GroupChange, HandOverRound, Input, Output, Record, Written,
+};
+use crate::net::{Flow, Transport};
+use crate::sip::{Lines, Message, Method};
+
+/// The next step of a call while an address group leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    /// The call needs nothing, or it is answered and moves by the record that it has.
+    Stay,
+    /// An exchange is under way that no record can describe.
+    Wait,
+    Suspend,
+    /// Cancel this attempt, which cannot move. Others can.
+    Cancel(u16),
+    /// Cut the announcement short and send the refusal that follows it.
+    Refuse,
+    End,
+}
+
+impl Calls {
+    /// Suspends or ends the unanswered calls of groups that leave. Returns the number of calls that
+    /// need another round.
+    pub(crate) fn hand_over(
+        &mut self,
+        cx: &mut Cx<'_>,
+        groups: &[u32],
+        round: HandOverRound,
+    ) -> usize {
+        for group in groups {
+            cx.env.groups.set(*group, GroupState::Leaving);
+        }
+        let is_due = |call: &&Call| next_step(cx, call, round) != Step::Stay;
+        let keys: Vec<CallKey> = self.iter().filter(is_due).map(|call| call.key).collect();
+        let waiting = keys.into_iter().filter(|key| !self.hand_over_call(cx, *key, round)).count();
+        if round == HandOverRound::Last {
+            for group in groups {
+                cx.env.groups.set(*group, GroupState::Absent);
+            }
+            return 0;
+        }
+        waiting + waiting_invites(cx)
+    }
+
+    /// Returns false if the call needs another round.
+    fn hand_over_call(&mut self, cx: &mut Cx<'_>, key: CallKey, round: HandOverRound) -> bool {
+        // Each cancelled attempt is gone afterwards, so the loop ends.
+        while let Some(call) = self.get(key) {
+            match next_step(cx, call, round) {
+                Step::Stay => break,
+                Step::Wait => return false,
+                Step::Suspend => self.with(cx, key, suspend),
+                Step::Cancel(number) => self.with(cx, key, |call, cx| cancel(call, cx, number)),
+                Step::Refuse => self.with(cx, key, Call::announced),
+                Step::End => {
+                    self.with(cx, key, end_without_address);
+                    break;
+                }
+            };
+        }
+        true
+    }
+
+    /// Follows an address group to its new place.
+    pub(crate) fn group_changed(&mut self, cx: &mut Cx<'_>, group: u32, change: &GroupChange) {
+        match change {
+            GroupChange::Held => {
+                cx.env.groups.set(group, GroupState::Here);
+                self.resume(cx, group, &[]);
+            }
+            GroupChange::Lost => cx.env.groups.set(group, GroupState::Absent),
+            GroupChange::Moved { calls } => {
+                cx.env.groups.set(group, GroupState::Absent);
+                self.resume(cx, group, calls);
+                self.end_left_behind(cx, group, calls);
+            }
+        }
+    }
+
+    /// Restores the suspended calls of a group that are not among those that have `moved`, and handles
+    /// the messages that have waited.
+    pub(crate) fn resume(&mut self, cx: &mut Cx<'_>, group: u32, moved: &[CallId]) {
+        let suspended = cx.env.groups.take_suspended(group);
+        for (id, record) in suspended.records {
+            if let Some(early) = &record.early
+                && moved.binary_search(&id).is_err()
+            {
+                self.adopt_early(cx, &record, early, Written::Unsure);
+            }
+        }
+        for (flow, data) in suspended.parked {
+            let input = Box::new(Input::Message { flow, data });
+            cx.env.out.push_back(Output::Shard { shard: cx.env.place.0, input });
+        }
+    }
+
+    /// Ends the calls of a group whose media now arrives at a node that has no record of them.
+    fn end_left_behind(&mut self, cx: &mut Cx<'_>, group: u32, moved: &[CallId]) {
+        if !cx.env.config.calls.anchor_media {
+            return;
+        }
+        // A committed call has moved with its record, and `Command::Forget` says so.
+        let is_left = |call: &&Call| {
+            call.facts.written != Written::Committed
+                && group_of(call) == group
+                && legs(call).any(|leg| media_group(cx, leg) == group)
+        };
+        let keys: Vec<CallKey> = self.iter().filter(is_left).map(|call| call.key).collect();
+        for key in keys {
+            match moved.binary_search(&key.id) {
+                Ok(_) => self.forget_call(cx, key.id),
+                Err(_) => drop(self.with(cx, key, end_without_address)),
+            }
+        }
+    }
+
+    /// Drops a call that another node carries on.
+    pub(crate) fn forget_call(&mut self, cx: &mut Cx<'_>, id: CallId) {
+        cx.env.groups.forget(id);
+        if let Some(key) = self.key_of(id) {
+            self.with(cx, key, Call::leave);
+            self.by_id.remove(&id);
+        }
+    }
+
+    /// A response to the caller could not be sent. If the call has lost the caller's connection in a
+    /// takeover and the caller accepts no new one, no answer will reach it either.
+    pub(crate) fn caller_unreachable(&mut self, cx: &mut Cx<'_>, key: CallKey) {
+        let has_lost_connection = |call: &Call| match &call.phase {
+            Phase::Setup(setup) => setup.flow.transport.is_reliable() && setup.flow.conn.is_none(),
+            Phase::Up(_) | Phase::Ending(_) => false,
+        };
+        if self.get(key).is_some_and(has_lost_connection) {
+            self.with(cx, key, end_without_address);
+        }
+    }
+}
+
+/// Takes a message out of the shard's way while its address group moves. Returns true if it did.
+pub(crate) fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
+    if cx.env.groups.has_suspended() {
+        // A flow of another node cannot be passed on to a third one.
+        let conn = if cx.env.here { None } else { flow.conn };
+        let call_id = message.call_id().unwrap_or("");
+        if cx.env.groups.park(call_id, Flow { conn, ..*flow }, message.as_bytes()) {
+            return true;
+        }
+    }
+    // The caller repeats an INVITE over UDP (RFC 3261 §17.1.1.2), and then reaches the next holder.
+    message.method() == Some(&Method::Invite)
+        && flow.transport == Transport::Udp
+        && cx.group_state(flow) != GroupState::Here
+        && message.to_tag().is_none()
+        && !cx.env.txn.is_retransmission(message)
+}
+
+/// Handles the 2xx of an attempt if the call would have no audio, and then returns true.
+pub(crate) fn refuses_answer(call: &mut Call, cx: &mut Cx<'_>, attempt: u16, ok: &Message) -> bool {
+    let Phase::Setup(setup) = &call.phase else { return false };
+    let b = setup.trying.as_ref().and_then(|trying| trying.attempt(attempt)?.leg.as_ref());
+    if b.into_iter().chain([&call.a]).all(|leg| has_media_address(cx, leg)) {
+        return false;
+    }
+    // The record and the address meet on one node, here or elsewhere. The callee repeats its 2xx until
+    // then (RFC 3261 §13.3.1.4).
+    let is_moving = cx.env.groups.state(group_of(call)) == GroupState::Absent;
+    if !(is_moving && call.facts.written == Written::Committed) {
+        hang_up_stray(cx, ok, None);
+        end_without_address(call, cx);
+    }
+    true
+}
+
+/// Whether this node holds the media addresses of all legs.
+pub(crate) fn has_media_addresses(cx: &Cx<'_>, call: &Call) -> bool {
+    legs(call).all(|leg| has_media_address(cx, leg))
+}
+
+pub(crate) fn end_without_address(call: &mut Call, cx: &mut Cx<'_>) {
+    let reason = "SIP;cause=503;text=\"Address moved\"";
+    call.end(cx, EndedBy::Sbc(EndCause::AddressMoved), None, Some(reason));
+}
+
+fn next_step(cx: &Cx<'_>, call: &Call, round: HandOverRound) -> Step {
+    let is_affected =
+        || leaves(cx, call.a.group) || legs(call).any(|leg| leaves(cx, media_group(cx, leg)));
+    match &call.phase {
+        Phase::Setup(setup) if is_affected() => setup_step(cx, call, setup, round),
+        Phase::Up(up) => match up.ok_wait.as_ref().filter(|ok| !ok.in_dialog && is_affected()) {
+            // The ACK has the SDP answer, which only this node could pass on (RFC 3261 §13.2.2.4).
+            Some(ok) if ok.offer_in_ok => round.wait_or(Step::End),
+            Some(_) => round.wait_or(Step::Stay),
+            None => Step::Stay,
+        },
+        Phase::Setup(_) | Phase::Ending(_) => Step::Stay,
+    }
+}
+
+fn setup_step(cx: &Cx<'_>, call: &Call, setup: &Setup, round: HandOverRound) -> Step {
+    if let Some(committing) = &setup.committing {
+        // Its write precedes the move in the log, and the next node repeats such a 2xx.
+        let is_repeated =
+            committing.store.is_some() && setup.offered && setup.flow.transport == Transport::Udp;
+        return round.wait_or(if is_repeated { Step::Stay } else { Step::End });
+    }
+    if setup.refusal.is_some() {
+        return Step::Refuse;
+    }
+    // The call to a transfer target depends on another call, whose record does not know it.
+    if setup.referred.is_some() || !leaves(cx, call.a.group) || !can_move(cx, &call.a) {
+        return Step::End;
+    }
+    let attempts = || setup.trying.iter().flat_map(|trying| &trying.attempts);
+    let is_stuck = |attempt: &Attempt| attempt.leg.as_ref().is_some_and(|leg| !can_move(cx, leg));
+    if let Some(stuck) = attempts().find(|attempt| is_stuck(attempt)) {
+        let has_others = attempts().any(|attempt| !is_stuck(attempt));
+        return if has_others { Step::Cancel(stuck.number) } else { Step::End };
+    }
+    // An attempt without a transaction waits for DNS, the registrar or the script.
+    let sent = attempts().filter(|attempt| attempt.client.is_some()).count();
+    if sent == 0 {
+        round.wait_or(Step::End)
+    } else if sent < attempts().count() || !call.exchanges.is_empty() {
+        round.wait_or(Step::Suspend)
+    } else {
+        Step::Suspend
+    }
+}
+
+impl HandOverRound {
+    fn wait_or(self, last: Step) -> Step {
+        match self {
+            HandOverRound::Patient => Step::Wait,
+            HandOverRound::Last => last,
+        }
+    }
+}
+
+/// Whether the peer of a leg and the next node can reach each other, for signalling and media.
+fn can_move(cx: &Cx<'_>, leg: &Leg) -> bool {
+    let floats = cx.listener(&leg.hop).is_some_and(|listener| listener.group != 0);
+    let media_follows = !cx.env.config.calls.anchor_media || leaves(cx, media_group(cx, leg));
+    // Only the peer can open a WebSocket (RFC 7118 §5), or a connection through its NAT.
+    let accepts_connection = match leg.hop.target.transport {
+        Transport::Udp => true,
+        Transport::Tcp | Transport::Tls => !(leg.by_connection() && leg.trunk.config.symmetric),
+        Transport::Ws | Transport::Wss => false,
+    };
+    floats && media_follows && accepts_connection
+}
+
+/// Writes a ringing call for the last time, and keeps only its record.
+fn suspend(call: &mut Call, cx: &mut Cx<'_>) {
+    let Some(record) = call.early_record(cx) else { return end_without_address(call, cx) };
+    cx.store(call.key, Record::Call(Box::new(record.clone())), None);
+    cx.env.groups.suspend(record);
+    call.leave(cx);
+}
+
+fn cancel(call: &mut Call, cx: &mut Cx<'_>, number: u16) {
+    let client = call.attempt_mut(number).and_then(|attempt| attempt.client);
+    cx.cancel(client, Lines::default());
+    call.attempt_failed(cx, number, 480, None);
+}
+
+/// The number of INVITEs at leaving addresses that wait for a look-up before they become calls.
+fn waiting_invites(cx: &Cx<'_>) -> usize {
+    let screened = cx.env.candidates.new.values().map(|(candidate, _)| &candidate.request);
+    let limited = cx.env.admission.waiting.values().filter_map(|(waiting, _)| match waiting {
+        PendingAdmission::Invite(candidate) => Some(&candidate.request),
+        PendingAdmission::Forwarded(_) => None,
+    });
+    let looked_up = cx.env.lookups.users.values().map(|(request, _)| request);
+    screened
+        .chain(limited)
+        .chain(looked_up)
+        .filter(|request| request.message.method() == Some(&Method::Invite))
+        .filter(|request| cx.group_state(&request.flow) == GroupState::Leaving)
+        .count()
+}
+
+/// Leg A, and leg B or the legs of all attempts.
+fn legs(call: &Call) -> impl Iterator<Item = &Leg> {
+    let trying = match &call.phase {
+        Phase::Setup(setup) => setup.trying.as_ref(),
+        Phase::Up(_) | Phase::Ending(_) => None,
+    };
+    let attempts = trying.into_iter().flat_map(|trying| &trying.attempts);
+    let tried = attempts.filter_map(|attempt| attempt.leg.as_ref());
+    [&call.a].into_iter().chain(call.phase.b()).chain(tried)
+}
+
+/// The group that a call follows, as in [`ReplicatedCall::group`](crate::contract::ReplicatedCall::group).
+fn group_of(call: &Call) -> u32 {
+    legs(call).map(|leg| leg.group).find(|group| *group != 0).unwrap_or(0)
+}
+
+/// The group of a leg's media address; 0 if it has none that floats.
+fn media_group(cx: &Cx<'_>, leg: &Leg) -> u32 {
+    match cx.env.config.interfaces.get(usize::from(leg.hop.interface.0)) {
+        Some(interface) if cx.env.config.calls.anchor_media => interface.media_group(leg.group),
+        Some(_) | None => 0,
+    }
+}
+
+fn has_media_address(cx: &Cx<'_>, leg: &Leg) -> bool {
+    cx.env.groups.state(media_group(cx, leg)) != GroupState::Absent
+}
+
+fn leaves(cx: &Cx<'_>, group: u32) -> bool {
+    cx.env.groups.state(group) == GroupState::Leaving
+}

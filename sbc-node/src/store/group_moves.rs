@@ -1,0 +1,256 @@
+//! Decides when the shards hand over the calls of an address group, and when its addresses may go.
+//!
+//! ```text
+//!        asked           hand-over rounds, disconnect             another holder
+//! Here ────────▶ Leaving ───────────────────────────▶ Released ────────────────▶ Moving ─▶ Elsewhere
+//!   └─ no lease ─▶ Vacant                     (from any state, back to Here if the group is held again)
+//! ```
+//!
+//! Call [`GroupMoves::handle`] with what the tables say, then drain [`GroupMoves::poll`]. Call it again
+//! within milliseconds while [`GroupMoves::is_busy`].
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use sbc_core::contract::HandOverRound;
+
+/// The longest wait for calls with an exchange or a look-up under way. It covers the default
+/// `commit-wait` and one repeated 2xx.
+pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+/// The longest wait for the shards in each of the last two steps.
+const STEP_WITHIN: Duration = Duration::from_secs(1);
+/// The time that the next holder gets to adopt the calls, before their parked messages go to it.
+const SETTLE: Duration = Duration::from_millis(100);
+
+/// This node's right to an address group, by the tables and the lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tenure {
+    Held,
+    /// It holds the group, and a move or a drain asks for it.
+    Asked,
+    /// No node holds it, or this node has no lease.
+    Vacant,
+    Elsewhere,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    Here,
+    Leaving,
+    Released,
+    Vacant,
+    Moving { until: Instant },
+    Elsewhere,
+}
+
+/// Something to do for the shards or the devices.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Order {
+    Held(u32),
+    /// The move was called off after the addresses were released: take them again.
+    Retake(u32),
+    Lost(u32),
+    Moved(u32),
+    /// Answered with the number of calls that need another round.
+    HandOver(Vec<u32>, HandOverRound),
+    /// Close the connections of these groups. Answered with any number.
+    Disconnect(Vec<u32>),
+}
+
+/// The step of the leaving groups whose answer is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    HandOver(HandOverRound),
+    Disconnect,
+}
+
+/// The address groups as this node's shards know them.
+#[derive(Debug, Default)]
+pub(super) struct GroupMoves {
+    places: BTreeMap<u32, Place>,
+    /// The current step and its deadline. Groups that are asked for meanwhile wait for their turn.
+    step: Option<(Step, Instant)>,
+    orders: VecDeque<Order>,
+}
+
+impl GroupMoves {
+    /// `answer` is that of all shards to the last order that has one, once it is complete. `patience`
+    /// applies to groups that begin to leave now.
+    pub(super) fn handle(
+        &mut self,
+        now: Instant,
+        tenures: &BTreeMap<u32, Tenure>,
+        answer: Option<usize>,
+        patience: Duration,
+    ) {
+        for (group, tenure) in tenures {
+            self.follow(now, *group, *tenure);
+        }
+        let leaving = self.places.iter().filter(|(_, place)| **place == Place::Leaving);
+        let groups: Vec<u32> = leaving.map(|(group, _)| *group).collect();
+        if groups.is_empty() {
+            self.step = None;
+            return;
+        }
+        let patient = Step::HandOver(HandOverRound::Patient);
+        let next = match self.step {
+            None => (patient, now + patience),
+            Some((_, until)) if answer.is_none() && now < until => return,
+            Some((step, until)) if step == patient && answer != Some(0) && now < until => {
+                (patient, until)
+            }
+            Some((Step::HandOver(HandOverRound::Patient), _)) => {
+                (Step::HandOver(HandOverRound::Last), now + STEP_WITHIN)
+            }
+            Some((Step::HandOver(HandOverRound::Last), _)) => (Step::Disconnect, now + STEP_WITHIN),
+            Some((Step::Disconnect, _)) => {
+                self.step = None;
+                return self.places.extend(groups.iter().map(|group| (*group, Place::Released)));
+            }
+        };
+        self.step = Some(next);
+        self.orders.push_back(match next.0 {
+            Step::HandOver(round) => Order::HandOver(groups, round),
+            Step::Disconnect => Order::Disconnect(groups),
+        });
+    }
+
+    fn follow(&mut self, now: Instant, group: u32, tenure: Tenure) {
+        let before = self.places.get(&group).copied();
+        let (place, order) = match (tenure, before) {
+            (Tenure::Held, Some(Place::Here))
+            | (Tenure::Asked, Some(Place::Leaving | Place::Released))
+            | (Tenure::Vacant, Some(Place::Vacant))
+            | (Tenure::Elsewhere, Some(Place::Elsewhere)) => return,
+            (Tenure::Held, _) => (Place::Here, Some(Order::Held(group))),
+            (Tenure::Asked, _) if self.step.is_some() => return,
+            (Tenure::Asked, _) => (Place::Leaving, None),
+            (Tenure::Vacant, _) => (Place::Vacant, Some(Order::Lost(group))),
+            (Tenure::Elsewhere, Some(Place::Moving { until })) if now < until => return,
+            (Tenure::Elsewhere, Some(Place::Moving { .. })) => {
+                (Place::Elsewhere, Some(Order::Moved(group)))
+            }
+            (Tenure::Elsewhere, _) => {
+                (Place::Moving { until: now + SETTLE }, Some(Order::Lost(group)))
+            }
+        };
+        self.places.insert(group, place);
+        self.orders.extend(order);
+        if (before, place) == (Some(Place::Released), Place::Here) {
+            self.orders.push_back(Order::Retake(group));
+        }
+    }
+
+    pub(super) fn poll(&mut self) -> Option<Order> {
+        self.orders.pop_front()
+    }
+
+    /// Whether calls are being handed over.
+    pub(super) fn is_busy(&self) -> bool {
+        self.step.is_some()
+    }
+
+    /// Whether no call needs the addresses of a group on this node any more.
+    pub(super) fn may_release(&self, group: u32) -> bool {
+        !matches!(self.places.get(&group), Some(Place::Here | Place::Leaving))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use HandOverRound::{Last, Patient};
+    use Tenure::{Asked, Elsewhere, Held, Vacant};
+
+    use super::*;
+
+    struct Bench {
+        moves: GroupMoves,
+        now: Instant,
+    }
+
+    impl Bench {
+        /// A node that holds the groups 1 and 2.
+        fn new() -> Bench {
+            let mut bench = Bench { moves: GroupMoves::default(), now: Instant::now() };
+            assert_eq!(bench.see([Held, Held], None), [Order::Held(1), Order::Held(2)]);
+            bench
+        }
+
+        fn see(&mut self, tenures: [Tenure; 2], answer: Option<usize>) -> Vec<Order> {
+            self.moves.handle(self.now, &(1..).zip(tenures).collect(), answer, PATIENCE);
+            std::iter::from_fn(|| self.moves.poll()).collect()
+        }
+    }
+
+    #[test]
+    fn addresses_go_only_after_their_calls_and_connections() {
+        let mut b = Bench::new();
+        for (answer, orders) in [
+            (None, vec![Order::HandOver(vec![1], Patient)]),
+            (None, vec![]),
+            (Some(3), vec![Order::HandOver(vec![1], Patient)]),
+            (Some(0), vec![Order::HandOver(vec![1], Last)]),
+            (Some(0), vec![Order::Disconnect(vec![1])]),
+        ] {
+            assert_eq!(b.see([Asked, Held], answer), orders);
+            assert!(b.moves.is_busy() && !b.moves.may_release(1));
+        }
+        assert_eq!(b.see([Asked, Held], Some(0)), []);
+        assert!(!b.moves.is_busy() && b.moves.may_release(1) && !b.moves.may_release(2));
+        assert_eq!(b.see([Elsewhere, Held], None), [Order::Lost(1)]);
+        assert_eq!(b.see([Elsewhere, Held], None), []);
+        b.now += SETTLE;
+        assert_eq!(b.see([Elsewhere, Held], None), [Order::Moved(1)]);
+        assert_eq!(b.see([Elsewhere, Held], None), []);
+    }
+
+    #[test]
+    fn neither_calls_nor_a_silent_shard_hold_a_move_up_for_long() {
+        for answer in [None, Some(1)] {
+            let mut b = Bench::new();
+            b.see([Asked, Asked], None);
+            b.now += PATIENCE;
+            assert_eq!(b.see([Asked, Asked], answer), [Order::HandOver(vec![1, 2], Last)]);
+            b.now += STEP_WITHIN;
+            assert_eq!(b.see([Asked, Asked], answer), [Order::Disconnect(vec![1, 2])]);
+            b.now += STEP_WITHIN;
+            b.see([Asked, Asked], answer);
+            assert!(b.moves.may_release(1) && b.moves.may_release(2));
+        }
+    }
+
+    #[test]
+    fn a_move_that_is_called_off_at_any_step_gives_the_calls_back() {
+        for steps in 1..=4 {
+            let mut b = Bench::new();
+            for _ in 0..steps {
+                b.see([Asked, Held], Some(0));
+            }
+            let mut expected = vec![Order::Held(1)];
+            expected.extend((steps == 4).then_some(Order::Retake(1)));
+            assert_eq!(b.see([Held, Held], Some(0)), expected);
+            assert!(!b.moves.is_busy() && !b.moves.may_release(1));
+        }
+    }
+
+    #[test]
+    fn a_group_that_is_asked_for_later_gets_all_steps() {
+        let mut b = Bench::new();
+        b.see([Asked, Held], None);
+        for _ in 0..3 {
+            b.see([Asked, Asked], Some(0));
+            assert!(!b.moves.may_release(2));
+        }
+        assert_eq!(b.see([Asked, Asked], None), [Order::HandOver(vec![2], Patient)]);
+    }
+
+    #[test]
+    fn a_lost_lease_ends_no_call_until_another_node_has_the_group() {
+        let mut b = Bench::new();
+        assert_eq!(b.see([Vacant, Vacant], None), [Order::Lost(1), Order::Lost(2)]);
+        b.now += PATIENCE;
+        assert_eq!(b.see([Held, Elsewhere], None), [Order::Held(1), Order::Lost(2)]);
+        b.now += SETTLE;
+        assert_eq!(b.see([Held, Elsewhere], None), [Order::Moved(2)]);
+    }
+}
