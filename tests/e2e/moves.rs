@@ -25,12 +25,10 @@ fn a_call_that_rings_during_a_move_a_drain_or_a_stop_is_answered_with_audio() {
     let sbc = "10.2.0.100:5060".parse().expect("an address");
     let mut bob = Agent::new(&three.net.ns("in"), "bob", "10.2.0.10:5060", sbc);
     let moves: [fn(&mut Three, usize); 3] = [
-        |three, holder| {
-            drop(three.node(holder).order(&format!("cluster move 1 n{}", holder % 3 + 1)))
-        },
+        |three, holder| three.node(holder).order(&format!("cluster move 1 n{}", holder % 3 + 1)),
         |three, holder| {
             three.node(holder).order("node drain --wait --timeout 30");
-            three.node(holder).ctl("node drain --undo");
+            wait_for("the undo", LONG, || three.node(holder).try_ctl("node drain --undo"));
             three.wait_up(3);
         },
         |three, holder| three.nodes[holder - 1].take().expect("the holder runs").stop(),
@@ -63,7 +61,7 @@ const STREAM_TRUNK: &str = r#"
 [[trunk]]
 name = "stream"
 interface = "core"
-peers = "10.2.0.11"
+peers = "10.2.0.20"
 transport = "tcp"
 
 [[route]]
@@ -97,8 +95,8 @@ fn a_move_closes_the_connections_of_its_group_and_no_others() {
         edit: |_, config| groups::configured(&config, 2).replace("[node]", "[node]\nshards = 1"),
         ..Plan::default()
     });
-    three.net.address("in", "to-swi", "10.2.0.11/24");
-    let trunk = inside(&three.net.ns("in"), || TcpListener::bind("10.2.0.11:5060"));
+    three.net.address("in", "to-swi", "10.2.0.20/24");
+    let trunk = inside(&three.net.ns("in"), || TcpListener::bind("10.2.0.20:5060"));
     let trunk = trunk.expect("a port");
     trunk.set_nonblocking(true).expect("non-blocking");
     let call = |number: usize, group| {

@@ -81,7 +81,6 @@ pub(super) async fn begin(
     if moves {
         hand_leadership_on(cluster, until).await;
     }
-    node.drain(pb::DrainRequest { undo: false }).await?;
     let can_move = can_move(cluster).await;
     if moves && can_move {
         // If the quorum is lost now, the calls stay here until they end.
@@ -89,6 +88,8 @@ pub(super) async fn begin(
             eprintln!("sbcctl: calls cannot be moved: {}", status.message());
         }
     }
+    // Last, because a call that begins before the hand-over moves with the others.
+    node.drain(pb::DrainRequest { undo: false }).await?;
     Ok(can_move)
 }
 

@@ -337,6 +337,7 @@ impl Replication {
     /// Must be called with each new configuration.
     pub(crate) fn configured(&self, core: &sbc_core::contract::Config) {
         self.names.set(&core.interfaces);
+        self.store.configured(core);
         self.interfaces.store(Arc::new(core.interfaces.clone()));
         core.routing.user_gates().share();
         self.routing.store(Some(Arc::clone(&core.routing)));

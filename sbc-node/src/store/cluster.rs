@@ -4,7 +4,7 @@
 //! thread.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -90,6 +90,8 @@ pub struct ClusterStore {
     items: ClusterItems,
     /// For writes that have to be tried again later.
     runtime: Runtime,
+    /// Whether all media is anchored at floating addresses.
+    media_floats: AtomicBool,
     pub stats: Arc<StoreStats>,
 }
 
@@ -140,6 +142,7 @@ impl ClusterStore {
             nas,
             items,
             runtime,
+            media_floats: AtomicBool::new(false),
             stats,
         }
     }
@@ -172,6 +175,19 @@ impl ClusterStore {
                 Some(_) | None => Found::Nowhere,
             }
         })
+    }
+
+    /// Must be called with each new configuration.
+    pub fn configured(&self, core: &sbc_core::contract::Config) {
+        let floats = core.interfaces.iter().all(|i| !i.media_groups.contains(&0));
+        self.media_floats.store(core.calls.anchor_media && floats, Ordering::Relaxed);
+    }
+
+    /// Whether a response at an address of this node would answer a call on `node` without audio.
+    fn would_be_silent(&self, node: NodeId, flow: &Flow, data: &Bytes) -> bool {
+        self.media_floats.load(Ordering::Relaxed)
+            && self.holders.of(flow.local.ip()) == Some(Holder::Here)
+            && moved_call::is_left_behind(&self.handle, node, data)
     }
 
     fn pass_on(&self, to: NodeId, flow: &Flow, data: &Bytes) -> Forwarding {
@@ -349,6 +365,7 @@ impl Store for ClusterStore {
             true => wait,
             false => wait.map(|wait| wait.min(NO_QUORUM)),
         };
+        let handle = self.handle.clone();
         self.handle.submit(command, patience.unwrap_or(BACKGROUND), move |result| {
             let replicated = match result.map(|committed| committed.outcome) {
                 Ok(CommandResult::Done { .. } | CommandResult::Node(_)) => {
@@ -366,9 +383,16 @@ impl Store for ClusterStore {
                     false
                 }
             };
-            if wait.is_some() {
-                delivery.deliver(shard, Input::Stored { id, replicated });
+            if wait.is_none() {
+                return;
             }
+            // The end of the lease fails the write, before the shards learn that the addresses are gone.
+            let result = if replicated || handle.lease_valid() {
+                Input::Stored { id, replicated }
+            } else {
+                Input::StoredWithoutLease(id)
+            };
+            delivery.deliver(shard, result);
         });
         true
     }
@@ -405,6 +429,8 @@ impl Store for ClusterStore {
                 let own = self.handle.id();
                 let there = self.handle.read(|tables| link::node(tables, *number));
                 match there.filter(|node| *node != own) {
+                    // The core hangs up on it, as on any 2xx without a call.
+                    Some(node) if self.would_be_silent(node, flow, data) => Forwarding::Local(None),
                     Some(node) => self.pass_on(node, flow, data),
                     None => Forwarding::Local(None),
                 }

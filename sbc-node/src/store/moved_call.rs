@@ -42,3 +42,15 @@ pub(super) fn owner(handle: &Handle, delivery: &Delivery, data: &Bytes) -> Optio
     let adopt = Input::Adopt { record: Box::new(record), mode: AdoptMode::Address };
     Some(CallOwner::Here(Box::new(adopt)))
 }
+
+/// Whether a 2xx would complete a call on a node that holds no floating address, so that the call had
+/// no audio. Older releases leave their ringing calls behind when they move their addresses.
+pub(super) fn is_left_behind(handle: &Handle, node: NodeId, data: &Bytes) -> bool {
+    if handle.read(|tables| tables.addresses().any(|(_, row)| row.holder == Some(node))) {
+        return false;
+    }
+    let Ok(message) = sip::parse(data.clone(), &Limits::default()) else { return false };
+    message.status().is_some_and(|status| (200..300).contains(&status))
+        && message.cseq().is_ok_and(|cseq| cseq.method == "INVITE")
+        && handle.read(|tables| tables.find_dialog(lookup(message.from_tag())).is_none())
+}

@@ -70,6 +70,8 @@ pub enum Input {
     /// The outcome of [`Output::Store`]. `replicated` is false when the bounded wait ran out or
     /// there is no quorum: the call goes on, counted as unreplicated.
     Stored { id: StoreId, replicated: bool },
+    /// Like an [`Input::Stored`] that is not `replicated`, from a node without a lease.
+    StoredWithoutLease(StoreId),
     /// Carry on a call of another node that is down or drains.
     Adopt { record: Box<ReplicatedCall>, mode: AdoptMode },
     /// Carry on a subscription, because a request has come for it and this node has only its record.

@@ -224,6 +224,7 @@ impl Core {
                 self.calls.recording_lost(&mut cx, session, fault);
             }
             Input::Stored { id, replicated } => self.calls.stored(&mut cx, id, replicated),
+            Input::StoredWithoutLease(id) => self.calls.stored_without_lease(&mut cx, id),
             Input::Adopt { record, mode } => self.calls.adopt(&mut cx, &record, mode),
             Input::AdoptSubscription(record) => {
                 self.calls.relays.subscriptions.adopt(&mut cx, &record);

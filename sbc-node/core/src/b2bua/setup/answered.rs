@@ -294,16 +294,6 @@ impl Call {
         if replicated {
             self.facts.written = Written::Committed;
         }
-        let is_held = |setup: &mut Setup| {
-            setup.committing.as_ref().is_some_and(|committing| committing.store == Some(store))
-        };
-        if !replicated
-            && self.setup_mut().is_some_and(is_held)
-            && !hand_over::has_media_addresses(cx, self)
-        {
-            // The next holder of the address does not know this answer.
-            return hand_over::end_without_address(self, cx);
-        }
         let Phase::Setup(setup) = &mut self.phase else {
             // Only the first write of a transferred call is waited for after the answer.
             self.facts.replicated |= replicated && self.facts.billing.transfer_of.is_some();

@@ -16,7 +16,7 @@ use crate::b2bua::env::{Cx, GroupState, PendingAdmission};
 use crate::b2bua::stray::hang_up_stray;
 use crate::call_id::CallId;
 use crate::contract::{
-    EndCause, EndedBy, GroupChange, HandOverRound, Input, Output, Record, Written,
+    EndCause, EndedBy, GroupChange, HandOverRound, Input, Output, Record, StoreId, Written,
 };
 use crate::net::{Flow, Transport};
 use crate::sip::{Lines, Message, Method};
@@ -127,7 +127,7 @@ impl Calls {
         for key in keys {
             match moved.binary_search(&key.id) {
                 Ok(_) => self.forget_call(cx, key.id),
-                Err(_) => drop(self.with(cx, key, end_without_address)),
+                Err(_) => _ = self.with(cx, key, end_without_address),
             }
         }
     }
@@ -138,6 +138,23 @@ impl Calls {
         if let Some(key) = self.key_of(id) {
             self.with(cx, key, Call::leave);
             self.by_id.remove(&id);
+        }
+    }
+
+    /// The write of a call has failed, and the node's floating addresses are gone with its lease. A 2xx
+    /// that has waited for this write is not sent, because the next holder does not know it.
+    pub(crate) fn stored_without_lease(&mut self, cx: &mut Cx<'_>, id: StoreId) {
+        let call = cx.env.stores.get(&id).and_then(|key| self.get(*key));
+        let would_be_silent = |call: &&Call| match &call.phase {
+            Phase::Setup(setup) => {
+                setup.committing.as_ref().is_some_and(|committing| committing.store == Some(id))
+                    && legs(call).any(|leg| media_group(cx, leg) != 0)
+            }
+            Phase::Up(_) | Phase::Ending(_) => false,
+        };
+        match call.filter(would_be_silent).map(|call| call.key) {
+            Some(key) => _ = self.with(cx, key, end_without_address),
+            None => self.stored(cx, id, false),
         }
     }
 
@@ -187,11 +204,6 @@ pub(crate) fn refuses_answer(call: &mut Call, cx: &mut Cx<'_>, attempt: u16, ok:
         end_without_address(call, cx);
     }
     true
-}
-
-/// Whether this node holds the media addresses of all legs.
-pub(crate) fn has_media_addresses(cx: &Cx<'_>, call: &Call) -> bool {
-    legs(call).all(|leg| has_media_address(cx, leg))
 }
 
 pub(crate) fn end_without_address(call: &mut Call, cx: &mut Cx<'_>) {

@@ -503,8 +503,7 @@ fn a_node_that_lost_the_address_answers_no_call() {
         }
         w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
         if let Some(id) = w.held.pop_front() {
-            w.group_is(GroupChange::Lost);
-            w.input(Input::Stored { id, replicated: false });
+            w.input(Input::StoredWithoutLease(id));
         }
         w.expect(Who::A, "503");
         w.expect(Who::B, "ACK");
@@ -512,6 +511,18 @@ fn a_node_that_lost_the_address_answers_no_call() {
         assert!(w.ended_by_move());
         w.assert_clean();
     }
+}
+
+#[test]
+fn a_node_without_a_lease_answers_calls_at_addresses_that_do_not_float() {
+    let mut w = World::new();
+    let invite = ringing(&mut w);
+    w.hold_stores = true;
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    let id = w.held.pop_front().unwrap();
+    w.input(Input::StoredWithoutLease(id));
+    let ok = w.expect(Who::A, "200");
+    talk(&mut w, &ok, Who::B, &invite);
 }
 
 #[test]
