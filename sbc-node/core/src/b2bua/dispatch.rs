@@ -9,6 +9,7 @@ use super::call::{
     Recipient, Referral, SubKey, Trying,
 };
 use super::env::{Candidate, Cx, Purpose, Refuse, ResolveFor, Timer};
+use super::hand_over::refuses_answer;
 use super::invite;
 use super::served;
 use super::stray::hang_up_stray;
@@ -517,6 +518,7 @@ impl Call {
         match status {
             100..=199 if current => self.progress(cx, attempt, message),
             100..=199 => {}
+            200..=299 if current && refuses_answer(self, cx, attempt, message) => {}
             200..=299 if current || committing => self.answered(cx, attempt, message),
             200..=299 => self.ok_again(cx, Side::B, message),
             401 | 407 if current && self.authorize_attempt(cx, attempt, message) => {}

@@ -17,7 +17,7 @@ use crate::b2bua::passing::{Passing, Refusal, Role};
 use crate::b2bua::reason::EndHeaders;
 use crate::b2bua::restore::{answer_record, leg_record};
 use crate::b2bua::stray::hang_up_stray;
-use crate::b2bua::{body, hand_over, wire};
+use crate::b2bua::{body, wire};
 use crate::contract::{CdrAttempt, EndCause, EndedBy, Record, Written};
 use crate::dialog::{self, Dialog, SessionTimer, Wish};
 use crate::media::Side;
@@ -33,9 +33,6 @@ impl Call {
             if !is_answer_in(&committing.b.dialog, message) {
                 hang_up_stray(cx, message, None);
             }
-            return;
-        }
-        if hand_over::refuses_answer(self, cx, number, message) {
             return;
         }
         if let Err(refusal) = self.win(cx, number, message) {
