@@ -130,7 +130,7 @@ fn a_changed_password_takes_effect_by_a_reload() {
     });
     std::fs::write(secret.path(), "new\n").unwrap();
     let (code, out) = ctl_with_input(&node, "config reload", "");
-    assert!(code == 0 && out.contains("cdr sinks"), "{out}");
+    assert!(code == 0 && out.contains("sink \"billing\" database: changed"), "{out}");
     eventually("the other row", || postgres.sql(&count(2, "true")).success().then_some(()));
 }
 
