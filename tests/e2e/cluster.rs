@@ -99,11 +99,12 @@ fn ringing_calls_survive_the_death_of_their_node() {
     let mut three = Three::with(Plan { early: true, ..Plan::default() });
     let owner = three.holder();
     three.lead(owner);
-    let ringing = Ringing::start(&three, 5, Duration::from_secs(6));
+    let ringing = Ringing::start(&three, 5, Duration::from_secs(12));
     three.kill(owner);
     let survivor = three.survivor(owner);
-    three.wait_carried(&[survivor], ringing.total());
+    let total = ringing.total();
     ringing.end(&three);
+    assert_eq!(counter(&three, survivor, "sbc_calls_adopted"), total);
     assert_eq!(counter(&three, survivor, "sbc_calls_adopt_failed"), 0);
 }
 
