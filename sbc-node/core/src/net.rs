@@ -358,9 +358,10 @@ impl Interface {
         Target { local: target.local.filter(|local| self.is_here(local.ip())), ..target }
     }
 
-    /// Whether no other node holds this address of the interface.
+    /// Whether no other node holds this address of the interface. Every node has the wildcard address.
     pub fn is_here(&self, local: IpAddr) -> bool {
-        !self.listeners.iter().any(|l| l.local.ip() == local && self.elsewhere.has(l.group))
+        local.is_unspecified()
+            || !self.listeners.iter().any(|l| l.local.ip() == local && self.elsewhere.has(l.group))
     }
 
     /// The group of the media address for a call of an address group: the same group, else 0 for an

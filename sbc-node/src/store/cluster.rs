@@ -298,7 +298,7 @@ pub fn lookup(call_id: &str) -> u64 {
     })
 }
 
-fn put(handle: &Handle, call: &ReplicatedCall) -> (Command, usize) {
+pub(super) fn put(handle: &Handle, call: &ReplicatedCall) -> (Command, usize) {
     let value = replicated_call::write(handle, call);
     let bytes = value.len();
     let tried = call.early.iter().flat_map(|early| &early.attempts).skip(1).map(|a| &a.leg);
@@ -432,7 +432,11 @@ impl Store for ClusterStore {
                     // The core hangs up on it, as on any 2xx without a call.
                     Some(node) if self.would_be_silent(node, flow, data) => Forwarding::Local(None),
                     Some(node) => self.pass_on(node, flow, data),
-                    None => Forwarding::Local(None),
+                    // A response that was parked during a move follows its address.
+                    None => match self.holders.of(flow.local.ip()) {
+                        Some(Holder::Other(holder)) => self.pass_on(holder, flow, data),
+                        Some(Holder::Here | Holder::Nobody) | None => Forwarding::Local(None),
+                    },
                 }
             }
         }

@@ -400,7 +400,7 @@ pub(super) fn address_in(
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use proptest::prelude::*;
     use proptest::strategy::ValueTree as _;
@@ -505,7 +505,7 @@ mod tests {
     }
 
     prop_compose! {
-        fn attempt()(
+        pub(in crate::store) fn attempt()(
             leg in leg().boxed(),
             request in bytes(),
             proceeding in any::<bool>(),
@@ -526,7 +526,7 @@ mod tests {
     }
 
     prop_compose! {
-        fn early()(
+        pub(in crate::store) fn early()(
             messages in [bytes(), bytes(), bytes()],
             transport in transport(),
             addresses in [address(), address()],
@@ -574,7 +574,7 @@ mod tests {
     }
 
     prop_compose! {
-        fn call()(
+        pub(in crate::store) fn call()(
             numbers in any::<[u64; 3]>(),
             shard_hash in any::<u32>(),
             ends_by_ms in proptest::option::of(any::<u64>()),

@@ -9,7 +9,7 @@ use super::call::{
     Recipient, Referral, SubKey, Trying,
 };
 use super::env::{Candidate, Cx, Purpose, Refuse, ResolveFor, Timer};
-use super::hand_over::refuses_answer;
+use super::hand_over::{commit_withheld, refuses_answer};
 use super::invite;
 use super::served;
 use super::stray::hang_up_stray;
@@ -519,7 +519,11 @@ impl Call {
             100..=199 if current => self.progress(cx, attempt, message),
             100..=199 => {}
             200..=299 if current && refuses_answer(self, cx, attempt, message) => {}
-            200..=299 if current || committing => self.answered(cx, attempt, message),
+            200..=299 if current => self.answered(cx, attempt, message),
+            200..=299 if committing => {
+                self.answered(cx, attempt, message);
+                commit_withheld(self, cx);
+            }
             200..=299 => self.ok_again(cx, Side::B, message),
             401 | 407 if current && self.authorize_attempt(cx, attempt, message) => {}
             422 if current && self.lengthen_interval(cx, attempt, message) => {}

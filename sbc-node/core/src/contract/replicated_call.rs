@@ -62,8 +62,9 @@ impl ReplicatedCall {
     /// its transaction. That node has the transactions of an unanswered call, and acknowledges a
     /// repeated 2xx to an INVITE that the record knows (RFC 3261 §13.2.2.4).
     pub fn expects(&self, message: &Message) -> bool {
-        if self.early.is_some() {
-            return true;
+        if let Some(early) = &self.early {
+            let mut tags = early.attempts.iter().map(|attempt| &*attempt.leg.dialog.local_tag);
+            return message.is_request() || tags.any(|tag| tag == message.from_tag());
         }
         let Ok(cseq) = message.cseq() else { return false };
         let is_ok = message.status().is_some_and(|status| (200..300).contains(&status));

@@ -124,7 +124,7 @@ impl fmt::Display for Method {
 /// - 501 with Allow: an unknown method
 /// - 503 with Retry-After: this node is overloaded (a table or a shard's queue is full, or no media
 ///   port is left), the caller is over its rate, the user database or the core registrar does not
-///   answer, the node drains or stops, or the address that was called has moved
+///   answer, or the node drains or stops
 /// - 503 without Retry-After: the trunk or group that the call goes to, or the prefix that it
 ///   calls, is at its limit; the caller's trunk is disabled; a call [cannot follow its
 ///   address](failover.md#ringing-calls-in-a-planned-move); the name of the target does not

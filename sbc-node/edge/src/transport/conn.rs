@@ -396,6 +396,16 @@ impl Conn {
         self.queue.is_empty() && !self.tls.as_ref().is_some_and(|t| t.wants_write())
     }
 
+    /// The address of this end. The flow of a wildcard listener does not name it.
+    pub(super) fn local_ip(&self) -> std::net::IpAddr {
+        let listener = self.flow.local.ip();
+        if !listener.is_unspecified() {
+            return listener;
+        }
+        let bound = self.socket.local_addr().ok().and_then(|address| address.as_socket());
+        bound.map_or(listener, |address| address.ip())
+    }
+
     /// Whether there is anything to write once the socket accepts it.
     pub(super) fn wants_write(&self) -> bool {
         match &self.tls {

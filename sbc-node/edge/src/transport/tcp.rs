@@ -675,8 +675,7 @@ impl Tcp {
     /// Closes the connections at addresses that leave this node. Their last messages are read first,
     /// because a peer repeats nothing that it has sent by a connection.
     pub fn close_at(&mut self, addresses: &[IpAddr], now: Instant, stats: &ShardStats) {
-        let leaving =
-            self.conns.iter().filter(|(_, conn)| addresses.contains(&conn.flow.local.ip()));
+        let leaving = self.conns.iter().filter(|(_, conn)| addresses.contains(&conn.local_ip()));
         for id in leaving.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.read(id, now, stats);
             if let Some(conn) = self.conns.get_mut(&id) {

@@ -450,7 +450,11 @@ impl Cx<'_> {
     pub(crate) fn group_state(&self, flow: &Flow) -> GroupState {
         let interface = self.env.config.interfaces.get(usize::from(flow.interface.0));
         let listener = interface.and_then(|i| i.listeners.iter().find(|l| l.local == flow.local));
-        listener.map_or(GroupState::Here, |listener| self.env.groups.state(listener.group))
+        match listener.map_or(GroupState::Here, |listener| self.env.groups.state(listener.group)) {
+            // A wildcard listener also receives at the addresses that this node still has.
+            GroupState::Absent if flow.local.ip().is_unspecified() => GroupState::Here,
+            state => state,
+        }
     }
 
     /// Our names at the listener that [`Cx::listener`] returned for this hop.

@@ -113,9 +113,8 @@ pub(crate) fn check(
         GroupState::Here if cx.env.draining => {
             return Err(Refuse::with(503, "Shutting Down", HeaderName::RetryAfter, retry()));
         }
-        GroupState::Absent => {
-            return Err(Refuse::with(503, "Address Moved", HeaderName::RetryAfter, retry()));
-        }
+        // Retry-After would keep the peer away from the next holder too (RFC 3261 §21.5.4).
+        GroupState::Absent => return Err(Refuse::new(503, "Address Moved")),
         // A call at an address that is leaving moves with it.
         GroupState::Here | GroupState::Leaving => {}
     }

@@ -10,6 +10,8 @@
 //! wait, and then go to the node that has the call. A call that cannot move ends while its address is
 //! still here.
 
+use std::time::Duration;
+
 use crate::b2bua::call::{Attempt, Call, CallKey, Leg, Phase, Setup};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, GroupState, PendingAdmission};
@@ -85,6 +87,10 @@ impl Calls {
             GroupChange::Held => {
                 cx.env.groups.set(group, GroupState::Here);
                 self.resume(cx, group, &[]);
+                let withheld = self.iter().filter(|call| is_withheld(cx, call));
+                for key in withheld.map(|call| call.key).collect::<Vec<_>>() {
+                    self.with(cx, key, commit_withheld);
+                }
             }
             GroupChange::Lost => cx.env.groups.set(group, GroupState::Absent),
             GroupChange::Moved { calls } => {
@@ -142,19 +148,21 @@ impl Calls {
     }
 
     /// The write of a call has failed, and the node's floating addresses are gone with its lease. A 2xx
-    /// that has waited for this write is not sent, because the next holder does not know it.
+    /// that has waited for this write is withheld, because the next holder may not know it. The call
+    /// does not end either: that node may have its record, or the lease may come back.
     pub(crate) fn stored_without_lease(&mut self, cx: &mut Cx<'_>, id: StoreId) {
         let call = cx.env.stores.get(&id).and_then(|key| self.get(*key));
-        let would_be_silent = |call: &&Call| match &call.phase {
+        let would_be_silent = |call: &Call| match &call.phase {
             Phase::Setup(setup) => {
                 setup.committing.as_ref().is_some_and(|committing| committing.store == Some(id))
                     && legs(call).any(|leg| media_group(cx, leg) != 0)
             }
             Phase::Up(_) | Phase::Ending(_) => false,
         };
-        match call.filter(would_be_silent).map(|call| call.key) {
-            Some(key) => _ = self.with(cx, key, end_without_address),
-            None => self.stored(cx, id, false),
+        if call.is_some_and(would_be_silent) {
+            cx.env.stores.remove(&id);
+        } else {
+            self.stored(cx, id, false);
         }
     }
 
@@ -204,6 +212,28 @@ pub(crate) fn refuses_answer(call: &mut Call, cx: &mut Cx<'_>, attempt: u16, ok:
         end_without_address(call, cx);
     }
     true
+}
+
+/// Whether the 2xx of a call waits although its write is over: see [`Calls::stored_without_lease`].
+fn is_withheld(cx: &Cx<'_>, call: &Call) -> bool {
+    let Phase::Setup(setup) = &call.phase else { return false };
+    let store = setup.committing.as_ref().and_then(|committing| committing.store);
+    store.is_some_and(|store| !cx.env.stores.contains_key(&store))
+}
+
+/// Writes a call again whose 2xx is withheld, unless its media address is still away.
+pub(crate) fn commit_withheld(call: &mut Call, cx: &mut Cx<'_>) {
+    if !is_withheld(cx, call) || !legs(call).all(|leg| has_media_address(cx, leg)) {
+        return;
+    }
+    // The callee gives up after 64·T1 without an ACK (RFC 3261 §13.3.1.4).
+    let waited_ms = cx.unix_ms().saturating_sub(call.facts.answered_ms.unwrap_or(0));
+    if Duration::from_millis(waited_ms) >= cx.env.txn.config().timers.t1 * 64 {
+        return end_without_address(call, cx);
+    }
+    if let Some(committing) = call.setup_mut().and_then(|setup| setup.committing.take()) {
+        call.commit(cx, committing.b, committing.answered);
+    }
 }
 
 pub(crate) fn end_without_address(call: &mut Call, cx: &mut Cx<'_>) {

@@ -12,7 +12,7 @@ use crate::contract::{AdoptMode, Command, EndCause, EndedBy, GroupChange, Input,
 use crate::media::Side;
 use crate::net::{ConnId, Flow, Transport};
 use crate::routing::Announcements;
-use crate::sip::{Message, parse};
+use crate::sip::{HeaderName, Message, parse};
 
 const GROUP: u32 = 1;
 const MOVED: EndedBy = EndedBy::Sbc(EndCause::AddressMoved);
@@ -459,7 +459,8 @@ fn a_call_that_waits_for_a_look_up_moves_if_that_ends_in_time() {
             w.expect(Who::B, "INVITE");
             assert_eq!((w.hand_over(Patient), w.records.len()), (0, 1));
         } else {
-            w.expect(Who::A, "503");
+            let refusal = w.expect(Who::A, "503");
+            assert_eq!(refusal.header(HeaderName::RetryAfter), None);
             w.nothing(Who::B);
         }
     }
@@ -494,22 +495,72 @@ fn a_call_whose_last_write_failed_ends_on_both_legs() {
 
 #[test]
 fn a_node_that_lost_the_address_answers_no_call() {
-    for is_committing in [false, true] {
-        let mut w = node(1);
-        let invite = ringing(&mut w);
-        w.hold_stores = true;
-        if !is_committing {
+    let mut w = node(1);
+    let invite = ringing(&mut w);
+    w.group_is(GroupChange::Lost);
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    assert_hung_up_unanswered(&mut w);
+}
+
+fn assert_hung_up_unanswered(w: &mut World) {
+    w.expect(Who::A, "503");
+    w.expect(Who::B, "ACK");
+    w.expect(Who::B, "BYE");
+    assert!(w.ended_by_move());
+    w.assert_clean();
+}
+
+/// A call whose 2xx was being committed when the lease ended. Returns B's INVITE too.
+fn withheld() -> (World, Message) {
+    let mut w = node(1);
+    let invite = ringing(&mut w);
+    w.hold_stores = true;
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    let id = w.held.pop_front().unwrap();
+    w.input(Input::StoredWithoutLease(id));
+    w.hold_stores = false;
+    w.nothing(Who::A);
+    w.nothing(Who::B);
+    (w, invite)
+}
+
+#[test]
+fn an_answer_whose_write_failed_with_the_lease_is_sent_when_the_lease_is_back() {
+    for shard_was_informed in [true, false] {
+        let (mut w, invite) = withheld();
+        if shard_was_informed {
             w.group_is(GroupChange::Lost);
         }
         w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
-        if let Some(id) = w.held.pop_front() {
-            w.input(Input::StoredWithoutLease(id));
+        if shard_was_informed {
+            w.nothing(Who::A);
+            w.group_is(GroupChange::Held);
         }
-        w.expect(Who::A, "503");
-        w.expect(Who::B, "ACK");
-        w.expect(Who::B, "BYE");
-        assert!(w.ended_by_move());
-        w.assert_clean();
+        let ok = w.expect(Who::A, "200");
+        talk(&mut w, &ok, Who::B, &invite);
+        assert_eq!(w.cdrs.iter().map(|cdr| cdr.status).collect::<Vec<_>>(), [200]);
+    }
+}
+
+#[test]
+fn an_answer_whose_write_failed_with_the_lease_is_left_to_a_node_that_has_its_record() {
+    let (mut w, _) = withheld();
+    let record = w.records[0].clone();
+    w.group_is(moved(&[&record]));
+    w.nothing(Who::A);
+    w.nothing(Who::B);
+    w.assert_clean();
+    assert!(w.cdrs.is_empty());
+}
+
+#[test]
+fn a_withheld_answer_ends_if_no_node_has_its_record_or_the_callee_has_given_up() {
+    for (after_ms, change) in [(0, moved(&[])), (32_000, GroupChange::Held)] {
+        let (mut w, _) = withheld();
+        w.group_is(GroupChange::Lost);
+        w.ms(after_ms);
+        w.group_is(change);
+        assert_hung_up_unanswered(&mut w);
     }
 }
 

@@ -132,6 +132,17 @@ mod tests {
     }
 
     #[test]
+    fn a_wildcard_listener_keeps_its_connection_while_another_node_has_its_group() {
+        let (mut index, mut interface) = (ConnIndex::default(), interface());
+        let flow = Flow { local: SocketAddr::from(([0; 4], 5060)), ..flow(1) };
+        interface.listeners.truncate(1);
+        interface.listeners[0].local = flow.local;
+        interface.elsewhere.set(vec![1]);
+        index.insert(ConnId(1), &flow, OURS);
+        assert_eq!(index.find(&interface, &Target::of_flow(&flow)), Some(ConnId(1)));
+    }
+
+    #[test]
     fn rfc5922_7_a_domain_is_reached_only_by_its_own_connection() {
         let (mut index, interface) = (ConnIndex::default(), interface());
         index.insert(ConnId(1), &flow(1), Opener::Node(DomainId(7)));
