@@ -85,7 +85,9 @@ impl FeatureCodes {
 
 impl UserSettings {
     /// The settings after a code was dialled.
-    pub fn after(&self, wish: &Wish) -> UserSettings {
+    ///
+    /// `configured` are the settings in the entry of the user.
+    pub fn after(&self, wish: &Wish, configured: &UserSettings) -> UserSettings {
         let mut settings = self.clone();
         match wish {
             Wish::DoNotDisturb(on) => settings.do_not_disturb = *on,
@@ -98,6 +100,11 @@ impl UserSettings {
                 };
                 target.clone_from(to);
                 settings.ring = ring.or(settings.ring);
+                // The time ends with its forwarding, unless the operator has set it alone.
+                if self.no_answer.is_some() && settings.no_answer.is_none() {
+                    settings.ring =
+                        if configured.no_answer.is_none() { configured.ring } else { None };
+                }
             }
             Wish::Incomplete => {}
         }
@@ -158,11 +165,24 @@ mod tests {
     fn a_code_changes_one_setting() {
         let before = UserSettings { busy: Some("7".into()), ..UserSettings::default() };
         let wish = codes().read("*61*100*15#").unwrap();
-        let after = before.after(&wish);
+        let after = before.after(&wish, &UserSettings::default());
         assert_eq!(after.target(Unreached::Busy), Some("7"));
         assert_eq!(after.target(Unreached::NoAnswer), Some("100"));
         assert_eq!(after.ring(), Some(Duration::from_secs(15)));
-        let off = after.after(&codes().read("#61#").unwrap());
-        assert_eq!((off.no_answer, off.ring), (None, Some(Duration::from_secs(15))));
+    }
+
+    #[test]
+    fn the_ring_time_of_a_code_ends_with_its_forwarding() {
+        let on = codes().read("*61*100*15#").unwrap();
+        let off = codes().read("#61#").unwrap();
+        let none = UserSettings::default();
+        let long = UserSettings { ring: Some(Duration::from_secs(60)), ..none.clone() };
+        for configured in [&none, &long] {
+            assert_eq!(configured.after(&on, configured).after(&off, configured), *configured);
+        }
+        // A single node writes the forwarding into the users file.
+        let written = none.after(&on, &none);
+        assert_eq!(written.after(&off, &written), none);
+        assert_eq!(long.after(&off, &none), long, "no forwarding was on");
     }
 }

@@ -55,7 +55,9 @@ fn change(cx: &mut Cx<'_>, candidate: &Candidate, wish: &Wish) -> Result<(), Ref
     if let Wish::Forward { to: Some(to), .. } = wish {
         clearance::check_forwarding(cx, candidate, &user, to)?;
     }
-    let settings = settings_of(cx, aor).unwrap_or_default().after(wish);
+    let configured = registrar.users.owner(aor).and_then(|user| user.settings.clone());
+    let configured = configured.unwrap_or_default();
+    let settings = settings_of(cx, aor).unwrap_or_default().after(wish, &configured);
     let full = |_| Refuse::new(503, "Too Many Settings");
     registrar.settings.set(aor, Some(settings.clone())).map_err(full)?;
     cx.event(Event::UserSettings { aor: aor.into(), settings: Box::new(settings) });
