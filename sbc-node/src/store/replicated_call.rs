@@ -439,53 +439,53 @@ pub(super) mod tests {
     }
 
     prop_compose! {
-            pub(super) fn leg()(
-                words in proptest::collection::vec("[ -~é]{0,40}", 9),
-                routes in proptest::collection::vec("<sip:[a-z.]{1,20};lr>", 0..3),
-                transport in transport(),
-                next_hop in proptest::option::of(address()),
-                numbers in any::<[u32; 4]>(),
-                group in any::<u32>(),
-                our_address in proptest::option::of(address()),
-                (connection, secure) in any::<(bool, bool)>(),
-                timer in proptest::option::of((any::<u32>(), any::<bool>())),
-                sdp_numbers in any::<[u64; 2]>(),
-                sdp_local in sdp(),
-                sdp_remote in sdp(),
-            ) -> ReplicatedLeg {
-                ReplicatedLeg {
-                    trunk: words[0].clone(),
-    user: Some(UserId::new(format!("{}@example.com", words[0]))),
-                    interface: words[1].clone(),
-                    dialog: Dialog {
-                        call_id: words[2].as_str().into(),
-                        local_tag: words[3].as_str().into(),
-                        remote_tag: words[4].as_str().into(),
-                        local: words[5].as_str().into(),
-                        remote: words[6].as_str().into(),
-                        local_seq: numbers[0],
-                        remote_seq: Some(numbers[1]),
-                        target: words[7].as_str().into(),
-                        routes: routes.into_iter().map(Into::into).collect(),
-                        secure,
-                    },
-                    contact: words[8].clone(),
-                    group,
-                    our_address,
-                    transport,
-                    next_hop,
-                    connection,
-                    allow: numbers[2],
-                    supported: numbers[3],
-                    session_timer: timer
-                        .map(|(expires_s, we_refresh)| ReplicatedSessionTimer { expires_s, we_refresh }),
-                    sdp_session: sdp_numbers[0],
-                    sdp_version: sdp_numbers[1],
-                    sdp_local,
-                    sdp_remote,
-                }
+        pub(super) fn leg()(
+            words in proptest::collection::vec("[ -~é]{0,40}", 9),
+            routes in proptest::collection::vec("<sip:[a-z.]{1,20};lr>", 0..3),
+            transport in transport(),
+            next_hop in proptest::option::of(address()),
+            numbers in any::<[u32; 4]>(),
+            group in any::<u32>(),
+            our_address in proptest::option::of(address()),
+            (connection, secure) in any::<(bool, bool)>(),
+            timer in proptest::option::of((any::<u32>(), any::<bool>())),
+            sdp_numbers in any::<[u64; 2]>(),
+            sdp_local in sdp(),
+            sdp_remote in sdp(),
+        ) -> ReplicatedLeg {
+            ReplicatedLeg {
+                trunk: words[0].clone(),
+                user: Some(UserId::new(format!("{}@example.com", words[0]))),
+                interface: words[1].clone(),
+                dialog: Dialog {
+                    call_id: words[2].as_str().into(),
+                    local_tag: words[3].as_str().into(),
+                    remote_tag: words[4].as_str().into(),
+                    local: words[5].as_str().into(),
+                    remote: words[6].as_str().into(),
+                    local_seq: numbers[0],
+                    remote_seq: Some(numbers[1]),
+                    target: words[7].as_str().into(),
+                    routes: routes.into_iter().map(Into::into).collect(),
+                    secure,
+                },
+                contact: words[8].clone(),
+                group,
+                our_address,
+                transport,
+                next_hop,
+                connection,
+                allow: numbers[2],
+                supported: numbers[3],
+                session_timer: timer
+                    .map(|(expires_s, we_refresh)| ReplicatedSessionTimer { expires_s, we_refresh }),
+                sdp_session: sdp_numbers[0],
+                sdp_version: sdp_numbers[1],
+                sdp_local,
+                sdp_remote,
             }
         }
+    }
 
     fn bytes() -> impl Strategy<Value = Bytes> {
         proptest::collection::vec(any::<u8>(), 0..300).prop_map(Bytes::from)

@@ -93,6 +93,13 @@ impl RegistrarConfig {
             .is_some_and(|auth| auth.remote.is_none() && auth.ephemeral.is_none())
     }
 
+    /// Whether there can be no such user.
+    pub fn rules_out(&self, user: &UserId) -> bool {
+        self.knows_all_users()
+            && !self.users.knows(user.aor())
+            && self.policy.upstream_of(user.domain()).is_none()
+    }
+
     /// The addresses of record whose users `before` had and this configuration has not. Without
     /// authentication, or with a user directory or a core registrar, a user needs no entry and so is not gone.
     pub fn removed_since(&self, before: &RegistrarConfig) -> HashSet<UserId> {

@@ -281,6 +281,20 @@ impl Presence {
         }
     }
 
+    /// Ends the subscription with one of our tags if `is_removed` holds for its user.
+    pub fn check_subscriber(
+        &mut self,
+        now: Instant,
+        tag: &str,
+        is_removed: impl Fn(&UserId) -> bool,
+    ) {
+        let Some(&index) = self.tags.get(tag) else { return };
+        let Some(watcher) = self.watchers.get(index as usize) else { return };
+        if watcher.subscriber.as_ref().is_some_and(is_removed) {
+            self.revoke(now, index, "rejected");
+        }
+    }
+
     /// Ends a subscription for a reason of RFC 6665 §4.1.3. One that another node serves is only forgotten,
     /// so that its phone cannot renew it here.
     pub(super) fn revoke(&mut self, now: Instant, index: u32, reason: &'static str) {

@@ -4,7 +4,7 @@
 //! of `None` stands for a sender outside all tenants: a trunk, or any sender if domains are not tenants.
 
 use super::auth::is_number;
-use super::{ANONYMOUS, Device, Invalid, Registrar, RegistrarPolicy, Users, register};
+use super::{ANONYMOUS, Device, Invalid, Registrar, RegistrarPolicy, Users, aor, register};
 use crate::sip::{Method, UriRef};
 use crate::user_id::UserId;
 
@@ -103,9 +103,11 @@ impl Registrar {
         uri: &UriRef<'_>,
     ) -> Result<(String, Device), NotReachable> {
         let (aor, device) = self.in_tenant(tenant, user, uri)?;
-        let may_leave = tenant.is_some() && matches!(method, Method::Invite | Method::Message);
-        if may_leave
+        if let Some(tenant) = tenant
+            && matches!(method, Method::Invite | Method::Message)
             && is_public_number(user)
+            // The name of a colleague may be as long as the public number of somebody else.
+            && !self.users.has(&aor::join(user, tenant))
             && let Some(domain) = self.users.domain_of(user)
         {
             return Ok((register::called(&self.users, user, domain), device));

@@ -115,7 +115,7 @@ pub struct RouteQuery<'a> {
     pub from_names: FromNames,
     /// The tenant that the request stays in.
     pub tenant: Option<&'a str>,
-    /// The request names the domain of another tenant: only routes for that domain apply.
+    /// The request names the domain of another tenant: only routes for that domain lead there.
     pub leaves_tenant: bool,
 }
 
@@ -216,6 +216,14 @@ impl Hop {
         plain.show_caller_id();
         self.numbers = (**plain).clone();
         self.numbers.translate(&self.trunk.config.translate_out);
+    }
+
+    /// Makes From anonymous.
+    pub(crate) fn hide_caller(&mut self) {
+        self.numbers.anonymous = true;
+        if let Some(plain) = &mut self.plain {
+            plain.anonymous = true;
+        }
     }
 
     /// The peer's address if its host is a literal.

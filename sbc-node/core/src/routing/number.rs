@@ -54,6 +54,8 @@ pub struct Numbers {
     pub(crate) withheld: bool,
     /// From is anonymous, also towards a trusted trunk. `from` still chooses the trunk's account.
     pub(crate) anonymous: bool,
+    /// `pai` is the `asserted_id`, and so names another party than the caller's own header.
+    pub(crate) asserts_other: bool,
 }
 
 impl Numbers {
@@ -75,6 +77,7 @@ impl Numbers {
             asserted_id: query.asserted_id.map(Into::into),
             withheld: query.withheld,
             anonymous: false,
+            asserts_other: false,
         };
         // The URN stays in the message, so that it is translated each time.
         let urn = [Field::RequestUri, Field::To];
@@ -98,6 +101,7 @@ impl Numbers {
         }
         if let Some(number) = self.asserted_id.take() {
             self.pai = Some(number.into());
+            self.asserts_other = true;
             self.anonymous = self.withheld;
         }
     }

@@ -68,18 +68,8 @@ impl RouteMatch {
         self.methods.is_empty() || self.methods.contains(method)
     }
 
-    pub(super) fn holds(
-        &self,
-        source: &Trunk,
-        query: &RouteQuery<'_>,
-        numbers: &Numbers,
-        zone: &Zone,
-    ) -> bool {
-        self.obstacle(source, query, numbers, zone).is_none()
-    }
-
     /// The first condition that does not hold, by its key in the configuration.
-    pub(super) fn obstacle(
+    fn obstacle(
         &self,
         source: &Trunk,
         query: &RouteQuery<'_>,
@@ -87,7 +77,6 @@ impl RouteMatch {
         zone: &Zone,
     ) -> Option<&'static str> {
         let user = |m: &Option<UserMatch>, user: &str| m.as_ref().is_none_or(|m| m.holds(user));
-
         let event = |package: &str| self.events.iter().any(|e| e.eq_ignore_ascii_case(package));
         let trunk = self.trunks.is_empty() || self.trunks.contains(&source.config.name);
         if !trunk {
@@ -98,9 +87,7 @@ impl RouteMatch {
             Some("events")
         } else if !self.realms.is_empty() && !self.realms.contains(&source.config.realm) {
             Some("realm")
-        } else if !is_among(&self.domains, query.ruri_host)
-            || (query.leaves_tenant && self.domains.is_empty())
-        {
+        } else if !is_among(&self.domains, query.ruri_host) {
             Some("domain")
         } else if !is_among(&self.tenants, query.user.map_or("", UserId::domain)) {
             Some("tenant")
@@ -186,4 +173,24 @@ pub struct RouteConfig {
     pub prefix: Box<str>,
     /// An application that may choose another target for each call.
     pub control: Option<Arc<str>>,
+}
+
+impl RouteConfig {
+    /// The first condition that keeps a request from this route, by its key in the configuration.
+    pub(super) fn obstacle(
+        &self,
+        source: &Trunk,
+        query: &RouteQuery<'_>,
+        numbers: &Numbers,
+        zone: &Zone,
+    ) -> Option<&'static str> {
+        // Only a route for its domain leads to another tenant, but naming one lifts no call barring.
+        if query.leaves_tenant && self.matches.domains.is_empty() {
+            let is_call = query.method.is_none_or(|method| *method == Method::Invite);
+            if !is_call || !matches!(self.target, RouteTarget::Reject(_)) {
+                return Some("domain");
+            }
+        }
+        self.matches.obstacle(source, query, numbers, zone)
+    }
 }

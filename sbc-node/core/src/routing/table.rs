@@ -525,7 +525,7 @@ impl Table {
         query: &RouteQuery<'_>,
         numbers: &mut Numbers,
     ) -> Option<Result<(&'a Route, &'a Group), Reject>> {
-        if !route.config.matches.holds(source, query, numbers, &self.zone) {
+        if route.config.obstacle(source, query, numbers, &self.zone).is_some() {
             return None;
         }
         let group = match (&route.target, &route.config.target) {
@@ -566,8 +566,7 @@ impl Table {
     ) -> Vec<(Strategy, u32, &'a Arc<Trunk>)> {
         for route in &self.routes {
             let name = &route.config.name;
-            let matches = &route.config.matches;
-            if let Some(key) = matches.obstacle(source, query, numbers, &self.zone) {
+            if let Some(key) = route.config.obstacle(source, query, numbers, &self.zone) {
                 steps.push(format!("route {name}: {key} does not fit"));
                 continue;
             }

@@ -43,7 +43,6 @@ impl Call {
     /// to the other side.
     pub(crate) fn set_identity(&mut self, side: Side, message: &Message) {
         let announced = &mut self.identities[slot(side)];
-
         announced.from_change |= message.lists(HeaderName::Supported, FROM_CHANGE);
         announced.private = identity::privacy(message).unwrap_or(announced.private);
         self.set_asserted(side, message);

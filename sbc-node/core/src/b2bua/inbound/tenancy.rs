@@ -6,6 +6,8 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::wire;
 use crate::contract::ReplicatedCall;
 use crate::media::Side;
+use crate::registrar::is_public_number;
+use crate::routing::Plan;
 use crate::rules::Draft;
 use crate::sip::{Message, UriRef};
 use crate::user_id::UserId;
@@ -14,6 +16,28 @@ use crate::user_id::UserId;
 pub(crate) fn are_apart(cx: &Cx<'_>, one: Option<&UserId>, other: Option<&UserId>) -> bool {
     let has_tenants = cx.env.registrar.as_ref().is_some_and(|r| r.policy().tenants);
     has_tenants && one.zip(other).is_some_and(|(one, other)| one.domain() != other.domain())
+}
+
+/// Names the sender for the target `at` of a plan, if `callee` is of another tenant. There, the sender's
+/// extension is that of somebody else.
+pub(crate) fn present_caller(
+    cx: &Cx<'_>,
+    plan: &mut Plan,
+    at: usize,
+    sender: Option<&UserId>,
+    callee: &UserId,
+) {
+    if !are_apart(cx, sender, Some(callee)) {
+        return;
+    }
+    // Tenants that a route opens to each other know each other's extensions.
+    let is_open = plan.tenant.as_deref().is_some_and(|t| t.eq_ignore_ascii_case(callee.domain()));
+    let Some(hop) = plan.targets.get_mut(at) else { return };
+    if is_open || hop.numbers.caller_id.is_some() || is_public_number(&hop.numbers.from) {
+        hop.show_caller_id();
+    } else {
+        hop.hide_caller();
+    }
 }
 
 /// Puts the domain of a tenant's user in place of our own address, which many phones call.

@@ -240,12 +240,10 @@ impl Relays {
                 let place = u32::try_from(index).unwrap_or(u32::MAX);
                 let whom = ResolveFor::Relay { index: place, number: relay.number };
                 let ask = users::lookup_of(cx, &relay.request, &relay.plan, hop);
-                // In another tenant, the sender's extension is that of somebody else.
-                let callee = ask.as_ref().ok().map(|ask| UserId::new(&*ask.aor));
-                if tenancy::are_apart(cx, relay.user.as_ref(), callee.as_ref())
-                    && let Some(hop) = relay.plan.targets.get_mut(relay.hop)
-                {
-                    hop.show_caller_id();
+                if let Ok(ask) = &ask {
+                    let sender = relay.user.as_ref();
+                    let callee = UserId::new(&*ask.aor);
+                    tenancy::present_caller(cx, &mut relay.plan, relay.hop, sender, &callee);
                 }
                 match ask.map(|ask| users::locate(cx, ask, whom)) {
                     Ok(Some(found)) => relay.take_contacts(cx, found),

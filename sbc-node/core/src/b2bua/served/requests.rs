@@ -242,6 +242,12 @@ pub(crate) fn in_dialog(cx: &mut Cx<'_>, pending: PendingRequest) -> Result<(), 
         cx.answer_pending(Recipient::none(), &pending, 405, &allow);
         return Ok(());
     }
+    // A refresh is not challenged, and its user may have been removed while all nodes were stopped.
+    if let (Some(config), Some(tag)) = (&cx.env.config.registrar, pending.request.to_tag())
+        && cx.env.routing.identify(&pending.flow).is_none()
+    {
+        presence.check_subscriber(cx.now, tag, |user| config.rules_out(user));
+    }
     let Some(answer) = presence.refresh(cx.now, &pending.request, &pending.flow) else {
         return Err(pending);
     };

@@ -375,6 +375,9 @@ impl Call {
         let followed = message.is_some_and(|message| self.redirected(cx, number, message));
         let passed = followed && self.setup_mut().is_some_and(|s| s.redirections.passed.is_some());
         let failure = match (message, status) {
+            (Some(message), 300..=399) if self.confines_redirection(cx, number) => {
+                Failure { followed, ..Failure::answered(480, message) }
+            }
             (Some(message), _) => {
                 Failure { followed, passed, ..Failure::answered(status, message) }
             }

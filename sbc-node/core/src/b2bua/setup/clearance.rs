@@ -121,8 +121,13 @@ pub(super) fn check_forwarding(
     let by = code.originator();
     let invite = readdressed(cx, &by, &code.request.message, &target_uri(user, to))?;
     let query = by.query(cx, &invite)?;
+    // A missing route bars too, if the phones of another trunk may have one and no script chooses targets.
+    let is_scripted = cx.env.script.as_ref().is_some_and(|script| script.has(Hook::Request));
+    let has_others = cx.env.config.registrar.as_ref().is_some_and(|r| r.trunks.len() > 1);
+    let needs_route = has_others && !is_scripted;
     match by.route(cx, &query, &Decision::None) {
         Err(refuse) if refuse.cause == Some(RejectCause::Blocked) => Err(refuse),
+        Err(refuse) if refuse.cause == Some(RejectCause::NoRoute) && needs_route => Err(refuse),
         Ok(_) | Err(_) => Ok(()),
     }
 }

@@ -141,7 +141,10 @@ pub(crate) fn write_invite(cx: &Cx<'_>, mut out: Builder, invite: &Invite<'_>) -
         let way = Crossing::new(from, config, &host);
         let way = Crossing { pai_user: to.numbers.pai.as_deref(), ..way };
         hide::diverted(&mut out, diverted, &way);
-        hide::cross_all(&mut out, message, &way, HeaderName::Via, emergency);
+        // All values of P-Asserted-Identity name one party (RFC 3325 §9.1).
+        let but =
+            if to.numbers.asserts_other { HeaderName::PAssertedIdentity } else { HeaderName::Via };
+        hide::cross_all(&mut out, message, &way, but, emergency);
         hide::history(&mut out, message, diverted, &to.numbers.ruri, &way);
     }
     if returns {

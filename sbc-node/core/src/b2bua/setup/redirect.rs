@@ -28,6 +28,7 @@ use crate::b2bua::call::{
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
 use crate::b2bua::hide::Hosted;
 use crate::b2bua::inbound::originator::caller_id_of;
+use crate::b2bua::inbound::tenancy;
 use crate::b2bua::refer_to::refer_to;
 use crate::b2bua::secure;
 use crate::contract::{AttemptCause, Billing};
@@ -104,16 +105,21 @@ impl Call {
     /// that the caller is the one to follow them. Returns whether the call goes on elsewhere.
     pub(crate) fn redirected(&mut self, cx: &mut Cx<'_>, number: u16, message: &Message) -> bool {
         let rang = self.attempt_mut(number).is_some_and(|a| !a.forks.is_empty());
+        if !matches!(message.status(), Some(300..=302)) {
+            return false;
+        }
+        let is_confined = self.confines_redirection(cx, number);
         let Phase::Setup(setup) = &mut self.phase else { return false };
+        // The party that answers a click-to-dial makes the second call, so it has to be the user itself.
+        if setup.referred.as_ref().is_some_and(|referred| referred.dials.is_some()) {
+            return false;
+        }
         // The phones of a user may ring by several trunks at once.
         let attempt = setup.trying.as_ref().and_then(|trying| trying.attempt(number));
         let hop = attempt.and_then(|attempt| setup.plan.targets.get(attempt.hop));
-        let Some(hop) = hop.filter(|hop| hop.trunk.config.redirects == Redirects::Follow) else {
-            return false;
-        };
-        if !matches!(message.status(), Some(300..=302))
-            || setup.redirections.followed >= FOLLOWED_MAX
-        {
+        let Some(hop) = hop else { return false };
+        let follows = is_confined || hop.trunk.config.redirects == Redirects::Follow;
+        if !follows || setup.redirections.followed >= FOLLOWED_MAX {
             return false;
         }
         let trunk = hop.trunk.clone();
@@ -162,6 +168,17 @@ impl Call {
         }
         self.try_first(contacts);
         true
+    }
+
+    /// Whether the 3xx of an attempt stays here although its trunk passes redirections. A caller of another
+    /// tenant would call the contact in its own tenant, and at its own cost.
+    pub(super) fn confines_redirection(&mut self, cx: &Cx<'_>, number: u16) -> bool {
+        let caller = self.a.user.clone();
+        let leg = self.attempt_mut(number).and_then(|attempt| attempt.leg.as_ref());
+        leg.is_some_and(|leg| {
+            leg.trunk.config.redirects == Redirects::Pass
+                && tenancy::are_apart(cx, caller.as_ref(), leg.user.as_ref())
+        })
     }
 
     /// Sends the call where a registered user forwards it. Returns `false` if it was there already, or was

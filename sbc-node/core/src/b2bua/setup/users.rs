@@ -357,12 +357,7 @@ impl Call {
         };
         let user = UserId::new(&*ask.aor);
         let trunk = hop.trunk.clone();
-        // In another tenant, the caller's extension is that of somebody else.
-        if tenancy::are_apart(cx, self.a.user.as_ref(), Some(&user))
-            && let Some(hop) = setup.plan.targets.get_mut(at)
-        {
-            hop.show_caller_id();
-        }
+        tenancy::present_caller(cx, &mut setup.plan, at, self.a.user.as_ref(), &user);
         self.facts.billing.called_user.get_or_insert_with(|| (&user).into());
         trying.users.push(CalledUser { user, attempt: number, trunk });
         if let Some(found) = locate(cx, ask, whom) {

@@ -25,7 +25,7 @@ impl Table {
         let mut numbers = Numbers::of(query, &source.config);
         // Choosing the trunk does not open another tenant: only a route for its domain does.
         let holds =
-            |route: &&Route| route.config.matches.holds(source, query, &numbers, &self.zone);
+            |route: &&Route| route.config.obstacle(source, query, &numbers, &self.zone).is_none();
         let is_open = |route: &Route| !matches!(route.target, Target::Reject(_));
         if query.leaves_tenant && !self.routes.iter().find(holds).is_some_and(is_open) {
             return Err(Reject::new(404, "Not Found", RejectCause::NoRoute));

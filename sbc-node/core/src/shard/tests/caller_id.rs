@@ -83,3 +83,13 @@ fn rfc8224_a_forwarded_call_keeps_the_number_that_is_signed() {
     );
     assert_eq!(shown(&h), ["+4989555", "+4989555", ""]);
 }
+
+#[test]
+fn rfc3325_9_1_a_forwarded_call_asserts_one_party() {
+    let mut h = Hoster::begin(hoster());
+    h.set(A100, UserSettings { always: Some("+4989777".into()), ..Default::default() });
+    h.carrier_calls(A100, "P-Asserted-Identity: \"Carl\" <sip:+4989555@x>, <tel:+4989555>\n");
+    let invite = h.carrier_got().unwrap();
+    let asserted: Vec<&str> = invite.values(HeaderName::PAssertedIdentity).collect();
+    assert!(matches!(*asserted, [only] if only.starts_with("<sip:+4930111100@")), "{asserted:?}");
+}

@@ -89,3 +89,30 @@ fn calls_to_a_removed_user_are_not_forwarded() {
     assert_eq!(B100.status(&h.w), Some(480));
     assert!(h.carrier_got().is_none());
 }
+
+#[test]
+fn a_user_whose_removal_was_not_seen_cannot_renew_its_subscription() {
+    for (removed, status) in [(B100, 481), (A100, 200)] {
+        let mut h = Hoster::begin(with_presence());
+        B100.sends(&mut h.w, "SUBSCRIBE", "sip:101@b.example", "Event: dialog\n");
+        let ok = received(&h.w, Who::C).into_iter().rfind(|m| m.status() == Some(200)).unwrap();
+        // Without authentication, a user that loses its entry is not forgotten.
+        let policy = h.registrar.policy.clone();
+        Arc::make_mut(&mut h.registrar.policy).auth = None;
+        configure(&mut h, with_presence(), Some(removed));
+        h.registrar.policy = policy;
+        configure(&mut h, with_presence(), Some(removed));
+        let refresh = format!(
+            "SUBSCRIBE {} SIP/2.0\nVia: SIP/2.0/UDP {};branch={};rport\nMax-Forwards: 70\n\
+             From: {}\nTo: {}\nCall-ID: {}\nCSeq: 3 SUBSCRIBE\nEvent: dialog\n",
+            ok.contact().unwrap().unwrap().uri_str,
+            Who::C.addr(),
+            h.w.branch(),
+            ok.header(HeaderName::From).unwrap(),
+            ok.header(HeaderName::To).unwrap(),
+            ok.call_id().unwrap()
+        );
+        h.w.says(Who::C, &refresh);
+        assert_eq!(B100.status(&h.w), Some(status), "{}", h.w.ladder);
+    }
+}

@@ -11,7 +11,8 @@ use crate::b2bua::{Dial, NotDialled};
 use crate::consult::Decision;
 use crate::contract::{AdoptMode, Input};
 use crate::presence::Policy;
-use crate::routing::{RouteMatch, Transfers};
+use crate::registrar::User;
+use crate::routing::{Redirects, RouteMatch, Transfers};
 use crate::script::Hook;
 use crate::sip::{HeaderName, Message};
 use crate::user_id::UserId;
@@ -128,6 +129,49 @@ fn a_message_to_a_public_number_shows_no_extension() {
     A100.sends(&mut h.w, "MESSAGE", "tel:+4940222101", REQUESTS[0].1);
     let message = B101.got(&h.w).unwrap();
     assert_eq!(message.from().unwrap().uri().unwrap().user(), Some("+4930111100"));
+}
+
+#[test]
+fn a_user_without_a_caller_id_does_not_pass_as_a_colleague_in_another_tenant() {
+    for (method, rest) in [("INVITE", &*sdp(SDP_A)), REQUESTS[0]] {
+        for (from, shown) in [("102", "anonymous"), ("+4930111102", "+4930111102")] {
+            let mut h = Hoster::begin(hoster());
+            let from = format!("<sip:{from}@a.example>");
+            A102.sends_as(&mut h.w, &from, method, "tel:+4940222101", rest);
+            let request = B101.got(&h.w).unwrap();
+            assert_eq!(request.from().unwrap().uri().unwrap().user(), Some(shown), "{method}");
+        }
+    }
+}
+
+#[test]
+fn the_number_of_another_tenant_does_not_take_the_calls_to_a_colleague() {
+    let mut settings = hoster();
+    let users = Arc::make_mut(&mut settings.registrar.as_mut().unwrap().users);
+    let colleague = User { aors: vec!["5551000@a.example".into()], ..User::default() };
+    assert!(users.insert("5551000@a.example", colleague));
+    assert!(users.alias("5551000@b.example", B101.0));
+    let mut h = Hoster::begin(settings);
+    A100.calls(&mut h.w, "sip:5551000@a.example");
+    assert_eq!(A100.status(&h.w), Some(480));
+    assert!(B101.got(&h.w).is_none());
+}
+
+#[test]
+fn a_redirection_is_not_passed_to_the_phone_of_another_tenant() {
+    for (contact, status) in
+        [("sip:101@a.example", None), ("sip:+1900555@elsewhere.example", Some(480))]
+    {
+        let mut settings = hoster();
+        settings.one.redirects = Redirects::Pass;
+        let mut h = Hoster::begin(settings);
+        B100.calls(&mut h.w, "sip:+4930111100@b.example");
+        h.w.seen.remove(&Who::C);
+        let invite = A100.got(&h.w).unwrap();
+        h.w.answer(Who::B, &invite, 302, "phone", &format!("Contact: <{contact}>\n"));
+        assert_eq!(B100.status(&h.w), status, "{}", h.w.ladder);
+        assert_eq!(A101.got(&h.w).is_some(), status.is_none());
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::hoster::*;
 use super::scripts::{Verdict, script};
 use super::world::*;
+use crate::b2bua::Dial;
 use crate::consult::{Decision, Question, Reply};
 use crate::contract::{Command, Input};
 use crate::registrar::UserSettings;
@@ -158,4 +159,43 @@ fn rfc5806_a_call_that_a_carrier_brings_back_is_not_forwarded_again() {
             assert_eq!(last_status(&h.w, Who::A), is_loop.then_some(480), "{headers}");
         }
     }
+}
+
+#[test]
+fn naming_another_tenant_lifts_no_barring() {
+    for cause in Cause::ALL {
+        let mut settings = hoster();
+        let barred = RouteMatch { tenants: vec!["a.example".into()], ..prefixes(&["+1900"]) };
+        let open = RouteMatch { domains: vec!["b.example".into()], ..prefixes(&["+"]) };
+        settings.routes.insert(0, route(barred, RouteTarget::Reject(403)));
+        settings.routes.insert(2, route(open, to("pbx")));
+        let mut h = Hoster::begin(settings);
+        h.causes(A100, cause, PREMIUM);
+        assert!(h.carrier_got().is_none(), "{cause:?}\n{}", h.w.ladder);
+    }
+}
+
+#[test]
+fn a_phone_cannot_hand_its_click_to_dial_to_somebody_else() {
+    for contact in ["sip:+4940222101@a.example", "sip:+4915112345@a.example"] {
+        let mut h = Hoster::begin(hoster());
+        h.w.dial(&Dial { user: A100.0.into(), to: "+1900555".into() }).unwrap();
+        let invite = A100.got(&h.w).unwrap();
+        h.w.answer(Who::B, &invite, 302, "phone", &format!("Contact: <{contact}>\n"));
+        assert!(B101.got(&h.w).is_none() && h.carrier_got().is_none(), "{}", h.w.ladder);
+        assert_eq!(h.w.core.calls().count(), 0);
+    }
+}
+
+#[test]
+fn a_code_cannot_forward_to_a_number_that_only_other_phones_have_a_route_to() {
+    let mut settings = hoster();
+    settings.routes = vec![route(prefixes(&["10"]), to("one"))];
+    settings.one.realm = "phones".into();
+    settings.registrar.as_mut().unwrap().trunks.push("office".into());
+    let mut h = Hoster::begin(settings);
+    B100.calls(&mut h.w, "sip:*21*+1900555%23@b.example");
+    assert_eq!(B100.status(&h.w), Some(404));
+    B100.calls(&mut h.w, "sip:*21*101%23@b.example");
+    assert_eq!(B100.status(&h.w), Some(200));
 }
