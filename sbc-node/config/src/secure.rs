@@ -236,7 +236,9 @@ fn of_trunk(cx: &mut Context<'_>, trunk: &raw::Trunk, spec: &mut Spec) {
         let parents: Vec<Box<str>> = parents.map(|parent| format!("*.{parent}").into()).collect();
         domains.extend(parents.into_iter().filter(|name| name.matches('.').count() > 1));
     }
-    spec.demands.push(Demand { sources: sources(trunk), domains });
+    let has_names = trunk.peers.iter().any(|peer| peer.get_ref().host.parse::<IpAddr>().is_err());
+    let has_resolved_sources = trunk.sources.is_empty() && has_names;
+    spec.demands.push(Demand { has_resolved_sources, sources: sources(trunk), domains });
 }
 
 /// The peers that are given as addresses.

@@ -124,9 +124,7 @@ impl Context {
         if answering < self.shards.len() {
             add(AlarmKind::Shard, vec!["shard-not-answering".to_owned()]);
         }
-        for profile in self.tls_profiles().values() {
-            add(AlarmKind::Revocation, profile.staple_problems());
-        }
+        add(AlarmKind::Revocation, self.staple_alarms());
         add(AlarmKind::Renewal, self.renewal_alarms());
         add(AlarmKind::Certificate, self.expiry_alarms());
         alarms

@@ -1,6 +1,6 @@
 //! The certificates that this node presents: their renewal from the files, and their expiry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -120,6 +120,13 @@ impl Context {
         alarms.sort();
         alarms.dedup();
         alarms
+    }
+
+    /// The alarms about OCSP responses, once each however many interfaces share the certificate.
+    pub(super) fn staple_alarms(&self) -> Vec<String> {
+        let profiles = self.tls_profiles().into_values();
+        let alarms: BTreeSet<_> = profiles.flat_map(|profile| profile.staple_problems()).collect();
+        alarms.into_iter().collect()
     }
 
     /// The alarms about certificates that have expired or soon will.

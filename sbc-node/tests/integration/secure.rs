@@ -247,7 +247,8 @@ fn mutual_tls_admits_clients_with_a_certificate_and_trunks_by_its_names() {
     let (authority, stranger) = (Authority::new(), Authority::new());
     let paper = authority.paper("sbc", vec![dns("sbc.example")]);
     let sources = vec!["127.0.0.0/8".parse().unwrap()];
-    let demand = Demand { sources, domains: vec!["carrier.example".into()] };
+    let demand =
+        Demand { has_resolved_sources: false, sources, domains: vec!["carrier.example".into()] };
     let spec =
         Spec { clients: ClientAuth::Require, demands: vec![demand], ..spec(&authority, &[&paper]) };
     let bench = bench(&[Transport::Tls], policies(policy(&spec)), Settings::default());

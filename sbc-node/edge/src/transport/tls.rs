@@ -55,7 +55,7 @@ pub struct Spec {
     pub revocation: Policy,
     pub clients: ClientAuth,
     /// Whether any client may show a certificate with only the usage `serverAuth`. If not, only
-    /// the sources of a [`Demand`] may.
+    /// the clients of a [`Demand`] may.
     pub server_certificates: bool,
     /// Whether servers must prove their identity (RFC 5922). If not, TLS only encrypts.
     pub verify: bool,
@@ -71,6 +71,8 @@ pub struct Spec {
 /// Clients from these networks must show a certificate of one of these domains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Demand {
+    /// The trunk also sends from the addresses that the names of its peers resolve to.
+    pub has_resolved_sources: bool,
     pub sources: Vec<Cidr>,
     pub domains: Vec<Box<str>>,
 }
@@ -218,10 +220,13 @@ impl Profile {
     ) -> Result<(), ClientRefusal> {
         let mut is_named = false;
         for demand in &self.demands {
+            let has_name = || demand.domains.iter().any(|name| identities.host(name));
             if !demand.sources.iter().any(|net| net.contains(source)) {
+                // Only the core knows resolved addresses, so the name alone shows the trunk here.
+                is_named |= demand.has_resolved_sources && has_name();
                 continue;
             }
-            if !demand.domains.iter().any(|name| identities.host(name)) {
+            if !has_name() {
                 let names: Vec<&str> = identities.served().collect();
                 return Err(ClientRefusal::OtherName(names.join(", ")));
             }

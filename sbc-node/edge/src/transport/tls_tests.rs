@@ -223,6 +223,7 @@ fn rfc5922_7_4_a_certificate_for_servers_counts_for_named_trunks_and_where_the_i
     let authority = Authority::new();
     let sbc = authority.spec(authority.issue("sbc", &params("sbc.example", &[AsServer])));
     let demand = Demand {
+        has_resolved_sources: false,
         sources: vec!["198.51.100.0/24".parse().unwrap()],
         domains: vec!["carrier.example".into()],
     };
@@ -259,6 +260,7 @@ fn rfc5922_7_4_a_certificate_for_servers_counts_for_named_trunks_and_where_the_i
 fn a_certificate_for_servers_is_checked_like_any_other() {
     let (authority, stranger) = (Authority::new(), Authority::new());
     let demand = Demand {
+        has_resolved_sources: false,
         sources: vec!["198.51.100.0/24".parse().unwrap()],
         domains: vec!["carrier.example".into()],
     };
@@ -279,4 +281,19 @@ fn a_certificate_for_servers_is_checked_like_any_other() {
         let refusal = admit(&authority.spec(files), &sbc, CARRIER).unwrap_err();
         assert!(refusal.contains(cause) && refusal != SERVER_ONLY, "{refusal}");
     }
+}
+
+#[test]
+fn a_trunk_whose_peers_are_names_is_known_by_the_name_in_its_certificate_for_servers() {
+    let authority = Authority::new();
+    let demand = Demand {
+        has_resolved_sources: true,
+        sources: Vec::new(),
+        domains: vec!["carrier.example".into()],
+    };
+    let sbc = authority.spec(authority.issue("sbc", &params("sbc.example", &[AsServer])));
+    let sbc = Spec { demands: vec![demand], ..sbc };
+    let from = |name| authority.spec(authority.issue(name, &params(name, &[AsServer])));
+    assert_eq!(admit(&from("carrier.example"), &sbc, ELSEWHERE), Ok(()));
+    assert_eq!(admit(&from("wiki.example"), &sbc, ELSEWHERE), Err(SERVER_ONLY.to_owned()));
 }
