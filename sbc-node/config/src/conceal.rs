@@ -1,9 +1,10 @@
 //! Hides the secrets of a document. `config show`, the console, diffs and the messages about wrong
 //! values quote only the result.
 
+use std::cmp::Reverse;
 use std::sync::LazyLock;
 
-use sbc_core::redact::{self, SECRET};
+use sbc_core::redact::{self, SECRET, is_secret_header};
 use toml::de::{DeTable, DeValue};
 
 use super::schema::{self, ANY_NAME, TextKey};
@@ -14,10 +15,12 @@ static SECRET_KEYS: LazyLock<Vec<TextKey>> =
 
 /// Replaces each secret by [`SECRET`]. `from_files` are the values of `${file:…}`: inside a URL or a
 /// header they are secret wherever they stand.
-pub(super) fn conceal(document: &mut DeTable<'_>, from_files: &[String]) {
+pub(super) fn conceal(document: &mut DeTable<'_>, mut from_files: Vec<String>) {
+    // One content may be part of another, whose rest would stay if the shorter went first.
+    from_files.sort_by_key(|content| Reverse(content.len()));
     for key in SECRET_KEYS.iter() {
         if let Some(secrecy) = key.secrecy {
-            Concealer { secrecy, from_files }.table(document, &key.path);
+            Concealer { secrecy, from_files: &from_files }.table(document, &key.path);
         }
     }
 }
@@ -30,23 +33,29 @@ struct Concealer<'a> {
 impl Concealer<'_> {
     fn table(&self, table: &mut DeTable<'_>, path: &[&str]) {
         let Some((wanted, below)) = path.split_first() else { return };
+        // `[[rule.replace]]` names its header in a key of its own.
+        let header = table.get("header").and_then(|name| name.get_ref().as_str());
+        let has_plain_header = header.is_some_and(|name| !is_secret_header(name.as_bytes()));
         for (key, value) in table.iter_mut() {
             let key: &str = key.get_ref();
-            if key == *wanted || *wanted == ANY_NAME {
-                self.value(key, value.get_mut(), below);
+            if *wanted == ANY_NAME {
+                self.value(is_secret_header(key.as_bytes()), value.get_mut(), below);
+            } else if key == *wanted {
+                self.value(!has_plain_header, value.get_mut(), below);
             }
         }
     }
 
-    fn value(&self, key: &str, value: &mut DeValue<'_>, below: &[&str]) {
+    /// `is_credential` is about the header that the value belongs to, if it belongs to one.
+    fn value(&self, is_credential: bool, value: &mut DeValue<'_>, below: &[&str]) {
         let is_whole = match self.secrecy {
             Secrecy::Whole => true,
             Secrecy::Url => false,
-            Secrecy::Header => redact::is_secret_header(key.as_bytes()),
+            Secrecy::Header => is_credential,
         };
         match (&mut *value, below) {
             (DeValue::Array(items), _) => {
-                items.iter_mut().for_each(|item| self.value(key, item.get_mut(), below));
+                items.iter_mut().for_each(|item| self.value(is_credential, item.get_mut(), below));
             }
             (DeValue::Table(table), [_, ..]) => self.table(table, below),
             // A value in the place of a table may be its secret: `credentials = "user:password"`.

@@ -49,7 +49,7 @@ const NEEDS_RESTART: [&str; 32] = [
 ];
 
 /// Parts of those keys that do not stop a reload. The token for joining is of no use to a member.
-const RELOADED: [&str; 2] = ["cdr.sink", "cluster.join.token"];
+const RELOADED: [&str; 3] = ["cdr.sink", "cluster.join.token", "control.token"];
 
 /// A document with its secrets. Nothing outside this file can read it.
 #[derive(Clone)]

@@ -37,9 +37,7 @@ pub(super) fn read<'a>(
         }
         value
     };
-    parse::read(text, lines, &fill, platform::complete, |shown| {
-        conceal(shown, &from_files.borrow())
-    })
+    parse::read(text, lines, &fill, platform::complete, |shown| conceal(shown, from_files.take()))
 }
 
 /// The value for the text between the braces; `None` when it has none of the forms above.

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
-use super::secret::HeaderText;
+use super::secret::{HeaderPattern, HeaderText};
 use super::value::Pattern;
 use super::{captures, raw};
 
@@ -42,7 +42,7 @@ pub(super) struct Rule {
     /// header names, `method`, `status`, `ruri`, `ruri.user`, `ruri.host`, and `from`, `to` and
     /// `pai` likewise, with `.name` for the display name. A field that is absent is empty.
     #[serde(default)]
-    when: BTreeMap<String, Spanned<Pattern>>,
+    when: BTreeMap<String, Spanned<HeaderPattern>>,
     /// Headers to remove; `*` at the end matches any rest.
     #[serde(default)]
     remove: Vec<Spanned<Box<str>>>,
@@ -77,9 +77,9 @@ struct Replace {
     header: Spanned<Box<str>>,
     /// Regular expression.
     #[serde(rename = "match")]
-    pattern: Pattern,
+    pattern: HeaderPattern,
     /// The replacement for the match; `$1` or `${1}` is the first capture, `$$` a dollar sign.
-    with: Spanned<Box<str>>,
+    with: Spanned<HeaderText>,
 }
 
 /// `[[rule.replace-attributes]]`
@@ -119,7 +119,7 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Rules {
                     format!("\"{field}\" is not a field: there are headers, {}", Field::WORDS);
                 cx.problem(pattern.span(), message);
             }
-            Some((known?, pattern.get_ref().0.clone()))
+            Some((known?, pattern.get_ref().expose().clone()))
         });
         let rule = Arc::new(rules::Rule {
             name,
@@ -164,10 +164,11 @@ fn kind(cx: &mut Context<'_>, text: &Spanned<String>) -> Option<Kind> {
 fn actions(cx: &mut Context<'_>, raw: &Rule) -> Vec<Action> {
     let mut actions = Vec::new();
     for Replace { header: name, pattern, with } in &raw.replace {
-        captures::check(cx, &pattern.0, with);
+        let with = Spanned::new(with.span(), Box::<str>::from(with.get_ref().expose()));
+        captures::check(cx, pattern.expose(), &with);
         if header(cx, name.get_ref(), name.get_ref(), name.span()) {
-            let (header, pattern) = (name.get_ref().clone(), pattern.0.clone());
-            actions.push(Action::Replace { header, pattern, with: with.get_ref().clone() });
+            let (header, pattern) = (name.get_ref().clone(), pattern.expose().clone());
+            actions.push(Action::Replace { header, pattern, with: with.into_inner() });
         }
     }
     for name in &raw.remove {

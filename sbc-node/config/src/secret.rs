@@ -10,6 +10,8 @@ use sbc_core::redact;
 use sbc_core::routing::Secret;
 use serde::Deserialize;
 
+use super::value::Pattern;
+
 /// The part of a value that is secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Secrecy {
@@ -17,7 +19,7 @@ pub(super) enum Secrecy {
     Whole,
     /// A [`UrlText`].
     Url,
-    /// A [`HeaderText`].
+    /// A [`HeaderText`] or a [`HeaderPattern`].
     Header,
 }
 
@@ -27,7 +29,7 @@ impl Secrecy {
         match name {
             "SecretText" => Some(Secrecy::Whole),
             "UrlText" => Some(Secrecy::Url),
-            "HeaderText" => Some(Secrecy::Header),
+            "HeaderText" | "HeaderPattern" => Some(Secrecy::Header),
             _ => None,
         }
     }
@@ -57,14 +59,30 @@ impl UrlText {
     }
 }
 
-/// The value of a header, in a table whose keys are the names. The name says whether it is a
-/// credential.
+/// The value of a header. Its name says whether it is a credential: that is its key in a table of
+/// names, or else the value of the key `header` beside it.
 #[derive(Deserialize)]
 pub(super) struct HeaderText(String);
 
 impl HeaderText {
     pub(super) fn expose(&self) -> &str {
         &self.0
+    }
+}
+
+/// A regular expression for the value of a header, which is secret like a [`HeaderText`].
+#[derive(Deserialize)]
+pub(super) struct HeaderPattern(Pattern);
+
+impl HeaderPattern {
+    pub(super) fn expose(&self) -> &regex::Regex {
+        &self.0.0
+    }
+}
+
+impl fmt::Debug for HeaderPattern {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(redact::SECRET)
     }
 }
 

@@ -36,9 +36,10 @@ const CREDENTIAL_WORDS: [&str; 10] = [
 /// The longest name of a parameter above, with every letter escaped, and one escape before it.
 const ESCAPED_NAME_BYTES_MAX: usize = 27;
 
-/// A message without digest responses, credentials in headers, media keys and push tokens.
+/// A message without digest responses, credentials in headers and URIs, media keys and push tokens.
 pub fn message(message: &Bytes) -> Bytes {
     let mut secrets = secret_params(message);
+    secrets.extend(uri_passwords(message));
     secrets.extend(secret_lines(message));
     if secrets.is_empty() {
         return message.clone();
@@ -46,9 +47,10 @@ pub fn message(message: &Bytes) -> Bytes {
     overwritten(message, secrets).into()
 }
 
-/// A SIP URI without its push token.
+/// A SIP URI without its password and its push token.
 pub fn uri(uri: &str) -> Cow<'_, str> {
-    let secrets = secret_params(uri.as_bytes());
+    let mut secrets = secret_params(uri.as_bytes());
+    secrets.extend(uri_passwords(uri.as_bytes()));
     if secrets.is_empty() {
         return Cow::Borrowed(uri);
     }
@@ -153,6 +155,28 @@ fn secret_params(text: &[u8]) -> Vec<Range<usize>> {
         secrets.push(start + secret.start..searched);
     }
     secrets
+}
+
+/// The passwords in `sip:USER:PASSWORD@` (RFC 3261 §19.1.1) and `//USER:PASSWORD@` (RFC 3986 §3.2.1).
+fn uri_passwords(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    memchr::memchr_iter(b'@', text).filter_map(|at| {
+        let (before, password) = split_at_colon(text.get(..at)?, b";/?")?;
+        let (scheme, user) = split_at_colon(before, b",")?;
+        let is_sip = is_name(scheme, "sip") || is_name(scheme, "sips");
+        // Some peers write the scheme twice, and the operator needs to see the number behind it.
+        let is_scheme = ["sip", "sips", "tel"].iter().any(|own| is_name(user, own));
+        let has_password = (is_sip && !is_scheme) || user.starts_with(b"//");
+        has_password.then(|| at - password.len()..at)
+    })
+}
+
+/// Splits at the last colon, if the rest can stand inside a URI and has none of `excluded`.
+fn split_at_colon<'a>(text: &'a [u8], excluded: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let is_end = |byte: &u8| {
+        byte.is_ascii_whitespace() || b":@<>\"".contains(byte) || excluded.contains(byte)
+    };
+    let (before, rest) = text.split_at(text.iter().rposition(is_end)?);
+    Some((before, rest.strip_prefix(b":")?))
 }
 
 /// The last bytes before an equals sign, without escapes.
@@ -314,6 +338,15 @@ mod tests {
         let contact = "sip:jü@h;pn-provider=apns;pn-prid=ä1:voip;pn-param=T.app";
         assert_eq!(uri(contact), "sip:jü@h;pn-provider=apns;pn-prid=xxxxxxxx;pn-param=T.app");
         assert_eq!(uri("sip:pn-prid@h;transport=tcp"), "sip:pn-prid@h;transport=tcp");
+    }
+
+    #[test]
+    fn rfc3261_19_1_1_the_password_of_a_uri_is_hidden_and_no_port_or_number() {
+        let text = "INVITE sip:+49;npdi:$@h:5060 SIP/2.0\r\nm: <SIPS:a:$@[::1]>\r\n\
+            Call-Info: <https://u:$@h/a>, <https://h:8/a@b>\r\nCall-ID: a:b:c@h\r\n\
+            Route: <sip:h:5060;lr;ftag=a@b>,sip:h,sip:b@c\r\nTo: <sip:sip:100@h>\r\n";
+        assert_eq!(shown(&text.replace('$', "p,%41")), text.replace('$', "xxxxx"));
+        assert_eq!(uri("sip:alice:pw@h:5060"), "sip:alice:xx@h:5060");
     }
 
     #[test]

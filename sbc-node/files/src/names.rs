@@ -13,7 +13,9 @@ pub fn user_part(uri: &str) -> &str {
         Some((scheme, rest)) if scheme.bytes().all(|byte| byte.is_ascii_alphabetic()) => rest,
         Some(_) | None => uri,
     };
-    rest.split(['@', ';']).next().unwrap_or(rest)
+    // RFC 3261 §19.1.1: a password may follow the user.
+    let ends: &[char] = if rest.contains('@') { &['@', ';', ':'] } else { &[';'] };
+    rest.split(ends).next().unwrap_or(rest)
 }
 
 /// The user part of a URI for people: `jürgen` for `sip:j%C3%BCrgen@example.net`.
@@ -71,6 +73,7 @@ mod tests {
             ("SIPS:j%C3%BCrgen@x", "jürgen"),
             ("sip:j%FCrgen@x", "j%FCrgen"),
             ("sip:%1B%0A%E2%80%AE100%@x", ". .100%"),
+            ("sip:alice:password@x", "alice"),
             ("tel:112;x", "112"),
             ("sip:pbx.example", "pbx.example"),
             ("7", "7"),

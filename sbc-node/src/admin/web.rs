@@ -17,7 +17,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
-use sbc_core::routing::Secret;
 use sbc_files::tls;
 use sbc_proto::admin::v1 as pb;
 use serde::Deserialize;
@@ -51,7 +50,7 @@ pub fn start(
 ) -> anyhow::Result<()> {
     let bound = runtime.block_on(TcpListener::bind(config.listen));
     let listener = bound.with_context(|| format!("control on {}", config.listen))?;
-    let service = router(context, &config.token);
+    let service = router(context);
     let Some((certificate, key)) = &config.tls else {
         runtime.spawn(async move { axum::serve(listener, service).await });
         return Ok(());
@@ -93,8 +92,7 @@ impl axum::serve::Listener for Secured {
     }
 }
 
-fn router(context: &Arc<Context>, token: &Secret) -> Router {
-    let digest: [u8; 32] = Sha256::digest(token.expose()).into();
+fn router(context: &Arc<Context>) -> Router {
     Router::new()
         .route("/v1/calls", get(list).post(dial))
         .route("/v1/calls/{id}", get(show))
@@ -105,16 +103,18 @@ fn router(context: &Arc<Context>, token: &Secret) -> Router {
         .route("/v1/users/{name}/credentials", post(credentials))
         .route("/v1/users/{name}/waiting", post(waiting))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(from_fn_with_state(digest, authorize))
+        .layer(from_fn_with_state(Arc::clone(context), authorize))
         .with_state(Arc::clone(context))
 }
 
-/// Passes requests with the token. Compares digests, so that the time reveals nothing about the
-/// token.
-async fn authorize(State(digest): State<[u8; 32]>, request: Request, next: Next) -> Response {
+/// Passes requests with the token in force. Compares digests, so that the time reveals nothing
+/// about the token.
+async fn authorize(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
+    let running = context.running.load_full();
+    let wanted = running.config.control.as_ref().map(|api| Sha256::digest(api.token.expose()));
     let credentials = request.headers().get(header::AUTHORIZATION);
     let given = credentials.and_then(|value| bearer_token(value.as_bytes()));
-    match given.is_some_and(|token| Sha256::digest(token)[..] == digest) {
+    match given.is_some_and(|token| Some(Sha256::digest(token)) == wanted) {
         true => next.run(request).await,
         false => Fault(Status::unauthenticated("the token is missing or wrong")).into_response(),
     }

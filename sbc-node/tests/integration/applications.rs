@@ -161,6 +161,17 @@ impl Events {
 }
 
 #[test]
+fn a_reload_replaces_the_token_of_the_api() {
+    const NEW: &str = "fedcba9876543210";
+    let (node, _, control) = controlled();
+    let statuses = || [TOKEN, NEW].map(|token| ask(control, token, "GET /v1/calls", "").0);
+    assert_eq!(statuses(), [200, 401]);
+    node.edit(|text| text.replace(TOKEN, NEW));
+    assert_eq!(node.ctl("config reload").0, 0);
+    assert_eq!(statuses(), [401, 200]);
+}
+
+#[test]
 fn applications_follow_and_change_live_calls() {
     let (node, _, control) = controlled();
     // Nobody decides: the calls take their route.

@@ -28,6 +28,11 @@ headers = { set = { X-Api-Key = "§", X-Tenant = "blue" } }
 direction = "out"
 set = { X-Auth-Token = "§" }
 add = { X-Password = "a §" }
+when = { X-Api-Key = "^§$", method = "INVITE" }
+replace = [
+    { header = "X-Token", match = "old-§", with = "next-§" },
+    { header = "Subject", match = "red", with = "green" },
+]
 
 [registrar]
 trunk = "phones"
@@ -169,7 +174,13 @@ fn no_secret_of_the_schema_is_shown_and_each_change_of_one_is_noticed() {
 #[test]
 fn all_but_the_secrets_is_shown() {
     let shown = good(&marked_files()[0]).document.to_string();
-    for text in ["https://crm.example/who?number={1}&key=<secret>", "X-Tenant = \"blue\""] {
+    for text in [
+        "https://crm.example/who?number={1}&key=<secret>",
+        "X-Tenant = \"blue\"",
+        "method = \"INVITE\"",
+        "match = \"red\"",
+        "with = \"green\"",
+    ] {
         assert!(shown.contains(text), "{shown}");
     }
 }
@@ -180,7 +191,8 @@ fn a_reload_takes_a_new_secret_unless_only_a_restart_applies_it() {
     for (line, expected) in [
         ("\"new-§\"", "registrar ephemeral-secrets: changed"),
         ("join = { token = \"§\"", "cluster join token: changed"),
-        ("§-0123456789", "control token: changed (needs a restart)"),
+        ("§-0123456789", "control token: changed"),
+        ("client-secret = \"§", "console oidc client-secret: changed (needs a restart)"),
     ] {
         let new = text.replace(&line.replace('§', MARK), &line.replace('§', OTHER_MARK));
         let changes = diff(&good(text), &good(&new));
@@ -221,6 +233,8 @@ fn no_message_quotes_a_secret_that_cannot_be_used() {
         ("https://§@ivr.example/", "https://u:§/§@ivr example"),
         ("password=§", "password=a §=b"),
         ("redis://", "radis://"),
+        ("^§$", "(§"),
+        ("match = \"old-§", "match = \"(§"),
         ("X-Auth-Token = \"§", "X-Auth-Token = \"{§ §}"),
         ("\"192.0.2.77\"", "\"tls://u:§@192.0.2.77\""),
     ] {
@@ -234,9 +248,11 @@ fn no_message_quotes_a_secret_that_cannot_be_used() {
 #[test]
 fn the_content_of_a_file_is_secret_anywhere_in_a_url_or_header() {
     let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("key"), MARK).unwrap();
+    std::fs::write(dir.path().join("key"), format!("acme-{MARK}")).unwrap();
+    // This content is filled in first, and is a part of the key.
+    std::fs::write(dir.path().join("name"), "acme").unwrap();
     let text = format!(
-        "{MINIMAL}[[application]]\nname = \"a\"\nurl = \"https://h.example/${{file:key}}/call\"\n\
+        "{MINIMAL}[[application]]\nname = \"${{file:name}}\"\nurl = \"https://h.example/${{file:key}}/call\"\n\
          [[rule]]\ndirection = \"out\"\nset = {{ X-Account = \"7-${{file:key}}\" }}\n"
     );
     let shown = check_with(&text, dir.path()).unwrap().document.to_string();

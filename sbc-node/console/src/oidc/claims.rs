@@ -82,7 +82,8 @@ impl Claims {
     }
 }
 
-/// Some providers, such as Amazon Cognito, write a boolean as a string.
+/// Some providers write a boolean as a string or a digit.
 fn is_true(value: &Value) -> bool {
-    *value == true || value.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true"))
+    let is_word = value.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true"));
+    is_word || *value == true || *value == "1" || *value == 1
 }

@@ -181,7 +181,7 @@ async fn an_unverified_address_gives_neither_a_role_nor_a_name() {
     let by = |claim: &str| {
         Provider::new(Settings { groups_claim: claim.to_owned(), ..mock.settings() }).unwrap()
     };
-    for verified in [json!(true), json!("true"), json!(null)] {
+    for verified in [json!(true), json!("true"), json!("1"), json!(null)] {
         mock.change(json!({ "claims": { "email": GINA, "email_verified": verified } }));
         assert_eq!(sign_in(&mock, &by("email")).await.unwrap().groups, [GINA]);
     }

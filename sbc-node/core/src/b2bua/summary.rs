@@ -80,7 +80,7 @@ impl CallSummary {
         CallSummary {
             id: call.key.id,
             state,
-            from: call.parties().0.to_owned(),
+            from: redact::uri(call.parties().0).into_owned(),
             from_name: call.caller_name(),
             to: redact::uri(call.parties().1).into_owned(),
             dialled: redact::uri(&call.facts.dialled).into_owned(),

@@ -49,7 +49,7 @@ use sbc_files::time::Utc;
 /// - `call`: Id of the call in the whole cluster: in logs, in `sbcctl calls show` and in traces.
 /// - `node`: The node that wrote the record.
 /// - `dialled`, `from`, `to`: The URIs of Request-URI, From and To as the caller sent them.
-///   A push token (`pn-prid`) in `dialled` or `to` is replaced by `x`.
+///   A password or push token (`pn-prid`) in them is replaced by `x`.
 /// - `from_name`: The display name in From; `null` if there is none.
 /// - `a`, `b`: The leg of the caller, and the leg of the target that answered or was tried last:
 ///   `trunk`, `call_id`, `local_tag`, `remote_tag` and `peer` (address and port). `trunk` of `a` is

@@ -295,8 +295,9 @@ fn answered(
     billing: &Billing,
 ) -> Vec<(&'static str, String)> {
     let mut details = vec![
-        ("from", from.to_owned()),
-        ("dialled", dialled.to_owned()),
+        // The record of a call has its URIs as the caller sent them.
+        ("from", sbc_core::redact::uri(from).into_owned()),
+        ("dialled", sbc_core::redact::uri(dialled).into_owned()),
         ("trunk-a", a.to_owned()),
         ("trunk-b", b.to_owned()),
     ];
@@ -323,6 +324,13 @@ mod tests {
             Some(WatchItem::Event(event)) => event.subject.clone(),
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn an_answered_call_is_reported_without_the_secrets_of_its_uris() {
+        let parties = ("sip:a:pw@h", "sip:b@h;pn-prid=token");
+        let details = answered(parties, ("in", "out"), &Billing::default());
+        assert_eq!((&*details[0].1, &*details[1].1), ("sip:a:xx@h", "sip:b@h;pn-prid=xxxxx"));
     }
 
     #[tokio::test]

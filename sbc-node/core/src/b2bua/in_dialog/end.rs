@@ -508,7 +508,7 @@ impl Call {
             answered_ms,
             ended_ms: cx.unix_ms(),
             dialled: redact::uri(&facts.dialled).into_owned(),
-            from: from.to_owned(),
+            from: redact::uri(from).into_owned(),
             to: redact::uri(to).into_owned(),
             from_name: self.caller_name(),
             a: CdrLeg::of(&self.a),

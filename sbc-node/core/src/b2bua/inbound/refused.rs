@@ -35,7 +35,8 @@ pub(crate) fn report(
     let source: IpAddr = flow.remote.ip();
     let what = (method, answer.status, from);
     let Some(left_out) = guard.reports_refused(cx.now, source, what) else { return };
-    let from = from.split_once(':').map_or(from, |(_, rest)| rest);
+    let from = crate::redact::uri(from);
+    let from = from.split_once(':').map_or(&*from, |(_, rest)| rest);
     let refused = RefusedRequest {
         method: method.into(),
         from: crate::sip::percent_decode(from.split([';', '?']).next().unwrap_or("")).into(),

@@ -149,17 +149,18 @@ fn rfc8599_a_phone_with_an_unknown_push_service_gets_555() {
 }
 
 #[test]
-fn the_push_token_is_in_no_ladder_and_no_cdr() {
+fn a_push_token_or_the_password_of_a_uri_is_in_no_ladder_and_no_cdr() {
     let mut w = with_push().begin();
     w.input(Input::Command(Command::Trace { call: None, on: true }));
     register(&mut w, 1, PUSH);
     let invite = invite_text(&mut w, &sdp(SDP_A)).replace("@10.0.0.9", &format!("@10.0.0.9{PUSH}"));
-    w.says(Who::A, &invite);
+    w.says(Who::A, &invite.replace("<sip:+4989555@", "<sip:+4989555:hunter2@"));
     settle(&mut w);
     w.ms(400_000);
     settle(&mut w);
     let shown = format!("{:?} {:?}", w.traces, w.cdrs);
     assert!(shown.contains("pn-prid=xxxxxxxxxx") && !shown.contains("00fc13adff"), "{shown}");
+    assert!(w.cdrs[0].from.contains(":xxxxxxx@") && !shown.contains("hunter2"), "{shown}");
     assert_eq!(w.cdrs[0].from_name, "Alice");
 }
 
