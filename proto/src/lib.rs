@@ -1,13 +1,14 @@
 //! Protobuf messages and gRPC services, generated at build time from the files in `proto/`.
 
+#![expect(
+    clippy::allow_attributes,
+    clippy::allow_attributes_without_reason,
+    reason = "generated code"
+)]
+
 /// The management API of a node (`proto/admin.proto`).
 pub mod admin {
     pub mod v1 {
-        #![expect(
-            clippy::allow_attributes,
-            clippy::allow_attributes_without_reason,
-            reason = "generated code"
-        )]
         tonic::include_proto!("sbc.admin.v1");
     }
 }
@@ -22,11 +23,6 @@ pub mod record {
 /// Log commands, snapshot records and services of the cluster (`proto/cluster.proto`).
 pub mod cluster {
     pub mod v1 {
-        #![expect(
-            clippy::allow_attributes,
-            clippy::allow_attributes_without_reason,
-            reason = "generated code"
-        )]
         tonic::include_proto!("sbc.cluster.v1");
 
         impl std::fmt::Debug for SealKey {
