@@ -53,7 +53,7 @@ pub fn fuzz_entries(data: &[u8]) {
     assert_eq!(one.digest(), other.digest());
     let (again, _) =
         Tables::restore(&mut written(&one).as_slice(), FORMAT_VERSION.max(one.format()))
-            .expect("a snapshot of ours is read");
+            .expect("our own snapshot is read");
     assert_eq!(again.digest(), one.digest());
 }
 
@@ -62,7 +62,7 @@ pub fn fuzz_snapshot(data: &[u8]) {
     if let Ok((tables, _)) = Tables::restore(&mut &*data, FORMAT_VERSION) {
         let reads = FORMAT_VERSION.max(tables.format());
         let (again, _) = Tables::restore(&mut written(&tables).as_slice(), reads)
-            .expect("a snapshot of ours is read");
+            .expect("our own snapshot is read");
         assert_eq!(again.digest(), tables.digest());
     }
 }

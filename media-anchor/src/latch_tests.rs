@@ -165,7 +165,7 @@ fn a_source_must_be_consistent() {
     let mut bench = Bench::new(Mode::Force);
     let idents = [(1, 10), (1, 11), (2, 12), (2, 13), (2, 13), (2, 900), (2, 901), (2, 902)];
     let judged: Vec<_> = idents.iter().map(|ident| bench.raw(0, 2, Some(*ident))).collect();
-    assert_eq!(judged[..7], [Judgement::Probation; 7], "SSRC change, repeat and jump start anew");
+    assert_eq!(judged[..7], [Judgement::Probation; 7], "SSRC change, repeat and jump start again");
     assert_eq!(judged[7], Judgement::Latched);
 }
 
@@ -277,7 +277,7 @@ fn what_another_node_had_latched_stays_latched() {
     assert_eq!(bench.latch.settled(bench.start), Some(signalled()), "SDP alone is trusted");
     bench.latch.restore(addr(9));
     bench.latch.signal(Some(signalled()), Mode::Auto, true);
-    assert_eq!(bench.latch.settled(bench.start), None, "told to learn anew");
+    assert_eq!(bench.latch.settled(bench.start), None, "learning starts again");
 }
 
 /// RFC 3264 §5.1: the port in SDP is where a gateway receives. It may send from another one.
@@ -336,7 +336,7 @@ fn where_sdp_is_trusted_its_first_packet_ends_the_search_for_another_port() {
 }
 
 #[test]
-fn another_session_of_ours_is_taken_at_its_word_and_nobody_else_is() {
+fn only_another_local_session_is_latched_without_probation() {
     let mut bench = Bench::new(Mode::Exact);
     let other = SocketAddr::new(signalled().ip(), 4_500);
     for seq in 0..20 {

@@ -172,7 +172,7 @@ fn addresses_and_their_dialogs_go_together() {
 }
 
 #[test]
-fn a_living_holder_lets_go_first() {
+fn a_living_holder_releases_the_address_first() {
     let mut m = Machine::new();
     m.write(1, Command::put_address("sip", 1, Some(NodeId(1))));
     m.write(1, put(1, 1));

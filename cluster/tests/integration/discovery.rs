@@ -226,7 +226,7 @@ fn a_registration_in_etcd_lives_as_long_as_its_node() {
     server.kill();
     std::fs::remove_dir_all(&etcd.dir).expect("all that etcd knew");
     let _server = etcd.start();
-    until(WAIT, "both anew", || etcd.is_registered(&a_config) && etcd.is_registered(&b_config));
+    until(WAIT, "both again", || etcd.is_registered(&a_config) && etcd.is_registered(&b_config));
 
     b.stop();
     drop(b);

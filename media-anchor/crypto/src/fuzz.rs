@@ -27,7 +27,7 @@ fn peer(port: u16) -> SocketAddr {
 pub fn fuzz_attribute(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     if let Ok(crypto) = Crypto::parse(text) {
-        let again = Crypto::parse(&crypto.expose()).expect("a line of ours parses");
+        let again = Crypto::parse(&crypto.expose()).expect("our own line parses");
         assert_eq!((again.tag, again.key), (crypto.tag, crypto.key));
     }
     if let Some(fingerprint) = Fingerprint::parse(text) {
@@ -84,7 +84,7 @@ pub fn fuzz_ice(data: &[u8]) {
         {
             let request = Message::parse(message).expect("only a request is answered");
             let answer = Message::parse(&answer).map(|read| (read, answer.len()));
-            let (read, len) = answer.expect("an answer of ours parses");
+            let (read, len) = answer.expect("our own answer parses");
             assert_eq!(read.transaction, request.transaction);
             assert!(len <= 3 * message.len(), "{len} for {}", message.len());
             assert_eq!(moved, agent.target() != before);

@@ -68,7 +68,7 @@ fn records() -> Vec<Vec<u8>> {
         while let Some((_, data)) = from.poll() {
             let len = u16::try_from(data.len()).expect("a datagram");
             seeds[turn % 2].extend([&len.to_be_bytes(), &data[..]].concat());
-            to.handle(now, source, &data).expect("a record of ours");
+            to.handle(now, source, &data).expect("our own record");
         }
     }
     seeds

@@ -70,7 +70,7 @@ fn fax_machines_that_wait_for_each_other_get_a_first_packet() {
 }
 
 #[test]
-fn fax_machines_that_speak_get_nothing_of_ours() {
+fn fax_machines_that_speak_get_no_packet_from_the_relay_itself() {
     let mut bench = fax_call(Latch::Auto);
     for side in [Side::A, Side::B] {
         let judged = bench.raw(side, Component::Rtp, endpoint(side), &fax(0));
@@ -81,7 +81,7 @@ fn fax_machines_that_speak_get_nothing_of_ours() {
 }
 
 #[test]
-fn a_running_fax_gets_nothing_of_ours_when_its_session_is_refreshed() {
+fn a_running_fax_gets_no_packet_from_the_relay_itself_at_a_refresh() {
     let mut bench = fax_call(Latch::Auto);
     for side in [Side::A, Side::B] {
         bench.raw(side, Component::Rtp, endpoint(side), &fax(0));
@@ -100,7 +100,7 @@ fn a_running_fax_gets_nothing_of_ours_when_its_session_is_refreshed() {
 }
 
 #[test]
-fn a_fax_that_was_taken_over_gets_nothing_of_ours() {
+fn a_fax_that_was_taken_over_gets_no_packet_from_the_relay_itself() {
     let mut bench = Bench::new();
     let (id, stream) = (bench.id(), 0);
     bench.command(Command::Open { id, shard: 3, timeout: None });
@@ -140,7 +140,7 @@ fn late_audio_does_not_pass_for_a_fax_machine_behind_nat() {
 }
 
 #[test]
-fn media_of_another_session_of_ours_stays_out_of_the_kernel() {
+fn media_of_another_local_session_stays_out_of_the_kernel() {
     let mut bench = Bench::call(Latch::Auto);
     for side in Side::BOTH {
         let remote = remote(endpoint(side), Latch::Auto);

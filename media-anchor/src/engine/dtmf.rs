@@ -97,9 +97,9 @@ mod tests {
         packet
     }
 
-    fn converted(transcoder: &mut EventTranslator, mut packet: Vec<u8>) -> Vec<u8> {
+    fn converted(translator: &mut EventTranslator, mut packet: Vec<u8>) -> Vec<u8> {
         let Packet::Rtp(header) = classify(&packet) else { panic!("no RTP") };
-        transcoder.convert(&header, &mut packet);
+        translator.convert(&header, &mut packet);
         packet
     }
 
@@ -133,12 +133,12 @@ mod tests {
 
     #[test]
     fn short_packets_are_left_alone() {
-        let mut transcoder = EventTranslator::new(Dtmf { from: PHONE, to: BROWSER });
+        let mut translator = EventTranslator::new(Dtmf { from: PHONE, to: BROWSER });
         let whole = packet(PHONE, 1, 1, 1);
         for len in 0..whole.len() {
             let mut cut = whole[..len].to_vec();
             if let Packet::Rtp(header) = classify(&cut) {
-                transcoder.convert(&header, &mut cut);
+                translator.convert(&header, &mut cut);
                 assert_eq!(cut, whole[..len]);
             }
         }

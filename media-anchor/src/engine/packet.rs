@@ -183,8 +183,8 @@ fn media(
     let (Some(addr), Some((by, _))) = (to.destination(), to.sending_port(Component::Rtp)) else {
         return stream.refuse(at, DropReason::NoPeer);
     };
-    if let (Some(header), Some(transcoder)) = (header, &mut stream.side_mut(at.side).dtmf) {
-        transcoder.convert(&header, buffer.get_mut(..len).unwrap_or_default());
+    if let (Some(header), Some(translator)) = (header, &mut stream.side_mut(at.side).dtmf) {
+        translator.convert(&header, buffer.get_mut(..len).unwrap_or_default());
     }
     match stream.side_mut(at.side.other()).seal(Component::Rtp, buffer, len) {
         Ok(len) => {

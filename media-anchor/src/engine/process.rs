@@ -32,14 +32,14 @@ impl Engine {
     /// Takes the result of an [`Output::Job`](super::Output::Job).
     pub(crate) fn done(&mut self, now: Instant, done: Done) {
         if let Some(slot) = self.slot(done.place.session) {
-            self.work(now, slot, done.place.stream, |work, site| work.done(site, done));
+            self.work(now, slot, done.place.stream, |work, context| work.done(context, done));
         }
     }
 
     /// Takes what the fax gateway of a stream has made.
     pub(crate) fn fax(&mut self, now: Instant, id: SessionId, index: u8, made: media_fax::Output) {
         if let Some(slot) = self.slot(id) {
-            self.work(now, slot, index, |work, site| work.fax(site, made));
+            self.work(now, slot, index, |work, context| work.fax(context, made));
         }
     }
 
@@ -61,7 +61,7 @@ impl Engine {
         }
         stream.name_codec(side, &processing.formats);
         stream.work.get_or_insert_with(|| Box::new(Work::new(now, seed)));
-        self.work(now, slot, index, |work, site| work.set(site, side, processing, taken));
+        self.work(now, slot, index, |work, context| work.set(context, side, processing, taken));
     }
 
     pub(super) fn press(
@@ -73,14 +73,14 @@ impl Engine {
         digit: Digit,
     ) {
         let Some(slot) = self.slot(id) else { return };
-        if !self.work(now, slot, index, |work, site| work.press(site, side, digit)) {
+        if !self.work(now, slot, index, |work, context| work.press(context, side, digit)) {
             self.services.counts.digits_dropped.add(1);
         }
     }
 
     /// Processes a decrypted packet of media.
     pub(super) fn process_packet(&mut self, now: Instant, at: At, packet: &[u8]) {
-        self.work(now, at.slot, at.stream, |work, site| work.packet(site, at.side, packet));
+        self.work(now, at.slot, at.stream, |work, context| work.packet(context, at.side, packet));
     }
 
     /// Ends the processing of all streams of a session, or of one.
@@ -113,9 +113,9 @@ impl Engine {
         let flows = |work: &Work| (work.userspace_reason(), Side::BOTH.map(|side| work.tap(side)));
         let before = flows(&work);
         let (clock, outputs, services) = (self.clock, &mut self.outputs, &*self.services);
-        let mut site = StreamContext { now, clock, slot, session, index, outputs, services };
-        act(&mut work, &mut site);
-        work.pace(&mut site);
+        let mut context = StreamContext { now, clock, slot, session, index, outputs, services };
+        act(&mut work, &mut context);
+        work.pace(&mut context);
         work.review(self.insight == KernelStats::Packets);
         if let Some(at) = work.deadline().filter(|at| work.timer.is_none_or(|timer| *at < timer)) {
             work.timer = Some(at);

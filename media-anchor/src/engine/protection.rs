@@ -23,7 +23,7 @@ impl SideState {
     fn protect(&mut self, protect: &Protect) -> Option<PeerChange> {
         let Protection { ice, keys, feedback, dtmf } = &protect.protection;
         self.feedback = *feedback;
-        if self.dtmf.as_ref().map(|transcoder| transcoder.formats()) != *dtmf {
+        if self.dtmf.as_ref().map(|translator| translator.formats()) != *dtmf {
             self.dtmf = dtmf.map(|formats| Box::new(EventTranslator::new(formats)));
         }
         if ice.is_none() && *keys == Keys::None {

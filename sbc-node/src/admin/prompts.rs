@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use media_anchor::config::Sounds;
 use sbc_core::b2bua::{DIGITS_MAX, Prompt};
-use sbc_core::contract::PressedKeys;
+use sbc_core::contract::DtmfDigits;
 use sbc_core::media::Digit;
 use sbc_proto::admin::v1 as pb;
 use tonic::Status;
@@ -24,7 +24,7 @@ pub(super) fn prompt(
         "play" => Prompt::Play { sound: sound(&request.sound, sounds)?, repeat: request.repeat },
         "gather" => gather(request, sounds)?,
         "listen" => Prompt::Listen,
-        "keys" => Prompt::Send(PressedKeys(request.keys.clone())),
+        "keys" => Prompt::Send(DtmfDigits(request.keys.clone())),
         "stop" => Prompt::Stop,
         _ => return Ok(None),
     }))

@@ -162,17 +162,19 @@ impl ClusterStore {
 
     /// Finds the node that has the dialog of a message. Several calls may share a Call-ID, so our
     /// tag in To is looked up first: it belongs to one call only.
-    fn find(&self, call_id: &str, message: &Bytes) -> Found {
+    fn find(&self, call_id: &str, message: &Bytes) -> DialogLocation {
         let id = self.handle.id();
         let parsed = sbc_core::sip::parse(message.clone(), &sbc_core::sip::Limits::default()).ok();
         let tag = parsed.as_ref().and_then(|message| message.to_tag());
         self.handle.read(|tables| {
             let by_tag = tag.and_then(|tag| tables.find_dialog(lookup(tag)));
             match by_tag.or_else(|| tables.find_dialog(lookup(call_id))) {
-                Some((key, _)) if self.delivery.has_ended(call_of(key)) => Found::Nowhere,
-                Some((_, dialog)) if dialog.owner == id => Found::Ours(dialog.clone()),
-                Some((_, dialog)) if is_live(tables, dialog.owner) => Found::There(dialog.owner),
-                Some(_) | None => Found::Nowhere,
+                Some((key, _)) if self.delivery.has_ended(call_of(key)) => DialogLocation::Nowhere,
+                Some((_, dialog)) if dialog.owner == id => DialogLocation::Ours(dialog.clone()),
+                Some((_, dialog)) if is_live(tables, dialog.owner) => {
+                    DialogLocation::There(dialog.owner)
+                }
+                Some(_) | None => DialogLocation::Nowhere,
             }
         })
     }
@@ -235,7 +237,7 @@ impl ClusterStore {
     }
 }
 
-enum Found {
+enum DialogLocation {
     There(NodeId),
     Ours(Dialog),
     Nowhere,
@@ -404,9 +406,9 @@ impl Store for ClusterStore {
     fn forward(&self, wanted: &MessageOwner, flow: &Flow, data: &Bytes) -> Forwarding {
         match wanted {
             MessageOwner::Dialog(call_id) => match self.find(call_id, data) {
-                Found::There(owner) => self.pass_on(owner, flow, data),
+                DialogLocation::There(owner) => self.pass_on(owner, flow, data),
                 // This node owns the call but has not adopted it yet: adopt it now.
-                Found::Ours(row) => {
+                DialogLocation::Ours(row) => {
                     let mode = match self.mode {
                         FailoverMode::Address => AdoptMode::Address,
                         FailoverMode::None | FailoverMode::Reinvite => AdoptMode::Reinvite,
@@ -415,7 +417,7 @@ impl Store for ClusterStore {
                     let adopt = |record| Input::Adopt { record: Box::new(record), mode };
                     Forwarding::Local(record.map(adopt).map(Box::new))
                 }
-                Found::Nowhere => {
+                DialogLocation::Nowhere => {
                     let record = subscriptions::find(&self.handle, data);
                     Forwarding::Local(record.map(Input::AdoptSubscription).map(Box::new))
                 }

@@ -128,8 +128,8 @@ impl UserFollower {
         }
         let written = Written { row: decoded.row, node: decoded.node, orphan: gone && heir, gone };
         let shard = self.delivery.shard_of(self.hints.hash(aor.to_ascii_lowercase().as_bytes()).0);
-        let news = Box::new(PresenceUpdate::Written(Box::new(written)));
-        self.delivery.deliver(shard, Input::News { aor: (*aor).into(), news });
+        let update = Box::new(PresenceUpdate::Written(Box::new(written)));
+        self.delivery.deliver(shard, Input::PresenceUpdate { aor: (*aor).into(), update });
     }
 }
 

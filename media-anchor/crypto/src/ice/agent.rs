@@ -388,13 +388,13 @@ mod tests {
         let now = Instant::now();
         agent.handle(now, address(1), &check("abcd:wxyz", &password, nominates));
         // The browser has another network, and checks from there before it gets the answer.
-        let early = agent.handle(now, address(2), &check("abcd:anew", &password, &[]));
+        let early = agent.handle(now, address(2), &check("abcd:next", &password, &[]));
         assert_eq!((code(&early), agent.target()), (None, Some(address(1))));
         agent.restart(credentials("efgh"));
-        agent.peer(&credentials("anew"), std::iter::empty());
+        agent.peer(&credentials("next"), std::iter::empty());
         assert_eq!(agent.target(), Some(address(1)), "until the browser nominates");
         for _ in 0..2 {
-            agent.handle(now, address(2), &check("abcd:anew", &password, nominates));
+            agent.handle(now, address(2), &check("abcd:next", &password, nominates));
             assert_eq!(agent.target(), Some(address(2)));
             // Checks of the former network are still under way.
             agent.handle(now, address(1), &check("abcd:wxyz", &password, nominates));

@@ -110,7 +110,7 @@ fn reports_are_encrypted_and_told_apart_by_their_index() {
 }
 
 #[test]
-fn a_plain_source_that_begins_anew_gets_another_ssrc_and_no_index_twice() {
+fn a_plain_source_that_restarts_gets_another_ssrc_and_no_index_twice() {
     let (mut sender, mut receiver) = pair(Suite::AeadAes128Gcm);
     for sequence in [10_000, 11_999] {
         protect(&mut sender, &rtp(7, sequence, b"x")).unwrap();
@@ -123,7 +123,7 @@ fn a_plain_source_that_begins_anew_gets_another_ssrc_and_no_index_twice() {
 }
 
 #[test]
-fn a_peer_may_begin_its_numbers_anew_once_per_answer() {
+fn a_peer_may_restart_its_numbers_once_per_answer() {
     let (mut sender, mut receiver) = pair(Suite::AesCm128HmacSha1_80);
     let first = protect(&mut sender, &rtp(7, 5, b"x")).unwrap();
     for sequence in [6, 1_000, 1_999] {

@@ -61,16 +61,16 @@ pub(super) struct Gateway {
 impl Gateway {
     /// Opens or closes the gateway as the processing of sides A and B says. A dormant session has
     /// none, because a gateway sends by itself.
-    pub(super) fn set(&mut self, site: &mut StreamContext, processing: [&Processing; 2]) {
-        let wanted = if site.session.shard == NO_SHARD { None } else { Sides::of(processing) };
+    pub(super) fn set(&mut self, context: &mut StreamContext, processing: [&Processing; 2]) {
+        let wanted = if context.session.shard == NO_SHARD { None } else { Sides::of(processing) };
         if wanted == self.sides {
             return;
         }
         if self.sides.is_some() {
-            order(site, FaxStep::Close);
+            order(context, FaxStep::Close);
         }
         if let Some(sides) = wanted {
-            order(site, FaxStep::Open(sides.settings));
+            order(context, FaxStep::Open(sides.settings));
         }
         *self = Gateway { sides: wanted, timestamp: None };
     }
@@ -78,12 +78,12 @@ impl Gateway {
     /// Takes a datagram from the endpoint of a side.
     pub(super) fn packet(
         &self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         side: Side,
         formats: &[AudioFormat],
         data: &[u8],
     ) {
-        let Some(sides) = self.sides else { return site.refuse(side, DropReason::NoPeer) };
+        let Some(sides) = self.sides else { return context.refuse(side, DropReason::NoPeer) };
         let step = if side == sides.t38 {
             FaxStep::Udptl(data.to_vec())
         } else {
@@ -93,10 +93,10 @@ impl Gateway {
             let Some(codec) = codec.filter(|codec| is_g711(*codec)) else { return };
             FaxStep::Audio { codec, header, payload: payload.to_vec() }
         };
-        if let Some(stream) = site.stream() {
+        if let Some(stream) = context.stream() {
             stream.cell.side(side).media(data.len());
         }
-        order(site, step);
+        order(context, step);
     }
 
     /// The side that gets the gateway's audio.
@@ -107,7 +107,7 @@ impl Gateway {
     /// Sends what the gateway has made. Its audio leaves under `source`.
     pub(super) fn send(
         &mut self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         source: &mut Own,
         made: media_fax::Output<'_>,
     ) {
@@ -119,7 +119,7 @@ impl Gateway {
                 let clock_hz = audio.codec.clock_hz();
                 let timestamp = match self.timestamp {
                     Some(last) => last.wrapping_add(clock_hz * PACKET_TIME.subsec_millis() / 1_000),
-                    None => source.timestamp(site.now, clock_hz),
+                    None => source.timestamp(context.now, clock_hz),
                 };
                 let header = Header {
                     marker: self.timestamp.replace(timestamp).is_none(),
@@ -131,7 +131,7 @@ impl Gateway {
                 (t38.other(), rtp::build(header, payload))
             }
         };
-        site.send(site.index, to, packet);
+        context.send(context.index, to, packet);
     }
 }
 
@@ -139,7 +139,7 @@ fn is_g711(codec: AudioCodec) -> bool {
     matches!(codec, AudioCodec::Pcma | AudioCodec::Pcmu)
 }
 
-fn order(site: &mut StreamContext, step: FaxStep) {
-    let order = FaxOrder { session: site.session.id, stream: site.index, step };
-    site.outputs.push_back(Output::Fax(order));
+fn order(context: &mut StreamContext, step: FaxStep) {
+    let order = FaxOrder { session: context.session.id, stream: context.index, step };
+    context.outputs.push_back(Output::Fax(order));
 }

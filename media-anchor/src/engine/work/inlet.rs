@@ -156,7 +156,7 @@ impl Inlet {
     /// Takes a packet that is not a telephone event.
     pub(super) fn audio(
         &mut self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         side: Side,
         processing: &Processing,
         packet: &[u8],
@@ -167,7 +167,7 @@ impl Inlet {
         };
         // A packet without a payload only keeps a NAT open (RFC 6263).
         if payload.is_empty() {
-            return self.enter(site, side, Input::Removed(header));
+            return self.enter(context, side, Input::Removed(header));
         }
         let is_its = |format: &AudioFormat| format.payload_type == header.payload_type;
         let transcoding = lane.transcodings.formats.iter().find(|c| is_its(&c.from)).copied();
@@ -182,13 +182,13 @@ impl Inlet {
             }
             known.1.scale(header.timestamp);
         }
-        self.enter(site, side, Input::Audio(packet.to_vec()))
+        self.enter(context, side, Input::Audio(packet.to_vec()))
     }
 
     /// Takes a telephone event.
     pub(super) fn event(
         &mut self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         side: Side,
         format: EventFormat,
         packet: &[u8],
@@ -197,17 +197,18 @@ impl Inlet {
         let mut keys = Pieces::new();
         if self.rule.reads == Some(DtmfForm::Events) {
             let reader = self.reader(format.clock_hz);
-            if reader.read(site.now, header, payload, |key| keys.push(Piece::Key(key))).is_err() {
+            if reader.read(context.now, header, payload, |key| keys.push(Piece::Key(key))).is_err()
+            {
                 keys.push(Piece::Bad(None));
             }
         }
         let removes =
             self.rule.removes || self.removed.is_some_and(|(of, _)| of == header.timestamp);
         if removes {
-            self.removed = Some((header.timestamp, site.now + EVENT_REST));
+            self.removed = Some((header.timestamp, context.now + EVENT_REST));
         }
-        let rewritten = if removes { None } else { self.rewrite(site, side, format, packet) };
-        let mut pieces = self.enter(site, side, rewritten.unwrap_or(Input::Removed(header)));
+        let rewritten = if removes { None } else { self.rewrite(context, side, format, packet) };
+        let mut pieces = self.enter(context, side, rewritten.unwrap_or(Input::Removed(header)));
         pieces.append(&mut keys);
         pieces
     }
@@ -224,14 +225,14 @@ impl Inlet {
     /// An event in the format of the other side; `None` if that has none.
     fn rewrite(
         &mut self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         side: Side,
         from: EventFormat,
         packet: &[u8],
     ) -> Option<Input> {
         let Packet::Rtp(header) = rtp::classify(packet) else { return None };
         let rewriter = match self.passage {
-            Passage::Protected => site.stream()?.side_mut(side).dtmf.as_mut(),
+            Passage::Protected => context.stream()?.side_mut(side).dtmf.as_mut(),
             Passage::Converted(to) => {
                 let formats = Dtmf { from, to: to? };
                 self.rewriter.take_if(|known| known.formats() != formats);
@@ -247,14 +248,14 @@ impl Inlet {
     }
 
     /// Passes a packet through the lane. The pieces of a worker's job come back later.
-    fn enter(&mut self, site: &mut StreamContext, side: Side, input: Input) -> Pieces {
+    fn enter(&mut self, context: &mut StreamContext, side: Side, input: Input) -> Pieces {
         let Some(lane) = &self.lane else { return smallvec![input.unchanged()] };
-        let place = SideId { session: site.session.id, stream: site.index, side };
-        let job = lane.job(site.now, place, input);
+        let place = SideId { session: context.session.id, stream: context.index, side };
+        let job = lane.job(context.now, place, input);
         if lane.transcodings.is_light() {
             return job.run().pieces;
         }
-        site.outputs.push_back(Output::Job(job));
+        context.outputs.push_back(Output::Job(job));
         Pieces::new()
     }
 
@@ -288,15 +289,15 @@ impl Inlet {
     /// Counts a packet that cannot be transcoded.
     pub(super) fn reject(
         &mut self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         side: Side,
         codec: Option<AudioCodec>,
     ) {
-        site.services.counts.bad_payloads.add(1);
-        site.refuse(side, DropReason::Payload);
+        context.services.counts.bad_payloads.add(1);
+        context.refuse(side, DropReason::Payload);
         self.bad_in_a_row = self.bad_in_a_row.saturating_add(1);
         if self.bad_in_a_row == BAD_IN_A_ROW {
-            site.report(|session, stream| Event::BadPayload { session, stream, side, codec });
+            context.report(|session, stream| Event::BadPayload { session, stream, side, codec });
         }
     }
 

@@ -117,7 +117,7 @@ impl Work {
     /// Sets the processing of a side. `taken` says that another node had the call before.
     pub(super) fn set(
         &mut self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         side: Side,
         processing: Processing,
         taken: bool,
@@ -125,16 +125,16 @@ impl Work {
         let former = std::mem::replace(&mut self.ends[slot(side)].processing, processing);
         // A dormant session that is adopted gets the processing that it has.
         let [a, b] = &self.ends;
-        self.gateway.set(site, [&a.processing, &b.processing]);
+        self.gateway.set(context, [&a.processing, &b.processing]);
         let end = &mut self.ends[slot(side)];
         if former == end.processing {
             return;
         }
         if taken {
-            end.inlet.taken_at.get_or_insert(site.now);
+            end.inlet.taken_at.get_or_insert(context.now);
         }
         if former.play != end.processing.play {
-            end.outlet.play(site, side, &end.processing);
+            end.outlet.play(context, side, &end.processing);
         }
         end.outlet.expect(&end.processing);
         for side in Side::BOTH {
@@ -142,13 +142,13 @@ impl Work {
             // A DTMF digit that is down would never go up in a new reader.
             if let Some(released) = from.inlet.release_if_changed(&from.processing, &to.processing)
             {
-                self.key(site, side, released);
+                self.key(context, side, released);
             }
             let (from, to) = self.pair(side);
             from.inlet.set(&from.processing, &to.processing);
         }
         let [a, b] = &self.ends;
-        self.taps.set(site, [&a.processing, &b.processing]);
+        self.taps.set(context, [&a.processing, &b.processing]);
         self.lasting = if Side::BOTH.into_iter().any(|side| self.has_t38(side)) {
             Some(UserspaceReason::Fax)
         } else if self.ends.iter().any(|end| !end.processing.convert.is_empty()) {
@@ -164,9 +164,9 @@ impl Work {
     }
 
     /// The stream ends: its prompts stop, and its files are finished.
-    pub(super) fn end(&mut self, site: &mut StreamContext) {
+    pub(super) fn end(&mut self, context: &mut StreamContext) {
         for side in Side::BOTH {
-            self.set(site, side, Processing::default(), false);
+            self.set(context, side, Processing::default(), false);
         }
     }
 
@@ -185,65 +185,65 @@ impl Work {
     }
 
     /// Takes a decrypted packet from the endpoint of a side.
-    pub(super) fn packet(&mut self, site: &mut StreamContext, side: Side, packet: &[u8]) {
-        if !site.sends(side) {
-            return site.refuse(side, DropReason::Direction);
+    pub(super) fn packet(&mut self, context: &mut StreamContext, side: Side, packet: &[u8]) {
+        if !context.sends(side) {
+            return context.refuse(side, DropReason::Direction);
         }
         let processing = &self.ends[slot(side)].processing;
         if processing.t38.is_some() {
-            return self.gateway.packet(site, side, &[], packet);
+            return self.gateway.packet(context, side, &[], packet);
         }
         let Some((header, payload)) = rtp::split(packet) else {
-            return site.refuse(side, DropReason::Garbage);
+            return context.refuse(side, DropReason::Garbage);
         };
         let event = inlet::event_format(processing, header.payload_type);
-        self.taps.packet(site, side, processing, packet, event.is_some());
+        self.taps.packet(context, side, processing, packet, event.is_some());
         if self.is_fax() {
-            return self.gateway.packet(site, side, &processing.formats, packet);
+            return self.gateway.packet(context, side, &processing.formats, packet);
         }
         let (from, to) = self.pair(side);
         let codec = rtp::codec_of(&from.processing.formats, header.payload_type);
         let is_noise = from.processing.comfort_noise == Some(header.payload_type);
-        to.outlet.hear(site, side.other(), codec, if is_noise { &[] } else { payload });
+        to.outlet.hear(context, side.other(), codec, if is_noise { &[] } else { payload });
         let pieces = match event {
-            Some(format) => from.inlet.event(site, side, format, packet),
-            None => from.inlet.audio(site, side, &from.processing, packet),
+            Some(format) => from.inlet.event(context, side, format, packet),
+            None => from.inlet.audio(context, side, &from.processing, packet),
         };
-        self.deliver(site, side, pieces);
+        self.deliver(context, side, pieces);
     }
 
     /// Takes what a worker has made of a packet.
-    pub(super) fn done(&mut self, site: &mut StreamContext, done: Done) {
+    pub(super) fn done(&mut self, context: &mut StreamContext, done: Done) {
         let side = done.place.side;
         // The transcoding may have changed meanwhile.
         if self.ends[slot(side)].inlet.has_lane(done.lane) && !self.is_fax() {
-            self.deliver(site, side, done.pieces);
+            self.deliver(context, side, done.pieces);
         }
     }
 
     /// Takes what the fax gateway has made.
-    pub(super) fn fax(&mut self, site: &mut StreamContext, made: media_fax::Output<'_>) {
+    pub(super) fn fax(&mut self, context: &mut StreamContext, made: media_fax::Output<'_>) {
         if let Some(side) = self.gateway.audio_side() {
-            self.gateway.send(site, self.ends[slot(side)].outlet.interrupt(), made);
+            self.gateway.send(context, self.ends[slot(side)].outlet.interrupt(), made);
         }
     }
 
     /// Sends the packets of prompts and DTMF digits that are due, and ends digits whose end was
     /// lost.
-    pub(super) fn pace(&mut self, site: &mut StreamContext) {
+    pub(super) fn pace(&mut self, context: &mut StreamContext) {
         for side in Side::BOTH {
-            if let Some(key) = self.ends[slot(side)].inlet.expire(site.now) {
-                self.key(site, side, key);
+            if let Some(key) = self.ends[slot(side)].inlet.expire(context.now) {
+                self.key(context, side, key);
             }
         }
         for (side, end) in Side::BOTH.into_iter().zip(&mut self.ends) {
-            end.outlet.pace(site, side, &end.processing);
+            end.outlet.pace(context, side, &end.processing);
         }
     }
 
     /// Writes a DTMF digit towards the endpoint of a side.
-    pub(super) fn press(&mut self, site: &mut StreamContext, side: Side, digit: Digit) {
-        self.ends[slot(side)].outlet.press(site, digit);
+    pub(super) fn press(&mut self, context: &mut StreamContext, side: Side, digit: Digit) {
+        self.ends[slot(side)].outlet.press(context, digit);
     }
 
     /// Adapts an RTCP packet from the endpoint of a side to the clock of the other side's codec.
@@ -254,7 +254,7 @@ impl Work {
     /// Delivers the result of a packet from `side` to the other side.
     fn deliver(
         &mut self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         side: Side,
         pieces: impl IntoIterator<Item = Piece>,
     ) {
@@ -265,31 +265,31 @@ impl Work {
             match piece {
                 Piece::Audio(packet) => {
                     from.inlet.accept();
-                    to.outlet.relay(site, side, packet, true, closes_gaps);
+                    to.outlet.relay(context, side, packet, true, closes_gaps);
                 }
-                Piece::Event(packet) => to.outlet.relay(site, side, packet, false, closes_gaps),
-                Piece::Removed(header) => to.outlet.remove(site.now, header, closes_gaps),
-                Piece::Key(key) => self.key(site, side, key),
-                Piece::Bad(codec) => from.inlet.reject(site, side, codec),
+                Piece::Event(packet) => to.outlet.relay(context, side, packet, false, closes_gaps),
+                Piece::Removed(header) => to.outlet.remove(context.now, header, closes_gaps),
+                Piece::Key(key) => self.key(context, side, key),
+                Piece::Bad(codec) => from.inlet.reject(context, side, codec),
                 Piece::Late => {
-                    site.services.counts.worker_drops.add(1);
-                    site.refuse(side, DropReason::Overload);
+                    context.services.counts.worker_drops.add(1);
+                    context.refuse(side, DropReason::Overload);
                 }
             }
         }
     }
 
     /// A DTMF digit of the endpoint of `side` has gone down or up.
-    fn key(&mut self, site: &mut StreamContext, side: Side, key: DtmfEvent) {
+    fn key(&mut self, context: &mut StreamContext, side: Side, key: DtmfEvent) {
         let (from, to) = self.pair(side);
         let Some(rule) = from.inlet.note(key) else { return };
-        if rule.rewrites && site.relays(side) {
-            to.outlet.follow(site, key);
+        if rule.rewrites && context.relays(side) {
+            to.outlet.follow(context, key);
         }
         let DtmfEvent::Up(digit) = key else { return };
-        site.services.counts.digits.add(1);
+        context.services.counts.digits.add(1);
         if rule.reports {
-            site.report(|session, stream| Event::Digit { session, stream, side, digit });
+            context.report(|session, stream| Event::Digit { session, stream, side, digit });
         }
     }
 

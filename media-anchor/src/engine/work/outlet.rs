@@ -89,53 +89,58 @@ impl Outlet {
     }
 
     /// Begins the prompt of `processing`, in place of any other.
-    pub(super) fn play(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
-        self.stop(site);
+    pub(super) fn play(
+        &mut self,
+        context: &mut StreamContext,
+        side: Side,
+        processing: &Processing,
+    ) {
+        self.stop(context);
         let Some(play) = processing.play.clone() else { return };
-        let Some(sound) = site.services.sound(&play.sound) else {
-            return played(site, side, play.began_ms);
+        let Some(sound) = context.services.sound(&play.sound) else {
+            return played(context, side, play.began_ms);
         };
-        let unix_ms = site.clock.unix_ms_at(site.now);
-        self.player = Some(Box::new(Player::new(site.now, unix_ms, play, sound)));
-        site.services.counts.players.add(1);
+        let unix_ms = context.clock.unix_ms_at(context.now);
+        self.player = Some(Box::new(Player::new(context.now, unix_ms, play, sound)));
+        context.services.counts.players.add(1);
     }
 
-    fn stop(&mut self, site: &mut StreamContext) -> Option<Box<Player>> {
+    fn stop(&mut self, context: &mut StreamContext) -> Option<Box<Player>> {
         let player = self.player.take()?;
-        site.services.counts.players.subtract(1);
+        context.services.counts.players.subtract(1);
         Some(player)
     }
 
     /// The other side has sent a packet. The payload of comfort noise is left out.
     pub(super) fn hear(
         &mut self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         side: Side,
         codec: Option<AudioCodec>,
         payload: &[u8],
     ) {
-        if self.player.as_mut().is_some_and(|player| !player.hear(site.now, codec, payload))
-            && let Some(player) = self.stop(site)
+        if self.player.as_mut().is_some_and(|player| !player.hear(context.now, codec, payload))
+            && let Some(player) = self.stop(context)
             && !player.play.repeat
         {
-            played(site, side, player.play.began_ms);
+            played(context, side, player.play.began_ms);
         }
     }
 
     /// Sends a packet from the endpoint of `from`, unless a prompt or a DTMF digit takes its place.
     pub(super) fn relay(
         &mut self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         from: Side,
         mut packet: Vec<u8>,
         is_audio: bool,
         closes_gaps: bool,
     ) {
-        if !site.relays(from) {
-            return site.refuse(from, DropReason::Direction);
+        if !context.relays(from) {
+            return context.refuse(from, DropReason::Direction);
         }
         let Some((header, _)) = rtp::split(&packet) else { return };
-        let now = site.now;
+        let now = context.now;
         let is_playing = self.is_playing(now);
         let is_keying = self.is_keying();
         let follows_digit = self.digit_sent_at.is_some_and(|at| now < at + EVEN_OUT);
@@ -154,7 +159,7 @@ impl Outlet {
             &mut packet,
             Header { sequence, marker: header.marker || resumes, ..header },
         );
-        site.relay(from, packet);
+        context.relay(from, packet);
     }
 
     /// A packet of the other side is left out.
@@ -176,18 +181,18 @@ impl Outlet {
     }
 
     /// Queues a whole DTMF digit.
-    pub(super) fn press(&mut self, site: &mut StreamContext, digit: Digit) {
-        if !self.keys().is_some_and(|keys| keys.push(site.now, digit)) {
-            site.services.counts.digits_dropped.add(1);
+    pub(super) fn press(&mut self, context: &mut StreamContext, digit: Digit) {
+        if !self.keys().is_some_and(|keys| keys.push(context.now, digit)) {
+            context.services.counts.digits_dropped.add(1);
         }
     }
 
     /// Writes a DTMF digit while the other endpoint holds it.
-    pub(super) fn follow(&mut self, site: &mut StreamContext, key: DtmfEvent) {
-        let now = site.now;
+    pub(super) fn follow(&mut self, context: &mut StreamContext, key: DtmfEvent) {
+        let now = context.now;
         let taken = self.writer(now).is_some_and(|writer| writer.follow(now, key));
         if !taken && matches!(key, DtmfEvent::Down(_)) {
-            site.services.counts.digits_dropped.add(1);
+            context.services.counts.digits_dropped.add(1);
         }
     }
 
@@ -207,27 +212,32 @@ impl Outlet {
     }
 
     /// Sends what is due.
-    pub(super) fn pace(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
-        self.release_digits(site);
-        self.send_digits(site, side, processing);
-        self.send_sound(site, side, processing);
+    pub(super) fn pace(
+        &mut self,
+        context: &mut StreamContext,
+        side: Side,
+        processing: &Processing,
+    ) {
+        self.release_digits(context);
+        self.send_digits(context, side, processing);
+        self.send_sound(context, side, processing);
     }
 
     /// Passes the waiting DTMF digits to the writer when their source is known.
-    fn release_digits(&mut self, site: &mut StreamContext) {
-        let now = site.now;
+    fn release_digits(&mut self, context: &mut StreamContext) {
+        let now = context.now;
         let knows_source = self.relayed.is_some() || self.is_playing(now);
         let Some(keys) = &mut self.keys else { return };
         for digit in keys.release(now, knows_source) {
             if !self.writer(now).is_some_and(|writer| writer.press(now, digit)) {
-                site.services.counts.digits_dropped.add(1);
+                context.services.counts.digits_dropped.add(1);
             }
         }
     }
 
-    fn send_digits(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
+    fn send_digits(&mut self, context: &mut StreamContext, side: Side, processing: &Processing) {
         let (Some(keys), Some(format)) = (&mut self.keys, self.key_format) else { return };
-        let now = site.now;
+        let now = context.now;
         let audio = processing.formats.first();
         let clock_hz = audio.map_or(format.clock_hz(), |audio| audio.codec.clock_hz());
         let mut relayed = if keys.uses_own_source { None } else { self.relayed.as_mut() };
@@ -247,19 +257,19 @@ impl Outlet {
                 timestamp: packet.timestamp,
                 ssrc,
             };
-            site.send(site.index, side, rtp::build(header, packet.payload));
+            context.send(context.index, side, rtp::build(header, packet.payload));
             self.digit_sent_at = Some(now);
             self.interrupted = true;
         }
     }
 
-    fn send_sound(&mut self, site: &mut StreamContext, side: Side, processing: &Processing) {
+    fn send_sound(&mut self, context: &mut StreamContext, side: Side, processing: &Processing) {
         let is_keying = self.is_keying();
         let Some(player) = &mut self.player else { return };
         // Without a format, the prompt ends as if it were over.
         while let Some(format) = processing.formats.first() {
             let marker = !player.continues;
-            player.continues = match player.poll(site.now, format.codec) {
+            player.continues = match player.poll(context.now, format.codec) {
                 None => return,
                 Some(Frame::End) => break,
                 Some(Frame::Audio { due, payload }) if !is_keying => {
@@ -271,16 +281,16 @@ impl Outlet {
                         ssrc: self.own.ssrc,
                     };
                     self.interrupted = true;
-                    site.send(site.index, side, rtp::build(header, payload))
+                    context.send(context.index, side, rtp::build(header, payload))
                 }
                 Some(Frame::Audio { .. } | Frame::Yielded) => false,
             };
         }
-        played(site, side, player.play.began_ms);
-        self.stop(site);
+        played(context, side, player.play.began_ms);
+        self.stop(context);
     }
 }
 
-fn played(site: &mut StreamContext, side: Side, began_ms: u64) {
-    site.report(|session, stream| Event::Played { session, stream, side, began_ms });
+fn played(context: &mut StreamContext, side: Side, began_ms: u64) {
+    context.report(|session, stream| Event::Played { session, stream, side, began_ms });
 }

@@ -50,15 +50,15 @@ impl Taps {
     }
 
     /// Opens, pauses and finishes files as the processing of sides A and B says.
-    pub(super) fn set(&mut self, site: &mut StreamContext, processing: [&Processing; 2]) {
+    pub(super) fn set(&mut self, context: &mut StreamContext, processing: [&Processing; 2]) {
         for (side, processing) in Side::BOTH.into_iter().zip(processing) {
             let file =
-                processing.tap.file.as_ref().map(|file| self.open(site, &file.name, processing));
+                processing.tap.file.as_ref().map(|file| self.open(context, &file.name, processing));
             if let Some(file) = file {
                 let mut formats = processing.formats.clone();
                 formats.extend(processing.convert.iter().map(|transcoding| transcoding.from));
                 let comfort_noise = processing.comfort_noise;
-                order(site, file, Step::Formats { side, formats, comfort_noise });
+                order(context, file, Step::Formats { side, formats, comfort_noise });
             }
             let tap = &mut self.sides[slot(side)];
             tap.file = file;
@@ -75,10 +75,10 @@ impl Taps {
                 Some(paused) if paused == open.paused => {}
                 Some(paused) => {
                     open.paused = paused;
-                    order(site, open.id, Step::Pause(paused));
+                    order(context, open.id, Step::Pause(paused));
                 }
                 None => {
-                    order(site, open.id, Step::Finish);
+                    order(context, open.id, Step::Finish);
                     return false;
                 }
             }
@@ -89,17 +89,17 @@ impl Taps {
     /// The file of this name, which is opened if it is new.
     fn open(
         &mut self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         name: &Arc<str>,
         processing: &Processing,
     ) -> FileId {
         if let Some(open) = self.files.iter().find(|open| open.name == *name) {
             return open.id;
         }
-        let id = FileId::new(site.services.next_file());
-        let (session, shard) = (site.session.id, site.session.shard);
+        let id = FileId::new(context.services.next_file());
+        let (session, shard) = (context.session.id, context.session.shard);
         let codec = processing.formats.first().map_or(AudioCodec::Pcmu, |format| format.codec);
-        order(site, id, Step::Open { session, shard, name: name.clone(), codec });
+        order(context, id, Step::Open { session, shard, name: name.clone(), codec });
         self.files.push(OpenFile { id, name: name.clone(), paused: false });
         id
     }
@@ -107,7 +107,7 @@ impl Taps {
     /// Takes a packet from the endpoint of a side.
     pub(super) fn packet(
         &mut self,
-        site: &mut StreamContext,
+        context: &mut StreamContext,
         side: Side,
         processing: &Processing,
         packet: &[u8],
@@ -120,11 +120,11 @@ impl Taps {
         let file = if is_event { None } else { tap.file };
         let mut copy = |packet: &[u8]| {
             if let Some(file) = file {
-                order(site, file, Step::Tapped { side, packet: packet.to_vec() });
+                order(context, file, Step::Tapped { side, packet: packet.to_vec() });
             }
             let copies = processing.tap.copies.iter().copied();
             for index in copies.filter(|index| COPY_STREAMS.contains(&usize::from(*index))) {
-                site.send(index, Side::B, rtp::copy(packet));
+                context.send(index, Side::B, rtp::copy(packet));
             }
         };
         let Some(filter) = &mut tap.filter else { return copy(packet) };
@@ -154,6 +154,6 @@ fn filter(processing: &Processing) -> Option<TranscodingPlan> {
     })
 }
 
-fn order(site: &mut StreamContext, file: FileId, step: Step) {
-    site.outputs.push_back(Output::Record(Order { file, at: site.now, step }));
+fn order(context: &mut StreamContext, file: FileId, step: Step) {
+    context.outputs.push_back(Output::Record(Order { file, at: context.now, step }));
 }

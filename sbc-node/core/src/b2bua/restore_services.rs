@@ -4,7 +4,8 @@ use super::answer::codecs_of;
 use super::call::{Call, Phase, Trying};
 use super::env::Cx;
 use crate::contract::{
-    AudioNews, GatherEnd, PressedKeys, ReplicatedLeg, ReplicatedServices, ReplicatedSideServices,
+    AudioEventKind, DtmfDigits, GatherEnd, ReplicatedLeg, ReplicatedServices,
+    ReplicatedSideServices,
 };
 use crate::media::Side;
 use crate::routing::FaxMode;
@@ -37,11 +38,11 @@ impl Call {
     pub(super) fn restore_services(&mut self, cx: &mut Cx<'_>, record: &ReplicatedServices) {
         for (side, record) in Side::BOTH.into_iter().zip(&record.sides) {
             if record.gathers {
-                let keys = PressedKeys::default();
+                let keys = DtmfDigits::default();
                 self.emit_audio_event(
                     cx,
                     side,
-                    AudioNews::Gathered { keys, end: GatherEnd::Interrupted },
+                    AudioEventKind::Gathered { keys, end: GatherEnd::Interrupted },
                 );
             }
             let play = if record.gathers { None } else { record.play.clone() };

@@ -95,7 +95,7 @@ pub enum Input {
     /// The answer to [`Input::Serve`]; 503 if the request was lost.
     Served { id: ResolveId, answer: Box<presence::PresenceReply> },
     /// A presence update about a user, for the shard that owns the address of record.
-    News { aor: Box<str>, news: Box<presence::PresenceUpdate> },
+    PresenceUpdate { aor: Box<str>, update: Box<presence::PresenceUpdate> },
     /// Another shard of this node asks which call a dialog belongs to.
     FindDialog { from: u32, id: ResolveId, name: Box<DialogName> },
     /// The answer to [`Input::FindDialog`]. If it names no call, the edge looks in the replicated

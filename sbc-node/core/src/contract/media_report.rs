@@ -24,18 +24,18 @@ pub enum MediaReport {
 pub struct AudioEvent {
     pub call: CallId,
     pub side: Side,
-    pub what: AudioNews,
+    pub what: AudioEventKind,
 }
 
 /// The subject of an [`AudioEvent`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AudioNews {
+pub enum AudioEventKind {
     /// The side has sent a DTMF digit while an application listens.
     Digit(Digit),
     /// The prompt that an application asked for has ended.
     Played(Arc<str>),
     Gathered {
-        keys: PressedKeys,
+        keys: DtmfDigits,
         end: GatherEnd,
     },
     BadPayload(Option<AudioCodec>),
@@ -43,9 +43,9 @@ pub enum AudioNews {
 
 /// DTMF digits in the order in which they were sent. `Debug` shows only their number.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct PressedKeys(pub String);
+pub struct DtmfDigits(pub String);
 
-impl fmt::Debug for PressedKeys {
+impl fmt::Debug for DtmfDigits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} digits", self.0.len())
     }

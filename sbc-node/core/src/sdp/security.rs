@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn written_dtmf_is_read_again() {
+    fn written_security_is_read_again() {
         let read = Sdp::parse(BROWSER.as_bytes()).unwrap().security(0).unwrap();
         let plain = "v=0\r\no=- 1 2 IN IP4 192.0.2.1\r\ns=-\r\nc=IN IP4 192.0.2.1\r\nt=0 0\r\n\
             m=audio 4000 RTP/AVP 0\r\n";

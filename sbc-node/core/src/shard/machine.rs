@@ -240,7 +240,7 @@ impl Core {
                 cx.env.out.push_back(Output::Shard { shard: from, input });
             }
             Input::Served { id, answer } => served::answered(&mut cx, id, &answer),
-            Input::News { aor, news } => served::apply_update(&mut cx, &aor, *news),
+            Input::PresenceUpdate { aor, update } => served::apply_update(&mut cx, &aor, *update),
             Input::FindDialog { from, id, name } => {
                 crate::b2bua::dialog_lookup::answer_find_dialog(
                     &mut cx,

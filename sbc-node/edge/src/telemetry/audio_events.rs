@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hashbrown::HashMap;
-use sbc_core::contract::{AudioEvent, AudioNews};
+use sbc_core::contract::{AudioEvent, AudioEventKind};
 use sbc_core::media::{AudioCodec, Mos, Side};
 
 use super::events::EventHub;
@@ -19,15 +19,15 @@ impl EventHub {
     /// never logged.
     pub fn audio(&self, event: &AudioEvent) {
         let (kind, mut details) = match &event.what {
-            AudioNews::Digit(digit) => (
+            AudioEventKind::Digit(digit) => (
                 "call.digit",
                 vec![("key", digit.key().into()), ("duration-ms", digit.duration_ms.to_string())],
             ),
-            AudioNews::Played(sound) => ("call.played", vec![("sound", sound.to_string())]),
-            AudioNews::Gathered { keys, end } => {
+            AudioEventKind::Played(sound) => ("call.played", vec![("sound", sound.to_string())]),
+            AudioEventKind::Gathered { keys, end } => {
                 ("call.gathered", vec![("keys", keys.0.clone()), ("end", end.as_str().into())])
             }
-            AudioNews::BadPayload(codec) => {
+            AudioEventKind::BadPayload(codec) => {
                 let codec = codec.map_or("unknown", AudioCodec::name);
                 tracing::warn!(call = %event.call, codec, "audio cannot be decoded");
                 ("call.bad-payload", vec![("codec", codec.into())])

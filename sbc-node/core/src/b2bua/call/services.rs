@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::leg::slot;
-use crate::contract::PressedKeys;
+use crate::contract::DtmfDigits;
 use crate::media::{Digit, Play, Side};
 use crate::timer::TimerKey;
 
@@ -40,7 +40,7 @@ pub(crate) struct SideServices {
 /// DTMF digits that are being collected for an application.
 #[derive(Debug)]
 pub(crate) struct Gathering {
-    pub(crate) keys: PressedKeys,
+    pub(crate) keys: DtmfDigits,
     pub(crate) count: usize,
     pub(crate) end_key: Option<char>,
     /// The timeout for each digit.

@@ -13,7 +13,7 @@ use crate::b2bua::call::{
 use crate::b2bua::dtmf_relay;
 use crate::b2bua::env::Cx;
 use crate::b2bua::transcode::translates_dtmf;
-use crate::contract::AudioNews;
+use crate::contract::AudioEventKind;
 use crate::media::{Digit, Side};
 use crate::routing::DtmfMode;
 use crate::sip::Method;
@@ -85,7 +85,7 @@ impl Call {
         if services.gather.is_some() {
             self.gather_digit(cx, side, digit);
         } else if services.listens {
-            self.emit_audio_event(cx, side, AudioNews::Digit(digit));
+            self.emit_audio_event(cx, side, AudioEventKind::Digit(digit));
         }
     }
 

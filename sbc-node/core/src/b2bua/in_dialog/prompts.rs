@@ -7,7 +7,7 @@ use super::dtmf::UNSENT_MAX;
 use super::obstacle::Obstacle;
 use crate::b2bua::call::{Call, CallTimer, Gathering};
 use crate::b2bua::env::Cx;
-use crate::contract::{AudioEvent, AudioNews, Event, GatherEnd, PressedKeys};
+use crate::contract::{AudioEvent, AudioEventKind, DtmfDigits, Event, GatherEnd};
 use crate::media::{Digit, Play, PlayMode, Side};
 
 /// The maximum number of DTMF digits that are collected or sent at once.
@@ -29,7 +29,7 @@ pub enum Prompt {
     /// Reports each DTMF digit, which the other side gets too.
     Listen,
     /// Sends DTMF to the side.
-    Send(PressedKeys),
+    Send(DtmfDigits),
     /// Ends the prompt, the collection and the reports.
     Stop,
 }
@@ -54,7 +54,7 @@ impl Call {
             Prompt::Play { sound, repeat } => self.play(cx, side, sound, *repeat),
             Prompt::Gather { sound, count, end_key, timeout } => {
                 self.end_gather(cx, side, GatherEnd::Stopped);
-                let keys = PressedKeys::default();
+                let keys = DtmfDigits::default();
                 let count = (*count).clamp(1, DIGITS_MAX);
                 let gathering =
                     Gathering { keys, count, end_key: *end_key, timeout: *timeout, timer: None };
@@ -87,7 +87,7 @@ impl Call {
         &mut self,
         cx: &mut Cx<'_>,
         side: Side,
-        keys: &PressedKeys,
+        keys: &DtmfDigits,
     ) -> Result<(), Obstacle> {
         let digits: Option<Vec<Digit>> = keys.0.chars().map(|k| Digit::new(k, DIGIT_MS)).collect();
         let digits = digits.filter(|digits| (1..=DIGITS_MAX).contains(&digits.len()));
@@ -109,7 +109,7 @@ impl Call {
             return self.announced(cx);
         }
         if let Some(play) = self.media.services_mut(side).play.take() {
-            self.emit_audio_event(cx, side, AudioNews::Played(play.sound));
+            self.emit_audio_event(cx, side, AudioEventKind::Played(play.sound));
         }
         self.wait_for_digit(cx, side, false);
         self.store_change(cx);
@@ -149,7 +149,7 @@ impl Call {
     fn end_gather(&mut self, cx: &mut Cx<'_>, side: Side, end: GatherEnd) {
         let Some(mut gathering) = self.media.services_mut(side).gather.take() else { return };
         cx.disarm(&mut gathering.timer);
-        self.emit_audio_event(cx, side, AudioNews::Gathered { keys: gathering.keys, end });
+        self.emit_audio_event(cx, side, AudioEventKind::Gathered { keys: gathering.keys, end });
     }
 
     /// Ends all services, because the call ends or leaves this node.
@@ -163,7 +163,7 @@ impl Call {
         self.media.services = None;
     }
 
-    pub(crate) fn emit_audio_event(&self, cx: &mut Cx<'_>, side: Side, what: AudioNews) {
+    pub(crate) fn emit_audio_event(&self, cx: &mut Cx<'_>, side: Side, what: AudioEventKind) {
         cx.event(Event::Audio(Box::new(AudioEvent { call: self.key.id, side, what })));
     }
 }

@@ -3,7 +3,7 @@
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
 use crate::call_id::CallId;
-use crate::contract::{AudioNews, Event, MediaReport};
+use crate::contract::{AudioEventKind, Event, MediaReport};
 use crate::media::{MediaId, Side};
 
 impl Calls {
@@ -18,7 +18,7 @@ impl Calls {
                 MediaReport::Digit { side, digit } => call.digit_in_media(cx, side, digit),
                 MediaReport::Played { side, began_ms } => call.played(cx, side, began_ms),
                 MediaReport::BadPayload { side, codec } => {
-                    call.emit_audio_event(cx, side, AudioNews::BadPayload(codec));
+                    call.emit_audio_event(cx, side, AudioEventKind::BadPayload(codec));
                 }
                 MediaReport::Quality(intervals) => {
                     for (side, interval) in Side::BOTH.into_iter().zip(intervals) {

@@ -144,14 +144,14 @@ impl Media {
         if self.secured || sdp.media().iter().any(crate::sdp::Media::may_be_secured) {
             answered = answered_security(cx, sdp, p, offer)?;
         }
-        let transcodings = dtmf::answer(sdp, p, &answered);
-        if transcodings.iter().any(Option::is_some) {
+        let translations = dtmf::answer(sdp, p, &answered);
+        if translations.iter().any(Option::is_some) {
             self.secured = true;
             answered.resize_with(sdp.media().len(), AnsweredStream::default);
         }
-        for (answered, transcoding) in answered.iter_mut().zip(transcodings) {
+        for (answered, translation) in answered.iter_mut().zip(translations) {
             let [of_writer, of_reader] = &mut answered.protections;
-            (of_writer.dtmf, of_reader.dtmf) = transcoding.map(|[w, r]| (w, r)).unzip();
+            (of_writer.dtmf, of_reader.dtmf) = translation.map(|[w, r]| (w, r)).unzip();
         }
         Ok(answered)
     }

@@ -45,22 +45,22 @@ pub(crate) fn answer(
         return SmallVec::new();
     };
     let by_codec = demand::counts_events_by_codec(p.reader);
-    let mut transcodings = SmallVec::new();
+    let mut translations = SmallVec::new();
     for (index, media) in sdp.media_mut().iter_mut().enumerate() {
         let ended = answered.get(index).is_some_and(|answered| answered.security.is_some());
         // The relay cannot read a stream that passes with the SRTP keys of the endpoints.
         let is_readable = ended || !media.may_be_secured();
         let before = asked.media().get(index).zip(offered.media().get(index));
-        transcodings.push(match before {
+        translations.push(match before {
             Some((asked, offered)) if is_readable && media.port() != 0 => {
                 let theirs = media.clone();
                 fit(media, asked, by_codec);
-                transcodings_of((offered, &theirs), (media, asked))
+                translations_of((offered, &theirs), (media, asked))
             }
             Some(_) | None => None,
         });
     }
-    transcodings
+    translations
 }
 
 /// Whether an SDP has events at another rate than the usual one.
@@ -132,7 +132,7 @@ fn fit(answer: &mut Media<'_>, asked: &Media<'_>, by_codec: bool) {
 pub(crate) type Stream<'m, 'a> = (&'m Media<'a>, &'m Media<'a>);
 
 /// The translation of each endpoint's events for the other one; `None` if they pass as they are.
-pub(crate) fn transcodings_of(a: Stream<'_, '_>, b: Stream<'_, '_>) -> Option<[Dtmf; 2]> {
+pub(crate) fn translations_of(a: Stream<'_, '_>, b: Stream<'_, '_>) -> Option<[Dtmf; 2]> {
     // The answer has the fewest codecs. It decides which one is used.
     let count = |media: &&Media<'_>| media.codecs().iter().filter(|c| !c.is_auxiliary()).count();
     let clock_hz = [a.0, a.1, b.0, b.1].into_iter().min_by_key(count)?.clock_hz()?;

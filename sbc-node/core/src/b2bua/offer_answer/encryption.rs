@@ -495,11 +495,11 @@ pub(crate) fn protections(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> [Prot
         true => <[Protection; 2]>::default(),
         false => [a, b].map(|leg| protection(&ours(leg), leg.remote(index).as_ref())),
     };
-    let transcodings =
-        a.stream(index).zip(b.stream(index)).and_then(|(a, b)| dtmf::transcodings_of(a, b));
-    for (protection, transcoding) in protections.iter_mut().zip(transcodings.into_iter().flatten())
+    let translations =
+        a.stream(index).zip(b.stream(index)).and_then(|(a, b)| dtmf::translations_of(a, b));
+    for (protection, translation) in protections.iter_mut().zip(translations.into_iter().flatten())
     {
-        protection.dtmf = Some(transcoding);
+        protection.dtmf = Some(translation);
     }
     protections
 }

@@ -482,14 +482,14 @@ fn refused(cx: &mut Cx<'_>, index: usize, message: &Message, status: u16) {
         answer.headers.extend(lines);
     }
     let data = respond(cx, server, &flow, &request, &answer);
-    let origin = match status {
+    let reason = match status {
         _ if is_wrong => "the core registrar refuses the user name or password".to_owned(),
         // The phone gets what it needs to send the request again.
         401 | 407 | 423 => return,
         _ => format!("the core registrar refuses it with {status} {}", reason_phrase(status)),
     };
     let answered = Answered { status: answer.status, data: Some(&data) };
-    refused::report(cx, &flow, &request, &answered, |_| origin);
+    refused::report(cx, &flow, &request, &answered, |_| reason);
 }
 
 /// No registrar answered. A phone whose contact the core still holds stays registered here.

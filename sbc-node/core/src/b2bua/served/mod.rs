@@ -32,7 +32,7 @@ fn send_update_to_shard(cx: &mut Cx<'_>, shard: u32, aor: &str, update: Presence
     if shard == cx.env.place.0 {
         return apply_update(cx, aor, update);
     }
-    let input = Box::new(Input::News { aor: aor.into(), news: Box::new(update) });
+    let input = Box::new(Input::PresenceUpdate { aor: aor.into(), update: Box::new(update) });
     cx.env.out.push_back(Output::Shard { shard, input });
 }
 

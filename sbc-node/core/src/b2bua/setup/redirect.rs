@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A phone behind a core registrar redirects a call of that core: the core gets the 302 and forwards the
-//! call itself (RFC 3261 §16.7). It would challenge a call of ours in the phone's name.
+//! call itself (RFC 3261 §16.7). It would challenge our call in the phone's name.
 //!
 //! Only configured destinations are followed: the peers and domains of trunks, for numbers that the
 //! caller may call, and the result of routing for a number or user at one of our own names. A phone

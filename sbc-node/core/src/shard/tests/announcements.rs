@@ -5,7 +5,7 @@ use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
 use crate::b2bua::{Control, Prompt};
-use crate::contract::{AdoptMode, AudioNews, EndCause, EndedBy, Input, MediaReport};
+use crate::contract::{AdoptMode, AudioEventKind, EndCause, EndedBy, Input, MediaReport};
 use crate::media::{Keys, PlayMode, Side};
 use crate::routing::{
     Announcements, AudioPolicy, Hold, RejectCause, RouteConfig, RouteMatch, RouteTarget,
@@ -286,6 +286,6 @@ fn the_prompt_of_an_application_goes_on_at_the_next_node() {
     report(&mut w, MediaReport::Played { side: Side::A, began_ms: 5 });
     assert_eq!(w.audio, [], "that was another prompt");
     sound_ends(&mut w);
-    assert_eq!(w.audio[0].what, AudioNews::Played("hello".into()));
+    assert_eq!(w.audio[0].what, AudioEventKind::Played("hello".into()));
     assert_eq!(heard(&w), None);
 }

@@ -9,7 +9,7 @@ use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
 use crate::b2bua::{Control, Obstacle, Prompt};
-use crate::contract::{AdoptMode, AudioNews, GatherEnd, Input, MediaReport, PressedKeys};
+use crate::contract::{AdoptMode, AudioEventKind, DtmfDigits, GatherEnd, Input, MediaReport};
 use crate::media::{Digit, Side};
 use crate::routing::{AudioPolicy, DtmfMode};
 
@@ -48,7 +48,7 @@ fn gather(count: usize, sound: Option<&str>) -> Prompt {
 
 fn gathered(w: &mut World) -> Vec<(String, GatherEnd)> {
     let results = w.audio.drain(..).filter_map(|event| match event.what {
-        AudioNews::Gathered { keys, end } => Some((keys.0, end)),
+        AudioEventKind::Gathered { keys, end } => Some((keys.0, end)),
         _ => None,
     });
     results.collect()
@@ -191,9 +191,9 @@ fn an_application_listens_and_sends_also_on_the_next_node() {
     assert_eq!(gathered(&mut w), [(String::new(), GatherEnd::Interrupted)]);
     assert_eq!(processing(&w, Side::A).dtmf_use, DtmfUse::Report);
     press(&mut w, Side::A, "8");
-    assert_eq!(w.audio[0].what, AudioNews::Digit(Digit::new('8', 120).unwrap()));
-    assert_eq!(prompt(&mut w, Prompt::Send(PressedKeys("1x".into()))), Err(Obstacle::Keys));
-    assert_eq!(prompt(&mut w, Prompt::Send(PressedKeys("1a".into()))), Ok(()));
+    assert_eq!(w.audio[0].what, AudioEventKind::Digit(Digit::new('8', 120).unwrap()));
+    assert_eq!(prompt(&mut w, Prompt::Send(DtmfDigits("1x".into()))), Err(Obstacle::Keys));
+    assert_eq!(prompt(&mut w, Prompt::Send(DtmfDigits("1a".into()))), Ok(()));
     assert_eq!(w.anchor.keys, [(Side::A, '1'), (Side::A, 'A')]);
 }
 

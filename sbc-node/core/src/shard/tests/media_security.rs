@@ -169,7 +169,7 @@ fn rfc5763_a_browser_calls_a_plain_trunk() {
     assert_eq!(w.anchor.side(0, Side::A).remote.unwrap().rtp, None, "found by checks");
 
     // New credentials of the browser get new ones.
-    let restarted = browser("actpass").replace("brow", "anew");
+    let restarted = browser("actpass").replace("brow", "next");
     let text = a_request(&mut w, &up.ok, "INVITE", 102, &sdp(&restarted));
     w.says(Who::A, &text);
     let re = w.expect(Who::B, "INVITE");

@@ -282,8 +282,8 @@ fn rfc3842_a_phone_shows_messages_of_its_own_mailbox_only() {
     w.expect(Who::B, "200");
     let (_, body) = notified(&mut w, Who::B);
     has(&body, &["Messages-Waiting: no"]);
-    let news = Box::new(PresenceUpdate::Mwi(Mwi { new: 2, old: 5 }));
-    w.input(Input::News { aor: "bob@example.com".into(), news });
+    let update = Box::new(PresenceUpdate::Mwi(Mwi { new: 2, old: 5 }));
+    w.input(Input::PresenceUpdate { aor: "bob@example.com".into(), update });
     let (notify, body) = notified(&mut w, Who::B);
     has(&body, &["Messages-Waiting: yes", "Voice-Message: 2/5"]);
     assert_eq!(notify.header(HeaderName::ContentType), Some("application/simple-message-summary"));

@@ -127,8 +127,8 @@ fn replicate(from: &mut World, to: &mut World, gone: bool) {
     for row in from.rows.drain(..) {
         let aor: Box<str> = (*row.aor).into();
         let written = Written { row, node: 1, orphan: gone, gone };
-        let news = Box::new(PresenceUpdate::Written(Box::new(written)));
-        to.input(Input::News { aor, news });
+        let update = Box::new(PresenceUpdate::Written(Box::new(written)));
+        to.input(Input::PresenceUpdate { aor, update });
     }
 }
 
