@@ -69,26 +69,31 @@ impl Driver {
             tracing::info!("no privilege to raise priorities: a busy machine may delay the lease");
         }
         let ended = std::panic::catch_unwind(AssertUnwindSafe(|| self.serve_until_stopped()));
-        let reason = ended.unwrap_or_else(|panic| panic_text(&*panic));
-        tracing::info!(%reason, "cluster node stops");
+        let failure = ended.unwrap_or_else(|panic| Some(panic_text(&*panic)));
+        match &failure {
+            Some(reason) => tracing::error!(%reason, "the cluster node has stopped"),
+            None => tracing::info!("cluster node stops"),
+        }
         self.suspend();
         while let Ok(message) = self.inbox.try_recv() {
             if let Message::Propose { reply, .. } = message {
                 reply(Err(ProposeError::Stopped));
             }
         }
+        let reason = failure.unwrap_or_else(|| "asked to".to_owned());
         self.publish_event(Event::Stopped { reason });
     }
 
-    /// Serves, also after failures of the disk. Returns why the node stops.
-    fn serve_until_stopped(&mut self) -> String {
+    /// Serves, also after failures of the disk. Returns the failure that stops the node, or `None`
+    /// if it was asked to stop.
+    fn serve_until_stopped(&mut self) -> Option<String> {
         loop {
             match self.serve() {
-                End::Stopped => return "asked to".to_owned(),
-                End::Failed(reason) => return reason,
+                End::Stopped => return None,
+                End::Failed(reason) => return Some(reason),
                 End::Disk(error) => {
                     if let Some(reason) = self.wait_for_disk(&error) {
-                        return reason;
+                        return Some(reason);
                     }
                 }
             }

@@ -205,8 +205,7 @@ impl Takeover {
                 event = self.events.next() => {
                     let Some(event) = event else { break };
                     self.fence().await;
-                    if let Event::Stopped { reason } = &event {
-                        tracing::error!(%reason, "the cluster node has stopped");
+                    if matches!(event, Event::Stopped { .. }) {
                         self.report_majority_lost(true);
                         break;
                     }
