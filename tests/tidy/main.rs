@@ -1,7 +1,9 @@
 //! Checks rules about the source tree that no compiler checks.
 
+mod dependencies;
 mod module;
 mod reference;
+mod words;
 
 use std::path::{Path, PathBuf};
 
@@ -277,82 +279,4 @@ fn links_in_the_manual_work() {
         }
     }
     report(&bad);
-}
-
-/// Does the same check as `cargo deny`, on machines without it. For `OR` and the old `/`, one
-/// licence must be on the list in `deny.toml`; for `AND`, every licence.
-#[test]
-fn every_dependency_has_a_licence_of_the_list() {
-    let root = sbc_tests::root();
-    let deny = read(&root.join("deny.toml"));
-    let list = deny.split("allow = [").nth(1).and_then(|l| l.split(']').next()).expect("a list");
-    let allowed: Vec<&str> = list.split('"').skip(1).step_by(2).collect();
-    // Only this platform's crates: others may not have been downloaded.
-    let rustc = std::process::Command::new("rustc").arg("-vV").output().expect("rustc");
-    let rustc = String::from_utf8_lossy(&rustc.stdout);
-    let host = rustc.lines().find_map(|l| l.strip_prefix("host: ")).expect("a host");
-    let out = std::process::Command::new(env!("CARGO"))
-        .args([
-            "metadata",
-            "--format-version=1",
-            "--locked",
-            "--offline",
-            "--filter-platform",
-            host,
-        ])
-        .current_dir(&root)
-        .output()
-        .expect("cargo metadata");
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    let metadata: serde_json::Value = serde_json::from_slice(&out.stdout).expect("JSON");
-    let packages = metadata["packages"].as_array().expect("packages");
-    assert!(packages.len() > 100);
-    let denied = deny.split("[bans]").nth(1).expect("bans").split("name = \"").skip(1);
-    let denied: Vec<&str> = denied.filter_map(|name| name.split('"').next()).collect();
-    assert!(denied.contains(&"openssl-sys"), "{denied:?}");
-    // Crates of every platform and every feature.
-    let lock = read(&root.join("Cargo.lock"));
-    let there = lock.split("name = \"").skip(1).filter_map(|name| name.split('"').next());
-    let there: Vec<&str> = there.filter(|name| denied.contains(name)).collect();
-    assert!(there.is_empty(), "deny.toml keeps out {there:?}");
-    let bad: Vec<String> = packages
-        .iter()
-        .map(|p| (&p["name"], p["license"].as_str().unwrap_or("no licence")))
-        .filter(|(_, licence)| !permits(licence, &allowed))
-        .map(|(name, licence)| format!("{name}: {licence}"))
-        .collect();
-    report(&bad);
-    for licence in ["(MIT OR X) AND (X OR ISC)", "X/MIT", "MIT AND ISC", "(X) OR MIT"] {
-        assert!(permits(licence, &["MIT", "ISC"]), "{licence}");
-    }
-    for licence in ["X", "MIT AND X", "(MIT OR ISC) AND (X OR Y)", "X OR (MIT AND Y)"] {
-        assert!(!permits(licence, &["MIT", "ISC"]), "{licence}");
-    }
-}
-
-/// Whether the listed licences satisfy an SPDX expression.
-fn permits(expression: &str, allowed: &[&str]) -> bool {
-    let parts = |by: &str| {
-        let (mut depth, mut begin, mut found) = (0_i32, 0, Vec::new());
-        for (at, c) in expression.char_indices() {
-            depth += i32::from(c == '(') - i32::from(c == ')');
-            if depth == 0 && expression[at..].starts_with(by) {
-                found.push(&expression[begin..at]);
-                begin = at + by.len();
-            }
-        }
-        found.push(&expression[begin..]);
-        found
-    };
-    for (by, all) in [(" OR ", false), ("/", false), (" AND ", true)] {
-        let parts = parts(by);
-        if parts.len() > 1 {
-            let mut kept = parts.iter().map(|part| permits(part.trim(), allowed));
-            return if all { kept.all(|k| k) } else { kept.any(|k| k) };
-        }
-    }
-    match expression.strip_prefix('(').and_then(|e| e.strip_suffix(')')) {
-        Some(inner) => permits(inner, allowed),
-        None => allowed.contains(&expression),
-    }
 }

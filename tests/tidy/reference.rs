@@ -436,7 +436,7 @@ fn keys<'t>(lines: impl Iterator<Item = &'t str>, all_optional: bool) -> Vec<Key
     found
 }
 
-/// What a value looks like in TOML; the plural stands for a list.
+/// The TOML type of a value; the plural stands for a list.
 fn type_name(rust: &str) -> &'static str {
     let inner = rust.trim_end_matches('>').rsplit(['<', ':']).next().unwrap_or(rust);
     match (inner, rust.contains("Vec<")) {
