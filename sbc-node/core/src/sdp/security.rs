@@ -246,7 +246,12 @@ const SECRETS: [&[u8]; 4] = [b"\na=crypto:", b"\na=ice-pwd:", b"\na=key-mgmt:", 
 
 /// Whether an SDP, or a message with one, contains secrets of its media, such as SRTP keys.
 pub fn has_keys(text: &[u8]) -> bool {
-    SECRETS.iter().any(|start| memchr::memmem::find(text, start).is_some())
+    // Peers write the names of attributes in any letter case.
+    memchr::memchr_iter(b'\n', text).any(|at| {
+        SECRETS.iter().any(|start| {
+            text.get(at..at + start.len()).is_some_and(|line| line.eq_ignore_ascii_case(start))
+        })
+    })
 }
 
 #[cfg(test)]
@@ -340,6 +345,7 @@ mod tests {
     #[test]
     fn srtp_keys_and_ice_passwords_are_noticed() {
         assert!(has_keys(b"v=0\r\na=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:abc\r\n"));
+        assert!(has_keys(b"v=0\r\na=Crypto:1 AES_CM_128_HMAC_SHA1_80 inline:abc\r\n"));
         assert!(has_keys(BROWSER.as_bytes()));
         assert!(!has_keys(b"v=0\r\na=mid:0\r\n"));
     }
