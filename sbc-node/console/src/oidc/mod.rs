@@ -4,10 +4,10 @@
 //! the browser back with a [`Callback`], and [`Provider::finish`] says who has signed in. All that
 //! belongs to a sign-in is in the cookie, so any node can finish it and no table can fill up.
 
-mod answer;
 mod claims;
 mod error;
 pub mod mock;
+mod response;
 #[cfg(test)]
 mod tests;
 mod token;
@@ -27,10 +27,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
 
-use answer::{ANSWER_BYTES_MAX, Answer, secure_url};
 use claims::Claims;
 pub use error::Error;
 use error::quote;
+use response::{ANSWER_BYTES_MAX, ProviderResponse, secure_url};
 
 /// The time for which the provider's addresses are used before it is asked for them again.
 const DISCOVERY_LIFETIME: Duration = Duration::from_secs(600);
@@ -230,8 +230,8 @@ impl Provider {
         })
     }
 
-    async fn get(&self, url: &Url) -> Result<Answer, Error> {
-        Answer::to(&self.client, self.client.get(url.clone()), url).await
+    async fn get(&self, url: &Url) -> Result<ProviderResponse, Error> {
+        ProviderResponse::to(&self.client, self.client.get(url.clone()), url).await
     }
 
     async fn endpoints(&self) -> Result<Arc<Endpoints>, Error> {
@@ -299,7 +299,7 @@ impl Provider {
         }
         let request = request.header("Content-Type", "application/x-www-form-urlencoded");
         let request = request.body(form_encoded(&form));
-        let answer = Answer::to(&self.client, request, &endpoints.token).await?;
+        let answer = ProviderResponse::to(&self.client, request, &endpoints.token).await?;
         let refusal: Value = answer.body().unwrap_or_default();
         if let Some(error) = refusal["error"].as_str() {
             return Err(Error::NoToken(error::oauth(error, refusal["error_description"].as_str())));
@@ -318,7 +318,7 @@ impl Provider {
             return Ok(Value::Null);
         };
         let request = self.client.get(url.clone()).bearer_auth(token);
-        let answer = Answer::to(&self.client, request, url).await?;
+        let answer = ProviderResponse::to(&self.client, request, url).await?;
         let claims: Value = answer.document("user information in JSON")?;
         if claims["sub"] != subject {
             return Err(Error::Subject);

@@ -15,7 +15,7 @@ const LINES_MAX: usize = 1000;
 /// The reason why an SDP is refused; all of these answer an offer with 488 (RFC 3261 §21.4.26).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum SdpErrorKind {
-    #[error("not a session description")]
+    #[error("not SDP")]
     NoVersion,
     #[error("bad line")]
     BadLine,

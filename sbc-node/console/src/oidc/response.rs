@@ -24,22 +24,22 @@ pub(super) fn secure_url(text: &str) -> Result<Url, String> {
     Err(format!("\"{shown}\" does not begin with https://"))
 }
 
-pub(super) struct Answer {
+pub(super) struct ProviderResponse {
     /// As the login page shows it.
     url: String,
     response: HttpResponse,
 }
 
-impl Answer {
+impl ProviderResponse {
     pub(super) async fn to(
         client: &Client,
         request: RequestBuilder,
         url: &Url,
-    ) -> Result<Answer, Error> {
+    ) -> Result<ProviderResponse, Error> {
         let url = quote(&redact::url(url.as_str()));
         let request = request.header("Accept", "application/json").timeout(ANSWER_WITHIN);
         match client.send(request).await {
-            Ok(response) => Ok(Answer { url, response }),
+            Ok(response) => Ok(ProviderResponse { url, response }),
             Err(sbc_http::Error::TooLong(_)) => {
                 Err(Error::BadAnswer { url, why: "it is too large".to_owned() })
             }
