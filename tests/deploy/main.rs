@@ -54,7 +54,7 @@ fn the_chart_keeps_its_promises_in_every_mode() {
     assert!(checks.unwrap_or(0) > 10, "{out}");
 }
 
-/// Helm and the merge of Kubernetes are real, only the store around them is the test's.
+/// Helm and the patch merging of Kubernetes are real; only the object store is a fake.
 #[test]
 fn the_chart_upgrades_from_each_release_and_between_its_values() {
     let Some((python, helm)) = chart_tools("upgrades") else { return };

@@ -12,8 +12,8 @@ use crate::codecs::lines::{
 };
 use crate::codecs::softphone::Softphone;
 
-/// Asserts that a phone has received some of the announcement `notice`, and nothing behind its end.
-/// It lasts 1.5 s, and a stalled node skips late frames.
+/// Asserts that a phone has received some of the announcement `notice`, and no more than its 1.5 s.
+/// It may be less, because a stalled node skips late frames.
 #[track_caller]
 fn assert_notice(phone: &Softphone) {
     let count = || {

@@ -7,7 +7,8 @@ use sbc_tests::can_make_namespaces;
 use crate::three::{Load, Plan, Three, until_new_calls};
 
 const CALLS: u64 = 10;
-/// Much less than the disk hangs, and more than any busy machine needs.
+/// The longest allowed audio gap: much shorter than the disk hangs, and longer than any busy
+/// machine needs.
 const GAP_MAX: Duration = Duration::from_secs(5);
 
 /// The node whose disk hangs leads the cluster and has the calls. Another node soon takes over

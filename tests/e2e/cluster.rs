@@ -61,7 +61,7 @@ fn calls_follow_their_own_address() {
     }
     let mut three =
         Three::with(Plan { edit: |_, config| groups::configured(&config, 2), ..Plan::default() });
-    // The node that was first has had both groups.
+    // Until now, the node that started first holds both groups.
     three.spread(2);
     let (first, second) = (1, 2);
     for refused in ["9 n1", "2 n9"] {

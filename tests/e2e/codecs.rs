@@ -111,7 +111,7 @@ fn a_transcoded_call_goes_on_without_a_jump_when_its_node_is_killed() {
     let callee = phone("in", 2, G729, CALLEE_HZ);
     let mut call = Call { caller, callee }.connect();
     call.wait_both_hear();
-    // The log keeps its order: once it has this later write, it has the call.
+    // The log is ordered: once this later write is committed, so is the call.
     three.node(owner).order("cluster token");
 
     three.kill(owner);
@@ -136,7 +136,7 @@ fn calls_without_rtcp_have_a_mos_in_the_kernel_and_when_transcoded() {
         if line == 0 {
             lines.wait_in_kernel(line);
         }
-        // Most of the call has loss, however long it took to come this far.
+        // Continue until most of the call had loss, however long the set-up took.
         let packets = || call.caller.handset.frames().len();
         let before = packets();
         call.caller.handset.state().lose_every = Some(5);

@@ -302,7 +302,7 @@ impl Operator {
         self.reads("#ladder", "BYE");
         self.opens(&call, "What happened");
         self.reads("#ladder", "took the call over");
-        // The dead node has seen the INVITE.
+        // Only the dead node saw the INVITE.
         self.reads("#ladder", "INVITE");
         self.inspects("call-taken-over");
         // Between the end of the call and its CDR, its page does not exist.

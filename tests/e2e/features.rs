@@ -220,7 +220,8 @@ fn sdes_keys_and_the_media_that_they_encrypt_pass_end_to_end() {
     ] {
         let (sent, came) = (encrypted(from, host), encrypted(to, other));
         assert!(came.len() > 150, "{} packets came", came.len());
-        // A busy machine captures a packet less here or there; a relay that changed one would change all.
+        // A capture on a busy machine misses a few packets. A relay that changed packets would
+        // change all of them.
         let same = came.intersection(&sent).count();
         assert!(same * 10 > came.len() * 9, "{same} of {} came as they were sent", came.len());
     }

@@ -55,7 +55,8 @@ pub(crate) fn configured(config: &str, groups: usize) -> String {
     config.replacen("[[route]]", &format!("{text}[[route]]"), 1)
 }
 
-/// Phones are at another address than the trunk outside, which would identify them.
+/// The phones use another address than the outside trunk, or their requests would count as that
+/// trunk's.
 const PHONES: &str = r#"
 [[trunk]]
 name = "phones"
@@ -70,7 +71,7 @@ keepalive = "off"
 "#;
 
 impl Three {
-    /// Gives each group to the node with its number, or to the first ones again.
+    /// Gives group N to node N, starting again at node 1 after the third.
     pub(crate) fn spread(&self, groups: usize) {
         for group in 1..=groups {
             let to = (group - 1) % 3 + 1;

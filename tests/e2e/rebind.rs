@@ -80,8 +80,8 @@ fn goes_on_when_its_phone_registers_again(over: Over) {
     let seq = |m: &str| header(m, "CSeq").split(' ').next().and_then(|n| n.parse::<u32>().ok());
     assert!(seq(&again) > seq(&invite) && seq(&bye) > seq(&again), "{bye}");
     phone.answer(&bye, "");
-    // The call may be taken over before the node knows that the phone's registration went by the
-    // dead node. Then that connection is tried first, and counts too.
+    // The new node may take over the call before it learns that the phone's flow was on the dead
+    // node. Then it tries that flow first, which also counts as a rebind.
     let rebound = sum(&shared, "sbc_legs_rebound_total");
     assert!([1.0, 2.0].contains(&rebound), "{rebound}");
     let cdrs =
@@ -147,7 +147,7 @@ fn a_bye_waits_for_a_secure_websocket_to_come_back() {
     }
 }
 
-/// The maximum number of a trunk's calls until each shard has one.
+/// The maximum number of calls that are made so that each shard gets one.
 const CALLS_MAX: usize = 32;
 
 /// A request from the trunk's peer, which does not listen. The tag in `to` identifies its dialog.

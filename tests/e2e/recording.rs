@@ -78,7 +78,7 @@ fn call(net: &Net, outside: &str, inside: &str) -> (Person, Person) {
     caller.phone.invite("1234", caller.voice.address);
     callee.answer(Direction::Both, CALLEE_HZ);
     caller.voice.send(caller.phone.answered(), CALLER_HZ);
-    // Reads past repetitions of the INVITE, which a slow answer causes.
+    // Skips retransmissions of the INVITE, which a slow answer causes.
     callee.phone.ask("OPTIONS", "sbc", inside, "");
     (caller, callee)
 }
@@ -218,7 +218,7 @@ fn survive(failover: &'static str) {
         call(&three.net, &format!("10.1.0.{host}"), &format!("10.2.0.{host}"));
     let dialog = recorder.invite(1).call_id;
     recorder.labels[0].hears(CALLER_HZ);
-    // The log keeps its order: once it has this later write, it has the recorder's dialog.
+    // The log is ordered: once this later write is committed, so is the recorder's dialog.
     three.node(owner).order("cluster token");
 
     three.kill(owner);

@@ -62,7 +62,7 @@ fn media_is_in_the_kernel_of_the_survivor_before_the_node_dies() {
     until(&three, survivor, "kernel_standby_flows", 0);
     // Userspace would relay a flow that is missing in the kernel: it relayed none.
     assert_eq!(relayed(&three, survivor), 0, "no packet of these calls was relayed in userspace");
-    // Now the third would get them.
+    // The third node is now the standby for these calls.
     until(&three, third, "kernel_standby_flows", FLOWS);
 
     load.end(&three);

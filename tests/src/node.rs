@@ -18,8 +18,8 @@ pub struct Node {
     socket: PathBuf,
 }
 
-/// The machine is shared with other tests. A node that has to wait for its turn would take itself for
-/// overloaded and refuse a call now and then.
+/// Raises the overload limits. On a machine shared with other tests, a node that waits for the CPU
+/// would otherwise refuse a call now and then.
 const PATIENT: &str = "\n[overload]\ndelay-low = \"2s\"\ndelay-high = \"20s\"\n";
 
 impl Node {

@@ -124,8 +124,8 @@ impl Talk {
         heard(&self.sides[0]).min(heard(&self.sides[1]))
     }
 
-    /// For how long audio has been arriving on both sides since the last [`Talk::mark`] or
-    /// [`Talk::recount`], by the call with the most packets.
+    /// The duration of audio that has arrived on both sides since the last [`Talk::mark`] or
+    /// [`Talk::recount`], measured on the call with the most packets.
     pub fn lasted(&self) -> Duration {
         let most = |side: &Side| {
             side.heard.lock().expect("lock").values().map(|h| h.since_mark).max().unwrap_or(0)

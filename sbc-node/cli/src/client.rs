@@ -28,8 +28,8 @@ pub(super) async fn connect(args: &Args) -> Result<Channel, Failure> {
     }
 }
 
-/// The file that a key of the node's configuration names, if it is set. Only on the node's machine
-/// is it the right one.
+/// The file that a key of the node's configuration names, if it is set. The path is valid only on
+/// the node's machine.
 pub(super) async fn file_of(
     channel: Channel,
     section: &str,

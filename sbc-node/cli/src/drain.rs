@@ -70,8 +70,8 @@ pub(super) async fn run(channel: Channel, order: Order) -> Done {
     Ok(())
 }
 
-/// Refuses new calls. If the calls shall move, the other nodes begin to take them over. Returns
-/// whether there are nodes that can.
+/// Makes the node refuse new calls. With `moves`, the other nodes begin to take over its calls.
+/// Returns whether there are nodes that can.
 pub(super) async fn begin(
     node: &mut NodeClient<Channel>,
     cluster: &mut ClusterClient<Channel>,
@@ -88,7 +88,7 @@ pub(super) async fn begin(
             eprintln!("sbcctl: calls cannot be moved: {}", status.message());
         }
     }
-    // Last, because a call that begins before the hand-over moves with the others.
+    // Refuse new calls last: a call that begins before the hand-over moves with the others.
     node.drain(pb::DrainRequest { undo: false }).await?;
     Ok(can_move)
 }

@@ -93,7 +93,7 @@ fn time(text: &str, now_ms: u64) -> Result<u64, String> {
     let given = text.trim_end_matches('Z').replace(' ', "T");
     let rest = "0000-00-00T00:00:00.000Z".get(given.len()..).unwrap_or_default();
     let whole = format!("{given}{rest}");
-    // Writing it again shows a 31st of February, and an offset that would be ignored.
+    // The round trip rejects dates such as 31 February, and an offset that the parser would ignore.
     match Utc::parse(&whole) {
         Some(time) if time.to_string() == whole => Ok(time.0),
         _ => Err("write 2h or 7d for a time ago, or 2026-12-21T10:30 in UTC".to_owned()),

@@ -104,7 +104,7 @@ enum Fate {
     Keeps { others_leave: bool },
 }
 
-/// Runs the command that needs no node of the SBC; `None` for the other.
+/// Runs `kube address`, which needs no running SBC node; `None` for `kube pre-stop`.
 pub(super) async fn address(command: &Kube) -> Option<Done> {
     match command {
         Kube::Address { from, annotation, node, file, api } => {

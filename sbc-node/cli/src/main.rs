@@ -50,7 +50,7 @@ pub(crate) enum Failure {
 
 impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Self {
-        // Only errors of this side have a source: a connection was refused or cut off.
+        // Only client-side errors have a source: a connection was refused or cut off.
         let ours = std::error::Error::source(&status).is_some();
         let message = sbc_files::printable::line(status.message()).into_owned();
         match status.code() {

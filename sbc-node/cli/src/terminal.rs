@@ -1,4 +1,4 @@
-//! The only writer to standard output and standard error. Replies hold text of strangers, so no
+//! The only writer to standard output and standard error. Replies hold untrusted text, so no
 //! control character passes.
 //!
 //! The macros take the place of those of `std`. Each `println!` and `eprintln!` writes exactly one

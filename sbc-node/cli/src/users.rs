@@ -165,7 +165,7 @@ impl Users {
             Users::Remove { place, .. } | Users::List { place, .. } | Users::Export { place } => {
                 place.file.as_ref()
             }
-            // A file has settings in the user's line.
+            // `users set` has no `--file`: in a file, the settings are part of the user's line.
             Users::Set { .. } => None,
         }
     }
@@ -264,7 +264,7 @@ impl Count {
     }
 }
 
-/// The users of a table, all of them good.
+/// Reads the users of a table. Fails if any row is invalid.
 fn rows_to_import(table: &Path, how: &How, realms: Option<&Realms>) -> Result<Vec<Row>, Failure> {
     let realms = realms.ok_or_else(|| refused(&"--file needs --realm"))?;
     let failed = |e: String| refused(&format!("{}: {e}", table.display()));

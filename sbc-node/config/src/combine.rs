@@ -13,14 +13,14 @@ const INTERFACE: &str = "outside-tls";
 const PORTS: [(u16, u16); 5] =
     [(30_000, 39_999), (40_000, 49_999), (50_000, 59_999), (20_000, 29_999), (10_000, 19_999)];
 
-/// An example for the beginning of the numbers that are at a platform, other than those in `text`.
+/// An example prefix for the numbers of a platform that does not occur in `text`.
 pub fn numbers(text: &str) -> String {
     let examples = (555..).map(|block| format!("+4930{block}"));
     examples.take(100).find(|example| !text.contains(example)).unwrap_or_default()
 }
 
-/// The configuration `text` with the platform `name`, whose template with all values is `template`,
-/// and which has the numbers that begin with `numbers`.
+/// Adds the platform `name` to the configuration `text`. `template` is the platform's template with
+/// all values filled in, and `numbers` is the prefix of its numbers.
 ///
 /// # Errors
 /// The reason why the platform cannot be added.
@@ -46,7 +46,7 @@ pub fn with_platform(
     for part in parts(template) {
         let read: Table = part.parse().unwrap_or_default();
         if read.is_empty() {
-            // The steps on the side of the platform.
+            // A part with only comments: the steps to take at the platform.
             after.push_str(&part);
             continue;
         }

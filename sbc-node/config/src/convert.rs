@@ -30,8 +30,8 @@ use sbc_edge::resolve::dns as resolver;
 use sbc_edge::telemetry::hep::{HepConfig, HepTransport};
 use sbc_edge::telemetry::spans::TraceConfig;
 
-/// Re-INVITEs 1,000 calls within 5 s of their node's death, of which the hand-over takes 1.3 s. A
-/// node with nothing else to do could keep that promise at half this rate.
+/// This rate re-INVITEs 1,000 calls within 5 s of their node's death, including the hand-over of
+/// 1.3 s. Half the rate would be enough on an otherwise idle node.
 const REINVITES_PER_S: u32 = 600;
 
 const MAX_SHARDS: usize = 64;
@@ -85,7 +85,7 @@ impl Context<'_> {
         self.lines.line(span.start)
     }
 
-    /// Reports a problem, unless it may only follow from another one.
+    /// Reports a problem, unless it may be a consequence of an entry that was removed as wrong.
     pub(super) fn dependent(&mut self, span: Range<usize>, message: impl Into<String>) {
         if !self.incomplete {
             self.problem(span, message);
@@ -224,7 +224,7 @@ pub(super) fn convert(text: &str, surroundings: &Surroundings<'_>) -> Result<Con
     }
 }
 
-/// The addresses at places that take no port, where `2001:db8::1:5070` means what it says.
+/// The addresses of keys that take no port. There, `2001:db8::1:5070` is a whole address.
 fn bare_addresses(file: &raw::File) -> Vec<IpAddr> {
     let media = file.interface.iter().filter_map(|i| i.get_ref().media.as_ref());
     let media = media.flat_map(|m| m.get_ref().address.iter().chain(&m.get_ref().advertise));

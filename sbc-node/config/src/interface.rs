@@ -169,8 +169,8 @@ fn media_sides(
     sides
 }
 
-/// One address of each family at most in each address group, with its group: those given, or those
-/// that the interface listens on.
+/// The media addresses with their groups: the configured ones, or else those that the interface
+/// listens on. Each address group has at most one of each family.
 fn media_addresses(
     cx: &mut Context<'_>,
     media: &Spanned<raw::InterfaceMedia>,
@@ -349,7 +349,7 @@ pub(super) fn check_overlaps(cx: &mut Context<'_>, file: &raw::File) {
         let holds =
             |c: &&Claim| !c.tcp && c.listener.is_none() && c.ip == ip && c.ports.contains(&port);
         if let Some(media) = claims.iter().find(holds) {
-            // A call may get this port, and the STUN server its media.
+            // A call may get this port, and its media would then go to the STUN server.
             cx.mistake(listen.span(), format!("{} is one of the {}", listen.get_ref(), media.what));
         }
     }

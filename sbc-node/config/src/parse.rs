@@ -73,9 +73,8 @@ pub(super) struct Reading<'a, T> {
 /// Looks up the value for `${…}`; `None` leaves the text as it is.
 pub(super) type Fill<'a> = &'a dyn Fn(&str) -> Option<Result<String, String>>;
 
-/// Reads `text` as `T`. `fill` looks up what stands in `${…}`; `complete` adds entries that others
-/// stand for.
-/// `conceal` hides the secrets of a document.
+/// Reads `text` as `T`. `fill` looks up the values for `${…}`, `complete` adds the entries that
+/// other entries imply, and `conceal` hides the secrets of a document.
 pub(super) fn read<'a, T: DeserializeOwned>(
     text: &'a str,
     lines: &Lines,

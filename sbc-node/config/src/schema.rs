@@ -40,7 +40,7 @@ pub(crate) const ANY_NAME: &str = "*";
 
 /// A key whose value is a text, or a list of texts.
 pub(crate) struct TextKey {
-    /// The keys from the whole file on. Lists add nothing to it.
+    /// The keys from the root of the file to the value, without list indices.
     pub(crate) path: Vec<&'static str>,
     pub(crate) secrecy: Option<Secrecy>,
 }

@@ -231,7 +231,7 @@ fn of_trunk(cx: &mut Context<'_>, trunk: &raw::Trunk, spec: &mut Spec) {
         spec.names.extend(literals.into_iter().map(|ip| (ip, first.clone())));
     }
     if trunk.tls_wildcards {
-        // A certificate for `*.example.com` proves exactly that.
+        // A wildcard name is compared literally, so add `*.example.com` to the accepted names.
         let parents = domains.iter().filter_map(|d| d.split_once('.')).map(|(_, parent)| parent);
         let parents: Vec<Box<str>> = parents.map(|parent| format!("*.{parent}").into()).collect();
         domains.extend(parents.into_iter().filter(|name| name.matches('.').count() > 1));
@@ -253,8 +253,9 @@ fn sources(trunk: &raw::Trunk) -> Vec<Cidr> {
     }
 }
 
-/// The certificate for the servers of a trunk, and the rules for theirs. Requests within a dialog
-/// may go to other names of the carrier, so that its addresses count, too.
+/// The client certificate for the servers of a trunk, and the rules for their certificates.
+/// In-dialog requests may go to other names of the carrier, so the rule also matches the trunk's
+/// addresses.
 fn servers(cx: &Context<'_>, trunk: &raw::Trunk) -> ServerRule {
     let certificate = match trunk.tls_certificate.as_ref().map(Spanned::get_ref) {
         None => ClientCertificate::OfInterface,

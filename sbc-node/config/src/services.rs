@@ -20,7 +20,8 @@ use sbc_policy::services::{
     BackendConfig, DnsKind, RedisConfig, ServicesConfig, Use, UseConfig, is_redis_server,
 };
 
-/// Shortest limit for connecting to a database. The connection is there for later questions.
+/// The minimum timeout for connecting to a database. A connection that is too late for one query
+/// serves later ones.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
 
 /// `[[lookup]]`

@@ -37,7 +37,8 @@ pub(super) fn read(text: &Text) -> Result<SpeedDials, Faults> {
     faults.or(dials)
 }
 
-/// Users have names of all kinds: only the other columns tell a title from an entry.
+/// Any first cell except a comment may be a user's name, so only the other columns distinguish a
+/// title from an entry.
 fn is_entry(cell: &str) -> bool {
     !cell.starts_with("# ")
 }

@@ -1,4 +1,4 @@
-//! Checks that names and numbers in the configuration tell their tenant.
+//! Checks that each name and number in the configuration belongs to exactly one tenant.
 
 use sbc_core::contract::RegistrarConfig;
 use sbc_core::registrar::RegistrarPolicy;

@@ -155,7 +155,7 @@ fn deck(cx: &mut Context<'_>, rates: &Spanned<raw::Rates>) -> Option<Arc<Deck>> 
         if let Some(file) = &raw.file {
             cx.faults(file, &faults);
         }
-        // The trunk has rates, so that nothing else is reported.
+        // An empty deck prevents further errors about a trunk without rates.
         Arc::default()
     });
     Some(deck)

@@ -35,7 +35,8 @@ macro_rules! from_text {
     )+};
 }
 
-/// The expectation of a key that takes the word or a table. The schema recognises it by this text.
+/// Serde's `expecting` text for a key that takes `"none"` or a table. The schema recognises such
+/// keys by it.
 pub(super) const NONE_OR_TABLE: &str = "\"none\" or a table";
 
 struct TextVisitor<T>(std::marker::PhantomData<T>);

@@ -243,7 +243,7 @@ impl Ask {
         }
     }
 
-    /// Several questions of a page meet the same gap; the first one describes it.
+    /// Notes a gap once, even if several requests of a page report it.
     fn note(&self, gap: Gap) {
         let mut gaps = self.gaps.lock().unwrap_or_else(PoisonError::into_inner);
         let is_known = gaps.iter().any(|known| match (known, &gap) {

@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 
 /// Further connections wait in the kernel's queue.
 const CONNECTIONS_MAX: usize = 256;
-/// For a TLS handshake, and for the head of the next request.
+/// The timeout for a TLS handshake, and for the head of the next request.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// Ends connections of clients that never read their answer.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(3_600);
@@ -49,7 +49,7 @@ async fn connection(
     tls: Option<TlsAcceptor>,
     router: Router,
 ) {
-    // Without it pages only come later.
+    // If this fails, pages are only slower.
     let _ = stream.set_nodelay(true);
     let Some(tls) = tls else {
         return http(stream, remote, router).await;

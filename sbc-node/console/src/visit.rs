@@ -79,8 +79,8 @@ impl Visit {
         Button { path, label, fields: fields.collect(), question: question.to_owned() }.into()
     }
 
-    /// Call it after the last question, because it names what the answers lacked. `view` is the
-    /// address of the entry in the menu.
+    /// Builds the frame of a page. Call it after the last request, because it lists the gaps in the
+    /// replies. `view` is the address of the entry in the menu.
     pub(crate) fn frame(&self, view: &'static str, title: impl Into<String>) -> Frame {
         let outcome = self.outcome.as_ref().map(|outcome| {
             let tone = if outcome.is_done { Tone::Good } else { Tone::Bad };
@@ -138,7 +138,8 @@ struct ProblemPage {
     note: Note,
 }
 
-/// Most reasons say what their subject does, such as `is down`. Others are whole sentences.
+/// Formats a reason to follow its subject: a predicate such as `is down` as a relative clause, a
+/// whole sentence after a colon.
 fn why(reason: &str) -> String {
     let verbs = ["is ", "has ", "does ", "did ", "cannot ", "keeps "];
     match verbs.iter().any(|verb| reason.starts_with(verb)) {

@@ -76,7 +76,7 @@ pub fn parse(text: &Text) -> Result<Vec<Cidr>, Faults> {
 /// The networks of a row: one with a remark, or a list of them.
 fn networks(row: &Row<'_>) -> Result<Vec<Cidr>, String> {
     let first = network(row.get(0))?;
-    // A header says which column counts.
+    // With a header, only the column of the networks is read.
     let cells: Vec<&str> = match row.has_header() {
         true => vec![row.get(0)],
         false => row.all().collect(),

@@ -51,7 +51,7 @@ pub fn find(id: &str, file: &Path) -> io::Result<Option<Value>> {
 /// # Errors
 /// If the file cannot be read.
 pub fn find_in(id: &str, file: &Path) -> io::Result<Option<Value>> {
-    // As the id stands in a record: a Call-ID may have quotes.
+    // Search for the id in its JSON form: a Call-ID may contain quotes.
     let quoted = Value::from(id).to_string();
     let finder = memchr::memmem::Finder::new(&quoted);
     let mut lines = BufReader::new(File::open(file)?);

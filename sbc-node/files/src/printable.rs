@@ -1,5 +1,5 @@
-//! Makes text of strangers safe to print: it cannot move the cursor, clear the screen (ECMA-48
-//! §5.4), begin a line of its own, or turn the text around it (Unicode UAX #9).
+//! Makes untrusted text safe to print: it cannot move the cursor, clear the screen (ECMA-48 §5.4),
+//! begin a line of its own, or reverse the direction of the text around it (Unicode UAX #9).
 
 use std::borrow::Cow;
 

@@ -34,7 +34,7 @@ pub struct Row {
     pub sha256: Option<String>,
     pub addresses: Vec<String>,
     pub aliases: Vec<String>,
-    /// The number that others than phones see as the caller.
+    /// The number that carriers and PBXs see when the user calls.
     pub caller_id: Option<String>,
     pub settings: UserSettings,
 }
@@ -441,7 +441,7 @@ fn rewrite(
     replace(path, &edit(&text)?).map_err(io)
 }
 
-/// Locks the file for a change, so that two changes at once do not lose each other.
+/// Locks the file, so that concurrent changes do not overwrite each other.
 fn alone(path: &Path) -> io::Result<nix::fcntl::Flock<File>> {
     let lock = beside(path, ".lock");
     let file = OpenOptions::new().create(true).append(true).mode(MODE).open(lock)?;

@@ -109,7 +109,7 @@ impl Day {
     pub(crate) fn set_aside(self, directory: &Path) -> io::Result<PathBuf> {
         let path = self.path(directory);
         let aside = path.with_added_extension("damaged");
-        // A new file must not meet the log of the old one.
+        // Move the write-ahead log too: a new database must not be opened with the old one.
         for suffix in ["-wal", "-shm", ""] {
             let (mut from, mut to) = (path.clone(), aside.clone());
             from.as_mut_os_string().push(suffix);

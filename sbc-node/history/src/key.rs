@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::day::{DAY_MS, Day, END_OF_TIME_MS};
 
-/// With the 27 bits for the milliseconds of a day, they fill a positive row id.
+/// The bits of the hash. With 27 bits for the millisecond of the day, they fill a positive row id.
 const HASH_BITS: u32 = 36;
 
 /// The start time of a call, and a hash of its id. As text it is the mark of a page.
@@ -30,7 +30,7 @@ impl Key {
         (key.started_ms <= END_OF_TIME_MS && key.hash >> HASH_BITS == 0).then_some(key)
     }
 
-    /// The row id in the file of `day`. A key of another day gives the nearer end of the ids.
+    /// The row id in the file of `day`. A key of another day is clamped to that day's range of ids.
     pub(crate) fn row(self, day: Day) -> u64 {
         match self.started_ms.checked_sub(day.start_ms()) {
             None => 0,

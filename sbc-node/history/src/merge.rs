@@ -48,7 +48,7 @@ pub fn search(
     let mut coverage = coverage(replies.iter_mut().filter_map(|reply| reply.coverage.take()));
     let sampled = replies.iter().any(|reply| reply.sampled);
     let finding = replies.iter_mut().find_map(|reply| reply.finding.take());
-    // Below the point where a node has stopped, its calls would be missing among those of the others.
+    // Cut the page where the first node's reply ends: older rows would lack that node's calls.
     let mut next = replies.iter().filter_map(|reply| Key::parse(&reply.next_page)).max();
     let mut calls = latest_first(replies.into_iter().flat_map(|reply| reply.calls).collect());
     calls.retain(|call| next.is_none_or(|next| key(call) >= next));
@@ -99,7 +99,7 @@ pub fn call(_: &pb::PastCallRequest, mut replies: Vec<pb::PastCallReply>) -> pb:
 /// Time, trunk and direction.
 type TotalsKey = (u64, String, String);
 
-/// The newest totals of each node, from the time on that all replies cover.
+/// The newest totals of each node, within the period that all replies cover.
 fn newest(
     parts: impl Iterator<Item = pb::SumsPart>,
     coverage: &pb::Coverage,

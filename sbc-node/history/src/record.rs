@@ -205,7 +205,8 @@ impl<'a> Record<'a> {
         terms
     }
 
-    /// The terms that lead to this call from an id, from another call or from a trunk.
+    /// The terms that find this call by an id, by the call that it continues, or by a trunk at
+    /// which it failed.
     pub(crate) fn link_terms(&self) -> BTreeSet<String> {
         let mut terms: BTreeSet<String> = distinct(self.ids()).into_iter().map(term::id).collect();
         terms.extend(self.value["transfer_of"].as_str().map(term::transfer_of));

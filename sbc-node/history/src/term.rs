@@ -160,7 +160,8 @@ pub(crate) fn address(ip: IpAddr) -> String {
     whole('p', &ip.to_canonical().to_string())
 }
 
-/// The term of a call's id or of a Call-ID. It is a short hash, so the record has the last word.
+/// The term of a call's id or of a Call-ID. It is a short hash, so a match must be checked against
+/// the record.
 pub(crate) fn id(id: &str) -> String {
     whole('i', &format!("{:010x}", hash(id.as_bytes()) >> 23))
 }
@@ -175,7 +176,8 @@ pub(crate) fn error_at(trunk: &str) -> String {
     whole('e', trunk)
 }
 
-/// Words as one text, which contains the list of each of them.
+/// Joins words with [`END`] around each, so that a search for the list of one word finds it as a
+/// substring.
 pub(crate) fn list<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     let mut list = String::from(END);
     for word in words {

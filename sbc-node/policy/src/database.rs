@@ -226,7 +226,7 @@ impl Database {
     }
 
     async fn busy(&self) -> anyhow::Result<Busy> {
-        // The connection is made even if this query is given up: the next one finds it.
+        // Connect in a task, so that the next query gets the connection if this one is cancelled.
         let pool = self.pool.clone();
         let client = tokio::spawn(async move { pool.get().await }).await??;
         Ok(Busy { client: Some(client), tls: self.tls.clone() })

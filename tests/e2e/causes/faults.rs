@@ -39,7 +39,8 @@ pub(super) struct Play {
     pub(super) play: fn(&Scene),
 }
 
-/// The keys of a trunk whose peer the play acts. A busy machine may take its time for that.
+/// The keys of a trunk whose peer is simulated by the play. `no-answer` is off, because a busy
+/// machine may respond late.
 const PLAYED: &str = "peers = \"@PEER@\"\nsources = \"@PEER@\"\nfailover = { no-answer = \"off\" }";
 
 pub(super) const PLAYS: [Play; 22] = [

@@ -54,8 +54,8 @@ impl Site {
         Site { three, round: Cell::new(0) }
     }
 
-    /// Plays the faults and two good calls, all at once, and waits until history has the faults. This
-    /// works twice.
+    /// Plays the faults and two good calls, all at once, and waits until history has the faults. It
+    /// may be called twice.
     pub(crate) fn plant(&self) -> Vec<Fault> {
         self.round.set(self.round.get() + 1);
         let tls = expired_server(self.three.dir.path());
@@ -107,7 +107,7 @@ impl Site {
     }
 }
 
-/// The reply to a question to history, unless a living node was too slow for it.
+/// The reply to a history query; `None` if a living node did not answer in time.
 fn whole(node: &Node, question: &str) -> Option<Value> {
     let reply = node.try_ctl(question)?;
     let missing = reply["coverage"]["missing"].as_array()?;

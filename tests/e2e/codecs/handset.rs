@@ -25,7 +25,7 @@ pub(crate) struct Agreed {
     pub(crate) events: Option<EventFormat>,
 }
 
-/// The content of one packet time instead of the tone.
+/// The content that replaces the tone for one packet time.
 #[derive(Clone, Copy)]
 #[expect(clippy::large_enum_variant, reason = "a short queue of values that are copied")]
 enum Special {
@@ -193,7 +193,7 @@ impl State {
             ssrc: word(8),
         };
         // RFC 3550 §5.1: other payload types are ignored. Packets that overtake the callee's answer
-        // have one.
+        // have such a type.
         if header.payload_type == agreed.format.payload_type {
             let mut samples = Vec::new();
             decoder

@@ -121,7 +121,7 @@ fn header<'t>(message: &'t str, name: &str) -> &'t str {
     between(message, &format!("\r\n{name}: "), "\r\n")
 }
 
-/// The 200 for a request. That for an INVITE receives each stream that is sent, at the port of its label.
+/// The 200 for a request. For an INVITE, its SDP accepts each sent stream at the port of its label.
 fn accept(request: &str, ip: IpAddr) -> String {
     let mut text = "SIP/2.0 200 OK\r\n".to_owned();
     for name in ["Via", "From", "To", "Call-ID", "CSeq"] {

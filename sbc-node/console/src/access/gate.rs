@@ -76,10 +76,10 @@ impl Gate {
         format!("{scheme}://{}", host.unwrap_or_default())
     }
 
-    /// Browsers name the page that has sent a form.
+    /// Checks the `Origin` header, in which browsers name the site that has sent a form.
     ///
     /// # Errors
-    /// A sentence for the person, if that page is not one of this console.
+    /// A sentence for the person, if that site is not this console.
     pub(super) fn check_origin(&self, headers: &HeaderMap) -> Result<(), String> {
         let own = self.origin(headers);
         match headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok()) {
@@ -115,7 +115,7 @@ impl Gate {
         read.await.ok()?
     }
 
-    /// The role of a session today; `None` if its account is gone or has a new password.
+    /// The current role of a session; `None` if its account is gone or has a new password.
     pub(super) async fn role_of(&self, session: &Session) -> Option<Role> {
         let Some(password) = &session.password else {
             return self.sign_on.as_ref().map(|_| session.role);

@@ -73,7 +73,7 @@ async fn page(
     let next = address::local(next);
     let begin = address::with_query("/login/sso", &[("next", next)]);
     let sign_on = gate.sign_on.as_ref().map(|(settings, _)| (settings.label.as_str(), begin));
-    // With a file that cannot be read the form stays, and its answer says so.
+    // If the file cannot be read, the form is still shown, and a sign-in reports the error.
     let has_accounts = !gate.accounts().await.is_ok_and(|accounts| accounts.is_empty());
     if !has_accounts && sign_on.is_none() {
         note = Some(Note::new(Tone::Warn, prose(NO_ACCOUNTS)));

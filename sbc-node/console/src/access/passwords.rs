@@ -1,8 +1,8 @@
 //! Decides whether the password that opened a session is still in force.
 //!
-//! Each node has its own file of accounts, and one password has another hash in each file that was
-//! made apart. So a hash that differs proves a new password only on the node that checked it. The
-//! other nodes go by the time at which their own entry changed.
+//! Each node has its own file of accounts, and the same password has different hashes in files that
+//! were made separately. So a different hash proves a new password only on the node that checked
+//! it. The other nodes use the time at which their own entry changed.
 
 use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -46,7 +46,7 @@ impl Passwords {
         let accounts = accounts::list(path)?;
         let now_ms = unix_ms();
         self.update(&accounts, changed_ms(path).unwrap_or(now_ms));
-        // No session is older than this, so the removal concerns none any more.
+        // Forget a removed account once all its sessions have expired.
         self.0.retain(|_, entry| entry.account.is_some() || now_ms < entry.since_ms + LIFETIME_MS);
         Ok(())
     }

@@ -17,10 +17,11 @@ use crate::secret;
 
 pub(super) const LIFETIME_MS: u64 = 12 * 3_600_000;
 const IDLE_MS: u64 = 3_600_000;
-/// Use is noted this rarely, because each note is a command in the cluster's log.
+/// The last use of a session is stored only at this interval, because each update is a command in
+/// the cluster's log.
 const NOTE_USE_EVERY_MS: u64 = 5 * 60_000;
 const STORE_WITHIN: Duration = Duration::from_secs(3);
-/// At this size the entry that would end first makes room.
+/// At this size, the entry that expires first is evicted.
 const LOCAL_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +94,7 @@ impl Sessions {
         (now_ms < session.until_ms()).then_some(session)
     }
 
-    /// Puts off the end of a session that is in use. Does not wait for the cluster.
+    /// Extends a session that is in use. Does not wait for the cluster.
     pub(crate) fn note_use(&self, now_ms: u64, cookie: &str, session: &Session) {
         if now_ms.saturating_sub(session.used_ms) < NOTE_USE_EVERY_MS {
             return;

@@ -9,7 +9,7 @@ const FREE_ATTEMPTS: u32 = 5;
 const FIRST_DELAY_MS: u64 = 5_000;
 const DELAY_MAX_MS: u64 = 15 * 60_000;
 const FORGET_AFTER_MS: u64 = 4 * DELAY_MAX_MS;
-/// At this size the entry with the fewest failures makes room, so that a flood of other names does
+/// At this size, the entry with the fewest failures is evicted, so that a flood of other names does
 /// not end a delay.
 const ENTRIES_MAX: usize = 4_096;
 

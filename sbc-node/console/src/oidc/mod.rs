@@ -201,7 +201,8 @@ impl Provider {
         let _turn = self.turns.try_acquire().map_err(|_| Error::Busy)?;
         let endpoints = self.endpoints().await?;
         let tokens = self.redeem(&endpoints, code, &pending).await?;
-        // Sign-ins are rare. Keys that are never cached are right at once after a rotation.
+        // Sign-ins are rare, so the keys are fetched each time. A key rotation then takes effect at
+        // once.
         let keys = self.get(&endpoints.keys).await?.document("a set of keys")?;
         let claims = token::signed_claims(&tokens.id_token, &keys)?;
         let expected = token::Expected {
@@ -217,7 +218,8 @@ impl Provider {
         if !claims.has(groups_claim) {
             match self.user_information(&endpoints, &tokens, &subject).await {
                 Ok(more) => claims.add(more),
-                // The token names the cause, which this failure must not hide.
+                // The ID token says why the groups are missing. Report that instead of this
+                // failure.
                 Err(_) if claims.is_left_out(groups_claim) => {}
                 Err(error) => return Err(error),
             }

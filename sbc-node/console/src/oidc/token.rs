@@ -156,7 +156,7 @@ impl Expected<'_> {
             Value::Array(audiences) => audiences.as_slice(),
             audience => std::slice::from_ref(audience),
         };
-        // A token for several clients has to name the one that asked for it.
+        // A token with several audiences must name the client that requested it in `azp`.
         let is_ours = match &claims["azp"] {
             Value::Null => audiences.len() == 1,
             party => party == self.client_id,

@@ -35,7 +35,7 @@ pub(crate) async fn show(visit: Visitor, Path(id): Path<String>) -> Response {
         if let Some((node, call)) = live.first() {
             return respond(StatusCode::OK, &live_page(&visit, node, call, &past.ladder));
         }
-        // The files of CDRs may reach further back, and have a call a moment earlier.
+        // The CDR files may reach further back than the history, and get a call slightly earlier.
         let request = pb::ExplainCallRequest { id: id.clone() };
         let found = ask.one(ask.here(), rpc!(CallsClient.explain(request))).await;
         past.record = found.unwrap_or_default().record;

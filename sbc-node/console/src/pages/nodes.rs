@@ -44,7 +44,8 @@ impl Members<'_> {
         self.statuses.iter().find(|(node, _)| *node == name).map(|(_, status)| status)
     }
 
-    /// The cluster's word for a node; if that is `up`, the node's own.
+    /// The state that the cluster reports for a node; if that is `up`, the state that the node
+    /// reports.
     pub(super) fn state(&self, name: &str) -> &str {
         match (self.member(name), self.status(name)) {
             (Some(member), _) if member.state != "up" => &member.state,

@@ -15,7 +15,8 @@ use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::words::{self, measure};
 
-/// A note about the whole call that is this close to a takeover is the new node's own note of it.
+/// A note without a side that is this close to a takeover is taken as the new node's note of that
+/// takeover.
 const TAKEOVER_NOTED_WITHIN_MS: u64 = 2_000;
 const SIDES: [(&str, &str); 2] = [("a", "Caller"), ("b", "Called side")];
 
@@ -83,7 +84,7 @@ pub(super) fn facts(record: &Value) -> Facts {
     facts
 }
 
-/// Both legs, with what came as media, and the takeovers.
+/// The ladder of a call: the messages of both legs, the received media, and the takeovers.
 pub(super) fn ladder(record: &Value, events: &[pb::TraceEvent]) -> Ladder {
     let trunk_at = |address: &str| {
         let mut legs = [&record["a"], &record["b"]].into_iter().chain(list(record, "attempts"));
@@ -106,7 +107,7 @@ pub(super) fn ladder(record: &Value, events: &[pb::TraceEvent]) -> Ladder {
         }
     }
     let Some(answered_ms) = time_ms(&record["answered"]) else { return ladder };
-    // Media stands behind the ACKs, so that the set-up stays in one piece.
+    // Media is drawn after the ACKs, so that it does not interrupt the call set-up.
     let acks =
         events.iter().filter(|own| own.at_ms >= answered_ms && own.summary.starts_with("ACK"));
     let at_ms = acks.take(2).last().map_or(answered_ms, |ack| ack.at_ms);

@@ -172,7 +172,8 @@ pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Resp
         bans(&visit, &subject),
         refusals(ask, &subject)
     );
-    // Callers choose their Call-IDs, so one must not hide the calls of a number or user.
+    // Try the query as an id last: callers choose their Call-IDs, and could hide the calls of a
+    // number or user.
     let fits_nothing = live.is_empty() && past.as_ref().is_some_and(|past| past.calls.is_empty());
     if fits_nothing && let Some(id) = call_by_id(ask, query).await {
         return Redirect::to(&address::call(&id)).into_response();

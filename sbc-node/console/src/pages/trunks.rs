@@ -274,8 +274,7 @@ fn peers(name: &str, trunk: &Trunk<'_>, expiries: &[pb::Stat]) -> Table {
     table
 }
 
-/// The validity of the certificate that a peer has shown. Nodes may have seen an
-/// earlier one.
+/// The validity of a peer's certificate, by the latest expiry that any node has seen.
 fn certificate(trunk: &str, peer: &str, expiries: &[pb::Stat]) -> Inline {
     let labels = [format!("trunk={trunk:?}"), format!("peer={peer:?}")];
     let own = expiries.iter().filter(|stat| labels.iter().all(|label| stat.labels.contains(label)));

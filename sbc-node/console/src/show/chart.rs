@@ -189,7 +189,7 @@ impl Strip {
 impl HtmlSafe for Chart {}
 impl HtmlSafe for Strip {}
 
-/// The next of 1, 2, 4, 6 and 8 times a power of ten, whose halves are round as well.
+/// Rounds up to 1, 2, 4, 6 or 8 times a power of ten, so that half of the result is round too.
 fn round_up(value: f64) -> f64 {
     let power = 10_f64.powf(value.log10().floor());
     let mut round = [1.0, 2.0, 4.0, 6.0, 8.0].into_iter().map(|factor| factor * power);

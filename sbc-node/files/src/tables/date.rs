@@ -72,7 +72,7 @@ fn day(date: &str, cell: &str) -> Result<u64, String> {
             (None, None) => {
                 let year = number(four(three).ok_or_else(wrong)?)?;
                 let (one, two) = (number(one)?, number(two)?);
-                // With points, the day comes first everywhere.
+                // Dates with dots have the day first in every country.
                 match date.contains('.') || one > 12 || one == two {
                     true => (year, two, one),
                     false if two > 12 => (year, one, two),
@@ -100,7 +100,7 @@ fn four(text: &str) -> Option<&str> {
     (text.len() == 4 && text.bytes().all(|b| b.is_ascii_digit())).then_some(text)
 }
 
-/// The number of a month that is written in English, whole or from its third letter on shortened.
+/// The number of a month from its English name, or from an abbreviation of at least three letters.
 fn month_named(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
     let place = MONTHS.iter().position(|month| text.len() >= 3 && month.starts_with(&text))?;

@@ -205,7 +205,8 @@ fn reader(text: &str, separator: char) -> csv::Reader<&[u8]> {
         .from_reader(text.as_bytes())
 }
 
-/// The separator of a file: `sep=;` in its first line sets it, otherwise most lines decide.
+/// The separator of a file: the one that `sep=;` in its first line sets, or else the one in most
+/// lines.
 fn separator(text: &str) -> char {
     let first = text.lines().next().unwrap_or("");
     if let Some(said) =

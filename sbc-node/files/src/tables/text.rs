@@ -54,10 +54,10 @@ impl Text {
         Ok(Text { text, guessed })
     }
 
-    /// Like [`Text::of`], for texts in which every letter counts, such as passwords.
+    /// Like [`Text::of`], for texts in which every letter matters, such as passwords.
     ///
     /// # Errors
-    /// Also when the encoding would be a guess.
+    /// As for [`Text::of`], or the encoding would be a guess.
     pub fn certain(bytes: Vec<u8>) -> Result<String, String> {
         let text = Text::of(bytes)?;
         if text.guessed {

@@ -28,10 +28,10 @@ pub(crate) struct Damage {
     pub(crate) error: Error,
 }
 
-/// Gives the replies to `local` requests. It opens the files for each request.
+/// Answers `local` requests. It opens the files for each request.
 ///
-/// A file that cannot be read and the end of the time are not errors: the reply has what was found,
-/// and its `coverage` says what it lacks.
+/// An unreadable file and a passed deadline are not errors: the reply has what was found, and its
+/// `coverage` says what it lacks.
 #[derive(Clone)]
 pub struct Reader {
     directory: PathBuf,

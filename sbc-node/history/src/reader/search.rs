@@ -1,8 +1,8 @@
 //! Finds calls by filters.
 //!
-//! Filters on properties with few values are answered by the table of shapes, which is small: a day
-//! without such a combination costs no look at its calls. The others are answered by terms. The
-//! filter with the fewest calls leads, and the rest are checked on its calls.
+//! Filters on properties with few values use the small table of shapes, so a day without a matching
+//! shape is skipped without reading its calls. The other filters use the index of terms. The most
+//! selective filter drives the query, and the rest are checked on its calls.
 //!
 //! SQL is put together from fixed pieces; every value of a request is a bound parameter.
 
@@ -24,7 +24,7 @@ use crate::pack::Unpacker;
 use crate::record::hundredths;
 use crate::term::{self, END, Party};
 
-/// Up to this many calls of a day are counted to choose the filter that leads.
+/// Up to this many calls of a day are counted to choose the filter that drives the query.
 const FEW: u64 = 500;
 /// A filter that fits more different numbers than this is read as one range of the index.
 const WHOLE_TERMS_MAX: usize = 64;
@@ -44,7 +44,7 @@ impl Reader {
         let mut reply = pb::SearchCallsReply::default();
         let period = keys.start.started_ms..keys.end.started_ms + 1;
         let coverage = self.each_day(&period, deadline, |day, file| {
-            // One more than the page has shows whether there is another page.
+            // Read one extra row to learn whether there is another page.
             let wanted = limit + 1 - reply.calls.len();
             let ids = filters.find(file, &(keys.start.row(day)..keys.end.row(day)), wanted)?;
             let summary = |id| with_record(file, &mut unpacker, id, |record| record.summary());
@@ -136,7 +136,7 @@ fn integer(number: u64) -> Value {
 struct Filters {
     /// Conditions for the table `shape`, each beginning with `AND`.
     shape: Sql,
-    /// For each of the other filters, the beginnings of terms of which a call needs one.
+    /// For each of the other filters, a list of prefixes. A call needs a term with one of them.
     terms: Vec<Vec<String>>,
 }
 
@@ -171,7 +171,7 @@ impl Filters {
         Ok(found)
     }
 
-    /// Chooses the filter that leads; `None` if no call of the day can fit.
+    /// Chooses the filter that drives the query; `None` if no call of the day can match.
     fn plan(&self, file: &Connection, ids: &Range<u64>) -> Result<Option<Plan>, Error> {
         let mut shapes = self.fitting_shapes(file)?;
         let is_hopeless = |shapes: &Shapes| shapes.as_ref().is_some_and(BTreeSet::is_empty);
@@ -235,7 +235,7 @@ struct Plan {
     answered: Option<usize>,
 }
 
-/// Above all terms with this beginning.
+/// An upper bound for all terms with this prefix.
 fn after(beginning: &str) -> String {
     format!("{beginning}{}", char::MAX)
 }

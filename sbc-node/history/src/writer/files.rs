@@ -71,7 +71,7 @@ impl Files {
         let transaction = file.transaction()?;
         let value = work(&transaction)?;
         transaction.commit()?;
-        // Reading works on a full disk, too.
+        // Only a write clears the failure: reads succeed on a full disk too.
         if file.total_changes() > changes {
             self.failure = None;
         }

@@ -22,7 +22,7 @@ use crate::{Error, Reader};
 use batch::{Batch, Tally};
 use files::Files;
 
-/// Records are written in about the order of their ends. A larger step back is a new beginning.
+/// CDRs are written roughly in the order of their end times. A larger step back resets [`Pace`].
 const DISORDER_S: u64 = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,8 +77,8 @@ struct Position {
     day: Day,
 }
 
-/// Counts the calls that ended in the same second. Record time, not the clock, so that a follower
-/// that catches up omits no more than one that keeps up.
+/// Counts the calls that ended in the same second. It uses the time in the CDR, not the clock, so
+/// that catching up on a backlog omits no additional calls.
 #[derive(Clone, Copy, Default)]
 struct Pace {
     second: u64,
@@ -135,7 +135,7 @@ impl Writer {
                     writer.position = known.max_by_key(|position| position.serial);
                 }
                 Err(error @ Error::Damaged(_)) => writer.files.set_aside(day, &error)?,
-                // It stays for the release that can read it, unless this one has to write that day.
+                // Keep the file for the later release, unless this release has to write that day.
                 Err(Error::LaterFormat(_)) => drop(writer.unsent.remove(&day)),
                 Err(error) => return Err(error),
             }
@@ -208,7 +208,8 @@ impl Writer {
                 added.skipped += 1;
             }
         }
-        // Today comes last and takes the position, which thus never runs ahead of the rows.
+        // Today's file is written last, with the position, so the position never runs ahead of the
+        // rows.
         let today = Day::of(now_ms);
         let of_today = by_day.remove(&today).unwrap_or_default();
         let serial = self.position.as_ref().map_or(0, |position| position.serial + 1);
@@ -263,7 +264,8 @@ impl Writer {
     ) -> Result<(), Error> {
         self.put_events(now_ms, &rows.alarms, is_copied)?;
         self.put_events(now_ms, &rows.audit, is_copied)?;
-        // Peers decide how many of the others there are.
+        // Peers control the number of registrations and ladders, so these are dropped when space is
+        // short.
         if self.is_too_large() {
             return Ok(());
         }

@@ -17,19 +17,19 @@ use super::{Sink, count};
 
 /// The interval at which a sink looks for new records.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Pause after a failed delivery; doubled each time up to the second one.
+/// Pause after a failed delivery. It doubles with each failure, up to [`RETRY_MAX`].
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(15);
-/// Time for one delivery; doubled each time up to the second one while it is too short.
+/// Timeout of one delivery. It doubles while it is too short, up to [`DELIVERY_TIME_MAX`].
 const DELIVERY_TIME: Duration = Duration::from_secs(30);
 const DELIVERY_TIME_MAX: Duration = Duration::from_secs(240);
-/// Longest pause before refused records are tried again. It begins with [`RETRY`] when more of them
-/// come or some are taken.
+/// Longest pause before refused records are tried again. The pause restarts at [`RETRY`] when more
+/// records are refused or some are accepted.
 const REFUSED_MAX: Duration = Duration::from_secs(60);
-/// Deliveries that fail in the same way before the records are suspected.
+/// The number of deliveries that end in [`Fault::Unsure`] before the records are suspected.
 const UNSURE_MAX: u32 = 4;
-/// Times that a system must say that it has a repeated batch: at first it may still be at work on it
-/// (`Idempotency-Key`).
+/// The number of 409 answers after which a repeated batch counts as delivered. After the first, the
+/// system may still be processing the original request (`Idempotency-Key`).
 const KNOWN_MIN: u32 = 2;
 
 /// Records that are delivered together.
@@ -74,7 +74,7 @@ impl Delivery {
                     let all = refused.len() == count;
                     self.set_aside(refused).await;
                     self.sink.done();
-                    // A system that refuses everything is not asked without end.
+                    // Back off while the system refuses whole batches.
                     if all {
                         tokio::time::sleep(pause).await;
                         pause = (pause * 2).min(RETRY_MAX);
@@ -99,7 +99,7 @@ impl Delivery {
             if tried == 0 {
                 return;
             }
-            // Never sent together before: 409 may concern only one of them.
+            // These records were never sent as one batch, so a 409 may concern only one of them.
             let refused = self.deliver(Batch { records, repeated: false }).await;
             let progress = refused.len() < tried;
             let records = refused.into_iter().map(|(record, _)| record).collect();
@@ -142,7 +142,7 @@ impl Delivery {
         let mut refused = Vec::new();
         while let Some(mut part) = parts.pop() {
             let settled = self.settle(&mut part).await;
-            // The system answers, whatever it says.
+            // The system is reachable, even if it refused the records.
             self.sink.wait_for("");
             let Err(why) = settled else { continue };
             // A RADIUS server gets each record by itself.
@@ -187,7 +187,7 @@ impl Delivery {
                     }
                     "answered 409".to_owned()
                 }
-                // It has some of them.
+                // The system already has some of the records.
                 Err(Fault::Known) => return Err("answered 409".to_owned()),
                 Err(Fault::Away(why)) => why,
             };
@@ -203,7 +203,7 @@ impl Delivery {
         let begun = Instant::now();
         let delivery = self.target.deliver(&self.sink.name, records).boxed();
         if let Target::Radius(_) = self.target {
-            // Each packet has its own limit, and what was confirmed stays so.
+            // Each packet has its own timeout, and confirmed records stay confirmed.
             return delivery.await;
         }
         let Ok(result) = tokio::time::timeout(self.time, delivery).await else {

@@ -90,7 +90,7 @@ impl Follower {
         }
     }
 
-    /// The position that [`Follower::done`] will lead to.
+    /// The position after the next [`Follower::done`].
     pub fn position_after_batch(&self) -> io::Result<Vec<u8>> {
         let Position { head, offset, until } = self.position.clone();
         Ok(serde_json::to_vec(&Position { head, offset: until.unwrap_or(offset), until: None })?)

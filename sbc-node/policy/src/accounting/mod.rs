@@ -76,7 +76,7 @@ struct SinkStats {
     lost_files: AtomicU64,
 }
 
-/// A sink, whatever system it has.
+/// The state of a sink that does not depend on its kind of target.
 struct Sink {
     name: Arc<str>,
     stats: SinkStats,
@@ -85,7 +85,7 @@ struct Sink {
     starts: Arc<Starts>,
     /// The reason why records wait; empty if they do not.
     waits_for: Mutex<String>,
-    /// The reason why the system has refused the last record that it refused.
+    /// The reason that the system gave for its latest refusal.
     refusal: Mutex<String>,
 }
 
@@ -121,7 +121,7 @@ impl Sink {
         batch
     }
 
-    /// The last batch is settled.
+    /// Moves the position past the last batch.
     fn done(&self) {
         if let Err(error) = lock(&self.follower).done() {
             tracing::error!(sink = %self.name, %error, "cannot store the position of a sink");

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// Records that may wait here. Beyond that, the sink waits as a whole.
+/// Maximum number of refused records. Beyond it, the sink stops delivering.
 const RECORDS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 64 << 20;
 /// Bytes of the records that are tried together.

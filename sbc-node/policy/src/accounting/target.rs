@@ -61,7 +61,7 @@ impl Target {
                     200..=299 => {}
                     409 => return Err(Fault::Known),
                     400 | 413 | 422 => return Err(Fault::Refused(shown(&answer))),
-                    // Services answer so when a record makes them fail.
+                    // A service may answer 500 because of a single bad record.
                     500 => return Err(Fault::Unsure(shown(&answer))),
                     _ => return Err(Fault::Away(shown(&answer))),
                 }

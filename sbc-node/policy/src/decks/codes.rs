@@ -46,8 +46,8 @@ fn one(cell: &str) -> Result<String, String> {
     Ok(digits.to_owned())
 }
 
-/// Removes the prefixes that are dialled before international numbers. A deck of national numbers
-/// keeps `011`, which is a city there.
+/// Removes the international call prefixes `00` and `011`. A deck of national numbers keeps `011`,
+/// which is an area code there.
 pub(super) fn without_dialled<T>(lines: &mut [(usize, String, T)]) {
     let international = |code: &str| code.starts_with("00") || code.starts_with("011");
     let national = lines.iter().any(|(_, code, _)| code.starts_with('0') && !international(code));

@@ -122,7 +122,7 @@ pub(super) fn add(lines: &mut Lines, line: usize, row: [&str; 4]) -> Result<(), 
     let codes = codes(code)?;
     let price = price(cost)?;
     let from_s = period(from)?.map_or(0, |period| period.start);
-    // The last day counts.
+    // The last day is included.
     let until_s = period(until)?.map_or(u64::MAX, |period| period.end);
     if until_s <= from_s {
         return Err("the price ends before it begins".to_owned());
@@ -149,8 +149,8 @@ fn is_entry(cell: &str) -> bool {
     })
 }
 
-/// Whether a column that is not read may change the meaning of the others: a second price, or a time for
-/// which they hold.
+/// Whether an unread column may change the meaning of the others: a second price, or a period of
+/// validity.
 fn may_count(name: &str) -> bool {
     let name = plain_name(&name.to_lowercase());
     FORM.columns.iter().any(|column| column.contains(&name.as_str()))
@@ -188,7 +188,7 @@ fn price(cell: &str) -> Result<Price, String> {
     {
         return Err(wrong());
     }
-    // Further places are less than a millionth.
+    // Decimal places after the sixth are dropped.
     let places: String = places.chars().chain("000000".chars()).take(6).collect();
     let units: u64 = if units.is_empty() { 0 } else { units.parse().map_err(|_| wrong())? };
     let places: u64 = places.parse().map_err(|_| wrong())?;

@@ -22,7 +22,7 @@ use crate::database::{Database, DatabaseConfig, text_at};
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// A file that has not changed for this time is not being copied any more.
 const WHOLE_AFTER: Duration = Duration::from_secs(5);
-/// Mistakes of a deck that an alarm names.
+/// Maximum number of a deck's mistakes in an alarm.
 const SHOWN_MAX: usize = 3;
 
 /// The source of a trunk's rates.

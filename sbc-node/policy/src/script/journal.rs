@@ -1,7 +1,8 @@
-//! Records the changes of a running function outside its call, so that a failed one has no effect.
+//! Records the changes that a running function makes outside its call, so that a failed function
+//! has no effect.
 //!
-//! Changes apply at once, because other threads count on them. After a failure they are taken back:
-//! additions exactly, texts if nobody has written another one since.
+//! Changes apply at once, because other threads depend on them. After a failure they are undone: an
+//! addition is subtracted, and a text is restored unless another one was written since.
 
 use std::sync::{Mutex, PoisonError};
 

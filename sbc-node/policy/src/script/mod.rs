@@ -31,7 +31,7 @@ pub use replicate::replicate;
 use request::Request;
 pub use shared::Shared;
 
-/// Instructions between two looks at the clock.
+/// The number of Lua instructions between two checks of the time limit.
 const LOOK_EVERY: u32 = 10_000;
 /// The size to which a state may grow before unused memory is freed, in percent of what is in use.
 const GC_PAUSE_PERCENT: i32 = 800;
@@ -91,10 +91,11 @@ impl LuaSource {
         let options = LuaOptions::new().catch_rust_panics(false);
         let lua = Lua::new_with(libraries, options)?;
         lua.set_memory_limit(self.config.memory_bytes)?;
-        // A state is small, so that it may grow to some times its size before it is cleaned up.
+        // A Lua state is small, so it may grow to several times its size between garbage
+        // collections.
         lua.gc_set_mode(GcMode::Incremental(GcIncParams::default().pause(GC_PAUSE_PERCENT)));
         let (began, limit) = (Instant::now(), self.config.time);
-        // Nanoseconds since `began` at which the running hook has used its time.
+        // The deadline of the running hook, in nanoseconds since `began`.
         let until = Arc::new(AtomicU64::new(0));
         let is_over = {
             let until = Arc::clone(&until);
@@ -280,7 +281,7 @@ impl LuaScript {
         }
     }
 
-    /// Ends a function that belongs to no message.
+    /// Keeps or undoes the changes of a function that ran without a message.
     fn settle(&mut self, function: &str, result: mlua::Result<()>) {
         match result {
             Ok(()) => self.journal.keep(),
@@ -311,7 +312,7 @@ impl Script for LuaScript {
     }
 
     fn resume(&mut self, ticket: u64, found: Result<Option<Box<str>>, Box<str>>) -> HookResult {
-        // A script that has been replaced since cannot go on.
+        // The hook cannot resume if the script was replaced while it waited.
         let Some(waiting) = self.waiting.remove(&ticket) else {
             return HookResult::Failed(self.on_error);
         };

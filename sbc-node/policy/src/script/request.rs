@@ -21,7 +21,7 @@ use sbc_core::rules::{Name, Part, Refusal};
 use sbc_core::script::{Scene, Vars};
 use sbc_files::tables::dialled;
 
-/// Variables that one call may keep, fields of its record, and the bytes of each.
+/// Maximum number of a call's variables, and of its CDR fields.
 const VARS_MAX: usize = 32;
 const VAR_BYTES_MAX: usize = 256;
 const TARGETS_MAX: usize = 16;
@@ -138,7 +138,7 @@ impl UserData for Request {
     }
 }
 
-/// A target of `req:route`: a name, or a table with more.
+/// A target of `req:route`: a name, or a table with `to` and options.
 struct Target(Destination);
 
 impl FromLua for Target {

@@ -13,9 +13,9 @@ use super::journal::{Change, Journal};
 use super::table::SharedTable;
 use sbc_edge::telemetry::metrics::{Sample, Source, samples};
 
-/// Names of counters.
+/// Maximum number of counters.
 const COUNTERS_MAX: usize = 1_000;
-/// Errors that are kept.
+/// Maximum number of errors that are kept.
 const ERRORS_MAX: usize = 16;
 
 #[derive(Debug, Default)]

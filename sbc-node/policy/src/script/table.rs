@@ -1,7 +1,7 @@
 //! The table that scripts share, on one node or in the whole cluster.
 //!
-//! An entry is a text, of which the last one written counts, or a sum, of which each node writes
-//! its own part, so that simultaneous additions all count. The table's rows in the cluster:
+//! An entry is a text or a sum. For a text, the last write wins. For a sum, each node writes its own
+//! part, so that no simultaneous addition is lost. The table's rows in the cluster:
 //!
 //! ```text
 //! script/t/KEY         UNTIL TEXT      UNTIL in Unix milliseconds, 0 for ever
@@ -114,7 +114,7 @@ impl State {
         let Some((kind, rest)) = row.strip_prefix(ROWS).and_then(|row| row.split_once('/')) else {
             return;
         };
-        // Local changes since then are newer.
+        // A local change that is not yet replicated is newer than this row.
         if self.unwritten.contains_key(row) {
             return;
         }
@@ -239,7 +239,7 @@ impl SharedTable {
         let mut parts = match before.map(|entry| entry.value) {
             Some(Value::Sum(parts)) => parts,
             other => {
-                // A text that is a number begins the sum.
+                // A numeric text becomes the initial value of the sum.
                 state.remove(key);
                 let begin = match other {
                     Some(Value::Text(text)) => text.parse::<f64>().unwrap_or(0.0),

@@ -17,7 +17,8 @@ use sbc_http::{Endpoint, Service};
 
 /// Largest compiled expression of an ENUM record: it comes from outside.
 const REGEX_BYTES_MAX: usize = 64 * 1024;
-/// The maximum number of names that the records of a number may lead to, one after the other.
+/// Maximum number of domain names that are queried for one number, along non-terminal NAPTR
+/// records.
 const ENUM_NAMES_MAX: usize = 5;
 
 /// The settings for querying a service; values only.
@@ -93,7 +94,8 @@ impl Backend {
             Backend::Sql { database, query } => {
                 let values: Vec<&str> = arguments.iter().map(|text| &**text).collect();
                 let row = match database.row(query, &values).await {
-                    // A name cannot be in a column of numbers.
+                    // An argument that does not fit the column's type, such as a name, matches no
+                    // row.
                     Err(error) if is_about_argument(&error) => None,
                     row => row?,
                 };
@@ -239,7 +241,8 @@ fn address(data: RData) -> Option<String> {
     }
 }
 
-/// The URI of a number (RFC 6116 §3). A record without a flag leads to the records of another name.
+/// The URI of a number (RFC 6116 §3). A non-terminal NAPTR record (no flag) refers to another
+/// domain name.
 async fn enum_uri(
     dns: &Client,
     mut name: String,

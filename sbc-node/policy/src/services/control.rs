@@ -26,7 +26,7 @@ use sbc_http::{Endpoint, Service};
 
 /// Most targets that an application may name.
 const TARGETS_MAX: usize = 16;
-/// Mistakes that are remembered, so that each is logged once in this time.
+/// Maximum number of different mistakes that are logged within [`MISTAKE_EVERY`].
 const MISTAKES_MAX: usize = 16;
 const MISTAKE_EVERY: Duration = Duration::from_secs(600);
 /// Longest time that a target may ring.
@@ -56,8 +56,8 @@ pub struct Application {
 struct Mistakes(VecDeque<(String, Instant)>);
 
 impl Mistakes {
-    /// Whether a mistake is to be logged: it is new, or was not logged for a while. One that has
-    /// another text for each call is logged a few times only.
+    /// Whether a mistake is to be logged: it is new, or was not logged for a while. A mistake whose
+    /// text differs from call to call is logged only a few times.
     fn note(&mut self, now: Instant, mistake: &str) -> bool {
         let is_old = |at: Instant| now.saturating_duration_since(at) >= MISTAKE_EVERY;
         self.0.retain(|(_, at)| !is_old(*at));
@@ -73,11 +73,11 @@ impl Mistakes {
     }
 }
 
-/// An answer as far as it can be carried out.
+/// The part of an application's answer that can be carried out.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CheckedDecision {
     pub decision: Decision,
-    /// The fault in the rest of it.
+    /// The mistake in the rest of the answer.
     pub mistake: Option<String>,
 }
 
@@ -196,8 +196,8 @@ impl CheckedDecision {
     }
 }
 
-/// Reads the answer of an application, and leaves out targets that do not exist. Without any other,
-/// the call takes its route.
+/// Reads the answer of an application, and leaves out targets that do not exist. If no target
+/// remains, the call takes its route.
 pub fn judge(body: &[u8], targets: &BTreeSet<Arc<str>>) -> anyhow::Result<CheckedDecision> {
     let mut chosen = match decision(body)? {
         Decision::Route(chosen) => chosen,

@@ -49,7 +49,7 @@ pub struct LookupStats {
     pub refused: AtomicU64,
     /// Failures since the last answer.
     failures: AtomicU64,
-    /// Answers since the last one that had the form of its use.
+    /// The number of answers in a row that did not have the form that their use needs.
     useless: AtomicU64,
 }
 

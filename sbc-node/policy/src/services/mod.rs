@@ -245,7 +245,7 @@ impl Set {
                 Use::CallerName => subject.asserted.as_ref().unwrap_or(&subject.caller),
                 Use::Portability | Use::Uri => &subject.called,
             };
-            // Without the parameters that a ported or verified number has.
+            // Strip the parameters of a ported or verified number.
             let number = bare_user(argument, false).into();
             let look_up = LookUp { name: (*one.lookup).into(), arguments: vec![number] };
             (one, self.find(&look_up).await)

@@ -40,7 +40,7 @@ impl Push {
     /// Whether the server has taken the notification.
     pub async fn wake(&self, wake: &Wake) -> bool {
         let body = body(wake);
-        // No two notifications are repetitions of one.
+        // Each notification has its own idempotency key.
         let key = format!("{:016x}", rand::random::<u64>());
         let sending = self.service.deliver(&key, body);
         let problem = match tokio::time::timeout(self.config.deadline, sending).await {

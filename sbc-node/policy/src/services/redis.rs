@@ -1,7 +1,7 @@
-//! Questions to Redis: one server, a Cluster, or the master that sentinels name.
+//! Queries to Redis: one server, a Cluster, or the master that sentinels name.
 //!
-//! A connection is made to its end even if the question that needs it is given up: the next one
-//! finds it, however long TLS takes.
+//! Connecting continues even if the query that needs the connection is cancelled. The next query
+//! then uses it, however long the TLS handshake takes.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,7 +19,7 @@ use redis::{
 use sbc_core::routing::Secret;
 use tokio::sync::{OnceCell, Semaphore, oneshot};
 
-/// Connections that are kept for the next questions, and those that are made at the same time.
+/// Maximum number of idle connections, and of simultaneous connection attempts.
 const CONNECTIONS_MAX: usize = 32;
 /// Longest time to make a connection.
 const CONNECT_TIME: Duration = Duration::from_secs(10);
@@ -58,8 +58,8 @@ struct Inner {
 
 enum Source {
     Server(Client),
-    /// Sentinels with the password of Redis, and without: either is common. The one that works
-    /// comes first.
+    /// Clients for sentinels with and without the password of Redis: both setups are common. The
+    /// client that works comes first.
     Sentinels(tokio::sync::Mutex<Vec<SentinelClient>>),
     Cluster,
 }
@@ -199,7 +199,7 @@ impl Inner {
     }
 }
 
-/// The node stops.
+/// The error for a connection that cannot be made, for example because the node stops.
 fn ended(why: impl ToString) -> RedisError {
     RedisError::from((ErrorKind::Client, "no connection", why.to_string()))
 }

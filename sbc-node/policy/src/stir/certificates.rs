@@ -31,7 +31,7 @@ const KEEP: Duration = Duration::from_secs(24 * 3_600);
 const KEEP_FAULT: Duration = Duration::from_secs(60);
 /// Pause after a server has not answered.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// Pause between two looks for a renewed certificate after signatures that do not fit the old one.
+/// Shortest time between two fetches of a certificate that failed to verify a signature.
 const RENEWAL_EVERY: Duration = Duration::from_secs(10);
 /// See [`Certificates::wait`].
 const WAIT: Duration = Duration::from_secs(2);
@@ -97,8 +97,8 @@ impl Certificates {
         Certificates { roots, lists, hosts, download, entries, now, wait }
     }
 
-    /// The certificate at a URL. If a signature does not fit one, it is the caller's `outdated` certificate,
-    /// and the provider may have a new one at the same URL.
+    /// The certificate at a URL. Pass a certificate that failed to verify a signature as
+    /// `outdated`: the provider may have renewed it at the same URL.
     pub(super) async fn get(
         self: &Arc<Self>,
         url: &str,
@@ -122,14 +122,14 @@ impl Certificates {
         }
     }
 
-    /// The last certificate from a server that cannot be asked now (RFC 9111 §4.2.4).
+    /// The last certificate from a server that is unreachable now (RFC 9111 §4.2.4).
     fn last(&self, url: &str) -> FetchResult {
         let entries = self.lock();
         let (_, last) = entries.get(url).and_then(|e| e.found.as_ref()).ok_or(Fault::Unknown)?;
         last.clone().map_err(|_| Fault::Unknown)
     }
 
-    /// The cached result for a URL, or else the fetch that finds it out.
+    /// The cached result for a URL, or else the fetch in progress.
     fn known(
         self: &Arc<Self>,
         url: &str,
@@ -138,7 +138,7 @@ impl Certificates {
         let now = (self.now)();
         let mut entries = self.lock();
         if entries.len() >= CERTIFICATES_MAX && !entries.contains_key(url) {
-            // Anybody can name URLs without a certificate.
+            // Any caller can fill the cache with bad URLs, so evict failed and expired entries.
             let is_good = |(end, found): &(Instant, FetchResult)| *end > now && found.is_ok();
             entries.retain(|_, e| e.fetching.is_some() || e.found.as_ref().is_some_and(is_good));
             if entries.len() >= CERTIFICATES_MAX {
@@ -156,7 +156,7 @@ impl Certificates {
                 Some((at, answered))
                     if entry.fetching.is_none() && now.duration_since(at) < RENEWAL_EVERY =>
                 {
-                    // Without an answer, the provider may well have a new certificate.
+                    // If the server did not answer, the certificate may have been renewed.
                     return Ok(if answered { found.clone() } else { Err(Fault::Unknown) });
                 }
                 _ => entry.renewed = Some((now, false)),
@@ -217,7 +217,7 @@ impl Certificates {
         }
     }
 
-    /// Whether certificates may come from a URL. ATIS-1000080 knows two ports.
+    /// Whether certificates may be fetched from a URL. ATIS-1000080 allows two ports.
     pub(super) fn is_allowed(&self, url: &str) -> bool {
         let Ok(url) = sbc_http::Url::parse(url) else { return false };
         let host = url.host_str().unwrap_or_default();
@@ -251,7 +251,8 @@ impl Certificates {
     /// Verifies a chain as of now.
     fn verify(&self, chain: &[CertificateDer<'_>]) -> anyhow::Result<()> {
         let (first, rest) = chain.split_first().context("no certificate")?;
-        // Providers' certificates name no usage; one that does must at least allow this.
+        // Providers' certificates have no extended key usage. If one has, it must include client
+        // authentication.
         let (now, usage) = (UnixTime::now(), webpki::KeyUsage::client_auth());
         if let Some(lists) = &self.lists {
             return Ok(lists.verify((first, rest), &self.roots, now, usage)?);
@@ -283,7 +284,7 @@ fn keep_for(cache_control: Option<&str>) -> Duration {
             return Duration::ZERO;
         }
         if name.eq_ignore_ascii_case("max-age") {
-            // An unreadable age is none (RFC 9111 §4.2.1).
+            // An invalid `max-age` counts as 0 (RFC 9111 §4.2.1).
             let seconds = value.trim_matches('"').parse().unwrap_or(0);
             keep = keep.min(Duration::from_secs(seconds));
         }

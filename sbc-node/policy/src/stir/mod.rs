@@ -1,11 +1,11 @@
-//! STIR/SHAKEN: signs statements about our callers, and verifies those about others'.
+//! STIR/SHAKEN: signs PASSporTs for our callers, and verifies the PASSporTs of received calls.
 //!
 //! ```text
 //! Identity: HEADER.PAYLOAD.SIGNATURE;info=<https://…/certificate.pem>;alg=ES256;ppt=shaken
 //! ```
 //!
 //! `passport.rs` reads and writes the token (RFC 8225), `certificates.rs` fetches the certificates of other
-//! providers, `verify.rs` judges.
+//! providers, `verify.rs` verifies.
 
 mod certificates;
 pub(crate) mod passport;

@@ -1,4 +1,4 @@
-//! The signed token in an Identity header (RFC 8225, RFC 8588, RFC 8946).
+//! The PASSporT in an Identity header (RFC 8225, RFC 8588, RFC 8946).
 
 use data_encoding::BASE64URL_NOPAD;
 use rustls::SignatureScheme;
@@ -9,10 +9,11 @@ use serde::Deserialize;
 pub(super) const SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP256_SHA256;
 /// Longest Identity value that is read.
 const BYTES_MAX: usize = 8 * 1024;
-/// Identity values of a call that are read.
+/// Maximum number of PASSporTs that are read for one call.
 const VALUES_MAX: usize = 10;
 
-/// Writes the value of an Identity header. The members have no blanks and the order of RFC 8225 §9.
+/// Writes the value of an Identity header. The JSON has no white space, and its members are in the
+/// order of RFC 8225 §9.
 pub(super) fn sign(
     key: &dyn SigningKey,
     url: &str,
@@ -52,7 +53,7 @@ pub(super) fn sign(
     Some(format!("{token}.{signature};info=<{url}>;alg=ES256;ppt={ppt}"))
 }
 
-/// The two numbers of a signature as 32 bytes each, from their form in ASN.1.
+/// Converts an ECDSA signature from ASN.1 DER to `r` and `s` of 32 bytes each.
 fn fixed(der: &[u8]) -> Option<[u8; 64]> {
     let [0x30, _, rest @ ..] = der else { return None };
     let mut out = [0; 64];
@@ -68,7 +69,7 @@ fn fixed(der: &[u8]) -> Option<[u8; 64]> {
     Some(out)
 }
 
-/// The content of a token, not yet verified.
+/// The content of a PASSporT, not yet verified.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Passport {
     pub(crate) ppt: String,
@@ -115,7 +116,7 @@ struct Caller {
 }
 
 impl Passport {
-    /// Whether it is the statement of the caller's provider (RFC 8588).
+    /// Whether it is a `shaken` PASSporT, which the caller's provider signs (RFC 8588).
     pub(crate) fn is_of_caller(&self) -> bool {
         self.ppt == "shaken"
     }
@@ -126,8 +127,8 @@ pub(crate) fn read_all(values: &[impl AsRef<str>]) -> Vec<Passport> {
     values.iter().filter_map(|value| read(value.as_ref())).take(VALUES_MAX).collect()
 }
 
-/// The statements that lead on from the caller's own: each names a number that an earlier one leads to, and
-/// that has diverted the call (RFC 8946 §5). Each comes with the place of the one before it.
+/// The caller's PASSporT and the `div` PASSporTs that chain from it (RFC 8946 §5), each with the
+/// index of its predecessor.
 pub(crate) fn reached<'p>(first: &'p Passport, all: &'p [Passport]) -> Vec<(usize, &'p Passport)> {
     let mut reached = vec![(0, first)];
     let mut at = 0;
@@ -143,7 +144,8 @@ pub(crate) fn reached<'p>(first: &'p Passport, all: &'p [Passport]) -> Vec<(usiz
     reached
 }
 
-/// The statements by which a call has come to a number, the last one first; empty if they do not lead there.
+/// The chain of PASSporTs from `first` to the number `called`, the last one first; empty if there
+/// is no such chain.
 pub(crate) fn diversion_chain<'p>(
     first: &'p Passport,
     all: &'p [Passport],
@@ -160,7 +162,7 @@ pub(crate) fn diversion_chain<'p>(
     chain
 }
 
-/// Reads the value of an Identity header; `None` if it is not a token that we know.
+/// Reads the value of an Identity header; `None` if it is not a known kind of PASSporT.
 pub(crate) fn read(value: &str) -> Option<Passport> {
     if value.len() > BYTES_MAX {
         return None;
@@ -204,7 +206,7 @@ mod tests {
             called: "12025550101",
         };
         let url = "https://cert.example/sp.pem";
-        // Numbers of a signature may be shorter than 32 bytes, or begin with a set bit.
+        // In DER, `r` and `s` may be shorter than 32 bytes, or begin with a set bit.
         for _ in 0..64 {
             let value = sign(&*key, url, 1_700_000_000, &statement).unwrap();
             assert!(value.ends_with(";info=<https://cert.example/sp.pem>;alg=ES256;ppt=shaken"));

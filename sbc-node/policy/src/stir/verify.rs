@@ -17,9 +17,9 @@ use super::passport::{self, Passport};
 use sbc_edge::telemetry::metrics::{Sample, Source, samples};
 use sbc_edge::transport::{revocation, tls};
 
-/// The maximum age of a statement, and the most that it may lie in the future (RFC 8224 §4.3).
+/// The maximum age of a PASSporT, and the most that it may lie in the future (RFC 8224 §4.3).
 const FRESH_S: u64 = 60;
-/// The maximum age of a statement that a later diversion refers to: the call may have rung in
+/// The maximum age of a PASSporT that a later diversion refers to: the call may have rung in
 /// between.
 const FRESH_BEFORE_S: u64 = 300;
 
@@ -27,7 +27,7 @@ const FRESH_BEFORE_S: u64 = 300;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Policy {
-    /// It goes on, and `verstat` says how it was judged.
+    /// The call goes on, with the result in `verstat`.
     #[default]
     Pass,
     Refuse,
@@ -50,7 +50,7 @@ pub struct VerifierConfig {
     pub invalid: Policy,
 }
 
-/// Verifies statements about callers.
+/// Verifies the PASSporTs of received calls.
 pub struct Verifier {
     pub config: VerifierConfig,
     pub(super) certificates: Arc<Certificates>,
@@ -60,11 +60,12 @@ pub struct Verifier {
     unknown: AtomicU64,
 }
 
-/// The reason why a statement does not count. The response is that of RFC 8224 §6.2.2.
+/// The reason why a PASSporT is not accepted. The response is that of RFC 8224 §6.2.2.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Missing,
-    /// It cannot be judged: its certificate has not come in time, or nobody has signed a diversion.
+    /// It cannot be verified: its certificate has not arrived in time, or a diversion is not
+    /// signed.
     Unknown,
     Stale,
     NoCertificate,
@@ -97,7 +98,7 @@ impl Verifier {
         Ok(Verifier { config, certificates, passed, failed, missing, unknown })
     }
 
-    /// Judges the statements of a call.
+    /// Verifies the PASSporTs of a call.
     pub async fn judge(&self, subject: &Subject) -> Verified {
         let now_s = unix_ms() / 1_000;
         let all = passport::read_all(&subject.identities);
@@ -113,7 +114,8 @@ impl Verifier {
                         refusal: None,
                     };
                 }
-                // A statement that cannot be judged may be genuine.
+                // A PASSporT that could not be verified may be genuine, so `Unknown` wins over
+                // other faults.
                 Err(_) if fault == Fault::Unknown => {}
                 Err(found) => fault = found,
             }
@@ -130,7 +132,8 @@ impl Verifier {
         Verified { verstat, refusal, ..Verified::default() }
     }
 
-    /// Checks the caller's own statement, and those of the diversions that lead to the called number.
+    /// Checks the caller's PASSporT, and the `div` PASSporTs that chain from it to the called
+    /// number.
     async fn check(
         &self,
         first: &Passport,
@@ -147,7 +150,8 @@ impl Verifier {
         let mut chain = passport::diversion_chain(first, all, &called.ok_or(Fault::Invalid)?);
         let is_whole = !chain.is_empty();
         if !is_whole {
-            // Networks that sign no diversions forward calls, too. A copied signature looks the same.
+            // Some networks forward calls without signing the diversion. A replayed PASSporT looks
+            // the same, so the result is `Unknown` at best.
             if !first_called.is_some_and(|number| first.called.contains(&number)) {
                 return Err(Fault::Invalid);
             }

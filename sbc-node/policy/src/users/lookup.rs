@@ -138,8 +138,8 @@ impl Lookup {
         found
     }
 
-    /// Logs a failure, but not every one. Wrong names and secrets show only here, at the first
-    /// question.
+    /// Logs a failure, at most once in [`LOG_EVERY`]. Wrong names and secrets in the configuration
+    /// show only here, at the first query.
     fn log_failure(&self, error: &str) {
         let Ok(mut logged) = self.logged.lock() else { return };
         if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {

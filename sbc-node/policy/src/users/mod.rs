@@ -118,7 +118,7 @@ impl Source {
         }
         for row in self.shared.iter().filter_map(|user| user.row.clone()) {
             let name = row.name.clone();
-            // The configuration of this node may lack its domain, or have the same user.
+            // This node's configuration may lack the user's domain, or define the same user.
             if let Err(error) = self.add(&mut users, row) {
                 tracing::warn!(user = name, "a user of the cluster is left out: {error}");
             }

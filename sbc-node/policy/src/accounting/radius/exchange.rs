@@ -1,8 +1,8 @@
-//! Sends packets to accounting servers, as many at the same time as the servers take without delay.
+//! Sends packets to accounting servers, with as many in flight as the servers take without delay.
 //!
-//! A server that works through its packets one after the other answers the later ones the slower,
-//! the more there are. Repeating those would only add to its work. So the number at a time grows
-//! while answers come as quickly as ever, and falls when they are slow or missing.
+//! A server that handles its packets one by one answers more slowly as its queue grows, and
+//! retransmissions would only add to its work. So the window of packets in flight grows while the
+//! response time stays near its minimum, and shrinks when answers are slow or missing.
 //!
 //! Each packet has its own UDP socket, as in `users/radius`: no two share an identifier (RFC 2865
 //! §3), of which a source port has 256.
@@ -18,11 +18,11 @@ use tokio::time::timeout;
 use super::AccountingConfig;
 use crate::users::radius::packet::accounting::{Report, Request};
 
-/// Most packets at the same time.
+/// Maximum number of packets in flight.
 pub(super) const PACKETS_MAX: usize = 256;
-/// Packets at the same time before the servers are known.
+/// The initial number of packets in flight.
 const PACKETS_FIRST: usize = 4;
-/// Differences between the times of answers that mean nothing.
+/// Response times that differ by less than this count as equal.
 const NOISE: Duration = Duration::from_millis(20);
 const DATAGRAM_BYTES_MAX: usize = 4_096;
 
@@ -41,7 +41,7 @@ pub(super) struct Exchange {
     current: AtomicUsize,
     window: Window,
     confirmed: AtomicU64,
-    /// Times that all servers were silent.
+    /// The number of times that all servers were silent.
     silences: AtomicU64,
 }
 
@@ -68,7 +68,7 @@ impl Exchange {
             return Err(Unconfirmed::Silent);
         };
         if self.silences.load(Ordering::Relaxed) != silences {
-            // Another packet has found out meanwhile.
+            // While this packet waited, another one found all servers silent.
             return Err(Unconfirmed::Silent);
         }
         let confirmed = self.confirmed();
@@ -147,7 +147,7 @@ impl Default for Window {
 }
 
 impl Window {
-    /// A packet was confirmed after `took`; `slow` is too long.
+    /// Adjusts the window after a response time of `took`. It shrinks above `slow`.
     fn answered(&self, permit: SemaphorePermit<'_>, took: Duration, slow: Duration) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let known_us = self.quickest_us.load(Ordering::Relaxed);

@@ -53,7 +53,7 @@ pub(super) struct Accountant {
     starts: Arc<Starts>,
     /// NAS-IP-Address of calls that were answered here.
     nas: Option<IpAddr>,
-    /// Packets that were confirmed before a record was last left unconfirmed.
+    /// The count of confirmed packets at the last delivery that left a record unconfirmed.
     confirmed_before: AtomicU64,
 }
 
@@ -111,7 +111,7 @@ impl Accountant {
         if let Some(start) = self.starts.of(&stop.session).await {
             let sent = self.send(start).await;
             let silent = sent == Err(Unconfirmed::Silent);
-            // The Stop says all that a server needs which ignores the Start.
+            // If a server ignores the Start, drop it: the Stop has all that the server needs.
             self.starts.settle(&stop.session, !silent);
             if silent {
                 return sent;

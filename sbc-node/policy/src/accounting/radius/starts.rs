@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use crate::users::radius::packet::accounting::Report;
 
-/// Starts that wait; the oldest is dropped first.
+/// Maximum number of waiting Starts; the oldest is dropped first.
 const STARTS_MAX: usize = 65_536;
 
 impl State {
@@ -30,7 +30,7 @@ pub(in crate::accounting) struct Starts {
 #[derive(Debug, Default)]
 struct State {
     waiting: VecDeque<Report>,
-    /// Those on their way to a server, by session.
+    /// The Starts in flight, by session.
     sent: HashMap<String, Report>,
 }
 
@@ -77,7 +77,7 @@ impl Starts {
         self.settled.notify_waiters();
     }
 
-    /// Nobody sends any more: all unconfirmed Starts wait again.
+    /// Queues the Starts in flight again, after their sender has stopped.
     pub(super) fn recover(&self) {
         let mut state = self.lock();
         let sent = std::mem::take(&mut state.sent);

@@ -96,7 +96,8 @@ impl Radius {
         for (at, health) in self.order() {
             let Some((address, secret)) = self.config.servers.get(at) else { continue };
             let asked_ms = self.now_ms();
-            // The time may end with this server: the next question must still find it silent.
+            // The deadline may pass at this server. It must still be marked as silent for the next
+            // request.
             match timeout_at(until.into(), self.ask(*address, secret, ask)).await {
                 Ok(Ok(Some(answer))) => {
                     health.answered_ms.store(self.now_ms(), Ordering::Relaxed);

@@ -49,7 +49,7 @@ pub enum Dialect {
     /// One attribute for each value, 103 to 122.
     #[default]
     Rfc5090,
-    /// Attributes 206 and 207 with parts, as FreeRADIUS 3, OpenSIPS and Kamailio speak it.
+    /// Attributes 206 and 207 with sub-attributes, as FreeRADIUS 3, OpenSIPS and Kamailio use them.
     Sterman,
 }
 
