@@ -1,4 +1,4 @@
-//! Accepts connections for a server that must go on.
+//! Accepts connections for a server that must survive `accept` errors.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use nix::time::{ClockId, clock_gettime};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-/// Time since boot, including suspension. A machine that was suspended past its lease therefore
-/// knows it when it wakes up.
+/// Time since boot, including suspension. So a machine that resumes after its lease has expired
+/// notices the expiry.
 pub(crate) fn now() -> Duration {
     let time = clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from);
     // The call fails only for a clock that the kernel does not have; every Linux has this one.

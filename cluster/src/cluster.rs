@@ -42,8 +42,8 @@ impl Cluster {
     /// [`Config::origin`] says. Blocks while the node joins, a minute at most.
     pub fn start(config: Config) -> Result<Handle, StartError> {
         config.check()?;
-        // On a thread of its own: the caller may be inside a runtime, where ours cannot be waited
-        // for.
+        // Start on a separate thread: the caller may be inside a runtime, where it cannot block on
+        // ours.
         let starter = std::thread::Builder::new()
             .name("sbc-start".to_owned())
             .spawn(move || start(&config))?;
@@ -135,7 +135,7 @@ fn start(config: &Config) -> Result<Handle, StartError> {
             store::open(&config.dir, config.format)?.ok_or_else(vanished)?
         }
     };
-    // Also if an earlier process ended right after it was admitted.
+    // An earlier process may have ended after it joined and before it deleted the key.
     forget_joining(config)?;
     run(config, opened, runtime, &seeds)
 }

@@ -82,18 +82,18 @@ impl Command {
         Command::new(Op::DeleteBan(pb::DeleteBan { key: key(source) }))
     }
 
-    /// Sets this node's own call counts by trunk: at most 1,024 at once, absolute, 0 removes one.
-    /// They are dropped when the node goes down, as the nodes that adopt its calls count them
-    /// again.
+    /// Sets this node's own call counts by trunk, at most 1,024 per command. Counts are absolute,
+    /// and 0 removes the entry. They are dropped when the node goes down, as the nodes that adopt
+    /// its calls count them again.
     pub fn set_counts(counts: &[(u64, u32)]) -> Self {
         let counts = counts.iter().map(|&(trunk, calls)| pb::Count { trunk, calls }).collect();
         Command::new(Op::SetCounts(pb::SetCounts { counts }))
     }
 
-    /// Sets this node's share of the limit `max` on `trunk` to `want`, or less if the other nodes
-    /// leave less, but at least to `least`, the calls that it already carries. Read the result by
-    /// [`Tables::count_of`](crate::Tables::count_of). When the node goes down its share is kept for
-    /// ten seconds, in which the nodes that carry on its calls count them.
+    /// Sets this node's share of the limit `max` on `trunk` to `want`. The share is smaller if the
+    /// other nodes leave less, but never below `least`, the calls that the node already carries.
+    /// Read the result with [`Tables::count_of`](crate::Tables::count_of). A node that goes down
+    /// keeps its share for ten seconds, while the nodes that adopt its calls add them to their own.
     pub fn reserve(trunk: u64, max: u32, want: u32, least: u32) -> Self {
         Command::new(Op::Reserve(pb::Reserve { trunk, max, want, least }))
     }
@@ -121,8 +121,8 @@ impl Command {
         Command::new(Op::DeleteItem(pb::DeleteItem { key: key(name) }))
     }
 
-    /// Declares a floating address, whose text has no meaning here. Addresses of one `group` (not
-    /// 0) move together.
+    /// Declares a floating address, whose text is opaque to this crate. Addresses of one `group`
+    /// (not 0) move together.
     pub fn put_address(address: &str, group: u32, prefer: Option<NodeId>) -> Self {
         Command::new(Op::PutAddress(pb::PutAddress {
             address: address.to_owned(),
@@ -142,7 +142,7 @@ impl Command {
         Command::new(Op::MoveAddresses(pb::MoveAddresses { group, to: to.0 }))
     }
 
-    /// Asks a node to move its calls away. `undo` takes the request back.
+    /// Asks a node to move its calls away. `undo` cancels the drain.
     pub fn drain(node: NodeId, undo: bool) -> Self {
         Command::new(Op::Drain(pb::Drain { id: node.0, undo }))
     }

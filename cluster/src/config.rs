@@ -29,15 +29,15 @@ pub struct Config {
     /// The software version shown to other nodes.
     pub software: String,
     pub timing: Timing,
-    /// As a leader, moves address groups to the nodes that they prefer, and others to the nodes with
-    /// the fewest.
+    /// Whether this node, as leader, balances address groups: it moves each to its preferred node,
+    /// and groups without one to the nodes with the fewest.
     pub balance: bool,
-    /// The time for which a joining node retries. The cluster must first declare its former self
-    /// down.
+    /// The time for which a joining node retries. A node that lost its disk must wait until the
+    /// cluster has declared its former id down.
     pub join_within: Duration,
     pub limits: Limits,
     /// The highest format version of commands and snapshots that the node reads. Only tests of
-    /// updates set another one than the build's.
+    /// rolling updates override the build's version.
     #[doc(hidden)]
     pub format: u32,
 }
@@ -49,8 +49,8 @@ pub enum Origin {
     New,
     /// Join the cluster that made `token`, reached by any of the addresses found.
     Join { token: String, seeds: Discovery },
-    /// Join any member that is found, by the join key. With `begin` set, the first of that many
-    /// nodes by name begins a new cluster if none of them has data; `None` only joins.
+    /// Join any discovered member with the join key. With `begin` set, once that many nodes are
+    /// found and none has data, the first of them by name begins a new cluster. `None` only joins.
     Bootstrap { begin: Option<usize>, seeds: Discovery },
 }
 
@@ -87,8 +87,8 @@ pub struct Timing {
     /// that it takes to remove an address.
     pub handover: Duration,
     pub heartbeat: Duration,
-    /// A follower without contact to a leader for this long, and up to half as much again, calls an
-    /// election.
+    /// The election timeout. A follower without contact to a leader starts an election after 1 to
+    /// 1.5 times this time.
     pub election: Duration,
     /// The time for which [`Handle::propose`](crate::Handle::propose) waits.
     pub propose: Duration,

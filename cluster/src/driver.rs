@@ -1,9 +1,9 @@
-//! The thread that owns the core. It takes messages from its mailbox, gives the core the time,
-//! and hands its outputs to disk, channel and callers.
+//! The thread that owns the core. It takes messages from its mailbox, gives the core the time, and
+//! hands its outputs to disk, channel and callers.
 //!
-//! A panic of raft-rs is contained here: the node's part in the cluster ends, while the process
-//! goes on without a lease. A disk that fails or is full interrupts the node only for as long as
-//! that lasts. The node then continues from the log on the disk.
+//! A panic of raft-rs is contained here: the node stops taking part in the cluster, and the process
+//! continues without a lease. A failed or full disk suspends the node only until the disk recovers.
+//! The node then continues from the log on the disk.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -272,7 +272,7 @@ mod tests {
     use crate::store::{self, Identity, LogStore};
     use crate::types::NodeId;
 
-    /// A disk that takes no write.
+    /// A disk on which every write fails.
     struct Broken;
 
     impl LogStore for Broken {

@@ -14,7 +14,7 @@ pub enum Event {
         add: Vec<String>,
         remove: Vec<String>,
     },
-    /// This node must carry on these dialogs. After a restart `from` is its own id.
+    /// This node must adopt these dialogs. After a restart `from` is its own id.
     AdoptDialogs {
         from: NodeId,
         dialogs: Vec<DialogKey>,

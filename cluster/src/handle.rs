@@ -150,9 +150,9 @@ impl Handle {
         self.shared.lease.is_valid(clock::now())
     }
 
-    /// The largest part of the hand-over delay that can have passed since the latest confirmation;
-    /// `None` without a lease. Other nodes take nothing from this one before the whole delay has
-    /// passed. On slow links the delay starts later than the request for the confirmation.
+    /// An upper bound on the part of the hand-over delay that has elapsed since the latest
+    /// confirmation; `None` without a lease. Other nodes take nothing over before the whole delay
+    /// has elapsed. On slow links the delay starts some time after the confirmation was requested.
     pub fn lease_age(&self) -> Option<Duration> {
         self.shared.lease.age(clock::now())
     }

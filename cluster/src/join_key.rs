@@ -11,7 +11,7 @@ const SECRET_BYTES_MIN: usize = 32;
 /// A secret that lets a node join. Its `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinKey {
-    /// The private key that follows from the secret.
+    /// The private key derived from the secret.
     seed: [u8; 32],
 }
 

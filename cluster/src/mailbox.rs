@@ -19,7 +19,7 @@ use crate::types::NodeId;
 
 /// The most messages that wait.
 const MESSAGES_MAX: usize = 65_536;
-/// The most urgent messages that wait: those of some seconds.
+/// The most urgent messages that may be queued: enough for several seconds.
 const URGENT_MAX: usize = 4_096;
 /// The most messages that the driver takes before it handles outputs.
 const BURST_MAX: usize = 512;
@@ -85,8 +85,8 @@ impl Inbox {
     }
 }
 
-/// The messages that the driver takes before it handles outputs. An urgent one is the last, so that
-/// its answer leaves at once.
+/// The messages that the driver takes before it handles outputs. An urgent message ends the burst,
+/// so that its answer is sent at once.
 pub(crate) struct Burst {
     first: Option<Message>,
     left: usize,
@@ -125,7 +125,7 @@ impl Mailbox {
             return self.queue.try_send(Some(Message::Input(input))).is_ok();
         }
         let taken = self.urgent.try_send(Message::Input(input)).is_ok();
-        // If the queue is full, the driver does not wait for it.
+        // If the queue is full, the driver is not asleep and needs no wake-up.
         let _ = self.queue.try_send(None);
         taken
     }

@@ -5,8 +5,8 @@ use nix::libc;
 
 /// The nice value of threads that nothing may delay.
 const FIRST: libc::c_int = -15;
-/// The nice value of threads that may always wait. They still get a quarter of a processor that
-/// another thread wants all the time.
+/// The nice value of background threads. They still get a quarter of a processor when they compete
+/// with a busy thread.
 const LAST: libc::c_int = 5;
 
 /// Lets the present thread run before the other threads of the process. Without the privilege
@@ -31,7 +31,7 @@ pub(crate) fn usual_priority() {
 }
 
 fn set_nice(nice: libc::c_int) -> bool {
-    // Linux counts each thread by itself, and 0 stands for the calling one.
+    // On Linux the nice value is per thread, and 0 means the calling thread.
     // SAFETY: the call takes and returns numbers.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, nice) == 0 }
 }

@@ -2,7 +2,7 @@
 //! directory of a stopped node.
 //!
 //! The new cluster has another id and another CA. Members of the former cluster are refused in the
-//! TLS handshake, so that none of them can come back as what it was. The former files are kept.
+//! TLS handshake, so that none of them can return with its old identity. The former files are kept.
 
 use std::path::{Path, PathBuf};
 
@@ -134,8 +134,9 @@ fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
     std::fs::rename(from, to).map_err(|e| StoreError::io(from, e))
 }
 
-/// Puts the new files in the place of the former ones. Returns the directory that keeps those.
-/// After a crash it can be called again: a part that is still in [`NEW`] is not in its place yet.
+/// Replaces the former files with the new ones. Returns the directory in which the former files are
+/// kept. It can be called again after a crash: a part that is still in [`NEW`] has not been
+/// installed yet.
 fn replace(
     dir: &Path,
     mut rename: impl FnMut(&Path, &Path) -> Result<(), StoreError>,

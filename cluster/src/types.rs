@@ -110,7 +110,7 @@ pub enum BindingChange {
     Put,
     /// Deleted by a command.
     Deleted,
-    /// Expired on the cluster's clock.
+    /// Expired by the cluster's clock.
     Expired,
     /// Reachable only by a connection of a process that is gone.
     Void,

@@ -81,7 +81,7 @@ fn single_sign_on(config: &OidcConfig) -> SingleSignOn {
 /// The node that serves the console.
 struct Host {
     context: Arc<Context>,
-    /// Leads to its own admin services.
+    /// The channel to this node's own admin services.
     own: Channel,
 }
 

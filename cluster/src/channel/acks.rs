@@ -1,5 +1,6 @@
-//! Decides when to acknowledge frames. The sender only measures by acknowledgements, so under load
-//! one serves many frames. A single frame is acknowledged at once, which gives the round trip.
+//! Decides when to acknowledge frames. The sender uses acknowledgements only to measure lag and
+//! round-trip time, so under load one covers many frames. An isolated frame is acknowledged at
+//! once, so that the round-trip time is accurate.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ pub(super) struct Acks {
 }
 
 impl Acks {
-    /// Notes a frame. Returns the one to acknowledge now, with all before it.
+    /// Records a received frame. Returns the sequence number to acknowledge now, if any.
+    /// Acknowledgements are cumulative.
     pub(super) fn note(&mut self, now: Time, seq: u64) -> Option<u64> {
         let frames = self.owed.map_or(0, |(_, frames)| frames) + 1;
         self.owed = Some((seq, frames));

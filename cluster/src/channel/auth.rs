@@ -46,7 +46,8 @@ impl fmt::Debug for CurrentCertificates {
     }
 }
 
-/// Shows the join key to callers that ask for it by name, and the node's certificate to all others.
+/// Presents the join key's certificate to callers that request it by SNI, and the node's
+/// certificate to all others.
 #[derive(Debug)]
 struct ServerCertificates {
     current: Arc<CurrentCertificates>,
@@ -243,7 +244,7 @@ impl Connection {
         let certificates = io.get_ref().1.peer_certificates();
         let certificate = certificates.and_then(|list| list.first());
         let by_key = certificate.is_some_and(|c| key.is_some_and(|key| key.is_of(c)));
-        // The CA did not sign a certificate of the join key, so a node's name in it means nothing.
+        // A certificate of the join key is self-signed, so a node name in it is not trusted.
         let node = if by_key { None } else { certificate.and_then(pki::node_of) };
         Connection { io, caller: Caller { node, by_key } }
     }

@@ -18,8 +18,8 @@ pub(crate) enum Content {
     Keys(Vec<pb::SealKey>),
 }
 
-/// The frame is not allowed here: a second hello, an empty frame, or a relayed message beyond 1
-/// MiB.
+/// The frame is not allowed here: a second hello, an empty frame, or a relayed message larger than
+/// 1 MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnexpectedFrame;
 

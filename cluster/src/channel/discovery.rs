@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::config::{Discovery, Etcd};
 
-/// A registration disappears this long after its node.
+/// The TTL of the etcd lease: a registration expires this long after its node has stopped.
 const LEASE_SECONDS: i64 = 10;
 const KEEP_EVERY: Duration = Duration::from_secs(3);
 /// An etcd that does not answer within this time counts as unreachable.

@@ -110,7 +110,7 @@ async fn join_at(
 ) -> Result<pb::JoinResponse, Refusal> {
     let later = |reason: String| Refusal::Later(format!("{address}: {reason}"));
     let tls = auth::joiner_config(token.ca_hash).map_err(|e| Refusal::Final(e.to_string()))?;
-    // The name does not matter: the token says which CA to trust.
+    // The server name is arbitrary: the token identifies the CA to trust.
     let name = ServerName::try_from("join.sbc-cluster").map_err(|e| later(e.to_string()))?;
     let connector = Connector { address: address.clone(), name, config: Arc::new(tls) };
     let channel = peer::dial(connector).await.map_err(later)?;

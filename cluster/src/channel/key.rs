@@ -29,7 +29,7 @@ use crate::join_key::JoinKey;
 
 /// The TLS server name that asks a member to show the join key instead of its certificate.
 pub(super) const NAME: &str = "key.sbc-cluster";
-/// The PKCS #8 form (RFC 8410) of an Ed25519 key, up to its 32 bytes.
+/// The PKCS #8 encoding (RFC 8410) of an Ed25519 key, without the 32-byte seed at its end.
 const PKCS8_HEAD: [u8; 16] =
     [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 

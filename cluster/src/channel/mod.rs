@@ -142,14 +142,14 @@ struct Local {
     peers: Mutex<HashMap<NodeId, Peer>>,
     /// Connections for services, until the edge takes the queue.
     service_connections: Mutex<Option<mpsc::Receiver<Connection>>>,
-    /// The addresses in the nodes table when the peers were last made to follow it.
+    /// The addresses in the nodes table as of the last [`Channel::set_peers`].
     rows: Mutex<BTreeMap<NodeId, String>>,
     /// Removed nodes that still count in majorities. Messages are still exchanged with them.
     leaving: ArcSwap<BTreeSet<NodeId>>,
     /// Whether the nodes table has had a row for this node since the start.
     was_member: AtomicBool,
-    /// Whether the node started with a nodes table from its disk. If that has no row for it, and
-    /// its peers refuse it, it was removed.
+    /// Whether the node loaded a nodes table from disk at its start. If that table has no row for
+    /// the node and its peers refuse it, the node was removed.
     had_members: bool,
     reported_removed: AtomicBool,
 }
@@ -264,7 +264,7 @@ impl Channel {
         });
     }
 
-    /// Makes the peers those of the nodes table. Removed nodes in `leaving` are kept as long as
+    /// Updates the peers to match the nodes table. Removed nodes in `leaving` are kept as long as
     /// they count in majorities.
     pub(crate) fn set_peers(&self, tables: &Tables, leaving: BTreeSet<NodeId>) {
         if tables.nodes().next().is_none() {
@@ -288,15 +288,15 @@ impl Channel {
         let before = std::mem::replace(&mut *rows, wanted.clone());
         drop(rows);
         for (id, address) in wanted {
-            // A row that has not changed may be out of date: see `discovered`.
+            // An unchanged row must not overwrite a newer address: see `discovered`.
             if before.get(&id) != Some(&address) {
                 self.local.learn(id, address);
             }
         }
     }
 
-    /// Adds the members that the answer to a joining node named. The nodes table replaces them once
-    /// it is there.
+    /// Adds the members listed in the join response as peers. The nodes table replaces them once it
+    /// has been replicated to this node.
     pub(crate) fn add_peers(&self, seeds: &join::Seeds) {
         for (id, address) in seeds {
             self.local.learn(*id, address.clone());
@@ -466,7 +466,7 @@ async fn drop_removed_peers(local: Arc<Local>) {
     let leaving = local.leaving.load();
     let tables = local.tables.read().unwrap_or_else(PoisonError::into_inner);
     let mut peers = local.peers.lock().unwrap_or_else(PoisonError::into_inner);
-    // Until this node has the tables, its peers are those that the answer to its joining named.
+    // Until this node has the tables, it keeps the peers from the join response.
     if tables.nodes().next().is_some() {
         peers.retain(|id, _| tables.node(*id).is_some() || leaving.contains(id));
     }

@@ -1,7 +1,7 @@
-//! The connections to one peer: one for lease requests, heartbeats and votes, which wait for nothing
-//! else, and one for all other messages. Each has a bounded queue, a task that keeps one stream
-//! open, and statistics. Messages that do not fit into the queue are dropped and counted; Raft sends
-//! them again.
+//! The two connections to one peer: one for lease requests, heartbeats and votes, so that they
+//! never queue behind other messages, and one for the rest. Each has a bounded queue, a task that
+//! keeps one stream open, and statistics. Messages that do not fit into the queue are dropped and
+//! counted; Raft sends them again.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -57,9 +57,9 @@ pub(super) struct Metrics {
 /// Handle of the tasks. They end when the handle is dropped.
 pub(super) struct Peer {
     pub(super) address: watch::Sender<String>,
-    /// Statistics of the peer as a sender.
+    /// Statistics of the traffic received from the peer.
     pub(super) metrics: Arc<Metrics>,
-    /// The channel to the services of the peer, with the address that it leads to.
+    /// The channel to the peer's services, with the address that it connects to.
     pub(super) services: Mutex<Option<(String, Http2)>>,
     log: Lane,
     urgent: Lane,
@@ -317,7 +317,7 @@ impl Task {
                 },
             };
             let mut bodies = first.map(|first| self.gather(first)).unwrap_or_default();
-            // Ahead of the messages gathered: their values may be sealed with a new key.
+            // Send new keys before the batch, whose values may be sealed with them.
             if self.keys.has_changed().unwrap_or(false) {
                 let keys = self.keys.borrow_and_update().to_pb();
                 bodies.insert(0, (Body::SealKeys(pb::SealKeys { keys }), 0));
@@ -386,7 +386,8 @@ fn channel_of_frames() -> (Sender<pb::PeerFrame>, ReceiverStream<pb::PeerFrame>)
 }
 
 impl Local {
-    /// Notes that this node is a member, or reports that it was removed once nobody needs its vote.
+    /// Records that this node is a member, or reports its removal once it no longer counts in
+    /// majorities.
     pub(super) fn follow_own_row(&self, tables: &Tables) {
         if tables.node(self.id).is_some() || self.leaving.load().contains(&self.id) {
             self.was_member.store(true, Ordering::Relaxed);

@@ -102,7 +102,7 @@ impl Ca {
         [(CA_CERTIFICATE, self.certificate.as_bytes()), (CA_KEY, self.key.as_bytes())]
     }
 
-    /// Signs a request. Only its key is used, not what the requester wrote about itself.
+    /// Signs a CSR. Only its public key is used; the names that it requests are ignored.
     pub(crate) fn sign(&self, csr: &[u8], node: NodeId) -> Result<String, PkiError> {
         self.sign_for(csr, node, NODE_DAYS)
     }
@@ -154,7 +154,7 @@ impl Request {
         Ok(Request::make()?.0)
     }
 
-    /// The request, and its text.
+    /// Generates a key and a CSR. Also returns the CSR in PEM.
     fn make() -> Result<(Self, String), PkiError> {
         let key = KeyPair::generate()?;
         let csr = CertificateParams::default().serialize_request(&key)?;
@@ -197,9 +197,9 @@ impl Files {
         Ok(write_whole(&self.dir, name, fill)?)
     }
 
-    /// The key and request with which this node asks to join. They are created once and saved
-    /// before they are first used. If the answer is lost, the cluster recognises the node by them,
-    /// also after a restart.
+    /// The key and CSR with which this node asks to join. They are created once and saved before
+    /// their first use. If the join response is lost, the cluster recognises the node by this key,
+    /// even after a restart.
     pub(crate) fn joining(&self) -> Result<Request, PkiError> {
         match self.read(JOINING) {
             Ok(kept) => {

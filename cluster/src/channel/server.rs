@@ -37,10 +37,10 @@ use crate::seal::{BadKeys, Keys};
 use crate::types::{CommandResult, NodeId, Rejection};
 
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
-/// The time that a node that holds the join key may take to come up.
+/// The lifetime of a token made for a holder of the join key: the time that it has to come up.
 const KEY_TOKEN_MS: u64 = 60_000;
-/// The most handshakes at a time. A further one ends the oldest: a member needs milliseconds, so
-/// idle connections cannot lock members out.
+/// The most concurrent handshakes. A further connection aborts the oldest handshake. A member needs
+/// only milliseconds for its own, so idle connections cannot lock members out.
 pub(super) const HANDSHAKES_MAX: usize = 64;
 
 /// Serves until `closed` is notified.
@@ -144,7 +144,7 @@ impl Service {
         Ok(node)
     }
 
-    /// Gives a member's connection to the edge, and closes that of anybody else.
+    /// Passes a member's connection to the edge. Closes the connection of any other caller.
     fn pass_on(&self, connection: Connection, services: &Sender<Connection>) {
         let caller = connection.connect_info().node;
         if caller.is_none_or(|node| self.check_member(node).is_err()) {
@@ -242,9 +242,9 @@ impl Service {
                     return;
                 }
             };
-            // A stream may outlive the membership of its sender. Closing it informs a removed
-            // node. Until then its messages may be needed for the change of
-            // membership itself.
+            // A stream may outlive its sender's membership. Closing the stream notifies the sender
+            // of its removal. Until then the membership change itself may need the sender's
+            // messages.
             if let Err(status) = self.check_member(from) {
                 let now = clock::now();
                 if now.saturating_sub(*removed_since.get_or_insert(now)) >= REMOVED_RECEIVE {
@@ -276,8 +276,8 @@ impl Service {
         Ok((certificate, ca.certificate))
     }
 
-    /// Creates a token for a node that holds the join key. Its hash follows from the request, so
-    /// that asking again does not let the same node in twice.
+    /// Creates a token for a node that holds the join key. The hash is derived from the request, so
+    /// that a retry does not admit the same node twice.
     async fn put_token(&self, hash: [u8; 32]) -> Result<(), Status> {
         let known = {
             let tables = self.local.tables.read().unwrap_or_else(PoisonError::into_inner);

@@ -151,7 +151,7 @@ fn a_frame_out_of_place_closes_the_stream_and_is_counted() {
         let garbage = pb::RaftBatch { messages: vec![Bytes::from_static(b"\xff\x01garbage")] };
         let garbage = frame(Some(Body::Raft(garbage)));
         assert_eq!(answer_to(&a, &a_config, &config, vec![good.clone(), garbage]).await, Code::Ok);
-        // Another cluster, another node than the certificate's, no hello.
+        // Refused: a wrong cluster id, a node id that differs from the certificate's, and no hello.
         let other = hello(&Bytes::from_static(b"other"), b.0);
         assert_eq!(answer_to(&a, &a_config, &config, vec![other]).await, Code::PermissionDenied);
         let posing = hello(&cluster_id, a.id().0);

@@ -19,15 +19,16 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// The protocol inside TLS: HTTP/2, for gRPC.
+/// The ALPN protocol: HTTP/2, for gRPC.
 pub(super) fn alpn() -> Vec<Vec<u8>> {
     vec![b"h2".to_vec()]
 }
 
-/// HTTP/2 too, for the services of the edge.
+/// The ALPN id of connections to the edge's services, which also use HTTP/2.
 pub(super) const SERVICES: &[u8] = b"sbc-services";
 
-/// The protocols of a server, and of a caller of services. The server takes the first that both have.
+/// The ALPN protocols of a server, and of a caller of services. The server selects the first one
+/// that both support.
 pub(super) fn alpn_with_services() -> Vec<Vec<u8>> {
     [vec![SERVICES.to_vec()], alpn()].concat()
 }

@@ -1,12 +1,12 @@
 //! Handles a hang of this node's own disk.
 //!
-//! A slow disk costs nothing: a majority commits without it, whoever leads, and `ready.rs` applies
-//! committed entries without waiting for the own write.
+//! A slow disk costs nothing: a majority commits without it, even if it is the leader's, and
+//! `ready.rs` applies committed entries without waiting for the local write.
 //!
 //! A disk that has not finished a write within [`HUNG`] counts as dead. The node then stands aside:
-//! it gives up the leadership and asks for no lease, so that its addresses and calls go to others
-//! as after its death. It does so only while the others commit without it. Where they cannot,
-//! nobody could take anything over.
+//! it gives up the leadership and stops renewing its lease, so that other nodes take over its
+//! addresses and calls as if it had died. It does so only if the others can commit without it,
+//! because otherwise no takeover is possible.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use super::{RaftNode, Time};
 const HUNG: Duration = Duration::from_secs(2);
 /// The time for which all writes must be quick before a disk that hung is trusted again.
 const TRUSTED: Duration = Duration::from_secs(5);
-/// The most time that counts between two inputs. Time in which the process slept is not the disk's
-/// fault.
+/// The most time that is counted between two inputs, so that a suspended process does not look like
+/// a hung disk.
 const STEP_MAX: Duration = Duration::from_millis(100);
-/// The time that another node may take to accept the leadership before this node lays it down.
+/// The time that a leadership transfer may take before this node steps down.
 const TRANSFER_WITHIN: Duration = Duration::from_secs(1);
 
 pub(super) struct Disk {
@@ -59,7 +59,7 @@ impl Disk {
         }
     }
 
-    /// Advances the clock and judges the oldest write.
+    /// Advances the clock and checks whether the oldest pending write hangs.
     pub(super) fn advance(&mut self, elapsed: Duration) {
         self.awake += elapsed.min(STEP_MAX);
         let oldest = self.writing.front().map(|(_, since)| self.awake.saturating_sub(*since));
@@ -88,9 +88,9 @@ impl RaftNode {
         self.disk.aside
     }
 
-    /// Gives up the leadership if this node stands aside, or if it leads without getting a lease.
-    /// It goes to the member that is furthest, or to an election if nobody takes it within
-    /// [`TRANSFER_WITHIN`].
+    /// Gives up the leadership if this node stands aside, or if it is the leader but gets no lease.
+    /// It transfers the leadership to the most up-to-date voter, and steps down if the transfer
+    /// does not complete within [`TRANSFER_WITHIN`].
     pub(super) fn check_disk(&mut self) {
         let log = &self.raft.raft.raft_log;
         let others = self.conf.voters.len() > 1;

@@ -27,8 +27,8 @@ use crate::types::NodeId;
 pub(super) struct EarlierLeases {
     /// This node's h.
     confirmed: Time,
-    /// The latest term in which this node was a candidate. `since` and `voters` are what its voters
-    /// reported, and when.
+    /// The latest term in which this node was a candidate. `since` is the latest h of its voters,
+    /// and `voters` has the arrival time of each vote.
     term: u64,
     since: Time,
     voters: BTreeMap<NodeId, Time>,
@@ -40,8 +40,8 @@ impl EarlierLeases {
     }
 }
 
-/// Writes a voter's h into its vote: the age in microseconds, or, if h lies ahead, a zero and the
-/// time until then. An earlier release takes the longer form for an age of zero.
+/// Encodes a voter's h for its vote: the age in microseconds or, if h lies ahead, a zero followed
+/// by the time until h. An earlier release reads the longer form as an age of zero.
 fn encode_age(now: Time, last: Time) -> Vec<u8> {
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX).to_be_bytes();
     match last.saturating_sub(now) {
@@ -93,7 +93,7 @@ impl RaftNode {
         }
     }
 
-    /// As a candidate: notes what a vote says.
+    /// As a candidate: records the h that a granted vote reports.
     pub(super) fn note_vote(&mut self, message: &Message) {
         let is_vote = message.get_msg_type() == MessageType::MsgRequestVoteResponse
             && !message.reject

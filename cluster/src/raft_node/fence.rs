@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::Time;
 use crate::types::{DialogKey, NodeId};
 
-/// The time that a part of this node may take to learn that a call went to another node.
+/// The time that the rest of this node may take to learn that a call has moved to another node.
 const REMEMBERED: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(super) struct Fence {
     releasing: BTreeMap<u64, u32>,
     /// Calls that were moved away, and when.
     moved_away: HashMap<DialogKey, Time>,
-    /// The keys of `moved_away` in the order of time, to forget them.
+    /// The keys of `moved_away`, oldest first, for expiry.
     batches: VecDeque<(Time, Vec<DialogKey>)>,
 }
 
@@ -48,8 +48,8 @@ impl Fence {
         }
     }
 
-    /// Notes that a snapshot replaced the tables. It does not say what moved, so `before` names the
-    /// calls that this node owned until then.
+    /// Handles a snapshot that replaced the tables. A snapshot does not list moves, so `before`
+    /// gives the calls that this node owned until then.
     pub(super) fn reload(
         &mut self,
         now: Time,

@@ -1,8 +1,8 @@
 //! Batches proposals. A sync, a frame and a wake-up on each node cost more than an entry, so under
 //! load all entries of up to 4 ms share them.
 //!
-//! The leader also saves the message by which its followers learn that entries are committed: the
-//! next entries bring that along. Only nodes that wait for entries of their own learn it at once.
+//! The leader also skips the separate broadcast of the commit index, which the next entries carry
+//! anyway. Only nodes that wait for their own entries get the commit index at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use raft::eraftpb::{Entry, Message};
 use super::{RaftNode, Time};
 use crate::types::NodeId;
 
-/// The time for which proposals wait, if they come closer together than this.
+/// The longest batching delay. It applies only if proposals arrive at shorter intervals than this.
 const WAIT: Duration = Duration::from_millis(4);
-/// With this many proposals the wait is over.
+/// The size of a full batch: the delay is at most the time in which this many proposals arrive.
 const FULL: u32 = 16;
-/// Proposals of other nodes with more bytes than this do not wait.
+/// A batch is sent at once if the forwarded proposals in it exceed this size.
 const BYTES_MAX: usize = 256 * 1024;
-/// A node that has proposed nothing for this long waits for no entries of its own.
+/// A node that has proposed nothing for this long is assumed to have no proposals pending.
 const ANSWERED: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -33,9 +33,10 @@ pub(super) struct Gather {
     bytes: usize,
     /// The time at which each other node last proposed something.
     proposers: BTreeMap<NodeId, Time>,
-    /// The followers learn of commits by the next entries.
+    /// Whether the commit broadcast is skipped, so that followers get the commit index with the
+    /// next entries.
     spares: bool,
-    /// The commit index that all followers were sent, and the one that the proposers were sent.
+    /// The commit index last sent to all followers, and the one last sent to the proposers.
     commit_sent: u64,
     commit_sent_to_proposers: u64,
 }
@@ -48,7 +49,7 @@ impl Gather {
         self.last_at = now;
     }
 
-    /// The time for which the next proposals wait after those that leave now.
+    /// The delay between the batch that is sent now and the next one.
     fn pause(&self, now: Time) -> Duration {
         let quiet = now.saturating_sub(self.last_at) > WAIT * 16;
         if quiet || self.between >= WAIT { Duration::ZERO } else { WAIT.min(self.between * FULL) }
@@ -66,7 +67,7 @@ impl RaftNode {
         self.gather.proposers.insert(from, self.now);
     }
 
-    /// Sends the proposals that have gathered, unless they wait for others.
+    /// Sends the batch of proposals, unless its delay is still running.
     pub(super) fn send_gathered(&mut self) {
         if self.now >= self.gather.next_at || self.gather.bytes > BYTES_MAX {
             let pause = self.gather.pause(self.now);
@@ -96,7 +97,7 @@ impl RaftNode {
             && self.gather.commit_sent < self.raft.raft.raft_log.committed
     }
 
-    /// Informs all followers of what is committed, if the entries that were just `appended` do not.
+    /// Sends the commit index to all followers, unless entries were just `appended` and carry it.
     fn send_commit_to_followers(&mut self, appended: bool) {
         if self.has_unsent_commit() && !appended {
             self.raft.raft.bcast_append();
@@ -144,7 +145,7 @@ mod tests {
         assert_eq!(pause(5 * MS), Duration::ZERO);
         assert_eq!(pause(3 * MS), WAIT);
         assert_eq!(pause(MS), WAIT);
-        // The more come, the sooner a batch is full.
+        // The higher the rate, the sooner a batch is full.
         let full = pause(MS / 10);
         assert!(full > MS && full < 2 * MS, "{full:?}");
     }

@@ -1,5 +1,5 @@
-//! The duties of a leader: it judges which nodes are alive, adapts the Raft membership to the nodes
-//! table, and advances the cluster's clock. It only proposes; the log decides.
+//! The duties of a leader: it decides which nodes are alive, adapts the Raft membership to the
+//! nodes table, and advances the cluster's clock. It only proposes; the log decides.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(super) struct Leadership {
     elected: Time,
     /// Start of the hand-over delay of each node: its last contact, plus its slack.
     contacts: BTreeMap<NodeId, Time>,
-    /// Nodes that request leases but get none, and since when.
+    /// Nodes whose lease requests are marked as lapsed, each with the time at which that began.
     lapsed: BTreeMap<NodeId, Time>,
     /// Nodes that were proposed as down, with their epoch, until that is applied.
     declared_down: BTreeMap<NodeId, u64>,
@@ -47,14 +47,14 @@ pub(super) struct Leadership {
     /// Nodes that were removed from the table and are still members: the log index that they should
     /// know, and since when they are leaving.
     leaving: BTreeMap<NodeId, (u64, Time)>,
-    /// The time at which to look at the nodes again before the next tick: the next silent one may
-    /// be declared down then.
+    /// The time of an extra check of the nodes before the next tick, when the next silent node may
+    /// be declared down.
     check_at: Option<Time>,
     change_at: Time,
     /// Addresses have changed since the leader last looked at their groups.
     addresses_changed: bool,
     gather_at: Time,
-    /// The time at which the next group may move for the balance.
+    /// The earliest time of the next move that balances the address groups.
     balance_at: Time,
     drain_reported: Option<u64>,
 }
@@ -92,8 +92,8 @@ impl RaftNode {
         };
     }
 
-    /// A leader first writes the time. Other writes expire relative to it, and it may have stood
-    /// still for long.
+    /// A new leader first writes the cluster's clock. Expiry times are relative to that clock,
+    /// which may have been stopped for a long time.
     pub(super) fn begin_clock(&mut self) {
         let term = self.raft.raft.term;
         if !self.is_leader() || self.clock.term == term {
@@ -140,7 +140,7 @@ impl RaftNode {
     pub(super) fn note_contact(&mut self, node: NodeId, slack: Duration) {
         let from = self.now + slack;
         let last = self.leadership.contacts.entry(node).or_insert(from);
-        // A link that gets faster takes back nothing that was granted.
+        // A smaller slack must not shorten a delay that was already granted.
         *last = from.max(*last);
         self.note_confirmation(slack);
     }
@@ -179,15 +179,15 @@ impl RaftNode {
         self.balance_groups();
     }
 
-    /// Lets the leader look at the address groups at once: the holder of an address that moves may
-    /// release it any moment.
+    /// Schedules an immediate check of the address groups, because the holder of a moving address
+    /// may release it at any moment.
     pub(super) fn note_addresses(&mut self) {
         self.leadership.addresses_changed = true;
         self.leadership.check_at = Some(self.now);
     }
 
-    /// Moves the addresses of a group to one node, if they are apart. The tables themselves cannot
-    /// do this: releases that are in use apply a declaration or a move as they always did.
+    /// Moves the addresses of a group to one node if they are on several. The state machine cannot
+    /// do this itself, because it must apply declarations and moves exactly as earlier releases do.
     fn gather_addresses(&mut self) {
         if !self.leadership.addresses_changed || self.now < self.leadership.gather_at {
             return;
@@ -258,8 +258,8 @@ impl RaftNode {
         }
     }
 
-    /// Forgets the proposed changes of state that were applied or overtaken, and reports when this
-    /// node must drain.
+    /// Forgets proposed state changes that were applied or superseded, and reports when this node
+    /// must drain.
     pub(super) fn note_nodes(&mut self) {
         self.leadership.balance_at = self.now + self.config.balance_after.unwrap_or_default();
         let tables = std::sync::Arc::clone(&self.tables);
@@ -360,7 +360,7 @@ impl RaftNode {
         })
     }
 
-    /// Hands the leadership to the voter that is furthest.
+    /// Transfers the leadership to the voter whose log is most up to date.
     pub(super) fn transfer_leadership(&mut self) {
         let raft = &self.raft.raft;
         let best = self

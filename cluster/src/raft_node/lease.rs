@@ -58,7 +58,8 @@ impl LeaseCell {
     }
 
     fn set(&self, granted: Grant) {
-        // In this order a reader may see a confirmation as older than it is, never as younger.
+        // With this order of stores, a reader may overestimate a confirmation's age but never
+        // underestimate it.
         self.0.until.store(nanos(granted.until), Ordering::Release);
         self.0.counts_from.store(nanos(granted.counts_from), Ordering::Release);
     }
@@ -80,7 +81,7 @@ struct LeaseRequest {
     seq: u64,
     slack: Duration,
     lapsed: bool,
-    /// The node has a lease, and applies entries.
+    /// Whether this is a renewal: the node has a lease and is applying entries.
     renews: bool,
 }
 
@@ -115,14 +116,14 @@ const FAST_RENEW_EVERY: Duration = Duration::from_millis(20);
 const FAST_RENEW: Duration = Duration::from_millis(400);
 /// A confirmation that takes no longer than this needs no slack.
 const PROMPT: Duration = Duration::from_millis(20);
-/// The most slack that is granted. On slower links addresses are kept by confirmations that are too
-/// old.
+/// The most slack that is granted. On even slower links, addresses are refreshed with confirmations
+/// that are no longer fresh.
 pub(super) const SLACK_MAX: Duration = Duration::from_millis(250);
 /// A node that had no lease for this long marks its requests as lapsed. The leader answers lapsed
 /// requests for as long again.
 pub(super) const LAPSED: Duration = Duration::from_secs(2);
-/// A node that has applied nothing for this long is not behind but cut off from the log: the leader
-/// writes its clock every second.
+/// A node that has applied nothing for this long is cut off from the log, not merely lagging: the
+/// leader appends a clock entry every second.
 const STALLED: Duration = Duration::from_secs(5);
 
 pub(super) struct Lease {
@@ -142,7 +143,7 @@ pub(super) struct Lease {
     fast_until: Time,
     /// Unanswered requests: when each left, and with which slack.
     requests: BTreeMap<u64, (Time, Duration)>,
-    /// Leases that count once our tables have reached the index.
+    /// Leases that take effect once the tables have reached the index.
     waiting: Vec<(u64, Grant)>,
     /// The addresses of this node as last reported to the edge.
     held: BTreeSet<String>,
@@ -188,7 +189,8 @@ impl Lease {
         self.granted.until
     }
 
-    /// The lateness of confirmations on this node's links.
+    /// The slack to request: the time by which confirmations exceed [`PROMPT`] on this node's
+    /// links.
     pub(super) fn slack(&self) -> Duration {
         let late = self.round_trip.saturating_sub(PROMPT).min(SLACK_MAX);
         // Rounded to whole milliseconds, as it is sent.
@@ -196,7 +198,7 @@ impl Lease {
     }
 
     fn note_round_trip(&mut self, took: Duration) {
-        // An average, because it is enough that every second or third confirmation is in time.
+        // An average suffices, because only every second or third confirmation has to be in time.
         self.round_trip =
             if self.round_trip.is_zero() { took } else { (self.round_trip * 7 + took) / 8 };
     }
@@ -290,8 +292,8 @@ impl RaftNode {
         self.note_applied();
     }
 
-    /// As a leader: lets a node that renews its lease wait only for the last entry that changed an
-    /// owner, instead of all that were committed when it asked.
+    /// As a leader: lowers the read index for a lease renewal to the last entry that changed an
+    /// owner. The node then need not apply every committed entry first.
     pub(super) fn shorten_wait(&self, answer: &mut Message) {
         if answer.get_msg_type() != MessageType::MsgReadIndexResp || answer.index > self.applied {
             return;
@@ -348,7 +350,7 @@ impl RaftNode {
             self.lease.resumed = true;
             self.resume_dialogs();
         }
-        // Last, so that a reader of this event already knows which addresses and calls are its own.
+        // Report this last, so that a subscriber already knows this node's addresses and calls.
         if valid != self.lease.was_valid {
             self.lease.was_valid = valid;
             self.event(if valid { Event::QuorumRegained } else { Event::QuorumLost });

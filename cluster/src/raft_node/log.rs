@@ -44,8 +44,8 @@ impl MirrorLog {
             entries: entries.into(),
             wanted: Cell::new(false),
         };
-        // With entries kept behind the snapshot, the first one only provides index and term for
-        // `before`.
+        // If entries are kept from before the snapshot, the first one only provides index and term
+        // for `before`.
         if log.entries.front().is_some_and(|first| first.index <= log.snapshot.index)
             && let Some(first) = log.entries.pop_front()
         {
@@ -191,8 +191,8 @@ impl Storage for MirrorLog {
         Ok(self.last())
     }
 
-    /// A node takes no snapshot that does not list it as a member. For a node that has just joined
-    /// a new one is requested.
+    /// A follower rejects a snapshot that does not list it as a member. So a new snapshot is
+    /// requested for a node that has just joined.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let listed = members(&self.snapshot.conf).any(|id| id.0 == to);
         if self.snapshot.index == 0 || self.snapshot.index < request_index || !listed {

@@ -223,9 +223,10 @@ pub(crate) struct RaftNode {
     applied: u64,
     /// The time at which entries were last applied.
     applied_at: Time,
-    /// No later entry has changed who holds addresses or calls, or the state of a node.
+    /// The index after which no entry has changed the owner of addresses or calls, or the state of
+    /// a node.
     owners_since: u64,
-    /// More committed entries wait than are applied at once.
+    /// Whether more committed entries are waiting than one batch applies.
     is_behind: bool,
     now: Time,
     next_tick: Time,
@@ -261,8 +262,8 @@ pub(crate) struct RaftNode {
 struct Unpersisted {
     number: u64,
     messages: Vec<Message>,
-    /// Whether a write of its own is outstanding. Without one, the item is done once those before
-    /// it are.
+    /// Whether this item has a disk write of its own. If not, it is done as soon as the earlier
+    /// items are.
     written: bool,
 }
 
@@ -303,8 +304,8 @@ impl RaftNode {
         let applied = recovered.snapshot.index;
         let conf = recovered.snapshot.conf.clone();
         let mut hard_state = recovered.hard_state;
-        // The commit index on disk may be old, as it is not written by itself. Everything in a
-        // snapshot was committed.
+        // The commit index on disk may be stale, as a change of it alone causes no write.
+        // Everything in a snapshot was committed.
         hard_state.commit = hard_state.commit.max(applied);
         hard_state.term = hard_state.term.max(recovered.snapshot.term);
         let log = MirrorLog::new(recovered.snapshot, hard_state, recovered.entries);
@@ -382,7 +383,7 @@ impl RaftNode {
     pub(crate) fn handle(&mut self, now: Time, input: Input) -> Result<(), RaftNodeError> {
         self.disk.advance(now.saturating_sub(self.now));
         self.now = self.now.max(now);
-        // First of all: a node that slept past its lease holds nothing any more.
+        // Check the lease first: it may have expired while the node was suspended.
         self.check_lease();
         self.confirm_as_leader();
         self.begin_clock();
@@ -448,8 +449,8 @@ impl RaftNode {
             if ticks > 2 * self.config.election_ticks {
                 self.next_tick = self.now + self.config.tick;
             }
-            // Before an election raft-rs reads the entries that it has not applied. They are
-            // missing until the installed snapshot counts as applied.
+            // Before an election raft-rs reads its unapplied entries. They are missing until the
+            // installed snapshot counts as applied, so do not tick until then.
             if self.installing.is_none() {
                 self.raft.tick();
             }
@@ -495,8 +496,8 @@ impl RaftNode {
             return;
         }
         if kind == MessageType::MsgAppend && self.is_disk_behind() {
-            // To Raft the message is lost. The leader sends it again, and it is taken once the disk
-            // writes.
+            // Raft treats the message as lost. The leader sends it again until the disk has caught
+            // up.
             return;
         }
         if kind == MessageType::MsgTimeoutNow && (self.installing.is_some() || self.stands_aside())
@@ -527,11 +528,11 @@ impl RaftNode {
         }
     }
 
-    /// Sets the election timeout by this node's place among the voters.
+    /// Sets the election timeout from this node's position among the voters.
     ///
     /// raft-rs would draw it at random. A fixed one makes a run repeatable and keeps two voters
-    /// from calling an election at the same time: with one of three nodes dead, a split vote would
-    /// cost another timeout. The place changes with the term, so that a voter that cannot win is
+    /// from starting an election at the same time: with one of three nodes dead, a split vote would
+    /// cost another timeout. The position rotates with the term, so that a voter that cannot win is
     /// not always the first.
     fn fix_election_timeout(&mut self) {
         let voters = self.conf.voters.len().max(1);
@@ -539,8 +540,8 @@ impl RaftNode {
         let term = usize::try_from(self.raft.raft.term % voters as u64).unwrap_or(0);
         let place = (before + term) % voters;
         let span = (self.config.election_ticks / 2).max(1);
-        // Voters keep to the old leader for one base timeout. Two more ticks make sure that this
-        // time is over when they are asked.
+        // Voters ignore vote requests for one base timeout after their last contact with the
+        // leader. Two more ticks make sure that this time is over.
         let extra = (2 + place * span.saturating_sub(2) / voters).min(span - 1);
         self.raft.raft.set_randomized_election_timeout(self.config.election_ticks + extra);
     }

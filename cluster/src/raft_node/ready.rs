@@ -17,8 +17,8 @@ use crate::event::Event;
 use crate::state::{Applied, Effect, Position};
 use crate::types::{DialogKey, NodeId, Table};
 
-/// About how many entries are applied before messages are handled again: a millisecond of work, or
-/// some on a busy machine.
+/// The approximate number of entries applied before messages are handled again: one millisecond of
+/// work, or a few on a busy machine.
 const APPLY_AT_ONCE: u64 = 64;
 
 impl RaftNode {
@@ -46,8 +46,8 @@ impl RaftNode {
                 return Ok(());
             }
         }
-        // Apply the entries left over from the last call. The log is complete only while nothing is
-        // ready.
+        // Apply the entries left over from the last call. The log is complete only while no `Ready`
+        // is pending.
         self.apply_ahead(until)?;
         self.is_behind = self.applied >= until;
         Ok(())
@@ -244,7 +244,7 @@ impl RaftNode {
                 }
             }
         }
-        // Calls that went to other nodes are reported before a lease that may follow from these
+        // Report calls that moved to other nodes before granting a lease that waited for these
         // entries.
         for (index, applied) in results {
             self.note_result(index, applied);
@@ -261,7 +261,8 @@ impl RaftNode {
             let mut change = ConfChangeV2::default();
             change.merge_from_bytes(&entry.data).map(|()| self.raft.apply_conf_change(&change))
         };
-        // A change that does not fit the present members is void, and it is void on every node.
+        // A membership change that does not fit the current members is ignored, on every node
+        // alike.
         if let Ok(Ok(conf)) = change {
             self.conf = conf;
             self.conf_changed = true;
@@ -321,8 +322,8 @@ impl RaftNode {
     fn note_moved(&mut self, from: NodeId, to: NodeId, dialogs: Vec<DialogKey>) {
         let id = self.config.id;
         self.fence.note_moved(self.now, id, (from, to), &dialogs);
-        // Before the first lease single moves are history: the calls of this node are then reported
-        // as a whole.
+        // Moves before the first lease are not reported one by one: the first lease reports all
+        // calls of this node together.
         if !self.lease.is_resumed() {
             return;
         }
@@ -333,7 +334,7 @@ impl RaftNode {
         }
     }
 
-    /// After a snapshot single changes are not known, so readers must look at the tables again.
+    /// A snapshot does not list individual changes, so readers must read the tables again.
     fn note_installed(&mut self) {
         self.check_lease();
         self.note_nodes();
@@ -390,7 +391,7 @@ impl RaftNode {
             return;
         }
         let keep = self.config.keep_log_bytes;
-        // Before an election raft-rs reads the entries that it has not applied by its own count.
+        // Keep the entries that raft-rs regards as unapplied: it reads them before an election.
         let applied = self.raft.raft.raft_log.applied;
         let entries = self.raft.mut_store().compact(position, keep, applied);
         let snapshot = self.raft.store().snapshot_index();

@@ -1,8 +1,8 @@
 //! This node's own proposals. They are numbered, sent in order, sent again after a change of
-//! leader, and answered when they are applied or their time is up.
+//! leader, and answered when they are applied or time out.
 //!
-//! A proposal whose answer timed out is still pursued for a while: its call goes on unprotected,
-//! and is protected a little later.
+//! A proposal that has timed out is still retried for a while: its call continues unreplicated, and
+//! is replicated a little later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::types::{CommandResult, DialogKey, NodeId, Rejection};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct ReplyId(pub(crate) u64);
 
-/// The time for which a proposal is pursued after its answer timed out.
+/// The time for which a proposal is still retried after it has timed out.
 const GIVE_UP: Duration = Duration::from_secs(30);
 /// Sent proposals are sent again if none is applied for this long.
 const RESEND: Duration = Duration::from_millis(300);
@@ -30,7 +30,7 @@ const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Session {
     pending: BTreeMap<u64, Pending>,
-    /// The time at which each answer is due; once that has passed, when the proposal is given up.
+    /// The next deadline of each proposal: first for its answer, then for giving it up.
     deadlines: BTreeSet<(Time, u64)>,
     removals: Vec<Removal>,
     next_seq: u64,
@@ -52,8 +52,7 @@ struct Pending {
     bytes: usize,
 }
 
-/// The removal of a node that is applied. Its answer waits until no majority counts the node any
-/// more.
+/// An applied removal of a node. It is answered only once the node no longer counts in majorities.
 struct Removal {
     node: NodeId,
     reply: ReplyId,
@@ -128,7 +127,7 @@ impl RaftNode {
         self.fence.covers(self.now, &key, group, |seq| pending.contains_key(&seq))
     }
 
-    /// Whether proposals wait that could be sent.
+    /// Whether there are proposals that could be sent now.
     pub(super) fn has_unsent(&self) -> bool {
         let unsent = self.session.pending.range(self.session.sent + 1..).next();
         self.leader.is_some() && self.session.in_flight < WINDOW && unsent.is_some()
@@ -189,8 +188,8 @@ impl RaftNode {
         (entries, last)
     }
 
-    /// Hands entries to raft-rs, which appends them or passes them to the leader. False if it did
-    /// not take all of them. All are sent again then; the sessions ignore repetitions.
+    /// Hands entries to raft-rs, which appends them or forwards them to the leader. False if it did
+    /// not take all of them. All are then sent again; the sessions ignore duplicates.
     fn step_proposals(&mut self, entries: Vec<Entry>) -> bool {
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -233,7 +232,7 @@ impl RaftNode {
         if origin.node != self.config.id || origin.boot != self.config.boot {
             return;
         }
-        // A repetition was answered before. An entry that came before its turn will come again.
+        // A duplicate has been answered before, and an out-of-order entry will be sent again.
         let Some(outcome) = outcome else {
             return;
         };
@@ -255,8 +254,8 @@ impl RaftNode {
         }
     }
 
-    /// Answers removals of nodes that no majority counts any more, also after a restart of this
-    /// node. The caller may switch the node off as soon as it gets this answer.
+    /// Answers the removals of nodes that no longer count in majorities, even if this node
+    /// restarts. The caller may switch the removed node off as soon as it gets this answer.
     pub(super) fn answer_removals(&mut self) {
         let written = !self.conf_changed && self.conf_writing.is_none();
         let on_disk = written && self.installing.is_none();

@@ -66,7 +66,7 @@ fn talk(core: &mut RaftNode, now: Time) -> Vec<u64> {
     talk_and_note(core, now, &mut Vec::new())
 }
 
-/// As [`talk`]. `noted` gets all other outputs.
+/// Like [`talk`], and collects all other outputs in `noted`.
 fn talk_and_note(core: &mut RaftNode, now: Time, noted: &mut Vec<Output>) -> Vec<u64> {
     let mut writes = Vec::new();
     core.flush().expect("flush");
@@ -174,7 +174,7 @@ fn a_call_that_is_given_away_is_not_written_any_more() {
     let asked = asked.expect("it is asked of us");
     let release = pb::ReleaseAddresses { group: 1, node: 1, asked };
     say(&mut core, now, Command::new(pb::command::Op::ReleaseAddresses(release)));
-    // Once at the same moment, and once after the other node has the call.
+    // Write the call right after the release is proposed, and again after it has moved.
     say(&mut core, now, put());
     let refused = |core: &mut RaftNode| {
         let fenced = CommandResult::Rejected(Rejection::Fenced);
@@ -206,7 +206,8 @@ fn propose(core: &mut RaftNode, now: Time, number: u64, command: Command) {
     core.handle(now, said).expect("a proposal");
 }
 
-/// The caller may switch the node off at the answer. A restart of this node must not count it.
+/// The caller may switch the removed node off at once, so this node must not count it as a member
+/// after a restart.
 #[test]
 fn a_removal_is_answered_once_the_new_membership_is_on_disk() {
     let mut now = Time::ZERO;
@@ -315,7 +316,7 @@ fn a_snapshot_that_failed_is_tried_again_after_a_pause() {
     assert_eq!(pauses, [SNAPSHOT_AGAIN; 2]);
 }
 
-/// The node that has the slack may hang while the leader changes.
+/// The node that was granted the slack may hang while the leader changes.
 #[test]
 fn a_vote_knows_the_slack_of_the_leases_that_its_voter_confirmed() {
     let now = Time::from_secs(1);

@@ -12,9 +12,9 @@ use crate::types::NodeId;
 
 /// The time for which all nodes are up before the leader balances the groups.
 pub(super) const AFTER: Duration = Duration::from_secs(3);
-/// From then on no move of the operator is under way.
+/// From this time on, no move by the operator is under way.
 const FROM: Duration = Duration::from_secs(FAULTS_UNTIL.as_secs() + 5);
-/// The groups have their places after this long.
+/// The time within which the groups must be balanced.
 const DONE: Duration = Duration::from_secs(8);
 
 /// The nodes that had each group since the state of a node last changed.
@@ -28,7 +28,7 @@ pub(super) struct Places {
 }
 
 impl World {
-    /// Looks where the groups are, through the eyes of `via`.
+    /// Records the holder of each group, according to the tables of `via`.
     pub(super) fn follow_groups(&mut self, via: NodeId) -> Result<(), String> {
         let Some(core) = &self.hosts[&via].core else { return Ok(()) };
         let places = &mut self.places;

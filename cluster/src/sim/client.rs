@@ -46,7 +46,7 @@ impl World {
             keys.partition(|key| self.record.lives(key))
         };
         let version = self.record.next_version();
-        // A write by a part of the node that does not know yet that the call is another node's.
+        // A stale write: the node's edge has not yet learnt that another node owns the call.
         let wrote: Vec<DialogKey> = self.host(id).wrote.iter().copied().collect();
         if !wrote.is_empty() && self.chance.percent(3) {
             let key = self.chance.pick(&wrote);
@@ -80,8 +80,8 @@ impl World {
         self.propose(id, command, Some((key, version, false))).map(drop)
     }
 
-    /// Proposes a command on a node. `write` says what it does to a dialog: key, version, whether
-    /// it ends.
+    /// Proposes a command on a node. `write` describes its effect on a dialog: the key, the
+    /// version, and whether it is a delete.
     pub(super) fn propose(
         &mut self,
         id: NodeId,

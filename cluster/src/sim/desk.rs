@@ -13,12 +13,12 @@ use crate::types::{AorKey, NodeId};
 /// The time that a node needs for one round of work without entries.
 const ROUND_US: u64 = 50;
 
-/// The queues of a node that works.
+/// The input queues of a busy node.
 pub(super) struct Desk {
     mailbox: Mailbox,
     inbox: Inbox,
     works: bool,
-    /// The time that an applied entry takes.
+    /// The time needed to apply one entry.
     entry_us: u64,
 }
 
@@ -43,7 +43,7 @@ impl World {
         self.work(id)
     }
 
-    /// Lets an idle node take what waits for it. The results leave when the work is done.
+    /// Lets an idle node process its queued inputs. The outputs are sent when the work is done.
     fn work(&mut self, id: NodeId) -> Result<(), String> {
         let now = self.now;
         let host = self.host(id);

@@ -44,8 +44,8 @@ impl World {
         if (leader == holder) != leads {
             self.give(leader, Input::TransferLeader(wanted))?;
         }
-        // Long enough for the change of leader to have no more effect, and at another phase of the
-        // renewals each time.
+        // Wait until the change of leader has no more effect. The random part varies the phase of
+        // the lease renewals.
         let settled = self.now + Duration::from_millis(2_000 + self.chance.below(100));
         self.run_until(settled, |_| false)?;
         match self.leader() {
@@ -91,8 +91,8 @@ impl World {
         Ok(cost)
     }
 
-    /// For 5 s the node that holds the first address, which is the leader if `leads`, receives
-    /// nothing from the others if `deaf`, or they receive nothing from it. Returns the cost.
+    /// Cuts off the holder of the first address in one direction for 5 s: inbound if `deaf`, else
+    /// outbound. The holder is the leader if `leads`. Returns the cost.
     pub(super) fn cut_holder_one_way(&mut self, leads: bool, deaf: bool) -> Result<Cost, String> {
         let (holder, _) = self.settle(leads)?;
         self.cut_one_way(holder, deaf);

@@ -60,7 +60,7 @@ enum Plant {
     AssumesUpdated,
     /// Lease requests wait behind the log.
     OneQueue,
-    /// Somebody undoes the moves of the leader.
+    /// The leader's balancing moves are undone.
     MovesBack,
 }
 
@@ -234,15 +234,15 @@ fn a_node_that_is_cut_off_in_one_direction_loses_its_address_to_another() {
         let cost = cost.unwrap_or_else(|e| panic!("{case}: {e}"));
         println!("{case}: {cost:?}");
         assert_eq!(cost.moves, 1, "{case}");
-        // A deaf leader notices that only after two election timeouts, and until then the others
-        // seem to confirm its leases.
+        // A leader that receives nothing notices this only after two election timeouts. Until then
+        // the others seem to confirm its leases.
         let most = if leads && deaf { 2 * Timing::DEFAULT.election } else { Duration::ZERO };
         assert!(cost.unheld < most + Duration::from_millis(900), "{case}: {cost:?}");
     }
 }
 
-/// All phones register at once, as after a power cut, and each node needs longer for that than a lease
-/// lasts: ten times what a registration costs on an idle machine.
+/// All phones register at once, as after a power cut. Each registration costs ten times as much as
+/// on an idle machine, so that the storm outlasts a lease on every node.
 #[test]
 fn a_storm_of_registrations_takes_no_lease() {
     for plant in [Plant::None, Plant::OneQueue] {

@@ -159,7 +159,8 @@ fn join(
     replaces: bool,
     admitted: Option<NodeId>,
 ) -> Result<(), String> {
-    // The latest release in the cluster. The formats announced so far are no later.
+    // The new node runs the latest release in the cluster, so it reads every format announced so
+    // far.
     let formats = world.hosts.values().map(|host| host.format);
     let format = formats.max().unwrap_or(LATER);
     if let Some(id) = admitted {
@@ -189,8 +190,8 @@ fn join(
     world.propose(via, command, None).map(drop)
 }
 
-/// A joining node is done once it is up. If the token ran out while it asked repeatedly, it may
-/// have been given two ids. It then finds that it is not a member, and joins again.
+/// A join is complete once the node is up. If the token expired during retries, the node may have
+/// been given two ids. It then finds that it is not a member, and joins again.
 fn awaited(world: &mut World, via: NodeId, id: NodeId, name: String, replaces: bool) {
     let (state, known) =
         look(world, via, |tables| (tables.node(id).map(|row| row.state), tables.has_assigned(id)));
@@ -223,7 +224,7 @@ fn leave(world: &mut World, via: NodeId, id: NodeId) -> Result<(), String> {
     let (state, known) =
         look(world, via, |tables| (tables.node(id).map(|row| row.state), tables.has_assigned(id)));
     let command = match state {
-        // The node asked is behind, and does not know the new node yet.
+        // The queried node lags and does not have the new node's row yet.
         None if !known => None,
         // The node's vote may be needed for its own removal.
         None if !parted(world, id) => None,
@@ -243,7 +244,7 @@ fn leave(world: &mut World, via: NodeId, id: NodeId) -> Result<(), String> {
     }
 }
 
-/// Takes back a drain after a while.
+/// Cancels a drain after a while.
 fn end_drain(world: &mut World, via: NodeId) -> Result<(), String> {
     let Some(id) = world.operator.draining else {
         return Ok(());
@@ -266,7 +267,7 @@ fn end_drain(world: &mut World, via: NodeId) -> Result<(), String> {
     Ok(())
 }
 
-/// Takes back all drains at the end, except that of a node that leaves.
+/// Cancels all drains at the end, except that of a leaving node.
 fn end_drains(world: &mut World, via: NodeId) -> Result<(), String> {
     let leaves = match world.operator.change {
         Some(Change::Leave(id)) => Some(id),

@@ -46,7 +46,7 @@ pub(super) struct Host {
     pub(super) format: u32,
     pub(super) name: String,
     pub(super) edge: Edge,
-    /// Calls that its process believes to own.
+    /// Calls that its process believes it owns.
     pub(super) wrote: BTreeSet<DialogKey>,
     /// Counts the starts of the process, so that events of an earlier one are dropped.
     pub(super) life: u64,
@@ -116,7 +116,7 @@ pub(super) struct World {
     pub(super) loss_percent: u64,
     /// The minimum delay of every message.
     pub(super) link_ms: u64,
-    /// The log that leads to a snapshot.
+    /// The log growth that triggers a snapshot.
     pub(super) log_bytes: u64,
     pub(super) record: Record,
     /// The number of faults so far.
@@ -267,7 +267,7 @@ impl World {
         match happening {
             Happening::Deliver(to, input) => self.give(to, input),
             Happening::Wake(id) => {
-                // An earlier wake-up was requested meanwhile, and has happened.
+                // Ignore a wake-up that an earlier one has superseded.
                 let now = self.now;
                 if self.host(id).wake_at != now {
                     return Ok(());

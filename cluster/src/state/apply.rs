@@ -133,7 +133,8 @@ impl Tables {
         let key = BindingKey { aor: AorKey(key16(&op.aor)?), contact: op.contact };
         let value = value(&op.value)?;
         if op.flow {
-            // Connections of a node that was declared down do not count until it is back.
+            // A node that was declared down cannot bind contacts to its connections until it is up
+            // again.
             self.fence(writer)?;
         }
         let new = self.rows.bindings.get(&key).is_none();
@@ -178,7 +179,7 @@ impl Tables {
     }
 
     /// Deletes the bindings that could be reached only by connections of a node's process. Only
-    /// runs of that process before `boot` are meant.
+    /// runs of that process before `boot` are affected.
     pub(super) fn void_flows(&mut self, node: NodeId, boot: u64, effects: &mut Vec<Effect>) {
         let voids = |(owner, run): (NodeId, u64)| owner == node && run < boot;
         let keys: Vec<BindingKey> = self
@@ -288,8 +289,8 @@ impl Tables {
     fn exec_put_token(&mut self, op: &pb::PutToken) -> Result {
         let hash: [u8; 32] = (&*op.hash).try_into().map_err(|_| Rejection::Malformed)?;
         if self.has_token(&hash) {
-            // A repetition. The node that used the token stays recorded, so that the token lets
-            // nobody else in.
+            // A duplicate. Keep the record of the node that used the token, so that the token
+            // admits no other.
             return Ok(done(false));
         }
         if self.len(Table::Tokens) >= Table::Tokens.rows_max() {

@@ -9,12 +9,12 @@ use super::tables::Tables;
 use crate::types::NodeId;
 
 impl Tables {
-    /// The next group that should move, and where to: to the node that it prefers, or from the node
+    /// The next group that should move, and its destination: its preferred node, or from the node
     /// with the most groups to the one with the fewest. `None` while a node is not up or a group is
-    /// on its way.
+    /// moving.
     ///
-    /// Each such move brings a group to the node that it prefers for good, or makes the numbers of
-    /// groups more equal. So groups do not move back and forth.
+    /// Each such move either brings a group to its preferred node for good, or evens out the
+    /// numbers of groups. So groups do not move back and forth.
     pub(crate) fn next_to_balance(&self) -> Option<(u32, NodeId)> {
         if self.nodes().any(|(_, node)| !node.state.is_eligible()) {
             return None;

@@ -11,7 +11,7 @@ const KEPT: usize = 65_536;
 /// The position of a reader in the changes of one table. The default has read nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChangePlace {
-    /// Number of the tables that it has read; 0 for none.
+    /// Identifies the instance of the tables that the reader has read; 0 for none.
     tables: u64,
     next: u64,
 }
@@ -40,8 +40,8 @@ impl<K: Clone> Changes<K> {
         self.keys.push_back(key);
     }
 
-    /// Returns at most `max` changes from `place` on, and advances `place` behind them. `None` if
-    /// those changes are forgotten: `place` is then behind all changes.
+    /// Returns at most `max` changes from `place` on, and advances `place` past them. `None` if
+    /// those changes are no longer remembered; `place` then moves past all changes.
     pub(super) fn since(&self, place: &mut ChangePlace, max: usize) -> Option<Vec<K>> {
         let end = self.first + self.keys.len() as u64;
         let from = place.next;

@@ -1,4 +1,4 @@
-//! Items: small records that belong to no node and are found by name. The last write counts.
+//! Items: small records that belong to no node and are found by name. The last write wins.
 
 use sbc_proto::cluster::v1 as pb;
 
@@ -20,8 +20,8 @@ impl Tables {
         (!item.is_over(self.rows.clock_ms)).then_some(item)
     }
 
-    /// Items whose names begin with `prefix`. With two `/` in the prefix they come in the order of
-    /// their names and cost no more than there are; any other prefix visits the whole table.
+    /// Items whose names begin with `prefix`. If the prefix contains two `/`, this is a range scan
+    /// in the order of the names. Any other prefix scans the whole table.
     pub fn items<'a>(
         &'a self,
         prefix: &'a [u8],
@@ -106,7 +106,7 @@ impl Tables {
         }
     }
 
-    /// Drops all items, as a member has come that reads only formats without them.
+    /// Drops all items, because a member now reads only formats without items.
     pub(super) fn forget_items(&mut self) {
         let all: Vec<ItemKey> = self.rows.items.iter().map(|(key, _)| key.clone()).collect();
         for key in all {

@@ -96,8 +96,8 @@ pub(crate) enum Effect {
 pub(crate) struct Applied {
     /// The proposal that the entry came from; `None` for entries without a session.
     pub(crate) origin: Option<Origin>,
-    /// `None` if the entry was a repetition, or came before its turn. Nothing was done then, and
-    /// the proposer must check its session.
+    /// `None` if the entry was a duplicate or out of order. Nothing was done then, and the proposer
+    /// must check its session.
     pub(crate) outcome: Option<CommandResult>,
     pub(crate) effects: Vec<Effect>,
 }
@@ -163,8 +163,8 @@ impl Tables {
         Ok(applied)
     }
 
-    /// Advances a session by one proposal. False for a repetition, and for a proposal whose
-    /// predecessor was not applied: that one was lost on the way, and both will come again.
+    /// Advances a session by one proposal. False for a duplicate, and for a proposal whose
+    /// predecessor was not applied: the predecessor was lost, and both will be sent again.
     fn admit(&mut self, proposal: &pb::Proposal, effects: &mut Vec<Effect>) -> bool {
         let node = NodeId(proposal.node);
         let (boot, seq) = self.session(node).unwrap_or((0, 0));

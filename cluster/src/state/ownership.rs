@@ -47,8 +47,8 @@ impl Tables {
         if self.len(Table::Nodes) >= Table::Nodes.rows_max() {
             return Err(Rejection::Full);
         }
-        // A node that joins under a known name has lost its disk, so its former self is removed. If
-        // the former self is still alive, two nodes claim one name.
+        // A node that joins under a known name has lost its disk, so its former row is removed. If
+        // the former node is still alive, two nodes claim one name.
         let former: Vec<(NodeId, NodeState)> = self
             .nodes()
             .filter(|(_, node)| node.name == op.name)
@@ -80,10 +80,10 @@ impl Tables {
         Ok(CommandResult::Node(id))
     }
 
-    /// Checks a token, which admits one node. The same node, recognised by its key, may ask again
-    /// until it has been up, as the first answer may have been lost: then its id is returned. A
-    /// node that has been up did get its answer. If it asks again its log is lost, and under the
-    /// same id it could vote twice.
+    /// Checks a token, which admits one node. The first answer may have been lost, so the same
+    /// node, recognised by its key, may retry until it has been up, and gets the same id. A node
+    /// that has been up did get its answer. If it asks again, it has lost its log, and could vote
+    /// twice under the same id.
     fn check_token(&self, hash: &[u8; 32], name: &str, joiner: [u8; 32]) -> Result<Option<NodeId>> {
         let token = self.rows.tokens.get(hash).ok_or(Rejection::Token)?;
         if token.expires_ms <= self.rows.clock_ms {
@@ -253,7 +253,7 @@ impl Tables {
         let id = NodeId(op.id);
         let node = self.node(id).ok_or(Rejection::NotFound)?;
         match node.state {
-            // That drain was taken back, so its addresses are held again.
+            // The hand-over belongs to a cancelled drain, whose addresses are held again.
             NodeState::Draining if op.drain != node.drains => return Err(Rejection::Conflict),
             NodeState::Draining => {}
             NodeState::Drained => return Ok(UNCHANGED),
@@ -345,8 +345,9 @@ impl Tables {
         Ok(CHANGED)
     }
 
-    /// Groups whose addresses are at several nodes or on the way to several, each with the node
-    /// that they should move to. An address that is declared while its group moves stays behind.
+    /// Groups whose addresses are on several nodes or moving to several, each with the node that
+    /// they should all move to. This happens because an address that is declared while its group
+    /// moves stays behind.
     pub(crate) fn scattered_groups(&self) -> Vec<(u32, NodeId)> {
         let mut places: BTreeMap<u32, Vec<(Next, NodeId)>> = BTreeMap::new();
         for (_, row) in self.addresses() {
@@ -363,7 +364,7 @@ impl Tables {
             if places.iter().all(|(_, place)| *place == first) {
                 return None;
             }
-            // A move that is under way goes first. A move to the group's first holder has no
+            // A move that is under way takes precedence. A move to the group's first holder has no
             // effect.
             let holder = self.holder_of(group);
             let moves = places.iter().find(|(next, _)| *next != Next::Stay);

@@ -51,8 +51,8 @@ pub struct Item {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Count {
     pub(crate) calls: u32,
-    /// Set when the node is gone: until then the share stays reserved, while the nodes that carry
-    /// on its calls count them. 0 while the node is alive.
+    /// Set when the node is gone: the share stays reserved until this time, while other nodes adopt
+    /// its calls and count them. 0 while the node is alive.
     pub(crate) until_ms: u64,
 }
 
@@ -79,7 +79,8 @@ pub struct Node {
     /// Address of its peer channel, `host:port`.
     pub address: String,
     pub state: NodeState,
-    /// Raised each time the node loses what it held. Writes of an older epoch are refused.
+    /// Incremented each time the node loses its addresses and calls. Writes of an older epoch are
+    /// refused.
     pub epoch: u64,
     /// Whether it becomes a voter once it has caught up.
     pub voter: bool,

@@ -163,8 +163,8 @@ impl Tables {
         id.0 < self.rows.next_node
     }
 
-    /// Sets the highest version that this node reads. Tests of later releases use another one than
-    /// the build's.
+    /// Sets the highest format version that this node reads. Tests override the build's version to
+    /// emulate later releases.
     pub(crate) fn read_up_to(&mut self, format: u32) {
         self.reads = format;
     }

@@ -229,8 +229,7 @@ fn a_release_belongs_to_its_move() {
     assert_eq!(m.holder("sip"), Some(3));
 }
 
-/// A late hand-over for a drain that was taken back does not end a later drain: the address is held
-/// again.
+/// A late hand-over for a cancelled drain does not end a later drain: the address is held again.
 #[test]
 fn a_hand_over_belongs_to_its_drain() {
     let mut m = Machine::new();
@@ -314,7 +313,7 @@ fn bindings_of_connections_go_with_the_process_that_holds_them() {
     assert!(void, "{:?}", applied.effects);
     let contacts: Vec<u64> = m.tables.bindings(aor).map(|(contact, _)| contact).collect();
     assert_eq!(contacts, [1, 3], "those that a datagram reaches stay");
-    // The process of the second node starts again before any node missed it.
+    // The second node restarts before it is declared down.
     let proposal = pb::Proposal {
         version: 1,
         node: 2,
@@ -342,11 +341,11 @@ fn shares_never_exceed_their_limit_and_outlive_their_node_for_a_while() {
     m.write(1, Command::reserve(7, 10, 3, 0));
     m.write(3, Command::reserve(7, 10, 9, 0));
     assert_eq!((share(&m, 1), share(&m, 3)), (3, 3));
-    // A lower limit takes no share from a node that uses it for calls, and grants nothing new.
+    // A lowered limit leaves a node the share that its calls use, and grants nothing new.
     m.write(2, Command::reserve(7, 5, 4, 4));
     assert_eq!(share(&m, 2), 4);
-    // The first node dies with three calls. The second one carries them on and counts them in any
-    // case.
+    // The first node dies with three calls. The second adopts them and counts them, even beyond the
+    // limit.
     m.down(1);
     assert_eq!(m.write(3, Command::reserve(7, 10, 9, 3)), NOTHING, "the dead one's is kept");
     m.write(2, Command::reserve(7, 10, 7, 7));

@@ -109,14 +109,14 @@ pub(crate) fn lock_directory(dir: &Path) -> Option<File> {
     Some(dir)
 }
 
-/// Makes sure that the log which [`open`] will read is on disk, and deletes what was left
-/// unfinished. For a node that is about to run: it acknowledges again what it finds in its log.
+/// Makes sure that the log which [`open`] will read is durable, and deletes unfinished files. A
+/// node needs this before it runs, because it acknowledges every entry that it finds in its log.
 pub(crate) fn prepare(dir: &Path, reads: u32) -> Result<(), StoreError> {
     if Identity::read(dir)?.is_none() || !dir.join(LOG).exists() {
         return Ok(());
     }
     let log = redb_log::lock(&dir.join(LOG))?;
-    // First, as the disk may be full of it.
+    // Delete unfinished snapshots first, as they may have filled the disk.
     Snapshots::open(dir, reads)?.clear_unfinished();
     redb_log::write_again(&log, dir, LOG)
 }

@@ -1,6 +1,6 @@
-//! The log in redb: one table of entries by index, and one of facts. A commit is atomic: after a
-//! torn write the file is as it was before, which redb takes care of when it opens the file. redb
-//! does not notice bytes that change later, so each row has a fingerprint of its own.
+//! The log in redb: one table of entries by index, and one of metadata ("facts"). A commit is
+//! atomic: redb rolls back a torn write when it opens the file. redb does not detect later
+//! corruption, so each row has a fingerprint of its own.
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
@@ -89,7 +89,7 @@ pub(super) fn lock(path: &Path) -> Result<FileBackend, StoreError> {
     let fail = |e: io::Error| StoreError::io(path, e);
     let file = File::options().read(true).write(true).open(path).map_err(fail)?;
     let log = FileBackend::new(file).map_err(storage)?;
-    // redb locks the same range, and does without where the file system has no locks.
+    // redb locks the same range, and also runs without a lock if the file system supports none.
     match log.try_lock_range(Bound::Unbounded, Bound::Unbounded) {
         Ok(true) | Err(BackendError::Unsupported) => Ok(log),
         Ok(false) => Err(StoreError::InUse),
@@ -99,9 +99,9 @@ pub(super) fn lock(path: &Path) -> Result<FileBackend, StoreError> {
 
 /// Copies a log into a new file, which gets the name `<dir>/<name>` once it is on disk.
 ///
-/// After a failed fsync Linux counts the pages that it could not write as clean. It never writes
-/// them again, but reads return them until they are dropped from memory. So whatever a former run,
-/// or this one before an error, has left in the file may be on no disk.
+/// After a failed fsync Linux marks the pages that it could not write as clean. It never writes
+/// them again, but reads return them until they are evicted from the page cache. So data that an
+/// earlier run wrote, or this run before an error, may be readable without being on disk.
 pub(super) fn write_again(
     old: &impl StorageBackend,
     dir: &Path,
@@ -112,13 +112,13 @@ pub(super) fn write_again(
         new.get_ref().set_len(bytes)?;
         let mut chunk = vec![0; CHUNK_BYTES];
         let mut at = 0;
-        // Not `io::copy`: with it the new file may share the old one's blocks, which are those that
-        // were never written.
+        // Avoid `io::copy`: it may share blocks with the old file, including those that were never
+        // written.
         while at < bytes {
             let rest = usize::try_from(bytes - at).unwrap_or(CHUNK_BYTES);
             let part = &mut chunk[..rest.min(CHUNK_BYTES)];
             old.read(at, part)?;
-            // Room that redb has reserved takes none on the disk.
+            // Keep the file sparse: space that redb has only reserved takes none on the disk.
             if part.iter().any(|byte| *byte != 0) {
                 new.seek(SeekFrom::Start(at))?;
                 new.write_all(part)?;

@@ -74,7 +74,7 @@ impl StorageBackend for Lossy {
         platter.draw()?;
         let cached = std::mem::take(&mut platter.cached);
         if std::mem::take(&mut platter.fails) {
-            // As on Linux, no later sync writes them again.
+            // As on Linux, no later sync writes the dropped data.
             return Err(io::Error::other("a path to the disk has failed"));
         }
         for (offset, data) in cached {

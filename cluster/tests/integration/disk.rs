@@ -98,7 +98,7 @@ fn a_node_comes_back_by_itself_when_a_full_disk_has_room_again() {
         node.propose_within(put(0), WAIT).await.expect("commit");
         let mut events = node.subscribe();
         let filler = dir.path().join("filler");
-        // As much as fits.
+        // Fill the file system completely.
         std::fs::write(&filler, vec![1; 64 * 1024 * 1024]).expect_err("it is full");
         let mut written = 1;
         while node.propose_within(put(written), WAIT).await.is_ok() {

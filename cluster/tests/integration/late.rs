@@ -1,5 +1,5 @@
-//! A write that had no majority in time is committed once there is one. So a call that went on
-//! unprotected is protected a little later.
+//! A write that timed out without a majority is committed once there is one. So a call that
+//! continued unreplicated is replicated a little later.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Sealed values with real nodes: their keys reach every member before it needs them, and no disk.
+//! Sealed values with real nodes: their keys reach every member before it needs them, and are never
+//! written to disk.
 
 use std::path::Path;
 use std::time::Duration;
@@ -74,7 +75,7 @@ fn a_value_is_sealed_on_disk_and_open_to_every_member_that_has_it() {
 #[test]
 fn nothing_is_sealed_while_a_member_of_the_former_release_is_there() {
     let dir = tempfile::tempdir().expect("directory");
-    // Format 4 brought the common keys.
+    // Shared keys exist from format 4 on.
     let former = config(dir.path(), "a", 3);
     let a = Cluster::start(former.clone()).expect("a");
     until(WAIT, "a quorum", || a.lease_valid());

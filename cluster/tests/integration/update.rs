@@ -1,5 +1,6 @@
-//! A rolling update of real nodes. The next release reads one more format. No node writes it before
-//! all read it, and then a node that reads less is refused with that reason.
+//! A rolling update of real nodes. The next release reads one more format. No node writes that
+//! format until all can read it. From then on a node that cannot read it is refused with that
+//! reason.
 
 use std::time::Duration;
 

@@ -30,7 +30,7 @@ pub(super) enum Entrance {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Needs {
     Role(Role),
-    /// Another node on its own behalf, and no account.
+    /// Only another node may call the method, on its own behalf and not for an account.
     Node,
 }
 
@@ -83,7 +83,7 @@ fn needs((service, method): (&str, &str)) -> Option<Needs> {
     rows.find(|(name, _, methods)| *name == service && methods.contains(&method)).map(|row| row.1)
 }
 
-/// Whether a request speaks for an account of a console, or for another node.
+/// Whether a request's permissions are checked: it comes from a console account or another node.
 pub(super) fn is_restricted(entrance: Entrance, metadata: &MetadataMap) -> bool {
     entrance != Entrance::Operator || metadata.contains_key(ROLE_KEY)
 }

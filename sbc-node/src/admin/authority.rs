@@ -134,7 +134,8 @@ fn repair(flags: u8, payload: &mut [u8]) -> Option<()> {
         if !is_literal {
             continue;
         }
-        // `:authority` is the first entry of the static table; the C library spells it out.
+        // `:authority` is entry 1 of the static table; gRPC's C library sends the name as a
+        // literal.
         let is_authority = match name {
             0 => payload.get(text(payload, &mut at)?)? == b":authority",
             name => name == 1,

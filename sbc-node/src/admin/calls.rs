@@ -29,7 +29,7 @@ const RUNGS_MAX: usize = 1_024;
 /// The maximum length of the name of the party that changes a recording.
 const BY_BYTES_MAX: usize = 128;
 
-/// The time for which a ladder goes on after the call's end, for the last answers.
+/// The time for which a ladder continues after the call's end, to catch the last responses.
 const LAST_RUNGS: Duration = Duration::from_secs(1);
 
 service! {
@@ -288,7 +288,7 @@ async fn watch(
         note,
         ..pb::TraceEvent::default()
     };
-    // A call's CDR is written with its BYE: the answers are still to come.
+    // A call's CDR is written at its BYE, so the responses are still to come.
     let mut until = None;
     loop {
         let over = async {

@@ -29,7 +29,7 @@ const READ_TIME: Duration = Duration::from_millis(1_500);
 /// The largest reply of another node.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// The questions that this node reads its files for at a time. Further ones are refused.
+/// Limits the queries that read this node's files concurrently. Further ones are refused.
 static READERS: Semaphore = Semaphore::const_new(32);
 
 service! {
@@ -78,7 +78,7 @@ macro_rules! question {
 }
 
 impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> Question<Q, R> {
-    /// Fails only if the question is wrong, or no node answers it.
+    /// Fails only if the query is invalid, or no node answers it.
     async fn answer(self, context: &Arc<Context>) -> Result<R, Status> {
         if self.is_local {
             return self.answer_here(context).await;
@@ -165,7 +165,7 @@ pub(super) async fn search(
     Question { complete: add_ban, ..question!(search, request) }.answer(&context).await
 }
 
-/// A search by address finds no calls of a banned one, so it names the ban.
+/// A banned address has no calls to find, so a search for it reports the ban.
 fn add_ban(context: &Context, request: &pb::SearchCallsRequest, reply: &mut pb::SearchCallsReply) {
     let now = Instant::now();
     let ban =
@@ -223,7 +223,7 @@ fn add_unstored_ladder(
     }
 }
 
-/// Adds the time and cause of the registration's end to the finding of a call to an offline phone.
+/// For a call to an offline phone: adds to its finding when and why the registration ended.
 async fn explain_offline(context: Arc<Context>, reply: &mut pb::PastCallReply) {
     let Some(summary) = reply.summary.as_mut().filter(|call| call.cause == "offline") else {
         return;

@@ -18,7 +18,7 @@ use sbc_edge::telemetry::refusals::Refusal;
 
 /// Maximum number of users of a list.
 const ROWS_MAX: usize = 10_000;
-/// Places of a shard's table that are exported at a time.
+/// The number of slots of a shard's table that are exported at a time.
 const PAGE: usize = 2_000;
 /// Maximum number of exported rows that wait for the client.
 const EXPORTED_MAX: usize = 1_024;
@@ -138,7 +138,7 @@ fn record(context: &Context, registration: &pb::Registration, now_ms: u64) -> Op
         uri?;
         bindings.push(BindingRecord {
             contact: c.uri.as_str().into(),
-            // Any REGISTER of the device is newer than what is imported.
+            // With this Call-ID, any REGISTER of the device supersedes the imported binding.
             call_id: "import".into(),
             cseq: 0,
             path: c.path.as_str().into(),

@@ -29,7 +29,7 @@ async fn explain(
     let trunk = table.trunk_by_name(&request.trunk);
     let trunk = trunk.ok_or_else(|| Status::not_found(format!("no trunk {:?}", request.trunk)))?;
     let method = (!request.method.is_empty()).then(|| Method::new(&request.method));
-    // The caller on a trunk of the phones is a user.
+    // On a trunk for registered phones, the caller is a user.
     let mut user = None;
     let mut tenant = None;
     if let Some(registrar) = &running.config.registrar

@@ -128,7 +128,7 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
     // Health only says that the API answers. `Node.Status` and /readyz say whether calls are taken.
     let (_, health) = tonic_health::server::health_reporter();
     let api = Api { context: Arc::clone(context), entrance };
-    // A member that has died closes no connection.
+    // Ping members, because a dead one does not close its connection.
     let ping = (entrance == Entrance::Members).then_some(PING_EVERY);
     Ok(Server::builder()
         .http2_keepalive_interval(ping)

@@ -49,7 +49,7 @@ impl Api {
         let Some(action) = action else {
             return Box::pin(async move { work.await.map(Response::new) });
         };
-        // In a task of its own, so that the action is noted even if the caller goes away.
+        // Run in a separate task, so that the action is audited even if the caller disconnects.
         let context = Arc::clone(&self.context);
         let task = tokio::spawn(async move {
             let result = work.await;

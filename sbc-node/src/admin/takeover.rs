@@ -33,7 +33,7 @@ async fn hold_ladders(
 #[derive(Default)]
 struct Situation {
     calls: u64,
-    /// The calls among them that other nodes know.
+    /// The number of these calls that are replicated to other nodes.
     protected: u64,
     addresses: Vec<String>,
     heirs: Vec<String>,

@@ -36,7 +36,7 @@ use crate::node::Context;
 
 /// Largest body of a request.
 const BODY_BYTES_MAX: usize = 16 * 1024;
-/// An idle stream of events shows that it is alive this often.
+/// The keep-alive interval of an idle event stream.
 const ALIVE_EVERY: Duration = Duration::from_secs(15);
 
 /// Starts the endpoint.
@@ -197,7 +197,7 @@ async fn user(
     Ok(Json(users::set(context, request).await?))
 }
 
-/// Settings of a user. Those that are not given stay; an empty target ends a forwarding.
+/// Settings of a user. Omitted ones stay unchanged; an empty target turns call forwarding off.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct Settings {
@@ -349,7 +349,7 @@ async fn events(
         let event = event.ok()?;
         let data = serde_json::to_string(&event).ok()?;
         let written = Event::default().event(event.kind).data(data);
-        // Without an id the client keeps the last one.
+        // After an event without an id, the client keeps its previous `Last-Event-ID`.
         Some(Ok(if event.id.is_empty() { written } else { written.id(event.id) }))
     });
     Ok(Sse::new(events).keep_alive(KeepAlive::new().interval(ALIVE_EVERY)))

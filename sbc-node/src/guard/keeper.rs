@@ -160,8 +160,8 @@ impl KeeperThread {
             self.guard.tick(now);
             while self.changes() == BATCH {}
             if self.shared.stop.load(Ordering::Relaxed) {
-                // No ban outlives the node. The kernel's table goes with the last holder of the
-                // set.
+                // No ban outlives the node. The kernel's table is deleted when the last handle of
+                // the set is dropped.
                 let _ = self.kernel.replace(Vec::new());
                 return;
             }

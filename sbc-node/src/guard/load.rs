@@ -12,7 +12,8 @@ pub const EVERY: Duration = Duration::from_millis(100);
 
 /// Measures until the task is dropped, and passes the load on to the guard and overload control.
 pub async fn measure(border: Arc<Border>, stats: Vec<Arc<ShardStats>>) {
-    // Not at once: the kernel adds CPU time in steps of milliseconds, so a shorter span may look busy.
+    // Delay the first tick: the kernel accounts CPU time in steps of milliseconds, so a shorter
+    // span may look busy.
     let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + EVERY, EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);

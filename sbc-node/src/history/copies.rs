@@ -1,8 +1,9 @@
-//! History in a cluster. Each node sends what it stores to the next living nodes, so that its past can
-//! be found when it is gone.
+//! History in a cluster. Each node sends what it stores to the next live nodes, so that its history
+//! stays searchable when it is gone.
 //!
-//! The next node also holds the messages of calls in progress, in memory. It stores them only if their
-//! node dies. Together with the part of the node that takes a call over, they are its whole ladder.
+//! The next node also holds the messages of calls in progress, in memory, and stores them only if
+//! their node dies. These messages and those of the node that takes a call over make up the call's
+//! whole ladder.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -32,7 +33,7 @@ const HOLD_WITHIN: Duration = Duration::from_secs(2);
 const HOLD_BYTES_MAX: usize = 2 << 20;
 /// A ladder is stored about a second after the record of its call, and within this time.
 const LADDER_DELAY_MS: u64 = 2_000;
-/// The time for which a member is passed over after it has refused a copy.
+/// The time for which a member is skipped after it has refused a copy.
 const PASS_OVER: Duration = Duration::from_secs(10);
 /// Copies that fail for this long raise an alarm.
 const ALARM_AFTER: Duration = Duration::from_secs(60);
@@ -199,7 +200,8 @@ async fn follow_takeovers(history: History, cluster: Handle, mut changes: sbc_cl
     }
 }
 
-/// Notes in ladders when calls change their node, and has the parts stored that nobody will continue.
+/// Adds a note to the ladder of a call that changes its node, and has partial ladders stored if
+/// their node no longer has the call.
 fn follow_takeover(shared: &Shared, cluster: &Handle, change: Event) {
     let now_ms = unix_ms();
     match change {

@@ -28,7 +28,7 @@ const RETRY: Duration = Duration::from_secs(2);
 const MAINTAIN_EVERY: Duration = Duration::from_secs(10);
 /// The most ladders of one write.
 const LADDERS_MAX: usize = 200;
-/// Ladders are due at this time when the node stops.
+/// The time used when the node stops, so that all ladders are due.
 const END_OF_TIME_MS: u64 = u64::MAX / 2;
 
 pub(super) struct Keeper {
@@ -42,7 +42,7 @@ pub(super) struct Keeper {
     maintained: Option<Instant>,
 }
 
-/// The files of history, and the place in the CDRs that they have reached.
+/// The history files, and the position up to which the CDRs have been read.
 struct Files {
     writer: Writer,
     follower: Follower,
@@ -270,7 +270,8 @@ impl Keeper {
         }
     }
 
-    /// Drops the ladders held for calls that have ended at their own node: it has stored them if need be.
+    /// Drops the ladders held for calls that have ended on their own node, which has stored them if
+    /// they are worth keeping.
     fn release_held(&self, copy: &pb::HistoryCopy) {
         let named =
             copy.records.iter().filter_map(|line| serde_json::from_str::<Named<'_>>(line).ok());

@@ -17,15 +17,16 @@ use sbc_proto::admin::v1 as pb;
 
 use super::events;
 
-/// The most messages of a call. Of more, the first and the last half are kept.
+/// The most messages kept per call. Beyond that, messages are dropped from the middle.
 const RUNGS_MAX: usize = 100;
 /// A longer message is cut.
 const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 /// The memory that a rung or a ladder takes besides the text of messages.
 const OVERHEAD_BYTES: usize = 192;
-/// A call's record is written with its BYE or its refusal. The last answers come within this time.
+/// A call's CDR is written at its BYE or rejection. The last responses arrive within this time.
 const LAST_ANSWERS_MS: u64 = 1_000;
-/// For this long after that, retransmissions do not begin a new ladder: 64·T1 and a little.
+/// The time for which retransmissions start no new ladder after one was closed: a little more than
+/// 64·T1.
 const RETRANSMISSIONS_MS: u64 = 40_000;
 /// Another node gets the messages of a call once they are this old. Most failed calls are over by then.
 const SHARE_AFTER_MS: u64 = 1_000;
@@ -94,7 +95,7 @@ struct Ladder {
     rungs: Vec<Rung>,
     /// Messages that were removed from the middle.
     left_out: u64,
-    /// The number of rungs at the end that no other node has got.
+    /// The number of trailing rungs that have not been sent to another node.
     unshared: usize,
     /// The node that has the call, if it is another one.
     origin: Option<NodeId>,
@@ -107,7 +108,7 @@ pub(super) struct Ladders {
     by_age: BTreeSet<(u64, CallId)>,
     /// The calls with unshared rungs, by the time of the first one.
     unshared: VecDeque<(u64, CallId)>,
-    /// The calls in these states, by the time since which they are.
+    /// The ended and the closed calls, ordered by the time at which they entered that state.
     ended: VecDeque<(u64, CallId)>,
     closed: VecDeque<(u64, CallId)>,
     bytes: usize,
@@ -158,7 +159,7 @@ impl Ladders {
         self.bytes += rung.bytes();
         ladder.rungs.push(rung);
         if ladder.unshared == 0 {
-            // Nobody takes from this queue on a node that shares nothing.
+            // Bound the queue: nothing drains it on a node that shares no ladders.
             if self.unshared.len() >= self.bytes_max / OVERHEAD_BYTES {
                 self.unshared.pop_front();
             }

@@ -40,9 +40,9 @@ const JOBS_MAX: usize = 256;
 /// Memory for the messages of this node's calls in progress, and for those of other nodes.
 const OWN_LADDER_BYTES: usize = 64 << 20;
 const HELD_LADDER_BYTES: usize = 64 << 20;
-/// A shorter delay behind the CDRs is the usual one, and counts as none.
+/// A lag behind the CDRs below this is normal, and is reported as 0.
 const USUAL_DELAY_MS: u64 = 2_000;
-/// A longer one raises an alarm.
+/// A lag above this raises an alarm.
 const ALARMING_DELAY_MS: u64 = 60_000;
 
 /// The history of a running node. Cheap to clone.
@@ -67,7 +67,7 @@ struct Shared {
     copy_problem: Mutex<Option<String>>,
     /// All calls that ended before this time are stored.
     complete_until_ms: AtomicU64,
-    /// Other nodes have a copy of those that ended before this time.
+    /// Other nodes have a copy of the calls that ended before this time.
     copied_until_ms: AtomicU64,
     calls: AtomicU64,
     ladders: AtomicU64,

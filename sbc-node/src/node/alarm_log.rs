@@ -1,5 +1,5 @@
-//! Gives alarms an id, a beginning and an end, by comparing them every second with those before. Each
-//! change goes to the log, the event stream and history.
+//! Gives each alarm an id, a start time and an end time, by comparing the active alarms once a
+//! second with the previous ones. Each change goes to the log, the event stream and history.
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl Context {
     }
 }
 
-/// Whether calls fail or go unbilled now, or may do so later.
+/// `critical` if calls fail or go unbilled now, `warning` if they may do so later.
 fn severity(kind: AlarmKind) -> &'static str {
     match kind {
         AlarmKind::Records
@@ -69,8 +69,8 @@ fn severity(kind: AlarmKind) -> &'static str {
     }
 }
 
-/// The alarms as if they began now. A text names its subject before the first colon; the rest may
-/// change while the alarm lasts.
+/// Converts alarms to entries that begin now. An alarm's text has its subject before the first
+/// colon; the rest may change while the alarm lasts.
 fn entries(alarms: Vec<Alarm>, node: &str, now_ms: u64) -> Vec<pb::AlarmEntry> {
     let mut entries: Vec<pb::AlarmEntry> = Vec::new();
     for Alarm { kind, text } in alarms {

@@ -19,7 +19,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const NOTICE_MAX_S: u64 = 30 * DAY_S;
 const DAY_S: u64 = 86_400;
 
-/// The keys of client certificates for etcd. Their files are read for each connection.
+/// The configuration keys of the client certificates for etcd. Their files are read for each
+/// connection.
 const ETCD_CERTIFICATES: [&[&str]; 2] =
     [&["register", "certificate"], &["join", "etcd", "certificate"]];
 
@@ -101,7 +102,7 @@ impl Context {
             let chain = tls::certificates(&file).unwrap_or_default();
             all.extend(chain.first().and_then(Details::of).map(|details| (file, details)));
         }
-        // The last entry of a file wins.
+        // Sort the earliest expiry last, because the last entry for a file wins.
         all.sort_by_key(|(_, details)| std::cmp::Reverse(details.not_after_s));
         let mut by_file = BTreeMap::new();
         by_file.extend(all);

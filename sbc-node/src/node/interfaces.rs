@@ -60,8 +60,8 @@ fn same(a: &Listener, b: &Listener) -> bool {
     (a.transport, a.local) == (b.transport, b.local)
 }
 
-/// The interfaces with retired listeners in `after`. Their time is taken from `before` if
-/// nothing more has retired since.
+/// The interfaces with retired listeners in `after`. An interface keeps its retirement time from
+/// `before` unless more of its listeners have retired since.
 pub(crate) fn retiring(after: &[Interface], before: &Running) -> Vec<Retiring> {
     let (since, since_ms) = (Instant::now(), unix_ms());
     let retired = |interfaces: &[Interface], id: InterfaceId| {
@@ -260,7 +260,7 @@ mod tests {
         ];
         assert_eq!(shown(&after), wanted);
         assert!(!after[1].media);
-        // It comes back: nothing of it retires any more.
+        // The interface is added again, so none of its listeners stays retired.
         let again = merge(&after, &before);
         let wanted = vec![
             (0, vec![(1, false), (2, false), (4, true)]),

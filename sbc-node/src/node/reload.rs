@@ -28,7 +28,7 @@ pub struct Running {
     pub config: Config,
     /// The configuration of the shards.
     pub core: Arc<sbc_core::contract::Config>,
-    /// Never change while the node runs.
+    /// These keys never change while the node runs.
     pub keys: Keys,
     /// Interfaces with listeners that are only open for existing calls.
     pub retiring: Vec<Retiring>,
@@ -137,7 +137,7 @@ impl Context {
             Ok(Err(problems)) => return ReloadResult { problems, ..ReloadResult::default() },
             Err(error) => return ReloadResult::refused(error.to_string()),
         };
-        // Without their file, all its users would count as removed.
+        // Refuse the reload if the users file has vanished: all its users would count as removed.
         if let (Some(before), Some(after)) = (&running.config.users, &new.users)
             && after.is_file_new
             && !before.is_file_new
@@ -214,7 +214,7 @@ impl Context {
 }
 
 impl Context {
-    /// The script and the signer of a new configuration. A script that has not changed goes on.
+    /// The script and the signer of a new configuration. An unchanged script keeps running.
     ///
     /// # Errors
     /// The reason why one of them does not start.

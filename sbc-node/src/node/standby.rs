@@ -26,7 +26,7 @@ use crate::store::replicated_call;
 
 /// The interval at which to check the table for changes.
 const TICK: Duration = Duration::from_millis(50);
-/// Dialogs looked at with the table's lock held once.
+/// The number of dialogs read each time the table's lock is taken.
 const AT_ONCE: usize = 256;
 /// Dialogs handled in one tick: 40,000 a second.
 const PER_TICK: usize = 2_048;

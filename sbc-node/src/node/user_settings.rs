@@ -59,8 +59,8 @@ impl Context {
         self.keep_settings(aor, settings).await
     }
 
-    /// Stores settings that are in force: in the cluster, or in the users file. Those of other users of a
-    /// node without a cluster last until the node stops.
+    /// Stores settings that are in force: in the cluster, or in the users file. Without a cluster,
+    /// the settings of users who are not in that file last only until the node stops.
     async fn keep_settings(&self, aor: &str, settings: UserSettings) -> Result<(), UsersError> {
         let running = self.running.load_full();
         let config = &running.config;
@@ -85,7 +85,7 @@ impl Context {
             None => (key.to_owned(), source.realm.clone().unwrap_or_default()),
         };
         self.edit_file(Edit::Settings(name, realm, settings)).await?;
-        // From now on those of the file apply, which an operator may edit.
+        // From now on the settings in the file apply, which an operator may edit.
         registrar.settings.set(aor, None)?;
         Ok(())
     }

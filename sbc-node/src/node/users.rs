@@ -111,8 +111,9 @@ impl Context {
         Ok(())
     }
 
-    /// Deletes settings that a former user of this name has left in the cluster: an earlier release has
-    /// removed it, or it left the configuration while all nodes were stopped.
+    /// Deletes settings that a former user of this name has left in the cluster. They remain if an
+    /// earlier release removed the user, or if the user was removed from the configuration while
+    /// all nodes were stopped.
     async fn forget_former_owner(&self, source: &Source, name: &str, realm: &str) {
         let running = self.running.load_full();
         let Some(registrar) = running.config.registrar.as_ref().filter(|r| r.knows_all_users())

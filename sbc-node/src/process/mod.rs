@@ -284,7 +284,7 @@ fn set_clocks(context: &Context) {
                   _: Instant,
                   _: &mut dyn sbc_core::media::Anchor| core.set_clock(clock),
         );
-        // If the queue is full, the next minute will do.
+        // If the queue is full, the next synchronisation makes up for this one.
         let _ = handle.command(Command::Job(job));
     }
 }

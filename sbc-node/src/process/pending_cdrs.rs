@@ -35,7 +35,8 @@ fn awaits_files(cdr: &Cdr) -> bool {
 }
 
 impl PendingCdrs {
-    /// Holds a CDR that lacks something. Returns a complete one, and any if too many wait.
+    /// Holds a CDR that awaits counters or files. Returns it instead if it is complete, or if too
+    /// many are waiting.
     pub(super) fn take(&mut self, cdr: Box<Cdr>, now: Instant) -> Option<Box<Cdr>> {
         let awaits_counters = cdr.media.iter().any(|stream| stream.kernel);
         let wait = match (awaits_files(&cdr), awaits_counters) {

@@ -15,7 +15,7 @@ use crate::node::Context;
 #[derive(Clone)]
 pub(super) struct Supervisor {
     socket: Option<Arc<(UnixDatagram, SocketAddr)>>,
-    /// The interval within which the supervisor expects a sign of life.
+    /// The interval within which the supervisor expects a watchdog notification.
     watchdog: Option<Duration>,
 }
 
@@ -67,7 +67,7 @@ impl Supervisor {
         self.notify(&format!("STOPPING=1\nSTATUS=waiting for calls\nEXTEND_TIMEOUT_USEC={usec}"));
     }
 
-    /// Sends a sign of life twice per interval, as long as every shard is running.
+    /// Notifies the watchdog twice per interval, as long as every shard is running.
     pub(super) async fn feed(self, context: Arc<Context>) {
         let Some(watchdog) = self.watchdog else { return };
         let mut ticks = tokio::time::interval(watchdog / 2);

@@ -32,7 +32,7 @@ struct File {
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Call {
     name: String,
-    /// The trunk that it comes from; that of the registrar for a phone.
+    /// The inbound trunk; for a phone, the registrar's trunk.
     from: String,
     /// User part of From, or a URI. A phone's user logs in.
     caller: String,
@@ -49,7 +49,8 @@ pub(crate) struct Call {
     /// Users whose phones are registered.
     #[serde(default)]
     registered: Vec<String>,
-    /// The call is made so many times, and the last one is compared. The others are still up then.
+    /// The number of times that the call is made. Only the last call is checked, while the others
+    /// are still up.
     #[serde(default = "once")]
     times: u32,
     /// The status with which each trunk answers. Default: 200.

@@ -85,7 +85,7 @@ struct Request {
     to: String,
     call_id: String,
     cseq: u32,
-    /// Further lines, each with its end.
+    /// Further header lines, each with its line ending.
     headers: String,
     body: String,
 }
@@ -443,7 +443,7 @@ impl<'c> Stage<'c> {
         self.call.method.as_deref().is_some_and(|m| m.eq_ignore_ascii_case(method.as_str()))
     }
 
-    /// The trunk to which a request goes, which is one of the registrar for a phone.
+    /// The trunk to which a request goes; for a phone, the registrar's trunk on that interface.
     fn trunk_at(&mut self, flow: &Flow) -> String {
         let routing = self.core.routing();
         let phones =
@@ -505,7 +505,7 @@ impl<'c> Stage<'c> {
         Target::new(transport, SocketAddr::new(address, port))
     }
 
-    /// The address of a name or phone: one of the networks for tests (RFC 2544, RFC 5180).
+    /// The address of a name or phone, taken from the benchmarking ranges (RFC 2544, RFC 5180).
     fn address_of(&mut self, name: &str, is_v4: bool) -> IpAddr {
         let next = u16::try_from(self.addresses.len() + 1).unwrap_or(u16::MAX);
         let [high, low] = next.to_be_bytes();
@@ -585,7 +585,7 @@ fn uri(text: &str, host: &str) -> String {
     }
 }
 
-/// The domain of a user: the one that it is named with, that of its tenant, or the first.
+/// The domain of a user: the one in its name, else its tenant's, else the first configured one.
 fn domain_of(config: &Config, user: &str) -> String {
     let Some(registrar) = &config.registrar else { return "localhost".to_owned() };
     let policy = &registrar.policy;

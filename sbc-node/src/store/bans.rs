@@ -227,8 +227,8 @@ mod tests {
         };
         let task = tokio::spawn(follow.run());
         let next = || applied.recv_timeout(Duration::from_secs(60)).expect("a change");
-        // One from `on_applied`, one from the start of `follow`: no change can be missed after
-        // that.
+        // `on_applied` and the start of `follow` each report all bans. No change can be missed
+        // after that.
         assert_eq!([next(), next()], [BanChange::All(vec![]), BanChange::All(vec![])]);
         let trusted = Err(BanRefused::Trusted(net("192.0.2.0/28")));
         assert_eq!(bans.propose_ban(net("192.0.2.7"), "flood", "pike", None), trusted);

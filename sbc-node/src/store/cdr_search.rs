@@ -26,7 +26,7 @@ const QUESTIONS_MAX: usize = 16;
 /// Takes the answers to one question: the result of each node.
 type Answers = mpsc::Sender<(NodeId, Option<Found>)>;
 
-/// This node's side of the search: the questions to others, and those of others.
+/// This node's side of the search: its queries to other nodes, and their queries to it.
 pub struct CdrSearch {
     handle: Handle,
     questions: mpsc::Sender<(NodeId, wire::CdrQuestion)>,

@@ -51,7 +51,7 @@ const LOOKUPS_MAX: usize = 8;
 const NO_QUORUM: Duration = Duration::from_millis(20);
 /// The number of attempts to delete a contact, [`BACKGROUND`] each.
 const DELETE_TRIES: u32 = 60;
-/// Pause before a delete is tried again that found too many commands waiting.
+/// The pause before retrying a delete that was refused as overloaded.
 const OVERLOADED: Duration = Duration::from_secs(1);
 
 /// Counters for metrics.
@@ -185,7 +185,8 @@ impl ClusterStore {
         self.media_floats.store(core.calls.anchor_media && floats, Ordering::Relaxed);
     }
 
-    /// Whether a response at an address of this node would answer a call on `node` without audio.
+    /// Whether a response received at a floating address of this node would establish a call on
+    /// `node` that has no audio.
     fn would_be_silent(&self, node: NodeId, flow: &Flow, data: &Bytes) -> bool {
         self.media_floats.load(Ordering::Relaxed)
             && self.holders.of(flow.local.ip()) == Some(Holder::Here)
@@ -388,7 +389,8 @@ impl Store for ClusterStore {
             if wait.is_none() {
                 return;
             }
-            // The end of the lease fails the write, before the shards learn that the addresses are gone.
+            // If the write failed because the lease ended, say so: the shards have not yet learnt
+            // that the addresses are gone.
             let result = if replicated || handle.lease_valid() {
                 Input::Stored { id, replicated }
             } else {
@@ -431,7 +433,7 @@ impl Store for ClusterStore {
                 let own = self.handle.id();
                 let there = self.handle.read(|tables| link::node(tables, *number));
                 match there.filter(|node| *node != own) {
-                    // The core hangs up on it, as on any 2xx without a call.
+                    // The core ends this dialog, as it does for any 2xx without a call.
                     Some(node) if self.would_be_silent(node, flow, data) => Forwarding::Local(None),
                     Some(node) => self.pass_on(node, flow, data),
                     // A response that was parked during a move follows its address.

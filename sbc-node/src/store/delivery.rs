@@ -111,11 +111,13 @@ impl Delivery {
         }
     }
 
-    /// Lets every shard close its connections at these addresses. Each drops a clone of `done` then.
+    /// Makes every shard close its connections at these addresses. Each shard drops its clone of
+    /// `done` when it has finished.
     pub fn disconnect(&self, addresses: &Arc<[IpAddr]>, done: &Sender<usize>) {
         for handle in &self.shards {
             let parcel = Parcel::Disconnect { addresses: addresses.clone(), done: done.clone() };
-            // With a full queue the connections stay until they time out, and are not chosen.
+            // If the queue is full, the connections stay open until they time out, but are not used
+            // for sending.
             let _ = handle.parcel(parcel);
             handle.wake();
         }

@@ -1,14 +1,14 @@
 //! Confirms to the cluster that this node has dropped the addresses that others need.
 //!
-//! The other nodes wait for the confirmation, and a proposal may be lost or arrive too late to be
-//! true. So a confirmation names the request it answers, and is repeated until the request is gone.
-//! This module only confirms; `takeover.rs` drops the addresses.
+//! The other nodes wait for the confirmation, and a proposal may be lost or be stale when it
+//! arrives. So a confirmation identifies the request that it answers, and is repeated until the
+//! request is gone. This module only confirms; `takeover.rs` drops the addresses.
 
 use std::collections::BTreeMap;
 
 use sbc_cluster::{Address, Handle, NodeId, NodeState};
 
-/// An address group in which the cluster asks for addresses back.
+/// The cluster's request to release addresses of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ReleaseRequest {
     pub(super) group: u32,
@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(confirmation.due(|_| true), None);
         confirmation.begin(3);
         assert_eq!((confirmation.due(|_| true), confirmation.due(|_| true)), (Some(3), Some(3)));
-        // The drain was taken back.
+        // The drain was cancelled.
         assert_eq!(confirmation.due(|drain| drain != 3), None);
         assert_eq!(confirmation.due(|_| true), None);
     }

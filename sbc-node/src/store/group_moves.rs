@@ -26,7 +26,7 @@ const SETTLE: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tenure {
     Held,
-    /// It holds the group, and a move or a drain asks for it.
+    /// This node holds the group, and a move or a drain requests its release.
     Asked,
     /// No node holds it, or this node has no lease.
     Vacant,
@@ -74,8 +74,8 @@ pub(super) struct GroupMoves {
 }
 
 impl GroupMoves {
-    /// `answer` is that of all shards to the last order that has one, once it is complete. `patience`
-    /// applies to groups that begin to leave now.
+    /// `answer` is the shards' combined answer to the last order that expects one, once all have
+    /// replied. `patience` applies to groups that begin to leave now.
     pub(super) fn handle(
         &mut self,
         now: Instant,

@@ -1,4 +1,4 @@
-//! The nodes that hold the floating addresses, for the shards, which ask for each datagram.
+//! The holders of the floating addresses. The shards look them up for each datagram.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use sbc_core::elsewhere::Elsewhere;
 pub enum Holder {
     Here,
     Other(NodeId),
-    /// It moves, or no node can hold it.
+    /// The address is moving, or no node can hold it.
     Nobody,
 }
 

@@ -90,10 +90,10 @@ impl ClusterItems {
         });
     }
 
-    /// Writes or deletes an item for somebody who waits for the result.
+    /// Writes or deletes an item and waits for the result.
     ///
     /// # Errors
-    /// The item was not written, or nobody knows: [`ItemError::Unanswered`].
+    /// The item was not written, or the result is unknown: [`ItemError::Unanswered`].
     pub async fn write(&self, command: Command) -> Result<(), ItemError> {
         let result = match self.handle.propose_within(command, BACKGROUND).await {
             Ok(committed) => match committed.outcome {
@@ -127,7 +127,7 @@ impl ClusterItems {
         sink: impl Fn(ItemChange) + Send + Sync + 'static,
     ) {
         let sink: Sink = Arc::new(sink);
-        // Registered first: a change that comes meanwhile is reported twice rather than never.
+        // Register the sink first, so that a concurrent change is reported twice rather than never.
         self.sinks().push((prefix, Arc::clone(&sink)));
         sink(ItemChange::All(self.list(prefix)));
     }

@@ -1,7 +1,8 @@
 //! Finds the owner of a message whose transaction has moved with its call.
 //!
-//! The branch of a response names the node that sent the request. After a move that node has no call
-//! for it, and the next one may not have adopted the call yet. Either would hang up on a 2xx.
+//! The Via branch of a response identifies the node that sent the request. After a move that node
+//! no longer has the call, and the new owner may not have adopted it yet. Either node would treat a
+//! 2xx as stray and hang up.
 
 use bytes::Bytes;
 use sbc_cluster::{Dialog, DialogKey, Handle, NodeId, Tables};

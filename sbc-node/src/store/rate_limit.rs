@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-/// The number per second divided by this is the most that may go at once.
+/// The burst size is the rate per second divided by this.
 const BURST_DIVISOR: u32 = 10;
 
 /// A rate limit with a small burst.

@@ -142,7 +142,8 @@ impl Registrants {
         }
     }
 
-    /// Reports to this node's routing the registrars at which other nodes have registered accounts.
+    /// Updates this node's routing with the accounts that other nodes have registered, and their
+    /// registrars.
     fn follow(&self, table: &Table, own: &[Name]) {
         let now_ms = unix_ms();
         for trunk in table.trunks() {

@@ -36,7 +36,8 @@ impl ShardGroups {
         ShardGroups { handle, delivery, groups, moves: GroupMoves::default(), answers: None }
     }
 
-    /// Takes the next steps. `drains` asks for all groups. Returns the addresses to take again.
+    /// Takes the next steps. With `drains`, all groups are to be released. Returns the addresses to
+    /// take again.
     pub(super) fn step(&mut self, drains: bool, patience: Duration) -> Vec<String> {
         let tenures = self.tenures(drains);
         let answer = self.answer();
@@ -51,7 +52,8 @@ impl ShardGroups {
                 Order::Lost(group) => self.notify(group, &GroupChange::Lost),
                 Order::Moved(group) => {
                     self.notify(group, &GroupChange::Moved { calls: self.calls_of_others(group) });
-                    // These were opened in the last moment, or the address left without a move.
+                    // Close connections that were opened at the last moment, or whose address left
+                    // without a move.
                     self.delivery.disconnect(&self.addresses(&[group]), &channel().0);
                 }
                 Order::HandOver(groups, round) => {

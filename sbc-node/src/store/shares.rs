@@ -65,8 +65,8 @@ struct Limit {
     /// The limit's key in the log, made by [`lookup`].
     key: u64,
     proposal: Arc<AtomicU8>,
-    /// An upper bound on use, until a proposal is committed: one that seemed lost may still be
-    /// applied.
+    /// An upper bound on use until a proposal is committed, because a proposal that seemed lost may
+    /// still be applied.
     cap: Option<u32>,
 }
 
@@ -273,11 +273,11 @@ mod tests {
         assert_eq!(settle(100, [0, 0, 0]), [16, 16, 16]);
         let busy = settle(100, [90, 0, 0]);
         assert!(busy[0] >= 92 && busy[1] >= 1 && busy[2] >= 1, "{busy:?}");
-        // All but one place for each idle node.
+        // The busy node gets all but one call for each idle node.
         let full = settle(100, [98, 0, 0]);
         assert!(full[0] >= 98, "{full:?}");
         assert_eq!(settle(100, [40, 40, 20]), [40, 40, 20]);
-        // More than allowed, after a takeover: counted, and no reserve.
+        // After a takeover the calls exceed the limit: all are counted, and no node gets a reserve.
         assert_eq!(settle(10, [9, 4, 0]), [9, 4, 0]);
         assert_eq!(settle(0, [0, 0, 0]), [0, 0, 0]);
     }

@@ -1,4 +1,4 @@
-//! Writes subscriptions to the replicated table of items, and finds that of a request.
+//! Writes subscriptions to the replicated table of items, and finds the subscription of a request.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -50,7 +50,7 @@ fn submit(
     handle.submit(command, WITHIN, move |result| {
         let count = match result.is_ok_and(|committed| committed.outcome.is_applied()) {
             true => &stats.subscriptions,
-            // Also while a member of an earlier release cannot read them.
+            // The write also fails while a member runs a release without items.
             false => {
                 failed();
                 &stats.subscriptions_failed
@@ -153,7 +153,7 @@ mod tests {
         };
         let value = encode(&record);
         assert_eq!(decode(&value), Ok(record));
-        // 900,000 of them, and what the table adds to each, fit into 1 GB.
+        // 900,000 such rows fit into 1 GB, including the table's overhead.
         assert!(value.len() < 700, "{}", value.len());
         assert!(matches!(decode(b"\x08\x09"), Err(RecordError::Version(9))));
     }

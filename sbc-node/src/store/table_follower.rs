@@ -58,7 +58,7 @@ struct LiveNodes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum UserScope {
     All,
-    /// Those with a contact that another run or node wrote.
+    /// Users with a contact that another run or node wrote.
     OfOthers,
 }
 
@@ -258,8 +258,8 @@ impl TableFollower {
         row.writer() == (self.handle.id(), self.handle.boot())
     }
 
-    /// Whether this node looks after a contact of a node that is gone: the node that holds the
-    /// address at which the contact registered does, or else a live node chosen by the hash of the
+    /// Whether this node inherits a contact of a node that is gone. The heir is the holder of the
+    /// address at which the contact registered, or else a live node chosen by the hash of the
     /// user's name.
     fn is_heir(&self, key: AorKey, local: IpAddr, live: &LiveNodes) -> bool {
         if let Some(holder) = live.holder(local) {

@@ -93,8 +93,8 @@ pub struct Takeover {
     groups: ShardGroups,
     /// Maximum age of the lease confirmation by which addresses are kept or taken.
     fresh: Duration,
-    /// The time at which addresses were last kept or first wanted, and the time at which the
-    /// confirmation used for that was requested.
+    /// `kept` is the time at which addresses were last refreshed or first wanted. `kept_by` is the
+    /// time at which the lease confirmation for that refresh was requested.
     kept: Instant,
     kept_by: Instant,
     /// Addresses that this node owns and will take at the next fresh confirmation.
@@ -273,7 +273,8 @@ impl Takeover {
         }
     }
 
-    /// Lets the shards know the address groups of this node, and hand over those that are asked for.
+    /// Informs the shards of this node's address groups, and hands over the groups whose release is
+    /// requested.
     async fn follow_groups(&mut self) {
         // Without a link, no exchange that is under way can end.
         let has_link = self.stats.link_lost.load(Ordering::Relaxed) == 0;
@@ -286,8 +287,8 @@ impl Takeover {
         self.held || !self.wanted.is_empty()
     }
 
-    /// Calls are adopted after the addresses are taken: thousands of adoptions keep every processor
-    /// busy, and no message can reach the calls before.
+    /// Calls are adopted only after the addresses are taken: thousands of adoptions keep every
+    /// processor busy, and no message can reach the calls without the addresses.
     fn may_adopt(&self) -> bool {
         self.wanted.is_empty() && !self.adoptions.is_empty()
     }
@@ -458,7 +459,7 @@ impl Takeover {
             if !self.handle.owns_address(&address) {
                 continue;
             }
-            // Also after an error: each refresh tries again.
+            // Set even if taking the address fails, so that each refresh tries again.
             self.held = true;
             match floating.take(&placed).await {
                 Ok(()) => self.took(&placed),
@@ -565,8 +566,8 @@ impl Takeover {
         self.adopt_until(Instant::now() + KEYS_WITHIN, key, mode);
     }
 
-    /// Tries again to open records whose key was missing. The calls that end then do so at the rate
-    /// of re-INVITEs.
+    /// Retries records whose key was missing. This is paced like re-INVITEs, because calls that are
+    /// still without a key at their deadline end.
     fn try_keyless(&mut self) {
         for _ in 0..self.keyless_rate.due(Instant::now(), self.keyless.len()) {
             let Some((until, key, mode)) = self.keyless.pop_front() else { return };
@@ -704,7 +705,8 @@ impl Takeover {
         self.draining = true;
         self.undrained = Some(drain);
         self.stats.stranded.store(false, Ordering::Relaxed);
-        // First, so that no call at an address that is about to move is refused.
+        // Do this before refusing new calls, so that no call at an address that is about to move is
+        // refused.
         self.follow_groups().await;
         self.delivery.broadcast(|| Input::Command(CoreCommand::Drain(true)));
         self.hand_over().await;
@@ -734,7 +736,7 @@ impl Takeover {
         }
     }
 
-    /// Whether a drain asks for all addresses: it has dropped them already, another node can take
+    /// Whether a drain releases all addresses now: they are dropped already, another node can take
     /// them, or no call needs them.
     fn hands_over(&self) -> bool {
         if !self.draining || self.state() != Some(NodeState::Draining) {

@@ -192,7 +192,8 @@ impl Task {
 /// and does not know its result.
 pub(super) fn writes_cdr(answer: &Result<Committed, ProposeError>, before: bool) -> Option<bool> {
     match answer {
-        // Without a row, the earlier delete may have found it: two CDRs are better than none.
+        // If no row was found, this node's earlier delete may have removed it: two CDRs are better
+        // than none.
         Ok(Committed { outcome: CommandResult::Done { changed }, .. }) => Some(*changed || before),
         Ok(Committed { outcome: CommandResult::Node(_) | CommandResult::Rejected(_), .. }) => {
             Some(false)
@@ -363,7 +364,7 @@ mod tests {
         let path = dir.path().join(FILE);
         let mut ends = Ends::open(path.clone()).expect("no file yet");
         ends.hold(ended(1));
-        // As a full disk leaves them: the second is cut behind a brace.
+        // Lines truncated by a full disk. The second one ends with a closing brace.
         for (id, half) in [(4, "{\"ca"), (6, "{\"legs\":[{\"a\":1}"), (8, "")] {
             append(&path, &format!("+{id:016x} {half}"));
             ends.file = None;

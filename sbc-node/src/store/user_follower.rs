@@ -46,8 +46,8 @@ impl Live {
         Live { nodes, holders }
     }
 
-    /// The node that looks after a user of a node that is gone: the one to which the user's phones now
-    /// send, or a live one chosen by the user's name.
+    /// The node that inherits a user from a node that is gone: the one to which the user's phones
+    /// now send, or a live one chosen by the user's name.
     fn heir(&self, aor: &str) -> Option<NodeId> {
         let nodes = if self.holders.is_empty() { &self.nodes } else { &self.holders };
         let count = u128::try_from(nodes.len()).ok().filter(|count| *count > 0)?;
@@ -99,7 +99,8 @@ impl UserFollower {
         }
     }
 
-    /// Gives a row to the shard that owns its user. `of_gone`: only if its node is gone.
+    /// Gives a row to the shard that owns its user. With `of_gone`, it does so only if the row's
+    /// writer is gone.
     fn give(&self, name: &ItemKey, value: &[u8], of_gone: bool) {
         let own = (self.handle.id(), self.handle.boot());
         let decoded = match user_rows::decode(value, &self.names) {
@@ -123,7 +124,7 @@ impl UserFollower {
         let aor = Arc::clone(&decoded.row.aor);
         let heir = writer == own.0 || live.heir(&aor) == Some(own.0);
         if gone && heir && matches!(decoded.row.value, Value::Calls(_)) {
-            // Nobody else deletes them. The shards keep the calls for a moment.
+            // No other node deletes this row. The shards keep its calls for a moment.
             self.items.delete(&name.0);
         }
         let written = Written { row: decoded.row, node: decoded.node, orphan: gone && heir, gone };

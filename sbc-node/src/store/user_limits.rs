@@ -65,8 +65,8 @@ struct User {
     pending: Option<Arc<PendingReservations>>,
     /// The number of requests at the front of `waiting` that the pending reservations answer.
     carried: usize,
-    /// An upper bound on use, until reservations are committed: one that seemed lost may still be
-    /// applied.
+    /// An upper bound on use until reservations are committed, because a reservation that seemed
+    /// lost may still be applied.
     cap: Option<Capacity>,
 }
 
@@ -149,7 +149,7 @@ impl UserLimits {
         unsettled.into_iter().chain(others).collect()
     }
 
-    /// Handles one user; false if the user needs no further look until something changes.
+    /// Handles one user; false if the user need not be checked again until something changes.
     fn look(
         &self,
         table: &Table,
@@ -241,7 +241,8 @@ impl UserLimits {
         let wanted = gates.need(place, limits, now_ns).wanted;
         if wanted == Capacity::default() {
             gates.assign(place, wanted);
-            // Look again: what the log still holds is given back once there is a majority.
+            // Check this user again: capacity still reserved in the log is given back once there is
+            // a majority.
             return self.held(place) != wanted;
         }
         gates.assign(place, even_part(limits, self.handle.read(sharers)));

@@ -63,8 +63,8 @@ impl Drop for Program {
     }
 }
 
-/// A node whose calls from the PBX an application decides about, and the addresses of the
-/// application and of the API.
+/// A node on which an application controls the calls from the PBX. Also returns the addresses of
+/// the application and of the API.
 fn controlled() -> (Node, SocketAddr, SocketAddr) {
     let (application, control) = (free_local(), free_local());
     let node = Node::start();
@@ -140,7 +140,7 @@ impl Events {
         )
         .unwrap();
         let mut answer = BufReader::new(stream);
-        // The stream follows all that happens after its head was sent.
+        // Once the response head has arrived, the stream misses no event.
         let mut line = String::new();
         while line != "\r\n" {
             line.clear();
@@ -174,14 +174,14 @@ fn a_reload_replaces_the_token_of_the_api() {
 #[test]
 fn applications_follow_and_change_live_calls() {
     let (node, _, control) = controlled();
-    // Nobody decides: the calls take their route.
+    // Without a controlling application, calls follow their route.
     node.edit(|text| text.replace("control = \"app\"\n", ""));
     assert_eq!(node.ctl("config reload").0, 0);
     assert_eq!(ask(control, "wrong", "GET /v1/calls", "").0, 401);
     let mut events = Events::after(control, "");
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     let Answered { .. } = caller.call_with(&callee, node.inside, "1");
-    // The call may be up before the stream has listed those that are.
+    // The stream first lists the calls that are up, and that may include this one.
     let answered =
         std::iter::repeat_with(|| events.next()).find(|event| event["kind"] != "call.up");
     let answered = answered.unwrap();

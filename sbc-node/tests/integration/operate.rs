@@ -123,7 +123,7 @@ fn a_node_runs_with_mistakes_that_check_and_reload_refuse() {
         let (code, out) = node.ctl(&format!("--output json {command}"));
         assert!(code == 1 && out.contains("is never reached"), "{command}: {out}");
     }
-    // An earlier release may have accepted the file.
+    // A restart still accepts the file, because an earlier release may have accepted it.
     let node = node.restarted();
     assert_eq!(node.json("config reload")["applied"], true);
     node.stop();

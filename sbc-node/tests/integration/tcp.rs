@@ -142,7 +142,7 @@ fn a_connection_on_which_a_phone_is_registered_may_be_silent() {
     }
     phone.write_all(options(1).as_bytes()).unwrap();
     read_until(&mut phone, "\r\n\r\n");
-    // Its time ends with the registration.
+    // A phone's connection is kept open only until its registration expires.
     let until = Instant::now();
     let mut other = connect(bench.local(Transport::Tcp));
     other.write_all(options(1).as_bytes()).unwrap();
@@ -352,7 +352,7 @@ fn all_shards_send_by_the_connection_of_a_registration_while_it_lasts() {
 
 #[test]
 fn rfc5626_4_4_1_the_connection_of_a_registration_is_kept_open() {
-    // Pings come after half of this time, if that is less than the usual one.
+    // Pings are sent after half the idle timeout, if that is shorter than their default interval.
     let bench =
         tcp(Settings { idle_timeout: Duration::from_secs(1), ..Settings::default() }).start();
     let (listener, address) = server();

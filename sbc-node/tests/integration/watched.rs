@@ -150,7 +150,7 @@ fn a_call_is_a_trace_and_a_ladder_of_hep_and_two_events() {
     laddered(|| datagram(&hep), &node, &cdr);
     let metrics = http_get(node.metrics, "/metrics");
     assert!(metrics.contains("sbc_tap_lost_messages_total{} 0.0"), "{metrics}");
-    // The time of set-up leads to a trace, in the only format that can say so.
+    // The set-up time has an exemplar with a trace id, which only OpenMetrics can carry.
     assert!(!metrics.contains("trace_id"), "{metrics}");
     let open = http_get_as(node.metrics, "/metrics", "application/openmetrics-text");
     eventually("the trace of an exemplar", || {
