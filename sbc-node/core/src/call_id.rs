@@ -1,4 +1,4 @@
-//! The name of a call.
+//! The cluster-wide id of a call.
 
 use std::fmt;
 use std::str::FromStr;
@@ -27,7 +27,7 @@ impl fmt::Display for CallId {
 impl FromStr for CallId {
     type Err = std::num::ParseIntError;
 
-    /// Reads what `Display` wrote: hexadecimal digits.
+    /// Parses the hexadecimal digits that `Display` writes.
     fn from_str(s: &str) -> Result<Self, Self::Err> {
         u64::from_str_radix(s, 16).map(CallId)
     }

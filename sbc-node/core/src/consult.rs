@@ -14,10 +14,10 @@ pub use crate::routing::Destination;
 use crate::rules::{Draft, Name, Part};
 use crate::sip::Message;
 
-/// A new call as services see it. It names only what the caller itself has sent.
+/// A new call as services see it. It is described only by data that the caller itself has sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// Names the call in every question about it, and once it exists.
+    /// Identifies the call in every question about it. The call keeps this id once it exists.
     pub id: CallId,
     pub trunk: Arc<str>,
     pub source: IpAddr,
@@ -38,7 +38,7 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Describes the names in an INVITE, without a user and without signatures.
+    /// Copies the parties from an INVITE. `user` and `identities` stay empty.
     pub(crate) fn of(id: CallId, trunk: Arc<str>, source: IpAddr, invite: &Message) -> Subject {
         let draft = Draft::of(invite);
         let part = |name: Name, part| Box::from(&*name.part(part, &draft));
@@ -63,13 +63,13 @@ impl Subject {
 /// A question about a new call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// Everything that is looked up for each call of its trunk.
+    /// Runs all look-ups that are configured for the calls of the trunk.
     Screen(Subject),
     /// Asks an application for the call's destination. The route is the one that would apply.
     Control { application: Arc<str>, subject: Subject, route: Arc<str> },
     /// A look-up of the script.
     LookUp(LookUp),
-    /// Not about a call: wake a phone.
+    /// Wakes a phone by a push notification. This question is not about a call.
     Push(Wake),
 }
 
@@ -85,7 +85,7 @@ impl Question {
     }
 }
 
-/// A look-up by the name that it has in the configuration.
+/// A look-up, identified by its name in the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LookUp {
     pub name: Box<str>,
@@ -116,7 +116,7 @@ pub enum Reply {
 pub struct Findings {
     /// The caller's name.
     pub caller_name: Option<Box<str>>,
-    /// The number that leads to the called number's carrier.
+    /// The routing number of a ported called number, which identifies its carrier.
     pub routing_number: Option<Box<str>>,
     /// The URI that ENUM gives for the number.
     pub uri: Option<Box<str>>,
@@ -131,7 +131,7 @@ pub struct Verified {
     pub verstat: &'static str,
     /// `A`, `B` or `C`, if the signature is valid.
     pub attestation: Option<char>,
-    /// The number that a valid signature is about, in its canonical form.
+    /// The caller's number in a valid PASSporT, in canonical form.
     pub caller: Option<Box<str>>,
     /// The refusal that the policy demands.
     pub refusal: Option<(u16, &'static str)>,
@@ -155,7 +155,7 @@ pub enum Decision {
 pub struct Consulting {
     /// Trunks whose calls are looked up before they are routed.
     pub screened: HashSet<Arc<str>>,
-    /// Those of them whose callers are verified.
+    /// The subset of `screened` whose callers are verified (STIR/SHAKEN).
     pub verified: HashSet<Arc<str>>,
 }
 

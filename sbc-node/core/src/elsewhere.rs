@@ -1,8 +1,8 @@
-//! The address groups that other nodes of the cluster hold at the moment. The process around the core
-//! says so, and all shards read it.
+//! The address groups that other nodes of the cluster currently hold. The edge sets them, and all
+//! shards read them.
 //!
-//! Packets to an address of such a group reach the other node. It passes signalling on to the node of
-//! the call, but not media. So a call needs media addresses of groups that are not elsewhere.
+//! Packets to an address of such a group reach the other node. That node forwards signalling to the
+//! node of the call, but not media. So a call must not use the media addresses of these groups.
 
 use arc_swap::ArcSwap;
 
@@ -24,7 +24,8 @@ impl Elsewhere {
         self.0.store(groups.into());
     }
 
-    /// Whether another node holds the group. Never for 0, which stands for addresses that do not float.
+    /// Whether another node holds the group. Always false for group 0, the addresses that do not
+    /// float.
     pub fn has(&self, group: u32) -> bool {
         group != 0 && self.0.load().contains(&group)
     }

@@ -65,8 +65,8 @@ impl HintKey {
         digest.finalize().iter().take(8).fold(0, |n, &byte| n << 8 | u64::from(byte))
     }
 
-    /// Writes a Call-ID of one side for the other, which must not read it: many contain an address.
-    /// Every node can [`HintKey::unveil`] it.
+    /// Hides the Call-ID of one leg for use on the other leg, because many Call-IDs contain an
+    /// address. Every node can [`HintKey::unveil`] it.
     pub fn veil(&self, text: &str) -> String {
         let seal = self.token(&format!("veil {text}"));
         let mut out = format!("{seal:016x}");

@@ -18,7 +18,8 @@ pub use media_types::{
 #[cfg(test)]
 pub(crate) mod contract;
 
-/// Names the media session of one call. Chosen by the core, unique per node for the call's life.
+/// Identifies the media session of one call. Chosen by the core, unique per node for the call's
+/// life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MediaId(pub u64);
 
@@ -145,7 +146,8 @@ pub trait Anchor {
         Ok(())
     }
 
-    /// Sets what the SDP says about one side of a stream; `relearn` starts a new learning window.
+    /// Sets the remote endpoint of one side of a stream, from its SDP. `relearn` starts a new
+    /// learning window.
     fn remote(
         &mut self,
         id: MediaId,

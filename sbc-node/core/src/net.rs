@@ -85,7 +85,7 @@ pub fn is_private(ip: IpAddr) -> bool {
     }
 }
 
-/// Names one connection of a stream transport; never reused during the life of the process.
+/// Identifies one connection of a stream transport; never reused during the life of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnId(pub u64);
 
@@ -114,8 +114,8 @@ pub struct Target {
     pub addr: SocketAddr,
     /// Set by the edge, only for secured transports. The core passes it on unread.
     pub domain: DomainId,
-    /// Our address from which the peer expects requests: where it registered or called. Its NAT lets in
-    /// nothing from elsewhere. `None` if the peer does not expect any.
+    /// Our address from which the peer expects requests: the one at which it registered or called.
+    /// Its NAT drops packets from any other. `None` if the peer expects no particular address.
     pub local: Option<SocketAddr>,
 }
 
@@ -125,7 +125,7 @@ impl Target {
         Target { transport, addr, domain: DomainId::default(), local: None }
     }
 
-    /// The far end of a flow, which expects requests from our end of it.
+    /// The target at the remote end of a flow. It expects requests from the flow's local address.
     pub fn of_flow(flow: &Flow) -> Target {
         Target { local: Some(flow.local), ..Target::new(flow.transport, flow.remote) }
     }
@@ -150,7 +150,8 @@ pub struct Transmit {
     pub token: Option<SendToken>,
 }
 
-/// Names a transmission, so that [`Input::SendFailed`](crate::contract::Input::SendFailed) can refer to it.
+/// Identifies a transmission, so that [`Input::SendFailed`](crate::contract::Input::SendFailed) can
+/// refer to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SendToken(pub u64);
 
@@ -167,7 +168,7 @@ pub enum SendError {
     Full,
     /// Larger than the transport can carry (EMSGSIZE).
     TooLarge,
-    /// The peer was reached, but not by TLS.
+    /// The peer was reached, but the connection could not be secured by TLS.
     Tls(TlsFault),
 }
 
@@ -303,7 +304,7 @@ pub struct Interface {
     pub media: bool,
     /// The address groups of its media addresses, 0 for those that do not float.
     pub media_groups: Vec<u32>,
-    /// The groups of other nodes. All interfaces share it.
+    /// The address groups that other nodes hold. All interfaces share this set.
     pub elsewhere: Arc<Elsewhere>,
     /// Whether the media side sends connectivity checks itself (full ICE).
     pub full_ice: bool,
@@ -320,9 +321,10 @@ impl Interface {
         self.listeners.iter().filter(fits)
     }
 
-    /// The listener to send from, among those with the transport and address family of `target`: the
-    /// one from which the peer expects requests, or else the first one whose address is not at another
-    /// node. If the peer knows another node or transport, its port decides, then its address.
+    /// The listener to send from, among those with the transport and address family of `target`:
+    /// the one from which the peer expects requests, or else the first one whose address no other
+    /// node holds. If the expected address belongs to another node or transport, a listener with
+    /// the same port is preferred, then one with the same IP address.
     pub fn listener_for(&self, target: &Target) -> Option<&Listener> {
         let mut fitting = self.fitting(target);
         match target.local {
@@ -336,8 +338,8 @@ impl Interface {
         }
     }
 
-    /// The target as a call of an address group reaches it: from an address of this group, if there is
-    /// one and the peer expects no other.
+    /// Sets the source address of the target to an address of this group, if there is one and the
+    /// peer expects no other.
     pub fn from_group(&self, target: Target, group: u32) -> Target {
         if group == 0 || target.local.is_some() {
             return target;
@@ -346,14 +348,15 @@ impl Interface {
         Target { local: near.map(|l| l.local), ..target }
     }
 
-    /// The target of a call to a trunk that we register with: from the first address, which is the
-    /// registered one.
+    /// Sets the source address for a call to a trunk that we register with: the first address,
+    /// which is the registered one.
     pub fn from_first(&self, target: Target) -> Target {
         let first = self.fitting(&target).next().filter(|l| l.group != 0).map(|l| l.local);
         Target { local: target.local.or(first), ..target }
     }
 
-    /// The target as a connection reaches it, which can only begin at an address of this node.
+    /// Clears the source address of the target if another node holds it: a connection can only be
+    /// opened from an address of this node.
     pub fn from_here(&self, target: Target) -> Target {
         Target { local: target.local.filter(|local| self.is_here(local.ip())), ..target }
     }
@@ -364,8 +367,8 @@ impl Interface {
             || !self.listeners.iter().any(|l| l.local.ip() == local && self.elsewhere.has(l.group))
     }
 
-    /// The group of the media address for a call of an address group: the same group, else 0 for an
-    /// address that does not float, else the first one, as in
+    /// The group of the media address for a call of address group `group`. In order of preference:
+    /// the same group, 0 (an address that does not float), or the first group. See
     /// [`SideSpec::group`](crate::media::SideSpec::group).
     pub fn media_group(&self, group: u32) -> u32 {
         let groups = &self.media_groups;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::sip::{is_token_byte, percent_decode};
 
-/// Stands for a secret in a text that need not keep its length.
+/// The placeholder for a secret in a text that need not keep its length.
 pub const SECRET: &str = "<secret>";
 
 /// Proofs of a password (RFC 7616 §3.4, §3.5). They allow guessing the password offline.
@@ -73,7 +73,7 @@ pub fn url(url: &str) -> String {
     };
     let (scheme, rest) = url.split_at(start);
     let (authority, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-    // People write `/`, `?` and `#` in a password without escapes. Then its end is not certain.
+    // People write `/`, `?` and `#` in a password unescaped, so the end of the password is unknown.
     if tail.contains('@') && !is_host_and_port(authority) {
         return format!("{scheme}{SECRET}");
     }
@@ -170,7 +170,7 @@ fn uri_passwords(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// Splits at the last colon, if the rest can stand inside a URI and has none of `excluded`.
+/// Splits at the last colon, if the rest is allowed inside a URI and has none of `excluded`.
 fn split_at_colon<'a>(text: &'a [u8], excluded: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     let is_end = |byte: &u8| {
         byte.is_ascii_whitespace() || b":@<>\"".contains(byte) || excluded.contains(byte)
@@ -260,7 +260,7 @@ fn shown_bytes(line: &[u8], rest: &[u8]) -> Option<usize> {
         (b"k" | b"K", b'=') => Some(value_at),
         (b"a" | b"A", b'=') => Some(value_at + shown_of_attribute(value)?),
         (_, b':') if is_secret_header(name) => {
-            // The other parameters of a digest explain a failed authentication.
+            // The other parameters of a digest stay: they help to explain a failed authentication.
             let credential = rest.get(value_at..)?.trim_ascii_start();
             let is_digest = starts_with(credential, "digest")
                 && credential.get("digest".len()).is_some_and(u8::is_ascii_whitespace);
@@ -271,7 +271,8 @@ fn shown_bytes(line: &[u8], rest: &[u8]) -> Option<usize> {
 }
 
 fn shown_of_attribute(attribute: &[u8]) -> Option<usize> {
-    // The suite before the key says which one was agreed on. Keys also stand in `a=acap` (RFC 5939).
+    // The suite before the key stays, to show which one was negotiated. Keys also occur in `a=acap`
+    // (RFC 5939).
     let mut colons = memchr::memchr_iter(b':', attribute);
     let is_inline = |at: &usize| ends_with(attribute.split_at(*at).0.trim_ascii_end(), "inline");
     if let Some(colon) = colons.find(is_inline) {

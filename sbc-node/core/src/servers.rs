@@ -23,13 +23,13 @@ use crate::net::{Destination, InterfaceId, Target, Transport};
 
 /// Maximum number of servers in trouble that are remembered. Further ones count as open.
 const SERVERS_MAX: usize = 4_096;
-/// The time for which a server stays behind the others after its first silence. Each further one
+/// The time for which a server is tried last after it first fails to answer. Each further failure
 /// doubles it.
 const SILENT_FOR: Duration = Duration::from_secs(30);
 const SILENT_FOR_MAX: Duration = Duration::from_secs(600);
-/// The time for which one call may try a server again before the next call does.
+/// The time for which one call may try a silent server again, before another call may.
 const RETRY_TIME: Duration = Duration::from_secs(10);
-/// The time for which an address that accepts no connections gets large requests by UDP at once.
+/// The time for which large requests go straight by UDP to an address that accepts no connections.
 const NO_STREAM_FOR: Duration = Duration::from_secs(600);
 
 /// One server, as seen from an interface.
@@ -120,9 +120,9 @@ impl Servers {
         self.read().get(server).map_or(Availability::Open, |trouble| trouble.availability(now))
     }
 
-    /// Orders the servers that a name resolved to for one request: `registered`, where we are
-    /// registered, then the others, then the silent ones. Closed ones are left out. The request may
-    /// be the one that finds out whether a silent server is back.
+    /// Orders the servers that a name resolved to for one request: first `registered`, the server
+    /// that we are registered with, then the other open ones, then the silent ones. Closed ones are
+    /// left out. This request may become the trial of whether a silent server is back.
     pub fn arrange(
         &self,
         now: Instant,
@@ -157,7 +157,7 @@ impl Servers {
         }
         self.change(now, server, |trouble| {
             let times = match trouble.silence {
-                // Calls that began together fail together.
+                // Calls that began together fail together, which counts as one failure.
                 Some(silence) if now < silence.until && !silence.retried => return,
                 Some(silence) => silence.times.saturating_add(1),
                 None => 1,
@@ -167,8 +167,8 @@ impl Servers {
         });
     }
 
-    /// Probes find a server dead. It stays behind the others until `until`, when the next probe has
-    /// ended.
+    /// Notes that probes found a server dead. It is tried last until `until`, the end of the next
+    /// probe.
     pub fn note_dead(&self, now: Instant, server: Server, until: Instant) {
         self.change(now, server, |trouble| {
             let before = trouble.silence.filter(|silence| silence.until > until);

@@ -1,6 +1,6 @@
-//! Signed callers (STIR/SHAKEN): the statements about the caller of an INVITE that we send.
+//! STIR/SHAKEN signing: the claims about the caller of an INVITE that we send.
 //!
-//! The edge holds the key and writes the PASSporT (RFC 8225), and it verifies those of others
+//! The edge holds the key and writes the PASSporT (RFC 8225). It also verifies received PASSporTs
 //! before the core routes their calls (`consult.rs`).
 
 use std::fmt;
@@ -46,12 +46,12 @@ pub trait Signer: Send + Sync + fmt::Debug {
     /// `None` if signing fails, which is logged and counted.
     fn sign(&self, unix_s: u64, statement: &Statement<'_>) -> Option<String>;
 
-    /// The call as the signatures of others describe it together, without a check; `None` if none
-    /// of them is about the caller.
+    /// The call as the received PASSporTs describe it together, without verifying them; `None` if
+    /// none of them is about the caller.
     fn traced(&self, identities: &[&str]) -> Option<Traced>;
 }
 
-/// A call as signatures describe it. Numbers are canonical.
+/// A call as its PASSporTs describe it. Numbers are canonical.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Traced {
     pub caller: String,
@@ -68,9 +68,9 @@ pub fn canonical(user: &str) -> Option<String> {
     (!number.is_empty() && number.chars().all(is_number)).then_some(number)
 }
 
-/// The global form of a number that a trunk sees as `shown` (RFC 8224 §8.3): without the prefix that the
-/// trunk wants, and with the country code that it leaves out. `known` are forms in which the SBC knows the
-/// number, or other numbers, which do not count.
+/// The global form (RFC 8224 §8.3) of a number that a trunk sees as `shown`: without the trunk's
+/// prefix, and with the country code if the trunk omits it. `known` are the candidates for that
+/// form; those that are other numbers are ignored.
 pub fn global<'a>(shown: &str, known: impl Iterator<Item = &'a str> + Clone) -> Option<String> {
     let seen = canonical(shown)?;
     let fits = |number: &String| is_form_of(&seen, shown.starts_with('+'), number);
@@ -83,9 +83,10 @@ pub fn global<'a>(shown: &str, known: impl Iterator<Item = &'a str> + Clone) -> 
     Some(longer.find(fits).unwrap_or(seen))
 }
 
-/// Whether `seen` is another form of a global number: with something before it, or in its national form.
+/// Whether `seen` is another form of a global number: the number with a prefix, or its national
+/// form.
 fn is_form_of(seen: &str, is_global: bool, number: &str) -> bool {
-    /// Fewer digits belong to many numbers.
+    /// A match of fewer digits would fit many numbers.
     const SAME_MIN: usize = 6;
     if number.len() < SAME_MIN {
         return seen == number;

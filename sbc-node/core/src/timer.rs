@@ -18,8 +18,8 @@ const NIL: u32 = u32::MAX;
 /// Largest difference in ticks that the levels can represent: 2^48 ms, 8,900 years.
 const HORIZON: u64 = (1 << 48) - 1;
 
-/// Names one armed timer. It becomes invalid when the timer fires or is cancelled: the entry may be
-/// reused, but with another generation.
+/// Identifies one armed timer. It becomes invalid when the timer fires or is cancelled: the entry
+/// may be reused, but with another generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TimerKey {
     index: u32,
@@ -52,8 +52,8 @@ const EMPTY: List = List { head: NIL, tail: NIL };
 #[derive(Debug)]
 pub struct TimerWheel<T> {
     epoch: Instant,
-    /// The last time converted, and its distance from the epoch. A shard asks several times for the
-    /// same one.
+    /// A cache of the last instant that was converted, and its distance from the epoch. A shard
+    /// often converts the same instant several times.
     clock: (Instant, Duration),
     /// The time of the last [`pop`](Self::pop).
     popped: Instant,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 /// A user of the registrar, by its address of record `name@domain`. With tenants, the domain is the
 /// user's tenant.
 ///
-/// It is set where a sender is authenticated or a callee is looked up, and travels with the leg.
-/// Headers do not take its place: From may be anonymous, and To is written for the peer.
+/// It is set where a sender is authenticated or a callee is looked up, and stays with the leg.
+/// Headers cannot replace it: From may be anonymous, and To is written for the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct UserId(Arc<str>);
 

@@ -11,13 +11,13 @@ pub struct Zone(tz::TimeZone);
 #[error("no time zone: {0}")]
 pub struct NoZone(String);
 
-/// No time zone is further from UTC.
+/// The largest offset of any time zone from UTC.
 const OFFSET_MAX_S: i32 = 14 * 3_600;
 
 /// Year, month, day, hour, minute and second in UTC.
 pub(crate) fn utc(unix_ms: u64) -> [i32; 6] {
     let seconds = i64::try_from(unix_ms / 1_000).unwrap_or(0);
-    // No clock shows a year beyond what the type holds.
+    // This fails only for years that no real clock shows.
     let Ok(at) = tz::UtcDateTime::from_timespec(seconds, 0) else { return [1970, 1, 1, 0, 0, 0] };
     let [month, day, hour, minute, second] =
         [at.month(), at.month_day(), at.hour(), at.minute(), at.second()].map(i32::from);

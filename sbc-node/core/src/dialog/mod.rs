@@ -54,8 +54,8 @@ pub struct Path<'a> {
 }
 
 impl Dialog {
-    /// Checks and stores the CSeq of a request from the peer (RFC 3261 §12.2.2). Not for ACK and
-    /// CANCEL, which carry the number of their INVITE.
+    /// Checks and stores the CSeq of a request from the peer (RFC 3261 §12.2.2). Do not call it for
+    /// ACK and CANCEL, which carry the CSeq number of their INVITE.
     pub fn take_remote_seq(&mut self, got: u32) -> Result<(), OutOfOrder> {
         take_remote_seq(&mut self.remote_seq, got)
     }

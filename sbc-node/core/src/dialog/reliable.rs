@@ -76,7 +76,8 @@ impl Outgoing {
 pub enum Incoming {
     /// The next in order: process it and send PRACK.
     Next,
-    /// A repetition, or out of order: drop it; the peer repeats it (RFC 3262 §4).
+    /// A retransmission, or out of order: drop it. The peer retransmits a response that gets no
+    /// PRACK (RFC 3262 §4).
     Drop,
 }
 

@@ -34,17 +34,18 @@ pub struct Answerer {
     /// The algorithm of the challenge; MD5 if it names none.
     algorithm: Algorithm,
     qop: Option<Qop>,
-    /// The first cnonce, if the algorithm is one of a session: its HA1 holds for the life of the
-    /// nonce (RFC 7616 §3.4.2). Every request repeats it, because some peers compute the HA1 again.
+    /// The first cnonce of a `-sess` algorithm, whose HA1 is valid for the life of the nonce (RFC
+    /// 7616 §3.4.2). Every request repeats this cnonce, because some peers compute the HA1 again.
     session: Option<String>,
     count: u32,
     stale: bool,
 }
 
 impl Answerer {
-    /// Chooses the strongest supported challenge for the account's realm, so that nobody on the way
-    /// can obtain a weaker digest by reordering the challenges (RFC 8760 §2.4 leaves the choice to
-    /// policy). Among equals the first one counts. `values` are the values of one header name.
+    /// Chooses the strongest supported challenge for the account's realm, so that nobody on the
+    /// path can obtain a weaker digest by reordering the challenges (RFC 8760 §2.4 leaves the
+    /// choice to policy). Of equally strong ones, the first is chosen. `values` are the values of
+    /// one header name.
     ///
     /// # Errors
     /// [`AnswerError`].

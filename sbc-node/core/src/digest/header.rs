@@ -89,7 +89,7 @@ impl Name {
 
 const SCHEME: &str = "Digest";
 
-/// Most other parameters accepted; real peers send a few at most.
+/// Maximum number of other parameters; real peers send a few at most.
 const OTHERS_MAX: usize = 32;
 
 /// The parameters of a Digest value. Quotes are removed but escapes are kept, because hashes cover
@@ -288,7 +288,7 @@ impl<'a> Credentials<'a> {
 }
 
 impl fmt::Debug for Credentials<'_> {
-    /// Without the response: it lets a password be guessed off line.
+    /// Omits the response, from which a password could be guessed offline.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Credentials")
             .field("realm", &self.realm)

@@ -42,7 +42,7 @@ pub struct Server {
     register_ha2: Vec<(Algorithm, Hex)>,
 }
 
-/// Credentials that were found right.
+/// Credentials that were verified as correct.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verified<'a> {
     pub username: &'a str,
@@ -126,8 +126,8 @@ impl Server {
         Hex::new(&nonce)
     }
 
-    /// The credentials, if it is worth asking another system about their user: they are for this
-    /// realm and request, and their nonce is ours and fresh.
+    /// The credentials, if they justify a lookup of their user in an external system: they are for
+    /// this realm and request, and their nonce is ours and fresh.
     pub fn plausible<'a>(&self, request: &Presented<'a>, now_s: u64) -> Option<Credentials<'a>> {
         let c = self.for_this_realm(request).filter(|c| self.algorithms.contains(&c.algorithm))?;
         let made_s = self.nonce_time(c.nonce, request.source)?;
@@ -145,7 +145,7 @@ impl Server {
         &self.realm
     }
 
-    /// Credentials that another system found right.
+    /// Wraps credentials that an external system has verified.
     pub fn checked<'a>(c: &Credentials<'a>) -> Verified<'a> {
         Verified { username: c.username, nonce: c.nonce, count: c.count() }
     }
@@ -189,7 +189,7 @@ impl Server {
         if !same_hex(expected.as_bytes(), c.response.as_bytes()) || known.is_none() {
             return Err(Denied::WrongPassword);
         }
-        // A nonce from further ahead than clocks differ counts as expired.
+        // Clocks of nodes differ, so a nonce may lie in the future, by at most its lifetime.
         if now_s.abs_diff(made_s) > self.nonce_ttl_s {
             return Err(Denied::Stale);
         }
@@ -252,7 +252,7 @@ fn bytes_of(nonce: &str) -> Option<[u8; NONCE_BYTES]> {
     Some(bytes)
 }
 
-/// Proves the nonces of one realm: a keyed hash of time, salt and source.
+/// Authenticates the nonces of one realm: a keyed hash of time, salt and source.
 ///
 /// SipHash-2-4 with 128 bits of output is designed to authenticate short messages. A forged nonce
 /// would gain little, because a response to it still needs the password.
@@ -293,7 +293,7 @@ pub struct Presented<'a> {
     pub method: &'a str,
     pub request_uri: &'a str,
     pub body: &'a [u8],
-    /// As given to [`Server::challenge`].
+    /// The source address that was given to [`Server::challenge`].
     pub source: Option<IpAddr>,
 }
 

@@ -171,7 +171,7 @@ fn invalid_credentials_are_refused() {
             1000,
             Denied::ForeignNonce,
         ),
-        // In another spelling it would count as a nonce that was never used.
+        // In another spelling, the nonce would be taken for one that was never used.
         (
             &server,
             good.replace(&nonce, &nonce.to_ascii_uppercase()),

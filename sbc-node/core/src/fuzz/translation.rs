@@ -26,7 +26,8 @@ use crate::sip::{self, HeaderName, Limits, Message};
 #[derive(Default)]
 pub struct Ports {
     last: u16,
-    /// Address of each network; others have one of their own for each side of a call.
+    /// The media address for each `SideSpec`. Unlisted ones get a fixed address for each side of
+    /// the call.
     pub addresses: Vec<(SideSpec, IpAddr)>,
 }
 
@@ -167,7 +168,8 @@ struct Call {
 }
 
 impl Call {
-    /// Passes a message from one of the peers. Returns what is sent.
+    /// Feeds the core a message from one of the peers, and returns the messages that the core
+    /// sends.
     fn feed(&mut self, from: usize, data: Vec<u8>) -> Vec<Message> {
         let flow = Flow {
             interface: InterfaceId(if from == 0 { 0 } else { 1 }),
@@ -223,7 +225,7 @@ fn answer(invite: &Message, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-/// An SDP that we wrote for a peer with this setting.
+/// Checks an SDP that we wrote for a peer with this setting.
 fn is_fit_for(setting: Option<MediaSecurity>, body: &Bytes, writer: &[u8]) {
     let sdp = Sdp::parse(body).expect("the SBC's SDP parses");
     let text = String::from_utf8_lossy(body);

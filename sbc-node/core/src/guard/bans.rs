@@ -54,14 +54,14 @@ pub struct Ban {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BanEvent {
     Added(Ban),
-    /// `shared`: the cluster lifted it, or this node alone gave it up. It is not proposed to the
-    /// cluster.
+    /// `shared`: the cluster lifted the ban, or only this node dropped it. Such a removal is not
+    /// proposed to the cluster.
     Removed {
         net: Cidr,
         expired: bool,
         shared: bool,
     },
-    /// Too many changes waited. The reader has to start again from the whole list.
+    /// The queue of events overflowed. The reader has to start again from the whole list.
     Lost,
 }
 
@@ -109,9 +109,9 @@ impl Bans {
         self.allow.find(addr).is_some()
     }
 
-    /// Adds a ban. It replaces one of the same network, unless an automatic ban would end
-    /// sooner than the old one. If the table is full, this node gives up the ban that ends soonest,
-    /// but never one without an end.
+    /// Adds a ban. It replaces a ban of the same network, unless the new one is automatic and would
+    /// end sooner. If the table is full, this node evicts the ban that ends soonest, but never a
+    /// permanent one.
     pub fn add(&mut self, ban: Ban) -> Result<(), BanError> {
         if let Some(net) = self.allowed(&ban.net) {
             return Err(BanError::Allowed(net));
@@ -164,7 +164,7 @@ impl Bans {
         if over || self.is_allowed(addr) { None } else { Some(ban) }
     }
 
-    /// Removes bans that have ended, at most `max`. If more have, the deadline stays in the past.
+    /// Removes at most `max` expired bans. If more have expired, the deadline stays in the past.
     pub fn expire(&mut self, now: Instant, max: usize) {
         for _ in 0..max {
             let Some(&(until, net)) = self.ends.first().filter(|(until, _)| *until <= now) else {
@@ -226,7 +226,7 @@ impl Bans {
     }
 }
 
-/// Removes one end, if there is one.
+/// Removes the expiry entry of a ban, if it has one.
 trait RetainOne {
     fn retain_one(&mut self, until: Option<Instant>, net: Cidr);
 }

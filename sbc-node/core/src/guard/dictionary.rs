@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use hashbrown::{DefaultHashBuilder, HashMap};
 use smallvec::SmallVec;
 
-/// The limits at which a source counts as a guesser.
+/// The limits at which a source is taken for a dictionary attack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DictionaryConfig {
     /// Failed authentications in a period.
@@ -19,7 +19,7 @@ pub struct DictionaryConfig {
     /// Different users that do not exist in a period; at most 64.
     pub users: u8,
     pub period: Duration,
-    /// Most sources held.
+    /// Maximum number of sources in the table.
     pub max_sources: usize,
 }
 

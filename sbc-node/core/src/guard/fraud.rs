@@ -109,8 +109,8 @@ struct Usage {
 pub struct Fraud {
     profiles: Vec<FraudProfile>,
     usage: HashMap<(usize, u64), Usage>,
-    /// Counted calls in progress by profile, user and number. Others were not counted (they began
-    /// outside the hours, or before a reload), so their end does not count either.
+    /// The counted calls in progress, by profile, user and number. The end of any other call (it
+    /// began outside the hours, or before a reload) is ignored.
     calls: HashMap<(usize, u64, u64), u32>,
     hasher: DefaultHashBuilder,
     max: usize,
@@ -213,7 +213,7 @@ impl Fraud {
         if self.usage.len() < self.max || self.usage.contains_key(&key) {
             return true;
         }
-        // Every new call waits for the search.
+        // The search blocks every new call, so it runs only at intervals.
         if self.searched.is_none_or(|at| now >= at + SEARCH_EVERY) {
             self.searched = Some(now);
             self.usage

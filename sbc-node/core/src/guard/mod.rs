@@ -200,9 +200,9 @@ impl std::fmt::Debug for Guard {
 /// keeps a useful size.
 const STRIPES: usize = 64;
 const NODES_PER_STRIPE: usize = 256;
-/// Bans changed under one hold of the lock.
+/// Maximum number of bans changed while the lock is held once.
 const CHUNK: usize = 256;
-/// Most pairs of fraud profile and user that are watched.
+/// Maximum number of watched pairs of profile and user.
 const FRAUD_USERS: usize = 100_000;
 
 impl Guard {
@@ -261,9 +261,9 @@ impl Guard {
         self.change(|front| front.configure(config));
     }
 
-    /// Sets the function to call when [`Guard::poll`] has something. Only the first call counts.
+    /// Sets the function to call when [`Guard::poll`] has an event. Later calls are ignored.
     pub fn on_change(&self, notify: Notify) {
-        // There is one keeper of the bans, so a second function is never needed.
+        // Only one task reads the ban events, so a second function is never needed.
         let _ = self.notify.set(notify);
     }
 
@@ -313,7 +313,7 @@ impl Guard {
                     Origin { source, transport: flow.transport, trusted, country: &country };
                 match list.and_then(|l| l.before_parsing(&origin)) {
                     Some(Access::Drop) => Verdict::Drop(Reason::Access),
-                    // A request must be parsed before it can be answered.
+                    // `Reject` has to wait: a request must be parsed before it can be answered.
                     Some(Access::Allow | Access::Reject) | None => {
                         if front.config.pike_mode != PikeMode::All || trusted || known() {
                             return Verdict::Pass;
@@ -363,8 +363,8 @@ impl Guard {
         self.rates().nodes()
     }
 
-    /// Whether [`Guard::request`] will look at names, user agent and the like. They are taken from
-    /// the message only then.
+    /// Whether [`Guard::request`] needs the addresses, User-Agent and similar fields. The caller
+    /// extracts them from the message only then.
     pub fn reads(&self, facts: &RequestFacts<'_>) -> bool {
         if facts.in_dialog || facts.emergency {
             return false;
@@ -377,7 +377,7 @@ impl Guard {
         scans || self.rates().any()
     }
 
-    /// After parsing, for every request that is not a retransmission.
+    /// The decision after parsing, for every request that is not a retransmission.
     pub fn request(&self, now: Instant, facts: &RequestFacts<'_>) -> Verdict {
         let verdict = self.decide_request(now, facts);
         self.counts.count(&verdict);
@@ -465,7 +465,7 @@ impl Guard {
     }
 
     /// Counts a new call of `user` (a trunk's name or an address of record) to `number`, and
-    /// returns what the fraud profiles find. It is counted whatever they find, until
+    /// returns the finding of the fraud profiles. Whatever the finding, the call is counted until
     /// [`Guard::call_ended`].
     pub fn call_started(
         &self,
@@ -606,7 +606,8 @@ impl Guard {
         self.front().is_trusted(source)
     }
 
-    /// Changes `front`, updates the number of bans, and notifies the keeper if there are events.
+    /// Changes `front`, updates the number of bans, and notifies the reader of ban events if there
+    /// are any.
     fn change<T>(&self, f: impl FnOnce(&mut Front) -> T) -> T {
         let (result, has_event) = {
             let mut front = self.front.write().unwrap_or_else(PoisonError::into_inner);
@@ -674,7 +675,7 @@ impl Guard {
         let ban =
             Ban { net, reason, by: by.into(), until: now.checked_add(ban_for), shared: false };
         if let Err(error) = self.ban(ban) {
-            // The rule that found the source drops it all the same.
+            // Even without a ban, the rule that detected the source drops its traffic.
             tracing::debug!(%net, %error, "no ban");
         }
     }

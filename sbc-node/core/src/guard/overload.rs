@@ -1,10 +1,10 @@
 //! Overload control: sheds work when the node cannot keep up.
 //!
-//! Load is the worse of queue delay and CPU, each measured against its own span from 0 (well) to 1
-//! (too much), and smoothed. New INVITEs are shed first. REGISTER is shed later, by random early
-//! drop. Requests inside dialogs and emergency calls are never shed. Retry-After grows with the
-//! load, and is spread so that callers do not all return together (the idea is that of RFC 7339;
-//! its feedback is not supported).
+//! Load is the worse of queue delay and CPU use, smoothed. Each is scaled between its thresholds,
+//! from 0 (normal) to 1 (fully overloaded). New INVITEs are shed first. REGISTER is shed later, by
+//! random early drop. Requests inside dialogs and emergency calls are never shed. Retry-After grows
+//! with the load, and is spread so that callers do not all return together (the idea is that of RFC
+//! 7339; its feedback is not supported).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,10 +18,10 @@ pub struct OverloadConfig {
     pub delay_low: Duration,
     /// Queue delay at which no new call is taken.
     pub delay_high: Duration,
-    /// Share of the cores, 0 to 1.
+    /// CPU use at which shedding begins, as a share of the cores (0 to 1).
     pub cpu_low: f64,
     pub cpu_high: f64,
-    /// Retry-After at full load; a tenth of it at the beginning.
+    /// Retry-After at full load. It is a tenth of this when shedding begins.
     pub retry_after_max: Duration,
 }
 
@@ -42,12 +42,12 @@ impl Default for OverloadConfig {
 pub enum Work {
     /// An INVITE outside a dialog.
     NewCall,
-    /// An INVITE outside a dialog, from a trunk. It is shed later than those of others.
+    /// An INVITE outside a dialog, from a trunk. It is shed later than other INVITEs.
     TrunkCall,
     /// REGISTER, and other requests outside dialogs.
     Register,
-    /// SUBSCRIBE and PUBLISH outside a dialog. Phones repeat them by themselves, so they make way for
-    /// calls.
+    /// SUBSCRIBE and PUBLISH outside a dialog. Phones retry them by themselves, so they are shed
+    /// before calls.
     Watch,
     InDialog,
     Emergency,
@@ -60,7 +60,7 @@ pub enum Work {
 #[derive(Debug)]
 pub struct Overload {
     config: OverloadConfig,
-    /// From 0 (well) to 1 (too much), as the bits of an `f64`.
+    /// The load from 0 (normal) to 1 (fully overloaded), as the bits of an `f64`.
     load: AtomicU64,
     /// Requests shed: new calls, others.
     shed: [AtomicU64; 2],
@@ -107,7 +107,7 @@ impl Overload {
         self.shed.each_ref().map(|cell| cell.load(Ordering::Relaxed))
     }
 
-    /// From 0 (well) to 1 (too much).
+    /// The load from 0 (normal) to 1 (fully overloaded).
     pub fn load(&self) -> f64 {
         f64::from_bits(self.load.load(Ordering::Relaxed))
     }

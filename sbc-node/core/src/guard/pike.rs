@@ -28,7 +28,7 @@ pub struct PikeConfig {
     pub remove_after: Duration,
     /// IPv6 sources are counted by this prefix, 8 to 128 bits.
     pub ipv6_prefix: u8,
-    /// Most nodes held, about 100 bytes each.
+    /// Maximum number of nodes in the tree, about 100 bytes each.
     pub max_nodes: usize,
 }
 
@@ -381,7 +381,8 @@ mod tests {
     }
 
     proptest! {
-        /// No window holds as many as the density, whatever the others do: never blocked.
+        /// A source that stays below the density in every window is never blocked, whatever other
+        /// sources send.
         #[test]
         fn a_source_under_the_limit_is_never_blocked(
             ops in prop::collection::vec((0u64..400, 0u32..6, any::<bool>()), 1..600),

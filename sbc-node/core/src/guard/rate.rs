@@ -70,7 +70,8 @@ pub enum Algorithm {
         /// Requests that may come at once.
         burst: u32,
     },
-    /// Refuses in proportion to the delay of what waits in the receive queues; all at `delay`.
+    /// Refuses a share of the requests that grows with the delay in the receive queues. At `delay`,
+    /// all are refused.
     Network { delay: Duration },
     /// Refuses as much as it takes to hold the share of the cores in use at `cpu`: a controller
     /// with a proportional and an integral part.
@@ -389,10 +390,10 @@ mod tests {
         assert_eq!((passed(&own, t0), passed(&shared, t0)), (12, 3));
         let later = t0 + Duration::from_secs(1);
         assert_eq!((passed(&own, later), passed(&shared, later)), (4, 1));
-        // A node died: the rest have its part.
+        // A node died: the remaining nodes divide its share.
         shared.set_nodes(2);
         assert_eq!(passed(&shared, t0 + Duration::from_secs(2)), 2);
-        // Many nodes: never less than one at once.
+        // With many nodes, each still has a burst of at least one request.
         shared.set_nodes(100);
         assert_eq!(passed(&shared, t0 + Duration::from_secs(60)), 1);
     }

@@ -10,16 +10,16 @@ use smallvec::SmallVec;
 
 /// The interval at which the same refusal is reported, and the period of the other limits.
 const EVERY: Duration = Duration::from_secs(60);
-/// Maximum number of sources whose refusals are reported, and whose refused calls leave records.
-/// Requests of others are counted.
+/// Maximum number of sources whose refusals are reported, and whose refused calls leave CDRs.
+/// Requests of further sources are only counted.
 const SOURCES: usize = 20;
-/// Maximum number of different refusals of one source that are reported: an office with many phones
-/// has one address, and so has somebody who guesses names.
+/// Maximum number of different refusals of one source that are reported. One address can cause
+/// many: an office with many phones, or somebody who guesses names.
 const REFUSALS: usize = 3;
-/// Maximum number of refused calls of one source that leave a record.
+/// Maximum number of refused calls of one source that leave a CDR.
 const CALLS: u32 = 5;
 
-/// Decides which refusals are reported, and which refused calls leave a record.
+/// Decides which refusals are reported, and which refused calls leave a CDR.
 #[derive(Debug, Default)]
 pub struct RefusalLog {
     period: Mutex<Period>,
@@ -62,7 +62,7 @@ impl RefusalLog {
         Some(std::mem::take(&mut period.left_out))
     }
 
-    /// Whether a refused call of `source` leaves a record. Never waits, like
+    /// Whether a refused call of `source` leaves a CDR. Never waits, like
     /// [`RefusalLog::should_report`].
     pub(super) fn should_record(&self, now: Instant, source: IpAddr) -> bool {
         let Some(mut period) = self.period(now) else { return false };

@@ -52,7 +52,7 @@ fn dictionary(config: &GuardConfig, count: usize) -> DictionaryConfig {
 
 /// Flows of registered users in all stripes, about 80 bytes each.
 const MAX_FLOWS: usize = 262_144;
-/// Seconds of its rate that a flow may use at once.
+/// The burst that a flow may send, in seconds of its rate.
 const BURST: u32 = 5;
 
 /// The flow of a registered user: its address and transport.

@@ -242,7 +242,7 @@ fn ipv6_sources_are_counted_by_their_prefix() {
         guard.request(t0, &facts(&flow, "INVITE", "phone")) == Verdict::Pass
     });
     assert_eq!(passed.count(), 5);
-    // Neither a new address for each password nor one for each user helps.
+    // Changing the address for each password or for each user does not avoid the ban.
     for net in 1..=2u32 {
         for n in 0..20u32 {
             let source = format!("2001:db8:{net}::{n:x}").parse().unwrap();

@@ -52,7 +52,7 @@ pub(crate) fn keep(anchor: &mut impl Anchor) {
             assert_eq!(result, Err(MediaError::Forbidden(at)));
         }
     }
-    // It may be known before its side has a port.
+    // The remote address may be set before its side has a port.
     assert_eq!(anchor.remote(ID, 1, Side::A, &remote("192.0.2.44:4000"), true), Ok(()));
 
     // Media may not go to the other end of the same session: that would be a loop.

@@ -8,7 +8,7 @@ use super::{Package, Presence, Value};
 
 /// Calls of one user that BLF shows; further ones are ignored.
 const CALLS_MAX: usize = 32;
-/// The time for which the calls of a dead node stay: another node needs it to carry them on.
+/// The time for which the calls of a dead node are kept, so that another node can take them over.
 const GRACE: Duration = Duration::from_secs(2);
 /// Rows about calls expire after this time, in case no node deletes them.
 const ROW_TTL: Duration = Duration::from_secs(24 * 3_600);
@@ -28,7 +28,7 @@ pub(super) struct Calls {
 struct Elsewhere {
     node: u64,
     calls: Vec<UserCall>,
-    /// The node is gone: the calls count until then.
+    /// Set if the node is gone: its calls are shown until this time.
     until: Option<Instant>,
 }
 
@@ -37,7 +37,7 @@ impl Calls {
         self.own.is_empty() && self.others.is_empty()
     }
 
-    /// All calls. One that has just moved here counts once.
+    /// All calls. A call that has just moved to this node is listed once.
     pub(super) fn all(&self) -> Vec<&UserCall> {
         let mut all: Vec<&UserCall> = self.own.iter().collect();
         for call in self.others.iter().flat_map(|node| &node.calls) {
@@ -80,7 +80,7 @@ impl Presence {
         self.tidy(&aor);
     }
 
-    /// Writes the calls of a user for other nodes, if somebody watches the user there.
+    /// Replicates the calls of a user, if another node serves a subscription to the user.
     pub(super) fn share_calls(&mut self, aor: &Arc<str>) {
         let Some(resource) = self.resources.get_mut(&**aor) else { return };
         let watchers = resource.watchers.iter().filter_map(|at| self.watchers.get(*at as usize));

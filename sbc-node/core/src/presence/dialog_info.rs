@@ -25,10 +25,10 @@ impl CallPhase {
     }
 }
 
-/// One call of a user, as the user's phone knows its dialog.
+/// One call of a user, with the dialog as the user's phone sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct UserCall {
-    /// Names the call and the side of the user, on every node.
+    /// Identifies the call and the user's side of it, on every node.
     pub id: Box<str>,
     pub phase: CallPhase,
     /// The user made the call.

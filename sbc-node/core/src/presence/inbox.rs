@@ -11,7 +11,7 @@ use crate::sip::{HeaderName, Message, NameAddr};
 
 /// The bytes that one message takes besides its texts.
 const OVERHEAD: usize = 128;
-/// Notices that are worthless later (RFC 3994).
+/// Typing notifications (RFC 3994), which are useless if delivered later.
 const COMPOSING: &str = "application/im-iscomposing+xml";
 
 /// The messages that wait for one user, the oldest first.
@@ -24,7 +24,7 @@ pub(super) struct Inbox {
 
 #[derive(Debug)]
 struct Waits {
-    /// Rises with the time.
+    /// Ids increase with the time of sending.
     id: u64,
     until: Instant,
     kept: StoredMessage,
@@ -52,8 +52,8 @@ pub struct Delivery {
 }
 
 impl Presence {
-    /// Stores a MESSAGE for a user without a phone: 202, or the reason why not. `salt` is a fresh
-    /// random number.
+    /// Stores a MESSAGE for an offline user. Returns 202 or a refusal. `salt` is a fresh random
+    /// number.
     pub fn keep(&mut self, now: Instant, aor: &str, message: &Message, salt: u64) -> PresenceReply {
         let policy = self.policy.messages;
         let life = message.number(HeaderName::Expires).ok().flatten();
@@ -133,14 +133,15 @@ impl Presence {
         }
     }
 
-    /// A message was delivered, or not: the next one follows, or waits until a phone registers.
+    /// Handles the result of a delivery. If the message was accepted or refused for good, the next
+    /// one follows. Otherwise it waits until a phone registers.
     pub fn delivered(&mut self, aor: &Arc<str>, id: u64, outcome: NotifyResult) {
         if let Some(resource) = self.resources.get_mut(&**aor) {
             resource.inbox.underway = false;
         }
         match outcome {
             NotifyResult::Answered(200..=299) => self.stats.messages_delivered += 1,
-            // The phone cannot read it, now or later.
+            // The phone cannot accept this message, now or later.
             NotifyResult::Answered(400 | 405 | 406 | 413 | 415 | 488 | 493 | 501 | 513 | 606) => {
                 self.stats.messages_dropped += 1;
             }

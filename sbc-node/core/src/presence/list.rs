@@ -1,9 +1,9 @@
-//! Subscriptions to several users at once (RFC 4662): the operator names the members of a list, and
-//! a phone gets their states in one dialog.
+//! Subscriptions to several users at once (RFC 4662): the operator configures the members of a
+//! list, and a phone gets their states in one dialog.
 //!
-//! Members may belong to other shards. The shard of the list follows them there and gets their
-//! documents, at first and after each change. It asks again from time to time, so that a member
-//! forgets a list that is no longer wanted.
+//! Members may belong to other shards. The shard of the list follows them there: it gets their
+//! documents at the start and after each change. It renews this request at intervals, so that a
+//! member forgets a list that nobody watches any more.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,8 @@ use super::{Due, Package, Presence, PresenceUpdate, uri_of, xml};
 use crate::sip::{Part, write_multipart};
 
 const TYPE: &str = "application/rlmi+xml";
-/// The time for which a member remembers a list, and the interval at which the list asks again.
+/// The time for which a member remembers a list, and the interval at which the list renews its
+/// request.
 const FOLLOWED: Duration = Duration::from_secs(900);
 const RENEWED: Duration = Duration::from_secs(600);
 
@@ -86,7 +87,8 @@ impl Resource {
         let bodies = std::iter::once(list.as_bytes()).chain(documents);
         let parts: Vec<Part<'_>> =
             heads.iter().zip(bodies).map(|(head, body)| Part { head, body }).collect();
-        // No document contains this line: they are XML, in which `<` begins every line that is ours.
+        // No document contains the boundary line: they are XML, and every line that we write begins
+        // with `<`.
         let (kind, body) = write_multipart("related", "list-of-states", &parts);
         let content_type = format!("{kind};type=\"{TYPE}\";start=\"<list@list>\"").into();
         Some(Composed { content_type, body, notified: now })
@@ -100,7 +102,7 @@ fn head(media_type: &str, id: &str) -> String {
 }
 
 impl Presence {
-    /// Somebody has subscribed: if it is to a list, follows its members.
+    /// Starts following the members if a new subscription is to a list.
     pub(super) fn begin_list(&mut self, now: Instant, aor: &Arc<str>, package: Package) {
         let lists = self.policy.lists.clone();
         let Some(names) = lists.get(&**aor) else { return };
@@ -124,7 +126,7 @@ impl Presence {
         }
     }
 
-    /// Asks the members of a list again, or forgets them if nobody watches the list.
+    /// Renews the requests to the members of a list, or forgets them if nobody watches the list.
     pub(super) fn renew_members(&mut self, now: Instant, aor: &Arc<str>) {
         let Some(resource) = self.resources.get_mut(&**aor) else { return };
         if resource.members.is_empty() {
@@ -140,7 +142,7 @@ impl Presence {
         self.expires_at(now + RENEWED, aor);
     }
 
-    /// A list wants the documents about a user.
+    /// Adds or renews a list as a follower of a user, so that it gets the user's documents.
     pub(super) fn follow(
         &mut self,
         now: Instant,
@@ -177,7 +179,7 @@ impl Presence {
         resource.followers = followers;
     }
 
-    /// The document about a member of a list.
+    /// Stores the document about a member of a list, and notifies the watchers of the list.
     pub(super) fn followed(
         &mut self,
         now: Instant,

@@ -99,7 +99,7 @@ impl Package {
 pub struct WatcherRoute {
     /// The flow of its last SUBSCRIBE.
     pub flow: Flow,
-    /// The watcher can be reached only there.
+    /// The watcher is behind NAT and can be reached only over that flow.
     pub natted: bool,
 }
 
@@ -136,7 +136,7 @@ impl PresenceReply {
     }
 }
 
-/// Work that the machine leaves to its owner.
+/// Work that the owner of the state machine has to carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Due {
     Notify(Box<Notify>),
@@ -162,7 +162,7 @@ pub enum Due {
 pub enum PresenceUpdate {
     /// A call of the user has changed; `None` if it is over.
     Call { id: Box<str>, call: Option<Box<UserCall>> },
-    /// A list on a shard wants the documents about the user for a while.
+    /// A list on a shard requests the documents about the user for a limited time.
     Follow { package: Package, shard: u32, list: Arc<str> },
     /// The document about a member of the list, at first and after each change.
     Followed { package: Package, member: Box<str>, document: Bytes },
@@ -175,7 +175,7 @@ pub enum PresenceUpdate {
 /// BLF, presence, MWI and stored messages of the users of one shard.
 pub struct Presence {
     policy: Arc<Policy>,
-    /// A moment, and the same in Unix milliseconds.
+    /// A reference instant, and the same time in Unix milliseconds.
     clock: (Instant, u64),
     /// Index of this shard.
     shard: u32,
@@ -185,7 +185,7 @@ pub struct Presence {
     tags: HashMap<Arc<str>, u32>,
     /// Number of the last watcher.
     last: u32,
-    /// The subscriptions of the last second have used up the rate until then.
+    /// State of the rate limit for new subscriptions: the rate is used up until this time.
     admitted: Instant,
     wheel: TimerWheel<Alarm>,
     /// The times at which state of a user expires.
@@ -243,7 +243,7 @@ impl Presence {
         [self.wheel.deadline(), expiry].into_iter().flatten().min()
     }
 
-    /// Ends what has expired and sends the NOTIFYs that have waited for their time.
+    /// Ends expired state and sends the delayed NOTIFYs that are due.
     pub fn handle_tick(&mut self, now: Instant) {
         while let Some((_, alarm)) = self.wheel.pop(now) {
             self.alarm(now, alarm);
@@ -304,7 +304,7 @@ impl Presence {
         }
     }
 
-    /// Takes what another node has written.
+    /// Applies a row that another node has written.
     fn written(&mut self, now: Instant, written: Written) {
         let Written { row, node, orphan, gone } = written;
         let aor = row.aor;
@@ -328,7 +328,7 @@ impl Presence {
         }
     }
 
-    /// Removes a user of whom nothing is known any more.
+    /// Removes the entry of a user if it has no state left.
     fn tidy(&mut self, aor: &str) {
         if self.resources.get(aor).is_some_and(Resource::is_empty) {
             self.resources.remove(aor);
@@ -340,7 +340,7 @@ impl Presence {
         self.expiries.insert((at, aor.clone()));
     }
 
-    /// Ends what has expired about a user.
+    /// Removes the expired state of a user.
     fn expire(&mut self, now: Instant, aor: &Arc<str>) {
         self.expire_publications(now, aor);
         self.expire_messages(now, aor);
@@ -364,7 +364,7 @@ impl Presence {
     }
 }
 
-/// Later times in records count as this far away.
+/// Times in replicated rows are capped at this distance.
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
 
 /// The SIP URI of an address of record.
@@ -375,10 +375,10 @@ pub fn uri_of(aor: &str) -> String {
     }
 }
 
-/// The seconds that a request asks for, within the limits.
+/// The expiry in seconds that a request asks for, capped at the maximum.
 ///
 /// # Errors
-/// 423 if they are too few.
+/// 423 if it is below the minimum.
 fn expires(policy: &Policy, message: &Message) -> Result<u32, PresenceReply> {
     let wished = message.number(HeaderName::Expires).ok().flatten();
     match wished.unwrap_or(policy.expires_default) {

@@ -1,8 +1,8 @@
-//! Presence documents (`application/pidf+xml`, RFC 3863, with activities of RFC 4480): what devices
-//! publish, and what watchers get.
+//! Presence documents (`application/pidf+xml`, RFC 3863, with activities of RFC 4480), as devices
+//! publish them and watchers receive them.
 //!
-//! A published document is read into [`Document`] and written again, so nothing that a device
-//! writes reaches a watcher unread.
+//! A published document is parsed into [`Document`] and written again, so no text of a device
+//! reaches a watcher unparsed.
 
 use super::uri_of;
 use super::xml;
@@ -48,7 +48,7 @@ const ACTIVITIES: [&str; 27] = [
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Document {
     pub tuples: Vec<Tuple>,
-    /// Names of RFC 4480.
+    /// The activities, by their names in RFC 4480.
     pub activities: Vec<Box<str>>,
     /// A note about the person or the whole document.
     pub note: Box<str>,
@@ -125,10 +125,10 @@ pub(super) struct UserStatus {
 
 /// Writes the presence of a user from the documents of its devices, the newest first.
 ///
-/// - Every tuple of every device is listed, open ones first. Of two with the same id, the newer
-///   counts.
+/// - Every tuple of every device is listed, open ones first. Of two with the same id, the newer is
+///   used.
 /// - Activities and the note about the person come from the newest document that has them.
-/// - Without a tuple of a device, one says whether a phone is registered.
+/// - If no device has published a tuple, a generated one says whether a phone is registered.
 /// - During a call, `on-the-phone` is added.
 pub(super) fn write(aor: &str, user_status: UserStatus, published: &[&Document]) -> String {
     let entity = uri_of(aor);
@@ -172,7 +172,7 @@ pub(super) fn write(aor: &str, user_status: UserStatus, published: &[&Document])
 
 fn push_tuple(out: &mut String, n: usize, tuple: &Tuple) {
     out.push_str("<tuple");
-    // An id begins with a letter, and devices may send anything.
+    // An XML id must begin with a letter, and devices may send anything, so we generate it.
     xml::attribute(out, "id", &format!("t{n}"));
     out.push_str("><status>");
     xml::element(out, "basic", if tuple.open { "open" } else { "closed" });
@@ -208,7 +208,7 @@ fn push_person(out: &mut String, activities: &[&str], note: &str) {
 mod tests {
     use super::*;
 
-    /// As Linphone publishes.
+    /// A document as Linphone publishes it.
     const AWAY: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\" standalone=\"no\" ?>
 <presence xmlns=\"urn:ietf:params:xml:ns:pidf\" entity=\"sip:bob@example.com\" \
 xmlns:pidfonline=\"http://www.linphone.org/xsds/pidfonline.xsd\" \

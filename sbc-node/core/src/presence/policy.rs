@@ -11,9 +11,9 @@ pub struct Policy {
     /// Shortest lifetime of a subscription or publication in seconds; a shorter one, except 0, gets
     /// 423.
     pub expires_min: u32,
-    /// For requests that name no time.
+    /// The lifetime for requests without Expires.
     pub expires_default: u32,
-    /// A longer time is shortened.
+    /// Longest lifetime; a longer one is reduced to it.
     pub expires_max: u32,
     pub subscriptions_max: usize,
     /// Subscriptions to one user.

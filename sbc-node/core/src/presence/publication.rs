@@ -13,9 +13,9 @@ use crate::sip::{HeaderName, Message};
 /// The document of one device.
 #[derive(Debug)]
 pub(super) struct Publication {
-    /// Begins each entity tag of the document.
+    /// The prefix of every entity tag of the document.
     id: Box<str>,
-    /// Ends the entity tag.
+    /// The suffix of the entity tag.
     revision: u32,
     until: Instant,
     published_ms: u64,

@@ -26,14 +26,14 @@ pub struct Row {
 /// The value of a row. All but `Calls` are the same whichever node writes them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// A subscription, named by our tag.
+    /// A subscription, identified by our tag.
     Watcher {
         tag: Arc<str>,
         held: Option<Box<HeldWatcher>>,
     },
     /// The calls of a user on one node; empty deletes the row.
     Calls(Vec<UserCall>),
-    /// A published document. The id begins all of its entity tags.
+    /// A published document. The id is the prefix of all its entity tags.
     Publication {
         id: Box<str>,
         held: Option<Box<HeldDocument>>,
@@ -64,7 +64,7 @@ pub struct HeldWatcher {
 /// A published document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldDocument {
-    /// The number of times that the device has renewed or changed it; ends the entity tag.
+    /// The number of times that the device has renewed or changed it; the suffix of the entity tag.
     pub revision: u32,
     pub document: Document,
     pub published_ms: u64,
@@ -89,7 +89,7 @@ pub struct Written {
     pub row: Row,
     /// The node that wrote it.
     pub node: u64,
-    /// The node is gone, and this one looks after its subscriptions.
+    /// The node is gone, and this node takes over its subscriptions.
     pub orphan: bool,
     /// The node is gone.
     pub gone: bool,

@@ -142,7 +142,7 @@ impl Presence {
         }
     }
 
-    /// The name of a user as the table has it, shared.
+    /// The address of record as a shared string: the table's key if the user has an entry.
     pub(super) fn name_of(&self, aor: &str) -> Arc<str> {
         let known = self.resources.get_key_value(aor).map(|(name, _)| name.clone());
         known.unwrap_or_else(|| aor.into())

@@ -38,11 +38,12 @@ const SETTLE: Duration = Duration::from_secs(1);
 /// The jump of CSeq and version when a subscription moves to another node: beyond everything that
 /// the former node may have sent without writing it.
 const STEP: u32 = 100_000;
-/// The seconds that a refused phone waits, and by how many that may differ between phones.
+/// The Retry-After for a refused phone in seconds, and its spread between phones.
 const RETRY_S: u64 = 5;
 const RETRY_SPREAD_S: u64 = 55;
 
-/// Finds a subscription. It is invalid once that is gone, even if the slot is reused.
+/// The key of a subscription. It becomes invalid when the subscription is removed, even if the slot
+/// is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatcherKey {
     pub index: u32,
@@ -218,7 +219,7 @@ impl Presence {
         Some(PresenceReply::new(200, "").with(HeaderName::Expires, seconds))
     }
 
-    /// A NOTIFY was answered, or not.
+    /// Handles the result of a NOTIFY.
     pub fn notified(&mut self, now: Instant, key: WatcherKey, outcome: NotifyResult) {
         let Some(watcher) = self.watchers.get_mut(key.index as usize) else { return };
         if watcher.number != key.number {
@@ -312,7 +313,8 @@ impl Presence {
         self.watchers.get_mut(key.index as usize).filter(|w| w.number == key.number)
     }
 
-    /// The state that a watcher follows has changed: it gets a NOTIFY as soon as it may.
+    /// Notes that the watched state has changed. The watcher gets a NOTIFY as soon as pacing
+    /// allows.
     pub(super) fn touch(&mut self, now: Instant, index: u32) {
         let Some(watcher) = self.watchers.get_mut(index as usize).filter(|w| w.here) else {
             return;
@@ -382,7 +384,7 @@ impl Presence {
         {
             return false;
         }
-        // The subscriptions of one second may come together.
+        // The rate limit allows a burst of one second's subscriptions.
         let begin = self.admitted.max(now.checked_sub(Duration::from_secs(1)).unwrap_or(now));
         if begin > now {
             return false;
@@ -422,7 +424,7 @@ impl Presence {
         index
     }
 
-    /// Sets when a subscription ends, and writes it for other nodes.
+    /// Sets the expiry of a subscription, and replicates the subscription.
     fn renew(&mut self, now: Instant, index: u32, until: Instant) {
         let Some(watcher) = self.watchers.get_mut(index as usize) else { return };
         watcher.until = until;
@@ -430,7 +432,7 @@ impl Presence {
             self.wheel.cancel(key);
         }
         let key = WatcherKey { index, number: watcher.number };
-        // A subscription on another node ends there.
+        // Another node expires the subscriptions that it serves, so our copy lasts longer.
         let at = if watcher.here { until } else { until + LINGER };
         watcher.expiry = Some(self.wheel.insert(at, Alarm::Expired(key)));
         self.store_watcher(now, index);
@@ -493,7 +495,7 @@ impl Presence {
         self.tidy(&gone.aor);
     }
 
-    /// From now on, this node sends the NOTIFYs of a subscription.
+    /// Takes over a subscription: from now on, this node sends its NOTIFYs.
     fn take_over(&mut self, now: Instant, index: u32) {
         let Some(watcher) = self.watchers.get_mut(index as usize) else { return };
         watcher.here = true;
@@ -567,7 +569,7 @@ pub(super) fn bad_event() -> PresenceReply {
     PresenceReply::new(489, "").with(HeaderName::AllowEvents, "dialog, presence, message-summary")
 }
 
-/// Checks that the subscriber reads our documents.
+/// Checks that the subscriber accepts the media type of our documents.
 fn accepts(message: &Message, package: Package, is_list: bool) -> Result<(), PresenceReply> {
     if is_list && !message.lists(HeaderName::Supported, "eventlist") {
         return Err(PresenceReply::new(421, "").with(HeaderName::Require, "eventlist"));

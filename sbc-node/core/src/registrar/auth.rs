@@ -29,9 +29,9 @@ pub struct User {
     pub sha512_256: Option<Box<str>>,
     /// Addresses of record that the user may register and speak for, `user@domain`.
     pub aors: Vec<Box<str>>,
-    /// The user is a PBX that forwards calls: From may name anybody.
+    /// The user is a PBX that forwards calls, so it may send any From.
     pub foreign_callers: bool,
-    /// The number that others than phones see as the caller.
+    /// The caller ID that is shown to targets other than phones.
     pub caller_id: Option<Box<str>>,
     /// The settings for calls to the user until it changes them.
     pub settings: Option<Arc<UserSettings>>,
@@ -81,8 +81,8 @@ impl Users {
         user.sha256 = Some(sha256.into());
     }
 
-    /// Adds an alias of an address of record; false if the alias is taken. Digits and `*` stand for a
-    /// block of numbers: all that begin with these digits.
+    /// Adds an alias of an address of record; false if the alias is taken. Digits followed by `*`
+    /// mean a block of numbers: all that begin with these digits.
     pub fn alias(&mut self, alias: &str, aor: &str) -> bool {
         let is_block = user_part(alias).strip_suffix('*').is_some_and(is_number);
         let aliases = if is_block { &mut self.blocks } else { &mut self.aliases };
@@ -144,8 +144,8 @@ impl Users {
         alias.or_else(|| self.block(aor)).unwrap_or(aor)
     }
 
-    /// The address of record of the PBX whose block has this number, the longest one if there are
-    /// several. Numbers with a line of their own are in no block.
+    /// The address of record of the PBX whose block contains this number; the longest prefix wins.
+    /// A number that is itself an alias or an address of record belongs to no block.
     pub fn block(&self, aor: &str) -> Option<&str> {
         if self.blocks.is_empty() || self.aliases.contains_key(aor) || self.has(aor) {
             return None;
@@ -183,7 +183,8 @@ impl Users {
         name.or_else(|| self.others.get(aor).map(|name| &**name))
     }
 
-    /// The first address of the user that owns an address of record. It names the settings of the user.
+    /// The first address of the user that owns an address of record. It is the key of the user's
+    /// settings.
     pub fn main_address<'a>(&'a self, aor: &'a str) -> &'a str {
         self.owner(aor).and_then(|user| user.aors.first()).map_or(aor, |first| first)
     }
@@ -316,7 +317,7 @@ pub(super) struct Moment {
     pub(super) salt: u64,
 }
 
-/// The challenging side of a request: that of the registrar, or of one tenant.
+/// The digest server that challenges a request: that of the registrar, or of one tenant.
 struct Realm<'a> {
     server: &'a Server,
     /// The domain of the tenant.
@@ -336,7 +337,7 @@ impl Realm<'_> {
 /// Authenticates the requests of one shard.
 pub struct Guard {
     server: Server,
-    /// The challenging side of each tenant by its domain, which is also its realm.
+    /// The digest server of each tenant by its domain, which is also its realm.
     tenants: HashMap<Box<str>, Server>,
     open: Vec<Method>,
     users: Arc<Users>,
@@ -369,8 +370,8 @@ impl Guard {
         Guard { server, tenants, open, users, ephemeral, replays }
     }
 
-    /// The realm that credentials are for. Unknown ones count as for the registrar's own, which then
-    /// refuses them.
+    /// The realm that credentials are for. An unknown realm maps to the registrar's own, which then
+    /// refuses the credentials.
     fn realm_of(&self, authorization: &str) -> Realm<'_> {
         let tenant = match self.tenants.is_empty() {
             true => None,
@@ -393,7 +394,7 @@ impl Guard {
         let in_header = |name| realm(message.first::<NameAddr<'_>>(name).ok()??.uri().ok()?.host());
         let mut credentials = message.values(Self::credentials_header(message));
         let own = remote::aor(message).unwrap_or_default();
-        // A phone that calls anonymously names itself in an identity header (RFC 3325 §6), or not at all.
+        // An anonymous caller gives its identity in a separate header (RFC 3325 §6), or not at all.
         realm(own.rsplit('@').next().unwrap_or_default())
             .or_else(|| in_header(HeaderName::PPreferredIdentity))
             .or_else(|| in_header(HeaderName::PAssertedIdentity))
@@ -531,7 +532,7 @@ impl Guard {
             && let Some(Known::Checked(user)) = known(&realm.key(c.username), c.response())
         {
             let user = user.ok_or(Denied::WrongPassword)?;
-            // Whoever makes the nonces also counts their uses.
+            // A directory that issues the nonces also checks their counts.
             if !remote.policy.challenges {
                 self.count_use(&Server::checked(&c), repeat)?;
             }
@@ -555,8 +556,9 @@ impl Guard {
         Ok(remote_user.map_or_else(user, Access::Remote))
     }
 
-    /// Checks time-limited credentials; `None` if these are others. Expired ones count as absent, so
-    /// that a browser gets a new challenge and no ban. Those for a user of a tenant name its domain.
+    /// Checks time-limited credentials; `None` for any other kind. Expired ones are treated as
+    /// absent, so that a browser gets a new challenge and no ban. The credentials of a tenant's
+    /// user include its domain.
     fn verify_ephemeral(
         &self,
         realm: &Realm<'_>,

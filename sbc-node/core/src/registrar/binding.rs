@@ -62,7 +62,7 @@ pub(super) struct Binding {
     pub(super) stored_s: u32,
     /// The time of the next keepalive; `u32::MAX` for never.
     pub(super) ping_s: u32,
-    /// The registration at a core registrar that stands for this binding.
+    /// The registration at a core registrar that represents this binding.
     pub(super) upstream: Option<Box<Upstream>>,
     /// The core registrar may have lost the contact: the phone's next refresh goes there.
     pub(super) doubted: bool,
@@ -401,11 +401,11 @@ pub struct AorState {
     pub deleted: Vec<u64>,
 }
 
-/// One replicated binding and this node's part in it.
+/// One replicated binding and this node's role for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicatedBinding {
     pub record: BindingRecord,
-    /// This process wrote it last, so that its own table is more recent.
+    /// This process wrote the record last, so its own table is more recent than the record.
     pub ours: bool,
     /// This node sends the keepalives, because the node that sent them is gone.
     pub keeper: bool,
@@ -430,13 +430,13 @@ pub struct BindingRecord {
     pub local: SocketAddr,
     pub remote: SocketAddr,
     /// The connection that reaches the contact, by its id on the node that holds it. On other nodes
-    /// the edge replaces it by an id that leads to that node.
+    /// the edge substitutes an id that routes to that node.
     pub conn: Option<ConnId>,
     /// The binding ends when that connection closes.
     pub flow_only: bool,
     /// Unix milliseconds; then the binding expires unless it is written again.
     pub good_until_ms: u64,
-    /// The registration at a core registrar that stands for this binding.
+    /// The registration at a core registrar that represents this binding.
     pub upstream: Option<Upstream>,
 }
 

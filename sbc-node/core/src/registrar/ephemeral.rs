@@ -10,12 +10,12 @@ use ring::hmac;
 /// The secrets of the applications, and the domains of their users. No `Debug`.
 #[derive(Clone)]
 pub struct Ephemeral {
-    /// Several, so that they can be exchanged one after the other.
+    /// There may be several, so that they can be rotated.
     pub secrets: Vec<Box<str>>,
     pub domains: Vec<Box<str>>,
 }
 
-/// A name of time-limited credentials.
+/// The user name of time-limited credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EphemeralName<'a> {
     /// The last second of the credentials, Unix time.
@@ -24,7 +24,7 @@ pub(super) struct EphemeralName<'a> {
 }
 
 impl<'a> EphemeralName<'a> {
-    /// `None` for the names of other users.
+    /// `None` for a name that does not have this form.
     pub(super) fn parse(name: &'a str) -> Option<EphemeralName<'a>> {
         let (until_s, user) = name.split_once(':')?;
         let until_s = until_s.parse().ok()?;

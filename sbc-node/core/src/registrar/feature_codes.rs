@@ -44,7 +44,7 @@ impl FeatureCodes {
             b'#' => (false, dialled.trim_start_matches('#')),
             _ => return None,
         };
-        // Some phones keep the last `#`.
+        // The final `#` is optional: some phones do not send it.
         let mut parts = rest.strip_suffix('#').unwrap_or(rest).split('*');
         let code = parts.next()?;
         let is = |own: &Option<Box<str>>| own.as_deref() == Some(code);
@@ -100,7 +100,8 @@ impl UserSettings {
                 };
                 target.clone_from(to);
                 settings.ring = ring.or(settings.ring);
-                // The time ends with its forwarding, unless the operator has set it alone.
+                // Turning off forwarding on no answer also resets the ring timeout. A timeout that
+                // the operator configured without such forwarding is restored.
                 if self.no_answer.is_some() && settings.no_answer.is_none() {
                     settings.ring =
                         if configured.no_answer.is_none() { configured.ring } else { None };
@@ -143,14 +144,14 @@ mod tests {
             ("##61#", forward(Some(Unreached::NoAnswer), None, None)),
             ("*26#", Some(Wish::DoNotDisturb(true))),
             ("#26", Some(Wish::DoNotDisturb(false))),
-            // Without a number, with a wrong time, or with too much.
+            // The number is missing, the time is invalid, or there are too many fields.
             ("*21#", Some(Wish::Incomplete)),
             ("*21*#", Some(Wish::Incomplete)),
             ("*61*100*4#", Some(Wish::Incomplete)),
             ("*21*100*20#", Some(Wish::Incomplete)),
             ("*61*100*20*9#", Some(Wish::Incomplete)),
             ("*26*1#", Some(Wish::Incomplete)),
-            // Not in use, or no codes at all.
+            // Codes that are not in use, and texts that are not codes.
             ("*62*100#", None),
             ("*98", None),
             ("2126", None),

@@ -24,7 +24,7 @@ struct Name {
     /// Hash of the address of record.
     aor: u64,
     until: Instant,
-    /// The phone whose connection closed, see [`device`]; 0 for a flow in use.
+    /// For a closed connection, the hash of its phone (see [`device`]); 0 for a flow in use.
     device: u64,
 }
 
@@ -47,10 +47,10 @@ pub struct Flows {
     hasher: DefaultHashBuilder,
     /// Maximum number of flows in one stripe.
     max: usize,
-    /// Users whom a core denied in an answer: when, and whether the core was queried about them
-    /// since.
+    /// Users that a core has denied in a response, each with the time and whether the core was
+    /// queried about the user since.
     denied: Mutex<Denied>,
-    /// Whether the core was not yet queried about some denied user; spares the lock.
+    /// Whether a denied user still needs a query to the core. It can be read without the lock.
     any_denied: AtomicBool,
 }
 
@@ -169,7 +169,8 @@ impl Flows {
         }
     }
 
-    /// Takes those denied users about which the core must be queried and that `mine` selects.
+    /// Returns the denied users that still need a query to the core and that `mine` selects, and
+    /// marks them as queried.
     pub fn take_denied(&self, mut mine: impl FnMut(&str) -> bool) -> Vec<Box<str>> {
         if !self.any_denied.load(Ordering::Relaxed) {
             return Vec::new();

@@ -88,7 +88,7 @@ impl GruuKey {
         Some((std::str::from_utf8(aor).ok()?.to_owned(), print))
     }
 
-    /// The cipher. Its key is derived from this one, which makes the nonces.
+    /// The cipher. It has a derived key, because the GRUU key itself generates the nonces.
     fn cipher(&self) -> Option<aead::LessSafeKey> {
         let own = Sha256::new().chain_update(b"seal").chain_update(self.0).finalize();
         let key = aead::UnboundKey::new(&aead::CHACHA20_POLY1305, &own).ok()?;

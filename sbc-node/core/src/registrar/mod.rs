@@ -225,7 +225,8 @@ impl Registrar {
         Ok(access)
     }
 
-    /// Whether the sender of a request can prove by a password known here that an address is its own.
+    /// Whether the request is challenged and `aor` belongs to a configured user, so that the sender
+    /// can prove by its password that the address is its own.
     pub fn can_prove(&self, message: &Message, aor: &str) -> bool {
         let asks = self.guard.as_ref().is_some_and(|guard| !guard.is_open(message));
         asks && self.users.has(aor)
@@ -350,8 +351,9 @@ impl Registrar {
         self.bindings.deadline()
     }
 
-    /// The address of record for a user part and a host. A host that is not served counts as the
-    /// first domain or, if the domains are tenants, as the one with this number; aliases are resolved.
+    /// The address of record for a user part and a host, with aliases resolved. A host that is not
+    /// served is replaced by the first domain or, if the domains are tenants, by the domain that
+    /// has this number.
     pub fn aor(&self, user: &str, host: &str) -> String {
         register::called(&self.users, user, self.served(user, host))
     }

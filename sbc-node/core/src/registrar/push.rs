@@ -20,8 +20,8 @@ impl PushPolicy {
     }
 }
 
-/// The data by which a push service finds a phone. No `Debug` of the device: whoever has it can
-/// disturb the phone.
+/// The data by which a push service finds a phone. `Debug` omits the device token: whoever has it
+/// can disturb the phone.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PushTarget {
     pub provider: Box<str>,
@@ -39,7 +39,7 @@ impl std::fmt::Debug for PushTarget {
 impl PushTarget {
     /// The push service that a Contact names; `None` if a push cannot reach the phone.
     pub(super) fn of(contact: &str) -> Option<PushTarget> {
-        // Few contacts have it.
+        // A quick check first: few contacts have push parameters.
         memchr::memmem::find(contact.as_bytes(), b"pn-")?;
         let uri = UriRef::parse(contact).ok()?;
         let param = |name| uri.params().get(name).filter(|value| !value.is_empty());

@@ -1,13 +1,13 @@
-//! The reason why a REGISTER was refused, in an operator's words. The phone learns much less: an
-//! answer that says which names exist would help to guess passwords.
+//! The reason why a REGISTER was refused, worded for operators. The phone learns much less: a
+//! response that reveals which users exist would help to guess passwords.
 
 use super::{Registrar, RegistrarReply, aor_of};
 use crate::digest::Credentials;
 use crate::sip::{HeaderName, Message, reason_phrase};
 
 impl Registrar {
-    /// The reason why a request got this answer. `None` if nothing is wrong: it was carried out, or
-    /// the phone gets what it needs to send it again.
+    /// The reason why a request got this answer. `None` if nothing is wrong: the request was
+    /// carried out, or the answer only makes the phone retry it.
     pub fn why_refused(&self, message: &Message, answer: &RegistrarReply) -> Option<String> {
         match answer.status {
             // Too short an expiry: the phone asks for a longer one.
@@ -32,8 +32,8 @@ impl Registrar {
         }
     }
 
-    /// The phone's credentials are for another realm, so it is asked for a password again and
-    /// again.
+    /// The reason if the phone's credentials are for another realm, so that it is challenged again
+    /// and again.
     fn other_realm(&self, message: &Message) -> Option<String> {
         let own = &self.policy.auth.as_ref()?.realm;
         let said = credentials(message).filter(|said| said.realm != own)?;

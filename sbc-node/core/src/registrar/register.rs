@@ -108,7 +108,7 @@ pub(super) fn check_register(
     message: &Message,
 ) -> Result<CheckedRegister, RegistrarReply> {
     let aor = address_of_record(policy, users, message, &Access::Anyone)?;
-    // The core gets a Contact of the SBC, which stands for one user.
+    // No bulk registration (RFC 6140): each Contact of the SBC at the core represents one user.
     if message.lists(HeaderName::Require, "gin") {
         return Err(RegistrarReply::new(420, "").with(HeaderName::Unsupported, "gin"));
     }

@@ -104,7 +104,7 @@ impl AskUser {
     }
 }
 
-/// The user who is registered, or who sends any other request.
+/// The address of record of the sender: To for a REGISTER, From for any other request.
 pub(super) fn aor(message: &Message) -> Option<String> {
     let user = match message.method() {
         Some(Method::Register) => message.to(),

@@ -17,7 +17,7 @@ const TARGET_MAX: usize = 128;
 const RING: Duration = Duration::from_secs(20);
 const STRIPES: usize = 64;
 
-/// The reason why the phones of a user did not take a call. The last variant counts most.
+/// The reason why the phones of a user did not take a call. Later variants take precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Unreached {
     /// No phone is registered, or none can be reached.
@@ -30,12 +30,12 @@ pub enum Unreached {
 /// A user's settings for calls to it. The targets are numbers, users or `user@domain`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserSettings {
-    /// All calls go there at once.
+    /// The target of unconditional forwarding.
     pub always: Option<Box<str>>,
     pub busy: Option<Box<str>>,
     pub no_answer: Option<Box<str>>,
     pub offline: Option<Box<str>>,
-    /// The phones do not ring. Calls count as if the user were busy.
+    /// The phones do not ring. Calls are treated as if the user were busy.
     pub do_not_disturb: bool,
     /// The ring timeout of the phones.
     pub ring: Option<Duration>,
@@ -69,7 +69,7 @@ impl UserSettings {
     }
 }
 
-/// The table of a full node has no room for the settings of a further user.
+/// The table of settings is full and cannot take another user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many users have settings of their own")]
 pub struct SettingsFull;

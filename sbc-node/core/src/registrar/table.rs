@@ -167,7 +167,7 @@ pub struct Bindings {
     pub(super) replicated: bool,
 }
 
-/// The time for which a sender repeats a request: timer F (RFC 3261 §17.1.2.2).
+/// The time for which a sender retransmits a request: timer F (RFC 3261 §17.1.2.2).
 const REPEATS_S: u32 = 32;
 
 /// Users for whom memory is reserved at the start. A table that grows is copied while the whole
@@ -379,7 +379,7 @@ impl Bindings {
             .filter(|o| o.stored_s > now_s && !stays(o))
             .map(|o| Gone { contact: o.key(), own_only: false })
             .collect();
-        // The node that received the REGISTER does not withdraw what another one removed.
+        // Include bindings of other nodes: their node does not withdraw what this one removes.
         let ended: Vec<Upstream> = old
             .iter()
             .filter(|o| o.upstream.is_some() && (o.own || o.expires_s > now_s))

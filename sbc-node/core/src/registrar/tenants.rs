@@ -1,14 +1,15 @@
-//! The gate between tenants: the users that a request of a tenant can name.
+//! The gate between tenants: decides which users a request of a tenant can address.
 //!
-//! Every request for a user is resolved here, whatever its method and the form of its URI. A `tenant`
-//! of `None` stands for a sender outside all tenants: a trunk, or any sender if domains are not tenants.
+//! Every request for a user is resolved here, whatever its method and the form of its URI. A
+//! `tenant` of `None` means a sender outside all tenants: a trunk, or any sender if domains are not
+//! tenants.
 
 use super::auth::is_number;
 use super::{ANONYMOUS, Device, Invalid, Registrar, RegistrarPolicy, Users, aor, register};
 use crate::sip::{Method, UriRef};
 use crate::user_id::UserId;
 
-/// Numbers without `+` are extensions or short aliases if they have fewer digits.
+/// A number without `+` that has fewer digits than this is an extension or a short alias.
 const PUBLIC_DIGITS_MIN: usize = 7;
 
 /// Whether an alias is a number, or a block of numbers, of the public network.
@@ -22,7 +23,7 @@ pub fn is_public_number(alias: &str) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotReachable;
 
-/// An operator has named a user without its domain, and the name does not tell the tenant.
+/// An operator has given a user without its domain, and the name does not determine the tenant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("name one of {}", .0.join(", "))]
 pub struct AmbiguousUser(Vec<String>);
@@ -38,7 +39,7 @@ impl RegistrarPolicy {
             Some(domain) => Some(domain),
             // Without any authentication, a phone can claim every domain anyway.
             None if self.auth.is_none() && self.upstream.is_empty() => None,
-            // A tenant without users.
+            // Confine the phone to a tenant that has no users.
             None => Some(ANONYMOUS),
         }
     }
@@ -82,7 +83,8 @@ impl Registrar {
             Some(_) | None => self.served(user, uri.host()),
         };
         let (aor, device) = self.named_at(user, host, uri).map_err(|Invalid| NotReachable)?;
-        // The result counts, because a GRUU or the parameter `rd` may name another domain than the host.
+        // Check the resolved domain: a GRUU or the parameter `rd` may have another one than the
+        // host.
         let domain = aor.rsplit('@').next().unwrap_or_default();
         if tenant.is_some_and(|tenant| !tenant.eq_ignore_ascii_case(domain)) {
             return Err(NotReachable);
@@ -106,7 +108,7 @@ impl Registrar {
         if let Some(tenant) = tenant
             && matches!(method, Method::Invite | Method::Message)
             && is_public_number(user)
-            // The name of a colleague may be as long as the public number of somebody else.
+            // A user of the sender's tenant takes precedence over an equal public number.
             && !self.users.has(&aor::join(user, tenant))
             && let Some(domain) = self.users.domain_of(user)
         {

@@ -105,7 +105,7 @@ impl Granted<'_> {
     }
 }
 
-/// The registrations at the core that stand for this node's own bindings, each Contact once.
+/// The registrations at the core that represent this node's own bindings, each Contact once.
 fn distinct(bindings: &[Binding]) -> Vec<Upstream> {
     let mut all: Vec<Upstream> = Vec::new();
     for upstream in bindings.iter().filter(|b| b.own).filter_map(|b| b.upstream.as_deref()) {
@@ -125,8 +125,8 @@ pub(super) fn device_key(contact: &str, instance: &str, reg_id: u32) -> u64 {
     }
 }
 
-/// The SBC's Contact at the core. Its parameters `rd` (domain) and `rc` (device) lead a call back
-/// to the user and the device.
+/// The SBC's Contact at the core. Its parameters `rd` (domain) and `rc` (device) map an incoming
+/// call to the user and the device.
 fn uri(aor: &str, key: u64, mode: UpstreamMode, at: &str) -> String {
     let (user, domain) = aor.rsplit_once('@').unwrap_or(("", aor));
     let user = escape_user(user);
@@ -285,11 +285,13 @@ impl Registrar {
         self.bindings.of(aor).iter().any(|b| b.doubted && b.is_held_as(contact))
     }
 
-    /// The CSeq of the next REGISTER to the core, which refuses one that is not above the last that
-    /// it accepted with the same Call-ID (RFC 3261 §10.3). `last` is the last one of the caller.
+    /// The CSeq of the next REGISTER to the core. It must be above the last one that the core
+    /// accepted with the same Call-ID (RFC 3261 §10.3). `last` is the last CSeq that the caller of
+    /// this function used.
     ///
-    /// The number is noted at once, since a request may be accepted although no answer arrives. The
-    /// clock is its lower bound (§8.1.1.5): another node may have sent more than was replicated.
+    /// The number is stored at once, since the core may accept a request although no response
+    /// arrives. The clock gives a lower bound (§8.1.1.5), because another node may have used higher
+    /// numbers than it replicated.
     pub fn next_cseq(&mut self, aor: &str, call_id: &str, last: u32, unix_ms: u64) -> u32 {
         let all = self.bindings.of(aor).iter().filter_map(|b| b.upstream.as_deref());
         let known = all.filter(|u| *u.call_id == *call_id).map(|u| u.cseq).max();
@@ -301,7 +303,7 @@ impl Registrar {
     }
 
     /// Copies the most recent registration at the core to all bindings of a user, for the mode in
-    /// which one registration stands for all of them.
+    /// which they share one registration.
     pub fn share_upstream(&mut self, aor: &str) {
         let all = self.bindings.of(aor).iter().filter_map(|b| b.upstream.as_deref());
         let Some(last) = all.max_by_key(|u| u.cseq).cloned() else { return };
@@ -355,8 +357,8 @@ impl Registrar {
     }
 }
 
-/// The seconds for which a registrar keeps our contact (RFC 3261 §10.2.4): the expiry it gives for
-/// this contact, else for all, else the requested one.
+/// The seconds for which a registrar keeps our contact (RFC 3261 §10.2.4): the `expires` parameter
+/// of this contact, else the Expires header, else the requested time.
 pub(crate) fn expiry_of(message: &Message, contact: &str, requested: u32) -> u32 {
     let header = message.number(HeaderName::Expires).ok().flatten();
     let ours = UriRef::parse(contact).ok();

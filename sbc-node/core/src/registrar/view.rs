@@ -59,8 +59,8 @@ fn contact(b: &Binding, now_s: u32) -> Contact {
 }
 
 impl Registrar {
-    /// The number of all users with contacts, and at most `limit` users whose address of record or
-    /// a contact contains `filter`.
+    /// The number of all users with contacts, and at most `limit` users that have `filter` in their
+    /// address of record or in a contact.
     pub fn registrations(
         &self,
         now: Instant,
@@ -116,7 +116,7 @@ impl Registrar {
     /// Removes one contact of a user, or all of them if `uri` is empty, and returns how many it
     /// removed. The device is not notified and may register again.
     pub fn remove(&mut self, now: Instant, aor: &str, uri: &str) -> usize {
-        // Operators know a contact only without its push token.
+        // Operators see a contact only with its push token redacted.
         let is_named = |contact: &str| contact == uri || redact::uri(contact) == uri;
         let all = self.bindings.of(aor);
         let kept: Vec<Binding> = all

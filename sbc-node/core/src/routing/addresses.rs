@@ -18,8 +18,8 @@ type InterfaceAddr = (InterfaceId, IpAddr);
 
 /// Maximum number of addresses per name of a peer; further ones are ignored.
 const PER_PEER_MAX: usize = 64;
-/// The time for which requests are still accepted from an address that a name has stopped listing.
-/// Many names list other servers each time.
+/// The time for which requests are still accepted from an address that has left the DNS answer.
+/// Many names resolve to other servers each time.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// The trunk of an address, and until when the address belongs to it.
@@ -33,7 +33,7 @@ struct Owner {
 
 #[derive(Clone, Debug, Default)]
 struct Tables {
-    /// The addresses that requests may come from. Only names have entries.
+    /// The addresses that requests may come from. Only peers with a domain name have entries.
     sources: HashMap<InterfaceAddr, Owner>,
     /// The servers that requests to each peer go to.
     servers: HashMap<(TrunkId, usize), Arc<[Server]>>,
@@ -52,7 +52,8 @@ impl PeerAddresses {
         tables.sources.get(&(interface, addr.to_canonical())).map(|owner| owner.trunk)
     }
 
-    /// Takes what a peer resolved to. An address that belongs to another trunk stays there.
+    /// Stores the targets that a peer resolved to. An address that belongs to another trunk stays
+    /// with that trunk.
     pub(super) fn set(&self, now: Instant, trunk: &Trunk, peer: usize, targets: &[Target]) {
         let interface = trunk.config.interface;
         let Some(name) = trunk.config.peers.get(peer).map(|peer| peer.host.clone()) else { return };
@@ -86,7 +87,7 @@ impl PeerAddresses {
         });
     }
 
-    /// Forgets the addresses of peers that a new configuration has no more.
+    /// Forgets the addresses of peers that a new configuration has removed.
     pub(super) fn reload<'a>(&self, trunk: impl Fn(TrunkId) -> Option<&'a Trunk>) {
         self.0.rcu(|tables| {
             let mut tables = Tables::clone(tables);

@@ -194,7 +194,7 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Enters both gates or neither. `names` says whose limits they have.
+    /// Enters both gates or neither. `names` are the owners of their limits, for the refusal.
     pub(super) fn acquire(
         gates: [(Counted, CallLimits); 2],
         names: [&str; 2],

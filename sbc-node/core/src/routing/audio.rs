@@ -82,21 +82,21 @@ pub enum FaxMode {
     /// Whatever the other side offers.
     #[default]
     Pass,
-    /// Only as audio. The SBC is the gateway for an other side with T.38.
+    /// G.711 pass-through only. The SBC is the gateway if the other side uses T.38.
     G711,
 }
 
 /// The announcements for refused calls, by the status of the refusal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announcements {
-    /// The first entry of a status counts.
+    /// The first entry for a status is used.
     pub by_status: Vec<(u16, Arc<str>)>,
     pub other: Option<Arc<str>>,
 }
 
 impl Announcements {
-    /// The announcement for a refusal. Redirections, challenges and refusals that the caller's
-    /// device answers with a better request have none.
+    /// The announcement for a refusal. There is none for redirections, challenges, and refusals
+    /// after which the caller's device retries with a corrected request.
     pub fn sound(&self, status: u16) -> Option<&Arc<str>> {
         if !Announcements::is_for_people(status) {
             return None;

@@ -178,7 +178,7 @@ impl Callers {
         refused.map_or(Ok(permit), Err)
     }
 
-    /// The index of the limit that applies to a user, and the user's place in it.
+    /// The index of the limit that applies to a user, and the key of the user's gate in it.
     fn place(&self, user: Option<&str>) -> Option<(usize, UserLimitKey)> {
         let user = user?;
         let domain = user.rfind('@').and_then(|at| user.get(at..)).unwrap_or(user);

@@ -59,7 +59,7 @@ pub struct GroupConfig {
 pub(super) struct Choice<'c> {
     pub(super) numbers: &'c Numbers,
     pub(super) unix_s: u64,
-    /// Counts the calls of the group.
+    /// The number of calls to the group so far, for round robin.
     pub(super) turn: &'c AtomicUsize,
 }
 

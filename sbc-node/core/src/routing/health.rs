@@ -93,7 +93,7 @@ pub struct Health {
     missed: AtomicU32,
     /// Consecutive results that contradict the current state.
     streak: Mutex<u32>,
-    /// Whether there is a `problem`; spares the lock.
+    /// Whether there is a `problem`. It can be read without the lock.
     is_troubled: AtomicBool,
     /// The reason why the last request failed.
     problem: Mutex<Option<PeerProblem>>,

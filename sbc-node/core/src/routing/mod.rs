@@ -91,7 +91,7 @@ pub struct RouteQuery<'a> {
     pub to_host: &'a str,
     /// User part of the first P-Asserted-Identity, if any (RFC 3325).
     pub pai_user: Option<&'a str>,
-    /// Routing number of the called one, if it is ported.
+    /// The routing number of the called number, if that is ported.
     pub routing_number: Option<&'a str>,
     /// User parts whose URI declares them as telephone numbers.
     pub phones: Phones,
@@ -102,10 +102,10 @@ pub struct RouteQuery<'a> {
     pub emergency: bool,
     /// The time of the request, for prices and for routes with hours.
     pub unix_s: u64,
-    /// The number of a user that others than phones see as the caller.
+    /// The user's caller ID, which is shown to targets other than phones.
     pub caller_id: Option<&'a str>,
-    /// The number that others than phones see in P-Asserted-Identity, if another user than the caller
-    /// pays for the call.
+    /// The number that targets other than phones see in P-Asserted-Identity, if another user than
+    /// the caller pays for the call.
     pub asserted_id: Option<&'a str>,
     /// The caller withholds its number: a number that we present for it stays out of From.
     pub withheld: bool,
@@ -115,7 +115,7 @@ pub struct RouteQuery<'a> {
     pub from_names: FromNames,
     /// The tenant that the request stays in.
     pub tenant: Option<&'a str>,
-    /// The request names the domain of another tenant: only routes for that domain lead there.
+    /// The request is for the domain of another tenant: only routes for that domain can reach it.
     pub leaves_tenant: bool,
 }
 
@@ -137,7 +137,7 @@ impl<'a> RouteQuery<'a> {
         if self.leaves_tenant { Some(self.ruri_host.into()) } else { self.tenant.map(Into::into) }
     }
 
-    /// The query with a name that we assert ourselves, if there is one.
+    /// The query with a P-Asserted-Identity that we assert ourselves, if there is one.
     pub(crate) fn asserting(self, user: Option<&'a str>) -> RouteQuery<'a> {
         match user {
             Some(user) => {
@@ -170,8 +170,8 @@ pub struct Plan {
     pub emergency: bool,
     /// The application that may choose other targets.
     pub control: Option<Arc<str>>,
-    /// The tenant in which targets at the phones are looked up: that of the sender, unless a route leads to
-    /// the `domain` of another. `None` for senders outside all tenants.
+    /// The tenant in which phones are looked up as targets: the sender's, unless a route matches
+    /// the `domain` of another tenant. `None` for senders outside all tenants.
     pub tenant: Option<Box<str>>,
     /// Counts the calls of the group, also if it has no limits.
     gate: Arc<admission::Gate>,
@@ -186,8 +186,8 @@ pub struct Hop {
     pub peer: usize,
     /// User parts for the outgoing request, translated for this trunk.
     pub numbers: Numbers,
-    /// The user parts before `translate-out`, for the signature; only for trunks that want one, and
-    /// for those of phones.
+    /// The user parts before `translate-out`. Set only for trunks that want a STIR/SHAKEN
+    /// signature, and for trunks of phones.
     pub plain: Option<Box<Numbers>>,
     /// Settings of the script or an application for this target.
     pub chosen: Option<Arc<Destination>>,
@@ -200,7 +200,7 @@ impl Hop {
         &self.trunk.config.peers[self.peer]
     }
 
-    /// The same call by another trunk of the phones.
+    /// A copy of this hop that uses another trunk of phones.
     pub(crate) fn by_trunk(&self, trunk: &Arc<Trunk>) -> Hop {
         let plain = self.plain.as_deref().unwrap_or(&self.numbers).clone();
         let mut numbers = plain.clone();
@@ -210,7 +210,7 @@ impl Hop {
         Hop { trunk: trunk.clone(), peer: 0, numbers, plain, chosen, together: false }
     }
 
-    /// Names the caller by its caller ID, although the target is a phone.
+    /// Presents the caller's caller ID, although the target is a phone.
     pub(crate) fn show_caller_id(&mut self) {
         let Some(plain) = &mut self.plain else { return self.numbers.show_caller_id() };
         plain.show_caller_id();
@@ -324,7 +324,7 @@ impl RejectCause {
         }
     }
 
-    /// Whether the guard refused the call, to protect the node from too many.
+    /// Whether the guard refused the call to protect the node from too many calls.
     pub fn is_of_guard(self) -> bool {
         matches!(self, RejectCause::Access | RejectCause::RateLimit | RejectCause::Overload)
     }

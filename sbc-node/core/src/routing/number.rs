@@ -46,7 +46,7 @@ pub struct Numbers {
     pub pai: Option<String>,
     /// The routing number of a ported number (RFC 4694), which decides its price.
     pub(crate) ported: Option<String>,
-    /// The number of a user that others than phones see as the caller.
+    /// The user's caller ID, which is shown to targets other than phones.
     pub(crate) caller_id: Option<Box<str>>,
     /// See [`RouteQuery::asserted_id`].
     pub(crate) asserted_id: Option<Box<str>>,
@@ -54,13 +54,14 @@ pub struct Numbers {
     pub(crate) withheld: bool,
     /// From is anonymous, also towards a trusted trunk. `from` still chooses the trunk's account.
     pub(crate) anonymous: bool,
-    /// `pai` is the `asserted_id`, and so names another party than the caller's own header.
+    /// `pai` is the `asserted_id`, so it identifies another party than the caller's own header
+    /// does.
     pub(crate) asserts_other: bool,
 }
 
 impl Numbers {
-    /// The user parts in their international form: normalised by [`bare_user`], and those that are
-    /// still as `source` wrote them translated by its rules.
+    /// The user parts in their international form. All are normalised by [`bare_user`]. Those that
+    /// are still in the form of `source` are also translated by its rules.
     pub(crate) fn of(query: &RouteQuery<'_>, source: &TrunkConfig) -> Numbers {
         let phones = query.phones;
         let mut numbers = Numbers {
@@ -79,7 +80,7 @@ impl Numbers {
             anonymous: false,
             asserts_other: false,
         };
-        // The URN stays in the message, so that it is translated each time.
+        // The message keeps a service URN unchanged, so the URN must be translated each time.
         let urn = [Field::RequestUri, Field::To];
         let urn = if is_service(&numbers.ruri) { &urn[..] } else { &[] };
         numbers.translate_some(&source.translate_in, |f| {
@@ -94,7 +95,7 @@ impl Numbers {
         ported.or_else(|| deck.price(&self.ruri, unix_s))
     }
 
-    /// Names the caller by the number that others than phones see.
+    /// Presents the caller ID that targets other than phones see.
     pub(super) fn show_caller_id(&mut self) {
         if let Some(number) = self.caller_id.take() {
             self.present(number.into());
@@ -153,7 +154,7 @@ impl Numbers {
                 apply(rules, field, number);
             }
         }
-        // A trunk that needs another Request-URI than the URN needs another To as well.
+        // If the trunk's rules replace the URN in the Request-URI, replace it in To as well.
         if service && !is_service(&self.ruri) && is_service(&self.to) {
             self.to.clone_from(&self.ruri);
         }

@@ -4,14 +4,14 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// Part of the average that a new value makes up.
+/// A new value has a weight of 1/`WEIGHT` in the average.
 const WEIGHT: u32 = 64;
-/// One, in the unit of the answer ratio.
+/// An answer ratio of 100 %.
 const ALL: u32 = 1_000_000;
-/// A trunk that takes this long to ring counts half as much as one that rings at once.
+/// The post-dial delay at which the score of a trunk is halved.
 const HALF_AFTER_MS: u32 = 5_000;
 
-/// Updated by all shards. An update that another one overtakes is lost, which does no harm.
+/// Updated by all shards. Of two concurrent updates one may be lost, which does no harm.
 #[derive(Debug)]
 pub(super) struct Quality {
     answered: AtomicU32,
@@ -19,7 +19,7 @@ pub(super) struct Quality {
 }
 
 impl Default for Quality {
-    /// A trunk without calls is as good as any.
+    /// A trunk without calls starts with the best values.
     fn default() -> Quality {
         Quality { answered: AtomicU32::new(ALL), delay_ms: AtomicU32::new(0) }
     }
@@ -44,7 +44,7 @@ impl Quality {
         Duration::from_millis(self.delay_ms.load(Ordering::Relaxed).into())
     }
 
-    /// Both as one number, 1 to 1,000.
+    /// Answer ratio and post-dial delay combined into one number, 1 to 1,000.
     pub(super) fn score(&self) -> u32 {
         let answered = u64::from(self.answered.load(Ordering::Relaxed));
         let delay = u64::from(self.delay_ms.load(Ordering::Relaxed));

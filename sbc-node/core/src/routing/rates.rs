@@ -44,7 +44,7 @@ pub struct RateError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RateTable {
     trie: Trie,
-    /// The distinct lists of rates, each in the order of their beginnings. Many prefixes share one.
+    /// The distinct lists of rates, each ordered by start time. Many prefixes share one.
     rates: Vec<Box<[Rate]>>,
     len: usize,
 }
@@ -82,7 +82,7 @@ impl RateTable {
             let mut rates: Vec<Rate> =
                 run.iter().filter_map(|k| single.get(k.1 as usize).copied()).collect();
             rates.sort_unstable();
-            // Sheets of carriers repeat lines.
+            // Carriers' rate sheets contain duplicate lines.
             rates.dedup();
             if rates.windows(2).any(|pair| matches!(pair, [a, b] if a.from_s == b.from_s)) {
                 let line = run.iter().map(|k| k.2).max().unwrap_or(line) as usize;
@@ -151,7 +151,7 @@ impl Lists {
     }
 }
 
-/// Prefixes that begin an international number where no `translate-in` has removed them.
+/// International call prefixes, which remain in a number if no `translate-in` removes them.
 const DIALLED: [&str; 2] = ["00", "011"];
 
 /// Decks write numbers with and without `+`.

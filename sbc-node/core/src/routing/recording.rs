@@ -9,7 +9,8 @@ use serde::Deserialize;
 use super::{Hop, Numbers, Table};
 use crate::servers::Availability;
 
-/// The most recorders that one call has at a time. Each takes two of the relay's streams for copies.
+/// Maximum number of recorders of one call at a time. Each takes two of the relay's streams for
+/// copies.
 pub const RECORDERS_MAX: usize = 4;
 
 /// The condition for recording the calls of a trunk or route, the weakest demand first.
@@ -36,8 +37,8 @@ pub struct RecordPolicy {
 }
 
 impl RecordPolicy {
-    /// Adds the demands of another trunk or route of the same call. An offer adds no destination to a
-    /// recording that runs without being asked for.
+    /// Merges the policy of another trunk or route of the same call. The destinations of an
+    /// `Offered` policy are dropped if the other one is `Always` or `Required`.
     pub fn join(&mut self, other: &RecordPolicy) {
         match (self.mode, other.mode) {
             (RecordMode::Offered, RecordMode::Always | RecordMode::Required) => {
@@ -70,7 +71,7 @@ pub struct RecorderConfig {
 /// The recording settings of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordingConfig {
-    /// The name of this node, which says where a file lies.
+    /// The name of this node, which identifies the node that holds a file.
     pub node: Arc<str>,
     /// Whether the node has a directory for files.
     pub files: bool,

@@ -121,7 +121,8 @@ impl RouteMatch {
         let takes = |host| is_among(&self.from_domains, host);
         let Some(user) = query.user else { return takes(query.from_host) };
         match query.from_names {
-            // A PBX with foreign callers cannot pass as another tenant.
+            // Match the tenant, not From, so that a PBX with foreign callers cannot pose as another
+            // tenant.
             FromNames::Sender => takes(query.tenant.unwrap_or(query.from_host)),
             FromNames::Nobody => takes(user.domain()) || takes(query.from_host),
             FromNames::Other => takes(user.domain()),
@@ -184,7 +185,8 @@ impl RouteConfig {
         numbers: &Numbers,
         zone: &Zone,
     ) -> Option<&'static str> {
-        // Only a route for its domain leads to another tenant, but naming one lifts no call barring.
+        // Another tenant is reachable only by a route for its domain. Routes that bar calls still
+        // apply.
         if query.leaves_tenant && self.matches.domains.is_empty() {
             let is_call = query.method.is_none_or(|method| *method == Method::Invite);
             if !is_call || !matches!(self.target, RouteTarget::Reject(_)) {

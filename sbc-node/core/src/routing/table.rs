@@ -36,7 +36,7 @@ use super::{Hop, Numbers, Plan, Reject, RejectCause, RouteQuery};
 
 /// Maximum number of hops in a plan, which bounds how long a caller waits.
 const MAX_HOPS: usize = 16;
-/// The name of the route in records of calls whose targets the script or an application has chosen.
+/// The route name in the CDRs of calls whose targets the script or an application has chosen.
 const CHOSEN: &str = "(chosen)";
 
 /// The answer to requests from unknown sources.
@@ -467,7 +467,7 @@ impl Table {
         self.addresses.set(now, trunk, peer, targets);
     }
 
-    /// Forgets what removed peers resolved to. Called once this table is in force.
+    /// Forgets the resolved addresses of removed peers. Called once this table is in force.
     pub(super) fn forget_peers_that_are_gone(&self) {
         self.addresses.reload(|id| self.trunk(id).map(Arc::as_ref));
     }

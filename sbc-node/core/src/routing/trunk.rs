@@ -82,10 +82,11 @@ pub struct TrunkConfig {
     pub realm: Arc<str>,
     /// Empty for a trunk that only calls the SBC.
     pub peers: Vec<Peer>,
-    /// The trunk stands for the phones of the registrar: calls go to the contacts of the called
+    /// The trunk represents the phones of the registrar: calls go to the contacts of the called
     /// user. Its only peer is the served domain, which is never resolved.
     pub users: bool,
-    /// Empty for the addresses of the peers; [`super::Routing::learn`] sets those of names.
+    /// If empty, the addresses of the peers are the sources. [`super::Routing::learn`] sets those
+    /// of peers with a domain name.
     pub sources: Vec<Source>,
     /// Initial state; `sbcctl trunks disable` changes the current one.
     pub enabled: bool,
@@ -111,7 +112,7 @@ pub struct TrunkConfig {
     pub latch: Latch,
     /// `None` takes what the trunk offers, and offers it what the other side of the call uses.
     pub media_security: Option<MediaSecurity>,
-    /// SRTP with keys in SDP goes together with ICE. DTLS-SRTP always offers ICE.
+    /// Whether SDES-SRTP is offered with ICE. DTLS-SRTP always offers ICE.
     pub ice: bool,
     /// The peer is behind NAT: requests inside a dialog go to the source of its last request, not
     /// to its Contact.
@@ -125,9 +126,9 @@ pub struct TrunkConfig {
     /// Reliable provisional responses (RFC 3262) are offered to the trunk.
     pub rel100: bool,
     pub headers: HeaderPolicy,
-    /// INVITEs to the trunk get a signed statement about their caller (RFC 8224).
+    /// INVITEs to the trunk get an Identity header with a signed PASSporT (RFC 8224).
     pub signed: bool,
-    /// The attestation for callers of this trunk in such a statement.
+    /// The attestation level in the PASSporTs for callers of this trunk.
     pub attestation: Attestation,
     /// Types of bodies other than SDP that may cross; `None` for all if the trunk is trusted,
     /// otherwise for none.
@@ -137,9 +138,9 @@ pub struct TrunkConfig {
     pub diversions: Diversions,
     /// Credentials for 401 and 407 challenges, each for its realm only.
     pub credentials: Vec<Credential>,
-    /// Challenges of the trunk that `credentials` do not answer are passed on to the phones, and
-    /// the phones' credentials to the trunk, except for this realm, which is the SBC's own. `None`
-    /// turns such challenges into 403.
+    /// The SBC's own realm, if challenges are relayed. Challenges of the trunk that `credentials`
+    /// do not answer then go to the phones, and the phones' credentials go to the trunk, except
+    /// those for this realm. `None` turns such challenges into 403.
     pub pass_challenges: Option<Arc<str>>,
     /// Addresses of record that the SBC registers with the trunk.
     pub register: Vec<RegisterConfig>,

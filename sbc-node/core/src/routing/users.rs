@@ -134,8 +134,8 @@ struct Inner {
     shared: bool,
 }
 
-/// The gates of all users, which stay across reloads. They lie in stripes, each with its own lock,
-/// so that no call waits while all users are looked at.
+/// The gates of all users, which stay across reloads. They are split into stripes, each with its
+/// own lock, so that a scan of all users does not block every call.
 #[derive(Debug)]
 pub struct UserGates {
     stripes: Box<[Mutex<Inner>]>,

@@ -2,7 +2,8 @@
 //!
 //! Changes are limited to what the SBC does not write itself ([`HeaderPolicy::may_name`]), so no
 //! change can break a dialog or reveal the other side of a call. In a request that begins a call,
-//! the names can be changed as well ([`Draft::renaming`]).
+//! the addresses (Request-URI, From, To, P-Asserted-Identity) can be changed as well
+//! ([`Draft::renaming`]).
 
 use bytes::Bytes;
 
@@ -91,7 +92,7 @@ impl Draft {
         self.status.or(self.message.status())
     }
 
-    /// Changes the status of a failure into that of another one. Other responses keep theirs,
+    /// Replaces a failure status by another failure status. Other responses keep their status,
     /// because transactions depend on it.
     pub fn set_status(&mut self, status: u16) {
         let is_failure = |status: u16| (300..700).contains(&status);
@@ -111,7 +112,8 @@ impl Draft {
         self.lines.iter().map(|line| line.view(&self.message)).filter(is).map(|line| line.value)
     }
 
-    /// The value that has a name, as changed so far: the Request-URI, or the first value of a header.
+    /// The value of an address, as changed so far: the Request-URI, or the first value of its
+    /// header.
     pub fn name(&self, name: Name) -> &str {
         let line = match name {
             Name::RequestUri => {
@@ -123,7 +125,7 @@ impl Draft {
         if is_list { List::new(line).next().unwrap_or("") } else { line }
     }
 
-    /// Removes the headers that a pattern names: a name, or the beginning of one and `*`.
+    /// Removes the headers that match a pattern: a name, or a prefix followed by `*`.
     pub fn remove(&mut self, pattern: &str) -> usize {
         if !HeaderPolicy::may_name(pattern) {
             return 0;
@@ -190,10 +192,10 @@ impl Draft {
         }
     }
 
-    /// Changes the user part of a name.
+    /// Changes the user part of an address.
     ///
     /// # Errors
-    /// The name may not be changed any more, or is not there.
+    /// The address may not be changed any more, or is missing.
     pub fn set_user(&mut self, name: Name, user: &str) -> Result<(), Refusal> {
         let escaped = written_user(user);
         let with_user = |uri: &str| {
@@ -209,11 +211,11 @@ impl Draft {
         })
     }
 
-    /// Changes the number in a name. Its other parameters stay, but `phone-context` belongs to the
-    /// old one (RFC 3966 §5.1.5).
+    /// Changes the number in an address. Its parameters stay, except `phone-context`, which belongs
+    /// to the old number (RFC 3966 §5.1.5).
     ///
     /// # Errors
-    /// The name may not be changed any more, or is not there.
+    /// The address may not be changed any more, or is missing.
     pub fn set_number(&mut self, name: Name, number: &str) -> Result<(), Refusal> {
         let with_number = |text: &str| {
             let uri = UriRef::parse(text).ok()?;
@@ -264,7 +266,7 @@ impl Draft {
     /// Changes the display name of From, To or P-Asserted-Identity.
     ///
     /// # Errors
-    /// The name may not be changed any more, or is not there.
+    /// The address may not be changed any more, or is missing.
     pub fn set_display(&mut self, name: Name, display: &str) -> Result<(), Refusal> {
         let quoted = if display.is_empty() { String::new() } else { quote(display) };
         self.change_name(name, |address| Some((quoted.clone(), address.uri_str.to_owned())))
@@ -440,7 +442,7 @@ fn is_param(text: &str, name: &str) -> bool {
     text.split('=').next().is_some_and(|own| own.trim().eq_ignore_ascii_case(name))
 }
 
-/// A text without one of the parameters after its first part.
+/// Removes one `;` parameter from a text. The part before the first `;` always stays.
 fn without(text: &str, param: &str) -> String {
     let (first, rest) = text.split_once(';').unwrap_or((text, ""));
     let mut kept = first.to_owned();
@@ -451,8 +453,8 @@ fn without(text: &str, param: &str) -> String {
     kept
 }
 
-/// A user part as it can stand in a URI. Existing escapes stay, because scripts and rules read user
-/// parts as they are written.
+/// Escapes a user part for a URI. Existing escapes stay, because scripts and rules read user parts
+/// as they are written.
 fn written_user(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -469,7 +471,7 @@ fn written_user(text: &str) -> String {
 
 fn push_line(out: &mut String, kind: &str, text: &str) {
     out.push_str(kind);
-    // No text may begin another line.
+    // Replace control characters, so that a value cannot inject another line.
     out.extend(text.chars().map(|c| if c.is_control() && c != '\t' { ' ' } else { c }));
     out.push_str("\r\n");
 }

@@ -29,9 +29,9 @@ use crate::sip::{Limits, Message, Method, parse};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RuleDirection {
-    /// Those that come from it.
+    /// Messages that come from the trunk.
     In,
-    /// Those that go to it.
+    /// Messages that go to the trunk.
     Out,
 }
 
@@ -39,7 +39,7 @@ pub enum RuleDirection {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     Request(Method),
-    /// Responses with a status from the first to the last of these.
+    /// Responses with a status in this inclusive range.
     Response(u16, u16),
 }
 
@@ -174,7 +174,7 @@ pub struct TrunkRules {
 #[derive(Clone, Debug, Default)]
 pub struct Rules(HashMap<Arc<str>, TrunkRules>);
 
-/// A message that rules have changed, and their names.
+/// A message that rules have changed, and the names of those rules.
 #[derive(Debug)]
 pub struct Changed {
     pub message: Message,

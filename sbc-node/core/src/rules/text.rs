@@ -81,7 +81,7 @@ impl Field {
 }
 
 impl Name {
-    /// The header that has the name. The Request-URI is in none.
+    /// The header that contains this address. The Request-URI has none.
     pub(super) fn header(self) -> HeaderName {
         match self {
             Name::RequestUri => HeaderName::Other,
@@ -91,7 +91,7 @@ impl Name {
         }
     }
 
-    /// A part of the name in a message; empty if it is not there.
+    /// A part of this address in a message; empty if it is missing.
     pub fn part(self, part: Part, draft: &Draft) -> Cow<'_, str> {
         match self {
             Name::RequestUri => of_uri(draft.name(self), part),
@@ -131,7 +131,7 @@ enum Piece {
 
 impl Template {
     /// # Errors
-    /// The name that stands for no field, or an open brace.
+    /// An unknown field name, or an unclosed brace.
     pub fn parse(text: &str) -> Result<Template, String> {
         let mut pieces = Vec::new();
         let mut plain = String::new();

@@ -66,7 +66,7 @@ fn usual_name(name: &str) -> SmallVec<[u8; 24]> {
     let usual: &[u8] = match &plain[..] {
         b"ulaw" | b"g711u" | b"g711mu" | b"g711ulaw" => b"pcmu",
         b"alaw" | b"g711a" | b"g711alaw" => b"pcma",
-        // The annexes understand each other (RFC 3551 §4.5.6).
+        // The annexes of G.729 interoperate (RFC 3551 §4.5.6).
         b"g729a" | b"g729b" | b"g729ab" => b"g729",
         b"g7231" | b"g7231a" => b"g723",
         b"g721" => b"g72632",
@@ -205,7 +205,7 @@ impl Media<'_> {
         self.formats.insert(last.map_or(0, |at| at + 1), Cow::Owned(payload_type.to_string()));
     }
 
-    /// Removes all formats with their attributes. The stream needs a new one.
+    /// Removes all formats with their attributes. The caller must then add a format.
     pub fn remove_formats(&mut self) {
         self.lines.retain(|line| format_of(line).is_none());
         self.formats.clear();
@@ -326,7 +326,7 @@ fn format_of<'l>(line: &'l Line<'_>) -> Option<&'l str> {
 
 impl Sdp<'_> {
     /// Applies a policy to every active stream and refuses those left without a codec. Returns
-    /// whether any stream is left on; `false` calls for 488.
+    /// whether any stream is still active; `false` calls for 488.
     pub fn filter_codecs(&mut self, policy: &CodecFilter) -> bool {
         for media in self.media.iter_mut().filter(|m| m.port() != 0) {
             if !media.filter_codecs(policy) {

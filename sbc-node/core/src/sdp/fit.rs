@@ -61,7 +61,7 @@ impl Sdp<'_> {
         }
     }
 
-    /// Declines the streams that have no port of their own, for a reader without BUNDLE.
+    /// Declines the streams that have no port of their own, for a peer without BUNDLE.
     pub fn decline_bundled(&mut self) {
         self.media.iter_mut().filter(|m| m.is_bundle_only()).for_each(Media::reject);
     }

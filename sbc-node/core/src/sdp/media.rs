@@ -126,8 +126,8 @@ pub struct Media<'a> {
     pub(super) lines: Vec<Line<'a>>,
 }
 
-/// Most formats of one stream, as many as there are payload types. Each is looked up in all lines
-/// of the stream, so more of them would cost too much.
+/// Maximum number of formats of one stream: as many as there are payload types. Each is looked up
+/// in all lines of the stream, so more would cost too much.
 const FORMATS_MAX: usize = 128;
 
 impl<'a> Media<'a> {
@@ -239,7 +239,8 @@ impl<'a> Media<'a> {
         self.lines.insert(at, Line::new(b'a', direction.as_str()));
     }
 
-    /// Makes this a stream of another kind at the same address. It needs a new format.
+    /// Changes the media type and protocol of the stream, and keeps its address. The caller must
+    /// then add a format.
     pub fn change_to(&mut self, kind: &'static str, protocol: &'static str) {
         self.kind = Cow::Borrowed(kind);
         self.proto = Cow::Borrowed(protocol);

@@ -7,9 +7,9 @@ use super::media::Media;
 use super::session::Sdp;
 use crate::lines::{Lines, any, position2};
 
-/// Most `m=` lines accepted.
+/// Maximum number of `m=` lines.
 const STREAMS_MAX: usize = 32;
-/// Most lines accepted in all.
+/// Maximum number of lines.
 const LINES_MAX: usize = 1000;
 
 /// The reason why an SDP is refused; all of these answer an offer with 488 (RFC 3261 §21.4.26).
@@ -83,7 +83,7 @@ pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
         };
         if lines.odd() && !odd {
             odd = true;
-            // Earlier lines have none, so parsing again gives the same result for them.
+            // Earlier lines have no control characters, so they parse the same again.
             if any(body, is_control) {
                 let blanked = body.iter().map(|b| if is_control(*b) { b' ' } else { *b });
                 return parse(&blanked.collect::<Vec<_>>()).map(Sdp::into_owned);

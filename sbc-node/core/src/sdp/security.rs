@@ -130,7 +130,7 @@ impl Sdp<'_> {
             Protocol::Srtp => Scheme::Sdes,
             Protocol::Rtp | Protocol::Udptl | Protocol::OtherUdp | Protocol::Other => Scheme::Plain,
         };
-        // RFC 8839 §5.4: the answerer has seen other addresses than candidates, so it uses no ICE.
+        // RFC 8839 §5.4: the answerer found an address that is not a candidate, so it uses no ICE.
         let mismatch = media.attribute("ice-mismatch").is_some();
         let ice = value("ice-ufrag").zip(value("ice-pwd")).filter(|_| !mismatch);
         let candidates = candidates(media.lines());
@@ -156,7 +156,7 @@ impl Sdp<'_> {
         if securities.iter().all(Option::is_none) {
             return;
         }
-        // These are the groups of the other side.
+        // Remove the `a=group` lines of the other side.
         self.session.retain(|l| !l.is_attribute("group"));
         for (index, (security, anchor)) in securities.iter().zip(anchors).enumerate() {
             if let Some(security) = security {
@@ -192,7 +192,8 @@ impl Sdp<'_> {
         }
         media.proto = Cow::Owned(security.protocol.as_ref().to_owned());
         if security.scheme == Scheme::Dtls {
-            // RFC 8829 §5.2.1 wants the direction in each section: aiortc takes none as inactive.
+            // RFC 8829 §5.2.1 wants a direction in each section: aiortc treats a missing one as
+            // inactive.
             let direction = Direction::of(&media.lines).or_else(|| Direction::of(&self.session));
             media.set_direction(direction.unwrap_or(Direction::SendRecv));
         }
@@ -229,7 +230,8 @@ impl Sdp<'_> {
     }
 }
 
-/// The addresses for UDP in `a=candidate` lines. Further ones than a full agent checks are ignored.
+/// The UDP candidates in `a=candidate` lines, by falling priority. Candidates beyond the number
+/// that a full ICE agent checks are ignored.
 fn candidates(lines: &[Line<'_>]) -> Vec<Candidate> {
     let lines = lines.iter().filter(|l| l.is_attribute("candidate"));
     let mut all: Vec<Candidate> = lines
@@ -240,8 +242,7 @@ fn candidates(lines: &[Line<'_>]) -> Vec<Candidate> {
     all
 }
 
-/// Lines of an SDP that let others listen to the media, from the end of the line before up to the
-/// secret.
+/// The prefixes of SDP lines with media secrets, from the preceding LF up to the secret.
 const SECRETS: [&[u8]; 4] = [b"\na=crypto:", b"\na=ice-pwd:", b"\na=key-mgmt:", b"\nk="];
 
 /// Whether an SDP, or a message with one, contains secrets of its media, such as SRTP keys.

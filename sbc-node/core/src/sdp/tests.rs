@@ -156,7 +156,7 @@ fn codec_policies_filter_and_reorder() {
         (policy(&["pcma", "g729/8000"], &[], &["G729"], true), "97 8 101"),
         (policy(&[], &["opus", "PCMU"], &["PCMA"], false), "8 97"),
         (policy(&[], &[], &["telephone-event", "opus"], true), "101 96 0 8 97"),
-        // Nothing that carries media left: unchanged, and said so.
+        // No media codec would be left: the stream stays unchanged, and the filter reports it.
         (policy(&["EVS"], &[], &[], true), ""),
     ] {
         let mut sdp = Sdp::parse(OFFER.as_bytes()).expect("offer");

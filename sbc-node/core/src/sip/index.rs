@@ -14,7 +14,8 @@ pub(super) struct Line {
 }
 
 const ABSENT: u8 = u8::MAX;
-/// Marks a first line with this index or a higher one, which has to be searched for.
+/// Marks a header whose first line has this index or a higher one. That line has to be searched
+/// for.
 const FAR: u8 = ABSENT - 1;
 
 pub(super) struct Index {
@@ -29,7 +30,7 @@ pub(super) struct Index {
 impl Index {
     #[inline]
     pub(super) fn new() -> Self {
-        /// Enough for most messages.
+        /// The initial capacity, which is enough for most messages.
         const LINES: usize = 24;
         Index {
             lines: Vec::with_capacity(LINES),

@@ -278,7 +278,7 @@ impl Message {
         self.0.index.repeated_once()
     }
 
-    /// Whether a header is present. Not for `Other`.
+    /// Whether a header is present. Do not use it with `Other`.
     #[inline]
     pub fn has(&self, name: HeaderName) -> bool {
         self.0.index.has(name)

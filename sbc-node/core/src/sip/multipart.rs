@@ -8,7 +8,8 @@ use super::name::HeaderName;
 use super::scan::{is_token, trim, unquote};
 use super::value::{ContentType, FromValue};
 
-/// Most parts that are read. A nested multipart counts as one part; the caller may open it.
+/// Maximum number of parts that are read. A nested multipart counts as one part; the caller may
+/// open it.
 const PARTS_MAX: usize = 16;
 
 /// The reason why a multipart body is not usable.

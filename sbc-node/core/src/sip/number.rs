@@ -120,8 +120,8 @@ pub fn bare_user(user: &str, phone: bool) -> Cow<'_, str> {
     Cow::Owned(text.chars().filter(|c| !matches!(c, '-' | '.' | '(' | ')' | ' ')).collect())
 }
 
-/// A user part without needless escapes. Those of reserved characters stay, since such an escape
-/// does not equal its character (RFC 3261 §19.1.4), and so do those of characters that are not
+/// A user part without needless escapes. Two kinds of escapes stay: those of reserved characters,
+/// which do not equal their character (RFC 3261 §19.1.4), and those of characters that are not
 /// allowed in a user part.
 pub fn unescaped(user: &str) -> Cow<'_, str> {
     if !user.contains('%') {
@@ -167,7 +167,7 @@ fn is_number(text: &str) -> bool {
 pub(crate) fn push_escaped(out: &mut String, text: &str) {
     for (at, c) in text.char_indices() {
         let legal = match c {
-            // Both are accepted unescaped when reading.
+            // The parser accepts `#` and `%` unescaped, but we must not write them so.
             '#' => false,
             '%' => escape_at(text.as_bytes().get(at..).unwrap_or_default()).is_some(),
             c => u8::try_from(c).is_ok_and(is_user_byte) || !c.is_ascii(),

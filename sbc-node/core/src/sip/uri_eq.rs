@@ -42,13 +42,13 @@ impl UriRef<'_> {
         }
         let a = self.params();
         let b = other.params();
-        // A parameter given twice counts as its first.
+        // If a parameter occurs twice, its first value is compared.
         let shared = a.iter().all(|(name, _)| match b.get(name) {
             Some(theirs) => same_value(a.get(name).unwrap_or(""), theirs),
             None => !SIGNIFICANT.iter().any(|s| s.eq_ignore_ascii_case(name)),
         });
         let none_missing = SIGNIFICANT.iter().all(|s| a.has(s) || !b.has(s));
-        // A transport given on one side only differs too: the examples of §19.1.4 say so.
+        // URIs also differ if only one has `transport`, as the examples of §19.1.4 show.
         shared
             && none_missing
             && a.has("transport") == b.has("transport")

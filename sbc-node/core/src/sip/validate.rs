@@ -125,7 +125,7 @@ pub fn validate(message: &Message) -> Result<(), Reject> {
     let from = message.from()?;
     let to = message.to()?;
     address(HeaderName::From, &from)?;
-    // In a REGISTER both are usually equal.
+    // In a REGISTER, To usually equals From, which is checked already.
     if to.uri_str != from.uri_str {
         address(HeaderName::To, &to)?;
     }

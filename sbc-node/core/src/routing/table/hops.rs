@@ -23,7 +23,8 @@ impl Table {
         rng: &mut impl Rng,
     ) -> Result<Plan, Reject> {
         let mut numbers = Numbers::of(query, &source.config);
-        // Choosing the trunk does not open another tenant: only a route for its domain does.
+        // Even with a chosen trunk, another tenant is reachable only if a route for its domain
+        // allows it.
         let holds =
             |route: &&Route| route.config.obstacle(source, query, &numbers, &self.zone).is_none();
         let is_open = |route: &Route| !matches!(route.target, Target::Reject(_));
@@ -112,9 +113,9 @@ impl Table {
         plan
     }
 
-    /// The answer if a group has no usable hop: 503 if a limit is reached, otherwise 500. That the
-    /// trunks of one group are down concerns only some destinations, but a 503 would stop the
-    /// caller from sending calls to all others as well (RFC 3261 §21.5.4).
+    /// The answer if a group has no usable hop: 503 if a limit is reached, otherwise 500. A group
+    /// whose trunks are down affects only some destinations, but a 503 would stop the caller from
+    /// sending calls to all others as well (RFC 3261 §21.5.4).
     pub(super) fn no_trunk(&self, now: Instant, route: &Route, group: &Group) -> Reject {
         let now_ns = self.ns(now);
         let is_full =
@@ -214,8 +215,8 @@ impl Table {
         hops
     }
 
-    /// The peers of a trunk that can take a call, by index: not down, and with a server that has not
-    /// asked for a pause.
+    /// The indexes of the peers of a trunk that can take a call: they are not down, and have a
+    /// server that has not asked for a pause (503 with Retry-After).
     pub(in crate::routing) fn peers(
         &self,
         now: Instant,

@@ -6,7 +6,8 @@ use super::{FromValue, ValueError};
 use crate::sip::scan::{is_token, number, trim};
 use crate::sip::write::{Out, WriteValue};
 
-/// CSeq (RFC 3261 §20.16). The number is below 2^31 (§8.1.1.5) on all that `validate` lets pass.
+/// CSeq (RFC 3261 §20.16). The number is below 2^31 (§8.1.1.5) in every message that `validate`
+/// accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CSeq<'a> {
     pub number: u32,
@@ -19,7 +20,7 @@ impl<'a> FromValue<'a> for CSeq<'a> {
         let mut number = 0u64;
         let mut digits = 0;
         while let Some(digit @ b'0'..=b'9') = text.as_bytes().get(digits) {
-            // A number that is too large need not grow further.
+            // Stop accumulating once the number is too large, so that it cannot overflow.
             if number <= u64::from(u32::MAX) {
                 number = number * 10 + u64::from(digit - b'0');
             }
