@@ -13,7 +13,7 @@ const INTERFACE: &str = "outside-tls";
 const PORTS: [(u16, u16); 5] =
     [(30_000, 39_999), (40_000, 49_999), (50_000, 59_999), (20_000, 29_999), (10_000, 19_999)];
 
-/// An example prefix for the numbers of a platform that does not occur in `text`.
+/// An example prefix for a platform's numbers. The prefix does not occur in `text` yet.
 pub fn numbers(text: &str) -> String {
     let examples = (555..).map(|block| format!("+4930{block}"));
     examples.take(100).find(|example| !text.contains(example)).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Checks that each name and number in the configuration belongs to exactly one tenant.
+//! Checks the users and tenants that routes name, and that no number belongs to two tenants.
 
 use sbc_core::contract::RegistrarConfig;
 use sbc_core::registrar::RegistrarPolicy;

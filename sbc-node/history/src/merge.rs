@@ -48,7 +48,8 @@ pub fn search(
     let mut coverage = coverage(replies.iter_mut().filter_map(|reply| reply.coverage.take()));
     let sampled = replies.iter().any(|reply| reply.sampled);
     let finding = replies.iter_mut().find_map(|reply| reply.finding.take());
-    // Cut the page where the first node's reply ends: older rows would lack that node's calls.
+    // Cut the page at the newest point where a node's reply ends: older rows would lack that node's
+    // calls.
     let mut next = replies.iter().filter_map(|reply| Key::parse(&reply.next_page)).max();
     let mut calls = latest_first(replies.into_iter().flat_map(|reply| reply.calls).collect());
     calls.retain(|call| next.is_none_or(|next| key(call) >= next));

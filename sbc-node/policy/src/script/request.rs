@@ -21,7 +21,8 @@ use sbc_core::rules::{Name, Part, Refusal};
 use sbc_core::script::{Scene, Vars};
 use sbc_files::tables::dialled;
 
-/// Maximum number of a call's variables, and of its CDR fields.
+/// Maximum number of a call's variables, and of its CDR fields; and the maximum length of each name
+/// and value.
 const VARS_MAX: usize = 32;
 const VAR_BYTES_MAX: usize = 256;
 const TARGETS_MAX: usize = 16;

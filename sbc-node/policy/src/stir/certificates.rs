@@ -156,7 +156,8 @@ impl Certificates {
                 Some((at, answered))
                     if entry.fetching.is_none() && now.duration_since(at) < RENEWAL_EVERY =>
                 {
-                    // If the server did not answer, the certificate may have been renewed.
+                    // If the server did not answer, the result is unknown: the provider may have
+                    // renewed the certificate.
                     return Ok(if answered { found.clone() } else { Err(Fault::Unknown) });
                 }
                 _ => entry.renewed = Some((now, false)),
