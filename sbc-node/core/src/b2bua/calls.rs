@@ -19,7 +19,7 @@ pub(crate) struct Calls {
     pub(super) slots: Slab<Box<Call>>,
     pub(super) by_id: HashMap<CallId, u32>,
     /// The calls that ended last, oldest first. Until the end of a call is written, its record is
-    /// still in the replicated state and must not bring it back.
+    /// still in the replicated state, and the call must not be restored from it.
     pub(super) ended: VecDeque<CallId>,
     /// Requests outside dialogs that are being forwarded.
     pub(crate) relays: Relays,

@@ -112,7 +112,7 @@ impl Calls {
         });
     }
 
-    /// Handles an ACK: it is for our 2xx, or for nothing.
+    /// Handles an ACK outside any transaction: one for our 2xx, or a stray one.
     pub(crate) fn ack(&mut self, cx: &mut Cx<'_>, flow: &Flow, message: &Message) {
         let Some(dialog) = self.dialog_of(cx, message) else {
             if self.recorder_ack(cx, message) {
@@ -420,8 +420,8 @@ impl Calls {
     }
 }
 
-/// The time for which INVITEs are checked for being retransmissions, after addresses came here from
-/// another node. Taking over all calls that come with them takes less time.
+/// The time for which INVITEs are checked for being retransmissions after addresses have moved here
+/// from another node. It is longer than the takeover of all their calls.
 const TAKE_OVER: Duration = Duration::from_secs(5);
 
 impl Call {
@@ -505,7 +505,7 @@ impl Call {
         debug_assert!(false, "{method:?} of side {side:?} is left unanswered");
         let method = method.map_or("", Method::as_str);
         tracing::error!(call = %self.key.id, method, ?side, "bug: a request was left unanswered");
-        // The answer repairs it, so the call need not end.
+        // The 500 completes the transaction, so the call need not end.
         cx.env.stats.unanswered += 1;
         self.answer(cx, side, pending, 500, &[]);
     }

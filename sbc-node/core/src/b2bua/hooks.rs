@@ -1,7 +1,7 @@
 //! Hooks of the script in a call that exists. The hook for a new request is in `candidate.rs`.
 //!
-//! Only `on_failure` can look something up: the others work on a message that is about to leave. A hook
-//! gets copies of the call's variables, so that one that fails has no effect.
+//! Only `on_failure` can look something up: the other hooks work on a message that is about to be
+//! sent. A hook gets copies of the call's variables, so a hook that fails has no effect.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ use crate::sip::{Limits, Message, parse};
 /// The script of a shard, if there is one.
 pub(crate) type Running = Option<Box<dyn Script>>;
 
-/// Runs a hook that cannot wait. `None` if the script lacks it, or it has failed and the message goes
-/// on as it is.
+/// Runs a hook that cannot wait. `None` if the script lacks the hook or the hook has failed; the
+/// message then goes on unchanged.
 fn run(
     script: &mut Running,
     hook: Hook,
@@ -118,7 +118,8 @@ fn scene_of(vars: &Vars, facts: &Facts, scene: Scene) -> Scene {
     }
 }
 
-/// Asks outside for the `on_failure` of a call; `false` if too many questions wait already.
+/// Starts an external lookup for the `on_failure` of a call; `false` if too many lookups are
+/// pending.
 fn look_up_failure(cx: &mut Cx<'_>, waiting: FailedTarget, look_up: LookUp) -> bool {
     if cx.env.candidates.is_full() {
         cx.env.stats.unconsulted += 1;
@@ -132,10 +133,11 @@ fn look_up_failure(cx: &mut Cx<'_>, waiting: FailedTarget, look_up: LookUp) -> b
 }
 
 impl Call {
-    /// Lets the script change the INVITE to a target, its names included. Returns the changed one.
+    /// Lets the script change the INVITE to a target, including Request-URI, From and To. Returns
+    /// the changed INVITE.
     ///
     /// # Errors
-    /// The status with which the script passes over the target.
+    /// The status with which the script skips the target.
     pub(crate) fn on_branch(
         (vars, facts): (&mut Vars, &mut Facts),
         cx: &mut Cx<'_>,

@@ -112,7 +112,8 @@ fn contact_of(cx: &Cx<'_>, leg: &Leg) -> String {
     names.map_or_else(String::new, |names| names.contact(leg.dialog.secure).to_owned())
 }
 
-/// Stands in a record for our Contact while the peer still has that of a former node.
+/// The placeholder for our Contact in a record while the peer still has the Contact of a former
+/// node.
 const UNANNOUNCED: &str = "-";
 
 pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
@@ -207,7 +208,7 @@ fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg,
         let dialog = DialogRef { call: key, side, fork: 0 };
         cx.env.tags.insert(leg.dialog.local_tag.clone(), dialog);
     }
-    // These count the call but never refuse it: it was admitted where it began.
+    // The limits count the call but never refuse it: it was admitted where it began.
     let source = cx.env.routing.admit(cx.now, &a.trunk, true).ok();
     let target = cx.env.routing.carry_on(cx.now, &b.trunk);
     let user = record.billing.user.clone();
@@ -300,15 +301,15 @@ fn interface_by_name(cx: &Cx<'_>, name: &str) -> Option<InterfaceId> {
     cx.env.config.interfaces.iter().find(|i| *i.name == *name).map(|i| i.id)
 }
 
-/// Whether the Contact that a leg's peer knows leads to this node. Records of earlier releases do
-/// not say; for them this is `true`, and only the media decides.
+/// Whether the Contact that a leg's peer knows points to this node. Records of earlier releases
+/// lack the Contact; for them this is `true`, and only the media decides.
 pub(crate) fn knows_our_contact(cx: &Cx<'_>, record: &ReplicatedLeg) -> bool {
     let Some(id) = interface_by_name(cx, &record.interface) else { return false };
     record.contact.is_empty() || listener_of(cx, id, record).is_some()
 }
 
-/// Our address from which a leg's peer expects requests. With another address than the former node, this
-/// node uses the same port.
+/// Our address from which a leg's peer expects requests. If this node has another address than the
+/// former node, the listener with the same port is used.
 fn expected_at(cx: &Cx<'_>, id: InterfaceId, record: &ReplicatedLeg) -> Option<SocketAddr> {
     let listeners = &cx.env.config.interfaces.get(usize::from(id.0))?.listeners;
     // Several listeners may advertise one name.
@@ -328,7 +329,7 @@ fn expected_at(cx: &Cx<'_>, id: InterfaceId, record: &ReplicatedLeg) -> Option<S
     same.map(|listener| listener.local)
 }
 
-/// The listener to which the Contact that a leg's peer knows leads.
+/// The listener behind our Contact as a leg's peer knows it.
 fn listener_of<'a>(
     cx: &'a Cx<'_>,
     id: InterfaceId,
@@ -420,7 +421,7 @@ impl Call {
         self.media.secured = [&record.a, &record.b].into_iter().any(is_secured);
         self.media.protect_again(cx, &self.a, self.phase.b());
         self.restore_services(cx, &record.services);
-        // Only now, so that no packet passes unprotected or in the wrong codec.
+        // The addresses are set last, so that no packet passes unprotected or in the wrong codec.
         for (index, side, remote, relearn) in remotes {
             if cx.anchor.remote(id, index, side, &remote, relearn).is_err() {
                 cx.env.stats.media_errors += 1;
@@ -565,9 +566,9 @@ fn renew(state: &mut SdpState, streams: &[StreamAnchor]) {
     state.local = Some(renewed);
 }
 
-/// The data that another node needs to repeat this 2xx. `None` if it could not: a connection dies
-/// with its node, and an offer in the 2xx has its answer in the ACK. `body` is the SDP that the 2xx
-/// usually ends with.
+/// The data that another node needs to retransmit this 2xx. `None` if it could not do so: a
+/// connection dies with its node, and an offer in the 2xx has its answer in the ACK. `body` is the
+/// SDP that the 2xx usually ends with.
 pub(crate) fn answer_record(
     ok: &[u8],
     body: &[u8],

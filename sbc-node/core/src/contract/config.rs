@@ -25,16 +25,16 @@ pub struct Config {
     pub product: Arc<str>,
     /// All signalling interfaces, including those being retired; `InterfaceId` is the index.
     pub interfaces: Vec<Interface>,
-    /// The floating addresses of other nodes. It outlives configurations.
+    /// The floating addresses of other nodes. Kept across configuration reloads.
     pub elsewhere: Arc<Elsewhere>,
     pub calls: CallPolicy,
     /// Trunks, groups, routes and limits, shared by all shards.
     pub routing: Arc<Table>,
     /// Changes of the messages of trunks.
     pub rules: Arc<Rules>,
-    /// Selects the calls about which services outside the node are asked.
+    /// Selects the calls for which external services are queried.
     pub consulting: Arc<Consulting>,
-    /// Signs statements about callers. `None`: nothing is signed.
+    /// Signs PASSporTs (STIR/SHAKEN). `None`: nothing is signed.
     pub signer: Option<Arc<dyn Signer>>,
     /// The script of the operator.
     pub script: Option<Arc<dyn script::Source>>,
@@ -42,7 +42,8 @@ pub struct Config {
     pub transactions: transaction::Config,
     /// Bounds on messages.
     pub limits: sip::Limits,
-    /// The same on all nodes of a cluster. Read only when the shard starts.
+    /// The key for shard hints, the same on all nodes of a cluster. Read only when the shard
+    /// starts.
     pub hint_key: HintKey,
     /// This node's number in its cluster; `None` on a standalone node. Read only when the shard
     /// starts.
@@ -63,11 +64,11 @@ pub struct Config {
 pub struct RegistrarConfig {
     pub policy: Arc<RegistrarPolicy>,
     pub users: Arc<Users>,
-    /// Outlives configurations.
+    /// Kept across configuration reloads.
     pub replays: Arc<Replays>,
-    /// The call settings that users have changed. Outlives configurations.
+    /// The call settings that users have changed. Kept across configuration reloads.
     pub settings: Arc<ChangedSettings>,
-    /// Phones that a core registrar has accepted. Outlives configurations.
+    /// Phones that a core registrar has accepted. Kept across configuration reloads.
     pub flows: Arc<Flows>,
     /// The trunks with the rules for phones (`users` is set in them), one for each interface on which
     /// phones register.
@@ -93,15 +94,16 @@ impl RegistrarConfig {
             .is_some_and(|auth| auth.remote.is_none() && auth.ephemeral.is_none())
     }
 
-    /// Whether there can be no such user.
+    /// Whether the configuration shows that this user cannot exist.
     pub fn rules_out(&self, user: &UserId) -> bool {
         self.knows_all_users()
             && !self.users.knows(user.aor())
             && self.policy.upstream_of(user.domain()).is_none()
     }
 
-    /// The addresses of record whose users `before` had and this configuration has not. Without
-    /// authentication, or with a user directory or a core registrar, a user needs no entry and so is not gone.
+    /// The addresses of record that `before` had and this configuration lacks. Without
+    /// authentication, or with a user directory or a core registrar, a user needs no entry and so
+    /// is not reported as removed.
     pub fn removed_since(&self, before: &RegistrarConfig) -> HashSet<UserId> {
         let needs_entry = self.policy.auth.as_ref().is_some_and(|auth| auth.remote.is_none());
         if !needs_entry || Arc::ptr_eq(&self.users, &before.users) {

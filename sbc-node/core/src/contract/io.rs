@@ -27,11 +27,11 @@ use crate::routing::{Account, PeerProblem, UserLimitKey};
 use crate::servers::Server;
 use crate::sip::Method;
 
-/// Names a resolution, so that [`Input::Resolved`] can refer to it.
+/// Identifies a resolution, so that [`Input::Resolved`] can refer to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ResolveId(pub u64);
 
-/// Names a replicated write, so that [`Input::Stored`] can refer to it.
+/// Identifies a replicated write, so that [`Input::Stored`] can refer to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StoreId(pub u64);
 
@@ -166,7 +166,7 @@ impl HeldRegistration {
     }
 }
 
-/// A question for the current contacts of a user.
+/// A query for the current contacts of a user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Locate {
     /// The address of record.
@@ -294,9 +294,9 @@ pub enum AdoptMode {
 /// A command to a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// While set, no majority of the cluster confirms this node, so another node may carry on any
-    /// committed call. This node then ends no committed call by its own decision. It catches up
-    /// when the majority is back, unless [`Command::Forget`] came first.
+    /// While set, no majority of the cluster confirms this node, so another node may take over any
+    /// committed call. This node then defers its own hang-ups of committed calls. It carries them
+    /// out when the majority is back, unless [`Command::Forget`] came first.
     NoMajority(bool),
     /// BYE (or CANCEL and 503) on both legs of one call.
     Hangup(CallId),
@@ -357,7 +357,7 @@ pub struct Trace {
     pub at_ms: u64,
     /// The message without its secrets; see [`crate::redact::message`].
     pub data: Bytes,
-    /// The rules that have changed the message. A received message is as they left it.
+    /// The rules that have changed the message. A received message is shown after these changes.
     pub rules: crate::rules::Names,
 }
 

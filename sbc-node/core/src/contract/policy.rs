@@ -16,7 +16,7 @@ pub struct CallPolicy {
     pub max_relays: usize,
     /// Subscriptions outside calls (SUBSCRIBE, REFER) that one shard holds; beyond it 503.
     pub max_subscriptions: usize,
-    /// Those of one phone's user.
+    /// The maximum number of subscriptions of one phone's user.
     pub max_user_subscriptions: u32,
     /// Seconds in the Retry-After of our 503.
     pub retry_after_s: u32,

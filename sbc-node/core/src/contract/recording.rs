@@ -201,10 +201,10 @@ impl RecordingPart {
     }
 }
 
-/// A person in a recording, as recorders get to know it.
+/// A participant of a recording, as the metadata shows it to recorders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Participant {
-    /// Counts the people of the recording.
+    /// The participant's serial number within the recording.
     pub number: u32,
     pub uri: Box<str>,
     /// The display name; may be empty.

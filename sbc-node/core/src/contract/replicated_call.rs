@@ -45,7 +45,8 @@ pub struct ReplicatedCall {
     pub services: ReplicatedServices,
     /// `None` if nothing is or may be recorded, and while the call has no final response.
     pub recording: Option<Box<ReplicatedRecording>>,
-    /// The data for repeating the 2xx to the caller; only in the first record of an answered call.
+    /// The data for retransmitting the 2xx to the caller; only in the first record of an answered
+    /// call.
     pub answer: Option<ReplicatedAnswer>,
     /// Counts the writes of this call; a higher one replaces a lower one.
     pub revision: u32,
@@ -58,9 +59,9 @@ impl ReplicatedCall {
         if self.a.group == 0 { self.b.group } else { self.a.group }
     }
 
-    /// Whether a message of this call belongs to the node that owns the record, whichever node began
-    /// its transaction. That node has the transactions of an unanswered call, and acknowledges a
-    /// repeated 2xx to an INVITE that the record knows (RFC 3261 §13.2.2.4).
+    /// Whether a message of this call belongs to the node that owns the record, whichever node
+    /// began its transaction. The owner has the transactions of an unanswered call, and
+    /// acknowledges a retransmitted 2xx to an INVITE that the record covers (RFC 3261 §13.2.2.4).
     pub fn expects(&self, message: &Message) -> bool {
         if let Some(early) = &self.early {
             let mut tags = early.attempts.iter().map(|attempt| &*attempt.leg.dialog.local_tag);
@@ -129,7 +130,7 @@ pub struct ReplicatedSetup {
     pub attempts: Vec<ReplicatedAttempt>,
 }
 
-/// One place being tried.
+/// One contact or peer being tried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicatedAttempt {
     /// The dialog as our INVITE began it.
@@ -163,7 +164,7 @@ pub struct ReplicatedFork {
     pub leg: ReplicatedLeg,
     /// The last RSeq received from this fork (RFC 3262).
     pub rseq: Option<u32>,
-    /// An RSeq sent to the caller, and the fork's RSeq that it stands for.
+    /// An RSeq sent to the caller, and the fork's corresponding RSeq.
     pub reliable: Option<(u32, u32)>,
     /// The caller got an SDP from this fork.
     pub described: bool,
@@ -189,7 +190,7 @@ pub struct ReplicatedLeg {
     /// The address to which requests of this leg last went; `None` if its next hop was never
     /// resolved.
     pub next_hop: Option<SocketAddr>,
-    /// Requests used a connection that the peer had opened from there.
+    /// Requests used a connection that the peer had opened from `next_hop`.
     pub connection: bool,
     /// The methods and option tags that the peer announced, as bit sets.
     pub allow: u32,
@@ -236,7 +237,7 @@ pub struct ReplicatedStreamSide {
 /// The recording of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicatedRecording {
-    /// The call with which the recording began, and the Unix time of that.
+    /// The call with which the recording began, and the Unix time at which the recording started.
     pub id: CallId,
     pub began_ms: u64,
     pub policy: RecordPolicy,

@@ -18,7 +18,7 @@ pub struct ReplicatedSubscription {
 }
 
 impl ReplicatedSubscription {
-    /// The name under which the subscription is stored. Both of our tags lead to it.
+    /// The name under which the subscription is stored. It can be derived from either of our tags.
     pub fn name(&self) -> &str {
         Self::name_of(&self.a.dialog.local_tag).unwrap_or("")
     }

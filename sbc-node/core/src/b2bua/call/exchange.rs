@@ -52,10 +52,10 @@ impl PendingRequest {
     }
 }
 
-/// The purpose of an exchange, besides passing a request on.
+/// The purpose of an exchange, besides relaying a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ExchangeKind {
-    /// Nothing else: headers and body cross.
+    /// No special purpose: headers and body are relayed.
     Plain,
     /// Our own BYE.
     Bye,
@@ -67,17 +67,17 @@ pub(crate) enum ExchangeKind {
     Prack { offered: bool },
 }
 
-/// The maker of the open offer, from the point of view of one side.
+/// The sender of the pending offer, from the point of view of one side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OpenOffer {
     /// That side itself.
     Theirs,
-    /// We, or the other side through us.
+    /// The SBC, on its own or on behalf of the other side.
     Ours,
 }
 
 impl OpenOffer {
-    /// Translates the maker of an offer into the point of view of `side`.
+    /// Translates the sender of an offer into the point of view of `side`.
     pub(crate) fn of(maker: Side, side: Side) -> Self {
         if maker == side { OpenOffer::Theirs } else { OpenOffer::Ours }
     }
@@ -95,7 +95,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// A request that serves no request of a peer.
+    /// A request that the SBC originates, not on behalf of a peer.
     pub(crate) fn own(to: Side, method: Method, kind: ExchangeKind) -> Self {
         Request { to, fork: 0, method, kind, pending: None, max_forwards: MAX_FORWARDS }
     }

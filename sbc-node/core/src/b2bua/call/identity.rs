@@ -7,24 +7,24 @@ use crate::sip::Message;
 /// The identity that a side has announced.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectedIdentity {
-    /// Its identity headers; `None` before there were any.
+    /// The side's identity headers; `None` until it has sent any.
     pub(crate) asserted: Option<Box<str>>,
     /// The From of its last request, if that differs from the dialog's.
     pub(crate) from: Option<Box<str>>,
     /// This side accepts another From in our requests.
     pub(crate) from_change: bool,
-    /// It withholds its identity. After a takeover, only our anonymous From towards the other side
-    /// says so.
+    /// The side has requested privacy. After a takeover, only our anonymous From towards the other
+    /// side shows this.
     pub(crate) private: bool,
-    /// The request with the new identity, until the other side has it.
+    /// The request with the new identity, kept until that identity is announced to the other side.
     pub(crate) unannounced: Option<Message>,
 }
 
 /// The identity that the SBC presents for a caller.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CallerId {
-    /// From names a registered user, or is anonymous in its place. `false` for the caller of a trunk, and
-    /// for a call that a registered PBX forwards.
+    /// From is a registered user, or that user calling anonymously. `false` for the caller of a
+    /// trunk, and for a call that a registered PBX forwards.
     pub(crate) is_user: bool,
     /// The `caller-id` of the user.
     pub(crate) number: Option<Arc<str>>,

@@ -1,4 +1,4 @@
-//! Names by which a shard finds calls, dialogs and subscriptions, and what their timers are for.
+//! The keys by which a shard finds calls, dialogs and subscriptions, and the kinds of their timers.
 
 use crate::call_id::CallId;
 use crate::media::Side;
@@ -25,7 +25,8 @@ pub(crate) struct DialogRef {
 /// get 481.
 pub(crate) const FORK_OVER: u8 = u8::MAX;
 
-/// Finds a subscription. It is invalid once that is gone, even if the slot is reused.
+/// The key of a subscription. It is invalid once the subscription is gone, even if the slot is
+/// reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SubKey {
     pub(crate) index: u32,
@@ -37,11 +38,11 @@ pub(crate) struct SubKey {
 pub(crate) enum CallTimer {
     /// Attempt n had no provisional response, or no final one, in time.
     Attempt(u16),
-    /// Repeat the 2xx, or give up waiting for its ACK.
+    /// Retransmit the 2xx, or give up waiting for its ACK.
     Ok,
-    /// Repeat the 2xx of a call that was taken over.
+    /// Retransmit the 2xx of a call that was taken over.
     Repeat,
-    /// Repeat the reliable provisional response, or give up waiting for its PRACK.
+    /// Retransmit the reliable provisional response, or give up waiting for its PRACK.
     Reliable,
     Session(Side),
     Duration,
@@ -55,8 +56,9 @@ pub(crate) enum CallTimer {
     Announcement,
     /// A side has not sent the next DTMF digit that an application waits for.
     Gather(Side),
-    /// Something is due for the file or a recorder.
+    /// The recording file or a recorder has reached a deadline.
     Recording,
-    /// Not a call's timer: a subscription, named by its index and number, has expired.
+    /// The expiry of a subscription, not of a call. The key holds the subscription's index and
+    /// number.
     Subscription,
 }

@@ -22,7 +22,7 @@ pub(crate) struct Peer {
     pub(crate) rel100: bool,
     pub(crate) timer: bool,
     pub(crate) replaces: bool,
-    /// It wants to know whether the call is recorded (RFC 7866 §6.3).
+    /// The peer is recording-aware: it wants recording indications (RFC 7866 §6.3).
     pub(crate) record_aware: bool,
 }
 
@@ -85,17 +85,17 @@ pub(crate) struct Leg {
     pub(crate) peer: Peer,
     pub(crate) timer: Option<SessionTimer>,
     pub(crate) sdp: SdpState,
-    /// CSeq of our last INVITE whose 2xx we ACKed, and whether the ACK had a body. A repeated 2xx
-    /// gets the same ACK.
+    /// CSeq of our last INVITE whose 2xx we ACKed, and whether the ACK had a body. A retransmitted
+    /// 2xx gets the same ACK.
     pub(crate) acked: Option<(u32, bool)>,
     /// The call was taken over and the peer does not know our addresses yet.
     pub(crate) moved: bool,
     /// The address that the leg's first request went to or came from; `None` after a takeover.
     pub(crate) origin: Option<IpAddr>,
-    /// The address group of its media: that of the call, or of the leg if the caller's address does not
-    /// float.
+    /// The address group of the leg's media: the call's group, or the leg's own if the caller's
+    /// address does not float.
     pub(crate) group: u32,
-    /// The protection of media that this peer demands, unlike others of its trunk.
+    /// The media encryption that this peer demands, unlike other peers of its trunk.
     pub(crate) media_security: Option<MediaSecurity>,
 }
 

@@ -19,13 +19,14 @@ pub(crate) struct Media {
     pub(crate) id: MediaId,
     pub(crate) open: bool,
     pub(crate) streams: SmallVec<[StreamState; 1]>,
-    /// Whether a stream of the call was ever protected on one leg alone, or differently on both.
+    /// Whether a stream of the call was ever encrypted on only one leg, or differently on the two
+    /// legs.
     pub(crate) secured: bool,
     /// Our ICE credentials for all phones that ring together: they are offered the same ports.
     pub(crate) ice: Option<Credentials>,
     /// The last offer, until its exchange is over: several forks may answer it.
     pub(crate) offer: Option<Box<Offer>>,
-    /// The state before the open in-dialog offer, to go back to if that is refused.
+    /// The state before the pending in-dialog offer, restored if the offer is refused.
     pub(crate) before: Option<Box<FormerSession>>,
     /// The codecs of the last answer, one per line; `None` until one has passed here.
     pub(crate) codecs: Option<Box<str>>,
@@ -37,7 +38,7 @@ pub(crate) struct Media {
     pub(crate) taps: Option<Box<Taps>>,
     /// The fork whose answer is in force while the call is being set up.
     pub(crate) fork: u8,
-    /// The relay may have to process the audio differently.
+    /// The relay's audio processing may be out of date.
     pub(crate) stale: bool,
     /// Media has been two-way, so a stream that is one-way now is on hold.
     pub(crate) was_two_way: bool,
@@ -123,8 +124,8 @@ pub(crate) struct StreamSide {
 }
 
 impl StreamSide {
-    /// Notes the endpoint's certificate. SRTP keys belong to the certificate of their handshake, so
-    /// an endpoint with another one has to begin its own.
+    /// Stores the fingerprints of the endpoint's certificate. If the certificate has changed, the
+    /// SRTP keys of the old handshake are discarded: the endpoint needs a new handshake.
     pub(crate) fn know(&mut self, certificate: &SmallVec<[Fingerprint; 1]>) {
         if certificate.is_empty() {
             return;
@@ -151,11 +152,11 @@ pub(crate) struct Offer {
 pub(crate) struct Offered {
     pub(crate) kind: StreamKind,
     pub(crate) anchor: StreamAnchor,
-    /// It has no ports of its own, only those of its BUNDLE group.
+    /// The stream has no ports of its own and uses those of its BUNDLE group.
     pub(crate) bundled: bool,
-    /// For the answer to the writer.
+    /// The security state before the offer, needed for our answer to the offerer.
     pub(crate) before: FormerSecurity,
-    /// The writer's new address, if the session runs by an earlier SDP until the answer.
+    /// The offerer's new address, if the previous SDP stays in force until the answer.
     pub(crate) remote: Option<Remote>,
 }
 

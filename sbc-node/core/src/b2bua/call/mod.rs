@@ -159,8 +159,8 @@ impl Call {
         self.leg_at(side, fork).map_or(self.a.hop, |l| l.hop)
     }
 
-    /// Adds the fork that a request belongs to. On leg A the tag has named it already; on leg B the
-    /// dialog's identifiers do.
+    /// Adds the fork that a request belongs to. On leg A the tag has identified the fork already;
+    /// on leg B it is found by the dialog ID.
     pub(crate) fn forked(&self, dialog: DialogRef, request: &Message) -> DialogRef {
         match (dialog.side, &self.phase) {
             (Side::B, Phase::Setup(setup)) => {

@@ -96,11 +96,11 @@ pub(crate) struct Established {
     pub(crate) b: Leg,
     pub(crate) timers: EstablishedTimers,
     pub(crate) ok_wait: Option<Box<OkWait>>,
-    /// The 2xx that is repeated after a takeover, because its ACK may not have come.
+    /// The 2xx that is retransmitted after a takeover, because its ACK may not have come.
     pub(crate) repeat: Option<Box<Repeat>>,
-    /// An end that we decided on, put off until a majority of the cluster confirms this node again.
+    /// A hang-up by the SBC, deferred until a majority of the cluster confirms this node again.
     pub(crate) put_off: Option<Box<PutOff>>,
-    /// REFERs that crossed: the referrer's side, and the CSeq there and on the other leg.
+    /// The relayed REFERs: the referrer's side, the CSeq on its leg, and the CSeq on the other leg.
     pub(crate) refers: SmallVec<[(Side, u32, u32); 0]>,
     /// A REFER that we are carrying out.
     pub(crate) transfer: Option<Box<Transfer>>,
@@ -139,7 +139,7 @@ pub(crate) struct OkWait {
     pub(crate) status: u16,
     /// CSeq of the INVITE on that side.
     pub(crate) server_seq: u32,
-    /// CSeq of our INVITE on the other side; `None` when we answered without asking it.
+    /// CSeq of our INVITE on the other side; `None` if we answered without involving that side.
     pub(crate) client_seq: Option<u32>,
     pub(crate) ok: Bytes,
     pub(crate) schedule: OkRetransmit,
@@ -150,7 +150,7 @@ pub(crate) struct OkWait {
     pub(crate) in_dialog: bool,
 }
 
-/// The arguments of a [`Call::end`](super::call::Call::end) that waits.
+/// The arguments of a deferred [`Call::end`](super::call::Call::end).
 #[derive(Debug)]
 pub(crate) struct PutOff {
     pub(crate) cause: EndCause,
@@ -171,7 +171,7 @@ pub(crate) struct Ending {
     pub(crate) request: Option<Message>,
 }
 
-/// A 2xx that is repeated without a server transaction.
+/// A 2xx that is retransmitted without a server transaction.
 #[derive(Debug)]
 pub(crate) struct Repeat {
     pub(crate) ok: Bytes,

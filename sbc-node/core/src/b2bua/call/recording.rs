@@ -25,7 +25,8 @@ use crate::transaction::{ClientId, OkRetransmit, ServerId};
 /// sends as a stream of its own.
 #[derive(Debug)]
 pub(crate) struct Recording {
-    /// The call with which the recording began, and the Unix time of that. Both outlast transfers.
+    /// The call with which the recording began, and the Unix time at which the recording started.
+    /// Transfers change neither.
     pub(crate) id: CallId,
     pub(crate) began_ms: u64,
     pub(crate) policy: RecordPolicy,
@@ -49,7 +50,7 @@ pub(crate) struct Recording {
     pub(crate) last_failure: Option<RecordingFailure>,
     /// One timer for the file and all recorders.
     pub(crate) timer: Option<(Instant, TimerKey)>,
-    /// The replicated call lacks a change.
+    /// The recording has a change that is not replicated yet.
     pub(crate) is_changed: bool,
 }
 
@@ -78,7 +79,7 @@ impl Recording {
         }
     }
 
-    /// The track with what a side sends.
+    /// The track that carries the audio sent by a side.
     pub(crate) fn track_of(&self, side: Side) -> usize {
         slot(if self.is_swapped { side.other() } else { side })
     }
@@ -125,13 +126,13 @@ pub(crate) enum FileState {
 #[derive(Debug)]
 pub(crate) struct Recorder {
     pub(crate) name: Arc<str>,
-    /// Selects its two streams for copies.
+    /// The index that selects the recorder's two copy streams in the relay.
     pub(crate) place: u8,
     /// The peers that have failed in this round.
     pub(crate) tried: SmallVec<[(TrunkId, usize); 2]>,
     /// Further addresses of the peer that was tried last, the best last.
     pub(crate) addresses: Vec<(Hop, Target)>,
-    /// One of the failures of this round may pass, so another round follows.
+    /// One of the failures of this round may be temporary, so another round follows.
     pub(crate) may_recover: bool,
     pub(crate) state: RecorderState,
 }
@@ -151,7 +152,7 @@ pub(crate) enum RecorderState {
     },
 }
 
-/// Names a dialog with a recorder within a shard. It is the end of our tag.
+/// Identifies a dialog with a recorder within a shard. Our tag ends with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct RecorderId(u64);
 
@@ -175,7 +176,7 @@ pub(crate) struct RecorderSession {
     pub(crate) carried: Option<Box<([ReplicatedStreamSide; 2], AdoptMode)>>,
     /// The time at which the recorder accepted the dialog.
     pub(crate) confirmed_at: Option<Instant>,
-    /// The tracks of the session in force; `None` if this node has not seen them agreed.
+    /// The tracks of the session in force; `None` if they were not negotiated on this node.
     pub(crate) agreed: Option<[Track; 2]>,
     /// Digests of the snapshots that the recorder has accepted and refused last.
     pub(crate) known: Option<u64>,
@@ -183,7 +184,7 @@ pub(crate) struct RecorderSession {
     /// Our one request without a final response.
     pub(crate) request: Option<RecorderRequest>,
     pub(crate) ok_wait: Option<RecorderOk>,
-    /// No re-INVITE leaves before this time.
+    /// No re-INVITE is sent before this time.
     pub(crate) not_before: Option<Instant>,
     pub(crate) keepalive_at: Instant,
 }
@@ -194,7 +195,7 @@ pub(crate) struct RecorderRequest {
     pub(crate) method: Method,
     pub(crate) seq: u32,
     pub(crate) client: ClientId,
-    /// The request as sent, for a challenge, and how many of those were answered.
+    /// The request as sent, kept to answer a challenge, and the number of challenges answered.
     pub(crate) sent: Bytes,
     pub(crate) challenges: u8,
     pub(crate) give_up_at: Instant,

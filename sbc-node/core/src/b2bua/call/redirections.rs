@@ -32,7 +32,7 @@ pub(crate) struct Redirections {
     pub(crate) counted: (bool, bool),
     /// The caller's fraud profile entry, while a contact that no phone forwarded replaces it.
     pub(crate) replaced: Option<FraudEntry>,
-    /// The identity of a calling user as its authentication has found it.
+    /// The identity of the calling user, as established by authentication.
     pub(crate) caller: Option<CallerId>,
 }
 
@@ -43,7 +43,7 @@ pub(crate) enum Redirection {
     Plan(Box<Rest>),
 }
 
-/// A party that redirects a call. The call then counts as its own.
+/// A party that redirects a call. The call is then treated as a call by this party.
 #[derive(Clone, Debug)]
 pub(crate) struct Forwarder {
     pub(crate) trunk: Arc<Trunk>,
@@ -52,7 +52,8 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    /// Names the user by its first address, as its own calls do, whichever address was called.
+    /// Identifies the user by its main address of record, as in its own calls, whichever address
+    /// was called.
     pub(crate) fn new(
         config: Option<&RegistrarConfig>,
         trunk: Arc<Trunk>,
@@ -88,9 +89,9 @@ pub(crate) enum Clearance {
 #[derive(Debug)]
 pub(crate) struct Contact {
     pub(crate) uri: Box<str>,
-    /// The trunk that named it.
+    /// The trunk that supplied the contact.
     pub(crate) from: Arc<Trunk>,
-    /// It was named by REFER.
+    /// The contact came from a REFER.
     pub(crate) referred: bool,
     pub(crate) clearance: Clearance,
     pub(crate) forwarder: Option<Forwarder>,
@@ -113,6 +114,6 @@ pub(crate) struct Rest {
 pub(crate) struct Diverted {
     /// The URI that was called.
     pub(crate) uri: Box<str>,
-    /// The reason, as a word of RFC 5806 §4.
+    /// The diversion reason, as a token of RFC 5806 §4.
     pub(crate) reason: Box<str>,
 }

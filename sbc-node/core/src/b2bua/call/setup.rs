@@ -77,7 +77,7 @@ pub(crate) struct Trying {
     pub(crate) hop: usize,
     /// Contacts of registered users that are left to try, the best last, and their targets.
     pub(crate) contacts: Vec<(usize, LocatedContact)>,
-    /// The place of each target in the limits of its trunk.
+    /// The permit of each target under the limits of its trunk.
     pub(crate) permits: SmallVec<[(usize, Permit); 1]>,
     /// Boxed, because attempts are taken out and put back while they run.
     pub(crate) attempts: SmallVec<[Box<Attempt>; 1]>,
@@ -130,7 +130,7 @@ pub(crate) struct Attempt {
     pub(crate) number: u16,
     /// Index of its target in the plan.
     pub(crate) hop: usize,
-    /// Resolved addresses of this place that are left to try.
+    /// Resolved addresses of this contact or peer that are left to try.
     pub(crate) addresses: SmallVec<[Target; 2]>,
     /// The contact being tried.
     pub(crate) contact: Option<LocatedContact>,
@@ -152,17 +152,18 @@ pub(crate) struct Attempt {
     pub(crate) scripted: Option<Scripted>,
 }
 
-/// The names in an INVITE that the script has changed for its target.
+/// The script's changes to Request-URI, From and To in the INVITE to a target.
 #[derive(Debug)]
 pub(crate) struct Scripted {
     /// User part of the Request-URI, if it has changed.
     pub(crate) called: Option<Box<str>>,
-    /// Request-URI, From and To as they were.
+    /// Request-URI, From and To before the script ran.
     before: [Arc<str>; 3],
 }
 
 impl Scripted {
-    /// Makes the names of an INVITE those of its dialog. `None` if they have not changed.
+    /// Copies Request-URI, From and To of an INVITE into its dialog. `None` if they have not
+    /// changed.
     pub(crate) fn rename(dialog: &mut Dialog, invite: &Message) -> Option<Scripted> {
         let text = |name: NameAddr<'_>| -> Arc<str> {
             NameAddr::new(name.display_raw, name.uri_str, "").to_string().into()
@@ -184,7 +185,7 @@ impl Scripted {
     }
 }
 
-/// Gives a dialog other names and returns the old ones.
+/// Replaces the target, local name and remote name of a dialog, and returns the old ones.
 fn exchange(dialog: &mut Dialog, [target, local, remote]: [Arc<str>; 3]) -> [Arc<str>; 3] {
     [
         std::mem::replace(&mut dialog.target, target),
@@ -264,7 +265,7 @@ pub(crate) struct PendingRefusal {
 }
 
 impl Attempt {
-    /// Notes how long the target took to ring, once.
+    /// Records the time until the target rang. It is recorded only once.
     pub(crate) fn rings(&mut self, now: Instant) {
         if let (Some(began), Some(leg)) = (self.began.take(), &self.leg) {
             leg.trunk.note_delay(now.saturating_duration_since(began));
@@ -313,8 +314,8 @@ impl Setup {
     }
 }
 
-/// A 2xx held back until its dialog is replicated. That of a transfer target waits for the leg that it
-/// will be connected to.
+/// A 2xx held back until its dialog is replicated. The 2xx of a transfer target waits instead for
+/// the leg that it will be connected to.
 #[derive(Debug)]
 pub(crate) struct Committing {
     /// `None` for a transfer target, and while a recording begins.
@@ -346,7 +347,7 @@ pub(crate) struct Failure {
     pub(crate) cause: Option<AttemptCause>,
     /// Our own reason phrase; empty for the usual one.
     pub(crate) reason: &'static str,
-    /// The cause is on this node and may pass, so the caller gets a Retry-After.
+    /// The cause is local and may be temporary, so the caller gets a Retry-After.
     pub(crate) retry: bool,
     /// The target's trunk, whose policy says which headers of the response may cross.
     pub(crate) trunk: Option<Arc<Trunk>>,

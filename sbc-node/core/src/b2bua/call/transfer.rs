@@ -16,19 +16,20 @@ use crate::user_id::UserId;
 /// A transfer that the SBC is carrying out, in the call that it changes.
 #[derive(Debug)]
 pub(crate) struct Transfer {
-    /// The side that sent it, or that an application replaces.
+    /// The side that sent the REFER, or that an application replaces.
     pub(crate) by: Side,
-    /// Its CSeq, which names the subscription.
+    /// The CSeq of the REFER, which identifies the subscription.
     pub(crate) seq: u32,
     /// The call to the transfer target, once it exists.
     pub(crate) call: Option<CallKey>,
     /// The target has answered and waits for the other side's leg.
     pub(crate) is_answered: bool,
-    /// The status in its last NOTIFY.
+    /// The status in our last NOTIFY to the transferor.
     pub(crate) notified: u16,
-    /// It gets no NOTIFY: it wants none (RFC 4488), or an application asked for the transfer.
+    /// The transferor gets no NOTIFY: it wants none (RFC 4488), or an application asked for the
+    /// transfer.
     pub(crate) is_silent: bool,
-    /// The side has hung up. The other one waits for the target.
+    /// The transferor has hung up. The transferee waits for the target.
     pub(crate) has_left: bool,
 }
 
@@ -39,8 +40,8 @@ pub(crate) struct Referred {
     pub(crate) by: CallKey,
     /// The trunk that the REFER came from.
     pub(crate) trunk: Arc<Trunk>,
-    /// No other call asked for this one: it goes to the phones of a user, who then calls this party
-    /// (`setup/dial.rs`).
+    /// Set for click-to-dial, where no other call asked for this one: the user's phones ring first,
+    /// and then this party is called (`setup/dial.rs`).
     pub(crate) dials: Option<Box<str>>,
 }
 

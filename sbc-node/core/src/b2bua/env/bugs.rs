@@ -3,17 +3,19 @@
 
 use std::panic::Location;
 
-/// A timer that belongs to one phase of a call ran out in another. All are disarmed with the phase.
+/// A timer fired outside its phase of the call, although all timers are disarmed when their phase
+/// ends.
 pub(crate) const TIMER_LEFT: &str = "a timer outlived the phase of its call";
 
-/// An attempt that is being started or ended is one of the set-up's, for a target of its plan.
+/// An attempt that is being started or ended does not belong to the set-up, or has no target in its
+/// plan.
 pub(crate) const NO_ATTEMPT: &str = "an attempt without its target";
 
 /// The bugs that a shard has seen.
 #[derive(Debug, Default)]
 pub(crate) struct Bugs {
-    /// Each place is logged once.
+    /// The source locations already logged; each is logged once.
     pub(crate) logged: Vec<&'static Location<'static>>,
-    /// One was found since the table of calls passed on the current event.
+    /// A bug was found since the current event was dispatched to its call.
     pub(crate) in_call: bool,
 }

@@ -14,8 +14,8 @@ pub(crate) enum ClientResult<'m> {
 }
 
 impl ClientResult<'_> {
-    /// The purpose of the request that an event is about, and its outcome; `None` for events about
-    /// requests of others.
+    /// The purpose and outcome of our request that an event is about; `None` for events about
+    /// requests of peers.
     pub(crate) fn of(event: &transaction::Event<Purpose>) -> Option<(Purpose, ClientResult<'_>)> {
         use transaction::Event as E;
         match event {

@@ -1,5 +1,5 @@
-//! Requests that wait until a dialog is found which they name, and the latest answers. The question is
-//! asked in `waiting/dialog_lookup.rs`.
+//! Requests that wait for the lookup of a dialog that they refer to, and the latest results.
+//! `waiting/dialog_lookup.rs` starts the lookups.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -39,8 +39,8 @@ pub(crate) struct PendingLookup {
     pub(crate) behind: Vec<InboundRequest>,
 }
 
-/// The answer for one request. Others ask again, because the dialog may have been answered or have
-/// ended since.
+/// The result of the lookup for one request. It is not reused for other requests, because the
+/// dialog may have been answered or have ended since.
 #[derive(Debug)]
 pub(crate) struct FoundDialog {
     pub(crate) until: Instant,
@@ -53,7 +53,7 @@ impl DialogLookups {
         self.pending.is_empty()
     }
 
-    /// The dialog that a request names, if it has waited for it and it was found.
+    /// The dialog that a request refers to, if the request has waited for a lookup that found it.
     pub(crate) fn answer(&self, now: Instant, server: ServerId) -> Option<Replaced> {
         self.get(now, server)?.found.clone()
     }
@@ -73,7 +73,8 @@ impl DialogLookups {
         Some(lookup)
     }
 
-    /// The lookup for a request in the same dialog, if one more may wait behind it.
+    /// The pending lookup of an earlier request in the same dialog, if its queue has room for one
+    /// more request.
     pub(crate) fn before(&mut self, message: &Message) -> Option<&mut PendingLookup> {
         let id = self.by_tag.get(message.to_tag()?)?;
         self.pending.get_mut(id).filter(|lookup| lookup.behind.len() < BEHIND_MAX)

@@ -13,7 +13,7 @@ use crate::net::Flow;
 /// Messages that wait for the move of one group. Further ones are dropped.
 const PARKED_MAX: usize = 16_384;
 
-/// The place of an address group.
+/// The location of an address group, as seen from this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GroupState {
     Here,

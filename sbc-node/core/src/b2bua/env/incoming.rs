@@ -42,9 +42,9 @@ pub(crate) struct Sender {
     pub(crate) trunk: Arc<Trunk>,
     /// The address of record of the user, if its password was verified.
     pub(crate) user: Option<Arc<str>>,
-    /// The user's own name if From names somebody else: the user forwards a call.
+    /// The user's own name if From shows somebody else, because the user forwards a call.
     pub(crate) own_name: Option<Arc<str>>,
-    /// The number that others than phones see as the caller, if the user has one.
+    /// The user's caller ID towards destinations other than phones, if it has one.
     pub(crate) caller_id: Option<Arc<str>>,
 }
 

@@ -62,7 +62,7 @@ use crate::sip::{HeaderName, Limits, Lines, Message, Method, parse};
 use crate::timer::{TimerKey, TimerWheel};
 use crate::transaction::{ClientId, ClientRequest, Large, ServerId, TransactionLayer, UDP_LIMIT};
 
-/// The purpose of one of our client transactions, which gets the outcome.
+/// The purpose of one of our client transactions, which determines the receiver of its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// The INVITE of an attempt.
@@ -167,7 +167,7 @@ impl WallClock {
 /// The state that all calls of a shard share.
 pub(crate) struct Env {
     pub(crate) config: Arc<Config>,
-    /// Our names by each listener.
+    /// Our Via and Contact for each listener.
     pub(crate) names: OurNames,
     pub(crate) routing: Routing,
     pub(crate) registrar: Option<Registrar>,
@@ -206,14 +206,14 @@ pub(crate) struct Env {
     pub(crate) no_majority: bool,
     /// The current message was sent to this node on purpose, so no other node is asked about it.
     pub(crate) here: bool,
-    /// Until this time, an INVITE may be a repeat of one that another node received.
+    /// Until this time, an INVITE may be a retransmission of one that another node received.
     pub(crate) taking_over_until: Option<Instant>,
     /// The time at which the next call that moved here may send its re-INVITEs.
     pub(crate) next_move: Option<Instant>,
     /// Trace every new call.
     pub(crate) trace_all: bool,
-    /// Trace new calls whose id is below this, a share of all calls. The largest number
-    /// traces all of them.
+    /// Trace new calls whose id is below this value, which samples a share of all calls. The
+    /// maximum value traces all of them.
     pub(crate) trace_below: u64,
     pub(crate) stats: Stats,
     pub(crate) bugs: Bugs,
@@ -303,7 +303,7 @@ impl Cx<'_> {
         self.env.txn.send_request(self.now, request).ok()
     }
 
-    /// Whether a large request leaves by TCP.
+    /// Whether a request is sent by TCP because it is too large for UDP.
     fn large(&self, dest: &Destination, data: &Bytes) -> Large {
         let Destination::Target { interface, target } = *dest else { return Large::Udp };
         if target.transport != Transport::Udp || data.len() <= UDP_LIMIT {
@@ -457,7 +457,7 @@ impl Cx<'_> {
         }
     }
 
-    /// Our names at the listener that [`Cx::listener`] returned for this hop.
+    /// Our Via and Contact at the listener that [`Cx::listener`] returned for this hop.
     pub(crate) fn names(&self, dest: &PeerPath, listener: &Listener) -> Option<&Names> {
         self.env.names.of(&self.env.config.interfaces, dest.interface, listener)
     }

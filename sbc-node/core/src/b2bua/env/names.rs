@@ -6,11 +6,11 @@ use crate::net::{Interface, InterfaceId, Listener, Transport};
 use crate::sip::{Builder, HeaderName, MAX_FORWARDS, Method};
 use crate::text::push_number;
 
-/// The names of all listeners, by interface.
+/// Our Via and Contact for all listeners, by interface.
 #[derive(Debug)]
 pub(crate) struct OurNames(Vec<Vec<Names>>);
 
-/// The names of one listener.
+/// Our Via and Contact for one listener.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     via: Box<str>,
@@ -29,7 +29,7 @@ impl OurNames {
         OurNames(interfaces.iter().map(|i| i.listeners.iter().map(names).collect()).collect())
     }
 
-    /// The names of a listener. `interfaces` must be the list that these names were made from.
+    /// Our Via and Contact for a listener. `interfaces` must be the list that they were made from.
     pub(crate) fn of(
         &self,
         interfaces: &[Interface],

@@ -13,7 +13,7 @@ use crate::net::{ConnId, Flow, InterfaceId};
 /// Limit for the peers remembered by their connections, and for those being asked for.
 const PEERS_MAX: usize = 4_096;
 
-/// The minimum interval between two questions to the other shards about one peer, however many legs
+/// The minimum interval between two queries to the other shards about one peer, however many legs
 /// need it.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
@@ -34,7 +34,7 @@ pub(crate) struct PeerLookup {
     pub(crate) at: Instant,
     /// The first answer.
     pub(crate) found: Option<Flow>,
-    /// Legs that wait for the answer. Each of them also looks again by itself.
+    /// Legs that wait for the answer. Each leg also repeats the search on its own timer.
     pub(crate) legs: Vec<(CallKey, Side)>,
 }
 

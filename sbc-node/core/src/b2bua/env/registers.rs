@@ -139,8 +139,8 @@ impl Cache {
 #[derive(Default)]
 pub(crate) struct Renewals {
     pub(crate) look_at: Option<Instant>,
-    /// The recoveries of each peer that a round has answered, and its missed probes, by its trunk and
-    /// place there.
+    /// The counts of recoveries and missed probes already handled for each peer, by its trunk and
+    /// its index there.
     pub(crate) seen: HashMap<(Arc<str>, usize), (u32, u32)>,
     /// The time at which a peer of a trunk last missed a probe, in Unix milliseconds.
     pub(crate) missed_ms: HashMap<Arc<str>, u64>,
@@ -149,22 +149,23 @@ pub(crate) struct Renewals {
     pub(crate) paused_until: Option<Instant>,
     /// Our own REGISTERs that wait for an answer.
     pub(crate) under_way: usize,
-    /// The time at which a denied user last started a round.
+    /// The time at which the core's denial of a user last started a round.
     pub(crate) denied_at: Option<Instant>,
-    /// By the trunk of the core.
+    /// The latest proof of each core, by its trunk.
     pub(crate) proofs: HashMap<Arc<str>, Proof>,
-    /// Contacts in a row that a core lacked although there was a round recently.
+    /// The number of consecutive contacts that a core did not list although there was a round
+    /// recently.
     pub(crate) unlisted: u32,
 }
 
 pub(crate) struct Round {
     pub(crate) trunk: Arc<str>,
-    /// The next place in the table of users.
+    /// The next index in the table of users.
     pub(crate) next: usize,
 }
 
-/// The time in which a core has not lost its contacts: at `until_ms` it still had one that it accepted
-/// at `since_ms`. Both are Unix milliseconds.
+/// A period in which a core has not lost its contacts: at `until_ms` it still had a contact that it
+/// accepted at `since_ms`. Both are Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Proof {
     pub(crate) since_ms: u64,

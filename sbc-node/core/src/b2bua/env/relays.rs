@@ -39,7 +39,7 @@ pub(crate) struct Relay {
     pub(crate) contact: Option<LocatedContact>,
     /// The number of the user's devices that got a MESSAGE and have not answered.
     pub(crate) devices: usize,
-    /// The relay whose MESSAGE this one takes to a single device.
+    /// The parent relay, if this one delivers the parent's MESSAGE to a single device.
     pub(crate) parent: Option<(u32, u32)>,
     /// The last failure status of a target.
     pub(crate) failure: Option<u16>,
@@ -47,7 +47,7 @@ pub(crate) struct Relay {
     pub(crate) insecure: bool,
     /// The subscription that a SUBSCRIBE or REFER makes once it is accepted.
     pub(crate) subscription: Option<SubKey>,
-    /// Our tag in the dialog that it makes.
+    /// Our tag in the dialog that the request creates.
     pub(crate) tag: Option<Arc<str>>,
     /// The Replaces in the Refer-To of a REFER, as the other side knows the dialog.
     pub(crate) replaces: Option<String>,
@@ -119,6 +119,6 @@ pub(crate) struct SubscriptionRequest {
     pub(crate) to: Side,
     pub(crate) method: Method,
     pub(crate) pending: PendingRequest,
-    /// It was sent before, by a connection that had closed.
+    /// The request is being resent, because the connection of the first try had closed.
     pub(crate) again: bool,
 }

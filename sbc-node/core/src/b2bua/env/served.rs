@@ -28,13 +28,13 @@ pub(crate) struct Served {
 /// A call that waits for a phone.
 pub(crate) struct Sleeper {
     pub(crate) until: Instant,
-    /// The shard of the call, and its question.
+    /// The shard of the call, and the id of its lookup.
     pub(crate) from: u32,
     pub(crate) id: ResolveId,
     /// The push notification.
     pub(crate) push: ResolveId,
     pub(crate) aor: String,
-    /// The phone at its push service.
+    /// The phone's identifier at its push service.
     pub(crate) device: Box<str>,
 }
 
@@ -58,7 +58,7 @@ pub(crate) type UserCalls = SmallVec<[(Arc<str>, UserCall); 2]>;
 /// The state of a call as last reported to the shards of its parties.
 #[derive(Debug, Default)]
 pub(crate) struct BlfState {
-    /// Changes with everything that BLF shows. Most messages of a call change nothing.
+    /// A fingerprint of everything that BLF shows. Most messages of a call do not change it.
     pub(crate) mark: u64,
     /// The addresses of record that were called, by the Call-ID of the leg.
     pub(crate) called: SmallVec<[(Arc<str>, Arc<str>); 1]>,

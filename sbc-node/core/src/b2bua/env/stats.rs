@@ -26,7 +26,7 @@ pub struct Stats {
     /// Unanswered calls that were too large to be replicated.
     pub early_too_large: u64,
     pub media_timeouts: u64,
-    /// Errors of the media anchor that no message could report.
+    /// Errors of the media anchor that could not be reported in a SIP response.
     pub media_errors: u64,
     /// Offers that got no further codecs, because the relay had no capacity for transcoding.
     pub transcoding_limited: u64,
@@ -56,9 +56,9 @@ pub struct Stats {
     /// Unreadable messages, answered (400 and the like) or dropped, in the order of
     /// [`Defect::ALL`].
     pub malformed: [u64; Defect::ALL.len()],
-    /// Requests of phones refused because the system that knows the users did not answer.
+    /// Requests of phones refused because the external user directory did not answer.
     pub unasked: u64,
-    /// Calls that went on without services outside, because too many waited for them.
+    /// Calls that went on without external services, because too many calls were waiting for them.
     pub unconsulted: u64,
     /// STUN responses that match no keepalive, or come from another address than it went to.
     pub stray_stun: u64,

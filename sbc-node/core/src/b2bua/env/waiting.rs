@@ -23,12 +23,12 @@ const CANDIDATES_MAX: usize = 16_384;
 pub(crate) struct Candidate {
     /// The id of the call that it becomes. Services learn it before the call exists.
     pub(crate) id: CallId,
-    /// Its message is as rules, services and the script have changed it. Its numbers are
-    /// international.
+    /// The request after the changes by rules, services and the script. Its numbers are in
+    /// international form.
     pub(crate) request: InboundRequest,
     /// The INVITE as it came, for responses.
     pub(crate) received: Message,
-    /// The INVITE after the rules, with the names that the caller has given itself.
+    /// The INVITE after the rules, still with the identity that the caller sent.
     pub(crate) named: Message,
     pub(crate) sender: Sender,
     /// The user part that is asserted for a user.
@@ -44,18 +44,19 @@ pub(crate) struct Candidate {
     pub(crate) fields: Vars,
     /// The route whose application has been asked.
     pub(crate) controlled_route: Option<std::sync::Arc<str>>,
-    /// It has waited for the cluster to check a limit.
+    /// The call has waited for the cluster to check a limit.
     pub(crate) has_waited: bool,
 }
 
 /// The calls of a shard that wait for an answer from outside.
 #[derive(Default)]
 pub(crate) struct Candidates {
-    /// With the ticket of the script if that has asked.
+    /// New calls, with the script's ticket if the script started the lookup.
     pub(crate) new: HashMap<ResolveId, (Box<Candidate>, Option<u64>)>,
     /// Calls whose `on_failure` looks something up.
     pub(crate) failed: HashMap<ResolveId, FailedTarget>,
-    /// Calls that a user forwards or transfers, with the ticket of the script if that has asked.
+    /// Calls that a user forwards or transfers, with the script's ticket if the script started the
+    /// lookup.
     pub(crate) diverted: HashMap<ResolveId, (CallKey, Option<u64>)>,
 }
 
@@ -73,7 +74,7 @@ impl Candidates {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FailedTarget {
     pub(crate) call: CallKey,
-    /// Names the script's function, which waits.
+    /// Identifies the suspended function of the script.
     pub(crate) ticket: u64,
     /// The plan's next target is tried afterwards.
     pub(crate) over: bool,

@@ -1,4 +1,4 @@
-//! The ACK of a 2xx crosses from end to end: the 2xx is repeated until the ACK comes, then the
+//! The ACK of a 2xx is relayed end to end: the 2xx is retransmitted until the ACK comes, then the
 //! other leg is ACKed (RFC 3261 §13.3.1.4, §13.2.2.4).
 
 use bytes::Bytes;
@@ -22,7 +22,7 @@ impl Call {
         }
         let is_due = |wait: &mut Box<OkWait>| wait.side == side && wait.server_seq == seq;
         let Some(wait) = self.phase.ok_wait_mut().and_then(|wait| wait.take_if(is_due)) else {
-            // A repeated ACK, or one for a 2xx that we gave up on.
+            // A retransmitted ACK, or one for a 2xx that we gave up on.
             return;
         };
         cx.env.timers.cancel(wait.timer);
@@ -51,7 +51,7 @@ impl Call {
         }
     }
 
-    /// Writes the answer to the offer in our 2xx for the other leg.
+    /// Rewrites the SDP answer in an ACK (late offer) for the other leg.
     fn late_answer(
         &mut self,
         cx: &mut Cx<'_>,
@@ -106,7 +106,7 @@ impl Call {
         }
     }
 
-    /// The 2xx is due again, or its ACK has not come in time.
+    /// The 2xx is due for retransmission, or its ACK has not come in time.
     pub(crate) fn ok_timer(&mut self, cx: &mut Cx<'_>) {
         let timers = cx.env.txn.config().timers;
         let key = self.key;

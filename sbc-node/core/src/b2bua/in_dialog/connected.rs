@@ -39,8 +39,8 @@ fn asserted_name(message: &Message) -> Option<NameAddr<'_>> {
 }
 
 impl Call {
-    /// Remembers the identity in a message of the set-up. The message itself takes it
-    /// to the other side.
+    /// Remembers the identity in a message of the set-up. Relaying that message announces it to the
+    /// other side.
     pub(crate) fn set_identity(&mut self, side: Side, message: &Message) {
         let announced = &mut self.identities[slot(side)];
         announced.from_change |= message.lists(HeaderName::Supported, FROM_CHANGE);
@@ -81,7 +81,7 @@ impl Call {
         if request.has(HeaderName::Supported) {
             announced.from_change = request.lists(HeaderName::Supported, FROM_CHANGE);
         }
-        // One person's request for privacy does not hold for another.
+        // A request for privacy does not carry over to a new party.
         let same_person = same_user && !other_party;
         announced.private = identity::privacy(request).unwrap_or(announced.private && same_person);
         let private = announced.private;
@@ -108,7 +108,7 @@ impl Call {
         self.identities[slot(side)].private || self.leg(side.other()).is_some_and(anonymous)
     }
 
-    /// Whether a side may take another name within its dialog. A registered phone may use only the
+    /// Whether a side may change its From within its dialog. A registered phone may use only the
     /// names of its user, as in its INVITE.
     fn may_claim(&self, cx: &Cx<'_>, side: Side, leg: &Leg, from: &NameAddr<'_>) -> bool {
         let registrar = cx.env.registrar.as_ref().filter(|_| leg.trunk.config.users);
@@ -151,7 +151,7 @@ impl Call {
         }
     }
 
-    /// Announces to each side an identity that had to wait for the answer.
+    /// Announces to each side an identity change that was deferred until the call was answered.
     pub(crate) fn announce_identities(&mut self, cx: &mut Cx<'_>) {
         for side in [Side::A, Side::B] {
             if self.identities[slot(side)].unannounced.is_some() {
@@ -202,7 +202,7 @@ struct Headers {
     private: bool,
     from: Arc<Trunk>,
     to: Arc<Trunk>,
-    /// Our own host name on the side that they go to.
+    /// Our own host name on the receiving side.
     host: Host,
 }
 
@@ -229,7 +229,7 @@ impl Cross {
     }
 }
 
-/// The user part of a name as the other trunk wants it: translated like that of a new call.
+/// The user part of a name in the format of the other trunk, translated as in a new call.
 fn translated(
     name: &NameAddr<'_>,
     field: Field,
@@ -244,8 +244,8 @@ fn translated(
     if field == Field::Pai { numbers.pai } else { Some(numbers.from) }
 }
 
-/// The user part of the first P-Asserted-Identity of a request within a call, as the other trunk
-/// wants it. `None` if the sender is not believed.
+/// The user part of the first P-Asserted-Identity of a request within a call, in the format of the
+/// other trunk. `None` if that header is not accepted from the sender's trunk.
 pub(crate) fn asserted_user(
     message: &Message,
     from: &TrunkConfig,

@@ -103,7 +103,7 @@ impl Call {
         let uri = match to.contains(':') {
             true => to.to_owned(),
             false if to.contains('@') => format!("sip:{to}"),
-            // The routes look at the number alone.
+            // Routing uses only the number, so the host does not matter.
             false => format!("sip:{to}@{}", listener.advertise_host),
         };
         let is_phone =

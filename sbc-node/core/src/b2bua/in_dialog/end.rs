@@ -68,7 +68,7 @@ impl Call {
                 cx.respond(self.recipient(Side::A), &setup.flow, setup.server, status, data);
             }
         }
-        // A caller that hangs up during an announcement has been refused all the same.
+        // A call is still reported as refused if the caller hangs up during the announcement.
         let mut announced = setup.refusal.take();
         let (status, reason, by) = match announced.as_deref_mut() {
             Some(PendingRefusal { refusal, timer }) => {
@@ -230,14 +230,14 @@ impl Call {
         }
     }
 
-    /// Ends another node's call whose SRTP keys are lost.
+    /// Ends a call taken over from another node whose SRTP keys are lost.
     pub(crate) fn end_keyless(&mut self, cx: &mut Cx<'_>, early: bool) {
         let by = EndedBy::Sbc(EndCause::MediaSecurity);
         let reason = "SIP;cause=500;text=\"the keys of the media are lost\"";
         if !early {
             return self.end(cx, by, None, Some(reason));
         }
-        // Nobody has answered, and the transactions ended with the other node.
+        // The call is unanswered, and its transactions were lost with the other node.
         self.facts.answered_ms = None;
         self.facts.status = 500;
         self.facts.reason = crate::sip::reason_phrase(500).into();
@@ -246,8 +246,9 @@ impl Call {
         self.close(cx, by);
     }
 
-    /// Ends a call whose end was put off, now that a majority confirms this node again. Silent
-    /// media is not a reason any more: it may be back, and the anchor reports it again if not.
+    /// Carries out a deferred hang-up, now that a majority confirms this node again. A deferred
+    /// media timeout is dropped: media may be back, and the anchor reports the timeout again if
+    /// not.
     pub(crate) fn end_put_off(&mut self, cx: &mut Cx<'_>) {
         let Some(put_off) = self.up_mut().and_then(|up| up.put_off.take()) else { return };
         let PutOff { cause, gone, reason } = *put_off;
@@ -308,9 +309,10 @@ impl Call {
         }
     }
 
-    /// Sends the ACK that one side still needs before its BYE, because that of the other side has not
-    /// come. The 2xx of the other side may be lost. It is repeated after the end too, because an INVITE
-    /// transaction without a final response never ends (RFC 3261 §13.3.1.4).
+    /// Sends the ACK that one side still needs before its BYE, because the other side has not sent
+    /// its ACK. Our 2xx to that other side may have been lost. It is retransmitted even after the
+    /// call ends, because an INVITE transaction without a final response never ends (RFC 3261
+    /// §13.3.1.4).
     pub(super) fn ack_before_bye(&mut self, cx: &mut Cx<'_>, gone: Option<Side>, by_peer: bool) {
         let timers = cx.env.txn.config().timers;
         let Some(wait) = self.up_mut().and_then(|up| up.ok_wait.as_mut()) else { return };
@@ -318,7 +320,7 @@ impl Call {
         let seq = wait.client_seq.take();
         let offer_in_ok = wait.offer_in_ok;
         let given_up = { wait.schedule }.due(cx.now, &timers) == OkDue::GiveUp;
-        // A peer that ends the dialog of its first INVITE has the 2xx.
+        // A peer that ends the dialog has received the 2xx to its initial INVITE.
         let has_it = gone == Some(side) && !(by_peer && wait.in_dialog);
         if given_up || has_it {
             self.drop_ok_wait(cx);
@@ -330,9 +332,9 @@ impl Call {
         }
     }
 
-    /// Answers the requests that wait for the other side in an ending dialog with 487
-    /// (RFC 3261 §15.1.2). BYEs go on. So does an INVITE until its final response, because a 2xx
-    /// that crosses our CANCEL needs an ACK.
+    /// Sends 487 to the requests of an ending dialog that wait for the other side (RFC 3261
+    /// §15.1.2). BYE transactions continue. So does an INVITE until its final response, because a
+    /// 2xx that crosses our CANCEL needs an ACK.
     pub(crate) fn refuse_pending(&mut self, cx: &mut Cx<'_>, ends: impl Fn(&Exchange) -> bool) {
         for mut exchange in std::mem::take(&mut self.exchanges) {
             if !ends(&exchange) {
@@ -386,7 +388,8 @@ impl Call {
         let media = self.release(cx);
         self.facts.ended_by = Some(by);
         if matches!(self.facts.status, 401 | 407) && self.facts.written == Written::Never {
-            // The phone answers the challenge with a new INVITE, and that one is the call.
+            // The phone answers the challenge with a new INVITE, so only that INVITE is counted and
+            // gets a CDR.
             return self.forget_sdp();
         }
         match self.facts.answered_ms.filter(|_| self.facts.status < 300) {
@@ -475,7 +478,7 @@ impl Call {
         }
     }
 
-    /// Reports a call that was just answered, as the record to be used if this process dies.
+    /// Reports a call that was just answered, with the CDR to be written if this process dies.
     pub(crate) fn report_answered(&mut self, cx: &mut Cx<'_>) {
         let attempts = self.facts.attempts.to_vec();
         let b = self.phase.b().map(CdrLeg::of);

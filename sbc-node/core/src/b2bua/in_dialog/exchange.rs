@@ -56,7 +56,8 @@ impl Call {
         let purpose = Purpose::Exchange { call: self.key, number };
         let kept = self.may_be_challenged(to, fork).then(|| data.clone());
         let in_time = pending.as_ref().and_then(|pending| answer_within(cx, pending));
-        // The transaction of a re-INVITE has no such limit (RFC 3261 §17.1.1.2), the call sets one.
+        // A re-INVITE transaction has no such timeout (RFC 3261 §17.1.1.2), so the call runs its
+        // own timer.
         let timeout = if method == Method::Invite { None } else { in_time };
         let sent = Sent { method: method.clone(), branch, dest, data, purpose, timeout };
         let Some(client) = cx.send(self.recipient(to), sent) else { return false };
@@ -134,7 +135,7 @@ impl Call {
         let Some(host) = cx.listener(&reader.hop).map(|l| l.advertise_host.clone()) else {
             return self.answer(cx, from, &pending, 481, &[]);
         };
-        // A request without Max-Forwards counts from the usual value (RFC 3261 §16.6).
+        // A request without Max-Forwards is treated as having the default value (RFC 3261 §16.6).
         let received = pending.request.max_forwards().ok().flatten();
         let Some(max_forwards) = received.unwrap_or(MAX_FORWARDS).checked_sub(1) else {
             return self.answer(cx, from, &pending, 483, &[]);
@@ -201,7 +202,8 @@ impl Call {
                 Some(back) => back,
             };
         }
-        // The time limit holds for the repeated request too, so it ends only now.
+        // The time limit also covers a request repeated with credentials, so it is disarmed only
+        // now.
         if is_invite {
             self.disarm_reinvite(cx, to);
         }
@@ -350,16 +352,16 @@ impl Call {
         cx.answer_pending(self.recipient(side), pending, status, headers);
     }
 
-    /// The maker of an open offer that keeps `side` from making one. Our own offers on the other
-    /// leg alone count only if `crosses` is set.
+    /// The sender of a pending offer that keeps `side` from making one. Our own offers on only the
+    /// other leg are considered if `crosses` is set.
     pub(crate) fn pending_offer(&self, side: Side, crosses: bool) -> Option<OpenOffer> {
-        // The next offer belongs to the call that gets the leg.
+        // During a transfer, the next offer is left to the call that takes over the leg.
         let blocked = self.hands_over().then_some(OpenOffer::Ours);
         blocked.or_else(|| self.open_offer(side, crosses))
     }
 
-    /// The maker of an offer or INVITE that is open on the leg of `side`. Our own offers on the other
-    /// leg alone count only if `crosses` is set.
+    /// The sender of an offer or INVITE that is pending on the leg of `side`. Our own offers on
+    /// only the other leg are considered if `crosses` is set.
     pub(crate) fn open_offer(&self, side: Side, crosses: bool) -> Option<OpenOffer> {
         if let Some(exchange) = self.exchanges.iter().find(|e| e.is_open_offer(side, crosses)) {
             let theirs = exchange.pending.is_some() && exchange.to != side;

@@ -35,7 +35,7 @@ impl Calls {
 }
 
 impl Call {
-    /// Passes a REFER to the other side, with everything rewritten that names its sender's side.
+    /// Passes a REFER to the other side, and rewrites every value that refers to the sender's side.
     pub(crate) fn refer(
         &mut self,
         cx: &mut Cx<'_>,
@@ -51,7 +51,8 @@ impl Call {
         match from.trunk.config.transfers {
             Transfers::Refuse => return self.answer(cx, side, &pending, 403, &[]),
             Transfers::CarryOut => return self.carry_out(cx, side, &pending, referral),
-            // The phone of another tenant would call the target in its own tenant, and at its cost.
+            // A phone of another tenant would call the target within that tenant, and at that
+            // tenant's cost.
             Transfers::Pass if tenancy::are_apart(cx, from.user.as_ref(), to.user.as_ref()) => {
                 return self.carry_out(cx, side, &pending, referral);
             }
@@ -76,7 +77,8 @@ impl Call {
         let refer_to = refer_to::refer_to(uri, listener, referral.replaces.as_deref(), &more);
         let mut headers = vec![(HeaderName::ReferTo, refer_to)];
         headers.extend(referred_by(&pending.request, &way));
-        // A trusted side gets the name, but the transferred call may leave it again.
+        // A trusted side gets the referrer's name. Privacy is added because the transferred call
+        // may leave the trust domain.
         if way.private && way.to.trusted && !pending.request.has(HeaderName::Privacy) {
             headers.push((HeaderName::Privacy, "id".to_owned()));
         }

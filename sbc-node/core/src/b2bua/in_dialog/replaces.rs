@@ -78,8 +78,8 @@ impl Calls {
         Some(Replaced { near: of(side), far: of(side.other()), users })
     }
 
-    /// Finds the dialog that a request names, on any shard or node. The others were asked before,
-    /// and their answer is kept for this request.
+    /// Finds the dialog that a request refers to, on any shard or node. Other shards and nodes were
+    /// queried earlier, and their answer is kept for this request.
     fn find_anywhere(&self, cx: &Cx<'_>, server: ServerId, name: &DialogName) -> Option<Replaced> {
         self.find_dialog(cx, name).or_else(|| cx.env.lookups.dialogs.answer(cx.now, server))
     }
@@ -96,8 +96,8 @@ impl Calls {
         self.find_anywhere(cx, server, &name).map(Some).ok_or(())
     }
 
-    /// Looks up the Replaces in a Refer-To. The referrer names its own dialog; the new call must
-    /// replace the dialog at the far end of that call, so this one becomes `near`.
+    /// Looks up the Replaces in a Refer-To. The referrer gives its own dialog, but the new call
+    /// must replace the other leg of that call. So `near` and `far` are swapped.
     pub(crate) fn map_refer(
         &self,
         cx: &Cx<'_>,

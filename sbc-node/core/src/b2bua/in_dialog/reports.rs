@@ -10,7 +10,7 @@ impl Calls {
     pub(crate) fn media_report(&mut self, cx: &mut Cx<'_>, session: MediaId, report: MediaReport) {
         let Some(key) = self.key_of(CallId(session.0)) else { return };
         self.with(cx, key, |call, cx| {
-            // The report was under way when the call ended.
+            // The report was in flight when the call ended.
             if !call.media.open {
                 return;
             }

@@ -153,8 +153,8 @@ impl Call {
         }
     }
 
-    /// The maker of the INVITE's offer, if that has no answer yet in an early dialog. An answer in
-    /// an unreliable response counts, because both sides act on it.
+    /// The sender of the INVITE's offer, if the offer has no answer yet in an early dialog. An
+    /// answer in an unreliable response suffices, because both sides act on it.
     fn unanswered_invite(&self, side: Side, fork: u8) -> Option<OpenOffer> {
         let Phase::Setup(setup) = &self.phase else { return None };
         if setup.committing.is_some() {
@@ -322,7 +322,7 @@ impl Call {
         }
     }
 
-    /// The offer for a side that gets one in every INVITE: the other side's last SDP, without a
+    /// The offer for a side that needs one in every INVITE: the other side's last SDP, taken off
     /// hold.
     fn session_again(&self, cx: &Cx<'_>, from: Side, fork: u8) -> Option<Bytes> {
         self.leg_at(from.other(), fork).filter(|reader| offers_early(cx, reader))?;
@@ -400,7 +400,7 @@ impl Call {
                 self.relay_final(cx, exchange, message, sdp);
                 self.store_change(cx);
             }
-            // The peer believes in an answer that cannot be carried on, so the call ends.
+            // The peer's answer is in force on its side but cannot be relayed, so the call ends.
             (Err(refusal), _) => {
                 if by_invite {
                     self.send_ack(cx, to, exchange.client_seq, None);
@@ -411,8 +411,8 @@ impl Call {
         }
     }
 
-    /// Relays the 2xx of a re-INVITE and waits for its ACK. If the re-INVITE stood for an UPDATE,
-    /// no ACK will come and the exchange is over at once.
+    /// Relays the 2xx of a re-INVITE and waits for its ACK. If the re-INVITE was sent in place of
+    /// an UPDATE, no ACK will come and the exchange is over at once.
     fn relay_reinvite_ok(
         &mut self,
         cx: &mut Cx<'_>,
@@ -464,7 +464,7 @@ impl Call {
         }
     }
 
-    /// Repeats our 2xx to an INVITE until its ACK comes.
+    /// Retransmits our 2xx to an INVITE until its ACK comes.
     #[expect(clippy::too_many_arguments, reason = "the fields of an OkWait")]
     fn await_ack(
         &mut self,
@@ -513,8 +513,9 @@ impl Call {
         }
     }
 
-    /// A re-INVITE has had no final response in time, so it is cancelled (RFC 3261 §9.1). If it
-    /// stands for an UPDATE, that is answered now, because its sender will not wait longer.
+    /// A re-INVITE has had no final response in time, so it is cancelled (RFC 3261 §9.1). If it was
+    /// sent in place of an UPDATE, the UPDATE is answered now, because its sender will not wait
+    /// longer.
     pub(crate) fn reinvite_timer(&mut self, cx: &mut Cx<'_>, side: Side) {
         let Some(up) = self.up_mut() else { return cx.bug(TIMER_LEFT) };
         up.timers.reinvite[slot(side)] = None;
@@ -573,7 +574,7 @@ impl Call {
         }
     }
 
-    /// A repeated 2xx to our re-INVITE: its ACK was lost, or is not due yet.
+    /// A retransmitted 2xx to our re-INVITE: its ACK was lost, or is not due yet.
     pub(crate) fn reinvite_ok_again(&mut self, cx: &mut Cx<'_>, message: &Message) {
         let call_id = message.call_id().unwrap_or("");
         let is = |leg: Option<&Leg>| leg.is_some_and(|l| *l.dialog.call_id == *call_id);

@@ -15,7 +15,7 @@ use crate::dialog::SessionTimer;
 use crate::media::Side;
 use crate::sip::{Builder, HeaderName, Message, Method};
 
-/// Wait after a refresh that failed for a reason that may pass.
+/// The wait after a refresh that failed for a reason that may be temporary.
 const RETRY: Duration = Duration::from_secs(10);
 
 impl Call {
@@ -143,7 +143,7 @@ impl Call {
                 let named = self.unannounced_identity(side).is_some();
                 self.identity_announced(side);
                 self.check_alive(cx, &exchange, status);
-                // A peer that only refuses the new identity is not asked again.
+                // A refresh that only announced a new identity is not retried after a refusal.
                 if !named || self.leg(side).is_some_and(|leg| leg.moved || is_due(cx, leg)) {
                     self.refresh_later(cx, side);
                 }

@@ -151,8 +151,8 @@ impl Call {
         cx.env.transfers.push_back(Step::Begin(Box::new(begin)));
     }
 
-    /// The INVITE to a transfer target, as `side` would send it for the other one. `from` names that
-    /// other one.
+    /// The INVITE to a transfer target, as the transferor `side` would send it on behalf of the
+    /// transferee. `from` is the transferee's name.
     pub(super) fn referred_invite(
         &self,
         cx: &Cx<'_>,
@@ -180,7 +180,7 @@ impl Call {
             out.header(HeaderName::Privacy, "id");
         }
         hide::uri_headers_as_lines(&mut out, uri);
-        // The transferring side has usually put the other one on hold before.
+        // The transferor has usually put the transferee on hold before.
         let mut offer = Sdp::parse(transferee.sdp.remote.as_ref()?).ok()?;
         offer.resume();
         let text = out.finish_with("application/sdp", &offer.to_bytes());
@@ -227,11 +227,11 @@ impl Call {
         true
     }
 
-    /// Ends what is open between the sides, because one of them has left.
+    /// Ends the pending requests and offers between the sides, because one side has hung up.
     fn end_offers_of(&mut self, cx: &mut Cx<'_>, side: Side) {
         self.refuse_pending(cx, |exchange| exchange.pending.is_some());
         if self.up().is_some_and(|up| up.ok_wait.is_some()) {
-            // Both have accepted the offer.
+            // Both sides have accepted the offer.
             self.media.settle();
             self.ack_before_bye(cx, Some(side), true);
         } else {
@@ -264,7 +264,7 @@ impl Call {
         transfer.map(|transfer| transfer.is_answered = true).is_some()
     }
 
-    /// Lets the target have the leg that it waits for, once no INVITE or offer is open on it.
+    /// Hands the leg over to the waiting target, once no INVITE or offer is pending on the leg.
     pub(crate) fn hand_over_if_free(&mut self, cx: &mut Cx<'_>) {
         let Some(transfer) = self.up().and_then(|up| up.transfer.as_ref()) else { return };
         let transferee = transfer.by.other();
@@ -303,8 +303,8 @@ impl Call {
         }
     }
 
-    /// Ends the leg of the transferring side, and with it this call. The other leg is returned without
-    /// having noticed.
+    /// Ends the transferor's leg, and with it this call. Returns the transferee's leg, whose peer
+    /// is sent nothing.
     fn hand_over(&mut self, cx: &mut Cx<'_>) -> Option<Moving> {
         if !matches!(self.phase, Phase::Up(_)) {
             return None;
@@ -344,7 +344,7 @@ impl Call {
         if let Some(conn) = self.conn {
             cx.env.conns.entry(conn).or_default().push(self.key);
         }
-        // It was admitted when it began.
+        // The leg was admitted when its call began, so no limit refuses it now.
         self.permits.extend(cx.env.routing.admit(cx.now, &self.a.trunk, true).ok());
         self.take_side(cx, Side::A, &streams);
         self.take_recording(cx, recording);

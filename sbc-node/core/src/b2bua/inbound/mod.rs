@@ -1,4 +1,4 @@
-//! Requests that begin something: what they ask of us, and how they are refused.
+//! Initial requests: what they require of us, and how they are refused.
 
 pub(crate) mod demands;
 pub(crate) mod originator;

@@ -53,10 +53,10 @@ impl Originator {
         let mut caller = CallerId::default();
         if let (Some(user), Some(config)) = (&user, &cx.env.config.registrar) {
             let owner = config.users.owner(user.aor());
-            // From may name anybody in the call of a PBX with foreign callers.
+            // A PBX that passes on foreign callers may put anybody in From.
             caller.is_user = !owner.is_some_and(|owner| owner.foreign_callers);
             caller.number = caller_id_of(cx, user).filter(|_| caller.is_user);
-            // Only a name that a password has proved is asserted (RFC 3325 §5).
+            // Only an authenticated name is asserted (RFC 3325 §5).
             caller.asserted = config.policy.auth.as_ref().map(|_| escape_user(user.name()));
         }
         Originator { trunk, user, caller, diverted: None }
@@ -107,7 +107,7 @@ impl Originator {
         replaced.users.is_empty() || replaced.users.iter().any(|user| user.domain() == tenant)
     }
 
-    /// Makes the dialog in a REFER of this party unknown, if the party may not replace it.
+    /// Treats the dialog in a REFER of this party as unknown, if the party may not replace it.
     pub(crate) fn confine(&self, cx: &Cx<'_>, referral: Referral) -> Referral {
         match &referral.replaced {
             Some(replaced) if !self.may_replace(cx, replaced) => {
@@ -174,11 +174,13 @@ impl Originator {
         let is_nameless = identity::is_nobody_at(query.from_user, query.from_host);
         if let Some(DivertedCall { number, .. }) = &self.diverted {
             query.from_names = FromNames::Other;
-            // Carriers refuse an extension in From, and want a number of their customer asserted.
+            // Carriers refuse an extension in From, and want P-Asserted-Identity to be a number of
+            // their customer.
             if self.caller.is_user {
                 query.caller_id = query.caller_id.or(number.as_deref());
             }
-            // The caller's signature is about the asserted number (RFC 8224 §8), which therefore stays.
+            // The caller's PASSporT signs the asserted number (RFC 8224 §8), so that number must
+            // not change.
             if !message.has(HeaderName::Identity) {
                 query.asserted_id = number.as_deref();
             }
@@ -196,8 +198,8 @@ pub(crate) fn caller_id_of(cx: &Cx<'_>, user: &UserId) -> Option<Arc<str>> {
     users.owner(users.resolve(user.aor()))?.caller_id.as_deref().map(Arc::from)
 }
 
-/// The application that has to decide about a call before it goes to the targets of `plan`. It decides
-/// neither about emergencies nor after the script.
+/// The application that has to decide about a call before it goes to the targets of `plan`. None is
+/// asked for an emergency call, or if the script has decided.
 pub(crate) fn application_for(plan: &Plan, decision: &Decision) -> Option<Arc<str>> {
     plan.control.clone().filter(|_| !plan.emergency && *decision == Decision::None)
 }
@@ -228,7 +230,7 @@ fn read<'m>(message: &'m Message, trunk: &Trunk, unix_s: u64) -> Result<RouteQue
         to_user: called(to),
         to_host: to.host(),
         pai_user: pai.and_then(|p| p.user()),
-        // In the number, or as a parameter of the whole URI.
+        // `rn` may be a parameter of the number or of the whole URI.
         routing_number: ruri.number_params().get("rn").or_else(|| ruri.params().get("rn")),
         phones: Phones {
             ruri: ruri.is_phone(),

@@ -78,8 +78,8 @@ pub(crate) fn request(
     });
 }
 
-/// Reports a call that was asked for a password although no phone has registered from its source:
-/// a carrier cannot answer that, and never calls again.
+/// Reports a call that was challenged although no phone has registered from its source. A carrier
+/// cannot answer the challenge, and does not retry.
 pub(crate) fn challenged(cx: &mut Cx<'_>, flow: &Flow, message: &Message, data: Option<&Bytes>) {
     let tries =
         message.has(HeaderName::ProxyAuthorization) || message.has(HeaderName::Authorization);

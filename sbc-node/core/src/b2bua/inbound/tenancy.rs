@@ -18,8 +18,8 @@ pub(crate) fn are_apart(cx: &Cx<'_>, one: Option<&UserId>, other: Option<&UserId
     has_tenants && one.zip(other).is_some_and(|(one, other)| one.domain() != other.domain())
 }
 
-/// Names the sender for the target `at` of a plan, if `callee` is of another tenant. There, the sender's
-/// extension is that of somebody else.
+/// Sets the caller's number for the target `at` of a plan, if `callee` is of another tenant. In
+/// that tenant, the sender's extension belongs to somebody else.
 pub(crate) fn present_caller(
     cx: &Cx<'_>,
     plan: &mut Plan,
@@ -40,7 +40,8 @@ pub(crate) fn present_caller(
     }
 }
 
-/// Puts the domain of a tenant's user in place of our own address, which many phones call.
+/// Replaces our own address in the Request-URI, which many phones put there, by the domain of the
+/// caller's tenant.
 pub(crate) fn name_tenant(cx: &Cx<'_>, by: &Originator, message: &mut Message) {
     let (Some(registrar), Some(tenant)) = (&cx.env.registrar, by.tenant(cx)) else { return };
     let policy = registrar.policy();
@@ -58,8 +59,8 @@ pub(crate) fn name_tenant(cx: &Cx<'_>, by: &Originator, message: &mut Message) {
     }
 }
 
-/// The user of a leg that was restored from a record. Records of earlier releases do not name it: it then
-/// follows from the dialog and from the users that the record has for billing.
+/// The user of a leg that was restored from a record. Records of earlier releases lack the user: it
+/// is then derived from the dialog and from the record's billing users.
 pub(crate) fn user_in_record(
     cx: &Cx<'_>,
     record: &ReplicatedCall,
@@ -73,7 +74,7 @@ pub(crate) fn user_in_record(
     let billing = &record.billing;
     let uri = UriRef::parse(wire::uri_of(&leg.dialog.remote)).ok()?;
     let named = uri.user_decoded();
-    // A phone that has called wrote this name itself, unless it is anonymous.
+    // A calling phone has put its own name into From, unless it is anonymous.
     if side == Side::A && billing.transfer_of.is_none() {
         return match registrar.policy().serves(uri.host()) {
             true => Some(UserId::new(registrar.aor(&named, uri.host()))),

@@ -193,7 +193,7 @@ impl Call {
     }
 }
 
-/// Our request once more, with a new branch, the next CSeq and credentials.
+/// Rebuilds our request with a new branch, the next CSeq and credentials.
 fn again(request: &Message, branch: &Branch, seq: u32, name: HeaderName, value: &str) -> Bytes {
     let method = request.method().cloned().unwrap_or(Method::Bye);
     let mut out = Builder::request(&method, request.request_uri_str());

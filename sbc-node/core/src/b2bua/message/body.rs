@@ -65,9 +65,9 @@ pub(crate) fn is_of_session(message: &Message) -> bool {
     )
 }
 
-/// Whether a body of that type crosses without a policy, because the message exists for its body.
-/// In INFO this holds for the types of phones (DTMF, a request for a picture), but not for those of
-/// networks.
+/// Whether a body of this type crosses without a policy, because the body is the purpose of the
+/// message. In INFO this holds for the types that phones use (DTMF, picture update requests), but
+/// not for those of carrier networks.
 pub(crate) fn is_free(message: &Message, kind: &str) -> bool {
     const OF_NETWORKS: [&str; 3] = ["application/isup", "application/qsig", "application/pidf+xml"];
     let of_networks = OF_NETWORKS.iter().any(|one| kind.eq_ignore_ascii_case(one));
@@ -189,14 +189,14 @@ mod tests {
                 content-type: application/sdp\r\nContent-Disposition: session\r\n\r\nv=0\r\no=x\r\n\r\n--b1--\r\n",
                 Some("v=0\r\no=x\r\n"),
             ),
-            // Deeper, and without an end.
+            // Nested multipart, without the closing delimiter of the outer one.
             (
                 mixed,
                 "--b1\r\nContent-Type: multipart/alternative;\r\n boundary=\"b 2\"\r\n\r\n--b 2\r\n\
                 Content-Type: application/sdp\r\n\r\nv=0\r\n--b 2--\r\n--b1",
                 Some("v=0"),
             ),
-            // Not of this session (RFC 3959).
+            // An early-session SDP is skipped (RFC 3959).
             (
                 mixed,
                 "--b1\r\nContent-Type: application/sdp\r\nContent-Disposition: early-session\r\n\r\nv=1\r\n\

@@ -126,9 +126,9 @@ pub(crate) fn attach(out: &mut Builder, message: &Message, gate: &Gate<'_>) {
 }
 
 /// Whether a trunk may get every part that the sender requires to be understood
-/// (`handling=required`, RFC 3261 §20.11). In a multipart body, only parts that say so themselves
-/// count, because many senders leave the parameter out without requiring anything. The body of
-/// another request crosses whole or not at all.
+/// (`handling=required`, RFC 3261 §20.11). In a multipart body, a part without the parameter is
+/// treated as optional, because many senders omit it without requiring anything. The body of a
+/// request outside offer/answer crosses whole or not at all.
 pub(crate) fn is_honoured(message: &Message, from: &TrunkConfig, to: &TrunkConfig) -> bool {
     let gate = Gate::new(message, from, to, false);
     let whole = !is_multipart(message) || !is_of_session(message);

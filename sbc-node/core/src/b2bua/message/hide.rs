@@ -28,8 +28,8 @@ pub(crate) struct Crossing<'a> {
     /// The caller's translated user part, for the first P-Asserted-Identity of a
     /// dialog-forming request.
     pub(crate) pai_user: Option<&'a str>,
-    /// The sender has withheld its identity before. This holds for messages that say nothing about
-    /// privacy.
+    /// The sender has requested privacy earlier. The request also applies to messages that say
+    /// nothing about privacy.
     pub(crate) private: bool,
 }
 
@@ -144,8 +144,8 @@ fn identities(out: &mut Builder, header: Header<'_>, host: &Host, pai_user: &mut
     }
 }
 
-/// Writes Privacy for an untrusted trunk, without the wishes that we have fulfilled already
-/// (RFC 3323 §5).
+/// Writes Privacy for an untrusted trunk, without the values that we have applied already (RFC 3323
+/// §5).
 fn privacy(out: &mut Builder, value: &str) {
     const DONE: [&str; 6] = ["id", "user", "header", "session", "history", "critical"];
     let mut left = String::new();
@@ -173,8 +173,8 @@ pub(crate) fn diverted(out: &mut Builder, parties: &[Diverted], way: &Crossing<'
     }
 }
 
-/// Writes History-Info for each party that diverted the call and for the number that it goes to now, if
-/// the trunk is trusted and wants them. They go on from those of the caller's INVITE.
+/// Writes History-Info for each party that diverted the call and for the current target, if the
+/// trunk is trusted and wants it. The entries continue those of the caller's INVITE.
 pub(crate) fn history(
     out: &mut Builder,
     message: &Message,
@@ -223,8 +223,9 @@ impl WriteValue for Display<'_> {
     }
 }
 
-/// A URI with another host. The user part keeps the parameters of its number, and the URI those
-/// that describe the call and not the far side's hosts. `tel:` URIs have no host.
+/// A URI with another host. The user part keeps the parameters of its number. Of the URI
+/// parameters, those that describe the call stay, and those that describe the far side's hosts are
+/// dropped. `tel:` URIs have no host.
 pub(crate) struct Hosted<'a> {
     pub(crate) uri: UriRef<'a>,
     pub(crate) user: Option<&'a str>,
@@ -258,7 +259,7 @@ impl Hosted<'_> {
         }
         self.host.push_to(&mut text);
         uri.push_params(&mut text);
-        // The reason of a diversion, and the wish to keep it private (RFC 7044 §5).
+        // The URI headers with the diversion reason and the privacy request (RFC 7044 §5).
         let mut mark = '?';
         for (name, value) in uri.headers().filter(|(name, _)| {
             name.eq_ignore_ascii_case("Reason") || name.eq_ignore_ascii_case("Privacy")

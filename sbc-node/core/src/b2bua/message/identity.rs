@@ -62,8 +62,8 @@ fn account_of(uri: &str) -> Box<str> {
 /// The prefix of accounts of callers without a name.
 const NAMELESS: &str = "anonymous@";
 
-/// The number that others than phones see when the user calls. Without authentication, From names the
-/// user.
+/// The user's caller ID towards destinations other than phones. Without authentication, the user is
+/// taken from From.
 pub(crate) fn caller_id(users: &Users, access: &Access, message: &Message) -> Option<Arc<str>> {
     let user = match access {
         Access::Anyone => users.owner(&named(message)?),
@@ -83,8 +83,8 @@ pub(crate) fn proven(users: &Users, access: &Access, message: &Message) -> Optio
     aors.first().map(|aor| Arc::from(&**aor)).or_else(|| named(message))
 }
 
-/// The user's own name in a call that it forwards, so that From names somebody else. A PBX says in one
-/// of these headers which of its numbers was called. `None` if From is the user's own.
+/// The user's own name in a call that it forwards, where From shows somebody else. A PBX reports in
+/// one of these headers which of its numbers was called. `None` if From is the user's own.
 pub(crate) fn own_name(
     registrar: &Registrar,
     users: &Users,
@@ -157,7 +157,7 @@ pub(crate) fn privacy(message: &Message) -> Option<bool> {
 }
 
 /// The sender of a request as a trunk may see it; `None` if the trunk gets [`ANONYMOUS`]. Trusted
-/// trunks get the name together with the wish to withhold it.
+/// trunks get the name together with the privacy request.
 pub(crate) fn shown_name<'m>(message: &'m Message, to: &TrunkConfig) -> Option<NameAddr<'m>> {
     let from = message.from().ok()?;
     (to.trusted || privacy(message) != Some(true)).then_some(from)

@@ -1,4 +1,4 @@
-//! The numbers of a request that begins a call, in the one form that everything inside the SBC reads.
+//! Normalises the numbers of a request that begins a call to the one form used inside the SBC.
 
 use crate::routing::{Field, TrunkConfig, translate_number};
 use crate::rules::{Draft, Name};

@@ -114,9 +114,8 @@ pub(crate) fn named(cx: &Cx<'_>, message: &Message) -> Result<Option<DialogName>
 }
 
 impl Replaced {
-    /// The dialog as the trunk that the INVITE goes to knows it. If both legs are on that trunk,
-    /// the leg that was named wins, because its identifiers were translated when they were given
-    /// out.
+    /// The dialog as the INVITE's target trunk knows it. If both legs are on that trunk, the leg
+    /// named in Replaces is used, because its identifiers were translated when they were given out.
     fn on(&self, trunk: &Trunk) -> Option<&DialogName> {
         let mut sides = [&self.near, &self.far].into_iter().flatten();
         sides.find(|(name, _)| *name == trunk.config.name).map(|(_, dialog)| dialog)

@@ -1,4 +1,4 @@
-//! The dialog that the request of a peer makes.
+//! The UAS dialog that a peer's request creates.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ pub(crate) fn remote_target(message: &Message) -> Option<&str> {
     let named = match wire::contact(message) {
         Some(contact) => contact,
         None => {
-            // A Contact that cannot be read does not count as left out.
+            // A malformed Contact is not treated as a missing one.
             message.contact().ok()?;
-            // RFC 3261 §8.1.1.7: the branches of its own peers begin with a cookie.
+            // RFC 3261 §8.1.1.7: the branch of an RFC 3261 peer begins with the magic cookie.
             if message.via().ok()?.has_cookie() {
                 return None;
             }

@@ -162,8 +162,8 @@ pub(crate) fn has_contact(method: &Method) -> bool {
     )
 }
 
-/// Reads the capabilities that a peer announces. The known methods stay if a message has no Allow,
-/// and the known extensions if a response has no Supported.
+/// Reads the capabilities that a peer announces. The known methods are kept if a message has no
+/// Allow, and the known extensions are kept if a response has no Supported.
 pub(crate) fn read_peer(message: &Message, peer: &mut Peer) {
     if message.has(HeaderName::Allow) {
         peer.allow = message

@@ -81,7 +81,7 @@ impl Media {
             let mut anchor = StreamAnchor::Off;
             let mut security = None;
             if is_bundled {
-                // It uses the ports of its group, or is off.
+                // A bundled stream uses the ports of its group, or is off.
                 let group = sdp.bundle_of(index).filter(|_| stream.active);
                 let ports = group.and_then(|first| rewrite.anchors.get(first).copied());
                 anchor = ports.unwrap_or(StreamAnchor::Off);
@@ -178,7 +178,7 @@ impl Media {
             self.bind(cx, index, kind, p.from, far)?;
         }
         let Local { rtp, rtcp } = self.bind(cx, index, kind, to, near)?;
-        // Before the addresses, so that no packet passes unprotected.
+        // Protection is set before the addresses, so that no packet passes unprotected.
         if let Some(AnsweredStream { protections: [of_writer, of_reader], .. }) = answered {
             self.protect(cx, index, p.from, of_writer.clone())?;
             self.protect(cx, index, to, of_reader.clone())?;
@@ -186,7 +186,7 @@ impl Media {
         if let Some(remote) = moved {
             self.set_remote(cx, index, to, remote, true)?;
         }
-        // RFC 8839 §4.2.5: without ICE in the answer, its addresses count.
+        // RFC 8839 §4.2.5: without ICE in the answer, the addresses in its SDP are used.
         let by_checks = answered.is_some_and(|answered| answered.protections[0].ice.is_some());
         self.set_remote(cx, index, p.from, remote_of(stream, p.writer, by_checks), in_dialog)?;
         let security = answered.and_then(|answered| answered.security.as_ref());
@@ -216,7 +216,7 @@ impl Media {
         for (index, stream) in parsed.streams().enumerate().filter(|(_, s)| s.active) {
             remotes.push((index, remote_of(&stream, leg, sdps.has_checks(index))));
         }
-        // Before the addresses, so that no packet passes unprotected.
+        // Protection is set before the addresses, so that no packet passes unprotected.
         self.protect_again(cx, a, Some(b));
         for (index, remote) in remotes {
             self.set_remote(cx, index, side, remote, false)?;
@@ -227,7 +227,7 @@ impl Media {
     }
 
     /// Remembers the codecs of an answer, so that it need not be parsed again when the call ends.
-    /// An offer lists what could be used, whichever side makes it.
+    /// Offers are ignored: they only list what could be used.
     fn note_codecs(&mut self, sdp: &Sdp<'_>, role: Role) {
         if role != Role::Answer {
             return;
@@ -309,7 +309,7 @@ pub(super) fn write(
         StreamAnchor::Off => None,
     });
     let dtls = sdp.has_raw_dtls();
-    // With every stream off any address will do, except that of the other side.
+    // If every stream is off, any address will do except that of the other side.
     let address = first.unwrap_or(std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED));
     let mut anchoring = Anchoring {
         username: "-",

@@ -11,8 +11,8 @@ fn is_browser(leg: &Leg) -> bool {
     matches!(transport, Transport::Ws | Transport::Wss)
 }
 
-/// The protection that a leg's offers must have. Browsers may use what they have, whatever the other
-/// phones of their trunk do.
+/// The protection that offers from a leg's peer must have. Browsers are exempt from the setting of
+/// their trunk.
 pub(crate) fn demanded(leg: &Leg) -> Option<MediaSecurity> {
     leg.trunk.config.media_security.filter(|_| !is_browser(leg))
 }
@@ -38,8 +38,8 @@ pub(crate) fn counts_events_by_codec(leg: &Leg) -> bool {
     to_offer(leg) == Some(MediaSecurity::Dtls)
 }
 
-/// Whether we answer an offer on a leg with an SDES key. SRTP keys beside plain RTP (RFC 8643)
-/// count only for trunks that use them.
+/// Whether we answer an offer on a leg with an SDES key. SRTP keys in an offer of plain RTP
+/// (opportunistic SRTP, RFC 8643) are used only on trunks configured for SDES or optional SRTP.
 pub(crate) fn answers_with_key(leg: &Leg, asked: &Security) -> bool {
     let setting = leg.trunk.config.media_security;
     let optional = matches!(setting, Some(MediaSecurity::Optional | MediaSecurity::Sdes));

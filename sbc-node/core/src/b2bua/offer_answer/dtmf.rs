@@ -11,10 +11,10 @@ use crate::b2bua::demand;
 use crate::b2bua::passing::{AnsweredStream, Passing, Securities};
 use crate::sdp::{Media, Sdp};
 
-/// The rate that every phone knows.
+/// The telephone-event clock rate that every phone supports.
 const USUAL_HZ: u32 = 8_000;
 
-/// Adds the rates to an offer that its reader may need.
+/// Adds telephone-event to an offer at the clock rates that its reader may need.
 pub(crate) fn offer(sdp: &mut Sdp<'_>, p: &Passing<'_>, securities: &Securities) {
     let by_codec = demand::counts_events_by_codec(p.reader);
     if !by_codec && !has_odd_events(p.sdp) {
@@ -28,8 +28,8 @@ pub(crate) fn offer(sdp: &mut Sdp<'_>, p: &Passing<'_>, securities: &Securities)
     }
 }
 
-/// Names the telephone events of an answer as the reader knows them. Returns how they change on their way
-/// from the writer, and from the reader.
+/// Rewrites the telephone-event formats of an answer to those that its reader has offered. Returns
+/// the translation of events from the writer, and of events from the reader.
 pub(crate) fn answer(
     sdp: &mut Sdp<'_>,
     p: &Passing<'_>,
@@ -70,8 +70,8 @@ fn has_odd_events(sdp: &[u8]) -> bool {
         .any(|at| sdp.get(at + name.len()..).is_some_and(|rest| !rest.starts_with(b"8000")))
 }
 
-/// Adds the rates to an offered stream that its reader may need. With `by_codec`, it sends events only at
-/// the clock rate of its codec.
+/// Adds telephone-event to an offered stream at the clock rates that its reader may need. With
+/// `by_codec`, the reader sends events only at the clock rate of its codec.
 fn complete(media: &mut Media<'_>, by_codec: bool) {
     let events = media.events();
     if events.is_empty() {
@@ -100,8 +100,8 @@ fn at(events: &[EventFormat], clock_hz: u32) -> Option<EventFormat> {
     events.iter().copied().find(|event| event.clock_hz == clock_hz)
 }
 
-/// Leaves only events in an answered stream that the offerer knows, by its offer `asked`. With `by_codec`,
-/// it needs them at the clock rate of its codec.
+/// Limits an answered stream to the telephone-event formats of the offer `asked`. With `by_codec`,
+/// the offerer needs them at the clock rate of its codec.
 fn fit(answer: &mut Media<'_>, asked: &Media<'_>, by_codec: bool) {
     let answered = answer.events();
     let asked = asked.events();
@@ -133,7 +133,7 @@ pub(crate) type Stream<'m, 'a> = (&'m Media<'a>, &'m Media<'a>);
 
 /// The translation of each endpoint's events for the other one; `None` if they pass as they are.
 pub(crate) fn translations_of(a: Stream<'_, '_>, b: Stream<'_, '_>) -> Option<[Dtmf; 2]> {
-    // The answer has the fewest codecs. It decides which one is used.
+    // The SDP with the fewest codecs is the answer, which determines the codec in use.
     let count = |media: &&Media<'_>| media.codecs().iter().filter(|c| !c.is_auxiliary()).count();
     let clock_hz = [a.0, a.1, b.0, b.1].into_iter().min_by_key(count)?.clock_hz()?;
     let (a_sends, a_takes) = used(a, clock_hz)?;

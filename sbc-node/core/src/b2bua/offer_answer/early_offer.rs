@@ -19,8 +19,8 @@ const OFFERED: [(&str, &str); 5] = [
     ("opus", "111 opus/48000/2"),
 ];
 
-/// An offer of audio for a side that has made none. Its address is unknown as that of a browser which
-/// has not gathered its candidates.
+/// An audio offer on behalf of a side that has made none. The address is left unspecified, as by a
+/// browser that has not gathered its ICE candidates.
 pub(crate) fn our_offer(policies: [&CodecPolicy; 2]) -> String {
     let is_named = |codec: &str| {
         let mut names =

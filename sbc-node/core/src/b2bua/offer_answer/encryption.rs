@@ -24,8 +24,8 @@ use crate::media::{Encryption, StreamStats};
 use crate::routing::MediaSecurity;
 use crate::sdp::{Direction, Media, Scheme, Sdp, Security, Setup, StreamAnchor, has_keys};
 
-/// The suites that we offer by SDES, the preferred one first. Some peers support only this one, and
-/// take the first line without looking further.
+/// The SRTP suites that we offer by SDES, the preferred one first. Some peers support only the
+/// first suite, and take the first `a=crypto` line without looking further.
 const OFFERED: [Suite; 2] = [Suite::AesCm128HmacSha1_80, Suite::AeadAes256Gcm];
 
 fn refuse(reason: &'static str) -> Refusal {
@@ -124,7 +124,7 @@ impl OfferPath<'_, '_> {
         self.reads_audio && self.demanded.is_none() && to_offer(self.reader).is_none()
     }
 
-    /// Whether we encrypt what the reader gets now.
+    /// Whether the SBC itself currently encrypts a stream towards the reader.
     fn encrypts(&self) -> bool {
         let streams = self.reader_sdp.local.as_ref().map_or(0, |sdp| sdp.media().len());
         let mut ours =
@@ -149,7 +149,7 @@ pub(crate) fn offer(
         // A session keeps its protection.
         Some(_) if passed && scheme != Scheme::Dtls => None,
         Some(former) => Some(in_force(former)),
-        // RFC 8643: SRTP keys beside plain RTP would encrypt the stream from end to end.
+        // RFC 8643: SRTP keys in an offer of plain RTP would encrypt the stream end to end.
         None if scheme == Scheme::Plain && !offered.keys.is_empty() && way.terminates_srtp() => {
             Some(MediaSecurity::Optional)
         }
@@ -181,7 +181,7 @@ pub(crate) fn offer_other(media: &Media<'_>, way: &OfferPath<'_, '_>) -> Result<
     Ok(())
 }
 
-/// The setting that stands for the protection of our last SDP.
+/// The setting that corresponds to the protection in our last SDP.
 fn in_force(former: &Security) -> MediaSecurity {
     match former.scheme {
         Scheme::Plain if former.keys.is_empty() => MediaSecurity::Plain,
@@ -354,7 +354,7 @@ pub(crate) fn answered_by_us(
         let fingerprint = cx.anchor.fingerprint().ok_or(refuse("DTLS Not Supported"))?;
         let role = match asked.setup {
             Some(Setup::As(theirs)) => other(theirs),
-            // The peer reaches us whatever NAT it is behind, so it begins.
+            // The peer can reach us from behind any NAT, so it starts the DTLS handshake.
             Some(Setup::ActPass) | None => before.role.unwrap_or(Role::Server),
         };
         return Ok(Security {
@@ -380,8 +380,8 @@ pub(crate) fn answered_by_us(
     Ok(Security { keys: smallvec![key], rtcp_mux, ..base })
 }
 
-/// Our last SDP on a leg as an answer to the peer's last one: it may have been an offer, with
-/// several SRTP keys and an open role.
+/// Turns our last SDP on a leg into an answer to the peer's last SDP. Ours may have been an offer,
+/// with several SRTP keys and an open DTLS role.
 pub(crate) fn as_answer(cx: &mut Cx<'_>, leg: &Leg) -> Option<Bytes> {
     let sdps = LegSdp::new(&leg.sdp);
     let mut sdp = sdps.local.clone()?;
@@ -420,7 +420,7 @@ fn other(role: Role) -> Role {
     }
 }
 
-/// Our role in the handshake, by both SDPs of a leg.
+/// Our DTLS role, derived from both SDPs of a leg.
 fn role(ours: &Security, theirs: Option<&Security>) -> Role {
     match (ours.setup, theirs.and_then(|theirs| theirs.setup)) {
         (Some(Setup::As(role)), _) => role,

@@ -1,7 +1,7 @@
 //! T.38 for a side whose other side has only G.711 (`fax = "g711"`).
 //!
-//! The offer of T.38 goes on as an offer of audio, and its answer comes back as T.38. For the relay the
-//! stream stays audio, and one side of it has [`T38`].
+//! A T.38 offer is passed on as an audio offer, and its answer is returned as T.38. For the relay
+//! the stream stays audio, and one side of it has [`T38`].
 
 use media_types::T38;
 
@@ -25,7 +25,7 @@ fn is_g711(codec: &AudioCodec) -> bool {
     matches!(codec, AudioCodec::Pcma | AudioCodec::Pcmu)
 }
 
-/// The stream of an offer that has T.38 and no audio beside it, if its reader cannot take that.
+/// The T.38 stream of an offer that has no audio, if the offer's reader does not support T.38.
 pub(super) fn unwanted_t38(sdp: &Sdp<'_>, reader: &Leg) -> Option<usize> {
     if reader.trunk.config.audio.fax != FaxMode::G711 {
         return None;
@@ -42,7 +42,7 @@ pub(super) fn offer_as_audio(sdp: &mut Sdp<'_>, index: usize) {
     media.change_to("audio", "RTP/AVP");
     media.add_codec(8, AudioCodec::Pcma, None);
     media.add_codec(0, AudioCodec::Pcmu, None);
-    // A fax needs its pauses (RFC 3108 §5.6.3.2).
+    // Silence suppression would break the fax (RFC 3108 §5.6.3.2).
     media.push_attribute("silenceSupp", "off - - - -");
 }
 
@@ -85,7 +85,7 @@ pub(super) fn gateway(of_t38: Stream<'_, '_>, of_audio: Stream<'_, '_>) -> Optio
 }
 
 fn bit_rate(media: &Media<'_>) -> u16 {
-    // Some gateways write hundreds of bits a second.
+    // Some gateways give the rate in units of 100 bit/s.
     let rate = number(media, "T38MaxBitRate").filter(|rate| *rate >= 2_400);
     rate.unwrap_or(BIT_RATE_MAX).min(BIT_RATE_MAX)
 }

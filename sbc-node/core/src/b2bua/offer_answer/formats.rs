@@ -36,7 +36,7 @@ pub(super) fn codecs_in_force(stream: Stream<'_, '_>) -> SmallVec<[AudioCodec; 4
     agreed(stream).iter().filter_map(|agreed| agreed.ours.audio_codec()).collect()
 }
 
-/// Describes an endpoint to the relay. The result changes no packet.
+/// Describes an endpoint's formats to the relay, without any processing of its packets.
 pub(super) fn endpoint(stream: Stream<'_, '_>) -> Processing {
     let (ours, theirs) = stream;
     let mut formats: SmallVec<[AudioFormat; 2]> = SmallVec::new();
@@ -93,7 +93,7 @@ pub(super) fn transcodings(from: Stream<'_, '_>, to: Stream<'_, '_>) -> SmallVec
     transcodings
 }
 
-/// The form of an endpoint's DTMF: that of its trunk, as far as its SDP allows it.
+/// The DTMF method of an endpoint: its trunk's setting, as far as its SDP allows it.
 pub(super) fn dtmf_form(mode: DtmfMode, endpoint: &Processing) -> DtmfForm {
     // Other codecs distort tones.
     let carries_tones = endpoint.formats.first().is_some_and(|format| {

@@ -1,4 +1,5 @@
-//! Directions for music on hold: a side that is held with `inactive` would not listen to it.
+//! SDP directions for music on hold: a side that is held with `inactive` would not receive the
+//! music.
 
 use crate::b2bua::call::Leg;
 use crate::b2bua::passing::Passing;
@@ -10,7 +11,7 @@ fn hears_music(leg: &Leg) -> bool {
     leg.trunk.config.audio.hold_music.is_some() && leg.trunk.config.hold == Hold::Pass
 }
 
-/// The direction that holds a stream of `leg`.
+/// The direction that puts a stream of `leg` on hold.
 pub(crate) fn held(leg: &Leg, media: &Media<'_>) -> Direction {
     if hears_music(leg) && media.kind() == StreamKind::Audio {
         Direction::SendOnly
@@ -19,14 +20,14 @@ pub(crate) fn held(leg: &Leg, media: &Media<'_>) -> Direction {
     }
 }
 
-/// The indexes of the streams that are on and have no direction.
+/// The indexes of the accepted streams whose direction is `inactive`.
 fn inactive(sdp: &Sdp<'_>) -> Vec<usize> {
     let streams = sdp.streams().enumerate();
     let inactive = streams.filter(|(_, s)| s.active && s.direction == Direction::Inactive);
     inactive.map(|(index, _)| index).collect()
 }
 
-/// Lets the reader of an offer that holds it hear its music.
+/// Changes `inactive` audio in a hold offer to `sendonly` if the reader gets music on hold.
 pub(super) fn offer(sdp: &mut Sdp<'_>, reader: &Leg) {
     if !hears_music(reader) {
         return;
@@ -38,7 +39,8 @@ pub(super) fn offer(sdp: &mut Sdp<'_>, reader: &Leg) {
     }
 }
 
-/// The answer to `inactive` is `inactive` (RFC 3264 §6.1), although its writer was offered music.
+/// The answer to `inactive` must be `inactive` (RFC 3264 §6.1), although we offered `sendonly` to
+/// its writer for music on hold.
 pub(super) fn answer(sdp: &mut Sdp<'_>, p: &Passing<'_>) {
     if !hears_music(p.writer) {
         return;

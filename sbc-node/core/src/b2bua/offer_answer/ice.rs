@@ -13,8 +13,8 @@ use crate::b2bua::demand::answers_with_key;
 use crate::b2bua::env::Cx;
 use crate::sdp::{Scheme, Security, Setup};
 
-/// Whether we are a lite ICE agent on a leg, which sends no connectivity checks. A session with ICE
-/// remains as it began.
+/// Whether we are an ICE lite agent on a leg, and so send no connectivity checks. This does not
+/// change once a session uses ICE.
 pub(crate) fn is_lite(cx: &Cx<'_>, leg: &Leg, former: Option<&Security>) -> bool {
     if let Some(former) = former.filter(|former| former.ice.is_some()) {
         return former.lite;
@@ -57,8 +57,8 @@ pub(crate) fn of_relay(ours: &Security, theirs: Option<&Security>) -> Option<Ice
     let mode = if ours.lite {
         Mode::Lite
     } else {
-        // The offerer controls, and everyone whose peer is a lite agent (RFC 8445 §6.1.1). Agents that
-        // disagree settle it between them.
+        // The offerer is the controlling agent, and so is any agent whose peer is lite (RFC 8445
+        // §6.1.1). The agents resolve a role conflict themselves.
         let we_offer = ours.setup == Some(Setup::ActPass);
         Mode::Full { controls: we_offer || theirs.is_some_and(|theirs| theirs.lite) }
     };

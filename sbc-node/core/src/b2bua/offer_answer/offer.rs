@@ -1,4 +1,4 @@
-//! Offers on their way to the other side, and what they leave for their answers.
+//! Rewrites offers for the other side, and keeps the state that their answers need.
 
 use media_types::Protection;
 use smallvec::SmallVec;
@@ -38,12 +38,11 @@ impl Offer {
 /// The protection of an offer, by `m=` line. Both lists are empty if there is nothing but plain RTP.
 #[derive(Default)]
 struct Secured {
-    /// For the reader.
+    /// The protection to offer to the reader.
     securities: Securities,
-    /// For the answer to the writer.
+    /// The data for our answer to the writer.
     answers: SmallVec<[ToAnswer; 1]>,
-    /// The refusal of the last stream that was declined because its protection cannot be carried
-    /// on.
+    /// The refusal of the last stream that was declined because its protection cannot be relayed.
     refused: Option<Refusal>,
 }
 
@@ -144,7 +143,8 @@ impl Media {
         Ok(transcode::add_codecs(sdp, p.reader, transcoded))
     }
 
-    /// Whether we had to decline a stream that runs now. Its peer would lose it by a refused change.
+    /// Whether we had to decline a running stream in an in-dialog offer. The peer would lose that
+    /// stream, instead of only having its change refused.
     fn loses_stream(&self, sdp: &Sdp<'_>, asked: &[bool]) -> bool {
         let mut streams = sdp.media().iter().zip(asked).zip(&self.streams);
         let declined =
@@ -185,8 +185,8 @@ impl Media {
         }
     }
 
-    /// Decides about the protection of an offer. Declines the streams whose protection cannot be carried
-    /// on.
+    /// Decides about the protection of an offer. Declines the streams whose protection cannot be
+    /// relayed.
     fn secure_offer(&mut self, cx: &mut Cx<'_>, sdp: &mut Sdp<'_>, p: &Passing<'_>) -> Secured {
         let mut secured = Secured::default();
         if !self.secured && encryption::is_plain(sdp, p.writer, p.reader) {

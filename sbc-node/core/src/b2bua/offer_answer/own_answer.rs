@@ -31,7 +31,7 @@ impl Media {
         };
         a.sdp.ipv6 = is_ipv6(&asked).or(a.sdp.ipv6);
         encryption::check_offered(a, &offered)?;
-        // SRTP keys that have passed from a target are not ours to use.
+        // SRTP keys that were passed through from a target must not be reused as our own.
         let former = if self.secured { LegSdp::new(&a.sdp).local(index) } else { None };
         let before = FormerSecurity::default();
         let ours = encryption::answered_by_us(cx, &offered, former.as_ref(), a, before)?;

@@ -8,12 +8,12 @@ use crate::media::{MediaError, Side};
 use crate::routing::CodecPolicy;
 use crate::sdp::{Sdp, Security, StreamAnchor};
 
-/// An SDP that cannot be carried on, and the answer for its sender.
+/// The refusal of an SDP that cannot be relayed, with the response for its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) status: u16,
     pub(crate) reason: &'static str,
-    /// The cause is ours and may pass, so the answer has a Retry-After.
+    /// The cause is local and may be temporary, so the response has a Retry-After.
     pub(crate) retry: bool,
 }
 

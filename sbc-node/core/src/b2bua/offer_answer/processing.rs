@@ -18,7 +18,7 @@ use crate::routing::FaxMode;
 use crate::sdp::Direction;
 
 impl Media {
-    /// The services of a side, for a change.
+    /// The services of a side, for modification. Marks the relay's processing as stale.
     pub(crate) fn services_mut(&mut self, side: Side) -> &mut SideServices {
         self.stale = true;
         self.services.get_or_insert_with(Box::<Services>::default).of_mut(side)
@@ -166,7 +166,7 @@ impl Call {
             (_, Some(music)) if is_held && self.media.was_two_way => music,
             (_, _) => return None,
         };
-        // Counted from the answer, the position is the same on every node.
+        // The playback position is counted from the answer, so it is the same on every node.
         let began_ms = self.facts.answered_ms?;
         Some(Play { sound: sound.clone(), began_ms, repeat: true, mode: PlayMode::Fill })
     }

@@ -57,7 +57,7 @@ impl Media {
     }
 
     /// Reports a side's address and direction to the anchor. The anchor latches again if the
-    /// address has changed, or if `again` says that the side may have a new NAT mapping.
+    /// address has changed, or if `again` is set because the side may have a new NAT mapping.
     pub(super) fn set_remote(
         &mut self,
         cx: &mut Cx<'_>,
@@ -167,8 +167,8 @@ impl Media {
     }
 }
 
-/// The place of a leg's media: the interface of its signalling, the family that its trunk or its
-/// own SDP asks for, and the address group of the call.
+/// The binding of a leg's media: the interface of its signalling, the address family that its trunk
+/// or its own SDP asks for, and the address group of the call.
 pub(crate) fn side_spec(leg: &Leg) -> SideSpec {
     let ipv6 = leg.trunk.config.media_ipv6.or(leg.sdp.ipv6);
     SideSpec {

@@ -1,7 +1,8 @@
-//! Offers and answers between sides that may share no codec, or no form of DTMF.
+//! Offers and answers between sides that may share no codec or no DTMF method.
 //!
-//! An offer gets the codecs of its reader's `transcode` behind its own. If the answer names none
-//! that the offerer knows, the offerer gets one of its own instead, and the relay transcodes.
+//! The codecs in the reader's `transcode` setting are appended to an offer. If the answer has no
+//! codec that the offerer supports, the offerer is answered with one of its own codecs instead, and
+//! the relay transcodes.
 
 use media_types::EventFormat;
 use smallvec::SmallVec;
@@ -13,7 +14,7 @@ use crate::media::{AudioCodec, StreamKind};
 use crate::routing::DtmfMode;
 use crate::sdp::{Media, Sdp};
 
-/// The rate of telephone events that every phone knows.
+/// The telephone-event clock rate that every phone supports.
 const USUAL_HZ: u32 = 8_000;
 
 /// Whether the SBC may transcode a call between these legs.
@@ -21,7 +22,7 @@ pub(crate) fn may_transcode(one: &Leg, other: &Leg) -> bool {
     [one, other].iter().any(|leg| !leg.trunk.config.audio.transcode.is_empty())
 }
 
-/// Whether a trunk of these legs has a form of DTMF that the SBC has to produce.
+/// Whether a trunk of these legs has a DTMF method that the SBC has to generate.
 pub(crate) fn translates_dtmf(one: &Leg, other: &Leg) -> bool {
     [one, other].iter().any(|leg| leg.trunk.config.audio.dtmf != DtmfMode::Auto)
 }
@@ -108,8 +109,9 @@ fn is_narrow(codec: AudioCodec) -> bool {
     matches!(codec, AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G729)
 }
 
-/// The `fmtp` of a codec that the SBC encodes and decodes. Beside a `narrow` codec, Opus is asked for
-/// at 8 kHz, which costs a quarter. Some phones play noise for Opus without any `fmtp`.
+/// The `fmtp` of a codec that the SBC encodes and decodes. If the other codec is narrowband
+/// (`narrow`), Opus is requested at 8 kHz, which costs a quarter. Some phones play noise for Opus
+/// without any `fmtp`.
 pub(super) fn parameters(codec: AudioCodec, narrow: bool) -> Option<&'static str> {
     match codec {
         AudioCodec::Opus if narrow => {

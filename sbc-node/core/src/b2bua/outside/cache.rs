@@ -44,7 +44,8 @@ use crate::routing::Health;
 use crate::sip::{HeaderName, Message, Method, UriRef, escape_user, reason_phrase};
 use crate::transaction::{self, ClientRequest, Large, ServerId};
 
-/// Marks resolutions as the cache's. All others have a higher bit set, or none.
+/// The bit that marks a resolution id as the cache's. Other ids have a higher bit set, or no
+/// marker.
 const RESOLVE: u64 = 1 << 61;
 /// REGISTERs of one shard that may wait for the core; further ones of phones get 503.
 const PENDING_MAX: usize = if cfg!(test) { 100 } else { 20_000 };
@@ -501,7 +502,8 @@ fn unanswered(cx: &mut Cx<'_>, index: usize) {
             (server, flow, message, checked)
         }
         RegisterOrigin::Own { contact, what } => {
-            // Whether the core has the contact is still open, so the phone's next refresh goes there.
+            // It is still unknown whether the core has the contact, so the phone's next refresh is
+            // forwarded.
             if let Some(registrar) = cx.env.registrar.as_mut().filter(|_| what == Own::Ask) {
                 registrar.doubt(&pending.aor, &contact);
             }

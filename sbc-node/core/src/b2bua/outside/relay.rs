@@ -285,7 +285,7 @@ impl Relays {
                 from: from.clone(),
                 user: None,
                 plan: plan.clone(),
-                // No target comes after the device.
+                // The relay to a single device does not fail over to further targets.
                 next_hop: plan.targets.len(),
                 hop: 0,
                 addresses: SmallVec::new(),

@@ -53,7 +53,8 @@ const REFER_S: u32 = 180;
 const SUBSCRIBE_S: u32 = 3_600;
 /// A longer lifetime is cut to this; a subscriber that renews in time keeps its subscription.
 const LIFETIME_MAX_S: u32 = 7 * 24 * 3_600;
-/// A subscription that was silent for this long leaves the memory if its row can bring it back.
+/// A subscription that was idle for this long is evicted from memory if it can be restored from its
+/// row.
 const REST: Duration = Duration::from_secs(30);
 /// Requests that one subscription may have under way.
 const EXCHANGES_MAX: usize = 8;
@@ -104,7 +105,8 @@ impl Subscriptions {
         let user = user_of(cx, trunk, message.from().map_or("", |from| from.uri_str));
         let held = user.and_then(|user| self.by_user.get(&user)).copied().unwrap_or(0);
         if self.slots.len() >= policy.max_subscriptions || held >= policy.max_user_subscriptions {
-            // All phones subscribe at once after a power cut, and shall not come back at once.
+            // All phones subscribe at once after a power cut. A random Retry-After spreads their
+            // retries.
             let (least, most) = (policy.retry_after_s, policy.retry_after_s.saturating_mul(6));
             let retry = cx.ids().rng().random_range(least..=most).to_string();
             cx.env.stats.subscriptions_refused += 1;
@@ -347,7 +349,8 @@ impl Subscriptions {
             moved = before.target.addr != leg.hop.target.addr;
         }
         if side == Side::A && self.retired(cx, index) && renews(&message) {
-            // The subscriber has to subscribe again (RFC 6665 §4.1.2.2), by a listener that stays.
+            // The subscriber has to subscribe again (RFC 6665 §4.1.2.2), through a listener that is
+            // still configured.
             cx.answer_pending(Recipient::none(), &pending, 481, &[]);
             self.ends(index);
             self.sweep(cx, index);
@@ -586,7 +589,7 @@ impl Subscriptions {
         self.wait(cx, index);
     }
 
-    /// Arms the timer for the end of a subscription, or for the time when it may rest.
+    /// Arms the timer for the expiry of a subscription, or for its eviction from memory when idle.
     fn wait(&mut self, cx: &mut Cx<'_>, index: u32) {
         let Some(subscription) = self.slots.get_mut(index as usize) else { return };
         cx.disarm(&mut subscription.timer);

@@ -51,7 +51,8 @@ impl Recording {
         if !matches!(&self.file, FileState::Writing { name, .. } if *name == file.name) {
             return;
         }
-        // Nobody has asked for that, so the recording needs another file.
+        // The relay closed the current file without being asked to, so the recording needs another
+        // file.
         self.file = match file.digest {
             Ok(_) => FileState::Idle,
             Err(fault) => {

@@ -53,7 +53,7 @@ pub(super) fn label(track: usize) -> usize {
     track + 1
 }
 
-/// The elements stand in the order of the schema (RFC 7865 §9).
+/// Writes the elements in the order of the schema (RFC 7865 §9).
 fn write(recording: &Recording, call: CallId, tracks: &[Track; 2], is_trusted: bool) -> String {
     let session = id(recording, "session");
     let streams = [0, 1].map(|track| id(recording, &format!("stream {track}")));
@@ -136,12 +136,12 @@ fn nested(
     out.push('>');
 }
 
-/// Does not depend on the person's URI, which could be guessed from it.
+/// The id is not derived from the person's URI, because the URI could then be guessed from it.
 fn participant_id(recording: &Recording, person: &Participant) -> String {
     id(recording, &format!("participant {}", person.number))
 }
 
-/// A UUID in base64 (RFC 7865 §6.9) for one thing of a recording.
+/// A UUID in base64 (RFC 7865 §6.9) for one element of a recording.
 fn id(recording: &Recording, thing: &str) -> String {
     let digest = Sha256::new().chain_update(recording.id.text()).chain_update(thing).finalize();
     let mut uuid = [0; 16];

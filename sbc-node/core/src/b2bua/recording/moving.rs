@@ -35,7 +35,7 @@ impl Call {
                     session.carried =
                         Some(Box::new((session.stream_records(cx), AdoptMode::Address)));
                 }
-                // The resolver would answer the old call.
+                // The result of the DNS resolution would go to the old call.
                 RecorderState::Resolving { .. } => {
                     recorder.tried.pop();
                     recorder.state = RecorderState::Idle;
@@ -57,8 +57,8 @@ impl Call {
         Some(Box::new(new))
     }
 
-    /// The two sides of a call that a transfer has made are connected. Its policy includes that of the
-    /// call before.
+    /// Takes over the recording once the two sides of a transferred call are connected. The new
+    /// call's policy includes that of the previous call.
     pub(crate) fn take_recording(&mut self, cx: &mut Cx<'_>, carried: Option<Box<Recording>>) {
         let scope = Scope::of(self);
         let mut recording = match (carried, self.recording.take()) {
@@ -149,7 +149,7 @@ impl Call {
         recording.disarm(cx);
         for session in recording.recorders.iter().filter_map(Recorder::session) {
             cx.env.recorders.remove(&session.id);
-            // The response must not look like one that belongs to no call.
+            // The response to a pending request must not be treated as a stray one.
             if let Some(request) =
                 session.request.as_ref().filter(|_| session.confirmed_at.is_some())
             {
@@ -160,7 +160,7 @@ impl Call {
 }
 
 impl Recording {
-    /// Makes the dialogs with recorders those of this call, and begins their next parts.
+    /// Attaches the dialogs with recorders to this call, and begins their next parts.
     fn go_on(&mut self, cx: &mut Cx<'_>, scope: Scope) {
         for session in self.recorders.iter().filter_map(Recorder::session) {
             cx.env.recorders.insert(session.id, scope.call);
@@ -185,7 +185,7 @@ fn restored_session(
     session.carried = Some(Box::new((record.streams.clone(), mode)));
     session.confirmed_at = Some(cx.now);
     session.known = Some(record.known);
-    // The calls of a floating address arrive all at once.
+    // The calls of a floating address arrive all at once, so their re-INVITEs are spread over time.
     if mode == AdoptMode::Address && (moved || demanded(&session.leg).is_some()) {
         session.not_before = Some(turn(cx));
     }

@@ -103,7 +103,7 @@ impl Recording {
         failed: Failed,
     ) {
         let has_begun = self.parts.iter().any(|part| part.is_open() && part.target == target);
-        // A destination that stays dead would push everything else out of the CDR.
+        // Repeated failures of one destination would push all other parts out of the CDR.
         let last = self.parts.iter().rfind(|part| is_same_place(&part.target, &target));
         let is_known = last.is_some_and(|part| part.failure == Some(failed.failure));
         if !has_begun && !is_known {

@@ -24,7 +24,8 @@ impl Call {
         }
     }
 
-    /// Adds what a route demands. That stays if the call is redirected or an application chooses its target.
+    /// Adds the recording policy of a route. It still applies if the call is redirected or an
+    /// application chooses its target.
     pub(crate) fn demand_recording_of_route(&mut self, cx: &Cx<'_>, route: &str) {
         if let Some(policy) = cx.env.config.calls.recording.routes.get(route) {
             self.demand_recording(policy);
@@ -128,7 +129,8 @@ impl Call {
 }
 
 impl Recording {
-    /// Changes the state and raises the event, unless it is so already. The next update does the rest.
+    /// Changes the state and raises the event, unless the recording is in that state already. The
+    /// next update does the rest.
     pub(super) fn act(&mut self, cx: &mut Cx<'_>, scope: Scope, action: RecordingAction, by: &str) {
         use RecordingAction::{Pause, Resume, Start, Stop};
         let action = match (action, self.state) {

@@ -136,7 +136,7 @@ impl RecorderSession {
         Ok(self.agree(cx, scope, place, &offer, &answer)?)
     }
 
-    /// Repeats our 2xx when that is due (RFC 3261 §13.3.1.4).
+    /// Retransmits our 2xx when that is due (RFC 3261 §13.3.1.4).
     pub(super) fn repeat_ok(&mut self, cx: &mut Cx<'_>) -> Result<(), Failed> {
         let Some(wait) = &mut self.ok_wait else { return Ok(()) };
         match wait.schedule.due(cx.now, &cx.env.txn.config().timers) {

@@ -141,7 +141,7 @@ impl RecorderSession {
         }
         for (track, (remote, protection)) in tracks.into_iter().enumerate() {
             let index = copy_stream(place, track);
-            // Before the address, so that no packet leaves unprotected.
+            // Protection is set before the address, so that no packet leaves unprotected.
             cx.anchor.protect(scope.media, index, Side::B, &protection).map_err(|_| unusable)?;
             cx.anchor.remote(scope.media, index, Side::B, &remote, true).map_err(|_| unusable)?;
             self.streams[track].remote = Some(remote);

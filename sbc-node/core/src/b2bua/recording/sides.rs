@@ -55,7 +55,8 @@ impl Call {
         }
     }
 
-    /// Notes who is at a side. It is another person once the side announces another URI.
+    /// Updates the participant of a side. A side that announces another URI becomes a new
+    /// participant.
     fn read_participant(&self, cx: &Cx<'_>, recording: &mut Recording, side: Side) {
         let Some(leg) = self.leg(side) else { return };
         let identity = &self.identities[slot(side)];
@@ -65,7 +66,8 @@ impl Call {
         let known = recording.participants[track].as_ref();
         let text = match (asserted.or(identity.from.as_deref()), known) {
             (Some(text), _) => text,
-            // After a takeover or a transfer, the call knows less than the recording.
+            // After a takeover or a transfer the call lacks the announced identity, so the
+            // recording keeps its own.
             (None, Some(_)) => return,
             (None, None) => &leg.dialog.remote,
         };
@@ -93,7 +95,7 @@ impl Call {
         if recording.policy.mode != RecordMode::Offered {
             return;
         }
-        // If both sides ask at once, the one that wants less is followed.
+        // If both sides ask at once, the more restrictive request wins.
         for action in [RecordingAction::Stop, RecordingAction::Pause, RecordingAction::Start] {
             for (side, by) in [(Side::A, "caller"), (Side::B, "callee")] {
                 let now = recording.preferences[slot(side)];

@@ -52,7 +52,7 @@ impl Call {
         if taps != self.media.taps {
             self.media.taps = taps;
             self.media.stale = true;
-            // Now, so that a file whose call ends below has been begun.
+            // Update the relay now, so that the file is begun even if the call ends below.
             self.process_media(cx);
         }
         match (&self.phase, health) {
@@ -199,7 +199,7 @@ impl Recording {
         };
         let sides = Side::BOTH.map(|side| {
             let track = self.track_of(side);
-            // A pause holds at once, whether and whenever a recorder agrees to it.
+            // A pause takes effect at once, without waiting for a recorder to accept it.
             let takes = |recorder: &&Recorder| {
                 let remote = recorder.confirmed().and_then(|session| session.streams[track].remote);
                 !paused && remote.is_some_and(|remote| remote.receives)

@@ -67,7 +67,7 @@ fn send_update(cx: &mut Cx<'_>, before: UserCalls, now: &[(Arc<str>, UserCall)])
 
 /// A number that changes with the phase of a call, its early dialogs and its legs; 0 once it is over.
 fn mark(call: &Call) -> u64 {
-    // Texts that are shared have one address, so comparing that suffices.
+    // Clones of a shared string have the same address, so comparing addresses suffices.
     let of = |text: &Arc<str>| text.as_ptr() as usize as u64;
     let a = of(&call.a.dialog.call_id);
     let up = |b: &Leg| a.rotate_left(7) ^ of(&b.dialog.call_id) ^ 2;
@@ -151,8 +151,8 @@ fn caller(cx: &Cx<'_>, call: &Call) -> Option<Arc<str>> {
     Some(users.map_or(user, |users| users.resolve(user)).into())
 }
 
-/// The address of record of a party that is called by a trunk, in the tenant that pays for the call.
-/// `number` takes the place of the user part of `name`.
+/// The address of record of a party that is called through a trunk, in the tenant that pays for the
+/// call. `number` replaces the user part of `name`.
 fn aor_in(cx: &Cx<'_>, call: &Call, name: &str, number: Option<&str>) -> Option<Arc<str>> {
     let registrar = cx.env.registrar.as_ref()?;
     let uri = UriRef::parse(wire::uri_of(name)).ok()?;

@@ -12,7 +12,8 @@ use crate::sip::Method;
 /// Calls of one shard that may wait for phones; further ones go to their next target.
 const SLEEPERS_MAX: usize = 4_096;
 
-/// Wakes the phone that a call of a shard wants, and answers once it is there.
+/// Wakes the phone that a call on shard `from` is for, and answers the lookup once the phone has
+/// registered.
 pub(crate) fn wake(cx: &mut Cx<'_>, from: u32, id: ResolveId, ask: &Locate, device: &str) {
     let there = awake(cx, &ask.aor, device);
     let policy = cx.env.registrar.as_ref().and_then(|r| r.policy().push.clone());

@@ -20,8 +20,8 @@ use crate::user_id::UserId;
 /// Requests that may wait for other shards; further ones get 503.
 const PENDING_MAX: usize = 16_384;
 
-/// Answers a SUBSCRIBE, PUBLISH or MESSAGE for a user of the SBC; `false` if a route takes it. A
-/// route to the phones themselves takes a MESSAGE only.
+/// Answers a SUBSCRIBE, PUBLISH or MESSAGE for a user of the SBC; `false` if the request is to be
+/// routed instead. Of these, only a MESSAGE follows a route to the phones themselves.
 pub(crate) fn takes(
     cx: &mut Cx<'_>,
     incoming: &Incoming<'_>,
@@ -177,7 +177,7 @@ fn ask(
 pub(crate) fn answer(cx: &mut Cx<'_>, ask: &Ask) -> PresenceReply {
     let now = cx.now;
     let salt = cx.ids().rng().next_u64();
-    // Our tag leads every request of the subscription to this shard, on every node.
+    // Our tag steers every request of the subscription to this shard, on every node.
     let hint = cx.ids().hints().hash(ask.aor.to_ascii_lowercase().as_bytes());
     let tag: Arc<str> = cx.ids().tag(hint).as_str().into();
     let Some(presence) = &mut cx.env.presence else { return PresenceReply::new(404, "") };

@@ -172,7 +172,7 @@ impl Call {
         self.owed_prack = owed_prack(setup, &fork, message);
         self.take_tag(cx, fork.a_tag);
         self.a.dialog.remote_seq = fork.a_seq;
-        // The call stays counted at the target that answered.
+        // The call keeps the permit of the target that answered.
         let mut permits = trying.into_iter().flat_map(|trying| trying.permits);
         let permit = permits.find(|(hop, _)| *hop == attempt.hop);
         self.permits.extend(permit.map(|(_, permit)| permit));
@@ -186,8 +186,8 @@ impl Call {
         Ok(Winner { leg: fork.leg, offer_answer: fork.offer_answer, offered })
     }
 
-    /// Makes the tag by which A knows the winning fork that of leg A. A may go on using the tag of
-    /// the first early dialog for a while.
+    /// Makes the tag by which A knows the winning fork the local tag of leg A. A may go on using
+    /// the tag of the first early dialog for a while.
     fn take_tag(&mut self, cx: &mut Cx<'_>, tag: Arc<str>) {
         let dialog = DialogRef { call: self.key, side: Side::A, fork: 0 };
         cx.env.tags.insert(tag.clone(), dialog);
@@ -292,7 +292,8 @@ impl Call {
             self.facts.written = Written::Committed;
         }
         let Phase::Setup(setup) = &mut self.phase else {
-            // Only the first write of a transferred call is waited for after the answer.
+            // After the answer, the only write that is awaited is the first one of a transferred
+            // call.
             self.facts.replicated |= replicated && self.facts.billing.transfer_of.is_some();
             return;
         };
@@ -366,7 +367,7 @@ impl Call {
         up.timers.duration = Some(cx.arm(cx.now + limit, self.key, CallTimer::Duration));
     }
 
-    /// A repeated 2xx of leg B: its ACK was lost, or A has not sent one yet.
+    /// A retransmitted 2xx of leg B: its ACK was lost, or A has not sent one yet.
     pub(crate) fn ok_again(&mut self, cx: &mut Cx<'_>, side: Side, message: &Message) {
         let Some(leg) = self.leg(side) else { return hang_up_stray(cx, message, None) };
         if !is_answer_in(&leg.dialog, message) {
@@ -393,7 +394,7 @@ struct Winner {
     offered: bool,
 }
 
-/// The answer to a 2xx that came when its call had lost the state of the set-up.
+/// The refusal used if a 2xx arrives after its call has lost the set-up state.
 const LOST: Refusal = Refusal { status: 500, reason: "", retry: false };
 
 /// Takes a fork out of the attempt that it belongs to.
@@ -424,8 +425,8 @@ fn owed_prack(setup: &mut Setup, fork: &Fork, message: &Message) -> Option<OwedP
 /// The Reason for the other phones of a user to stop ringing (RFC 3326).
 const ELSEWHERE: &str = "SIP;cause=200;text=\"Call completed elsewhere\"";
 
-/// Whether a response belongs to this dialog. The tag alone does not say: two phones
-/// may choose the same.
+/// Whether a response belongs to this dialog. The tag alone is not enough: two phones may choose
+/// the same tag.
 fn is_answer_in(dialog: &Dialog, message: &Message) -> bool {
     dialog.is(message.call_id().unwrap_or(""), message.to_tag().unwrap_or(""))
 }

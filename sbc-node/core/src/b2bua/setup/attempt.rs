@@ -67,8 +67,8 @@ impl Call {
         }
     }
 
-    /// Adds an attempt for the next target of the plan. Returns its number and where it goes, which is
-    /// `None` for a registered user. Without a result, the target was passed over.
+    /// Adds an attempt for the next target of the plan. Returns its number and its next hop; the
+    /// hop is `None` for a registered user. Returns `None` if the target was skipped.
     fn begin_target(&mut self, cx: &mut Cx<'_>) -> Option<(u16, Option<NextHop>)> {
         let setup = self.setup_mut()?;
         let index = setup.next_hop;
@@ -572,7 +572,7 @@ impl Call {
             setup.next_hop = 1;
         }
         let retry_after_s = failure.retry.then_some(cx.env.config.calls.retry_after_s);
-        // We never pass on the target's own phrase, which may name its side.
+        // We never pass on the target's own reason phrase, which may reveal its network.
         let reason = failure.reason.into();
         self.refuse(
             cx,
@@ -645,8 +645,8 @@ impl Call {
     }
 }
 
-/// Reports to all shards that the server of a leg does not answer, or asks for no requests (RFC
-/// 3261 §21.5.4).
+/// Reports to all shards that the server of a leg does not answer, or has asked not to be sent
+/// requests (RFC 3261 §21.5.4).
 fn note_server(cx: &Cx<'_>, leg: &Leg, failure: &Failure) {
     let servers = cx.env.routing.servers();
     let server = Server::new(leg.hop.interface, &leg.hop.target);
@@ -670,9 +670,9 @@ pub(crate) fn forget_attempt(cx: &mut Cx<'_>, attempt: &Attempt) {
     }
 }
 
-/// The target of a call as the address group of its caller reaches it. A provider at which we register
-/// expects our calls from the registered address; a connection can only begin at an address of this
-/// node.
+/// Chooses the source address for a target, normally from the caller's address group. A provider at
+/// which we register expects our calls from the registered address; a connection can only begin at
+/// an address of this node.
 fn near(cx: &Cx<'_>, trunk: &TrunkConfig, target: Target, group: u32) -> Option<Target> {
     let interface = cx.env.config.interfaces.get(usize::from(trunk.interface.0))?;
     Some(match trunk.register.is_empty() || target.transport.is_reliable() {

@@ -194,7 +194,8 @@ impl Calls {
     }
 }
 
-/// Asks outside about a candidate and lets it wait; gives it back if too many wait already.
+/// Queries an external service about a candidate, which waits meanwhile. Returns the candidate if
+/// too many are waiting already.
 fn wait(
     cx: &mut Cx<'_>,
     candidate: Box<Candidate>,
@@ -222,7 +223,7 @@ pub(crate) fn cancelled(cx: &mut Cx<'_>, server: ServerId) {
     user_lookup::refuse(cx, &candidate.request.incoming(), 487);
 }
 
-/// Replaces a short number of a user by the number that it stands for.
+/// Replaces a user's speed dial code by the full number.
 fn expand(cx: &Cx<'_>, user: &str, message: &mut Message) {
     let dials = cx.env.config.registrar.as_ref().map(|config| &config.policy.speed_dials);
     let Some(dials) = dials.filter(|dials| !dials.is_empty()) else { return };
@@ -282,7 +283,8 @@ impl Candidate {
     fn learn(&mut self, cx: &Cx<'_>, findings: Findings) {
         let mut draft = Draft::renaming(&self.request.message);
         let host = |uri: &str| UriRef::parse(uri).map_or("", |uri| uri.host()).to_owned();
-        // Without a route for its domain, the number leads on.
+        // The URI is used only if its domain has a route. Otherwise the call is routed by its
+        // number.
         if let Some(uri) = &findings.uri
             && cx.env.routing.table().has_domain(&host(uri))
         {

@@ -110,8 +110,9 @@ pub(super) fn answered(
     }
 }
 
-/// Refuses a feature code that forwards calls to a number which a route bars for the dialling phone.
-/// Later the user may have no phone registered, and so no trunk of its own whose routes could apply.
+/// Refuses a feature code that forwards calls to a number which a route bars for the dialling
+/// phone. This is checked now, because when a call is forwarded the user may have no phone
+/// registered, and so no trunk whose routes could apply.
 pub(super) fn check_forwarding(
     cx: &mut Cx<'_>,
     code: &Candidate,
@@ -121,7 +122,8 @@ pub(super) fn check_forwarding(
     let by = code.originator();
     let invite = readdressed(cx, &by, &code.request.message, &target_uri(user, to))?;
     let query = by.query(cx, &invite)?;
-    // A missing route bars too, if the phones of another trunk may have one and no script chooses targets.
+    // A missing route is a refusal too, if the phones of another trunk may have a route and no
+    // script chooses targets.
     let is_scripted = cx.env.script.as_ref().is_some_and(|script| script.has(Hook::Request));
     let has_others = cx.env.config.registrar.as_ref().is_some_and(|r| r.trunks.len() > 1);
     let needs_route = has_others && !is_scripted;
@@ -190,7 +192,7 @@ fn scripted(
     Clearance::Decided { invite, decision, route: None }
 }
 
-/// Asks a service about a call; `false` if too many questions wait already.
+/// Asks a service about a call; `false` if too many queries are pending.
 fn ask(cx: &mut Cx<'_>, call: CallKey, question: Question, ticket: Option<u64>) -> bool {
     if cx.env.candidates.is_full() {
         cx.env.stats.unconsulted += 1;
@@ -213,17 +215,18 @@ fn plan(
     let uri = UriRef::parse(&contact.uri).map_err(|_| Refuse::new(480, ""))?;
     let number = called(uri);
     let query = by.query(cx, invite)?;
-    // An emergency number counts before its translation too.
+    // An emergency number is also recognised in its untranslated form.
     let emergency = query.emergency || cx.env.routing.table().is_emergency(number);
     let query = RouteQuery { emergency, ..query };
     let routed = by.route(cx, &query, decision);
-    // A phone names only numbers and users, a server may name the trunk too.
+    // A phone can redirect only to numbers and users; a server may also choose the trunk.
     if contact.from.config.users || *decision != Decision::None {
         return routed;
     }
     let Some((trunk, peer)) = trunk_of(cx, &contact.from, uri) else { return routed };
     let number = match routed {
-        // Only a URI without a number stands for the trunk itself: its parameters name the target.
+        // In a REFER, only a URI without a number addresses the referring trunk itself: its
+        // parameters identify the target.
         _ if contact.referred && (!number.is_empty() || trunk.id != contact.from.id) => {
             return routed;
         }

@@ -44,7 +44,7 @@ pub(super) fn unreached(failure: &Failure, rang: bool) -> Option<Unreached> {
     }
 }
 
-/// The trunk of a user's best contact, if none of its phones is on the trunk that the route has `named`.
+/// The trunk of a user's best contact, if none of its phones is on the route's trunk `named`.
 fn own_trunk(cx: &Cx<'_>, named: &Trunk, contacts: &[LocatedContact]) -> Option<Arc<Trunk>> {
     if contacts.iter().any(|contact| contact.interface() == named.config.interface) {
         return None;
@@ -63,12 +63,12 @@ impl Call {
     ) -> bool {
         let Phase::Setup(setup) = &mut self.phase else { return false };
         let Some(trying) = &mut setup.trying else { return false };
-        // The user itself has asked for the call.
+        // Click-to-dial: the user itself has asked for the call, so its settings do not apply.
         if setup.referred.as_ref().is_some_and(|referred| referred.dials.is_some()) {
             trying.users.clear();
             return false;
         }
-        // Other attempts wait for a phone that sleeps.
+        // An attempt without an entry is one that waits for a sleeping phone.
         let Some(called) = trying.users.iter_mut().find(|called| called.attempt == number) else {
             return false;
         };
@@ -77,7 +77,8 @@ impl Call {
             called.trunk = trunk;
         }
         let called = called.clone();
-        // Users that ring together stand in for one another, so that none of them forwards the call.
+        // If several users ring together, they cover for one another and none of them forwards the
+        // call.
         let is_alone = trying.attempts.len() == 1 && trying.users.len() == 1;
         trying.ring = settings.ring();
         if let Some(to) = &settings.always {
@@ -93,8 +94,8 @@ impl Call {
         false
     }
 
-    /// The phones of a user did not take the call: sends it where the user forwards such calls. Users that
-    /// ring together stand in for one another, so that none of them forwards the call.
+    /// Forwards a call that the phones of a user did not take, as the user's settings say. If
+    /// several users ring together, they cover for one another and none of them forwards the call.
     pub(super) fn forward_unreached(
         &mut self,
         cx: &Cx<'_>,

@@ -31,9 +31,9 @@ pub(crate) struct Accepted {
 }
 
 impl Accepted {
-    /// Sends a phone's call that replaces another one, which the SBC does not know, to the PBX behind the
-    /// phones: the call may be between phones of its own, and its answer decides. `false` if the caller is
-    /// not a phone or its call does not lead to a PBX.
+    /// Sends a phone's INVITE whose Replaces matches no dialog here to the PBX behind the phones.
+    /// The replaced call may be internal to the PBX, so the PBX decides. `false` if the caller is
+    /// not a phone or its call is not routed to a PBX.
     pub(crate) fn replaces_elsewhere(&mut self, name: Option<DialogName>) -> bool {
         let pbx = self.plan.targets.iter().find(|hop| !hop.trunk.config.users);
         let pbx = pbx.filter(|_| self.originator.trunk().config.users).map(|hop| hop.trunk.clone());
@@ -113,7 +113,8 @@ pub(crate) fn check(
         GroupState::Here if cx.env.draining => {
             return Err(Refuse::with(503, "Shutting Down", HeaderName::RetryAfter, retry()));
         }
-        // Retry-After would keep the peer away from the next holder too (RFC 3261 §21.5.4).
+        // No Retry-After: it would keep the peer away from the address's next holder too (RFC 3261
+        // §21.5.4).
         GroupState::Absent => return Err(Refuse::new(503, "Address Moved")),
         // A call at an address that is leaving moves with it.
         GroupState::Here | GroupState::Leaving => {}
@@ -154,7 +155,7 @@ impl Accepted {
         }
     }
 
-    /// Takes the call back from the fraud profiles, because it is refused after all.
+    /// Removes the call from the fraud profiles, because it is refused after all.
     pub(crate) fn drop_it(self, cx: &Cx<'_>) {
         if let (Some(fraud_entry), Some(guard)) = (self.fraud_entry, &cx.env.guard) {
             guard.call_ended(cx.now, &fraud_entry.user, &fraud_entry.number, Duration::ZERO);
@@ -167,7 +168,7 @@ pub(crate) fn called(plan: &Plan) -> &str {
     plan.targets.first().map_or("", |hop| &*hop.numbers.ruri)
 }
 
-/// Takes a place in the limits of the caller and of the called number.
+/// Takes a permit under the limits of the caller and of the called number.
 pub(crate) fn caller(cx: &mut Cx<'_>, user: Option<&str>, plan: &Plan) -> Result<Permit, Refuse> {
     let waited = cx.env.admission.waited_for.take();
     let by = Caller { user, waited: waited.as_ref() };

@@ -11,7 +11,7 @@ use crate::sip::{HeaderName, Message, NameAddr, UriRef, bare_user};
 /// Shorter numbers are extensions, which mean somebody else in every network.
 const DIGITS_MIN: usize = 6;
 
-/// Whether a call would repeat its way if the user with the URI `diverting` forwarded it to `target`.
+/// Whether a call would loop if the user with the URI `diverting` forwarded it to `target`.
 pub(super) fn returns(invite: &Message, diverting: &str, target: &str) -> bool {
     let diverting = UriRef::parse(diverting).ok().and_then(digits);
     let target = UriRef::parse(target).ok().and_then(digits);
@@ -20,8 +20,9 @@ pub(super) fn returns(invite: &Message, diverting: &str, target: &str) -> bool {
         (Some(own), Some(party)) => own.ends_with(party) || party.ends_with(own),
         (None, _) | (_, None) => false,
     };
-    // The latest party has sent the call here. That may be the user's own number, if another carrier
-    // hosts it; a call that the user forwards to itself is caught in the next round.
+    // The latest diverting party, which sent the call here, is not compared with the user: it may
+    // be the user's own number, hosted by another carrier. A call that the user forwards to itself
+    // is caught in the next round.
     let repeats = |parties: Parties| {
         parties.iter().any(|party| is(&target, party))
             || parties.iter().skip(1).any(|party| is(&diverting, party))

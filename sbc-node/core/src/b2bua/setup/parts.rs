@@ -22,6 +22,7 @@ pub(crate) struct Invite<'a> {
     /// See [`Setup::attestation`](crate::b2bua::call::Setup::attestation).
     pub(crate) attestation: Option<char>,
     pub(crate) offer: Option<&'a [u8]>,
-    /// A transfer leads back to the trunk that asked for it, which gets its Referred-By as it was.
+    /// The target of a transfer is on the trunk that asked for it, so Referred-By is sent
+    /// unchanged.
     pub(crate) returns: bool,
 }

@@ -105,8 +105,8 @@ impl Call {
         }
     }
 
-    /// Refuses a PRACK whose SDP cannot be carried on. It acknowledges B's response all the same,
-    /// so B gets a PRACK without the SDP, and A gets a 200 if it tries again.
+    /// Refuses a PRACK whose SDP cannot be relayed. It still acknowledges B's response, so B gets a
+    /// PRACK without the SDP, and A gets a 200 if it tries again.
     fn refuse_prack(
         &mut self,
         cx: &mut Cx<'_>,
@@ -198,15 +198,15 @@ impl Call {
         let status = pending.relayed_status(message.status().unwrap_or(500));
         let data =
             self.final_text(cx, exchange, pending, status, message, sdp).unwrap_or_else(|| {
-                // The early dialog has ended, but not its PRACK.
+                // The early dialog has ended, but its PRACK still needs a response.
                 cx.response(&pending.request, &pending.flow, status, "", None).finish()
             });
         cx.respond(self.recipient(Side::A), &pending.flow, pending.server, status, data);
         self.store_early(cx);
     }
 
-    /// The reliable provisional response is due again, or its PRACK did not come within 64·T1. The
-    /// INVITE then fails with a 5xx (RFC 3262 §3).
+    /// The reliable provisional response is due for retransmission, or its PRACK did not come
+    /// within 64·T1. In that case the INVITE fails with a 5xx (RFC 3262 §3).
     pub(crate) fn reliable_timer(&mut self, cx: &mut Cx<'_>) {
         let key = self.key;
         let Phase::Setup(setup) = &mut self.phase else { return cx.bug(TIMER_LEFT) };

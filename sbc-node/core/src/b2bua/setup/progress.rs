@@ -137,7 +137,7 @@ impl Call {
         let offered = setup.offered;
         let fork = setup.trying.as_mut()?.fork_mut(fork).filter(|f| !f.offer_answer.changed)?;
         if !offered && offers_early(cx, &fork.leg) {
-            // It answers our own offer. The caller gets an offer with the 2xx.
+            // The SDP answers our own offer. The caller gets an offer with the 2xx.
             fork.leg.sdp.remote = Some(sdp);
             return None;
         }
@@ -184,9 +184,9 @@ impl Call {
         }
         let reliably = a_reliable && (rseq.is_some() || must);
         if reliably && setup.reliable.waiting.is_some() {
-            // Only one may be outstanding (RFC 3262 §3). B repeats a reliable response until our
-            // PRACK, so take its RSeq as not seen. An unreliable one is dropped; the next response
-            // replaces it.
+            // Only one reliable response may be outstanding (RFC 3262 §3). B retransmits a reliable
+            // response until our PRACK, so its RSeq is treated as not seen. An unreliable one is
+            // dropped; the next response replaces it.
             if let Some(rseq) = rseq
                 && let Some(fork) = self.fork_mut(fork)
             {

@@ -55,7 +55,7 @@ pub(crate) enum Next {
 }
 
 impl Redirections {
-    /// The only way of a call that a side of another call asks for by REFER.
+    /// The redirections of a call requested by REFER: the transfer target is the only contact.
     pub(crate) fn referred(uri: Box<str>, by: Forwarder) -> Redirections {
         let contact = Contact {
             uri,
@@ -77,7 +77,7 @@ impl Redirections {
     }
 
     /// The number of extra targets that the call may try: a target that redirects a call has not
-    /// failed, so it does not use up a place.
+    /// failed, so it does not count towards the limit.
     pub(crate) fn extra_targets(&self) -> usize {
         self.followed
     }
@@ -133,7 +133,8 @@ impl Call {
         let is_phone = user.is_some();
         let forwarder = match user {
             Some(_) => Some(Forwarder::new(cx.env.config.registrar.as_ref(), trunk.clone(), user)),
-            // A server that the phone's call has reached redirects the user's call.
+            // If a server redirects a call that a phone has forwarded, the phone's user remains the
+            // forwarder.
             None => setup.redirections.forwarder.clone(),
         };
         let dialled = setup.invite.request_uri().ok();
@@ -280,8 +281,8 @@ impl Call {
         place.is_some_and(|place| wait_for_capacity(cx, call, place).is_ok())
     }
 
-    /// Makes the plan for a contact that of the call. Limits, fraud profiles and CDR are then those of a call
-    /// to the contact.
+    /// Makes the plan for a contact the call's plan. Limits, fraud profiles and CDR are then those
+    /// of a call to the contact.
     fn enter(
         &mut self,
         cx: &mut Cx<'_>,
@@ -401,7 +402,7 @@ fn contacts_of(message: &Message) -> SmallVec<[(Reverse<u16>, &str); 4]> {
     contacts
 }
 
-/// The reason of a diversion as a word of RFC 5806: the target's own, or else our guess.
+/// The diversion reason as a token of RFC 5806: the target's own, or else our guess.
 fn reason(message: &Message, rang: bool) -> &str {
     let said = message.values(HeaderName::Diversion).next();
     let said = said.and_then(|value| NameAddr::from_value(value).ok()?.params.get("reason"));
@@ -440,8 +441,8 @@ fn diverting_uri(cx: &Cx<'_>, invite: &Message, user: Option<&UserId>) -> Box<st
 }
 
 /// Writes the contacts of a redirection that is passed on: the same users at our own address. A
-/// call to them is routed like any other. The core registrar of a phone gets users of the phone's
-/// domain at that `domain`, which it serves itself.
+/// call to them is routed like any other. Towards the core registrar of a phone, users of the
+/// phone's `domain` keep that domain, because the core serves it itself.
 pub(crate) fn contacts(
     cx: &Cx<'_>,
     out: &mut Builder,

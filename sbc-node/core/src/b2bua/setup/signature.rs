@@ -19,21 +19,21 @@ use crate::stir::{Signer, Statement, canonical, global};
 /// Numbers of fewer digits are short forms that only the dialled network knows.
 const GLOBAL_MIN: usize = 8;
 
-/// Signs who calls, if the target wants that. Signatures that have come with the call and cross stay; ours
-/// then only say how the call went on (RFC 8946 §4).
+/// Adds our PASSporTs to an INVITE, if the target's trunk wants them. Identity headers that came
+/// with the call and may cross are kept; we then add only `div` PASSporTs (RFC 8946 §4).
 pub(super) fn sign(cx: &Cx<'_>, out: &mut Builder, invite: &Invite<'_>) {
     let unix_s = cx.unix_ms() / 1_000;
     let theirs = crossing(invite);
     let signer = cx.env.config.signer.as_deref();
     let signer = signer.filter(|_| invite.to.trunk.config.signed);
     let signed = signer.is_some_and(|signer| state(out, signer, unix_s, invite, &theirs));
-    // RFC 8224 §6.1: the time of the signature stands in Date, too.
+    // RFC 8224 §6.1: Date carries the time of the signature too.
     if signed || (!theirs.is_empty() && !invite.message.has(HeaderName::Date)) {
         out.remove(HeaderName::Date).header(HeaderName::Date, Date(unix_s));
     }
 }
 
-/// Writes a signature for each statement that is missing. Returns whether there was one.
+/// Writes an Identity header for each missing PASSporT. Returns whether it wrote any.
 fn state(
     out: &mut Builder,
     signer: &dyn Signer,
@@ -48,7 +48,8 @@ fn state(
             is_signed = true;
         }
     };
-    // Everybody can read a signature, so it names only what this trunk sees (RFC 3323 §4.1).
+    // A PASSporT is not encrypted, so it contains only the caller number that this trunk may see
+    // (RFC 3323 §4.1).
     let Some(own) = caller(invite) else { return false };
     let mut way = way(invite);
     let caller = match signer.traced(theirs) {
@@ -59,7 +60,8 @@ fn state(
             own
         }
         Some(traced) => {
-            // Their signatures lead as far as this number.
+            // The received PASSporTs cover the diversions up to this number; ours continue from
+            // there.
             match way.iter().rposition(|number| *number == traced.called) {
                 Some(at) => way.drain(..at).for_each(drop),
                 None => way.insert(0, traced.called),

@@ -75,10 +75,10 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
 }
 
 impl Cx<'_> {
-    /// Answers a request that was refused. Some answers by UDP keep no transaction: challenges, and
+    /// Answers a request that was refused. Over UDP, challenges are sent statelessly, and so are
     /// refusals of unknown sources on an interface without phones. Such a source may be spoofed: a
-    /// transaction would occupy a place for 32 s and repeat the answer to somebody who never asked.
-    /// A repeated request gets a new answer (RFC 3261 §8.2.7, §26.3.2.4).
+    /// transaction would occupy a slot for 32 s and retransmit the response to somebody who never
+    /// asked. A retransmitted request gets a new response (RFC 3261 §8.2.7, §26.3.2.4).
     pub(crate) fn answer(&mut self, incoming: &Incoming<'_>, status: u16, data: bytes::Bytes) {
         let flow = &incoming.flow;
         let stranger = !flow.transport.is_reliable()
@@ -129,7 +129,8 @@ fn behind_core(cx: &Cx<'_>, registrar: &Registrar, incoming: &Incoming<'_>) -> O
         None => None,
         Some(_) if known || harmless => Some(BehindCore::Known),
         Some(core) if core.challenges_all => Some(BehindCore::Challenged),
-        // A phone at a new address. With its password we challenge it ourselves (RFC 3261 §22.3).
+        // A phone at a new address. If we have its password, we challenge it ourselves (RFC 3261
+        // §22.3).
         Some(_) if aor.as_deref().is_some_and(can_prove) => None,
         Some(_) => Some(BehindCore::Unknown),
     }
@@ -171,10 +172,10 @@ pub(crate) fn first_trunk<'a>(cx: &'a Cx<'_>) -> Option<&'a Arc<Trunk>> {
     names.first().and_then(|name| cx.env.routing.table().trunk_by_name(name))
 }
 
-/// Gives each contact of a user the target that calls it: a phone is called by the trunk of the
-/// interface on which it registered. If that is not the trunk of the target `hop`, the plan gets a
-/// further target before `next_hop`, which is therefore not tried by itself. The phones of a
-/// disabled trunk are left out.
+/// Pairs each contact of a user with the target that calls it: a phone is called by the trunk of
+/// the interface on which it registered. If that trunk differs from the one of target `hop`, a
+/// further target is inserted into the plan before `next_hop`, so that failover does not try it
+/// separately. The phones of a disabled trunk are left out.
 pub(crate) fn own_targets(
     cx: &Cx<'_>,
     plan: &mut Plan,
@@ -207,7 +208,7 @@ pub(crate) fn own_targets(
     targets
 }
 
-/// The question for the registrar about a request that a target of its plan leads to the phones.
+/// The registrar lookup for a request whose plan has a target that routes it to the phones.
 ///
 /// # Errors
 /// The status to answer if the request names no user that its sender may reach.
@@ -266,7 +267,7 @@ pub(crate) fn look_up(cx: &Cx<'_>, ask: &Locate) -> Vec<LocatedContact> {
     let Some(registrar) = &cx.env.registrar else { return Vec::new() };
     let mut found = registrar.locate_aor(cx.now, &ask.aor, &ask.method, &ask.device);
     if ask.method != Method::Invite {
-        // Only calls wake a phone. A message waits until it is there.
+        // Only calls wake a phone. A message waits until the phone is awake.
         found.retain(|contact| contact.push.is_none());
     }
     found
@@ -290,7 +291,8 @@ pub(crate) fn next_hop(contact: &LocatedContact) -> NextHop {
     wire::next_hop_of(next, interface, Transport::Udp, sips)
 }
 
-/// The target of a request to a contact, which expects it from where it registered.
+/// Sets the source address of a request to a contact: the phone expects it from the address at
+/// which it registered.
 pub(crate) fn expected(target: Target, contact: Option<&LocatedContact>) -> Target {
     Target { local: contact.map(|contact| contact.local).or(target.local), ..target }
 }
@@ -319,7 +321,7 @@ pub(crate) fn point(
     hop: &mut PeerPath,
 ) {
     dialog.target = match contact.uri.get(..5) {
-        // A user called by a `sip:` URI is called by one, even if the connection uses TLS
+        // A user called by a `sip:` URI gets a `sip:` Request-URI, even if the connection uses TLS
         // (RFC 5630 §5.3).
         Some(scheme) if !dialog.secure && scheme.eq_ignore_ascii_case("sips:") => {
             format!("sip:{}", contact.uri.get(5..).unwrap_or("")).into()
@@ -397,8 +399,8 @@ impl Call {
         self.next_contacts(cx);
     }
 
-    /// Takes a place in the limits of each further trunk of the phones. Without one, its phones are not
-    /// called.
+    /// Takes a permit under the limits of each further trunk of the phones. The phones of a trunk
+    /// without a permit are not called.
     fn admit_contacts(&mut self, cx: &Cx<'_>, contacts: &mut Vec<(usize, LocatedContact)>) {
         let Some(setup) = self.setup_mut() else { return };
         let Some(trying) = &mut setup.trying else { return };

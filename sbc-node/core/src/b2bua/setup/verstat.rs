@@ -14,7 +14,8 @@ const NAMES: [HeaderName; 2] = [HeaderName::From, HeaderName::PAssertedIdentity]
 /// The names that 3GPP TS 24.229 and American carriers have for the same header.
 const ATTESTATION: [&str; 2] = ["Attestation-Info", "P-Attestation-Indicator"];
 
-/// Removes what a caller says about its own verification, if the SBC verifies it, or if it is a user.
+/// Removes `verstat` and the attestation headers that a caller has sent, if the SBC verifies calls
+/// of its trunk or the caller is a user.
 pub(super) fn distrust(cx: &Cx<'_>, trunk: &Trunk, message: &mut Message) {
     if !trunk.config.users && !cx.env.config.consulting.verifies(trunk.name()) {
         return;
@@ -45,7 +46,7 @@ pub(super) fn write(draft: &mut Draft, identity: &Verified) {
         draft.set_number_param(name, VERSTAT, |number| {
             let number = canonical(number)?;
             match &identity.caller {
-                // The signature is about another number of the caller.
+                // The PASSporT is for another number of the caller.
                 Some(verified) if **verified != *number => Some("No-TN-Validation"),
                 _ => Some(identity.verstat),
             }

@@ -160,7 +160,8 @@ fn changes(received: &Message, invite: &Message) -> Bytes {
     whole.slice(..whole.len() - received.body().len())
 }
 
-/// Makes the changed INVITE of a record. Older nodes have not translated its numbers.
+/// Rebuilds the changed INVITE from a record. Records of older nodes lack it, so the numbers of the
+/// received INVITE are translated here.
 fn changed(cx: &Cx<'_>, received: &Message, head: &Bytes, trunk: &TrunkConfig) -> Option<Message> {
     if head.is_empty() {
         let mut invite = received.clone();
@@ -320,7 +321,7 @@ impl Calls {
             let source = &found.a.trunk;
             let target = &found.places.first()?.leg.trunk;
             let plan = cx.env.routing.route_on(cx.now, source, &query, target, &tried);
-            // `None` if the INVITE was repeated before this and has become a new call.
+            // `None` if a retransmission of the INVITE came first and has become a new call.
             let server = cx.env.txn.adopt_server(cx.now, server)?;
             let ways: Vec<_> = found.places.iter().map(|p| (p.branch, p.by_tcp)).collect();
             let key = self.insert(cx, record.id, |cx, key| {
@@ -452,7 +453,7 @@ fn restored_call(
         billing: record.billing.clone(),
         refused: None,
     };
-    // These count the call but never refuse it: it was admitted where it began.
+    // The limits count the call but never refuse it: it was admitted where it began.
     let source = cx.env.routing.admit(cx.now, &found.a.trunk, true).ok();
     let user = record.billing.user.as_deref().map(str::to_ascii_lowercase);
     let number = match setup.plan.targets.first() {

@@ -147,9 +147,10 @@ impl Calls {
         }
     }
 
-    /// The write of a call has failed, and the node's floating addresses are gone with its lease. A 2xx
-    /// that has waited for this write is withheld, because the next holder may not know it. The call
-    /// does not end either: that node may have its record, or the lease may come back.
+    /// Handles a failed write of a call after the node has lost its lease, and with it its floating
+    /// addresses. A 2xx that has waited for this write is withheld, because the next holder of the
+    /// addresses may not know the call. The call does not end either: that node may have its
+    /// record, or the lease may come back.
     pub(crate) fn stored_without_lease(&mut self, cx: &mut Cx<'_>, id: StoreId) {
         let call = cx.env.stores.get(&id).and_then(|key| self.get(*key));
         let would_be_silent = |call: &Call| match &call.phase {
@@ -179,7 +180,7 @@ impl Calls {
     }
 }
 
-/// Takes a message out of the shard's way while its address group moves. Returns true if it did.
+/// Parks or drops a message while its address group moves. Returns true if it did.
 pub(crate) fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
     if cx.env.groups.has_suspended() {
         // A flow of another node cannot be passed on to a third one.
@@ -189,7 +190,8 @@ pub(crate) fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> boo
             return true;
         }
     }
-    // The caller repeats an INVITE over UDP (RFC 3261 §17.1.1.2), and then reaches the next holder.
+    // A caller retransmits an INVITE over UDP (RFC 3261 §17.1.1.2), and then reaches the next
+    // holder of the address.
     message.method() == Some(&Method::Invite)
         && flow.transport == Transport::Udp
         && cx.group_state(flow) != GroupState::Here
@@ -204,8 +206,8 @@ pub(crate) fn refuses_answer(call: &mut Call, cx: &mut Cx<'_>, attempt: u16, ok:
     if b.into_iter().chain([&call.a]).all(|leg| has_media_address(cx, leg)) {
         return false;
     }
-    // The record and the address meet on one node, here or elsewhere. The callee repeats its 2xx until
-    // then (RFC 3261 §13.3.1.4).
+    // A committed call is restored by the node that gets its address, which may be this one. The
+    // callee retransmits its 2xx until then (RFC 3261 §13.3.1.4).
     let is_moving = cx.env.groups.state(group_of(call)) == GroupState::Absent;
     if !(is_moving && call.facts.written == Written::Committed) {
         hang_up_stray(cx, ok, None);
@@ -214,14 +216,15 @@ pub(crate) fn refuses_answer(call: &mut Call, cx: &mut Cx<'_>, attempt: u16, ok:
     true
 }
 
-/// Whether the 2xx of a call waits although its write is over: see [`Calls::stored_without_lease`].
+/// Whether the 2xx of a call is withheld although its write has finished: see
+/// [`Calls::stored_without_lease`].
 fn is_withheld(cx: &Cx<'_>, call: &Call) -> bool {
     let Phase::Setup(setup) = &call.phase else { return false };
     let store = setup.committing.as_ref().and_then(|committing| committing.store);
     store.is_some_and(|store| !cx.env.stores.contains_key(&store))
 }
 
-/// Writes a call again whose 2xx is withheld, unless its media address is still away.
+/// Retries the write of a call whose 2xx is withheld, unless its media address is still away.
 pub(crate) fn commit_withheld(call: &mut Call, cx: &mut Cx<'_>) {
     if !is_withheld(cx, call) || !legs(call).all(|leg| has_media_address(cx, leg)) {
         return;
@@ -258,7 +261,7 @@ fn next_step(cx: &Cx<'_>, call: &Call, round: HandOverRound) -> Step {
 
 fn setup_step(cx: &Cx<'_>, call: &Call, setup: &Setup, round: HandOverRound) -> Step {
     if let Some(committing) = &setup.committing {
-        // Its write precedes the move in the log, and the next node repeats such a 2xx.
+        // The call's write precedes the move in the log, and the next node retransmits such a 2xx.
         let is_repeated =
             committing.store.is_some() && setup.offered && setup.flow.transport == Transport::Udp;
         return round.wait_or(if is_repeated { Step::Stay } else { Step::End });
@@ -266,7 +269,7 @@ fn setup_step(cx: &Cx<'_>, call: &Call, setup: &Setup, round: HandOverRound) -> 
     if setup.refusal.is_some() {
         return Step::Refuse;
     }
-    // The call to a transfer target depends on another call, whose record does not know it.
+    // The call to a transfer target depends on another call, whose record does not include it.
     if setup.referred.is_some() || !leaves(cx, call.a.group) || !can_move(cx, &call.a) {
         return Step::End;
     }

@@ -25,7 +25,8 @@ use crate::sip::{Method, UriRef};
 const RECOVERY_INTERVAL_MAX: Duration = Duration::from_secs(8);
 /// The wait between the first searches, and between those for a BYE.
 const RECOVERY_INTERVAL: Duration = Duration::from_secs(1);
-/// Searches for the leg of a BYE: 64·T1, as long as a BYE is repeated (RFC 3261 §17.1.2).
+/// The number of searches for the leg of a waiting BYE: enough for 64·T1, the time for which a BYE
+/// is retransmitted (RFC 3261 §17.1.2).
 const BYE_ATTEMPTS: u8 = 32;
 
 impl Leg {
@@ -163,7 +164,7 @@ impl Call {
     /// A request to a leg without its connection failed with `status`.
     pub(crate) fn lost_failed(&mut self, cx: &mut Cx<'_>, exchange: &Exchange, status: u16) {
         let side = exchange.to;
-        // The BYE of a call that goes on was for another early dialog.
+        // If the call is not ending, the BYE was for another early dialog.
         let ends = matches!(self.phase, Phase::Ending(_));
         match exchange.kind {
             ExchangeKind::Bye if status == 503 && ends => self.hold_bye(cx, side),
@@ -256,8 +257,9 @@ pub(crate) fn user_of(cx: &Cx<'_>, leg: &Leg) -> Option<Locate> {
     let users = &cx.env.config.registrar.as_ref()?.users;
     let uri = UriRef::parse(wire::uri_of(&leg.dialog.remote)).ok()?;
     let (aor, device) = registrar.named(&uri.user_decoded(), &uri).ok()?;
-    // The dialog may name the one of the user's addresses at which this phone registers. It names
-    // somebody else if the phone calls anonymously, or the call was forwarded to it.
+    // The dialog's remote URI may be the user's address at which this phone registers, and is then
+    // used. It belongs to somebody else if the phone calls anonymously, or if the call was
+    // forwarded to the phone.
     let (aor, device) = match &leg.user {
         Some(user) if users.main_address(user.aor()) != users.main_address(&aor) => {
             (user.aor().to_owned(), Device::Any)

@@ -1,10 +1,10 @@
-//! Repeating a 2xx after a takeover. The caller may not have received it before its node died, so
-//! the new node sends it until the ACK comes (RFC 3261 §13.3.1.4).
+//! Retransmitting a 2xx after a takeover. The caller may not have received it before its node died,
+//! so the new node sends it until the ACK comes (RFC 3261 §13.3.1.4).
 //!
 //! The record does not say whether the ACK came, because that would double the writes of every
-//! call. So the new node repeats the 2xx of each call answered less than 64·T1 ago. A caller that
-//! has sent its ACK already sends it again (§13.2.2.4). A caller that never does keeps its call; if
-//! it is dead, the media timeout ends it.
+//! call. So the new node retransmits the 2xx of each call answered less than 64·T1 ago. A caller
+//! that has sent its ACK already sends it again (§13.2.2.4). A caller that sends no ACK keeps its
+//! call; if it is dead, the media timeout ends the call.
 
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ use crate::net::{Target, Transport};
 use crate::transaction::{OkDue, OkRetransmit};
 
 impl Repeat {
-    /// Whether it answers the INVITE with this CSeq.
+    /// Whether this 2xx answers the INVITE with this CSeq.
     pub(crate) fn is_of(&self, seq: u32) -> bool {
         self.seq == seq
     }
 }
 
 impl Call {
-    /// Starts to repeat the 2xx of a call that was answered shortly before the takeover.
+    /// Starts to retransmit the 2xx of a call that was answered shortly before the takeover.
     pub(crate) fn repeat_answer(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
         let Some(answer) = &record.answer else { return };
         let timers = cx.env.txn.config().timers;
@@ -48,7 +48,7 @@ impl Call {
         up.repeat = Some(Box::new(Repeat { ok, dest, seq: answer.seq, schedule, timer }));
     }
 
-    /// The 2xx is due again, or 64·T1 are over.
+    /// The 2xx is due for retransmission, or 64·T1 have passed.
     pub(crate) fn repeat_timer(&mut self, cx: &mut Cx<'_>) {
         let timers = cx.env.txn.config().timers;
         let key = self.key;
@@ -67,7 +67,7 @@ impl Call {
         }
     }
 
-    /// Stops repeating the 2xx, because the ACK with this CSeq came.
+    /// Stops retransmitting the 2xx, because the ACK with this CSeq came.
     pub(crate) fn end_repeat(&mut self, cx: &mut Cx<'_>, seq: u32) {
         let is_acked = |repeat: &mut Box<Repeat>| repeat.is_of(seq);
         if let Some(repeat) = self.up_mut().and_then(|up| up.repeat.take_if(is_acked)) {

@@ -54,7 +54,7 @@ pub(crate) fn wait(
     let id = ResolveId(cx.next_id());
     let name = Box::new(name);
     let input = match owner == own {
-        // Only the replicated state is left to look in.
+        // This shard owns the Call-ID, so only the replicated state is left to search.
         true => Input::DialogFound { id, name, found: None },
         false => Input::FindDialog { from: own, id, name },
     };

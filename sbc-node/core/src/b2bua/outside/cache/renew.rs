@@ -29,31 +29,33 @@ use crate::sip::{HeaderName, Message, NameAddr};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// REGISTERs that a round has under way at a time, approximately: the core has just been started.
 const TOGETHER: usize = 64;
-/// Places of the user table examined in one step.
+/// Slots of the user table examined in one step.
 const PLACES: usize = 64;
-/// Places examined before the shard turns to other work for [`PAUSE`]: few of them may have a
-/// contact to register.
+/// Slots examined before the shard turns to other work for [`PAUSE`]. The limit is needed because
+/// few slots may have a contact to register.
 const PLACES_MAX: usize = 2_048;
 const PAUSE: Duration = Duration::from_millis(10);
-/// After a denied user has started a round, the minimum time before another one may start the next.
+/// The minimum time between two rounds that are started by the core's denial of a user.
 const REST: Duration = Duration::from_secs(300);
 
 /// The interval at which the core has to prove that it still knows the contacts, in milliseconds.
 const PROOF_EVERY_MS: u64 = 10_000;
 /// The time for which a core that does not list its contacts is not asked again.
 const UNLISTED_PAUSE_MS: u64 = 600_000;
-/// Contacts in a row that a core may lack soon after a round. Then it does not list them at all.
+/// The number of consecutive contacts that a core may lack soon after a round. Beyond that, it is
+/// assumed not to list contacts at all.
 const UNLISTED_MAX: u32 = 8;
 
 impl Proof {
-    /// Adds that a contact of `since_ms` is still there now.
+    /// Extends a proof: a contact accepted at `since_ms` is still registered now.
     fn extend(before: Option<Proof>, since_ms: u64, now_ms: u64) -> Proof {
         let joined = before.filter(|before| since_ms <= before.until_ms);
         let since_ms = joined.map_or(since_ms, |before| before.since_ms.min(since_ms));
         Proof { since_ms, until_ms: now_ms }
     }
 
-    /// Stands for a core that does not list its contacts, and is not asked for a while.
+    /// A placeholder for a core that does not list its contacts, which suspends the queries for a
+    /// while.
     fn none_soon(now_ms: u64) -> Proof {
         Proof { since_ms: 0, until_ms: now_ms.saturating_add(UNLISTED_PAUSE_MS - PROOF_EVERY_MS) }
     }
@@ -90,7 +92,7 @@ fn look_at_peers(cx: &mut Cx<'_>) {
             let recoveries = health.map_or(0, Health::recoveries);
             let missed = health.map_or(0, Health::missed);
             let place = (policy.trunk.clone(), peer);
-            // A newly configured peer counts from 0.
+            // The counters of a newly configured peer start at 0.
             let (recoveries_before, missed_before) =
                 answered.get(&place).copied().unwrap_or((0, 0));
             if recoveries > recoveries_before {
@@ -217,7 +219,7 @@ pub(super) fn answered(cx: &mut Cx<'_>, pending: Pending, message: &Message) {
     let now_ms = cx.unix_ms();
     let status = message.status().unwrap_or(0);
     if *what == Own::Ask && status == 404 {
-        // Some registrars say this of a user without contacts.
+        // Some registrars answer 404 for a user without contacts.
         return forgotten(cx, &pending, contact);
     }
     let right = status / 100 == 2;

@@ -48,7 +48,7 @@ impl Subscriptions {
         }
     }
 
-    /// The contacts of a phone that was looked for. Sends what has waited for them.
+    /// Takes the result of the lookup for a phone, and sends the requests that have waited for it.
     pub(crate) fn located(
         &mut self,
         cx: &mut Cx<'_>,

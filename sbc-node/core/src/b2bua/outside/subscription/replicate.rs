@@ -1,10 +1,11 @@
 //! Subscriptions in the replicated state.
 //!
 //! A row is written when a subscription is accepted, when a peer moves, and when a renewal outlives
-//! the row. Requests alone are not written: a node that has only the row counts CSeq on by the clock.
-//! For the same reason a silent subscription needs no memory besides its row: most phones watch dozens of
-//! extensions that seldom change. No node looks for the subscriptions of another. The one that gets a request in a dialog that it does
-//! not know finds the row by our tag, and carries on both dialogs.
+//! the row. Requests alone cause no write: a node that has only the row advances CSeq by the time
+//! elapsed. For the same reason an idle subscription needs no memory besides its row: most phones
+//! watch dozens of extensions that seldom change. Nodes do not scan for each other's subscriptions.
+//! A node that gets a request in an unknown dialog finds the row by our tag, and takes over both
+//! dialogs.
 
 use super::{LIFETIME_MAX_S, LINGER, REST};
 use crate::b2bua::call::CallKey;
@@ -15,14 +16,14 @@ use crate::contract::{Record, ReplicatedSubscription};
 use crate::ids::ShardHint;
 use crate::media::Side;
 
-/// CSeq grows by one each time this passes, if nobody knows how many requests were sent.
+/// If the number of requests sent is unknown, CSeq is advanced by one for each such interval.
 const CSEQ_TICK_MS: u64 = 100;
 /// The minimum increase of CSeq, which allows for clocks that differ.
 const CSEQ_STEP: u32 = 100;
 
 impl Subscriptions {
-    /// Writes a subscription that was accepted or renewed for `seconds`. The row lasts for two such times,
-    /// so that every second renewal needs no write.
+    /// Writes a subscription that was accepted or renewed for `seconds`. The row lasts twice that
+    /// long, so that every second renewal needs no write.
     pub(super) fn keep(&mut self, cx: &mut Cx<'_>, index: u32, seconds: u32) {
         let replicates = cx.env.config.node.is_some() && cx.env.config.calls.commit_wait.is_some();
         let now_ms = cx.unix_ms();
@@ -43,7 +44,7 @@ impl Subscriptions {
         self.wait(cx, index);
     }
 
-    /// Drops a silent subscription from the memory. The next request finds its row.
+    /// Evicts an idle subscription from memory. The next request restores it from its row.
     pub(super) fn rest(&mut self, cx: &mut Cx<'_>, index: u32) {
         let waits = self.seeking.iter().any(|seeking| seeking.key.index == index);
         let Some(subscription) = self.slots.get(index as usize) else { return };
@@ -92,8 +93,8 @@ impl Subscriptions {
         cx.store(key, Record::Subscription(Box::new(record)), None);
     }
 
-    /// Deletes the row of a subscription that its peers have ended. That of an expired one expires by
-    /// itself: another node may have renewed it.
+    /// Deletes the row of a subscription that its peers have ended. The row of an expired
+    /// subscription is left to expire, because another node may have renewed it.
     pub(super) fn delete_row(cx: &mut Cx<'_>, key: CallKey, tag: &str) {
         if let Some(name) = ReplicatedSubscription::name_of(tag) {
             cx.store(key, Record::SubscriptionEnded(name.into()), None);
@@ -129,7 +130,7 @@ impl Subscriptions {
         self.tags.entry(tags.1).or_insert((key.index, Side::B));
         let left_s = (record.until_ms - now_ms) / 1_000;
         self.lives(cx, key.index, u32::try_from(left_s).unwrap_or(LIFETIME_MAX_S));
-        // The connection of a trunk's peer is gone, but its Contact may lead to it.
+        // The connection of a trunk's peer is gone, but the peer may be reachable at its Contact.
         for side in [Side::A, Side::B] {
             self.follow(cx, key.index, side);
         }
