@@ -85,7 +85,7 @@ fn main() {
     let (mut looked_up, mut at) = (Duration::ZERO, 0);
     let rounds = count.max(LOOKUPS) / NAMES;
     for _ in 0..rounds {
-        // As after parsing an INVITE, the name is in the cache and the table is not.
+        // As after parsing an INVITE, the AOR is in the CPU cache and the table is not.
         let names: [String; NAMES] = std::array::from_fn(|_| {
             at = (at + 7_919) % count;
             format!("user{at:07}@example.com")

@@ -50,7 +50,7 @@ fn prefixes() -> Vec<String> {
         .collect();
     lines.sort();
     lines.dedup();
-    // Short prefixes coincide: add longer ones until there are enough.
+    // Short prefixes have duplicates: add longer ones until there are enough.
     let mut extra = 0;
     while lines.len() < PREFIXES as usize {
         for n in 0..PREFIXES {

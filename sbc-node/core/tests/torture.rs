@@ -159,7 +159,7 @@ fn rewrite(message: &Message) -> Bytes {
 
 fn same_meaning(name: &str, a: &Message, b: &Message) {
     match (a.start_line(), b.start_line()) {
-        // The writer changes only an empty phrase.
+        // The writer changes the reason phrase only if it is empty.
         (StartLine::Response { status: x, reason: "" }, StartLine::Response { status: y, .. }) => {
             assert_eq!(x, y, "{name}");
         }

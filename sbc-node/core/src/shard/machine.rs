@@ -607,7 +607,8 @@ fn dispatch(cx: &mut Cx<'_>, calls: &mut Calls, event: transaction::Event<Purpos
         }
         E::Ack { flow, message } => calls.ack(cx, &flow, &message),
         E::Cancelled { id, message, .. } => {
-            // The INVITE may have arrived in the same batch and been answered or assigned only now.
+            // If the INVITE came in the same batch, it may have got its final response or its owner
+            // after this event was queued.
             if !cx.env.txn.awaits_final(id) {
                 return;
             }
@@ -682,7 +683,7 @@ fn request(cx: &mut Cx<'_>, calls: &mut Calls, request: InboundRequest) {
     }
 }
 
-/// Continues requests that have waited for an answer, in the order in which they came.
+/// Resumes requests that have waited for a lookup, in their order of arrival.
 fn resume(cx: &mut Cx<'_>, calls: &mut Calls, waited: Vec<InboundRequest>) {
     for waited in waited {
         let before = std::mem::replace(&mut cx.env.here, waited.here);
@@ -691,7 +692,7 @@ fn resume(cx: &mut Cx<'_>, calls: &mut Calls, waited: Vec<InboundRequest>) {
     }
 }
 
-/// Starts a script that has changed. The one before stays in use if the new one does not start.
+/// Starts a changed script. The previous script stays in use if the new one fails to start.
 fn start_script(env: &mut Env, now: Instant, source: Option<&Arc<dyn script::Source>>) {
     match source.map(|source| source.begin(now, env.place.0)) {
         None => env.script = None,

@@ -44,7 +44,7 @@ fn is_shown(env: &Env, way: &Destination, message: &Message) -> bool {
         None => {}
     }
     let is_options = message.cseq().is_ok_and(|cseq| cseq.method == "OPTIONS");
-    // A call has its requests in its own ladder.
+    // A request inside a call appears in the ladder of that call instead.
     let tags = [Some(message.from_tag()), message.to_tag()];
     let in_call = tags.into_iter().flatten().any(|tag| env.tags.contains_key(tag));
     let Destination::Flow(flow) = way else { return false };

@@ -31,8 +31,8 @@ use crate::transaction::{ClientRequest, Large};
 enum State {
     Waiting,
     Resolving,
-    /// `target` was asked, `rest` are the others. `problem` says why none of those before has
-    /// answered; `None` once one has.
+    /// The probe went to `target`; `rest` are the servers still to probe. `problem` is the reason
+    /// why no earlier server of this round answered; `None` once one has.
     Sent {
         target: Target,
         rest: Vec<Target>,
@@ -61,12 +61,12 @@ pub(crate) struct Prober {
     hint: ShardHint,
     probes: Vec<Probe>,
     wheel: TimerWheel<u32>,
-    /// Counts configurations: answers to probes of an earlier one are ignored.
+    /// The generation of the configuration: responses to probes of an earlier one are ignored.
     epoch: u32,
     outputs: VecDeque<Output>,
 }
 
-/// Marks resolutions as the prober's. Those of calls are small numbers.
+/// Marks a resolution id as the prober's. The ids of calls are small numbers.
 const RESOLVE: u64 = 1 << 63;
 const EPOCH: u32 = (1 << 29) - 1;
 /// The interval at which a name that is not probed is resolved. The edge caches it for its TTL.
@@ -79,7 +79,7 @@ const SPREAD: Duration = Duration::from_millis(1);
 const SERVERS_MAX: usize = 8;
 
 impl Prober {
-    /// A prober of the shard that `hint` names, with nothing to probe.
+    /// A prober for the shard `hint`, with nothing to probe yet.
     pub(crate) fn new(now: Instant, hint: ShardHint) -> Self {
         Prober {
             hint,
@@ -195,7 +195,7 @@ impl Prober {
         true
     }
 
-    /// Handles a response to the probe with this name.
+    /// Handles a response to the probe with the id `name`.
     pub(crate) fn response(&mut self, cx: &mut OwnCx<'_>, name: u64, status: u16) {
         match status {
             ..200 => {}
@@ -362,7 +362,7 @@ impl Prober {
         Some((cx.routing.table().trunk(probe.trunk)?.clone(), probe.peer))
     }
 
-    /// Index and epoch in one number, below 2^61.
+    /// The id of a probe: its index and the epoch in one number, below 2^61.
     fn name(&self, index: usize) -> u64 {
         u64::from(self.epoch) << 32 | (index as u64 & u64::from(u32::MAX))
     }

@@ -188,7 +188,7 @@ impl Bench {
     }
 }
 
-/// The name of a probe.
+/// The id of a probe.
 fn probe(owner: Purpose) -> u64 {
     let Purpose::Probe(name) = owner else { panic!("{owner:?}") };
     name

@@ -87,8 +87,8 @@ fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, me
     }
 }
 
-/// The node that sent the request of a response which matches no transaction here. That may be this
-/// node, if the request is an INVITE: its call may have moved away since, or back.
+/// For a response that matches no transaction here: the node that sent the request. For an INVITE
+/// that may be this node, because its call may have moved away since, or back.
 fn node_of_branch(cx: &Cx<'_>, message: &Message) -> Option<u16> {
     let own = cx.env.config.node.filter(|_| !cx.env.here && !message.is_request())?;
     let branch = Branch::parse(message.via().ok()?.branch().as_bytes())?;
@@ -123,7 +123,7 @@ fn refuse_malformed(cx: &mut Cx<'_>, flow: &Flow, message: &Message, status: u16
     answer_alone(cx, flow, message, &Refuse::new(status, reason));
 }
 
-/// Refuses a request without a transaction. A call leaves a record.
+/// Refuses a request without a transaction. A refused call is recorded.
 pub(super) fn answer_alone(cx: &mut Cx<'_>, flow: &Flow, message: &Message, why: &Refuse) {
     if message.method() == Some(&Method::Ack) {
         return;

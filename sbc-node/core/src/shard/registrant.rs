@@ -50,7 +50,8 @@ const SERIAL: u32 = (1 << 27) - 1;
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 /// Failures in a row after which the next peer is tried.
 const ERRORS_MAX: u32 = 3;
-/// More than the number of requests that another node can have sent since it last stored its CSeq.
+/// The CSeq increment after a takeover. It exceeds the number of requests that the other node can
+/// have sent since it last stored its CSeq.
 const CSEQ_STEP: u32 = 1_000;
 /// The first requests are spread over this time, multiplied by the number of registrations.
 const SPREAD: Duration = Duration::from_millis(5);
@@ -73,7 +74,8 @@ enum Phase {
         at: Instant,
     },
     Resolving,
-    /// `target` was asked, `rest` are the others. `challenges` were answered in this round.
+    /// The REGISTER went to `target`; `rest` are the targets still to try. `challenges` is the
+    /// number of challenges answered in this round.
     Sent {
         goal: Goal,
         target: Target,
@@ -110,7 +112,7 @@ struct Entry {
     shared: Arc<Registration>,
     phase: Phase,
     leaving: Leaving,
-    /// Counts requests: answers to older ones are ignored.
+    /// The serial number of the latest request: responses to older ones are ignored.
     serial: u32,
     timer: Option<TimerKey>,
     call_id: Box<str>,
@@ -165,8 +167,8 @@ impl Registrant {
         }
     }
 
-    /// Takes over the registrations of the routing table: withdraws those that are gone and renews
-    /// those that have changed.
+    /// Applies the registrations of the routing table: withdraws the removed ones and renews the
+    /// changed ones.
     pub(crate) fn configure(&mut self, cx: &mut OwnCx<'_>) {
         let table = cx.routing.table().clone();
         let mut gone = self.configured();
@@ -215,7 +217,7 @@ impl Registrant {
                 false if self.entries.get(index).is_some_and(|e| e.leaving == Leaving::No) => {
                     self.take_up(cx, index);
                 }
-                // [`Self::removed`] takes it up again once the withdrawal is done.
+                // [`Self::removed`] registers the entry again once the withdrawal is done.
                 false => {}
             }
         }
@@ -267,14 +269,15 @@ impl Registrant {
         let mut targets = found.to_vec();
         cx.routing.servers().arrange(cx.now, interface, registered, &mut targets);
         if targets.is_empty() {
-            // Servers that want no calls now get the REGISTER all the same: incoming calls need it.
+            // Register even with servers that take no calls now: incoming calls need the
+            // registration.
             targets = found.to_vec();
         }
         self.send(cx, index, Goal::Register, targets, 503);
         true
     }
 
-    /// Handles a response to the request of the registration with this name.
+    /// Handles a response to the REGISTER with the id `name`.
     pub(crate) fn response(&mut self, cx: &mut OwnCx<'_>, name: u64, message: &Message) {
         let status = message.status().unwrap_or(0);
         let Some(index) = self.index(name) else { return };
@@ -467,7 +470,7 @@ impl Registrant {
         let under_way = entry.leaving == Leaving::Pause;
         entry.leaving = how;
         if under_way || matches!(entry.phase, Phase::Sent { goal: Goal::Register, .. }) {
-            // The answer decides whether there is a contact to withdraw.
+            // The response to the pending request decides whether there is a contact to withdraw.
             return;
         }
         match entry.is_held(cx.now) {
@@ -572,8 +575,8 @@ impl Registrant {
             if reachable { RegistrationState::Registered } else { RegistrationState::Failed };
         self.lapse(cx, index);
         self.report(index, state, Some(status));
-        // Between half of it and all of it, so that nodes that lost the same registrar do not come
-        // back together.
+        // Wait between half and all of the back-off, so that nodes that lost the same registrar do
+        // not retry together.
         let wait = doubled / 2 + cx.random_below(doubled / 2);
         let asked = Duration::from_secs(retry_after_s.unwrap_or(0).into()).min(RETRY_AFTER_MAX);
         self.wait(cx, index, wait.max(asked));
@@ -670,8 +673,8 @@ impl Registrant {
         let same = |a: &ChallengeAnswer| {
             a.header == answer.header && a.answerer.realm() == answer.answerer.realm()
         };
-        // A refusal counts only after the first challenge of a round: before it we used nonces of
-        // earlier rounds.
+        // The first challenge of a round does not mean that the credentials were refused: the
+        // request before it used a nonce of an earlier round.
         let refused = round > 0 && entry.answers.iter().any(same) && !answer.answerer.is_stale();
         if refused || round >= CHALLENGES_MAX {
             entry.answers.clear();
@@ -739,7 +742,7 @@ impl Registrant {
         }
     }
 
-    /// The index that a name stands for, unless a newer request has been sent since.
+    /// The index of the entry for a request id; `None` if a newer request has been sent since.
     fn index(&self, name: u64) -> Option<usize> {
         let index = usize::try_from(name & u64::from(u32::MAX)).ok()?;
         let current = |entry: &&Entry| u64::from(entry.serial) == name >> 32;

@@ -10,10 +10,10 @@ use crate::routing::RegistrationState;
 use crate::servers::Server;
 use crate::shard::own_requests::OwnCx;
 
-/// The longest pause after the first break. Each further one doubles it.
+/// The longest pause after the first loss of the connection. Each further loss doubles it.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The break of a connection that lasted for this long is not a repeated failure, so it starts with
-/// the first pause.
+/// If a connection lasted this long, its loss is not a repeated failure: the back-off starts again
+/// at [`PAUSE`].
 const LASTING: Duration = Duration::from_secs(120);
 
 impl Registrant {
@@ -42,7 +42,7 @@ impl Registrant {
             let pause = doubled.min(entry.config.retry_max.max(PAUSE));
             self.report(index, RegistrationState::Trying, None);
             if waits {
-                // Between half of it and all of it, as between rounds.
+                // Wait between half and all of the pause, as in the back-off between rounds.
                 let jitter = cx.random_below(pause / 2) + cx.random_below(spread);
                 self.wait(cx, index, pause / 2 + jitter);
             }

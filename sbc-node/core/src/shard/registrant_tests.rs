@@ -230,7 +230,7 @@ impl Bench {
     }
 }
 
-/// The name of a registration.
+/// The id of a registration's request.
 fn registration(owner: Purpose) -> u64 {
     let Purpose::Registration(name) = owner else { panic!("{owner:?}") };
     name

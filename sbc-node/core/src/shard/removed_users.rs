@@ -8,7 +8,7 @@ use crate::sip::NameAddr;
 use crate::sip::value::FromValue;
 use crate::user_id::UserId;
 
-/// Compares the users in force with those of `before`.
+/// Removes the state of the users that are in `before` but not in the current configuration.
 pub(super) fn forget(cx: &mut Cx<'_>, calls: &mut Calls, before: &RegistrarConfig) {
     let config = cx.env.config.clone();
     let Some(registrar) = &config.registrar else { return };

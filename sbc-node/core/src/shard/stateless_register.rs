@@ -58,7 +58,7 @@ impl StatelessRegister {
     }
 }
 
-/// Answers all of them, in order.
+/// Answers the REGISTERs of a batch, in order.
 pub(super) fn answer(cx: &mut Cx<'_>, together: &mut Vec<StatelessRegister>) {
     let now_s = cx.unix_ms() / 1_000;
     let Some(registrar) = &mut cx.env.registrar else { return together.clear() };
@@ -66,8 +66,8 @@ pub(super) fn answer(cx: &mut Cx<'_>, together: &mut Vec<StatelessRegister>) {
         let (before, rest) = together.split_at_mut(index);
         let Some(one) = rest.first_mut() else { break };
         let StatelessRegister { flow, message, salt, .. } = &*one;
-        // Earlier REGISTERs of this batch have not changed the bindings yet, so look for a repeat
-        // here.
+        // Earlier REGISTERs of this batch have not changed the bindings yet, so look for a
+        // retransmission among them.
         let again = || before.iter().any(|b| b.message.as_bytes() == message.as_bytes());
         one.step = match registrar.authenticate(cx.now, now_s, *salt, flow, message, again) {
             Ok(access) => Step::Authorized(access),

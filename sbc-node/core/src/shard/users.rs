@@ -27,7 +27,8 @@ use crate::transaction::{self, ClientRequest, Large};
 
 /// A phone that takes longer to answer a keepalive counts as unreachable.
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(8);
-/// The time for which the guard knows a flow as a user's after a REGISTER; phones refresh sooner.
+/// The time after a REGISTER for which the guard treats its flow as that of a registered user.
+/// Phones refresh sooner.
 const KNOWN_FOR: Duration = Duration::from_secs(3_600);
 
 pub(super) fn build(config: &Config, clock: &WallClock, now: Instant) -> Option<Registrar> {

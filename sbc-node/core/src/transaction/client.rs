@@ -18,7 +18,8 @@ use crate::net::{Flow, Transport};
 use crate::servers::Server;
 use crate::sip::{self, HeaderName, Lines, Message, Method};
 
-/// Set in a token's index when the request went by TCP because of its size. No table is that large.
+/// Set in a token's index when the request went by TCP because of its size. No table index reaches
+/// this bit.
 const FOR_SIZE: u32 = 1 << 31;
 
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +72,7 @@ pub(super) struct Client<O> {
     bytes: Bytes,
     timers: Timers<ClientTimer>,
     cancel: Cancel,
-    /// The request for UDP, if it went by TCP only because of its size.
+    /// The UDP form of a request that went by TCP only because of its size.
     udp: Option<Box<ByUdp>>,
 }
 
@@ -81,7 +82,8 @@ pub(super) struct ByUdp {
     dest: Destination,
     bytes: Bytes,
     timeout: Option<Duration>,
-    /// Whether the peer takes this copy for a retransmission if it has the other one too.
+    /// Whether a peer that receives both the TCP and the UDP copy takes the second for a
+    /// retransmission.
     same: bool,
 }
 
@@ -127,7 +129,7 @@ fn stream_end(dest: &Destination) -> Option<SocketAddr> {
     }
 }
 
-/// The far end, as large requests reach it.
+/// The server at `dest` with the transport TCP, which large requests use.
 fn by_tcp(dest: &Destination) -> Server {
     Server { transport: Transport::Tcp, ..Server::at(dest) }
 }
@@ -433,8 +435,9 @@ impl<O: Copy> TransactionLayer<O> {
         let t1 = timers.t1;
         let Some((_, client)) = self.clients.get(index) else { return };
         let reliable = is_reliable(&client.dest);
-        // A peer answers an INVITE at once, but may take its time for other requests. It would carry
-        // them out twice, so they go by UDP only if the connection fails.
+        // A peer answers an INVITE at once, but may take its time for other requests. If their UDP
+        // copy does not look like a retransmission, the peer would carry them out twice, so they
+        // fall back to UDP only if the connection fails.
         let invite = client.method == Method::Invite;
         if client.udp.as_ref().is_some_and(|udp| udp.same || invite) {
             client.timers.start(&mut self.wheel, now, (0, ClientTimer::ByUdp), t1);

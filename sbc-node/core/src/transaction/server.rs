@@ -65,7 +65,7 @@ pub(super) struct Server<O> {
     original: Option<Fingerprint>,
     machine: Machine,
     dest: Destination,
-    /// The second path, for when `dest` fails.
+    /// The destination of responses if sending to `dest` fails.
     fallback: Option<Box<Destination>>,
     source: SocketAddr,
     /// Kept for the 100, until the first response.
@@ -417,7 +417,8 @@ impl<O: Copy> TransactionLayer<O> {
         let (fresh, actions) = InviteServer::start(&self.config.timers);
         let answered = !provisional.is_empty();
         let (state, actions) = match (answered, lost) {
-            // This opens the new connection, and shows before the answer whether the caller takes it.
+            // Resending the provisional response opens the new connection, and shows before the
+            // call is answered whether the caller accepts it.
             (true, true) => {
                 (InviteServer::Proceeding { answered }, &[ist::Action::ResendResponse][..])
             }

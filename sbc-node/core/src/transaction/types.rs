@@ -9,14 +9,14 @@ use crate::net::Flow;
 use crate::net::{Destination, SendError};
 use crate::sip::{Message, Method};
 
-/// Names a client transaction. Invalid once the transaction has ended, and never used again.
+/// The id of a client transaction. Invalid once the transaction has ended, and never used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClientId {
     pub(super) index: u32,
     pub(super) generation: u32,
 }
 
-/// Names a server transaction. Invalid once the transaction has ended, and never used again.
+/// The id of a server transaction. Invalid once the transaction has ended, and never used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ServerId {
     pub(super) index: u32,
@@ -24,7 +24,7 @@ pub struct ServerId {
 }
 
 impl ServerId {
-    /// Names no transaction: of a call that no INVITE has asked for.
+    /// A placeholder that matches no transaction, for requests that the SBC itself originates.
     pub const NONE: ServerId = ServerId { index: u32::MAX, generation: u32::MAX };
 }
 

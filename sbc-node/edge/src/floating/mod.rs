@@ -24,7 +24,7 @@ pub struct Placed {
 /// The maximum delay after an address's lifetime until the kernel removes it:
 /// `ADDRCONF_TIMER_FUZZ`, a quarter of a second, for both families.
 const KERNEL_LATE: Duration = Duration::from_millis(250);
-/// The lowest age of a lease confirmation at the time it is used.
+/// The minimum of [`Lifetime::fresh`]: a lease confirmation already has some age when it is used.
 const FRESH_MIN: Duration = Duration::from_millis(30);
 
 /// The time for which the kernel keeps an address that is not refreshed, and the maximum age of the
@@ -87,10 +87,10 @@ enum Placement {
     Failing,
 }
 
-/// The changes by a refresh.
+/// The changes that a refresh has found.
 #[derive(Debug, Default)]
 pub struct Refreshed {
-    /// Addresses that fail from now on; each is reported once.
+    /// Addresses that have begun to fail; each is reported once.
     pub failed: Vec<FloatingError>,
     /// Addresses that had failed or whose device had changed, and that are there again.
     pub back: Vec<Placed>,

@@ -31,7 +31,7 @@ const NAPTR_MAX: usize = 16;
 const NEGATIVE_TTL: Duration = Duration::from_secs(30);
 /// Longest time that a timeout is remembered, so that not every call waits for a dead server.
 const TIMEOUT_TTL: Duration = Duration::from_secs(3);
-/// Longest time that an answer is remembered if it lacks a server whose name got no answer.
+/// Longest time that a result is cached if it is incomplete, because one of its lookups failed.
 const PARTIAL_TTL: Duration = Duration::from_secs(30);
 /// Longest time for all the questions about one name. The records found until then are used.
 const LOOKUP_MAX: Duration = Duration::from_secs(20);
@@ -130,8 +130,8 @@ struct Service {
 }
 
 impl Search<'_> {
-    /// Looks up the host, or the name that the search list completes it to. A name in use has
-    /// addresses, so that the completion costs few questions.
+    /// Looks up the host, or its completion by the search list. A completed name is chosen only if
+    /// it has an address record, which keeps the number of queries low.
     async fn run(&mut self) -> Vec<Candidate> {
         let Some(host) = absolute(&self.key.host) else { return Vec::new() };
         let (first, completed) = self.servers.completed(&self.key.host);
@@ -163,7 +163,8 @@ impl Search<'_> {
                 Err(error) => {
                     self.note_error(&error);
                     self.ttl = self.ttl.min(PARTIAL_TTL);
-                    // A server that refuses or fails may still know the next domain.
+                    // After an error response, such as REFUSED, the next search domain may still
+                    // resolve.
                     if !matches!(error, NetError::Dns(_)) {
                         return None;
                     }
@@ -211,8 +212,9 @@ impl Search<'_> {
         }
         found.sort_by_key(|(order, preference, ..)| (*order, *preference));
         found.truncate(NAPTR_MAX);
-        // "once a match is found the client MUST NOT consider records with a different Order"
-        // (RFC 2915) is about rules; RFC 3263 §4.1 falls back through all services we support.
+        // RFC 2915 says "once a match is found the client MUST NOT consider records with a
+        // different Order", but that is about rewrite rules. RFC 3263 §4.1 falls back through all
+        // services that we support.
         (0..)
             .zip(found)
             .map(|(rank, (_, _, transport, name))| Service { rank, transport, name })
@@ -250,7 +252,7 @@ impl Search<'_> {
             let before = std::mem::take(&mut self.timed_out);
             let addresses = self.addresses(&srv.target, service.transport).await;
             if self.timed_out {
-                // The server may be there again soon.
+                // The lookup of this SRV target may succeed soon, so cache the result only briefly.
                 self.ttl = self.ttl.min(PARTIAL_TTL);
             }
             self.timed_out |= before;
@@ -314,7 +316,7 @@ impl Search<'_> {
         }
     }
 
-    /// Asks the servers for as long as there is time.
+    /// Queries the name servers, unless the time for this lookup has run out.
     async fn ask<T, F>(&self, question: impl Fn(TokioResolver) -> F) -> Result<T, NetError>
     where
         F: Future<Output = Result<T, NetError>>,

@@ -58,7 +58,8 @@ impl Plan {
     }
 }
 
-/// RFC 2782: the first whose running sum reaches a number drawn between 0 and the sum.
+/// Weighted selection (RFC 2782): the first member whose running sum of weights reaches a random
+/// number between 0 and the total.
 fn pick(members: &[&Candidate], rng: &mut impl Rng) -> usize {
     let total: u32 = members.iter().map(|c| u32::from(c.weight)).sum();
     let drawn = rng.random_range(0..=total);

@@ -127,7 +127,7 @@ impl Servers {
             let own = builder.options_mut();
             own.edns0 = options.edns0;
             own.timeout = settings.timeout;
-            // `ask` repeats questions.
+            // No retries inside hickory: `ask` repeats the queries.
             own.attempts = 0;
             own.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
             own.try_tcp_on_error = true;
@@ -149,8 +149,8 @@ impl Servers {
         })
     }
 
-    /// The names that the search list makes of a host. The flag says whether they come before the
-    /// host itself.
+    /// The host completed with each domain of the search list. The flag says whether these names
+    /// are tried before the host itself.
     pub(super) fn completed(&self, host: &str) -> (bool, Vec<Name>) {
         let Ok(name) = Name::from_ascii(host) else { return (false, Vec::new()) };
         let complete = |domain: &Name| {
@@ -176,7 +176,7 @@ impl Servers {
             let mut silent: Vec<&Server> = Vec::new();
             for server in self.order() {
                 match question(server.client.clone()).await {
-                    // Such as SERVFAIL or REFUSED.
+                    // An error response, such as SERVFAIL or REFUSED: try the next server.
                     Err(error @ NetError::Dns(DnsError::ResponseCode(_))) => last = error,
                     answer @ (Ok(_) | Err(NetError::Dns(_))) => {
                         let until_ms = self.now_ms() + millis(SILENT_FOR);

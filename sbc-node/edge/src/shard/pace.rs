@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use super::Settings;
 
-/// The number of messages worth a wake-up: nearly what one `recvmmsg` takes. With a higher number,
-/// the shard would wait longer and longer for peers that send no more until they get their answers.
+/// The batch size that is worth a wake-up: nearly all that one `recvmmsg` reads. With a higher
+/// number, the shard would wait longer and longer for peers that send no more until they get their
+/// responses.
 const FULL: u64 = 56;
 
 /// Decides how long a shard sleeps before it reads its sockets again.
@@ -80,7 +81,7 @@ mod tests {
         assert_eq!(pace.pause(now), None);
         load(&mut pace, &mut now, MS / 2, 1, 200);
         assert_eq!(pace.pause(now), Some(4 * MS));
-        // Gathered messages have the same average distance.
+        // Gathering does not change the average time between messages.
         load(&mut pace, &mut now, 4 * MS, 8, 200);
         assert_eq!(pace.pause(now), Some(4 * MS));
         // A wake-up by a timer brings no messages.

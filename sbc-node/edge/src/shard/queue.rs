@@ -36,7 +36,7 @@ pub enum Parcel {
     /// A connection that brought messages to this shard has closed. This comes after those
     /// messages, as they may be the peer's last ones.
     Closed(Flow),
-    /// A phone is registered on a connection of this shard until then.
+    /// Keeps a connection of this shard open until `until`, because a phone is registered on it.
     KeepOpen { conn: ConnId, until: Instant },
     /// An ICMP error that matches no datagram of the shard that received it.
     Unreached(Unreached),

@@ -114,8 +114,8 @@ pub trait NodeHandle: Send {
 pub enum Forwarding {
     /// The message was forwarded. It may be lost, like a datagram.
     Forwarded,
-    /// The message is handled here, after the input that comes with it: it adopts the call or
-    /// subscription of the message.
+    /// The message is handled here. The input, if any, is handled first and adopts the message's
+    /// call or subscription.
     Local(Option<Box<Input>>),
 }
 
@@ -251,8 +251,8 @@ impl<M: Machine> Shard<M> {
         }
     }
 
-    /// Measures how long messages wait. Unread items arrived after the sockets were last found
-    /// empty, so they have not waited longer than since then.
+    /// Measures the queue delay. Unread items arrived after the sockets were last found empty, so
+    /// the time since then is an upper bound.
     fn measure_delay(&mut self, now: Instant) {
         let since = if std::mem::take(&mut self.left_over) {
             *self.waiting_since.get_or_insert(now)

@@ -213,7 +213,7 @@ impl<M: Machine> Shard<M> {
     ) {
         let sent = match flow.conn {
             Some(conn) => self.tcp.send(conn, data, token, from),
-            // For another node, from this node's address.
+            // A datagram that another node sends from an address of this node.
             None => self.send_udp(flow.local, flow.remote, data, token),
         };
         if let Err(error) = sent {
@@ -238,7 +238,7 @@ impl<M: Machine> Shard<M> {
         let Some(handle) = self.shards.get(owner) else { return };
         match handle.parcel(Parcel::KeepOpen { conn, until }) {
             Ok(()) => self.to_wake |= 1 << owner,
-            // The next refresh says it again.
+            // The phone's next refresh repeats the request.
             Err(_) => self.stats.handover_full.add(1),
         }
     }

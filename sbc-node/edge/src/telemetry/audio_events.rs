@@ -11,7 +11,8 @@ use super::events::EventHub;
 
 /// The MOS of a trunk is averaged over this time.
 const WINDOW_MS: u64 = 60_000;
-/// Reloads may bring ever new names of trunks; beyond this number the silent ones are forgotten.
+/// Reloads may keep adding trunk names. From this number on, trunks without a recent MOS are
+/// dropped.
 const TRUNKS_MAX: usize = 10_000;
 
 impl EventHub {
@@ -52,7 +53,7 @@ impl EventHub {
     }
 }
 
-/// The mean MOS of a minute in which it has crossed the limit.
+/// The mean MOS of a trunk in a minute in which that mean has crossed the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QualityTurn {
     pub mean: Mos,
@@ -80,7 +81,7 @@ impl TrunkMos {
             trunks.retain(|_, window| window.last_ms + WINDOW_MS > now_ms);
         }
         let window = trunks.entry(trunk).or_default();
-        // One bad interval after a quiet hour is not a bad minute.
+        // Start a new window after a pause, so that one bad value is not taken for a minute's mean.
         if window.count == 0 || now_ms.saturating_sub(window.last_ms) > WINDOW_MS {
             *window = Window { began_ms: now_ms, is_low: window.is_low, ..Window::default() };
         }

@@ -28,7 +28,7 @@ const KEPT_FOR: Duration = Duration::from_secs(120);
 /// An event of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LiveEvent {
-    /// Names the event, so that a watcher can go on after it.
+    /// The id of the event, by which a watcher can resume after it.
     pub id: String,
     pub at_ms: u64,
     /// A stable word: `call.ended`.
@@ -149,7 +149,7 @@ impl EventHub {
             hub: self.clone(),
         };
         drop(recent);
-        // A watcher too many is dropped here, which corrects the count.
+        // A watcher over the limit is dropped here, and its `Drop` corrects the count.
         (count < WATCHERS_MAX).then_some(watcher)
     }
 
@@ -235,7 +235,7 @@ impl EventHub {
         });
     }
 
-    /// Reports a call as answered with the record that its answer waits for.
+    /// Reports a call as answered when the record is written whose commit its 2xx waits for.
     pub fn stored(&self, record: &Record, is_waited_for: bool) {
         match record {
             Record::Call(call) if is_waited_for && call.early.is_none() => self.committed(call),
@@ -373,7 +373,7 @@ mod tests {
         hub.publish("x", || ("3".to_owned(), vec![]));
         assert_eq!(number(watcher.next().await), "2");
         assert_eq!(number(watcher.next().await), "3");
-        // Another node does not know the event, nor does this one after too many others.
+        // A watcher cannot resume on another node, or here after too many later events.
         assert!(!EventHub::default().watch(&first.id).expect("a free place for a watcher").resumed);
         for _ in 0..KEPT_MAX {
             hub.publish("x", || (String::new(), vec![]));

@@ -142,7 +142,7 @@ pub fn encode(
     out.chunk(0x000a, &since.subsec_micros().to_be_bytes());
     out.chunk(0x000b, &[SIP]);
     out.chunk(0x000c, &capture_id.to_be_bytes());
-    // Some collectors read only two bytes of 0x000c.
+    // Some collectors read only two bytes of chunk 0x000c, so the capture id is sent twice.
     out.chunk(0x003e, &capture_id.to_be_bytes());
     if let Some(key) = key {
         out.chunk(0x000e, key.as_bytes());
@@ -338,7 +338,7 @@ mod tests {
             payload: "BYE".to_owned(),
         };
         assert_eq!(collect(&packet), Ok(collected));
-        // It then takes the Call-ID of the message.
+        // Without a correlation id, the collector uses the Call-ID of the message.
         let received = encode(at, &message(Direction::Received), "", 1, None, "n").expect("fits");
         let received = collect(&received).expect("readable");
         assert_eq!((received.family, received.protocol, &*received.correlation), (2, 17, ""));

@@ -5,7 +5,7 @@ use hashbrown::HashMap;
 use sbc_core::call_id::CallId;
 use sbc_core::media::Side;
 
-/// Number of calls after which the oldest ones are forgotten. Twice as many are known at most.
+/// The number of calls in one generation of the table. Two generations are kept.
 const CALLS: usize = 32_768;
 
 /// The last Call-ID seen on each leg.
@@ -24,7 +24,8 @@ pub(super) struct Legs {
 
 impl Legs {
     /// Notes the Call-ID of a message. Returns that of the other leg, or its own while the other
-    /// leg does not exist. If leg B has forks, the latest counts: each of them names leg A.
+    /// leg does not exist. If leg B has forks, leg A gets the Call-ID of the latest, and each fork
+    /// gets that of leg A.
     pub(super) fn other(&mut self, call: CallId, side: Side, own: &str) -> &str {
         if !self.recent.contains_key(&call) {
             if self.recent.len() >= CALLS {

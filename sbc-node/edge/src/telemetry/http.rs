@@ -21,7 +21,7 @@ use super::exposition::Format;
 /// Longest head of a request; hyper takes no smaller limit.
 const HEAD_BYTES_MAX: usize = 8_192;
 const HEADERS_MAX: usize = 64;
-/// For a whole connection, which has one request.
+/// The time limit of a whole connection, which carries one request.
 const TIME_MAX: Duration = Duration::from_secs(5);
 const CONNECTIONS_MAX: usize = 32;
 
@@ -177,7 +177,7 @@ mod tests {
         assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
     }
 
-    /// Silent clients cannot keep Prometheus out for longer than their time.
+    /// Idle clients block Prometheus only until their connections time out.
     #[tokio::test]
     async fn silent_clients_make_room_again() {
         let address = server().await;

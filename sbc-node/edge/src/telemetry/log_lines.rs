@@ -47,7 +47,7 @@ fn prefixed(out: &mut dyn fmt::Write, prefix: &str, text: &str) -> fmt::Result {
 pub struct Lines {
     journal: bool,
     plain: Format<Full>,
-    /// With the module, by which the level can be changed.
+    /// The format that also shows the module, whose name a level filter can use.
     detailed: Format<Full>,
 }
 

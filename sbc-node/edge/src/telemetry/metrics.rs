@@ -134,7 +134,7 @@ struct Encrypted {
     encryption: &'static str,
 }
 
-/// The trunk that has sent some audio.
+/// The label of a MOS: the trunk that sent the audio.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct AudioFrom {
     trunk: String,

@@ -11,7 +11,7 @@ use sbc_files::time::unix_ms;
 /// Number of refusals that are kept.
 const KEPT_MAX: usize = 500;
 
-/// A refusal and its time. The same one again replaces it.
+/// A refusal and its time. A repetition of the same refusal replaces it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub at_ms: u64,
@@ -36,7 +36,7 @@ impl Refusals {
         kept.push_back(Refusal { at_ms: unix_ms(), request: request.clone() });
     }
 
-    /// Those whose user or source contains `filter`, newest first.
+    /// The refusals whose user or source contains `filter`, newest first.
     pub fn list(&self, filter: &str) -> Vec<Refusal> {
         let filter = Filter::new(filter);
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);

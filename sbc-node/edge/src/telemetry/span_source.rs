@@ -140,7 +140,8 @@ fn nanos(at: SystemTime) -> i64 {
 /// The trace of a call, the same on every node. The left half is the call's id. The right half
 /// looks random, because collectors sample by these bits (W3C Trace Context, level 2).
 pub(super) fn trace_id(call: u64) -> TraceId {
-    // The finalizer of SplitMix64. Ids of sampled calls themselves are all below a limit.
+    // Mix with the finalizer of SplitMix64: the ids of sampled calls are not uniform, because all
+    // are below a limit.
     let mut mixed = call.wrapping_add(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -58,8 +58,8 @@ const SPANS_MAX: usize = 256;
 const BATCH: usize = 512;
 /// The time for which answers to a BYE are awaited after the call's end.
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
-/// A full table drops calls without a message for this long: their end was lost, or another node
-/// has seen it.
+/// When the table is full, calls without a message for this long are dropped: their end was lost,
+/// or happened on another node.
 const SILENT_MAX: Duration = Duration::from_secs(6 * 3_600);
 const EXPORT_WITHIN: Duration = Duration::from_secs(5);
 const EXPORT_EVERY: Duration = Duration::from_millis(200);
@@ -254,7 +254,7 @@ impl Live {
                 source.end(span, at);
             }
         }
-        // A retransmission does not begin it again.
+        // A retransmission does not start a second span.
         if self.open.contains_key(&txn) {
             return;
         }

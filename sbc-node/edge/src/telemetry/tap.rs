@@ -73,7 +73,7 @@ pub struct HistoryFeed {
 pub struct Share(u64);
 
 impl Share {
-    /// `part` from 0 to 1.
+    /// The share for a fraction `part` from 0 to 1.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -84,7 +84,7 @@ impl Share {
         if part >= 1.0 { Share(u64::MAX) } else { Share((part.max(0.0) * u64::MAX as f64) as u64) }
     }
 
-    /// Ids below it are in; 0 for none.
+    /// The share holds the calls whose id is below this number; 0 holds none.
     pub fn below(self) -> u64 {
         self.0
     }
@@ -130,7 +130,7 @@ pub struct Tap {
     sender: mpsc::Sender<Tapped>,
     /// The calls for HEP or traces.
     share: Share,
-    /// The part of it that has traces.
+    /// The part of `share` that is traced.
     traced: Share,
     history: Option<HistoryFeed>,
     pub stats: Arc<TapStats>,

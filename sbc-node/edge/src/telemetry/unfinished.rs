@@ -198,7 +198,7 @@ fn unfinished_records(file: File, records: &Path) -> io::Result<Vec<u8>> {
     let recorded = recent_records(records)?;
     let mut lines = Vec::new();
     for (id, answered_ms, record) in up {
-        // The last line may be half a line, and its call was not answered yet.
+        // A crash may have cut off the last line. Its call is treated as not answered.
         let Ok(mut record) = serde_json::from_str::<serde_json::Value>(&record) else { continue };
         if recorded.contains(&id) {
             continue;

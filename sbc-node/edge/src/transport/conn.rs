@@ -116,7 +116,7 @@ pub(super) struct Conn {
     pub(super) last_received: Instant,
     /// The time since which a message or a handshake has been incomplete.
     pub(super) incomplete_since: Option<Instant>,
-    /// Unfinished bytes that the node's total counts for this connection.
+    /// This connection's part of the node's total of unfinished bytes.
     pub(super) held: usize,
     /// Whether the peer has sent a complete message.
     pub(super) sent_message: bool,
@@ -552,7 +552,8 @@ pub(super) fn alias(
         .then_some(SocketAddr::new(flow.remote.ip(), port))
 }
 
-/// Adds to the users of a connection that has closed but whose event has not yet been read.
+/// Adds a shard's bit to `users` in the `Closed` event of a connection, if that event is still
+/// queued.
 pub(super) fn used_at_close(events: &mut VecDeque<TcpEvent>, id: ConnId, bit: u64) {
     let closed = events.iter_mut().find_map(|event| match event {
         TcpEvent::Closed { flow, users } if flow.conn == Some(id) => Some(users),

@@ -11,8 +11,8 @@ use media_sockets::{Messages, Unreached};
 pub const BATCH: usize = 64;
 /// Largest UDP payload.
 const DATAGRAM_BYTES: usize = 65_536;
-/// The distance between buffers. With a power of two, the beginnings of all buffers, which is what
-/// messages fill, would share a few sets of every cache.
+/// The distance between buffers. Messages fill only the start of a buffer. With a power of two, all
+/// these starts would map to the same few sets of the CPU caches.
 const STRIDE_BYTES: usize = DATAGRAM_BYTES + 2_112;
 
 /// Reusable buffers for received datagrams.
@@ -35,7 +35,7 @@ impl Default for RecvBatch {
     fn default() -> Self {
         RecvBatch {
             data: vec![0; STRIDE_BYTES * BATCH].into_boxed_slice(),
-            // One report of the kernel's drops is enough.
+            // Only the first datagram of a batch needs the kernel's drop counter.
             messages: Messages::new(BATCH, 1),
         }
     }

@@ -53,21 +53,22 @@ impl std::fmt::Debug for Lists {
 /// Modification time and size of each file.
 type Versions = Vec<Option<(SystemTime, u64)>>;
 
-/// Issuer and serial number of a revoked certificate, as it has them.
+/// Issuer and serial number of a revoked certificate, as the raw bytes in the certificate.
 type Revoked = (Box<[u8]>, Box<[u8]>);
 
 /// The content of the files.
 #[derive(Default)]
 struct Read {
     versions: Versions,
-    /// The newest first, because the first list of an issuer counts.
+    /// The CRLs that webpki reads. The newest is first, because only the first CRL of an issuer is
+    /// used.
     direct: Vec<CertRevocationList<'static>>,
     /// Issuer and serial number of each certificate on a list that webpki does not read: an indirect one,
     /// or one without extensions, as `openssl ca` writes it by default.
     others: HashSet<Revoked>,
     has_others: bool,
     has_indirect: bool,
-    /// Issuer and end of each list, in Unix seconds; the newest first.
+    /// Issuer and expiry of each CRL, in Unix seconds; the newest first.
     ends: Vec<(String, i64)>,
 }
 
@@ -185,14 +186,14 @@ impl Lists {
 }
 
 impl Read {
-    /// The issuers whose newest list has ended.
+    /// The issuers whose newest CRL has expired.
     fn expired(&self, now_s: i64) -> impl Iterator<Item = &str> {
         let mut seen = HashSet::new();
         let newest = self.ends.iter().filter(move |&entry| seen.insert(entry.0.as_str()));
         newest.filter(move |(_, end)| *end < now_s).map(|(issuer, _)| issuer.as_str())
     }
 
-    /// Whether one of the other lists has a certificate.
+    /// Whether a certificate is revoked by one of the CRLs that webpki does not read.
     fn names(&self, certificate: &CertificateDer<'_>) -> bool {
         X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| {
             let key = (parsed.issuer().as_raw().into(), parsed.raw_serial().into());
@@ -200,7 +201,7 @@ impl Read {
         })
     }
 
-    /// Whether there is a list for a certificate that is up to date. Roots need none.
+    /// Whether an unexpired CRL covers a certificate. Roots need none.
     fn covers(&self, certificate: &CertificateDer<'_>, now_s: i64) -> bool {
         X509Certificate::from_der(certificate).is_ok_and(|(_, parsed)| {
             let issuer = parsed.issuer().to_string();

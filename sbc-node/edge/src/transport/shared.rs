@@ -10,14 +10,14 @@ use sbc_core::net::{ConnId, Flow, InterfaceId, Target, Transport};
 
 use super::identity::Identities;
 
-/// The server at the far end: the address to which its requests go.
+/// The server at the far end, by the address to which we send requests for it.
 type Key = (InterfaceId, Transport, SocketAddr);
 
 /// The domains that may be reached by a connection (RFC 5922 §7).
 pub(super) enum Domains {
-    /// The domain for which it was opened; `None` for the address.
+    /// The domain for which the connection was opened; `None` if it was opened for an IP address.
     Opened(Option<Box<str>>),
-    /// Those in the certificate that the peer has shown.
+    /// The domains in the peer's certificate.
     Certified(Box<Identities>),
 }
 

@@ -73,7 +73,7 @@ impl StapledCertificate {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).problem.clone()
     }
 
-    /// Follows a renewed certificate and a changed file, and drops a response that has expired:
+    /// Picks up a renewed certificate and a changed file. Drops an expired OCSP response, because
     /// clients refuse it.
     pub(super) fn refresh(&self, now: SystemTime) {
         let version = std::fs::metadata(&self.file)
@@ -102,7 +102,8 @@ impl StapledCertificate {
     }
 }
 
-/// A response that says that a certificate is good, and its end.
+/// Reads an OCSP response, which must have the status `good` for this certificate. Returns it with
+/// its expiry.
 fn read(file: &Path, key: &CertifiedKey, now: SystemTime) -> anyhow::Result<(Vec<u8>, SystemTime)> {
     let content = std::fs::read(file)?;
     let unread = |error| anyhow::anyhow!("not an OCSP response in DER: {error}");
@@ -114,7 +115,7 @@ fn read(file: &Path, key: &CertifiedKey, now: SystemTime) -> anyhow::Result<(Vec
     let response = BasicOcspResponse::from_der(response.as_bytes()).map_err(unread)?;
     let own = key.cert.first().context("no certificate")?;
     let (_, own) = X509Certificate::from_der(own)?;
-    // Numbers may begin with a zero, so that they are not negative.
+    // DER may prefix a serial number with a zero byte to keep it positive.
     let bare = |serial: &[u8]| serial.iter().copied().skip_while(|b| *b == 0).collect::<Vec<u8>>();
     let mut all = response.tbs_response_data.responses.iter();
     let one = all.find(|one| bare(one.cert_id.serial_number.as_bytes()) == bare(own.raw_serial()));
@@ -124,7 +125,7 @@ fn read(file: &Path, key: &CertifiedKey, now: SystemTime) -> anyhow::Result<(Vec
         CertStatus::Revoked(_) => bail!("the certificate is revoked"),
         CertStatus::Unknown(_) => bail!("the authority does not know the certificate"),
     }
-    // Without an end, newer information is available at any time (RFC 6960 §2.4).
+    // Without `nextUpdate`, newer information is available at any time (RFC 6960 §2.4).
     const DAY: Duration = Duration::from_secs(86_400);
     let begin = UNIX_EPOCH + one.this_update.0.to_unix_duration();
     let end = one.next_update.map_or(begin + DAY, |end| UNIX_EPOCH + end.0.to_unix_duration());
@@ -164,7 +165,7 @@ mod tests {
         assert!(stapled.presented().key.ocsp.is_none());
         let now = SystemTime::now();
         assert_eq!(state(Some("good.der"), now), (true, String::new()));
-        // 2120 is the end of the sample.
+        // The sample response expires in 2120.
         let (shown, problem) = state(Some("good.der"), now + Duration::from_secs(100 * 31_557_600));
         assert!(!shown && problem.contains("expired"), "{problem}");
         for (sample, why) in [("revoked.der", "is revoked"), ("other.der", "another certificate")] {

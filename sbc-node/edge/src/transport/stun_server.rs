@@ -215,7 +215,7 @@ mod tests {
         let answer = server.answer(now, &request, from).unwrap();
         assert_eq!(answer[..2], [1, 1]);
         assert_eq!(answer[26..28], (40_000_u16 ^ 0x2112).to_be_bytes());
-        // PRIORITY must be understood, and is not.
+        // PRIORITY is comprehension-required, and this server does not know it.
         let odd = [&[0, 1, 0, 8][..], &request[4..20], &[0, 0x24, 0, 4, 1, 2, 3, 4]].concat();
         assert_eq!(server.answer(now, &odd, from).unwrap()[..2], [1, 0x11]);
         for bad in [&request[..27], b"OPTIONS sip:x SIP/2.0\r\n\r\n", &answer, b""] {

@@ -154,11 +154,12 @@ impl Tcp {
         until: Instant,
     ) {
         let id = self.find(interface, &target, domain).and_then(|flow| flow.conn);
-        // A connection that the peer has opened to another shard is the peer's to keep.
+        // If the peer has opened the connection to another shard, the peer keeps it open.
         let Some(conn) = id.and_then(|id| self.conns.get_mut(&id)) else { return };
         conn.needed_until = Some(until);
         if !std::mem::replace(&mut conn.shared, true) {
-            // Not every server answers pings, but its kernel acknowledges them.
+            // Not every server answers pings, but TCP acknowledges them, so a timeout finds a dead
+            // peer.
             if let Err(error) = conn.socket.set_tcp_user_timeout(Some(PING_EVERY)) {
                 tracing::debug!(%error, "no timeout for a connection");
             }
@@ -466,7 +467,8 @@ impl Tcp {
                 self.by_remote.remove(id, &Flow { remote: balancer, ..flow });
                 self.uncount(balancer.ip());
                 if !self.count(source.ip()) {
-                    // It was not counted, so closing it must not change the count.
+                    // The client was not counted, so closing its connection must not change the
+                    // count.
                     if let Some(conn) = self.conns.get_mut(&id) {
                         conn.accepted = false;
                     }
@@ -485,7 +487,8 @@ impl Tcp {
                         return false;
                     }
                 }
-                // Otherwise `Speaks` follows, with the right transport.
+                // An undecided connection is indexed at `ConnEvent::Protocol`, with the right
+                // transport.
                 if self.conns.get(&id).is_some_and(|conn| !conn.is_undecided()) {
                     self.by_remote.insert(id, &Flow { remote: source, ..flow }, Opener::Peer);
                 }

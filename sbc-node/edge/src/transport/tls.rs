@@ -117,7 +117,8 @@ pub struct Profile {
     servers: Vec<(ServerRule, Arc<ClientConfig>)>,
     names: Vec<(IpAddr, Box<str>)>,
     demands: Vec<Demand>,
-    /// The verifier of clients, if only the sources of `demands` may show a server's certificate.
+    /// The verifier of clients, if only the sources of `demands` may show a certificate with only
+    /// the usage `serverAuth`.
     client_usage: Option<Arc<ClientVerifier>>,
     listener: Arc<BySni>,
     /// The certificates of the interface and of its trunks, by their files.
@@ -178,8 +179,8 @@ impl Profile {
         self.certificates.values()
     }
 
-    /// Follows the OCSP responses. Call this after each refresh of the certificates: the listener
-    /// presents a renewed one from then on.
+    /// Reloads the stapled OCSP responses. Call this after each refresh of the certificates: only
+    /// then does the listener present a renewed certificate.
     pub fn refresh_staples(&self, now: SystemTime) {
         self.listener.0.iter().for_each(|stapled| stapled.refresh(now));
     }
@@ -199,7 +200,7 @@ impl Profile {
             .unwrap_or(ServerName::IpAddress(ip.into()))
     }
 
-    /// The client's side towards a server that was found by this domain at this address.
+    /// The TLS client configuration for a server that was resolved from `domain` to `ip`.
     pub(super) fn client(&self, domain: Option<&str>, ip: IpAddr) -> Arc<ClientConfig> {
         let named = |(rule, _): &&(ServerRule, _)| {
             let domain = domain.unwrap_or_default().trim_end_matches('.');
@@ -222,7 +223,8 @@ impl Profile {
         for demand in &self.demands {
             let has_name = || demand.domains.iter().any(|name| identities.host(name));
             if !demand.sources.iter().any(|net| net.contains(source)) {
-                // Only the core knows resolved addresses, so the name alone shows the trunk here.
+                // Only the core knows resolved addresses, so here the name in the certificate alone
+                // identifies the trunk.
                 is_named |= demand.has_resolved_sources && has_name();
                 continue;
             }
@@ -232,7 +234,8 @@ impl Profile {
             }
             is_named = true;
         }
-        // Without a name to prove, any web server of a private authority would get in.
+        // Without a required name, any web server's certificate from a private CA would be
+        // accepted.
         if !is_named && self.client_usage.as_ref().is_some_and(|usage| usage.is_server_only(chain))
         {
             return Err(ClientRefusal::ServerOnly);

@@ -68,7 +68,8 @@ pub(super) struct ClientVerifier {
 }
 
 impl ClientVerifier {
-    /// Whether a chain that has passed the handshake did so only as that of a server.
+    /// Whether a chain passed the handshake only by its usage `serverAuth`, and is not valid for
+    /// `clientAuth`.
     pub(super) fn is_server_only(&self, chain: &[CertificateDer<'_>]) -> bool {
         let Some((end_entity, intermediates)) = chain.split_first() else { return false };
         self.server_certificates

@@ -164,9 +164,8 @@ impl UdpListener {
     /// Sends the queued datagrams until the socket is full. Failures are added to `failed`.
     pub fn flush(&mut self, batch: &mut Messages, failed: &mut Vec<Failure>) -> Flushed {
         let mut done = Flushed::default();
-        // A send also fails because of a pending ICMP error from another
-        // destination, once for each. The datagram has not been tried then, so try
-        // again, several times if errors pour in.
+        // Each pending ICMP error, even from another destination, fails one send without trying the
+        // datagram. So retry, several times if many errors arrive.
         let mut refusals = 0;
         self.blocked = false;
         while !self.queue.is_empty() {

@@ -85,7 +85,7 @@ fn without_its_addresses_both_sides_are_reinvited() {
     let version = |s: &crate::sdp::Sdp<'_>| s.origin().unwrap().version.parse::<u64>().unwrap();
     assert_eq!(old.origin().unwrap().session_id, new.origin().unwrap().session_id);
     assert!(version(&new) > version(&old));
-    // A answers. B has an offer of its own open, and gets ours again later.
+    // A answers. B has an open offer of its own (491), and gets our re-INVITE again later.
     w.answer(Who::A, &to_a, 200, "", &sdp(SDP_A));
     w.expect(Who::A, "ACK");
     w.answer(Who::B, &to_b, 491, "", "");
@@ -156,8 +156,8 @@ fn only_the_leg_whose_address_stayed_behind_is_reinvited() {
     }
 }
 
-/// Many calls arrive with their addresses at once. The re-INVITEs to their other peers are limited
-/// to the configured rate.
+/// Many calls are adopted at once, together with their floating addresses. The re-INVITEs to their
+/// other peers are limited to the configured rate.
 #[test]
 fn re_invites_of_many_calls_that_came_at_once_are_spread() {
     let (mut record, _) = lost_call();
@@ -276,7 +276,7 @@ fn what_is_sent_after_a_takeover_goes_on_where_the_other_node_stopped() {
         "",
         &format!("Session-Expires: 600;refresher=uac\n{}", sdp(SDP_B)),
     );
-    // The answer names another target.
+    // The Contact of the 2xx has refreshed the target.
     w.expect(Who::B, "ACK sip:peer@192.0.2.1:5060 SIP/2.0");
 
     // The caller ends the hold: a new SDP, of a later version of the same session.

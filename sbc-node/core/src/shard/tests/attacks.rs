@@ -118,7 +118,7 @@ fn control_characters_inject_nothing() {
 }
 
 /// Checks that no line begins with the injected text, and that line ends are the only control
-/// characters. This is for messages that cross: a refusal only repeats its sender's own words.
+/// characters. Use it for relayed messages: a refusal only echoes the sender's own headers.
 fn unharmed(sent: &str, what: &str) {
     let lines = sent.split(['\n', '\r', '\0', '\u{b}']);
     let injected = lines.into_iter().any(|l| l.trim_start().starts_with("Injected"));

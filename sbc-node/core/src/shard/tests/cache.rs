@@ -460,7 +460,7 @@ fn a_core_that_restarts_between_two_probes_gets_its_contacts_again() {
     assert!(resolve(&mut w).is_empty());
 }
 
-/// The probes see that something happened, but the peer never goes down.
+/// A probe fails, but the peer is never marked as down.
 #[test]
 fn a_core_that_missed_a_probe_is_asked_at_the_next_refresh() {
     let mut w = cached(UpstreamMode::Contact);
@@ -601,7 +601,7 @@ fn a_core_that_denies_a_user_is_asked_what_it_has_and_gets_what_it_lacks() {
             assert_eq!(contact_of(&again), contact_of(&first));
             grant(&mut w, &again, 3600);
         }
-        // Another failed call does not cause a second question.
+        // Another failed call does not cause a second query.
         of_bob(&mut w, method, "c2", 1, "");
         let asked = w.expect(Who::A, method);
         w.answer(Who::A, &asked, status, "core", "");
@@ -694,7 +694,7 @@ fn a_challenged_question_leaves_the_registration_and_sends_the_next_refresh_to_t
     resolve(&mut w);
     let query = w.expect(Who::A, "REGISTER");
     w.answer(Who::A, &query, 401, "core", CHALLENGE);
-    // The core is down when the phone refreshes, and does not lose the phone by that.
+    // The core is down when the phone refreshes. The phone stays registered.
     register(&mut w, Who::B, 2, CONTACT);
     for _ in 0..2 {
         resolve(&mut w);
@@ -702,7 +702,7 @@ fn a_challenged_question_leaves_the_registration_and_sends_the_next_refresh_to_t
         w.answer(Who::A, &asked, 503, "core", "");
     }
     w.expect(Who::B, "200");
-    // It is asked again until it has answered.
+    // Each refresh goes to the core until it has accepted one.
     register(&mut w, Who::B, 3, CONTACT);
     resolve(&mut w);
     let asked = w.expect(Who::A, "REGISTER");

@@ -191,7 +191,7 @@ fn a_pbx_may_forward_calls_with_the_number_of_their_caller() {
     for (more, own) in [
         (&*asserted, "+4930123"),
         (&*diverted, "+4930123"),
-        // Not the user's own.
+        // A number that does not belong to the user.
         (foreign, "bob"),
         ("", "bob"),
     ] {
@@ -212,7 +212,7 @@ fn a_pbx_may_forward_calls_with_the_number_of_their_caller() {
             assert!(invite.header(HeaderName::From).unwrap().starts_with("<sip:+4940111@"));
             let shown: Vec<&str> = invite.lines(HeaderName::PAssertedIdentity).collect();
             assert_eq!(shown, [format!("<sip:{own}@10.0.0.9>")], "{more}");
-            // Carol may not unless all may.
+            // Carol may show a foreign number only if the whole trunk may.
             let refused = calls(&mut w, 2, "carol", caller, "").and_then(|answer| answer.status());
             assert_eq!(refused, by_user.then_some(403));
         }
@@ -232,7 +232,7 @@ fn a_pbx_has_a_block_of_numbers() {
     *policy = Arc::new(crate::registrar::RegistrarPolicy { auth: None, ..(**policy).clone() });
     for (called, uri) in [
         ("+493055512", "sip:+493055512@192.0.2.1:5060;line=7"),
-        // Neither in the block nor without a line of its own.
+        // A number outside the block: the Request-URI is the registered contact.
         ("+4930123", "sip:bob@192.0.2.1:5060;line=7"),
     ] {
         let mut w = Settings { registrar: settings.registrar.clone(), ..phones(false) }.begin();

@@ -20,7 +20,7 @@ fn screened() -> World {
     screened_settings().begin()
 }
 
-/// The question about A's call, which waits.
+/// The query to outside services for which A's call waits.
 fn asked(w: &mut World) -> (crate::contract::ResolveId, Question) {
     let asked = w.questions.pop_front().unwrap_or_else(|| panic!("nobody was asked\n{}", w.ladder));
     w.nothing(Who::B);
@@ -72,7 +72,7 @@ fn the_result_of_a_signature_reaches_whichever_header_the_target_reads() {
         settings.one.headers.pass = vec!["P-Attestation*".into()];
         let mut w = settings.begin();
         let invite = invite_text(&mut w, &format!("{headers}{}", sdp(SDP_A)));
-        // The caller's own words do not count.
+        // A `verstat` from the caller itself is ignored.
         w.says(Who::A, &invite.replace("+4989555@", "+4989555;cpc=ordinary;verstat=Mine@"));
         let (id, _) = asked(&mut w);
         let identity = Verified {
@@ -220,7 +220,7 @@ fn targets_ring_together_and_the_first_to_answer_has_the_call() {
     let second = w.expect(Who::C, "INVITE sip:+2@");
     w.answer(Who::B, &first, 180, "b", "");
     w.answer(Who::C, &second, 180, "c", "");
-    // One that is busy does not end the ringing of the other.
+    // A busy target does not stop the other one from ringing.
     w.answer(Who::B, &first, 486, "b", "");
     w.expect(Who::B, "ACK");
     w.nothing(Who::B);

@@ -37,7 +37,7 @@ fn a_held_call_is_silent_until_it_is_resumed() {
             w.answer(who, &again, 200, "", &sdp(&format!("{answer}\n{direction}\n")));
             w.expect(who, "ACK");
         }
-        // Nobody hears anything on hold, and that does not end the call.
+        // A call on hold has no media, so a media timeout does not end it.
         if control == Control::Hold {
             w.input(Input::MediaTimeout { session: MediaId(id.0) });
             assert_eq!(w.core.stats().media_timeouts, 0);

@@ -327,7 +327,7 @@ fn rfc3204_isup_crosses_in_both_directions() {
         SDP_A.len()
     );
     assert!(text(&invite).contains(&crossed), "{}", text(&invite));
-    // Here it is the whole body.
+    // Here ISUP is the whole body.
     let alone =
         "Content-Type: application/isup\nContent-Disposition: signal;handling=optional\n\nACM";
     w.answer(Who::B, &invite, 180, "bobtag", alone);
@@ -406,7 +406,7 @@ fn the_far_sides_product_stands_for_ours_by_policy() {
     let mut w = settings.begin();
     let invite = crossed(&mut w, "");
     assert_eq!(invite.header(HeaderName::UserAgent), Some("SecretPBX/1.0"));
-    // A header that may stand only once is replaced.
+    // A header that may occur only once is replaced.
     assert_eq!(invite.lines(HeaderName::Subject).collect::<Vec<_>>(), ["ours"]);
 }
 

@@ -184,7 +184,7 @@ fn rfc3311_update_in_an_early_dialog() {
     assert_eq!(update.to_tag(), Some("bobtag"));
     w.answer(Who::B, &update, 200, "", &sdp(SDP_B));
     assert!(w.expect(Who::A, "200").body().starts_with(b"v=0"));
-    // And one of B. A has not said that it takes one: it gets none.
+    // B sends an UPDATE too. A has not announced support for UPDATE, so we answer it ourselves.
     let theirs = b_request(&mut w, &invite, "bobtag", "UPDATE", 1, &sdp(SDP_B));
     w.says(Who::B, &theirs);
     w.nothing(Who::A);

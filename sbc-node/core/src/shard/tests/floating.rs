@@ -7,7 +7,7 @@ use crate::net::{Flow, Transport};
 
 #[test]
 fn a_call_follows_the_address_that_the_caller_knows() {
-    // Leg B's address counts only if that of leg A does not float.
+    // The call follows leg B's address only if the address of leg A does not float.
     for (groups, followed) in [([1, 2], 1), ([0, 2], 2), ([3, 0], 3), ([0, 0], 0)] {
         let mut w = Settings { groups, ..Settings::new() }.begin();
         set_up(&mut w, "", "");
@@ -35,7 +35,7 @@ fn two_groups() -> Settings {
 fn the_callee_is_reached_from_the_group_of_the_caller() {
     for (group, theirs) in [(1, "198.51.100.9"), (2, "198.51.100.10")] {
         let settings = two_groups();
-        // The other group may be anywhere.
+        // The other group may be on another node.
         settings.elsewhere.set(vec![3 - group]);
         let mut w = settings.begin();
         let invite = wire_form(&invite_text(&mut w, &sdp(SDP_A)));

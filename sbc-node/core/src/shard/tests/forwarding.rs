@@ -199,7 +199,7 @@ fn a_code_without_its_number_is_refused_and_others_are_ordinary_calls() {
     let refused = w.all(Who::B).into_iter().find_map(|m| m.status().filter(|s| *s >= 200));
     assert_eq!(refused, Some(484));
     assert!(w.settings.is_empty());
-    // Not in use here: the PBX may know it.
+    // We do not use this feature code, so it goes to the PBX.
     dial(&mut w, "*67*1#", 2);
     w.expect(Who::A, "INVITE");
 }

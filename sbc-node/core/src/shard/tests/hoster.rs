@@ -15,9 +15,9 @@ use crate::sip::{HeaderName, Message};
 
 pub(super) const ANONYMOUS: &str = "\"Anonymous\" <sip:anonymous@anonymous.invalid>";
 
-/// Both tenants have the users 100 to 102, with the numbers +4930111… and +4940222…. User 102 has no
-/// caller ID, and 101 has a short alias: 200 and 300. The routes lead everything to the phones, except
-/// the calls of phones to numbers outside.
+/// Both tenants have the users 100 to 102, with the numbers +4930111… and +4940222…. User 102 has
+/// no caller ID, and 101 has a short alias: 200 and 300. All calls are routed to the phones, except
+/// calls from phones to external numbers.
 pub(super) fn hoster() -> Settings {
     let mut settings = users::settings(true);
     settings.pbx.trusted = true;

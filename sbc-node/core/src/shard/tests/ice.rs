@@ -181,7 +181,7 @@ fn rfc8839_4_4_a_transfer_may_bring_an_endpoint_with_or_without_ice() {
             (1..).zip([(Without, "two2"), (Full, "three"), (Without, "four"), (Full, "five")])
         {
             let row = format!("{leg:?} {n}: {ice:?}");
-            // The trunk offers another endpoint.
+            // The trunk sends an offer from another endpoint.
             let offer = description(leg, ice, "actpass", name);
             let text = b_request(&mut w, &up.invite, "bobtag", "INVITE", n, &sdp(&offer));
             w.says(Who::B, &text);
@@ -192,7 +192,7 @@ fn rfc8839_4_4_a_transfer_may_bring_an_endpoint_with_or_without_ice() {
             w.says(Who::B, &ack);
             w.expect(Who::A, "ACK");
             found_by(&w, Side::B, ice == Full, &row);
-            // Another one answers our offer.
+            // Yet another endpoint answers our offer.
             let hold = format!("{SDP_A}a=ptime:{}\n", n * 10);
             let text = a_request(&mut w, &up.ok, "INVITE", 101 + n, &sdp(&hold));
             w.says(Who::A, &text);
@@ -241,7 +241,7 @@ fn browsers_get_a_group_and_a_fallback_for_rtcp() {
     let answer = String::from_utf8_lossy(up.ok.body()).into_owned();
     assert!(answer.contains("a=group:BUNDLE 7\r\n"), "RFC 9143 §7.3: {answer}");
     assert!(!answer.contains("a=candidate:1 2 "), "both use rtcp-mux: {answer}");
-    // A phone that offers no group gets none.
+    // A phone that offers no BUNDLE group gets none in the answer.
     let mut w = world(Dtls, Plain, false);
     let invite = call(&mut w, &description(Dtls, Full, "actpass", "phone"));
     let up = answered(&mut w, invite, SDP_B);

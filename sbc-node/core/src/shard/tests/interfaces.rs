@@ -145,7 +145,8 @@ fn requests_of_phones_come_from_the_trunk_of_their_interface() {
     register_both(&mut w);
     let invite = request(&mut w, "INVITE", &sdp(SDP_A)).replace("192.0.2.2", "10.0.0.1");
     w.says(Who::A, &invite);
-    // The route of the inner side leads to the trunk of the outer phones, whose user is in both.
+    // The user is registered on both sides. The route of the inner side selects the trunk of the
+    // outer phones.
     w.expect(Who::B, "INVITE");
     let cdr_trunk = w.core.calls().next().map(|call| call.a.leg.trunk.to_string());
     assert_eq!(cdr_trunk.as_deref(), Some("pbx"));

@@ -249,7 +249,7 @@ fn calls_of_a_user_and_to_a_prefix_are_limited_and_emergencies_pass() {
     // The trunk's calls belong to no user, but count for the prefix.
     assert_eq!(status(call(&mut w, 6, "+8829", "")), 403);
     w.answer(Who::A, &invite, 486, "busy", "");
-    // The place is free again.
+    // The failed call no longer counts against the limit.
     let text = invite_text(&mut w, &sdp(SDP_A)).replace("call-1", "call-7");
     w.says(Who::A, &text.replace("+4930123", "+8829"));
     w.expect(Who::C, "INVITE");
@@ -277,13 +277,13 @@ fn calls_of_a_user_wait_for_room_where_other_nodes_share_its_limit() {
     gates.assign(&place, room(1));
     w.input(Input::CapacityAnswered { id });
     w.expect(Who::A, "INVITE");
-    // No node had room for a second call.
+    // No node has capacity for a second call.
     assert!(phone_calls(&mut w, 2, "+4931", "").is_none());
     let (id, _) = w.rooms.remove(0);
     w.input(Input::CapacityAnswered { id });
     let over = passing(&mut w, Who::B, "SIP/2.0 503");
     assert_eq!(over.header(HeaderName::RetryAfter), Some("7"));
-    // A call that is cancelled while it waits gives up its claim to room.
+    // A call that is cancelled while it waits withdraws its request for capacity.
     let invite = phone_invite(&mut w, 5, "+4933", "");
     w.says(Who::B, &invite);
     let (id, _) = w.rooms.remove(0);
@@ -293,7 +293,8 @@ fn calls_of_a_user_wait_for_room_where_other_nodes_share_its_limit() {
     assert_eq!(gates.need(&place, &limits, 0).wanted, room(1));
     w.input(Input::CapacityAnswered { id });
     w.nothing(Who::A);
-    // An emergency call does not wait for room. The next call reaches the limit itself.
+    // An emergency call does not wait for capacity. The next call is over the limit, and is refused
+    // without asking the cluster.
     assert!(phone_calls(&mut w, 3, EMERGENCY, "").is_none() && w.rooms.is_empty());
     w.expect(Who::A, "INVITE");
     let over = phone_calls(&mut w, 4, "+4932", "").unwrap_or_else(|| panic!("{}", w.ladder));

@@ -28,7 +28,8 @@ fn register(w: &mut World, contact: &str) {
     w.expect(Who::B, "200");
 }
 
-/// Checks that the message which B has just received came from a port, and names it.
+/// Checks that the message which B has just received came from `port`, and has that port in its
+/// Contact and, for a request, in its Via.
 fn came_from(w: &World, message: &Message, port: u16) {
     assert_eq!(w.sent_from.map(|from| from.port()), Some(port), "{}", w.ladder);
     let names = |header: Option<&str>| header.is_none_or(|h| h.contains(&format!(":{port}")));
@@ -38,7 +39,7 @@ fn came_from(w: &World, message: &Message, port: u16) {
 
 #[test]
 fn a_phone_is_called_from_the_port_at_which_it_registered() {
-    // Its public address, a private one, and a name.
+    // The Contact has the phone's public address, a private address, or a host name.
     for contact in ["sip:bob@192.0.2.1:5060", "sip:bob@192.168.1.5", "sip:bob@phone.example"] {
         let mut w = with_second_port();
         register(&mut w, contact);

@@ -168,7 +168,7 @@ fn rfc5763_a_browser_calls_a_plain_trunk() {
     assert_eq!(protection(&w, Side::B), Protection::default());
     assert_eq!(w.anchor.side(0, Side::A).remote.unwrap().rtp, None, "found by checks");
 
-    // New credentials of the browser get new ones.
+    // ICE restart: the browser sends new credentials, and gets new ones from us.
     let restarted = browser("actpass").replace("brow", "next");
     let text = a_request(&mut w, &up.ok, "INVITE", 102, &sdp(&restarted));
     w.says(Who::A, &text);
@@ -228,7 +228,8 @@ fn rfc8445_full_ice_works_with_full_and_lite_peers() {
         assert_eq!(full(&w, Side::A), (Mode::Full { controls }, addresses.clone()));
         assert_eq!(full(&w, Side::B), (Mode::Full { controls: true }, addresses));
 
-        // A node where the interface has another mode keeps that of the call.
+        // After a takeover the call keeps its ICE mode, even if the new node's interface has
+        // another.
         let record = ReplicatedCall { answered_ms: 0, ..w.records.last().unwrap().clone() };
         let mut w = world(None, Some(Dtls));
         w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
@@ -311,13 +312,13 @@ fn fax_and_other_streams_do_not_cross_an_encrypted_leg_in_the_clear() {
         (Some(Sdes), slides, false),
         (Some(Sdes), by_endpoints, true),
     ] {
-        // Beside audio, the stream is declined.
+        // A stream offered beside the audio is declined.
         let mut w = world(None, one);
         let invite = call(&mut w, &format!("{SDP_A}{stream}"));
         let offer = body(&invite);
         let second = offer.lines().filter(|l| l.starts_with("m=")).nth(1).unwrap().to_owned();
         assert_eq!(!second.contains(" 0 "), passes, "{one:?}: {second}");
-        // In its place, the machine gets 488 and sends the page as audio.
+        // If T.38 is to replace the audio, the fax machine gets 488 and sends the page as audio.
         let mut w = world(None, one);
         let invite = call(&mut w, SDP_A);
         let answer = match one {
@@ -335,7 +336,7 @@ fn fax_and_other_streams_do_not_cross_an_encrypted_leg_in_the_clear() {
             w.nothing(Who::B);
         }
     }
-    // The trunk itself may not ask for it either.
+    // The encrypted trunk itself may not offer T.38 either.
     let mut w = world(Some(Sdes), None);
     let text = invite_text(&mut w, &sdp(&format!("{HEAD}{fax}")));
     w.says(Who::A, &text);

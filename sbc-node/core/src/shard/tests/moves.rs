@@ -63,7 +63,7 @@ fn finish_move(old: &mut World, new: &mut World) {
     }
 }
 
-/// The state of a call when its group is asked for.
+/// The state of a call when the move of its address group begins.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Phase {
     NoResponse,
@@ -146,7 +146,7 @@ fn one(messages: &[Message], start: &str) -> Message {
     found[0].clone()
 }
 
-/// Lets a call meet a move, and checks its end on the node that has it then.
+/// Moves a call in this phase, and checks its end on the node that owns it by then.
 fn meet(phase: Phase, end: End, moment: Moment) {
     let [mut old, mut new, mut third] = [1, 2, 3].map(|n| node_with(n, phase.settings()));
     let (text, callee, invite) = phase.reach(&mut old);

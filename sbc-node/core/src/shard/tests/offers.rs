@@ -175,8 +175,8 @@ fn streams_that_cannot_be_relayed_are_declined_and_the_others_go_on() {
             format!("{AUDIO}m=application 40002 UDP/BFCP *\n"),
             vec!["audio 30000", "application 30002"],
         ),
-        // Nothing that we can relay is left. Without a whole fingerprint, nobody could tell whose
-        // handshake it is.
+        // No stream is left that we can relay. Without a complete fingerprint, the peer of the DTLS
+        // handshake cannot be verified.
         ("m=message 40002 TCP/MSRP *\n".to_owned(), vec![]),
         (dtls.clone(), vec![]),
         (dtls.replace("SAVP", "SAVPF"), vec![]),

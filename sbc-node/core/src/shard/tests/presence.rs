@@ -252,7 +252,7 @@ fn a_message_waits_for_its_user_and_arrives_once() {
     w.answer(Who::B, &first, 200, "t", "");
     let second = w.expect(Who::B, "MESSAGE");
     assert_eq!(second.body(), b"two");
-    // The phone is busy starting: the message waits for its next REGISTER.
+    // The phone is still starting and answers 503: the message waits for its next REGISTER.
     w.answer(Who::B, &second, 503, "t", "");
     w.ms(60_000);
     w.nothing(Who::B);
@@ -405,7 +405,7 @@ fn the_watcher_the_call_and_the_user_may_be_on_three_shards() {
     let ok = shards[watching].expect(Who::C, "200");
     let (first, _) = notified(&mut shards[owner], Who::C);
     assert_eq!(first.from_tag(), ok.to_tag().unwrap());
-    // The phone's next SUBSCRIBE leads to the owner by our tag.
+    // Our tag routes the phone's next SUBSCRIBE to the owning shard.
     let again =
         format!("SUBSCRIBE sip:x SIP/2.0\r\nTo: <sip:x>;tag={}\r\n\r\n", ok.to_tag().unwrap());
     let hint = shards[0].core.hint(again.as_bytes());

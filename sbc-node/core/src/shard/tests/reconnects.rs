@@ -111,7 +111,7 @@ fn a_phone_at_a_new_address_proves_who_it_is_and_may_call() {
             assert!(!call.has(HeaderName::ProxyAuthorization));
         }
     }
-    // Without a password here, it has to register first.
+    // A user whose password the SBC does not know has to register first.
     let stranger = rest.replace("bob@", "eve@");
     let branch = w.branch();
     let text = format!(
@@ -133,7 +133,7 @@ fn a_connection_stays_open_as_long_as_the_contact_on_it() {
     w.ms(500_000);
     registered(&mut w, conn(1));
     assert_eq!(w.kept.last(), Some(&(conn(1), w.now + Duration::from_secs(600))));
-    // A phone by UDP needs none.
+    // A phone on UDP has no connection to keep open.
     w.kept.clear();
     registered(&mut w, Who::B.flow());
     assert!(w.kept.is_empty());

@@ -357,7 +357,7 @@ fn the_spare_replaces_a_recorder_that_fails_in_any_way() {
             accept(w, invite, SDP_RECORDER);
             recorder_says(w, invite, "BYE", 1, "");
         }),
-        // It has restarted.
+        // The recorder has restarted and lost the dialog.
         (RecordingFailure::RecorderLeft, |w, invite| {
             accept(w, invite, SDP_RECORDER);
             w.until(Who::C);
@@ -457,7 +457,7 @@ fn a_required_call_that_no_recorder_takes_gets_503() {
     assert_eq!(w.cdrs[0].recordings[0].status, Some(403));
     w.assert_clean();
 
-    // A recorder that is known to be out of service lets no phone ring.
+    // If the recorder is known to be out of service, the call is refused before a phone rings.
     w.core.routing().table().trunk_by_name("two").unwrap().set_enabled(false);
     [Who::A, Who::B].into_iter().for_each(|who| w.forget(who));
     let invite = invite_text(&mut w, &sdp(SDP_A));

@@ -362,7 +362,7 @@ fn redirections_do_not_multiply_the_targets_of_a_call() {
     let invite = call(&mut w);
     let contacts: Vec<String> = (0..8).map(|n| format!("<tel:+49307{n}>")).collect();
     redirect(&mut w, Who::B, &invite, &contacts.join(", "));
-    // The redirection itself lets the call try one target more.
+    // The redirection raises the call's limit of attempts by one.
     for who in [Who::B, Who::C] {
         let invite = w.expect(who, "INVITE");
         w.answer(who, &invite, 503, "down", "");
@@ -400,7 +400,7 @@ fn a_server_that_redirects_a_forwarded_call_redirects_a_call_of_the_same_user() 
     forwarded(&mut w, "<tel:+4940777>");
     let invite = w.expect(Who::A, "INVITE sip:+4940777");
     redirect(&mut w, Who::A, &invite, "<tel:+4940888>");
-    // The PBX itself could not be called by its own routes.
+    // The user's routes apply: those of the PBX would not send the call back to the PBX.
     let invite = w.expect(Who::A, "INVITE sip:+4940888@10.0.0.1");
     assert_eq!(w.core.routing().table().caller_status().0[0].calls, 1);
     w.answer(Who::A, &invite, 486, "busy", "");
@@ -434,7 +434,7 @@ fn a_redirected_call_counts_for_the_prefix_of_its_new_number_alone() {
         w.answer(Who::C, &invite, 503, "down", "");
         w.expect(Who::C, "ACK");
     }
-    // The rest of the route is for the first number again.
+    // The remaining targets of the route get the original number again.
     let invite = w.expect(Who::C, "INVITE sip:+4930123");
     assert_eq!(counts(&mut w), (1, 0));
     talk(&mut w, Who::C, &invite);

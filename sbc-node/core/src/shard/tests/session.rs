@@ -691,8 +691,8 @@ fn a_node_alone_ends_no_committed_call_by_itself() {
     }
     assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::SessionExpired));
     w.assert_clean();
-    // A BYE from a phone ends the call at once. Silent media may be back together with
-    // the majority.
+    // A BYE from a phone ends the call at once. A media timeout does not: the media may return
+    // together with the majority.
     let mut w = World::new();
     let call = set_up(&mut w, "", "");
     let session = crate::media::MediaId(w.records[0].id.0);

@@ -1,4 +1,4 @@
-//! Signatures in our INVITEs: who calls whom, in which form, and through which diversions (RFC
+//! PASSporTs in our INVITEs: caller and callee, the form of their numbers, and diversions (RFC
 //! 8224, RFC 8946).
 
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use crate::sip::value::{Date, FromValue};
 use crate::sip::{HeaderName, Message};
 use crate::stir::{Attestation, Signer, Statement, Traced};
 
-/// Writes what it is asked to sign: `A 4989555 4930123`, `div 4989555 4930123 4940777`.
+/// A signer that writes the claims as plain text: `A 4989555 4930123`, `div 4989555 4930123
+/// 4940777`.
 #[derive(Debug)]
 struct Plain;
 
@@ -60,7 +61,7 @@ fn identities(invite: &Message) -> Vec<&str> {
 fn rfc8588_a_trunk_that_wants_it_learns_who_calls_under_signature() {
     let (mut w, invite) = sent(signing(), "Identity: A 1 2\n", |text| text);
     assert_eq!(identities(&invite), ["A 4989555 4930123"]);
-    // The next target wants none.
+    // The next target wants no signature.
     w.answer(Who::B, &invite, 503, "b", "");
     let next = w.expect(Who::C, "INVITE");
     assert!(!next.has(HeaderName::Identity) && !next.has(HeaderName::Date));
@@ -77,7 +78,7 @@ fn rfc8224_6_1_the_time_of_a_signature_stands_in_date() {
     for headers in ["", old] {
         assert_eq!(date(&sent(signing(), headers, |text| text).1), 1_000);
     }
-    // A signature that only passes keeps its date, or gets one.
+    // An Identity header that is only passed on keeps its Date, or gets one.
     let passing = || {
         let mut settings = Settings::new();
         settings.pbx.headers.accept = vec!["Identity".into()];
@@ -110,7 +111,7 @@ fn rfc3323_a_signature_names_nobody_that_the_trunk_does_not_see() {
     // An untrusted trunk gets no P-Asserted-Identity, so the signature is over the number in From.
     assert_eq!(signed(asserted, false), "A 4989555 4930123");
     assert_eq!(signed(asserted, true), "A 4989777 4930123");
-    // The number that the operator asserts for all callers discloses none of them.
+    // The operator asserts one number for all callers. Signing it discloses no withheld number.
     let mut settings = signing();
     let own = "<sip:+4989100@sbc.example>";
     settings.one.headers.set = vec![("P-Asserted-Identity".into(), own.into())];
@@ -139,7 +140,7 @@ fn rfc8224_8_3_numbers_are_signed_as_they_were_before_the_trunks_own_form() {
         assert!(invite.request_uri_str().contains(shown), "{}", invite.request_uri_str());
         assert_eq!(identities(&invite), ["A 4989555555 4930123456"], "{shown}");
     }
-    // The caller's number gives way to that of the switchboard, which the trunk sees.
+    // The trunk sees the switchboard's number instead of the caller's, so that number is signed.
     let mut settings = signing();
     settings.one.translate_out = vec![rule(&[Field::From], "^.*$", "+4989100")];
     assert_eq!(identities(&sent(settings, "", |text| text).1), ["A 4989100 4930123"]);
@@ -152,7 +153,7 @@ fn rfc8946_a_call_that_was_forwarded_before_is_signed_from_its_first_number() {
     let (_, invite) = sent(signing(), "", first);
     let chain = ["A 4989555 4930123456", "div 4989555 4930123456 4940777888"];
     assert_eq!(identities(&invite), chain);
-    // A short number in To is none that others know.
+    // A short number in To means nothing to other networks, so it gets no `div` PASSporT.
     let short = |text: String| other(text).replace("To: <sip:+4930123@", "To: <sip:12@");
     assert_eq!(identities(&sent(signing(), "", short).1), ["A 4989555 4940777888"]);
 }
@@ -167,7 +168,7 @@ fn rfc8946_signatures_that_came_with_a_call_are_continued() {
         identities(&invite).join(",")
     };
     assert_eq!(signed("A 4989555 4930123"), "A 4989555 4930123");
-    // A PBX has forwarded the call and says so only by the signature that it got.
+    // A PBX has forwarded the call. Only the PASSporT that it received shows the diversion.
     let theirs = "A 1202 4930999888";
     assert_eq!(signed(theirs), format!("{theirs},div 1202 4930999888 4930123"));
 }

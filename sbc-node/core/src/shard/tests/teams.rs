@@ -202,7 +202,7 @@ Referred-By: <sip:192.0.2.1:5061;x-m={id};x-ti=9cfa2ad6>\n"
     assert!(uri.contains(&format!(";x-m={id};x-t=2d88cb42;x-tt={long}")), "{uri}");
     let by = invite.header(HeaderName::ReferredBy).unwrap();
     assert!(by.contains(id) && by.contains("x-ti=9cfa2ad6"), "{by}");
-    // The transferred party is the one of the PBX.
+    // The transferee is the user of the PBX.
     assert_eq!(invite.from().unwrap().uri().unwrap().user(), Some("+4989555"));
 }
 
@@ -227,7 +227,7 @@ fn media_bypass_has_one_candidate_and_the_same_credentials_in_183_and_200() {
     let credentials =
         |message: &Message| (lines(message, "a=ice-ufrag"), lines(message, "a=ice-pwd"));
     assert_eq!(credentials(&early), credentials(&ok));
-    // Its address is the one that passes a check.
+    // The media address of Teams comes from a connectivity check, not from the SDP.
     let side = w.anchor.side(0, Side::A);
     assert_eq!(side.remote.unwrap().rtp, None);
     assert_eq!(&*side.protection.ice.unwrap().theirs[0].credentials.ufrag, "teams1");

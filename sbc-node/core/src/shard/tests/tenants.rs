@@ -33,8 +33,8 @@ fn tenants() -> Settings {
     settings
 }
 
-/// A request of user 100 of a domain, with the password of another domain if one is given. Returns the
-/// first final response, and what was challenged with.
+/// A request of user 100 of a domain, with the password of another domain if one is given. Returns
+/// the status of the final response, and the realm of the challenge.
 fn asks(
     w: &mut World,
     (method, uri): (&str, &str),

@@ -208,7 +208,7 @@ fn a_challenge_is_answered_for_our_realm_only_and_once() {
     w.nothing(Who::B);
 }
 
-/// The re-INVITE that stands for an UPDATE is limited by the time that the UPDATE's sender waits.
+/// A re-INVITE sent in place of an UPDATE may take only as long as the UPDATE's sender waits.
 #[test]
 fn an_update_is_answered_in_time_although_its_reinvite_is_challenged() {
     let mut w = with_credentials();

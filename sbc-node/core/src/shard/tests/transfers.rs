@@ -117,7 +117,7 @@ fn a_transfer_that_fails_leaves_the_call_as_it_was() {
     notified(&mut w, "terminated;reason=noresource", "486 Busy Here");
     assert_eq!(format!("{:?}", w.anchor.sessions), format!("{before:?}"));
     assert_eq!(w.cdrs.pop().unwrap().status, BUSY);
-    // The next one may do better.
+    // After a failed transfer, another REFER is accepted.
     let refer = a_request(&mut w, &call.ok, "REFER", 103, TARGET);
     w.says(Who::A, &refer);
     w.expect(Who::A, "202");
@@ -197,7 +197,7 @@ fn a_transfer_is_refused_with_a_reason() {
         w.expect(Who::A, status);
     }
     w.nothing(Who::B);
-    // One at a time.
+    // A call has only one transfer at a time.
     let refer = a_request(&mut w, &call.ok, "REFER", 105, TARGET);
     w.says(Who::A, &refer);
     w.expect(Who::A, "202");
@@ -213,7 +213,7 @@ fn the_callee_may_transfer_too() {
     settings.one.transfers = Transfers::CarryOut;
     let mut w = settings.begin();
     let call = set_up(&mut w, "", "");
-    // Its side was put on hold before.
+    // B wants no NOTIFYs (RFC 4488), and its Refer-To tries to inject a Via.
     let refer = b_request(
         &mut w,
         &call.invite,

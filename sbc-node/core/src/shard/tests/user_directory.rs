@@ -111,7 +111,7 @@ fn without_an_answer_and_past_the_bound_the_policy_says_what_they_get() {
         assert_eq!(w.asked.len(), 2, "two may wait");
         w.expect(Who::B, &status.to_string());
         assert_eq!(w.core.stats().unasked, 2);
-        // They are remembered by nobody.
+        // None of these REGISTERs has left a binding.
         assert!(w.aors.is_empty());
     }
 }

@@ -267,7 +267,7 @@ Authorization: {value}
     w.says(Who::B, &format!("{text}{CONTACT}"));
     assert_eq!(w.expect(Who::B, "200").as_bytes(), ok.as_bytes());
     assert_eq!(w.aors.len(), 1, "nothing changed");
-    // A REGISTER that removes the binding leaves nothing that would identify its repeat.
+    // After a REGISTER has removed the binding, no state is left to recognise its retransmission.
     let value = credentials(&mut w, 3);
     let text = text.replace("repeated", "removed").replace("CSeq: 2", "CSeq: 4");
     let (head, _) = text.split_once("Authorization").expect("credentials");
@@ -387,7 +387,7 @@ fn rfc3261_22_every_method_of_a_phone_is_challenged_unless_it_is_open() {
         w.nothing(Who::A);
         w.nothing(Who::C);
     }
-    // Each method can be opened by itself, without opening another.
+    // Each method can be exempted from authentication without exempting another.
     for open in [Method::Invite, Method::Message, Method::Refer, Method::Subscribe, Method::Publish]
     {
         for method in [&open, &Method::Register, &Method::Options, &Method::Notify] {

@@ -117,9 +117,9 @@ pub(super) struct World {
     interfaces: Vec<Interface>,
     /// STUN messages to the peers.
     pub(super) stun: VecDeque<(Who, Bytes)>,
-    /// Users that another system is asked for.
+    /// Lookups of users in another system.
     pub(super) asked: Vec<(crate::contract::ResolveId, crate::registrar::AskUser)>,
-    /// Users for whose limits the cluster is asked for room.
+    /// Requests to the cluster for capacity within a user's limit.
     pub(super) rooms: Vec<(crate::contract::ResolveId, crate::routing::UserLimitKey)>,
     /// Questions to services outside the node.
     pub(super) questions: VecDeque<(ResolveId, crate::consult::Question)>,
@@ -154,7 +154,7 @@ pub(super) fn peer(host: &str) -> Peer {
     Peer { host: host.into(), port: Some(5060), transport: Some(Transport::Udp) }
 }
 
-/// The next address.
+/// The address that follows `ip`.
 fn next(ip: std::net::IpAddr) -> std::net::IpAddr {
     match ip {
         std::net::IpAddr::V4(v4) => std::net::Ipv4Addr::from(u32::from(v4) + 1).into(),

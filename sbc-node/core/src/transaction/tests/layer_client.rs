@@ -285,7 +285,7 @@ fn rfc3261_18_1_1_a_peer_that_is_silent_over_tcp_is_asked_by_udp_after_t1() {
             "4000 ! response 404",
         ]
     );
-    // Later requests go by UDP at once, until the peer is heard over TCP.
+    // Later requests go by UDP at once, until a response of the peer arrives over TCP.
     b.request(Method::Invite, 1_300, by_tcp());
     assert_eq!(transport(&b.sent.last().expect("sent").0), Udp);
     let request = parse(&b.sent.last().expect("sent").1);

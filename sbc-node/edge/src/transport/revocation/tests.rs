@@ -28,7 +28,7 @@ impl Authority {
         params.signed_by(&key, &self.issuer).unwrap().der().clone()
     }
 
-    /// Writes a list that ends in a year.
+    /// Writes a CRL that expires in `year`.
     fn revokes(&self, serials: &[u64], year: i32, file: &str) -> PathBuf {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
@@ -100,7 +100,7 @@ fn an_expired_or_missing_list_refuses_only_if_that_is_wanted() {
         assert!(alarms[0].contains(": expired, "), "{alarms:?}");
         // The list says nothing about certificates of others, even if they have the same name.
         assert_eq!(other.check(&lists, 7).is_err(), strict);
-        // The newest list of an issuer counts.
+        // Only the newest CRL of an issuer is used.
         let newer = authority.revokes(&[8], 2100, "new.crl");
         let lists = open(&[expired[0].clone(), newer], strict);
         assert_eq!(authority.check(&lists, 8), Err(webpki::Error::CertRevoked));
@@ -110,9 +110,10 @@ fn an_expired_or_missing_list_refuses_only_if_that_is_wanted() {
     assert!(Lists::open(&missing, &[]).is_err());
 }
 
-/// Both files have the signer of the list, an authority, two of its certificates, and a list with serial
-/// number 7 of the authority. In `indirect.pem` an administrator has signed it, who has revoked the number 8 of
-/// its own; in `plain.pem` the authority itself, without extensions.
+/// Each file holds the CRL's signer, a CA, two certificates of the CA, and a CRL that revokes the
+/// CA's serial number 7. In `indirect.pem` the signer is an administrator, whose CRL also revokes
+/// its own serial number 8. In `plain.pem` the CA itself has signed the CRL, which has no
+/// extensions.
 #[test]
 fn rfc5280_5_3_3_indirect_and_old_lists_revoke_certificates_too() {
     for file in ["indirect.pem", "plain.pem"] {
@@ -129,7 +130,7 @@ fn rfc5280_5_3_3_indirect_and_old_lists_revoke_certificates_too() {
         };
         assert_eq!(check(&certificates[2]), Err(webpki::Error::CertRevoked), "{file}");
         assert_eq!(check(&certificates[3]), Ok(()), "{file}");
-        // A list that nobody known has signed is not used.
+        // A CRL from an unknown signer is refused.
         assert!(Lists::open(&policy, &certificates[2..3]).is_err(), "{file}");
     }
 }

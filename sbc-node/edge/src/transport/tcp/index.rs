@@ -12,7 +12,7 @@ use sbc_core::net::{ConnId, DomainId, Flow, Interface, InterfaceId, Target, Tran
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Opener {
     Peer,
-    /// This node, for a domain; the default stands for none.
+    /// This node opened it for a domain; the default id means no domain.
     Node(DomainId),
 }
 

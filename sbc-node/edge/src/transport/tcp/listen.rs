@@ -25,7 +25,7 @@ pub(super) struct Listener {
     local: SocketAddr,
     /// Its token in the poller, once it is watched.
     token: Option<u64>,
-    /// Accepting failed, and nobody watches it until the next sweep.
+    /// Whether accepting has failed, so that the listener is not polled until the next sweep.
     resting: bool,
 }
 
@@ -144,7 +144,7 @@ impl Tcp {
             let is_full = self.conns.len() >= self.settings.connections_max;
             let accepted = !is_full && (proxied || accepts(&flow));
             if !accepted || !self.count(remote.ip()) {
-                // The guard reports by itself whom it does not accept.
+                // The guard logs its own refusals.
                 if (is_full || accepted) && self.may_log(remote, "connections") {
                     let limit =
                         if is_full { "max-connections" } else { "max-connections-per-source" };
@@ -225,7 +225,7 @@ mod tests {
         assert_eq!(ready(&poller), 1);
         tcp.accept(number, now, &poller, &stats, &|_| true);
         assert_eq!(ready(&poller), 0);
-        // Once, watching it fails too, while there are no connections.
+        // The first attempt to poll the listener again fails too, while there are no connections.
         let watched = tcp.listeners[number].as_ref().expect("there").socket.as_fd();
         poller.add(watched, 8, Interest { read: false, write: false }).expect("taken");
         let sweep_at = tcp.deadline().expect("a sweep");
