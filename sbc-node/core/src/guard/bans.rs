@@ -54,8 +54,8 @@ pub struct Ban {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BanEvent {
     Added(Ban),
-    /// `shared`: the cluster lifted the ban, or only this node dropped it. Such a removal is not
-    /// proposed to the cluster.
+    /// `shared` is set if the cluster lifted the ban, or if only this node evicted it. A removal
+    /// with `shared` is not proposed to the cluster.
     Removed {
         net: Cidr,
         expired: bool,

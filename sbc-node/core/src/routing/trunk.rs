@@ -112,7 +112,7 @@ pub struct TrunkConfig {
     pub latch: Latch,
     /// `None` takes what the trunk offers, and offers it what the other side of the call uses.
     pub media_security: Option<MediaSecurity>,
-    /// Whether SDES-SRTP is offered with ICE. DTLS-SRTP always offers ICE.
+    /// Whether ICE is used with SDES-SRTP, in offers and answers. DTLS-SRTP always offers ICE.
     pub ice: bool,
     /// The peer is behind NAT: requests inside a dialog go to the source of its last request, not
     /// to its Contact.
