@@ -191,7 +191,8 @@ impl State {
                 },
                 |address| Arc::clone(&address.ports),
             );
-            // A pool that was closed has missed what the others gave out since.
+            // A reused pool does not know which ports the address's other pools have allocated
+            // while it was closed.
             here.filter(|d| !Arc::ptr_eq(&d.ports, &ports))
                 .for_each(|d| ports.claim_from(&d.ports));
             let address = Arc::new(BindAddress {

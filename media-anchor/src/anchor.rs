@@ -237,7 +237,8 @@ impl MediaAnchor {
     }
 
     /// The interface for encrypted calls of other nodes. Create one per node. `None` if each port
-    /// needs sockets: calls that never come here must not use up the files of the process.
+    /// needs sockets: calls that are never taken over must not use up this process's file
+    /// descriptors.
     pub fn dormant(&self) -> Option<Dormant> {
         self.shared.addresses.steering()?;
         Some(Dormant::new(Arc::clone(&self.shared)))

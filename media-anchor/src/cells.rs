@@ -109,7 +109,7 @@ impl SideCell {
         self.ssrc.load(Relaxed)
     }
 
-    /// Ends the interval of the side's audio, unless it has too few packets.
+    /// Ends the MOS interval of the side's audio, unless it has too few packets.
     pub(crate) fn finish_interval(&self, unix_ms: u64) -> Option<Interval> {
         self.meter.finish(self.reading(), unix_ms)
     }

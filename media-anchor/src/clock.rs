@@ -1,4 +1,4 @@
-//! Translates the steady time of the anchor into Unix time.
+//! Translates the anchor's monotonic time into Unix time.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -22,7 +22,7 @@ impl Clock {
     }
 }
 
-/// The milliseconds from one moment to another; 0 if that is the earlier one.
+/// The milliseconds from `from` to `to`; 0 if `to` is earlier.
 pub(crate) fn ms_between(from: Instant, to: Instant) -> u64 {
     u64::try_from(to.saturating_duration_since(from).as_millis()).unwrap_or(u64::MAX)
 }

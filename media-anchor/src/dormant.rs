@@ -17,7 +17,7 @@ use crate::handle::Handle;
 use crate::ids::SessionId;
 use crate::shared::Shared;
 
-/// Most sessions that wait; the calls beyond begin with their takeover.
+/// Maximum number of dormant sessions. Further calls get their session only at the takeover.
 const SESSIONS_MAX: usize = 50_000;
 
 /// A stream whose packets are decrypted, encrypted or transcoded, from the record of its call.
@@ -61,7 +61,7 @@ impl Dormant {
         streams: &[Option<SecuredStream>],
         processing: &[[Processing; 2]],
     ) -> Result<(), MediaError> {
-        // Held all the time, so that no shard opens the session in between.
+        // The lock is held throughout, so that no shard opens the session in between.
         let shared = Arc::clone(&self.shared);
         let mut dormants = shared.dormants.lock();
         match dormants.remove(&call) {
@@ -114,7 +114,8 @@ impl Dormant {
         Ok(())
     }
 
-    /// The call has ended. Does nothing if a shard has carried it on.
+    /// Closes the dormant session of a call that has ended. Does nothing if a shard has taken it
+    /// over.
     pub fn dismiss(&mut self, call: SessionId) {
         if let Some(entry) = self.shared.dormants.take(call) {
             self.handle.insert(call, entry);

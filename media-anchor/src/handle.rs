@@ -24,8 +24,8 @@ use crate::session_ports::{SessionPorts, SidePorts, StreamPorts, StreamView};
 use crate::shared::Shared;
 use crate::stats::StreamStats;
 
-/// Maximum number of open port pairs of a stream that media is not sent from. Phones that ring
-/// together need one for each interface and address family.
+/// Maximum number of spare port pairs of a stream: open, but not used for sending. Parallel forks
+/// need one for each interface and address family.
 const SPARES: usize = 32;
 
 /// The handle of one signalling shard.
@@ -77,7 +77,8 @@ impl Handle {
         Ok(())
     }
 
-    /// Creates a session that no shard has yet. It does not count.
+    /// Creates a dormant session, which no shard owns yet. It is not counted against the session
+    /// limit.
     pub(crate) fn open_dormant(&mut self, id: SessionId) -> Result<(), MediaError> {
         let command = Command::Open { id, shard: self.shard, timeout: None };
         self.try_post(id, Message::Command(command))?;
@@ -304,9 +305,9 @@ impl Handle {
         Ok(())
     }
 
-    /// Sets the endpoint of a side that names a port of another session, or has done so. That may
-    /// also change the endpoint of the other session's side. `before` is the former endpoint.
-    /// Returns false, and changes nothing, if the media would loop.
+    /// Sets the endpoint of a side whose SDP points, or pointed before, to a port of another
+    /// session. That may also change the endpoint of the other session's side. `before` is the
+    /// former endpoint. Returns false, and changes nothing, if the media would loop.
     fn join(
         &self,
         place: SideId,
@@ -539,7 +540,7 @@ impl Handle {
         self.end(id)
     }
 
-    /// Ends a session that may not count.
+    /// Ends a session, dormant or not, without changing the session count.
     pub(crate) fn end(&mut self, id: SessionId) -> Vec<StreamStats> {
         let urgent = self.is_urgent(id);
         let Some(entry) = self.sessions.remove(&id) else { return Vec::new() };
@@ -590,7 +591,7 @@ impl Handle {
         stream.spares.iter().for_each(|(_, spare)| self.release(spare));
     }
 
-    /// Ends what joins a side with another session, which returns to its former endpoint.
+    /// Unlinks a side from another session. That session's side returns to its former endpoint.
     fn part(&self, place: SideId) {
         let mut links = self.shared.links.lock();
         let partner = links.disconnect(place, |port| self.shared.addresses.owner(port));

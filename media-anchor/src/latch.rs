@@ -47,7 +47,8 @@ pub(crate) struct SideLatch {
     signalled: Option<SocketAddr>,
     /// The mode of the last signalling; `None` before the first one.
     mode: Option<Mode>,
-    /// The latch came from another node, which knew the address that SDP signals next.
+    /// The latch was restored from another node. The address in the next `signal` is therefore not
+    /// a change.
     restored: bool,
 }
 

@@ -1,9 +1,10 @@
-//! Sessions that are joined inside this node: the SDP of one session names a media port of another,
-//! because a proxy core sent a call back through the SBC, or because a PBX left the media path.
+//! Sessions that are joined inside this node: the SDP of one session points to a media port of
+//! another, because a proxy core sent a call back through the SBC, or because a PBX left the media
+//! path.
 //!
-//! A PBX leaves by one re-INVITE to each call, and the second one may come seconds after the first. It
-//! passes media on meanwhile. So a side that had an endpoint keeps it until both sides name each other,
-//! and returns to it when one of them no longer does.
+//! A PBX leaves by one re-INVITE to each call, and the second one may come seconds after the first.
+//! It relays media meanwhile. So a side that had an endpoint keeps it until the SDPs of both sides
+//! point to each other, and returns to it when one of them no longer does.
 //!
 //! The table contains only such sides, and only signalling uses it. The host's own network carries
 //! their packets from port to port.
@@ -28,7 +29,7 @@ pub(crate) struct SideId {
     pub(crate) side: Side,
 }
 
-/// A side whose SDP names a port of another session.
+/// A side whose SDP points to a port of another session.
 struct Link {
     to: SocketAddr,
     /// The endpoint in SDP. Its address is `to`.
@@ -38,9 +39,9 @@ struct Link {
 }
 
 impl Link {
-    /// The endpoint that the side uses while the other one does not name it. Without a former
-    /// endpoint, that is the port at once: the other side may follow, or belong to a stranger's
-    /// call, which drops the packets.
+    /// The endpoint that the side uses while the other side's SDP does not point back to it.
+    /// Without a former endpoint, the side uses the port at once: the other side may point back
+    /// later, or belong to an unrelated call, which drops the packets.
     fn alone(&self, place: SideId) -> Change {
         let Remote { sends, receives, .. } = self.named;
         match self.before {
@@ -62,7 +63,7 @@ impl Link {
 pub(crate) struct Change {
     pub(crate) place: SideId,
     pub(crate) remote: Remote,
-    /// It is a port of another session.
+    /// The endpoint is a port of another session.
     pub(crate) linked: bool,
 }
 
@@ -82,9 +83,9 @@ impl Links {
 pub(crate) struct Table(HashMap<SideId, Link>);
 
 impl Table {
-    /// SDP of `from` names the port of another session. `before` is the endpoint that the side has if it
-    /// is not in the table. Returns `None`, and changes nothing, if the media would come back to the
-    /// same session or pass too many sessions.
+    /// Records that the SDP of `from` points to a port of another session. `before` is the side's
+    /// current endpoint, used if the side is not in the table yet. Returns `None`, and changes
+    /// nothing, if the media would come back to the same session or pass too many sessions.
     pub(crate) fn connect(
         &mut self,
         from: SideId,
@@ -113,8 +114,8 @@ impl Table {
         Some(changes)
     }
 
-    /// SDP of a side no longer names another session. Returns the change of the side that it was joined
-    /// with.
+    /// Records that the SDP of a side no longer points to another session. Returns the change for
+    /// the side that it was joined with.
     pub(crate) fn disconnect(
         &mut self,
         from: SideId,
@@ -125,7 +126,7 @@ impl Table {
         partner
     }
 
-    /// The side that `from` names, if that names `from`.
+    /// The side that the SDP of `from` points to, if that side's SDP points back to `from`.
     fn partner(
         &self,
         from: SideId,

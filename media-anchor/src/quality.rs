@@ -19,7 +19,7 @@ const PACKETS_MIN: u64 = 50;
 /// A call without a whole interval gets a MOS from this many packets on.
 const PACKETS_MIN_ALONE: u64 = 5;
 
-/// A longer round trip is taken for a wrong report.
+/// A longer round trip is treated as a faulty report.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
 
 /// Loss since the beginning of a stream, and its jitter now.
@@ -33,9 +33,9 @@ pub(crate) struct Reading {
 /// the MOS of the unfinished one at any time.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
-    /// Packets for which it is known how many others were lost between them.
+    /// Received packets for which the loss between them is known.
     received: AtomicU64,
-    /// Unix time of the last of them.
+    /// Unix time of the last of these packets.
     heard_ms: AtomicU64,
     /// Not locked for each packet.
     history: Mutex<History>,
@@ -44,7 +44,8 @@ pub(crate) struct Meter {
 #[derive(Debug, Default)]
 struct History {
     codec: Option<AudioCodec>,
-    /// Between the SBC and this side's endpoint, and between both endpoints as far as it is known.
+    /// The round trip between the SBC and this side's endpoint, and that between both endpoints as
+    /// far as it is known.
     round_trip_ms: Option<u32>,
     whole_round_trip_ms: Option<u32>,
     /// The losses by [`Estimate`].
@@ -52,7 +53,8 @@ struct History {
     /// Packets that were received and lost in the finished intervals.
     received: u64,
     lost: u64,
-    /// The sum of their MOS values, each times the packets that its interval should have had.
+    /// The sum of the MOS values of the finished intervals, each weighted by its number of expected
+    /// packets.
     weighted: u64,
     worst: Option<Interval>,
 }
@@ -170,15 +172,16 @@ pub(crate) struct Estimate {
 }
 
 impl Estimate {
-    /// Jitter and the moment of a reading shift this many packets.
+    /// Jitter and the timing of a reading can change the count by this many packets.
     const TOLERANCE: u64 = 3;
 
     pub(crate) fn new(now: Instant, packet_time: Duration) -> Estimate {
         Estimate { packet_time, since: now, received: 0, lost: 0 }
     }
 
-    /// The losses beside `packets` more packets. `None` if more than a fifth is missing: an endpoint
-    /// that sends nothing during silence looks the same, so its count says nothing about loss.
+    /// Adds `packets` received packets and returns the newly estimated losses. `None` if more than
+    /// a fifth is missing: silence suppression looks the same, so the count says nothing about
+    /// loss.
     pub(crate) fn lost(&mut self, now: Instant, packets: u64) -> Option<u64> {
         let elapsed = now.saturating_duration_since(self.since);
         let expected = elapsed.as_micros().checked_div(self.packet_time.as_micros())?;

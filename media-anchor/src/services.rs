@@ -181,7 +181,7 @@ impl Services {
         self.fault.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Recordings fail.
+    /// Notes that recordings fail.
     pub(crate) fn fail(&self, fault: RecordingFault) {
         let former = self.fault().replace((fault, Instant::now()));
         if former.is_none() {
@@ -189,7 +189,7 @@ impl Services {
         }
     }
 
-    /// Recordings can be written.
+    /// Notes that recordings can be written again.
     pub(crate) fn recover(&self) {
         let former = self.fault().take();
         if former.is_some() {

@@ -15,7 +15,7 @@ use crate::steer::Row;
 /// The ports of a session.
 #[derive(Default)]
 pub(crate) struct SessionPorts {
-    /// By `m=` line, and behind these the streams of copies.
+    /// The streams by `m=` line, followed by the streams to recorders.
     pub(crate) streams: Vec<Option<StreamPorts>>,
     /// Number of `m=` lines.
     lines: usize,

@@ -48,7 +48,7 @@ impl Dormants {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a session for the shard that carries on its call.
+    /// Removes a dormant session, for the shard that takes its call over.
     pub(crate) fn take(&self, id: SessionId) -> Option<SessionPorts> {
         self.lock().remove(&id)
     }

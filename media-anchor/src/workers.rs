@@ -90,7 +90,8 @@ impl Worker {
     pub(crate) fn run(self, hand_back: impl Fn(usize, Vec<Done>)) {
         lower_priority();
         let mut since = Instant::now();
-        // This includes the time in which other threads had the core: it is not ours to use.
+        // The busy time includes time in which other threads had the core, because that time is not
+        // available for codecs either.
         let mut busy = Duration::ZERO;
         loop {
             match self.queue.recv_timeout(LOAD_PERIOD) {

@@ -14,7 +14,7 @@ use crate::{Service, clock};
 /// The packets of all calls are spread over 20 slots of one millisecond.
 const SLOTS: u32 = 20;
 
-/// Endpoints latch, and flows enter the kernel.
+/// The time for endpoints to be latched and for flows to enter the kernel.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// The signal repeats after this many packets.

@@ -32,7 +32,7 @@ impl rcgen::SigningKey for Signer {
 
 /// The certificate of a secret, and its key in PKCS #8, both in DER.
 pub(crate) fn derive(secret: &[u8; 32]) -> Result<(Vec<u8>, Zeroizing<Vec<u8>>), rcgen::Error> {
-    // One number in 2^32 is too large for a key; the next one then takes its place.
+    // About one hash in 2^32 is too large for a P-256 key; the next counter value is then tried.
     let key = (0..=u8::MAX).find_map(|count| {
         let mut context = digest::Context::new(&digest::SHA256);
         context.update(secret);

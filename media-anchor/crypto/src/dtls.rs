@@ -124,8 +124,8 @@ pub struct Association {
     handshakes: Vec<SocketAddr>,
     /// The time at which a client retries its handshake.
     retry_at: Option<Instant>,
-    /// The fingerprint of the certificate with which a handshake has given keys. `handshakes` has only
-    /// its address then.
+    /// The fingerprint of the peer's certificate, once a handshake has produced keys. `handshakes`
+    /// then holds only that peer's address.
     agreed: Option<Fingerprint>,
 }
 
@@ -215,7 +215,8 @@ impl Association {
             return Ok(None);
         }
         if self.client.is_some() && !self.is_running(from) {
-            // Closed by a record without authentication, which may be a stranger's.
+            // The handshake was closed by an unauthenticated record, which a stranger may have
+            // sent.
             self.retry_at = Some(now + RETRY);
         }
         let events = events.map_err(Error::library)?;

@@ -93,8 +93,8 @@ pub fn fuzz_ice(data: &[u8]) {
     }
 }
 
-/// SRTP and SRTCP. The first byte chooses the suite. The bytes are not an authentic packet.
-/// Protected, they are one: once, and only unchanged.
+/// SRTP and SRTCP. The first byte chooses the suite. The raw input must fail authentication. After
+/// encryption it must be accepted exactly once, and only if it is unchanged.
 pub fn fuzz_srtp(data: &[u8]) {
     let Some((&choice, packet)) = data.split_first() else { return };
     let suite = Suite::ALL[usize::from(choice) % Suite::ALL.len()];
@@ -128,7 +128,7 @@ pub fn fuzz_srtp(data: &[u8]) {
     }
 }
 
-/// Cuts the input: each piece follows its length.
+/// Splits the input into length-prefixed pieces.
 pub fn pieces(mut data: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (&[high, low], rest) = data.split_first_chunk::<2>()?;

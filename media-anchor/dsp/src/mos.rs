@@ -6,9 +6,9 @@ use crate::signal::to_sample;
 
 /// The rating of a connection without impairments (G.107 §7.7).
 const BEST_RATING: f64 = 93.2;
-/// The time to fill a packet, and the least that a receiver buffers.
+/// The packetization delay, which is also the minimum delay of a jitter buffer.
 const PACKET_MS: f64 = 20.0;
-/// A receiver's buffer holds this many times the jitter, which is a mean deviation.
+/// A jitter buffer holds this many times the jitter, which is a mean deviation.
 const BUFFER_PER_JITTER: f64 = 4.0;
 
 /// The network's impairments of one endpoint's audio.

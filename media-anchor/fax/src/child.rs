@@ -14,7 +14,7 @@ use crate::message::{GATEWAYS_MAX, GatewayId, MESSAGE_MAX, Output, Request};
 use crate::spandsp::is_installed;
 
 const TICK: Duration = Duration::from_millis(20);
-/// Audio that is due for longer than this is not sent in a burst, but later.
+/// If ticks are further behind than this, the schedule restarts instead of catching up in a burst.
 const BEHIND_MAX: Duration = Duration::from_millis(400);
 /// The most messages that are read between two ticks.
 const BATCH_MAX: usize = 4 * GATEWAYS_MAX;
@@ -98,7 +98,8 @@ impl Child<'_> {
             Request::Input(id, settings, input) => (id, settings, input),
             Request::Close(id) => return drop(self.gateways.remove(&id)),
         };
-        // At the limit, a gateway waits for the next message after one has been closed.
+        // At the limit no gateway is created. A later message creates it, once another gateway has
+        // closed.
         if !self.gateways.contains_key(&id) && self.gateways.len() < GATEWAYS_MAX {
             self.gateways.extend(Gateway::new(settings).map(|gateway| (id, gateway)));
         }

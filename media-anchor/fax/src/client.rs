@@ -16,7 +16,8 @@ use crate::message::{GATEWAYS_MAX, GatewayId, Input, MESSAGE_MAX, Output, Reques
 use crate::udptl::{BadDatagram, is_udptl};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// A child that sends nothing for this long hangs: each gateway sends audio every 20 ms.
+/// A child that sends nothing for this long is considered hung: each gateway sends audio every 20
+/// ms.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The least time between two starts of the child.
 const START_INTERVAL: Duration = Duration::from_secs(1);
@@ -127,7 +128,7 @@ impl Client {
             if self.gateways.contains_key(&id) {
                 return Output::read(&self.buffer[..len]);
             }
-            // The message that closed it may have been dropped.
+            // The gateway is closed, but the child may have missed the `Close` message.
             self.send(Request::Close(id));
         }
         None

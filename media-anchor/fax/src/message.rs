@@ -41,7 +41,7 @@ pub enum Output<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Input<'a> {
     Open,
-    /// Of the header, the marker and the payload type are left out.
+    /// The header's marker bit and payload type are not transmitted.
     Audio(AudioCodec, Header, &'a [u8]),
     Udptl(&'a [u8]),
 }

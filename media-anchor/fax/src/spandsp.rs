@@ -84,8 +84,8 @@ pub(crate) fn length(len: usize) -> c_int {
 /// An IFP packet that the modems have produced.
 pub(crate) struct Packet {
     pub(crate) bytes: Vec<u8>,
-    /// The number of times to send it. The last packet of a signal has no successor to carry its
-    /// copy.
+    /// The number of times to send the packet. The last packet of a signal has no successor to
+    /// carry it as redundancy.
     pub(crate) times: usize,
 }
 

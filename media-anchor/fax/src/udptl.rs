@@ -1,8 +1,9 @@
-//! UDPTL (ITU-T T.38 §9.1): numbered IFP packets, each with copies of those before it.
+//! UDPTL (ITU-T T.38 §9.1): numbered IFP packets, each sent with redundant copies of earlier ones.
 
 use std::collections::VecDeque;
 
-/// The copies in a sent datagram, if they fit. A fax does not survive a packet that stays lost.
+/// The number of redundant packets in a sent datagram, if they fit. An unrecovered loss fails the
+/// fax.
 const COPIES_MAX: usize = 3;
 /// The longest datagram that is read.
 pub(crate) const DATAGRAM_MAX: usize = 1_500;
@@ -39,7 +40,8 @@ impl Datagram<'_> {
                     packets.push(read_packet(&mut rest)?);
                 }
             }
-            // Parity instead of copies. The SBC does not ask for it, and uses only the packet.
+            // FEC instead of redundancy. The SBC does not offer FEC, and uses only the primary
+            // packet.
             0x80 => {}
             _ => return None,
         }
@@ -63,7 +65,7 @@ fn read_packet<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     rest.split_off(..len)
 }
 
-/// A packet behind its length.
+/// A packet with its length prefix.
 fn with_length(packet: &[u8]) -> Vec<u8> {
     match u16::try_from(packet.len()).unwrap_or(u16::MAX).to_be_bytes() {
         [0, short @ 0x00..0x80] => [&[short], packet].concat(),
@@ -71,16 +73,17 @@ fn with_length(packet: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Gives the packets of one sender in their order, each once.
+/// Delivers the packets of one sender in order, each once.
 #[derive(Debug, Default)]
 pub(crate) struct Receiver {
     expected: Option<u16>,
-    /// The number for the next packet that is given.
+    /// The number of the next packet to deliver.
     number: u16,
 }
 
 impl Receiver {
-    /// Calls `out` for each new packet in a datagram, with a number that skips one after a loss.
+    /// Calls `out` for each new packet in a datagram. Packets are numbered consecutively; one
+    /// number is skipped after an unrecovered loss.
     pub(crate) fn receive(
         &mut self,
         datagram: &[u8],

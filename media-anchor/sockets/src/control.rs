@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use libc::c_int;
 
-/// Enough for those that a datagram has at once, and not a multiple of the cache line, so that the
-/// messages of a batch use all cache sets.
+/// Room for all control messages of one datagram. The size is not a multiple of the cache line, so
+/// that the messages of a batch use all cache sets.
 const BYTES: usize = 96;
 const HEADER: usize = size_of::<libc::cmsghdr>();
 // The length takes eight bytes, level and type four each.
@@ -27,12 +27,12 @@ pub(crate) struct Control([u8; BYTES]);
 impl Control {
     pub(crate) const EMPTY: Control = Control([0; BYTES]);
 
-    /// Asks for a source. Returns the length of the messages.
+    /// Writes the control messages that set the source address and DSCP. Returns their length.
     pub(crate) fn write(&mut self, source: Source) -> usize {
         let class = (c_int::from(source.dscp) << 2).to_ne_bytes();
         match source.ip {
             IpAddr::V4(ip) => {
-                // in_pktinfo: interface, source, and a destination that is only for reading.
+                // in_pktinfo: interface, source, and a destination that is used only on receiving.
                 let mut info = [0; 12];
                 info[4..8].copy_from_slice(&ip.octets());
                 let at = self.put(0, libc::IPPROTO_IP, libc::IP_PKTINFO, &info);

@@ -8,12 +8,13 @@ use std::ptr;
 use crate::address::{self, Address};
 use crate::control::{self, Control, Source};
 
-/// Reusable headers for batches of datagrams. The space for their data is the caller's.
+/// Reusable headers for batches of datagrams. The caller provides the data buffers.
 ///
 /// A system call follows only pointers that were written immediately before it.
 pub struct Messages {
     names: Box<[Address]>,
-    /// Of the first datagrams; there may be fewer than headers.
+    /// Space for the control messages of the first datagrams. There may be fewer entries than
+    /// headers.
     controls: Box<[Control]>,
     iovecs: Box<[libc::iovec]>,
     headers: Box<[libc::mmsghdr]>,
@@ -28,7 +29,7 @@ unsafe impl Send for Messages {}
 pub struct Datagram<'d> {
     pub to: SocketAddr,
     pub data: &'d [u8],
-    /// Needs space for control messages.
+    /// Applied only if [`Messages`] has space for the control messages.
     pub source: Option<Source>,
 }
 
@@ -59,7 +60,7 @@ impl Received<'_> {
     }
 }
 
-/// An error about a datagram that did not arrive.
+/// An entry of the error queue: a sent datagram did not arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unreached {
     pub to: SocketAddr,

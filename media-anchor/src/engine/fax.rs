@@ -9,8 +9,8 @@ use media_types::{Side, StreamKind};
 use super::{Engine, Output};
 use crate::ids::{Component, SessionId};
 
-/// Time before our first packet, in which the machines may start by themselves, and between our
-/// packets.
+/// The delay before our first packet, in which the machines may start by themselves. It is also the
+/// interval between our packets.
 const PATIENCE: Duration = Duration::from_millis(200);
 
 /// Maximum number of our packets to a machine that receives nothing.

@@ -48,7 +48,8 @@ impl Engine {
                     if inherited.is_outdated_by(wanted.as_ref().ok()) {
                         self.outputs.push_back(Output::Flow(FlowChange::Remove(flow_id.standby())));
                     } else if install {
-                        // The kernel relay replaces it by the flow that is installed below.
+                        // The kernel relay replaces the standby flow by the flow that is installed
+                        // below.
                         inherited.end();
                     }
                 }

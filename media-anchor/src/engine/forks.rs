@@ -11,17 +11,18 @@ use smallvec::SmallVec;
 use super::handshake::Handshake;
 use super::srtp::Srtp;
 
-/// Forks that are put aside at a time; the handshakes of further ones begin again when they send.
+/// Maximum number of forks that are put aside. Further forks need a new handshake when they send
+/// again.
 const FORKS_MAX: usize = 8;
 
 /// The forks of a side's endpoint.
 #[derive(Default)]
 pub(super) struct Forks {
     others: Vec<Fork>,
-    /// The keys of the present one, if a handshake has agreed on them.
+    /// The SRTP keys of the present fork, if a handshake has agreed on them.
     agreed: Option<Box<SrtpKeys>>,
-    /// The SDP address of the present fork when it sent before. At that address it needs no new
-    /// handshake.
+    /// The SDP address that the present fork had when it was put aside. At that address it needs no
+    /// new handshake.
     back_at: Option<SocketAddr>,
     /// The call is answered.
     over: bool,
@@ -69,8 +70,8 @@ impl Forks {
         self.back_at.take().is_some_and(|at| address == Some(at))
     }
 
-    /// Puts the present fork aside, and returns what was agreed on the ports with the next one, if
-    /// anything. `present` and `next` are their fingerprints, `address` is that of the present one
+    /// Puts the present fork aside, and returns the saved port state of the next fork, or a fresh
+    /// state. `present` and `next` are their fingerprints; `address` is the present fork's address
     /// in SDP.
     pub(super) fn exchange(
         &mut self,

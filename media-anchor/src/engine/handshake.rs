@@ -17,7 +17,7 @@ pub(super) enum Handshake {
     Off,
     /// The peer's fingerprint or address is unknown.
     Waiting {
-        /// The first record of a peer that is faster than its answer.
+        /// The peer's first DTLS record, if it arrived before the SDP answer.
         early: Option<Early>,
     },
     Running(Box<Association>),
@@ -46,7 +46,7 @@ impl Handshake {
         }
     }
 
-    /// Whether something is due at some time, not only when a record arrives.
+    /// Whether the handshake needs a timer, besides the records that arrive.
     pub(super) fn has_timer(&self, role: Role) -> bool {
         match self {
             Handshake::Off => false,

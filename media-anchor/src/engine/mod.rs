@@ -87,7 +87,7 @@ pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// Number of ticks in which all sessions are checked for silence once.
 const SCAN_TICKS: usize = 10;
 
-/// In place of the shard of a session that none has yet (`dormant.rs`).
+/// The shard number of a dormant session, which no shard owns yet (`dormant.rs`).
 pub(crate) const NO_SHARD: usize = usize::MAX;
 
 /// Identifies a port of the relay thread, with or without a socket.
@@ -235,8 +235,8 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// Whether the command may begin something that waits for no datagram: a handshake, a prompt, a
-    /// file, a fax or a DTMF digit.
+    /// Whether the command may start work that no incoming datagram triggers: a handshake, a
+    /// prompt, a file, a fax or a DTMF digit.
     pub(crate) fn begins(&self) -> bool {
         match self {
             Command::Protect { protect, .. } => {
@@ -270,7 +270,7 @@ pub(crate) enum Output {
         to: SocketAddr,
         data: Cow<'static, [u8]>,
     },
-    /// Send what the processing has made of a packet that arrived at `at`.
+    /// Send the processed form of a packet that arrived at `at`.
     Relay {
         at: At,
         by: Token,
@@ -283,7 +283,7 @@ pub(crate) enum Output {
     Job(Job),
     /// Pass an order to the writer of a recording.
     Record(Order),
-    /// Pass an order to a fax gateway, and give what that makes to [`Engine::fax`].
+    /// Pass an order to a fax gateway, and give the gateway's output to [`Engine::fax`].
     Fax(FaxOrder),
 }
 
@@ -376,7 +376,7 @@ impl Engine {
         Engine { services, insight, ..self }
     }
 
-    /// Sets the Unix time, which the position in prompts and the ends of intervals follow.
+    /// Sets the Unix time, which determines the position in prompts and the ends of MOS intervals.
     pub(crate) fn set_clock(&mut self, clock: Clock) {
         self.clock = clock;
     }

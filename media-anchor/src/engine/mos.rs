@@ -52,7 +52,8 @@ impl Stream {
         jumped
     }
 
-    /// Takes the formats of a side. Until a packet is seen, its codec is taken for the first one.
+    /// Sets the codec for a side's MOS from its formats. Until a packet is seen, the first format
+    /// is assumed.
     pub(super) fn name_codec(&self, side: Side, formats: &[AudioFormat]) {
         let codec = match self.side(side).payload_type {
             Some(payload_type) => rtp::codec_of(formats, payload_type),
@@ -68,8 +69,8 @@ impl Stream {
         self.cell.side(side).reception(reception.lost(), reception.jitter_us(), ssrc);
     }
 
-    /// Whether the kernel's jitter is right for the audio of a side: it takes the clock of static
-    /// payload types for 8 kHz, and that of dynamic ones for 48 kHz.
+    /// Whether the kernel's jitter is right for the audio of a side. The kernel assumes a clock of
+    /// 8 kHz for static payload types, and of 48 kHz for dynamic ones.
     fn has_kernel_clock(&self, side: Side) -> bool {
         let is_static = self.side(side).payload_type.is_some_and(|known| known < 96);
         is_static || self.cell.side(side).meter.codec().is_some()
@@ -108,7 +109,7 @@ impl Stream {
             from.reception.kernel(total.lost, jitter_us);
             self.publish_reception(side, cell.ssrc());
         } else if !from.reception.is_reported() {
-            // At its last reading, a flow may have ended a while ago.
+            // The final reading may come long after the flow ended, so it gives no loss estimate.
             let relaying = from.flow(Component::Rtp).is_installed();
             let estimate = from.estimate.as_mut().filter(|_| relaying);
             let Some(lost) = estimate.and_then(|estimate| estimate.lost(now, packets)) else {
@@ -144,7 +145,8 @@ impl Stream {
         }
     }
 
-    /// Takes from the far end's reports what the kernel does not know about the RTP of `side`.
+    /// Reads loss and jitter of the RTP of `side` from the far end's RTCP reports, as far as the
+    /// kernel does not measure them.
     fn read_reports(&mut self, side: Side, data: &[u8], insight: KernelStats) {
         if !self.side(side).flow(Component::Rtp).is_installed() {
             return;

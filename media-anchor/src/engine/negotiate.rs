@@ -18,7 +18,8 @@ use crate::ids::{Component, SessionId};
 use crate::latch::{Judgement, Mode, NO_PROBATION};
 use crate::stats::DropReason;
 
-/// Stands for the peer in a handshake over ICE, whose address may change before the handshake ends.
+/// A placeholder for the peer's address in a handshake over ICE, because the real address may
+/// change before the handshake ends.
 const ICE_PEER: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0));
 
 impl SideState {
@@ -224,8 +225,8 @@ impl Engine {
         }
     }
 
-    /// A side may wait for keys from a handshake. With `begins` it begins now, otherwise when the
-    /// endpoint's address has followed, or with the next tick.
+    /// Registers a side that may need keys from a handshake. With `begins` the handshake starts
+    /// now; otherwise once the endpoint's address is set, or with the next tick.
     pub(super) fn await_keys(
         &mut self,
         now: Instant,

@@ -36,7 +36,7 @@ impl Engine {
         }
     }
 
-    /// Takes what the fax gateway of a stream has made.
+    /// Handles an output of a stream's fax gateway.
     pub(crate) fn fax(&mut self, now: Instant, id: SessionId, index: u8, made: media_fax::Output) {
         if let Some(slot) = self.slot(id) {
             self.work(now, slot, index, |work, context| work.fax(context, made));
@@ -96,8 +96,9 @@ impl Engine {
         }
     }
 
-    /// Lets the processing of a stream act. Then sends what is due, sets its timer, and plans its
-    /// flows if they are affected. Returns false if the stream has no processing.
+    /// Runs an action on the processing of a stream. Then sends the packets that are due, sets the
+    /// stream's timer, and plans its flows if they are affected. Returns false if the stream has no
+    /// processing.
     fn work(
         &mut self,
         now: Instant,

@@ -138,7 +138,7 @@ impl Secure {
         None
     }
 
-    /// Begins with keys that need no handshake here. The peer may begin one.
+    /// Installs keys that need no handshake on this node. The peer may still start a handshake.
     fn begin_with(&mut self, srtp: Option<Srtp>) {
         for port in [&mut self.rtp, &mut self.rtcp] {
             (port.srtp, port.handshake, port.may_renew) = (None, Handshake::Off, true);
@@ -146,8 +146,8 @@ impl Secure {
         self.rtp.srtp = srtp;
     }
 
-    /// Puts what was agreed with the former fork aside, and goes on with what was agreed with the
-    /// present one, if anything. `address` is that of the former one in SDP.
+    /// Puts the DTLS and SRTP state of the former fork aside, and restores that of the present
+    /// fork, if it has any. `address` is the former fork's address in SDP.
     fn exchange_fork(&mut self, former: Keys, address: Option<SocketAddr>) -> Option<PeerChange> {
         let (Keys::Dtls { theirs: present, .. }, Keys::Dtls { theirs: next, .. }) =
             (former, &self.protection.keys)
@@ -179,7 +179,7 @@ impl Secure {
     pub(super) fn agree(&mut self, component: Component, keys: &SrtpKeys) {
         let offset = match component {
             Component::Rtp => self.offset,
-            // The sender for RTP changes the SSRCs.
+            // The SRTP sender of the RTP port rewrites the SSRCs, so RTCP needs no offset.
             Component::Rtcp => 0,
         };
         if component == Component::Rtp {

@@ -28,9 +28,9 @@ pub(super) struct Session {
     /// The time of the last packet from any endpoint or of the last signalling.
     pub(super) active_at: Instant,
     reported_at: Option<Instant>,
-    /// The end of the current interval of its audio.
+    /// The end of the current MOS interval.
     pub(super) mos_at: Instant,
-    /// Streams by `m=` line, and behind these the streams of copies; `None` if a stream was never
+    /// Streams by `m=` line, followed by the streams to recorders; `None` if a stream was never
     /// bound or has ended.
     streams: Vec<Option<Box<Stream>>>,
     /// Number of `m=` lines.
@@ -72,7 +72,7 @@ pub(super) struct SideState {
     /// The learnt RTCP source, always on the host of the endpoint.
     pub(super) rtcp_learnt: Option<SocketAddr>,
     pub(super) reception: Reception,
-    /// That of the endpoint's last packet in userspace.
+    /// The payload type of the endpoint's last packet in userspace.
     pub(super) payload_type: Option<u8>,
     /// `None` until the other side sends a sender report.
     pub(super) round_trip: Option<Box<RoundTrip>>,

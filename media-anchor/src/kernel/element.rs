@@ -138,7 +138,7 @@ pub(crate) const TTL: u8 = 64;
 pub(crate) struct Counters {
     pub(crate) packets: u64,
     pub(crate) bytes: u64,
-    /// Of audio with eBPF; otherwise 0, like the jitter.
+    /// Lost packets. Only eBPF measures loss and jitter, and only for audio; otherwise both are 0.
     pub(crate) lost: u64,
     pub(crate) jitter_us: u32,
 }

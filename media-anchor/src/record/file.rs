@@ -1,4 +1,4 @@
-//! One open file: it turns packets into audio, and knows which faults were reported.
+//! One open recording: it turns packets into audio, and tracks which faults were reported.
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -15,10 +15,10 @@ use crate::ids::{SessionId, slot};
 use crate::rfc3550::Reception;
 use crate::rtp::{self, Packet};
 
-/// So many packets in a row that cannot be decoded are reported as a fault.
+/// This many consecutive packets that cannot be decoded are reported as a fault.
 const UNDECODED_MAX: u32 = 50;
 
-/// So much audio that a slow writer has missed is reported as a fault.
+/// A fault is reported once a slow writer has missed this much audio.
 const MISSED_MS_MAX: u64 = 1_000;
 
 /// The payload of a telephone event (RFC 4733 §2.3).
@@ -27,7 +27,8 @@ const EVENT_BYTES: usize = 4;
 /// The static payload type of comfort noise (RFC 3389).
 const COMFORT_NOISE: u8 = 13;
 
-/// A file that is created with its first write, so that this is tried again like any other.
+/// A file that is created by its first write, so that a failed creation is retried like a failed
+/// write.
 struct Target {
     /// `None` if there is no directory, or the name would leave it.
     path: Option<PathBuf>,
@@ -79,7 +80,7 @@ struct Track {
     last_at: Option<Instant>,
     /// The packets in a row that could not be decoded.
     undecoded: u32,
-    /// Of the packets that the kernel relays.
+    /// Reception statistics of the packets that the kernel relays.
     reception: Reception,
 }
 

@@ -12,7 +12,7 @@ use super::order::{FileId, Order, Step};
 /// The most memory for waiting packets: 3 s of 1,000 calls with G.711.
 pub(super) const BYTES_MAX: usize = 64 << 20;
 
-/// A writer that leaves its orders for this long hangs.
+/// A writer that does not take its orders for this long is considered hung.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 /// The orders that wait for a writer.
@@ -69,7 +69,8 @@ impl Inbox {
         self.changed.notify_one();
     }
 
-    /// Waits for `time`, or without it for a new file. Ends early when the inbox is closed.
+    /// Waits for `time`, or for a new file if `time` is `None`. Ends early when the inbox is
+    /// closed.
     pub(super) fn wait(&self, time: Option<Duration>) {
         let mut waiting = self.lock();
         waiting.is_idle = time.is_none();
@@ -84,7 +85,7 @@ impl Inbox {
 
     pub(super) fn take(&self) -> Backlog {
         let mut waiting = self.lock();
-        // As much is likely to come again, and growing would copy it under the lock.
+        // Reserve room for as many orders again: growing the vector would copy it under the lock.
         let orders = Vec::with_capacity(waiting.orders.len().min(8_192));
         let closed = waiting.closed;
         std::mem::replace(&mut waiting, Backlog { orders, closed, ..Backlog::default() })

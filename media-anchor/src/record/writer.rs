@@ -22,7 +22,7 @@ use crate::services::Services;
 /// The interval at which each file is written.
 const WRITE_EVERY: Duration = Duration::from_secs(1);
 
-/// With so many files that wait for the finisher, a new file fails at once.
+/// If this many files wait for the finisher, a new file fails at once.
 pub(super) const ENDED_MAX: usize = 1_024;
 
 pub(super) struct Writer {
@@ -59,7 +59,7 @@ impl Writer {
         self.files.is_empty() && self.ended.is_empty()
     }
 
-    /// Carries out what has waited, which includes all audio from before `now`, and writes the files
+    /// Executes the waiting orders, which include all audio from before `now`, and writes the files
     /// that are due.
     pub(super) fn round(&mut self, now: Instant, waiting: Backlog) {
         let ending = std::mem::take(&mut self.ending);

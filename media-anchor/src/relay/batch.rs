@@ -108,8 +108,8 @@ impl Batch {
         self.data.get_mut(from..from + BUFFER_BYTES)
     }
 
-    /// Receives one datagram from a port's own socket; `None` if none is waiting. An ICMP error that
-    /// the peer caused takes the place of one.
+    /// Receives one datagram from a port's own socket; `None` if none is waiting. The call may
+    /// consume an ICMP error that the peer caused, instead of a datagram.
     pub(crate) fn receive_one(&mut self, socket: &UdpSocket) -> Option<Received> {
         let slot = self.used;
         let start = slot * SLOT_BYTES + HEADROOM;

@@ -24,7 +24,7 @@ pub(super) struct Gateways {
     client: Option<Client>,
     ids: HashMap<(SessionId, u8), GatewayId>,
     streams: HashMap<GatewayId, (SessionId, u8)>,
-    /// The client's totals that are in those of all threads.
+    /// The client's totals as last added to the shared counters.
     published: media_fax::Totals,
 }
 
@@ -78,7 +78,7 @@ impl Gateways {
         self.client.as_mut()?.open(Instant::now(), settings)
     }
 
-    /// Gives the engine what the gateways have made.
+    /// Passes the output of the gateways to the engine.
     pub(super) fn receive(&mut self, now: Instant, engine: &mut Engine) {
         let Some(client) = &mut self.client else { return };
         for _ in 0..RECEIVED_MAX {

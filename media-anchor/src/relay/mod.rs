@@ -106,7 +106,7 @@ pub(crate) struct Relay {
     transmits: Vec<Transmit>,
     /// Parallel to `transmits`.
     outgoing: Vec<Outgoing>,
-    /// Buffers for the datagrams that the engine makes, from the first one on.
+    /// Buffers for the datagrams that the engine generates, allocated on first use.
     made: Option<Batch>,
     workers: Queues,
     recorders: Option<Arc<Recorders>>,
@@ -493,7 +493,7 @@ impl Relay {
         }
     }
 
-    /// Adds a datagram that the engine has made to those that leave together.
+    /// Adds a datagram that the engine has generated to the next batch.
     fn queue(&mut self, to: SocketAddr, data: &[u8], outgoing: Outgoing) {
         if self.transmits.len() >= BATCH {
             self.send_made();

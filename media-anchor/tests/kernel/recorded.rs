@@ -1,5 +1,5 @@
-//! Tests of what the eBPF relay does with audio: MOS and copies for recordings. And of a disk that
-//! is really full.
+//! Tests of the eBPF relay's handling of audio (MOS, copies for recordings), and of recording to a
+//! full disk.
 
 use std::ffi::CString;
 use std::os::unix::ffi::OsStrExt;

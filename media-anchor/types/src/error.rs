@@ -11,10 +11,11 @@ pub enum MediaError {
     NoPorts,
     #[error("the interface has no media address of that family")]
     NoAddress,
-    /// Also: too many streams in one session, or too many commands that wait for the relay.
+    /// The session limit is reached, one session has too many streams, or too many commands wait
+    /// for the relay.
     #[error("too many media sessions")]
     TooManySessions,
-    /// Also: a session with this id exists already.
+    /// The session or stream does not exist, or a new session's id is already in use.
     #[error("no such media session or stream")]
     Unknown,
     /// Media must not be sent to the signalled address (own, loopback, multicast, …).

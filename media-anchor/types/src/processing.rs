@@ -15,13 +15,14 @@ pub struct Processing {
     pub formats: SmallVec<[AudioFormat; 2]>,
     /// The format in which the endpoint takes telephone events (RFC 4733), if it has them.
     pub events: Option<EventFormat>,
-    /// Further formats in which it may send them: those of our SDP.
+    /// Further formats in which the endpoint may send telephone events: those in our SDP.
     pub events_sent: SmallVec<[EventFormat; 2]>,
     /// The payload type of comfort noise (RFC 3389), if the endpoint has it.
     pub comfort_noise: Option<u8>,
     /// The longest packet that the endpoint accepts (`a=maxptime`).
     pub max_packet_ms: Option<u16>,
-    /// One for each payload type that the endpoint may send and the other side does not know.
+    /// One transcoding for each payload type that the endpoint may send and the other side does not
+    /// support.
     pub convert: SmallVec<[Transcoding; 1]>,
     /// The endpoint sends and takes a fax as T.38 over UDPTL at its RTP port, and the other side as
     /// G.711 in the first of its `formats`. The relay is the gateway between them.

@@ -19,7 +19,7 @@ pub struct Interval {
     /// Packets that were lost in this interval, in hundredths of a percent.
     pub loss: u16,
     pub jitter_us: u32,
-    /// Between the SBC and the endpoint; known only from RTCP.
+    /// The round trip between the SBC and the endpoint; known only from RTCP.
     pub round_trip_ms: Option<u32>,
     pub mos: Mos,
 }
@@ -29,6 +29,6 @@ pub struct Interval {
 pub struct Quality {
     pub mean: Mos,
     pub worst: Interval,
-    /// The latest one that is known.
+    /// The latest known round trip.
     pub round_trip_ms: Option<u32>,
 }

@@ -19,8 +19,8 @@ pub enum Mode {
     /// We only answer checks.
     #[default]
     Lite,
-    /// We send checks, too. `controls`: we begin in the controlling role, that of the offerer and of
-    /// everyone whose peer is a lite agent (§6.1.1).
+    /// We send checks, too. `controls`: we begin in the controlling role, as the offerer does, and
+    /// any agent whose peer is a lite agent (§6.1.1).
     Full { controls: bool },
 }
 
@@ -84,9 +84,10 @@ impl Agent {
         }
     }
 
-    /// Sets the peer that media goes to. Others may check, too, because the SDP of a new peer
-    /// follows its first checks, but their addresses are not used before that. A full agent checks
-    /// where the peer was seen, and `addresses`, the preferred one first.
+    /// Sets the peer that media goes to. Checks from other peers are answered too, because a new
+    /// peer's first checks arrive before its SDP, but their addresses are not used until that SDP
+    /// arrives. A full agent checks the addresses at which the peer was seen, then `addresses`, the
+    /// preferred one first.
     pub fn peer(&mut self, theirs: &Credentials, addresses: impl Iterator<Item = SocketAddr>) {
         let ufrag = &theirs.ufrag;
         if self.peers.last() != Some(ufrag) {
@@ -125,8 +126,8 @@ impl Agent {
     }
 
     /// The destination for media: the address that the present peer has nominated, else the former
-    /// destination, else an address that passed a check. For a full agent, that is one of our own
-    /// checks.
+    /// destination, else an address that passed a check. A full agent accepts only a check that it
+    /// sent itself.
     pub fn target(&self) -> Option<SocketAddr> {
         let present =
             || self.checked.iter().rev().filter(|checked| self.is_present(&checked.ufrag));
@@ -137,8 +138,8 @@ impl Agent {
         })
     }
 
-    /// Whether a user name fragment is that of the peer that media goes to. Before the first SDP it
-    /// may be any.
+    /// Whether a user name fragment belongs to the peer that media goes to. Before the first SDP,
+    /// every fragment matches.
     fn is_present(&self, ufrag: &str) -> bool {
         self.peers.last().is_none_or(|present| **present == *ufrag)
     }
@@ -240,8 +241,8 @@ impl Agent {
         };
         if nominated {
             self.nominate(now, from, theirs);
-            // Chromium goes on with the former credentials at an address that it checked before it
-            // got our answer.
+            // Chromium keeps using the former credentials at an address that it checked before it
+            // got our answer, so only a nomination with the new ones ends them.
             if is_current {
                 self.former = None;
             }

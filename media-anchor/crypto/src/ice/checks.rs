@@ -20,9 +20,10 @@ pub const CANDIDATES_MAX: usize = 16;
 const RETRANSMIT: Duration = Duration::from_millis(500);
 /// Number of doublings of [`RETRANSMIT`].
 const DOUBLINGS_MAX: u32 = 5;
-/// Checks that an address gets without answering, in about 80 s. The peer's next check allows another.
+/// Maximum number of unanswered checks to one address, which take about 80 s. The peer's next check
+/// allows another.
 const TRIES_MAX: u32 = 10;
-/// An address that has had so many checks gives way to the next one.
+/// After this many unanswered checks to an address, checks to the next address may begin.
 const TRIES_FIRST: u32 = 3;
 /// Number of addresses that get their first checks at a time.
 const ADDRESSES_MAX: usize = 4;
@@ -74,7 +75,7 @@ impl Pair {
         (self.transaction, self.tries, self.due) = (None, 0, None);
     }
 
-    /// Whether the next check only keeps what was agreed: consent, and the bindings of NATs.
+    /// Whether the next check only refreshes consent and NAT bindings.
     fn is_settled(&self) -> bool {
         match self.state {
             State::Unanswered => false,
@@ -122,7 +123,8 @@ impl Checks {
         }
     }
 
-    /// Checks the addresses of an SDP. One that only repeats what has worked changes nothing.
+    /// Schedules checks of the addresses in an SDP. Changes nothing if the credentials are the same
+    /// and an address has already answered.
     pub(super) fn peer(
         &mut self,
         theirs: &Credentials,
@@ -171,8 +173,8 @@ impl Checks {
         self.pairs.last_mut()
     }
 
-    /// Whether a request claims the role that we keep. Takes the other role if the peer keeps its own
-    /// (§7.3.1.1).
+    /// Resolves a role conflict (§7.3.1.1). Returns true if the request claims our role and we keep
+    /// it. If the peer wins the tie-break, we switch roles.
     pub(super) fn conflicts(&mut self, request: &Message<'_>) -> bool {
         let same = if self.controls { stun::ICE_CONTROLLING } else { stun::ICE_CONTROLLED };
         let Some(theirs) = request.get(same).and_then(|value| value.try_into().ok()) else {
@@ -272,7 +274,7 @@ impl Checks {
         self.consented = Some(now);
     }
 
-    /// Whether the peer no longer consents to media at the address where it goes.
+    /// Whether the peer's consent for the current media destination has expired.
     pub(super) fn is_lost(&mut self, now: Instant) -> bool {
         let since = *self.consented.get_or_insert(now);
         let lost = now.saturating_duration_since(since) >= CONSENT_MAX;

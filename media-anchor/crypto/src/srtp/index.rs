@@ -38,7 +38,7 @@ pub(super) enum Age {
 pub(super) struct Window {
     pub(super) highest: u64,
     seen: [u64; WORDS],
-    /// Number of indexes taken. The receiver counts them since the last answer.
+    /// Number of indexes marked as used. The receiver resets it with each SDP answer.
     pub(super) taken: u32,
 }
 

@@ -60,7 +60,7 @@ pub(super) fn rename_reported(packet: &mut [u8], name: impl Fn(u32) -> u32) {
             RECEIVER_REPORT => 8,
             TRANSPORT_FEEDBACK | PAYLOAD_FEEDBACK => {
                 rename(part, 8, &name);
-                // Requests of these formats name their sources in entries of eight bytes.
+                // Feedback of these formats lists its SSRCs in entries of eight bytes.
                 let named = if kind == TRANSPORT_FEEDBACK { 3..=4 } else { 4..=6 };
                 if named.contains(&count) {
                     (12..part.len()).step_by(8).for_each(|at| rename(part, at, &name));

@@ -13,8 +13,8 @@ use crate::{MasterKey, Suite};
 const SETTLED: u32 = 256;
 /// Number of repeated packets in a row after which a source counts as restarted.
 const RESTART_REPEATED: u8 = 8;
-/// After this many packets the rollover counter of a source is no longer searched. Nobody can repeat
-/// that many old packets before the source sends its next one.
+/// After this many packets the rollover counter of a source is no longer searched. An attacker
+/// cannot replay that many old packets before the source sends its next one.
 const FOUND: u32 = 1 << 15;
 const ROLL: u64 = 1 << 16;
 
@@ -49,7 +49,7 @@ struct Source {
     /// The numbering since the last restart.
     restarted: Option<Window>,
     may_restart: bool,
-    /// The last repeated packets.
+    /// The latest run of replayed packets.
     repeated: Run,
 }
 
@@ -174,8 +174,9 @@ impl Receiver {
         Ok(None)
     }
 
-    /// The possible indexes of the first packet of a source. It may have rolled over before we saw it.
-    /// RFC 3711 has no way to find out, so assume that it has not, unless it is known from before.
+    /// The possible indexes of the first packet of a source. Its sequence number may have rolled
+    /// over before we saw it. RFC 3711 has no way to find out, so assume a rollover counter of 0,
+    /// or the counter that the source had under the former key.
     fn guess_first(&self, ssrc: u32, sequence: u16) -> Guesses {
         let mut guesses = Guesses::from_slice(&[Guess::Known(sequence.into())]);
         let before = self.before.iter().find(|before| before.ssrc == ssrc);
@@ -360,7 +361,7 @@ impl Source {
         Ok(guesses)
     }
 
-    /// Takes an authentic packet.
+    /// Records the index of an authentic packet in the replay window.
     fn take(&mut self, sequence: u16, guess: Guess) -> Result<(), Error> {
         match (guess, &mut self.restarted) {
             (Guess::Known(index), _) if self.window.age(index) != Age::New => {
@@ -378,7 +379,8 @@ impl Source {
             }
         }
         if self.window.taken >= SETTLED {
-            // It never restarted: these indexes are higher than any before, so nobody repeats them.
+            // The source never restarted: these indexes are higher than any before, so they cannot
+            // be replays.
             self.restarted = None;
         }
         let restarted = self.restarted.as_ref().map_or(0, |restarted| restarted.taken);

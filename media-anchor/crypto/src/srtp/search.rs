@@ -4,13 +4,13 @@
 /// Number of counters that are tried for one packet. Video of 1,000 packets per second needs four
 /// hours for that many rollovers.
 const TRIES: u32 = 256;
-/// Number of tries that can be saved up: enough for some sources at the same time.
+/// Maximum budget of tries: enough for several sources at the same time.
 const SAVED_MAX: u32 = 16 * TRIES;
-/// Number of tries that each packet adds. A flood of forged packets costs no more than that for each,
-/// and the source is found when the flood is over.
+/// Number of tries that each packet adds to the budget. A flood of forged packets costs no more
+/// than this per packet, and the source is found when the flood is over.
 const EARNED: u32 = 8;
 
-/// The tries that are left.
+/// The remaining budget of tries.
 pub(super) struct Search {
     left: u32,
 }
@@ -23,8 +23,8 @@ impl Default for Search {
 
 impl Search {
     /// Possible indexes of a packet in ascending order, beginning with the rollover counter of the
-    /// highest index so far. The source may have sent that packet long ago, and somebody has repeated
-    /// it.
+    /// highest index so far. That index may be far too low: it may come from a replay of an old
+    /// packet.
     pub(super) fn indexes(
         &mut self,
         highest: Option<u64>,

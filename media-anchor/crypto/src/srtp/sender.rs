@@ -17,16 +17,17 @@ use super::packet::{self, RTCP_HEADER};
 use super::{Error, SOURCES_MAX};
 use crate::{MasterKey, Suite};
 
-/// Number of refused packets in a row after which a source counts as restarted. Behind the window
-/// two are enough; within it there must be more than a burst of duplicates.
+/// Number of refused packets in a row after which a source counts as restarted. Two are enough if
+/// they are older than the replay window. Inside the window, the run must be longer than a burst of
+/// duplicates.
 const RESTART_OLD: u8 = 2;
 const RESTART_REPEATED: u8 = 8;
 /// Number of SSRCs that one key may protect. Beyond it new sources are refused.
 const SSRCS_MAX: usize = 4_096;
 /// SRTCP indexes have 31 bits.
 const RTCP_INDEX_MAX: u32 = (1 << 31) - 1;
-/// A sender that follows another one begins this far above the last known SRTCP index, because that is
-/// not recorded for each packet.
+/// A sender that replaces another one begins this far above the last known SRTCP index, because the
+/// index is not recorded for each packet.
 const RTCP_STEP: u32 = 1 << 16;
 /// The distance between an SSRC and the next one that is tried in its place. It is odd, so that all
 /// SSRCs are reached.
@@ -39,7 +40,7 @@ pub struct Sender {
     rtcp: Cipher,
     /// The source of the last packet is the last element.
     sources: SmallVec<[Box<Source>; 1]>,
-    /// All SSRCs that RTP packets have left under.
+    /// All SSRCs that outgoing RTP packets have used.
     used: HashSet<u32>,
     /// Added to each SSRC.
     offset: u32,
@@ -146,8 +147,8 @@ impl Sender {
         Ok(end)
     }
 
-    /// Renames the sender in an RTCP packet as its RTP packets are renamed. For RTCP that another sender
-    /// encrypts.
+    /// Rewrites the sender's SSRC in an RTCP packet to match its outgoing RTP packets. Use it for
+    /// RTCP that another [`Sender`] encrypts.
     pub fn rename(&self, packet: &mut [u8]) {
         let source = packet::rtcp_ssrc(packet).map(|ssrc| (ssrc, self.outgoing(ssrc)));
         if let Some((ssrc, outgoing)) = source.filter(|(ssrc, outgoing)| ssrc != outgoing) {
@@ -175,7 +176,7 @@ impl Sender {
         self.rtcp_index
     }
 
-    /// The position of the next packet of a source. It counts as used from now on.
+    /// The SSRC and index for the next packet of a source. Marks the index as used.
     pub(super) fn next(&mut self, ssrc: u32, sequence: u16) -> Result<Position, Error> {
         let known = self.sources.iter().position(|s| s.ssrc == ssrc);
         if let Some(at) = known.filter(|at| at + 1 < self.sources.len()) {
@@ -198,7 +199,7 @@ impl Sender {
         Ok(Position { ssrc: outgoing, index })
     }
 
-    /// An SSRC for a source that no packet has left under.
+    /// Reserves an outgoing SSRC that no packet has used yet.
     fn unused(&mut self, ssrc: u32) -> Result<u32, Error> {
         if self.used.len() >= SSRCS_MAX {
             return Err(Error::Exhausted);

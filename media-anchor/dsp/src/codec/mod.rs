@@ -45,7 +45,7 @@ pub(crate) fn best_rate(codec: AudioCodec) -> Rate {
     }
 }
 
-/// The rate that a codec works at when its user has `rate`. Only Opus has a choice.
+/// The sample rate at which a codec runs if the caller uses `rate`. Only Opus has a choice.
 fn own_rate(codec: AudioCodec, rate: Rate) -> Rate {
     if codec == AudioCodec::Opus { rate } else { best_rate(codec) }
 }
@@ -110,7 +110,7 @@ impl Decoder {
 
     /// Advances the state over `ticks` of audio that were lost.
     pub(crate) fn skip(&mut self, ticks: u32) {
-        // The state has faded to silence by then.
+        // At most `SENT_MS_MAX` is concealed: the decoder has faded to silence by then.
         let ms = (ticks / (self.codec.clock_hz() / 1_000)) as usize;
         let frames = ms.min(SENT_MS_MAX) / 10;
         match &mut self.state {
@@ -120,12 +120,13 @@ impl Decoder {
         }
     }
 
-    /// The ticks of earlier audio that a payload repeats as forward error correction.
+    /// The duration, in ticks, of the earlier audio that a payload carries as forward error
+    /// correction (FEC).
     pub(crate) fn repeated_ticks(&self, payload: &[u8]) -> Option<u32> {
         if self.codec == AudioCodec::Opus { opus::repeated_ticks(payload) } else { None }
     }
 
-    /// Appends the lost audio that a payload repeats. Call it before [`Decoder::decode`].
+    /// Appends the lost audio that a payload carries as FEC. Call it before [`Decoder::decode`].
     pub(crate) fn restore(
         &mut self,
         payload: &[u8],
@@ -259,7 +260,7 @@ impl fmt::Debug for Encoder {
 
 #[cfg(test)]
 impl Encoder {
-    /// Makes each Opus packet repeat the one before it.
+    /// Enables in-band FEC: each Opus packet also carries the audio of the one before it.
     pub(crate) fn expect_loss(&mut self) {
         if let Encoding::Opus(encoder) = &mut self.state {
             encoder.expect_loss();

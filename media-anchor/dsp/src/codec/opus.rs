@@ -63,15 +63,15 @@ pub(super) fn ticks(payload: &[u8]) -> Result<usize, PayloadError> {
     framing(payload).map(|framing| framing.frames * framing.frame_ticks as usize)
 }
 
-/// The duration of the earlier audio that a payload repeats (RFC 6716 §4.2.4). libopus has a
-/// function for this only from version 1.5.
+/// The duration of the earlier audio that a payload carries as in-band FEC (RFC 6716 §4.2.4).
+/// libopus has a function for this only from version 1.5.
 pub(super) fn repeated_ticks(payload: &[u8]) -> Option<u32> {
     let Framing { toc, frame_ticks, first, .. } = framing(payload).ok()?;
-    // Configurations from 16 use CELT alone, which repeats nothing.
+    // Configurations from 16 use CELT alone, which has no FEC.
     if toc >> 3 >= 16 {
         return None;
     }
-    // A frame begins with a bit of voice activity for each 20 ms. The next bit is the flag.
+    // A frame begins with a bit of voice activity for each 20 ms. The next bit is the FEC flag.
     let flag = 0x80 >> (frame_ticks / 960).max(1);
     (first? & flag != 0).then_some(frame_ticks)
 }
@@ -94,7 +94,7 @@ impl Decoder {
         self.run(payload, room, false)
     }
 
-    /// Decodes the earlier audio that the payload repeats.
+    /// Decodes the earlier audio that the payload carries as FEC.
     pub(super) fn restore(&mut self, payload: &[u8], room: &mut [i16]) -> Result<(), PayloadError> {
         self.run(payload, room, true)
     }
@@ -231,7 +231,7 @@ fn join(packets: &[Vec<u8>], payload: &mut Vec<u8>) {
 
 #[cfg(test)]
 impl Encoder {
-    /// Makes each packet repeat the one before it, as browsers do on a path with loss.
+    /// Enables in-band FEC, as browsers do on a path with loss.
     pub(super) fn expect_loss(&mut self) {
         for (request, value) in [
             (sys::OPUS_SET_INBAND_FEC_REQUEST, 1),

@@ -8,7 +8,8 @@ use crate::signal::{FULL_SCALE, power};
 /// The power of -50 dBov. Speech is about 25 dB above it, and the noise of a line below.
 const SILENCE_POWER: f64 = FULL_SCALE * FULL_SCALE / 100_000.0;
 
-/// Judges the packets of one stream. Codecs other than G.711 cost the time to decode them.
+/// Detects silence in the packets of one stream. Codecs other than G.711 cost the time to decode
+/// them.
 #[derive(Debug, Default)]
 pub struct SilenceDetector {
     decoder: Option<Decoder>,

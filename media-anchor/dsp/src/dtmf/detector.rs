@@ -39,7 +39,7 @@ const FREQUENCY_ERROR_MAX: f32 = 0.024;
 const TWIST: std::ops::RangeInclusive<f32> = 0.112..=3.55;
 /// The share of the energy that both tones must have to begin a digit.
 const PURITY_TO_BEGIN: f32 = 0.85;
-/// The share of the energy that keeps a digit down.
+/// The share of the energy that both tones must have for a digit to continue.
 const PURITY_TO_HOLD: f32 = 0.5;
 
 struct Tables {
@@ -114,7 +114,8 @@ impl Spectrum {
         if error.abs() > FREQUENCY_ERROR_MAX * step {
             return None;
         }
-        // The window weakens a tone beside the filter's frequency, near enough by a bell curve.
+        // The window attenuates a tone that is off the filter's frequency. A bell curve
+        // approximates the loss.
         let bins = error * WINDOW as f32 / TAU;
         Some(self.energy(filter) * (1.3 * bins * bins).exp())
     }
@@ -124,7 +125,7 @@ impl Spectrum {
 #[derive(Clone, Copy)]
 struct Detection {
     code: u8,
-    /// Whether it meets all limits. Otherwise it is only enough to keep a digit down.
+    /// Whether the tones meet all limits. Otherwise they can continue a digit, but not begin one.
     clear: bool,
 }
 
@@ -141,7 +142,7 @@ pub(super) struct Detector {
     /// The number of samples collected for the next window.
     filled: usize,
     previous: Spectrum,
-    /// The code in the last windows, and their number.
+    /// The digit code that the latest windows showed, and the number of these windows.
     candidate: Option<(u8, u16)>,
     held: Option<Held>,
 }

@@ -175,7 +175,8 @@ impl EventReader {
             down: true,
         };
         let digit = event.digit(self.clock_hz);
-        // The marker is on the first packet of a digit, which no other node can have seen.
+        // The marker bit is set on the first packet of a digit, so no other node can have reported
+        // a digit that arrives with it.
         if let Some(taken_over_at) = self.taken_over_at
             && !report.header.marker
         {

@@ -57,7 +57,7 @@ impl ToneFilter {
         }
     }
 
-    /// Takes silence for which the sender sent no samples.
+    /// Feeds the detector `ms` of silence for which the sender sent no samples.
     pub(crate) fn silence(&mut self, ms: u32, mut out: impl FnMut(DtmfEvent)) {
         let mut rest = Rate::Narrow.samples(ms.min(RELEASE_MS) as usize);
         while rest > 0 {

@@ -14,7 +14,8 @@ const PACKET_MS: u32 = 20;
 /// The durations of a digit. Q.24 asks for 40 ms, and a lost packet must not make it shorter.
 const DURATION_MIN_MS: u32 = 60;
 const DURATION_MAX_MS: u32 = 10_000;
-/// The packet times between two digits. Events repeat their end in the first two (§2.5.1.4).
+/// The pause between two digits, in packet times. The end of an event is retransmitted in the first
+/// two (§2.5.1.4).
 const PAUSE_PACKETS: u32 = 3;
 const QUEUE_MAX: usize = 32;
 /// The level of an event, in -dBm0.
@@ -94,7 +95,8 @@ impl DtmfWriter {
         self.queue(now, Press { code: digit.code, duration_ms: Some(digit.duration_ms.into()) })
     }
 
-    /// Follows a digit while it is pressed. Returns `false` as [`DtmfWriter::press`] does.
+    /// Relays a digit in real time, from its `Down` to its `Up`. Returns `false` as
+    /// [`DtmfWriter::press`] does.
     pub fn follow(&mut self, now: Instant, key: DtmfEvent) -> bool {
         let (DtmfEvent::Down(digit) | DtmfEvent::Up(digit)) = key;
         if let Some(open) = self.queue.iter_mut().find(|press| press.duration_ms.is_none()) {
@@ -167,7 +169,7 @@ impl Progress {
             return Progress { packets, pause: Some(pause + 1), ..self };
         }
         let duration_ms = press.duration_ms.unwrap_or(DURATION_MAX_MS);
-        // A duration never goes back, even if the digit went up earlier than was sent.
+        // The duration never decreases, even if the digit turns out shorter than already reported.
         let duration_ms = duration_ms.clamp(DURATION_MIN_MS, DURATION_MAX_MS).max(self.sent_ms);
         let sent_ms = duration_ms.min(self.sent_ms + PACKET_MS);
         Progress { packets, sent_ms, pause: (sent_ms == duration_ms).then_some(0), ..self }

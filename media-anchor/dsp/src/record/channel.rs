@@ -29,7 +29,8 @@ struct Anchor {
     timestamp: u32,
     frame: i64,
     highest_sequence: u16,
-    /// The arrival since which all packets have been late by more than the allowed drift.
+    /// The arrival time of the first packet in the current run of packets that are late by more
+    /// than the allowed drift.
     late_since: Option<i64>,
 }
 
@@ -98,7 +99,7 @@ impl Anchor {
         self.frame + ticks_after(timestamp, self.timestamp).div_euclid(ticks_per_frame)
     }
 
-    /// Whether the anchor still serves, given a new packet that is `late` by this many frames.
+    /// Whether the anchor is still valid, given a new packet that is `late` by this many frames.
     fn holds(&mut self, arrival: i64, late: i64) -> bool {
         if late.abs() <= DRIFT_FRAMES_MAX {
             self.late_since = None;

@@ -118,7 +118,7 @@ impl<M: Medium> Recording<M> {
         }
     }
 
-    /// Lists a time whose audio did not reach [`Recording::audio`].
+    /// Records a gap: a period whose audio did not reach [`Recording::audio`].
     pub fn note_gap(&mut self, from_ms: u64, to_ms: u64, fault: RecordingFault) {
         self.note(self.frame_at(from_ms), self.frame_at(to_ms), Some(fault));
     }

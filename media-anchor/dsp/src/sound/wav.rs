@@ -61,7 +61,7 @@ fn chunk<'a>(mut chunks: &'a [u8], name: &[u8; 4]) -> Option<&'a [u8]> {
     }
 }
 
-/// The name of a format that is often found under the name of a WAV file.
+/// Recognises other audio formats that are often saved with the extension `.wav`.
 fn other_format(bytes: &[u8]) -> Option<&'static str> {
     Some(match bytes {
         [0xff, 0xf1 | 0xf9, ..] => "AAC",

@@ -193,8 +193,8 @@ impl Transcoder {
 
     /// Transcodes a packet of audio or comfort noise, and calls `out` for each result.
     ///
-    /// A late packet gives nothing if a codec has already moved on. After a loss, an Opus packet
-    /// that repeats the audio before it also gives the lost packet.
+    /// A late packet gives no result if a codec has already processed later audio. After a loss, an
+    /// Opus packet with in-band FEC also gives the lost packet.
     pub fn convert(
         &mut self,
         header: Header,
@@ -298,7 +298,8 @@ impl Transcoder {
         out(Transcoded::Packet(source.header(header, to.payload_type), &self.payload));
     }
 
-    /// Takes the decoder across the gap before a packet, and sends what the packet repeats of it.
+    /// Advances the decoder over the gap before a packet, and sends the lost audio that the packet
+    /// carries as FEC.
     fn after_loss(
         &mut self,
         source: &mut Source,
@@ -309,7 +310,7 @@ impl Transcoder {
     ) {
         let missing = codecs.missing_before(header);
         let repeated = match codecs.decoder.repeated_ticks(payload) {
-            // A receiver of Opus restores the audio itself.
+            // A receiver of Opus decodes the FEC itself.
             Some(ticks) if ticks <= missing && codecs.transcoding.to.codec != AudioCodec::Opus => {
                 ticks
             }

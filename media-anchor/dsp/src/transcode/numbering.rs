@@ -21,9 +21,10 @@ pub(super) enum Order {
 
 /// Numbers the packets of one source.
 ///
-/// While each received packet becomes one sent packet, that keeps its number and SSRC. Otherwise the
-/// numbers drift apart by a count that a node which takes the call over does not know. Receivers of
-/// SRTP drop numbers that go back, so such a stream gets an SSRC that the next node will not choose.
+/// As long as each received packet becomes one sent packet, it keeps its sequence number and SSRC.
+/// Otherwise the numbers drift apart, and a node that takes the call over does not know by how
+/// much. SRTP receivers drop sequence numbers that go back, so such a stream gets an SSRC that the
+/// next node will not choose.
 #[derive(Debug)]
 pub(super) struct Numbering {
     received_ssrc: u32,
@@ -60,10 +61,12 @@ impl Numbering {
         order
     }
 
-    /// Gives the stream its own SSRC, from a packet on that does not become exactly one packet.
+    /// Gives the stream its own SSRC. Called for a packet that does not become exactly one sent
+    /// packet.
     pub(super) fn depart(&mut self, header: Header) {
         if self.is_unchanged() {
-            // Never zero, and different for each packet of a source that a node may begin with.
+            // The change is never zero. It depends on the timestamp, so a node that begins at a
+            // later packet gets another SSRC.
             let change = (header.timestamp.wrapping_mul(0x9e37_79b1) << 1) | 1;
             self.sent_ssrc = self.received_ssrc ^ change;
         }

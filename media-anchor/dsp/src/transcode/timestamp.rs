@@ -6,12 +6,12 @@ use crate::packet::{ticks_after, wrapped};
 ///
 /// A result depends on the given timestamp alone, so another node continues a stream without a
 /// jump. The exception is a faster clock that has wrapped around, as one of 48 kHz does every 25
-/// hours: this value counts on, but a new one does not know of the wrap.
+/// hours: an existing scale counts the wrap, but a new one has not seen it.
 #[derive(Clone, Debug)]
 pub struct TimestampScale {
     from_hz: u32,
     to_hz: u32,
-    /// The last timestamp, with its wraps.
+    /// The last timestamp, extended by its wrap-arounds.
     last: Option<i64>,
 }
 

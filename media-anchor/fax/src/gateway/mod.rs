@@ -79,7 +79,7 @@ impl Gateway {
         self.send_packets(out);
     }
 
-    /// Gives the modems every sample in its place: they count time by samples.
+    /// Passes audio to the modems without gaps or duplicates, because they measure time in samples.
     fn audio(&mut self, codec: AudioCodec, header: Header, payload: &[u8]) {
         let mut samples = Vec::new();
         if Decoder::new(codec, Rate::Narrow).decode(payload, &mut samples).is_err() {
@@ -106,13 +106,14 @@ impl Gateway {
         self.hear(&mut samples);
     }
 
-    /// The modems change their state only between calls, so a call must not span two signals.
+    /// Feeds the modems one frame at a time. They change state only between calls into spandsp, so
+    /// one such call must not span two signals.
     fn hear(&mut self, samples: &mut [i16]) {
         for frame in samples.chunks_mut(FRAME) {
             self.modems.hear(frame);
             let packets = self.modems.packets();
             if packets.iter().any(|packet| is_false_training(&packet.bytes, frame)) {
-                // The preamble lasts a second, so its message is still to come.
+                // The preamble lasts a second, so the control message after it is not missed.
                 self.modems.listen_again();
             } else {
                 self.packets.extend(packets);

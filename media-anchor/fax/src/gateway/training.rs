@@ -7,8 +7,8 @@
 const TRAINING: std::ops::RangeInclusive<u8> = 0x08..=0x0e;
 /// 2 cos(2π × 1700 / 8000): a filter with this factor removes 1,700 Hz.
 const NOTCH: f64 = 0.467;
-/// The share of the energy behind the filter. V.21, with 1,650 and 1,850 Hz, leaves at most 0.06.
-/// The fast modems fill the whole band, and leave more than 0.3.
+/// The maximum share of the energy that passes the filter for V.21. V.21, with 1,650 and 1,850 Hz,
+/// leaves at most 0.06. The fast modems fill the whole band, and leave more than 0.3.
 const NARROW_MAX: f64 = 0.12;
 
 /// Whether a packet announces training although the samples that caused it are V.21.

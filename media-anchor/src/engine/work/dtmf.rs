@@ -9,8 +9,9 @@ use media_types::{AudioFormat, Digit, DtmfForm, EventFormat, Processing};
 /// Maximum number of digits that wait for the writer.
 const WAITING_MAX: usize = 32;
 
-/// Digits belong into the source of the endpoint's audio (RFC 4733 §2.1). If no packet of it has
-/// been seen, as while the kernel relays it, they wait this long for one.
+/// DTMF digits must use the SSRC of the audio that the endpoint receives (RFC 4733 §2.1). If no
+/// packet of that audio has been seen, as while the kernel relays it, digits wait this long for
+/// one.
 const SOURCE_WAIT: Duration = Duration::from_millis(200);
 
 /// The format in which an endpoint accepts DTMF.
@@ -40,7 +41,7 @@ impl DtmfFormat {
 
 pub(super) struct DtmfSender {
     pub(super) writer: DtmfWriter,
-    /// The digits in the writer leave under our own source.
+    /// The digits in the writer are sent with our own SSRC.
     pub(super) uses_own_source: bool,
     waiting: VecDeque<Digit>,
     wait_until: Option<Instant>,

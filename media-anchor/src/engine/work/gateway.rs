@@ -104,7 +104,7 @@ impl Gateway {
         Some(self.sides?.t38.other())
     }
 
-    /// Sends what the gateway has made. Its audio leaves under `source`.
+    /// Sends an output of the gateway. Its audio is sent as the RTP source `source`.
     pub(super) fn send(
         &mut self,
         context: &mut StreamContext,
@@ -115,7 +115,7 @@ impl Gateway {
         let (to, packet) = match made {
             media_fax::Output::Udptl(datagram) => (t38, rtp::copy(datagram)),
             media_fax::Output::Audio(payload) => {
-                // A modem needs every sample in its place, whenever its packet leaves.
+                // A modem needs contiguous timestamps, regardless of when each packet is sent.
                 let clock_hz = audio.codec.clock_hz();
                 let timestamp = match self.timestamp {
                     Some(last) => last.wrapping_add(clock_hz * PACKET_TIME.subsec_millis() / 1_000),

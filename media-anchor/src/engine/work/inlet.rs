@@ -18,7 +18,7 @@ use crate::links::SideId;
 use crate::rtp::{self, Packet};
 use crate::stats::DropReason;
 
-/// So many packets in a row that cannot be transcoded are reported.
+/// This many consecutive packets that cannot be transcoded cause a report.
 const BAD_IN_A_ROW: u32 = 50;
 
 /// An endpoint repeats the end of an event within this time (RFC 4733 §2.5.1.4).
@@ -27,15 +27,16 @@ const EVENT_REST: Duration = Duration::from_millis(300);
 /// The handling of an endpoint's DTMF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DtmfRule {
-    /// Signalling gets them.
+    /// Digits are reported to signalling.
     pub(super) reports: bool,
-    /// They are written in the form of the other side.
+    /// Digits are written in the DTMF form of the other side.
     pub(super) rewrites: bool,
-    /// They are taken out of the media.
+    /// Digits are removed from the media.
     removes: bool,
-    /// The form in which they are read; `None` if nobody needs to know them.
+    /// The form in which digits are read from the media; `None` if they are not read.
     reads: Option<DtmfForm>,
-    /// RFC 4733 events are kept from the other side, even if they are not the endpoint's form.
+    /// RFC 4733 events do not reach the other side, even if the endpoint's DTMF form is another
+    /// one.
     hides_events: bool,
 }
 
@@ -73,10 +74,10 @@ impl DtmfRule {
 /// The handling of RFC 4733 events that are not removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Passage {
-    /// As `Protection::dtmf` says.
+    /// Events are translated as `Protection::dtmf` says.
     #[default]
     Protected,
-    /// The stream is transcoded. They get the other side's format, if it has one.
+    /// The stream is transcoded. Events get the other side's format, if it has one.
     Converted(Option<EventFormat>),
 }
 
@@ -93,12 +94,12 @@ pub(super) struct Inlet {
     rewriter: Option<Box<dtmf::EventTranslator>>,
     /// The DTMF digit that is down.
     held: Option<Digit>,
-    /// The timestamp of the last event that was removed, and until when more of it may come. All of
-    /// it is removed even if the rule changes: signalling stops collecting with its last DTMF
-    /// digit.
+    /// The timestamp of the last removed event, and the time until which more of its packets may
+    /// arrive. These are removed even if the rule changes, because signalling stops collecting as
+    /// soon as it has its last DTMF digit.
     removed: Option<(u32, Instant)>,
-    /// The codec pair of the last packet. Its timestamps pass here too, so that those in RTCP are
-    /// scaled alike after a wrap.
+    /// The codec pair of the last packet, and a scale that sees the same timestamps as the
+    /// transcoder. RTCP timestamps are thus scaled like those of RTP, also after a wrap-around.
     scale: Option<(Transcoding, TimestampScale)>,
     bad_in_a_row: u32,
 }
@@ -118,7 +119,7 @@ impl Inlet {
         self.held.map(DtmfEvent::Up)
     }
 
-    /// Takes the processing of its own side and of the other one.
+    /// Applies the processing settings of the sending and the receiving side.
     pub(super) fn set(&mut self, from: &Processing, to: &Processing) {
         self.rule = DtmfRule::new(from, to);
         if self.rule.reads != Some(DtmfForm::Events) {
@@ -259,8 +260,8 @@ impl Inlet {
         Pieces::new()
     }
 
-    /// Notes which DTMF digit is down. Returns what must happen to it: nothing to the end of a
-    /// digit that was released already.
+    /// Notes which DTMF digit is down. Returns the rule to apply to the event; `None` for the end
+    /// of a digit that was released already.
     pub(super) fn note(&mut self, key: DtmfEvent) -> Option<DtmfRule> {
         match key {
             DtmfEvent::Down(digit) => self.held = Some(digit),

@@ -35,7 +35,7 @@ pub(super) enum Piece {
     Key(DtmfEvent),
     /// The packet is damaged, or its codec is unknown.
     Bad(Option<AudioCodec>),
-    /// Its worker was behind.
+    /// The packet was dropped because its worker was behind.
     Late,
 }
 
@@ -52,10 +52,11 @@ impl Input {
     }
 }
 
-/// A transcoder. Only one thread ever locks it: the relay thread if it is light, else its worker.
+/// A transcoder. Only one thread ever locks it: the relay thread if all codecs are G.711, else its
+/// worker.
 #[derive(Debug)]
 pub(super) struct Lane {
-    /// Differs from those of the former lanes of the direction.
+    /// Distinguishes this lane from former lanes of the same direction.
     pub(super) number: u32,
     pub(super) transcodings: TranscodingPlan,
     transcoder: Arc<Mutex<Transcoder>>,

@@ -123,7 +123,8 @@ impl Work {
         taken: bool,
     ) {
         let former = std::mem::replace(&mut self.ends[slot(side)].processing, processing);
-        // A dormant session that is adopted gets the processing that it has.
+        // Set the gateway even if the processing is unchanged, as it is when a dormant session is
+        // adopted.
         let [a, b] = &self.ends;
         self.gateway.set(context, [&a.processing, &b.processing]);
         let end = &mut self.ends[slot(side)];
@@ -179,7 +180,7 @@ impl Work {
         self.userspace_reason =
             self.lasting.or(outlets).or(inlets).or(tapped.then_some(UserspaceReason::Tap));
         if self.userspace_reason.is_none() {
-            // Packets may pass unseen from now on.
+            // The kernel may relay packets from now on, so the outlets lose track of their sources.
             self.ends.iter_mut().for_each(|end| end.outlet.forget_source());
         }
     }
@@ -212,7 +213,7 @@ impl Work {
         self.deliver(context, side, pieces);
     }
 
-    /// Takes what a worker has made of a packet.
+    /// Handles a worker's result for a packet.
     pub(super) fn done(&mut self, context: &mut StreamContext, done: Done) {
         let side = done.place.side;
         // The transcoding may have changed meanwhile.
@@ -221,7 +222,7 @@ impl Work {
         }
     }
 
-    /// Takes what the fax gateway has made.
+    /// Handles an output of the fax gateway.
     pub(super) fn fax(&mut self, context: &mut StreamContext, made: media_fax::Output<'_>) {
         if let Some(side) = self.gateway.audio_side() {
             self.gateway.send(context, self.ends[slot(side)].outlet.interrupt(), made);
@@ -258,7 +259,7 @@ impl Work {
         side: Side,
         pieces: impl IntoIterator<Item = Piece>,
     ) {
-        // A stream that will return to the kernel must keep the numbers of its packets.
+        // A stream that will return to the kernel must keep the sequence numbers of its packets.
         let closes_gaps = self.lasting.is_some();
         for piece in pieces {
             let (from, to) = self.pair(side);
@@ -293,7 +294,7 @@ impl Work {
         }
     }
 
-    /// The end of a side, and the other one.
+    /// The [`End`] of a side, and that of the other side.
     fn pair(&mut self, side: Side) -> (&mut End, &mut End) {
         let [a, b] = &mut self.ends;
         match side {

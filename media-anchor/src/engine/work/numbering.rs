@@ -10,16 +10,17 @@ pub(super) const PACKET_TIME: Duration = Duration::from_millis(20);
 /// A packet further behind than this means that its source began again (RFC 3550 §A.1).
 const MISORDER_MAX: i16 = 100;
 
-/// The source of the other side, into which DTMF digits are inserted and from which packets are
-/// removed. Gaps that came with it stay gaps.
+/// The RTP source of the other side, into which DTMF digits are inserted and from which packets are
+/// removed. Gaps in the received sequence numbers are preserved.
 #[derive(Debug)]
 pub(super) struct Relayed {
     pub(super) ssrc: u32,
-    /// The highest received number.
+    /// The highest received sequence number.
     highest: u16,
-    /// Sent minus received numbers.
+    /// Sent minus received sequence numbers.
     shift: i32,
-    /// `shift` has changed after this received number, so earlier packets have no place any more.
+    /// The received sequence number after which `shift` last changed. Earlier packets can no longer
+    /// be numbered.
     splice: Option<u16>,
     /// The timestamp of the last audio, and when it came.
     audio: (u32, Instant),
@@ -43,7 +44,7 @@ impl Relayed {
         self.shift > 0
     }
 
-    /// Returns to the received numbers if that is a step forward.
+    /// Returns to the received sequence numbers, unless the sent ones would go back.
     pub(super) fn reopen_gaps(&mut self) {
         self.shift = self.shift.max(0);
     }
@@ -59,7 +60,8 @@ impl Relayed {
         timestamp.wrapping_add(ticks(PACKET_TIME.as_micros() * packets, clock_hz))
     }
 
-    /// The number under which a received packet leaves; `None` if it is too late for one.
+    /// The outgoing sequence number of a received packet; `None` if the packet is too late to get
+    /// one.
     pub(super) fn forward(&mut self, sequence: u16) -> Option<u16> {
         self.receive(sequence);
         let after_splice = self.splice.map(|splice| sequence.wrapping_sub(splice).cast_signed());
@@ -71,8 +73,8 @@ impl Relayed {
         Some(self.shifted(sequence))
     }
 
-    /// A received packet does not leave. It makes room for an inserted one; otherwise it leaves a
-    /// gap, unless that is to be closed.
+    /// Notes a received packet that is not forwarded. Its sequence number compensates for an
+    /// inserted packet if there is one. Otherwise it leaves a gap, unless `closes_gap` is set.
     pub(super) fn remove(&mut self, sequence: u16, closes_gap: bool) {
         if self.receive(sequence) && (closes_gap || self.is_ahead()) {
             self.shift = self.shift.saturating_sub(1);
@@ -80,7 +82,7 @@ impl Relayed {
         }
     }
 
-    /// The number of a packet of our own.
+    /// The sequence number for a packet that we insert.
     pub(super) fn insert(&mut self) -> u16 {
         self.shift = self.shift.saturating_add(1);
         self.splice = Some(self.highest);
@@ -118,7 +120,7 @@ impl Own {
         let [a, b, c, d, e, f, g, h] = random.to_be_bytes();
         Own {
             ssrc: u32::from_be_bytes([a, b, c, d]),
-            // Receivers of SRTP may miss a wrap that comes with the first packets.
+            // Start in the lower half: SRTP receivers may miss a rollover within the first packets.
             sequence: u16::from_be_bytes([e & 0x7f, f]),
             origin: (u32::from_be_bytes([0, g, h, 0]), now),
         }

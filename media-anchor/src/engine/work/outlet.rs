@@ -18,8 +18,8 @@ use crate::offload::UserspaceReason;
 use crate::rtp;
 use crate::stats::DropReason;
 
-/// If a DTMF digit had more packets than the audio that it replaced, audio is left out for at most
-/// this time after it, until the numbers agree again.
+/// If a DTMF digit had more packets than the audio that it replaced, audio is dropped for at most
+/// this time after it, until sent and received sequence numbers agree again.
 const EVEN_OUT: Duration = Duration::from_millis(200);
 
 pub(super) struct Outlet {
@@ -72,7 +72,8 @@ impl Outlet {
         keys.into_iter().chain(self.player.as_ref().map(|player| player.deadline())).min()
     }
 
-    /// Takes the form in which the endpoint expects DTMF digits. Those in another form are dropped.
+    /// Sets the form in which the endpoint expects DTMF. If the form changes, pending digits are
+    /// dropped.
     pub(super) fn expect(&mut self, processing: &Processing) {
         let format = DtmfFormat::of(processing);
         if std::mem::replace(&mut self.key_format, format) != format {
@@ -111,7 +112,8 @@ impl Outlet {
         Some(player)
     }
 
-    /// The other side has sent a packet. The payload of comfort noise is left out.
+    /// Notifies the player of a packet from the other side, which may end the prompt. The payload
+    /// of comfort noise is omitted.
     pub(super) fn hear(
         &mut self,
         context: &mut StreamContext,
@@ -153,7 +155,7 @@ impl Outlet {
             return source.remove(header.sequence, closes_gaps && !is_playing);
         }
         let Some(sequence) = source.forward(header.sequence) else { return };
-        // RFC 3551 §4.1: the marker lets the receiver adjust its buffer.
+        // RFC 3551 §4.1: the marker bit lets the receiver adjust its jitter buffer.
         let resumes = is_audio && std::mem::take(&mut self.interrupted);
         rtp::set_header(
             &mut packet,

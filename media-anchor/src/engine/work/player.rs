@@ -7,7 +7,7 @@ use media_types::{AudioCodec, Play, PlayMode};
 
 use super::numbering::PACKET_TIME;
 
-/// A prompt that began less long ago is played from its beginning.
+/// A prompt that began less than this time ago is played from its beginning.
 const FROM_BEGINNING_MS: u64 = 200;
 
 /// After a delay of the relay thread, at most this many late frames are still sent.
@@ -22,7 +22,7 @@ pub(super) struct Player {
     /// The next frame, counted over all repeats, and its time.
     frame: u64,
     due: Instant,
-    /// The other side is heard instead until then.
+    /// Until this time the endpoint hears the other side instead of the prompt.
     yields_until: Option<Instant>,
     silence: SilenceDetector,
     /// The frame before the next one was sent.

@@ -16,7 +16,7 @@ use crate::rtp;
 
 #[derive(Default)]
 pub(super) struct Taps {
-    /// While the sides change from one file to another, there are two.
+    /// The open files: two while the sides change from one file to another.
     files: SmallVec<[OpenFile; 1]>,
     sides: [SideTap; 2],
 }
@@ -131,7 +131,7 @@ impl Taps {
         for piece in lane::convert(filter, packet) {
             match piece {
                 Piece::Audio(filtered) => copy(&filtered),
-                // Its codec cannot carry tones.
+                // The packet's codec cannot carry DTMF tones.
                 Piece::Bad(None) => copy(packet),
                 Piece::Bad(Some(_)) | Piece::Key(_) => {}
                 Piece::Event(_) | Piece::Removed(_) | Piece::Late => {}

@@ -247,7 +247,7 @@ fn the_rest_of_a_collected_digit_is_not_passed_on_when_collecting_ends() {
     };
     end(&mut call);
     assert_eq!(call.reported(), [(Side::A, '5')]);
-    // Signalling has its last digit before the endpoint has repeated the end of it.
+    // Signalling has its last digit before the endpoint has retransmitted that digit's end packet.
     call.process(Side::A, speaking(PCMA));
     end(&mut call);
     call.run(1_000);

@@ -8,7 +8,7 @@ use nix::time::{ClockId, clock_gettime};
 
 use crate::offload::{Copied, Copies};
 
-/// Maximum number of packets in one call of `drain`, which so ends under any load.
+/// Maximum number of packets in one call of `drain`, so that the call ends under any load.
 const DRAINED_MAX: usize = 65_536;
 
 /// The ring of the program that is loaded now.
@@ -43,7 +43,8 @@ impl Copies for Ring {
             other @ (State::Missing | State::Mapped(_)) => other,
         };
         let State::Mapped(ring) = &mut *state else { return };
-        // The program's clock is the one behind `Instant`, which cannot be made from a number.
+        // The program uses the same clock as `Instant`, but an `Instant` cannot be built from a
+        // number.
         let Ok(monotonic) = clock_gettime(ClockId::CLOCK_MONOTONIC) else { return };
         let now = (Instant::now(), Duration::from(monotonic));
         for _ in 0..DRAINED_MAX {

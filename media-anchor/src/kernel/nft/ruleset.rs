@@ -49,7 +49,7 @@ pub(super) fn msg_type(msg: i32) -> u16 {
     SUBSYSTEM << 8 | u16::try_from(msg).expect("message numbers are small")
 }
 
-/// A complete message, for what `nftnl` has no type for.
+/// A complete netlink message of a kind that `nftnl` has no type for.
 struct Raw {
     buf: MsgBuf,
 }
