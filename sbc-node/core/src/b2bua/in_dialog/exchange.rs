@@ -352,16 +352,16 @@ impl Call {
         cx.answer_pending(self.recipient(side), pending, status, headers);
     }
 
-    /// The sender of a pending offer that keeps `side` from making one. Our own offers on only the
-    /// other leg are considered if `crosses` is set.
+    /// The sender of a pending offer that keeps `side` from making one. An offer that the SBC
+    /// itself has sent on the other leg is ignored unless `crosses` is set.
     pub(crate) fn pending_offer(&self, side: Side, crosses: bool) -> Option<OpenOffer> {
         // During a transfer, the next offer is left to the call that takes over the leg.
         let blocked = self.hands_over().then_some(OpenOffer::Ours);
         blocked.or_else(|| self.open_offer(side, crosses))
     }
 
-    /// The sender of an offer or INVITE that is pending on the leg of `side`. Our own offers on
-    /// only the other leg are considered if `crosses` is set.
+    /// The sender of an offer or INVITE that is pending on the leg of `side`. An offer that the SBC
+    /// itself has sent on the other leg is ignored unless `crosses` is set.
     pub(crate) fn open_offer(&self, side: Side, crosses: bool) -> Option<OpenOffer> {
         if let Some(exchange) = self.exchanges.iter().find(|e| e.is_open_offer(side, crosses)) {
             let theirs = exchange.pending.is_some() && exchange.to != side;

@@ -20,7 +20,8 @@ use crate::stir::{Signer, Statement, canonical, global};
 const GLOBAL_MIN: usize = 8;
 
 /// Adds our PASSporTs to an INVITE, if the target's trunk wants them. Identity headers that came
-/// with the call and may cross are kept; we then add only `div` PASSporTs (RFC 8946 §4).
+/// with the call and may cross are kept. If they include the caller's PASSporT, we add only `div`
+/// PASSporTs (RFC 8946 §4).
 pub(super) fn sign(cx: &Cx<'_>, out: &mut Builder, invite: &Invite<'_>) {
     let unix_s = cx.unix_ms() / 1_000;
     let theirs = crossing(invite);

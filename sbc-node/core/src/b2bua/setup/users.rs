@@ -75,10 +75,10 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
 }
 
 impl Cx<'_> {
-    /// Answers a request that was refused. Over UDP, challenges are sent statelessly, and so are
-    /// refusals of unknown sources on an interface without phones. Such a source may be spoofed: a
-    /// transaction would occupy a slot for 32 s and retransmit the response to somebody who never
-    /// asked. A retransmitted request gets a new response (RFC 3261 §8.2.7, §26.3.2.4).
+    /// Answers a request that was refused. A UDP source that is not a trunk is answered statelessly
+    /// if the response is a challenge, or if the interface has no phones. Such a source may be
+    /// spoofed: a transaction would occupy a slot for 32 s and retransmit the response to somebody
+    /// who never asked. A retransmitted request gets a new response (RFC 3261 §8.2.7, §26.3.2.4).
     pub(crate) fn answer(&mut self, incoming: &Incoming<'_>, status: u16, data: bytes::Bytes) {
         let flow = &incoming.flow;
         let stranger = !flow.transport.is_reliable()

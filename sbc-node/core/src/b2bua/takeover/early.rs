@@ -160,8 +160,8 @@ fn changes(received: &Message, invite: &Message) -> Bytes {
     whole.slice(..whole.len() - received.body().len())
 }
 
-/// Rebuilds the changed INVITE from a record. Records of older nodes lack it, so the numbers of the
-/// received INVITE are translated here.
+/// Rebuilds the changed INVITE from a record. `head` is empty if nothing has changed, or if an
+/// older node wrote the record. Older nodes did not translate the numbers, so that is done here.
 fn changed(cx: &Cx<'_>, received: &Message, head: &Bytes, trunk: &TrunkConfig) -> Option<Message> {
     if head.is_empty() {
         let mut invite = received.clone();
