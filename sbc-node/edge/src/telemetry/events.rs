@@ -235,7 +235,7 @@ impl EventHub {
         });
     }
 
-    /// Reports a call as answered when the record is written whose commit its 2xx waits for.
+    /// Reports a call as answered if its 2xx waits for the commit of this record.
     pub fn stored(&self, record: &Record, is_waited_for: bool) {
         match record {
             Record::Call(call) if is_waited_for && call.early.is_none() => self.committed(call),

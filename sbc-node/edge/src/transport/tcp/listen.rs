@@ -144,7 +144,7 @@ impl Tcp {
             let is_full = self.conns.len() >= self.settings.connections_max;
             let accepted = !is_full && (proxied || accepts(&flow));
             if !accepted || !self.count(remote.ip()) {
-                // The guard logs its own refusals.
+                // Log only the limits: the guard counts its own refusals.
                 if (is_full || accepted) && self.may_log(remote, "connections") {
                     let limit =
                         if is_full { "max-connections" } else { "max-connections-per-source" };
