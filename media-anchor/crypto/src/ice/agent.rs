@@ -126,8 +126,8 @@ impl Agent {
     }
 
     /// The destination for media: the address that the present peer has nominated, else the former
-    /// destination, else an address that passed a check. A full agent accepts only a check that it
-    /// sent itself.
+    /// destination, else an address that passed a check. For a full agent, that must be a check
+    /// that the agent itself sent.
     pub fn target(&self) -> Option<SocketAddr> {
         let present =
             || self.checked.iter().rev().filter(|checked| self.is_present(&checked.ufrag));
