@@ -262,8 +262,8 @@ pub(crate) struct RaftNode {
 struct Unpersisted {
     number: u64,
     messages: Vec<Message>,
-    /// Whether this item has a disk write of its own. If not, it is done as soon as the earlier
-    /// items are.
+    /// Whether a disk write for this item is still outstanding. If not, the item is done as soon as
+    /// the earlier items are.
     written: bool,
 }
 

@@ -254,8 +254,9 @@ impl RaftNode {
         }
     }
 
-    /// Answers the removals of nodes that no longer count in majorities, even if this node
-    /// restarts. The caller may switch the removed node off as soon as it gets this answer.
+    /// Answers a removal once the new membership is on disk, so that the removed node counts in no
+    /// majority even after this node restarts. The caller may switch the removed node off as soon
+    /// as it gets this answer.
     pub(super) fn answer_removals(&mut self) {
         let written = !self.conf_changed && self.conf_writing.is_none();
         let on_disk = written && self.installing.is_none();

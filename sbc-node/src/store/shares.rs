@@ -273,7 +273,7 @@ mod tests {
         assert_eq!(settle(100, [0, 0, 0]), [16, 16, 16]);
         let busy = settle(100, [90, 0, 0]);
         assert!(busy[0] >= 92 && busy[1] >= 1 && busy[2] >= 1, "{busy:?}");
-        // The busy node gets all but one call for each idle node.
+        // The busy node gets the whole limit, except one call for each idle node.
         let full = settle(100, [98, 0, 0]);
         assert!(full[0] >= 98, "{full:?}");
         assert_eq!(settle(100, [40, 40, 20]), [40, 40, 20]);

@@ -566,8 +566,8 @@ impl Takeover {
         self.adopt_until(Instant::now() + KEYS_WITHIN, key, mode);
     }
 
-    /// Retries records whose key was missing. This is paced like re-INVITEs, because calls that are
-    /// still without a key at their deadline end.
+    /// Retries records whose key was missing. This is paced like re-INVITEs, because a call ends if
+    /// its key is still missing at its deadline.
     fn try_keyless(&mut self) {
         for _ in 0..self.keyless_rate.due(Instant::now(), self.keyless.len()) {
             let Some((until, key, mode)) = self.keyless.pop_front() else { return };
