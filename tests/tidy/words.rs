@@ -44,12 +44,14 @@ const VAGUE_TYPES: &[&str] = &[
 const QUESTION_WORDS: &[&str] = &["What", "Who", "Whose", "Where", "Why", "How", "Which"];
 
 /// The words of a text in lower case with their line numbers. A phrase goes on across lines,
-/// comment marks, hyphens and underscores. Other punctuation ends it, as an empty word.
+/// comment marks and the underscores of a name. Other punctuation ends it, as an empty word.
 fn words(text: &str) -> Vec<(usize, String)> {
     let mut words = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let line = line.trim_start().trim_start_matches(['/', '!', '#']);
-        for piece in line.split([' ', '_', '-']).filter(|piece| !piece.is_empty()) {
+        for piece in line.split([' ', '_']).filter(|piece| !piece.is_empty()) {
+            // The target of a link repeats a heading, which is checked on its own page.
+            let piece = piece.split_once("](").map_or(piece, |(text, _)| text);
             let of_piece = piece.split(|c: char| !c.is_alphanumeric());
             for (position, word) in of_piece.enumerate() {
                 if position > 0 {
