@@ -120,8 +120,8 @@ fn the_core_has_no_clock_no_socket_no_runtime() {
         "std::thread",
     ];
     let mut bad = Vec::new();
-    let core = sbc_tests::root().join("sbc-node/core/src");
-    for path in files("rs").iter().filter(|p| p.starts_with(&core)) {
+    let crates = ["core", "sip"].map(|name| sbc_tests::root().join(format!("sbc-node/{name}/src")));
+    for path in files("rs").iter().filter(|p| crates.iter().any(|folder| p.starts_with(folder))) {
         let text = read(path);
         if is_test(path) {
             continue;
@@ -150,6 +150,7 @@ fn modules_import_only_what_lies_below_them() {
         ("media-anchor/fax", ""),
         ("media-anchor/sockets", ""),
         ("sbc-node", ""),
+        ("sbc-node/sip", ""),
         ("sbc-node/core", ""),
         ("sbc-node/core", "b2bua"),
         ("sbc-node/core", "b2bua/call"),

@@ -10,7 +10,7 @@ use super::{files, is_test, read, report, shipped};
 
 const BEGIN: &str = "<!-- `make docs` writes this part from the code -->\n";
 const END: &str = "<!-- end of the generated part -->\n";
-const REASON_PHRASES: &str = "sbc-node/core/src/sip/method.rs";
+const REASON_PHRASES: &str = "sbc-node/sip/src/sip/method.rs";
 
 #[test]
 fn reference_pages_are_up_to_date() {
@@ -105,7 +105,8 @@ fn sent_statuses() -> BTreeMap<String, String> {
         .filter(|status| status.parse::<u16>().is_ok_and(|status| status >= 400))
         .collect();
     let root = sbc_tests::root();
-    let crates = ["core", "edge", "policy"].map(|name| root.join(format!("sbc-node/{name}/src")));
+    let crates =
+        ["core", "edge", "policy", "sip"].map(|name| root.join(format!("sbc-node/{name}/src")));
     let mut sent = BTreeMap::new();
     for path in files("rs") {
         if is_test(&path) || !crates.iter().any(|folder| path.starts_with(folder)) {

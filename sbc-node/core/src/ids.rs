@@ -18,9 +18,9 @@ use siphasher::sip::SipHasher24;
 use std::fmt;
 use std::hash::Hasher as _;
 
-use crate::lines::{line_starts, position};
 use crate::sip::NameAddr;
 use crate::sip::value::FromValue;
+use sbc_sip::lines::{line_starts, position};
 
 /// The magic cookie of RFC 3261 §8.1.1.7.
 pub const MAGIC_COOKIE: &str = "z9hG4bK";

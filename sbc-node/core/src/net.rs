@@ -9,6 +9,7 @@ use bytes::Bytes;
 pub use media_types::InterfaceId;
 
 use crate::elsewhere::Elsewhere;
+use crate::sip::{Out, WriteValue};
 use crate::text;
 
 /// SIP transports (RFC 3261 §18, RFC 7118).
@@ -252,6 +253,17 @@ pub struct ResolveQuery {
 pub enum Host {
     Ip(IpAddr),
     Name(Arc<str>),
+}
+
+impl WriteValue for Host {
+    /// Writes the same text as its `Display`.
+    fn write_value(&self, out: &mut Out<'_>) {
+        match self {
+            Host::Ip(ip @ IpAddr::V4(_)) => ip.write_value(out),
+            Host::Ip(ip @ IpAddr::V6(_)) => ("[", ip, "]").write_value(out),
+            Host::Name(name) => out.str(name),
+        }
+    }
 }
 
 impl fmt::Display for Host {

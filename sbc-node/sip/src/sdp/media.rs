@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::address::divided;
 use super::line::{self, Line};
 use crate::lines::{position, position2};
-use crate::media::StreamKind;
+use media_types::StreamKind;
 
 /// The transport of a stream, by the protocol of its `m=` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

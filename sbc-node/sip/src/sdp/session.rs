@@ -9,8 +9,8 @@ use super::address::{Connection, Origin, net_address, push_net_address};
 use super::line::{self, Line};
 use super::media::{Direction, Media, Protocol};
 use super::parse::{SdpError, SdpErrorKind, parse};
-use crate::media::StreamKind;
 use crate::text::push_number;
+use media_types::StreamKind;
 
 /// A parsed SDP. Borrows from the body; lines that are changed own their text.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -63,7 +63,7 @@ impl<'a> Via<'a> {
 }
 
 /// An IPv4 address, or an IPv6 address with or without brackets.
-pub(crate) fn parse_ip(host: &str) -> Option<IpAddr> {
+pub fn parse_ip(host: &str) -> Option<IpAddr> {
     match host.strip_prefix('[') {
         Some(inner) => parse_ipv6(inner.strip_suffix(']')?).map(IpAddr::V6),
         None => text::parse_ip(host),

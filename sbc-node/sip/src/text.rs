@@ -92,12 +92,12 @@ pub(crate) fn parse_ipv4(text: &str) -> Option<Ipv4Addr> {
 }
 
 /// Appends a decimal number.
-pub(crate) fn push_number(out: &mut String, n: impl Into<u64>) {
+pub fn push_number(out: &mut String, n: impl Into<u64>) {
     out.push_str(itoa::Buffer::new().format(n.into()));
 }
 
 /// Appends an address, IPv6 without brackets.
-pub(crate) fn push_ip(out: &mut String, ip: IpAddr) {
+pub fn push_ip(out: &mut String, ip: IpAddr) {
     match ip {
         IpAddr::V4(ip) => out.push_str(Dotted::new(ip).as_str()),
         // Writing to a String cannot fail.

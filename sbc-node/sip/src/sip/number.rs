@@ -164,7 +164,7 @@ fn is_number(text: &str) -> bool {
 
 /// Appends a text as a user part or a part of it, escaping what is not allowed there
 /// (RFC 3261 §25.1). Escapes that it has already stay.
-pub(crate) fn push_escaped(out: &mut String, text: &str) {
+pub fn push_escaped(out: &mut String, text: &str) {
     for (at, c) in text.char_indices() {
         let legal = match c {
             // The parser accepts `#` and `%` unescaped, but we must not write them so.

@@ -92,7 +92,7 @@ impl<'a> Lines<'a> {
 
 /// The start of every line except the first: the position after each LF.
 #[inline]
-pub(crate) fn line_starts(data: &[u8]) -> impl Iterator<Item = usize> {
+pub fn line_starts(data: &[u8]) -> impl Iterator<Item = usize> {
     let mut block = 0;
     let mut feeds = of_block(data, data, feeds);
     std::iter::from_fn(move || {
@@ -210,7 +210,7 @@ fn by_bytes(bytes: &[u8], is: impl Fn(u8) -> bool) -> u64 {
 
 /// First position of `wanted`.
 #[inline]
-pub(crate) fn position(text: &[u8], wanted: u8) -> Option<usize> {
+pub fn position(text: &[u8], wanted: u8) -> Option<usize> {
     first(text, |chunk| equal(chunk, wanted))
 }
 

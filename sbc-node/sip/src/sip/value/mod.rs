@@ -16,8 +16,9 @@ pub use session::{
     DialogRef, Event, MinSe, Privacy, Reason, Refresher, RetryAfter, SessionExpires,
     SubscriptionState, Warning,
 };
+pub(crate) use via::Host;
+pub use via::parse_ip;
 pub use via::{BRANCH_COOKIE, Via, has_cookie};
-pub(crate) use via::{Host, parse_ip};
 
 /// The reason why a value is not in its grammar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]

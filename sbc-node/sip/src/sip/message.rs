@@ -264,7 +264,7 @@ impl Message {
     }
 
     /// A header line by its place among all lines.
-    pub(crate) fn header_at(&self, place: usize) -> Option<Header<'_>> {
+    pub fn header_at(&self, place: usize) -> Option<Header<'_>> {
         self.0.index.lines().get(place).map(|line| self.view(line))
     }
 

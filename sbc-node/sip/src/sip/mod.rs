@@ -31,7 +31,7 @@ pub use message::{Header, HeaderError, Message, StartLine};
 pub use method::{Method, reason_phrase};
 pub use multipart::{MultipartError, Part, parse_multipart, read_multipart, write_multipart};
 pub use name::{HeaderName, Repeat};
-pub(crate) use number::push_escaped;
+pub use number::push_escaped;
 pub use number::{bare_user, unescaped};
 pub use parse::{Limits, ParseError, ParseErrorKind, parse, parse_from, salvage};
 pub use reply::{ack_for_failure, cancel, malformed_response, response};

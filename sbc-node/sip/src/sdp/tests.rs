@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::media::StreamKind;
+use media_types::StreamKind;
 
 const OFFER: &str = "v=0\r\n\
     o=alice 2890844526 2890844527 IN IP4 10.9.8.7\r\n\

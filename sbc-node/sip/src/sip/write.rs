@@ -15,7 +15,6 @@ use super::method::{Method, reason_phrase};
 use super::multipart::{Part, write_multipart};
 use super::name::HeaderName;
 use crate::lines::any;
-use crate::net;
 use crate::text::Dotted;
 
 /// Max-Forwards of a request that begins here (RFC 3261 §8.1.1.6).
@@ -102,17 +101,6 @@ impl WriteValue for IpAddr {
         match self {
             IpAddr::V4(ip) => out.0.extend_from_slice(Dotted::new(*ip).as_bytes()),
             IpAddr::V6(ip) => format_args!("{ip}").write_value(out),
-        }
-    }
-}
-
-impl WriteValue for net::Host {
-    /// Writes the same text as its `Display`.
-    fn write_value(&self, out: &mut Out<'_>) {
-        match self {
-            net::Host::Ip(ip @ IpAddr::V4(_)) => ip.write_value(out),
-            net::Host::Ip(ip @ IpAddr::V6(_)) => ("[", ip, "]").write_value(out),
-            net::Host::Name(name) => out.str(name),
         }
     }
 }
