@@ -35,7 +35,6 @@ mod offer_answer;
 mod outside;
 mod recording;
 mod restore;
-mod restore_services;
 pub(crate) mod served;
 mod setup;
 mod summary;

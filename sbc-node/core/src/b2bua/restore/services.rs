@@ -1,8 +1,8 @@
 //! The playback and DTMF services of a call in its record, and on the node that takes it over.
 
-use super::answer::codecs_of;
-use super::call::{Call, Phase, Trying};
-use super::env::Cx;
+use crate::b2bua::answer::codecs_of;
+use crate::b2bua::call::{Call, Phase, Trying};
+use crate::b2bua::env::Cx;
 use crate::contract::{
     AudioEventKind, DtmfDigits, GatherEnd, ReplicatedLeg, ReplicatedServices,
     ReplicatedSideServices,

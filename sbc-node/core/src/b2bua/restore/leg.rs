@@ -1,0 +1,151 @@
+//! A leg in the record of its call, and on the node that takes the call over.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use crate::b2bua::call::{Leg, Peer, PeerPath, SdpState};
+use crate::b2bua::env::Cx;
+use crate::b2bua::offer_answer::streams::family;
+use crate::contract::{ReplicatedCall, ReplicatedLeg, ReplicatedSessionTimer};
+use crate::dialog::{Dialog, SessionTimer};
+use crate::net::{InterfaceId, Listener, Target};
+use crate::sip::NameAddr;
+use crate::sip::value::FromValue;
+
+pub(super) fn interface_name(cx: &Cx<'_>, id: InterfaceId) -> String {
+    let found = cx.env.config.interfaces.get(usize::from(id.0));
+    found.map_or_else(String::new, |i| str::to_owned(&i.name))
+}
+
+/// Our Contact as the peer of a leg knows it.
+fn contact_of(cx: &Cx<'_>, leg: &Leg) -> String {
+    if leg.moved {
+        return UNANNOUNCED.to_owned();
+    }
+    let names = cx.listener(&leg.hop).and_then(|listener| cx.names(&leg.hop, listener));
+    names.map_or_else(String::new, |names| names.contact(leg.dialog.secure).to_owned())
+}
+
+/// The placeholder for our Contact in a record while the peer still has the Contact of a former
+/// node.
+const UNANNOUNCED: &str = "-";
+
+pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
+    ReplicatedLeg {
+        trunk: str::to_owned(&leg.trunk.config.name),
+        user: leg.user.clone(),
+        interface: interface_name(cx, leg.hop.interface),
+        group: leg.group,
+        our_address: cx.listener(&leg.hop).map(|listener| listener.local),
+        contact: contact_of(cx, leg),
+        dialog: leg.dialog.clone(),
+        transport: leg.hop.target.transport,
+        next_hop: Some(leg.hop.target.addr),
+        connection: leg.by_connection(),
+        allow: leg.peer.allow,
+        supported: leg.peer.bits(),
+        session_timer: leg
+            .timer
+            .map(|t| ReplicatedSessionTimer { expires_s: t.expires_s, we_refresh: t.we_refresh }),
+        sdp_session: leg.sdp.session,
+        sdp_version: leg.sdp.version,
+        sdp_local: leg.sdp.local.clone(),
+        sdp_remote: leg.sdp.remote.clone(),
+    }
+}
+
+/// The jump of the version in our `o=` at a takeover: beyond any version that the other node may
+/// have sent without writing it.
+const VERSION_STEP: u64 = 100;
+
+/// Restores a leg from its record; `None` if its trunk or interface does not exist here.
+pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
+    let trunk = cx.env.routing.table().trunk_by_name(&record.trunk)?.clone();
+    let interface = interface_by_name(cx, &record.interface)?;
+    let transport = record.transport;
+    let unknown = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), transport.default_port());
+    let local = expected_at(cx, interface, record);
+    let target = Target { local, ..Target::new(transport, record.next_hop.unwrap_or(unknown)) };
+    let lost = record.connection.then(|| target.addr.ip());
+    let timer = record.session_timer.map(|t| SessionTimer {
+        expires_s: t.expires_s,
+        we_refresh: t.we_refresh,
+        since: cx.now,
+    });
+    let local_seq = record.dialog.local_seq;
+    Some(Leg {
+        trunk,
+        user: record.user.clone(),
+        dialog: Dialog {
+            // The other node may have sent requests without writing them.
+            local_seq: local_seq.saturating_add(cx.env.config.calls.adopt_cseq_step),
+            ..record.dialog.clone()
+        },
+        hop: PeerPath { interface, target, flow: None, lost },
+        peer: Peer::from_bits(record.allow, record.supported),
+        timer,
+        sdp: SdpState {
+            session: record.sdp_session,
+            version: record.sdp_version.saturating_add(VERSION_STEP),
+            local: record.sdp_local.clone(),
+            remote: record.sdp_remote.clone(),
+            ipv6: family(record.sdp_remote.as_ref()),
+        },
+        // A 2xx to the INVITE in the record may still come. It gets an ACK, not a BYE.
+        acked: Some((local_seq, false)),
+        moved: false,
+        group: record.group,
+        media_security: None,
+        origin: None,
+    })
+}
+
+/// The address group for the media of a leg. After a transfer, the legs of a call may have belonged to
+/// different groups, of which another node may hold one by now.
+pub(super) fn group_here(cx: &Cx<'_>, call: &ReplicatedCall, leg: &ReplicatedLeg) -> u32 {
+    if cx.env.config.elsewhere.has(leg.group) { call.group() } else { leg.group }
+}
+
+pub(super) fn interface_by_name(cx: &Cx<'_>, name: &str) -> Option<InterfaceId> {
+    cx.env.config.interfaces.iter().find(|i| *i.name == *name).map(|i| i.id)
+}
+
+/// Whether the Contact that a leg's peer knows points to this node. Records of earlier releases
+/// lack the Contact; for them this is `true`, and only the media decides.
+pub(crate) fn knows_our_contact(cx: &Cx<'_>, record: &ReplicatedLeg) -> bool {
+    let Some(id) = interface_by_name(cx, &record.interface) else { return false };
+    record.contact.is_empty() || listener_of(cx, id, record).is_some()
+}
+
+/// Our address from which a leg's peer expects requests. If this node has another address than the
+/// former node, the listener with the same port is used.
+fn expected_at(cx: &Cx<'_>, id: InterfaceId, record: &ReplicatedLeg) -> Option<SocketAddr> {
+    let listeners = &cx.env.config.interfaces.get(usize::from(id.0))?.listeners;
+    // Several listeners may advertise one name.
+    let is_former = |l: &&Listener| {
+        l.group != 0 && l.transport == record.transport && Some(l.local) == record.our_address
+    };
+    if let Some(former) = listeners.iter().find(is_former) {
+        return Some(former.local);
+    }
+    if let Some(listener) = listener_of(cx, id, record) {
+        return Some(listener.local);
+    }
+    let contact = NameAddr::from_value(&record.contact).ok()?;
+    let port = contact.uri().ok()?.port()?;
+    let same =
+        listeners.iter().find(|l| l.transport == record.transport && l.advertise_port == port);
+    same.map(|listener| listener.local)
+}
+
+/// The listener behind our Contact as a leg's peer knows it.
+fn listener_of<'a>(
+    cx: &'a Cx<'_>,
+    id: InterfaceId,
+    record: &ReplicatedLeg,
+) -> Option<&'a Listener> {
+    let interfaces = &cx.env.config.interfaces;
+    interfaces.get(usize::from(id.0))?.listeners.iter().find(|listener| {
+        let names = cx.env.names.of(interfaces, id, listener);
+        names.is_some_and(|names| names.contact(record.dialog.secure) == record.contact)
+    })
+}

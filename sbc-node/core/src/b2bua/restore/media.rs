@@ -1,0 +1,229 @@
+//! The media of a call in its record, and on the node that takes the call over.
+
+use std::net::SocketAddr;
+
+use media_types::{Keys, Protection};
+use smallvec::SmallVec;
+
+use super::leg::{group_here, interface_by_name, interface_name};
+use crate::b2bua::call::{Call, SdpState, StreamSide, StreamState, slot};
+use crate::b2bua::env::Cx;
+use crate::b2bua::offer_answer::encryption::{self, LegSdp};
+use crate::contract::{
+    AdoptMode, ReplicatedCall, ReplicatedLeg, ReplicatedStream, ReplicatedStreamSide, TAKEOVERS_MAX,
+};
+use crate::media::{MediaId, Side, SideSpec, StreamKind, Taken};
+use crate::sdp::{Anchoring, Media, Scheme, Sdp, Security, Setup, StreamAnchor};
+
+/// Binds one side of a stream of another node's call. If its address moved here, it uses the port
+/// that the peer sends to, or another one if that is taken. Also returns whether the relay has to learn
+/// the peer's address again.
+pub(crate) fn bind_side(
+    cx: &mut Cx<'_>,
+    (id, index, kind): (MediaId, usize, StreamKind),
+    (side, group): (Side, u32),
+    old: &ReplicatedStreamSide,
+    mode: AdoptMode,
+) -> (StreamSide, bool) {
+    let mut bound =
+        StreamSide { remote: old.remote, agreed: old.agreed.clone(), ..StreamSide::default() };
+    let mut relearn = true;
+    if let (Some(advertised), Some(interface)) = (old.local, interface_by_name(cx, &old.interface))
+    {
+        let spec = SideSpec { interface, ipv6: old.ipv6, group };
+        let taken = Taken { spec, local: advertised, latched: old.latched };
+        let kept = match mode {
+            AdoptMode::Address => cx.anchor.rebind(id, index, kind, side, &taken).is_ok(),
+            AdoptMode::Reinvite | AdoptMode::End => false,
+        };
+        // If the port is bound already, this only returns its advertised address.
+        match cx.anchor.bind(id, index, kind, side, spec) {
+            Ok(here) => {
+                bound.spec = Some(spec);
+                bound.local = Some(here);
+                // Behind a NAT, the peer may reach our new port from another port of its own.
+                relearn = !kept || here != advertised || old.latched.is_none();
+            }
+            Err(_) => cx.env.stats.media_errors += 1,
+        }
+    }
+    (bound, relearn)
+}
+
+impl Call {
+    /// The ports of each stream on this node, and the addresses of its peers.
+    pub(crate) fn stream_records(&self, cx: &mut Cx<'_>) -> Vec<ReplicatedStream> {
+        // Nothing can be latched before the first write.
+        let known = self.revision > 0 && self.media.open;
+        let latched = if known { cx.anchor.stats(self.media.id) } else { Vec::new() };
+        let side = |side: &StreamSide, latched: Option<SocketAddr>| ReplicatedStreamSide {
+            local: side.local,
+            interface: side.spec.map_or_else(String::new, |s| interface_name(cx, s.interface)),
+            ipv6: side.spec.is_some_and(|s| s.ipv6),
+            remote: side.remote,
+            latched,
+            agreed: side.agreed.clone(),
+        };
+        let record = |(index, s): (usize, &StreamState)| {
+            let stats = latched.get(index);
+            let a = side(&s.a, stats.and_then(|s| s.a.latched));
+            let b = side(&s.b, stats.and_then(|s| s.b.latched));
+            ReplicatedStream { kind: s.kind, a, b }
+        };
+        self.media.streams.iter().enumerate().map(record).collect()
+    }
+
+    /// Opens the media of another node's call whose addresses moved to this node. Returns false if
+    /// it did not get the addresses and ports that the peers know.
+    pub(crate) fn take_media(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) -> bool {
+        self.open_media(cx, record, AdoptMode::Address) == [false; 2]
+    }
+
+    /// Opens the media of another node's call. Returns for each side whether its peer sends to an
+    /// address or port that we do not have.
+    pub(super) fn open_media(
+        &mut self,
+        cx: &mut Cx<'_>,
+        record: &ReplicatedCall,
+        mode: AdoptMode,
+    ) -> [bool; 2] {
+        let mut moved = [false; 2];
+        if self.facts.billing.takeovers.len() < TAKEOVERS_MAX {
+            self.facts.billing.takeovers.push(cx.unix_ms());
+        }
+        if record.streams.is_empty() || !cx.env.config.calls.anchor_media {
+            return moved;
+        }
+        let id = self.media.id;
+        if cx.anchor.open(id, cx.env.config.calls.media_timeout).is_err() {
+            cx.env.stats.media_errors += 1;
+            return moved;
+        }
+        self.media.open = true;
+        let mut remotes = Vec::new();
+        for (index, stream) in record.streams.iter().enumerate() {
+            let place = (id, index, stream.kind);
+            let sides = [(Side::A, &record.a, &stream.a), (Side::B, &record.b, &stream.b)];
+            let [a, b] = sides.map(|(side, leg, old)| {
+                let group = group_here(cx, record, leg);
+                let (bound, relearn) = bind_side(cx, place, (side, group), old, mode);
+                moved[slot(side)] |= bound.local != old.local;
+                remotes.extend(old.remote.map(|remote| (index, side, remote, relearn)));
+                bound
+            });
+            self.media.streams.push(StreamState { kind: stream.kind, a, b });
+        }
+        self.media.secured = [&record.a, &record.b].into_iter().any(is_secured);
+        self.media.protect_again(cx, &self.a, self.phase.b());
+        self.restore_services(cx, &record.services);
+        // The addresses are set last, so that no packet passes unprotected or in the wrong codec.
+        for (index, side, remote, relearn) in remotes {
+            if cx.anchor.remote(id, index, side, &remote, relearn).is_err() {
+                cx.env.stats.media_errors += 1;
+            }
+        }
+        moved
+    }
+
+    /// Gives one side the ports that it had in another call, so that its peer sees no change, and
+    /// writes them into our SDP. `old` has one entry per stream.
+    pub(crate) fn take_side(&mut self, cx: &mut Cx<'_>, side: Side, old: &[ReplicatedStreamSide]) {
+        let id = self.media.id;
+        let group = self.leg_mut(side).map_or(0, |leg| leg.group);
+        let mut remotes = Vec::new();
+        for (index, (stream, old)) in self.media.streams.iter_mut().zip(old).enumerate() {
+            let place = (id, index, stream.kind);
+            let now = stream.side(side);
+            if now.local.is_none() {
+                continue;
+            }
+            let (bound, relearn) = bind_side(cx, place, (side, group), old, AdoptMode::Address);
+            remotes.extend(now.remote.map(|remote| (index, remote, relearn)));
+            *now = StreamSide { remote: now.remote, ..bound };
+        }
+        self.media.protect_again(cx, &self.a, self.phase.b());
+        self.media.stale = true;
+        for (index, remote, relearn) in remotes {
+            if cx.anchor.remote(id, index, side, &remote, relearn).is_err() {
+                cx.env.stats.media_errors += 1;
+            }
+        }
+        self.renew_sdp(side);
+    }
+
+    /// Writes the current ports into our last SDP on a leg.
+    pub(super) fn renew_sdp(&mut self, side: Side) {
+        let streams: SmallVec<[StreamAnchor; 2]> =
+            self.media.streams.iter().map(|stream| anchor_of(stream, side)).collect();
+        if let Some(leg) = self.leg_mut(side) {
+            renew(&mut leg.sdp, &streams);
+        }
+    }
+}
+
+fn anchor_of(stream: &StreamState, side: Side) -> StreamAnchor {
+    stream
+        .of(side)
+        .local
+        .map_or(StreamAnchor::Off, |l| StreamAnchor::Relay { rtp: l.rtp, rtcp: l.rtcp })
+}
+
+impl ReplicatedCall {
+    /// The protection of each stream on both legs. If that is the default, its packets pass
+    /// unchanged.
+    pub fn protections(&self) -> Vec<[Protection; 2]> {
+        if ![&self.a, &self.b].into_iter().any(is_secured) {
+            return vec![<[Protection; 2]>::default(); self.streams.len()];
+        }
+        let [a, b] = [&self.a, &self.b].map(|leg| LegSdp::of(&leg.sdp_local, &leg.sdp_remote));
+        let protections = self.streams.iter().enumerate().map(|(index, stream)| {
+            let mut protections = encryption::protections(&a, &b, index);
+            for (protection, side) in protections.iter_mut().zip([&stream.a, &stream.b]) {
+                if let Keys::Dtls { agreed, .. } = &mut protection.keys {
+                    agreed.clone_from(&side.agreed);
+                }
+            }
+            protections
+        });
+        protections.collect()
+    }
+}
+
+/// Whether an SDP of a leg is for more than plain RTP.
+fn is_secured(leg: &ReplicatedLeg) -> bool {
+    let sdp = [&leg.sdp_local, &leg.sdp_remote].into_iter().flatten();
+    sdp.filter_map(|sdp| Sdp::parse(sdp).ok())
+        .any(|sdp| sdp.media().iter().any(Media::may_be_secured))
+}
+
+/// Puts the current addresses of our streams into our last SDP on a leg. Without anchored media it
+/// stays as it is.
+fn renew(state: &mut SdpState, streams: &[StreamAnchor]) {
+    let ours = streams.iter().find_map(|stream| match stream {
+        StreamAnchor::Relay { rtp, .. } => Some(rtp.ip()),
+        StreamAnchor::Off => None,
+    });
+    let (Some(address), Some(said)) = (ours, &state.local) else { return };
+    let Ok(mut sdp) = Sdp::parse(said) else { return };
+    // The peer may have a handshake to repeat, so it may choose its role again.
+    let setup = Some(Setup::ActPass);
+    let again = |index| {
+        let was = sdp.security(index).filter(|was| was.scheme == Scheme::Dtls)?;
+        Some(Box::new(Security { setup, ..was }))
+    };
+    let securities: Vec<_> = (0..streams.len()).map(again).collect();
+    sdp.anchor(&Anchoring {
+        username: "-",
+        session_id: state.session,
+        version: state.version + 1,
+        address,
+        streams,
+        rtcp_mux: true,
+        crypto: true,
+        dtls: true,
+    });
+    sdp.secure(&securities, streams);
+    let renewed = sdp.to_bytes();
+    state.version += 1;
+    state.local = Some(renewed);
+}
