@@ -3,8 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
+use super::sdp_state::SdpState;
 use crate::contract::CdrLeg;
 use crate::dialog::{Dialog, SessionTimer};
 use crate::media::Side;
@@ -60,18 +59,6 @@ pub(crate) struct PeerPath {
     pub(crate) flow: Option<Flow>,
     /// The host at the far end of a lost connection: see `rebind.rs`.
     pub(crate) lost: Option<IpAddr>,
-}
-
-/// The SDP of a leg in both directions, and the numbers in our `o=` line.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct SdpState {
-    pub(crate) session: u64,
-    pub(crate) version: u64,
-    /// The last SDP sent and received on the leg.
-    pub(crate) local: Option<Bytes>,
-    pub(crate) remote: Option<Bytes>,
-    /// Whether the peer's last SDP used IPv6.
-    pub(crate) ipv6: Option<bool>,
 }
 
 /// One side of a call.

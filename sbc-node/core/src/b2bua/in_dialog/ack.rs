@@ -4,9 +4,7 @@
 use bytes::Bytes;
 
 use crate::b2bua::call::{Call, CallTimer, OkWait, Phase};
-use crate::b2bua::early_offer::offers_early;
 use crate::b2bua::env::{Cx, TIMER_LEFT};
-use crate::b2bua::passing::{Passing, Role};
 use crate::b2bua::{body, wire};
 use crate::contract::{EndCause, EndedBy};
 use crate::media::Side;
@@ -49,35 +47,6 @@ impl Call {
                 self.end(cx, EndedBy::Sbc(EndCause::Media), None, Some("SIP;cause=488"));
             }
         }
-    }
-
-    /// Rewrites the SDP answer in an ACK (late offer) for the other leg.
-    fn late_answer(
-        &mut self,
-        cx: &mut Cx<'_>,
-        from: Side,
-        sdp: &[u8],
-    ) -> Result<Option<Bytes>, ()> {
-        let Call { a, phase: Phase::Up(up), media, .. } = self else {
-            cx.bug("an ACK was taken by a call that is not up");
-            return Err(());
-        };
-        let b = &mut up.b;
-        let (writer, reader) = match from {
-            Side::A => (a, b),
-            Side::B => (b, a),
-        };
-        let before = offers_early(cx, reader).then(|| reader.sdp.clone());
-        let passing = Passing { from, role: Role::Answer, sdp, writer, reader: &mut *reader };
-        let answer = media.pass(cx, passing).map_err(|_| ())?;
-        Ok(match before {
-            // This side has answered our own offer and needs no further SDP.
-            Some(before) => {
-                reader.sdp = before;
-                None
-            }
-            None => Some(answer),
-        })
     }
 
     /// ACKs the 2xx to our INVITE `seq` on a leg.

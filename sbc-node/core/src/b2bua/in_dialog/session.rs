@@ -11,16 +11,14 @@ use crate::b2bua::call::{
     Call, CallTimer, DialogRef, Exchange, ExchangeKind, Leg, OkWait, OpenOffer, Peer,
     PendingRequest, Phase, Request, allows, slot,
 };
-use crate::b2bua::early_offer::offers_early;
 use crate::b2bua::env::{Cx, TIMER_LEFT};
 use crate::b2bua::hide::{self, Crossing};
-use crate::b2bua::passing::{Passing, Refusal, Role};
+use crate::b2bua::passing::Role;
 use crate::b2bua::reason::cause;
 use crate::b2bua::{answered, body, demands, wire};
 use crate::contract::{EndCause, EndedBy};
 use crate::dialog::{self, SessionTimer};
 use crate::media::Side;
-use crate::sdp::Sdp;
 use crate::sip::{HeaderName, Lines, MAX_FORWARDS, Message, Method};
 use crate::transaction::{OkRetransmit, ServerId};
 
@@ -96,26 +94,13 @@ impl Call {
         pending: &PendingRequest,
         offer: &Bytes,
     ) {
-        // Without the relay, the other side would go on sending to the old address.
-        let relayed = cx.env.config.calls.anchor_media;
-        let other = self.leg_at(side.other(), fork).filter(|_| relayed);
-        let known = other.and_then(|leg| leg.sdp.remote.clone());
-        let fits = |known: &Bytes| self.media.is_transcoded() || shares_codecs(offer, known);
-        let Some(known) = known.filter(fits) else {
-            return self.answer(cx, side, pending, 488, &[]);
-        };
-        self.media.begin_offer(&self.a, self.phase.b_at(fork));
-        let answer = self
-            .cross_sdp(cx, side, fork, Role::Offer, offer)
-            .and_then(|_| self.cross_sdp(cx, side.other(), fork, Role::Answer, &known));
-        let (Ok(answer), Some(leg)) = (answer, self.leg_at(side, fork)) else {
-            self.roll_back(cx, fork);
+        let answer = self.answer_with_known_sdp(cx, side, fork, offer);
+        let (Some(answer), Some(leg)) = (answer, self.leg_at(side, fork)) else {
             return self.answer(cx, side, pending, 488, &[]);
         };
         let mut out = cx.response(&pending.request, &pending.flow, 200, "", None);
         wire::write_dialog(cx, &mut out, &pending.request, &leg.hop, leg.dialog.secure);
         let data = out.finish_with("application/sdp", &answer);
-        self.media.settle();
         if let Some(fork) = self.fork_mut(fork) {
             fork.offer_answer.changed = true;
         }
@@ -206,12 +191,6 @@ impl Call {
         }
     }
 
-    /// Whether a re-INVITE only repeats the SDP in force.
-    fn is_refresh(&self, side: Side, offer: Option<&Bytes>) -> bool {
-        let known = self.leg(side).and_then(|l| l.sdp.remote.as_ref());
-        offer.is_some() && offer == known
-    }
-
     /// Answers a refresh without involving the other side, because each leg has its own
     /// session timer.
     fn answer_refresh(&mut self, cx: &mut Cx<'_>, side: Side, fork: u8, pending: &PendingRequest) {
@@ -273,14 +252,10 @@ impl Call {
         let timer = reader.timer;
         let writer = writer.trunk.clone();
         let reader = reader.trunk.clone();
-        self.media.begin_offer(&self.a, self.phase.b_at(fork));
         let offered = offer.is_some();
-        let offer = offer.or_else(|| self.session_again(cx, from, fork));
-        let sdp = match offer.map(|sdp| self.cross_sdp(cx, from, fork, Role::Offer, &sdp)) {
-            None => None,
-            Some(Ok(sdp)) => Some(sdp),
-            Some(Err(refusal)) => {
-                self.roll_back(cx, fork);
+        let sdp = match self.begin_offer(cx, from, fork, offer) {
+            Ok(sdp) => sdp,
+            Err(refusal) => {
                 let seconds = cx.env.config.calls.retry_after_s.to_string();
                 let retry: &[_] = &[(HeaderName::RetryAfter, seconds)];
                 let headers = if refusal.retry { retry } else { &[] };
@@ -320,44 +295,6 @@ impl Call {
             let status = if self.is_absent(to) { 491 } else { 503 };
             self.answer(cx, from, &again, status, &[]);
         }
-    }
-
-    /// The offer for a side that needs one in every INVITE: the other side's last SDP, taken off
-    /// hold.
-    fn session_again(&self, cx: &Cx<'_>, from: Side, fork: u8) -> Option<Bytes> {
-        self.leg_at(from.other(), fork).filter(|reader| offers_early(cx, reader))?;
-        let said = self.leg_at(from, fork)?.sdp.remote.as_ref()?;
-        let mut sdp = Sdp::parse(said).ok()?;
-        sdp.resume();
-        Some(sdp.to_bytes())
-    }
-
-    /// An offer failed, so the session before it stays in force (RFC 3261 §14.1).
-    pub(crate) fn roll_back(&mut self, cx: &mut Cx<'_>, fork: u8) {
-        self.media.roll_back(cx, &mut self.a, self.phase.b_at_mut(fork));
-    }
-
-    /// Writes an SDP of one side for the other.
-    pub(crate) fn cross_sdp(
-        &mut self,
-        cx: &mut Cx<'_>,
-        from: Side,
-        fork: u8,
-        role: Role,
-        sdp: &[u8],
-    ) -> Result<Bytes, Refusal> {
-        let lost = Refusal { status: 481, reason: "", retry: false };
-        let Call { phase, a, media, .. } = self;
-        if matches!(phase, Phase::Ending(_)) {
-            return Err(lost);
-        }
-        let b = phase.b_at_mut(fork).ok_or(lost)?;
-        let (writer, reader) = match from {
-            Side::A => (a, b),
-            Side::B => (b, a),
-        };
-        media.fork = fork;
-        media.pass(cx, Passing { from, role, sdp, writer, reader })
     }
 
     /// Handles the final response to an offer that we passed on.
@@ -584,19 +521,4 @@ impl Call {
             self.ok_again(cx, Side::A, message);
         }
     }
-}
-
-/// Whether two SDPs have the same streams, each with a codec in common.
-fn shares_codecs(one: &[u8], other: &[u8]) -> bool {
-    let one = crate::sdp::formats(one);
-    let other = crate::sdp::formats(other);
-    let fits = |(a, b): (&crate::sdp::Media<'_>, &crate::sdp::Media<'_>)| {
-        let a = a.codecs();
-        let b = b.codecs();
-        let same = |codec: &crate::sdp::Codec<'_>| {
-            !codec.is_auxiliary() && b.iter().any(|b| b.is_called(codec.name))
-        };
-        a.iter().any(same)
-    };
-    one.len() == other.len() && one.iter().zip(&other).all(fits)
 }

@@ -9,7 +9,7 @@ use crate::b2bua::call::{
     Call, CallTimer, Exchange, ExchangeKind, Leg, Peer, Request, allows, slot,
 };
 use crate::b2bua::env::{Cx, TIMER_LEFT};
-use crate::b2bua::{body, call, wire};
+use crate::b2bua::{call, wire};
 use crate::contract::{EndCause, EndedBy};
 use crate::dialog::SessionTimer;
 use crate::media::Side;
@@ -148,20 +148,6 @@ impl Call {
                     self.refresh_later(cx, side);
                 }
             }
-        }
-    }
-
-    /// Takes the answer to our repeated offer, because the peer may have moved its media.
-    fn take_answer(&mut self, cx: &mut Cx<'_>, side: Side, message: &Message) {
-        let Some(sdp) = body::sdp(message) else { return };
-        let Call { a, phase, media, .. } = self;
-        let Some(b) = phase.b_mut() else { return };
-        let known = match side {
-            Side::A => &a.sdp.remote,
-            Side::B => &b.sdp.remote,
-        };
-        if known.as_ref() != Some(&sdp) && media.note(cx, side, (a, b), &sdp).is_err() {
-            cx.env.stats.media_errors += 1;
         }
     }
 

@@ -3,6 +3,7 @@
 //! | file | |
 //! |---|---|
 //! | `offer.rs`, `answer.rs` | an SDP on its way to the other side |
+//! | `in_dialog.rs` | offers and answers in re-INVITE, UPDATE, PRACK and ACK |
 //! | `passing.rs` | the rewritten SDP for the other side, or its refusal |
 //! | `encryption.rs`, `ice.rs` | SRTP keys and connectivity checks of each leg |
 //! | `dtmf.rs`, `early_offer.rs` | DTMF (RFC 4733); offers that we make |
@@ -19,6 +20,7 @@ pub(super) mod fax;
 pub(super) mod formats;
 pub(super) mod hold_music;
 pub(super) mod ice;
+mod in_dialog;
 pub(super) mod offer;
 mod own_answer;
 pub(super) mod passing;

@@ -140,19 +140,6 @@ impl Call {
         attempt.leg.as_ref().map(|l| l.dialog.local_seq)
     }
 
-    /// The SDP in a PRACK, written for B: the answer to an offer in the 18x, or a new offer.
-    fn prack_body(
-        &mut self,
-        cx: &mut Cx<'_>,
-        fork: u8,
-        offered: bool,
-        request: &Message,
-    ) -> Result<Option<Bytes>, u16> {
-        let Some(sdp) = body::sdp(request) else { return Ok(None) };
-        let role = if offered { Role::Offer } else { Role::Answer };
-        self.cross_sdp(cx, Side::A, fork, role, &sdp).map(Some).map_err(|r| r.status)
-    }
-
     /// Sends a PRACK in a fork's dialog. `false` when it could not be sent.
     fn send_prack(
         &mut self,
