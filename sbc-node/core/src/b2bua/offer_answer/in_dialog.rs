@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::b2bua::body;
-use crate::b2bua::call::{Call, Phase};
+use crate::b2bua::call::{Call, Leg, Phase};
 use crate::b2bua::early_offer::offers_early;
 use crate::b2bua::env::Cx;
 use crate::b2bua::passing::{Passing, Refusal, Role};
@@ -156,6 +156,27 @@ impl Call {
         let role = if offered { Role::Offer } else { Role::Answer };
         self.cross_sdp(cx, Side::A, fork, role, &sdp).map(Some).map_err(|r| r.status)
     }
+}
+
+/// The SDP of our 2xx to a re-INVITE or UPDATE that does not concern the other leg; `None` if the
+/// request has to cross. Without `offer`, the result is an offer and the ACK has its answer.
+pub(crate) fn absorb_offer(
+    call: &mut Call,
+    cx: &mut Cx<'_>,
+    side: Side,
+    offer: Option<&Bytes>,
+) -> Option<Bytes> {
+    if !call.is_refresh(side, offer) {
+        return None;
+    }
+    // The peer may have a new NAT binding.
+    call.media.relearn(cx, side);
+    call.media.repeated(cx, call.leg(side)?)
+}
+
+/// The offer for our own re-INVITE on a leg, which is sent now.
+pub(crate) fn own_offer(leg: &mut Leg) -> Option<Bytes> {
+    leg.sdp.local().cloned()
 }
 
 /// Whether two SDPs have the same streams, each with a codec in common.
