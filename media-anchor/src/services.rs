@@ -2,6 +2,7 @@
 //! settings that a reload changes, the state that decides on new calls, and counters.
 
 use std::ffi::OsString;
+use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -62,6 +63,8 @@ pub struct ServiceTotals {
     pub fax_dropped: u64,
     /// The reason why recordings fail now.
     pub recording_fault: Option<RecordingFault>,
+    /// That reason for an operator: with the directory, and the system's error if there is one.
+    pub recording_problem: Option<String>,
 }
 
 impl Default for ServiceTotals {
@@ -122,6 +125,16 @@ impl Counts {
     }
 }
 
+/// The reason why recordings fail.
+#[derive(Debug)]
+pub(crate) struct SeenFault {
+    fault: RecordingFault,
+    /// The directory, and the system's error or else the fault.
+    problem: String,
+    /// The time at which it was seen last.
+    pub(crate) at: Instant,
+}
+
 /// The shared state.
 #[derive(Debug, Default)]
 pub(crate) struct Services {
@@ -133,8 +146,7 @@ pub(crate) struct Services {
     directory: ArcSwapOption<PathBuf>,
     transcode_max: AtomicUsize,
     files: AtomicU32,
-    /// The reason why recordings fail, and when that was seen last.
-    fault: Mutex<Option<(RecordingFault, Instant)>>,
+    fault: Mutex<Option<SeenFault>>,
 }
 
 impl Services {
@@ -177,15 +189,27 @@ impl Services {
     }
 
     /// The reason why recordings fail, and when that was seen last.
-    pub(crate) fn fault(&self) -> MutexGuard<'_, Option<(RecordingFault, Instant)>> {
+    pub(crate) fn fault(&self) -> MutexGuard<'_, Option<SeenFault>> {
         self.fault.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes that recordings fail.
     pub(crate) fn fail(&self, fault: RecordingFault) {
-        let former = self.fault().replace((fault, Instant::now()));
+        self.note_fault(fault, &fault);
+    }
+
+    /// Notes that recordings fail, because the directory gives this error.
+    pub(crate) fn fail_by(&self, error: &io::Error) {
+        self.note_fault(error.into(), error);
+    }
+
+    fn note_fault(&self, fault: RecordingFault, reason: &dyn std::fmt::Display) {
+        let directory = self.directory().unwrap_or_default();
+        let problem = format!("{}: {reason}", directory.display());
+        let seen = SeenFault { fault, problem: problem.clone(), at: Instant::now() };
+        let former = self.fault().replace(seen);
         if former.is_none() {
-            tracing::error!(%fault, "recordings fail");
+            tracing::error!(%fault, problem, "recordings fail");
         }
     }
 
@@ -204,6 +228,7 @@ impl Services {
 
     pub(crate) fn totals(&self) -> ServiceTotals {
         let counts = &self.counts;
+        let fault = self.fault();
         ServiceTotals {
             transcoded_sessions: counts.transcoded_sessions.get(),
             worker_load_percent: self.load_percent(),
@@ -224,7 +249,8 @@ impl Services {
             fax_refused: counts.fax_refused.get(),
             fax_crashes: counts.fax_crashes.get(),
             fax_dropped: counts.fax_dropped.get(),
-            recording_fault: self.fault().map(|(fault, _)| fault),
+            recording_fault: fault.as_ref().map(|seen| seen.fault),
+            recording_problem: fault.as_ref().map(|seen| seen.problem.clone()),
         }
     }
 }

@@ -25,7 +25,7 @@ pub use codec::{Decoder, Encoder, SilenceDetector, change_law, packet_ticks};
 pub use dtmf::{DtmfEvent, DtmfPacket, DtmfWriter, EventReader};
 pub use mos::{Impairments, mos};
 pub use packet::{Header, PayloadError};
-pub use record::{Medium, PartFile, Recording, finish_left_file, left_files};
+pub use record::{FinishedFile, Medium, PartFile, Recording, finish_left_file, left_files};
 pub use signal::Rate;
 pub use sound::{Sound, SoundError};
 pub use transcode::{TimestampScale, Tones, Transcoded, Transcoder, TranscodingPlan};

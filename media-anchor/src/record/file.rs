@@ -33,6 +33,8 @@ struct Target {
     /// `None` if there is no directory, or the name would leave it.
     path: Option<PathBuf>,
     file: Option<PartFile>,
+    /// The last access has failed, and the log says so.
+    is_failing: bool,
 }
 
 impl Target {
@@ -40,7 +42,7 @@ impl Target {
         let is_plain = |part| matches!(part, Component::Normal(_));
         let is_below = !name.is_empty() && Path::new(name).components().all(is_plain);
         let path = if is_below { directory.map(|directory| directory.join(name)) } else { None };
-        Target { path, file: None }
+        Target { path, file: None, is_failing: false }
     }
 
     fn file(&mut self) -> io::Result<&mut PartFile> {
@@ -48,27 +50,34 @@ impl Target {
             Some(file) => file,
             None => {
                 let path = self.path.as_deref().ok_or(ErrorKind::InvalidFilename)?;
-                PartFile::create(path).map_err(|fault| match fault {
-                    RecordingFault::DiskFull => ErrorKind::StorageFull,
-                    _ => ErrorKind::Other,
-                })?
+                PartFile::create(path)?
             }
         };
         Ok(self.file.insert(file))
+    }
+
+    /// Runs an access to the file, and logs path and reason of the first failure in a row.
+    fn access(&mut self, access: impl FnOnce(&mut PartFile) -> io::Result<()>) -> io::Result<()> {
+        let result = self.file().and_then(access);
+        let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());
+        if let (Err(error), Some(path), false) = (&result, &self.path, was_failing) {
+            tracing::warn!(path = %path.display(), %error, "a recording cannot be written");
+        }
+        result
     }
 }
 
 impl Medium for Target {
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file()?.write_at(offset, bytes)
+        self.access(|file| file.write_at(offset, bytes))
     }
 
     fn read_at(&mut self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.file()?.read_at(offset, buffer)
+        self.access(|file| file.read_at(offset, buffer))
     }
 
     fn complete(&mut self, len: u64) -> io::Result<()> {
-        self.file()?.complete(len)
+        self.access(|file| file.complete(len))
     }
 }
 
@@ -168,6 +177,12 @@ impl File {
         (track.undecoded == UNDECODED_MAX).then_some(RecordingFault::Codec)
     }
 
+    /// Takes a frame of a prompt for a side.
+    pub(super) fn played(&mut self, at: Instant, to: Side, codec: AudioCodec, payload: &[u8]) {
+        let decoded = self.recording.prompt(self.clock.unix_ms_at(at), to, codec, payload);
+        debug_assert!(decoded.is_ok(), "the SBC has encoded the prompt");
+    }
+
     /// The packets of a side since its last one did not reach the writer.
     pub(super) fn missed_before(&mut self, at: Instant, side: Side) -> Option<RecordingFault> {
         let last_at = self.tracks[slot(side)].last_at?;
@@ -186,7 +201,7 @@ impl File {
         Some(RecordingFault::TooSlow)
     }
 
-    /// Writes the audio that is complete. A fault that lasts is reported once.
+    /// Writes the audio so far. A fault that lasts is reported once.
     pub(super) fn write(&mut self, now: Instant) -> Option<RecordingFault> {
         let fault = self.recording.write(self.clock.unix_ms_at(now)).err();
         let was_failing = std::mem::replace(&mut self.is_failing, fault.is_some());

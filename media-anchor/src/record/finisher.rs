@@ -1,14 +1,15 @@
 //! The work on recordings that waits for the disk: completing files, and probing the directory.
 
 use std::fs::{self, DirBuilder};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use media_types::{RecordedFile, RecordingFault};
+use media_dsp::FinishedFile;
+use media_types::RecordingFault;
 
 use super::Notify;
 use super::file::File;
@@ -56,7 +57,8 @@ impl Finisher {
     /// Probes a new directory, and one that had a fault a while ago.
     fn watch_directory(&mut self) {
         let directory = self.services.directory();
-        let is_due = self.services.fault().is_some_and(|(_, at)| at.elapsed() >= PROBE_AFTER);
+        let is_due =
+            self.services.fault().as_ref().is_some_and(|seen| seen.at.elapsed() >= PROBE_AFTER);
         if is_due || directory != self.probed {
             self.probed = directory;
             probe(&self.services);
@@ -81,12 +83,9 @@ impl Finisher {
 /// Tries whether files can be written, and sets or clears the fault of recording accordingly.
 pub(super) fn probe(services: &Services) {
     let result = services.directory().map_or(Ok(()), |directory| write_probe(&directory));
-    match result.map_err(|error| error.kind()) {
+    match result {
         Ok(()) => services.recover(),
-        Err(ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-            services.fail(RecordingFault::DiskFull);
-        }
-        Err(_) => services.fail(RecordingFault::Unwritable),
+        Err(error) => services.fail_by(&error),
     }
 }
 
@@ -102,18 +101,18 @@ fn write_probe(directory: &Path) -> io::Result<()> {
 /// Finishes the files that a former process has left, and logs their digests.
 pub(crate) fn recover(directory: &Path, services: &Services) {
     for name in media_dsp::left_files(directory) {
-        let RecordedFile { name, from_ms, to_ms, digest, .. } =
-            media_dsp::finish_left_file(directory, name);
         let file = &*name;
-        match digest {
-            Ok(digest) => {
+        match media_dsp::finish_left_file(directory, file) {
+            Ok(FinishedFile { from_ms, to_ms, digest }) => {
                 let sha256: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
                 tracing::info!(file, from_ms, to_ms, sha256, "finished a recording after a crash");
                 services.counts.recordings_recovered.add(1);
             }
-            Err(fault) => {
-                tracing::warn!(file, %fault, "a recording that a crash left cannot be finished");
-                services.counts.recording_failed(fault);
+            Err(error) => {
+                let path = directory.join(file);
+                let path = path.display();
+                tracing::warn!(%path, %error, "a recording that a crash left cannot be finished");
+                services.counts.recording_failed(RecordingFault::from(&error));
             }
         }
     }

@@ -44,7 +44,9 @@ impl Inbox {
         let mut waiting = self.lock();
         let hangs = waiting.since.is_some_and(|since| order.at > since + STALLED_AFTER);
         match &order.step {
-            Step::Tapped { packet, .. } | Step::Copied { packet, .. } => {
+            Step::Tapped { packet, .. }
+            | Step::Copied { packet, .. }
+            | Step::Played { payload: packet, .. } => {
                 if waiting.bytes >= BYTES_MAX {
                     waiting.missed.entry(order.file).or_insert(order.at..order.at).end = order.at;
                     return !hangs;

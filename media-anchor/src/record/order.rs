@@ -68,5 +68,11 @@ pub(crate) enum Step {
         packet: Vec<u8>,
         follows_gap: bool,
     },
+    /// A frame of a prompt that the SBC sent to a side.
+    Played {
+        to: Side,
+        codec: AudioCodec,
+        payload: Vec<u8>,
+    },
     Finish,
 }

@@ -124,6 +124,20 @@ fn a_pause_leaves_silence_at_its_place() {
 }
 
 #[test]
+fn at_any_moment_a_crash_would_lose_less_than_200_ms() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut bench = Bench::new(directory.path(), "a.wav");
+    while bench.packets < 150 {
+        bench.order(Step::Tapped { side: Side::A, packet: bench.packet(8, 1) });
+        bench.packets += 1;
+        bench.round();
+        let file = std::fs::read(directory.path().join("a.wav.part")).unwrap();
+        let on_disk_ms = file.iter().filter(|byte| **byte == 1).count() / 8;
+        assert!(usize::from(bench.packets) * 20 < on_disk_ms + 200, "{on_disk_ms}");
+    }
+}
+
+#[test]
 fn a_name_outside_the_directory_fails_alone() {
     let outer = tempfile::tempdir().unwrap();
     let outside = outer.path().join("a.wav");
@@ -145,6 +159,8 @@ fn a_directory_that_returns_gets_the_audio_that_has_waited() {
     let mut bench = Bench::new(&directory, "a.wav");
     bench.talk(3, 8);
     assert_eq!(bench.services.totals().recording_fault, Some(RecordingFault::Unwritable));
+    let problem = format!("{}: File exists (os error 17)", directory.display());
+    assert_eq!(bench.services.totals().recording_problem, Some(problem));
     assert!(!bench.services.can_record());
     std::fs::remove_file(&directory).unwrap();
     bench.talk(9, 8);

@@ -19,8 +19,8 @@ use crate::events::Event;
 use crate::ids::SessionId;
 use crate::services::Services;
 
-/// The interval at which each file is written.
-const WRITE_EVERY: Duration = Duration::from_secs(1);
+/// The interval at which each file is written. A crash costs this much audio, and one round.
+const WRITE_EVERY: Duration = Duration::from_millis(150);
 
 /// If this many files wait for the finisher, a new file fails at once.
 pub(super) const ENDED_MAX: usize = 1_024;
@@ -118,6 +118,9 @@ impl Writer {
                 }
                 let missed = if follows_gap { file.missed_before(at, side) } else { None };
                 missed.or(file.packet(at, side, &packet))
+            }
+            (Step::Played { to, codec, payload }, Some(file)) => {
+                return file.played(at, to, codec, &payload);
             }
             (Step::Finish, Some(file)) => {
                 file.ended = Some(at);

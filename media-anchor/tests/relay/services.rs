@@ -133,7 +133,12 @@ fn a_file_is_reported_after_close_and_a_recorder_gets_copies() {
     let silent = remote(recorder.addr(), Latch::Force);
     bench.handle.remote(ID, 8, Side::B, &silent, true).expect("takes it");
     let mut processing = recording("a.wav");
-    processing.tap.copies.push(8);
+    let accepted = [media_types::PayloadMapping { from: 0, to: 0 }].into_iter().collect();
+    processing.tap.copies.push(media_types::RecorderCopy {
+        stream: 8,
+        accepted,
+        ..Default::default()
+    });
     bench.handle.process(ID, 0, Side::A, &processing).expect("takes it");
     for _ in 0..10 {
         let sent = alice.send(to_a.rtp);

@@ -19,7 +19,10 @@ pub use processing::{
 };
 pub use protection::{Dtmf, EventFormat, Ice, Keys, Protection, SrtpKeys};
 pub use quality::{Interval, Mos, Quality};
-pub use recording::{COPY_STREAMS, Gap, RecordedFile, RecordingFault, RecordingFile, Tap};
+pub use recording::{
+    COPY_STREAMS, Gap, PayloadMapping, RecordedFile, RecorderCopy, RecordingFault, RecordingFile,
+    Tap,
+};
 
 /// Index of an interface in the running configuration. Stable across reloads for the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -90,8 +90,8 @@ impl Context {
             add(AlarmKind::Quorum, cluster.quorum_alarm().into_iter().collect());
             add(AlarmKind::Link, cluster.link_alarm().into_iter().collect());
         }
-        let fault = self.anchor.totals().services.recording_fault;
-        let failing = fault.map(|fault| format!("recording-failing: {fault}"));
+        let problem = self.anchor.totals().services.recording_problem;
+        let failing = problem.map(|problem| format!("recording-failing: {problem}"));
         add(AlarmKind::Recording, failing.into_iter().collect());
         add(AlarmKind::Service, self.services.alarms());
         add(AlarmKind::Rates, sbc_policy::decks::alarms());

@@ -19,6 +19,9 @@ const MISORDER_MAX: u16 = 100;
 pub(super) struct Channel {
     anchor: Option<Anchor>,
     decoder: Option<Decoder>,
+    /// The frame at which the last prompt in this channel ends.
+    prompt_end: i64,
+    prompt_decoder: Option<Decoder>,
 }
 
 /// Ties the timestamps of a source to frames of the file.
@@ -78,19 +81,49 @@ impl Channel {
         law: Law,
         bytes: &mut Vec<u8>,
     ) -> Result<(), PayloadError> {
-        bytes.clear();
-        if let Some(received) = Law::of(codec) {
-            bytes.extend_from_slice(payload);
-            received.change(law, bytes);
-            return Ok(());
-        }
-        self.decoder.take_if(|decoder| decoder.codec() != codec);
-        let decoder = self.decoder.get_or_insert_with(|| Decoder::new(codec, Rate::Narrow));
-        let mut samples = Vec::new();
-        decoder.decode(payload, &mut samples)?;
-        law.encode(&samples, bytes);
+        in_law(&mut self.decoder, codec, payload, law, bytes)
+    }
+
+    /// The samples of a prompt's payload that begins at `frame`, in the law of the file.
+    pub(super) fn prompt_samples(
+        &mut self,
+        frame: i64,
+        codec: AudioCodec,
+        payload: &[u8],
+        law: Law,
+        bytes: &mut Vec<u8>,
+    ) -> Result<(), PayloadError> {
+        in_law(&mut self.prompt_decoder, codec, payload, law, bytes)?;
+        self.prompt_end = frame + bytes.len() as i64;
         Ok(())
     }
+
+    /// Whether a prompt may be in the channel at this frame.
+    pub(super) fn has_prompt_at(&self, frame: i64) -> bool {
+        frame < self.prompt_end
+    }
+}
+
+/// Replaces `bytes` by the samples of a payload. G.711 is copied; other codecs are decoded.
+fn in_law(
+    decoder: &mut Option<Decoder>,
+    codec: AudioCodec,
+    payload: &[u8],
+    law: Law,
+    bytes: &mut Vec<u8>,
+) -> Result<(), PayloadError> {
+    bytes.clear();
+    if let Some(received) = Law::of(codec) {
+        bytes.extend_from_slice(payload);
+        received.change(law, bytes);
+        return Ok(());
+    }
+    decoder.take_if(|decoder| decoder.codec() != codec);
+    let decoder = decoder.get_or_insert_with(|| Decoder::new(codec, Rate::Narrow));
+    let mut samples = Vec::new();
+    decoder.decode(payload, &mut samples)?;
+    law.encode(&samples, bytes);
+    Ok(())
 }
 
 impl Anchor {

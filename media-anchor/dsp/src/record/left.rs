@@ -6,16 +6,22 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use media_types::RecordedFile;
-
-use super::channel::LATE_MS_MAX;
-use super::medium::{Medium, PART_SUFFIX, PartFile, fault};
+use super::medium::{Medium, PART_SUFFIX, PartFile};
 use super::wav::{self, FRAME_BYTES, FRAMES_MAX, FRAMES_PER_MS, HEADER_BYTES};
 use crate::codec::Law;
 
 /// The search goes no deeper than this, and ends when it has found this many files.
 const DEPTH_MAX: usize = 8;
 const FILES_MAX: usize = 100_000;
+
+/// A file that was completed after a crash. Its gaps are not known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FinishedFile {
+    /// Unix times of its first and last sample, by the time of its last change.
+    pub from_ms: u64,
+    pub to_ms: u64,
+    pub digest: [u8; 32],
+}
 
 /// The final names of the unfinished recordings below a directory that no process is writing.
 pub fn left_files(directory: &Path) -> Vec<Arc<str>> {
@@ -45,19 +51,9 @@ fn search(directory: &Path, prefix: &str, depth: usize, names: &mut Vec<Arc<str>
     }
 }
 
-/// Completes a file that [`left_files`] named, with all audio that reached it. Its gaps are not
-/// known, and its times follow from its last change, so they may be wrong by a second.
-pub fn finish_left_file(directory: &Path, name: Arc<str>) -> RecordedFile {
-    let (from_ms, to_ms, digest) = match finish(&directory.join(&*name)) {
-        Ok((from_ms, to_ms, digest)) => (from_ms, to_ms, Ok(digest)),
-        Err(error) => (0, 0, Err(fault(error))),
-    };
-    RecordedFile { name, from_ms, to_ms, gaps: Vec::new(), digest }
-}
-
-/// The times of the first and the last sample, and the digest.
-fn finish(path: &Path) -> io::Result<(u64, u64, [u8; 32])> {
-    let mut file = PartFile::reopen(path)?;
+/// Completes a file that [`left_files`] named, with all audio that reached it.
+pub fn finish_left_file(directory: &Path, name: &str) -> io::Result<FinishedFile> {
+    let mut file = PartFile::reopen(&directory.join(name))?;
     let metadata = file.metadata()?;
     let law = if metadata.len() < HEADER_BYTES as u64 {
         // The crash came before the first write.
@@ -70,7 +66,7 @@ fn finish(path: &Path) -> io::Result<(u64, u64, [u8; 32])> {
     let frames = metadata.len().saturating_sub(HEADER_BYTES as u64) / FRAME_BYTES as u64;
     let frames = frames.min(FRAMES_MAX);
     let changed = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let to_ms = u64::try_from(changed.as_millis()).unwrap_or(0).saturating_sub(LATE_MS_MAX);
+    let to_ms = u64::try_from(changed.as_millis()).unwrap_or(0);
     let digest = wav::complete(&mut file, law, frames)?;
-    Ok((to_ms.saturating_sub(frames / FRAMES_PER_MS), to_ms, digest))
+    Ok(FinishedFile { from_ms: to_ms.saturating_sub(frames / FRAMES_PER_MS), to_ms, digest })
 }

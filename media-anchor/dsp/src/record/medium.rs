@@ -5,8 +5,6 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use media_types::RecordingFault;
-
 /// The suffix of a file's name until it is complete.
 pub(super) const PART_SUFFIX: &str = ".part";
 
@@ -22,14 +20,6 @@ pub trait Medium {
     fn complete(&mut self, len: u64) -> io::Result<()>;
 }
 
-/// The fault that an error of a [`Medium`] means.
-pub(super) fn fault(error: io::Error) -> RecordingFault {
-    match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => RecordingFault::DiskFull,
-        _ => RecordingFault::Unwritable,
-    }
-}
-
 /// A file whose name ends in `.part` until it is complete. It is locked meanwhile, so that nodes
 /// which share a directory can tell it from a file that a crash left.
 #[derive(Debug)]
@@ -41,17 +31,17 @@ pub struct PartFile {
 
 impl PartFile {
     /// Creates the file that will be `path`, and its directories. Only the owner and the group may
-    /// read them. It is a fault if the file exists under either name.
-    pub fn create(path: &Path) -> Result<PartFile, RecordingFault> {
+    /// read them. It is an error if the file exists under either name.
+    pub fn create(path: &Path) -> io::Result<PartFile> {
         if let Some(directory) = path.parent() {
-            DirBuilder::new().recursive(true).mode(0o750).create(directory).map_err(fault)?;
+            DirBuilder::new().recursive(true).mode(0o750).create(directory)?;
         }
         if path.exists() {
-            return Err(RecordingFault::Unwritable);
+            return Err(ErrorKind::AlreadyExists.into());
         }
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o640);
-        let file = options.open(part_path(path)).map_err(fault)?;
+        let file = options.open(part_path(path))?;
         // A file system without locks can still hold recordings.
         file.try_lock().ok();
         Ok(PartFile { file, path: path.to_owned() })

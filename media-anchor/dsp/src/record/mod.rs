@@ -16,8 +16,7 @@ use media_types::{AudioCodec, RecordedFile, RecordingFault, Side};
 
 use self::channel::{Channel, LATE_MS_MAX};
 use self::gaps::Gaps;
-pub use self::left::{finish_left_file, left_files};
-use self::medium::fault;
+pub use self::left::{FinishedFile, finish_left_file, left_files};
 pub use self::medium::{Medium, PartFile};
 use self::wav::{FRAME_BYTES, FRAMES_MAX, FRAMES_PER_MS};
 use crate::codec::{Law, packet_ticks};
@@ -35,18 +34,19 @@ const SILENCE_FRAMES_MAX: u64 = 4_000 * FRAMES_PER_MS;
 /// One file of a recording: side A is its left channel, B its right one. Silence fills the times
 /// without audio, so the file is as long as the recording lasted.
 ///
-/// Give it the packets with [`Recording::audio`], call [`Recording::write`] about once a second,
-/// and [`Recording::finish`] at the end. Only the last two use the medium. All times are Unix
-/// times of a clock that does not jump.
+/// Give it the packets with [`Recording::audio`] and [`Recording::prompt`], call
+/// [`Recording::write`] as often as a crash may lose audio, and [`Recording::finish`] at the end.
+/// Only the last two use the medium. All times are Unix times of a clock that does not jump.
 pub struct Recording<M> {
     medium: M,
     name: Arc<str>,
     law: Law,
     began_ms: u64,
     channels: [Channel; 2],
-    /// The frames that the file has.
+    /// The frames at the beginning of the file that are up to date. A late packet lowers this.
     written: u64,
-    /// Frames from `waiting_from` on. Between `written` and them, the file gets silence.
+    /// Frames from `waiting_from` on that are not written yet, or that a late packet may change.
+    /// Before and behind them, the file gets silence.
     waiting: Vec<u8>,
     waiting_from: u64,
     /// The frame at which the current pause began.
@@ -93,14 +93,29 @@ impl<M: Medium> Recording<M> {
     ) -> Result<(), PayloadError> {
         packet_ticks(codec, payload)?;
         let arrival = self.frame_at(arrived_ms).cast_signed();
-        let index = match side {
-            Side::A => 0,
-            Side::B => 1,
-        };
+        let index = channel_of(side);
         let channel = &mut self.channels[index];
         let Some(frame) = channel.place(arrival, codec, header) else { return Ok(()) };
         // A decoder needs the packets of a pause too.
         channel.samples(codec, payload, self.law, &mut self.samples)?;
+        if self.paused_at.is_none() {
+            self.insert(frame, index);
+        }
+        Ok(())
+    }
+
+    /// Takes a frame of a prompt that the SBC sent to a side. That side hears it in place of the
+    /// other one, so it is mixed into the channel of the other side.
+    pub fn prompt(
+        &mut self,
+        sent_ms: u64,
+        to: Side,
+        codec: AudioCodec,
+        payload: &[u8],
+    ) -> Result<(), PayloadError> {
+        let frame = self.frame_at(sent_ms).cast_signed();
+        let index = channel_of(to.other());
+        self.channels[index].prompt_samples(frame, codec, payload, self.law, &mut self.samples)?;
         if self.paused_at.is_none() {
             self.insert(frame, index);
         }
@@ -123,7 +138,7 @@ impl<M: Medium> Recording<M> {
         self.note(self.frame_at(from_ms), self.frame_at(to_ms), Some(fault));
     }
 
-    /// Writes the audio that no late packet can change any more.
+    /// Writes all audio until now. Audio that a late packet changes is written again.
     ///
     /// After a fault, it returns that fault for 10 s without another attempt. Audio waits for up to
     /// 15 s; older audio becomes a gap.
@@ -133,7 +148,7 @@ impl<M: Medium> Recording<M> {
         {
             return Err(fault);
         }
-        let result = self.write_settled(now_ms).map_err(fault);
+        let result = self.write_current(now_ms).map_err(fault);
         self.failure = result.err().map(|fault| (fault, now_ms));
         result
     }
@@ -144,6 +159,7 @@ impl<M: Medium> Recording<M> {
     pub fn finish(mut self, now_ms: u64) -> RecordedFile {
         self.pause(now_ms, false);
         let end = self.frame_at(now_ms);
+        self.written = self.written.min(end);
         let rest = self.write_until(now_ms, end).map_err(fault);
         if let Err(fault) = rest {
             self.note(self.written, end, Some(fault));
@@ -179,11 +195,17 @@ impl<M: Medium> Recording<M> {
         if self.waiting.len() < len {
             self.waiting.resize(len, self.law.silence());
         }
+        self.written = self.written.min(start);
+        let mixes = self.channels[channel].has_prompt_at(frame);
         let place = &mut self.waiting[bytes(start - self.waiting_from)..len];
         let (frames, _) = place.as_chunks_mut::<FRAME_BYTES>();
         // The beginning of the packet may be cut off, so both are aligned at their ends.
-        let samples = &self.samples[self.samples.len() - frames.len()..];
-        for (frame, sample) in frames.iter_mut().zip(samples) {
+        self.samples.drain(..self.samples.len() - frames.len());
+        if mixes {
+            let former: Vec<u8> = frames.iter().map(|frame| frame[channel]).collect();
+            mix(self.law, &former, &mut self.samples);
+        }
+        for (frame, sample) in frames.iter_mut().zip(&self.samples) {
             frame[channel] = *sample;
         }
     }
@@ -195,10 +217,14 @@ impl<M: Medium> Recording<M> {
         }
         // A second more than needed, so that the rest is not moved for each packet.
         let keep_from = end - WAITING_FRAMES_MAX + 1_000 * FRAMES_PER_MS;
-        let audio_end = self.waiting_from + (self.waiting.len() / FRAME_BYTES) as u64;
         let fault = self.failure.map_or(RecordingFault::TooSlow, |(fault, _)| fault);
-        self.note(self.waiting_from, keep_from.min(audio_end), Some(fault));
+        let lost_from = self.waiting_from.max(self.written);
+        self.note(lost_from, keep_from.min(self.waiting_end()), Some(fault));
         self.forget_until(keep_from);
+    }
+
+    fn waiting_end(&self) -> u64 {
+        self.waiting_from + (self.waiting.len() / FRAME_BYTES) as u64
     }
 
     fn forget_until(&mut self, frame: u64) {
@@ -206,8 +232,10 @@ impl<M: Medium> Recording<M> {
         self.waiting_from = frame;
     }
 
-    fn write_settled(&mut self, now_ms: u64) -> io::Result<()> {
-        self.write_until(now_ms, self.frame_at(now_ms.saturating_sub(LATE_MS_MAX)))?;
+    fn write_current(&mut self, now_ms: u64) -> io::Result<()> {
+        self.write_until(now_ms, self.frame_at(now_ms))?;
+        let settled = self.frame_at(now_ms.saturating_sub(LATE_MS_MAX));
+        self.forget_until(settled.max(self.waiting_from));
         if self.header_at_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) >= HEADER_INTERVAL_MS)
         {
             self.write_header(now_ms)?;
@@ -221,7 +249,7 @@ impl<M: Medium> Recording<M> {
         Ok(())
     }
 
-    /// Lengthens the file to `end` frames.
+    /// Brings the file up to date for its first `end` frames.
     fn write_until(&mut self, now_ms: u64, end: u64) -> io::Result<()> {
         if end > FRAMES_MAX {
             return Err(ErrorKind::FileTooLarge.into());
@@ -231,20 +259,49 @@ impl<M: Medium> Recording<M> {
         }
         while self.written < end {
             let offset = wav::offset(self.written);
-            if self.written == self.waiting_from && !self.waiting.is_empty() {
-                let len = bytes(end - self.written).min(self.waiting.len());
-                self.medium.write_at(offset, &self.waiting[..len])?;
-                self.written += (len / FRAME_BYTES) as u64;
+            if (self.waiting_from..self.waiting_end()).contains(&self.written) {
+                let until = end.min(self.waiting_end());
+                let [from, to] = [self.written, until].map(|at| bytes(at - self.waiting_from));
+                self.medium.write_at(offset, &self.waiting[from..to])?;
+                self.written = until;
             } else {
-                let until = if self.waiting.is_empty() { end } else { end.min(self.waiting_from) };
+                let is_before = self.written < self.waiting_from;
+                let until = if is_before { end.min(self.waiting_from) } else { end };
                 let frames = (until - self.written).min(SILENCE_FRAMES_MAX);
                 self.medium.write_at(offset, &vec![self.law.silence(); bytes(frames)])?;
                 self.written += frames;
             }
-            self.forget_until(self.written.max(self.waiting_from));
         }
         Ok(())
     }
+}
+
+fn channel_of(side: Side) -> usize {
+    match side {
+        Side::A => 0,
+        Side::B => 1,
+    }
+}
+
+/// Adds `former` to `samples`. Both have the same length.
+fn mix(law: Law, former: &[u8], samples: &mut Vec<u8>) {
+    // Silence must change nothing, and the silence of A-law is not quite zero.
+    if former.iter().all(|sample| *sample == law.silence()) {
+        return;
+    }
+    let mut sum = vec![0; samples.len()];
+    let mut other = sum.clone();
+    law.decode(samples, &mut sum);
+    law.decode(former, &mut other);
+    for (sum, other) in sum.iter_mut().zip(other) {
+        *sum = sum.saturating_add(other);
+    }
+    samples.clear();
+    law.encode(&sum, samples);
+}
+
+fn fault(error: io::Error) -> RecordingFault {
+    RecordingFault::from(&error)
 }
 
 /// The size of this many frames.

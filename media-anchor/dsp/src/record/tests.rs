@@ -204,6 +204,46 @@ fn a_clock_that_drifts_stays_within_a_quarter_second_of_the_call() {
 }
 
 #[test]
+fn each_write_leaves_all_audio_so_far_and_a_late_packet_is_written_into_its_place() {
+    let mut call = Call::new();
+    let written = |call: &mut Call, at_ms| {
+        call.recording.write(BEGAN_MS + at_ms).unwrap();
+        marks(&call.disk.borrow().bytes[HEADER_BYTES..])
+    };
+    call.send(0, 0, 1);
+    call.send(40, 2, 3);
+    assert_eq!(written(&mut call, 50), [(1, 20), (SILENCE, 20), (3, 10)]);
+    assert_eq!(written(&mut call, 900), [(1, 20), (SILENCE, 20), (3, 20), (SILENCE, 840)]);
+    call.send(950, 1, 2);
+    assert_eq!(written(&mut call, 1_000), [(1, 20), (2, 20), (3, 20), (SILENCE, 940)]);
+}
+
+#[test]
+fn a_prompt_is_mixed_into_the_channel_that_its_listener_hears() {
+    let encoded = |level: i16| {
+        let mut payload = Vec::new();
+        Law::A.encode(&[level; 160], &mut payload);
+        payload
+    };
+    let [speech, prompt, sum] = [1_000, 3_000, 4_000].map(encoded);
+    let mut call = Call::new();
+    let play = |call: &mut Call, at_ms| {
+        call.recording.prompt(BEGAN_MS + at_ms, Side::B, AudioCodec::Pcma, &prompt).unwrap();
+    };
+    play(&mut call, 0);
+    call.send(20, 1, speech[0]);
+    play(&mut call, 20);
+    play(&mut call, 40);
+    call.send(45, 2, speech[0]);
+    call.send(60, 3, speech[0]);
+    call.recording.pause(BEGAN_MS + 80, true);
+    play(&mut call, 80);
+    let (_, samples) = call.finish(100);
+    assert_eq!(marks(&samples), [(prompt[0], 20), (sum[0], 40), (speech[0], 20), (SILENCE, 20)]);
+    assert_eq!(marks(&samples[1..]), [(SILENCE, 100)]);
+}
+
+#[test]
 fn a_pause_is_silence_that_no_late_packet_fills() {
     let mut call = Call::new();
     call.talk(0..1, 1);
@@ -223,12 +263,12 @@ fn a_pause_is_silence_that_no_late_packet_fills() {
 fn a_disk_that_is_full_for_a_moment_loses_nothing_and_is_tried_every_10_s() {
     let mut call = Call::new();
     call.disk.borrow_mut().capacity = Some(20_001);
-    assert_eq!(call.talk(0..3, 1), [RecordingFault::DiskFull]);
+    assert_eq!(call.talk(0..2, 1), [RecordingFault::DiskFull]);
     call.disk.borrow_mut().capacity = None;
     let writes = call.disk.borrow().writes;
-    assert_eq!(call.talk(3..12, 1).len(), 9);
+    assert_eq!(call.talk(2..11, 1).len(), 9);
     assert_eq!(call.disk.borrow().writes, writes);
-    assert_eq!(call.talk(12..14, 1), []);
+    assert_eq!(call.talk(11..14, 1), []);
     let (file, samples) = call.finish(14_000);
     assert_eq!((marks(&samples), file.gaps), (vec![(1, 14_000)], vec![]));
 }
@@ -246,7 +286,7 @@ fn a_disk_that_stays_full_leaves_a_gap_and_the_rest_in_its_place() {
         panic!("{:?}", file.gaps)
     };
     let lost = usize::try_from(duration_ms).unwrap();
-    assert!((27_000..=28_000).contains(&lost), "{lost}");
+    assert!((26_000..=27_000).contains(&lost), "{lost}");
     assert_eq!(marks(&samples), [(1, 1_000), (SILENCE, lost), (1, 39_000 - lost), (2, 10_000)]);
 }
 
@@ -285,14 +325,14 @@ fn a_file_gets_its_name_when_it_is_finished_and_is_never_overwritten() {
     let medium = PartFile::create(&path).unwrap();
     let recording = Recording::new(medium, "2027/01/a.wav".into(), AudioCodec::Opus, BEGAN_MS);
     assert!(!path.exists());
-    assert_eq!(PartFile::create(&path).unwrap_err(), RecordingFault::Unwritable);
+    assert_eq!(PartFile::create(&path).unwrap_err().kind(), ErrorKind::AlreadyExists);
     let file = recording.finish(BEGAN_MS + 5_000);
     let bytes = fs::read(&path).unwrap();
     assert_eq!(file.digest.unwrap(), digest(&SHA256, &bytes).as_ref());
     assert_eq!(Sound::from_wav(&bytes).unwrap().duration_ms(), 5_000);
     assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 1);
-    assert_eq!(PartFile::create(&path).unwrap_err(), RecordingFault::Unwritable);
-    assert_eq!(PartFile::create(&path.join("b.wav")).unwrap_err(), RecordingFault::Unwritable);
+    assert_eq!(PartFile::create(&path).unwrap_err().kind(), ErrorKind::AlreadyExists);
+    assert!(PartFile::create(&path.join("b.wav")).is_err());
 }
 
 #[test]
@@ -303,24 +343,25 @@ fn a_file_that_a_crash_left_plays_and_is_finished_later() {
     let mut recording = Recording::new(medium, "day/a.wav".into(), AudioCodec::Pcma, BEGAN_MS);
     (1..=15).for_each(|second| recording.write(BEGAN_MS + second * 1_000).unwrap());
     assert_eq!(left_files(directory), []);
-    assert_eq!(finish_left_file(directory, "day/a.wav".into()).digest.ok(), None);
+    assert!(finish_left_file(directory, "day/a.wav").is_err());
     drop(recording);
 
     let part = fs::read(directory.join("day/a.wav.part")).unwrap();
-    assert_eq!(Sound::from_wav(&part).unwrap().duration_ms(), 10_000);
+    assert_eq!(Sound::from_wav(&part).unwrap().duration_ms(), 11_000);
     fs::write(directory.join("empty.wav.part"), "").unwrap();
     fs::write(directory.join("foreign.wav.part"), [1; 100]).unwrap();
     fs::write(directory.join("notes.txt.part"), "").unwrap();
     let names = left_files(directory);
     assert_eq!(names, ["day/a.wav", "empty.wav", "foreign.wav"].map(Arc::from));
-    let files = Vec::from_iter(names.into_iter().map(|name| finish_left_file(directory, name)));
+    let files = Vec::from_iter(names.iter().map(|name| finish_left_file(directory, name)));
 
     let bytes = fs::read(directory.join("day/a.wav")).unwrap();
-    assert_eq!(Sound::from_wav(&bytes).unwrap().duration_ms(), 14_000);
-    assert_eq!(files[0].digest.unwrap(), digest(&SHA256, &bytes).as_ref());
-    assert_eq!(files[0].to_ms - files[0].from_ms, 14_000);
-    assert!(files[1].digest.is_ok());
-    assert_eq!(files[2].digest, Err(RecordingFault::Unwritable));
+    assert_eq!(Sound::from_wav(&bytes).unwrap().duration_ms(), 15_000);
+    let file = files[0].as_ref().unwrap();
+    assert_eq!(file.digest, digest(&SHA256, &bytes).as_ref());
+    assert_eq!(file.to_ms - file.from_ms, 15_000);
+    assert!(files[1].is_ok());
+    assert_eq!(files[2].as_ref().unwrap_err().kind(), ErrorKind::InvalidData);
     assert_eq!(fs::read(directory.join("foreign.wav.part")).unwrap(), [1; 100]);
 }
 

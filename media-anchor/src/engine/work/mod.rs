@@ -8,11 +8,12 @@
 //!
 //! - `inlet.rs`, `lane.rs`: the processing of an endpoint's packets
 //! - `outlet.rs`, `numbering.rs`, `player.rs`, `dtmf.rs`: the media to an endpoint
-//! - `taps.rs`: files and copies for recorders
+//! - `taps.rs`, `copy.rs`: files and copies for recorders
 //! - `gateway.rs`: T.38 on one side, G.711 on the other
 //! - `context.rs`: the session and the engine's outputs, as all of these see them
 
 mod context;
+mod copy;
 mod dtmf;
 mod gateway;
 mod inlet;
@@ -215,6 +216,7 @@ impl Work {
 
     /// Handles a worker's result for a packet.
     pub(super) fn done(&mut self, context: &mut StreamContext, done: Done) {
+        let Some(done) = self.taps.done(context, done) else { return };
         let side = done.place.side;
         // The transcoding may have changed meanwhile.
         if self.ends[slot(side)].inlet.has_lane(done.lane) && !self.is_fax() {
@@ -238,7 +240,7 @@ impl Work {
             }
         }
         for (side, end) in Side::BOTH.into_iter().zip(&mut self.ends) {
-            end.outlet.pace(context, side, &end.processing);
+            end.outlet.pace(context, side, &end.processing, &self.taps);
         }
     }
 

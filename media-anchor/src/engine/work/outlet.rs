@@ -13,6 +13,7 @@ use super::context::StreamContext;
 use super::dtmf::{DtmfFormat, DtmfSender};
 use super::numbering::{Own, Relayed};
 use super::player::{Frame, Player};
+use super::taps::Taps;
 use crate::events::Event;
 use crate::offload::UserspaceReason;
 use crate::rtp;
@@ -219,10 +220,11 @@ impl Outlet {
         context: &mut StreamContext,
         side: Side,
         processing: &Processing,
+        taps: &Taps,
     ) {
         self.release_digits(context);
         self.send_digits(context, side, processing);
-        self.send_sound(context, side, processing);
+        self.send_sound(context, side, processing, taps);
     }
 
     /// Passes the waiting DTMF digits to the writer when their source is known.
@@ -265,7 +267,13 @@ impl Outlet {
         }
     }
 
-    fn send_sound(&mut self, context: &mut StreamContext, side: Side, processing: &Processing) {
+    fn send_sound(
+        &mut self,
+        context: &mut StreamContext,
+        side: Side,
+        processing: &Processing,
+        taps: &Taps,
+    ) {
         let is_keying = self.is_keying();
         let Some(player) = &mut self.player else { return };
         // Without a format, the prompt ends as if it were over.
@@ -283,7 +291,11 @@ impl Outlet {
                         ssrc: self.own.ssrc,
                     };
                     self.interrupted = true;
-                    context.send(context.index, side, rtp::build(header, payload))
+                    let is_sent = context.send(context.index, side, rtp::build(header, payload));
+                    if is_sent {
+                        taps.played(context, side, format.codec, payload, due);
+                    }
+                    is_sent
                 }
                 Some(Frame::Audio { .. } | Frame::Yielded) => false,
             };

@@ -1,15 +1,17 @@
 //! Copies of what the endpoints of a stream send: for files, and for recorders.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use media_dsp::{Tones, Transcoder, TranscodingPlan};
-use media_types::{AudioCodec, COPY_STREAMS, DtmfForm, DtmfUse, Processing, Side};
+use media_types::{AudioCodec, DtmfForm, DtmfUse, Processing, Side};
 use smallvec::SmallVec;
 
 use super::super::Output;
 use super::context::StreamContext;
-use super::inlet::identity_transcodings;
-use super::lane::{self, Piece};
+use super::copy::{COPY_LANE, Copier};
+use super::inlet::{event_format, identity_transcodings};
+use super::lane::{self, Done, Piece};
 use crate::ids::slot;
 use crate::record::{FileId, Order, Step};
 use crate::rtp;
@@ -19,6 +21,8 @@ pub(super) struct Taps {
     /// The open files: two while the sides change from one file to another.
     files: SmallVec<[OpenFile; 1]>,
     sides: [SideTap; 2],
+    /// The number of copiers so far.
+    copiers: u32,
 }
 
 struct OpenFile {
@@ -30,7 +34,7 @@ struct OpenFile {
 #[derive(Default)]
 struct SideTap {
     file: Option<FileId>,
-    has_copies: bool,
+    copiers: Vec<Copier>,
     /// Removes the tones of DTMF digits that only signalling may get.
     filter: Option<Box<Transcoder>>,
 }
@@ -46,7 +50,7 @@ impl Taps {
     }
 
     pub(super) fn has_copies(&self) -> bool {
-        self.sides.iter().any(|side| side.has_copies)
+        self.sides.iter().any(|side| !side.copiers.is_empty())
     }
 
     /// Opens, pauses and finishes files as the processing of sides A and B says.
@@ -60,9 +64,9 @@ impl Taps {
                 let comfort_noise = processing.comfort_noise;
                 order(context, file, Step::Formats { side, formats, comfort_noise });
             }
+            self.set_copiers(side, processing);
             let tap = &mut self.sides[slot(side)];
             tap.file = file;
-            tap.has_copies = !processing.tap.copies.is_empty();
             let filter = filter(processing);
             if tap.filter.as_ref().map(|known| known.transcodings()) != filter.as_ref() {
                 tap.filter = filter.map(|filter| Box::new(Transcoder::new(filter)));
@@ -84,6 +88,19 @@ impl Taps {
             }
             true
         });
+    }
+
+    fn set_copiers(&mut self, side: Side, processing: &Processing) {
+        let copiers = &mut self.sides[slot(side)].copiers;
+        let mut former = std::mem::take(copiers);
+        for copy in &processing.tap.copies {
+            if let Some(index) = former.iter().position(|copier| copier.serves(copy, processing)) {
+                copiers.push(former.swap_remove(index));
+            } else {
+                self.copiers = self.copiers.wrapping_add(1);
+                copiers.extend(Copier::new(side, copy, processing, self.copiers));
+            }
+        }
     }
 
     /// The file of this name, which is opened if it is new.
@@ -117,15 +134,16 @@ impl Taps {
         if is_event && processing.dtmf_use == DtmfUse::Collect {
             return;
         }
-        let file = if is_event { None } else { tap.file };
+        if is_event {
+            let Some((header, _)) = rtp::split(packet) else { return };
+            let Some(format) = event_format(processing, header.payload_type) else { return };
+            return tap.copiers.iter_mut().for_each(|copier| copier.event(context, format, packet));
+        }
         let mut copy = |packet: &[u8]| {
-            if let Some(file) = file {
+            if let Some(file) = tap.file {
                 order(context, file, Step::Tapped { side, packet: packet.to_vec() });
             }
-            let copies = processing.tap.copies.iter().copied();
-            for index in copies.filter(|index| COPY_STREAMS.contains(&usize::from(*index))) {
-                context.send(index, Side::B, rtp::copy(packet));
-            }
+            tap.copiers.iter_mut().for_each(|copier| copier.audio(context, packet));
         };
         let Some(filter) = &mut tap.filter else { return copy(packet) };
         for piece in lane::convert(filter, packet) {
@@ -137,6 +155,34 @@ impl Taps {
                 Piece::Event(_) | Piece::Removed(_) | Piece::Late => {}
             }
         }
+    }
+
+    /// Takes a worker's result if it is a copy for a recorder, and returns any other.
+    pub(super) fn done(&self, context: &mut StreamContext, done: Done) -> Option<Done> {
+        if done.lane & COPY_LANE == 0 {
+            return Some(done);
+        }
+        // A pause may have ended the copy meanwhile.
+        let mut copiers = self.sides[slot(done.place.side)].copiers.iter();
+        if let Some(copier) = copiers.find(|copier| copier.has_lane(done.lane)) {
+            copier.send(context, done.pieces);
+        }
+        None
+    }
+
+    /// Takes a frame of a prompt that was sent to the endpoint of a side. Recorders do not get it:
+    /// their streams belong to the participants.
+    pub(super) fn played(
+        &self,
+        context: &mut StreamContext,
+        to: Side,
+        codec: AudioCodec,
+        payload: &[u8],
+        due: Instant,
+    ) {
+        let Some(file) = self.file(to).or(self.file(to.other())) else { return };
+        let step = Step::Played { to, codec, payload: payload.to_vec() };
+        context.outputs.push_back(Output::Record(Order { file, at: due, step }));
     }
 }
 

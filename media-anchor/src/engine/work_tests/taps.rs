@@ -1,6 +1,8 @@
 //! The packets that the engine hands to file writers and sends to recorders.
 
-use media_types::{DtmfForm, DtmfUse, RecordingFile, Tap};
+use media_types::{
+    DtmfForm, DtmfUse, PayloadMapping, Play, PlayMode, RecorderCopy, RecordingFile, Tap,
+};
 
 use super::dtmf::{five_ms, with};
 use super::*;
@@ -14,6 +16,21 @@ fn to_file(name: &str, paused: bool) -> Processing {
     Processing { tap: Tap { file, ..Tap::default() }, ..speaking(PCMA) }
 }
 
+/// A copy for a recorder that has accepted A-law and events as the endpoints have them.
+fn unchanged() -> RecorderCopy {
+    let accepted = [PayloadMapping { from: 8, to: 8 }].into_iter().collect();
+    RecorderCopy { stream: 8, accepted, transcode_to: None, events: Some(EVENTS) }
+}
+
+/// A call in one format whose side A is copied to a recorder.
+fn copied(format: AudioFormat, copy: RecorderCopy) -> Call {
+    let mut a = speaking(format);
+    a.tap.copies.push(copy);
+    let mut call = Call::talking(a, speaking(format));
+    call.add_recorder();
+    call
+}
+
 impl Call {
     /// Takes the orders for writers. Returns what happened to files, and the packets of side A.
     fn orders(&mut self) -> (Vec<String>, Vec<Vec<u8>>) {
@@ -24,7 +41,10 @@ impl Call {
                 Step::Pause(paused) => steps.push(format!("pause {paused}")),
                 Step::Finish => steps.push("finish".to_owned()),
                 Step::Tapped { side: Side::A, packet } => packets.push(packet),
-                Step::Formats { .. } | Step::Tapped { .. } | Step::Copied { .. } => {}
+                Step::Formats { .. }
+                | Step::Tapped { .. }
+                | Step::Copied { .. }
+                | Step::Played { .. } => {}
             }
         }
         (steps, packets)
@@ -110,7 +130,7 @@ fn each_file_is_finished_once_however_it_ends() {
 #[test]
 fn a_recorder_gets_the_packets_as_they_came_and_keeps_no_call_alive() {
     let mut a = transcoding(PCMA, G729);
-    a.tap.copies.push(8);
+    a.tap.copies.push(unchanged());
     let mut call = Call::talking(a, transcoding(G729, PCMA));
     call.add_recorder();
     call.run(200);
@@ -131,11 +151,75 @@ fn a_recorder_gets_the_packets_as_they_came_and_keeps_no_call_alive() {
 }
 
 #[test]
+fn a_recorder_gets_its_own_payload_type_and_no_format_that_it_declined_rfc_3264_7() {
+    let accepted = [PayloadMapping { from: 111, to: 96 }].into_iter().collect();
+    let mut call = copied(OPUS, RecorderCopy { stream: 8, accepted, ..RecorderCopy::default() });
+    call.run(200);
+    let relabelled = call.heard(Side::B).into_iter().map(|packet| {
+        let (header, payload) = rtp::split(&packet).unwrap();
+        rtp::build(Header { payload_type: 96, ..header }, payload)
+    });
+    assert_eq!(call.copies(), relabelled.collect::<Vec<_>>());
+    call.talk(Side::A, PCMA);
+    call.press_event(Side::A, speaking(OPUS).events.unwrap(), 0);
+    call.run(200);
+    assert_eq!(call.copies().len(), 0);
+}
+
+#[test]
+fn a_recorder_gets_each_codec_transcoded_to_its_own() {
+    let formats = [PCMU, PCMA, G722, G729, OPUS];
+    for (from, to) in formats.into_iter().flat_map(|from| formats.map(|to| (from, to))) {
+        let to = AudioFormat { payload_type: 120, ..to };
+        let copy = RecorderCopy { stream: 8, transcode_to: Some(to), ..RecorderCopy::default() };
+        let mut call = copied(from, copy);
+        call.run(500);
+        let copies = call.copies();
+        assert!(headers(&copies).iter().all(|header| header.payload_type == 120));
+        assert_continuous(&headers(&copies), to.codec.clock_hz() / 50);
+        assert!(tone_ms(&copies, to, 440.0) >= 400, "{from:?} {to:?}");
+        assert!(tone_ms(&call.heard(Side::B), from, 440.0) >= 400, "the call is not transcoded");
+    }
+}
+
+#[test]
+fn the_events_of_a_transcoded_copy_have_the_format_and_the_clock_of_the_recorder() {
+    let copy = RecorderCopy { transcode_to: Some(PCMA), ..unchanged() };
+    let mut call = copied(OPUS, copy);
+    call.run(100);
+    call.press_event(Side::A, speaking(OPUS).events.unwrap(), 0);
+    let copies = headers(&call.copies());
+    let first = copies.iter().position(|header| header.payload_type != 8).unwrap();
+    assert_eq!(copies[first].payload_type, 101);
+    assert_continuous(&copies[..=first], 160);
+}
+
+#[test]
+fn a_prompt_reaches_the_file_but_not_the_recorder() {
+    let mut a = to_file("a.wav", false);
+    a.tap.copies.push(unchanged());
+    let mut call = Call::talking(a, to_file("a.wav", false));
+    call.add_recorder();
+    let (began_ms, mode) = (call.unix_ms(), PlayMode::Replace);
+    let play = Some(Play { sound: "beep".into(), began_ms, repeat: false, mode });
+    call.process(Side::B, Processing { play, ..to_file("a.wav", false) });
+    call.run(600);
+    let played = call.bench.orders.iter().filter_map(|order| match &order.step {
+        Step::Played { to: Side::B, codec: AudioCodec::Pcma, payload } => {
+            Some(rtp::build(Header { payload_type: 8, ..Header::default() }, payload))
+        }
+        _ => None,
+    });
+    assert_eq!(tone_ms(&played.collect::<Vec<_>>(), PCMA, 1_000.0), 400);
+    assert_eq!(tone_ms(&call.copies(), PCMA, 440.0), 600);
+}
+
+#[test]
 fn collected_digits_reach_neither_file_nor_recorder() {
     for form in [DtmfForm::Events, DtmfForm::Inband] {
         for (dtmf_use, heard) in [(DtmfUse::Report, true), (DtmfUse::Collect, false)] {
             let mut a = Processing { tap: to_file("a.wav", false).tap, ..with(form, dtmf_use) };
-            a.tap.copies.push(8);
+            a.tap.copies.push(unchanged());
             let mut call = Call::talking(a, with(form, DtmfUse::Pass));
             call.add_recorder();
             call.run(100);

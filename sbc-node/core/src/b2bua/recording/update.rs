@@ -1,6 +1,6 @@
 //! Brings a recording up to date with its call, and decides what a required one means for the call.
 
-use media_types::{RecordingFile, Tap};
+use media_types::{PayloadMapping, RecorderCopy, RecordingFile, Tap};
 
 use super::parts::Scope;
 use super::policy::UNAVAILABLE;
@@ -205,7 +205,12 @@ impl Recording {
                 !paused && remote.is_some_and(|remote| remote.receives)
             };
             let copies = self.recorders.iter().filter(takes).map(|r| copy_stream(r.place, track));
-            Tap { file: file.clone(), copies: copies.flat_map(u8::try_from).collect() }
+            let copies = copies.flat_map(u8::try_from).map(|stream| RecorderCopy {
+                stream,
+                accepted: (0..128).map(|from| PayloadMapping { from, to: from }).collect(),
+                ..RecorderCopy::default()
+            });
+            Tap { file: file.clone(), copies: copies.collect() }
         });
         Some(Box::new(Taps { stream, sides }))
     }

@@ -110,7 +110,7 @@ fn directions(description: &str) -> Vec<&str> {
 
 /// The streams to which the audio of sides A and B is copied.
 pub(super) fn copies(w: &World) -> [Vec<u8>; 2] {
-    taps(w).map(|tap| tap.copies.to_vec())
+    taps(w).map(|tap| tap.copies.iter().map(|copy| copy.stream).collect())
 }
 
 pub(super) fn copy_port(w: &World, stream: usize) -> Option<u16> {
