@@ -31,6 +31,8 @@ pub enum DropReason {
     Payload,
     /// The worker that transcodes the stream is behind.
     Overload,
+    /// The packet came after later ones had been transcoded.
+    Late,
 }
 
 impl DropReason {
@@ -47,10 +49,11 @@ impl DropReason {
         DropReason::Keys,
         DropReason::Payload,
         DropReason::Overload,
+        DropReason::Late,
     ];
 
     /// The number of reasons.
-    pub const COUNT: usize = 11;
+    pub const COUNT: usize = 12;
 
     /// The label in metrics.
     pub fn label(self) -> &'static str {
@@ -66,6 +69,7 @@ impl DropReason {
             DropReason::Keys => "keys",
             DropReason::Payload => "payload",
             DropReason::Overload => "overload",
+            DropReason::Late => "late",
         }
     }
 
@@ -82,6 +86,7 @@ impl DropReason {
             DropReason::Keys => 8,
             DropReason::Payload => 9,
             DropReason::Overload => 10,
+            DropReason::Late => 11,
         }
     }
 }

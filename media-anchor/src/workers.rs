@@ -114,7 +114,7 @@ impl Worker {
 }
 
 fn work(job: Job) -> Done {
-    if job.is_audio() && job.queued.elapsed() > WAIT_MAX { job.refuse() } else { job.run() }
+    if job.is_audio() && job.queued.elapsed() > WAIT_MAX { job.skip() } else { job.run() }
 }
 
 /// Lowers the priority of the calling thread; on Linux, `nice` leaves other threads alone.

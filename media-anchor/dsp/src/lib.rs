@@ -3,6 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `codec` | payloads to samples and back |
+//! | `sorter` | late and reordered packets back in order |
 //! | `transcode` | one direction of a stream from one codec to another |
 //! | `dtmf` | DTMF as RFC 4733 events and as in-band tones |
 //! | `sound` | announcements, music on hold and ringback tones, ready to send |
@@ -18,14 +19,16 @@ mod packet;
 mod record;
 mod resample;
 mod signal;
+mod sorter;
 mod sound;
 mod transcode;
 
-pub use codec::{Decoder, Encoder, SilenceDetector, change_law, packet_ticks};
+pub use codec::{Decoder, Encoder, OpusSettings, SilenceDetector, change_law, packet_ticks};
 pub use dtmf::{DtmfEvent, DtmfPacket, DtmfWriter, EventReader};
 pub use mos::{Impairments, mos};
 pub use packet::{Header, PayloadError};
 pub use record::{FinishedFile, Medium, PartFile, Recording, finish_left_file, left_files};
 pub use signal::Rate;
+pub use sorter::{Sorted, Sorter, SorterLimits};
 pub use sound::{Sound, SoundError};
 pub use transcode::{TimestampScale, Tones, Transcoded, Transcoder, TranscodingPlan};

@@ -15,7 +15,8 @@ use serde::Deserialize;
 
 pub use error::MediaError;
 pub use processing::{
-    AudioCodec, AudioFormat, Digit, DtmfForm, DtmfUse, Play, PlayMode, Processing, T38, Transcoding,
+    AudioCodec, AudioFormat, Digit, DtmfForm, DtmfUse, PacketTime, Play, PlayMode, Processing, T38,
+    Transcoding,
 };
 pub use protection::{Dtmf, EventFormat, Ice, Keys, Protection, SrtpKeys};
 pub use quality::{Interval, Mos, Quality};

@@ -19,11 +19,19 @@ pub struct Processing {
     pub events_sent: SmallVec<[EventFormat; 2]>,
     /// The payload type of comfort noise (RFC 3389), if the endpoint has it.
     pub comfort_noise: Option<u8>,
+    /// The length of the packets that the endpoint asks for (`a=ptime`).
+    pub packet_ms: Option<u16>,
     /// The longest packet that the endpoint accepts (`a=maxptime`).
     pub max_packet_ms: Option<u16>,
+    /// The bits per second of Opus that is transcoded for the endpoint; `None` for the default.
+    pub opus_bit_rate: Option<u32>,
+    /// Opus that is transcoded for the endpoint has in-band FEC (RFC 7587 §3.3).
+    pub opus_fec: bool,
     /// One transcoding for each payload type that the endpoint may send and the other side does not
     /// support.
     pub convert: SmallVec<[Transcoding; 1]>,
+    /// The endpoint gets its packet time also in a codec that both sides have.
+    pub repacketize: bool,
     /// The endpoint sends and takes a fax as T.38 over UDPTL at its RTP port, and the other side as
     /// G.711 in the first of its `formats`. The relay is the gateway between them.
     pub t38: Option<T38>,
@@ -33,6 +41,60 @@ pub struct Processing {
     pub play: Option<Play>,
     /// The destinations for copies of the endpoint's audio.
     pub tap: Tap,
+}
+
+impl Processing {
+    /// The packet time that the endpoint asks for and accepts.
+    pub fn packet_time(&self) -> PacketTime {
+        PacketTime::new(self.packet_ms, self.max_packet_ms)
+    }
+
+    /// The length of the packets that the SBC makes for the endpoint, such as announcements.
+    pub fn own_packet_ms(&self) -> u16 {
+        self.packet_time().own_ms()
+    }
+}
+
+/// The lengths of packets for an endpoint, in the multiples of 10 ms that every codec can make.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PacketTime {
+    wanted_ms: Option<u16>,
+    max_ms: u16,
+}
+
+impl PacketTime {
+    /// The longest packet: the limit of Opus (RFC 6716 §3.2.5).
+    pub const MAX_MS: u16 = 120;
+    const STEP_MS: u16 = 10;
+    /// RFC 3551 §4.2.
+    const DEFAULT_MS: u16 = 20;
+
+    /// From the values of `a=ptime` and `a=maxptime`. A value of 0 counts as absent.
+    pub fn new(ptime: Option<u16>, maxptime: Option<u16>) -> PacketTime {
+        let whole = |ms: u16| ms.clamp(Self::STEP_MS, Self::MAX_MS) / Self::STEP_MS * Self::STEP_MS;
+        let max_ms = maxptime.filter(|ms| *ms > 0).map_or(Self::MAX_MS, whole);
+        PacketTime { wanted_ms: ptime.filter(|ms| *ms > 0).map(|ms| whole(ms).min(max_ms)), max_ms }
+    }
+
+    /// The length that the endpoint asks for; at most [`PacketTime::max_ms`].
+    pub fn wanted_ms(self) -> Option<u16> {
+        self.wanted_ms
+    }
+
+    pub fn max_ms(self) -> u16 {
+        self.max_ms
+    }
+
+    /// The length of packets that do not follow from received ones.
+    pub fn own_ms(self) -> u16 {
+        self.wanted_ms.unwrap_or(Self::DEFAULT_MS.min(self.max_ms))
+    }
+}
+
+impl Default for PacketTime {
+    fn default() -> PacketTime {
+        PacketTime::new(None, None)
+    }
 }
 
 /// The negotiated parameters of a fax stream (ITU-T T.38, annex D). The SBC speaks version 0,
@@ -192,4 +254,27 @@ pub enum PlayMode {
     Fill,
     /// The prompt ends with the first packet of the other side.
     Until,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rfc8866_6_5_maxptime_limits_ptime_and_the_default() {
+        let cases = [
+            (None, None, 20),
+            (Some(30), None, 30),
+            (Some(40), Some(30), 30),
+            (None, Some(15), 10),
+            (None, Some(150), 20),
+            (Some(25), Some(0), 20),
+            (Some(0), None, 20),
+            (Some(5), None, 10),
+            (Some(200), None, 120),
+        ];
+        for (ptime, maxptime, ms) in cases {
+            assert_eq!(PacketTime::new(ptime, maxptime).own_ms(), ms, "{ptime:?} {maxptime:?}");
+        }
+    }
 }

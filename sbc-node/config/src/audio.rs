@@ -17,6 +17,7 @@ use super::raw;
 /// Memory for all audio files and tones, each encoded for every codec.
 const SOUNDS_BYTES_MAX: usize = 256 << 20;
 const FILE_BYTES_MAX: u64 = 512 << 20;
+const OPUS_FEC_BIT_RATE_MIN: u32 = 24_000;
 
 /// Words for the statuses that mean the same to a caller.
 const STATUS_WORDS: [(&str, &[u16]); 4] = [
@@ -38,7 +39,7 @@ type AnnounceText = BTreeMap<String, Spanned<String>>;
 pub(super) struct SoundText {
     /// Its name.
     name: Spanned<String>,
-    /// A WAV file. A reload reads it again. Default: none.
+    /// A WAV file, or a raw one such as `.ulaw`, `.alaw` and `.sln`. A reload reads it again. Default: none.
     file: Option<Spanned<PathBuf>>,
     /// Instead of a file: tones as hertz and milliseconds, `"425/1000,0/4000"` or
     /// `"440+480/2000,0/4000"`. Default: none.
@@ -71,7 +72,7 @@ pub(super) fn sounds(cx: &mut Context<'_>, file: &raw::File) -> Sounds {
 fn sound(cx: &mut Context<'_>, raw: &Spanned<SoundText>) -> Option<Sound> {
     let (read, span) = match (&raw.get_ref().file, &raw.get_ref().tones) {
         (Some(path), None) => {
-            let read = Sound::from_wav(&cx.bytes(path, FILE_BYTES_MAX)?);
+            let read = Sound::from_file(path.get_ref(), &cx.bytes(path, FILE_BYTES_MAX)?);
             (read.map_err(|error| format!("{}: {error}", path.get_ref().display())), path.span())
         }
         (None, Some(tones)) => {
@@ -85,8 +86,12 @@ fn sound(cx: &mut Context<'_>, raw: &Spanned<SoundText>) -> Option<Sound> {
 /// The media services of a trunk.
 pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk) -> AudioPolicy {
     let min_mos = raw.min_mos.as_ref().and_then(|limit| mos(cx, limit));
+    let bit_rate = raw.codecs.opus_bit_rate.as_ref();
     let policy = AudioPolicy {
         transcode: raw.codecs.transcode.iter().filter_map(|name| codec(cx, name)).collect(),
+        repacketize: raw.codecs.repacketize,
+        opus_bit_rate: bit_rate.map(|rate| cx.bounded(Some(rate), 0, 6_000..=64_000)),
+        opus_fec: raw.codecs.opus_fec,
         dtmf: raw.dtmf,
         fax: raw.fax,
         announce: announcements(cx, file, &raw.announce),
@@ -99,6 +104,13 @@ pub(super) fn of_trunk(cx: &mut Context<'_>, file: &raw::File, raw: &raw::Trunk)
         let why =
             "transcode, dtmf and [[sound]] need the media to pass the SBC: anchor-media is off";
         cx.problem(raw.name.span(), why);
+    }
+    if let Some(rate) = bit_rate
+        && policy.opus_fec
+        && *rate.get_ref() < OPUS_FEC_BIT_RATE_MIN
+    {
+        let why = format!("below {OPUS_FEC_BIT_RATE_MIN} bit/s, Opus may have no room for FEC");
+        cx.warning(rate.span(), why);
     }
     let lacks_tones = |codec: &AudioCodec| matches!(codec, AudioCodec::G729 | AudioCodec::Opus);
     if policy.dtmf == DtmfMode::Inband && policy.transcode.iter().any(lacks_tones) {

@@ -311,6 +311,13 @@ pub(super) struct Codecs {
     /// Offers to the trunk get these, if they lack them, and the SBC transcodes if one is chosen:
     /// PCMU, PCMA, G722, G729, opus ([audio.md](audio.md#codecs)). Default: `[]`.
     pub(super) transcode: Vec<Spanned<String>>,
+    /// The trunk gets packets of its `ptime` also in calls that need no transcoding. They then leave
+    /// the kernel relay ([audio.md](audio.md#packet-time)). Default: `false`.
+    pub(super) repacketize: bool,
+    /// Bits per second of Opus that is transcoded for the trunk, 6000 to 64000. Default: `24000`.
+    pub(super) opus_bit_rate: Option<Spanned<u32>>,
+    /// Opus that is transcoded for the trunk has in-band forward error correction. Default: `false`.
+    pub(super) opus_fec: bool,
 }
 
 /// `[[trunk.translate-in]]`

@@ -17,6 +17,11 @@ pub(super) fn samples(payload: &[u8]) -> Result<usize, PayloadError> {
     }
 }
 
+/// Whether the last frame of a payload is comfort noise.
+pub(super) fn ends_with_noise(payload: &[u8]) -> bool {
+    payload.len() % VOICE_FRAME_BYTES == NOISE_FRAME_BYTES
+}
+
 #[derive(Default)]
 pub(super) struct Decoder(Box<g729_sys::Decoder>);
 
@@ -33,10 +38,15 @@ impl Decoder {
         Ok(())
     }
 
-    /// Advances the state over a lost frame.
-    pub(super) fn skip_frame(&mut self) {
-        // A failure leaves a fresh state, which serves as well.
-        self.frame(&[]).ok();
+    /// Conceals whole lost frames.
+    pub(super) fn conceal(&mut self, samples: &mut [i16]) -> Result<(), PayloadError> {
+        let (rooms, []) = samples.as_chunks_mut::<FRAME_SAMPLES>() else {
+            return Err(PayloadError::Length);
+        };
+        for room in rooms {
+            *room = self.frame(&[])?;
+        }
+        Ok(())
     }
 
     /// Decodes a frame; an empty one was lost.

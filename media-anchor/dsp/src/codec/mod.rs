@@ -1,5 +1,6 @@
 //! Turns the payloads of each codec into samples at 8 or 16 kHz, and back.
 
+mod conceal;
 mod g711;
 mod g729;
 mod opus;
@@ -10,10 +11,12 @@ mod tests;
 use std::fmt;
 
 use audio_codec::g722::{G722Decoder, G722Encoder};
-use media_types::AudioCodec;
+use media_types::{AudioCodec, PacketTime};
 
+use self::conceal::Concealer;
 pub(crate) use self::g711::Law;
 pub use self::g711::change_law;
+pub use self::opus::OpusSettings;
 pub use self::silence::SilenceDetector;
 use crate::packet::PayloadError;
 use crate::resample::Resampler;
@@ -21,8 +24,12 @@ use crate::signal::Rate;
 
 /// The longest packet that is decoded. RFC 3551 §4.2 asks receivers to accept 200 ms.
 const RECEIVED_MS_MAX: usize = 240;
-/// The longest packet that is encoded: the limit of Opus (RFC 6716 §3.2.5).
-pub(crate) const SENT_MS_MAX: usize = 120;
+/// The longest packet that is encoded.
+const SENT_MS_MAX: usize = PacketTime::MAX_MS as usize;
+/// The longest loss that is concealed. Every decoder has faded to silence by then.
+pub(crate) const CONCEALED_MS_MAX: u32 = 120;
+/// The samples by which the filters of G.722's encoder and decoder delay the audio.
+const G722_DELAY: usize = 22;
 
 /// The duration of a payload at the codec's RTP clock. Nothing is decoded.
 pub fn packet_ticks(codec: AudioCodec, payload: &[u8]) -> Result<u32, PayloadError> {
@@ -35,6 +42,22 @@ pub fn packet_ticks(codec: AudioCodec, payload: &[u8]) -> Result<u32, PayloadErr
         return Err(PayloadError::Length);
     }
     u32::try_from(ticks).map_err(|_| PayloadError::Length)
+}
+
+/// Whether the sender pauses after a payload, which may then be shorter than its packet time
+/// (RFC 3551 §4.5.6).
+pub(crate) fn ends_talkspurt(codec: AudioCodec, payload: &[u8]) -> bool {
+    codec == AudioCodec::G729 && g729::ends_with_noise(payload)
+}
+
+/// One payload with frames that were encoded one by one.
+pub(crate) fn join_frames(codec: AudioCodec, frames: &[&[u8]]) -> Vec<u8> {
+    if codec != AudioCodec::Opus || frames.len() == 1 {
+        return frames.concat();
+    }
+    let mut payload = Vec::new();
+    opus::join(frames, &mut payload);
+    payload
 }
 
 /// The highest rate that is worth giving to a codec.
@@ -72,8 +95,8 @@ pub struct Decoder {
 }
 
 enum Decoding {
-    G711(Law),
-    G722(Box<G722Decoder>),
+    G711(Law, Concealer),
+    G722(Box<G722Decoder>, Concealer),
     G729(g729::Decoder),
     Opus(opus::Decoder),
 }
@@ -82,9 +105,9 @@ impl Decoder {
     /// A decoder that gives samples at `rate`.
     pub fn new(codec: AudioCodec, rate: Rate) -> Decoder {
         let state = match codec {
-            AudioCodec::Pcmu => Decoding::G711(Law::Mu),
-            AudioCodec::Pcma => Decoding::G711(Law::A),
-            AudioCodec::G722 => Decoding::G722(Box::default()),
+            AudioCodec::Pcmu => Decoding::G711(Law::Mu, Concealer::new(Rate::Narrow)),
+            AudioCodec::Pcma => Decoding::G711(Law::A, Concealer::new(Rate::Narrow)),
+            AudioCodec::G722 => Decoding::G722(Box::default(), Concealer::new(Rate::Wide)),
             AudioCodec::G729 => Decoding::G729(g729::Decoder::default()),
             AudioCodec::Opus => Decoding::Opus(opus::Decoder::new(rate)),
         };
@@ -98,47 +121,45 @@ impl Decoder {
     /// Appends the samples of a payload; after an error, none.
     pub fn decode(&mut self, payload: &[u8], samples: &mut Vec<i16>) -> Result<(), PayloadError> {
         let ticks = packet_ticks(self.codec, payload)?;
-        let count = own_rate(self.codec, self.rate).samples_in(ticks, self.codec.clock_hz());
-        let Some(change) = &mut self.change else {
-            return append(samples, count, |room| self.state.decode(payload, room));
-        };
-        change.own.clear();
-        append(&mut change.own, count, |room| self.state.decode(payload, room))?;
-        change.resampler.resample(&change.own, samples);
-        Ok(())
+        self.produce(ticks, samples, |state, room| state.decode(payload, room))
     }
 
-    /// Advances the state over `ticks` of audio that were lost.
+    /// Appends a substitute for `ticks` of lost audio; after an error, none. `next` is the payload
+    /// that follows the loss, or empty. It is still to be decoded.
+    pub(crate) fn conceal(
+        &mut self,
+        ticks: u32,
+        next: &[u8],
+        samples: &mut Vec<i16>,
+    ) -> Result<(), PayloadError> {
+        self.produce(ticks, samples, |state, room| state.conceal(next, room))
+    }
+
+    /// Advances the state over `ticks` of audio that were lost and are not replaced.
     pub(crate) fn skip(&mut self, ticks: u32) {
-        // At most `SENT_MS_MAX` is concealed: the decoder has faded to silence by then.
-        let ms = (ticks / (self.codec.clock_hz() / 1_000)) as usize;
-        let frames = ms.min(SENT_MS_MAX) / 10;
-        match &mut self.state {
-            Decoding::G711(_) | Decoding::G722(_) => {}
-            Decoding::G729(decoder) => (0..frames).for_each(|_| decoder.skip_frame()),
-            Decoding::Opus(decoder) => decoder.skip(self.rate.samples(frames * 10)),
+        let ticks_per_ms = self.codec.clock_hz() / 1_000;
+        let ms = (ticks / ticks_per_ms).min(CONCEALED_MS_MAX) / 10 * 10;
+        if ms > 0 {
+            // The samples are not used, so a failure changes nothing.
+            self.conceal(ms * ticks_per_ms, &[], &mut Vec::new()).ok();
         }
     }
 
-    /// The duration, in ticks, of the earlier audio that a payload carries as forward error
-    /// correction (FEC).
-    pub(crate) fn repeated_ticks(&self, payload: &[u8]) -> Option<u32> {
-        if self.codec == AudioCodec::Opus { opus::repeated_ticks(payload) } else { None }
-    }
-
-    /// Appends the lost audio that a payload carries as FEC. Call it before [`Decoder::decode`].
-    pub(crate) fn restore(
+    /// Appends the samples of `ticks`, which `fill` writes at the codec's own rate.
+    fn produce(
         &mut self,
-        payload: &[u8],
+        ticks: u32,
         samples: &mut Vec<i16>,
+        fill: impl FnOnce(&mut Decoding, &mut [i16]) -> Result<(), PayloadError>,
     ) -> Result<(), PayloadError> {
-        let (Some(ticks), Decoding::Opus(decoder)) =
-            (self.repeated_ticks(payload), &mut self.state)
-        else {
-            return Err(PayloadError::Damaged);
+        let count = own_rate(self.codec, self.rate).samples_in(ticks, self.codec.clock_hz());
+        let Some(change) = &mut self.change else {
+            return append(samples, count, |room| fill(&mut self.state, room));
         };
-        let count = self.rate.samples_in(ticks, self.codec.clock_hz());
-        append(samples, count, |room| decoder.restore(payload, room))
+        change.own.clear();
+        append(&mut change.own, count, |room| fill(&mut self.state, room))?;
+        change.resampler.resample(&change.own, samples);
+        Ok(())
     }
 }
 
@@ -157,16 +178,44 @@ impl Decoding {
     /// `samples` has exactly the room for the payload.
     fn decode(&mut self, payload: &[u8], samples: &mut [i16]) -> Result<(), PayloadError> {
         match self {
-            Decoding::G711(law) => {
+            Decoding::G711(law, concealer) => {
                 law.decode(payload, samples);
+                concealer.receive(samples);
                 Ok(())
             }
-            Decoding::G722(decoder) => match decoder.decode_frame_into(payload, samples) {
-                Ok(_) => Ok(()),
-                Err(_) => Err(PayloadError::Length),
-            },
+            Decoding::G722(decoder, concealer) => {
+                decoder.decode_frame_into(payload, samples).map_err(|_| PayloadError::Length)?;
+                concealer.receive(samples);
+                Ok(())
+            }
             Decoding::G729(decoder) => decoder.decode(payload, samples),
             Decoding::Opus(decoder) => decoder.decode(payload, samples),
+        }
+    }
+
+    fn conceal(&mut self, next: &[u8], samples: &mut [i16]) -> Result<(), PayloadError> {
+        match self {
+            Decoding::G711(law, concealer) => {
+                let mut behind = vec![0; next.len()];
+                law.decode(next, &mut behind);
+                concealer.conceal(samples, &behind);
+                Ok(())
+            }
+            Decoding::G722(decoder, concealer) => {
+                concealer.conceal(samples, &[]);
+                // G.722 Appendix III: encoding the concealed audio brings the decoder near to the
+                // state that the sender's encoder has.
+                let mut recent = concealer.recent(G722_DELAY);
+                let mut payload = Vec::new();
+                Encoder::new(AudioCodec::G722, Rate::Wide).encode(&recent, &mut payload);
+                **decoder = G722Decoder::default();
+                decoder
+                    .decode_frame_into(&payload, &mut recent)
+                    .map_err(|_| PayloadError::Length)?;
+                Ok(())
+            }
+            Decoding::G729(decoder) => decoder.conceal(samples),
+            Decoding::Opus(decoder) => decoder.conceal(next, samples),
         }
     }
 }
@@ -189,7 +238,11 @@ enum Encoding {
 impl Encoder {
     /// An encoder for speech that takes samples at `rate`.
     pub fn new(codec: AudioCodec, rate: Rate) -> Encoder {
-        Encoder::with(codec, rate, opus::Content::Speech)
+        Encoder::for_speech(codec, rate, OpusSettings::default())
+    }
+
+    pub(crate) fn for_speech(codec: AudioCodec, rate: Rate, settings: OpusSettings) -> Encoder {
+        Encoder::with(codec, rate, opus::Content::Speech(settings))
     }
 
     /// An encoder for prompts, which may be music.
@@ -255,15 +308,5 @@ impl fmt::Debug for Decoder {
 impl fmt::Debug for Encoder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Encoder").field(&self.codec).field(&self.rate).finish()
-    }
-}
-
-#[cfg(test)]
-impl Encoder {
-    /// Enables in-band FEC: each Opus packet also carries the audio of the one before it.
-    pub(crate) fn expect_loss(&mut self) {
-        if let Encoding::Opus(encoder) = &mut self.state {
-            encoder.expect_loss();
-        }
     }
 }

@@ -8,9 +8,14 @@ use opusic_sys as sys;
 use crate::packet::PayloadError;
 use crate::signal::Rate;
 
+const SPEECH_BIT_RATE: u32 = 24_000;
+/// libopus writes FEC only if it expects loss; with 10 % it writes none at 24 kbit/s.
+const EXPECTED_LOSS_PERCENT: i32 = 20;
 const CLOCK_HZ: i32 = 48_000;
 /// The most frames in a packet (RFC 6716 §3.2.5).
 const FRAMES_MAX: usize = 48;
+/// The longest frame (RFC 6716 §3.2.1).
+const LONE_FRAME_BYTES_MAX: usize = 1_275;
 /// The longest frame whose length fits one byte (RFC 6716 §3.2.1); 60 ms of speech take about 180.
 const FRAME_BYTES_MAX: usize = 251;
 
@@ -21,59 +26,36 @@ fn length(len: usize) -> c_int {
 
 /// The framing of a valid packet (RFC 6716 §3).
 struct Framing {
-    /// The table-of-contents byte.
-    toc: u8,
     frames: usize,
     frame_ticks: u32,
-    /// The first byte of the first frame, unless that is empty.
-    first: Option<u8>,
 }
 
 fn framing(payload: &[u8]) -> Result<Framing, PayloadError> {
     if payload.is_empty() {
         return Err(PayloadError::Length);
     }
-    let mut toc = 0;
     let mut sizes = [0_i16; FRAMES_MAX];
-    let mut offset = 0;
     // SAFETY: the length is that of `payload`, `sizes` has room for the most frames, and the
-    // pointers to the frames are optional.
+    // other pointers are optional.
     let frames = unsafe {
         sys::opus_packet_parse(
             payload.as_ptr(),
             length(payload.len()),
-            &raw mut toc,
+            ptr::null_mut(),
             ptr::null_mut(),
             sizes.as_mut_ptr(),
-            &raw mut offset,
+            ptr::null_mut(),
         )
     };
     let frames = usize::try_from(frames).map_err(|_| PayloadError::Damaged)?;
     // SAFETY: the function reads one byte, and `payload` is not empty.
     let frame_ticks = unsafe { sys::opus_packet_get_samples_per_frame(payload.as_ptr(), CLOCK_HZ) };
-    let first = match usize::try_from(offset) {
-        Ok(offset) if sizes[0] > 0 => payload.get(offset).copied(),
-        Ok(_) | Err(_) => None,
-    };
-    Ok(Framing { toc, frames, frame_ticks: frame_ticks.unsigned_abs(), first })
+    Ok(Framing { frames, frame_ticks: frame_ticks.unsigned_abs() })
 }
 
 /// The duration of a payload at 48 kHz.
 pub(super) fn ticks(payload: &[u8]) -> Result<usize, PayloadError> {
     framing(payload).map(|framing| framing.frames * framing.frame_ticks as usize)
-}
-
-/// The duration of the earlier audio that a payload carries as in-band FEC (RFC 6716 §4.2.4).
-/// libopus has a function for this only from version 1.5.
-pub(super) fn repeated_ticks(payload: &[u8]) -> Option<u32> {
-    let Framing { toc, frame_ticks, first, .. } = framing(payload).ok()?;
-    // Configurations from 16 use CELT alone, which has no FEC.
-    if toc >> 3 >= 16 {
-        return None;
-    }
-    // A frame begins with a bit of voice activity for each 20 ms. The next bit is the FEC flag.
-    let flag = 0x80 >> (frame_ticks / 960).max(1);
-    (first? & flag != 0).then_some(frame_ticks)
 }
 
 /// Decodes to one channel, also if the sender has two.
@@ -94,17 +76,10 @@ impl Decoder {
         self.run(payload, room, false)
     }
 
-    /// Decodes the earlier audio that the payload carries as FEC.
-    pub(super) fn restore(&mut self, payload: &[u8], room: &mut [i16]) -> Result<(), PayloadError> {
-        self.run(payload, room, true)
-    }
-
-    /// Advances the state over lost samples.
-    pub(super) fn skip(&mut self, samples: usize) {
-        if samples > 0 {
-            // The samples are not used, so a failure changes nothing.
-            self.run(&[], &mut vec![0; samples], false).ok();
-        }
+    /// Writes the audio that was lost before `next`: from the in-band FEC of that payload, as far
+    /// as it has any (RFC 6716 §4.2.4), and otherwise by concealment.
+    pub(super) fn conceal(&mut self, next: &[u8], room: &mut [i16]) -> Result<(), PayloadError> {
+        self.run(next, room, !next.is_empty())
     }
 
     fn run(&mut self, payload: &[u8], room: &mut [i16], fec: bool) -> Result<(), PayloadError> {
@@ -131,11 +106,20 @@ impl Drop for Decoder {
     }
 }
 
+/// The choices of a trunk for the Opus that it gets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OpusSettings {
+    /// Bits per second; 24,000 by default.
+    pub bit_rate: Option<u32>,
+    /// Each packet also carries the audio of the one before it, at a lower bit rate.
+    pub fec: bool,
+}
+
 /// The content that an encoder is tuned for.
 #[derive(Clone, Copy)]
 pub(super) enum Content {
     /// A call, with the least CPU time.
-    Speech,
+    Speech(OpusSettings),
     /// A prompt, which is encoded only once.
     Music,
 }
@@ -150,24 +134,38 @@ unsafe impl Send for Encoder {}
 
 impl Encoder {
     pub(super) fn new(rate: Rate, content: Content) -> Encoder {
-        let (application, signal, bitrate, complexity) = match (content, rate) {
-            (Content::Speech, Rate::Narrow) => {
-                (sys::OPUS_APPLICATION_VOIP, sys::OPUS_SIGNAL_VOICE, 16_000, 0)
-            }
-            (Content::Speech, Rate::Wide) => {
-                (sys::OPUS_APPLICATION_VOIP, sys::OPUS_SIGNAL_VOICE, 24_000, 0)
-            }
-            (Content::Music, _) => (sys::OPUS_APPLICATION_AUDIO, sys::OPUS_SIGNAL_MUSIC, 32_000, 5),
+        let (application, requests) = match content {
+            Content::Speech(OpusSettings { bit_rate, fec }) => (
+                sys::OPUS_APPLICATION_VOIP,
+                vec![
+                    (sys::OPUS_SET_SIGNAL_REQUEST, sys::OPUS_SIGNAL_VOICE),
+                    (
+                        sys::OPUS_SET_BITRATE_REQUEST,
+                        bit_rate.unwrap_or(SPEECH_BIT_RATE).cast_signed(),
+                    ),
+                    (sys::OPUS_SET_COMPLEXITY_REQUEST, 0),
+                    (sys::OPUS_SET_INBAND_FEC_REQUEST, i32::from(fec)),
+                    (
+                        sys::OPUS_SET_PACKET_LOSS_PERC_REQUEST,
+                        i32::from(fec) * EXPECTED_LOSS_PERCENT,
+                    ),
+                ],
+            ),
+            // With one mode (CELT) and one bandwidth, any frames can share a packet.
+            Content::Music => (
+                sys::OPUS_APPLICATION_RESTRICTED_LOWDELAY,
+                vec![
+                    (sys::OPUS_SET_BANDWIDTH_REQUEST, sys::OPUS_BANDWIDTH_WIDEBAND),
+                    (sys::OPUS_SET_BITRATE_REQUEST, 36_000),
+                    (sys::OPUS_SET_COMPLEXITY_REQUEST, 5),
+                ],
+            ),
         };
         let hz = rate.hz().cast_signed();
         // SAFETY: the pointer to the error code is optional.
         let state = unsafe { sys::opus_encoder_create(hz, 1, application, ptr::null_mut()) };
         let state = NonNull::new(state).expect("memory for an Opus encoder");
-        for (request, value) in [
-            (sys::OPUS_SET_SIGNAL_REQUEST, signal),
-            (sys::OPUS_SET_BITRATE_REQUEST, bitrate),
-            (sys::OPUS_SET_COMPLEXITY_REQUEST, complexity),
-        ] {
+        for (request, value) in requests {
             // SAFETY: the state is alive, and each of these requests takes one 32-bit integer.
             let result = unsafe { sys::opus_encoder_ctl(state.as_ptr(), request, value) };
             debug_assert_eq!(result, sys::OPUS_OK);
@@ -181,11 +179,11 @@ impl Encoder {
         let Some(size) = sizes.into_iter().find(|size| samples.len().is_multiple_of(*size)) else {
             return;
         };
-        let mut room = [0; FRAME_BYTES_MAX + 1];
         if size == samples.len() {
-            payload.extend(self.packet(samples, &mut room));
+            payload.extend(self.packet(samples, &mut [0; LONE_FRAME_BYTES_MAX + 1]));
             return;
         }
+        let mut room = [0; FRAME_BYTES_MAX + 1];
         // No frame lasts 30 ms, but a packet may have three of 10 ms (RFC 6716 §3.2.5).
         let packets: Vec<Vec<u8>> =
             samples.chunks(size).map(|samples| self.packet(samples, &mut room).to_vec()).collect();
@@ -217,29 +215,15 @@ impl Drop for Encoder {
 }
 
 /// Appends a packet with the frames of several packets of one frame each (RFC 6716 §3.2.5).
-fn join(packets: &[Vec<u8>], payload: &mut Vec<u8>) {
+pub(super) fn join(packets: &[impl AsRef<[u8]>], payload: &mut Vec<u8>) {
     const ANY_NUMBER_OF_FRAMES: u8 = 3;
     const VARIABLE_LENGTHS: u8 = 0x80;
-    let Some(&toc) = packets.first().and_then(|packet| packet.first()) else { return };
+    let Some(&toc) = packets.first().and_then(|packet| packet.as_ref().first()) else { return };
     // All frames must have one configuration. Another one is left empty, which means "lost".
-    let frames = packets.iter().map(|packet| packet.strip_prefix(&[toc]).unwrap_or_default());
+    let frames =
+        packets.iter().map(|packet| packet.as_ref().strip_prefix(&[toc]).unwrap_or_default());
     let byte = |number: usize| u8::try_from(number).unwrap_or(0);
     payload.extend([toc | ANY_NUMBER_OF_FRAMES, VARIABLE_LENGTHS | byte(packets.len())]);
     payload.extend(frames.clone().take(packets.len() - 1).map(|frame| byte(frame.len())));
     payload.extend(frames.flatten());
-}
-
-#[cfg(test)]
-impl Encoder {
-    /// Enables in-band FEC, as browsers do on a path with loss.
-    pub(super) fn expect_loss(&mut self) {
-        for (request, value) in [
-            (sys::OPUS_SET_INBAND_FEC_REQUEST, 1),
-            (sys::OPUS_SET_PACKET_LOSS_PERC_REQUEST, 20),
-            (sys::OPUS_SET_BITRATE_REQUEST, 32_000),
-        ] {
-            // SAFETY: the state is alive, and each of these requests takes one 32-bit integer.
-            unsafe { sys::opus_encoder_ctl(self.state.as_ptr(), request, value) };
-        }
-    }
 }

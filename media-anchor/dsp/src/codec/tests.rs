@@ -87,27 +87,25 @@ fn a_wrong_length_or_framing_is_named() {
 
 #[test]
 fn rfc7587_3_3_opus_restores_a_lost_packet_from_the_next() {
-    let mut encoder = Encoder::new(AudioCodec::Opus, Rate::Narrow);
-    encoder.expect_loss();
     let samples = [vec![0; 1_600], tone(440.0, Rate::Narrow, 400)].concat();
-    let mut payloads = vec![Vec::new(); 30];
-    for (frame, payload) in samples.chunks(160).zip(&mut payloads) {
-        encoder.encode(frame, payload);
+    for fec in [true, false] {
+        let settings = OpusSettings { bit_rate: None, fec };
+        let mut encoder = Encoder::for_speech(AudioCodec::Opus, Rate::Narrow, settings);
+        let mut payloads = vec![Vec::new(); 30];
+        for (frame, payload) in samples.chunks(160).zip(&mut payloads) {
+            encoder.encode(frame, payload);
+        }
+        let mut decoder = Decoder::new(AudioCodec::Opus, Rate::Narrow);
+        for payload in &payloads[..10] {
+            decoder.decode(payload, &mut Vec::new()).unwrap();
+        }
+        // The tone begins in the lost packets, so no concealment could guess it.
+        let mut restored = Vec::new();
+        decoder.conceal(1_920, &payloads[12], &mut restored).unwrap();
+        assert_eq!(restored.len(), 320);
+        let power = crate::signal::power(&restored[160..]);
+        assert_eq!(power > 1e5, fec, "{power}");
     }
-    let mut decoder = Decoder::new(AudioCodec::Opus, Rate::Narrow);
-    for payload in &payloads[..10] {
-        decoder.decode(payload, &mut Vec::new()).unwrap();
-    }
-    // The tone begins in the lost packets, so no concealment could guess it.
-    assert_eq!(decoder.repeated_ticks(&payloads[12]), Some(960));
-    decoder.skip(960);
-    let mut restored = Vec::new();
-    decoder.restore(&payloads[12], &mut restored).unwrap();
-    assert_eq!(restored.len(), 160);
-    assert!(crate::signal::power(&restored) > 1e5);
-
-    let plain = encoded(AudioCodec::Opus, Rate::Narrow, &samples);
-    assert!(plain.iter().all(|payload| decoder.repeated_ticks(payload).is_none()));
 }
 
 #[test]
@@ -141,7 +139,7 @@ proptest! {
         let mut decoder = Decoder::new(codec, rate);
         for (payload, lost_ticks) in packets {
             decoder.skip(lost_ticks.saturating_sub(1_500));
-            decoder.restore(&payload, &mut Vec::new()).ok();
+            decoder.conceal(lost_ticks % 1_000, &payload, &mut Vec::new()).ok();
             let mut samples = Vec::new();
             let ticks = match decoder.decode(&payload, &mut samples) {
                 Ok(()) => packet_ticks(codec, &payload).unwrap(),

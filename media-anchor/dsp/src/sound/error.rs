@@ -8,7 +8,10 @@ pub(super) const MINUTES_MAX: usize = 30;
 pub enum SoundError {
     #[error("the file is {0}, not WAV; save it as WAV with 16-bit PCM")]
     OtherFormat(&'static str),
-    #[error("the file is not WAV: it does not begin with RIFF and WAVE")]
+    #[error(
+        "the file is not WAV: it does not begin with RIFF and WAVE; a raw file needs an extension \
+         such as .ulaw, .alaw or .sln"
+    )]
     NotWav,
     #[error("the WAV file is damaged: {0}")]
     Damaged(&'static str),

@@ -3,37 +3,51 @@
 
 mod error;
 mod pattern;
+mod raw;
 #[cfg(test)]
 mod tests;
 mod wav;
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 
-use media_types::AudioCodec;
+use media_types::{AudioCodec, PacketTime};
 
 pub use self::error::SoundError;
-use crate::codec::{Encoder, best_rate};
+use crate::codec::{Encoder, best_rate, join_frames};
 use crate::resample::Resampler;
 use crate::signal::Rate;
 
-/// A prompt as payloads of 20 ms in every codec. One second of it takes about 30 kB. Clones share
-/// the payloads.
+/// The duration of a frame. Every packet time is a multiple of it.
+const FRAME_MS: usize = 10;
+/// The frames of silence behind a prompt, which fill its last packet.
+const FILL_FRAMES: usize = PacketTime::MAX_MS as usize / FRAME_MS - 1;
+
+/// A prompt as frames in every codec. One second of it takes about 30 kB. Clones share the frames.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Sound(Arc<[Track; AudioCodec::ALL.len()]>);
 
-/// The payloads in one codec.
+/// The frames in one codec.
 #[derive(PartialEq, Eq)]
 struct Track {
     codec: AudioCodec,
     bytes: Box<[u8]>,
-    /// The offset of each payload in `bytes`, and the end of the last one.
+    /// The offset of each frame in `bytes`, and the end of the last one.
     bounds: Box<[u32]>,
 }
 
 impl Sound {
-    /// The duration of a frame.
-    pub const FRAME_MS: u64 = FRAME_MS as u64;
+    /// The prompt in a file. A file without a header is known by its extension, as in Asterisk.
+    pub fn from_file(path: &Path, bytes: &[u8]) -> Result<Sound, SoundError> {
+        match raw::RawFormat::of(path)? {
+            // A WAV file may have been saved under any name.
+            Some(format) if !wav::is_wav(bytes) => {
+                Ok(Sound::encode(format.rate_hz(), &format.samples(bytes)?))
+            }
+            Some(_) | None => Sound::from_wav(bytes),
+        }
+    }
 
     /// The prompt in a WAV file: PCM of 8 to 32 bits, floating point, A-law or µ-law, at any usual
     /// rate. Channels are mixed into one.
@@ -49,31 +63,44 @@ impl Sound {
     }
 
     /// The number of frames; at least one. Silence fills the last one.
-    pub fn frames(&self) -> u64 {
-        self.0[0].bounds.len() as u64 - 1
+    fn frames(&self) -> usize {
+        self.0[0].bounds.len() - 1 - FILL_FRAMES
     }
 
     pub fn duration_ms(&self) -> u64 {
-        self.frames() * Sound::FRAME_MS
+        (self.frames() * FRAME_MS) as u64
     }
 
-    /// The bytes of memory that the payloads take.
+    /// The bytes of memory that the frames take.
     pub fn size(&self) -> usize {
         self.0.iter().map(|track| track.bytes.len() + size_of_val(&*track.bounds)).sum()
     }
 
-    /// The payload of a frame; `None` behind the last one.
-    pub fn frame(&self, codec: AudioCodec, index: u64) -> Option<&[u8]> {
+    /// The payload of a packet of `packet_ms` that begins `at_ms` into the prompt; `None` behind its
+    /// end. The last packet is filled with silence, or with the beginning if the prompt repeats.
+    pub fn packet(
+        &self,
+        codec: AudioCodec,
+        at_ms: u64,
+        packet_ms: u16,
+        repeat: bool,
+    ) -> Option<Vec<u8>> {
         let track = self.0.iter().find(|track| track.codec == codec)?;
-        let [start, end] = track.bounds.get(usize::try_from(index).ok()?..)?.first_chunk()?;
-        track.bytes.get(*start as usize..*end as usize)
+        let first = usize::try_from(at_ms).ok()? / FRAME_MS;
+        if first >= self.frames() && !repeat {
+            return None;
+        }
+        let count = (usize::from(packet_ms) / FRAME_MS).clamp(1, FILL_FRAMES + 1);
+        let frame = |index| track.frame(if repeat { index % self.frames() } else { index });
+        let frames: Vec<&[u8]> = (first..first + count).map(frame).collect::<Option<_>>()?;
+        Some(join_frames(codec, &frames))
     }
 
     fn encode(rate_hz: u32, samples: &[i16]) -> Sound {
-        let frames = (samples.len() as u64 * 1_000).div_ceil(u64::from(rate_hz) * Sound::FRAME_MS);
+        let frames = (samples.len() * 1_000).div_ceil(rate_hz as usize * FRAME_MS).max(1);
         let at = |rate: Rate| {
             let mut samples = resampled(samples, rate_hz, rate);
-            samples.resize(usize::try_from(frames).unwrap_or(0) * rate.samples(FRAME_MS), 0);
+            samples.resize((frames + FILL_FRAMES) * rate.samples(FRAME_MS), 0);
             samples
         };
         let narrow = at(Rate::Narrow);
@@ -84,8 +111,6 @@ impl Sound {
         })))
     }
 }
-
-const FRAME_MS: usize = 20;
 
 fn resampled(samples: &[i16], from_hz: u32, to: Rate) -> Vec<i16> {
     if from_hz == to.hz() {
@@ -99,6 +124,11 @@ fn resampled(samples: &[i16], from_hz: u32, to: Rate) -> Vec<i16> {
 }
 
 impl Track {
+    fn frame(&self, index: usize) -> Option<&[u8]> {
+        let [start, end] = self.bounds.get(index..)?.first_chunk()?;
+        self.bytes.get(*start as usize..*end as usize)
+    }
+
     fn encode(codec: AudioCodec, rate: Rate, samples: &[i16]) -> Track {
         let mut encoder = Encoder::for_music(codec, rate);
         let mut bytes = Vec::new();

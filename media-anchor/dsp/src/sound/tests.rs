@@ -8,15 +8,15 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::codec::{Decoder, Law};
+use crate::codec::{Decoder, Law, packet_ticks};
 use crate::signal::testing::{assert_tone, level_at, tone};
 use crate::signal::{FULL_SCALE, amplitude, power, to_sample, to_single};
 
 fn heard(sound: &Sound, codec: AudioCodec) -> Vec<i16> {
     let mut decoder = Decoder::new(codec, Rate::Narrow);
     let mut samples = Vec::new();
-    for index in 0..sound.frames() {
-        decoder.decode(sound.frame(codec, index).unwrap(), &mut samples).unwrap();
+    for at_ms in (0..sound.duration_ms()).step_by(20) {
+        decoder.decode(&sound.packet(codec, at_ms, 20, false).unwrap(), &mut samples).unwrap();
     }
     samples
 }
@@ -74,11 +74,11 @@ fn usual_rates_sizes_and_channels_sound_the_same_in_every_codec() {
     for (sample_rate, bits_per_sample, channels, sample_format) in specs {
         let spec = WavSpec { channels, sample_rate, bits_per_sample, sample_format };
         let sound = Sound::from_wav(&saved(spec)).unwrap();
-        assert_eq!((sound.frames(), sound.duration_ms()), (25, 500));
+        assert_eq!(sound.duration_ms(), 500);
         for codec in AudioCodec::ALL {
             assert_tone(440.0, Rate::Narrow, &heard(&sound, codec)[800..], (spec, codec));
-            assert_eq!(sound.frame(codec, 25), None);
-            assert_eq!(sound.frame(codec, u64::MAX), None);
+            assert_eq!(sound.packet(codec, 500, 20, false), None);
+            assert_eq!(sound.packet(codec, u64::MAX, 20, false), None);
         }
     }
 }
@@ -97,8 +97,8 @@ fn g711_prompts_keep_their_bytes_among_other_chunks() {
         ];
         let sound = Sound::from_wav(&file(&chunks)).unwrap();
         data.resize(320, law.silence());
-        assert_eq!([0, 1].map(|index| sound.frame(codec, index).unwrap()).concat(), data);
-        assert_eq!(sound.frames(), 2);
+        assert_eq!(sound.packet(codec, 0, 40, false).unwrap(), data);
+        assert_eq!(sound.duration_ms(), 30);
     }
 }
 
@@ -109,6 +109,83 @@ fn a_file_from_a_pipe_has_no_length_and_may_have_doubles() {
     let chunks = [format_chunk(3, 1, 8_000, 64), b"data\xff\xff\xff\xff".to_vec(), data.collect()];
     let sound = Sound::from_wav(&file(&chunks)).unwrap();
     assert_tone(440.0, Rate::Narrow, &heard(&sound, AudioCodec::Pcma), "doubles");
+}
+
+#[test]
+fn a_length_of_zero_means_the_rest_of_the_file_unless_chunks_follow() {
+    let spec = WavSpec {
+        channels: 1,
+        sample_rate: 8_000,
+        bits_per_sample: 16,
+        sample_format: SampleFormat::Int,
+    };
+    let whole = saved(spec);
+    let mut streamed = whole.clone();
+    streamed[4..8].fill(0);
+    streamed[40..44].fill(0);
+    assert_eq!(Sound::from_wav(&streamed), Sound::from_wav(&whole));
+    let format = format_chunk(1, 1, 8_000, 16);
+    let silent = file(&[format.clone(), chunk(b"data", &[]), vec![0; 1_600]]);
+    assert_eq!(Sound::from_wav(&silent).unwrap().duration_ms(), 100);
+    let empty = file(&[format, chunk(b"data", &[]), chunk(b"LIST", b"INFOodd")]);
+    assert_eq!(Sound::from_wav(&empty), Err(SoundError::Empty));
+}
+
+#[test]
+fn a_raw_file_is_known_by_its_extension_in_any_letter_case() {
+    let coded = |codec| {
+        let mut bytes = Vec::new();
+        let mut encoder = Encoder::new(codec, Rate::Narrow);
+        tone(440.0, Rate::Narrow, 500)
+            .chunks(160)
+            .for_each(|frame| encoder.encode(frame, &mut bytes));
+        bytes
+    };
+    let linear = |rate| Vec::from_iter(tone(440.0, rate, 500).iter().flat_map(|n| n.to_le_bytes()));
+    let wav = file(&[format_chunk(1, 1, 16_000, 16), chunk(b"data", &linear(Rate::Wide))]);
+    let files = [
+        ("a.ulaw", coded(AudioCodec::Pcmu)),
+        ("a.wav.ULAW", coded(AudioCodec::Pcmu)),
+        ("a.Alaw", coded(AudioCodec::Pcma)),
+        ("a.g722", coded(AudioCodec::G722)),
+        ("a.g729", coded(AudioCodec::G729)),
+        ("a.sln", linear(Rate::Narrow)),
+        ("a.SLIN16", [linear(Rate::Wide), vec![7]].concat()),
+        ("a.ulaw", wav.clone()),
+        ("a.WAV", wav.clone()),
+        ("a", wav),
+    ];
+    for (name, bytes) in files {
+        let sound = Sound::from_file(Path::new(name), &bytes).unwrap();
+        assert_eq!(sound.duration_ms(), 500, "{name}");
+        assert_tone(440.0, Rate::Narrow, &heard(&sound, AudioCodec::Pcma)[800..], name);
+    }
+    let refused = |name, bytes: &[u8]| Sound::from_file(Path::new(name), bytes).unwrap_err();
+    assert_eq!(refused("a.alaw", &[]), SoundError::Empty);
+    assert_eq!(refused("a.gsm", &[0xd0; 33]), SoundError::OtherFormat("GSM 06.10"));
+    assert_eq!(refused("a.wav", &[0x55; 160]), SoundError::NotWav);
+    assert_eq!(refused("a.alaw", &vec![0xd5; 14_400_001]), SoundError::TooLong);
+}
+
+#[test]
+fn packets_of_any_length_carry_the_prompt_also_where_it_repeats() {
+    let sound = Sound::from_tones("500/250").unwrap();
+    for codec in AudioCodec::ALL {
+        for (ms, repeat) in [(10, false), (30, false), (120, false), (20, true), (60, true)] {
+            let mut decoder = Decoder::new(codec, Rate::Narrow);
+            let mut samples = Vec::new();
+            let times = (0..600).step_by(ms.into());
+            for payload in times.map_while(|at_ms| sound.packet(codec, at_ms, ms, repeat)) {
+                let ticks = u32::from(ms) * codec.clock_hz() / 1_000;
+                assert_eq!(packet_ticks(codec, &payload), Ok(ticks));
+                decoder.decode(&payload, &mut samples).unwrap();
+            }
+            let heard_ms = if repeat { 600 } else { 250_usize.next_multiple_of(ms.into()) };
+            assert_eq!(samples.len(), Rate::Narrow.samples(heard_ms));
+            let level = level_at(500.0, Rate::Narrow, &samples[800..2_000]);
+            assert!((level + 13.0).abs() < 4.0, "{codec:?} {ms}: {level}");
+        }
+    }
 }
 
 #[test]
@@ -185,7 +262,7 @@ proptest! {
         }
         bytes.truncate(len);
         if let Ok(sound) = Sound::from_wav(&bytes) {
-            prop_assert!(AudioCodec::ALL.iter().all(|codec| sound.frame(*codec, 0).is_some()));
+            prop_assert!(AudioCodec::ALL.iter().all(|codec| sound.packet(*codec, 0, 20, false).is_some()));
         }
     }
 

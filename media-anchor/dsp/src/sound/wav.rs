@@ -23,6 +23,10 @@ enum Encoding {
     G711(Law),
 }
 
+pub(super) fn is_wav(bytes: &[u8]) -> bool {
+    matches!(bytes, [b'R', b'I', b'F', b'F', _, _, _, _, b'W', b'A', b'V', b'E', ..])
+}
+
 /// The rate and the samples of a file, with its channels mixed.
 pub(super) fn read(bytes: &[u8]) -> Result<(u32, Vec<i16>), SoundError> {
     let [b'R', b'I', b'F', b'F', _, _, _, _, b'W', b'A', b'V', b'E', chunks @ ..] = bytes else {
@@ -53,12 +57,29 @@ fn chunk<'a>(mut chunks: &'a [u8], name: &[u8; 4]) -> Option<&'a [u8]> {
         let (len, rest) = rest.split_first_chunk::<4>()?;
         let len = u32::from_le_bytes(*len) as usize;
         if id == name {
+            // A program that streams, or is stopped while it writes, leaves the length 0.
+            if len == 0 && !is_chunks(rest) {
+                return Some(rest);
+            }
             // A program that writes to a pipe cannot go back, and leaves a length that is too big.
             return Some(rest.get(..len).unwrap_or(rest));
         }
         // A chunk of odd length is followed by a byte of padding.
         chunks = rest.get(len.checked_next_multiple_of(2)?..)?;
     }
+}
+
+/// Whether the bytes are whole chunks, as behind a chunk that is really empty.
+fn is_chunks(mut bytes: &[u8]) -> bool {
+    while let Some((&[a, b, c, d, len @ ..], rest)) = bytes.split_first_chunk::<8>() {
+        let len = u32::from_le_bytes(len) as usize;
+        let is_name = [a, b, c, d].iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b' ');
+        if !is_name || len > rest.len() {
+            return false;
+        }
+        bytes = rest.get(len.next_multiple_of(2)..).unwrap_or_default();
+    }
+    bytes.is_empty()
 }
 
 /// Recognises other audio formats that are often saved with the extension `.wav`.

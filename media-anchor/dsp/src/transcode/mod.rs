@@ -1,68 +1,27 @@
 //! Transcodes one direction of a stream from one codec to another.
 
 mod numbering;
+mod plan;
 #[cfg(test)]
 mod tests;
 mod timestamp;
 
 use std::fmt;
 
-use media_types::{AudioCodec, Transcoding};
-use smallvec::SmallVec;
+use media_types::Transcoding;
 
 use self::numbering::{Numbering, Order};
+pub use self::plan::{Tones, TranscodingPlan};
 pub use self::timestamp::TimestampScale;
-use crate::codec::{Decoder, Encoder, Law, SENT_MS_MAX, best_rate, change_law, packet_ticks};
+use crate::codec::{
+    CONCEALED_MS_MAX, Decoder, Encoder, best_rate, change_law, ends_talkspurt, packet_ticks,
+};
 use crate::dtmf::{DtmfEvent, ToneFilter};
 use crate::packet::{Header, PayloadError, ticks_after};
 use crate::signal::{Noise, Rate};
 
 /// A timestamp further than this from the expected one is a jump of the sender's clock.
 const CLOCK_JUMP_S: i64 = 10;
-
-/// The transcoding of one direction of a stream.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TranscodingPlan {
-    /// One for each payload type of audio. With `tones`, both formats may be the same.
-    pub formats: SmallVec<[Transcoding; 1]>,
-    /// The payload type of comfort noise (RFC 3389) of the sender, if it has one.
-    pub comfort_noise_from: Option<u8>,
-    /// The payload type of comfort noise of the receiver, if it has one.
-    pub comfort_noise_to: Option<u8>,
-    /// The longest packet that the receiver accepts.
-    pub max_packet_ms: Option<u16>,
-    pub tones: Tones,
-}
-
-impl TranscodingPlan {
-    /// Whether all codecs are G.711, so that a packet costs less than handing it to another thread.
-    pub fn is_light(&self) -> bool {
-        self.formats.iter().all(is_g711)
-    }
-
-    /// The longest packet to send: a multiple of 10 ms.
-    fn packet_ms_max(&self) -> usize {
-        let accepted = self.max_packet_ms.map_or(SENT_MS_MAX, usize::from);
-        accepted.clamp(10, SENT_MS_MAX) / 10 * 10
-    }
-}
-
-fn is_g711(transcoding: &Transcoding) -> bool {
-    Law::of(transcoding.from.codec).is_some() && Law::of(transcoding.to.codec).is_some()
-}
-
-/// The handling of in-band DTMF from the sender.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Tones {
-    /// They are audio like any other.
-    #[default]
-    Pass,
-    /// They are reported and stay in the audio.
-    Detect,
-    /// They are reported and become silence. The audio is delayed by 40 ms, so that the beginning
-    /// of a tone is removed too.
-    Remove,
-}
 
 /// One result of a received packet.
 #[derive(Debug, PartialEq, Eq)]
@@ -71,13 +30,13 @@ pub enum Transcoded<'a> {
     Key(DtmfEvent),
 }
 
-/// Transcodes the packets that one endpoint sends. Give it each of them in the order of arrival:
-/// audio and comfort noise to [`Transcoder::convert`], all others to [`Transcoder::pass`].
+/// Transcodes the packets that one endpoint sends. Give it each of them, sorted by a
+/// [`Sorter`](crate::Sorter) if [`TranscodingPlan::needs_order`] says so: audio and comfort noise to
+/// [`Transcoder::convert`], all others to [`Transcoder::pass`].
 ///
 /// One received packet becomes one sent packet, with the same SSRC, sequence number and marker, and
-/// a scaled timestamp. A gap stays a gap, because the receiver conceals it best. Packets are
-/// divided if the receiver accepts only shorter ones, and joined if they are not whole frames of
-/// its codec; the stream then gets an SSRC and sequence numbers of its own.
+/// a scaled timestamp. A lost packet is concealed and sent too. Packets are divided and joined for
+/// the receiver's packet time; the stream then gets an SSRC and sequence numbers of its own.
 pub struct Transcoder {
     transcodings: TranscodingPlan,
     source: Option<Source>,
@@ -91,6 +50,8 @@ pub struct Transcoder {
 /// The state for one SSRC.
 struct Source {
     numbering: Numbering,
+    /// The highest received sequence number.
+    sequence: u16,
     scale: TimestampScale,
     codecs: Option<Codecs>,
 }
@@ -103,14 +64,17 @@ struct Codecs {
     encoder: Encoder,
     /// The received timestamp that continues the audio so far.
     expected: u32,
-    /// The samples before `expected` that are not sent yet.
+    /// The duration of the last packet.
+    packet_ticks: u32,
+    /// The audio before `expected` that is not sent yet: samples, or frames that need no encoder.
     waiting: Vec<i16>,
-    /// Whether the waiting samples begin a talkspurt.
+    waiting_frames: Vec<u8>,
+    /// Whether the waiting audio begins a talkspurt.
     marker: bool,
 }
 
 impl Codecs {
-    fn new(transcoding: Transcoding, timestamp: u32) -> Codecs {
+    fn new(plan: &TranscodingPlan, transcoding: Transcoding, timestamp: u32) -> Codecs {
         let Transcoding { from, to } = transcoding;
         let rate = match best_rate(from.codec) {
             Rate::Narrow => Rate::Narrow,
@@ -120,9 +84,11 @@ impl Codecs {
             transcoding,
             rate,
             decoder: Decoder::new(from.codec, rate),
-            encoder: Encoder::new(to.codec, rate),
+            encoder: Encoder::for_speech(to.codec, rate, plan.opus),
             expected: timestamp,
+            packet_ticks: 0,
             waiting: Vec::new(),
+            waiting_frames: Vec::new(),
             marker: false,
         }
     }
@@ -141,6 +107,17 @@ impl Codecs {
     fn missing_before(&self, header: Header) -> u32 {
         u32::try_from(ticks_after(header.timestamp, self.expected)).unwrap_or(0)
     }
+
+    /// Notes a packet of `ticks`. The waiting audio is dropped unless the packet continues it.
+    fn advance(&mut self, header: Header, ticks: u32) {
+        if header.timestamp != self.expected {
+            self.waiting.clear();
+            self.waiting_frames.clear();
+            self.marker = false;
+        }
+        self.expected = header.timestamp.wrapping_add(ticks);
+        self.packet_ticks = ticks;
+    }
 }
 
 impl Source {
@@ -148,7 +125,43 @@ impl Source {
         let (from_hz, to_hz) =
             transcoding.map_or((1, 1), |c| (c.from.codec.clock_hz(), c.to.codec.clock_hz()));
         let scale = TimestampScale::new(from_hz, to_hz);
-        Source { numbering: Numbering::new(ssrc), scale, codecs: None }
+        Source { numbering: Numbering::new(ssrc), sequence: 0, scale, codecs: None }
+    }
+
+    fn receive(&mut self, header: Header) -> Order {
+        let order = self.numbering.receive(header.sequence);
+        if order != Order::Late {
+            self.sequence = header.sequence;
+        }
+        order
+    }
+
+    /// The headers of the `count` packets of `ticks` each that a received one completes. The first
+    /// begins `waited` ticks before it.
+    fn headers(
+        &mut self,
+        codecs: &mut Codecs,
+        header: Header,
+        waited: u32,
+        count: usize,
+        ticks: u32,
+    ) -> impl Iterator<Item = Header> + use<> {
+        if count != 1 {
+            self.numbering.depart(header);
+        }
+        codecs.marker |= header.marker;
+        let first = Header {
+            marker: count > 0 && std::mem::take(&mut codecs.marker),
+            payload_type: codecs.transcoding.to.payload_type,
+            timestamp: self.scale.scale(header.timestamp.wrapping_sub(waited)),
+            ..self.numbering.number(header, u16::try_from(count).unwrap_or(u16::MAX))
+        };
+        let next = move |last: &Header| {
+            let sequence = last.sequence.wrapping_add(1);
+            let timestamp = last.timestamp.wrapping_add(ticks);
+            Some(Header { marker: false, sequence, timestamp, ..*last })
+        };
+        std::iter::successors(Some(first), next).take(count)
     }
 
     /// The header of the one packet that a received one becomes.
@@ -158,13 +171,19 @@ impl Source {
     }
 
     /// Takes the codecs for a packet: fresh ones, unless it continues the audio so far.
-    fn take_codecs(&mut self, transcoding: Transcoding, header: Header, order: Order) -> Codecs {
+    fn take_codecs(
+        &mut self,
+        plan: &TranscodingPlan,
+        transcoding: Transcoding,
+        header: Header,
+        order: Order,
+    ) -> Codecs {
         self.scale.set_rates(transcoding.from.codec.clock_hz(), transcoding.to.codec.clock_hz());
         match self.codecs.take() {
             Some(codecs) if order != Order::First && codecs.continues(transcoding, header) => {
                 codecs
             }
-            Some(_) | None => Codecs::new(transcoding, header.timestamp),
+            Some(_) | None => Codecs::new(plan, transcoding, header.timestamp),
         }
     }
 }
@@ -193,17 +212,15 @@ impl Transcoder {
 
     /// Transcodes a packet of audio or comfort noise, and calls `out` for each result.
     ///
-    /// A late packet gives no result if a codec has already processed later audio. After a loss, an
-    /// Opus packet with in-band FEC also gives the lost packet.
+    /// A late packet gives no result if a codec has already processed later audio. A packet after a
+    /// loss also gives the lost ones.
     pub fn convert(
         &mut self,
         header: Header,
         payload: &[u8],
         mut out: impl FnMut(Transcoded<'_>),
     ) -> Result<(), PayloadError> {
-        let formats = &self.transcodings.formats;
-        let transcoding = formats.iter().find(|c| c.from.payload_type == header.payload_type);
-        let transcoding = transcoding.copied();
+        let transcoding = self.transcodings.transcoding(header.payload_type);
         // A bad packet is refused before it changes any state.
         match transcoding {
             Some(transcoding) => drop(packet_ticks(transcoding.from.codec, payload)?),
@@ -223,7 +240,7 @@ impl Transcoder {
     /// payload type stays.
     pub fn pass(&mut self, header: Header) -> Header {
         let mut source = self.take_source(header);
-        if source.numbering.receive(header.sequence) == Order::First {
+        if source.receive(header) == Order::First {
             source.codecs = None;
         }
         let sent = source.header(header, header.payload_type);
@@ -246,41 +263,48 @@ impl Transcoder {
         payload: &[u8],
         out: &mut dyn FnMut(Transcoded<'_>),
     ) -> Result<(), PayloadError> {
-        let order = source.numbering.receive(header.sequence);
+        let ticks = packet_ticks(transcoding.from.codec, payload)?;
+        let lost = header.sequence.wrapping_sub(source.sequence).wrapping_sub(1);
+        let order = source.receive(header);
+        let copies =
+            source.numbering.is_unchanged() && self.transcodings.can_copy(transcoding, payload);
         if order == Order::Late {
-            if self.needs_no_encoder(source, transcoding, payload) {
+            if copies {
                 self.copy(source, transcoding, header, payload, out);
             }
             return Ok(());
         }
-        let mut codecs = source.take_codecs(transcoding, header, order);
-        if order == Order::AfterLoss {
-            self.after_loss(source, &mut codecs, header, payload, out);
-        } else if let Some(tones) = &mut self.tones {
+        let frame_bytes = self.transcodings.frame_bytes(transcoding);
+        let encodes = !copies && frame_bytes.is_none();
+        let mut codecs = source.take_codecs(&self.transcodings, transcoding, header, order);
+        match (order, &mut self.tones) {
+            (Order::AfterLoss, _) if encodes => {
+                self.conceal(source, &mut codecs, lost, header, payload, out);
+            }
             // The sender has left out silence, which may be the pause between two DTMF digits.
-            let silence_ms = codecs.missing_before(header) / (codecs.clock_hz() / 1_000);
-            tones.silence(silence_ms, |key| out(Transcoded::Key(key)));
+            (Order::First | Order::Next, Some(tones)) => {
+                let silence_ms = codecs.missing_before(header) / (codecs.clock_hz() / 1_000);
+                tones.silence(silence_ms, |key| out(Transcoded::Key(key)));
+            }
+            (_, _) => {}
         }
         self.samples.clear();
-        let decoded = codecs.decoder.decode(payload, &mut self.samples);
-        if decoded.is_ok() && self.needs_no_encoder(source, transcoding, payload) {
-            self.listen(&mut codecs, header, out);
-            self.copy(source, transcoding, header, payload, out);
-        } else if decoded.is_ok() {
-            self.encode(source, &mut codecs, header, out);
+        if encodes || self.tones.is_some() {
+            if let Err(error) = codecs.decoder.decode(payload, &mut self.samples) {
+                source.codecs = Some(codecs);
+                return Err(error);
+            }
+            self.listen(codecs.rate, out);
+        }
+        codecs.advance(header, ticks);
+        let is_last = ends_talkspurt(transcoding.from.codec, payload);
+        match frame_bytes {
+            _ if copies => self.copy(source, transcoding, header, payload, out),
+            Some(bytes) => self.cut(source, &mut codecs, header, payload, bytes, out),
+            None => self.encode(source, &mut codecs, header, is_last, out),
         }
         source.codecs = Some(codecs);
-        decoded
-    }
-
-    /// Whether the receiver can have a payload as it is, or with only its law changed.
-    fn needs_no_encoder(&self, source: &Source, transcoding: Transcoding, payload: &[u8]) -> bool {
-        let from = transcoding.from.codec;
-        let ticks_max = self.transcodings.packet_ms_max() * from.clock_hz() as usize / 1_000;
-        (from == transcoding.to.codec || is_g711(&transcoding))
-            && self.transcodings.tones != Tones::Remove
-            && source.numbering.is_unchanged()
-            && packet_ticks(from, payload).is_ok_and(|ticks| ticks as usize <= ticks_max)
+        Ok(())
     }
 
     /// Sends a payload that needs no encoder.
@@ -298,34 +322,40 @@ impl Transcoder {
         out(Transcoded::Packet(source.header(header, to.payload_type), &self.payload));
     }
 
-    /// Advances the decoder over the gap before a packet, and sends the lost audio that the packet
-    /// carries as FEC.
-    fn after_loss(
+    /// Sends substitutes for the `lost` packets before a packet, under their sequence numbers. The
+    /// receiver could conceal a gap too, but its decoder would lose step with our encoder.
+    fn conceal(
         &mut self,
         source: &mut Source,
         codecs: &mut Codecs,
+        lost: u16,
         header: Header,
         payload: &[u8],
         out: &mut dyn FnMut(Transcoded<'_>),
     ) {
         let missing = codecs.missing_before(header);
-        let repeated = match codecs.decoder.repeated_ticks(payload) {
-            // A receiver of Opus decodes the FEC itself.
-            Some(ticks) if ticks <= missing && codecs.transcoding.to.codec != AudioCodec::Opus => {
-                ticks
-            }
-            Some(_) | None => return codecs.decoder.skip(missing),
-        };
-        codecs.decoder.skip(missing - repeated);
-        self.samples.clear();
-        if codecs.decoder.restore(payload, &mut self.samples).is_ok() {
-            let lost = Header {
-                marker: false,
-                sequence: header.sequence.wrapping_sub(1),
-                timestamp: header.timestamp.wrapping_sub(repeated),
-                ..header
-            };
-            self.encode(source, codecs, lost, out);
+        let ticks = codecs.packet_ticks;
+        let count = missing.checked_div(ticks).and_then(|count| u16::try_from(count).ok());
+        let count = count.unwrap_or(0);
+        // A gap that the lost packets do not fill includes a pause of the sender, or DTMF.
+        let is_loss = (1..=lost).contains(&count) && missing.is_multiple_of(ticks);
+        if !is_loss || missing > CONCEALED_MS_MAX * (codecs.clock_hz() / 1_000) {
+            return codecs.decoder.skip(missing);
+        }
+        let mut concealed = Vec::new();
+        if codecs.decoder.conceal(missing, payload, &mut concealed).is_err() {
+            return;
+        }
+        let packets = concealed.chunks((concealed.len() / usize::from(count)).max(1));
+        for (before, samples) in (1..=count).rev().zip(packets) {
+            let sequence = header.sequence.wrapping_sub(before);
+            let substitute =
+                Header { marker: false, sequence, timestamp: codecs.expected, ..header };
+            self.samples.clear();
+            self.samples.extend_from_slice(samples);
+            self.listen(codecs.rate, out);
+            codecs.advance(substitute, ticks);
+            self.encode(source, codecs, substitute, false, out);
         }
     }
 
@@ -341,7 +371,7 @@ impl Transcoder {
         let current = source.codecs.as_ref().map(|codecs| &codecs.transcoding);
         let transcoding = current.or(self.transcodings.formats.first());
         let transcoding = *transcoding.ok_or(PayloadError::UnknownType)?;
-        let order = source.numbering.receive(header.sequence);
+        let order = source.receive(header);
         if order == Order::Late {
             return Ok(());
         }
@@ -352,64 +382,81 @@ impl Transcoder {
             out(Transcoded::Packet(source.header(header, payload_type), payload));
             return Ok(());
         }
-        let mut codecs = source.take_codecs(transcoding, header, order);
-        let count = codecs.rate.samples(self.transcodings.packet_ms_max().min(20));
+        let mut codecs = source.take_codecs(&self.transcodings, transcoding, header, order);
+        let count = codecs.rate.samples(self.transcodings.packet_time.own_ms().into());
         self.samples.clear();
         // Some senders write 0, the loudest level, when they mean none.
         self.noise.fill(-f64::from(level.max(30)), count, &mut self.samples);
-        self.encode(source, &mut codecs, header, out);
+        self.listen(codecs.rate, out);
+        codecs.advance(header, codecs.rate.ticks_in(count, codecs.clock_hz()));
+        self.encode(source, &mut codecs, header, false, out);
         source.codecs = Some(codecs);
         Ok(())
     }
 
-    /// Notes the end of the samples of a packet, and looks for DTMF digits in them.
-    fn listen(&mut self, codecs: &mut Codecs, header: Header, out: &mut dyn FnMut(Transcoded<'_>)) {
-        let ticks = codecs.rate.ticks_in(self.samples.len(), codecs.clock_hz());
-        codecs.expected = header.timestamp.wrapping_add(ticks);
+    /// Looks for DTMF digits in the samples of a packet.
+    fn listen(&mut self, rate: Rate, out: &mut dyn FnMut(Transcoded<'_>)) {
         if let Some(tones) = &mut self.tones {
-            tones.filter(codecs.rate, &mut self.samples, |key| out(Transcoded::Key(key)));
+            tones.filter(rate, &mut self.samples, |key| out(Transcoded::Key(key)));
         }
     }
 
-    /// Sends the samples of a packet, behind those that were waiting.
+    /// Sends the samples of a packet, behind those that were waiting. After the last packet of a
+    /// talkspurt, no frame waits.
     fn encode(
         &mut self,
         source: &mut Source,
         codecs: &mut Codecs,
         header: Header,
+        is_last: bool,
         out: &mut dyn FnMut(Transcoded<'_>),
     ) {
-        if header.timestamp != codecs.expected {
-            codecs.waiting.clear();
-        }
-        let waited = codecs.rate.ticks_in(codecs.waiting.len(), codecs.clock_hz());
-        self.listen(codecs, header, out);
+        let rate = codecs.rate;
+        let waited = rate.ticks_in(codecs.waiting.len(), codecs.clock_hz());
         codecs.waiting.extend_from_slice(&self.samples);
-        codecs.marker |= header.marker;
-
         let step = codecs.encoder.step();
-        let longest = codecs.rate.samples(self.transcodings.packet_ms_max());
-        let size = (codecs.waiting.len() / step * step).clamp(step, longest);
-        let count = codecs.waiting.len() / size;
-        if size != codecs.waiting.len() {
+        let size = self.transcodings.packet_len(codecs.waiting.len(), rate.samples(10), step);
+        let unit = if is_last { step } else { size };
+        let sent = codecs.waiting.len() / unit * unit;
+        let ticks = rate.ticks_in(size, codecs.transcoding.to.codec.clock_hz());
+        if sent < codecs.waiting.len() {
             source.numbering.depart(header);
         }
-        let to = codecs.transcoding.to;
-        let mut sent = Header {
-            payload_type: to.payload_type,
-            timestamp: source.scale.scale(header.timestamp.wrapping_sub(waited)),
-            ..source.numbering.number(header, u16::try_from(count).unwrap_or(u16::MAX))
-        };
-        for samples in codecs.waiting.chunks_exact(size) {
+        let headers = source.headers(codecs, header, waited, sent.div_ceil(size), ticks);
+        for (header, samples) in headers.zip(codecs.waiting[..sent].chunks(size)) {
             self.payload.clear();
             codecs.encoder.encode(samples, &mut self.payload);
-            sent.marker = std::mem::take(&mut codecs.marker);
-            out(Transcoded::Packet(sent, &self.payload));
-            sent.sequence = sent.sequence.wrapping_add(1);
-            sent.timestamp =
-                sent.timestamp.wrapping_add(codecs.rate.ticks_in(size, to.codec.clock_hz()));
+            out(Transcoded::Packet(header, &self.payload));
         }
-        codecs.waiting.drain(..count * size);
+        codecs.waiting.drain(..sent);
+    }
+
+    /// Sends the frames of a payload in packets of another length. `frame_bytes` last 10 ms.
+    fn cut(
+        &self,
+        source: &mut Source,
+        codecs: &mut Codecs,
+        header: Header,
+        payload: &[u8],
+        frame_bytes: usize,
+        out: &mut dyn FnMut(Transcoded<'_>),
+    ) {
+        let frame_ticks = codecs.clock_hz() as usize / 100;
+        let ticks = |bytes: usize| u32::try_from(bytes * frame_ticks / frame_bytes).unwrap_or(0);
+        let waited = ticks(codecs.waiting_frames.len());
+        codecs.waiting_frames.extend_from_slice(payload);
+        let len = codecs.waiting_frames.len();
+        let size = self.transcodings.packet_len(len, frame_bytes, frame_bytes);
+        let is_last = ends_talkspurt(codecs.transcoding.from.codec, payload);
+        let sent = if is_last { len } else { len / size * size };
+        if sent < len {
+            source.numbering.depart(header);
+        }
+        let headers = source.headers(codecs, header, waited, sent.div_ceil(size), ticks(size));
+        for (header, frames) in headers.zip(codecs.waiting_frames[..sent].chunks(size)) {
+            out(Transcoded::Packet(header, frames));
+        }
+        codecs.waiting_frames.drain(..sent);
     }
 }
 

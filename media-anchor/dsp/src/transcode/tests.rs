@@ -1,12 +1,13 @@
 //! Streams through a transcoder: their audio, their headers, and faults.
 
 use media_types::AudioCodec::{G722, G729, Opus, Pcma, Pcmu};
-use media_types::AudioFormat;
+use media_types::{AudioCodec, AudioFormat, PacketTime};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
+use crate::codec::OpusSettings;
 use crate::signal::testing::{assert_tone, level_at, tone};
 use crate::signal::{FULL_SCALE, Sine, mix, power};
 
@@ -146,7 +147,10 @@ fn timestamps_go_on_evenly_across_a_wrap_around() {
 #[test]
 fn packets_longer_than_the_receiver_accepts_are_divided() {
     for (from, to, ms) in [(Opus, Pcmu, 60), (Pcma, Pcmu, 30), (Pcma, Opus, 40), (G729, G729, 30)] {
-        let limited = TranscodingPlan { max_packet_ms: Some(25), ..transcodings(from, to) };
+        let limited = TranscodingPlan {
+            packet_time: PacketTime::new(None, Some(25)),
+            ..transcodings(from, to)
+        };
         let received = stream(from, ms);
         let sent = converted(limited.clone(), &received);
         assert_eq!(sent.len(), 30);
@@ -156,6 +160,52 @@ fn packets_longer_than_the_receiver_accepts_are_divided() {
         // The next node cannot continue these sequence numbers, so it is another source.
         let next_node = converted(limited, &received[5..]);
         assert_ne!(next_node[0].0.ssrc, sent[0].0.ssrc);
+    }
+}
+
+#[test]
+fn rfc3264_6_1_the_receiver_gets_its_ptime() {
+    let pairs =
+        [(Pcmu, Pcma), (Opus, G729), (Pcma, Opus), (Opus, Opus), (G722, G722), (G729, G729)];
+    for (from, to) in pairs {
+        for (received_ms, ms) in [(30, 20), (20, 30), (10, 60), (60, 10), (20, 20)] {
+            let packet_time = PacketTime::new(Some(ms), None);
+            let received = stream(from, received_ms);
+            let sent =
+                converted(TranscodingPlan { packet_time, ..transcodings(from, to) }, &received);
+            assert_eq!(sent.len(), usize::from(600 / ms), "{from:?} {to:?} {ms}");
+            assert!(sent[0].0.marker);
+            assert_even(to, &sent, ms.into());
+            assert_tone(440.0, Rate::Wide, &heard(to, &sent)[3_200..], (from, to, ms));
+            if from == to && from != Opus {
+                let bytes = |all: &[Packet]| Vec::from_iter(all.iter().flat_map(|p| p.1.clone()));
+                assert_eq!(bytes(&sent), bytes(&received), "no second encoding");
+            }
+        }
+    }
+}
+
+#[test]
+fn rfc3551_4_5_6_a_talkspurt_of_g729_ends_with_a_short_packet() {
+    for (to, last_len) in [(G729, 12), (Pcma, 160)] {
+        let mut received = stream(G729, 20)[..3].to_vec();
+        received[2].1.truncate(12);
+        let packet_time = PacketTime::new(Some(40), None);
+        let sent = converted(TranscodingPlan { packet_time, ..transcodings(G729, to) }, &received);
+        assert_eq!((sent.len(), sent[1].1.len()), (2, last_len));
+    }
+}
+
+#[test]
+fn opus_has_the_bit_rate_of_its_settings() {
+    let mut samples = Vec::new();
+    Noise::default().fill(-20.0, Rate::Wide.samples(1_000), &mut samples);
+    let received = packets(G722, &samples, 20);
+    for (bit_rate, expected) in [(None, 24_000), (Some(12_000), 12_000), (Some(40_000), 40_000)] {
+        let opus = OpusSettings { bit_rate, fec: false };
+        let sent = converted(TranscodingPlan { opus, ..transcodings(G722, Opus) }, &received);
+        let bits: usize = sent.iter().map(|(_, payload)| payload.len() * 8).sum();
+        assert!(bits.abs_diff(expected) < expected / 4, "{bits} for {expected}");
     }
 }
 
@@ -170,8 +220,10 @@ fn parts_of_a_frame_are_joined() {
 
 #[test]
 fn events_get_their_place_among_divided_packets() {
-    let mut transcoder =
-        Transcoder::new(TranscodingPlan { max_packet_ms: Some(20), ..transcodings(Opus, Pcma) });
+    let mut transcoder = Transcoder::new(TranscodingPlan {
+        packet_time: PacketTime::new(None, Some(20)),
+        ..transcodings(Opus, Pcma)
+    });
     let received = stream(Opus, 40);
     let (before, _) = run(&mut transcoder, &received[..1]);
     let event = transcoder.pass(Header { payload_type: 110, ..received[1].0 });
@@ -185,21 +237,59 @@ fn events_get_their_place_among_divided_packets() {
 }
 
 #[test]
-fn a_gap_stays_a_gap_and_a_late_packet_passes_only_without_an_encoder() {
-    for (from, to, late_passes) in [(G729, Opus, false), (Opus, G722, false), (Pcma, Pcmu, true)] {
-        let received = stream(from, 20);
-        let complete = headers(&converted(transcodings(from, to), &received));
-        let order = [0, 1, 4, 6, 5, 7];
-        let sent = converted(transcodings(from, to), &order.map(|index| received[index].clone()));
-        let expected = order.into_iter().filter(|index| late_passes || *index != 5);
-        assert_eq!(headers(&sent), Vec::from_iter(expected.map(|index| complete[index])));
+fn lost_packets_are_concealed_under_their_numbers() {
+    for (from, to) in [(Pcma, Opus), (Pcmu, G722), (G722, Pcma), (G729, Pcma), (Opus, G722)] {
+        let mut received = stream(from, 20);
+        let complete = converted(transcodings(from, to), &received);
+        received.drain(24..27);
+        received.remove(15);
+        let sent = converted(transcodings(from, to), &received);
+        assert_eq!(headers(&sent), headers(&complete));
+        let around_loss = &heard(to, &sent)[Rate::Wide.samples(290)..][..Rate::Wide.samples(50)];
+        let level = level_at(440.0, Rate::Wide, around_loss);
+        assert!((-16.0..-7.0).contains(&level), "{from:?} {to:?}: {level}");
     }
 }
 
 #[test]
+fn a_loss_does_not_disturb_the_packet_time() {
+    let packet_time = PacketTime::new(Some(20), None);
+    let mut received = stream(Pcmu, 30);
+    received.remove(9);
+    let sent = converted(TranscodingPlan { packet_time, ..transcodings(Pcmu, Pcma) }, &received);
+    assert_eq!(sent.len(), 30);
+    assert_even(Pcma, &sent, 20);
+    assert_tone(440.0, Rate::Wide, &heard(Pcma, &sent)[4_000..4_800], "around the loss");
+}
+
+#[test]
+fn a_long_loss_and_a_pause_of_the_sender_are_not_concealed() {
+    let mut received = stream(G729, 20);
+    received.drain(5..12);
+    assert_eq!(converted(transcodings(G729, Pcma), &received).len(), received.len());
+    // One packet is lost at the beginning of a pause of 80 ms.
+    let mut received = stream(G729, 20);
+    received.drain(5..9);
+    received[5..]
+        .iter_mut()
+        .for_each(|(header, _)| header.sequence = header.sequence.wrapping_sub(3));
+    assert_eq!(converted(transcodings(G729, Pcma), &received).len(), received.len());
+}
+
+#[test]
+fn packets_that_need_no_encoder_pass_in_any_order_and_with_their_gaps() {
+    let plan = transcodings(Pcma, Pcmu);
+    let received = stream(Pcma, 20);
+    assert!(!plan.needs_order(8, &received[0].1));
+    let complete = converted(plan.clone(), &received);
+    let order = [0, 1, 4, 6, 5, 7];
+    let sent = converted(plan, &order.map(|index| received[index].clone()));
+    assert_eq!(sent, order.map(|index| complete[index].clone()));
+}
+
+#[test]
 fn rfc7587_3_3_a_lost_packet_that_opus_repeats_is_sent() {
-    let mut encoder = Encoder::new(Opus, Rate::Wide);
-    encoder.expect_loss();
+    let encoder = Encoder::for_speech(Opus, Rate::Wide, OpusSettings { bit_rate: None, fec: true });
     let samples = [vec![0; 3_200], tone(440.0, Rate::Wide, 200)].concat();
     let mut received = packets_from(encoder, Opus, &samples, 20);
     received.remove(13);
@@ -245,7 +335,7 @@ fn rfc3389_comfort_noise_passes_or_becomes_noise_of_its_level() {
 }
 
 #[test]
-fn a_bad_packet_is_an_error_and_counts_as_lost() {
+fn a_bad_packet_is_an_error_and_is_concealed() {
     let received = stream(G729, 20);
     let mut transcoder = Transcoder::new(transcodings(G729, Pcma));
     run(&mut transcoder, &received[..2]);
@@ -256,7 +346,7 @@ fn a_bad_packet_is_an_error_and_counts_as_lost() {
     let unknown = Header { payload_type: 3, ..*header };
     assert_eq!(convert(unknown, payload), Err(PayloadError::UnknownType));
     let (sent, _) = run(&mut transcoder, &received[3..4]);
-    assert_eq!(sent[0].0.sequence, received[3].0.sequence);
+    assert_eq!([sent[0].0.sequence, sent[1].0.sequence], [2, 3].map(|n| received[n].0.sequence));
 }
 
 /// The DTMF digit 5 for 100 ms, between two tones of 200 ms.
@@ -315,6 +405,7 @@ proptest! {
         from in select(&AudioCodec::ALL[..]),
         to in select(&AudioCodec::ALL[..]),
         tones in select(&[Tones::Pass, Tones::Detect, Tones::Remove][..]),
+        packet_ms in proptest::option::of(0..200_u16),
         max_packet_ms in proptest::option::of(0..200_u16),
         steps in vec((
             prop_oneof![8 => Just(1), 2 => -3..4_i16, 1 => any::<i16>()],
@@ -324,8 +415,9 @@ proptest! {
         ), 1..25),
     ) {
         let comfort_noise_from = Some(COMFORT_NOISE);
-        let settings = TranscodingPlan { tones, max_packet_ms, comfort_noise_from, ..transcodings(from, to) };
-        let ticks_max = settings.packet_ms_max() * to.clock_hz() as usize / 1_000;
+        let packet_time = PacketTime::new(packet_ms, max_packet_ms);
+        let settings = TranscodingPlan { tones, packet_time, comfort_noise_from, ..transcodings(from, to) };
+        let ticks_max = usize::from(packet_time.max_ms()) * to.clock_hz() as usize / 1_000;
         let mut transcoder = Transcoder::new(settings);
         let mut header = Header::default();
         for (ahead, jump, kind, payload) in steps {

@@ -3,16 +3,18 @@
 
 use std::time::{Duration, Instant};
 
-use media_dsp::{DtmfEvent, EventReader, TimestampScale, Tones, TranscodingPlan};
+use media_dsp::{
+    DtmfEvent, EventReader, OpusSettings, Sorted, TimestampScale, Tones, TranscodingPlan,
+};
 use media_types::{
-    AudioCodec, AudioFormat, Digit, Dtmf, DtmfForm, DtmfUse, EventFormat, Processing, Side,
-    Transcoding,
+    AudioCodec, AudioFormat, Digit, Dtmf, DtmfForm, DtmfUse, EventFormat, PacketTime, Processing,
+    Side, Transcoding,
 };
 use smallvec::{SmallVec, smallvec};
 
 use super::super::{Output, dtmf};
 use super::context::StreamContext;
-use super::lane::{Input, Lane, Piece, Pieces};
+use super::lane::{Input, Lane, Piece, Pieces, SortedInputs};
 use crate::events::Event;
 use crate::links::SideId;
 use crate::rtp::{self, Packet};
@@ -89,6 +91,8 @@ pub(super) struct Inlet {
     passage: Passage,
     lane: Option<Box<Lane>>,
     lanes: u32,
+    /// The audio is transcoded or repacketized.
+    transcodes: bool,
     /// The reader with the clock rate of its events.
     reader: Option<Box<(u32, EventReader)>>,
     rewriter: Option<Box<dtmf::EventTranslator>>,
@@ -125,6 +129,7 @@ impl Inlet {
         if self.rule.reads != Some(DtmfForm::Events) {
             self.reader = None;
         }
+        self.transcodes = !from.convert.is_empty() || repacketizes(to);
         let converts = !from.convert.is_empty() || !to.convert.is_empty();
         self.passage = if converts { Passage::Converted(to.events) } else { Passage::Protected };
         let transcodings = transcodings(from, to, self.rule);
@@ -142,6 +147,11 @@ impl Inlet {
 
     pub(super) fn has_lane(&self, number: u32) -> bool {
         self.lane.as_ref().is_some_and(|lane| lane.number == number)
+    }
+
+    /// Whether the audio is transcoded or repacketized.
+    pub(super) fn transcodes(&self) -> bool {
+        self.transcodes
     }
 
     /// Whether DTMF digits must be found in the media.
@@ -162,9 +172,8 @@ impl Inlet {
         processing: &Processing,
         packet: &[u8],
     ) -> Pieces {
-        let unchanged = || smallvec![Piece::Audio(rtp::copy(packet))];
         let (Some(lane), Some((header, payload))) = (&self.lane, rtp::split(packet)) else {
-            return unchanged();
+            return smallvec![Piece::Audio(rtp::copy(packet))];
         };
         // A packet without a payload only keeps a NAT open (RFC 6263).
         if payload.is_empty() {
@@ -175,7 +184,10 @@ impl Inlet {
         let is_noise = processing.comfort_noise == Some(header.payload_type);
         if transcoding.is_none() && !is_noise {
             let is_shared = processing.convert.is_empty() || processing.formats.iter().any(is_its);
-            return if is_shared { unchanged() } else { smallvec![Piece::Bad(None)] };
+            if !is_shared {
+                return smallvec![Piece::Bad(None)];
+            }
+            return self.enter(context, side, Input::Shared(rtp::copy(packet)));
         }
         if let (Some(transcoding), Some(known)) = (transcoding, &mut self.scale) {
             if known.0 != transcoding {
@@ -248,16 +260,18 @@ impl Inlet {
         Some(Input::Event { packet, later: later.unwrap_or(0) })
     }
 
-    /// Passes a packet through the lane. The pieces of a worker's job come back later.
+    /// Passes a packet through the lane. It may wait there for an earlier one.
     fn enter(&mut self, context: &mut StreamContext, side: Side, input: Input) -> Pieces {
-        let Some(lane) = &self.lane else { return smallvec![input.unchanged()] };
-        let place = SideId { session: context.session.id, stream: context.index, side };
-        let job = lane.job(context.now, place, input);
-        if lane.transcodings.is_light() {
-            return job.run().pieces;
-        }
-        context.outputs.push_back(Output::Job(job));
-        Pieces::new()
+        let Some(lane) = &mut self.lane else { return smallvec![input.unchanged()] };
+        let ready = lane.sort(context.now, input);
+        run(lane, context, side, ready)
+    }
+
+    /// Passes on the packets that have waited long enough for an earlier one.
+    pub(super) fn release(&mut self, context: &mut StreamContext, side: Side) -> Pieces {
+        let Some(lane) = &mut self.lane else { return Pieces::new() };
+        let ready = lane.release(context.now);
+        run(lane, context, side, ready)
     }
 
     /// Notes which DTMF digit is down. Returns the rule to apply to the event; `None` for the end
@@ -273,7 +287,8 @@ impl Inlet {
 
     pub(super) fn deadline(&self) -> Option<Instant> {
         let reader = self.reader.as_ref().and_then(|reader| reader.1.deadline());
-        reader.into_iter().chain(self.removed.map(|(_, until)| until)).min()
+        let lane = self.lane.as_ref().and_then(|lane| lane.deadline());
+        reader.into_iter().chain(lane).chain(self.removed.map(|(_, until)| until)).min()
     }
 
     /// Ends a DTMF digit whose last packets were lost.
@@ -314,6 +329,27 @@ impl Inlet {
     }
 }
 
+/// Runs the jobs of a lane. The pieces of a worker's job come back later.
+fn run(lane: &Lane, context: &mut StreamContext, side: Side, ready: SortedInputs) -> Pieces {
+    let place = SideId { session: context.session.id, stream: context.index, side };
+    let mut pieces = Pieces::new();
+    for sorted in ready {
+        match sorted {
+            Sorted::Next(input) | Sorted::AfterLoss(input) => {
+                let job = lane.job(context.now, place, input);
+                if lane.transcodings.is_light() {
+                    pieces.append(&mut job.run().pieces);
+                } else {
+                    context.outputs.push_back(Output::Job(job));
+                }
+            }
+            Sorted::Late(Input::Removed(_)) => {}
+            Sorted::Late(_) => pieces.push(Piece::Overtaken),
+        }
+    }
+    pieces
+}
+
 fn scale(transcoding: Transcoding) -> (Transcoding, TimestampScale) {
     let Transcoding { from, to } = transcoding;
     (transcoding, TimestampScale::new(from.codec.clock_hz(), to.codec.clock_hz()))
@@ -328,18 +364,34 @@ pub(super) fn event_format(processing: &Processing, payload_type: u8) -> Option<
     formats.find(|format| format.payload_type == payload_type).copied()
 }
 
+/// Whether an endpoint gets its packet time also in a codec that both sides have.
+fn repacketizes(to: &Processing) -> bool {
+    to.repacketize && to.packet_time() != PacketTime::default()
+}
+
 /// The transcoding plan for the lane of a direction; `None` if it needs no lane.
 fn transcodings(from: &Processing, to: &Processing, rule: DtmfRule) -> Option<TranscodingPlan> {
     let mut formats = from.convert.clone();
-    if rule.tones() != Tones::Pass {
-        let is_new = |kept: &Transcoding| from.convert.iter().all(|c| c.from != kept.from);
+    let is_new = |kept: &Transcoding| from.convert.iter().all(|c| c.from != kept.from);
+    if repacketizes(to) {
+        let kept = from.formats.iter().map(|format| Transcoding { from: *format, to: *format });
+        formats.extend(kept.filter(is_new));
+    } else if rule.tones() != Tones::Pass {
         formats.extend(identity_transcodings(from).into_iter().filter(is_new));
     }
+    // A lane that only looks for tones keeps the packets as they are, so that the stream can return
+    // to the kernel.
+    let packet_time = if from.convert.is_empty() && !to.repacketize {
+        PacketTime::new(None, to.max_packet_ms)
+    } else {
+        to.packet_time()
+    };
     (!formats.is_empty()).then(|| TranscodingPlan {
         formats,
         comfort_noise_from: from.comfort_noise,
         comfort_noise_to: to.comfort_noise,
-        max_packet_ms: to.max_packet_ms,
+        packet_time,
+        opus: OpusSettings { bit_rate: to.opus_bit_rate, fec: to.opus_fec },
         tones: rule.tones(),
     })
 }

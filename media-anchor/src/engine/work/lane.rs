@@ -1,11 +1,13 @@
-//! The transcoder of one direction, and the jobs that a worker runs with it.
+//! The sorter and the transcoder of one direction, and the jobs that a worker runs with them.
 //!
 //! RFC 4733 events take the same lane as the audio around them, so that they keep their order.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use media_dsp::{DtmfEvent, Header, Transcoded, Transcoder, TranscodingPlan};
+use media_dsp::{
+    DtmfEvent, Header, Sorted, Sorter, SorterLimits, Transcoded, Transcoder, TranscodingPlan,
+};
 use media_types::AudioCodec;
 use smallvec::{SmallVec, smallvec};
 
@@ -21,6 +23,8 @@ pub(super) enum Input {
     /// A telephone event in the format of the other side. Its timestamp is that of its beginning,
     /// plus `later` ticks of the other side's clock.
     Event { packet: Vec<u8>, later: u32 },
+    /// A packet in a format that both sides have. It passes unchanged.
+    Shared(Vec<u8>),
     /// A packet that the other side does not get.
     Removed(Header),
 }
@@ -37,17 +41,30 @@ pub(super) enum Piece {
     Bad(Option<AudioCodec>),
     /// The packet was dropped because its worker was behind.
     Late,
+    /// The packet was dropped because later ones had been transcoded.
+    Overtaken,
 }
 
 pub(super) type Pieces = SmallVec<[Piece; 2]>;
+pub(super) type SortedInputs = SmallVec<[Sorted<Input>; 1]>;
 
 impl Input {
     /// The result of the packet without a lane.
     pub(super) fn unchanged(self) -> Piece {
         match self {
-            Input::Audio(packet) => Piece::Audio(packet),
+            Input::Audio(packet) | Input::Shared(packet) => Piece::Audio(packet),
             Input::Event { packet, .. } => Piece::Event(packet),
             Input::Removed(header) => Piece::Removed(header),
+        }
+    }
+
+    /// The header and the payload; a removed packet has none.
+    fn split(&self) -> Option<(Header, &[u8])> {
+        match self {
+            Input::Audio(packet) | Input::Event { packet, .. } | Input::Shared(packet) => {
+                rtp::split(packet)
+            }
+            Input::Removed(header) => Some((*header, &[])),
         }
     }
 }
@@ -60,12 +77,40 @@ pub(super) struct Lane {
     pub(super) number: u32,
     pub(super) transcodings: TranscodingPlan,
     transcoder: Arc<Mutex<Transcoder>>,
+    /// `None` as long as each packet is only copied, so that its receiver can sort them.
+    sorter: Option<Sorter<Input>>,
 }
 
 impl Lane {
     pub(super) fn new(number: u32, transcodings: TranscodingPlan) -> Lane {
         let transcoder = Arc::new(Mutex::new(Transcoder::new(transcodings.clone())));
-        Lane { number, transcodings, transcoder }
+        Lane { number, transcodings, transcoder, sorter: None }
+    }
+
+    /// Takes an input in the order of arrival. Returns those that are ready for a job.
+    pub(super) fn sort(&mut self, now: Instant, input: Input) -> SortedInputs {
+        let Some((header, payload)) = input.split() else { return smallvec![Sorted::Next(input)] };
+        if self.sorter.is_none() && self.transcodings.needs_order(header.payload_type, payload) {
+            self.sorter = Some(Sorter::new(SorterLimits::SPEECH));
+        }
+        let Some(sorter) = &mut self.sorter else { return smallvec![Sorted::Next(input)] };
+        let mut ready = SortedInputs::new();
+        sorter.push(now, header.ssrc, header.sequence, input, |input| ready.push(input));
+        ready
+    }
+
+    /// The time at which [`Lane::release`] must be called next.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.sorter.as_ref()?.deadline()
+    }
+
+    /// The inputs that have waited long enough for a missing one.
+    pub(super) fn release(&mut self, now: Instant) -> SortedInputs {
+        let mut ready = SortedInputs::new();
+        if let Some(sorter) = &mut self.sorter {
+            sorter.expire(now, |input| ready.push(input));
+        }
+        ready
     }
 
     pub(super) fn job(&self, now: Instant, place: SideId, input: Input) -> Job {
@@ -117,9 +162,25 @@ impl Job {
                 }
                 smallvec![Piece::Event(packet)]
             }
+            Input::Shared(packet) => {
+                // The transcoder must not take the packet's number for a loss.
+                if let Some((header, _)) = rtp::split(&packet) {
+                    transcoder.pass(header);
+                }
+                smallvec![Piece::Audio(packet)]
+            }
             Input::Removed(header) => smallvec![Piece::Removed(transcoder.pass(header))],
         };
         Done { place: self.place, lane: self.lane, pieces }
+    }
+
+    /// Drops the packet on a worker that is behind. It is not concealed, which would cost as much as
+    /// transcoding it.
+    pub(crate) fn skip(self) -> Done {
+        if let Some((header, _)) = self.input.split() {
+            self.transcoder.lock().unwrap_or_else(PoisonError::into_inner).pass(header);
+        }
+        self.refuse()
     }
 
     /// Drops the packet, because its worker is behind.

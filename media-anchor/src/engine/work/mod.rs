@@ -153,7 +153,7 @@ impl Work {
         self.taps.set(context, [&a.processing, &b.processing]);
         self.lasting = if Side::BOTH.into_iter().any(|side| self.has_t38(side)) {
             Some(UserspaceReason::Fax)
-        } else if self.ends.iter().any(|end| !end.processing.convert.is_empty()) {
+        } else if self.ends.iter().any(|end| end.inlet.transcodes()) {
             Some(UserspaceReason::Transcode)
         } else if self.ends.iter().any(|end| end.inlet.watches_dtmf()) {
             Some(UserspaceReason::Dtmf)
@@ -235,6 +235,8 @@ impl Work {
     /// lost.
     pub(super) fn pace(&mut self, context: &mut StreamContext) {
         for side in Side::BOTH {
+            let pieces = self.ends[slot(side)].inlet.release(context, side);
+            self.deliver(context, side, pieces);
             if let Some(key) = self.ends[slot(side)].inlet.expire(context.now) {
                 self.key(context, side, key);
             }
@@ -274,6 +276,7 @@ impl Work {
                 Piece::Removed(header) => to.outlet.remove(context.now, header, closes_gaps),
                 Piece::Key(key) => self.key(context, side, key),
                 Piece::Bad(codec) => from.inlet.reject(context, side, codec),
+                Piece::Overtaken => context.refuse(side, DropReason::Late),
                 Piece::Late => {
                     context.services.counts.worker_drops.add(1);
                     context.refuse(side, DropReason::Overload);

@@ -279,26 +279,28 @@ impl Outlet {
         // Without a format, the prompt ends as if it were over.
         while let Some(format) = processing.formats.first() {
             let marker = !player.continues;
-            player.continues = match player.poll(context.now, format.codec) {
-                None => return,
-                Some(Frame::End) => break,
-                Some(Frame::Audio { due, payload }) if !is_keying => {
-                    let header = Header {
-                        marker,
-                        payload_type: format.payload_type,
-                        sequence: self.own.next_sequence(),
-                        timestamp: self.own.timestamp(due, format.codec.clock_hz()),
-                        ssrc: self.own.ssrc,
-                    };
-                    self.interrupted = true;
-                    let is_sent = context.send(context.index, side, rtp::build(header, payload));
-                    if is_sent {
-                        taps.played(context, side, format.codec, payload, due);
+            player.continues =
+                match player.poll(context.now, format.codec, processing.own_packet_ms()) {
+                    None => return,
+                    Some(Frame::End) => break,
+                    Some(Frame::Audio { due, payload }) if !is_keying => {
+                        let header = Header {
+                            marker,
+                            payload_type: format.payload_type,
+                            sequence: self.own.next_sequence(),
+                            timestamp: self.own.timestamp(due, format.codec.clock_hz()),
+                            ssrc: self.own.ssrc,
+                        };
+                        self.interrupted = true;
+                        let is_sent =
+                            context.send(context.index, side, rtp::build(header, &payload));
+                        if is_sent {
+                            taps.played(context, side, format.codec, &payload, due);
+                        }
+                        is_sent
                     }
-                    is_sent
-                }
-                Some(Frame::Audio { .. } | Frame::Yielded) => false,
-            };
+                    Some(Frame::Audio { .. } | Frame::Yielded) => false,
+                };
         }
         played(context, side, player.play.began_ms);
         self.stop(context);

@@ -5,8 +5,6 @@ use std::time::{Duration, Instant};
 use media_dsp::{SilenceDetector, Sound};
 use media_types::{AudioCodec, Play, PlayMode};
 
-use super::numbering::PACKET_TIME;
-
 /// A prompt that began less than this time ago is played from its beginning.
 const FROM_BEGINNING_MS: u64 = 200;
 
@@ -19,8 +17,8 @@ const HANG_OVER: Duration = Duration::from_secs(1);
 pub(super) struct Player {
     pub(super) play: Play,
     sound: Sound,
-    /// The next frame, counted over all repeats, and its time.
-    frame: u64,
+    /// The position of the next frame, counted over all repeats, and its time.
+    at_ms: u64,
     due: Instant,
     /// Until this time the endpoint hears the other side instead of the prompt.
     yields_until: Option<Instant>,
@@ -30,10 +28,10 @@ pub(super) struct Player {
 }
 
 /// The output of a player for one packet time.
-pub(super) enum Frame<'a> {
+pub(super) enum Frame {
     Audio {
         due: Instant,
-        payload: &'a [u8],
+        payload: Vec<u8>,
     },
     /// The other side is heard instead.
     Yielded,
@@ -44,9 +42,9 @@ impl Player {
     /// A player at the position that the clock gives.
     pub(super) fn new(now: Instant, unix_ms: u64, play: Play, sound: Sound) -> Player {
         let late_ms = unix_ms.saturating_sub(play.began_ms);
-        let frame = if late_ms < FROM_BEGINNING_MS { 0 } else { late_ms / Sound::FRAME_MS };
+        let at_ms = if late_ms < FROM_BEGINNING_MS { 0 } else { late_ms };
         let silence = SilenceDetector::new();
-        Player { play, sound, frame, due: now, yields_until: None, silence, continues: false }
+        Player { play, sound, at_ms, due: now, yields_until: None, silence, continues: false }
     }
 
     pub(super) fn deadline(&self) -> Instant {
@@ -74,17 +72,22 @@ impl Player {
         }
     }
 
-    /// The next frame, if it is due.
-    pub(super) fn poll(&mut self, now: Instant, codec: AudioCodec) -> Option<Frame<'_>> {
-        let late = now.checked_duration_since(self.due)?.as_micros() / PACKET_TIME.as_micros();
+    /// The next frame of `packet_ms`, if it is due.
+    pub(super) fn poll(
+        &mut self,
+        now: Instant,
+        codec: AudioCodec,
+        packet_ms: u16,
+    ) -> Option<Frame> {
+        let packet_time = Duration::from_millis(packet_ms.into());
+        let late = now.checked_duration_since(self.due)?.as_micros() / packet_time.as_micros();
         let skipped = u32::try_from(late).unwrap_or(u32::MAX).saturating_sub(CATCH_UP_FRAMES);
         self.continues &= skipped == 0;
-        let frame = self.frame + u64::from(skipped);
-        let due = self.due + PACKET_TIME * skipped;
-        self.frame = frame + 1;
-        self.due = due + PACKET_TIME;
-        let index = if self.play.repeat { frame % self.sound.frames().max(1) } else { frame };
-        Some(match self.sound.frame(codec, index) {
+        let at_ms = self.at_ms + u64::from(skipped) * u64::from(packet_ms);
+        let due = self.due + packet_time * skipped;
+        self.at_ms = at_ms + u64::from(packet_ms);
+        self.due = due + packet_time;
+        Some(match self.sound.packet(codec, at_ms, packet_ms, self.play.repeat) {
             None => Frame::End,
             Some(payload) if self.is_audible(now) => Frame::Audio { due, payload },
             Some(_) => Frame::Yielded,

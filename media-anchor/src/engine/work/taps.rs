@@ -152,7 +152,7 @@ impl Taps {
                 // The packet's codec cannot carry DTMF tones.
                 Piece::Bad(None) => copy(packet),
                 Piece::Bad(Some(_)) | Piece::Key(_) => {}
-                Piece::Event(_) | Piece::Removed(_) | Piece::Late => {}
+                Piece::Event(_) | Piece::Removed(_) | Piece::Late | Piece::Overtaken => {}
             }
         }
     }
@@ -195,8 +195,8 @@ fn filter(processing: &Processing) -> Option<TranscodingPlan> {
         formats: identity_transcodings(processing),
         comfort_noise_from: processing.comfort_noise,
         comfort_noise_to: processing.comfort_noise,
-        max_packet_ms: None,
         tones: Tones::Remove,
+        ..TranscodingPlan::default()
     })
 }
 

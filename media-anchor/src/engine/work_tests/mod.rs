@@ -5,6 +5,7 @@ mod announcements;
 mod dtmf;
 mod fax;
 mod mos;
+mod network;
 mod taps;
 mod transcode;
 

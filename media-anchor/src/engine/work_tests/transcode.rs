@@ -1,6 +1,25 @@
 //! Transcoding between codecs, and bad input to it.
 
+use super::network::{Faults, Network};
 use super::*;
+
+impl Call {
+    /// Lets A talk over a network for a time. Its first and last packets meet no fault.
+    fn run_over(&mut self, network: &mut Network, ms: u64) {
+        let mut talker = self.talkers[0].take().unwrap();
+        let faults = network.faults;
+        for at_ms in (0..ms).step_by(10) {
+            let is_faulty = (20..ms - 200).contains(&at_ms);
+            network.faults = if is_faulty { faults } else { Faults::default() };
+            if at_ms % 20 == 0 {
+                network.send(self.bench.now, talker.packet().unwrap());
+            }
+            network.arrived(self.bench.now).iter().for_each(|packet| self.send(Side::A, packet));
+            self.run(10);
+        }
+        self.talkers[0] = Some(talker);
+    }
+}
 
 #[test]
 fn every_pair_of_codecs_carries_a_tone_both_ways() {
@@ -66,13 +85,65 @@ fn another_node_continues_a_transcoded_stream_without_a_jump() {
 }
 
 #[test]
-fn a_gap_stays_a_gap() {
-    let mut call = Call::talking(transcoding(G729, PCMA), transcoding(PCMA, G729));
-    call.talker(Side::A).loses_every = Some(16);
-    call.run(1_000);
+fn reordering_and_jitter_leave_every_byte_as_on_a_clean_path() {
+    for (a, b) in [(OPUS, PCMA), (PCMA, OPUS), (PCMA, G722), (G729, PCMU)] {
+        let [clean, faulty] =
+            [Faults::default(), Faults { lost_percent: 0, ..Faults::USUAL }].map(|faults| {
+                let mut call = Call::talking(transcoding(a, b), transcoding(b, a));
+                call.run_over(&mut Network::new(1, faults), 2_000);
+                call.heard(Side::B)
+            });
+        assert_eq!(clean.len(), 100);
+        assert!(clean == faulty, "{a:?} {b:?}");
+    }
+}
+
+#[test]
+fn a_lossy_path_gives_an_even_stream_in_the_packet_time_of_the_receiver() {
+    let cases = [(OPUS, PCMA, 20), (PCMA, OPUS, 40), (G722, PCMU, 30), (PCMU, PCMA, 10)];
+    for (seed, (a, b, ms)) in (1..).zip(cases) {
+        let receiver = Processing { packet_ms: Some(ms), ..transcoding(b, a) };
+        let mut call = Call::talking(transcoding(a, b), receiver);
+        let mut network = Network::new(seed, Faults::USUAL);
+        call.run_over(&mut network, 3_600);
+        assert!(network.lost > 0);
+        let heard = call.heard(Side::B);
+        assert_eq!(heard.len(), usize::from(3_600 / ms), "{a:?} {b:?}");
+        assert_continuous(&headers(&heard), b.codec.clock_hz() / 1_000 * u32::from(ms));
+        assert!(tone_ms(&heard, b, 440.0) >= 3_200, "{a:?} {b:?}");
+    }
+}
+
+#[test]
+fn a_packet_that_comes_too_late_is_concealed_and_counted_but_a_duplicate_is_not() {
+    let mut call = Call::talking(transcoding(G722, PCMA), transcoding(PCMA, G722));
+    call.run(100);
+    let late = call.talker(Side::A).packet().unwrap();
+    call.run(40);
+    assert_eq!(call.heard[1].len(), 5, "two packets wait");
+    call.run(60);
+    call.send(Side::A, &late);
+    call.send(Side::A, &late);
     let heard = headers(&call.heard(Side::B));
-    assert_eq!(heard.len(), 47);
-    assert!(heard.iter().all(|header| !header.sequence.is_multiple_of(16)));
+    assert_eq!(heard.len(), 11);
+    assert_continuous(&heard, 160);
+    assert_eq!(call.dropped(Side::A, DropReason::Late), 1);
+}
+
+#[test]
+fn a_common_codec_is_repacketized_only_if_the_trunk_says_so() {
+    for format in [PCMA, G729, OPUS] {
+        for (repacketize, ms) in [(false, 20), (true, 60)] {
+            let receiver = Processing { packet_ms: Some(60), repacketize, ..speaking(format) };
+            let mut call = Call::talking(speaking(format), receiver);
+            call.run(600);
+            assert_eq!(call.is_in_kernel(), !repacketize);
+            let heard = call.heard(Side::B);
+            assert_continuous(&headers(&heard), format.codec.clock_hz() / 1_000 * ms);
+            assert!(tone_ms(&heard, format, 440.0) >= 500);
+            assert_eq!(call.heard(Side::A).len(), 30);
+        }
+    }
 }
 
 #[test]

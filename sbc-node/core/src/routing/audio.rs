@@ -5,13 +5,18 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use crate::media::{AudioCodec, Mos};
+use crate::media::{AudioCodec, Mos, Processing};
 
 /// The media services of a trunk. `Default` leaves its audio alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AudioPolicy {
     /// Codecs that offers to the trunk get if they lack them. The SBC transcodes if one is chosen.
     pub transcode: Vec<AudioCodec>,
+    /// The trunk gets its packet time also in calls that need no transcoding.
+    pub repacketize: bool,
+    /// The bits per second of Opus that is transcoded for the trunk; `None` for the default.
+    pub opus_bit_rate: Option<u32>,
+    pub opus_fec: bool,
     pub dtmf: DtmfMode,
     pub fax: FaxMode,
     /// Announcements for callers of the trunk whose calls are refused.
@@ -28,6 +33,9 @@ impl Default for AudioPolicy {
     fn default() -> Self {
         AudioPolicy {
             transcode: Vec::new(),
+            repacketize: false,
+            opus_bit_rate: None,
+            opus_fec: false,
             dtmf: DtmfMode::default(),
             fax: FaxMode::default(),
             announce: Announcements::default(),
@@ -43,9 +51,17 @@ impl AudioPolicy {
     /// Whether the SBC may have to read or write the audio of the trunk's calls between both sides.
     pub fn reads_audio(&self) -> bool {
         !self.transcode.is_empty()
+            || self.repacketize
             || self.dtmf != DtmfMode::Auto
             || self.ringback.is_some()
             || self.hold_music.is_some()
+    }
+
+    /// Sets the fields of an endpoint's processing that its trunk decides.
+    pub fn apply_to(&self, endpoint: &mut Processing) {
+        endpoint.repacketize = self.repacketize;
+        endpoint.opus_bit_rate = self.opus_bit_rate;
+        endpoint.opus_fec = self.opus_fec;
     }
 }
 
