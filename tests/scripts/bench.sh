@@ -9,9 +9,14 @@ export SBC_BIN
 SBC_BIN=$(realpath "$1")
 for bench in ${BENCHES:-sbc-core:message sbc-core:instructions sbc-core:transaction sbc-core:routing sbc-core:guard \
     sbc-core:registrar sbc-node:cdr sbc-node:policy media-crypto:handshake media-anchor:relay media-anchor:kernel \
-    media-anchor:services sbc-history:search sbc-cluster:replication sbc-tests:signalling \
+    media-anchor:services media-dsp:quality sbc-history:search sbc-cluster:replication sbc-tests:signalling \
     sbc-tests:guard sbc-tests:siege sbc-tests:registrar sbc-tests:answers sbc-tests:copies}; do
     echo
     echo "== $bench"
-    cargo bench -q -p "${bench%%:*}" --bench "${bench##*:}"
+    if [ "$bench" = media-dsp:quality ]; then
+        cargo build -q -p media-dsp --example transcode
+        PYTHONPATH=target/pypi tests/scripts/quality.py target/debug/examples/transcode
+    else
+        cargo bench -q -p "${bench%%:*}" --bench "${bench##*:}"
+    fi
 done
