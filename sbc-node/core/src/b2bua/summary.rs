@@ -106,5 +106,5 @@ impl CallSummary {
 }
 
 fn leg(leg: &Leg) -> LegSummary {
-    LegSummary { leg: CdrLeg::of(leg), codecs: super::answer::codecs_of(leg.sdp.local.as_ref()) }
+    LegSummary { leg: CdrLeg::of(leg), codecs: super::answer::codecs_of(leg.sdp.local()) }
 }

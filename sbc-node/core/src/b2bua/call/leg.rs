@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::sdp_state::SdpState;
+use super::sdp_state::Negotiation;
 use crate::contract::CdrLeg;
 use crate::dialog::{Dialog, SessionTimer};
 use crate::media::Side;
@@ -71,7 +71,7 @@ pub(crate) struct Leg {
     pub(crate) hop: PeerPath,
     pub(crate) peer: Peer,
     pub(crate) timer: Option<SessionTimer>,
-    pub(crate) sdp: SdpState,
+    pub(crate) sdp: Negotiation,
     /// CSeq of our last INVITE whose 2xx we ACKed, and whether the ACK had a body. A retransmitted
     /// 2xx gets the same ACK.
     pub(crate) acked: Option<(u32, bool)>,
@@ -102,8 +102,8 @@ impl CdrLeg {
             local_tag: str::to_owned(&leg.dialog.local_tag),
             remote_tag: str::to_owned(&leg.dialog.remote_tag),
             peer: Some(leg.hop.target.addr),
-            media: leg.sdp.remote.as_deref().and_then(first_address),
-            our_media: leg.sdp.local.as_deref().and_then(first_address),
+            media: leg.sdp.remote().map(|sdp| &sdp[..]).and_then(first_address),
+            our_media: leg.sdp.local().map(|sdp| &sdp[..]).and_then(first_address),
         }
     }
 }

@@ -66,6 +66,11 @@ impl Media {
             services: None,
         }
     }
+
+    /// Whether a re-INVITE or UPDATE is changing the session.
+    pub(crate) fn is_renegotiating(&self) -> bool {
+        self.before.is_some()
+    }
 }
 
 /// The destinations to which the relay copies the media of sides A and B in a stream.

@@ -72,6 +72,20 @@ impl Negotiation {
         self.remote = Some(answer);
     }
 
+    /// Writes an SDP that is sent now, with our `o=` line.
+    pub(crate) fn write(&mut self, sdp: &mut Sdp<'_>, address: std::net::IpAddr) -> Bytes {
+        sdp.set_origin("-", self.session, self.version, address);
+        if self.local.as_ref() != Some(&sdp.to_bytes()) {
+            self.version += 1;
+            sdp.set_origin("-", self.session, self.version, address);
+        }
+        sdp.to_bytes()
+    }
+
+    pub(crate) fn send_answer(&mut self, answer: Bytes) {
+        self.local = Some(answer);
+    }
+
     /// Frees the SDPs of a leg that has ended.
     pub(crate) fn end(&mut self) {
         self.local = None;

@@ -136,7 +136,7 @@ impl Call {
 
 /// The last SDP sent on a leg, with all media off or on. `None` if that changes nothing.
 fn turned(leg: &Leg, off: bool) -> Option<Bytes> {
-    let mut sdp = Sdp::parse(leg.sdp.local.as_ref()?).ok()?;
+    let mut sdp = Sdp::parse(leg.sdp.local()?).ok()?;
     let wanted =
         |media: &Media<'_>| if off { hold_music::held(leg, media) } else { Direction::SendRecv };
     if sdp.streams().zip(sdp.media()).all(|(s, media)| !s.active || s.direction == wanted(media)) {
@@ -146,6 +146,6 @@ fn turned(leg: &Leg, off: bool) -> Option<Bytes> {
     for media in sdp.media_mut().iter_mut().filter(|media| media.port() != 0) {
         media.set_direction(wanted(media));
     }
-    sdp.set_origin("-", leg.sdp.session, leg.sdp.version + 1, address);
+    sdp.set_origin("-", leg.sdp.session(), leg.sdp.version() + 1, address);
     Some(sdp.to_bytes())
 }

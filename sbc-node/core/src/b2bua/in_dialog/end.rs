@@ -327,7 +327,7 @@ impl Call {
         }
         if let Some(seq) = seq {
             // An offer in the 2xx needs an answer even so (RFC 3261 §13.2.2.4).
-            let known = self.leg(side.other()).and_then(|leg| leg.sdp.local.clone());
+            let known = self.leg(side.other()).and_then(|leg| leg.sdp.local().cloned());
             self.send_ack(cx, side.other(), seq, known.filter(|_| offer_in_ok));
         }
     }
@@ -403,11 +403,9 @@ impl Call {
 
     /// Frees the memory of the SDPs. The call may stay in the table for a while.
     fn forget_sdp(&mut self) {
-        self.a.sdp.remote = None;
-        self.a.sdp.local = None;
+        self.a.sdp.end();
         if let Some(b) = self.phase.b_mut() {
-            b.sdp.remote = None;
-            b.sdp.local = None;
+            b.sdp.end();
         }
     }
 
@@ -521,7 +519,7 @@ impl Call {
             reason: str::to_owned(&facts.reason),
             ended_by: by,
             end_reason: facts.end_reason.as_deref().map(str::to_owned),
-            codecs: self.media.codecs(self.a.sdp.local.as_ref()),
+            codecs: self.media.codecs(self.a.sdp.local()),
             recordings: self.recording_parts(),
             media,
             replicated: facts.replicated,

@@ -63,7 +63,7 @@ impl Call {
     pub(crate) fn refresh_by(&mut self, cx: &mut Cx<'_>, side: Side, fork: u8, method: Method) {
         let Some(leg) = self.leg_at(side, fork) else { return };
         let timer = leg.timer;
-        let sdp = leg.sdp.local.clone().filter(|_| method == Method::Invite);
+        let sdp = leg.sdp.local().cloned().filter(|_| method == Method::Invite);
         let request = Request { fork, ..Request::own(side, method, ExchangeKind::Refresh) };
         let trunk = leg.trunk.clone();
         let other = self.leg_at(side.other(), fork);

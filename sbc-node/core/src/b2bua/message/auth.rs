@@ -135,7 +135,7 @@ impl Call {
         };
         attempt.challenges += 1;
         let mut timer = attempt.timer.take();
-        let offer = leg.sdp.local.clone();
+        let offer = leg.sdp.local().cloned();
         let body: &[u8] = offer.as_deref().unwrap_or_default();
         let uri = leg.dialog.path().request_uri;
         let value = answer.answerer.authorize("INVITE", uri, body, &cnonce);

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use bytes::Bytes;
 use media_types::{Keys, Protection};
 
 use crate::b2bua::call::{Leg, Media, StreamSide, StreamState};
@@ -176,11 +175,6 @@ pub(crate) fn side_spec(leg: &Leg) -> SideSpec {
         ipv6: ipv6.unwrap_or(leg.hop.target.addr.is_ipv6()),
         group: leg.group,
     }
-}
-
-/// Whether an SDP uses IPv6, if it can be read.
-pub(crate) fn family(sdp_text: Option<&Bytes>) -> Option<bool> {
-    is_ipv6(&Sdp::parse(sdp_text?).ok()?)
 }
 
 /// Whether the first live stream uses IPv6.

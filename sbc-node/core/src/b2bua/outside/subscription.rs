@@ -24,7 +24,7 @@ use smallvec::SmallVec;
 use super::bodies::crossing_body;
 use crate::b2bua::body::any_body;
 use crate::b2bua::call::{
-    CallKey, CallTimer, Leg, Peer, PeerPath, PendingRequest, Recipient, SdpState, SubKey,
+    CallKey, CallTimer, Leg, Negotiation, Peer, PeerPath, PendingRequest, Recipient, SubKey,
 };
 use crate::b2bua::env::{
     Cx, Purpose, Refuse, ResolveFor, Sent, Subscription, SubscriptionRequest, Subscriptions,
@@ -710,7 +710,7 @@ fn leg(trunk: Arc<Trunk>, dialog: Dialog, hop: PeerPath) -> Leg {
         hop,
         peer: Peer::default(),
         timer: None,
-        sdp: SdpState::default(),
+        sdp: Negotiation::default(),
         acked: None,
         moved: false,
         group: 0,

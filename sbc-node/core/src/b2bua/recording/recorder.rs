@@ -7,7 +7,7 @@ use std::time::Instant;
 use super::metadata::Snapshot;
 use super::parts::{Failed, RETRY, Scope};
 use crate::b2bua::call::{
-    Leg, Peer, PeerPath, Recorder, RecorderSession, RecorderState, Recording, SdpState,
+    Leg, Negotiation, Peer, PeerPath, Recorder, RecorderSession, RecorderState, Recording,
 };
 use crate::b2bua::env::{Cx, ResolveFor};
 use crate::b2bua::secure;
@@ -174,7 +174,7 @@ fn new_leg(cx: &mut Cx<'_>, scope: Scope, name: &str, hop: &Hop, target: Target)
         hop: path,
         peer: Peer::default(),
         timer: None,
-        sdp: SdpState { session: cx.sdp_session(), ..SdpState::default() },
+        sdp: Negotiation::new(cx.sdp_session()),
         acked: None,
         moved: false,
         origin: Some(target.addr.ip()),

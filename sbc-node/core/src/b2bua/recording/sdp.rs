@@ -76,14 +76,7 @@ impl RecorderSession {
                 media.set_direction(Direction::Inactive);
             }
         }
-        // RFC 3264 §8: the version goes up with every change.
-        let state = &mut self.leg.sdp;
-        sdp.set_origin("-", state.session, state.version, address);
-        if state.local.as_ref() != Some(&sdp.to_bytes()) {
-            state.version += 1;
-            sdp.set_origin("-", state.session, state.version, address);
-        }
-        Ok(sdp.to_bytes())
+        Ok(self.leg.sdp.write(&mut sdp, address))
     }
 
     /// The protection of a track in our SDP; `None` for plain RTP.
@@ -146,7 +139,7 @@ impl RecorderSession {
             cx.anchor.remote(scope.media, index, Side::B, &remote, true).map_err(|_| unusable)?;
             self.streams[track].remote = Some(remote);
         }
-        self.leg.sdp.local = Some(ours.clone());
+        self.leg.sdp.send_answer(ours.clone());
         Ok(())
     }
 }

@@ -117,19 +117,19 @@ impl Call {
             if self.has_left(side) || self.pending_offer(side, true).is_some() {
                 continue;
             }
-            let other = self.leg(side.other()).and_then(|leg| leg.sdp.remote.as_deref());
+            let other = self.leg(side.other()).and_then(|leg| leg.sdp.remote().map(|sdp| &sdp[..]));
             let state = indicated(state, other.unwrap_or_default());
             let Some(leg) = self.leg_mut(side).filter(|leg| leg.peer.record_aware) else {
                 continue;
             };
-            let Some(said) = leg.sdp.local.clone() else { continue };
+            let Some(said) = leg.sdp.local().cloned() else { continue };
             let Ok(mut sdp) = Sdp::parse(&said) else { continue };
             let indicated = sdp.attribute("record").unwrap_or(RecordingState::Off.as_str());
             let address = sdp.origin().and_then(|origin| origin.address.parse().ok());
             let Some(address) = address.filter(|_| indicated != state.as_str()) else { continue };
             leg.sdp.version += 1;
             sdp.set_attribute("record", state.as_str());
-            sdp.set_origin("-", leg.sdp.session, leg.sdp.version, address);
+            sdp.set_origin("-", leg.sdp.session(), leg.sdp.version(), address);
             leg.sdp.local = Some(sdp.to_bytes());
             // The re-INVITE is repeated until the peer knows the new SDP.
             leg.moved = true;
@@ -153,7 +153,7 @@ fn shortened(text: &str) -> Box<str> {
 
 /// The recording preference in the last SDP of a leg's peer.
 pub(super) fn preference(leg: &Leg) -> Option<RecordingAction> {
-    let text = leg.sdp.remote.as_deref()?;
+    let text = leg.sdp.remote()?;
     memchr::memmem::find(text, b"a=recordpref")?;
     let sdp = Sdp::parse(text).ok()?;
     let of_stream = sdp.media().iter().find_map(|media| media.attribute("recordpref"));
@@ -168,8 +168,7 @@ pub(super) fn preference(leg: &Leg) -> Option<RecordingAction> {
 /// The formats that the peer of a leg may send: those in both its SDP and ours, under our payload
 /// types (RFC 3264 §5.1). Until a late offer has its answer, there is only one SDP.
 fn track(leg: &Leg, index: usize, is_active: bool) -> Option<Track> {
-    let [ours, theirs] =
-        [&leg.sdp.local, &leg.sdp.remote].map(|text| Sdp::parse(text.as_deref()?).ok());
+    let [ours, theirs] = [leg.sdp.local(), leg.sdp.remote()].map(|text| Sdp::parse(text?).ok());
     let media = ours.as_ref().or(theirs.as_ref())?.media().get(index)?;
     let known = theirs.as_ref().or(ours.as_ref())?.media().get(index)?.codecs();
     let is_agreed = |codec: &Codec<'_>| {

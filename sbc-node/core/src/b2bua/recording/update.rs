@@ -88,13 +88,13 @@ impl Call {
             recording.act(cx, scope, RecordingAction::Start, "policy");
         }
         // While an offer is open, the SDPs of the legs are not those in force.
-        if self.media.before.is_none() {
+        if !self.media.is_renegotiating() {
             self.follow_preferences(cx, recording);
         }
         if recording.state == RecordingState::Off {
             return recording.arm(cx, scope);
         }
-        if self.media.before.is_none() {
+        if !self.media.is_renegotiating() {
             let before = recording.audio;
             self.read_sides(cx, recording);
             if let Err(failure) = recording.audio

@@ -2,9 +2,8 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use crate::b2bua::call::{Leg, Peer, PeerPath, SdpState};
+use crate::b2bua::call::{Leg, Negotiation, Peer, PeerPath};
 use crate::b2bua::env::Cx;
-use crate::b2bua::offer_answer::streams::family;
 use crate::contract::{ReplicatedCall, ReplicatedLeg, ReplicatedSessionTimer};
 use crate::dialog::{Dialog, SessionTimer};
 use crate::net::{InterfaceId, Listener, Target};
@@ -46,16 +45,12 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
         session_timer: leg
             .timer
             .map(|t| ReplicatedSessionTimer { expires_s: t.expires_s, we_refresh: t.we_refresh }),
-        sdp_session: leg.sdp.session,
-        sdp_version: leg.sdp.version,
-        sdp_local: leg.sdp.local.clone(),
-        sdp_remote: leg.sdp.remote.clone(),
+        sdp_session: leg.sdp.session(),
+        sdp_version: leg.sdp.version(),
+        sdp_local: leg.sdp.in_force().0.cloned(),
+        sdp_remote: leg.sdp.in_force().1.cloned(),
     }
 }
-
-/// The jump of the version in our `o=` at a takeover: beyond any version that the other node may
-/// have sent without writing it.
-const VERSION_STEP: u64 = 100;
 
 /// Restores a leg from its record; `None` if its trunk or interface does not exist here.
 pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
@@ -83,13 +78,7 @@ pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
         hop: PeerPath { interface, target, flow: None, lost },
         peer: Peer::from_bits(record.allow, record.supported),
         timer,
-        sdp: SdpState {
-            session: record.sdp_session,
-            version: record.sdp_version.saturating_add(VERSION_STEP),
-            local: record.sdp_local.clone(),
-            remote: record.sdp_remote.clone(),
-            ipv6: family(record.sdp_remote.as_ref()),
-        },
+        sdp: Negotiation::restored(record),
         // A 2xx to the INVITE in the record may still come. It gets an ACK, not a BYE.
         acked: Some((local_seq, false)),
         moved: false,

@@ -61,7 +61,7 @@ impl Call {
             Phase::Up(_) | Phase::Ending(_) => {
                 self.media.was_two_way = true;
                 // With its codecs known, a plain call costs the relay no further command.
-                self.media.codecs = Some(codecs_of(self.a.sdp.local.as_ref()).join("\n").into());
+                self.media.codecs = Some(codecs_of(self.a.sdp.local()).join("\n").into());
             }
         }
         self.media.stale = true;

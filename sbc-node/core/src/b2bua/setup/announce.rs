@@ -77,7 +77,7 @@ impl Call {
         if !setup.offered || setup.referred.is_some() {
             return;
         }
-        if self.a.sdp.local.is_none() {
+        if self.a.sdp.local().is_none() {
             let Some(answer) = self.own_answer(cx) else { return };
             let tag = self.new_early_tag(cx);
             let dialog = DialogRef { call: self.key, side: Side::A, fork: FORK_OVER };

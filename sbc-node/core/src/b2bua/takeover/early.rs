@@ -290,8 +290,7 @@ fn early_leg(
     sent: Option<&Bytes>,
 ) -> Option<Leg> {
     let mut leg = restored_leg(cx, record)?;
-    leg.sdp.remote = leg.sdp.remote.or(received.cloned());
-    leg.sdp.local = leg.sdp.local.or(sent.cloned());
+    leg.sdp.complete(received, sent);
     leg.acked = None;
     leg.origin = record.next_hop.map(|addr| addr.ip());
     Some(leg)

@@ -35,7 +35,7 @@ impl Call {
             return;
         }
         // The bytes are the same, so a caller that has the 2xx takes this for a retransmission.
-        let body = self.a.sdp.local.as_deref().filter(|_| wants_body(&answer.head));
+        let body = self.a.sdp.local().map(|sdp| &sdp[..]).filter(|_| wants_body(&answer.head));
         let ok = Bytes::from([&answer.head, body.unwrap_or_default()].concat());
         let local = self.a.hop.target.local;
         let target = Target { local, ..Target::new(Transport::Udp, answer.source) };
