@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use hashbrown::HashMap;
+use hashbrown::{DefaultHashBuilder, HashMap};
 use slab::Slab;
 
 use super::call::{Call, CallKey};
 use super::env::{Cx, Relays};
 use crate::call_id::CallId;
-use crate::contract::{EndCause, EndedBy, Written};
+use crate::contract::Written;
 
 /// Larger than the number of calls that end on a shard before their end is written.
 const ENDED_MAX: usize = 4_096;
@@ -23,6 +23,7 @@ pub(crate) struct Calls {
     pub(super) ended: VecDeque<CallId>,
     /// Requests outside dialogs that are being forwarded.
     pub(crate) relays: Relays,
+    hasher: DefaultHashBuilder,
 }
 
 impl Calls {
@@ -53,18 +54,9 @@ impl Calls {
         let key = call.key;
         cx.env.bugs.in_call = false;
         act(call, cx);
-        if cx.env.bugs.in_call {
-            let reason = "SIP;cause=500;text=\"Internal error\"";
-            call.end(cx, EndedBy::Sbc(EndCause::InternalError), None, Some(reason));
-        }
-        call.update_recording(cx);
-        call.process_media(cx);
-        call.send_unsent_digits(cx);
-        call.hand_over_if_free(cx);
-        call.update_blf(cx);
+        call.follow_up(cx, &self.hasher);
         if call.is_over() {
             call.forget(cx);
-            call.clear_blf(cx);
             if call.facts.written != Written::Never && call.facts.ended_by.is_some() {
                 if self.ended.len() >= ENDED_MAX {
                     self.ended.pop_front();

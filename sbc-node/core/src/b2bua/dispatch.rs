@@ -11,6 +11,7 @@ use super::call::{
 use super::env::{Candidate, Cx, Purpose, Refuse, ResolveFor, Timer};
 use super::hand_over::{commit_withheld, refuses_answer};
 use super::invite;
+use super::media_services::digit_in;
 use super::served;
 use super::stray::hang_up_stray;
 use crate::b2bua::calls::Calls;
@@ -59,7 +60,7 @@ impl Calls {
                 // Later requests are compared with what the caller has written.
                 call.set_asserted(Side::A, &candidate.named);
                 if let Some(route) = &candidate.controlled_route {
-                    call.demand_recording_of_route(cx, route);
+                    call.recordings.demand_of_route(cx, route);
                 }
                 call.try_next(cx);
             });
@@ -267,8 +268,14 @@ impl Calls {
             CallTimer::FlowRecovery(side) => call.recover_flow(cx, side),
             CallTimer::Reinvite(side) => call.reinvite_timer(cx, side),
             CallTimer::Announcement => call.announced(cx),
-            CallTimer::Gather(side) => call.finish_gather(cx, side, GatherEnd::Timeout),
-            CallTimer::Recording => call.recording_timer(),
+            CallTimer::Gather(side) => call.with_services(|services, call| {
+                services.end_gather(cx, call.key().id, side, GatherEnd::Timeout);
+            }),
+            CallTimer::HeldBye => {
+                let order = call.with_services(|services, _| services.release_bye(cx));
+                call.obey(cx, order);
+            }
+            CallTimer::Recording => call.recordings.timer_ran_out(),
             CallTimer::Subscription => {}
         });
     }
@@ -345,7 +352,7 @@ impl Calls {
 
     pub(crate) fn media_latched(&mut self, cx: &mut Cx<'_>, session: MediaId) {
         let Some(key) = self.key_of(CallId(session.0)) else { return };
-        self.with(cx, key, |call, cx| call.store_change(cx));
+        self.with(cx, key, |call, _| call.replica.outdate());
     }
 
     pub(crate) fn media_secured(
@@ -356,9 +363,9 @@ impl Calls {
         keys: Box<SrtpKeys>,
     ) {
         let Some(key) = self.key_of(CallId(session.0)) else { return };
-        self.with(cx, key, |call, cx| {
+        self.with(cx, key, |call, _| {
             call.media.agreed(stream, side, keys);
-            call.store_change(cx);
+            call.replica.outdate();
         });
     }
 
@@ -460,6 +467,9 @@ impl Call {
             return self.answer(cx, side, &pending, refuse.status, &refuse.headers);
         }
         self.came_by(cx, side, fork, &pending.flow);
+        // A request cannot reach a side that has hung up, so the call ends first.
+        let held = self.media.services.as_mut().and_then(|services| services.release_bye(cx));
+        self.obey(cx, held);
         let gone = matches!(self.phase, Phase::Ending(_)) || fork == FORK_OVER;
         let up = matches!(self.phase, Phase::Up(_));
         if method == Method::Bye {
@@ -468,6 +478,15 @@ impl Call {
             self.bye_again(cx, side);
         }
         match method {
+            Method::Bye
+                if self.media.services.is_some()
+                    && fork != FORK_OVER
+                    && self.with_services(|services, call| {
+                        services.holds_bye(cx, call, side, &pending.request)
+                    }) =>
+            {
+                self.answer(cx, side, &pending, 200, &[]);
+            }
             Method::Bye => self.bye(cx, dialog, &pending),
             Method::Prack => self.prack(cx, dialog, pending),
             Method::Options if !gone => self.answer_options(cx, side, &pending),
@@ -477,8 +496,15 @@ impl Call {
             Method::Invite => {
                 self.refuse_offer_now(cx, side, &pending, OpenOffer::of(Side::A, side))
             }
-            Method::Info => self.info(cx, dialog, pending),
-            Method::Message | Method::Notify | Method::Subscribe => {
+            Method::Info
+                if let Some(digit) = digit_in(self.view(), &pending.request)
+                    && self.with_services(|services, call| {
+                        services.takes_info(cx, call, dialog, digit)
+                    }) =>
+            {
+                self.answer(cx, side, &pending, 200, &[]);
+            }
+            Method::Info | Method::Message | Method::Notify | Method::Subscribe => {
                 self.pass_on(cx, dialog, pending);
             }
             Method::Refer if up && let Some(referral) = referral => {

@@ -27,18 +27,23 @@ mod call;
 mod calls;
 mod dispatch;
 mod env;
+mod follow_up;
 mod hooks;
 mod in_dialog;
 mod inbound;
+mod media_services;
 mod message;
 mod offer_answer;
 mod outside;
 mod recording;
+mod replica;
 mod restore;
 pub(crate) mod served;
 mod setup;
+mod shims;
 mod summary;
 mod takeover;
+mod view;
 mod waiting;
 
 // Within `b2bua`, files are imported without their folder.
@@ -47,9 +52,7 @@ use in_dialog::control;
 pub(crate) use inbound::refused;
 use inbound::{demands, refusal};
 pub(crate) use message::{auth, secure};
-use message::{
-    body, dtmf_relay, emergency, gate, hide, identity, numbers, reason, refer_to, uas, wire,
-};
+use message::{body, emergency, gate, hide, identity, numbers, reason, refer_to, uas, wire};
 use offer_answer::{
     answer, demand, dtmf, early_offer, encryption, fax, formats, hold_music, ice, passing,
     processing, streams, transcode,
@@ -60,10 +63,10 @@ use setup::{answered, attempt, candidate, failure, invite, outgoing, progress, r
 use takeover::{hand_over, peers, rebind};
 pub(crate) use waiting::{admission, dialog_lookup, user_lookup};
 
+pub use call::Obstacle;
 pub use control::Control;
 pub use env::{CacheStats, Stats, WallClock};
-pub use in_dialog::obstacle::Obstacle;
-pub use in_dialog::prompts::{DIGITS_MAX, Prompt};
+pub use media_services::{DIGITS_MAX, Prompt};
 pub use setup::dial::{Dial, NotDialled};
 pub use summary::*;
 

@@ -19,9 +19,7 @@ use super::env::Cx;
 use super::wire;
 use crate::b2bua::calls::Calls;
 use crate::b2bua::inbound::tenancy::user_in_record;
-use crate::contract::{
-    AdoptMode, Record, ReplicatedAnswer, ReplicatedCall, ReplicatedLeg, Written,
-};
+use crate::contract::{AdoptMode, ReplicatedAnswer, ReplicatedCall, ReplicatedLeg, Written};
 use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::{Flow, Transport};
@@ -47,27 +45,10 @@ impl Call {
             ends_by_ms: self.facts.ends_by_ms,
             dialled: str::to_owned(&self.facts.dialled),
             billing: self.facts.billing.clone(),
-            recording: self.recording_record(cx),
+            recording: self.recordings.record(cx),
             services,
             answer: None,
             revision: self.revision,
-        }
-    }
-
-    /// Writes the call again after a change that another node needs to know.
-    pub(crate) fn store_change(&mut self, cx: &mut Cx<'_>) {
-        if cx.env.config.calls.commit_wait.is_none() {
-            return;
-        }
-        match &self.phase {
-            Phase::Setup(_) => self.store_early(cx),
-            Phase::Up(up) => {
-                let b = leg_record(cx, &up.b);
-                let record = self.record(cx, b);
-                cx.store(self.key, Record::Call(Box::new(record)), None);
-            }
-            // The record is deleted already.
-            Phase::Ending(_) => {}
         }
     }
 }
@@ -111,7 +92,7 @@ impl Calls {
                 }
             }
             if let Some(recording) = &record.recording {
-                call.restore_recording(cx, recording, mode);
+                call.with_recording(|new, call| new.restore(cx, call, recording, mode));
             }
             if mode == AdoptMode::End {
                 return call.end_keyless(cx, record.early.is_some());

@@ -92,7 +92,7 @@ impl CallSummary {
             b: call.phase.b().or(trying).map(leg),
             media: call.media.open.then_some(call.media.id),
             replicated: call.facts.replicated,
-            recording: call.recording.as_ref().map(|recording| recording.state).unwrap_or_default(),
+            recording: call.recordings.state(),
             encryptions: call.encryptions(),
             transcodings: call.media.transcodings().collect(),
         }

@@ -499,7 +499,7 @@ impl Core {
     /// interface.
     pub fn interface_used(&self, interface: InterfaceId, until_ms: u64) -> bool {
         self.calls.relays.subscriptions.uses(interface, until_ms)
-            || self.calls.iter().any(|call| call.uses(interface, until_ms))
+            || self.calls.iter().any(|call| call.view().uses(interface, until_ms))
     }
 
     /// The shard's registrar; `None` if there is none. Changes made through it are replicated with

@@ -56,6 +56,8 @@ pub(crate) enum CallTimer {
     Announcement,
     /// A side has not sent the next DTMF digit that an application waits for.
     Gather(Side),
+    /// A BYE has waited long enough for DTMF.
+    HeldBye,
     /// The recording file or a recorder has reached a deadline.
     Recording,
     /// The expiry of a subscription, not of a call. The key holds the subscription's index and

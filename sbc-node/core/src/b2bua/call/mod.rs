@@ -8,6 +8,7 @@ mod identity;
 mod key;
 mod leg;
 mod media;
+mod obstacle;
 mod phase;
 mod recipient;
 mod recording;
@@ -23,6 +24,7 @@ pub(crate) use identity::*;
 pub(crate) use key::*;
 pub(crate) use leg::*;
 pub(crate) use media::*;
+pub use obstacle::Obstacle;
 pub(crate) use phase::*;
 pub(crate) use recipient::*;
 pub(crate) use recording::*;
@@ -39,7 +41,7 @@ use smallvec::SmallVec;
 use crate::dialog::{OutOfOrder, take_remote_seq};
 use crate::ids::ShardHint;
 use crate::media::{MediaId, Side};
-use crate::net::{ConnId, InterfaceId};
+use crate::net::ConnId;
 use crate::routing::{Permit, Trunk};
 use crate::script::Vars;
 use crate::sip::Message;
@@ -53,7 +55,8 @@ pub(crate) struct Call {
     pub(crate) phase: Phase,
     pub(crate) a: Leg,
     pub(crate) media: Media,
-    /// `None` unless a trunk, a route or an application asks for one.
+    pub(crate) recordings: CallRecording,
+    /// Shim for `recordings.live()`.
     pub(crate) recording: Option<Box<Recording>>,
     pub(crate) exchanges: SmallVec<[Box<Exchange>; 1]>,
     pub(crate) next_exchange: u16,
@@ -72,6 +75,7 @@ pub(crate) struct Call {
     pub(crate) conn: Option<ConnId>,
     pub(crate) trace: bool,
     pub(crate) revision: u32,
+    pub(crate) replica: Replica,
     /// By leg. A leg can lose its connection in every phase.
     pub(crate) recovery: [FlowRecovery; 2],
     /// Variables of the script.
@@ -83,6 +87,16 @@ pub(crate) struct Call {
 pub(crate) struct FlowRecovery {
     pub(crate) attempts: u8,
     pub(crate) timer: Option<TimerKey>,
+}
+
+/// The state of a call as it was last replicated.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Replica {
+    /// The digest of the call at this revision.
+    pub(crate) digest: u64,
+    pub(crate) revision: u32,
+    /// Something that the digest does not cover has changed since.
+    pub(crate) is_outdated: bool,
 }
 
 impl Call {
@@ -101,6 +115,7 @@ impl Call {
             phase,
             a,
             media: Media::new(MediaId(key.id.0)),
+            recordings: CallRecording::default(),
             recording: None,
             exchanges: SmallVec::new(),
             next_exchange: 0,
@@ -113,17 +128,10 @@ impl Call {
             conn: None,
             trace,
             revision: 0,
+            replica: Replica::default(),
             recovery: Default::default(),
             vars: Vars::new(),
         }
-    }
-
-    /// Whether the call began before `until_ms` and has a leg on an interface, or may yet get one.
-    pub(crate) fn uses(&self, interface: InterfaceId, until_ms: u64) -> bool {
-        let on = |leg: &Leg| leg.hop.interface == interface;
-        let began = self.facts.started_ms <= until_ms;
-        let may_get_one = matches!(self.phase, Phase::Setup(_));
-        began && (on(&self.a) || self.phase.b().map_or(may_get_one, on))
     }
 
     /// The leg of a side; leg B exists only after a fork has won. Requests inside a dialog use

@@ -21,6 +21,30 @@ use crate::sip::Method;
 use crate::timer::TimerKey;
 use crate::transaction::{ClientId, OkRetransmit, ServerId};
 
+/// The demands to record a call, and its recording if it has one. Most calls have neither.
+#[derive(Debug, Default)]
+pub(crate) struct CallRecording {
+    /// The demands that hold whichever target answers: of routes, and of the call before a transfer.
+    pub(crate) demanded: Option<Box<RecordPolicy>>,
+    pub(crate) current: Option<Box<Recording>>,
+}
+
+impl CallRecording {
+    /// The recording, unless only the parts of its early media are left.
+    pub(crate) fn live(&self) -> Option<&Recording> {
+        self.current.as_deref().filter(|recording| recording.stage != RecordingStage::Dropped)
+    }
+
+    pub(crate) fn state(&self) -> RecordingState {
+        self.live().map_or(RecordingState::Off, |recording| recording.state)
+    }
+
+    /// The parts of the recording, for the CDR.
+    pub(crate) fn parts(&self) -> Vec<RecordingPart> {
+        self.current.as_ref().map_or_else(Vec::new, |recording| recording.parts.clone())
+    }
+}
+
 /// The recording of a call, or the plan for one. Pairs are indexed by track: a recorder gets what each side
 /// sends as a stream of its own.
 #[derive(Debug)]
@@ -29,6 +53,8 @@ pub(crate) struct Recording {
     /// Transfers change neither.
     pub(crate) id: CallId,
     pub(crate) began_ms: u64,
+    /// The Unix time at which the callee answered; 0 before.
+    pub(crate) answered_ms: u64,
     pub(crate) policy: RecordPolicy,
     pub(crate) stage: RecordingStage,
     pub(crate) state: RecordingState,
@@ -40,6 +66,8 @@ pub(crate) struct Recording {
     pub(crate) is_swapped: bool,
     pub(crate) tracks: [Track; 2],
     pub(crate) participants: [Option<Participant>; 2],
+    /// The Call-IDs of the two legs.
+    pub(crate) call_ids: [Arc<str>; 2],
     /// The person who left last.
     pub(crate) former: Option<Participant>,
     pub(crate) file: FileState,
@@ -60,6 +88,7 @@ impl Recording {
         Recording {
             id,
             began_ms: 0,
+            answered_ms: 0,
             policy,
             stage: RecordingStage::Planned,
             state: RecordingState::Off,
@@ -68,6 +97,7 @@ impl Recording {
             is_swapped: false,
             tracks: Default::default(),
             participants: Default::default(),
+            call_ids: Default::default(),
             former: None,
             file: FileState::Idle,
             files: 0,
@@ -88,9 +118,13 @@ impl Recording {
 /// The progress of a recording's call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecordingStage {
-    /// The two sides are not connected yet.
+    /// No callee has answered. Early media goes to the file, and recorders are not called yet.
+    Early,
+    /// Early media was recorded, but the callee that has answered is not.
+    Dropped,
+    /// The target of a transfer has answered, and has nobody to talk to yet.
     Planned,
-    /// They have just been connected, and the policy has yet to be applied.
+    /// The two sides have just been connected, and the policy has yet to be applied.
     Answered,
     Connected,
 }
@@ -98,12 +132,23 @@ pub(crate) enum RecordingStage {
 /// The audio that one side sends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Track {
-    /// The payload types, each after a space.
-    pub(crate) formats: String,
-    /// Their `a=rtpmap` and `a=fmtp` lines.
-    pub(crate) attributes: String,
+    /// The formats that the side may send, codecs first.
+    pub(crate) formats: Vec<TrackFormat>,
     /// `false` while the side is on hold.
     pub(crate) is_active: bool,
+}
+
+/// A format under the payload type that its sender uses.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct TrackFormat {
+    pub(crate) payload: u8,
+    pub(crate) name: Box<str>,
+    pub(crate) clock_hz: u32,
+    pub(crate) channels: u8,
+    /// The value of its `a=fmtp` line.
+    pub(crate) parameters: Option<Box<str>>,
+    /// It is the first agreed codec in one of the leg's two SDPs, so it is likely to be sent.
+    pub(crate) is_preferred: bool,
 }
 
 /// The file of a recording.
@@ -113,6 +158,8 @@ pub(crate) enum FileState {
     Writing {
         name: Arc<str>,
         stream: usize,
+        /// The time at which the next file takes over.
+        until: Instant,
         /// The relay has reported that audio does not reach the file.
         is_lost: bool,
     },

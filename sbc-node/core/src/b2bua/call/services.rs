@@ -6,19 +6,23 @@ use std::time::{Duration, Instant};
 use super::leg::slot;
 use crate::contract::DtmfDigits;
 use crate::media::{Digit, Play, Side};
+use crate::sip::Message;
 use crate::timer::TimerKey;
 
 /// The media services of a call. Most calls have none.
 #[derive(Debug, Default)]
-pub(crate) struct Services([SideServices; 2]);
+pub(crate) struct Services {
+    sides: [SideServices; 2],
+    pub(crate) bye: Option<HeldBye>,
+}
 
 impl Services {
     pub(crate) fn of(&self, side: Side) -> &SideServices {
-        &self.0[slot(side)]
+        &self.sides[slot(side)]
     }
 
     pub(crate) fn of_mut(&mut self, side: Side) -> &mut SideServices {
-        &mut self.0[slot(side)]
+        &mut self.sides[slot(side)]
     }
 }
 
@@ -35,6 +39,16 @@ pub(crate) struct SideServices {
     pub(crate) last_digit: Option<LastDigit>,
     /// DTMF digits for the side that wait for the response to our last INFO.
     pub(crate) unsent: VecDeque<Digit>,
+    /// The time by which the relay has written the DTMF digits that it got for the side.
+    pub(crate) written_at: Option<Instant>,
+}
+
+/// The BYE of a side, answered already, until the other side has all DTMF that came before it.
+#[derive(Debug)]
+pub(crate) struct HeldBye {
+    pub(crate) side: Side,
+    pub(crate) request: Message,
+    pub(crate) timer: Option<TimerKey>,
 }
 
 /// DTMF digits that are being collected for an application.

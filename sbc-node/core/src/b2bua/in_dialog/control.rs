@@ -1,19 +1,14 @@
 //! Call control by an application: it holds a call that is up, or replaces one side by another
 //! party.
 
-use bytes::Bytes;
-
-use super::obstacle::Obstacle;
-use super::prompts::Prompt;
-use crate::b2bua::call::{Begin, Call, Leg};
+use crate::b2bua::call::{Begin, Call, Obstacle};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
-use crate::b2bua::hold_music;
+use crate::b2bua::media_services::Prompt;
 use crate::call_id::CallId;
 use crate::contract::RecordingAction;
 use crate::media::Side;
 use crate::net::Flow;
-use crate::sdp::{Direction, Media, Sdp};
 use crate::sip::{MAX_FORWARDS, Scheme, UriRef};
 use crate::transaction::ServerId;
 
@@ -54,38 +49,41 @@ impl Calls {
 impl Call {
     fn control(&mut self, cx: &mut Cx<'_>, control: &Control) -> Result<(), Obstacle> {
         let up = self.up().ok_or(Obstacle::NotUp)?;
+        if self.media.services.as_ref().is_some_and(|services| services.bye.is_some()) {
+            return Err(Obstacle::NotUp);
+        }
         if cx.env.no_majority {
             return Err(Obstacle::NoMajority);
         }
         let is_busy = up.transfer.is_some() || self.pending_offer(Side::A, true).is_some();
         match control {
-            Control::Prompt(side, prompt) => self.prompt(cx, *side, prompt),
-            Control::Record { action, by } => self.control_recording(cx, *action, by),
+            Control::Prompt(..) if !self.media.open => Err(Obstacle::Unanchored),
+            Control::Prompt(side, prompt) => {
+                // The relay learns the formats of a plain call only now.
+                self.media.services_mut(*side);
+                self.process_media(cx);
+                self.with_services(|services, call| services.prompt(cx, call, *side, prompt))
+            }
+            Control::Record { action, by } => {
+                self.with_recording(|recording, call| recording.control(cx, call, *action, by))
+            }
             Control::Hold | Control::Resume | Control::Connect { .. } if is_busy => {
                 Err(Obstacle::Busy)
             }
-            Control::Hold => self.hold(cx, true),
-            Control::Resume => self.hold(cx, false),
+            Control::Hold | Control::Resume if !cx.env.config.calls.anchor_media => {
+                Err(Obstacle::Unanchored)
+            }
+            Control::Hold | Control::Resume => {
+                for side in Side::BOTH {
+                    if self.leg_mut(side).is_some_and(|leg| leg.hold(*control == Control::Hold)) {
+                        self.media.stale = true;
+                        self.retry_reinvite(cx, side);
+                    }
+                }
+                Ok(())
+            }
             Control::Connect { stays, to } => self.connect_to(cx, *stays, to),
         }
-    }
-
-    /// Offers each side its own SDP again, with the media off or on.
-    fn hold(&mut self, cx: &mut Cx<'_>, on: bool) -> Result<(), Obstacle> {
-        if !cx.env.config.calls.anchor_media {
-            return Err(Obstacle::Unanchored);
-        }
-        for side in Side::BOTH {
-            let Some(leg) = self.leg_mut(side) else { continue };
-            let Some(local) = turned(leg, on) else { continue };
-            leg.sdp.version += 1;
-            leg.sdp.local = Some(local);
-            // The re-INVITE is repeated until the peer knows the new SDP.
-            leg.moved = true;
-            self.media.stale = true;
-            self.retry_reinvite(cx, side);
-        }
-        Ok(())
     }
 
     pub(crate) fn connect_to(
@@ -132,20 +130,4 @@ impl Call {
         self.begin_transfer(cx, begin, by, 0, true);
         Ok(())
     }
-}
-
-/// The last SDP sent on a leg, with all media off or on. `None` if that changes nothing.
-fn turned(leg: &Leg, off: bool) -> Option<Bytes> {
-    let mut sdp = Sdp::parse(leg.sdp.local()?).ok()?;
-    let wanted =
-        |media: &Media<'_>| if off { hold_music::held(leg, media) } else { Direction::SendRecv };
-    if sdp.streams().zip(sdp.media()).all(|(s, media)| !s.active || s.direction == wanted(media)) {
-        return None;
-    }
-    let address = sdp.origin()?.address.parse().ok()?;
-    for media in sdp.media_mut().iter_mut().filter(|media| media.port() != 0) {
-        media.set_direction(wanted(media));
-    }
-    sdp.set_origin("-", leg.sdp.session(), leg.sdp.version() + 1, address);
-    Some(sdp.to_bytes())
 }

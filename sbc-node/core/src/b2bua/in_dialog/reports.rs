@@ -2,6 +2,7 @@
 
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
+use crate::b2bua::media_services::raise;
 use crate::call_id::CallId;
 use crate::contract::{AudioEventKind, Event, MediaReport};
 use crate::media::{MediaId, Side};
@@ -15,10 +16,19 @@ impl Calls {
                 return;
             }
             match report {
-                MediaReport::Digit { side, digit } => call.digit_in_media(cx, side, digit),
-                MediaReport::Played { side, began_ms } => call.played(cx, side, began_ms),
+                MediaReport::Digit { side, digit } => {
+                    call.with_services(|services, call| {
+                        services.digit_in_media(cx, call, side, digit)
+                    });
+                }
+                MediaReport::Played { .. } if call.media.services.is_none() => {}
+                MediaReport::Played { side, began_ms } => {
+                    let order = call
+                        .with_services(|services, call| services.played(cx, call, side, began_ms));
+                    call.obey(cx, order);
+                }
                 MediaReport::BadPayload { side, codec } => {
-                    call.emit_audio_event(cx, side, AudioEventKind::BadPayload(codec));
+                    raise(cx, key.id, side, AudioEventKind::BadPayload(codec));
                 }
                 MediaReport::Quality(intervals) => {
                     for (side, interval) in Side::BOTH.into_iter().zip(intervals) {

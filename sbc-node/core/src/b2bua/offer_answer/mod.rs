@@ -6,11 +6,13 @@
 //! | `in_dialog.rs` | offers and answers in re-INVITE, UPDATE, PRACK and ACK |
 //! | `passing.rs` | the rewritten SDP for the other side, or its refusal |
 //! | `encryption.rs`, `ice.rs` | SRTP keys and connectivity checks of each leg |
+//! | `amend.rs` | our own changes to the SDP of a leg |
 //! | `dtmf.rs`, `early_offer.rs` | DTMF (RFC 4733); offers that we make |
 //! | `transcode.rs`, `fax.rs`, `hold_music.rs`, `own_answer.rs` | codecs, directions and answers for the media services |
 //! | `formats.rs`, `processing.rs` | the relay's processing of the audio |
 //! | `streams.rs`, `rollback.rs` | the relay's streams of a call; a refused offer changes nothing |
 
+mod amend;
 pub(super) mod answer;
 pub(super) mod demand;
 pub(super) mod dtmf;

@@ -123,7 +123,7 @@ impl Calls {
         theirs: &str,
     ) -> Option<RecorderId> {
         let id = RecorderId::of_tag(ours)?;
-        let recording = self.get(*cx.env.recorders.get(&id)?)?.recording.as_ref()?;
+        let recording = self.get(*cx.env.recorders.get(&id)?)?.recordings.live()?;
         let mut sessions = recording.recorders.iter().filter_map(|recorder| recorder.confirmed());
         let dialog = &sessions.find(|session| session.id == id)?.leg.dialog;
         (*dialog.local_tag == *ours && dialog.is(message.call_id().ok()?, theirs)).then_some(id)
@@ -136,8 +136,8 @@ impl Calls {
         act: impl FnOnce(&mut Cx<'_>, &mut Recording, Scope),
     ) {
         self.with(cx, call, |call, cx| {
-            let scope = Scope::of(call);
-            if let Some(recording) = &mut call.recording {
+            let scope = Scope::of(call.view());
+            if let Some(recording) = &mut call.recordings.current {
                 act(cx, recording, scope);
             }
         });

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use media_types::RecordingFile;
+
 use super::parts::{RETRY, Scope};
 use crate::b2bua::call::{FileState, Recording};
 use crate::b2bua::env::Cx;
@@ -13,7 +15,11 @@ impl Recording {
     /// Begins or ends the file. `stream` is the one to record, if there is any now.
     pub(super) fn update_file(&mut self, cx: &mut Cx<'_>, scope: Scope, stream: Option<usize>) {
         match self.file {
-            FileState::Writing { stream: written, .. } if Some(written) == stream => return,
+            FileState::Writing { stream: written, until, .. }
+                if Some(written) == stream && cx.now < until =>
+            {
+                return;
+            }
             FileState::Failed { retry_at } if stream.is_some() && cx.now < retry_at => return,
             FileState::Writing { .. } | FileState::Failed { .. } | FileState::Idle => {}
         }
@@ -26,7 +32,8 @@ impl Recording {
         self.files = self.files.saturating_add(1);
         let name = file_name(cx.unix_ms(), scope.call.id, self.files);
         self.begin_part(cx, RecordingTarget::File(name.clone()));
-        self.file = FileState::Writing { name, stream, is_lost: false };
+        let until = cx.now + RecordingFile::DURATION_MAX;
+        self.file = FileState::Writing { name, stream, until, is_lost: false };
         cx.env.stats.recording.files += 1;
     }
 

@@ -13,11 +13,25 @@ use crate::b2bua::call::{Recording, Track};
 use crate::call_id::CallId;
 use crate::contract::{Participant, RecordingState};
 use crate::presence::xml::{attribute, element};
+use crate::sip::{HeaderName, Message};
 use crate::zone::utc;
 
 /// The headers of the body part with the metadata (RFC 7866 §9.1).
 pub(super) const HEAD: &str =
     "Content-Type: application/rs-metadata+xml\r\nContent-Disposition: recording-session\r\n";
+
+/// The namespace of the SBC's own elements.
+const EXTENSION: &str = "urn:x-sbc:recording:1";
+
+/// Whether a recorder's request asks for all metadata again (RFC 7866 §9.2). Drafts of the RFC had
+/// a type of their own for that. The type may be that of the body, or of one of its parts.
+pub(super) fn is_asked_for(request: &Message) -> bool {
+    let kind = request.header(HeaderName::ContentType).unwrap_or("");
+    let text = [kind.as_bytes(), request.body()].concat().to_ascii_lowercase();
+    let has = |word: &str| memchr::memmem::find(&text, word.as_bytes()).is_some();
+    has("application/rs-metadata-request")
+        || (has("application/rs-metadata") && has("requestsnapshot"))
+}
 
 /// The metadata that a recorder should have now.
 pub(super) struct Snapshot {
@@ -40,7 +54,7 @@ impl Snapshot {
     pub(super) fn digest(&self) -> u64 {
         let mut hasher = SipHasher24::new();
         for track in &self.tracks {
-            hasher.write(track.attributes.as_bytes());
+            hasher.write(track.attributes().as_bytes());
             hasher.write(b"\0");
         }
         hasher.write(self.metadata.as_bytes());
@@ -64,13 +78,30 @@ fn write(recording: &Recording, call: CallId, tracks: &[Track; 2], is_trusted: b
     element(&mut out, "datamode", "complete");
     nested(&mut out, "session", &[("session_id", &session)], |out| {
         element(out, "start-time", &time(recording.began_ms));
-        nested(out, "call", &[("xmlns", "urn:x-sbc:recording:1")], |out| {
+        nested(out, "call", &[("xmlns", EXTENSION)], |out| {
             out.push_str(&call.to_string());
         });
     });
     for person in people() {
         let ids = [("participant_id", &*participant_id(recording, person))];
-        nested(&mut out, "participant", &ids, |out| name(out, person, is_trusted));
+        nested(&mut out, "participant", &ids, |out| {
+            // A Call-ID may name the host of a person who withholds its identity (RFC 3323 §4.1).
+            if person.is_private && !is_trusted {
+                return nested(
+                    out,
+                    "nameID",
+                    &[("aor", "sip:anonymous@anonymous.invalid")],
+                    |_| {},
+                );
+            }
+            name(out, person);
+            let mut tracks = recording.participants.iter().zip(&recording.call_ids);
+            if let Some((_, call_id)) = tracks.find(|(sender, _)| sender.as_ref() == Some(person)) {
+                nested(out, "dialog", &[("xmlns", EXTENSION)], |out| {
+                    element(out, "call-id", call_id)
+                });
+            }
+        });
     }
     for (track, stream) in streams.iter().enumerate() {
         nested(&mut out, "stream", &[("stream_id", stream), ("session_id", &session)], |out| {
@@ -106,10 +137,7 @@ fn write(recording: &Recording, call: CallId, tracks: &[Track; 2], is_trusted: b
     out
 }
 
-fn name(out: &mut String, person: &Participant, is_trusted: bool) {
-    if person.is_private && !is_trusted {
-        return nested(out, "nameID", &[("aor", "sip:anonymous@anonymous.invalid")], |_| {});
-    }
+fn name(out: &mut String, person: &Participant) {
     nested(out, "nameID", &[("aor", &person.uri)], |out| {
         if !person.name.is_empty() {
             element(out, "name", &person.name);

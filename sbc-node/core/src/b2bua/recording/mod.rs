@@ -14,6 +14,7 @@
 //! | `recorder.rs` | tries the peers of a recorder in turn |
 //! | `requests.rs`, `session.rs` | requests of a recorder; our requests to it |
 //! | `sdp.rs`, `metadata.rs` | the two bodies of an INVITE to a recorder |
+//! | `track.rs` | the formats of a side, and those in which a recorder gets it |
 //! | `file.rs`, `parts.rs` | the file; the parts that the CDR lists |
 
 mod events;
@@ -27,4 +28,8 @@ mod requests;
 mod sdp;
 mod session;
 mod sides;
+mod track;
 mod update;
+
+pub(crate) use parts::Scope;
+pub(crate) use policy::UNAVAILABLE;

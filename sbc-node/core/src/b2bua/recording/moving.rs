@@ -7,26 +7,25 @@ use std::sync::Arc;
 use super::parts::{Failed, Scope};
 use super::recorder::free_place;
 use super::sdp::{copy_stream, demanded};
+use super::sides::preferences;
 use crate::b2bua::call::{
-    Call, Leg, Recorder, RecorderSession, RecorderState, Recording, RecordingStage,
+    CallRecording, Leg, Recorder, RecorderSession, RecorderState, Recording, RecordingStage,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::restore::{bind_side, knows_our_contact, leg_record, restored_leg, turn};
+use crate::b2bua::view::{CallView, Progress};
 use crate::contract::{
     AdoptMode, RecordingFailure, ReplicatedLeg, ReplicatedRecorder, ReplicatedRecording,
     ReplicatedStreamSide,
 };
 use crate::media::{Side, StreamKind};
+use crate::sdp::has_keys;
 
-impl Call {
+impl CallRecording {
     /// Takes the recording out of a call that a transfer ends. The side `stays` becomes side A of the next
     /// call. The parts so far remain for the record of this one.
-    pub(crate) fn hand_over_recording(
-        &mut self,
-        cx: &mut Cx<'_>,
-        stays: Side,
-    ) -> Option<Box<Recording>> {
-        let old = self.recording.as_mut().filter(|old| old.stage != RecordingStage::Planned)?;
+    pub(crate) fn hand_over(&mut self, cx: &mut Cx<'_>, stays: Side) -> Option<Box<Recording>> {
+        let old = self.current.as_mut().filter(|old| old.is_connected())?;
         let mut recorders = std::mem::take(&mut old.recorders);
         for recorder in &mut recorders {
             old.end_part(cx, &recorder.target());
@@ -59,34 +58,40 @@ impl Call {
 
     /// Takes over the recording once the two sides of a transferred call are connected. The new
     /// call's policy includes that of the previous call.
-    pub(crate) fn take_recording(&mut self, cx: &mut Cx<'_>, carried: Option<Box<Recording>>) {
-        let scope = Scope::of(self);
-        let mut recording = match (carried, self.recording.take()) {
+    pub(crate) fn take_over(
+        &mut self,
+        cx: &mut Cx<'_>,
+        call: CallView<'_>,
+        carried: Option<Box<Recording>>,
+    ) {
+        let scope = Scope::of(call);
+        let mut recording = match (carried, self.current.take()) {
             (Some(carried), Some(planned)) => {
                 Box::new(Recording { policy: planned.policy, ..*carried })
             }
             (Some(recording), None) | (None, Some(recording)) => recording,
             (None, None) => return,
         };
-        if self.up().is_none() {
+        if call.progress() != Progress::Up {
             return recording.end_recorders(cx, scope);
         }
         recording.stage = RecordingStage::Answered;
         recording.go_on(cx, scope);
-        self.media.may_be_recorded = true;
-        self.recording = Some(recording);
+        self.current = Some(recording);
     }
 
     /// The state that another node needs to continue the recording.
-    pub(crate) fn recording_record(&self, cx: &Cx<'_>) -> Option<Box<ReplicatedRecording>> {
-        let recording = self.recording.as_ref()?;
+    pub(crate) fn record(&self, cx: &Cx<'_>) -> Option<Box<ReplicatedRecording>> {
+        let recording = self.live()?;
         let participants = recording.participants.iter().chain([&recording.former]);
         let recorder_record = |recorder: &Recorder| {
             let session = recorder.confirmed()?;
             let leg = leg_record(cx, &session.leg);
+            // The SDP has the formats that the recorder takes. With SRTP it is agreed again.
+            let sdp_remote = leg.sdp_remote.clone().filter(|sdp| !has_keys(sdp));
             Some(ReplicatedRecorder {
                 name: recorder.name.to_string(),
-                leg: ReplicatedLeg { sdp_local: None, sdp_remote: None, ..leg },
+                leg: ReplicatedLeg { sdp_local: None, sdp_remote, ..leg },
                 streams: session.stream_records(cx),
                 known: session.known.unwrap_or(0),
             })
@@ -105,19 +110,20 @@ impl Call {
     }
 
     /// Goes on with the recording of another node's call.
-    pub(crate) fn restore_recording(
+    pub(crate) fn restore(
         &mut self,
         cx: &mut Cx<'_>,
+        call: CallView<'_>,
         record: &ReplicatedRecording,
         mode: AdoptMode,
     ) {
-        let scope = Scope::of(self);
+        let scope = Scope::of(call);
         let mut participants = record.participants.iter().cloned();
         let mut recording = Recording {
             began_ms: record.began_ms,
             stage: RecordingStage::Connected,
             state: record.state,
-            preferences: self.preferences(),
+            preferences: preferences(call),
             is_swapped: record.is_swapped,
             participants: [participants.next(), participants.next()],
             former: participants.next(),
@@ -139,13 +145,12 @@ impl Call {
         if mode != AdoptMode::End {
             recording.go_on(cx, scope);
         }
-        self.media.may_be_recorded = true;
-        self.recording = Some(Box::new(recording));
+        self.current = Some(Box::new(recording));
     }
 
     /// Gives up the recording of a call that another node carries on, without a BYE.
-    pub(crate) fn leave_recording(&mut self, cx: &mut Cx<'_>) {
-        let Some(mut recording) = self.recording.take() else { return };
+    pub(crate) fn leave(&mut self, cx: &mut Cx<'_>) {
+        let Some(mut recording) = self.current.take() else { return };
         recording.disarm(cx);
         for session in recording.recorders.iter().filter_map(Recorder::session) {
             cx.env.recorders.remove(&session.id);

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use crate::b2bua::call::{Call, CallKey, Recording};
+use crate::b2bua::call::{CallKey, Recording};
 use crate::b2bua::env::Cx;
+use crate::b2bua::view::CallView;
 use crate::contract::{
     Event, Gap, RecordingEvent, RecordingFailure, RecordingPart, RecordingState, RecordingTarget,
 };
 use crate::ids::ShardHint;
-use crate::media::MediaId;
+use crate::media::{MediaId, Side};
 
 /// Parts that a call keeps; beyond that the oldest one that is over is forgotten.
 const PARTS_MAX: usize = 32;
@@ -20,7 +21,7 @@ pub(super) const RETRY: Duration = Duration::from_secs(30);
 
 /// The data of a call that its recording needs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Scope {
+pub(crate) struct Scope {
     pub(super) call: CallKey,
     pub(super) hint: ShardHint,
     pub(super) media: MediaId,
@@ -29,12 +30,12 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    pub(super) fn of(call: &Call) -> Scope {
-        let group = match call.a.group {
-            0 => call.phase.b().map_or(0, |b| b.group),
+    pub(crate) fn of(call: CallView<'_>) -> Scope {
+        let group = match call.caller().group {
+            0 => call.leg(Side::B).map_or(0, |b| b.group),
             group => group,
         };
-        Scope { call: call.key, hint: call.hint, media: call.media.id, group }
+        Scope { call: call.key(), hint: call.hint(), media: call.media().id, group }
     }
 }
 

@@ -3,99 +3,133 @@
 use super::file::can_write;
 use super::parts::Scope;
 use super::recorder::hops;
-use super::sides::preference;
-use crate::b2bua::call::{Call, Failure, Leg, Phase, Recording, RecordingStage};
+use super::sides::{preference, preferences, recorded_stream};
+use crate::b2bua::call::{
+    CallRecording, Failure, FileState, Leg, Media, Obstacle, Recording, RecordingStage,
+};
 use crate::b2bua::env::Cx;
-use crate::b2bua::in_dialog::obstacle::Obstacle;
+use crate::b2bua::view::CallView;
 use crate::contract::{
     AttemptCause, Event, RecordingAction, RecordingEvent, RecordingFailure, RecordingState,
 };
 use crate::routing::{RecordMode, RecordPolicy};
 
 /// The reason phrase of the 503 for a call that must be recorded and cannot be.
-pub(super) const UNAVAILABLE: &str = "Recording Unavailable";
+pub(crate) const UNAVAILABLE: &str = "Recording Unavailable";
 
-impl Call {
+/// The recording that a call has if one particular target answers it.
+pub(crate) struct RecordingPlan {
+    policy: Option<RecordPolicy>,
+    /// The state that the next SDP for the caller indicates.
+    indication: RecordingState,
+}
+
+impl RecordingPlan {
+    /// Prepares the media of the call. Call it before the SDP is written.
+    pub(crate) fn apply_to(&self, media: &mut Media) {
+        media.may_be_recorded |= self.policy.is_some();
+        media.indication = self.policy.is_some().then_some(self.indication);
+    }
+
+    /// # Errors
+    /// The recording is required and has nowhere to go, so the target must not ring.
+    pub(crate) fn check(&self, cx: &Cx<'_>) -> Result<(), Box<Failure>> {
+        let required = self.policy.as_ref().filter(|policy| policy.mode == RecordMode::Required);
+        let Some(policy) = required else { return Ok(()) };
+        has_destination(cx, policy).map_err(|failure| {
+            let failure = Failure::own(503, AttemptCause::NotRecorded(failure));
+            Box::new(Failure { reason: UNAVAILABLE, retry: true, ..failure })
+        })
+    }
+}
+
+impl CallRecording {
     /// Adds a demand that holds whichever target answers.
-    pub(crate) fn demand_recording(&mut self, policy: &RecordPolicy) {
-        match &mut self.recording {
-            Some(recording) => recording.policy.join(policy),
-            None => self.recording = Some(Box::new(Recording::new(self.key.id, policy.clone()))),
+    pub(crate) fn demand(&mut self, policy: &RecordPolicy) {
+        match &mut self.demanded {
+            Some(demanded) => demanded.join(policy),
+            None => self.demanded = Some(Box::new(policy.clone())),
         }
     }
 
     /// Adds the recording policy of a route. It still applies if the call is redirected or an
     /// application chooses its target.
-    pub(crate) fn demand_recording_of_route(&mut self, cx: &Cx<'_>, route: &str) {
+    pub(crate) fn demand_of_route(&mut self, cx: &Cx<'_>, route: &str) {
         if let Some(policy) = cx.env.config.calls.recording.routes.get(route) {
-            self.demand_recording(policy);
+            self.demand(policy);
         }
     }
 
     /// The policy of the call if `b` answers it.
-    fn record_policy(&mut self, cx: &Cx<'_>, b: &Leg) -> Option<RecordPolicy> {
-        if !cx.env.config.calls.recording.routes.is_empty() {
-            self.demand_recording_of_route(cx, &self.facts.billing.route.clone());
-        }
-        let own = self.recording.as_ref().map(|recording| &recording.policy);
-        let all = [own, self.a.trunk.config.record.as_ref(), b.trunk.config.record.as_ref()];
-        let mut all = all.into_iter().flatten();
+    pub(super) fn policy_with(
+        &mut self,
+        cx: &Cx<'_>,
+        call: CallView<'_>,
+        b: Option<&Leg>,
+    ) -> Option<RecordPolicy> {
+        self.demand_of_route(cx, &call.facts().billing.route);
+        let trunks = [call.caller()].into_iter().chain(b).flat_map(|leg| &leg.trunk.config.record);
+        let mut all = self.demanded.as_deref().into_iter().chain(trunks);
         let mut policy = all.next()?.clone();
         all.for_each(|other| policy.join(other));
         // Nothing refuses or ends an emergency call.
-        if matches!(&self.phase, Phase::Setup(setup) if setup.plan.emergency) {
+        if call.is_emergency() {
             policy.mode = policy.mode.min(RecordMode::Always);
         }
         Some(policy)
     }
 
-    /// Prepares the call for the recording that it will have if `b` answers. Call it before the offer is
-    /// written.
-    ///
-    /// # Errors
-    /// The recording is required and has nowhere to go, so the target must not ring.
-    pub(crate) fn prepare_recording(
-        &mut self,
-        cx: &mut Cx<'_>,
-        b: &Leg,
-    ) -> Result<(), Box<Failure>> {
-        let Some(policy) = self.record_policy(cx, b) else { return Ok(()) };
-        self.media.may_be_recorded = true;
-        if policy.mode != RecordMode::Required {
-            return Ok(());
-        }
-        has_destination(cx, &policy).map_err(|failure| {
-            let failure = Failure::own(503, AttemptCause::NotRecorded(failure));
-            Box::new(Failure { reason: UNAVAILABLE, retry: true, ..failure })
-        })
+    /// The plan for a target that is about to be called.
+    pub(crate) fn plan(&mut self, cx: &Cx<'_>, call: CallView<'_>, b: &Leg) -> RecordingPlan {
+        let policy = self.policy_with(cx, call, Some(b));
+        let begins = policy.as_ref().is_some_and(records_early_media);
+        let indication = if begins { RecordingState::On } else { RecordingState::Off };
+        RecordingPlan { policy, indication }
     }
 
-    /// Settles the policy, because `b` has answered. Call it before the answer is written.
-    pub(crate) fn plan_recording(&mut self, cx: &Cx<'_>, b: &Leg) {
-        let Some(policy) = self.record_policy(cx, b) else { return };
-        let is_wanted = preference(&self.a) == Some(RecordingAction::Start);
-        let begins = is_wanted || policy.mode != RecordMode::Offered;
-        self.media.may_be_recorded = true;
-        self.media.indication = Some(if begins { RecordingState::On } else { RecordingState::Off });
-        let mut recording = Recording::new(self.key.id, policy);
-        // The target of a transfer has nobody to talk to yet.
-        if matches!(&self.phase, Phase::Setup(setup) if setup.referred.is_none()) {
-            recording.stage = RecordingStage::Answered;
+    /// Settles the policy, because `b` has answered.
+    pub(crate) fn settle(&mut self, cx: &mut Cx<'_>, call: CallView<'_>, b: &Leg) -> RecordingPlan {
+        let policy = self.policy_with(cx, call, Some(b));
+        let is_demanded = policy.as_ref().is_some_and(|policy| policy.mode != RecordMode::Offered);
+        if !is_demanded && let Some(early) = &mut self.current {
+            early.act(cx, Scope::of(call), RecordingAction::Stop, "policy");
+            early.stage = RecordingStage::Dropped;
         }
-        self.recording = Some(Box::new(recording));
+        let Some(settled) = &policy else {
+            return RecordingPlan { policy, indication: RecordingState::Off };
+        };
+        let recording = self.begin(call, settled.clone());
+        recording.answered_ms = cx.unix_ms();
+        recording.stage =
+            if call.is_referred() { RecordingStage::Planned } else { RecordingStage::Answered };
+        // A file that failed during early media gets a new chance.
+        if matches!(recording.file, FileState::Failed { .. }) {
+            recording.file = FileState::Idle;
+        }
+        let begins = is_demanded || preference(call.caller()) == Some(RecordingAction::Start);
+        let indication = if begins { RecordingState::On } else { RecordingState::Off };
+        RecordingPlan { policy, indication }
+    }
+
+    /// The recording under this policy. It keeps the parts that it has.
+    pub(super) fn begin(&mut self, call: CallView<'_>, policy: RecordPolicy) -> &mut Recording {
+        let new = || Box::new(Recording::new(call.key().id, policy.clone()));
+        let recording = self.current.get_or_insert_with(new);
+        recording.policy = policy;
+        recording
     }
 
     /// Carries out what an application asks for. A call without a policy is recorded to every destination
     /// of the node.
-    pub(crate) fn control_recording(
+    pub(crate) fn control(
         &mut self,
         cx: &mut Cx<'_>,
+        call: CallView<'_>,
         action: RecordingAction,
         by: &str,
     ) -> Result<(), Obstacle> {
-        let scope = Scope::of(self);
-        let known = self.recording.as_deref();
-        if known.is_some_and(|recording| recording.stage == RecordingStage::Planned) {
+        let known = self.live();
+        if known.is_some_and(|recording| !recording.is_connected()) {
             return Err(Obstacle::NotUp);
         }
         let state = known.map_or(RecordingState::Off, |recording| recording.state);
@@ -105,7 +139,7 @@ impl Call {
         };
         match (action, state) {
             (RecordingAction::Start, RecordingState::Off) => {
-                self.recorded_stream(cx).map_err(Obstacle::Unrecordable)?;
+                recorded_stream(cx, call).map_err(Obstacle::Unrecordable)?;
                 has_destination(cx, &policy).map_err(Obstacle::Unrecordable)?;
             }
             (RecordingAction::Stop, RecordingState::Off) => return Ok(()),
@@ -117,18 +151,28 @@ impl Call {
             }
             (_, RecordingState::On | RecordingState::Paused { .. }) => {}
         }
-        let preferences = self.preferences();
-        self.media.may_be_recorded = true;
-        let recording = self.recording.get_or_insert_with(|| {
-            let stage = RecordingStage::Connected;
-            Box::new(Recording { stage, preferences, ..Recording::new(scope.call.id, policy) })
-        });
-        recording.act(cx, scope, action, by);
+        let is_new = known.is_none();
+        let recording = self.begin(call, policy);
+        if is_new {
+            recording.stage = RecordingStage::Connected;
+            recording.preferences = preferences(call);
+        }
+        recording.act(cx, Scope::of(call), action, by);
         Ok(())
     }
 }
 
+/// Whether a policy puts the audio from before the answer into a file.
+pub(super) fn records_early_media(policy: &RecordPolicy) -> bool {
+    policy.file && policy.mode != RecordMode::Offered
+}
+
 impl Recording {
+    /// Whether the two sides of the call talk to each other.
+    pub(super) fn is_connected(&self) -> bool {
+        matches!(self.stage, RecordingStage::Answered | RecordingStage::Connected)
+    }
+
     /// Changes the state and raises the event, unless the recording is in that state already. The
     /// next update does the rest.
     pub(super) fn act(&mut self, cx: &mut Cx<'_>, scope: Scope, action: RecordingAction, by: &str) {

@@ -15,7 +15,7 @@ use crate::b2bua::wire::{self, NextHop};
 use crate::contract::{RecordingFailure, RecordingTarget, ResolveError, ResolveId};
 use crate::dialog::Dialog;
 use crate::net::{Host, Target};
-use crate::routing::{Hop, Plan, RECORDERS_MAX};
+use crate::routing::{Hop, Plan, RECORDERS_MAX, RecordMode};
 use crate::servers::Server;
 use crate::sip::escape_user;
 
@@ -214,8 +214,16 @@ impl Recording {
                 RecorderState::Session(session) => {
                     let snapshot =
                         Snapshot::of(self, scope.call.id, session.leg.trunk.config.trusted);
-                    let bound = session.bind_carried(cx, scope, recorder.place);
-                    match bound.and_then(|()| session.update(cx, scope, snapshot)) {
+                    let digest = snapshot.digest();
+                    let tracks = snapshot.tracks.clone();
+                    let mut step = session.bind_carried(cx, scope, recorder.place);
+                    // The recorder has answered the offer for these tracks.
+                    if step.is_ok() && session.known == Some(digest) {
+                        let is_required = self.policy.mode == RecordMode::Required;
+                        let checked = session.check_tracks(recorder.place, &tracks, is_required);
+                        step = checked.map_err(Failed::from);
+                    }
+                    match step.and_then(|()| session.update(cx, scope, snapshot)) {
                         Ok(()) => return,
                         Err(failed) => Err(failed),
                     }

@@ -13,9 +13,6 @@ use crate::sdp::Sdp;
 use crate::sip::{HeaderName, Message, Method};
 use crate::transaction::{OkDue, OkRetransmit};
 
-/// The type of the body by which a recorder asks for all metadata again (RFC 7866 §9.2).
-const SNAPSHOT_REQUEST: &[u8] = b"application/rs-metadata-request";
-
 impl RecorderSession {
     /// Answers a request. `tracks` are those that we would offer now.
     pub(super) fn request(
@@ -83,7 +80,7 @@ impl RecorderSession {
         };
         let Ok(sdp) = sdp else { return self.answer(cx, pending, 488, &[]) };
         self.follow(cx, request);
-        if asks_for_metadata(request) {
+        if super::metadata::is_asked_for(request) {
             self.known = None;
             self.refused = None;
         }
@@ -159,11 +156,4 @@ impl RecorderSession {
     ) {
         cx.answer_pending(Recipient::trunk(&self.leg.trunk), pending, status, headers);
     }
-}
-
-/// The type may be that of the body, or of one of its parts.
-fn asks_for_metadata(request: &Message) -> bool {
-    let kind = request.header(HeaderName::ContentType).unwrap_or("").to_ascii_lowercase();
-    kind.as_bytes().starts_with(SNAPSHOT_REQUEST)
-        || memchr::memmem::find(request.body(), SNAPSHOT_REQUEST).is_some()
 }

@@ -4,11 +4,11 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use media_types::{COPY_STREAMS, Keys, Protection};
+use media_types::{COPY_STREAMS, Keys, Protection, RecorderCopy};
 
 use super::metadata::label;
 use super::parts::Scope;
-use crate::b2bua::call::{FormerSecurity, Leg, RecorderSession, Track};
+use crate::b2bua::call::{FormerSecurity, Leg, RecorderSession, Track, TrackFormat};
 use crate::b2bua::encryption::{self, LegSdp};
 use crate::b2bua::env::Cx;
 use crate::b2bua::streams::{remote_of, side_spec};
@@ -140,6 +140,38 @@ impl RecorderSession {
             self.streams[track].remote = Some(remote);
         }
         self.leg.sdp.send_answer(ours.clone());
+        self.leg.sdp.receive_answer(Bytes::copy_from_slice(theirs));
+        Ok(())
+    }
+
+    /// The copy of a track in the formats that the recorder has accepted; `None` if it has declined
+    /// the stream, or could not read the side's codec.
+    pub(super) fn copy(&self, place: u8, index: usize, track: &Track) -> Option<RecorderCopy> {
+        let stream = u8::try_from(copy_stream(place, index)).ok()?;
+        // Records of earlier releases lack the recorder's SDP. It comes with the next re-INVITE.
+        let Some(theirs) = self.leg.sdp.remote() else {
+            let formats: Vec<_> = track.formats.iter().map(TrackFormat::codec).collect();
+            return track.copy(stream, &formats);
+        };
+        let theirs = crate::sdp::formats(theirs);
+        let media = theirs.get(index).filter(|media| media.port() != 0)?;
+        track.copy(stream, &media.codecs())
+    }
+
+    /// Checks that the session in force carries both voices. A recorder may decline a stream (RFC
+    /// 7866 §7.2), unless the recording `is_required`.
+    pub(super) fn check_tracks(
+        &self,
+        place: u8,
+        tracks: &[Track; 2],
+        is_required: bool,
+    ) -> Result<(), RecordingFailure> {
+        for (index, (track, stream)) in tracks.iter().zip(&self.streams).enumerate() {
+            let is_wanted = is_required || stream.remote.is_some_and(|remote| remote.rtp.is_some());
+            if track.is_active && is_wanted && self.copy(place, index, track).is_none() {
+                return Err(RecordingFailure::RecorderMedia);
+            }
+        }
         Ok(())
     }
 }
@@ -152,8 +184,8 @@ fn plain_text(address: IpAddr, ports: [Local; 2], tracks: &[Track; 2]) -> String
     );
     for (index, (track, local)) in tracks.iter().zip(ports).enumerate() {
         let direction = Direction::new(track.is_active, false).as_str();
-        text.push_str(&format!("m=audio {} RTP/AVP{}\r\n", local.rtp.port(), track.formats));
-        text.push_str(&track.attributes);
+        text.push_str(&format!("m=audio {} RTP/AVP{}\r\n", local.rtp.port(), track.payloads()));
+        text.push_str(&track.attributes());
         text.push_str(&format!("a={direction}\r\na=label:{}\r\n", label(index)));
     }
     text

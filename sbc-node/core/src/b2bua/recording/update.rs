@@ -1,19 +1,16 @@
 //! Brings a recording up to date with its call, and decides what a required one means for the call.
 
-use media_types::{PayloadMapping, RecorderCopy, RecordingFile, Tap};
+use media_types::{RecordingFile, Tap};
 
 use super::parts::Scope;
-use super::policy::UNAVAILABLE;
-use super::sdp::copy_stream;
+use super::policy::records_early_media;
 use crate::b2bua::call::{
-    Call, CallTimer, Committing, FileState, Phase, Recorder, RecorderState, Recording,
-    RecordingStage, Taps,
+    CallRecording, CallTimer, FileState, Recorder, RecorderState, Recording, RecordingStage, Taps,
 };
 use crate::b2bua::env::Cx;
-use crate::b2bua::reason::EndHeaders;
+use crate::b2bua::view::{CallView, Order, Progress};
 use crate::contract::{
-    EndCause, EndedBy, RecordingAction, RecordingFailure, RecordingPart, RecordingState,
-    RecordingTarget,
+    EndCause, EndedBy, RecordingAction, RecordingFailure, RecordingState, RecordingTarget,
 };
 use crate::media::Side;
 use crate::routing::RecordMode;
@@ -31,137 +28,139 @@ enum Health {
     Failed(RecordingFailure),
 }
 
-impl Call {
-    /// Runs after every event of a call.
-    pub(crate) fn update_recording(&mut self, cx: &mut Cx<'_>) {
-        let is_over = matches!(self.phase, Phase::Ending(_));
-        let runs =
-            |recording: &mut Box<Recording>| !is_over && recording.stage != RecordingStage::Planned;
-        let Some(mut recording) = self.recording.take_if(runs) else { return };
-        self.update_destinations(cx, &mut recording);
-        let health = recording.health();
-        let is_required = recording.policy.mode == RecordMode::Required;
-        let is_overdue = cx.unix_ms() >= recording.began_ms.saturating_add(HOLD_MAX_MS);
-        let indication = match health {
-            Health::Good | Health::Waiting => recording.state,
-            Health::Failed(_) => RecordingState::Off,
-        };
+impl CallRecording {
+    /// Runs after every event of a call that may be recorded.
+    pub(crate) fn update(&mut self, cx: &mut Cx<'_>, call: CallView<'_>) -> Vec<Order> {
+        let mut orders = Vec::new();
+        match call.progress() {
+            Progress::Calling => self.follow_early_media(cx, call),
+            Progress::Answering | Progress::Up => {}
+            Progress::Ending => return orders,
+        }
+        let Some(recording) = &mut self.current else { return orders };
+        if recording.is_connected() {
+            recording.update_destinations(cx, call);
+        }
+        recording.arm(cx, Scope::of(call));
         let taps = recording.taps();
-        self.recording = Some(recording);
-        self.media.indication = Some(indication);
-        if taps != self.media.taps {
-            self.media.taps = taps;
-            self.media.stale = true;
-            // Update the relay now, so that the file is begun even if the call ends below.
-            self.process_media(cx);
+        if taps != call.media().taps {
+            orders.push(Order::Tap(taps));
         }
-        match (&self.phase, health) {
-            (Phase::Setup(_), Health::Failed(_)) if is_required => self.refuse_unrecorded(cx),
-            (Phase::Setup(_), Health::Waiting) if is_required => {
-                if is_overdue {
-                    self.refuse_unrecorded(cx);
+        if recording.is_connected() {
+            recording.decide(cx, call, &mut orders);
+        }
+        orders
+    }
+
+    /// Writes a file from the first audio that the caller can hear: that of a callee, ringback, or an
+    /// announcement.
+    fn follow_early_media(&mut self, cx: &mut Cx<'_>, call: CallView<'_>) {
+        let scope = Scope::of(call);
+        let policy = self.policy_with(cx, call, call.callee()).filter(records_early_media);
+        let media = call.media();
+        let has_source = call.callee().is_some_and(|callee| callee.sdp.remote().is_some())
+            || media.services(Side::A).is_some_and(|services| services.play.is_some());
+        // One file goes on while the call moves from one target to the next.
+        let is_heard = !call.is_referred() && (has_source || self.state() == RecordingState::On);
+        match (policy, media.audio(Side::A)) {
+            (Some(policy), Some((stream, _))) if is_heard => {
+                let recording = self.begin(call, policy);
+                recording.stage = RecordingStage::Early;
+                recording.audio = Ok(stream);
+                recording.act(cx, scope, RecordingAction::Start, "policy");
+                recording.update_file(cx, scope, Some(stream));
+            }
+            (Some(_), _) => {}
+            (None, _) => {
+                if let Some(recording) = &mut self.current {
+                    recording.act(cx, scope, RecordingAction::Stop, "policy");
                 }
             }
-            (Phase::Setup(_), _) => self.release_answer(cx),
-            (Phase::Up(_), Health::Failed(_)) if is_required => {
-                let reason = "SIP;cause=503;text=\"Recording failed\"";
-                self.end(cx, EndedBy::Sbc(EndCause::RecordingLost), None, Some(reason));
-            }
-            (Phase::Up(_), _) => {
-                self.indicate(cx, indication);
-                if self.take_recording_change() {
-                    self.store_change(cx);
-                }
-            }
-            (Phase::Ending(_), _) => {}
         }
     }
 
-    fn update_destinations(&self, cx: &mut Cx<'_>, recording: &mut Recording) {
-        let scope = Scope::of(self);
-        let is_new = recording.stage == RecordingStage::Answered;
-        recording.stage = RecordingStage::Connected;
-        if is_new
-            && recording.policy.mode != RecordMode::Offered
-            && recording.state == RecordingState::Off
-        {
-            recording.act(cx, scope, RecordingAction::Start, "policy");
+    /// The call is about to be replicated, with all changes of its recording.
+    pub(crate) fn note_replicated(&mut self) {
+        if let Some(recording) = &mut self.current {
+            recording.is_changed = false;
         }
-        // While an offer is open, the SDPs of the legs are not those in force.
-        if !self.media.is_renegotiating() {
-            self.follow_preferences(cx, recording);
-        }
-        if recording.state == RecordingState::Off {
-            return recording.arm(cx, scope);
-        }
-        if !self.media.is_renegotiating() {
-            let before = recording.audio;
-            self.read_sides(cx, recording);
-            if let Err(failure) = recording.audio
-                && (before.is_ok() || recording.last_failure.is_none())
-            {
-                recording.fail_part(cx, scope, RecordingTarget::Nowhere, failure.into());
-            }
-        }
-        // The stream of a late offer runs only after the ACK.
-        let is_running =
-            |index: &usize| self.media.streams.get(*index).is_some_and(|s| s.is_running());
-        let stream =
-            if recording.policy.file { recording.audio.ok().filter(is_running) } else { None };
-        recording.update_file(cx, scope, stream);
-        recording.update_recorders(cx, scope);
-        recording.arm(cx, scope);
-    }
-
-    fn take_recording_change(&mut self) -> bool {
-        self.recording.as_mut().is_some_and(|recording| std::mem::take(&mut recording.is_changed))
-    }
-
-    /// Commits the answer that has waited for the recording to begin.
-    fn release_answer(&mut self, cx: &mut Cx<'_>) {
-        let Some(setup) = self.setup_mut() else { return };
-        let held = setup.committing.take_if(|committing| committing.store.is_none());
-        let Some(Committing { b, answered, .. }) = held else { return };
-        self.take_recording_change();
-        self.commit(cx, b, answered);
-    }
-
-    /// Refuses a call that the callee has answered already.
-    fn refuse_unrecorded(&mut self, cx: &mut Cx<'_>) {
-        self.abandon(cx, EndHeaders::reason("SIP;cause=503;text=\"Recording failed\""));
-        let retry = Some(cx.env.config.calls.retry_after_s);
-        self.fail(cx, 503, UNAVAILABLE, None, retry, EndedBy::Sbc(EndCause::NotRecorded));
     }
 
     /// The timer of the recording has run out. The update that follows does what is due.
-    pub(crate) fn recording_timer(&mut self) {
-        if let Some(recording) = &mut self.recording {
+    pub(crate) fn timer_ran_out(&mut self) {
+        if let Some(recording) = &mut self.current {
             recording.timer = None;
         }
     }
 
     /// Ends the file and the dialogs with recorders, because the call ends.
-    pub(crate) fn end_recording(&mut self, cx: &mut Cx<'_>, by: EndedBy) {
+    pub(crate) fn end(&mut self, cx: &mut Cx<'_>, scope: Scope, by: EndedBy) {
         let stats = &mut cx.env.stats.recording;
         stats.calls_refused += u64::from(by == EndedBy::Sbc(EndCause::NotRecorded));
         stats.calls_ended += u64::from(by == EndedBy::Sbc(EndCause::RecordingLost));
-        let scope = Scope::of(self);
-        if let Some(recording) = &mut self.recording {
-            recording.end(cx, scope);
+        if let Some(recording) = &mut self.current {
+            recording.end_file(cx);
+            recording.end_recorders(cx, scope);
+            recording.disarm(cx);
         }
-    }
-
-    /// The parts of the recording, for the CDR.
-    pub(crate) fn recording_parts(&self) -> Vec<RecordingPart> {
-        self.recording.as_ref().map_or_else(Vec::new, |recording| recording.parts.clone())
     }
 }
 
 impl Recording {
-    pub(super) fn end(&mut self, cx: &mut Cx<'_>, scope: Scope) {
-        self.end_file(cx);
-        self.end_recorders(cx, scope);
-        self.disarm(cx);
+    fn update_destinations(&mut self, cx: &mut Cx<'_>, call: CallView<'_>) {
+        let scope = Scope::of(call);
+        let is_new = self.stage == RecordingStage::Answered;
+        self.stage = RecordingStage::Connected;
+        if is_new && self.policy.mode != RecordMode::Offered && self.state == RecordingState::Off {
+            self.act(cx, scope, RecordingAction::Start, "policy");
+        }
+        if !call.has_open_offer() {
+            self.follow_preferences(cx, call);
+        }
+        if self.state == RecordingState::Off {
+            return;
+        }
+        if !call.has_open_offer() {
+            let before = self.audio;
+            self.read_sides(cx, call);
+            if let Err(failure) = self.audio
+                && (before.is_ok() || self.last_failure.is_none())
+            {
+                self.fail_part(cx, scope, RecordingTarget::Nowhere, failure.into());
+            }
+        }
+        // The stream of a late offer runs only after the ACK.
+        let is_running =
+            |index: &usize| call.media().streams.get(*index).is_some_and(|s| s.is_running());
+        let stream = if self.policy.file { self.audio.ok().filter(is_running) } else { None };
+        self.update_file(cx, scope, stream);
+        self.update_recorders(cx, scope);
+    }
+
+    /// Decides what the health of the recording means for its call.
+    fn decide(&mut self, cx: &Cx<'_>, call: CallView<'_>, orders: &mut Vec<Order>) {
+        let health = self.health();
+        let is_required = self.policy.mode == RecordMode::Required;
+        let is_up = call.progress() == Progress::Up;
+        match health {
+            Health::Failed(_) if is_required => {
+                orders.push(Order::EndUnrecorded);
+                return;
+            }
+            Health::Waiting if is_required && !is_up => {
+                if cx.unix_ms() >= self.answered_ms.saturating_add(HOLD_MAX_MS) {
+                    orders.push(Order::EndUnrecorded);
+                }
+                return;
+            }
+            Health::Failed(_) => orders.push(Order::Indicate(RecordingState::Off)),
+            Health::Good | Health::Waiting => orders.push(Order::Indicate(self.state)),
+        }
+        if !is_up {
+            orders.push(Order::ReleaseAnswer);
+        } else if std::mem::take(&mut self.is_changed) {
+            orders.push(Order::Replicate);
+        }
     }
 
     fn health(&self) -> Health {
@@ -200,15 +199,12 @@ impl Recording {
         let sides = Side::BOTH.map(|side| {
             let track = self.track_of(side);
             // A pause takes effect at once, without waiting for a recorder to accept it.
-            let takes = |recorder: &&Recorder| {
-                let remote = recorder.confirmed().and_then(|session| session.streams[track].remote);
-                !paused && remote.is_some_and(|remote| remote.receives)
-            };
-            let copies = self.recorders.iter().filter(takes).map(|r| copy_stream(r.place, track));
-            let copies = copies.flat_map(u8::try_from).map(|stream| RecorderCopy {
-                stream,
-                accepted: (0..128).map(|from| PayloadMapping { from, to: from }).collect(),
-                ..RecorderCopy::default()
+            let copies = self.recorders.iter().filter_map(|recorder| {
+                let session = recorder.confirmed()?;
+                if paused || !session.streams[track].remote?.receives {
+                    return None;
+                }
+                session.copy(recorder.place, track, &self.tracks[track])
             });
             Tap { file: file.clone(), copies: copies.collect() }
         });
@@ -219,7 +215,8 @@ impl Recording {
     fn arm(&mut self, cx: &mut Cx<'_>, scope: Scope) {
         let file = match self.file {
             FileState::Failed { retry_at } => Some(retry_at),
-            FileState::Idle | FileState::Writing { .. } => None,
+            FileState::Writing { until, .. } => Some(until),
+            FileState::Idle => None,
         };
         let due = self.recorders.iter().filter_map(Recorder::deadline).chain(file).min();
         if due != self.timer.map(|(at, _)| at) {

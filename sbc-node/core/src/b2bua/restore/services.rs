@@ -3,6 +3,7 @@
 use crate::b2bua::answer::codecs_of;
 use crate::b2bua::call::{Call, Phase, Trying};
 use crate::b2bua::env::Cx;
+use crate::b2bua::media_services::raise;
 use crate::contract::{
     AudioEventKind, DtmfDigits, GatherEnd, ReplicatedLeg, ReplicatedServices,
     ReplicatedSideServices,
@@ -39,8 +40,9 @@ impl Call {
         for (side, record) in Side::BOTH.into_iter().zip(&record.sides) {
             if record.gathers {
                 let keys = DtmfDigits::default();
-                self.emit_audio_event(
+                raise(
                     cx,
+                    self.key.id,
                     side,
                     AudioEventKind::Gathered { keys, end: GatherEnd::Interrupted },
                 );

@@ -6,7 +6,7 @@
 //! a call changes ─▶ blf.rs ─ PresenceUpdate ─▶ shard of the user ─▶ notify.rs ─▶ NOTIFY
 //! ```
 
-mod blf;
+pub(super) mod blf;
 mod notify;
 mod push;
 mod requests;

@@ -1,0 +1,116 @@
+//! The steps after each event of a call: its features catch up with it, and it carries out their
+//! orders.
+//!
+//! No operation reports its changes to a feature, so none can forget to.
+
+use hashbrown::DefaultHashBuilder;
+
+use super::call::{Call, Committing, ExchangeKind, Phase, Request};
+use super::env::Cx;
+use super::message::dtmf_relay;
+use super::message::reason::EndHeaders;
+use super::recording::UNAVAILABLE;
+use super::restore::leg_record;
+use super::served::blf;
+use super::view::Order;
+use crate::contract::{EndCause, EndedBy, Record};
+use crate::media::Side;
+use crate::sip::Method;
+
+/// The Reason with which a call ends without its required recording.
+const UNRECORDED: &str = "SIP;cause=503;text=\"Recording failed\"";
+
+impl Call {
+    /// Runs after every event. Features compare digests by `hasher` to find changes.
+    pub(super) fn follow_up(&mut self, cx: &mut Cx<'_>, hasher: &DefaultHashBuilder) {
+        if cx.env.bugs.in_call {
+            let reason = "SIP;cause=500;text=\"Internal error\"";
+            self.end(cx, EndedBy::Sbc(EndCause::InternalError), None, Some(reason));
+        }
+        // The features need to know which audio the relay can read.
+        self.process_media(cx);
+        if self.media.may_be_recorded {
+            let orders = self.with_recording(|recording, call| recording.update(cx, call));
+            self.obey(cx, orders);
+            self.process_media(cx);
+        }
+        if self.media.services.as_ref().is_some_and(|services| services.has_work()) {
+            let orders = self.with_services(|services, call| services.update(cx, call));
+            self.obey(cx, orders);
+        }
+        self.hand_over_if_free(cx);
+        blf::update(cx, self.view(), hasher);
+
+        let mut replica = self.replica;
+        if replica.needs_write(cx, self.view(), hasher) {
+            match &self.phase {
+                Phase::Setup(_) => self.store_early(cx),
+                Phase::Up(up) => {
+                    let record = self.record(cx, leg_record(cx, &up.b));
+                    cx.store(self.key, Record::Call(Box::new(record)), None);
+                }
+                Phase::Ending(_) => {}
+            }
+            replica.note_write(self.revision);
+        }
+        self.replica = replica;
+    }
+
+    /// Carries out orders in turn, until one of them ends the call.
+    pub(super) fn obey(&mut self, cx: &mut Cx<'_>, orders: impl IntoIterator<Item = Order>) {
+        for order in orders {
+            match order {
+                _ if matches!(self.phase, Phase::Ending(_)) => return,
+                Order::Tap(taps) => {
+                    self.media.taps = taps;
+                    self.media.stale = true;
+                    // A file must begin even if the next order ends the call.
+                    self.process_media(cx);
+                }
+                Order::Indicate(state) => {
+                    self.media.indication = Some(state);
+                    for side in Side::BOTH {
+                        let is_free = self.up().is_some()
+                            && !self.has_left(side)
+                            && self.pending_offer(side, true).is_none();
+                        let theirs =
+                            self.leg(side.other()).and_then(|leg| leg.sdp.remote().cloned());
+                        if is_free
+                            && let Some(leg) = self.leg_mut(side)
+                            && leg.indicate(state, theirs.as_deref())
+                        {
+                            self.retry_reinvite(cx, side);
+                        }
+                    }
+                }
+                Order::ReleaseAnswer => {
+                    let Some(setup) = self.setup_mut() else { continue };
+                    let held = setup.committing.take_if(|committing| committing.store.is_none());
+                    let Some(Committing { b, answered, .. }) = held else { continue };
+                    self.recordings.note_replicated();
+                    self.commit(cx, b, answered);
+                }
+                Order::EndUnrecorded if self.up().is_some() => {
+                    self.end(cx, EndedBy::Sbc(EndCause::RecordingLost), None, Some(UNRECORDED));
+                }
+                Order::EndUnrecorded => {
+                    self.abandon(cx, EndHeaders::reason(UNRECORDED));
+                    let retry = Some(cx.env.config.calls.retry_after_s);
+                    let by = EndedBy::Sbc(EndCause::NotRecorded);
+                    self.fail(cx, 503, UNAVAILABLE, None, retry, by);
+                }
+                Order::Replicate => self.replica.outdate(),
+                Order::SendInfo { to, digit } => {
+                    let fork = if self.up().is_some() { 0 } else { self.media.fork };
+                    let info = Request::own(to, Method::Info, ExchangeKind::Plain);
+                    let info = Request { fork, ..info };
+                    if !self.start_exchange(cx, info, |_| dtmf_relay::write(digit)) {
+                        cx.env.stats.digits_dropped += 1;
+                    }
+                }
+                Order::Refuse => self.announced(cx),
+                Order::HangUp { side, bye } => self.end_by_peer(cx, side, &bye),
+            }
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Changes that the SBC makes to its own SDP on one leg: hold by an application, and the recording
+//! indication. Each returns whether the peer needs a re-INVITE.
+
+use super::answer::indicated;
+use super::hold_music;
+use crate::b2bua::call::Leg;
+use crate::contract::RecordingState;
+use crate::sdp::{Direction, Media, Sdp};
+
+impl Leg {
+    /// Turns all media off, or on again.
+    pub(crate) fn hold(&mut self, on: bool) -> bool {
+        self.amend(|leg, sdp| {
+            let wanted = |media: &Media<'_>| match on {
+                true => hold_music::held(leg, media),
+                false => Direction::SendRecv,
+            };
+            let mut streams = sdp.streams().zip(sdp.media());
+            let changes = streams.any(|(s, media)| s.active && s.direction != wanted(media));
+            drop(streams);
+            for media in sdp.media_mut().iter_mut().filter(|media| media.port() != 0) {
+                media.set_direction(wanted(media));
+            }
+            changes
+        })
+    }
+
+    /// Gives a recording-aware peer the state of the recording (RFC 7866 §7.1.2). `other` is the SDP
+    /// of the other side, which may record too.
+    pub(crate) fn indicate(&mut self, state: RecordingState, other: Option<&[u8]>) -> bool {
+        if !self.peer.record_aware {
+            return false;
+        }
+        let state = indicated(state, other.unwrap_or_default()).as_str();
+        self.amend(|_, sdp| {
+            let changes = sdp.attribute("record").unwrap_or(RecordingState::Off.as_str()) != state;
+            sdp.set_attribute("record", state);
+            changes
+        })
+    }
+
+    /// Makes the next version of our SDP, if `change` says that it differs.
+    fn amend(&mut self, change: impl FnOnce(&Leg, &mut Sdp<'_>) -> bool) -> bool {
+        let Some(said) = self.sdp.local.clone() else { return false };
+        let Ok(mut sdp) = Sdp::parse(&said) else { return false };
+        let address = sdp.origin().and_then(|origin| origin.address.parse().ok());
+        let Some(address) = address else { return false };
+        if !change(self, &mut sdp) {
+            return false;
+        }
+        self.sdp.version += 1;
+        sdp.set_origin("-", self.sdp.session, self.sdp.version, address);
+        self.sdp.local = Some(sdp.to_bytes());
+        // The re-INVITE is repeated until the peer knows the new SDP.
+        self.moved = true;
+        true
+    }
+}
