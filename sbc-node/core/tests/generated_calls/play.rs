@@ -1,0 +1,490 @@
+//! Plays the steps of a script, and checks the result of each.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::panic::{self, AssertUnwindSafe};
+
+use sbc_core::contract::{AdoptMode, Input, MediaReport};
+use sbc_core::media::Digit;
+
+use crate::dialog::State;
+use crate::fault::{Checked, Fault, ensure, fail};
+use crate::media::{Leg, Media};
+use crate::node;
+use crate::peer::{RING_MS, Reaction};
+use crate::relay::Dtmf;
+use crate::script::{Action, Change, Feature, Party, RECORDER, Script, Step, Transfer, name};
+use crate::sdp::{Codec, Kind};
+use crate::session::Scheme;
+use crate::session_timer::LONG_INTERVAL_S;
+use crate::world::World;
+
+/// The way in which a step has ended, without a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Done,
+    /// The step does not fit the state of the call.
+    Skipped,
+    /// The step has failed, as the parties allow, and the call goes on.
+    Refused,
+    /// The step has failed, as the parties allow, and there is no call any more.
+    CallOver,
+}
+
+/// A step that has been played.
+pub(crate) struct Played {
+    pub(crate) action: Action,
+    pub(crate) ending: Ending,
+    /// The parties of the call after the step, and the relay's services for them.
+    pub(crate) parties: Vec<usize>,
+    pub(crate) services: Vec<&'static str>,
+    summary: Vec<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct Run {
+    pub(crate) steps: Vec<Played>,
+    pub(crate) traffic: BTreeMap<String, usize>,
+    /// The fault, and the action in which it has shown.
+    pub(crate) fault: Option<(Fault, Action)>,
+    pub(crate) ladder: String,
+}
+
+/// Plays a script. One with takeovers is played without them too, and must behave alike.
+pub(crate) fn play(script: &Script, has_ladder: bool) -> Run {
+    let mut run = play_once(script, true, has_ladder);
+    let has_takeover = |played: &Played| played.action == Action::Takeover;
+    if run.fault.is_none() && run.steps.iter().any(has_takeover) {
+        let twin = play_once(script, false, has_ladder);
+        if twin.fault.is_some() {
+            return twin;
+        }
+        run.fault = compare(&run.steps, &twin.steps);
+        if run.fault.is_some() && has_ladder {
+            run.ladder = format!("{}without the takeover:\n{}", run.ladder, twin.ladder);
+        }
+    }
+    run
+}
+
+fn compare(with: &[Played], without: &[Played]) -> Option<(Fault, Action)> {
+    let mut is_taken_over = false;
+    for (with, without) in with.iter().zip(without) {
+        is_taken_over |= with.action == Action::Takeover;
+        // The two nodes draw other random delays, so another side may win a glare.
+        if is_taken_over && matches!(with.action, Action::Glare(_)) {
+            return None;
+        }
+        let [a, b] = [with, without].map(|played| (played.ending, &played.summary));
+        if a != b {
+            let detail = format!("\n   with: {a:?}\nwithout: {b:?}");
+            return Some((Fault { rule: "a takeover changes the call", detail }, with.action));
+        }
+    }
+    None
+}
+
+thread_local! {
+    /// The message of the last panic in [`play_once`]; `None` outside of it.
+    static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
+}
+
+/// Keeps the panics of a run off the output: each is a fault, and shrinking repeats it many times.
+pub(crate) fn catch_panics() {
+    let usual = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        PANIC.with_borrow_mut(|text| match text {
+            Some(text) => *text = info.to_string(),
+            None => usual(info),
+        });
+    }));
+}
+
+fn play_once(script: &Script, takes_over: bool, has_ladder: bool) -> Run {
+    let world = World::new(&script.parties, has_ladder);
+    let mut stage =
+        Stage { world, media: Media::default(), legs: None, is_recorded: false, takes_over };
+    let mut run = Run::default();
+    for step in &script.steps {
+        PANIC.set(Some(String::new()));
+        let result = panic::catch_unwind(AssertUnwindSafe(|| stage.play(step)));
+        let detail = PANIC.take().unwrap_or_default();
+        match result.unwrap_or(Err(Fault { rule: "a panic", detail })) {
+            Ok(played) => run.steps.push(played),
+            Err(fault) => {
+                run.fault = Some((fault, step.action));
+                break;
+            }
+        }
+    }
+    run.traffic = stage.world.traffic;
+    run.ladder = stage.world.ladder.unwrap_or_default();
+    run
+}
+
+struct Stage {
+    world: World,
+    media: Media,
+    /// The two ends of the call, while it is up.
+    legs: Option<[Leg; 2]>,
+    is_recorded: bool,
+    /// `false` plays [`Action::Takeover`] as a pause.
+    takes_over: bool,
+}
+
+impl Stage {
+    fn party(&self, party: usize) -> &Party {
+        &self.world.peers[party].party
+    }
+
+    fn play(&mut self, step: &Step) -> Checked<Played> {
+        self.world.note(format_args!("== {step}"));
+        self.world.begin_step(step.lost);
+        let ending = self.act(step)?;
+        let mut played = Played {
+            action: step.action,
+            ending,
+            parties: Vec::new(),
+            services: Vec::new(),
+            summary: Vec::new(),
+        };
+        self.check_dialogs()?;
+        let Some(legs) = self.legs else { return Ok(played) };
+        for leg in legs {
+            self.media.shake_hands(&mut self.world, leg)?;
+        }
+        self.media.check_call(&self.world, legs, self.is_recorded)?;
+        for leg in legs {
+            let end = self.media.main_end(&self.world, leg)?;
+            played.parties.push(leg.party);
+            played.services.extend(end.services());
+            played.summary.push(end.summary());
+        }
+        Ok(played)
+    }
+
+    fn act(&mut self, step: &Step) -> Checked<Ending> {
+        let sides = self.legs.map(|legs| [legs[step.side], legs[1 - step.side]]);
+        match (step.action, sides) {
+            (Action::Call | Action::ForwardedCall | Action::CallWithEarlyUpdate, _) => {
+                self.call(step)
+            }
+            (Action::HangUp, _) => self.hang_up(sides.map(|[leg, _]| leg)),
+            (_, None) => Ok(Ending::Skipped),
+            (Action::Invite(change), Some(sides)) => self.change(sides, change, false),
+            (Action::Update(change), Some(sides)) => self.change(sides, change, true),
+            (Action::Glare(change), Some(sides)) => self.glare(sides, change, step.gap_ms),
+            (Action::Dtmf, Some(sides)) => self.dtmf(sides),
+            (Action::Wait, Some(sides)) => self.keeping_fax(sides, |world| {
+                world.run_for(u64::from(LONG_INTERVAL_S + 10) * 1000)?;
+                world.settle()
+            }),
+            (Action::Transfer(kind), Some(sides)) => self.transfer(sides, kind, step.side),
+            (Action::Takeover, Some(sides)) => self.take_over(sides),
+            (Action::TakeoverByReinvite, Some(sides)) => {
+                self.keeping_fax(sides, |world| world.take_over(AdoptMode::Reinvite))
+            }
+        }
+    }
+
+    /// The two legs of the call are up, and no other dialog of a phone.
+    fn check_dialogs(&self) -> Checked {
+        let legs = self.legs.iter().flatten();
+        for leg in legs.clone() {
+            let is_up = self.world.dialog(*leg).state == State::Confirmed;
+            ensure!(is_up, "the call ends", "at {}", name(leg.party));
+        }
+        for party in 0..=RECORDER {
+            let open = [State::Early, State::Confirmed].map(|state| self.world.legs(party, state));
+            let allowed = match party {
+                RECORDER => usize::from(self.legs.is_some()),
+                _ => legs.clone().filter(|leg| leg.party == party).count(),
+            };
+            ensure!(open.concat().len() <= allowed, "a dialog is left", "at {}", name(party));
+        }
+        Ok(())
+    }
+
+    /// Whether a call must succeed.
+    fn must_connect(&self, caller: usize, callee: usize) -> bool {
+        let (caller, callee) = (self.party(caller), self.party(callee));
+        if !caller.has(Feature::LateOffer) {
+            return callee.can_answer(&caller.codecs);
+        }
+        if !callee.has(Feature::TrunkEarlyOffer) {
+            return caller.can_answer(&callee.codecs);
+        }
+        // The SBC's own offer has G.711, and the callee may answer with any part of it.
+        let g711: Vec<Codec> = callee.codecs.iter().copied().filter(|c| c.is_g711()).collect();
+        !g711.is_empty() && callee.codecs.iter().all(|codec| caller.can_answer(&[*codec]))
+    }
+
+    /// The newest confirmed dialog of a party, other than `except`.
+    fn answered(&self, party: usize, except: Option<Leg>) -> Option<Leg> {
+        self.world.legs(party, State::Confirmed).into_iter().rfind(|leg| Some(*leg) != except)
+    }
+
+    fn call(&mut self, step: &Step) -> Checked<Ending> {
+        let callee = if step.action == Action::ForwardedCall { 3 } else { 1 };
+        if callee != 1 {
+            self.world.peers[1].reaction = Reaction::ForwardsTo(callee);
+        }
+        let invite = self.world.peers[0].call(&node::uri(0, 1), None);
+        let mut ending = Ending::Done;
+        for party in if callee == 1 { vec![1] } else { vec![1, callee] } {
+            // One lost message delays the ringing by a second at most.
+            self.world.run_for(RING_MS - 1_000)?;
+            let ringing = self.world.legs(party, State::Early).pop();
+            // A lost 1xx is not repeated unless it is reliable.
+            let can_hear = step.lost.is_none() && !self.party(0).has(Feature::LateOffer);
+            if let Some(ringing) = ringing.filter(|_| can_hear && self.must_connect(0, party)) {
+                self.media.check_ringing(&mut self.world, 0, ringing)?;
+            }
+            if step.action == Action::CallWithEarlyUpdate && self.update_early(step.side).is_none()
+            {
+                ending = Ending::Skipped;
+            }
+            self.world.run_for(1_000)?;
+        }
+        self.world.settle()?;
+        self.world.peers[1].reaction = Reaction::Answers;
+        let Some(legs) = self.answered(0, None).zip(self.answered(callee, None)) else {
+            let must = self.must_connect(0, 1) && self.must_connect(0, callee);
+            let status = self.world.peers[0].dialogs[invite].status;
+            ensure!(!must, "a call fails", "{status:?}");
+            return Ok(Ending::CallOver);
+        };
+        self.legs = Some(legs.into());
+        self.is_recorded = self.party(0).is_recorded() || self.party(callee).is_recorded();
+        Ok(ending)
+    }
+
+    /// A side moves its media by UPDATE in the early dialog, if RFC 3311 lets it. The SBC may
+    /// refuse that, because the other side may be unable to take an offer yet.
+    fn update_early(&mut self, party: usize) -> Option<Leg> {
+        let early = self.world.legs(party, State::Early);
+        let leg = early.into_iter().rfind(|leg| self.world.dialog(*leg).can_offer_early())?;
+        self.intend(leg, 0, Change::Move, true);
+        Some(leg)
+    }
+
+    fn intend(&mut self, leg: Leg, delay_ms: u64, change: Change, by_update: bool) {
+        let at = self.world.now + delay_ms;
+        self.world.peers[leg.party].dialogs[leg.dialog].intend(at, change, by_update);
+    }
+
+    fn faxes(&self, leg: Leg) -> bool {
+        self.world.dialog(leg).session.stream(Kind::Image).is_some()
+    }
+
+    /// Whether the call is neither a fax nor on hold.
+    fn is_talking(&self, sides: [Leg; 2]) -> bool {
+        sides.iter().all(|leg| !self.faxes(*leg) && !self.world.dialog(*leg).session.holds())
+    }
+
+    /// Does something that must neither begin nor end T.38 on a leg.
+    fn keeping_fax(
+        &mut self,
+        sides: [Leg; 2],
+        act: impl FnOnce(&mut World) -> Checked,
+    ) -> Checked<Ending> {
+        let before = sides.map(|leg| self.faxes(leg));
+        act(&mut self.world)?;
+        ensure!(sides.map(|leg| self.faxes(leg)) == before, "a refresh begins or ends a fax");
+        Ok(Ending::Done)
+    }
+
+    /// Whether a change must succeed; `None` if the peer would not ask for it now.
+    fn must_change(&self, sides: [Leg; 2], change: Change) -> Option<bool> {
+        let [own, other] = sides.map(|leg| self.party(leg.party));
+        let sessions = sides.map(|leg| &self.world.dialog(leg).session);
+        let is_fax = sides.iter().any(|leg| self.faxes(*leg));
+        let is_plain = sessions.map(|s| s.streams().all(|stream| stream.scheme() == Scheme::Plain));
+        match change {
+            Change::Refresh | Change::NewVersion | Change::AskForOffer => Some(true),
+            Change::Fax if self.faxes(sides[0]) => Some(other.can_answer(&own.codecs)),
+            _ if is_fax => None,
+            Change::Hold | Change::AllCodecs | Change::Move => Some(true),
+            Change::OtherCodec => {
+                let codec = sessions[0].other_codec()?;
+                Some(own.has(Feature::TrunkTranscodes) || other.can_answer(&[codec]))
+            }
+            Change::Fax => {
+                let has_g711 = other.codecs.iter().any(|codec| codec.is_g711());
+                let has_gateway = other.has(Feature::TrunkFaxGateway) && has_g711;
+                let is_possible = own.has(Feature::T38) && is_plain[0] && self.is_talking(sides);
+                is_possible.then_some(is_plain[1] && (other.has(Feature::T38) || has_gateway))
+            }
+        }
+    }
+
+    fn change(&mut self, mut sides: [Leg; 2], change: Change, by_update: bool) -> Checked<Ending> {
+        // The side that has T.38 begins and ends a fax.
+        if change == Change::Fax && self.must_change(sides, change).is_none() {
+            sides.reverse();
+        }
+        let Some(must) = self.must_change(sides, change) else { return Ok(Ending::Skipped) };
+        self.intend(sides[0], 0, change, by_update);
+        if change == Change::Fax {
+            self.world.settle()?;
+        } else {
+            self.keeping_fax(sides, World::settle)?;
+        }
+        self.result(sides[0], must)
+    }
+
+    fn result(&self, leg: Leg, must: bool) -> Checked<Ending> {
+        let status = self.world.dialog(leg).status;
+        if status == Some(200) {
+            return Ok(Ending::Done);
+        }
+        ensure!(
+            !must,
+            "a request that should succeed is refused",
+            "{}: {status:?}",
+            name(leg.party)
+        );
+        Ok(Ending::Refused)
+    }
+
+    fn glare(&mut self, sides: [Leg; 2], change: Change, gap_ms: u64) -> Checked<Ending> {
+        if sides.iter().any(|leg| self.faxes(*leg)) {
+            return Ok(Ending::Skipped);
+        }
+        self.intend(sides[0], 0, Change::Hold, false);
+        self.intend(sides[1], gap_ms, change, change == Change::Hold);
+        self.world.settle()?;
+        self.result(sides[0], true)?;
+        self.result(sides[1], true)
+    }
+
+    /// One digit, with the signalling that it needs, must arrive once.
+    fn dtmf(&mut self, sides: [Leg; 2]) -> Checked<Ending> {
+        let [sender, receiver] = sides;
+        if !self.is_talking(sides) {
+            return Ok(Ending::Skipped);
+        }
+        let from = self.media.main_end(&self.world, sender)?;
+        let to = self.media.main_end(&self.world, receiver)?;
+        let Some((sent, leaves)) = from.dtmf(&to)? else { return Ok(Ending::Skipped) };
+        let (session, _, side) = from.place;
+        self.world.relay.digits.clear();
+        self.world.peers[receiver.party].digits = 0;
+        let mut arrivals = Vec::new();
+        if sent == Dtmf::Info {
+            self.world.peers[sender.party].send_info_digit(sender.dialog);
+        } else if leaves == Dtmf::Info {
+            let digit = Digit::new('5', 160).expect("a digit");
+            let report = MediaReport::Digit { side, digit };
+            self.world.input(Input::MediaReport { session, report })?;
+        } else {
+            arrivals.push(leaves);
+        }
+        self.world.settle()?;
+        let from = self.media.main_end(&self.world, sender)?;
+        let to = self.media.main_end(&self.world, receiver)?;
+        let written = self.world.relay.digits.iter().filter(|place| **place == to.place);
+        arrivals.extend(written.filter_map(|_| to.port.written_dtmf()));
+        arrivals.extend(vec![Dtmf::Info; self.world.peers[receiver.party].digits]);
+        let [arrives] = arrivals[..] else {
+            fail!("a DTMF digit does not arrive once", "{arrivals:?}")
+        };
+        from.check_dtmf(&to, sent, arrives)?;
+        Ok(Ending::Done)
+    }
+
+    fn take_over(&mut self, sides: [Leg; 2]) -> Checked<Ending> {
+        if !self.takes_over {
+            return self.keeping_fax(sides, World::settle);
+        }
+        self.keeping_fax(sides, |world| world.take_over(AdoptMode::Address))
+    }
+
+    fn transfer(&mut self, sides: [Leg; 2], kind: Transfer, side: usize) -> Checked<Ending> {
+        let [transferor, transferee] = sides;
+        let is_free = |party: &usize| sides.iter().all(|leg| leg.party != *party);
+        let target = [2, 3, 0].into_iter().find(is_free).expect("a third phone");
+        let is_passed = self.party(transferor.party).has(Feature::TrunkPassesRefer);
+        let is_refused = self.party(transferor.party).has(Feature::TrunkRefusesRefer);
+        let consults = matches!(kind, Transfer::Attended | Transfer::WhileRinging);
+        // RFC 3891 §3: a transferee's own INVITE cannot replace a call that rings.
+        let is_impossible = kind == Transfer::WhileRinging && (is_passed || is_refused);
+        let cannot_consult = consults && !self.must_connect(transferor.party, target);
+        if is_impossible || cannot_consult || sides.iter().any(|leg| self.faxes(*leg)) {
+            return Ok(Ending::Skipped);
+        }
+        let must = match is_passed {
+            true => self.must_connect(transferee.party, target),
+            false => self.party(target).can_answer(&self.world.dialog(transferee).session.shown),
+        };
+        let uri = node::uri(transferor.party, target);
+        let consultation = if consults { self.consult(transferor, &uri, kind)? } else { None };
+        if kind == Transfer::ToBusy {
+            self.world.peers[target].reaction = Reaction::IsBusy;
+        }
+        let peer = &mut self.world.peers[transferor.party];
+        peer.refer(transferor.dialog, &uri, consultation.map(|leg| leg.dialog));
+        self.world.settle()?;
+        self.world.peers[target].reaction = Reaction::Answers;
+
+        let status = self.world.dialog(transferor).status;
+        let stays = self.answered(transferee.party, is_passed.then_some(transferee));
+        let is_over = self.world.dialog(transferor).state == State::Ended;
+        if let (true, Some(stays), Some(joins)) = (is_over, stays, self.answered(target, None)) {
+            self.legs = Some(if side == 0 { [joins, stays] } else { [stays, joins] });
+            self.is_recorded &= !is_passed;
+            self.is_recorded |= self.party(target).is_recorded();
+            let is_trusted =
+                [stays, joins].map(|leg| self.party(leg.party).has(Feature::TrunkTrusted));
+            let partner = &self.world.dialog(stays).partner;
+            // RFC 4916
+            let is_known = is_trusted != [true; 2] || partner.contains(&node::number(target));
+            ensure!(is_known, "the transferee does not learn its new partner", "{partner}");
+            return Ok(Ending::Done);
+        }
+        ensure!(!must || is_refused || kind == Transfer::ToBusy, "a transfer fails", "{status:?}");
+        // The transferor gives its consultation up.
+        if let Some(leg) = self.answered(transferor.party, Some(transferor)) {
+            self.world.peers[leg.party].hang_up(leg.dialog);
+            self.world.settle()?;
+        }
+        if is_over && !must {
+            // The target has answered with codecs that the transferee has then refused.
+            self.legs = None;
+            return Ok(Ending::CallOver);
+        }
+        ensure!(status >= Some(400), "the transferor does not learn of a failure", "{status:?}");
+        Ok(if kind == Transfer::ToBusy && status == Some(486) {
+            Ending::Done
+        } else {
+            Ending::Refused
+        })
+    }
+
+    /// The transferor calls the target. Returns its dialog, if the SBC has begun one.
+    fn consult(&mut self, transferor: Leg, uri: &str, kind: Transfer) -> Checked<Option<Leg>> {
+        self.world.peers[transferor.party].call(uri, None);
+        if kind == Transfer::WhileRinging {
+            self.world.run_for(RING_MS / 2)?;
+            let ringing = self.world.legs(transferor.party, State::Early).first().copied();
+            if ringing.is_some() {
+                return Ok(ringing);
+            }
+        }
+        self.world.settle()?;
+        let answered = self.answered(transferor.party, Some(transferor));
+        ensure!(answered.is_some(), "a call fails", "to consult");
+        Ok(answered)
+    }
+
+    fn hang_up(&mut self, leg: Option<Leg>) -> Checked<Ending> {
+        if let Some(leg) = leg {
+            self.world.peers[leg.party].hang_up(leg.dialog);
+        }
+        self.world.settle()?;
+        self.legs = None;
+        self.check_dialogs()?;
+        self.world.check_empty()?;
+        Ok(if leg.is_some() { Ending::Done } else { Ending::Skipped })
+    }
+}

@@ -1,0 +1,335 @@
+//! A model of the media relay: it keeps the core's orders, and says what they do to a packet.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use media_crypto::MasterKey;
+use media_types::{AudioFormat, DtmfForm, EventFormat, RecorderCopy};
+use sbc_core::media::{
+    Anchor, AudioCodec, Digit, Fingerprint, Keys, Local, MediaError, MediaId, Processing,
+    Protection, Remote, Side, SideSpec, SrtpKeys, StreamKind, StreamStats, Taken,
+};
+
+use crate::fault::{Checked, ensure, fail};
+use crate::node;
+use crate::sdp::{Codec, Format, Key};
+
+const CODECS: [(Codec, AudioCodec); 5] = [
+    (Codec::Pcmu, AudioCodec::Pcmu),
+    (Codec::Pcma, AudioCodec::Pcma),
+    (Codec::G722, AudioCodec::G722),
+    (Codec::G729, AudioCodec::G729),
+    (Codec::Opus, AudioCodec::Opus),
+];
+
+pub(crate) fn audio_codec(codec: Codec) -> AudioCodec {
+    CODECS.iter().find(|(known, _)| *known == codec).expect("a voice codec").1
+}
+
+pub(crate) fn audio_format(format: AudioFormat) -> Format {
+    let (codec, _) = CODECS.iter().find(|(_, known)| *known == format.codec).expect("a codec");
+    Format { number: format.payload_type, codec: *codec }
+}
+
+fn event_format(format: EventFormat) -> Format {
+    let codec = if format.clock_hz == 8_000 { Codec::Events } else { Codec::WideEvents };
+    Format { number: format.payload_type, codec }
+}
+
+pub(crate) fn key(master: &MasterKey) -> Key {
+    Key { suite: master.suite().name().to_owned(), text: BASE64.encode(master.expose()) }
+}
+
+/// A session, the index of a stream, and a side.
+pub(crate) type Place = (MediaId, usize, Side);
+
+/// A DTMF digit on its way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dtmf {
+    Events(Format),
+    Tones(Format),
+    Info,
+}
+
+/// The orders for one side of a stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Port {
+    pub(crate) kind: Option<StreamKind>,
+    pub(crate) local: Option<Local>,
+    pub(crate) remote: Option<Remote>,
+    pub(crate) protection: Protection,
+    pub(crate) processing: Processing,
+    /// The result of a DTLS handshake on this port.
+    pub(crate) handshake: Option<SrtpKeys>,
+}
+
+impl Port {
+    /// The keys with which the relay ends SRTP here; `None` if packets pass unchanged.
+    pub(crate) fn keys(&self) -> Checked<Option<&SrtpKeys>> {
+        match &self.protection.keys {
+            Keys::None => Ok(None),
+            Keys::Sdes(keys) => Ok(Some(keys)),
+            Keys::Dtls { agreed, .. } => match self.handshake.as_ref().or(agreed.as_deref()) {
+                Some(keys) => Ok(Some(keys)),
+                None => fail!("the relay waits for a DTLS handshake that does not come"),
+            },
+        }
+    }
+
+    /// Takes a packet that is encrypted with `sealed`. Returns the key that is still on it.
+    pub(crate) fn open(&self, sealed: Option<Key>) -> Checked<Option<Key>> {
+        let Some(keys) = self.keys()? else { return Ok(sealed) };
+        ensure!(sealed == Some(key(&keys.theirs)), "the relay cannot decrypt a peer");
+        Ok(None)
+    }
+
+    /// Sends a packet that is encrypted with `sealed`. Returns the key that is on it then.
+    pub(crate) fn seal(&self, sealed: Option<Key>) -> Checked<Option<Key>> {
+        let Some(keys) = self.keys()? else { return Ok(sealed) };
+        ensure!(sealed.is_none(), "the relay encrypts a packet twice");
+        Ok(Some(key(&keys.ours)))
+    }
+
+    /// Whether the relay reads the packets of this side.
+    pub(crate) fn is_read(&self) -> bool {
+        let Processing { convert, tap, dtmf_form, .. } = &self.processing;
+        !convert.is_empty() || !tap.copies.is_empty() || *dtmf_form != DtmfForm::Events
+    }
+
+    /// Whether the relay knows a format of the endpoint. It fails if it takes it for another.
+    pub(crate) fn knows(&self, sent: Format) -> Checked<bool> {
+        let Processing { formats, convert, events, events_sent, .. } = &self.processing;
+        let transcoded = convert.iter().map(|transcoding| transcoding.from).map(audio_format);
+        let events = events_sent.iter().chain(events).copied().map(event_format);
+        let mut known = transcoded.chain(events).chain(formats.iter().copied().map(audio_format));
+        let known = known.find(|known| known.number == sent.number);
+        ensure!(known.is_none_or(|known| known == sent), "the relay mistakes a format", "{sent:?}");
+        Ok(known.is_some())
+    }
+
+    /// The format in which audio of this side leaves for the other one.
+    pub(crate) fn audio(&self, sent: Format) -> Checked<Format> {
+        let convert = &self.processing.convert;
+        if convert.is_empty() {
+            return Ok(sent);
+        }
+        ensure!(self.knows(sent)?, "the relay drops an agreed format", "{sent:?}");
+        let transcoding = convert.iter().find(|known| known.from.payload_type == sent.number);
+        Ok(transcoding.map_or(sent, |transcoding| audio_format(transcoding.to)))
+    }
+
+    /// The form in which a digit in this side's media leaves for `to`; `None` if it is lost.
+    pub(crate) fn dtmf(&self, to: &Port, sent: Dtmf) -> Checked<Option<Dtmf>> {
+        let (from, form) = (&self.processing, self.processing.dtmf_form);
+        let is_rewritten = form != to.processing.dtmf_form;
+        match sent {
+            Dtmf::Info => Ok(Some(sent)),
+            Dtmf::Tones(format)
+                if is_rewritten && form == DtmfForm::Inband && self.knows(format)? =>
+            {
+                Ok(to.written_dtmf())
+            }
+            Dtmf::Tones(format) => Ok(Some(Dtmf::Tones(self.audio(format)?))),
+            Dtmf::Events(format) if !self.knows(format)? => {
+                Ok(Some(Dtmf::Events(self.audio(format)?)))
+            }
+            Dtmf::Events(_) if is_rewritten => {
+                Ok(to.written_dtmf().filter(|_| form == DtmfForm::Events))
+            }
+            Dtmf::Events(_) => {
+                let is_transcoded = !from.convert.is_empty() || !to.processing.convert.is_empty();
+                let both = from.events.zip(to.processing.events);
+                if is_transcoded || both.is_some_and(|(a, b)| a.clock_hz != b.clock_hz) {
+                    return Ok(to.processing.events.map(event_format).map(Dtmf::Events));
+                }
+                Ok(Some(sent))
+            }
+        }
+    }
+
+    /// The form in which the relay writes a digit for this side.
+    pub(crate) fn written_dtmf(&self) -> Option<Dtmf> {
+        match self.processing.dtmf_form {
+            DtmfForm::Events => self.processing.events.map(event_format).map(Dtmf::Events),
+            DtmfForm::Inband => self.own_format().map(Dtmf::Tones),
+            DtmfForm::Signalled => Some(Dtmf::Info),
+        }
+    }
+
+    /// The format of the audio that the relay makes for this side.
+    pub(crate) fn own_format(&self) -> Option<Format> {
+        self.processing.formats.first().copied().map(audio_format)
+    }
+
+    /// The format in which a packet of this side leaves for a recorder; `None` if it does not.
+    pub(crate) fn copied(&self, copy: &RecorderCopy, sent: Format) -> Checked<Option<Format>> {
+        let is_known = self.knows(sent)?;
+        if sent.codec.is_events() {
+            return Ok(copy.events.filter(|_| is_known).map(event_format));
+        }
+        Ok(match copy.accepted.iter().find(|mapping| mapping.from == sent.number) {
+            Some(mapping) => Some(Format { number: mapping.to, ..sent }),
+            None => copy.transcode_to.filter(|_| is_known).map(audio_format),
+        })
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Relay {
+    pub(crate) sessions: Vec<MediaId>,
+    pub(crate) ports: BTreeMap<Place, Port>,
+    pub(crate) next_port: u16,
+    /// The sides for which the core has had a DTMF digit written.
+    pub(crate) digits: Vec<Place>,
+}
+
+impl Relay {
+    /// The side that has this address.
+    pub(crate) fn find(&self, address: SocketAddr) -> Option<Place> {
+        let has_it = |port: &Port| port.local.is_some_and(|local| local.rtp == address);
+        self.ports.iter().find(|(_, port)| has_it(port)).map(|(place, _)| *place)
+    }
+
+    fn port(&mut self, place: Place) -> Result<&mut Port, MediaError> {
+        if !self.sessions.contains(&place.0) {
+            return Err(MediaError::Unknown);
+        }
+        Ok(self.ports.entry(place).or_default())
+    }
+
+    /// Both sides of a stream have one kind.
+    fn set_kind(&mut self, id: MediaId, index: usize, kind: StreamKind) -> Result<(), MediaError> {
+        for side in Side::BOTH {
+            self.port((id, index, side))?.kind = Some(kind);
+        }
+        Ok(())
+    }
+}
+
+impl Anchor for Relay {
+    fn open(&mut self, id: MediaId, _: Option<Duration>) -> Result<(), MediaError> {
+        assert!(!self.sessions.contains(&id), "a session is opened twice");
+        self.sessions.push(id);
+        Ok(())
+    }
+
+    fn bind(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        kind: StreamKind,
+        side: Side,
+        spec: SideSpec,
+    ) -> Result<Local, MediaError> {
+        self.set_kind(id, index, kind)?;
+        let ip = node::sbc_address(spec.interface).ip();
+        if let Some(local) =
+            self.port((id, index, side))?.local.filter(|local| local.rtp.ip() == ip)
+        {
+            return Ok(local);
+        }
+        self.next_port += 2;
+        let [rtp, rtcp] = [2_000, 2_001].map(|first| SocketAddr::new(ip, first + self.next_port));
+        Ok(*self.port((id, index, side))?.local.insert(Local { rtp, rtcp }))
+    }
+
+    fn rebind(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        kind: StreamKind,
+        side: Side,
+        taken: &Taken,
+    ) -> Result<(), MediaError> {
+        if self.find(taken.local.rtp).is_some_and(|place| place != (id, index, side)) {
+            return Err(MediaError::NoPorts);
+        }
+        self.set_kind(id, index, kind)?;
+        self.port((id, index, side))?.local = Some(taken.local);
+        Ok(())
+    }
+
+    fn remote(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+        remote: &Remote,
+        _: bool,
+    ) -> Result<(), MediaError> {
+        self.port((id, index, side))?.remote = Some(*remote);
+        Ok(())
+    }
+
+    fn protect(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+        protection: &Protection,
+    ) -> Result<(), MediaError> {
+        let port = self.port((id, index, side))?;
+        let association = |keys: &Keys| match keys {
+            Keys::Dtls { role, theirs, .. } => Some((*role, theirs.clone())),
+            Keys::None | Keys::Sdes(_) => None,
+        };
+        if association(&port.protection.keys) != association(&protection.keys) {
+            port.handshake = None;
+        }
+        port.protection = protection.clone();
+        Ok(())
+    }
+
+    fn process(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+        processing: &Processing,
+    ) -> Result<(), MediaError> {
+        self.port((id, index, side))?.processing = processing.clone();
+        Ok(())
+    }
+
+    fn send_digit(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+        _: Digit,
+    ) -> Result<(), MediaError> {
+        self.digits.push((id, index, side));
+        Ok(())
+    }
+
+    fn can_transcode(&self) -> bool {
+        true
+    }
+
+    fn can_fax(&self) -> bool {
+        true
+    }
+
+    fn fingerprint(&self) -> Option<Fingerprint> {
+        Some(Fingerprint::of(b"the relay's certificate"))
+    }
+
+    fn drop_stream(&mut self, id: MediaId, index: usize) {
+        self.ports.retain(|place, _| (place.0, place.1) != (id, index));
+    }
+
+    fn stats(&mut self, id: MediaId) -> Vec<StreamStats> {
+        let streams = self.ports.keys().filter(|place| place.0 == id).map(|place| place.1);
+        let last = streams.filter(|index| !media_types::COPY_STREAMS.contains(index)).max();
+        vec![StreamStats::default(); last.map_or(0, |last| last + 1)]
+    }
+
+    fn close(&mut self, id: MediaId) -> Vec<StreamStats> {
+        let stats = self.stats(id);
+        self.sessions.retain(|open| *open != id);
+        self.ports.retain(|place, _| place.0 != id);
+        stats
+    }
+}

@@ -1,0 +1,413 @@
+//! The script of a call: its parties and steps. A seed generates one, and a failing one shrinks.
+
+use std::fmt;
+
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+
+use crate::sdp::Codec;
+
+/// The index of the recorder among the parties. The phones are before it; phone 0 calls phone 1.
+pub(crate) const RECORDER: usize = 4;
+
+/// A way in which a peer or its trunk differs from a plain phone on a trunk without settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Feature {
+    /// Offers SDES-SRTP.
+    Sdes,
+    /// Offers DTLS-SRTP.
+    Dtls,
+    /// Makes a new SDES key for each offer and answer.
+    NewKeys,
+    /// Answers with the last SDES suite of an offer, and with `a=setup:passive`.
+    LastSuite,
+    Supports100rel,
+    Requires100rel,
+    Update,
+    /// Supports session timers, and leaves the interval to the SBC.
+    Timer,
+    /// Asks for a session timer, and prefers to be its refresher.
+    Refresher,
+    /// Answers 422 to the SBC's session interval.
+    LongInterval,
+    ChallengesCalls,
+    /// Challenges re-INVITE, UPDATE and BYE too.
+    ChallengesAll,
+    LateOffer,
+    /// Rings by a 183 with SDP.
+    EarlyMedia,
+    /// Answers with one codec.
+    OneCodec,
+    /// Answers in the order of its own codecs.
+    OwnOrder,
+    /// Has Opus and telephone-event at each other's usual payload types.
+    OtherNumbers,
+    /// Answers with its own payload types.
+    OwnNumbers,
+    /// Offers only the codecs in use once the call is up.
+    KeepsCodecs,
+    NoEvents,
+    /// Has telephone-event at 48 kHz too, if it has Opus.
+    WideEvents,
+    /// Holds by `a=inactive`.
+    HoldsInactive,
+    T38,
+    Video,
+    /// `media-security` names the peer's encryption. Without it, the peer accepts any at first.
+    TrunkSecurity,
+    TrunkOptionalSrtp,
+    /// `transcode` has the peer's codecs.
+    TrunkTranscodes,
+    TrunkRfc4733,
+    TrunkInfo,
+    TrunkInband,
+    TrunkRecords,
+    TrunkRequiresRecording,
+    TrunkPassesRefer,
+    TrunkRefusesRefer,
+    TrunkRingback,
+    TrunkHoldMusic,
+    TrunkFaxGateway,
+    TrunkEarlyOffer,
+    TrunkTrusted,
+    /// The SBC uses session timers only if the peer asks for them.
+    TrunkAcceptsTimer,
+    /// The SBC answers 422 to the peer's session interval.
+    TrunkLongInterval,
+}
+
+use Feature::*;
+
+/// Features that exclude each other, each with its probability in percent.
+const PHONE_FEATURES: &[&[(Feature, u32)]] = &[
+    &[(Sdes, 30), (Dtls, 12)],
+    &[(NewKeys, 35)],
+    &[(LastSuite, 25)],
+    &[(Supports100rel, 35), (Requires100rel, 15)],
+    &[(Update, 50)],
+    &[(Timer, 25), (Refresher, 25), (LongInterval, 12)],
+    &[(ChallengesCalls, 8), (ChallengesAll, 10)],
+    &[(LateOffer, 18)],
+    &[(EarlyMedia, 30)],
+    &[(OneCodec, 45)],
+    &[(OwnOrder, 40)],
+    &[(OtherNumbers, 30)],
+    &[(OwnNumbers, 15)],
+    &[(KeepsCodecs, 40)],
+    &[(NoEvents, 12), (WideEvents, 35)],
+    &[(HoldsInactive, 25)],
+    &[(T38, 55), (TrunkFaxGateway, 25)],
+    &[(Video, 12)],
+    &[(TrunkSecurity, 45), (TrunkOptionalSrtp, 8)],
+    &[(TrunkTranscodes, 30)],
+    &[(TrunkRfc4733, 8), (TrunkInfo, 8), (TrunkInband, 8)],
+    &[(TrunkRecords, 8), (TrunkRequiresRecording, 8)],
+    &[(TrunkPassesRefer, 22), (TrunkRefusesRefer, 4)],
+    &[(TrunkRingback, 15)],
+    &[(TrunkHoldMusic, 12)],
+    &[(TrunkEarlyOffer, 12)],
+    &[(TrunkTrusted, 50)],
+    &[(TrunkAcceptsTimer, 20), (TrunkLongInterval, 10)],
+];
+
+const RECORDER_FEATURES: &[&[(Feature, u32)]] = &[
+    &[(Sdes, 30)],
+    &[(NewKeys, 30)],
+    &[(Update, 50)],
+    &[(ChallengesAll, 10)],
+    &[(OneCodec, 50)],
+    &[(NoEvents, 25), (WideEvents, 50)],
+];
+
+impl Feature {
+    pub(crate) fn all() -> impl Iterator<Item = Feature> {
+        PHONE_FEATURES.iter().copied().flatten().map(|(feature, _)| *feature)
+    }
+}
+
+/// A peer and its trunk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Party {
+    pub(crate) codecs: Vec<Codec>,
+    pub(crate) features: Vec<Feature>,
+}
+
+impl Party {
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    pub(crate) fn has_any(&self, features: &[Feature]) -> bool {
+        features.iter().any(|feature| self.has(*feature))
+    }
+
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.has_any(&[TrunkRecords, TrunkRequiresRecording])
+    }
+
+    /// Whether an offer with these codecs must lead to audio with this party.
+    pub(crate) fn can_answer(&self, offered: &[Codec]) -> bool {
+        self.has(TrunkTranscodes) || offered.iter().any(|codec| self.codecs.contains(codec))
+    }
+
+    fn phone(rng: &mut StdRng) -> Party {
+        let shares = Codec::VOICE.into_iter().zip([60, 75, 30, 20, 40]);
+        let chosen = shares.filter(|(_, percent)| rng.random_ratio(*percent, 100));
+        let mut codecs: Vec<Codec> = chosen.map(|(codec, _)| codec).collect();
+        if codecs.is_empty() {
+            codecs.push(Codec::Opus);
+        }
+        codecs.shuffle(rng);
+        Party { codecs, features: features(rng, PHONE_FEATURES) }
+    }
+}
+
+fn features(rng: &mut StdRng, groups: &[&[(Feature, u32)]]) -> Vec<Feature> {
+    groups.iter().filter_map(|group| draw(rng, group, 100)).collect()
+}
+
+/// One of the choices, each with the probability of its weight in `total`.
+fn draw<T: Copy>(rng: &mut StdRng, choices: &[(T, u32)], total: u32) -> Option<T> {
+    let mut rest = rng.random_range(0..total);
+    for (choice, weight) in choices {
+        if rest < *weight {
+            return Some(*choice);
+        }
+        rest -= weight;
+    }
+    None
+}
+
+/// A request by which a peer changes or refreshes its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Change {
+    /// Holds the call, or resumes it.
+    Hold,
+    /// The SDP in force, or an UPDATE without SDP.
+    Refresh,
+    /// The SDP in force under a new version.
+    NewVersion,
+    /// A re-INVITE without SDP.
+    AskForOffer,
+    /// An offer of one codec: the first that the peer does not use yet.
+    OtherCodec,
+    AllCodecs,
+    /// An offer with another media port.
+    Move,
+    /// From audio to T.38, or back.
+    Fax,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Transfer {
+    Blind,
+    Attended,
+    WhileRinging,
+    /// A blind transfer to a target that is busy.
+    ToBusy,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Action {
+    /// The first step of a script: phone 1 answers.
+    Call,
+    /// The first step of a script: phone 1 rings, then redirects the call to phone 3.
+    ForwardedCall,
+    /// The first step of a script: a side sends an offer by UPDATE while phone 1 rings.
+    CallWithEarlyUpdate,
+    Invite(Change),
+    /// By re-INVITE if the peer has no UPDATE.
+    Update(Change),
+    /// One side holds or resumes, and the other sends this request at about the same time.
+    Glare(Change),
+    Dtmf,
+    /// Every session timer runs out at least once.
+    Wait,
+    Transfer(Transfer),
+    /// Another node goes on with the same addresses.
+    Takeover,
+    /// Another node goes on with media ports of its own.
+    TakeoverByReinvite,
+    /// The last step of a script.
+    HangUp,
+}
+
+const FIRST_ACTIONS: &[(Action, u32)] =
+    &[(Action::Call, 14), (Action::ForwardedCall, 3), (Action::CallWithEarlyUpdate, 3)];
+
+const ACTIONS: &[(Action, u32)] = &[
+    (Action::Invite(Change::Hold), 10),
+    (Action::Update(Change::Hold), 4),
+    (Action::Invite(Change::Refresh), 3),
+    (Action::Update(Change::Refresh), 2),
+    (Action::Invite(Change::NewVersion), 3),
+    (Action::Invite(Change::AskForOffer), 6),
+    (Action::Invite(Change::OtherCodec), 6),
+    (Action::Update(Change::OtherCodec), 3),
+    (Action::Invite(Change::AllCodecs), 3),
+    (Action::Invite(Change::Move), 3),
+    (Action::Invite(Change::Fax), 12),
+    (Action::Glare(Change::Hold), 3),
+    (Action::Glare(Change::AskForOffer), 2),
+    (Action::Glare(Change::Refresh), 2),
+    (Action::Dtmf, 4),
+    (Action::Wait, 4),
+    (Action::Transfer(Transfer::Blind), 6),
+    (Action::Transfer(Transfer::Attended), 4),
+    (Action::Transfer(Transfer::WhileRinging), 3),
+    (Action::Transfer(Transfer::ToBusy), 2),
+    (Action::Takeover, 7),
+    (Action::TakeoverByReinvite, 3),
+];
+
+impl Action {
+    pub(crate) fn all() -> impl Iterator<Item = Action> {
+        FIRST_ACTIONS.iter().chain(ACTIONS).map(|(action, _)| *action).chain([Action::HangUp])
+    }
+
+    pub(crate) fn is_first(self) -> bool {
+        FIRST_ACTIONS.iter().any(|(action, _)| *action == self)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Step {
+    pub(crate) action: Action,
+    /// The side that acts: 0 for the caller, 1 for the callee. The target of a transfer takes the
+    /// side of the transferor.
+    pub(crate) side: usize,
+    /// The message of this step that the network loses, counted from 0.
+    pub(crate) lost: Option<u32>,
+    /// The delay of the second request of a glare.
+    pub(crate) gap_ms: u64,
+}
+
+impl Step {
+    fn generate(rng: &mut StdRng, actions: &[(Action, u32)]) -> Step {
+        let total = actions.iter().map(|(_, weight)| weight).sum();
+        let action = draw(rng, actions, total).expect("the weights add up to the total");
+        let messages = if matches!(action, Action::Transfer(_)) { 24 } else { 9 };
+        let lost = rng.random_ratio(1, 4).then(|| rng.random_range(0..messages));
+        let is_glare = matches!(action, Action::Glare(_));
+        let gap_ms = if is_glare { rng.random_range(0..4) * 8 } else { 0 };
+        Step { action, side: rng.random_range(0..2), lost, gap_ms }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Script {
+    pub(crate) parties: Vec<Party>,
+    pub(crate) steps: Vec<Step>,
+}
+
+impl Script {
+    pub(crate) fn generate(seed: u64) -> Script {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let mut parties: Vec<Party> = (0..RECORDER).map(|_| Party::phone(rng)).collect();
+        // Fax needs plain RTP, and end-to-end keys need SDES on trunks without media services.
+        // Independent features would rarely give either to all phones.
+        let kind = rng.random_range(0..10);
+        for party in &mut parties {
+            if kind < 4 {
+                party.features.retain(|f| !matches!(f, Sdes | Dtls | TrunkOptionalSrtp));
+            }
+            if kind == 0 {
+                party.features.retain(|f| *f < TrunkSecurity || *f == TrunkTrusted);
+                party.features.insert(0, Sdes);
+            }
+        }
+        let features = features(rng, RECORDER_FEATURES);
+        parties.push(Party { codecs: Codec::VOICE.to_vec(), features });
+
+        let mut steps = vec![Step::generate(rng, FIRST_ACTIONS)];
+        for _ in 0..rng.random_range(1..=6) {
+            steps.push(Step::generate(rng, ACTIONS));
+        }
+        steps.push(Step::generate(rng, &[(Action::HangUp, 1)]));
+        Script { parties, steps }
+    }
+
+    /// The smallest script that `fails`, of those that this one becomes by leaving things out.
+    pub(crate) fn shrink(mut self, fails: impl Fn(&Script) -> bool) -> Script {
+        loop {
+            let before = self.clone();
+            let mut at = 0;
+            while let Some(smaller) = self.smaller().into_iter().nth(at) {
+                if fails(&smaller) {
+                    self = smaller;
+                } else {
+                    at += 1;
+                }
+            }
+            if self == before {
+                return self;
+            }
+        }
+    }
+
+    /// Each script that has one thing less, the largest things first.
+    fn smaller(&self) -> Vec<Script> {
+        let mut all = Vec::new();
+        let mut add = |change: &dyn Fn(&mut Script)| {
+            let mut script = self.clone();
+            change(&mut script);
+            if script != *self {
+                all.push(script);
+            }
+        };
+        for at in (1..self.steps.len() - 1).rev() {
+            add(&|script| _ = script.steps.remove(at));
+        }
+        add(&|script| script.steps[0].action = Action::Call);
+        for at in 0..self.steps.len() {
+            add(&|script| script.steps[at].lost = None);
+        }
+        for at in 0..self.parties.len() {
+            add(&|script| script.parties[at].features.clear());
+        }
+        for at in 0..RECORDER {
+            add(&|script| script.parties[at].codecs = vec![Codec::Pcma]);
+        }
+        for (at, party) in self.parties.iter().enumerate() {
+            for feature in 0..party.features.len() {
+                add(&|script| _ = script.parties[at].features.remove(feature));
+            }
+            if at != RECORDER && party.codecs.len() > 1 {
+                for codec in 0..party.codecs.len() {
+                    add(&|script| _ = script.parties[at].codecs.remove(codec));
+                }
+            }
+        }
+        all
+    }
+}
+
+/// The name of a party in scripts and ladders.
+pub(crate) fn name(party: usize) -> char {
+    ['A', 'B', 'C', 'D', 'R'][party]
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} by side {}", self.action, self.side)?;
+        if self.gap_ms > 0 {
+            write!(f, ", {} ms apart", self.gap_ms)?;
+        }
+        self.lost.map_or(Ok(()), |lost| write!(f, ", message {lost} is lost"))
+    }
+}
+
+impl fmt::Display for Script {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, Party { codecs, features }) in self.parties.iter().enumerate() {
+            if at != RECORDER {
+                write!(f, "{} {codecs:?} {features:?}; ", name(at))?;
+            } else {
+                writeln!(f, "{} {features:?}", name(at))?;
+            }
+        }
+        let steps: Vec<String> = self.steps.iter().map(Step::to_string).collect();
+        f.write_str(&steps.join("; "))
+    }
+}

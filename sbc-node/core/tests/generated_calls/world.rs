@@ -1,0 +1,281 @@
+//! One core, the model peers and the network between them, on a virtual clock.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::{self, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sbc_core::b2bua::WallClock;
+use sbc_core::contract::{AdoptMode, Destination, Input, Output, Record, ReplicatedCall, Transmit};
+use sbc_core::shard::Core;
+
+use crate::fault::{Checked, ensure, fail};
+use crate::message::Message;
+use crate::monitor::Monitor;
+use crate::node;
+use crate::peer::Peer;
+use crate::relay::Relay;
+use crate::script::{Party, name};
+use crate::sdp::Sdp;
+
+const LATENCY_MS: u64 = 10;
+/// The SBC is done after this silence: it repeats a request within 4 s of a 491 (RFC 3261 §14.1).
+const SILENCE_MS: u64 = 4_500;
+/// No step takes longer, or needs more messages.
+const STEP_MS_MAX: u64 = 120_000;
+const STEP_MESSAGES_MAX: u32 = 400;
+
+struct Datagram {
+    arrives_at: u64,
+    party: usize,
+    is_for_sbc: bool,
+    message: Message,
+}
+
+pub(crate) struct World {
+    start: Instant,
+    /// Milliseconds since the start.
+    pub(crate) now: u64,
+    parties: Vec<Party>,
+    core: Core,
+    nodes: u8,
+    pub(crate) relay: Relay,
+    pub(crate) peers: Vec<Peer>,
+    monitor: Monitor,
+    wire: VecDeque<Datagram>,
+    last_sent_at: u64,
+    /// The replicated calls, from which another node goes on.
+    records: Vec<ReplicatedCall>,
+    /// The number of messages in this step, and the one to lose.
+    messages: u32,
+    lost: Option<u32>,
+    /// The number of messages so far of each method and status, and of `lost` ones.
+    pub(crate) traffic: BTreeMap<String, usize>,
+    /// `None` unless the run is to be shown.
+    pub(crate) ladder: Option<String>,
+}
+
+fn new_core(parties: &[Party], start: Instant, now: u64, node: u8) -> Core {
+    let at = start + Duration::from_millis(now);
+    let clock = WallClock { at, unix_ms: 1_800_000_000_000 + now };
+    Core::new(Arc::new(node::config(parties, at)), [node; 32], clock)
+}
+
+impl World {
+    pub(crate) fn new(parties: &[Party], has_ladder: bool) -> World {
+        let start = Instant::now();
+        World {
+            start,
+            now: 0,
+            parties: parties.to_vec(),
+            core: new_core(parties, start, 0, 1),
+            nodes: 1,
+            relay: Relay::default(),
+            peers: parties.iter().cloned().enumerate().map(|(at, p)| Peer::new(at, p)).collect(),
+            monitor: Monitor::default(),
+            wire: VecDeque::new(),
+            last_sent_at: 0,
+            records: Vec::new(),
+            messages: 0,
+            lost: None,
+            traffic: BTreeMap::new(),
+            ladder: has_ladder.then(String::new),
+        }
+    }
+
+    pub(crate) fn note(&mut self, line: fmt::Arguments<'_>) {
+        if let Some(ladder) = &mut self.ladder {
+            writeln!(ladder, "{:>7} {line}", self.now).expect("a string takes any text");
+        }
+    }
+
+    pub(crate) fn begin_step(&mut self, lost: Option<u32>) {
+        self.messages = 0;
+        self.lost = lost;
+    }
+
+    pub(crate) fn input(&mut self, input: Input) -> Checked {
+        let now = self.start + Duration::from_millis(self.now);
+        let mut inputs = VecDeque::from([input]);
+        while let Some(input) = inputs.pop_front() {
+            self.core.handle(now, input, &mut self.relay);
+            while let Some(output) = self.core.poll() {
+                inputs.extend(self.output(output)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Does the edge's part. Returns its answer to the core.
+    fn output(&mut self, output: Output) -> Checked<Option<Input>> {
+        match output {
+            Output::Transmit(transmit) => self.transmit(transmit)?,
+            Output::Store { id, wait, record } => {
+                if let Record::Call(call) = record {
+                    self.records.retain(|known| known.id != call.id);
+                    self.records.push(*call);
+                } else if let Record::CallEnded(id) = record {
+                    self.records.retain(|known| known.id != id);
+                }
+                return Ok(wait.map(|_| Input::Stored { id, replicated: true }));
+            }
+            Output::Shard { input, .. } => return Ok(Some(*input)),
+            Output::FindNode { flow, data, .. } => return Ok(Some(Input::Here { flow, data })),
+            Output::Event(_) => {}
+            other => fail!("the core asks for a service that is not configured", "{other:?}"),
+        }
+        Ok(None)
+    }
+
+    fn transmit(&mut self, Transmit { dest, data, .. }: Transmit) -> Checked {
+        let address = match dest {
+            Destination::Flow(flow) => flow.remote,
+            Destination::Target { target, .. } => target.addr,
+        };
+        let Some(party) = (0..self.peers.len()).find(|at| node::peer_address(*at) == address)
+        else {
+            fail!("a message goes to no peer", "{address}");
+        };
+        let Some(message) = str::from_utf8(&data).ok().and_then(Message::read) else {
+            fail!("a message is malformed", "{data:?}");
+        };
+        let checked = self.monitor.sbc_sends(party, &message);
+        self.send(party, false, message)?;
+        checked
+    }
+
+    fn send(&mut self, party: usize, is_for_sbc: bool, message: Message) -> Checked {
+        let is_lost = self.lost == Some(self.messages);
+        self.messages += 1;
+        self.last_sent_at = self.now;
+        ensure!(self.messages < STEP_MESSAGES_MAX, "the messages of a step do not end");
+        let sender = if is_for_sbc { "to the SBC" } else { "from the SBC" };
+        let kind = match (is_lost, message.status()) {
+            (true, _) => format!("lost {sender}"),
+            (false, Some(status)) => format!("{status} {sender}"),
+            (false, None) => format!("{} {sender}", message.method()),
+        };
+        *self.traffic.entry(kind).or_default() += 1;
+        if self.ladder.is_some() {
+            let rung = rung(party, is_for_sbc, &message);
+            self.note(format_args!("{rung}{}", if is_lost { "  LOST" } else { "" }));
+        }
+        if !is_lost {
+            self.wire.push_back(Datagram {
+                arrives_at: self.now + LATENCY_MS,
+                party,
+                is_for_sbc,
+                message,
+            });
+        }
+        Ok(())
+    }
+
+    fn send_for_peers(&mut self) -> Checked {
+        for party in 0..self.peers.len() {
+            for message in std::mem::take(&mut self.peers[party].txn.outbox) {
+                self.monitor.peer_sends(party, &message);
+                self.send(party, true, message)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn set_clock(&mut self, now: u64) {
+        self.now = self.now.max(now);
+        self.peers.iter_mut().for_each(|peer| peer.txn.now = self.now);
+    }
+
+    /// Handles the next event, if it is due by `end`.
+    fn step(&mut self, end: u64) -> Checked<bool> {
+        self.send_for_peers()?;
+        let arrival = self.wire.front().map(|datagram| datagram.arrives_at);
+        let core = self.core.deadline().map(|at| {
+            let micros = at.saturating_duration_since(self.start).as_micros();
+            u64::try_from(micros.div_ceil(1000)).expect("a call of minutes")
+        });
+        let peers = self.peers.iter().filter_map(Peer::deadline).min();
+        let next = [arrival, core, peers].into_iter().flatten().min();
+        let Some(next) = next.filter(|next| *next <= end) else { return Ok(false) };
+        self.set_clock(next);
+        if let Some(datagram) = self.wire.pop_front_if(|datagram| datagram.arrives_at <= next) {
+            if datagram.is_for_sbc {
+                let data = Bytes::from(datagram.message.to_string());
+                self.input(Input::Message { flow: node::flow(datagram.party), data })?;
+            } else {
+                self.peers[datagram.party].receive(&datagram.message)?;
+            }
+        } else if core == Some(next) {
+            self.input(Input::Tick)?;
+        } else {
+            self.peers.iter_mut().try_for_each(Peer::tick)?;
+        }
+        self.send_for_peers()?;
+        Ok(true)
+    }
+
+    pub(crate) fn run_for(&mut self, ms: u64) -> Checked {
+        let end = self.now + ms;
+        while self.step(end)? {}
+        self.set_clock(end);
+        Ok(())
+    }
+
+    /// Runs until no transaction is open, and nobody has a request to repeat.
+    pub(crate) fn settle(&mut self) -> Checked {
+        let limit = self.now + STEP_MS_MAX;
+        self.last_sent_at = self.now;
+        loop {
+            self.run_for(SILENCE_MS.saturating_sub(self.now - self.last_sent_at).max(500))?;
+            let is_silent = self.now - self.last_sent_at >= SILENCE_MS;
+            if is_silent && self.peers.iter().all(Peer::is_idle) {
+                return Ok(());
+            }
+            ensure!(self.now < limit, "a step does not come to rest");
+        }
+    }
+
+    /// The node dies, and another one goes on from the replicated calls.
+    pub(crate) fn take_over(&mut self, mode: AdoptMode) -> Checked {
+        self.nodes += 1;
+        self.monitor.take_over();
+        self.core = new_core(&self.parties, self.start, self.now, self.nodes);
+        self.relay = Relay { next_port: self.relay.next_port, ..Relay::default() };
+        for record in self.records.clone() {
+            self.input(Input::Adopt { record: Box::new(record), mode })?;
+        }
+        self.settle()
+    }
+
+    /// After the last call and its timers, nothing may be left.
+    pub(crate) fn check_empty(&mut self) -> Checked {
+        self.run_for(70_000)?;
+        ensure!(self.core.calls().count() == 0, "a call is left");
+        ensure!(self.relay.sessions.is_empty(), "a media session is left");
+        ensure!(self.records.is_empty(), "a replicated call is left");
+        ensure!(self.core.is_idle(), "the core is not idle", "{:?}", self.core.transaction_stats());
+        Ok(())
+    }
+}
+
+/// One line of the ladder.
+fn rung(party: usize, is_for_sbc: bool, message: &Message) -> String {
+    let arrow = if is_for_sbc { "->" } else { "<-" };
+    let mut line = format!("{:1$}{2} {arrow} {3}", "", 4 * party, name(party), message.title());
+    for header in
+        ["RSeq", "Session-Expires", "Min-SE", "Retry-After", "Replaces", "Reason", "Warning"]
+    {
+        if let Some(value) = message.header(header) {
+            line.push_str(&format!(" [{header}: {value}]"));
+        }
+    }
+    if !is_for_sbc && message.status() >= Some(400) {
+        line.push_str(&format!(" {}", message.reason()));
+    }
+    match message.sdp().map(Sdp::read) {
+        Some(Ok(sdp)) => format!("{line}  {sdp}"),
+        Some(Err(_)) => format!("{line}\n{}", message.body),
+        None => format!("{line}  {}", message.body.lines().next().unwrap_or_default()),
+    }
+}
