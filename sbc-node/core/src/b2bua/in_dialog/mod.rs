@@ -15,3 +15,4 @@ mod reports;
 pub(crate) mod session;
 pub(crate) mod session_timer;
 pub(crate) mod transfer;
+mod transfer_media;

@@ -16,9 +16,10 @@
 
 use std::sync::Arc;
 
+use super::transfer_media::{MovingMedia, offer_of};
 use crate::b2bua::call::{
     Begin, Call, CallKey, DialogRef, ExchangeKind, Facts, Forwarder, Leg, Peer, PendingRequest,
-    Phase, Recording, Redirections, Referral, Referred, Request, SdpState, Setup, Step, Transfer,
+    Phase, Recording, Redirections, Referral, Referred, Request, Setup, Step, Transfer,
     slot,
 };
 use crate::b2bua::calls::Calls;
@@ -26,11 +27,10 @@ use crate::b2bua::env::{Cx, new_call_id};
 use crate::b2bua::reason::{EndHeaders, cause};
 use crate::b2bua::restore::leg_record;
 use crate::b2bua::{body, hide, numbers, wire};
-use crate::contract::{Billing, EndCause, EndedBy, Record, ReplicatedStreamSide, Written};
+use crate::contract::{Billing, EndCause, EndedBy, Record, Written};
 use crate::dialog::Dialog;
 use crate::media::Side;
 use crate::routing::{Field, Hop, Plan};
-use crate::sdp::Sdp;
 use crate::sip::{
     self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr, UriRef,
 };
@@ -58,7 +58,7 @@ impl Referred {
 /// The leg that changes over to the new call, and its side of each stream.
 struct Moving {
     leg: Leg,
-    streams: Vec<ReplicatedStreamSide>,
+    media: MovingMedia,
     recording: Option<Box<Recording>>,
 }
 
@@ -180,10 +180,7 @@ impl Call {
             out.header(HeaderName::Privacy, "id");
         }
         hide::uri_headers_as_lines(&mut out, uri);
-        // The transferor has usually put the transferee on hold before.
-        let mut offer = Sdp::parse(transferee.sdp.remote.as_ref()?).ok()?;
-        offer.resume();
-        let text = out.finish_with("application/sdp", &offer.to_bytes());
+        let text = out.finish_with("application/sdp", &offer_of(transferee)?);
         let invite = sip::parse(text, &cx.env.config.limits).ok()?;
         sip::validate(&invite).is_ok().then_some(invite)
     }
@@ -312,12 +309,8 @@ impl Call {
         self.notify_progress(cx, 200);
         let transferee = self.phase.transfer()?.by.other();
         let leg = self.leg(transferee)?.clone();
-        let streams = self.stream_records(cx).into_iter().map(|stream| match transferee {
-            Side::A => stream.a,
-            Side::B => stream.b,
-        });
-        let streams = streams.collect();
-        let moving = Moving { leg, streams, recording: self.hand_over_recording(cx, transferee) };
+        let media = self.give_media(cx, transferee);
+        let moving = Moving { leg, media, recording: self.hand_over_recording(cx, transferee) };
         self.hang_up(
             cx,
             EndedBy::Sbc(EndCause::Transferred),
@@ -329,15 +322,9 @@ impl Call {
 
     /// Connects the leg that another call has handed over with the target that has answered.
     fn connect(&mut self, cx: &mut Cx<'_>, moving: Moving) {
-        let Moving { leg, streams, recording } = moving;
-        let sdp = SdpState {
-            version: leg.sdp.version.max(self.a.sdp.version),
-            local: self.a.sdp.local.take(),
-            ..leg.sdp.clone()
-        };
+        let Moving { leg, media, recording } = moving;
         cx.env.tags.remove(&self.a.dialog.local_tag);
-        // The peer learns about the target's media by a re-INVITE.
-        self.a = Leg { sdp, moved: true, ..leg };
+        self.take_transferee(cx, leg, media);
         let dialog = DialogRef { call: self.key, side: Side::A, fork: 0 };
         cx.env.tags.insert(self.a.dialog.local_tag.clone(), dialog);
         self.conn = self.a.hop.flow.and_then(|flow| flow.conn);
@@ -346,7 +333,6 @@ impl Call {
         }
         // The leg was admitted when its call began, so no limit refuses it now.
         self.permits.extend(cx.env.routing.admit(cx.now, &self.a.trunk, true).ok());
-        self.take_side(cx, Side::A, &streams);
         self.take_recording(cx, recording);
         self.arm_session(cx, Side::A);
         self.retry_reinvite(cx, Side::A);
