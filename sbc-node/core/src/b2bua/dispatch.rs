@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use super::call::{
     Call, CallKey, CallTimer, DialogRef, Exchange, FORK_OVER, OpenOffer, PendingRequest, Phase,
-    Recipient, Referral, SubKey, Trying,
+    Recipient, Referral, SubKey,
 };
-use super::env::{Candidate, Cx, Purpose, Refuse, ResolveFor, Timer};
-use super::hand_over::{commit_withheld, refuses_answer};
-use super::invite;
+use super::env::{Cx, Purpose, ResolveFor, TIMER_LEFT, Timer};
 use super::media_services::digit_in;
 use super::served;
 use super::stray::hang_up_stray;
+use super::targets::Dialer;
 use crate::b2bua::calls::Calls;
 use crate::b2bua::demands;
 use crate::call_id::CallId;
@@ -25,48 +24,6 @@ use crate::sip::{HeaderName, Message, Method};
 use crate::transaction::ServerId;
 
 impl Calls {
-    /// Makes the call of an accepted INVITE and tries its first target.
-    pub(crate) fn begin(
-        &mut self,
-        cx: &mut Cx<'_>,
-        candidate: Candidate,
-        mut accepted: invite::Accepted,
-    ) {
-        let server = candidate.request.server;
-        let flow = candidate.request.flow;
-        let message = &candidate.request.message;
-        match self.check_replaces(cx, server, message) {
-            Ok(Some(replaced)) if !accepted.originator.may_replace(cx, &replaced) => {
-                accepted.drop_it(cx);
-                return candidate.refuse(cx, Refuse::new(481, ""));
-            }
-            Ok(replaced) => accepted.replaced = replaced,
-            Err(()) => {
-                if !accepted.replaces_elsewhere(Self::names_dialog(cx, message)) {
-                    accepted.drop_it(cx);
-                    return candidate.refuse(cx, Refuse::new(481, ""));
-                }
-            }
-        }
-        let made =
-            self.insert(cx, candidate.id, |cx, key| invite::make(cx, &candidate, accepted, key));
-        if let Some(key) = made {
-            cx.own_server(server, Purpose::Invite { call: key, attempt: 0 });
-            let received = &candidate.received;
-            let rules = candidate.rules;
-            self.with(cx, key, |call, cx| {
-                call.trace_received(cx, Side::A, &flow, received, rules);
-                call.set_identity(Side::A, &candidate.request.message);
-                // Later requests are compared with what the caller has written.
-                call.set_asserted(Side::A, &candidate.named);
-                if let Some(route) = &candidate.controlled_route {
-                    call.recordings.demand_of_route(cx, route);
-                }
-                call.try_next(cx);
-            });
-        }
-    }
-
     /// The dialog that a request belongs to by its To tag, Call-ID and From tag.
     fn dialog_of(&self, cx: &Cx<'_>, message: &Message) -> Option<DialogRef> {
         let dialog = *cx.env.tags.get(message.to_tag()?)?;
@@ -141,7 +98,7 @@ impl Calls {
         message: &Message,
     ) {
         self.with(cx, call, |call, cx| match &call.phase {
-            Phase::Setup(setup) if setup.server == server => call.cancelled(cx, message),
+            Phase::Setup(setup) if setup.server == server => call.end_by_peer(cx, Side::A, message),
             Phase::Setup(_) | Phase::Up(_) | Phase::Ending(_) => {
                 call.reinvite_cancelled(cx, server, message);
             }
@@ -226,10 +183,7 @@ impl Calls {
         let status = if error.is_some() { 503 } else { 408 };
         match purpose {
             Purpose::Invite { call, attempt } => {
-                self.with(cx, call, |call, cx| match error {
-                    Some(error) => call.attempt_unsent(cx, attempt, error),
-                    None => call.attempt_failed(cx, attempt, status, None),
-                });
+                self.with_dialer(cx, call, |dialer, cx| dialer.attempt_lost(cx, attempt, error));
             }
             Purpose::Exchange { call, number } => {
                 self.with(cx, call, |call, cx| call.exchange_failed(cx, number, status));
@@ -255,7 +209,14 @@ impl Calls {
             return self.relays.subscriptions.timer(cx, timer.call);
         }
         self.with(cx, timer.call, |call, cx| match timer.what {
-            CallTimer::Attempt(number) => call.attempt_timer(cx, number),
+            CallTimer::Attempt(number) => match Dialer::of(call) {
+                Some(mut dialer) => dialer.attempt_timer(cx, number),
+                None => cx.bug(TIMER_LEFT),
+            },
+            CallTimer::Pause => match Dialer::of(call) {
+                Some(mut dialer) => dialer.pause_timer(cx),
+                None => cx.bug(TIMER_LEFT),
+            },
             CallTimer::Ok => call.ok_timer(cx),
             CallTimer::Repeat => call.repeat_timer(cx),
             CallTimer::Reliable => call.reliable_timer(cx),
@@ -286,10 +247,10 @@ impl Calls {
         id: ResolveId,
         result: Result<Vec<Target>, ResolveError>,
     ) {
-        let Some(whom) = cx.env.resolves.remove(&id) else { return };
+        let Some(whom) = cx.env.waiters.take_address(id) else { return };
         match whom {
             ResolveFor::Attempt { call, attempt } => {
-                self.with(cx, call, |call, cx| call.resolved(cx, attempt, result));
+                self.with_dialer(cx, call, |dialer, cx| dialer.resolved(cx, attempt, result));
             }
             ResolveFor::Leg { call, side } => {
                 self.with(cx, call, |call, _| call.hop_resolved(side, result));
@@ -307,9 +268,9 @@ impl Calls {
 
     /// The contacts of a user, for the call or request that waits for them.
     pub(crate) fn located(&mut self, cx: &mut Cx<'_>, id: ResolveId, found: Vec<LocatedContact>) {
-        match cx.env.resolves.remove(&id) {
+        match cx.env.waiters.take_address(id) {
             Some(ResolveFor::Attempt { call, attempt }) => {
-                self.with(cx, call, |call, cx| call.located(cx, attempt, found));
+                self.with_dialer(cx, call, |dialer, cx| dialer.located(cx, attempt, found));
             }
             Some(ResolveFor::Relay { index, number }) => {
                 self.relays.located(cx, index, number, found);
@@ -437,8 +398,8 @@ impl Call {
         match (dialog.side, &self.phase) {
             (Side::A, _) => self.a.dialog.is(call_id, remote_tag),
             (Side::B, Phase::Setup(setup)) => {
-                let forks = setup.trying.iter().flat_map(Trying::forks);
-                let answered = setup.committing.as_ref().map(|committing| &committing.b);
+                let forks = setup.forks();
+                let answered = setup.committing().map(|committing| &committing.b);
                 forks.map(|f| &f.leg).chain(answered).any(|l| l.dialog.is(call_id, remote_tag))
             }
             (Side::B, Phase::Up(_) | Phase::Ending(_)) => {
@@ -534,28 +495,6 @@ impl Call {
         // The 500 completes the transaction, so the call need not end.
         cx.env.stats.unanswered += 1;
         self.answer(cx, side, pending, 500, &[]);
-    }
-
-    /// A response to the INVITE of an attempt.
-    fn invite_response(&mut self, cx: &mut Cx<'_>, attempt: u16, message: &Message) {
-        let status = message.status().unwrap_or(500);
-        let current = self.attempt_mut(attempt).is_some();
-        let committing = self.setup_mut().is_some_and(|s| s.committing.is_some());
-        match status {
-            100..=199 if current => self.progress(cx, attempt, message),
-            100..=199 => {}
-            200..=299 if current && refuses_answer(self, cx, attempt, message) => {}
-            200..=299 if current => self.answered(cx, attempt, message),
-            200..=299 if committing => {
-                self.answered(cx, attempt, message);
-                commit_withheld(self, cx);
-            }
-            200..=299 => self.ok_again(cx, Side::B, message),
-            401 | 407 if current && self.authorize_attempt(cx, attempt, message) => {}
-            422 if current && self.lengthen_interval(cx, attempt, message) => {}
-            _ if current => self.attempt_failed(cx, attempt, status, Some(message)),
-            _ => {}
-        }
     }
 }
 

@@ -5,7 +5,7 @@
 
 use hashbrown::DefaultHashBuilder;
 
-use super::call::{Call, Committing, ExchangeKind, Phase, Request};
+use super::call::{Awaited, Call, ExchangeKind, Phase, Request};
 use super::env::Cx;
 use super::message::dtmf_relay;
 use super::message::reason::EndHeaders;
@@ -23,6 +23,7 @@ const UNRECORDED: &str = "SIP;cause=503;text=\"Recording failed\"";
 impl Call {
     /// Runs after every event. Features compare digests by `hasher` to find changes.
     pub(super) fn follow_up(&mut self, cx: &mut Cx<'_>, hasher: &DefaultHashBuilder) {
+        self.follow_setup(cx);
         if cx.env.bugs.in_call {
             let reason = "SIP;cause=500;text=\"Internal error\"";
             self.end(cx, EndedBy::Sbc(EndCause::InternalError), None, Some(reason));
@@ -85,10 +86,9 @@ impl Call {
                 }
                 Order::ReleaseAnswer => {
                     let Some(setup) = self.setup_mut() else { continue };
-                    let held = setup.committing.take_if(|committing| committing.store.is_none());
-                    let Some(Committing { b, answered, .. }) = held else { continue };
+                    let Some(held) = setup.release(Awaited::Recorder) else { continue };
                     self.recordings.note_replicated();
-                    self.commit(cx, b, answered);
+                    self.commit(cx, held.b, held.answered);
                 }
                 Order::EndUnrecorded if self.up().is_some() => {
                     self.end(cx, EndedBy::Sbc(EndCause::RecordingLost), None, Some(UNRECORDED));

@@ -1,20 +1,19 @@
-//! Hooks of the script in a call that exists. The hook for a new request is in `candidate.rs`.
+//! Hooks of the script in a call that exists. The hook for a new request is in `candidate.rs`, and
+//! `on_failure` in `setup/script.rs`.
 //!
-//! Only `on_failure` can look something up: the other hooks work on a message that is about to be
-//! sent. A hook gets copies of the call's variables, so a hook that fails has no effect.
+//! These hooks cannot look anything up: they work on a message that is about to be sent.
+//! A hook gets copies of the call's variables, so a hook that fails has no effect.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::call::{Call, Facts, Phase};
-use super::env::{Cx, FailedTarget, Refuse, Sender};
-use super::numbers;
-use crate::b2bua::inbound::originator::Originator;
-use crate::consult::{Decision, LookUp, Question};
-use crate::contract::{CdrAttempt, Event, Output, ResolveId};
+use super::call::{Call, CallAccount, Facts};
+use super::env::{Cx, Refuse, Sender};
+use crate::consult::Decision;
+use crate::contract::{CdrAttempt, Event};
 use crate::media::Side;
-use crate::routing::{RegistrationState, RejectCause, RouteQuery, Trunk};
+use crate::routing::{RegistrationState, RejectCause, Trunk};
 use crate::rules::{self, Draft, Rules};
 use crate::script::{Hook, HookResult, Scene, Script, Tried, Vars};
 use crate::sip::{Limits, Message, parse};
@@ -89,21 +88,8 @@ pub(crate) fn on_other_request(
     }
 }
 
-/// The next step after the script has seen the failure of a target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// The call goes on as usual.
-    Usual,
-    /// It goes on to targets that the script has chosen.
-    Routed,
-    /// It ends with this status.
-    Ends(u16),
-    /// The script looks something up.
-    Waits,
-}
-
 /// The data about a call that the script gets besides a message.
-fn scene_of(vars: &Vars, facts: &Facts, scene: Scene) -> Scene {
+pub(crate) fn scene_of(vars: &Vars, facts: &Facts, scene: Scene) -> Scene {
     let tried = |attempt: &CdrAttempt| Tried {
         trunk: attempt.trunk.clone(),
         peer: attempt.peer,
@@ -118,48 +104,36 @@ fn scene_of(vars: &Vars, facts: &Facts, scene: Scene) -> Scene {
     }
 }
 
-/// Starts an external lookup for the `on_failure` of a call; `false` if too many lookups are
-/// pending.
-fn look_up_failure(cx: &mut Cx<'_>, waiting: FailedTarget, look_up: LookUp) -> bool {
-    if cx.env.candidates.is_full() {
-        cx.env.stats.unconsulted += 1;
-        return false;
-    }
-    let id = ResolveId(cx.next_id());
-    cx.env.candidates.failed.insert(id, waiting);
-    let question = Box::new(Question::LookUp(look_up));
-    cx.env.out.push_back(Output::Ask { id, question });
-    true
-}
-
-impl Call {
+impl CallAccount<'_> {
     /// Lets the script change the INVITE to a target, including Request-URI, From and To. Returns
     /// the changed INVITE.
     ///
     /// # Errors
     /// The status with which the script skips the target.
     pub(crate) fn on_branch(
-        (vars, facts): (&mut Vars, &mut Facts),
+        &mut self,
         cx: &mut Cx<'_>,
         trunk: &Arc<str>,
         data: &Bytes,
     ) -> Result<Option<Message>, u16> {
         let scene = || {
             let draft = Draft::renaming(&parse(data.clone(), &Limits::NONE).ok()?);
-            Some(scene_of(vars, facts, Scene::new(draft, trunk)))
+            Some(scene_of(self.vars, self.facts, Scene::new(draft, trunk)))
         };
         let Some((scene, decision)) = run(&mut cx.env.script, Hook::Branch, scene) else {
             return Ok(None);
         };
         let changed = scene.draft.changed();
-        *vars = scene.vars;
-        facts.billing.fields = scene.fields;
+        *self.vars = scene.vars;
+        self.facts.billing.fields = scene.fields;
         match decision {
             Decision::Reject { status, .. } => Err(status),
             Decision::None | Decision::Route(_) => Ok(changed),
         }
     }
+}
 
+impl Call {
     /// Lets the script change a response to the INVITE before the caller gets it.
     pub(crate) fn on_reply(&mut self, cx: &mut Cx<'_>, message: &mut Message) {
         let Some(trunk) = self.trunk(Side::B).map(|trunk| trunk.name().clone()) else { return };
@@ -175,88 +149,16 @@ impl Call {
             self.facts.billing.fields = scene.fields;
         }
     }
-
-    /// Asks the script what becomes of the call after a target has failed. `over` says whether the
-    /// plan's next target is tried anyway.
-    pub(crate) fn on_failure(&mut self, cx: &mut Cx<'_>, trunk: &Arc<str>, over: bool) -> Verdict {
-        let Some(status) = self.facts.attempts.last().map(|attempt| attempt.status) else {
-            return Verdict::Usual;
-        };
-        let Phase::Setup(setup) = &self.phase else { return Verdict::Usual };
-        let Some(script) = cx.env.script.as_mut().filter(|script| script.has(Hook::Failure)) else {
-            return Verdict::Usual;
-        };
-        let scene = Scene::new(Draft::renaming(&setup.invite), trunk);
-        let scene = Scene { failure: Some(status), ..scene_of(&self.vars, &self.facts, scene) };
-        let outcome = script.run(Hook::Failure, scene);
-        self.apply_verdict(cx, outcome, over)
-    }
-
-    /// The look-up of `on_failure` is answered. The caller may have given up meanwhile.
-    pub(crate) fn failure_looked_up(
-        &mut self,
-        cx: &mut Cx<'_>,
-        waiting: FailedTarget,
-        found: Result<Option<Box<str>>, Box<str>>,
-    ) {
-        let Some(script) = &mut cx.env.script else {
-            return self.after_failure(cx, waiting.over, Verdict::Usual);
-        };
-        if !matches!(self.phase, Phase::Setup(_)) {
-            return script.forget(waiting.ticket);
-        }
-        let outcome = script.resume(waiting.ticket, found);
-        let verdict = self.apply_verdict(cx, outcome, waiting.over);
-        self.after_failure(cx, waiting.over, verdict);
-    }
-
-    fn apply_verdict(&mut self, cx: &mut Cx<'_>, mut outcome: HookResult, over: bool) -> Verdict {
-        loop {
-            let (ticket, look_up) = match outcome {
-                HookResult::Done(scene, decision) => {
-                    return self.failure_decided(cx, *scene, decision);
-                }
-                HookResult::Failed(_) => return Verdict::Usual,
-                HookResult::Waits(ticket, look_up) => (ticket, look_up),
-            };
-            if look_up_failure(cx, FailedTarget { call: self.key, ticket, over }, look_up) {
-                return Verdict::Waits;
-            }
-            let Some(script) = &mut cx.env.script else { return Verdict::Usual };
-            outcome = script.resume(ticket, Err("too many look-ups wait".into()));
-        }
-    }
-
-    fn failure_decided(&mut self, cx: &mut Cx<'_>, scene: Scene, decision: Decision) -> Verdict {
-        let caller = self.a.trunk.clone();
-        let Phase::Setup(setup) = &mut self.phase else { return Verdict::Usual };
-        let by = Originator::of_call(cx, &self.a, setup, setup.redirections.forwarder.as_ref());
-        self.vars = scene.vars;
-        self.facts.billing.fields = scene.fields;
-        if let Some(mut changed) = scene.draft.changed() {
-            let renamed = numbers::renamed(&setup.invite, &changed);
-            numbers::internationalise(&mut changed, &caller.config, &renamed);
-            setup.invite = changed;
-        }
-        let destinations = match decision {
-            Decision::None => return Verdict::Usual,
-            Decision::Reject { status, .. } => return Verdict::Ends(status),
-            Decision::Route(destinations) => destinations,
-        };
-        let Ok(query) = by.query(cx, &setup.invite) else { return Verdict::Usual };
-        let query = RouteQuery { emergency: query.emergency || setup.plan.emergency, ..query };
-        match cx.env.routing.route_via(cx.now, by.trunk(), &query, &destinations) {
-            Ok(plan) => {
-                setup.plan = plan;
-                setup.next_hop = 0;
-                Verdict::Routed
-            }
-            Err(_) => Verdict::Usual,
-        }
-    }
 }
 
 impl Cx<'_> {
+    /// Drops the suspended function of the script for a call that is over.
+    pub(crate) fn forget_ticket(&mut self, ticket: Option<u64>) {
+        if let (Some(ticket), Some(script)) = (ticket, &mut self.env.script) {
+            script.forget(ticket);
+        }
+    }
+
     /// Notifies the script that a call was answered.
     pub(crate) fn script_answered(&mut self, call: &Call) {
         let Some(script) = &mut self.env.script else { return };

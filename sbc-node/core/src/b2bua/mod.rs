@@ -8,6 +8,7 @@
 //! | file or folder | |
 //! |---|---|
 //! | `dispatch.rs` | finds the call that an event belongs to |
+//! | `dialling.rs` | passes events to the set-up, and carries out its results |
 //! | `recording` | files and recorders of a call |
 //! | `outside` | requests that belong to no call, subscriptions, and forwarded registrations |
 //! | `in_dialog` | requests of a call that is up, and its end |
@@ -25,6 +26,7 @@
 
 mod call;
 mod calls;
+mod dialling;
 mod dispatch;
 mod env;
 mod follow_up;
@@ -59,9 +61,10 @@ use offer_answer::{
 };
 pub(crate) use outside::cache;
 pub(crate) use setup::users;
-use setup::{answered, attempt, candidate, failure, invite, outgoing, progress, redirect, stray};
+use setup::{answered, attempt, failure, invite, outgoing, progress, redirect, stray, targets};
 use takeover::{hand_over, peers, rebind};
-pub(crate) use waiting::{admission, dialog_lookup, user_lookup};
+use waiting::admission;
+pub(crate) use waiting::{dialog_lookup, user_lookup};
 
 pub use call::Obstacle;
 pub use control::Control;
@@ -72,7 +75,6 @@ pub use summary::*;
 
 pub(crate) use call::{Recipient, Traced};
 pub(crate) use calls::Calls;
-pub(crate) use candidate::cancelled as candidate_cancelled;
 pub(crate) use emergency::is_emergency;
 pub(crate) use env::{
     Bugs, Cache, ClientResult, Cx, Env, InboundRequest, Incoming, Purpose, Refuse, Transactions,
@@ -83,4 +85,5 @@ pub(crate) use hooks::{Running, finish_local};
 pub(crate) use names::{OurNames, begin_own_request, contact as our_contact};
 pub(crate) use peers::{answer_find_peer, peer_connected};
 pub(crate) use refusal::{record_refused, refuse, refuse_insecure};
+pub(crate) use waiting::cancel::cancel_waiting;
 pub(crate) use wire::routes_in;

@@ -67,12 +67,12 @@ impl CallSummary {
     pub(crate) fn of(call: &Call, _clock: &WallClock) -> Self {
         let (state, trying) = match &call.phase {
             Phase::Setup(setup) => {
-                let state = match (&setup.committing, call.facts.ringing_ms) {
+                let state = match (setup.committing(), call.facts.ringing_ms) {
                     (Some(_), _) => CallState::Committing,
                     (None, Some(_)) => CallState::Ringing,
                     (None, None) => CallState::Calling,
                 };
-                (state, setup.trying.as_ref().and_then(Trying::leg))
+                (state, setup.trying().and_then(Trying::leg))
             }
             Phase::Up(_) => (CallState::Up, None),
             Phase::Ending(_) => (CallState::Ending, None),

@@ -76,9 +76,6 @@ impl Call {
         let mut recording = std::mem::take(&mut self.recordings);
         let result = act(&mut recording, self.view());
         self.media.may_be_recorded |= recording.live().is_some();
-        self.recording = recording
-            .live()
-            .map(|live| Box::new(super::call::Recording::new(live.id, live.policy.clone())));
         self.recordings = recording;
         result
     }
@@ -163,7 +160,7 @@ impl<'a> CallView<'a> {
 
     /// Whether an offer inside the dialog is open, so that the SDPs of the legs are not in force.
     pub(crate) fn has_open_offer(self) -> bool {
-        self.0.media.before.is_some()
+        self.0.media.is_renegotiating()
     }
 
     /// Whether an INFO to a side has no final response yet.
@@ -193,7 +190,7 @@ impl<'a> CallView<'a> {
 
     /// Whether this is an emergency call that is being set up.
     pub(crate) fn is_emergency(self) -> bool {
-        self.setup().is_some_and(|setup| setup.plan.emergency)
+        self.setup().is_some_and(|setup| setup.is_emergency())
     }
 
     /// Whether the call goes to the target of a transfer, and has no side A of its own yet.
@@ -203,11 +200,11 @@ impl<'a> CallView<'a> {
 
     /// The Request-URI by which the call is being routed.
     pub(crate) fn request_uri(self) -> Option<&'a str> {
-        self.setup().map(|setup| setup.invite.request_uri_str())
+        self.setup().map(|setup| setup.invite().request_uri_str())
     }
 
     pub(crate) fn invitations(self) -> impl Iterator<Item = Invitation<'a>> {
-        let trying = self.setup().and_then(|setup| setup.trying.as_ref());
+        let trying = self.setup().and_then(|setup| setup.trying());
         trying.into_iter().flat_map(|trying| &trying.attempts).filter_map(|attempt| {
             let early = attempt.forks.first().map(|fork| (&fork.leg, &fork.a_tag));
             Some(Invitation { leg: attempt.leg.as_ref()?, early })

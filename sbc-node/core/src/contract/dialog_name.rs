@@ -46,6 +46,17 @@ pub struct Replaced {
     pub far: Option<(Arc<str>, DialogName)>,
     /// The registered users that take part in the call.
     pub users: Vec<UserId>,
+    /// Set if `near` is the caller's leg of a call that nobody has answered.
+    pub ringing: Option<RingingCall>,
+}
+
+/// The place where a call rings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RingingCall {
+    /// The URI that its caller has dialled.
+    pub dialled: Box<str>,
+    /// The trunk and the early dialog, if it rings at a server and not at a registered phone.
+    pub server: Option<(Arc<str>, DialogName)>,
 }
 
 impl Replaced {
@@ -75,7 +86,12 @@ impl Replaced {
         let billed = [&record.billing.user, &record.billing.called_user];
         let billed = billed.into_iter().flatten().map(|aor| UserId::new(&**aor));
         let users = near.user.iter().chain(&far.user).cloned().chain(billed).collect();
-        record.early.is_none().then(|| Replaced { near: of(near), far: of(far), users })
+        record.early.is_none().then(|| Replaced {
+            near: of(near),
+            far: of(far),
+            users,
+            ringing: None,
+        })
     }
 }
 

@@ -101,6 +101,9 @@ pub enum Input {
     /// The answer to [`Input::FindDialog`]. If it names no call, the edge looks in the replicated
     /// state before it delivers the answer (see [`Output::Shard`]): another node may hold the call.
     DialogFound { id: ResolveId, name: Box<DialogName>, found: Option<Box<Replaced>> },
+    /// A transfer on another shard of this node replaces a call of this one that still rings. The
+    /// name is that of the dialog with its caller.
+    Withdraw(Box<DialogName>),
     /// Another shard of this node needs a connection to the peer of a trunk; its own has closed.
     FindPeer { from: u32, interface: InterfaceId, host: IpAddr },
     /// The answer to [`Input::FindPeer`]: a connection that another shard has from the peer.

@@ -79,11 +79,8 @@ impl Core {
             recorders: HashMap::new(),
             conns: HashMap::new(),
             peers: Default::default(),
-            resolves: HashMap::new(),
-            lookups: Default::default(),
-            candidates: Default::default(),
+            waiters: Default::default(),
             script: None,
-            admission: Default::default(),
             stores: HashMap::new(),
             transfers: Default::default(),
             clock,
@@ -255,6 +252,7 @@ impl Core {
                     crate::b2bua::dialog_lookup::found(&mut cx, id, found.map(|found| *found));
                 resume(&mut cx, &mut self.calls, waited);
             }
+            Input::Withdraw(caller) => self.calls.withdraw(&mut cx, caller),
             Input::FindPeer { from, interface, host } => {
                 crate::b2bua::answer_find_peer(&mut cx, from, (interface, host));
             }
@@ -283,7 +281,7 @@ impl Core {
             }
             Input::Answered { id, reply } => self.calls.answered_from_outside(&mut cx, id, reply),
             Input::CapacityAnswered { id } => {
-                crate::b2bua::admission::answered(&mut cx, &mut self.calls, id);
+                self.calls.capacity_answered(&mut cx, id);
             }
             Input::Configure(config) => {
                 let before = cx.env.config.registrar.clone();
@@ -355,7 +353,7 @@ impl Core {
         let trunks = self.registrant.as_ref().and_then(Registrant::deadline);
         let calls = self.env.timers.deadline();
         let txn = self.env.txn.deadline();
-        let dialogs = self.env.lookups.dialogs.deadline();
+        let dialogs = self.env.waiters.dialogs.deadline();
         let cache = self.env.cache.deadline();
         let stun = self.stun.deadline();
         let script = self.env.script.as_ref().and_then(|script| script.deadline());
@@ -416,9 +414,7 @@ impl Core {
             && self.env.conns.is_empty()
             && self.env.stores.is_empty()
             && !self.env.groups.has_suspended()
-            && self.env.lookups.is_empty()
-            && self.env.admission.is_empty()
-            && self.env.candidates.is_empty()
+            && self.env.waiters.is_idle()
             && self.env.out.is_empty()
             && self.env.cache.is_idle()
             && self.env.served.is_idle()
@@ -616,10 +612,7 @@ fn dispatch(cx: &mut Cx<'_>, calls: &mut Calls, event: transaction::Event<Purpos
             if let Some(Purpose::Invite { call, .. }) = owner {
                 calls.cancelled(cx, call, id, &message);
             } else if owner.is_none() {
-                crate::b2bua::user_lookup::cancelled(cx, id);
-                crate::b2bua::admission::cancelled(cx, id);
-                crate::b2bua::candidate_cancelled(cx, id);
-                let behind = crate::b2bua::dialog_lookup::cancelled(cx, id);
+                let behind = crate::b2bua::cancel_waiting(cx, id);
                 resume(cx, calls, behind);
             }
         }

@@ -11,6 +11,9 @@ pub(crate) struct ConnectedIdentity {
     pub(crate) asserted: Option<Box<str>>,
     /// The From of its last request, if that differs from the dialog's.
     pub(crate) from: Option<Box<str>>,
+    /// The side's name for the other side, if it has changed. Our From there has it only if that
+    /// side accepts another From.
+    pub(crate) shown: Option<Box<str>>,
     /// This side accepts another From in our requests.
     pub(crate) from_change: bool,
     /// The side has requested privacy. After a takeover, only our anonymous From towards the other
@@ -18,6 +21,18 @@ pub(crate) struct ConnectedIdentity {
     pub(crate) private: bool,
     /// The request with the new identity, kept until that identity is announced to the other side.
     pub(crate) unannounced: Option<Message>,
+    /// The user part that we assert for the target of a transfer, until it is announced.
+    pub(crate) introduced: Option<String>,
+}
+
+impl ConnectedIdentity {
+    /// The identity without the state that concerns the other side.
+    pub(crate) fn settled(&self) -> ConnectedIdentity {
+        let asserted = self.asserted.clone();
+        let from = self.from.clone();
+        let ConnectedIdentity { from_change, private, .. } = *self;
+        ConnectedIdentity { asserted, from, from_change, private, ..ConnectedIdentity::default() }
+    }
 }
 
 /// The identity that the SBC presents for a caller.

@@ -38,6 +38,8 @@ pub(crate) struct SubKey {
 pub(crate) enum CallTimer {
     /// Attempt n had no provisional response, or no final one, in time.
     Attempt(u16),
+    /// The target of a transfer may be called again.
+    Pause,
     /// Retransmit the 2xx, or give up waiting for its ACK.
     Ok,
     /// Retransmit the 2xx of a call that was taken over.

@@ -56,8 +56,6 @@ pub(crate) struct Call {
     pub(crate) a: Leg,
     pub(crate) media: Media,
     pub(crate) recordings: CallRecording,
-    /// Shim for `recordings.live()`.
-    pub(crate) recording: Option<Box<Recording>>,
     pub(crate) exchanges: SmallVec<[Box<Exchange>; 1]>,
     pub(crate) next_exchange: u16,
     pub(crate) owed_prack: Option<OwedPrack>,
@@ -116,7 +114,6 @@ impl Call {
             a,
             media: Media::new(MediaId(key.id.0)),
             recordings: CallRecording::default(),
-            recording: None,
             exchanges: SmallVec::new(),
             next_exchange: 0,
             owed_prack: None,
@@ -176,7 +173,7 @@ impl Call {
             (Side::B, Phase::Setup(setup)) => {
                 let call_id = request.call_id().unwrap_or("");
                 let tag = request.from_tag();
-                let mut forks = setup.trying.iter().flat_map(Trying::forks);
+                let mut forks = setup.forks();
                 let fork = forks.find(|f| f.leg.dialog.is(call_id, tag)).map_or(0, |f| f.number);
                 DialogRef { fork, ..dialog }
             }
@@ -214,6 +211,10 @@ impl Call {
         }
     }
 
+    pub(crate) fn fork_mut(&mut self, fork: u8) -> Option<&mut Fork> {
+        self.setup_mut()?.fork_mut(fork)
+    }
+
     /// The state that the call has only while it is up.
     pub(crate) fn up(&self) -> Option<&Established> {
         match &self.phase {
@@ -244,6 +245,7 @@ impl Call {
         if let Some(leg) = self.leg(side) {
             return Some(&leg.trunk);
         }
-        self.current_hop().map(|hop| &*hop.trunk)
+        let Phase::Setup(setup) = &self.phase else { return None };
+        setup.current_hop().map(|hop| &*hop.trunk)
     }
 }

@@ -28,7 +28,7 @@ impl Phase {
     /// Leg B once a fork has answered.
     pub(crate) fn b(&self) -> Option<&Leg> {
         match self {
-            Phase::Setup(setup) => setup.committing.as_ref().map(|committing| &committing.b),
+            Phase::Setup(setup) => setup.committing().map(|committing| &committing.b),
             Phase::Up(up) => Some(&up.b),
             Phase::Ending(ending) => ending.b.as_ref(),
         }
@@ -36,7 +36,7 @@ impl Phase {
 
     pub(crate) fn b_mut(&mut self) -> Option<&mut Leg> {
         match self {
-            Phase::Setup(setup) => setup.committing.as_mut().map(|committing| &mut committing.b),
+            Phase::Setup(setup) => setup.committing_mut().map(|committing| &mut committing.b),
             Phase::Up(up) => Some(&mut up.b),
             Phase::Ending(ending) => ending.b.as_mut(),
         }
@@ -45,20 +45,14 @@ impl Phase {
     /// Leg B, or the leg of fork n while no fork has answered.
     pub(crate) fn b_at(&self, fork: u8) -> Option<&Leg> {
         match self {
-            Phase::Setup(setup) => match &setup.committing {
-                Some(committing) => Some(&committing.b),
-                None => Some(&setup.trying.as_ref()?.fork(fork)?.leg),
-            },
+            Phase::Setup(setup) => setup.leg(fork),
             Phase::Up(_) | Phase::Ending(_) => self.b(),
         }
     }
 
     pub(crate) fn b_at_mut(&mut self, fork: u8) -> Option<&mut Leg> {
         match self {
-            Phase::Setup(setup) => match &mut setup.committing {
-                Some(committing) => Some(&mut committing.b),
-                None => Some(&mut setup.trying.as_mut()?.fork_mut(fork)?.leg),
-            },
+            Phase::Setup(setup) => setup.leg_mut(fork),
             Phase::Up(_) | Phase::Ending(_) => self.b_mut(),
         }
     }

@@ -1,16 +1,69 @@
-//! The redirections of a call, and the contacts left to try. `setup/redirect.rs` follows them.
+//! The search for the targets of a call: its plan, its redirections, and the contacts left to try.
 
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::facts::FraudEntry;
+use super::facts::{Facts, FraudEntry};
 use super::identity::CallerId;
+use super::key::CallKey;
+use super::leg::Leg;
+use super::setup::Failure;
 use crate::consult::Decision;
 use crate::contract::{Billing, RegistrarConfig};
-use crate::routing::{Plan, Trunk};
+use crate::routing::{Permit, Plan, Trunk};
+use crate::script::Vars;
 use crate::sip::Message;
 use crate::user_id::UserId;
+
+/// The targets of a call, and the results of those that were tried.
+#[derive(Debug)]
+pub(crate) struct Search {
+    /// The INVITE that `plan` was made for.
+    pub(crate) invite: Message,
+    pub(crate) plan: Plan,
+    /// Index of the plan's next target.
+    pub(crate) next_hop: usize,
+    /// Targets tried or passed over so far, in all plans of the call.
+    pub(crate) targets: usize,
+    /// Number of the last attempt.
+    pub(crate) attempts: u16,
+    /// The best failure so far: what the caller gets when no target is left.
+    pub(crate) failure: Option<Failure>,
+    pub(crate) redirections: Redirections,
+    /// A target was left out because it is not reached over TLS (`secure.rs`).
+    pub(crate) insecure: bool,
+    /// Routes whose application was asked, and whose recording policy has yet to be applied.
+    pub(crate) controlled_routes: Vec<Arc<str>>,
+}
+
+impl Search {
+    pub(crate) fn new(invite: Message, plan: Plan) -> Search {
+        Search {
+            invite,
+            plan,
+            next_hop: 0,
+            targets: 0,
+            attempts: 0,
+            failure: None,
+            redirections: Redirections::default(),
+            insecure: false,
+            controlled_routes: Vec::new(),
+        }
+    }
+}
+
+/// The parts of a call that depend on where it goes: its CDR, its permits, its entries in the fraud
+/// profiles, and the variables of its script.
+pub(crate) struct CallAccount<'a> {
+    pub(crate) key: CallKey,
+    /// The leg of the caller.
+    pub(crate) a: &'a Leg,
+    pub(crate) facts: &'a mut Facts,
+    pub(crate) vars: &'a mut Vars,
+    pub(crate) permits: &'a mut SmallVec<[Permit; 2]>,
+    pub(crate) fraud_entries: &'a mut SmallVec<[FraudEntry; 1]>,
+}
 
 /// The redirections of a call.
 #[derive(Debug, Default)]

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::leg::Leg;
-use super::redirections::Redirections;
+use super::redirections::Search;
 use super::transfer::Referred;
-use crate::contract::{AttemptCause, EndedBy, Replaced, StoreId};
+use crate::contract::{AttemptCause, EndCause, EndedBy, Replaced, StoreId};
 use crate::dialog::{Dialog, Outgoing};
 use crate::net::{Flow, Target};
 use crate::registrar::{LocatedContact, Unreached};
-use crate::routing::{MediaSecurity, Permit, Plan, Trunk};
+use crate::routing::{Hop, MediaSecurity, Permit, Plan, Trunk};
 use crate::sip::{HeaderName, Message, NameAddr, bare_user};
 use crate::timer::TimerKey;
 use crate::transaction::{ClientId, ServerId};
@@ -122,6 +122,16 @@ impl Trying {
     pub(crate) fn attempt(&self, number: u16) -> Option<&Attempt> {
         self.attempts.iter().map(|attempt| &**attempt).find(|attempt| attempt.number == number)
     }
+
+    pub(crate) fn attempt_mut(&mut self, number: u16) -> Option<&mut Attempt> {
+        self.attempts.iter_mut().map(|a| &mut **a).find(|attempt| attempt.number == number)
+    }
+
+    /// Removes an attempt from those that are running.
+    pub(crate) fn take_attempt(&mut self, number: u16) -> Option<Box<Attempt>> {
+        let at = self.attempts.iter().position(|attempt| attempt.number == number)?;
+        Some(self.attempts.remove(at))
+    }
 }
 
 /// One contact or peer being tried.
@@ -197,33 +207,25 @@ fn exchange(dialog: &mut Dialog, [target, local, remote]: [Arc<str>; 3]) -> [Arc
 /// The state of a call without a final response, dropped once the caller has one.
 #[derive(Debug)]
 pub(crate) struct Setup {
+    pub(crate) stage: Stage,
+    pub(crate) search: Search,
     pub(crate) server: ServerId,
     /// The INVITE as it came, for our responses.
     pub(crate) received: Message,
-    /// The INVITE after rules, look-ups and the script.
-    pub(crate) invite: Message,
+    /// The INVITE after rules and speed dials, with the number that the caller means.
+    pub(crate) named: Message,
     /// The STIR/SHAKEN attestation level, if the caller's provider has signed one.
     pub(crate) attestation: Option<char>,
     /// CSeq of the INVITE, and whether it carries an offer.
     pub(crate) seq: u32,
     pub(crate) offered: bool,
+    pub(crate) requires_100rel: bool,
     pub(crate) flow: Flow,
     /// Our tag in responses that belong to no fork.
     pub(crate) a_tag: Arc<str>,
-    pub(crate) plan: Plan,
-    /// Index of the plan's next target.
-    pub(crate) next_hop: usize,
-    /// Targets tried or passed over so far, in all plans of the call.
-    pub(crate) targets: usize,
-    /// Number of the last attempt.
-    pub(crate) attempts: u16,
-    pub(crate) trying: Option<Trying>,
-    /// The best failure so far: what the caller gets when no target is left.
-    pub(crate) failure: Option<Failure>,
-    /// Contacts of 3xx responses.
-    pub(crate) redirections: Redirections,
-    /// A target was left out because it is not reached over TLS (`secure.rs`).
-    pub(crate) insecure: bool,
+    /// No further early dialog may have `a_tag`: a response with it has carried an SDP, or the
+    /// caller has ended its dialog.
+    pub(crate) a_tag_spent: bool,
     /// Reliable provisional responses towards the caller.
     pub(crate) reliable: Outgoing,
     pub(crate) reliable_timer: Option<TimerKey>,
@@ -231,18 +233,41 @@ pub(crate) struct Setup {
     pub(crate) replaced: Option<Replaced>,
     /// The call was requested by REFER, so no response is sent.
     pub(crate) referred: Option<Referred>,
-    /// The 2xx that waits for its commit.
-    pub(crate) committing: Option<Committing>,
-    /// [`Fork::settled`] of the fork that won.
-    pub(crate) settled: bool,
     /// The number of times that the unanswered call was written to the replicated state.
     pub(crate) early_writes: u8,
-    pub(crate) requires_100rel: bool,
-    /// No further early dialog may have `a_tag`: a response with it has carried an SDP, or the
-    /// caller has ended its dialog.
-    pub(crate) a_tag_spent: bool,
-    /// The refusal that waits for the end of its announcement.
-    pub(crate) refusal: Option<Box<PendingRefusal>>,
+}
+
+/// The progress of a call towards its final response.
+///
+/// ```text
+/// Paused ─▶ Routing ◀─▶ Trying ─▶ Answered ─▶ 2xx
+///              └─▶ Refused ─▶ Announcing ───▶ failure
+/// ```
+#[derive(Debug)]
+pub(crate) enum Stage {
+    /// The phones of a transfer target get time to end their former call.
+    Paused(TimerKey),
+    /// No target is being tried. The script, an application or the cluster may have to answer first.
+    Routing,
+    Trying(Box<Trying>),
+    /// No target is left. The refusal is carried out before the current event is over.
+    Refused(Box<FinalRefusal>),
+    /// The caller hears the announcement for its refusal.
+    Announcing(Box<PendingRefusal>),
+    /// A target has answered, and its 2xx is held back.
+    Answered(Box<Committing>),
+}
+
+impl Stage {
+    pub(crate) fn trying_mut(&mut self) -> Option<&mut Trying> {
+        let Stage::Trying(trying) = self else { return None };
+        Some(trying)
+    }
+
+    /// Ends the stage and returns it.
+    pub(crate) fn take(&mut self) -> Stage {
+        std::mem::replace(self, Stage::Routing)
+    }
 }
 
 /// The final failure for the caller.
@@ -255,6 +280,14 @@ pub(crate) struct FinalRefusal {
     pub(crate) message: Option<Message>,
     pub(crate) retry_after_s: Option<u32>,
     pub(crate) by: EndedBy,
+}
+
+impl FinalRefusal {
+    /// A refusal by the SBC's own policy.
+    pub(crate) fn own(status: u16, reason: Cow<'static, str>) -> FinalRefusal {
+        let by = EndedBy::Sbc(EndCause::Refused);
+        FinalRefusal { status, reason, message: None, retry_after_s: None, by }
+    }
 }
 
 /// A refusal while the caller hears its announcement.
@@ -288,41 +321,170 @@ impl Setup {
             seq: invite.cseq().map_or(0, |c| c.number),
             offered,
             requires_100rel: invite.lists(HeaderName::Require, "100rel"),
+            stage: Stage::Routing,
             received: invite.clone(),
-            invite,
+            named: invite.clone(),
+            search: Search::new(invite, plan),
             attestation: None,
             flow,
             a_tag,
-            plan,
-            next_hop: 0,
-            targets: 0,
-            attempts: 0,
-            trying: None,
-            failure: None,
-            redirections: Redirections::default(),
-            insecure: false,
+            a_tag_spent: false,
             reliable: Outgoing::default(),
             reliable_timer: None,
             replaced: None,
             referred: None,
-            committing: None,
-            settled: false,
             early_writes: 0,
-            a_tag_spent: false,
-            refusal: None,
         }
+    }
+
+    /// The INVITE after rules, look-ups, the script and redirections.
+    pub(crate) fn invite(&self) -> &Message {
+        &self.search.invite
+    }
+
+    pub(crate) fn is_emergency(&self) -> bool {
+        self.search.plan.emergency
+    }
+
+    /// Whether the call rings the phones of a user who has asked for it by click-to-dial.
+    pub(crate) fn is_click_to_dial(&self) -> bool {
+        self.referred.as_ref().is_some_and(|referred| referred.dials.is_some())
+    }
+
+    pub(crate) fn trying(&self) -> Option<&Trying> {
+        let Stage::Trying(trying) = &self.stage else { return None };
+        Some(trying)
+    }
+
+    pub(crate) fn trying_mut(&mut self) -> Option<&mut Trying> {
+        self.stage.trying_mut()
+    }
+
+    /// Ends the stage in which targets are tried.
+    pub(crate) fn take_trying(&mut self) -> Option<Box<Trying>> {
+        self.trying()?;
+        let Stage::Trying(trying) = self.stage.take() else { return None };
+        Some(trying)
+    }
+
+    /// The target that began or failed last, while targets are tried.
+    pub(crate) fn current_hop(&self) -> Option<&Hop> {
+        self.search.plan.targets.get(self.trying()?.hop)
+    }
+
+    pub(crate) fn attempts(&self) -> impl Iterator<Item = &Attempt> {
+        self.trying().into_iter().flat_map(|trying| &trying.attempts).map(|attempt| &**attempt)
+    }
+
+    pub(crate) fn attempt(&self, number: u16) -> Option<&Attempt> {
+        self.trying()?.attempt(number)
+    }
+
+    pub(crate) fn attempt_mut(&mut self, number: u16) -> Option<&mut Attempt> {
+        self.trying_mut()?.attempt_mut(number)
+    }
+
+    /// The early dialogs of all attempts.
+    pub(crate) fn forks(&self) -> impl Iterator<Item = &Fork> {
+        self.trying().into_iter().flat_map(Trying::forks)
+    }
+
+    pub(crate) fn fork(&self, number: u8) -> Option<&Fork> {
+        self.trying()?.fork(number)
+    }
+
+    pub(crate) fn fork_mut(&mut self, number: u8) -> Option<&mut Fork> {
+        self.trying_mut()?.fork_mut(number)
+    }
+
+    /// The leg that has answered, or else that of fork n.
+    pub(crate) fn leg(&self, fork: u8) -> Option<&Leg> {
+        match &self.stage {
+            Stage::Answered(committing) => Some(&committing.b),
+            Stage::Trying(trying) => Some(&trying.fork(fork)?.leg),
+            Stage::Paused(_) | Stage::Routing | Stage::Refused(_) | Stage::Announcing(_) => None,
+        }
+    }
+
+    pub(crate) fn leg_mut(&mut self, fork: u8) -> Option<&mut Leg> {
+        match &mut self.stage {
+            Stage::Answered(committing) => Some(&mut committing.b),
+            Stage::Trying(trying) => Some(&mut trying.fork_mut(fork)?.leg),
+            Stage::Paused(_) | Stage::Routing | Stage::Refused(_) | Stage::Announcing(_) => None,
+        }
+    }
+
+    pub(crate) fn committing(&self) -> Option<&Committing> {
+        let Stage::Answered(committing) = &self.stage else { return None };
+        Some(committing)
+    }
+
+    pub(crate) fn committing_mut(&mut self) -> Option<&mut Committing> {
+        let Stage::Answered(committing) = &mut self.stage else { return None };
+        Some(committing)
+    }
+
+    /// Holds a 2xx back until `awaits` has happened.
+    pub(crate) fn hold(&mut self, b: Leg, answered: Answered, awaits: Awaited) {
+        self.stage = Stage::Answered(Box::new(Committing { awaits, b, answered }));
+    }
+
+    /// Takes the 2xx that was held back, if it has waited for this.
+    pub(crate) fn release(&mut self, awaited: Awaited) -> Option<Box<Committing>> {
+        if self.committing()?.awaits != awaited {
+            return None;
+        }
+        let Stage::Answered(committing) = self.stage.take() else { return None };
+        Some(committing)
+    }
+
+    /// Takes the refusal that no target has prevented.
+    pub(crate) fn take_refused(&mut self) -> Option<Box<FinalRefusal>> {
+        let Stage::Refused(_) = self.stage else { return None };
+        let Stage::Refused(refusal) = self.stage.take() else { return None };
+        Some(refusal)
+    }
+
+    /// Holds a refusal back until its announcement is over.
+    pub(crate) fn announce(&mut self, pending: PendingRefusal) {
+        self.stage = Stage::Announcing(Box::new(pending));
+    }
+
+    pub(crate) fn take_announced(&mut self) -> Option<Box<PendingRefusal>> {
+        let Stage::Announcing(_) = self.stage else { return None };
+        let Stage::Announcing(pending) = self.stage.take() else { return None };
+        Some(pending)
     }
 }
 
-/// A 2xx held back until its dialog is replicated. The 2xx of a transfer target waits instead for
-/// the leg that it will be connected to.
+/// The event that a 2xx is held back for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// The recording has begun.
+    Recorder,
+    /// The dialog is replicated.
+    Commit(StoreId),
+    /// The leg that a transfer target will be connected to is free.
+    Transferee,
+}
+
+/// A 2xx that is held back.
 #[derive(Debug)]
 pub(crate) struct Committing {
-    /// `None` for a transfer target, and while a recording begins.
-    pub(crate) store: Option<StoreId>,
+    pub(crate) awaits: Awaited,
     /// The leg of the fork that answered.
     pub(crate) b: Leg,
     pub(crate) answered: Answered,
+}
+
+impl Committing {
+    /// The write that the 2xx waits for.
+    pub(crate) fn store(&self) -> Option<StoreId> {
+        match self.awaits {
+            Awaited::Commit(store) => Some(store),
+            Awaited::Recorder | Awaited::Transferee => None,
+        }
+    }
 }
 
 /// The 2xx as A gets it.
@@ -333,6 +495,8 @@ pub(crate) struct Answered {
     pub(crate) ok: Bytes,
     /// CSeq of our INVITE on leg B.
     pub(crate) client_seq: u32,
+    /// [`Fork::settled`] of the fork that won.
+    pub(crate) settled: bool,
     /// See [`OkWait::offer_in_ok`].
     pub(crate) offer_in_ok: bool,
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::key::CallKey;
 use super::leg::Leg;
-use crate::contract::Replaced;
+use crate::contract::{DialogName, Replaced};
 use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::Flow;
@@ -20,10 +20,7 @@ pub(crate) struct Transfer {
     pub(crate) by: Side,
     /// The CSeq of the REFER, which identifies the subscription.
     pub(crate) seq: u32,
-    /// The call to the transfer target, once it exists.
-    pub(crate) call: Option<CallKey>,
-    /// The target has answered and waits for the other side's leg.
-    pub(crate) is_answered: bool,
+    pub(crate) target: TransferTarget,
     /// The status in our last NOTIFY to the transferor.
     pub(crate) notified: u16,
     /// The transferor gets no NOTIFY: it wants none (RFC 4488), or an application asked for the
@@ -31,6 +28,18 @@ pub(crate) struct Transfer {
     pub(crate) is_silent: bool,
     /// The transferor has hung up. The transferee waits for the target.
     pub(crate) has_left: bool,
+}
+
+/// The call to the target of a transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransferTarget {
+    /// The call does not exist yet, or needs nothing from this one any more.
+    None,
+    Called(CallKey),
+    /// The target has answered and waits for the transferee's leg.
+    Answered(CallKey),
+    /// The leg is free, and moves to that call.
+    Connecting,
 }
 
 /// The origin of a call to a transfer target. Nobody waits for its responses.
@@ -49,6 +58,8 @@ pub(crate) struct Referred {
 #[derive(Debug)]
 pub(crate) enum Step {
     Begin(Box<Begin>),
+    /// The transferor's own call to the target still rings, and a call for the transferee replaces it.
+    Withdraw(Box<DialogName>),
     /// The target sent a provisional response.
     Progress {
         by: CallKey,
@@ -92,11 +103,14 @@ pub(crate) struct Begin {
 }
 
 /// The result of looking up the dialog in a REFER, before its own call handles the request.
-pub(crate) struct Referral {
-    /// Value of Replaces for the other side, escaped for a URI.
-    pub(crate) replaces: Option<String>,
-    /// The same dialog, for an INVITE of our own.
-    pub(crate) replaced: Option<Replaced>,
-    /// The REFER names a dialog that we do not have.
-    pub(crate) unknown: bool,
+#[derive(Debug)]
+pub(crate) enum Referral {
+    /// The REFER names no dialog (RFC 5589 §6).
+    Blind,
+    /// It names an answered call (§7.3). `near` is the leg that the new call replaces.
+    Attended(Replaced),
+    /// It names a call that still rings (§7.6). `near` is the leg of that call's caller.
+    Ringing(Replaced),
+    /// It names a dialog that we do not have.
+    Unknown,
 }

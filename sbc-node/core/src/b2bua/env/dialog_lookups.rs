@@ -8,7 +8,6 @@ use hashbrown::HashMap;
 
 use super::incoming::InboundRequest;
 use crate::contract::{Replaced, ResolveId};
-use crate::sip::Message;
 use crate::transaction::ServerId;
 
 /// The time for which an answer is kept for its request, which may have to wait for something else
@@ -18,13 +17,9 @@ const KEEP: Duration = Duration::from_secs(8);
 /// Answers remembered at a time.
 const ANSWERS_MAX: usize = 256;
 
-/// Requests that may wait behind one that is held; further ones overtake it.
-const BEHIND_MAX: usize = 16;
-
-/// The lookups of one shard that have no answer yet, and the latest answers.
+/// The order and the deadlines of the pending lookups of one shard, and the latest answers.
 #[derive(Debug, Default)]
 pub(crate) struct DialogLookups {
-    pub(crate) pending: HashMap<ResolveId, PendingLookup>,
     /// The lookups for requests inside dialogs, by our tag of the dialog.
     pub(crate) by_tag: HashMap<Box<str>, ResolveId>,
     /// Deadlines in order of time; requests already answered are skipped.
@@ -49,10 +44,6 @@ pub(crate) struct FoundDialog {
 }
 
 impl DialogLookups {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.pending.is_empty()
-    }
-
     /// The dialog that a request refers to, if the request has waited for a lookup that found it.
     pub(crate) fn answer(&self, now: Instant, server: ServerId) -> Option<Replaced> {
         self.get(now, server)?.found.clone()
@@ -62,22 +53,13 @@ impl DialogLookups {
         self.answers.iter().rev().find(|answer| answer.until > now && answer.server == server)
     }
 
-    /// Removes a lookup from the tables.
-    pub(crate) fn take(&mut self, id: ResolveId) -> Option<PendingLookup> {
-        let lookup = self.pending.remove(&id)?;
+    /// A lookup is over, so later requests of its dialog do not wait for it.
+    pub(super) fn forget(&mut self, id: ResolveId, lookup: &PendingLookup) {
         if let Some(tag) = lookup.request.message.to_tag()
             && self.by_tag.get(tag) == Some(&id)
         {
             self.by_tag.remove(tag);
         }
-        Some(lookup)
-    }
-
-    /// The pending lookup of an earlier request in the same dialog, if its queue has room for one
-    /// more request.
-    pub(crate) fn before(&mut self, message: &Message) -> Option<&mut PendingLookup> {
-        let id = self.by_tag.get(message.to_tag()?)?;
-        self.pending.get_mut(id).filter(|lookup| lookup.behind.len() < BEHIND_MAX)
     }
 
     pub(crate) fn remember(&mut self, now: Instant, server: ServerId, found: Option<Replaced>) {

@@ -188,14 +188,9 @@ pub(crate) struct Env {
     /// Calls whose INVITE came by a connection.
     pub(crate) conns: HashMap<ConnId, SmallVec<[CallKey; 1]>>,
     pub(crate) peers: Peers,
-    pub(crate) resolves: HashMap<ResolveId, ResolveFor>,
-    /// Requests that wait until their user or a dialog is looked up.
-    pub(crate) lookups: Lookups,
-    /// New calls that wait for services outside the node.
-    pub(crate) candidates: Candidates,
+    /// Requests and calls that wait for an answer from outside the shard.
+    pub(crate) waiters: Waiters,
     pub(crate) script: Option<Box<dyn Script>>,
-    /// Calls that wait for the cluster to admit them by a limit of their user.
-    pub(crate) admission: AdmissionQueue,
     pub(crate) stores: HashMap<StoreId, CallKey>,
     /// Requests between the calls of transfers.
     pub(crate) transfers: VecDeque<Step>,
@@ -477,8 +472,7 @@ impl Cx<'_> {
     }
 
     pub(crate) fn resolve(&mut self, query: ResolveQuery, whom: ResolveFor) -> ResolveId {
-        let id = ResolveId(self.next_id());
-        self.env.resolves.insert(id, whom);
+        let id = self.wait(Waiter::Address(whom));
         self.env.out.push_back(Output::Resolve { id, query });
         id
     }

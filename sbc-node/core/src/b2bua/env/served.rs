@@ -8,16 +8,12 @@ use std::time::Instant;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
-use crate::b2bua::call::PendingRequest;
 use crate::call_id::CallId;
 use crate::contract::ResolveId;
 use crate::presence::UserCall;
-use crate::routing::Trunk;
 
 #[derive(Default)]
 pub(crate) struct Served {
-    /// Requests that wait for the shard of their user.
-    pub(crate) pending: HashMap<ResolveId, (PendingRequest, Arc<Trunk>)>,
     /// Users whose messages are on their way, by the id of the message.
     pub(crate) deliveries: HashMap<u64, Arc<str>>,
     pub(crate) blf: HashMap<CallId, BlfState>,
@@ -40,10 +36,7 @@ pub(crate) struct Sleeper {
 
 impl Served {
     pub(crate) fn is_idle(&self) -> bool {
-        self.pending.is_empty()
-            && self.deliveries.is_empty()
-            && self.blf.is_empty()
-            && self.sleepers.is_empty()
+        self.deliveries.is_empty() && self.blf.is_empty() && self.sleepers.is_empty()
     }
 
     /// The time at which the next call stops waiting for its phone.

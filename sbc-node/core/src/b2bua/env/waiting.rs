@@ -1,22 +1,26 @@
-//! New calls and requests that wait for an answer from outside the shard. The operations that ask are in
-//! `setup/candidate.rs` and `waiting/`.
+//! Requests and calls that wait for an answer from outside the shard. The operations that ask are in
+//! `setup/` and `waiting/`.
+
+use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use super::dialog_lookups::DialogLookups;
+use super::dialog_lookups::{DialogLookups, PendingLookup};
 use super::incoming::{InboundRequest, Sender};
-use crate::b2bua::call::CallKey;
+use super::{Cx, ResolveFor};
+use crate::b2bua::call::{CallKey, PendingRequest};
 use crate::call_id::CallId;
-use crate::consult::{Decision, Findings};
-use crate::contract::ResolveId;
+use crate::consult::{Decision, Findings, Question};
+use crate::contract::{Output, ResolveId};
 use crate::registrar::AskUser;
-use crate::routing::UserLimitKey;
+use crate::routing::{Trunk, UserLimitKey};
 use crate::rules::Names;
 use crate::script::Vars;
 use crate::sip::Message;
+use crate::transaction::ServerId;
 
-/// Candidates of one shard that may wait for services. Further calls go on without them.
-const CANDIDATES_MAX: usize = 16_384;
+/// Calls of one shard that may wait for services. Further calls go on without them.
+const QUESTIONS_MAX: usize = 16_384;
 
 /// A new INVITE, and what is known and decided about it.
 #[derive(Debug)]
@@ -43,56 +47,9 @@ pub(crate) struct Candidate {
     /// Fields of the script in the CDR.
     pub(crate) fields: Vars,
     /// The route whose application has been asked.
-    pub(crate) controlled_route: Option<std::sync::Arc<str>>,
+    pub(crate) controlled_route: Option<Arc<str>>,
     /// The call has waited for the cluster to check a limit.
     pub(crate) has_waited: bool,
-}
-
-/// The calls of a shard that wait for an answer from outside.
-#[derive(Default)]
-pub(crate) struct Candidates {
-    /// New calls, with the script's ticket if the script started the lookup.
-    pub(crate) new: HashMap<ResolveId, (Box<Candidate>, Option<u64>)>,
-    /// Calls whose `on_failure` looks something up.
-    pub(crate) failed: HashMap<ResolveId, FailedTarget>,
-    /// Calls that a user forwards or transfers, with the script's ticket if the script started the
-    /// lookup.
-    pub(crate) diverted: HashMap<ResolveId, (CallKey, Option<u64>)>,
-}
-
-impl Candidates {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.new.is_empty() && self.failed.is_empty() && self.diverted.is_empty()
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        self.new.len() + self.failed.len() + self.diverted.len() >= CANDIDATES_MAX
-    }
-}
-
-/// A call after the failure of a target, while the script looks something up.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct FailedTarget {
-    pub(crate) call: CallKey,
-    /// Identifies the suspended function of the script.
-    pub(crate) ticket: u64,
-    /// The plan's next target is tried afterwards.
-    pub(crate) over: bool,
-}
-
-/// The waiting calls of one shard.
-#[derive(Debug, Default)]
-pub(crate) struct AdmissionQueue {
-    pub(crate) waiting: HashMap<ResolveId, (PendingAdmission, UserLimitKey)>,
-    /// The limit for which the call now being decided has waited, as long as the call still counts
-    /// as waiting.
-    pub(crate) waited_for: Option<UserLimitKey>,
-}
-
-impl AdmissionQueue {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
-    }
 }
 
 /// A call that needs capacity in a limit.
@@ -103,16 +60,154 @@ pub(crate) enum PendingAdmission {
     Forwarded(CallKey),
 }
 
-/// The waiting requests of one shard.
-#[derive(Debug, Default)]
-pub(crate) struct Lookups {
-    pub(crate) users: HashMap<ResolveId, (InboundRequest, AskUser)>,
-    /// Requests that name a dialog of another shard or node.
-    pub(crate) dialogs: DialogLookups,
+/// The receiver of an answer. A `ticket` identifies the suspended function of the script that has
+/// asked.
+#[derive(Debug)]
+pub(crate) enum Waiter {
+    /// Waits for the DNS, or for the contacts of a user.
+    Address(ResolveFor),
+    /// A new INVITE waits for a service or an application.
+    Candidate { candidate: Box<Candidate>, ticket: Option<u64> },
+    /// A call that a user forwards or transfers waits for the same.
+    Contact { call: CallKey, ticket: Option<u64> },
+    /// `on_failure` looks something up. With `over`, the plan's next target is tried afterwards.
+    Failure { call: CallKey, ticket: u64, over: bool },
+    /// Waits until the cluster has answered whether a limit has capacity.
+    Admission(PendingAdmission, UserLimitKey),
+    /// Waits for an external system that knows its user.
+    User(Box<(InboundRequest, AskUser)>),
+    /// Names a dialog of another shard or node.
+    Dialog(Box<PendingLookup>),
+    /// Waits for the shard that serves its user.
+    Served(Box<(PendingRequest, Arc<Trunk>)>),
 }
 
-impl Lookups {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.users.is_empty() && self.dialogs.is_empty()
+/// The party that answers a [`Waiter`]. Each has its own bound.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WaitsFor {
+    Address,
+    Service,
+    Admission,
+    User,
+    Dialog,
+    Served,
+}
+
+impl Waiter {
+    fn waits_for(&self) -> WaitsFor {
+        match self {
+            Waiter::Address(_) => WaitsFor::Address,
+            Waiter::Candidate { .. } | Waiter::Contact { .. } | Waiter::Failure { .. } => {
+                WaitsFor::Service
+            }
+            Waiter::Admission(..) => WaitsFor::Admission,
+            Waiter::User(_) => WaitsFor::User,
+            Waiter::Dialog(_) => WaitsFor::Dialog,
+            Waiter::Served(_) => WaitsFor::Served,
+        }
+    }
+
+    /// The waiting request, if no call has been made of it yet.
+    pub(crate) fn request(&self) -> Option<&InboundRequest> {
+        match self {
+            Waiter::Candidate { candidate, .. }
+            | Waiter::Admission(PendingAdmission::Invite(candidate), _) => Some(&candidate.request),
+            Waiter::User(lookup) => Some(&lookup.0),
+            Waiter::Dialog(lookup) => Some(&lookup.request),
+            Waiter::Address(_)
+            | Waiter::Contact { .. }
+            | Waiter::Failure { .. }
+            | Waiter::Admission(PendingAdmission::Forwarded(_), _)
+            | Waiter::Served(_) => None,
+        }
+    }
+}
+
+/// Everything that waits in one shard, by the id that its answer will have.
+#[derive(Debug, Default)]
+pub(crate) struct Waiters {
+    all: HashMap<ResolveId, Waiter>,
+    /// By [`WaitsFor`].
+    counts: [usize; WaitsFor::Served as usize + 1],
+    pub(crate) dialogs: DialogLookups,
+    /// The limit for which the call now being decided has waited, as long as the call still counts
+    /// as waiting.
+    pub(crate) admitted_for: Option<UserLimitKey>,
+}
+
+impl Waiters {
+    pub(crate) fn count(&self, kind: WaitsFor) -> usize {
+        self.counts[kind as usize]
+    }
+
+    /// Whether no request waits. The resolution of an address may outlive its call.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.all.len() == self.count(WaitsFor::Address)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Waiter> {
+        self.all.values()
+    }
+
+    /// Removes the waiter for an answer of this kind. `None` if it was cancelled or has timed out.
+    pub(crate) fn take(&mut self, id: ResolveId, kind: WaitsFor) -> Option<Waiter> {
+        if self.all.get(&id)?.waits_for() != kind {
+            return None;
+        }
+        let waiter = self.all.remove(&id)?;
+        self.counts[kind as usize] -= 1;
+        if let Waiter::Dialog(lookup) = &waiter {
+            self.dialogs.forget(id, lookup);
+        }
+        Some(waiter)
+    }
+
+    pub(crate) fn take_address(&mut self, id: ResolveId) -> Option<ResolveFor> {
+        let Waiter::Address(whom) = self.take(id, WaitsFor::Address)? else { return None };
+        Some(whom)
+    }
+
+    /// Removes the waiter that has the request of a server transaction.
+    pub(crate) fn take_request(&mut self, server: ServerId) -> Option<Waiter> {
+        let is = |waiter: &Waiter| waiter.request().is_some_and(|request| request.server == server);
+        let (id, waiter) = self.all.iter().find(|(_, waiter)| is(waiter))?;
+        self.take(*id, waiter.waits_for())
+    }
+
+    /// The pending lookup of an earlier request in the dialog of `message`.
+    pub(crate) fn lookup_before(&mut self, message: &Message) -> Option<&mut PendingLookup> {
+        let id = self.dialogs.by_tag.get(message.to_tag()?)?;
+        let Waiter::Dialog(lookup) = self.all.get_mut(id)? else { return None };
+        Some(lookup)
+    }
+
+    /// Removes a request that waits behind another one of its dialog.
+    pub(crate) fn take_behind(&mut self, server: ServerId) -> Option<InboundRequest> {
+        self.all.values_mut().find_map(|waiter| {
+            let Waiter::Dialog(lookup) = waiter else { return None };
+            let at = lookup.behind.iter().position(|request| request.server == server)?;
+            Some(lookup.behind.remove(at))
+        })
+    }
+}
+
+impl Cx<'_> {
+    /// Returns the id for the question whose answer goes to `waiter`. The caller has checked the bound.
+    pub(crate) fn wait(&mut self, waiter: Waiter) -> ResolveId {
+        let id = ResolveId(self.next_id());
+        self.env.waiters.counts[waiter.waits_for() as usize] += 1;
+        self.env.waiters.all.insert(id, waiter);
+        id
+    }
+
+    /// Asks a service or an application. Gives the waiter back if too many wait already.
+    pub(crate) fn ask(&mut self, question: Question, waiter: Waiter) -> Result<(), Waiter> {
+        if self.env.waiters.count(WaitsFor::Service) >= QUESTIONS_MAX {
+            self.env.stats.unconsulted += 1;
+            return Err(waiter);
+        }
+        let id = self.wait(waiter);
+        self.env.out.push_back(Output::Ask { id, question: Box::new(question) });
+        Ok(())
     }
 }

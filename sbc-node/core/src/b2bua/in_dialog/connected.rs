@@ -7,30 +7,23 @@ use std::sync::Arc;
 use crate::b2bua::call::{Call, Leg, Phase, allows, slot};
 use crate::b2bua::env::Cx;
 use crate::b2bua::hide::{self, Crossing};
-use crate::b2bua::{identity, wire};
+use crate::b2bua::identity::{self, FROM_CHANGE, asserted};
+use crate::b2bua::inbound::originator::caller_id_of;
+use crate::b2bua::inbound::tenancy;
+use crate::b2bua::wire;
 use crate::media::Side;
 use crate::net::Host;
-use crate::registrar::{ANONYMOUS, aor_of};
+use crate::registrar::{ANONYMOUS, aor_of, is_public_number};
 use crate::routing::{Field, Numbers, Trunk, TrunkConfig};
 use crate::sip::value::FromValue;
-use crate::sip::{Builder, HeaderName, Lines, Message, Method, NameAddr, bare_user};
+use crate::sip::{
+    self, Builder, HeaderName, Limits, Lines, List, Message, Method, NameAddr, bare_user,
+    escape_user,
+};
 use crate::user_id::UserId;
 
-/// The option tag of peers that accept another From within a dialog.
-const FROM_CHANGE: &str = "from-change";
 /// The value of Supported in requests and responses inside a dialog.
 pub(crate) const SUPPORTED: &str = "timer, from-change";
-
-/// The identity headers of a message, one value per line.
-fn asserted(message: &Message) -> Option<Box<str>> {
-    let names = [HeaderName::PAssertedIdentity, HeaderName::RemotePartyId];
-    let mut text = String::new();
-    for value in names.into_iter().flat_map(|name| message.lines(name)) {
-        text.push_str(value);
-        text.push('\n');
-    }
-    (!text.is_empty()).then(|| text.into())
-}
 
 /// The first identity that a message asserts.
 fn asserted_name(message: &Message) -> Option<NameAddr<'_>> {
@@ -39,24 +32,6 @@ fn asserted_name(message: &Message) -> Option<NameAddr<'_>> {
 }
 
 impl Call {
-    /// Remembers the identity in a message of the set-up. Relaying that message announces it to the
-    /// other side.
-    pub(crate) fn set_identity(&mut self, side: Side, message: &Message) {
-        let announced = &mut self.identities[slot(side)];
-        announced.from_change |= message.lists(HeaderName::Supported, FROM_CHANGE);
-        announced.private = identity::privacy(message).unwrap_or(announced.private);
-        self.set_asserted(side, message);
-    }
-
-    /// Remembers the identity headers of a message.
-    pub(crate) fn set_asserted(&mut self, side: Side, message: &Message) {
-        if let Some(asserted) = asserted(message) {
-            let announced = &mut self.identities[slot(side)];
-            announced.asserted = Some(asserted);
-            announced.unannounced = None;
-        }
-    }
-
     /// Reads the identity in an in-dialog request and changes our From towards the other side to
     /// match. Returns whether the identity is new.
     pub(crate) fn identify(
@@ -72,7 +47,7 @@ impl Call {
         let from_text = NameAddr::new(from.display_raw, from.uri_str, "").to_string();
         let announced = &self.identities[slot(side)];
         let known = announced.from.as_deref().unwrap_or(&writer.dialog.remote);
-        let other_name = !is_same(known, &from) && self.may_claim(cx, side, writer, &from);
+        let other_name = !is_same(known, &from) && may_claim(cx, side, writer, &from);
         let asserts = asserted(request).filter(|_| trunk.config.trusted);
         let other_party = asserts.is_some() && asserts != announced.asserted;
         let known = NameAddr::from_value(known).ok();
@@ -90,6 +65,7 @@ impl Call {
         }
         announced.asserted = asserts.or(announced.asserted.take());
         announced.from = Some(from_text.into());
+        announced.introduced = None;
         let name = if other_party { asserted_name(request) } else { Some(from) };
         let takes = self.identities[slot(side.other())].from_change;
         if let (Some(name), Some(reader)) = (name, self.leg_at_mut(side.other(), fork)) {
@@ -97,39 +73,40 @@ impl Call {
             let own_host = wire::named_host(cx, &reader.hop, to);
             let field = if other_party { Field::Pai } else { Field::From };
             let user = translated(&name, field, &trunk.config, to);
-            rename(reader, own_host, private, &name, user, takes);
+            self.identities[slot(side)].shown =
+                rename(reader, own_host, private, &name, user, takes);
         }
         true
     }
 
-    /// Whether a side has withheld its identity.
-    pub(crate) fn is_private(&self, side: Side) -> bool {
-        let anonymous = |leg: &Leg| *leg.dialog.local == *identity::ANONYMOUS;
-        self.identities[slot(side)].private || self.leg(side.other()).is_some_and(anonymous)
-    }
-
-    /// Whether a side may change its From within its dialog. A registered phone may use only the
-    /// names of its user, as in its INVITE.
-    fn may_claim(&self, cx: &Cx<'_>, side: Side, leg: &Leg, from: &NameAddr<'_>) -> bool {
-        let registrar = cx.env.registrar.as_ref().filter(|_| leg.trunk.config.users);
-        let Some((registrar, config)) = registrar.zip(cx.env.config.registrar.as_ref()) else {
-            return true;
-        };
-        let policy = registrar.policy();
-        let user = leg.user.as_ref().map(UserId::aor);
-        let owner = user.and_then(|user| config.users.owner(user));
-        let foreign = leg.trunk.config.foreign_callers
-            || (side == Side::A && owner.is_some_and(|owner| owner.foreign_callers));
-        let anybody = foreign || (policy.auth.is_none() && policy.upstream.is_empty());
-        if anybody || identity::is_nobody(from) {
-            return true;
+    /// Tells the party that a transfer has brought into this call whom it talks to now (RFC 4916 §4.3).
+    /// The re-INVITE that connects it carries the name.
+    pub(super) fn introduce_callee(&mut self, cx: &Cx<'_>) {
+        let Some(callee) = self.phase.b() else { return };
+        let [stays, target] = &mut self.identities;
+        let text = name_for(cx, callee, target.asserted.as_deref(), &self.a);
+        let Ok(name) = NameAddr::from_value(&text) else { return };
+        let is_nameless = identity::is_nobody(&name);
+        let to = &self.a.trunk.config;
+        let user = translated(&name, Field::From, &callee.trunk.config, to);
+        target.introduced = translated(&name, Field::Pai, &callee.trunk.config, to);
+        if is_nameless {
+            target.introduced = None;
         }
-        let Some(claimed) = from.uri().ok().and_then(|uri| aor_of(&uri)) else { return false };
-        let users = &config.users;
-        let is_own = |aor: &str| users.resolve(aor).eq_ignore_ascii_case(users.resolve(&claimed));
-        let first = NameAddr::from_value(&leg.dialog.remote).ok();
-        let first = first.and_then(|name| name.uri().ok().and_then(|uri| aor_of(&uri)));
-        first.as_deref().is_some_and(is_own) || user.is_some_and(is_own)
+        // Its headers cross like those of a request of the target.
+        let mut request = Builder::request(&Method::Update, "sip:transfer.invalid");
+        if target.private {
+            request.header(HeaderName::Privacy, "id");
+        }
+        target.unannounced = sip::parse(request.finish(), &Limits::NONE).ok();
+        let is_hidden = is_nameless || (target.private && !to.trusted);
+        let known = NameAddr::from_value(&self.a.dialog.local).ok();
+        if is_hidden {
+            target.shown = withhold(&mut self.a, stays.from_change);
+        } else if known.is_none_or(|known| user_of(&known) != user.as_deref()) {
+            let own_host = wire::named_host(cx, &self.a.hop, to);
+            target.shown = rename(&mut self.a, own_host, false, &name, user, stays.from_change);
+        }
     }
 
     /// Announces a new identity to the other side.
@@ -162,7 +139,9 @@ impl Call {
 
     /// This side now knows the identity of the other.
     pub(crate) fn identity_announced(&mut self, to: Side) {
-        self.identities[slot(to.other())].unannounced = None;
+        let announced = &mut self.identities[slot(to.other())];
+        announced.unannounced = None;
+        announced.introduced = None;
     }
 
     /// The request whose identity headers belong into the next refresh to this side, if
@@ -175,12 +154,13 @@ impl Call {
     pub(crate) fn cross_to(&self, cx: &Cx<'_>, to: Side, fork: u8, message: &Message) -> Cross {
         let leg = |side| self.leg_at(side, fork);
         let private = self.is_private(to.other());
+        let introduced = &self.identities[slot(to.other())].introduced;
         let (Some(writer), Some(reader)) = (leg(to.other()), leg(to)) else { return Cross(None) };
         let Some(listener) = cx.listener(&reader.hop) else { return Cross(None) };
         let from = &writer.trunk.config;
         let to = &reader.trunk.config;
         Cross(Some(Headers {
-            asserted: asserted_user(message, from, to),
+            asserted: asserted_user(message, from, to).or_else(|| introduced.clone()),
             private,
             message: message.clone(),
             from: writer.trunk.clone(),
@@ -269,10 +249,65 @@ fn user_of<'a>(name: &NameAddr<'a>) -> Option<&'a str> {
     name.uri().ok()?.user()
 }
 
+/// Whether a side may change its From within its dialog. A registered phone may use only the
+/// names of its user, as in its INVITE.
+fn may_claim(cx: &Cx<'_>, side: Side, leg: &Leg, from: &NameAddr<'_>) -> bool {
+    let registrar = cx.env.registrar.as_ref().filter(|_| leg.trunk.config.users);
+    let Some((registrar, config)) = registrar.zip(cx.env.config.registrar.as_ref()) else {
+        return true;
+    };
+    let policy = registrar.policy();
+    let user = leg.user.as_ref().map(UserId::aor);
+    let owner = user.and_then(|user| config.users.owner(user));
+    let foreign = leg.trunk.config.foreign_callers
+        || (side == Side::A && owner.is_some_and(|owner| owner.foreign_callers));
+    let anybody = foreign || (policy.auth.is_none() && policy.upstream.is_empty());
+    if anybody || identity::is_nobody(from) {
+        return true;
+    }
+    let Some(claimed) = from.uri().ok().and_then(|uri| aor_of(&uri)) else { return false };
+    let users = &config.users;
+    let is_own = |aor: &str| users.resolve(aor).eq_ignore_ascii_case(users.resolve(&claimed));
+    let first = NameAddr::from_value(&leg.dialog.remote).ok();
+    let first = first.and_then(|name| name.uri().ok().and_then(|uri| aor_of(&uri)));
+    first.as_deref().is_some_and(is_own) || user.is_some_and(is_own)
+}
+
+/// The name of a called leg, as the peer of leg `reader` may know it. `asserted` are the identity
+/// headers of the callee's responses.
+fn name_for(cx: &Cx<'_>, callee: &Leg, asserted: Option<&str>, reader: &Leg) -> String {
+    // RFC 3325 §5: only a trusted peer asserts identities.
+    let asserted = if callee.trunk.config.trusted { asserted } else { None };
+    let asserted = asserted.and_then(|lines| List::new(lines.lines().next()?).next());
+    let Some(user) = &callee.user else {
+        return asserted.unwrap_or(&callee.dialog.remote).to_owned();
+    };
+    // An extension means somebody else in another tenant, and nobody at a carrier.
+    let is_apart = tenancy::are_apart(cx, reader.user.as_ref(), Some(user));
+    let is_outside = is_apart || !reader.trunk.config.users;
+    let number = if is_outside { caller_id_of(cx, user) } else { None };
+    if is_apart && number.is_none() && !is_public_number(user.name()) {
+        return identity::ANONYMOUS.to_owned();
+    }
+    let uri =
+        format!("sip:{}@{}", escape_user(number.as_deref().unwrap_or(user.name())), user.domain());
+    let display = asserted.and_then(|name| NameAddr::from_value(name).ok());
+    NameAddr::new(display.map_or("", |name| name.display_raw), &uri, "").to_string()
+}
+
+/// Makes our From towards a leg anonymous. Returns the name as [`rename`] does.
+fn withhold(leg: &mut Leg, takes: bool) -> Option<Box<str>> {
+    let known = NameAddr::from_value(&leg.dialog.local).ok()?;
+    let kept = NameAddr::new("\"Anonymous\"", known.uri_str, "").to_string();
+    leg.dialog.local = if takes { identity::ANONYMOUS.into() } else { kept.into() };
+    Some(identity::ANONYMOUS.into())
+}
+
 /// Changes our From towards a leg to another name, or to an anonymous one if the person is
 /// `private` and the leg's trunk is not trusted. Peers that do not accept
 /// another URI (RFC 4916 §4.4) get the name as the display name of the old one. `own_host` is our
 /// host towards the leg, for a caller that was anonymous before; `user` is the translated user part.
+/// Returns the new name in full.
 fn rename(
     leg: &mut Leg,
     own_host: Option<Host>,
@@ -280,30 +315,30 @@ fn rename(
     name: &NameAddr<'_>,
     user: Option<String>,
     takes: bool,
-) {
+) -> Option<Box<str>> {
     if private && !leg.trunk.config.trusted {
-        let Ok(known) = NameAddr::from_value(&leg.dialog.local) else { return };
-        let uri = known.uri_str.to_owned();
-        leg.dialog.local = match takes {
-            true => identity::ANONYMOUS.into(),
-            false => NameAddr::new("\"Anonymous\"", &uri, "").to_string().into(),
-        };
-        return;
+        return withhold(leg, takes);
     }
-    let Ok(known) = NameAddr::from_value(&leg.dialog.local) else { return };
-    let Some(user) = user else { return };
+    let known = NameAddr::from_value(&leg.dialog.local).ok()?;
+    let user = user?;
+    let (scheme, rest) = known.uri_str.split_once(':').unwrap_or(("sip", known.uri_str));
+    // Neither an anonymous name nor a `tel:` URI has a host that the new name could keep.
+    let is_number = scheme.eq_ignore_ascii_case("tel");
+    let scheme = if is_number { "sip" } else { scheme };
+    let host = rest.split_once('@').map_or(rest, |(_, host)| host);
+    let host = match own_host {
+        Some(own) if is_number || host.eq_ignore_ascii_case(ANONYMOUS) => own.to_string(),
+        None if is_number => return None,
+        Some(_) | None => host.to_owned(),
+    };
+    let full = NameAddr::new(name.display_raw, &format!("{scheme}:{user}@{host}"), "").to_string();
     let local = if takes {
-        let (scheme, rest) = known.uri_str.split_once(':').unwrap_or(("sip", known.uri_str));
-        let host = rest.split_once('@').map_or(rest, |(_, host)| host);
-        let host = match own_host.filter(|_| host.eq_ignore_ascii_case(ANONYMOUS)) {
-            Some(own) => own.to_string(),
-            None => host.to_owned(),
-        };
-        NameAddr::new(name.display_raw, &format!("{scheme}:{user}@{host}"), "").to_string()
+        full.clone()
     } else if name.display_raw.is_empty() {
         NameAddr::new(&format!("\"{user}\""), known.uri_str, "").to_string()
     } else {
         NameAddr::new(name.display_raw, known.uri_str, "").to_string()
     };
     leg.dialog.local = local.into();
+    Some(full.into())
 }

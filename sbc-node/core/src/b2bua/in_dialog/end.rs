@@ -1,22 +1,15 @@
 //! The end of a call: final failures to the caller, BYE on both legs, and cleaning up.
 
-use bytes::Bytes;
-
-use crate::b2bua::attempt::forget_attempt;
 use crate::b2bua::call::{
-    Call, Ending, Established, EstablishedTimers, Exchange, ExchangeKind, Facts, PendingRefusal,
-    Phase, PutOff, Referred, Request, Setup, Step,
+    Call, Ending, Established, EstablishedTimers, Exchange, ExchangeKind, Facts, Phase, PutOff,
+    Request,
 };
 use crate::b2bua::encryption::note_encryptions;
 use crate::b2bua::env::Cx;
-use crate::b2bua::hide::{self, Crossing};
 use crate::b2bua::processing::note_transcodings;
-use crate::b2bua::progress::end_forks;
 use crate::b2bua::reason::EndHeaders;
-use crate::b2bua::{failure, redirect, secure, wire};
-use crate::contract::{
-    AttemptCause, Cdr, CdrAttempt, CdrLeg, EndCause, EndedBy, Event, Record, Written,
-};
+use crate::b2bua::wire;
+use crate::contract::{Cdr, CdrAttempt, CdrLeg, EndCause, EndedBy, Event, Record, Written};
 use crate::media::Side;
 use crate::redact;
 use crate::sip::{HeaderName, Lines, Message, Method};
@@ -44,64 +37,6 @@ impl EstablishedTimers {
 }
 
 impl Call {
-    /// Gives the caller a final failure. `message` is the target's response, if it sent one.
-    pub(crate) fn fail(
-        &mut self,
-        cx: &mut Cx<'_>,
-        status: u16,
-        reason: &str,
-        message: Option<&Message>,
-        retry_after_s: Option<u32>,
-        by: EndedBy,
-    ) {
-        self.refuse_pending(cx, |_| true);
-        let Some(mut setup) = self.end_setup(cx) else {
-            return cx.bug("the caller gets a second final response");
-        };
-        cx.disarm(&mut setup.reliable_timer);
-        match &setup.referred {
-            Some(Referred { by, .. }) => {
-                cx.env.transfers.push_back(Step::Failed { by: *by, status });
-            }
-            None => {
-                let data = self.failure_text(cx, &setup, (status, reason), message, retry_after_s);
-                cx.respond(self.recipient(Side::A), &setup.flow, setup.server, status, data);
-            }
-        }
-        // A call is still reported as refused if the caller hangs up during the announcement.
-        let mut announced = setup.refusal.take();
-        let (status, reason, by) = match announced.as_deref_mut() {
-            Some(PendingRefusal { refusal, timer }) => {
-                cx.disarm(timer);
-                (refusal.status, &*refusal.reason, refusal.by)
-            }
-            None => (status, reason, by),
-        };
-        self.facts.status = status;
-        self.facts.reason = match reason {
-            "" => crate::sip::reason_phrase(status).into(),
-            reason => reason.to_owned().into(),
-        };
-        cx.env.tags.remove(&setup.a_tag);
-        self.close(cx, by);
-    }
-
-    /// Changes a call without a final response to the ending phase. Returns the state of the set-up.
-    pub(crate) fn end_setup(&mut self, cx: &mut Cx<'_>) -> Option<Box<Setup>> {
-        let Phase::Setup(setup) = &mut self.phase else { return None };
-        let b = setup.committing.take().map(|committing| {
-            if let Some(store) = committing.store {
-                cx.env.stores.remove(&store);
-            }
-            committing.b
-        });
-        let ending = Phase::Ending(Box::new(Ending { b, ..Ending::default() }));
-        match std::mem::replace(&mut self.phase, ending) {
-            Phase::Setup(setup) => Some(setup),
-            Phase::Up(_) | Phase::Ending(_) => None,
-        }
-    }
-
     /// Changes a call that is up to the ending phase.
     fn end_established(&mut self, cx: &mut Cx<'_>) {
         let ending = Phase::Ending(Box::default());
@@ -110,40 +45,6 @@ impl Call {
             (_, _) => cx.bug("a call that is not up ended as one that is"),
         }
         cx.env.stats.calls_up = cx.env.stats.calls_up.saturating_sub(1);
-    }
-
-    /// The final failure as the caller receives it.
-    fn failure_text(
-        &self,
-        cx: &Cx<'_>,
-        setup: &Setup,
-        (status, reason): (u16, &str),
-        message: Option<&Message>,
-        retry_after_s: Option<u32>,
-    ) -> Bytes {
-        let tag = &self.a.dialog.local_tag;
-        let mut out = cx.response(&setup.received, &setup.flow, status, reason, Some(tag));
-        if let Some(seconds) = retry_after_s {
-            out.header(HeaderName::RetryAfter, seconds);
-        }
-        if setup.insecure && status == 480 && message.is_none() {
-            secure::warn(cx, &setup.flow, &mut out);
-        }
-        let host = cx.listener(&self.a.hop).map(|l| l.advertise_host.clone());
-        if let (Some(message), Some(host)) = (message, host) {
-            // The trunk of the failed target decides which headers may cross.
-            let from = setup.plan.targets.get(setup.next_hop.saturating_sub(1));
-            let config = from.map_or(&self.a.trunk.config, |hop| &hop.trunk.config);
-            let way = Crossing::new(config, &self.a.trunk.config, &host);
-            hide::cross_but(&mut out, message, &way, failure::held_back(message));
-            if let Some(listener) = cx.listener(&self.a.hop) {
-                let domain = setup.redirections.passed.as_deref();
-                let from = from.map_or(&self.a.trunk, |hop| &hop.trunk);
-                let redirection = (status, message);
-                redirect::contacts(cx, &mut out, redirection, listener, (from, domain));
-            }
-        }
-        out.finish()
     }
 
     /// Ends a call by our own decision. The side `gone` needs no BYE.
@@ -258,57 +159,6 @@ impl Call {
         self.end(cx, EndedBy::Sbc(cause), gone, reason.as_deref());
     }
 
-    /// Gives up all attempts: by CANCEL, or by ACK and BYE if B has answered already.
-    pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>, headers: EndHeaders<'_>) {
-        self.leave_attempts(cx, headers);
-        let Phase::Setup(setup) = &mut self.phase else { return };
-        setup.trying = None;
-        if let Some(committing) = &setup.committing {
-            let seq = committing.answered.client_seq;
-            let is_stored = committing.store.is_some();
-            self.send_ack(cx, Side::B, seq, None);
-            self.send_bye(cx, Side::B, headers);
-            if is_stored {
-                cx.store(self.key, Record::CallEnded(self.key.id), None);
-            }
-        }
-    }
-
-    /// Cancels all attempts at the current target. The target itself stays.
-    pub(crate) fn leave_attempts(&mut self, cx: &mut Cx<'_>, headers: EndHeaders<'_>) {
-        let private = self.is_private(Side::A);
-        let Phase::Setup(setup) = &mut self.phase else { return };
-        let Some(trying) = &mut setup.trying else { return };
-        trying.contacts.clear();
-        for mut attempt in std::mem::take(&mut trying.attempts) {
-            cx.disarm(&mut attempt.timer);
-            if let Some(leg) = &attempt.leg {
-                let trunk = leg.trunk.config.name.clone();
-                let peer = Some(leg.hop.target.addr);
-                self.facts.attempts.push(CdrAttempt {
-                    trunk,
-                    peer,
-                    status: 487,
-                    cause: Some(AttemptCause::Cancelled),
-                    said: None,
-                });
-                self.facts.tried = Some(CdrLeg::of(leg));
-            }
-            end_forks(cx, &attempt);
-            forget_attempt(cx, &attempt);
-            let lines = match (headers.request, &attempt.leg) {
-                (Some(message), Some(leg)) => cx.listener(&leg.hop).map(|listener| {
-                    let from = &self.a.trunk.config;
-                    let to = &leg.trunk.config;
-                    let way = Crossing::new(from, to, &listener.advertise_host);
-                    hide::cancel_headers(message, &Crossing { private, ..way })
-                }),
-                (_, _) => headers.reason.map(Lines::reason),
-            };
-            cx.cancel(attempt.client, lines.unwrap_or_default());
-        }
-    }
-
     /// Sends the ACK that one side still needs before its BYE, because the other side has not sent
     /// its ACK. Our 2xx to that other side may have been lost. It is retransmitted even after the
     /// call ends, because an INVITE transaction without a final response never ends (RFC 3261
@@ -383,7 +233,7 @@ impl Call {
     }
 
     /// The last steps of every end: releases resources, counts the call and writes its CDR.
-    fn close(&mut self, cx: &mut Cx<'_>, by: EndedBy) {
+    pub(super) fn close(&mut self, cx: &mut Cx<'_>, by: EndedBy) {
         self.end_recording(cx, by);
         let media = self.release(cx);
         self.facts.ended_by = Some(by);

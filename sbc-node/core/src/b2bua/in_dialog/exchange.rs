@@ -88,7 +88,7 @@ impl Call {
         if to != Side::A {
             return None;
         }
-        setup.trying.as_ref()?.fork(fork).map(|f| f.a_tag.clone())
+        setup.fork(fork).map(|f| f.a_tag.clone())
     }
 
     /// Passes a request of one leg to the other unchanged: INFO, MESSAGE, NOTIFY and others.

@@ -2,7 +2,7 @@
 //! Refer-To gets our address, Referred-By our host, Replaces the other side's identifiers, and
 //! `refer;id=` the CSeq of the other leg. Of a `message/sipfrag` body only the first line crosses.
 
-use crate::b2bua::call::{Call, PendingRequest, Referral};
+use crate::b2bua::call::{Call, PendingRequest, Referral, Step};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
 use crate::b2bua::hide::{self, Crossing};
@@ -10,9 +10,10 @@ use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::refer_to;
 use crate::b2bua::refer_to::{escape, named, referred_by};
+use crate::contract::Replaced;
 use crate::media::Side;
-use crate::routing::Transfers;
-use crate::sip::{HeaderName, Message, NameAddr};
+use crate::routing::{Transfers, Trunk};
+use crate::sip::{HeaderName, Message, NameAddr, UriRef};
 use crate::transaction::ServerId;
 
 /// REFERs of one call that are remembered for their NOTIFYs.
@@ -21,16 +22,52 @@ const REFERS_MAX: usize = 8;
 impl Calls {
     /// Looks up the dialog that the Refer-To of a REFER names.
     pub(crate) fn referral(&self, cx: &Cx<'_>, server: ServerId, message: &Message) -> Referral {
-        match named(cx, message) {
-            Ok(None) => Referral { replaces: None, replaced: None, unknown: false },
-            Ok(Some(name)) => {
-                let replaced = self.map_refer(cx, server, &name);
-                let far = replaced.as_ref().and_then(|replaced| replaced.near.as_ref());
-                let replaces = far.map(|(_, dialog)| escape(&dialog.value()));
-                Referral { unknown: replaces.is_none(), replaces, replaced }
+        let found = match named(cx, message) {
+            Ok(None) => return Referral::Blind,
+            Ok(Some(name)) => self.find_anywhere(cx, server, &name),
+            Err(()) => None,
+        };
+        match found {
+            // The referrer gives its own dialog, but the new call must replace the other leg.
+            Some(Replaced { near, far: Some(far), users, .. }) => {
+                Referral::Attended(Replaced { near: Some(far), far: near, users, ringing: None })
             }
-            Err(()) => Referral { replaces: None, replaced: None, unknown: true },
+            Some(replaced) if replaced.ringing.is_some() => Referral::Ringing(replaced),
+            Some(_) | None => Referral::Unknown,
         }
+    }
+}
+
+impl Referral {
+    /// The URI that the new call goes to. The Refer-To for a call that rings often has the Contact of
+    /// its early dialog, which names nobody, so that call's own number is taken.
+    pub(super) fn target<'a>(&'a self, refer_to: UriRef<'a>) -> UriRef<'a> {
+        let Referral::Ringing(Replaced { ringing: Some(ringing), .. }) = self else {
+            return refer_to;
+        };
+        UriRef::parse(&ringing.dialled).unwrap_or(refer_to)
+    }
+
+    /// Ends the named call if it still rings. A phone lets only an early dialog that it has begun
+    /// itself be replaced (RFC 3891 §3), so the target gets a CANCEL and a new call.
+    pub(super) fn withdraw(&self, cx: &mut Cx<'_>) {
+        if let Referral::Ringing(Replaced { near: Some((_, caller)), .. }) = self {
+            cx.env.transfers.push_back(Step::Withdraw(Box::new(caller.clone())));
+        }
+    }
+
+    /// The value of Replaces in a REFER that is passed on to the trunk `to`.
+    fn replaces(&self, to: &Trunk) -> Option<String> {
+        let (_, dialog) = match self {
+            Referral::Blind | Referral::Unknown => return None,
+            Referral::Attended(replaced) => replaced.near.as_ref()?,
+            // A PBX that has both calls connects them itself, and its phones ring on.
+            Referral::Ringing(replaced) => {
+                let server = replaced.ringing.as_ref()?.server.as_ref();
+                server.filter(|(trunk, _)| trunk == to.name())?
+            }
+        };
+        Some(escape(&dialog.value()))
     }
 }
 
@@ -63,7 +100,7 @@ impl Call {
             return self.answer(cx, side, &pending, 400, &[]);
         };
         // Otherwise the other side would try to replace a dialog that does not exist.
-        if referral.unknown {
+        if matches!(referral, Referral::Unknown) {
             return self.answer(cx, side, &pending, 481, &[]);
         }
         let Some(listener) = self.listener_of(cx, side.other()) else {
@@ -74,13 +111,18 @@ impl Call {
         let way = Crossing::new(&from.trunk.config, &to.trunk.config, host);
         let way = Crossing { private: self.is_private(side), ..way };
         let more = hide::uri_headers(uri, &pending.request, &way);
-        let refer_to = refer_to::refer_to(uri, listener, referral.replaces.as_deref(), &more);
+        let replaces = referral.replaces(&to.trunk);
+        let refer_to =
+            refer_to::refer_to(referral.target(uri), listener, replaces.as_deref(), &more);
         let mut headers = vec![(HeaderName::ReferTo, refer_to)];
         headers.extend(referred_by(&pending.request, &way));
         // A trusted side gets the referrer's name. Privacy is added because the transferred call
         // may leave the trust domain.
         if way.private && way.to.trusted && !pending.request.has(HeaderName::Privacy) {
             headers.push((HeaderName::Privacy, "id".to_owned()));
+        }
+        if replaces.is_none() {
+            referral.withdraw(cx);
         }
         let seq = pending.request.cseq().map_or(0, |c| c.number);
         self.pass_on_with(cx, side, pending, headers);

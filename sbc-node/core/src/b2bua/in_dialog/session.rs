@@ -142,11 +142,11 @@ impl Call {
     /// answer in an unreliable response suffices, because both sides act on it.
     fn unanswered_invite(&self, side: Side, fork: u8) -> Option<OpenOffer> {
         let Phase::Setup(setup) = &self.phase else { return None };
-        if setup.committing.is_some() {
+        if setup.committing().is_some() {
             // The 2xx is held back. The session is settled once A has it.
             return Some(OpenOffer::Ours);
         }
-        let offer_answer = setup.trying.as_ref()?.fork(fork)?.offer_answer;
+        let offer_answer = setup.fork(fork)?.offer_answer;
         match setup.offered {
             true => (!offer_answer.described).then(|| OpenOffer::of(Side::A, side)),
             false => (!offer_answer.acknowledged).then(|| OpenOffer::of(Side::B, side)),

@@ -8,6 +8,9 @@
 //!   ◀─ NOTIFY 486 ───────   it does not: the call of X and Y goes on
 //! ```
 //!
+//! If the REFER names a call of X that still rings (RFC 5589 §7.6), that call is cancelled and its
+//! number is called again. This works wherever the two calls are, and the target's phones show Y.
+//!
 //! While an INVITE is open on the leg of Y, in either direction, the target has to wait: the new call
 //! could not know it and would send its own too early (RFC 3261 §14.1).
 //!
@@ -15,42 +18,55 @@
 //! can reach the other while it handles an event, so they leave a [`Step`] for the table of calls.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::transfer_media::{MovingMedia, offer_of};
+use super::transfer_media::{MovingMedia, offer_of, stand_in};
+use crate::b2bua::answered::ELSEWHERE;
 use crate::b2bua::call::{
-    Begin, Call, CallKey, DialogRef, ExchangeKind, Facts, Forwarder, Leg, Peer, PendingRequest,
-    Phase, Recording, Redirections, Referral, Referred, Request, Setup, Step, Transfer,
-    slot,
+    Begin, Call, CallKey, CallTimer, ConnectedIdentity, DialogRef, ExchangeKind, Facts, Forwarder,
+    Leg, Peer, PendingRequest, Phase, Recording, Redirections, Referral, Referred, Request, Setup,
+    Stage, Step, Transfer, TransferTarget, slot,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, new_call_id};
 use crate::b2bua::reason::{EndHeaders, cause};
 use crate::b2bua::restore::leg_record;
+use crate::b2bua::targets::Dialer;
 use crate::b2bua::{body, hide, numbers, wire};
-use crate::contract::{Billing, EndCause, EndedBy, Record, Written};
+use crate::contract::{Billing, DialogName, EndCause, EndedBy, Input, Output, Record, Written};
 use crate::dialog::Dialog;
 use crate::media::Side;
-use crate::routing::{Field, Hop, Plan};
+use crate::routing::{Field, Plan};
 use crate::sip::{
     self, Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr, UriRef,
 };
 
 /// The maximum lifetime of a REFER's subscription, in seconds.
 const SUBSCRIPTION_S: u32 = 300;
+/// The time between the CANCEL of a call that rings and the new call to the same phones. A phone with
+/// one line is busy until it has ended the first.
+const PAUSE: Duration = Duration::from_millis(300);
 
-impl Referred {
-    /// A target at the trunk that sent the REFER may be named by the trunk's own parameters (`x-m` and
-    /// `x-t` of Microsoft Teams). No other trunk gets these.
-    pub(crate) fn name_target(&self, invite: &Message, hop: &Hop, dialog: &mut Dialog) {
-        let Some(uri) = invite.request_uri().ok().filter(|_| hop.trunk.id == self.trunk.id) else {
-            return;
-        };
-        let own = uri.params().iter().filter(|(name, _)| name.starts_with("x-"));
-        let params: String =
-            own.map(|(name, value)| format!(";{name}={}", value.unwrap_or(""))).collect();
-        if !params.is_empty() {
-            dialog.target = format!("{}{params}", dialog.target).into();
-            dialog.remote = format!("{}{params}>", dialog.remote.trim_end_matches('>')).into();
+impl Transfer {
+    /// The target has answered. Returns `false` if it is not the target of this transfer.
+    fn answered(&mut self, target: CallKey) -> bool {
+        let is_ours = self.target == TransferTarget::Called(target);
+        if is_ours {
+            self.target = TransferTarget::Answered(target);
+        }
+        is_ours
+    }
+
+    /// Whether the target waits for the transferee's leg.
+    pub(crate) fn hands_over(&self) -> bool {
+        matches!(self.target, TransferTarget::Answered(_) | TransferTarget::Connecting)
+    }
+
+    /// Gives up the call to the target, because the call with the transfer ends.
+    pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
+        if let TransferTarget::Called(call) | TransferTarget::Answered(call) = self.target {
+            self.target = TransferTarget::None;
+            cx.env.transfers.push_back(Step::Abandoned { call });
         }
     }
 }
@@ -58,6 +74,7 @@ impl Referred {
 /// The leg that changes over to the new call, and its side of each stream.
 struct Moving {
     leg: Leg,
+    identity: ConnectedIdentity,
     media: MovingMedia,
     recording: Option<Box<Recording>>,
 }
@@ -76,7 +93,7 @@ impl Call {
         let Some(uri) = value.and_then(|v| v.uri().ok()) else {
             return self.answer(cx, side, pending, 400, &[]);
         };
-        if referral.unknown {
+        if matches!(referral, Referral::Unknown) {
             return self.answer(cx, side, pending, 481, &[]);
         }
         let other_method = uri.params().get("method").is_some_and(|m| m != "INVITE");
@@ -94,23 +111,29 @@ impl Call {
         if let Some(status) = refusal {
             return self.answer(cx, side, pending, status, &[]);
         }
-        let from = self.leg(side).map(|leg| leg.dialog.local.clone()).unwrap_or_default();
-        let invite = self.referred_invite(cx, side, &from, Some(request), uri, forwards);
+        // The transferor's dialog still has the former name, unless it accepts another From.
+        let from = self.identities[slot(side.other())].shown.as_deref();
+        let from = from.or(self.leg(side).map(|leg| &*leg.dialog.local)).unwrap_or("");
+        let refer = Some((request, uri));
+        let invite = self.referred_invite(cx, side, from, refer, referral.target(uri), forwards);
         let Some(invite) = invite else {
             return self.answer(cx, side, pending, 488, &[]);
         };
         let (Some(transferor), Some(transferee)) = (self.leg(side), self.leg(side.other())) else {
             return cx.bug("a REFER was taken by a call that is not up");
         };
-
+        referral.withdraw(cx);
         let begin = Begin {
             by: self.key,
             hint: self.hint,
-            leg: transferee.clone(),
+            leg: stand_in(cx, transferee, transferor),
             trunk: transferor.trunk.clone(),
             user: transferor.user.clone(),
             invite,
-            replaced: referral.replaced,
+            replaced: match referral {
+                Referral::Attended(replaced) | Referral::Ringing(replaced) => Some(replaced),
+                Referral::Blind | Referral::Unknown => None,
+            },
             server: pending.server,
             flow: pending.flow,
         };
@@ -142,8 +165,7 @@ impl Call {
         up.transfer = Some(Box::new(Transfer {
             by,
             seq,
-            call: None,
-            is_answered: false,
+            target: TransferTarget::None,
             notified: 0,
             is_silent,
             has_left: false,
@@ -152,13 +174,13 @@ impl Call {
     }
 
     /// The INVITE to a transfer target, as the transferor `side` would send it on behalf of the
-    /// transferee. `from` is the transferee's name.
+    /// transferee. `from` is the transferee's name; `refer` is the REFER with the URI of its Refer-To.
     pub(super) fn referred_invite(
         &self,
         cx: &Cx<'_>,
         side: Side,
         from: &str,
-        refer: Option<&Message>,
+        refer: Option<(&Message, UriRef<'_>)>,
         uri: UriRef<'_>,
         forwards: u8,
     ) -> Option<Message> {
@@ -173,13 +195,13 @@ impl Call {
             .header(HeaderName::CallId, &*transferor.dialog.call_id)
             .header(HeaderName::CSeq, CSeq { number: 1, method: "INVITE" })
             .header(HeaderName::Contact, "<sip:transfer.invalid>");
-        if let Some(refer) = refer.filter(|_| !self.is_private(side)) {
+        if let Some((refer, _)) = refer.filter(|_| !self.is_private(side)) {
             out.copy(refer, HeaderName::ReferredBy);
         }
         if self.is_private(side.other()) {
             out.header(HeaderName::Privacy, "id");
         }
-        hide::uri_headers_as_lines(&mut out, uri);
+        hide::uri_headers_as_lines(&mut out, refer.map_or(uri, |(_, refer_to)| refer_to));
         let text = out.finish_with("application/sdp", &offer_of(transferee)?);
         let invite = sip::parse(text, &cx.env.config.limits).ok()?;
         sip::validate(&invite).is_ok().then_some(invite)
@@ -220,12 +242,7 @@ impl Call {
         if let Some(leg) = self.leg_mut(side) {
             leg.timer = None;
         }
-        self.end_offers_of(cx, side);
-        true
-    }
-
-    /// Ends the pending requests and offers between the sides, because one side has hung up.
-    fn end_offers_of(&mut self, cx: &mut Cx<'_>, side: Side) {
+        // The pending requests and offers between the sides end.
         self.refuse_pending(cx, |exchange| exchange.pending.is_some());
         if self.up().is_some_and(|up| up.ok_wait.is_some()) {
             // Both sides have accepted the offer.
@@ -234,6 +251,7 @@ impl Call {
         } else {
             self.roll_back(cx, 0);
         }
+        true
     }
 
     /// Whether a side has hung up while its transfer goes on.
@@ -251,25 +269,17 @@ impl Call {
 
     /// Whether the target of a transfer waits for a leg of this call.
     pub(crate) fn hands_over(&self) -> bool {
-        self.phase.transfer().is_some_and(|transfer| transfer.is_answered)
-    }
-
-    /// The target has answered. Returns `false` if this call has no leg for it.
-    fn await_free_leg(&mut self, target: CallKey) -> bool {
-        let Some(up) = self.up_mut() else { return false };
-        let transfer = up.transfer.as_mut().filter(|transfer| transfer.call == Some(target));
-        transfer.map(|transfer| transfer.is_answered = true).is_some()
+        self.phase.transfer().is_some_and(Transfer::hands_over)
     }
 
     /// Hands the leg over to the waiting target, once no INVITE or offer is pending on the leg.
     pub(crate) fn hand_over_if_free(&mut self, cx: &mut Cx<'_>) {
         let Some(transfer) = self.up().and_then(|up| up.transfer.as_ref()) else { return };
-        let transferee = transfer.by.other();
-        let is_answered = transfer.is_answered;
-        if !is_answered || self.open_offer(transferee, false).is_some() {
-            return;
-        }
-        if let Some(call) = self.phase.transfer_mut().and_then(|transfer| transfer.call.take()) {
+        let TransferTarget::Answered(call) = transfer.target else { return };
+        if self.open_offer(transfer.by.other(), false).is_none()
+            && let Some(transfer) = self.phase.transfer_mut()
+        {
+            transfer.target = TransferTarget::Connecting;
             cx.env.transfers.push_back(Step::HandOver { by: self.key, call });
         }
     }
@@ -278,8 +288,7 @@ impl Call {
     fn transfer_failed(&mut self, cx: &mut Cx<'_>, status: u16) {
         self.notify_progress(cx, status);
         let Some(transfer) = self.phase.transfer_mut() else { return };
-        transfer.call = None;
-        transfer.is_answered = false;
+        transfer.target = TransferTarget::None;
         let by = transfer.by;
         let has_left = transfer.has_left;
         if has_left {
@@ -295,8 +304,8 @@ impl Call {
 
     /// Gives up the call to the target, because this one ends.
     pub(crate) fn abandon_transfer(&mut self, cx: &mut Cx<'_>) {
-        if let Some(call) = self.phase.transfer_mut().and_then(|transfer| transfer.call.take()) {
-            cx.env.transfers.push_back(Step::Abandoned { call });
+        if let Some(transfer) = self.phase.transfer_mut() {
+            transfer.abandon(cx);
         }
     }
 
@@ -310,7 +319,10 @@ impl Call {
         let transferee = self.phase.transfer()?.by.other();
         let leg = self.leg(transferee)?.clone();
         let media = self.give_media(cx, transferee);
-        let moving = Moving { leg, media, recording: self.hand_over_recording(cx, transferee) };
+        let mut identity = self.identities[slot(transferee)].settled();
+        identity.private = self.is_private(transferee);
+        let moving =
+            Moving { leg, identity, media, recording: self.recordings.hand_over(cx, transferee) };
         self.hang_up(
             cx,
             EndedBy::Sbc(EndCause::Transferred),
@@ -322,7 +334,7 @@ impl Call {
 
     /// Connects the leg that another call has handed over with the target that has answered.
     fn connect(&mut self, cx: &mut Cx<'_>, moving: Moving) {
-        let Moving { leg, media, recording } = moving;
+        let Moving { leg, identity, media, recording } = moving;
         cx.env.tags.remove(&self.a.dialog.local_tag);
         self.take_transferee(cx, leg, media);
         let dialog = DialogRef { call: self.key, side: Side::A, fork: 0 };
@@ -333,7 +345,9 @@ impl Call {
         }
         // The leg was admitted when its call began, so no limit refuses it now.
         self.permits.extend(cx.env.routing.admit(cx.now, &self.a.trunk, true).ok());
-        self.take_recording(cx, recording);
+        self.identities[slot(Side::A)] = identity;
+        self.introduce_callee(cx);
+        self.with_recording(|recordings, call| recordings.take_over(cx, call, recording));
         self.arm_session(cx, Side::A);
         self.retry_reinvite(cx, Side::A);
         let Some(wait) = cx.env.config.calls.commit_wait else { return self.report_answered(cx) };
@@ -350,6 +364,7 @@ impl Calls {
     pub(crate) fn transfer(&mut self, cx: &mut Cx<'_>, step: Step) {
         match step {
             Step::Begin(begin) => self.call_target(cx, *begin),
+            Step::Withdraw(caller) => self.withdraw(cx, caller),
             Step::Progress { by, status } => {
                 self.with(cx, by, |call, cx| call.notify_progress(cx, status));
             }
@@ -359,7 +374,9 @@ impl Calls {
             Step::Answered { by, call } if by == call => self.phone_answered(cx, call),
             Step::Answered { by, call } => {
                 let mut waits = false;
-                self.with(cx, by, |by, _| waits = by.await_free_leg(call));
+                self.with(cx, by, |by, _| {
+                    waits = by.phase.transfer_mut().is_some_and(|transfer| transfer.answered(call));
+                });
                 if !waits {
                     self.with(cx, call, |call, cx| {
                         call.end(cx, EndedBy::Caller, Some(Side::A), None)
@@ -383,6 +400,41 @@ impl Calls {
         }
     }
 
+    /// Ends the call that a transfer replaces while it rings. `caller` is the dialog with its caller.
+    pub(crate) fn withdraw(&mut self, cx: &mut Cx<'_>, caller: Box<DialogName>) {
+        let (own, shards) = cx.env.place;
+        let Some(dialog) = cx.env.tags.get(&*caller.from_tag) else {
+            let shard = cx.ids().hints().of_call_id(caller.call_id.as_bytes()).shard(shards);
+            if shard != own {
+                let input = Box::new(Input::Withdraw(caller));
+                cx.env.out.push_back(Output::Shard { shard, input });
+            }
+            return;
+        };
+        let by = EndedBy::Sbc(EndCause::Transferred);
+        self.with(cx, dialog.call, |call, cx| match call.phase {
+            Phase::Setup(_) => {
+                // RFC 3326: the phones do not list a missed call.
+                call.abandon(cx, EndHeaders::reason(ELSEWHERE));
+                call.fail(cx, 487, "", None, None, by);
+            }
+            // The target has answered while the REFER was under way.
+            Phase::Up(_) | Phase::Ending(_) => call.end(cx, by, None, None),
+        });
+    }
+
+    /// A phone has answered the first call of a click-to-dial: calls the other party.
+    fn phone_answered(&mut self, cx: &mut Cx<'_>, key: CallKey) {
+        self.with(cx, key, |call, cx| {
+            let to = call.setup_mut().and_then(|setup| setup.referred.as_mut()?.dials.take());
+            call.accept_target(cx);
+            let begun = to.is_some_and(|to| call.connect_to(cx, Side::B, &to).is_ok());
+            if !begun || !call.leaves_transfer(cx, Side::A) {
+                call.end(cx, EndedBy::Caller, Some(Side::A), None);
+            }
+        });
+    }
+
     fn call_target(&mut self, cx: &mut Cx<'_>, begin: Begin) {
         let by = begin.by;
         if cx.env.draining || self.len() >= cx.env.config.calls.max_calls {
@@ -393,17 +445,21 @@ impl Calls {
         let Some(key) = self.insert(cx, id, |cx, key| target_call(cx, key, begin)) else { return };
         self.with(cx, by, |call, _| {
             if let Some(transfer) = call.phase.transfer_mut() {
-                transfer.call = Some(key);
+                transfer.target = TransferTarget::Called(key);
             }
         });
         // The recording goes on in the new call.
-        let recording = self.get(by).and_then(|call| call.recording.as_ref());
+        let recording = self.get(by).and_then(|call| call.recordings.live());
         let policy = recording.map(|recording| recording.policy.clone());
         self.with(cx, key, |call, cx| {
             if let Some(policy) = &policy {
-                call.demand_recording(policy);
+                call.recordings.demand(policy);
             }
-            call.try_next(cx);
+            if let Some(mut dialer) = Dialer::of(call)
+                && matches!(dialer.setup.stage, Stage::Routing)
+            {
+                dialer.try_next(cx);
+            }
         });
     }
 }
@@ -433,15 +489,19 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
     let names = [Field::From, Field::To, Field::Pai];
     numbers::internationalise(&mut invite, &a.trunk.config, &names);
     let offered = body::sdp(&invite).is_some();
-    let setup = Setup {
-        replaced,
-        redirections: Redirections::referred(dialled, forwarder),
+    let mut setup = Setup {
         referred: Some(Referred { by, trunk, dials: None }),
         received: named.clone(),
         ..Setup::new(server, invite, offered, flow, a_tag, Plan::default())
     };
+    setup.search.redirections = Redirections::referred(dialled, forwarder);
+    if replaced.as_ref().is_some_and(|replaced| replaced.ringing.is_some()) {
+        setup.stage = Stage::Paused(cx.arm(cx.now + PAUSE, key, CallTimer::Pause));
+    } else {
+        setup.replaced = replaced;
+    }
     let mut call =
         Call::new(key, hint, Phase::Setup(Box::new(setup)), a, facts, cx.is_traced(key.id));
-    call.set_identity(Side::A, &named);
+    call.identities[slot(Side::A)].learn(&named);
     call
 }

@@ -22,6 +22,11 @@ pub(super) fn offer_of(transferee: &Leg) -> Option<Bytes> {
     Some(offer.to_bytes())
 }
 
+/// Leg A of the call to the target, until the transferee's own leg moves there.
+pub(super) fn stand_in(_: &Cx<'_>, transferee: &Leg, _transferor: &Leg) -> Leg {
+    transferee.clone()
+}
+
 impl Call {
     /// The media of the transferee, before this call ends.
     pub(super) fn give_media(&mut self, cx: &mut Cx<'_>, transferee: Side) -> MovingMedia {

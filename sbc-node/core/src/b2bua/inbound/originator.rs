@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use crate::b2bua::call::{CallerId, Forwarder, Leg, Referral, Setup};
-use crate::b2bua::emergency::is_emergency;
+use crate::b2bua::call::{CallerId, Forwarder, Leg, Redirections, Referral};
+use crate::b2bua::emergency::is_exempt;
 use crate::b2bua::env::{Cx, Refuse, Sender};
 use crate::b2bua::identity;
 use crate::consult::Decision;
@@ -66,11 +66,11 @@ impl Originator {
     pub(crate) fn of_call(
         cx: &Cx<'_>,
         a: &Leg,
-        setup: &Setup,
+        redirections: &Redirections,
         forwarder: Option<&Forwarder>,
     ) -> Self {
         let mut caller = Originator::of_leg(cx, a);
-        if let Some(id) = &setup.redirections.caller {
+        if let Some(id) = &redirections.caller {
             caller.caller = id.clone();
         }
         let Some(Forwarder { trunk, user }) = forwarder else { return caller };
@@ -109,11 +109,15 @@ impl Originator {
 
     /// Treats the dialog in a REFER of this party as unknown, if the party may not replace it.
     pub(crate) fn confine(&self, cx: &Cx<'_>, referral: Referral) -> Referral {
-        match &referral.replaced {
-            Some(replaced) if !self.may_replace(cx, replaced) => {
-                Referral { replaces: None, replaced: None, unknown: true }
+        match &referral {
+            Referral::Attended(replaced) | Referral::Ringing(replaced)
+                if !self.may_replace(cx, replaced) =>
+            {
+                Referral::Unknown
             }
-            Some(_) | None => referral,
+            Referral::Attended(_) | Referral::Ringing(_) | Referral::Blind | Referral::Unknown => {
+                referral
+            }
         }
     }
 
@@ -142,6 +146,7 @@ impl Originator {
         let writer = self.diverted.as_ref().map_or(&self.trunk, |call| &call.caller_trunk);
         let mut query = read(message, writer, cx.unix_ms() / 1_000)?;
         self.present_caller(&mut query, message);
+        query.emergency = is_exempt(message, self.trunk.config.users || writer.config.users);
         query.user = self.user.as_ref();
         query.tenant = self.tenant(cx);
         // A request to our Contact at a core registrar is for a user of the domain in `rd`. A phone cannot
@@ -238,7 +243,6 @@ fn read<'m>(message: &'m Message, trunk: &Trunk, unix_s: u64) -> Result<RouteQue
             to: to.is_phone(),
             pai: pai.is_some_and(|p| p.is_phone()),
         },
-        emergency: is_emergency(message),
         unix_s,
         ..RouteQuery::default()
     })

@@ -95,7 +95,7 @@ pub(crate) fn reaches_trunk(cx: &Cx<'_>, leg: &Leg) -> bool {
     leg.origin == Some(ip) || cx.env.routing.is_address_of(&leg.trunk, ip)
 }
 
-fn cnonce(cx: &mut Cx<'_>) -> String {
+pub(crate) fn cnonce(cx: &mut Cx<'_>) -> String {
     format!("{:016x}", cx.ids().rng().next_u64())
 }
 
@@ -120,30 +120,6 @@ pub(crate) fn answered(
 }
 
 impl Call {
-    /// The INVITE of an attempt was challenged. Returns `false` when we cannot answer.
-    pub(crate) fn authorize_attempt(
-        &mut self,
-        cx: &mut Cx<'_>,
-        number: u16,
-        message: &Message,
-    ) -> bool {
-        let cnonce = cnonce(cx);
-        let Some(attempt) = self.attempt_mut(number) else { return false };
-        let Some(leg) = attempt.leg.clone() else { return false };
-        let Some(mut answer) = answer_for(&leg.trunk, message, attempt.challenges) else {
-            return false;
-        };
-        attempt.challenges += 1;
-        let mut timer = attempt.timer.take();
-        let offer = leg.sdp.local().cloned();
-        let body: &[u8] = offer.as_deref().unwrap_or_default();
-        let uri = leg.dialog.path().request_uri;
-        let value = answer.answerer.authorize("INVITE", uri, body, &cnonce);
-        cx.disarm(&mut timer);
-        self.launch_invite(cx, number, leg, offer, Some((answer.header, value)));
-        true
-    }
-
     /// A request inside the call was challenged. Returns the exchange when we cannot answer.
     pub(crate) fn authorize_exchange(
         &mut self,

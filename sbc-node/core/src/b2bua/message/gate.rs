@@ -4,6 +4,7 @@
 use std::cell::OnceCell;
 
 use super::body::{Other, is_multipart, is_of_session, others, part};
+use super::emergency::has_esnet;
 use super::{body, identity};
 use crate::digest::Credentials;
 use crate::routing::{HeaderPolicy, HeaderRule, TrunkConfig, is_personal};
@@ -55,6 +56,10 @@ impl<'a> Gate<'a> {
     pub(crate) fn passes(&self, header: &Header<'_>) -> bool {
         if self.emergency && header.id == HeaderName::CallInfo && is_emergency_data(header.value) {
             return true;
+        }
+        // The next hop would take it for the mark of an emergency call (RFC 7135).
+        if header.id == HeaderName::ResourcePriority && self.from.users && !self.emergency {
+            return !has_esnet(header.value);
         }
         let crosses = match HeaderRule::of(header.id) {
             HeaderRule::Own => false,

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
+use crate::b2bua::call::{Call, ConnectedIdentity, Leg, slot};
 use crate::b2bua::env::Sender;
+use crate::media::Side;
 use crate::net::Flow;
 use crate::registrar::{ANONYMOUS as HOST, Access, Registrar, Users, aor_of};
 use crate::routing::TrunkConfig;
@@ -13,6 +15,50 @@ use crate::user_id::UserId;
 
 /// The From of a caller that withholds its name (RFC 3323 §4.1.1.3).
 pub(crate) const ANONYMOUS: &str = "\"Anonymous\" <sip:anonymous@anonymous.invalid>";
+
+/// The option tag of peers that accept another From within a dialog (RFC 4916).
+pub(crate) const FROM_CHANGE: &str = "from-change";
+
+impl ConnectedIdentity {
+    /// Remembers the identity in a message of the set-up. Relaying that message announces it to the
+    /// other side.
+    pub(crate) fn learn(&mut self, message: &Message) {
+        self.from_change |= message.lists(HeaderName::Supported, FROM_CHANGE);
+        self.private = privacy(message).unwrap_or(self.private);
+        self.learn_asserted(message);
+    }
+
+    /// Remembers the identity headers of a message.
+    pub(crate) fn learn_asserted(&mut self, message: &Message) {
+        if let Some(asserted) = asserted(message) {
+            self.asserted = Some(asserted);
+            self.unannounced = None;
+        }
+    }
+
+    /// Whether the side has withheld its identity. `other` is the leg of the other side.
+    pub(crate) fn is_private(&self, other: Option<&Leg>) -> bool {
+        self.private || other.is_some_and(|leg| *leg.dialog.local == *ANONYMOUS)
+    }
+}
+
+impl Call {
+    /// Whether a side has withheld its identity.
+    pub(crate) fn is_private(&self, side: Side) -> bool {
+        self.identities[slot(side)].is_private(self.leg(side.other()))
+    }
+}
+
+/// The identity headers of a message, one value per line.
+pub(crate) fn asserted(message: &Message) -> Option<Box<str>> {
+    let names = [HeaderName::PAssertedIdentity, HeaderName::RemotePartyId];
+    let mut text = String::new();
+    for value in names.into_iter().flat_map(|name| message.lines(name)) {
+        text.push_str(value);
+        text.push('\n');
+    }
+    (!text.is_empty()).then(|| text.into())
+}
 
 impl Sender {
     /// The account for limits and fraud profiles; `None` for a trunk. Without authentication this

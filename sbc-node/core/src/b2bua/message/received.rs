@@ -78,7 +78,7 @@ impl Call {
             .unwrap_or_default();
         let Some(whom) = self.traced(side) else { return };
         let trying = match &self.phase {
-            Phase::Setup(setup) => setup.trying.as_ref().and_then(|trying| {
+            Phase::Setup(setup) => setup.trying().and_then(|trying| {
                 let call_id = message.call_id().unwrap_or("");
                 let mut legs = trying.attempts.iter().filter_map(|a| a.leg.as_ref());
                 legs.find(|leg| *leg.dialog.call_id == *call_id)

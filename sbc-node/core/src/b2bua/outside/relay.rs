@@ -138,9 +138,11 @@ impl Relays {
             may_refer(message, &from)?;
         }
         // Otherwise the other side would try to replace a dialog that does not exist.
-        if referral.as_ref().is_some_and(|r| r.unknown) {
-            return Err(Refuse::new(481, ""));
-        }
+        let replaces = match &referral {
+            None | Some(Referral::Blind) => None,
+            Some(Referral::Attended(replaced)) => replaced.near.as_ref(),
+            Some(Referral::Ringing(_) | Referral::Unknown) => return Err(Refuse::new(481, "")),
+        };
         let (changed, decision) = hooks::on_other_request(cx, sender, message)?;
         let request = changed.unwrap_or_else(|| message.clone());
         let by = Originator::of_sender(sender, message, sender.asserted(&request));
@@ -180,7 +182,7 @@ impl Relays {
             insecure: false,
             subscription,
             tag,
-            replaces: referral.and_then(|r| r.replaces),
+            replaces: replaces.map(|(_, dialog)| refer_to::escape(&dialog.value())),
             sent: None,
             dest: None,
             challenges: 0,

@@ -1,7 +1,7 @@
 //! The playback and DTMF services of a call in its record, and on the node that takes it over.
 
 use crate::b2bua::answer::codecs_of;
-use crate::b2bua::call::{Call, Phase, Trying};
+use crate::b2bua::call::{Call, Phase};
 use crate::b2bua::env::Cx;
 use crate::b2bua::media_services::raise;
 use crate::contract::{
@@ -56,7 +56,7 @@ impl Call {
         }
         match &self.phase {
             Phase::Setup(setup) => {
-                let forks = setup.trying.iter().flat_map(Trying::forks);
+                let forks = setup.forks();
                 let described = forks.filter(|fork| fork.offer_answer.described).last();
                 self.media.fork = described.map_or(0, |fork| fork.number);
             }

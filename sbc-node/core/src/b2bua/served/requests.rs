@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rand::Rng;
 
 use crate::b2bua::call::{PendingRequest, Recipient};
-use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, users_trunk};
+use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, Waiter, WaitsFor, users_trunk};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::uas::uas_dialog;
 use crate::b2bua::{identity, secure, users, wire};
@@ -158,7 +158,7 @@ fn ask(
         let answer = answer(cx, &ask);
         return respond(cx, &pending, trunk, &answer);
     }
-    if cx.env.served.pending.len() >= PENDING_MAX {
+    if cx.env.waiters.count(WaitsFor::Served) >= PENDING_MAX {
         let retry = cx.env.config.calls.retry_after_s.to_string();
         return cx.answer_pending(
             Recipient::trunk(trunk),
@@ -167,8 +167,7 @@ fn ask(
             &[(HeaderName::RetryAfter, retry)],
         );
     }
-    let id = ResolveId(cx.next_id());
-    cx.env.served.pending.insert(id, (pending, trunk.clone()));
+    let id = cx.wait(Waiter::Served(Box::new((pending, trunk.clone()))));
     let input = Box::new(Input::Serve { from: own, id, ask: Box::new(ask) });
     cx.env.out.push_back(Output::Shard { shard: owner, input });
 }
@@ -206,7 +205,8 @@ fn is_registered(cx: &Cx<'_>, aor: &str) -> bool {
 
 /// The answer of the shard that owns the user.
 pub(crate) fn answered(cx: &mut Cx<'_>, id: ResolveId, answer: &PresenceReply) {
-    if let Some((pending, trunk)) = cx.env.served.pending.remove(&id) {
+    if let Some(Waiter::Served(waiting)) = cx.env.waiters.take(id, WaitsFor::Served) {
+        let (pending, trunk) = *waiting;
         respond(cx, &pending, &trunk, answer);
     }
 }

@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::b2bua::call::{
-    Call, CallTimer, DialogRef, FORK_OVER, FinalRefusal, PendingRefusal, Phase,
-};
+use super::progress::{Responder, keep_tag};
+use crate::b2bua::call::{CallTimer, DialogRef, FORK_OVER, FinalRefusal, PendingRefusal};
 use crate::b2bua::env::Cx;
 use crate::b2bua::{body, wire};
 use crate::media::{Play, PlayMode, Side};
@@ -34,46 +33,35 @@ pub(super) fn announcement(
     of_route.or_else(|| trunk.config.audio.announce.sound(status)).cloned()
 }
 
-impl Call {
-    /// Gives the caller a final failure, after the announcement for it if there is one.
-    pub(super) fn refuse(&mut self, cx: &mut Cx<'_>, refusal: FinalRefusal) {
+impl Responder<'_> {
+    /// Begins the announcement for a refusal. Gives the refusal back if the caller gets it at once.
+    pub(crate) fn announce(
+        &mut self,
+        cx: &mut Cx<'_>,
+        refusal: FinalRefusal,
+    ) -> Option<FinalRefusal> {
         let sound = announcement(cx, &self.a.trunk, &self.facts.billing.route, refusal.status);
-        let Some(sound) = sound else { return self.send_refusal(cx, &refusal) };
-        let Some(answer) = self.own_answer(cx) else { return self.send_refusal(cx, &refusal) };
-        let Phase::Setup(setup) = &self.phase else { return };
+        let Some(sound) = sound else { return Some(refusal) };
+        let Some(answer) = self.own_answer(cx) else { return Some(refusal) };
         // An early dialog has only one answer (RFC 3261 §13.2.1).
-        let tag = if setup.a_tag_spent { self.new_early_tag(cx) } else { setup.a_tag.clone() };
+        let tag =
+            if self.setup.a_tag_spent { self.new_early_tag(cx) } else { self.setup.a_tag.clone() };
         cx.env.tags.insert(tag.clone(), DialogRef { call: self.key, side: Side::A, fork: 0 });
         self.send_early_media(cx, &tag, &answer);
         let play = Play { sound, began_ms: cx.unix_ms(), repeat: false, mode: PlayMode::Replace };
         self.media.services_mut(Side::A).play = Some(play);
         let timer = Some(cx.arm(cx.now + ANNOUNCEMENT_MAX, self.key, CallTimer::Announcement));
-        if let Some(setup) = self.setup_mut() {
-            setup.refusal = Some(Box::new(PendingRefusal { refusal, timer }));
-        }
-    }
-
-    /// The announcement is over, so the caller gets its refusal.
-    pub(crate) fn announced(&mut self, cx: &mut Cx<'_>) {
-        let Some(mut pending) = self.setup_mut().and_then(|setup| setup.refusal.take()) else {
-            return;
-        };
-        cx.disarm(&mut pending.timer);
-        self.send_refusal(cx, &pending.refusal);
-    }
-
-    fn send_refusal(&mut self, cx: &mut Cx<'_>, refusal: &FinalRefusal) {
-        let FinalRefusal { status, reason, message, retry_after_s, by } = refusal;
-        self.fail(cx, *status, reason, message.as_ref(), *retry_after_s, *by);
+        self.setup.announce(PendingRefusal { refusal, timer });
+        None
     }
 
     /// A target rings. The caller hears its trunk's ringback until the target sends media.
-    pub(super) fn ring_back(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn ring_back(&mut self, cx: &mut Cx<'_>) {
         let Some(sound) = self.a.trunk.config.audio.ringback.clone() else { return };
         if self.media.services(Side::A).is_some_and(|services| services.play.is_some()) {
             return;
         }
-        let Phase::Setup(setup) = &self.phase else { return };
+        let setup = &*self.setup;
         if !setup.offered || setup.referred.is_some() {
             return;
         }
@@ -89,36 +77,36 @@ impl Call {
     }
 
     /// Ends ringback, because a target has answered.
-    pub(super) fn stop_ringback(&mut self) {
+    pub(crate) fn stop_ringback(&mut self) {
         self.media.services = None;
         self.media.stale = true;
     }
 
     /// Our answer to the caller's offer; `None` if we cannot play audio to the caller.
     fn own_answer(&mut self, cx: &mut Cx<'_>) -> Option<Bytes> {
-        let Phase::Setup(setup) = &self.phase else { return None };
+        let setup = &*self.setup;
         // Only one reliable response may be outstanding (RFC 3262 §3).
         let is_blocked = setup.requires_100rel && setup.reliable.waiting.is_some();
         if !cx.env.config.calls.anchor_media || setup.referred.is_some() || is_blocked {
             return None;
         }
-        let offer = body::sdp(&setup.invite)?;
-        self.media.answer_alone(cx, &mut self.a, &offer).ok()
+        let offer = body::sdp(setup.invite())?;
+        self.media.answer_alone(cx, self.a, &offer).ok()
     }
 
     fn new_early_tag(&mut self, cx: &mut Cx<'_>) -> Arc<str> {
         let tag: Arc<str> = cx.ids().tag(self.hint).as_str().into();
-        self.keep_tag(cx, tag.clone());
+        keep_tag(cx, self.early_tags, tag.clone());
         tag
     }
 
     /// Sends 183 with our answer.
     fn send_early_media(&mut self, cx: &mut Cx<'_>, tag: &str, answer: &Bytes) {
-        let Phase::Setup(setup) = &mut self.phase else { return };
+        let setup = &mut *self.setup;
         let mut out = cx.response(&setup.received, &setup.flow, 183, "", Some(tag));
-        wire::write_dialog(cx, &mut out, &setup.invite, &self.a.hop, self.a.dialog.secure);
+        wire::write_dialog(cx, &mut out, setup.invite(), &self.a.hop, self.a.dialog.secure);
         // Networks of the IMS pass early media only with this header (RFC 5009).
-        if setup.invite.has(HeaderName::PEarlyMedia) {
+        if setup.invite().has(HeaderName::PEarlyMedia) {
             out.header(HeaderName::PEarlyMedia, "sendonly");
         }
         let rseq = setup.requires_100rel.then(|| setup.reliable.next_rseq());
@@ -131,8 +119,6 @@ impl Call {
             setup.reliable.wait_for(rseq, 183, (data.clone(), true), cx.now, t1);
             setup.reliable_timer = Some(cx.arm(cx.now + t1, self.key, CallTimer::Reliable));
         }
-        let flow = setup.flow;
-        let server = setup.server;
-        cx.respond(self.recipient(Side::A), &flow, server, 183, data);
+        self.respond(cx, 183, data);
     }
 }

@@ -7,31 +7,37 @@
 //! Services, look-ups of the script and applications answer later. Meanwhile the candidate waits here;
 //! its caller has got 100 Trying and may cancel. Emergency calls wait for nobody.
 
-use super::invite::{self, NotYet};
-use super::verstat;
-use super::{clearance, codes};
+use super::announce::announcement;
+use super::invite::{self, Accepted, CallService, NewCall, NotYet};
+use super::{codes, users, verstat};
 use crate::b2bua::admission::wait_for_capacity;
-use crate::b2bua::calls::Calls;
-use crate::b2bua::env::{Candidate, Cx, InboundRequest, PendingAdmission, Refuse, new_call_id};
+use crate::b2bua::env::{
+    Candidate, Cx, InboundRequest, PendingAdmission, Refuse, Waiter, new_call_id,
+};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy;
-use crate::b2bua::users;
-use crate::b2bua::{emergency, numbers};
-use crate::b2bua::{refusal, user_lookup};
+use crate::b2bua::{body, emergency, numbers, refusal};
 use crate::consult::{Decision, Findings, Question, Reply, Subject};
-use crate::contract::{Output, ResolveId};
-use crate::routing::{Field, RejectCause, is_emergency_service};
+use crate::routing::{Field, RejectCause, Trunk};
 use crate::rules::{Draft, Name, Part};
 use crate::script::{Hook, HookResult, Scene, Vars};
 use crate::sip::{HeaderName, Message, UriRef};
-use crate::transaction::ServerId;
 
-impl Calls {
+/// The steps of a candidate return `None` if it was refused or waits. `calls` is the number of the
+/// shard's calls.
+impl Candidate {
     /// An INVITE outside any dialog.
-    pub(crate) fn invite(&mut self, cx: &mut Cx<'_>, mut request: InboundRequest) {
+    pub(crate) fn received(
+        cx: &mut Cx<'_>,
+        mut request: InboundRequest,
+        calls: usize,
+    ) -> Option<NewCall> {
         let sender = match users::sender(cx, &request.incoming()) {
             Ok(sender) => sender,
-            Err(refuse) => return refusal::refuse_call(cx, &request.incoming(), &refuse),
+            Err(refuse) => {
+                refusal::refuse_call(cx, &request.incoming(), &refuse);
+                return None;
+            }
         };
         let received = request.message.clone();
         verstat::distrust(cx, &sender.trunk, &mut request.message);
@@ -43,7 +49,7 @@ impl Calls {
         tenancy::name_tenant(cx, &originator, &mut request.message);
         let named = request.message.clone();
         let asserted = sender.asserted(&named);
-        let emergency = is_emergency(cx, &named);
+        let emergency = is_emergency(cx, &sender.trunk, &named);
         numbers::internationalise(&mut request.message, &sender.trunk.config, Field::ALL);
         let candidate = Box::new(Candidate {
             id: new_call_id(cx),
@@ -62,165 +68,163 @@ impl Calls {
             has_waited: false,
         });
         if let Some(wish) = codes::dialled(cx, &candidate) {
-            return self.change_settings(cx, &candidate, &wish);
+            return codes::change_settings(cx, candidate, &wish, calls);
         }
         let screened = cx.env.config.consulting.screens(candidate.sender.trunk.name());
         let scripted = cx.env.script.as_ref().is_some_and(|script| script.has(Hook::Request));
         if !screened && !scripted {
-            return self.start_call(cx, candidate);
+            return candidate.admit(cx, calls);
         }
         // Services are not asked about a call that is refused anyway.
         let incoming = candidate.request.incoming();
         let trunk = &candidate.sender.trunk;
-        if let Err(refuse) = invite::check(cx, &incoming, trunk, self.len()) {
-            return candidate.refuse(cx, refuse);
+        if let Err(refuse) = invite::check(cx, &incoming, trunk, calls) {
+            return candidate.refused(cx, refuse);
         }
-        if !screened || candidate.emergency || is_emergency(cx, &candidate.request.message) {
-            return self.run_request_hook(cx, candidate);
+        if !screened || candidate.emergency || is_emergency(cx, trunk, &candidate.request.message) {
+            return candidate.run_script(cx, calls);
         }
         let question = Question::Screen(candidate.subject());
-        if let Err(candidate) = wait(cx, candidate, question, None) {
-            self.run_request_hook(cx, candidate);
-        }
+        candidate.wait(cx, question, None)?.run_script(cx, calls)
     }
 
-    /// Takes the answer of a service, unless the call was cancelled.
-    pub(crate) fn answered_from_outside(&mut self, cx: &mut Cx<'_>, id: ResolveId, reply: Reply) {
-        if let Some((call, ticket)) = cx.env.candidates.diverted.remove(&id) {
-            return clearance::answered(self, cx, call, ticket, reply);
-        }
-        let Some((mut candidate, ticket)) = cx.env.candidates.new.remove(&id) else {
-            return self.failure_answered(cx, id, reply);
-        };
+    /// Takes the answer of a service, or with `ticket` that to a look-up of the script.
+    pub(crate) fn answered(
+        mut self: Box<Self>,
+        cx: &mut Cx<'_>,
+        ticket: Option<u64>,
+        reply: Reply,
+        calls: usize,
+    ) -> Option<NewCall> {
         match (reply, ticket) {
             (Reply::Screened(findings), _) => {
                 if let Some((status, reason)) = findings.identity.as_ref().and_then(|i| i.refusal) {
-                    let refuse = Refuse::new(status, reason);
-                    let refuse = Refuse { cause: Some(RejectCause::Identity), ..refuse };
-                    return candidate.refuse(cx, refuse);
+                    let cause = Some(RejectCause::Identity);
+                    return self.refused(cx, Refuse { cause, ..Refuse::new(status, reason) });
                 }
-                candidate.learn(cx, findings);
-                self.run_request_hook(cx, candidate);
+                self.learn(cx, findings);
+                self.run_script(cx, calls)
             }
             (Reply::Controlled(decision), _) => {
-                candidate.decide(decision);
-                self.start_call(cx, candidate);
+                self.decide(decision);
+                self.admit(cx, calls)
             }
             (Reply::Found(found), Some(ticket)) => {
-                let Some(script) = &mut cx.env.script else {
-                    return self.start_call(cx, candidate);
-                };
-                let outcome = script.resume(ticket, found);
-                self.scripted(cx, candidate, outcome);
+                let Some(script) = &mut cx.env.script else { return self.admit(cx, calls) };
+                let result = script.resume(ticket, found);
+                self.scripted(cx, result, calls)
             }
-            (Reply::Found(_), None) | (Reply::Pushed(_), _) => {}
+            (Reply::Found(_), None) | (Reply::Pushed(_), _) => None,
         }
     }
 
-    /// The look-up of an `on_failure` is answered. Its call may be over.
-    fn failure_answered(&mut self, cx: &mut Cx<'_>, id: ResolveId, reply: Reply) {
-        let Some(waiting) = cx.env.candidates.failed.remove(&id) else { return };
-        let Reply::Found(found) = reply else { return };
-        let is_there =
-            self.with(cx, waiting.call, |call, cx| call.failure_looked_up(cx, waiting, found));
-        if !is_there && let Some(script) = &mut cx.env.script {
-            script.forget(waiting.ticket);
-        }
-    }
-
-    fn run_request_hook(&mut self, cx: &mut Cx<'_>, candidate: Box<Candidate>) {
+    fn run_script(self: Box<Self>, cx: &mut Cx<'_>, calls: usize) -> Option<NewCall> {
         let script = cx.env.script.as_mut().filter(|script| script.has(Hook::Request));
-        let Some(script) = script else { return self.start_call(cx, candidate) };
+        let Some(script) = script else { return self.admit(cx, calls) };
         let scene = Scene {
-            user: candidate.sender.user.clone(),
-            findings: candidate.findings.clone(),
-            ..Scene::new(Draft::renaming(&candidate.request.message), candidate.sender.trunk.name())
+            user: self.sender.user.clone(),
+            findings: self.findings.clone(),
+            ..Scene::new(Draft::renaming(&self.request.message), self.sender.trunk.name())
         };
-        let outcome = script.run(Hook::Request, scene);
-        self.scripted(cx, candidate, outcome);
+        let result = script.run(Hook::Request, scene);
+        self.scripted(cx, result, calls)
     }
 
-    fn scripted(&mut self, cx: &mut Cx<'_>, mut candidate: Box<Candidate>, outcome: HookResult) {
-        match outcome {
+    fn scripted(
+        mut self: Box<Self>,
+        cx: &mut Cx<'_>,
+        result: HookResult,
+        calls: usize,
+    ) -> Option<NewCall> {
+        match result {
             HookResult::Done(scene, decision) => {
                 if let Some(changed) = scene.draft.changed() {
-                    candidate.rename(changed);
+                    self.rename(changed);
                 }
-                candidate.vars = scene.vars;
-                candidate.fields = scene.fields;
-                candidate.decide(decision);
-                self.start_call(cx, candidate);
+                self.vars = scene.vars;
+                self.fields = scene.fields;
+                self.decide(decision);
+                self.admit(cx, calls)
             }
             HookResult::Waits(ticket, look_up) => {
-                let question = Question::LookUp(look_up);
-                if let Err(candidate) = wait(cx, candidate, question, Some(ticket)) {
-                    let Some(script) = &mut cx.env.script else { return };
-                    let outcome = script.resume(ticket, Err("too many look-ups wait".into()));
-                    self.scripted(cx, candidate, outcome);
-                }
+                let candidate = self.wait(cx, Question::LookUp(look_up), Some(ticket))?;
+                let script = cx.env.script.as_mut()?;
+                let result = script.resume(ticket, Err("too many look-ups wait".into()));
+                candidate.scripted(cx, result, calls)
             }
-            HookResult::Failed(None) => self.start_call(cx, candidate),
+            HookResult::Failed(None) => self.admit(cx, calls),
             HookResult::Failed(Some(status)) => {
                 let cause = Some(RejectCause::Script);
-                candidate.refuse(cx, Refuse { cause, ..Refuse::new(status, "") });
+                self.refused(cx, Refuse { cause, ..Refuse::new(status, "") })
             }
         }
     }
 
-    /// Makes a call of a candidate if routing and limits allow it.
-    pub(crate) fn start_call(&mut self, cx: &mut Cx<'_>, mut candidate: Box<Candidate>) {
+    /// Accepts the call if routing and limits allow it.
+    pub(crate) fn admit(mut self: Box<Self>, cx: &mut Cx<'_>, calls: usize) -> Option<NewCall> {
         loop {
-            match invite::accept(cx, &candidate, self.len()) {
-                Ok(accepted) => return self.begin(cx, *candidate, accepted),
-                Err(NotYet::Refused(refuse)) => return self.refuse_audibly(cx, &candidate, refuse),
+            match invite::accept(cx, &self, calls) {
+                Ok(accepted) => {
+                    return Some(NewCall { candidate: self, accepted, service: CallService::Dial });
+                }
+                Err(NotYet::Refused(refuse)) => return self.refuse_audibly(cx, refuse, calls),
                 Err(NotYet::Capacity(place)) => {
-                    candidate.has_waited = true;
-                    match wait_for_capacity(cx, PendingAdmission::Invite(candidate), place) {
-                        Err(PendingAdmission::Invite(back)) => candidate = back,
-                        Ok(()) | Err(PendingAdmission::Forwarded(_)) => return,
+                    self.has_waited = true;
+                    match wait_for_capacity(cx, PendingAdmission::Invite(self), place) {
+                        Err(PendingAdmission::Invite(back)) => self = back,
+                        Ok(()) | Err(PendingAdmission::Forwarded(_)) => return None,
                     }
                 }
                 Err(NotYet::Control { application, route }) => {
-                    candidate.controlled_route = Some(route.clone());
-                    let subject = candidate.subject();
-                    let question = Question::Control { application, subject, route };
-                    match wait(cx, candidate, question, None) {
-                        Ok(()) => return,
-                        Err(back) => candidate = back,
-                    }
+                    self.controlled_route = Some(route.clone());
+                    let subject = self.subject();
+                    self =
+                        self.wait(cx, Question::Control { application, subject, route }, None)?;
                 }
             }
         }
     }
-}
 
-/// Queries an external service about a candidate, which waits meanwhile. Returns the candidate if
-/// too many are waiting already.
-fn wait(
-    cx: &mut Cx<'_>,
-    candidate: Box<Candidate>,
-    question: Question,
-    ticket: Option<u64>,
-) -> Result<(), Box<Candidate>> {
-    if cx.env.candidates.is_full() {
-        cx.env.stats.unconsulted += 1;
-        return Err(candidate);
+    /// Queries an external service, and waits for it. Returns the candidate if too many wait already.
+    fn wait(
+        self: Box<Self>,
+        cx: &mut Cx<'_>,
+        question: Question,
+        ticket: Option<u64>,
+    ) -> Option<Box<Self>> {
+        match cx.ask(question, Waiter::Candidate { candidate: self, ticket }) {
+            Err(Waiter::Candidate { candidate, .. }) => Some(candidate),
+            Ok(()) | Err(_) => None,
+        }
     }
-    let id = ResolveId(cx.next_id());
-    cx.env.candidates.new.insert(id, (candidate, ticket));
-    cx.env.out.push_back(Output::Ask { id, question: Box::new(question) });
-    Ok(())
-}
 
-/// Answers a waiting INVITE that was cancelled with 487.
-pub(crate) fn cancelled(cx: &mut Cx<'_>, server: ServerId) {
-    let is = |candidate: &Candidate| candidate.request.server == server;
-    let found = cx.env.candidates.new.extract_if(|_, (candidate, _)| is(candidate)).next();
-    let Some((_, (candidate, ticket))) = found else { return };
-    if let (Some(ticket), Some(script)) = (ticket, &mut cx.env.script) {
-        script.forget(ticket);
+    /// Refuses a call that routing does not accept. If there is an announcement for it, the caller
+    /// hears that first, as a call that counts for the limits of its trunk.
+    fn refuse_audibly(
+        self: Box<Self>,
+        cx: &mut Cx<'_>,
+        why: Refuse,
+        calls: usize,
+    ) -> Option<NewCall> {
+        let trunk = &self.sender.trunk;
+        let is_audible = announcement(cx, trunk, invite::route_of(&why), why.status).is_some()
+            && !why.silent
+            && why.headers.is_empty()
+            && !why.cause.is_some_and(RejectCause::is_of_guard)
+            && body::sdp(&self.request.message).is_some()
+            && invite::check(cx, &self.request.incoming(), trunk, calls).is_ok();
+        let permit =
+            if is_audible { cx.env.routing.admit(cx.now, trunk, false).ok() } else { None };
+        let Some(permit) = permit else { return self.refused(cx, why) };
+        let accepted = Accepted::unrouted(&self, permit);
+        Some(NewCall { candidate: self, accepted, service: CallService::Announce(Box::new(why)) })
     }
-    user_lookup::refuse(cx, &candidate.request.incoming(), 487);
+
+    /// The last step of a candidate that is refused.
+    pub(super) fn refused(&self, cx: &mut Cx<'_>, refuse: Refuse) -> Option<NewCall> {
+        self.refuse(cx, refuse);
+        None
+    }
 }
 
 /// Replaces a user's speed dial code by the full number.
@@ -240,10 +244,9 @@ fn expand(cx: &Cx<'_>, user: &str, message: &mut Message) {
     }
 }
 
-fn is_emergency(cx: &Cx<'_>, message: &Message) -> bool {
+fn is_emergency(cx: &Cx<'_>, from: &Trunk, message: &Message) -> bool {
     let user = message.request_uri().ok().and_then(|uri| uri.user());
-    emergency::is_emergency(message)
-        || is_emergency_service(message.request_uri_str())
+    emergency::is_exempt(message, from.config.users)
         || user.is_some_and(|user| cx.env.routing.table().is_emergency(user))
 }
 

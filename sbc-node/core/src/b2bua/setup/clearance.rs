@@ -8,18 +8,18 @@
 //! (`candidate.rs`). For a target that a trunk names, only the routes are asked. The script and the
 //! application may answer later; the contact then waits at the head of the call's redirections.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::b2bua::call::{Call, CallKey, Clearance, Contact, Phase, Redirection};
-use crate::b2bua::calls::Calls;
-use crate::b2bua::env::{Candidate, Cx, Refuse};
+use super::targets::Dialer;
+use crate::b2bua::call::{CallAccount, Clearance, Contact, Redirection, Search};
+use crate::b2bua::env::{Candidate, Cx, Refuse, Waiter};
 use crate::b2bua::inbound::originator::{Originator, application_for, called};
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::numbers;
 use crate::consult::{Decision, Question, Reply, Subject};
-use crate::contract::{Output, ResolveId};
 use crate::net::Transport;
 use crate::presence::uri_of;
 use crate::routing::{Field, Peer, Plan, RejectCause, RouteQuery, Trunk};
@@ -38,75 +38,72 @@ pub(super) struct Cleared {
     pub(super) controlled_route: Option<Arc<str>>,
 }
 
-/// Takes a contact through the steps that are left. `None` if it waits for [`answered`].
-///
-/// # Errors
-/// The call may not go there.
-pub(super) fn clear(
-    cx: &mut Cx<'_>,
-    call: &mut Call,
-    contact: &mut Contact,
-) -> Result<Option<Cleared>, Refuse> {
-    let Phase::Setup(setup) = &call.phase else { return Err(Refuse::new(480, "")) };
-    let by = Originator::of_call(cx, &call.a, setup, contact.forwarder.as_ref());
-    let source = setup.flow.remote.ip();
-    let user = contact.forwarder.as_ref().and_then(|by| by.user.as_ref()).map(Arc::from);
-    if matches!(contact.clearance, Clearance::New) {
-        let invite = readdressed(cx, &by, &setup.invite, &contact.uri)?;
-        contact.clearance = run_script(cx, call, &by, user.clone(), invite);
-    }
-    let Clearance::Decided { invite, decision, route } = &contact.clearance else {
-        return Ok(None);
-    };
-    let plan = plan(cx, &by, invite, contact, decision)?;
-    let invite = invite.clone();
-    if user.is_some()
-        && route.is_none()
-        && let Some(application) = application_for(&plan, decision)
-    {
-        let subject = Subject::of(call.key.id, by.trunk().name().clone(), source, &invite);
-        let subject = Subject { user, ..subject };
-        let question = Question::Control { application, subject, route: plan.route.clone() };
-        if ask(cx, call.key, question, None) {
-            contact.clearance = Clearance::Waiting { invite, route: Some(plan.route) };
-            return Ok(None);
+impl Search {
+    /// Takes a contact through the steps that are left. `None` if it waits for [`Dialer::contact_answered`].
+    ///
+    /// # Errors
+    /// The call may not go there.
+    pub(super) fn clear(
+        &self,
+        cx: &mut Cx<'_>,
+        call: &mut CallAccount<'_>,
+        source: IpAddr,
+        contact: &mut Contact,
+    ) -> Result<Option<Cleared>, Refuse> {
+        let by = Originator::of_call(cx, call.a, &self.redirections, contact.forwarder.as_ref());
+        let user = contact.forwarder.as_ref().and_then(|by| by.user.as_ref()).map(Arc::from);
+        if matches!(contact.clearance, Clearance::New) {
+            let invite = readdressed(cx, &by, &self.invite, &contact.uri)?;
+            contact.clearance = run_script(cx, call, &by, user.clone(), invite);
         }
+        let Clearance::Decided { invite, decision, route } = &contact.clearance else {
+            return Ok(None);
+        };
+        let plan = plan(cx, &by, invite, contact, decision)?;
+        let invite = invite.clone();
+        if user.is_some()
+            && route.is_none()
+            && let Some(application) = application_for(&plan, decision)
+        {
+            let subject = Subject::of(call.key.id, by.trunk().name().clone(), source, &invite);
+            let subject = Subject { user, ..subject };
+            let question = Question::Control { application, subject, route: plan.route.clone() };
+            if cx.ask(question, Waiter::Contact { call: call.key, ticket: None }).is_ok() {
+                contact.clearance = Clearance::Waiting { invite, route: Some(plan.route) };
+                return Ok(None);
+            }
+        }
+        Ok(Some(Cleared { by, invite, plan, controlled_route: route.clone() }))
     }
-    Ok(Some(Cleared { by, invite, plan, controlled_route: route.clone() }))
 }
 
-/// Takes the answer that a contact waits for. The caller may have given up meanwhile.
-pub(super) fn answered(
-    calls: &mut Calls,
-    cx: &mut Cx<'_>,
-    key: CallKey,
-    mut ticket: Option<u64>,
-    reply: Reply,
-) {
-    calls.with(cx, key, |call, cx| {
-        let Phase::Setup(setup) = &mut call.phase else { return };
-        let Some(Redirection::Contact(contact)) = setup.redirections.left.last() else { return };
+impl Dialer<'_> {
+    /// Takes the answer that a contact waits for, and the script's `ticket` if it is for the script.
+    pub(crate) fn contact_answered(
+        &mut self,
+        cx: &mut Cx<'_>,
+        ticket: &mut Option<u64>,
+        reply: Reply,
+    ) {
+        let redirections = &mut self.setup.search.redirections;
+        let Some(Redirection::Contact(contact)) = redirections.left.last() else { return };
         let Clearance::Waiting { invite, route } = &contact.clearance else { return };
-        let by = Originator::of_call(cx, &call.a, setup, contact.forwarder.as_ref());
+        let by = Originator::of_call(cx, self.account.a, redirections, contact.forwarder.as_ref());
         let invite = invite.clone();
         let route = route.clone();
         let clearance = match (reply, ticket.take(), &mut cx.env.script) {
             (Reply::Found(found), Some(ticket), Some(script)) => {
                 let result = script.resume(ticket, found);
-                scripted(cx, call, &by, invite, result)
+                scripted(cx, &mut self.account, &by, invite, result)
             }
             (Reply::Controlled(decision), _, _) => Clearance::Decided { invite, decision, route },
             // A reload has removed the script.
             (_, _, _) => Clearance::Decided { invite, decision: Decision::None, route },
         };
-        let next = call.setup_mut().and_then(|setup| setup.redirections.left.last_mut());
-        if let Some(Redirection::Contact(contact)) = next {
+        if let Some(Redirection::Contact(contact)) = redirections.left.last_mut() {
             contact.clearance = clearance;
         }
-        call.try_redirection(cx);
-    });
-    if let (Some(ticket), Some(script)) = (ticket, &mut cx.env.script) {
-        script.forget(ticket);
+        self.try_redirection(cx);
     }
 }
 
@@ -137,7 +134,7 @@ pub(super) fn check_forwarding(
 /// Runs `on_request` for a call that `user` causes.
 fn run_script(
     cx: &mut Cx<'_>,
-    call: &mut Call,
+    call: &mut CallAccount<'_>,
     by: &Originator,
     user: Option<Arc<str>>,
     invite: Message,
@@ -159,7 +156,7 @@ fn run_script(
 /// Applies the result of `on_request`.
 fn scripted(
     cx: &mut Cx<'_>,
-    call: &mut Call,
+    call: &mut CallAccount<'_>,
     by: &Originator,
     mut invite: Message,
     mut result: HookResult,
@@ -172,7 +169,7 @@ fn scripted(
                     numbers::internationalise(&mut changed, &by.trunk().config, &renamed);
                     invite = changed;
                 }
-                call.vars = scene.vars;
+                *call.vars = scene.vars;
                 call.facts.billing.fields = scene.fields;
                 break decision;
             }
@@ -181,7 +178,8 @@ fn scripted(
                 break Decision::Reject { status, reason: "".into() };
             }
             HookResult::Waits(ticket, look_up) => {
-                if ask(cx, call.key, Question::LookUp(look_up), Some(ticket)) {
+                let waiter = Waiter::Contact { call: call.key, ticket: Some(ticket) };
+                if cx.ask(Question::LookUp(look_up), waiter).is_ok() {
                     return Clearance::Waiting { invite, route: None };
                 }
                 let Some(script) = &mut cx.env.script else { break Decision::None };
@@ -190,18 +188,6 @@ fn scripted(
         }
     };
     Clearance::Decided { invite, decision, route: None }
-}
-
-/// Asks a service about a call; `false` if too many queries are pending.
-fn ask(cx: &mut Cx<'_>, call: CallKey, question: Question, ticket: Option<u64>) -> bool {
-    if cx.env.candidates.is_full() {
-        cx.env.stats.unconsulted += 1;
-        return false;
-    }
-    let id = ResolveId(cx.next_id());
-    cx.env.candidates.diverted.insert(id, (call, ticket));
-    cx.env.out.push_back(Output::Ask { id, question: Box::new(question) });
-    true
 }
 
 /// Routes the INVITE for a contact.

@@ -3,16 +3,15 @@
 
 use bytes::Bytes;
 
+use super::clearance;
 use super::forward::settings_of;
-use super::{clearance, invite};
-use crate::b2bua::call::{Answered, Call, Leg, Phase};
-use crate::b2bua::calls::Calls;
+use super::invite::{self, Accepted, CallService, NewCall};
+use crate::b2bua::call::{Answered, Leg, Setup};
 use crate::b2bua::env::{Candidate, Cx, Refuse};
-use crate::b2bua::reason::EndHeaders;
 use crate::b2bua::{body, wire};
-use crate::contract::{EndCause, EndedBy, Event};
+use crate::contract::Event;
 use crate::dialog::Dialog;
-use crate::media::{Side, StreamKind};
+use crate::media::StreamKind;
 use crate::registrar::Wish;
 use crate::routing::Permit;
 use crate::sdp::{Protocol, Sdp};
@@ -27,16 +26,19 @@ pub(super) fn dialled(cx: &Cx<'_>, candidate: &Candidate) -> Option<Wish> {
     codes.read(&candidate.named.request_uri().ok()?.user_decoded())
 }
 
-impl Calls {
-    /// Changes the settings of the caller, and answers the call.
-    pub(super) fn change_settings(&mut self, cx: &mut Cx<'_>, candidate: &Candidate, wish: &Wish) {
-        let trunk = &candidate.sender.trunk;
-        let checked = invite::check(cx, &candidate.request.incoming(), trunk, self.len());
-        if let Err(refuse) = checked.and_then(|()| change(cx, candidate, wish)) {
-            return candidate.refuse(cx, refuse);
-        }
-        self.begin_unrouted(cx, candidate, Permit::none(), Call::confirm);
+/// Changes the settings of the caller. Returns the call that confirms it.
+pub(super) fn change_settings(
+    cx: &mut Cx<'_>,
+    candidate: Box<Candidate>,
+    wish: &Wish,
+    calls: usize,
+) -> Option<NewCall> {
+    let checked = invite::check(cx, &candidate.request.incoming(), &candidate.sender.trunk, calls);
+    if let Err(refuse) = checked.and_then(|()| change(cx, &candidate, wish)) {
+        return candidate.refused(cx, refuse);
     }
+    let accepted = Accepted::unrouted(&candidate, Permit::none());
+    Some(NewCall { candidate, accepted, service: CallService::Confirm })
 }
 
 fn change(cx: &mut Cx<'_>, candidate: &Candidate, wish: &Wish) -> Result<(), Refuse> {
@@ -64,32 +66,22 @@ fn change(cx: &mut Cx<'_>, candidate: &Candidate, wish: &Wish) -> Result<(), Ref
     Ok(())
 }
 
-impl Call {
-    /// Answers the caller without a second party, and hangs up.
-    fn confirm(&mut self, cx: &mut Cx<'_>) {
-        let Phase::Setup(setup) = &mut self.phase else { return };
-        setup.settled = true;
-        let tag = &self.a.dialog.local_tag;
-        let mut out = cx.response(&setup.received, &setup.flow, 200, "", Some(tag));
-        wire::write_dialog(cx, &mut out, &setup.invite, &self.a.hop, self.a.dialog.secure);
+impl Setup {
+    /// The 2xx for the caller of a feature code on leg `a`, and a leg B that leads to nobody.
+    pub(crate) fn confirmation(&self, cx: &Cx<'_>, a: &Leg) -> (Leg, Answered) {
+        let mut out = cx.response(&self.received, &self.flow, 200, "", Some(&a.dialog.local_tag));
+        wire::write_dialog(cx, &mut out, self.invite(), &a.hop, a.dialog.secure);
         out.header(HeaderName::Allow, wire::ALLOW);
-        let silence = silence(body::sdp(&setup.received).as_ref(), self.a.sdp.session);
+        let silence = silence(body::sdp(&self.received).as_ref(), a.sdp.session());
         let ok = out.finish_with("application/sdp", silence.as_bytes());
         let nobody = Dialog {
             call_id: "".into(),
             local_tag: "".into(),
             remote_tag: "".into(),
-            ..self.a.dialog.clone()
+            ..a.dialog.clone()
         };
-        let b = Leg { dialog: nobody, user: None, ..self.a.clone() };
-        self.facts.answered_ms = Some(cx.unix_ms());
-        let answered = Answered { status: 200, ok, client_seq: 0, offer_in_ok: !setup.offered };
-        self.relay_ok(cx, b, answered);
-        if let Some(wait) = self.up_mut().and_then(|up| up.ok_wait.as_mut()) {
-            wait.client_seq = None;
-        }
-        let by = EndedBy::Sbc(EndCause::FeatureCode);
-        self.hang_up(cx, by, Some(Side::B), EndHeaders::default());
+        let b = Leg { dialog: nobody, user: None, ..a.clone() };
+        (b, Answered { status: 200, ok, client_seq: 0, settled: true, offer_in_ok: !self.offered })
     }
 }
 

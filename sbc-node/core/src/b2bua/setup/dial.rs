@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use crate::b2bua::call::{
-    Call, CallKey, DialogRef, Facts, Leg, Peer, Phase, Referred, SdpState, Setup,
+    Call, CallKey, DialogRef, Facts, Leg, Negotiation, Peer, Phase, Referred, Setup, slot,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::early_offer::our_offer;
@@ -21,7 +21,7 @@ use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::uas::uas_dialog;
 use crate::b2bua::{users, wire};
 use crate::call_id::CallId;
-use crate::contract::{Billing, EndedBy};
+use crate::contract::Billing;
 use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::{Flow, Listener, Transport};
@@ -80,21 +80,8 @@ impl Calls {
         let first = First::new(cx, &aor, &dial.to).ok_or(NotDialled::NoRegistrar)?;
         let made = self.insert(cx, id, |cx, key| first.call(cx, key));
         let key = made.ok_or(NotDialled::Full)?;
-        self.with(cx, key, |call, cx| call.try_next(cx));
+        self.with_dialer(cx, key, |dialer, cx| dialer.try_next(cx));
         Ok(id)
-    }
-
-    /// A phone of the user has answered: calls the other party.
-    pub(crate) fn phone_answered(&mut self, cx: &mut Cx<'_>, key: CallKey) {
-        self.with(cx, key, |call, cx| {
-            let Phase::Setup(setup) = &mut call.phase else { return };
-            let to = setup.referred.as_mut().and_then(|referred| referred.dials.take());
-            call.accept_target(cx);
-            let begun = to.is_some_and(|to| call.connect_to(cx, Side::B, &to).is_ok());
-            if !begun || !call.leaves_transfer(cx, Side::A) {
-                call.end(cx, EndedBy::Caller, Some(Side::A), None);
-            }
-        });
     }
 }
 
@@ -158,7 +145,7 @@ impl First {
             hop,
             peer: Peer::default(),
             timer: None,
-            sdp: SdpState { session: cx.sdp_session(), ..SdpState::default() },
+            sdp: Negotiation::new(cx.sdp_session()),
             acked: None,
             moved: false,
             media_security: None,
@@ -170,7 +157,7 @@ impl First {
         };
         let phase = Phase::Setup(Box::new(setup));
         let mut call = Call::new(key, hint, phase, a, facts, cx.is_traced(key.id));
-        call.set_identity(Side::A, &invite);
+        call.identities[slot(Side::A)].learn(&invite);
         call
     }
 }

@@ -6,7 +6,8 @@
 
 use std::sync::Arc;
 
-use crate::b2bua::call::{Call, CalledUser, Failure, Phase};
+use super::targets::Dialer;
+use crate::b2bua::call::{Facts, Failure, Search, Trying};
 use crate::b2bua::env::{Cx, users_trunk_on};
 use crate::contract::AttemptCause;
 use crate::registrar::{LocatedContact, Unreached, UserSettings};
@@ -52,7 +53,7 @@ fn own_trunk(cx: &Cx<'_>, named: &Trunk, contacts: &[LocatedContact]) -> Option<
     contacts.iter().find_map(|contact| users_trunk_on(cx, contact.interface())).cloned()
 }
 
-impl Call {
+impl Dialer<'_> {
     /// Applies the settings of a called user once its `contacts` are known. Returns `true` if the phones do
     /// not ring, because the attempt is over.
     pub(super) fn is_turned_away(
@@ -61,10 +62,10 @@ impl Call {
         number: u16,
         contacts: &[LocatedContact],
     ) -> bool {
-        let Phase::Setup(setup) = &mut self.phase else { return false };
-        let Some(trying) = &mut setup.trying else { return false };
+        let is_click_to_dial = self.setup.is_click_to_dial();
+        let Some(trying) = self.setup.trying_mut() else { return false };
         // Click-to-dial: the user itself has asked for the call, so its settings do not apply.
-        if setup.referred.as_ref().is_some_and(|referred| referred.dials.is_some()) {
+        if is_click_to_dial {
             trying.users.clear();
             return false;
         }
@@ -82,7 +83,8 @@ impl Call {
         let is_alone = trying.attempts.len() == 1 && trying.users.len() == 1;
         trying.ring = settings.ring();
         if let Some(to) = &settings.always {
-            let followed = is_alone && self.forward(cx, &called, to, "unconditional");
+            let followed = is_alone
+                && self.setup.search.forward(cx, self.account.facts, &called, to, "unconditional");
             let failure = Failure::own(480, AttemptCause::Forwarded);
             self.end_attempt(cx, number, Failure { followed, ..failure });
             return true;
@@ -93,16 +95,13 @@ impl Call {
         }
         false
     }
+}
 
+impl Search {
     /// Forwards a call that the phones of a user did not take, as the user's settings say. If
     /// several users ring together, they cover for one another and none of them forwards the call.
-    pub(super) fn forward_unreached(
-        &mut self,
-        cx: &Cx<'_>,
-        users: &[CalledUser],
-        why: Option<Unreached>,
-    ) {
-        let ([called], Some(why)) = (users, why) else { return };
+    pub(super) fn forward_unreached(&mut self, cx: &Cx<'_>, facts: &Facts, tried: &Trying) {
+        let ([called], Some(why)) = (&*tried.users, tried.unreached) else { return };
         let settings = settings_of(cx, called.user.aor());
         let Some(to) = settings.as_ref().and_then(|settings| settings.target(why)) else { return };
         let reason = match why {
@@ -110,6 +109,6 @@ impl Call {
             Unreached::NoAnswer => "no-answer",
             Unreached::Offline => "unavailable",
         };
-        self.forward(cx, called, to, reason);
+        self.forward(cx, facts, called, to, reason);
     }
 }

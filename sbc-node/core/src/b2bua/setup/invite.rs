@@ -1,9 +1,10 @@
 //! An INVITE that starts a call: checks, routing, and the new call.
 //!
-//! Choosing the next target and sending our INVITE to it is in `attempt.rs`.
+//! Choosing the next target and sending our INVITE to it is in `targets.rs` and `attempt.rs`.
 
 use crate::b2bua::call::{
-    Call, CallKey, DialogRef, Facts, FraudEntry, Leg, Peer, Phase, Redirections, SdpState, Setup,
+    Call, CallKey, DialogRef, Facts, FinalRefusal, FraudEntry, Leg, Negotiation, Peer, Phase,
+    Setup, slot,
 };
 use crate::b2bua::demands::{encoding, not_understood, require};
 use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, Refuse};
@@ -11,7 +12,7 @@ use crate::b2bua::inbound::originator::{Originator, application_for};
 use crate::b2bua::uas::{remote_target, uas_dialog};
 use crate::b2bua::{body, gate, wire};
 
-use crate::contract::{Billing, DialogName, Replaced};
+use crate::contract::{Billing, DialogName, Refused, Replaced};
 use crate::dialog::MIN_SE_S;
 use crate::media::Side;
 use crate::routing::{
@@ -20,6 +21,23 @@ use crate::routing::{
 use crate::sip::{HeaderName, Message};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// An INVITE that becomes a call.
+pub(crate) struct NewCall {
+    pub(crate) candidate: Box<Candidate>,
+    pub(crate) accepted: Accepted,
+    pub(crate) service: CallService,
+}
+
+/// The service that the caller of a new call gets.
+pub(crate) enum CallService {
+    /// The targets of the plan are tried.
+    Dial,
+    /// The SBC answers a feature code itself.
+    Confirm,
+    /// The caller hears why it is refused.
+    Announce(Box<Refuse>),
+}
 
 /// The data that an accepted INVITE needs to become a call.
 pub(crate) struct Accepted {
@@ -34,10 +52,10 @@ impl Accepted {
     /// Sends a phone's INVITE whose Replaces matches no dialog here to the PBX behind the phones.
     /// The replaced call may be internal to the PBX, so the PBX decides. `false` if the caller is
     /// not a phone or its call is not routed to a PBX.
-    pub(crate) fn replaces_elsewhere(&mut self, name: Option<DialogName>) -> bool {
+    pub(crate) fn replaces_elsewhere(&mut self, name: DialogName) -> bool {
         let pbx = self.plan.targets.iter().find(|hop| !hop.trunk.config.users);
         let pbx = pbx.filter(|_| self.originator.trunk().config.users).map(|hop| hop.trunk.clone());
-        let (Some(pbx), Some(name)) = (pbx, name) else { return false };
+        let Some(pbx) = pbx else { return false };
         self.plan.targets.retain(|hop| hop.trunk.id == pbx.id);
         self.replaced =
             Some(Replaced { near: Some((pbx.name().clone(), name)), ..Replaced::default() });
@@ -150,15 +168,23 @@ impl Accepted {
             plan: Plan::default(),
             permit,
             fraud_entry: None,
-
             replaced: None,
         }
     }
 
     /// Removes the call from the fraud profiles, because it is refused after all.
     pub(crate) fn drop_it(self, cx: &Cx<'_>) {
-        if let (Some(fraud_entry), Some(guard)) = (self.fraud_entry, &cx.env.guard) {
-            guard.call_ended(cx.now, &fraud_entry.user, &fraud_entry.number, Duration::ZERO);
+        if let Some(fraud_entry) = &self.fraud_entry {
+            fraud_entry.withdraw(cx);
+        }
+    }
+}
+
+impl FraudEntry {
+    /// Removes a call that was not answered from the fraud profiles.
+    pub(super) fn withdraw(&self, cx: &Cx<'_>) {
+        if let Some(guard) = &cx.env.guard {
+            guard.call_ended(cx.now, &self.user, &self.number, Duration::ZERO);
         }
     }
 }
@@ -170,7 +196,7 @@ pub(crate) fn called(plan: &Plan) -> &str {
 
 /// Takes a permit under the limits of the caller and of the called number.
 pub(crate) fn caller(cx: &mut Cx<'_>, user: Option<&str>, plan: &Plan) -> Result<Permit, Refuse> {
-    let waited = cx.env.admission.waited_for.take();
+    let waited = cx.env.waiters.admitted_for.take();
     let by = Caller { user, waited: waited.as_ref() };
     Ok(cx.env.routing.admit_caller(cx.now, &by, called(plan), plan.emergency)?)
 }
@@ -218,12 +244,8 @@ fn session_interval(message: &Message, trunk: &Trunk) -> Result<(), Refuse> {
 
 /// Makes the call. The caller of this function puts it into the table under `key` and starts the
 /// first attempt.
-pub(crate) fn make(
-    cx: &mut Cx<'_>,
-    candidate: &Candidate,
-    accepted: Accepted,
-    key: CallKey,
-) -> Call {
+pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Call {
+    let NewCall { candidate, accepted, service } = new;
     let flow = candidate.request.flow;
     let received = &candidate.received;
     let hint = cx.ids().hints().of_call_id(received.call_id().unwrap_or("").as_bytes());
@@ -239,7 +261,7 @@ pub(crate) fn make(
         hop,
         peer,
         timer: None,
-        sdp: SdpState { session: cx.sdp_session(), ..SdpState::default() },
+        sdp: Negotiation::new(cx.sdp_session()),
         acked: None,
         moved: false,
         media_security: None,
@@ -251,18 +273,29 @@ pub(crate) fn make(
         fields: candidate.fields.clone(),
         ..Billing::default()
     };
-    let facts = Facts::new(cx.unix_ms(), received.request_uri_str().into(), billing);
+    let mut facts = Facts::new(cx.unix_ms(), received.request_uri_str().into(), billing);
     let server = candidate.request.server;
     let invite = candidate.request.message.clone();
     let offered = body::sdp(&invite).is_some();
     let caller = a.user.is_some().then(|| accepted.originator.caller_id().clone());
-    let setup = Setup {
+    let mut setup = Setup {
         replaced: accepted.replaced,
-        redirections: Redirections { caller, ..Redirections::default() },
+        named: candidate.named.clone(),
         attestation: candidate.findings.identity.as_ref().and_then(|found| found.attestation),
         received: received.clone(),
         ..Setup::new(server, invite, offered, flow, a_tag.clone(), accepted.plan)
     };
+    setup.search.redirections.caller = caller;
+    match service {
+        CallService::Dial => setup.search.controlled_routes.extend(candidate.controlled_route),
+        CallService::Confirm => {}
+        CallService::Announce(why) => {
+            facts.billing.route = route_of(&why).into();
+            let Refuse { status, reason, cause, about, .. } = *why;
+            facts.refused = cause.map(|cause| Box::new(Refused { cause, about }));
+            setup.refuse(FinalRefusal::own(status, reason.into()));
+        }
+    }
     cx.env.tags.insert(a_tag, DialogRef { call: key, side: Side::A, fork: 0 });
     if let Some(conn) = flow.conn {
         cx.env.conns.entry(conn).or_default().push(key);
@@ -273,6 +306,17 @@ pub(crate) fn make(
     call.permits.push(accepted.permit);
     call.fraud_entries.extend(accepted.fraud_entry);
     call.conn = flow.conn;
-    call.vars = candidate.vars.clone();
+    call.vars = candidate.vars;
+    call.trace_received(cx, Side::A, &flow, received, candidate.rules);
+    let identity = &mut call.identities[slot(Side::A)];
+    identity.learn(&candidate.request.message);
+    // Later requests are compared with what the caller has written.
+    identity.learn_asserted(&candidate.named);
     call
+}
+
+/// The name of the route that has refused a call; empty if none has.
+pub(super) fn route_of(refuse: &Refuse) -> &str {
+    let rest = refuse.about.strip_prefix("route ").unwrap_or("");
+    rest.split(',').next().unwrap_or("")
 }

@@ -1,24 +1,36 @@
 //! From the INVITE that starts a call to its final response.
+//!
+//! | type | job | files |
+//! |---|---|---|
+//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `invite.rs`, `codes.rs` |
+//! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `clearance.rs`, `script.rs` |
+//! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs` |
+//! | `Responder` | responses for the caller | `progress.rs`, `answered.rs` |
+//!
+//! None of them can change the phase of a call. `dialling.rs` passes events to them, and carries out
+//! their results.
 
 mod announce;
 pub(crate) mod answered;
 pub(crate) mod attempt;
-pub(crate) mod cancel;
 pub(crate) mod candidate;
 mod clearance;
 pub(crate) mod codes;
 pub(crate) mod dial;
+mod end;
 pub(crate) mod failure;
 pub(crate) mod forward;
 pub(crate) mod invite;
 mod loops;
 pub(crate) mod outgoing;
 pub(crate) mod parts;
+mod phones;
 pub(crate) mod prack;
 pub(crate) mod progress;
 pub(crate) mod redirect;
+mod script;
 pub(crate) mod signature;
 pub(crate) mod stray;
-mod unrouted;
+pub(crate) mod targets;
 pub(crate) mod users;
 pub(crate) mod verstat;

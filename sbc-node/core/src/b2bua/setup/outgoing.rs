@@ -8,7 +8,7 @@ use smallvec::{SmallVec, smallvec};
 
 use super::parts::Invite;
 use super::{signature, verstat};
-use crate::b2bua::call::{Peer, PeerPath};
+use crate::b2bua::call::{Peer, PeerPath, Referred};
 use crate::b2bua::env::Cx;
 use crate::b2bua::hide::{self, Crossing};
 use crate::b2bua::{identity, refer_to, secure, wire};
@@ -16,7 +16,7 @@ use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::{Host, Target};
 use crate::registrar::ANONYMOUS;
-use crate::routing::{HeaderPolicy, SessionTimerMode, TrunkConfig, is_service};
+use crate::routing::{HeaderPolicy, Hop, SessionTimerMode, TrunkConfig, is_service};
 use crate::sip::{Builder, HeaderName, Message, NameAddr, Repeat, UriRef, push_escaped};
 use crate::text::push_number;
 use crate::user_id::UserId;
@@ -27,7 +27,7 @@ pub(crate) fn outgoing_dialog(
     cx: &mut Cx<'_>,
     hint: ShardHint,
     request: &Message,
-    to: &crate::routing::Hop,
+    to: &Hop,
     callee: Option<&UserId>,
     target: Target,
 ) -> Option<(Dialog, PeerPath)> {
@@ -260,4 +260,21 @@ fn push_local_name(text: &mut String, from: &NameAddr<'_>, user: &str, host: &Ho
         }
     }
     text.push('>');
+}
+
+impl Referred {
+    /// A target at the trunk that sent the REFER may be named by the trunk's own parameters (`x-m` and
+    /// `x-t` of Microsoft Teams). No other trunk gets these.
+    pub(super) fn name_target(&self, invite: &Message, hop: &Hop, dialog: &mut Dialog) {
+        let Some(uri) = invite.request_uri().ok().filter(|_| hop.trunk.id == self.trunk.id) else {
+            return;
+        };
+        let own = uri.params().iter().filter(|(name, _)| name.starts_with("x-"));
+        let params: String =
+            own.map(|(name, value)| format!(";{name}={}", value.unwrap_or(""))).collect();
+        if !params.is_empty() {
+            dialog.target = format!("{}{params}", dialog.target).into();
+            dialog.remote = format!("{}{params}>", dialog.remote.trim_end_matches('>')).into();
+        }
+    }
 }

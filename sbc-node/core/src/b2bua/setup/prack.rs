@@ -124,7 +124,7 @@ impl Call {
     /// The offer of a reliable response has its answer, so the ACK need not carry one.
     fn ack_needs_no_answer(&mut self) {
         let offer_in_ok = match &mut self.phase {
-            Phase::Setup(setup) => setup.committing.as_mut().map(|c| &mut c.answered.offer_in_ok),
+            Phase::Setup(setup) => setup.committing_mut().map(|c| &mut c.answered.offer_in_ok),
             Phase::Up(up) => up.ok_wait.as_mut().map(|wait| &mut wait.offer_in_ok),
             Phase::Ending(_) => None,
         };
@@ -135,7 +135,7 @@ impl Call {
 
     /// The CSeq of the INVITE that created a fork.
     fn invite_seq(&mut self, fork: u8) -> Option<u32> {
-        let attempts = &self.setup_mut()?.trying.as_ref()?.attempts;
+        let attempts = &self.setup_mut()?.trying()?.attempts;
         let attempt = attempts.iter().find(|a| a.forks.iter().any(|f| f.number == fork))?;
         attempt.leg.as_ref().map(|l| l.dialog.local_seq)
     }

@@ -1,8 +1,13 @@
 //! Provisional responses of leg B, and the early dialogs that they create (RFC 3261 §13.2.2.1).
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
 use crate::b2bua::call::{
-    Attempt, Call, CallTimer, DialogRef, FORK_OVER, Fork, OfferAnswer, Phase, Referred,
-    ReliableMap, Step,
+    Call, CallKey, CallTimer, ConnectedIdentity, DialogRef, Facts, Fork, Leg, Media, OfferAnswer,
+    Phase, Recipient, Referred, ReliableMap, Setup, Step, Traced, slot,
 };
 use crate::b2bua::early_offer::offers_early;
 use crate::b2bua::env::Cx;
@@ -10,47 +15,83 @@ use crate::b2bua::hide::{self, Crossing};
 use crate::b2bua::passing::{Passing, Role};
 use crate::b2bua::{body, wire};
 use crate::dialog::{Incoming, take_rseq};
+use crate::ids::ShardHint;
 use crate::media::Side;
-use crate::sip::{HeaderName, Message};
-use bytes::Bytes;
-use std::sync::Arc;
+use crate::sip::{Builder, HeaderName, Message};
 
 /// Tags of ended or further early dialogs that are kept for leg A, per call. Beyond that the oldest
 /// are dropped.
 const EARLY_TAGS_MAX: usize = 32;
-const NO_SETUP: &str = "a provisional response is relayed after the set-up";
 
-impl Call {
-    /// A provisional response to the INVITE of attempt n.
-    pub(crate) fn progress(&mut self, cx: &mut Cx<'_>, number: u16, message: &Message) {
-        self.attempt_proceeds(cx, number);
-        let status = message.status().unwrap_or(100);
-        let held = self.setup_mut().is_none_or(|s| s.committing.is_some());
-        if status == 100 || held {
-            return;
+/// Turns the responses of the targets into those for the caller. It sends no request, and can
+/// change neither the phase of the call nor its limits.
+pub(crate) struct Responder<'a> {
+    pub(super) key: CallKey,
+    pub(super) hint: ShardHint,
+    traced: Option<Traced>,
+    pub(super) setup: &'a mut Setup,
+    pub(super) a: &'a mut Leg,
+    pub(super) media: &'a mut Media,
+    pub(super) facts: &'a mut Facts,
+    pub(super) callee: &'a mut ConnectedIdentity,
+    pub(super) early_tags: &'a mut SmallVec<[Arc<str>; 0]>,
+}
+
+/// A provisional response that the caller has yet to get.
+pub(crate) struct Provisional {
+    pub(crate) fork: u8,
+    /// `None` unless it is reliable (RFC 3262).
+    pub(crate) rseq: Option<u32>,
+    /// Its SDP, rewritten for the caller.
+    sdp: Option<Bytes>,
+    /// It has changed something that another node needs to carry the call on.
+    pub(crate) is_news: bool,
+}
+
+impl<'a> Responder<'a> {
+    /// `None` if the caller has its final response.
+    pub(crate) fn of(call: &'a mut Call) -> Option<Self> {
+        let traced = call.traced(Side::A);
+        let Call { key, hint, phase, a, media, facts, identities, early_tags, .. } = call;
+        let Phase::Setup(setup) = phase else { return None };
+        let callee = &mut identities[slot(Side::B)];
+        Some(Responder {
+            key: *key,
+            hint: *hint,
+            traced,
+            setup,
+            a,
+            media,
+            facts,
+            callee,
+            early_tags,
+        })
+    }
+
+    /// Takes a provisional response to the INVITE of attempt n. `None` if it is not for the caller.
+    pub(crate) fn take_provisional(
+        &mut self,
+        cx: &mut Cx<'_>,
+        number: u16,
+        message: &Message,
+    ) -> Option<Provisional> {
+        self.setup.proceeds(cx, self.key, number);
+        if message.status()? == 100 {
+            return None;
         }
-        if let Some(attempt) = self.attempt_mut(number) {
-            attempt.rings(cx.now);
-        }
-        let known = self.fork_count();
-        let Some(fork) = self.fork_of(cx, number, message) else { return };
+        self.setup.attempt_mut(number)?.rings(cx.now);
+        let known = self.setup.forks().count();
+        let fork = self.fork_of(cx, number, message)?;
         let rseq = reliable_rseq(message);
-        if let Some(got) = rseq {
-            let Some(f) = self.fork_mut(fork) else { return cx.bug("a new fork is lost") };
-            if take_rseq(&mut f.rseq, got) == Incoming::Drop {
-                return;
-            }
+        if let Some(got) = rseq
+            && take_rseq(&mut self.setup.fork_mut(fork)?.rseq, got) == Incoming::Drop
+        {
+            return None;
         }
-        self.set_identity(Side::B, message);
-        let answer = self.early_answer(cx, fork, message, rseq.is_some());
-        let has_changed = self.fork_count() > known || answer.is_some() || rseq.is_some();
-        self.relay_progress(cx, fork, message, answer, rseq);
-        if status == 180 {
-            self.ring_back(cx);
-        }
-        if has_changed {
-            self.store_early(cx);
-        }
+        self.callee.learn(message);
+        let sdp = self.early_sdp(cx, fork, message, rseq.is_some());
+        let is_news = self.setup.forks().count() > known || sdp.is_some() || rseq.is_some();
+        Some(Provisional { fork, rseq, sdp, is_news })
     }
 
     /// The fork that a response belongs to, created if its To tag is new. `None` when the call
@@ -63,11 +104,11 @@ impl Call {
     ) -> Option<u8> {
         let forks_max = u8::try_from(cx.env.config.calls.max_forks).unwrap_or(u8::MAX);
         let tag = message.to_tag().unwrap_or("");
-        let Phase::Setup(setup) = &mut self.phase else { return None };
-        let trying = setup.trying.as_mut()?;
+        let setup = &mut *self.setup;
+        let trying = setup.stage.trying_mut()?;
         let number = (0..forks_max).find(|n| trying.forks().all(|f| f.number != *n));
         let apart = trying.forks().all(|f| f.a_tag != setup.a_tag);
-        let attempt = trying.attempts.iter_mut().find(|a| a.number == attempt)?;
+        let attempt = trying.attempt_mut(attempt)?;
         if let Some(fork) = attempt.forks.iter_mut().find(|f| *f.leg.dialog.remote_tag == *tag) {
             let leg = &mut fork.leg;
             wire::read_peer(message, &mut leg.peer);
@@ -102,30 +143,14 @@ impl Call {
             settled,
         });
         if a_tag != setup.a_tag {
-            self.keep_tag(cx, a_tag);
+            keep_tag(cx, self.early_tags, a_tag);
         }
         Some(number)
     }
 
-    /// Keeps the tag of an early dialog in the table until the call is gone.
-    pub(crate) fn keep_tag(&mut self, cx: &mut Cx<'_>, tag: Arc<str>) {
-        if self.early_tags.len() >= EARLY_TAGS_MAX {
-            cx.env.tags.remove(&self.early_tags.remove(0));
-        }
-        self.early_tags.push(tag);
-    }
-
-    fn fork_count(&mut self) -> usize {
-        self.setup_mut().and_then(|s| s.trying.as_ref()).map_or(0, |t| t.forks().count())
-    }
-
-    pub(crate) fn fork_mut(&mut self, fork: u8) -> Option<&mut Fork> {
-        self.setup_mut()?.trying.as_mut()?.fork_mut(fork)
-    }
-
     /// Rewrites the SDP of a provisional response for A. If the INVITE had no offer, a reliable
     /// response may carry one (RFC 3262 §5); an unreliable one may not.
-    fn early_answer(
+    fn early_sdp(
         &mut self,
         cx: &mut Cx<'_>,
         fork: u8,
@@ -133,12 +158,12 @@ impl Call {
         reliable: bool,
     ) -> Option<Bytes> {
         let sdp = body::sdp(message)?;
-        let Call { phase: Phase::Setup(setup), media, a, .. } = self else { return None };
+        let Responder { setup, media, a, .. } = self;
         let offered = setup.offered;
-        let fork = setup.trying.as_mut()?.fork_mut(fork).filter(|f| !f.offer_answer.changed)?;
+        let fork = setup.stage.trying_mut()?.fork_mut(fork).filter(|f| !f.offer_answer.changed)?;
         if !offered && offers_early(cx, &fork.leg) {
             // The SDP answers our own offer. The caller gets an offer with the 2xx.
-            fork.leg.sdp.remote = Some(sdp);
+            fork.leg.sdp.receive_answer(sdp);
             return None;
         }
         if !offered && !reliable {
@@ -161,91 +186,104 @@ impl Call {
         }
     }
 
-    fn relay_progress(
-        &mut self,
-        cx: &mut Cx<'_>,
-        fork: u8,
-        message: &Message,
-        answer: Option<Bytes>,
-        rseq: Option<u32>,
-    ) {
-        let a_reliable = self.a.peer.rel100;
-        if let Some(rseq) = rseq.filter(|_| !a_reliable) {
-            self.own_prack(cx, fork, rseq, message);
+    /// Passes a provisional response on: to the caller, or to the call that has asked for this one.
+    pub(crate) fn relay(&mut self, cx: &mut Cx<'_>, provisional: Provisional, message: &Message) {
+        let Provisional { fork, rseq, sdp, .. } = provisional;
+        let status = message.status().unwrap_or(180);
+        self.facts.ringing_ms.get_or_insert(cx.unix_ms());
+        if let Some(Referred { by, .. }) = self.setup.referred {
+            return cx.env.transfers.push_back(Step::Progress { by, status });
         }
-        let Phase::Setup(setup) = &mut self.phase else { return cx.bug(NO_SETUP) };
-        let must = setup.requires_100rel;
-        if let Some(Referred { by, .. }) = setup.referred {
-            let status = message.status().unwrap_or(180);
-            cx.env.transfers.push_back(Step::Progress { by, status });
-            let now_ms = cx.unix_ms();
-            self.facts.ringing_ms.get_or_insert(now_ms);
-            return;
-        }
-        let reliably = a_reliable && (rseq.is_some() || must);
-        if reliably && setup.reliable.waiting.is_some() {
+        let reliably = self.a.peer.rel100 && (rseq.is_some() || self.setup.requires_100rel);
+        if reliably && self.setup.reliable.waiting.is_some() {
             // Only one reliable response may be outstanding (RFC 3262 §3). B retransmits a reliable
             // response until our PRACK, so its RSeq is treated as not seen. An unreliable one is
             // dropped; the next response replaces it.
-            if let Some(rseq) = rseq
-                && let Some(fork) = self.fork_mut(fork)
-            {
+            if let (Some(rseq), Some(fork)) = (rseq, self.setup.fork_mut(fork)) {
                 fork.rseq = rseq.checked_sub(1);
             }
             return;
         }
-        let a_rseq = reliably.then(|| setup.reliable.next_rseq());
-        let server = setup.server;
-        let flow = setup.flow;
-        let status = message.status().unwrap_or(180);
-        let described = answer.is_some();
-        let Some(data) = self.progress_text(cx, fork, message, answer, a_rseq) else { return };
-        let now_ms = cx.unix_ms();
-        self.facts.ringing_ms.get_or_insert(now_ms);
-        if let Some(a_rseq) = a_rseq {
-            let t1 = cx.env.txn.config().timers.t1;
-            let timer = cx.arm(cx.now + t1, self.key, CallTimer::Reliable);
-            let Phase::Setup(setup) = &mut self.phase else { return cx.bug(NO_SETUP) };
-            setup.reliable.wait_for(a_rseq, status, (data.clone(), described), cx.now, t1);
-            setup.reliable_timer = Some(timer);
-            if let (Some(b_rseq), Some(f)) = (rseq, self.fork_mut(fork)) {
-                f.reliable = Some(ReliableMap { a_rseq, b_rseq });
-            }
-        }
-        cx.respond(self.recipient(Side::A), &flow, server, status, data);
-    }
-
-    /// The provisional response as A receives it.
-    fn progress_text(
-        &mut self,
-        cx: &mut Cx<'_>,
-        fork: u8,
-        message: &Message,
-        answer: Option<Bytes>,
-        rseq: Option<u32>,
-    ) -> Option<Bytes> {
-        let Phase::Setup(setup) = &self.phase else { return None };
-        let fork = setup.trying.as_ref()?.fork(fork)?;
-        let status = message.status()?;
-        let mut out = cx.response(&setup.received, &setup.flow, status, "", Some(&fork.a_tag));
-        let listener = cx.listener(&self.a.hop)?;
-        wire::write_dialog(cx, &mut out, &setup.invite, &self.a.hop, self.a.dialog.secure);
-        let allow = wire::Allow { to: &self.a.trunk.config, other: &fork.leg.peer };
-        out.header(HeaderName::Allow, allow);
-        if let Some(rseq) = rseq {
+        let a_rseq = reliably.then(|| self.setup.reliable.next_rseq());
+        let described = sdp.is_some();
+        let Some(early) = self.setup.fork(fork) else { return };
+        let mut out = self.begin_response(cx, status, &early.a_tag, &early.leg);
+        if let Some(rseq) = a_rseq {
             out.header(HeaderName::Require, "100rel").header(HeaderName::RSeq, rseq);
         }
-        let from = &fork.leg.trunk.config;
+        let Some(data) = self.finish_response(cx, out, message, &early.leg, sdp) else { return };
+        if let Some(a_rseq) = a_rseq {
+            let t1 = cx.env.txn.config().timers.t1;
+            self.setup.reliable.wait_for(a_rseq, status, (data.clone(), described), cx.now, t1);
+            self.setup.reliable_timer = Some(cx.arm(cx.now + t1, self.key, CallTimer::Reliable));
+            if let (Some(b_rseq), Some(fork)) = (rseq, self.setup.fork_mut(fork)) {
+                fork.reliable = Some(ReliableMap { a_rseq, b_rseq });
+            }
+        }
+        self.respond(cx, status, data);
+    }
+
+    pub(super) fn respond(&self, cx: &mut Cx<'_>, status: u16, data: Bytes) {
+        let caller = Recipient { trunk: Some(&self.a.trunk), traced: self.traced };
+        cx.respond(caller, &self.setup.flow, self.setup.server, status, data);
+    }
+
+    /// Begins a response that creates a dialog with the caller, on behalf of leg `b`.
+    pub(super) fn begin_response(&self, cx: &Cx<'_>, status: u16, tag: &str, b: &Leg) -> Builder {
+        let setup = &*self.setup;
+        let mut out = cx.response(&setup.received, &setup.flow, status, "", Some(tag));
+        wire::write_dialog(cx, &mut out, setup.invite(), &self.a.hop, self.a.dialog.secure);
+        out.header(HeaderName::Allow, wire::Allow { to: &self.a.trunk.config, other: &b.peer });
+        out
+    }
+
+    /// Finishes a response with the headers that cross from the `message` of leg `b`.
+    pub(super) fn finish_response(
+        &self,
+        cx: &Cx<'_>,
+        mut out: Builder,
+        message: &Message,
+        b: &Leg,
+        sdp: Option<Bytes>,
+    ) -> Option<Bytes> {
+        let host = &cx.listener(&self.a.hop)?.advertise_host;
         let way = Crossing {
-            private: self.is_private(Side::B),
-            ..Crossing::new(from, &self.a.trunk.config, &listener.advertise_host)
+            private: self.callee.is_private(Some(&*self.a)),
+            ..Crossing::new(&b.trunk.config, &self.a.trunk.config, host)
         };
         hide::cross(&mut out, message, &way);
-        Some(match answer {
+        Some(match sdp {
             Some(sdp) => out.finish_with("application/sdp", &sdp),
             None => out.finish(),
         })
     }
+}
+
+impl Setup {
+    /// Starts timer C, the time that a phone may ring, at the first provisional response.
+    fn proceeds(&mut self, cx: &mut Cx<'_>, key: CallKey, number: u16) {
+        let Some(trying) = self.stage.trying_mut() else { return };
+        let of_user = if trying.users.len() == 1 { trying.ring } else { None };
+        let Some(attempt) = trying.attempt_mut(number).filter(|a| !a.proceeding) else { return };
+        attempt.proceeding = true;
+        let hop = self.search.plan.targets.get(attempt.hop);
+        if let Some(health) = hop.and_then(|hop| hop.trunk.peer_health(hop.peer)) {
+            health.note_problem(None);
+        }
+        let chosen = hop.and_then(|hop| hop.chosen.as_ref()?.ring);
+        let of_trunk = attempt.leg.as_ref().and_then(|leg| leg.trunk.config.ring_timeout);
+        let after = chosen.or(of_user).or(of_trunk).unwrap_or(cx.env.config.calls.ring_timeout);
+        cx.disarm(&mut attempt.timer);
+        attempt.timer = Some(cx.arm(cx.now + after, key, CallTimer::Attempt(number)));
+    }
+}
+
+/// Keeps the tag of an early dialog in the table until the call is gone.
+pub(crate) fn keep_tag(cx: &mut Cx<'_>, early_tags: &mut SmallVec<[Arc<str>; 0]>, tag: Arc<str>) {
+    if early_tags.len() >= EARLY_TAGS_MAX {
+        cx.env.tags.remove(&early_tags.remove(0));
+    }
+    early_tags.push(tag);
 }
 
 /// The RSeq of a response that has to be acknowledged by PRACK (RFC 3262 §3).
@@ -254,16 +292,4 @@ fn reliable_rseq(message: &Message) -> Option<u32> {
         return None;
     }
     message.number(HeaderName::RSeq).ok().flatten()
-}
-
-/// Marks the early dialogs of an attempt as over. Leg A may not know that yet.
-pub(crate) fn end_forks(cx: &mut Cx<'_>, attempt: &Attempt) {
-    attempt.forks.iter().for_each(|fork| end_fork(cx, fork));
-}
-
-/// Marks one early dialog as over.
-pub(crate) fn end_fork(cx: &mut Cx<'_>, fork: &Fork) {
-    if let Some(dialog) = cx.env.tags.get_mut(&fork.a_tag) {
-        dialog.fork = FORK_OVER;
-    }
 }

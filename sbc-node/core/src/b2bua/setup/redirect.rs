@@ -15,15 +15,18 @@
 //! apply.
 
 use std::cmp::Reverse;
+use std::net::IpAddr;
 
 use smallvec::SmallVec;
 
-use super::clearance::{self, Cleared, target_uri, trunk_of};
+use super::clearance::{Cleared, target_uri, trunk_of};
+use super::failure::keep_best;
+use super::targets::Dialer;
 use super::{invite, loops, users};
 use crate::b2bua::admission::wait_for_capacity;
 use crate::b2bua::call::{
-    Call, CalledUser, Clearance, Contact, Diverted, Failure, Forwarder, FraudEntry, Phase,
-    Redirection, Redirections, Rest,
+    CallAccount, CallKey, CalledUser, Clearance, Contact, Diverted, Facts, Failure, Forwarder,
+    Redirection, Redirections, Rest, Search,
 };
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
 use crate::b2bua::hide::Hosted;
@@ -38,7 +41,6 @@ use crate::routing::{Caller, Permit, Redirects, Trunk};
 use crate::sip::value::FromValue;
 use crate::sip::{Builder, HeaderName, Message, NameAddr, Scheme, UriRef};
 use crate::user_id::UserId;
-use std::time::Duration;
 
 /// Redirections followed in one call, so that two servers that point at each other do not loop.
 const FOLLOWED_MAX: usize = 5;
@@ -100,58 +102,87 @@ impl Redirections {
     }
 }
 
-impl Call {
-    /// The INVITE of an attempt was redirected: remembers the contacts that the call may go to, or
-    /// that the caller is the one to follow them. Returns whether the call goes on elsewhere.
-    pub(crate) fn redirected(&mut self, cx: &mut Cx<'_>, number: u16, message: &Message) -> bool {
-        let rang = self.attempt_mut(number).is_some_and(|a| !a.forks.is_empty());
-        if !matches!(message.status(), Some(300..=302)) {
-            return false;
-        }
-        let is_confined = self.confines_redirection(cx, number);
-        let Phase::Setup(setup) = &mut self.phase else { return false };
-        // The party that answers a click-to-dial makes the second call, so it has to be the user itself.
-        if setup.referred.as_ref().is_some_and(|referred| referred.dials.is_some()) {
-            return false;
-        }
+impl Dialer<'_> {
+    /// The INVITE of an attempt got a 3xx: remembers the contacts that the call may go to, or that the
+    /// caller is the one to follow them. Returns the failure of the attempt.
+    pub(super) fn redirected(
+        &mut self,
+        cx: &Cx<'_>,
+        number: u16,
+        status: u16,
+        message: &Message,
+    ) -> Failure {
+        let Some(attempt) = self.setup.attempt(number) else {
+            return Failure::answered(status, message);
+        };
+        // A caller of another tenant would call the contact in its own tenant, and at its own cost.
+        let is_confined = attempt.leg.as_ref().is_some_and(|leg| {
+            leg.trunk.config.redirects == Redirects::Pass
+                && tenancy::are_apart(cx, self.account.a.user.as_ref(), leg.user.as_ref())
+        });
         // The phones of a user may ring by several trunks at once.
-        let attempt = setup.trying.as_ref().and_then(|trying| trying.attempt(number));
-        let hop = attempt.and_then(|attempt| setup.plan.targets.get(attempt.hop));
-        let Some(hop) = hop else { return false };
-        let follows = is_confined || hop.trunk.config.redirects == Redirects::Follow;
-        if !follows || setup.redirections.followed >= FOLLOWED_MAX {
+        let at = attempt.hop;
+        let rang = !attempt.forks.is_empty();
+        let hop = self.setup.search.plan.targets.get(at);
+        let follows =
+            is_confined || hop.is_some_and(|hop| hop.trunk.config.redirects == Redirects::Follow);
+        // The party that answers a click-to-dial makes the second call, so it has to be the user itself.
+        let followed = follows
+            && matches!(status, 300..=302)
+            && !self.setup.is_click_to_dial()
+            && self.setup.search.follow(cx, &self.account, at, message, rang);
+        if is_confined {
+            return Failure { followed, ..Failure::answered(480, message) };
+        }
+        let passed = followed && self.setup.search.redirections.passed.is_some();
+        Failure { followed, passed, ..Failure::answered(status, message) }
+    }
+}
+
+impl Search {
+    /// Follows the 3xx of the plan's target `at`. Returns whether the call goes on elsewhere.
+    fn follow(
+        &mut self,
+        cx: &Cx<'_>,
+        account: &CallAccount<'_>,
+        at: usize,
+        message: &Message,
+        rang: bool,
+    ) -> bool {
+        let Some(hop) = self.plan.targets.get(at) else { return false };
+        if self.redirections.followed >= FOLLOWED_MAX {
             return false;
         }
         let trunk = hop.trunk.clone();
-        let user = users::callee(cx, &setup.invite, &setup.plan, hop);
+        let user = users::callee(cx, &self.invite, &self.plan, hop);
         let domain = user.as_ref().map(UserId::domain);
-        if let Some(domain) = domain.filter(|domain| is_core_of(cx, &self.a.trunk, domain)) {
-            setup.redirections.passed = Some(domain.into());
+        if let Some(domain) = domain.filter(|domain| is_core_of(cx, &account.a.trunk, domain)) {
+            self.redirections.passed = Some(domain.into());
             return true;
         }
-        let diverting = diverting_uri(cx, &setup.invite, user.as_ref());
+        let diverting = diverting_uri(cx, &self.invite, user.as_ref());
         let is_phone = user.is_some();
         let forwarder = match user {
             Some(_) => Some(Forwarder::new(cx.env.config.registrar.as_ref(), trunk.clone(), user)),
             // If a server redirects a call that a phone has forwarded, the phone's user remains the
             // forwarder.
-            None => setup.redirections.forwarder.clone(),
+            None => self.redirections.forwarder.clone(),
         };
-        let dialled = setup.invite.request_uri().ok();
+        let dialled = self.invite.request_uri().ok();
         if let Some(uri) = dialled {
-            setup.redirections.is_new(uri);
+            self.redirections.is_new(uri);
         }
         let mut contacts = Vec::new();
         for (_, uri) in contacts_of(message) {
             let Ok(parsed) = UriRef::parse(uri) else { continue };
             // A call to a `sips:` URI does not go on without TLS.
-            let clear = secure::wants_tls(&setup.invite) && !secure::is_sips(uri);
+            let clear = secure::wants_tls(&self.invite) && !secure::is_sips(uri);
             let known = is_ours(cx, &trunk, parsed) || trunk_of(cx, &trunk, parsed).is_some();
-            let returns = is_phone && loops::returns(&setup.invite, &diverting, uri);
-            if clear || !known || returns || !setup.redirections.is_new(parsed) {
+            let returns = is_phone && loops::returns(&self.invite, &diverting, uri);
+            if clear || !known || returns || !self.redirections.is_new(parsed) {
                 continue;
             }
-            let mut diverted = setup.redirections.diverted.clone();
+            let mut diverted = self.redirections.diverted.clone();
             // The same number at another address is not a diversion.
             if dialled.is_none_or(|uri| uri.user_decoded() != parsed.user_decoded()) {
                 let uri = diverting.clone();
@@ -167,39 +198,34 @@ impl Call {
         if contacts.is_empty() {
             return false;
         }
-        self.try_first(contacts);
+        self.try_first(account.facts, contacts);
         true
-    }
-
-    /// Whether the 3xx of an attempt stays here although its trunk passes redirections. A caller of another
-    /// tenant would call the contact in its own tenant, and at its own cost.
-    pub(super) fn confines_redirection(&mut self, cx: &Cx<'_>, number: u16) -> bool {
-        let caller = self.a.user.clone();
-        let leg = self.attempt_mut(number).and_then(|attempt| attempt.leg.as_ref());
-        leg.is_some_and(|leg| {
-            leg.trunk.config.redirects == Redirects::Pass
-                && tenancy::are_apart(cx, caller.as_ref(), leg.user.as_ref())
-        })
     }
 
     /// Sends the call where a registered user forwards it. Returns `false` if it was there already, or was
     /// redirected too often.
-    pub(super) fn forward(&mut self, cx: &Cx<'_>, by: &CalledUser, to: &str, reason: &str) -> bool {
-        let Phase::Setup(setup) = &mut self.phase else { return false };
+    pub(super) fn forward(
+        &mut self,
+        cx: &Cx<'_>,
+        facts: &Facts,
+        by: &CalledUser,
+        to: &str,
+        reason: &str,
+    ) -> bool {
         let own = uri_of(by.user.aor());
         let uri = target_uri(&by.user, to);
         let (Ok(own), Ok(parsed)) = (UriRef::parse(&own), UriRef::parse(&uri)) else {
             return false;
         };
-        setup.redirections.is_new(own);
-        let diverting = diverting_uri(cx, &setup.invite, Some(&by.user));
-        if setup.redirections.followed >= FOLLOWED_MAX
-            || loops::returns(&setup.invite, &diverting, &uri)
-            || !setup.redirections.is_new(parsed)
+        self.redirections.is_new(own);
+        let diverting = diverting_uri(cx, &self.invite, Some(&by.user));
+        if self.redirections.followed >= FOLLOWED_MAX
+            || loops::returns(&self.invite, &diverting, &uri)
+            || !self.redirections.is_new(parsed)
         {
             return false;
         }
-        let mut diverted = setup.redirections.diverted.clone();
+        let mut diverted = self.redirections.diverted.clone();
         diverted.push(Diverted { uri: diverting, reason: reason.into() });
         let config = cx.env.config.registrar.as_ref();
         let contact = Contact {
@@ -210,75 +236,64 @@ impl Call {
             forwarder: Some(Forwarder::new(config, by.trunk.clone(), Some(by.user.clone()))),
             diverted,
         };
-        self.try_first(vec![Redirection::Contact(Box::new(contact))]);
+        self.try_first(facts, vec![Redirection::Contact(Box::new(contact))]);
         true
     }
 
     /// Tries these contacts next, the best first, and then what is left of the plan.
-    fn try_first(&mut self, contacts: Vec<Redirection>) {
-        let Phase::Setup(setup) = &mut self.phase else { return };
-        setup.redirections.followed += 1;
-        if setup.next_hop < setup.plan.targets.len() {
-            let invite = setup.invite.clone();
-            let plan = setup.plan.clone();
-            let next_hop = setup.next_hop;
-            let diverted = setup.redirections.diverted.clone();
-            let forwarder = setup.redirections.forwarder.clone();
-            let billing = self.facts.billing.clone();
+    fn try_first(&mut self, facts: &Facts, contacts: Vec<Redirection>) {
+        self.redirections.followed += 1;
+        if self.next_hop < self.plan.targets.len() {
+            let invite = self.invite.clone();
+            let plan = self.plan.clone();
+            let next_hop = self.next_hop;
+            let diverted = self.redirections.diverted.clone();
+            let forwarder = self.redirections.forwarder.clone();
+            let billing = facts.billing.clone();
             let rest = Rest { invite, plan, next_hop, diverted, forwarder, billing };
-            setup.redirections.left.push(Redirection::Plan(Box::new(rest)));
+            self.redirections.left.push(Redirection::Plan(Box::new(rest)));
             // The contacts come before the rest of the plan.
-            setup.next_hop = setup.plan.targets.len();
+            self.next_hop = self.plan.targets.len();
         }
-        setup.redirections.left.extend(contacts.into_iter().rev());
+        self.redirections.left.extend(contacts.into_iter().rev());
     }
 
-    /// Sends the call to the next contact that may be called, or back to the rest of a plan.
-    pub(crate) fn take_redirection(&mut self, cx: &mut Cx<'_>) -> Next {
+    /// Sends the call to the next contact that may be called, or back to the rest of a plan. `source`
+    /// is the address of the caller.
+    pub(super) fn take_redirection(
+        &mut self,
+        cx: &mut Cx<'_>,
+        account: &mut CallAccount<'_>,
+        source: IpAddr,
+    ) -> Next {
         let mut refused = false;
-        while let Some(redirection) = self.setup_mut().and_then(|s| s.redirections.left.pop()) {
-            self.uncount(cx);
+        while let Some(redirection) = self.redirections.left.pop() {
+            self.redirections.uncount(cx, account);
             let mut contact = match redirection {
                 // A redirection to a forbidden destination is not a failed target, so the rest of
                 // the plan is not tried.
                 Redirection::Plan(_) if refused => continue,
                 Redirection::Plan(rest) => {
-                    self.go_back(cx, *rest);
+                    self.go_back(cx, account, *rest);
                     return Next::Taken;
                 }
                 Redirection::Contact(contact) => contact,
             };
-            let entered = match clearance::clear(cx, self, &mut contact) {
-                Ok(Some(cleared)) if !self.waits_for_capacity(cx, &contact) => {
-                    self.enter(cx, &contact, cleared)
+            let entered = match self.clear(cx, account, source, &mut contact) {
+                Ok(Some(cleared)) if !waits_for_capacity(cx, account.key, &contact) => {
+                    self.enter(cx, account, &contact, cleared)
                 }
                 Ok(_) => {
-                    if let Some(setup) = self.setup_mut() {
-                        setup.redirections.left.push(Redirection::Contact(contact));
-                    }
+                    self.redirections.left.push(Redirection::Contact(contact));
                     return Next::Waits;
                 }
                 Err(refuse) => Err(refuse),
             };
-            match entered {
-                Ok(()) => return Next::Taken,
-                Err(refuse) => {
-                    refused = true;
-                    self.note_failure(Failure::own(refuse.status, AttemptCause::Full));
-                }
-            }
+            let Err(refuse) = entered else { return Next::Taken };
+            refused = true;
+            keep_best(&mut self.failure, Failure::own(refuse.status, AttemptCause::Full));
         }
         Next::None
-    }
-
-    /// Whether the call has to wait for capacity in the limit of the user that forwards it.
-    fn waits_for_capacity(&self, cx: &mut Cx<'_>, contact: &Contact) -> bool {
-        let forwarder =
-            contact.forwarder.as_ref().filter(|_| cx.env.admission.waited_for.is_none());
-        let user = forwarder.and_then(|by| by.user.as_ref());
-        let place = user.and_then(|user| cx.env.routing.needs_capacity(cx.now, user.aor()));
-        let call = PendingAdmission::Forwarded(self.key);
-        place.is_some_and(|place| wait_for_capacity(cx, call, place).is_ok())
     }
 
     /// Makes the plan for a contact the call's plan. Limits, fraud profiles and CDR are then those
@@ -286,95 +301,95 @@ impl Call {
     fn enter(
         &mut self,
         cx: &mut Cx<'_>,
+        account: &mut CallAccount<'_>,
         contact: &Contact,
         cleared: Cleared,
     ) -> Result<(), Refuse> {
         let Cleared { by, invite, plan, controlled_route } = cleared;
         let forwarder = contact.forwarder.as_ref().and_then(|by| by.user.as_ref());
-        self.permits.iter_mut().for_each(Permit::leave_prefixes);
+        account.permits.iter_mut().for_each(Permit::leave_prefixes);
         let permit = invite::caller(cx, forwarder.map(UserId::aor), &plan)?;
-        let account = match forwarder {
+        let user = match forwarder {
             Some(user) => Some(user.aor().to_ascii_lowercase().into()),
-            None => self.replace_fraud_entry(cx),
+            None => self.redirections.replace_fraud_entry(cx, account),
         };
-        let fraud_entry = invite::check_fraud(cx, account.as_deref(), by.trunk(), &plan)?;
-        self.facts.billing.route = plan.route.clone();
-        self.facts.billing.user = by.user().map(Into::into);
-        if let Some(route) = controlled_route {
-            self.demand_recording_of_route(cx, &route);
-        }
-        self.permits.push(permit);
-        let counted = (true, fraud_entry.is_some());
-        self.fraud_entries.extend(fraud_entry);
-        if let Some(setup) = self.setup_mut() {
-            setup.invite = invite;
-            setup.plan = plan;
-            setup.next_hop = 0;
-            setup.redirections.counted = counted;
-            setup.redirections.diverted = contact.diverted.clone();
-            setup.redirections.forwarder = contact.forwarder.clone();
-        }
+        let fraud_entry = invite::check_fraud(cx, user.as_deref(), by.trunk(), &plan)?;
+        account.facts.billing.route = plan.route.clone();
+        account.facts.billing.user = by.user().map(Into::into);
+        self.controlled_routes.extend(controlled_route);
+        self.redirections.counted = (true, fraud_entry.is_some());
+        account.permits.push(permit);
+        account.fraud_entries.extend(fraud_entry);
+        self.invite = invite;
+        self.plan = plan;
+        self.next_hop = 0;
+        self.redirections.diverted = contact.diverted.clone();
+        self.redirections.forwarder = contact.forwarder.clone();
         Ok(())
     }
 
     /// Goes back to the targets that were left when the call was redirected. The call was admitted
     /// for their number before, so no limit refuses it now.
-    fn go_back(&mut self, cx: &mut Cx<'_>, rest: Rest) {
+    fn go_back(&mut self, cx: &mut Cx<'_>, account: &mut CallAccount<'_>, rest: Rest) {
         let Rest { invite, plan, next_hop, diverted, forwarder, billing } = rest;
-        let caller = self.a.trunk.clone();
-        let Some(setup) = self.setup_mut() else { return };
         let user: Option<Box<str>> =
             forwarder.as_ref().and_then(|by| by.user.as_ref()).map(Into::into);
-        let account = match &user {
+        let charged = match &user {
             Some(user) => Some(user.clone()),
-            None => setup.redirections.replaced.take().map(|fraud_entry| fraud_entry.user),
+            None => self.redirections.replaced.take().map(|fraud_entry| fraud_entry.user),
         };
         let by = Caller::of(user.as_deref());
         let permit = cx.env.routing.admit_caller(cx.now, &by, invite::called(&plan), true).ok();
-        let fraud_entry = account.and_then(|account| {
-            invite::check_fraud(cx, Some(&*account), &caller, &plan).ok().flatten()
+        let fraud_entry = charged.and_then(|charged| {
+            invite::check_fraud(cx, Some(&*charged), &account.a.trunk, &plan).ok().flatten()
         });
-        setup.redirections.counted = (permit.is_some(), fraud_entry.is_some() && user.is_some());
-        setup.invite = invite;
-        setup.plan = plan;
-        setup.next_hop = next_hop;
-        setup.redirections.diverted = diverted;
-        setup.redirections.forwarder = forwarder;
-        let fields = std::mem::take(&mut self.facts.billing.fields);
-        self.facts.billing = Billing { fields, ..billing };
-        self.permits.extend(permit);
-        self.fraud_entries.extend(fraud_entry);
+        self.redirections.counted = (permit.is_some(), fraud_entry.is_some() && user.is_some());
+        self.invite = invite;
+        self.plan = plan;
+        self.next_hop = next_hop;
+        self.redirections.diverted = diverted;
+        self.redirections.forwarder = forwarder;
+        let fields = std::mem::take(&mut account.facts.billing.fields);
+        account.facts.billing = Billing { fields, ..billing };
+        account.permits.extend(permit);
+        account.fraud_entries.extend(fraud_entry);
     }
+}
 
+impl Redirections {
     /// Takes the caller's own call out of the fraud profiles, because a call of the same user to
     /// another number replaces it. Returns the user.
-    fn replace_fraud_entry(&mut self, cx: &Cx<'_>) -> Option<Box<str>> {
-        let fraud_entry = self.remove_fraud_entry(cx);
-        let replaced = &mut self.setup_mut()?.redirections.replaced;
-        *replaced = replaced.take().or(fraud_entry);
-        replaced.as_ref().map(|fraud_entry| fraud_entry.user.clone())
-    }
-
-    /// Removes the call's last entry from the fraud profiles.
-    fn remove_fraud_entry(&mut self, cx: &Cx<'_>) -> Option<FraudEntry> {
-        let fraud_entry = self.fraud_entries.pop()?;
-        if let Some(guard) = &cx.env.guard {
-            guard.call_ended(cx.now, &fraud_entry.user, &fraud_entry.number, Duration::ZERO);
-        }
-        Some(fraud_entry)
+    fn replace_fraud_entry(
+        &mut self,
+        cx: &Cx<'_>,
+        account: &mut CallAccount<'_>,
+    ) -> Option<Box<str>> {
+        let fraud_entry = account.fraud_entries.pop().inspect(|entry| entry.withdraw(cx));
+        self.replaced = self.replaced.take().or(fraud_entry);
+        self.replaced.as_ref().map(|fraud_entry| fraud_entry.user.clone())
     }
 
     /// The last redirection has failed: gives back its permit and its fraud profile entry.
-    fn uncount(&mut self, cx: &mut Cx<'_>) {
-        let Some(setup) = self.setup_mut() else { return };
-        let (permit, fraud_entry) = std::mem::take(&mut setup.redirections.counted);
+    fn uncount(&mut self, cx: &Cx<'_>, account: &mut CallAccount<'_>) {
+        let (permit, fraud_entry) = std::mem::take(&mut self.counted);
         if permit {
-            self.permits.pop();
+            account.permits.pop();
         }
-        if fraud_entry {
-            self.remove_fraud_entry(cx);
+        if fraud_entry && let Some(entry) = account.fraud_entries.pop() {
+            entry.withdraw(cx);
         }
     }
+}
+
+/// Whether a call has to wait for capacity in the limit of the user that forwards it.
+fn waits_for_capacity(cx: &mut Cx<'_>, call: CallKey, contact: &Contact) -> bool {
+    if cx.env.waiters.admitted_for.is_some() {
+        return false;
+    }
+    let user = contact.forwarder.as_ref().and_then(|by| by.user.as_ref());
+    let place = user.and_then(|user| cx.env.routing.needs_capacity(cx.now, user.aor()));
+    let call = PendingAdmission::Forwarded(call);
+    place.is_some_and(|place| wait_for_capacity(cx, call, place).is_ok())
 }
 
 /// Whether a trunk leads to the core registrar of a domain.

@@ -8,15 +8,14 @@ use std::sync::Arc;
 use rand::Rng;
 use smallvec::SmallVec;
 
-use crate::b2bua::call::{Attempt, Call, CalledUser, PeerPath, Phase, Recipient};
+use crate::b2bua::call::{PeerPath, Recipient};
 use crate::b2bua::env::{
-    Cx, Incoming, NO_ATTEMPT, Refuse, ResolveFor, Sender, users_trunk, users_trunk_on,
+    Cx, Incoming, Refuse, ResolveFor, Sender, Waiter, users_trunk, users_trunk_on,
 };
 use crate::b2bua::identity;
-use crate::b2bua::inbound::tenancy;
 use crate::b2bua::secure;
 use crate::b2bua::wire::{self, NextHop};
-use crate::contract::{Input, Locate, Output, ResolveId};
+use crate::contract::{Input, Locate, Output};
 use crate::dialog::Dialog;
 use crate::net::{Target, Transport};
 use crate::registrar::{Device, LocatedContact, NotReachable, Reach, Registrar, RegistrarReply};
@@ -249,8 +248,7 @@ pub(crate) fn locate(
     if owner == own && !matches!(ask.device, Device::Sleeping(_)) {
         return Some(look_up(cx, &ask));
     }
-    let id = ResolveId(cx.next_id());
-    cx.env.resolves.insert(id, whom);
+    let id = cx.wait(Waiter::Address(whom));
     let input = Box::new(Input::Locate { from: own, id, ask: Box::new(ask) });
     cx.env.out.push_back(Output::Shard { shard: owner, input });
     None
@@ -342,137 +340,5 @@ pub(crate) fn point(
     dialog.routes = contact.path.clone();
     if let Reach::Flow(flow) = contact.reach {
         hop.flow = Some(flow);
-    }
-}
-
-impl Call {
-    /// The current target is the registrar's users: looks up the contacts of the called one.
-    pub(crate) fn locate(&mut self, cx: &mut Cx<'_>, number: u16) {
-        let whom = ResolveFor::Attempt { call: self.key, attempt: number };
-        let Phase::Setup(setup) = &mut self.phase else { return };
-        let Some(trying) = &mut setup.trying else { return };
-        let Some(at) = trying.attempt(number).map(|attempt| attempt.hop) else { return };
-        let Some(hop) = setup.plan.targets.get(at) else { return cx.bug(NO_ATTEMPT) };
-        let ask = match lookup_of(cx, &setup.invite, &setup.plan, hop) {
-            Ok(ask) => ask,
-            Err(status) => return self.attempt_failed(cx, number, status, None),
-        };
-        let user = UserId::new(&*ask.aor);
-        let trunk = hop.trunk.clone();
-        tenancy::present_caller(cx, &mut setup.plan, at, self.a.user.as_ref(), &user);
-        self.facts.billing.called_user.get_or_insert_with(|| (&user).into());
-        trying.users.push(CalledUser { user, attempt: number, trunk });
-        if let Some(found) = locate(cx, ask, whom) {
-            self.located(cx, number, found);
-        }
-    }
-
-    /// Takes the contacts of the called user, best first; without one the attempt fails with 480.
-    /// `number` is the attempt that waited for them.
-    pub(crate) fn located(&mut self, cx: &mut Cx<'_>, number: u16, mut found: Vec<LocatedContact>) {
-        if self.attempt_mut(number).is_none_or(|a| a.leg.is_some()) {
-            return;
-        }
-        if self.is_turned_away(cx, number, &found) {
-            return;
-        }
-        if let Some(setup) = self.setup_mut().filter(|s| secure::wants_tls(&s.invite)) {
-            let all = found.len();
-            found.retain(secure::may_be_given);
-            setup.insecure |= found.len() < all;
-        }
-        if found.is_empty() {
-            return self.attempt_failed(cx, number, 480, None);
-        }
-        let Some(attempt) = self.attempt_mut(number) else { return cx.bug(NO_ATTEMPT) };
-        let hop = attempt.hop;
-        let Some(setup) = self.setup_mut() else { return cx.bug(NO_ATTEMPT) };
-        let mut contacts = own_targets(cx, &mut setup.plan, &mut setup.next_hop, hop, found);
-        self.admit_contacts(cx, &mut contacts);
-        if contacts.is_empty() {
-            return self.attempt_failed(cx, number, 480, None);
-        }
-        self.take_attempt(number);
-        if let Some(trying) = self.setup_mut().and_then(|s| s.trying.as_mut()) {
-            trying.contacts.extend(contacts.into_iter().rev());
-        }
-        self.next_contacts(cx);
-    }
-
-    /// Takes a permit under the limits of each further trunk of the phones. The phones of a trunk
-    /// without a permit are not called.
-    fn admit_contacts(&mut self, cx: &Cx<'_>, contacts: &mut Vec<(usize, LocatedContact)>) {
-        let Some(setup) = self.setup_mut() else { return };
-        let Some(trying) = &mut setup.trying else { return };
-        contacts.retain(|(at, _)| {
-            if trying.permits.iter().any(|(hop, _)| hop == at) {
-                return true;
-            }
-            let hop = setup.plan.targets.get(*at);
-            let permit =
-                hop.and_then(|hop| cx.env.routing.admit_hop(cx.now, &setup.plan, hop).ok());
-            trying.permits.extend(permit.map(|permit| (*at, permit)));
-            trying.permits.iter().any(|(hop, _)| hop == at)
-        });
-    }
-
-    /// Calls the user's next contact, together with all that have the same `q`
-    /// (RFC 3261 §16.6, §16.7). The others wait until all of these have failed.
-    pub(crate) fn next_contacts(&mut self, cx: &mut Cx<'_>) {
-        let together = match cx.env.registrar.as_ref().is_some_and(|r| r.policy().parallel) {
-            true => cx.env.config.calls.max_forks.max(1),
-            false => 1,
-        };
-        let Some(setup) = self.setup_mut() else { return cx.bug(NO_ATTEMPT) };
-        let Some(trying) = &mut setup.trying else { return cx.bug(NO_ATTEMPT) };
-        let q = trying.contacts.last().map(|(_, c)| c.q);
-        let mut numbers: SmallVec<[u16; 4]> = SmallVec::new();
-        while numbers.len() < together
-            && let Some((hop, contact)) = trying.contacts.pop_if(|(_, c)| Some(c.q) == q)
-        {
-            setup.attempts += 1;
-            let number = setup.attempts;
-            let contact = Some(contact);
-            trying.attempts.push(Box::new(Attempt { number, hop, contact, ..Attempt::default() }));
-            numbers.push(number);
-        }
-        // All attempts exist before the first is started. If some fail at once, only the last
-        // failure moves on to the next contacts or target.
-        for number in numbers {
-            self.call_contact(cx, number);
-        }
-    }
-
-    /// Lets an attempt wait until its phone is awake; then it gets the phone's contact, or none.
-    fn wait_for_phone(&mut self, cx: &mut Cx<'_>, number: u16, device: Box<str>) {
-        let whom = ResolveFor::Attempt { call: self.key, attempt: number };
-        let Some(setup) = self.setup_mut() else { return };
-        let attempt = setup.trying.as_ref().and_then(|t| t.attempt(number));
-        let hop = attempt.and_then(|attempt| setup.plan.targets.get(attempt.hop));
-        let wanted = hop.and_then(|hop| lookup_of(cx, &setup.invite, &setup.plan, hop).ok());
-        let Some(ask) = wanted else { return self.attempt_failed(cx, number, 480, None) };
-        if let Some(attempt) = self.attempt_mut(number) {
-            attempt.contact = None;
-        }
-        // Always answered later, by the shard that owns the user.
-        let _ = locate(cx, Locate { device: Device::Sleeping(device), ..ask }, whom);
-    }
-
-    fn call_contact(&mut self, cx: &mut Cx<'_>, number: u16) {
-        let key = self.key;
-        let contact = self.attempt_mut(number).and_then(|a| a.contact.as_ref());
-        // The failure of another contact may have ended the call.
-        let Some(contact) = contact else { return };
-        if let Some(push) = &contact.push {
-            let device = push.device.clone();
-            return self.wait_for_phone(cx, number, device);
-        }
-        match next_hop(contact) {
-            NextHop::Address(target) => self.resolved(cx, number, Ok(vec![target])),
-            NextHop::Name(query) => {
-                cx.resolve(query, ResolveFor::Attempt { call: key, attempt: number });
-            }
-            NextHop::Unusable => self.attempt_failed(cx, number, 480, None),
-        }
     }
 }

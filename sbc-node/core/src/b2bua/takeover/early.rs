@@ -10,19 +10,19 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::b2bua::attempt::forget_attempt;
 use crate::b2bua::call::{
-    Attempt, Call, CallKey, CallTimer, DialogRef, Facts, Fork, Leg, OfferAnswer, Phase,
-    ReliableMap, Setup, Trying,
+    Attempt, Call, CallAccount, CallKey, CallTimer, DialogRef, Facts, Fork, Leg, OfferAnswer,
+    Phase, ReliableMap, Setup, Stage, Trying,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::hand_over::end_without_address;
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy::user_in_record;
-use crate::b2bua::progress::end_forks;
+use crate::b2bua::progress::keep_tag;
 use crate::b2bua::restore::{leg_record, restored_leg};
-use crate::b2bua::{body, numbers, wire};
+use crate::b2bua::targets::Dialer;
+use crate::b2bua::{body, invite, numbers, wire};
 use crate::contract::{
     CdrAttempt, Destination, Record, ReplicatedAttempt, ReplicatedCall, ReplicatedFailure,
     ReplicatedFork, ReplicatedLeg, ReplicatedSetup, Written,
@@ -69,8 +69,8 @@ impl Call {
 
     pub(super) fn early_record(&mut self, cx: &mut Cx<'_>) -> Option<ReplicatedCall> {
         let Phase::Setup(setup) = &self.phase else { return None };
-        let trying = setup.trying.as_ref()?;
-        let received = body::sdp(&setup.invite);
+        let trying = setup.trying()?;
+        let received = body::sdp(setup.invite());
         let provisional = cx.env.txn.last_response(setup.server);
         let waits = setup.reliable.waiting.as_ref();
         let attempts: Vec<_> =
@@ -78,7 +78,7 @@ impl Call {
         let b = attempts.first()?.leg.clone();
         let early = ReplicatedSetup {
             invite: setup.received.as_bytes().clone(),
-            changed: changes(&setup.received, &setup.invite),
+            changed: changes(&setup.received, setup.invite()),
             transport: setup.flow.transport,
             local: setup.flow.local,
             remote: setup.flow.remote,
@@ -114,14 +114,14 @@ impl Call {
 
     /// Gives up an unanswered call that another node carries on, without a message to anybody.
     pub(crate) fn leave_early(&mut self, cx: &mut Cx<'_>) {
-        let Some(mut setup) = self.end_setup(cx) else {
+        let Some(mut setup) = self.phase.end_setup(cx) else {
             return cx.bug("an answered call is given up as an unanswered one");
         };
-        cx.disarm(&mut setup.reliable_timer);
-        for mut attempt in setup.trying.take().map(|t| t.attempts).into_iter().flatten() {
-            cx.disarm(&mut attempt.timer);
-            end_forks(cx, &attempt);
-            forget_attempt(cx, &attempt);
+        if let Some(mut pending) = setup.take_announced() {
+            cx.disarm(&mut pending.timer);
+        }
+        for mut attempt in setup.take_trying().into_iter().flat_map(|trying| trying.attempts) {
+            attempt.forget(cx);
             if let Some(client) = attempt.client {
                 cx.env.txn.leave(client);
             }
@@ -135,7 +135,6 @@ impl Call {
             }
         }
         cx.env.txn.forget(setup.server);
-        cx.env.tags.remove(&setup.a_tag);
         self.release(cx);
     }
 }
@@ -339,7 +338,9 @@ impl Calls {
             call.facts.written = written;
             let has_its_ports = call.take_media(cx, record);
             for ((number, attempt), (branch, by_tcp)) in (1..).zip(&early.attempts).zip(ways) {
-                call.resume_attempt(cx, number, attempt, branch, by_tcp);
+                if let Some(mut dialer) = Dialer::of(call) {
+                    dialer.resume_attempt(cx, number, attempt, branch, by_tcp);
+                }
             }
             // An offer cannot be corrected before its answer (RFC 3264 §4).
             if !has_its_ports {
@@ -395,16 +396,17 @@ fn restored_setup(
     let forks = || early.attempts.iter().flat_map(|a| &a.forks);
     let a_tag_spent = forks().any(|f| f.described && *f.a_tag == *a_tag);
     let offered = body::sdp(&found.invite).is_some();
+    let count = u16::try_from(attempts.len()).unwrap_or(u16::MAX);
     let mut setup = Setup {
-        next_hop: 1,
-        targets: 1,
-        attempts: u16::try_from(attempts.len()).unwrap_or(u16::MAX),
-        trying: Some(Trying { permits, attempts, ..Trying::default() }),
+        stage: Stage::Trying(Box::new(Trying { permits, attempts, ..Trying::default() })),
         reliable: Outgoing::after(early.rseq),
         a_tag_spent,
         received: found.received.clone(),
         ..Setup::new(server, found.invite.clone(), offered, found.flow, a_tag, plan)
     };
+    setup.search.next_hop = 1;
+    setup.search.targets = 1;
+    setup.search.attempts = count;
     if early.unacknowledged {
         let t1 = cx.env.txn.config().timers.t1;
         let response = early.provisional.clone();
@@ -425,42 +427,28 @@ fn restored_call(
     setup: Setup,
     found: ParsedRecord,
 ) -> Call {
+    let failed = |failed: &ReplicatedFailure| {
+        let ReplicatedFailure { trunk, peer, status } = failed;
+        CdrAttempt {
+            trunk: trunk.as_str().into(),
+            peer: *peer,
+            status: *status,
+            cause: None,
+            said: None,
+        }
+    };
     let facts = Facts {
-        started_ms: record.started_ms,
         ringing_ms: early.ringing_ms,
-        answered_ms: None,
-        ends_by_ms: None,
-        dialled: record.dialled.as_str().into(),
-        attempts: early
-            .failed
-            .iter()
-            .map(|f| CdrAttempt {
-                trunk: f.trunk.as_str().into(),
-                peer: f.peer,
-                status: f.status,
-                cause: None,
-                said: None,
-            })
-            .collect(),
-        tried: None,
-        status: 0,
-        reason: "".into(),
-        ended_by: None,
-        end_reason: None,
-        replicated: false,
+        attempts: early.failed.iter().map(failed).collect(),
         written: Written::Committed,
-        billing: record.billing.clone(),
-        refused: None,
+        ..Facts::new(record.started_ms, record.dialled.as_str().into(), record.billing.clone())
     };
     // The limits count the call but never refuse it: it was admitted where it began.
     let source = cx.env.routing.admit(cx.now, &found.a.trunk, true).ok();
     let user = record.billing.user.as_deref().map(str::to_ascii_lowercase);
-    let number = match setup.plan.targets.first() {
-        Some(hop) => hop.numbers.ruri.clone(),
-        None => String::new(),
-    };
+    let number = invite::called(&setup.search.plan);
     let caller =
-        cx.env.routing.admit_caller(cx.now, &Caller::of(user.as_deref()), &number, true).ok();
+        cx.env.routing.admit_caller(cx.now, &Caller::of(user.as_deref()), number, true).ok();
     let phase = Phase::Setup(Box::new(setup));
     let mut call =
         Call::new(key, ShardHint(record.shard_hash), phase, found.a, facts, cx.is_traced(key.id));
@@ -468,12 +456,12 @@ fn restored_call(
     call.revision = record.revision;
     let forks = early.attempts.iter().flat_map(|attempt| &attempt.forks);
     for tag in forks.map(|f| f.a_tag.as_str()).filter(|tag| **tag != *record.a.dialog.local_tag) {
-        call.keep_tag(cx, tag.into());
+        keep_tag(cx, &mut call.early_tags, tag.into());
     }
     call
 }
 
-impl Call {
+impl Dialer<'_> {
     /// Continues with our INVITE where the other node left it, for the rest of the ringing time.
     fn resume_attempt(
         &mut self,
@@ -483,10 +471,10 @@ impl Call {
         branch: Branch,
         by_tcp: bool,
     ) {
-        let key = self.key;
+        let CallAccount { key, ref facts, .. } = self.account;
         let ring_default = cx.env.config.calls.ring_timeout;
-        let started_ms = self.facts.ringing_ms.unwrap_or(self.facts.started_ms);
-        let Some(attempt) = self.attempt_mut(number) else { return };
+        let started_ms = facts.ringing_ms.unwrap_or(facts.started_ms);
+        let Some(attempt) = self.setup.attempt_mut(number) else { return };
         let Some(leg) = &attempt.leg else { return };
         let dest = match wire::destination(&leg.hop) {
             Destination::Target { interface, target } if by_tcp => Destination::Target {

@@ -12,16 +12,16 @@
 
 use std::time::Duration;
 
-use crate::b2bua::call::{Attempt, Call, CallKey, Leg, Phase, Setup};
+use crate::b2bua::call::{Attempt, Awaited, Call, CallKey, Committing, Leg, Phase, Setup, Stage};
 use crate::b2bua::calls::Calls;
-use crate::b2bua::env::{Cx, GroupState, PendingAdmission};
+use crate::b2bua::env::{Cx, GroupState, Waiter};
 use crate::b2bua::stray::hang_up_stray;
 use crate::call_id::CallId;
 use crate::contract::{
     EndCause, EndedBy, GroupChange, HandOverRound, Input, Output, Record, StoreId, Written,
 };
 use crate::net::{Flow, Transport};
-use crate::sip::{Lines, Message, Method};
+use crate::sip::{Message, Method};
 
 /// The next step of a call while an address group leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,9 @@ impl Calls {
                 Step::Stay => break,
                 Step::Wait => return false,
                 Step::Suspend => self.with(cx, key, suspend),
-                Step::Cancel(number) => self.with(cx, key, |call, cx| cancel(call, cx, number)),
+                Step::Cancel(number) => {
+                    self.with_dialer(cx, key, |dialer, cx| dialer.cancel_attempt(cx, number, 480))
+                }
                 Step::Refuse => self.with(cx, key, Call::announced),
                 Step::End => {
                     self.with(cx, key, end_without_address);
@@ -87,7 +89,7 @@ impl Calls {
             GroupChange::Held => {
                 cx.env.groups.set(group, GroupState::Here);
                 self.resume(cx, group, &[]);
-                let withheld = self.iter().filter(|call| is_withheld(cx, call));
+                let withheld = self.iter().filter(|call| withheld(cx, call).is_some());
                 for key in withheld.map(|call| call.key).collect::<Vec<_>>() {
                     self.with(cx, key, commit_withheld);
                 }
@@ -155,7 +157,7 @@ impl Calls {
         let call = cx.env.stores.get(&id).and_then(|key| self.get(*key));
         let would_be_silent = |call: &Call| match &call.phase {
             Phase::Setup(setup) => {
-                setup.committing.as_ref().is_some_and(|committing| committing.store == Some(id))
+                setup.committing().and_then(Committing::store) == Some(id)
                     && legs(call).any(|leg| media_group(cx, leg) != 0)
             }
             Phase::Up(_) | Phase::Ending(_) => false,
@@ -202,7 +204,7 @@ pub(crate) fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> boo
 /// Handles the 2xx of an attempt if the call would have no audio, and then returns true.
 pub(crate) fn refuses_answer(call: &mut Call, cx: &mut Cx<'_>, attempt: u16, ok: &Message) -> bool {
     let Phase::Setup(setup) = &call.phase else { return false };
-    let b = setup.trying.as_ref().and_then(|trying| trying.attempt(attempt)?.leg.as_ref());
+    let b = setup.attempt(attempt).and_then(|attempt| attempt.leg.as_ref());
     if b.into_iter().chain([&call.a]).all(|leg| has_media_address(cx, leg)) {
         return false;
     }
@@ -216,17 +218,17 @@ pub(crate) fn refuses_answer(call: &mut Call, cx: &mut Cx<'_>, attempt: u16, ok:
     true
 }
 
-/// Whether the 2xx of a call is withheld although its write has finished: see
+/// The finished write of a call whose 2xx is still withheld: see
 /// [`Calls::stored_without_lease`].
-fn is_withheld(cx: &Cx<'_>, call: &Call) -> bool {
-    let Phase::Setup(setup) = &call.phase else { return false };
-    let store = setup.committing.as_ref().and_then(|committing| committing.store);
-    store.is_some_and(|store| !cx.env.stores.contains_key(&store))
+fn withheld(cx: &Cx<'_>, call: &Call) -> Option<StoreId> {
+    let Phase::Setup(setup) = &call.phase else { return None };
+    setup.committing()?.store().filter(|store| !cx.env.stores.contains_key(store))
 }
 
 /// Retries the write of a call whose 2xx is withheld, unless its media address is still away.
 pub(crate) fn commit_withheld(call: &mut Call, cx: &mut Cx<'_>) {
-    if !is_withheld(cx, call) || !legs(call).all(|leg| has_media_address(cx, leg)) {
+    let Some(store) = withheld(cx, call) else { return };
+    if !legs(call).all(|leg| has_media_address(cx, leg)) {
         return;
     }
     // The callee gives up after 64·T1 without an ACK (RFC 3261 §13.3.1.4).
@@ -234,7 +236,9 @@ pub(crate) fn commit_withheld(call: &mut Call, cx: &mut Cx<'_>) {
     if Duration::from_millis(waited_ms) >= cx.env.txn.config().timers.t1 * 64 {
         return end_without_address(call, cx);
     }
-    if let Some(committing) = call.setup_mut().and_then(|setup| setup.committing.take()) {
+    if let Some(committing) =
+        call.setup_mut().and_then(|setup| setup.release(Awaited::Commit(store)))
+    {
         call.commit(cx, committing.b, committing.answered);
     }
 }
@@ -260,20 +264,21 @@ fn next_step(cx: &Cx<'_>, call: &Call, round: HandOverRound) -> Step {
 }
 
 fn setup_step(cx: &Cx<'_>, call: &Call, setup: &Setup, round: HandOverRound) -> Step {
-    if let Some(committing) = &setup.committing {
-        // The call's write precedes the move in the log, and the next node retransmits such a 2xx.
-        let is_repeated =
-            committing.store.is_some() && setup.offered && setup.flow.transport == Transport::Udp;
-        return round.wait_or(if is_repeated { Step::Stay } else { Step::End });
-    }
-    if setup.refusal.is_some() {
-        return Step::Refuse;
+    match &setup.stage {
+        Stage::Answered(held) => {
+            // The call's write precedes the move in the log, and the next node retransmits such a 2xx.
+            let is_repeated =
+                held.store().is_some() && setup.offered && setup.flow.transport == Transport::Udp;
+            return round.wait_or(if is_repeated { Step::Stay } else { Step::End });
+        }
+        Stage::Announcing(_) => return Step::Refuse,
+        Stage::Paused(_) | Stage::Routing | Stage::Trying(_) | Stage::Refused(_) => {}
     }
     // The call to a transfer target depends on another call, whose record does not include it.
     if setup.referred.is_some() || !leaves(cx, call.a.group) || !can_move(cx, &call.a) {
         return Step::End;
     }
-    let attempts = || setup.trying.iter().flat_map(|trying| &trying.attempts);
+    let attempts = || setup.attempts();
     let is_stuck = |attempt: &Attempt| attempt.leg.as_ref().is_some_and(|leg| !can_move(cx, leg));
     if let Some(stuck) = attempts().find(|attempt| is_stuck(attempt)) {
         let has_others = attempts().any(|attempt| !is_stuck(attempt));
@@ -320,23 +325,10 @@ fn suspend(call: &mut Call, cx: &mut Cx<'_>) {
     call.leave(cx);
 }
 
-fn cancel(call: &mut Call, cx: &mut Cx<'_>, number: u16) {
-    let client = call.attempt_mut(number).and_then(|attempt| attempt.client);
-    cx.cancel(client, Lines::default());
-    call.attempt_failed(cx, number, 480, None);
-}
-
 /// The number of INVITEs at leaving addresses that wait for a look-up before they become calls.
 fn waiting_invites(cx: &Cx<'_>) -> usize {
-    let screened = cx.env.candidates.new.values().map(|(candidate, _)| &candidate.request);
-    let limited = cx.env.admission.waiting.values().filter_map(|(waiting, _)| match waiting {
-        PendingAdmission::Invite(candidate) => Some(&candidate.request),
-        PendingAdmission::Forwarded(_) => None,
-    });
-    let looked_up = cx.env.lookups.users.values().map(|(request, _)| request);
-    screened
-        .chain(limited)
-        .chain(looked_up)
+    let requests = cx.env.waiters.iter().filter_map(Waiter::request);
+    requests
         .filter(|request| request.message.method() == Some(&Method::Invite))
         .filter(|request| cx.group_state(&request.flow) == GroupState::Leaving)
         .count()
@@ -345,7 +337,7 @@ fn waiting_invites(cx: &Cx<'_>) -> usize {
 /// Leg A, and leg B or the legs of all attempts.
 fn legs(call: &Call) -> impl Iterator<Item = &Leg> {
     let trying = match &call.phase {
-        Phase::Setup(setup) => setup.trying.as_ref(),
+        Phase::Setup(setup) => setup.trying(),
         Phase::Up(_) | Phase::Ending(_) => None,
     };
     let attempts = trying.into_iter().flat_map(|trying| &trying.attempts);

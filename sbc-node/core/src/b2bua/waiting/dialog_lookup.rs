@@ -13,14 +13,16 @@
 use std::time::Duration;
 
 use crate::b2bua::calls::Calls;
-use crate::b2bua::env::{Cx, InboundRequest, PendingLookup};
+use crate::b2bua::env::{Cx, InboundRequest, PendingLookup, Waiter, WaitsFor};
+use crate::b2bua::refer_to::named;
 use crate::contract::{DialogName, Input, Output, Replaced, ResolveId};
-use crate::transaction::ServerId;
 
 /// The time for which a request waits for an answer.
 const WAIT: Duration = Duration::from_secs(1);
 /// Requests of one shard that may wait; further ones go on with what this shard knows.
 const PENDING_MAX: usize = 4_096;
+/// Requests that may wait behind one that is held; further ones overtake it.
+const BEHIND_MAX: usize = 16;
 
 /// Lets a request wait if another shard or node may hold the dialog it names, or if an earlier
 /// request of its own dialog waits; otherwise returns it.
@@ -31,27 +33,30 @@ pub(crate) fn wait(
 ) -> Option<InboundRequest> {
     let server = request.server;
     let message = &request.message;
-    if let Some(lookup) = cx.env.lookups.dialogs.before(message) {
+    if let Some(lookup) = cx.env.waiters.lookup_before(message)
+        && lookup.behind.len() < BEHIND_MAX
+    {
         lookup.behind.push(request);
         return None;
     }
-    let Some(name) = Calls::names_dialog(cx, message) else { return Some(request) };
+    let Ok(Some(name)) = named(cx, message) else { return Some(request) };
     // A request in a dialog of another node is passed to that node, which asks from there.
     let strange = message.to_tag().is_some_and(|tag| !cx.env.tags.contains_key(tag));
     let (own, shards) = cx.env.place;
     let owner = cx.ids().hints().of_call_id(name.call_id.as_bytes()).shard(shards);
     let standalone = owner == own && cx.env.config.node.is_none();
     let now = cx.now;
-    let dialogs = &cx.env.lookups.dialogs;
+    let dialogs = &cx.env.waiters.dialogs;
     if standalone
         || strange
-        || dialogs.pending.len() >= PENDING_MAX
+        || cx.env.waiters.count(WaitsFor::Dialog) >= PENDING_MAX
         || dialogs.get(now, server).is_some()
         || calls.find_dialog(cx, &name).is_some()
     {
         return Some(request);
     }
-    let id = ResolveId(cx.next_id());
+    let tag = message.to_tag().map(Box::from);
+    let id = cx.wait(Waiter::Dialog(Box::new(PendingLookup { request, behind: Vec::new() })));
     let name = Box::new(name);
     let input = match owner == own {
         // This shard owns the Call-ID, so only the replicated state is left to search.
@@ -59,11 +64,8 @@ pub(crate) fn wait(
         false => Input::FindDialog { from: own, id, name },
     };
     cx.env.out.push_back(Output::Shard { shard: owner, input: Box::new(input) });
-    let dialogs = &mut cx.env.lookups.dialogs;
-    if let Some(tag) = message.to_tag() {
-        dialogs.by_tag.insert(tag.into(), id);
-    }
-    dialogs.pending.insert(id, PendingLookup { request, behind: Vec::new() });
+    let dialogs = &mut cx.env.waiters.dialogs;
+    dialogs.by_tag.extend(tag.map(|tag| (tag, id)));
     dialogs.due.push_back((now + WAIT, id));
     None
 }
@@ -87,9 +89,11 @@ pub(crate) fn found(
     id: ResolveId,
     found: Option<Replaced>,
 ) -> Vec<InboundRequest> {
-    let dialogs = &mut cx.env.lookups.dialogs;
-    let Some(PendingLookup { request, behind }) = dialogs.take(id) else { return Vec::new() };
-    dialogs.remember(cx.now, request.server, found);
+    let Some(Waiter::Dialog(lookup)) = cx.env.waiters.take(id, WaitsFor::Dialog) else {
+        return Vec::new();
+    };
+    let PendingLookup { request, behind } = *lookup;
+    cx.env.waiters.dialogs.remember(cx.now, request.server, found);
     let mut all = vec![request];
     all.extend(behind);
     all
@@ -99,30 +103,11 @@ pub(crate) fn found(
 /// unknown.
 pub(crate) fn overdue(cx: &mut Cx<'_>) -> Option<Vec<InboundRequest>> {
     let now = cx.now;
-    while let Some((_, id)) = cx.env.lookups.dialogs.due.pop_front_if(|(at, _)| *at <= now) {
+    while let Some((_, id)) = cx.env.waiters.dialogs.due.pop_front_if(|(at, _)| *at <= now) {
         let waited = found(cx, id, None);
         if !waited.is_empty() {
             return Some(waited);
         }
     }
     None
-}
-
-/// Answers a waiting INVITE that was cancelled with 487. Returns the requests that waited behind it.
-pub(crate) fn cancelled(cx: &mut Cx<'_>, server: ServerId) -> Vec<InboundRequest> {
-    let dialogs = &mut cx.env.lookups.dialogs;
-    let first = dialogs.pending.iter().find(|(_, lookup)| lookup.request.server == server);
-    let (request, behind) = match first.map(|(id, _)| *id).and_then(|id| dialogs.take(id)) {
-        Some(PendingLookup { request, behind }) => (request, behind),
-        None => {
-            let found = dialogs.pending.values_mut().find_map(|lookup| {
-                let at = lookup.behind.iter().position(|request| request.server == server)?;
-                Some(lookup.behind.remove(at))
-            });
-            let Some(request) = found else { return Vec::new() };
-            (request, Vec::new())
-        }
-    };
-    super::user_lookup::refuse(cx, &request.incoming(), 487);
-    behind
 }

@@ -1,13 +1,12 @@
 //! Requests of phones that wait while an external system looks up their user. Requests that wait
 //! for a dialog are in `dialog_lookup.rs`.
 
-use crate::b2bua::env::{Cx, InboundRequest, Incoming, Refuse, users_trunk};
+use crate::b2bua::env::{Cx, InboundRequest, Incoming, Refuse, Waiter, WaitsFor, users_trunk};
 use crate::b2bua::refusal::refuse_call;
 use crate::contract::{Output, ResolveId};
 use crate::registrar::DirectoryReply;
 use crate::routing::RejectCause;
 use crate::sip::{HeaderName, Method};
-use crate::transaction::ServerId;
 
 /// `Retry-After` while the external system does not answer, in seconds.
 const RETRY_AFTER_S: u32 = 5;
@@ -25,15 +24,14 @@ pub(crate) fn wait(cx: &mut Cx<'_>, request: InboundRequest) -> Option<InboundRe
     let Some(ask) = registrar.missing_user(flow, message, cx.now, now_s) else {
         return Some(request);
     };
-    if cx.env.lookups.users.len() >= policy.waiting_max {
+    if cx.env.waiters.count(WaitsFor::User) >= policy.waiting_max {
         let status = policy.unavailable;
         cx.env.stats.unasked += 1;
         refuse(cx, &request.incoming(), status);
         return None;
     }
-    let id = ResolveId(cx.next_id());
-    cx.env.out.push_back(Output::FindUser { id, ask: Box::new(ask.clone()) });
-    cx.env.lookups.users.insert(id, (request, ask));
+    let id = cx.wait(Waiter::User(Box::new((request, ask.clone()))));
+    cx.env.out.push_back(Output::FindUser { id, ask: Box::new(ask) });
     None
 }
 
@@ -43,7 +41,8 @@ pub(crate) fn found(
     id: ResolveId,
     found: &DirectoryReply,
 ) -> Option<InboundRequest> {
-    let (request, ask) = cx.env.lookups.users.remove(&id)?;
+    let Waiter::User(lookup) = cx.env.waiters.take(id, WaitsFor::User)? else { return None };
+    let (request, ask) = *lookup;
     // A new configuration may have removed the external system in the meantime.
     let policy = cx.env.registrar.as_ref().and_then(|r| r.remote());
     if let (Some(policy), DirectoryReply::Unavailable) = (policy, found) {
@@ -56,15 +55,6 @@ pub(crate) fn found(
         registrar.learned(cx.now, &ask, found);
     }
     Some(request)
-}
-
-/// Answers a waiting request that was cancelled with 487.
-pub(crate) fn cancelled(cx: &mut Cx<'_>, server: ServerId) {
-    let users = &mut cx.env.lookups.users;
-    let found = users.extract_if(|_, (request, _)| request.server == server).next();
-    if let Some((_, (request, _))) = found {
-        refuse(cx, &request.incoming(), 487);
-    }
 }
 
 /// Refuses a request that has waited, or that could not wait.

@@ -159,7 +159,7 @@ fn a_call_of_another_node_is_found_in_the_replicated_state() {
 
 /// The callee of the consultation call answers after the first try.
 #[test]
-fn a_transfer_that_came_too_early_succeeds_when_it_is_repeated() {
+fn a_transfer_that_the_other_side_refuses_as_too_early_succeeds_when_it_is_repeated() {
     let (mut here, mut there) = (shard(0), shard(1));
     let first = set_up(&mut here, "", "");
     let id = call_id_of(1);
@@ -172,6 +172,8 @@ fn a_transfer_that_came_too_early_succeeds_when_it_is_repeated() {
     let refer = a_request(&mut here, &first.ok, "REFER", 102, &refer_to(&id, &second));
     here.says(Who::A, &refer);
     ask(&mut here, &mut there);
+    let early = here.expect(Who::B, "REFER");
+    here.answer(Who::B, &early, 481, "", "");
     here.expect(Who::A, "481");
     there.answer(Who::B, &second.invite, 200, "caroltag", &sdp(SDP_B));
     here.ms(2_000);

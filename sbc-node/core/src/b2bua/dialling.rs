@@ -1,0 +1,248 @@
+//! Drives the set-up of calls: passes events to the types of `setup`, and carries out their results
+//! that concern the rest of the call, which are its recording, its exchanges and its phase.
+
+use super::admission;
+use super::answered::{LOST, is_answer_in};
+use super::attempt::offer;
+use super::call::{Awaited, Call, FinalRefusal, Phase, Step};
+use super::calls::Calls;
+use super::env::{
+    Candidate, Cx, InboundRequest, PendingAdmission, Purpose, Refuse, Waiter, WaitsFor,
+};
+use super::hand_over::{commit_withheld, refuses_answer};
+use super::invite::{self, CallService, NewCall};
+use super::passing::Refusal;
+use super::progress::Responder;
+use super::reason::EndHeaders;
+use super::refer_to::named;
+use super::stray::hang_up_stray;
+use super::targets::Dialer;
+use crate::consult::Reply;
+use crate::contract::{EndCause, EndedBy, ResolveId};
+use crate::media::Side;
+use crate::sip::Message;
+
+impl Calls {
+    /// An INVITE outside any dialog.
+    pub(crate) fn invite(&mut self, cx: &mut Cx<'_>, request: InboundRequest) {
+        if let Some(new) = Candidate::received(cx, request, self.len()) {
+            self.begin(cx, new);
+        }
+    }
+
+    /// Takes the answer of a service. Its call may have been cancelled meanwhile.
+    pub(crate) fn answered_from_outside(&mut self, cx: &mut Cx<'_>, id: ResolveId, reply: Reply) {
+        match (cx.env.waiters.take(id, WaitsFor::Service), reply) {
+            (Some(Waiter::Candidate { candidate, ticket }), reply) => {
+                if let Some(new) = candidate.answered(cx, ticket, reply, self.len()) {
+                    self.begin(cx, new);
+                }
+            }
+            (Some(Waiter::Contact { call, mut ticket }), reply) => {
+                self.with_dialer(cx, call, |dialer, cx| {
+                    dialer.contact_answered(cx, &mut ticket, reply)
+                });
+                cx.forget_ticket(ticket);
+            }
+            (Some(Waiter::Failure { call, ticket, over }), Reply::Found(found)) => {
+                let is_taken = self.with_dialer(cx, call, |dialer, cx| {
+                    dialer.failure_looked_up(cx, ticket, over, found);
+                });
+                if !is_taken {
+                    cx.forget_ticket(Some(ticket));
+                }
+            }
+            (_, _) => {}
+        }
+    }
+
+    /// The cluster has answered whether the limit of a user has capacity.
+    pub(crate) fn capacity_answered(&mut self, cx: &mut Cx<'_>, id: ResolveId) {
+        admission::answered(cx, id, |cx, waiting| match waiting {
+            PendingAdmission::Invite(candidate) => {
+                if let Some(new) = candidate.admit(cx, self.len()) {
+                    self.begin(cx, new);
+                }
+            }
+            PendingAdmission::Forwarded(call) => {
+                self.with_dialer(cx, call, |dialer, cx| dialer.try_redirection(cx));
+            }
+        });
+    }
+
+    /// Makes the call of an accepted INVITE, and begins its service.
+    fn begin(&mut self, cx: &mut Cx<'_>, mut new: NewCall) {
+        let dials = matches!(new.service, CallService::Dial);
+        let confirms = matches!(new.service, CallService::Confirm);
+        if dials && !self.finds_replaced(cx, &mut new) {
+            new.accepted.drop_it(cx);
+            return new.candidate.refuse(cx, Refuse::new(481, ""));
+        }
+        let server = new.candidate.request.server;
+        let id = new.candidate.id;
+        let Some(key) = self.insert(cx, id, |cx, key| invite::make(cx, new, key)) else { return };
+        cx.own_server(server, Purpose::Invite { call: key, attempt: 0 });
+        self.with(cx, key, |call, cx| {
+            if confirms {
+                call.confirm(cx);
+            } else if dials && let Some(mut dialer) = Dialer::of(call) {
+                dialer.try_next(cx);
+            }
+        });
+    }
+
+    /// Looks up the Replaces of a new INVITE. It is translated later, when the target is known.
+    /// `false` if the caller may not know such a dialog (RFC 3891 §3: 481).
+    fn finds_replaced(&self, cx: &Cx<'_>, new: &mut NewCall) -> bool {
+        let request = &new.candidate.request;
+        let name = match named(cx, &request.message) {
+            Ok(Some(name)) => name,
+            Ok(None) => return true,
+            Err(()) => return false,
+        };
+        let Some(replaced) = self.find_anywhere(cx, request.server, &name) else {
+            return new.accepted.replaces_elsewhere(name);
+        };
+        let may_replace = new.accepted.originator.may_replace(cx, &replaced);
+        new.accepted.replaced = Some(replaced);
+        may_replace
+    }
+}
+
+impl Call {
+    /// Runs after every event of a call: sends the INVITEs that have become due, or the refusal.
+    pub(crate) fn follow_setup(&mut self, cx: &mut Cx<'_>) {
+        let mut has_invited = false;
+        loop {
+            let Some(mut dialer) = Dialer::of(self) else { return };
+            let next = dialer.next_leg(cx);
+            for route in std::mem::take(&mut dialer.setup.search.controlled_routes) {
+                self.recordings.demand_of_route(cx, &route);
+            }
+            let Some((number, mut b)) = next else { break };
+            // A call that must be recorded does not ring without a recorder.
+            let plan = self.with_recording(|recording, call| recording.plan(cx, call, &b));
+            plan.apply_to(&mut self.media);
+            let Phase::Setup(setup) = &self.phase else { return };
+            let offer = plan
+                .check(cx)
+                .and_then(|()| offer(cx, setup.invite(), &mut self.media, &mut self.a, &mut b));
+            let Some(mut dialer) = Dialer::of(self) else { return };
+            has_invited |= offer.is_ok();
+            match offer {
+                Ok(offer) => dialer.invite(cx, number, b, offer, None),
+                Err(failure) => dialer.end_attempt(cx, number, *failure),
+            }
+        }
+        if has_invited {
+            self.store_early(cx);
+        }
+        let Some(refusal) = self.setup_mut().and_then(|setup| setup.take_refused()) else { return };
+        let refusal = Responder::of(self).and_then(|mut caller| caller.announce(cx, *refusal));
+        if let Some(FinalRefusal { status, reason, message, retry_after_s, by }) = refusal {
+            self.fail(cx, status, &reason, message.as_ref(), retry_after_s, by);
+        }
+    }
+
+    /// A response to the INVITE of an attempt.
+    pub(super) fn invite_response(&mut self, cx: &mut Cx<'_>, number: u16, message: &Message) {
+        let status = message.status().unwrap_or(500);
+        let is_ok = (200..300).contains(&status);
+        let Some(mut dialer) = Dialer::of(self) else {
+            if is_ok {
+                self.ok_again(cx, Side::B, message);
+            }
+            return;
+        };
+        match status {
+            100..=199 => _ = self.progress(cx, number, message),
+            200..=299 if dialer.setup.attempt(number).is_none() => {
+                // RFC 3261 §13.2.2.4: only the first 2xx is kept.
+                let held = dialer.setup.committing();
+                if !held.is_some_and(|held| is_answer_in(&held.b.dialog, message)) {
+                    hang_up_stray(cx, message, None);
+                }
+                commit_withheld(self, cx);
+            }
+            200..=299 => {
+                if refuses_answer(self, cx, number, message) {
+                    return;
+                }
+                let Err(refusal) = self.answered(cx, number, message) else { return };
+                // The call fails because of us. B has answered, so it gets an ACK and a BYE.
+                hang_up_stray(cx, message, None);
+                self.forget_tag(cx, message.from_tag());
+                self.abandon(cx, EndHeaders::default());
+                let retry = refusal.retry.then_some(cx.env.config.calls.retry_after_s);
+                let by = EndedBy::Sbc(EndCause::Media);
+                self.fail(cx, refusal.status, refusal.reason, None, retry, by);
+            }
+            _ => {
+                if dialer.repeat(cx, number, message) {
+                    return self.store_early(cx);
+                }
+                dialer.attempt_failed(cx, number, status, Some(message));
+            }
+        }
+    }
+
+    /// A provisional response to the INVITE of an attempt. `None` if it is not for the caller.
+    fn progress(&mut self, cx: &mut Cx<'_>, number: u16, message: &Message) -> Option<()> {
+        let provisional = Responder::of(self)?.take_provisional(cx, number, message)?;
+        // RFC 3262 §4: somebody has to acknowledge a reliable response.
+        if !self.a.peer.rel100
+            && let Some(rseq) = provisional.rseq
+        {
+            self.own_prack(cx, provisional.fork, rseq, message);
+        }
+        let is_news = provisional.is_news;
+        let mut responder = Responder::of(self)?;
+        responder.relay(cx, provisional, message);
+        if message.status() == Some(180) {
+            responder.ring_back(cx);
+        }
+        if is_news {
+            self.store_early(cx);
+        }
+        Some(())
+    }
+
+    /// The first 2xx: its fork becomes leg B.
+    fn answered(&mut self, cx: &mut Cx<'_>, number: u16, message: &Message) -> Result<(), Refusal> {
+        let fork = Responder::of(self).ok_or(LOST)?.fork_of(cx, number, message).ok_or(LOST)?;
+        self.refuse_pending(cx, |exchange| exchange.fork != fork);
+        let mut responder = Responder::of(self).ok_or(LOST)?;
+        let mut winner = responder.settle_on(cx, number, fork, message).ok_or(LOST)?;
+        responder.stop_ringback();
+        self.permits.extend(winner.permit.take());
+        self.owed_prack = winner.owed_prack;
+        let plan = self.with_recording(|recording, call| recording.settle(cx, call, &winner.leg));
+        plan.apply_to(&mut self.media);
+        let answered = Responder::of(self).ok_or(LOST)?.answer(cx, &mut winner, message)?;
+        let Phase::Setup(setup) = &mut self.phase else { return Err(LOST) };
+        if let Some(referred) = &setup.referred {
+            cx.env.transfers.push_back(Step::Answered { by: referred.by, call: self.key });
+            self.facts.answered_ms = Some(cx.unix_ms());
+            setup.hold(winner.leg, answered, Awaited::Transferee);
+        } else if self.recordings.live().is_some() {
+            // The recording begins first, and then commits the answer.
+            setup.hold(winner.leg, answered, Awaited::Recorder);
+        } else {
+            self.commit(cx, winner.leg, answered);
+        }
+        Ok(())
+    }
+
+    /// Answers the caller of a feature code without a second party, and hangs up.
+    fn confirm(&mut self, cx: &mut Cx<'_>) {
+        let Phase::Setup(setup) = &self.phase else { return };
+        let (nobody, answered) = setup.confirmation(cx, &self.a);
+        self.facts.answered_ms = Some(cx.unix_ms());
+        self.relay_ok(cx, nobody, answered);
+        if let Some(wait) = self.up_mut().and_then(|up| up.ok_wait.as_mut()) {
+            wait.client_seq = None;
+        }
+        let by = EndedBy::Sbc(EndCause::FeatureCode);
+        self.hang_up(cx, by, Some(Side::B), EndHeaders::default());
+    }
+}

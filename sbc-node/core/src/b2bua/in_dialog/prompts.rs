@@ -1,1 +1,0 @@
-//! Has moved; this file goes with its line in `mod.rs`.

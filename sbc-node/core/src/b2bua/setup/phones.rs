@@ -1,0 +1,118 @@
+//! A registered user as a target: its contacts, which ring together or one after the other.
+
+use smallvec::SmallVec;
+
+use super::targets::Dialer;
+use super::users::{locate, lookup_of, next_hop, own_targets};
+use crate::b2bua::call::{Attempt, CalledUser, Trying};
+use crate::b2bua::env::{Cx, NO_ATTEMPT, ResolveFor};
+use crate::b2bua::inbound::tenancy;
+use crate::b2bua::secure;
+use crate::contract::Locate;
+use crate::registrar::{Device, LocatedContact};
+use crate::routing::Plan;
+use crate::user_id::UserId;
+
+impl Dialer<'_> {
+    /// The target of an attempt is the registrar's users: looks up the contacts of the called one.
+    pub(super) fn locate(&mut self, cx: &mut Cx<'_>, number: u16) {
+        let search = &mut self.setup.search;
+        let Some(trying) = self.setup.stage.trying_mut() else { return };
+        let Some(at) = trying.attempt(number).map(|attempt| attempt.hop) else { return };
+        let Some(hop) = search.plan.targets.get(at) else { return cx.bug(NO_ATTEMPT) };
+        let ask = match lookup_of(cx, &search.invite, &search.plan, hop) {
+            Ok(ask) => ask,
+            Err(status) => return self.attempt_failed(cx, number, status, None),
+        };
+        let user = UserId::new(&*ask.aor);
+        let trunk = hop.trunk.clone();
+        tenancy::present_caller(cx, &mut search.plan, at, self.account.a.user.as_ref(), &user);
+        self.account.facts.billing.called_user.get_or_insert_with(|| (&user).into());
+        trying.users.push(CalledUser { user, attempt: number, trunk });
+        let whom = ResolveFor::Attempt { call: self.account.key, attempt: number };
+        if let Some(found) = locate(cx, ask, whom) {
+            self.located(cx, number, found);
+        }
+    }
+
+    /// Takes the contacts of the called user, best first; without one the attempt fails with 480.
+    /// `number` is the attempt that waited for them.
+    pub(crate) fn located(&mut self, cx: &mut Cx<'_>, number: u16, mut found: Vec<LocatedContact>) {
+        let waiting = self.setup.attempt(number).filter(|attempt| attempt.leg.is_none());
+        let Some(hop) = waiting.map(|attempt| attempt.hop) else { return };
+        if self.is_turned_away(cx, number, &found) {
+            return;
+        }
+        let search = &mut self.setup.search;
+        let Some(trying) = self.setup.stage.trying_mut() else { return cx.bug(NO_ATTEMPT) };
+        if secure::wants_tls(&search.invite) {
+            let all = found.len();
+            found.retain(secure::may_be_given);
+            search.insecure |= found.len() < all;
+        }
+        let mut contacts = own_targets(cx, &mut search.plan, &mut search.next_hop, hop, found);
+        contacts.retain(|(at, _)| trying.admits(cx, &search.plan, *at));
+        if contacts.is_empty() {
+            return self.attempt_failed(cx, number, 480, None);
+        }
+        trying.take_attempt(number);
+        trying.contacts.extend(contacts.into_iter().rev());
+        self.next_contacts(cx);
+    }
+
+    /// Calls the user's next contact, together with all that have the same `q`
+    /// (RFC 3261 §16.6, §16.7). The others wait until all of these have failed.
+    pub(super) fn next_contacts(&mut self, cx: &mut Cx<'_>) {
+        let is_parallel = cx.env.registrar.as_ref().is_some_and(|r| r.policy().parallel);
+        let together = if is_parallel { cx.env.config.calls.max_forks.max(1) } else { 1 };
+        let Some(trying) = self.setup.stage.trying_mut() else { return cx.bug(NO_ATTEMPT) };
+        let q = trying.contacts.last().map(|(_, c)| c.q);
+        let mut numbers: SmallVec<[u16; 4]> = SmallVec::new();
+        while numbers.len() < together
+            && let Some((hop, contact)) = trying.contacts.pop_if(|(_, c)| Some(c.q) == q)
+        {
+            let attempt = Attempt { hop, contact: Some(contact), ..Attempt::default() };
+            numbers.push(self.setup.search.add_attempt(trying, attempt));
+        }
+        // All attempts exist before the first is started. If some fail at once, only the last
+        // failure moves on to the next contacts or target.
+        for number in numbers {
+            self.call_contact(cx, number);
+        }
+    }
+
+    fn call_contact(&mut self, cx: &mut Cx<'_>, number: u16) {
+        let search = &self.setup.search;
+        // The failure of another contact may have ended the call.
+        let attempt = self.setup.stage.trying_mut().and_then(|trying| trying.attempt_mut(number));
+        let Some(attempt) = attempt else { return };
+        let Some(contact) = &attempt.contact else { return };
+        let Some(push) = &contact.push else {
+            let next_hop = next_hop(contact);
+            return self.resolve(cx, number, next_hop);
+        };
+        // RFC 8599: the attempt waits until its phone is awake, and then gets its contact or none.
+        let device = Device::Sleeping(push.device.clone());
+        let hop = search.plan.targets.get(attempt.hop);
+        let ask = hop.and_then(|hop| lookup_of(cx, &search.invite, &search.plan, hop).ok());
+        let Some(ask) = ask else { return self.attempt_failed(cx, number, 480, None) };
+        attempt.contact = None;
+        let whom = ResolveFor::Attempt { call: self.account.key, attempt: number };
+        // Always answered later, by the shard that owns the user.
+        let _ = locate(cx, Locate { device, ..ask }, whom);
+    }
+}
+
+impl Trying {
+    /// Whether the plan's target `at` has a permit under the limits of its trunk, or gets one now.
+    fn admits(&mut self, cx: &Cx<'_>, plan: &Plan, at: usize) -> bool {
+        if self.permits.iter().any(|(hop, _)| *hop == at) {
+            return true;
+        }
+        let hop = plan.targets.get(at);
+        let permit = hop.and_then(|hop| cx.env.routing.admit_hop(cx.now, plan, hop).ok());
+        let Some(permit) = permit else { return false };
+        self.permits.push((at, permit));
+        true
+    }
+}

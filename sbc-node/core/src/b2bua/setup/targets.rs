@@ -1,0 +1,212 @@
+//! The order of targets: those of the plan one after the other, then redirections, and at last the
+//! refusal. `attempt.rs` tries a single target.
+
+use smallvec::SmallVec;
+
+use super::failure::keep_best;
+use super::redirect::Next;
+use super::script::Verdict;
+use crate::b2bua::call::{
+    Attempt, Call, CallAccount, CallKey, Facts, Failure, FinalRefusal, Phase, Search, Setup, Stage,
+    Traced, Trying,
+};
+use crate::b2bua::calls::Calls;
+use crate::b2bua::env::{Cx, NO_ATTEMPT};
+use crate::b2bua::secure;
+use crate::b2bua::wire::NextHop;
+use crate::contract::{AttemptCause, CdrAttempt};
+use crate::ids::ShardHint;
+use crate::media::Side;
+use crate::routing::TrunkConfig;
+
+/// Tries the targets of an unanswered call. It can change neither the caller's leg, nor the media,
+/// nor the phase: new legs wait for [`Dialer::next_leg`], and a refusal in [`Stage::Refused`].
+pub(crate) struct Dialer<'a> {
+    pub(super) hint: ShardHint,
+    pub(super) traced: Option<Traced>,
+    pub(crate) setup: &'a mut Setup,
+    pub(crate) account: CallAccount<'a>,
+}
+
+impl<'a> Dialer<'a> {
+    /// `None` if the caller has its final response.
+    pub(crate) fn of(call: &'a mut Call) -> Option<Self> {
+        let traced = call.traced(Side::B);
+        let Call { key, hint, phase, a, facts, vars, permits, fraud_entries, .. } = call;
+        let Phase::Setup(setup) = phase else { return None };
+        let account = CallAccount { key: *key, a, facts, vars, permits, fraud_entries };
+        Some(Dialer { hint: *hint, traced, setup, account })
+    }
+
+    /// Starts with the next target of the plan, and with those that ring together with it. Without one,
+    /// goes to a redirection's contact or gives the caller the best failure so far.
+    pub(crate) fn try_next(&mut self, cx: &mut Cx<'_>) {
+        let mut trying = Box::<Trying>::default();
+        let mut begun: SmallVec<[(u16, Option<NextHop>); 1]> = SmallVec::new();
+        loop {
+            let search = &mut self.setup.search;
+            let attempts_max = cx.env.config.calls.max_attempts;
+            let is_last = search.targets >= attempts_max + search.redirections.extra_targets();
+            match (begun.is_empty(), search.plan.targets.get(search.next_hop)) {
+                (true, _) if is_last => return self.give_up(cx),
+                (true, None) => return self.try_redirection(cx),
+                (true, Some(_)) => {}
+                (false, Some(hop)) if hop.together && !is_last => {}
+                (false, _) => break,
+            }
+            begun.extend(search.begin_target(cx, &mut trying, self.account.facts));
+        }
+        self.setup.stage = Stage::Trying(trying);
+        // All attempts exist before the first is started, so that only the last failure moves on.
+        for (number, next_hop) in begun {
+            match next_hop {
+                None => self.locate(cx, number),
+                Some(next_hop) => self.resolve(cx, number, next_hop),
+            }
+        }
+    }
+
+    /// The pause before the call to a transfer target is over.
+    pub(crate) fn pause_timer(&mut self, cx: &mut Cx<'_>) {
+        self.setup.stage = Stage::Routing;
+        self.try_next(cx);
+    }
+
+    /// Once nothing rings any more, tries the user's next devices or the next target, or gives the
+    /// caller the failure.
+    pub(super) fn go_on(&mut self, cx: &mut Cx<'_>) {
+        let Some(trying) = self.setup.trying() else { return cx.bug(NO_ATTEMPT) };
+        if !trying.attempts.is_empty() {
+            return;
+        }
+        if !trying.contacts.is_empty() {
+            return self.next_contacts(cx);
+        }
+        let trunk = self.setup.current_hop().map(|hop| hop.trunk.name().clone());
+        let Some(tried) = self.setup.take_trying() else { return };
+        let search = &mut self.setup.search;
+        search.forward_unreached(cx, self.account.facts, &tried);
+        let verdict = match trunk {
+            Some(trunk) => search.on_failure(cx, &mut self.account, &trunk, tried.over),
+            None => Verdict::Usual,
+        };
+        self.after_failure(cx, tried.over, verdict);
+    }
+
+    /// Goes on after a target has failed, as the script wants it.
+    pub(super) fn after_failure(&mut self, cx: &mut Cx<'_>, over: bool, verdict: Verdict) {
+        match verdict {
+            Verdict::Usual if over => self.try_next(cx),
+            Verdict::Routed => self.try_next(cx),
+            Verdict::Ends(status) => self.setup.refuse(FinalRefusal::own(status, "".into())),
+            Verdict::Waits => {}
+            // The next contact of a redirection is tried whatever the last one answered
+            // (RFC 3261 §8.1.3.4).
+            Verdict::Usual if self.setup.search.redirections.lead_on() => self.try_redirection(cx),
+            Verdict::Usual => self.give_up(cx),
+        }
+    }
+
+    /// Tries the next contact of a redirection, or gives the caller the best failure so far.
+    pub(crate) fn try_redirection(&mut self, cx: &mut Cx<'_>) {
+        let source = self.setup.flow.remote.ip();
+        match self.setup.search.take_redirection(cx, &mut self.account, source) {
+            Next::Taken => self.try_next(cx),
+            Next::Waits => {}
+            Next::None => self.give_up(cx),
+        }
+    }
+
+    fn give_up(&mut self, cx: &Cx<'_>) {
+        let refusal = self.setup.search.best_refusal(cx, &self.account.a.trunk.config);
+        self.setup.refuse(refusal);
+    }
+}
+
+impl Calls {
+    /// Runs `act` on a call that has no final response yet; `false` if there is no such call.
+    pub(crate) fn with_dialer(
+        &mut self,
+        cx: &mut Cx<'_>,
+        key: CallKey,
+        act: impl FnOnce(&mut Dialer<'_>, &mut Cx<'_>),
+    ) -> bool {
+        let mut is_unanswered = false;
+        self.with(cx, key, |call, cx| {
+            if let Some(mut dialer) = Dialer::of(call) {
+                is_unanswered = true;
+                act(&mut dialer, cx);
+            }
+        });
+        is_unanswered
+    }
+}
+
+impl Setup {
+    pub(super) fn refuse(&mut self, refusal: FinalRefusal) {
+        self.stage = Stage::Refused(Box::new(refusal));
+    }
+}
+
+impl Search {
+    /// Adds an attempt for the next target of the plan. Returns its number and its next hop; the
+    /// hop is `None` for a registered user. Returns `None` if the target was skipped.
+    fn begin_target(
+        &mut self,
+        cx: &mut Cx<'_>,
+        trying: &mut Trying,
+        facts: &mut Facts,
+    ) -> Option<(u16, Option<NextHop>)> {
+        let index = self.next_hop;
+        let hop = self.plan.targets.get(index)?;
+        self.next_hop += 1;
+        self.targets += 1;
+        let sips = secure::wants_tls(&self.invite);
+        // A registered user is reached at its contacts.
+        let next_hop = (!hop.trunk.config.users).then(|| secure::next_hop(hop, sips));
+        let admitted = if matches!(next_hop, Some(NextHop::Unusable)) {
+            self.insecure = true;
+            Err((480, AttemptCause::Insecure))
+        } else {
+            let admitted = cx.env.routing.admit_hop(cx.now, &self.plan, hop);
+            admitted.map_err(|reject| (reject.status, AttemptCause::Full))
+        };
+        let permit = match admitted {
+            Ok(permit) => permit,
+            Err((status, cause)) => {
+                keep_best(&mut self.failure, Failure::own(status, cause.clone()));
+                let trunk = hop.trunk.config.name.clone();
+                let cause = Some(cause);
+                facts.attempts.push(CdrAttempt { trunk, peer: None, status, cause, said: None });
+                return None;
+            }
+        };
+        if self.attempts > 0 && !hop.together {
+            cx.env.stats.failovers += 1;
+        }
+        facts.billing.number = hop.numbers.ruri.as_str().into();
+        trying.hop = index;
+        trying.permits.push((index, permit));
+        Some((self.add_attempt(trying, Attempt { hop: index, ..Attempt::default() }), next_hop))
+    }
+
+    /// Numbers an attempt and adds it to those that are running.
+    pub(super) fn add_attempt(&mut self, trying: &mut Trying, attempt: Attempt) -> u16 {
+        self.attempts += 1;
+        trying.attempts.push(Box::new(Attempt { number: self.attempts, ..attempt }));
+        self.attempts
+    }
+
+    /// The refusal for a caller of the trunk `to` when no target is left.
+    fn best_refusal(&mut self, cx: &Cx<'_>, to: &TrunkConfig) -> FinalRefusal {
+        let failure = self.failure.get_or_insert_with(|| Failure::own(480, AttemptCause::Offline));
+        FinalRefusal {
+            status: failure.relayed_status(to),
+            // We never pass on the target's own reason phrase, which may reveal its network.
+            reason: failure.reason.into(),
+            by: failure.ended_by(),
+            retry_after_s: failure.retry.then_some(cx.env.config.calls.retry_after_s),
+            message: failure.message.take(),
+        }
+    }
+}
