@@ -121,9 +121,9 @@ impl MediaAnchor {
             early: quarantine.saturating_sub(config.quarantine_min.max(MIN_QUARANTINE)),
             relays: relays.clone(),
         });
-        let (standby, standby_calls) = Standby::new(addresses.clone(), config.offload);
         let copies = offload.as_ref().and_then(|offload| offload.copies());
         let insight = if copies.is_some() { KernelStats::Packets } else { KernelStats::Counts };
+        let (standby, standby_calls) = Standby::new(addresses.clone(), config.offload, insight);
         let mut anchor = MediaAnchor {
             shared,
             totals: Vec::new(),

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use media_types::{Interval, Side};
+use media_types::{Interval, Side, SourceCheckpoint};
 
 use crate::ids::Component;
 use crate::offload::{FlowCounters, Path, UserspaceReason};
@@ -37,6 +37,8 @@ pub(crate) struct SideCell {
     paths: [AtomicU8; 2],
     /// Written when an endpoint is latched, not for each packet.
     latched: Mutex<Option<SocketAddr>>,
+    /// The source that the side's endpoint hears, if it is ours.
+    source: Mutex<Option<SourceCheckpoint>>,
     pub(crate) meter: Meter,
 }
 
@@ -137,6 +139,25 @@ impl SideCell {
         self.latched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn set_source(&self, checkpoint: Option<SourceCheckpoint>) {
+        *self.lock_source() = checkpoint;
+    }
+
+    /// Returns false instead of waiting for a reader, so that it may be called for each packet.
+    pub(crate) fn try_set_source(&self, checkpoint: Option<SourceCheckpoint>) -> bool {
+        self.source.try_lock().map(|mut source| *source = checkpoint).is_ok()
+    }
+
+    fn lock_source(&self) -> MutexGuard<'_, Option<SourceCheckpoint>> {
+        self.source.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The media packets that userspace and the kernel have relayed, and their bytes.
+    pub(crate) fn relayed(&self) -> (u64, u64) {
+        let packets = self.packets.load(Relaxed).wrapping_add(self.kernel_packets.load(Relaxed));
+        (packets, self.bytes.load(Relaxed).wrapping_add(self.kernel_bytes.load(Relaxed)))
+    }
+
     pub(crate) fn set_path(&self, component: Component, path: Path) {
         if let Some(cell) = self.paths.get(component.index()) {
             cell.store(path_code(path), Relaxed);
@@ -149,10 +170,11 @@ impl SideCell {
 
     fn stats(&self) -> SideStats {
         let kernel_packets = self.kernel_packets.load(Relaxed);
+        let (packets, bytes) = self.relayed();
         SideStats {
             path: self.path(Component::Rtp),
-            packets: self.packets.load(Relaxed).wrapping_add(kernel_packets),
-            bytes: self.bytes.load(Relaxed).wrapping_add(self.kernel_bytes.load(Relaxed)),
+            packets,
+            bytes,
             rtcp_packets: self
                 .rtcp_packets
                 .load(Relaxed)
@@ -162,6 +184,7 @@ impl SideCell {
             jitter_us: self.jitter_us.load(Relaxed),
             ssrc: self.ssrc.load(Relaxed),
             latched: *self.lock_latched(),
+            source: *self.lock_source(),
             kernel_packets,
             quality: self.meter.quality(self.reading()),
         }
@@ -169,7 +192,7 @@ impl SideCell {
 }
 
 /// The position of a reason is its code; new streams have code 0.
-const REASONS: [UserspaceReason; 17] = [
+const REASONS: [UserspaceReason; 18] = [
     UserspaceReason::Off,
     UserspaceReason::NotLatched,
     UserspaceReason::NoPeer,
@@ -187,6 +210,7 @@ const REASONS: [UserspaceReason; 17] = [
     UserspaceReason::Play,
     UserspaceReason::Dtmf,
     UserspaceReason::Tap,
+    UserspaceReason::Renumber,
 ];
 const KERNEL: u8 = 255;
 

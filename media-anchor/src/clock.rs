@@ -1,6 +1,6 @@
 //! Translates the anchor's monotonic time into Unix time.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// One moment on both clocks. Times that are computed from it never step back.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +19,12 @@ impl Clock {
     pub(crate) fn unix_ms_at(self, at: Instant) -> u64 {
         let later = self.unix_ms.saturating_add(ms_between(self.at, at));
         later.saturating_sub(ms_between(at, self.at))
+    }
+
+    /// The moment of a Unix time; the present for one in the future.
+    pub(crate) fn instant_of(self, unix_ms: u64, now: Instant) -> Instant {
+        let age = Duration::from_millis(self.unix_ms_at(now).saturating_sub(unix_ms));
+        now.checked_sub(age).unwrap_or(now)
     }
 }
 

@@ -91,8 +91,9 @@ impl Dormant {
         let sides =
             |stream: &'_ StandbyStream| [(Side::A, stream.a.clone()), (Side::B, stream.b.clone())];
         for (index, SecuredStream { stream, protections }) in streams() {
-            for (side, StandbySide { spec, port, latched, .. }) in sides(stream) {
+            for (side, StandbySide { spec, port, latched, source, .. }) in sides(stream) {
                 self.handle.bind_at(call, index, stream.kind, side, spec, port)?;
+                self.handle.continue_source(call, index, side, source)?;
                 if let Some(latched) = latched {
                     self.handle.restore(call, index, side, latched)?;
                 }

@@ -21,6 +21,8 @@ pub enum Event {
     Timeout { session: SessionId, silent: Duration },
     /// An endpoint was latched, or has changed.
     Latched { session: SessionId, stream: usize, side: Side, addr: SocketAddr },
+    /// [`crate::SideStats::source`] has changed in a way that another node could not foresee.
+    Renumbered { session: SessionId },
     /// A DTLS handshake has agreed on the SRTP keys of a side.
     Secured { session: SessionId, stream: usize, side: Side, keys: Box<SrtpKeys> },
     /// The endpoint has completed a DTLS handshake that gives no keys. Reported once; the call must
@@ -32,8 +34,8 @@ pub enum Event {
     /// The endpoint of `side` has ended a DTMF digit, or the digit's end was lost. Reported if the
     /// side's `dtmf_use` asks for it, or the other side takes its DTMF by signalling.
     Digit { session: SessionId, stream: usize, side: Side, digit: Digit },
-    /// A prompt that does not repeat is over. Also reported, at once, for a prompt that is unknown
-    /// or for which the endpoint has no format.
+    /// A prompt that does not repeat is over. Also reported for one that the other side's audio has
+    /// ended, and at once for one that is unknown or for which the endpoint has no format.
     Played { session: SessionId, stream: usize, side: Side, began_ms: u64 },
     /// The audio from sides A and B in the last 10 s; `None` for a side that has sent too little.
     Quality { session: SessionId, stream: usize, a: Option<Interval>, b: Option<Interval> },

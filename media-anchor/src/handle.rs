@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use media_types::{
     COPY_STREAMS, Digit, Keys, Latch, Local, MediaError, Processing, Protection, Remote, Side,
-    SideSpec, StreamKind,
+    SideSpec, SourceCheckpoint, StreamKind,
 };
 
 use crate::config::MAX_STREAMS;
@@ -397,6 +397,26 @@ impl Handle {
             cell.side(side).latched(Some(latched));
         }
         Ok(())
+    }
+
+    /// Continues the RTP source that the endpoint of a side has heard from another session, here or
+    /// on another node ([`crate::SideStats::source`]). Call it after `bind` and before `process`.
+    ///
+    /// # Errors
+    /// `Unknown`, `TooManySessions`.
+    pub fn continue_source(
+        &mut self,
+        id: SessionId,
+        index: usize,
+        side: Side,
+        checkpoint: Option<SourceCheckpoint>,
+    ) -> Result<(), MediaError> {
+        let known = self.sessions.get(&id).and_then(|entry| entry.stream(index));
+        let cell = known.ok_or(MediaError::Unknown)?.cell.clone();
+        let stream = line(index)?;
+        // A record that is written before the relay thread has the command must not lack it.
+        cell.side(side).set_source(checkpoint);
+        self.try_post(id, Message::Command(Command::Source { id, stream, side, checkpoint }))
     }
 
     /// Sets how the packets between us and the endpoint of a side are protected. Call it with every

@@ -13,7 +13,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use media_types::{InterfaceId, Side, StreamKind};
+use media_dsp::Header;
+use media_types::{InterfaceId, Renumbering, Side, StreamKind};
 
 use crate::ids::{Component, SessionId};
 
@@ -49,7 +50,7 @@ pub struct Tuple {
     pub dst: SocketAddr,
 }
 
-/// One direction of a component whose packets need only new addresses.
+/// One direction of a component whose packets need only new addresses and RTP numbers.
 ///
 /// Both tuples have the same address family, and contain local addresses, never advertised ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -69,6 +70,44 @@ pub struct Flow {
     /// The flow is recorded: its RTP packets are copied under this number, which is not 0. Set only
     /// for a kernel relay that has [`Offload::copies`].
     pub tap: Option<u32>,
+    /// The change of RTP headers. Packets of any other SSRC are left to userspace. Like the next
+    /// field, it is set only for a kernel relay that has [`Offload::copies`].
+    pub renumbering: Option<Renumbering>,
+    /// RTCP on the port of RTP is left to userspace, which changes its numbers.
+    pub leaves_rtcp: bool,
+}
+
+impl Flow {
+    /// Whether the packets are RTP with audio.
+    pub(crate) fn is_audio(&self) -> bool {
+        self.kind == StreamKind::Audio && self.id.component == Component::Rtp
+    }
+}
+
+/// The latest numbers of an RTP source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastPacket {
+    pub ssrc: u32,
+    /// The highest sequence number.
+    pub sequence: u16,
+    pub timestamp: u32,
+    /// The time of the first packet with this timestamp.
+    pub at: Instant,
+}
+
+impl LastPacket {
+    pub(crate) fn of(header: Header, at: Instant) -> LastPacket {
+        LastPacket { ssrc: header.ssrc, sequence: header.sequence, timestamp: header.timestamp, at }
+    }
+
+    pub(crate) fn renumbered(self, by: Renumbering) -> LastPacket {
+        LastPacket {
+            ssrc: by.to_ssrc,
+            sequence: self.sequence.wrapping_add(by.sequence),
+            timestamp: self.timestamp.wrapping_add(by.timestamp),
+            at: self.at,
+        }
+    }
 }
 
 /// An RTP packet of a recorded flow.
@@ -109,6 +148,8 @@ pub struct FlowCounters {
     pub lost: u64,
     /// The jitter now, if the clock is 8 kHz for static payload types and 48 kHz for dynamic ones.
     pub jitter_us: u32,
+    /// The last packet of audio as it left, if the relay looks into packets.
+    pub last: Option<LastPacket>,
 }
 
 /// The reason why a flow is relayed in userspace.
@@ -139,6 +180,9 @@ pub enum UserspaceReason {
     Dtmf,
     /// We send copies to a recorder, or write a file and the kernel relay cannot copy packets.
     Tap,
+    /// The packets get other RTP numbers, and the kernel relay cannot change them, or the next
+    /// packet has yet to show by how much.
+    Renumber,
     /// The other end is another session of this node, reached through the host's own network.
     Internal,
     /// The flow was requested, or will be when its session has settled.
@@ -167,6 +211,7 @@ impl UserspaceReason {
             UserspaceReason::Play => "sound",
             UserspaceReason::Dtmf => "digits",
             UserspaceReason::Tap => "recording",
+            UserspaceReason::Renumber => "renumbering",
             UserspaceReason::Internal => "another call here",
             UserspaceReason::Pending => "pending",
             UserspaceReason::NoRoute => "no route",
@@ -232,7 +277,7 @@ pub trait Offload: Send {
     fn name(&self) -> &'static str;
 
     /// The copies of recorded flows, if the relay can look into packets. It then measures the loss
-    /// and jitter of audio, too.
+    /// and jitter of audio, too, and renumbers it.
     fn copies(&self) -> Option<Arc<dyn Copies>> {
         None
     }

@@ -55,6 +55,18 @@ pub(crate) fn split(packet: &[u8]) -> Option<(Header, &[u8])> {
     Some((Header { marker: kind & 0x80 != 0, payload_type, sequence, timestamp, ssrc }, payload))
 }
 
+/// The header of an RTP packet whose payload may be encrypted, and whether the payload has the
+/// length of a telephone event (RFC 4733 §2.3).
+pub(crate) fn glance(packet: &[u8]) -> Option<(Header, bool)> {
+    let Packet::Rtp(RtpHeader { payload_type, sequence, timestamp, ssrc }) = classify(packet)
+    else {
+        return None;
+    };
+    let marker = packet.get(1)? & 0x80 != 0;
+    let is_event = header_len(packet)? + 4 == packet.len();
+    Some((Header { marker, payload_type, sequence, timestamp, ssrc }, is_event))
+}
+
 /// A new RTP packet, with room for its encryption.
 pub(crate) fn build(header: Header, payload: &[u8]) -> Vec<u8> {
     let mut packet = Vec::with_capacity(FIXED_HEADER + payload.len() + GROWTH_MAX);

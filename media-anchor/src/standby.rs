@@ -22,7 +22,7 @@ use smallvec::SmallVec;
 
 use crate::address::Addresses;
 use crate::config::OffloadConfig;
-use crate::engine::{StandbyStream, standby_flows};
+use crate::engine::{KernelStats, StandbyStream, standby_flows};
 use crate::ids::SessionId;
 use crate::offload::{Flow, FlowChange, FlowId, FlowOutcome};
 
@@ -50,18 +50,29 @@ pub struct Standby {
     requests: SyncSender<Request>,
     addresses: Arc<Addresses>,
     config: OffloadConfig,
+    insight: KernelStats,
 }
 
 impl Standby {
-    pub(crate) fn new(addresses: Arc<Addresses>, config: OffloadConfig) -> (Standby, StandbyTable) {
+    pub(crate) fn new(
+        addresses: Arc<Addresses>,
+        config: OffloadConfig,
+        insight: KernelStats,
+    ) -> (Standby, StandbyTable) {
         let (requests, inbox) = sync_channel(REQUESTS_MAX);
-        (Standby { requests, addresses, config }, StandbyTable::new(inbox))
+        (Standby { requests, addresses, config, insight }, StandbyTable::new(inbox))
+    }
+
+    /// Whether the kernel can change RTP numbers. If not, a stream with a
+    /// [`crate::StandbySide::source`] needs a dormant session.
+    pub fn can_renumber(&self) -> bool {
+        self.insight == KernelStats::Packets
     }
 
     /// Sets the streams (by `m=` line) of a call that another node has. Installs the flows that the
     /// kernel can relay, and removes former flows of the call that no longer apply.
     pub fn put(&self, call: SessionId, streams: &[Option<StandbyStream>]) -> Result<(), Behind> {
-        let flows = standby_flows(call, streams, &self.addresses, &self.config);
+        let flows = standby_flows(call, streams, &self.addresses, &self.config, self.insight);
         self.send(Request::Put { call, flows })
     }
 

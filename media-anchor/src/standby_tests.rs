@@ -24,7 +24,7 @@ fn standby() -> (Standby, StandbyTable) {
         dscp: Dscp::default(),
     };
     let config = Config::new(vec![interface(0, [192, 0, 2, 1]), interface(1, [198, 51, 100, 1])]);
-    Standby::new(Arc::new(Addresses::new(&config, None)), config.offload)
+    Standby::new(Arc::new(Addresses::new(&config, None)), config.offload, KernelStats::Packets)
 }
 
 fn side(interface: u16, port: u16, rtp: &str, latched: Option<&str>) -> StandbySide {
@@ -40,6 +40,7 @@ fn side(interface: u16, port: u16, rtp: &str, latched: Option<&str>) -> StandbyS
             receives: true,
             latch: Latch::Auto,
         }),
+        source: None,
         latched: latched.map(at),
     }
 }

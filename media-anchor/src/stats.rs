@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use media_types::{Quality, Side};
+use media_types::{Quality, Side, SourceCheckpoint};
 
 use crate::offload::Path;
 
@@ -114,6 +114,8 @@ pub struct SideStats {
     pub ssrc: u32,
     /// The latched RTP source, if any.
     pub latched: Option<SocketAddr>,
+    /// The RTP source that the side's endpoint hears, once the SBC has written to it.
+    pub source: Option<SourceCheckpoint>,
     /// The part of `packets` that the kernel relayed.
     pub kernel_packets: u64,
     /// The path of RTP from this side, with its reason.

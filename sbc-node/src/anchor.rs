@@ -56,7 +56,7 @@ impl MediaEvents {
             relay::Event::Timeout { session, .. } => {
                 MediaEvent::Input(Input::MediaTimeout { session: MediaId(session.0) })
             }
-            relay::Event::Latched { session, .. } => {
+            relay::Event::Latched { session, .. } | relay::Event::Renumbered { session } => {
                 MediaEvent::Input(Input::MediaLatched { session: MediaId(session.0) })
             }
             relay::Event::Digit { session, side, digit, .. } => {

@@ -68,6 +68,8 @@ pub(crate) fn flow(n: usize) -> Flow {
         egress: InterfaceId(0),
         dscp: Some(46),
         tap: None,
+        renumbering: None,
+        leaves_rtcp: false,
     }
 }
 

@@ -24,7 +24,7 @@ mod sound;
 mod transcode;
 
 pub use codec::{Decoder, Encoder, OpusSettings, SilenceDetector, change_law, packet_ticks};
-pub use dtmf::{DtmfEvent, DtmfPacket, DtmfWriter, EventReader};
+pub use dtmf::{DtmfEvent, DtmfPacket, DtmfWriter, EventReader, ProbedAudio, Segments, ToneProbe};
 pub use mos::{Impairments, mos};
 pub use packet::{Header, PayloadError};
 pub use record::{FinishedFile, Medium, PartFile, Recording, finish_left_file, left_files};

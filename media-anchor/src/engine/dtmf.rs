@@ -5,12 +5,16 @@
 //! unchanged, so it stays too, except within events that are longer than a 16-bit duration: these
 //! are cut into segments (RFC 4733 §2.5.1.3), and the sides cut them at different places.
 
+use media_dsp::Segments;
 use media_types::Dtmf;
 
 use crate::rtp::RtpHeader;
 
 /// The longest duration of a segment.
 const SEGMENT: u32 = 0xffff;
+
+/// The end flag in the second byte of an event.
+const END: u8 = 0x80;
 
 /// Converts the events that an endpoint sends.
 #[derive(Debug)]
@@ -23,9 +27,10 @@ pub(super) struct EventTranslator {
 #[derive(Clone, Copy, Debug)]
 struct Event {
     code: u8,
-    /// Timestamps of its first and of its last segment.
+    /// Timestamps of its first and of its last received segment.
     began: u32,
     segment: u32,
+    sent: Segments,
 }
 
 impl EventTranslator {
@@ -45,15 +50,14 @@ impl EventTranslator {
             return None;
         }
         let payload = header.payload_at(packet)?;
-        let [code, _, high, low] = packet.get(payload..)?.first_chunk()?;
-        let (code, duration) = (*code, u16::from_be_bytes([*high, *low]));
+        let &[code, flags, high, low] = packet.get(payload..)?.first_chunk()?;
         let event = self.event(code, header.timestamp);
-        let length = u64::from(event.segment.wrapping_sub(event.began)) + u64::from(duration);
+        let before = header.timestamp.wrapping_sub(event.began);
+        let length = u64::from(before) + u64::from(u16::from_be_bytes([high, low]));
         let length = length * u64::from(to.clock_hz) / u64::from(from.clock_hz.max(1));
-        let whole = length.saturating_sub(1) / u64::from(SEGMENT) * u64::from(SEGMENT);
-        let later = u32::try_from(whole).unwrap_or(0);
+        let length = u32::try_from(length).unwrap_or(u32::MAX);
+        let (later, duration) = event.sent.report(length, flags & END != 0);
         let timestamp = event.began.wrapping_add(later);
-        let duration = u16::try_from(length - whole).unwrap_or(u16::MAX);
         if let Some(fixed) = packet.first_chunk_mut::<8>() {
             fixed[1] = fixed[1] & 0x80 | to.payload_type;
             fixed[4..].copy_from_slice(&timestamp.to_be_bytes());
@@ -65,15 +69,18 @@ impl EventTranslator {
     }
 
     /// The event that a packet belongs to. A segment begins where the longest one before it ends.
-    fn event(&mut self, code: u8, timestamp: u32) -> Event {
-        let event = match self.current.filter(|event| event.code == code) {
-            Some(event) if event.segment == timestamp => event,
-            Some(event) if event.segment.wrapping_add(SEGMENT) == timestamp => {
-                Event { segment: timestamp, ..event }
-            }
-            Some(_) | None => Event { code, began: timestamp, segment: timestamp },
-        };
-        self.current = Some(event);
+    fn event(&mut self, code: u8, timestamp: u32) -> &mut Event {
+        // A packet of an earlier segment may be late.
+        self.current.take_if(|event| {
+            let after = timestamp.wrapping_sub(event.began);
+            let latest = event.segment.wrapping_sub(event.began).saturating_add(SEGMENT);
+            event.code != code || !after.is_multiple_of(SEGMENT) || after > latest
+        });
+        let new = Event { code, began: timestamp, segment: timestamp, sent: Segments::default() };
+        let event = self.current.get_or_insert(new);
+        if timestamp == event.segment.wrapping_add(SEGMENT) {
+            event.segment = timestamp;
+        }
         event
     }
 }
@@ -92,7 +99,7 @@ mod tests {
         // The marker bit, and a header extension of one word.
         let mut packet = vec![0x90, 0x80 | format.payload_type, 0, 1];
         packet.extend(timestamp.to_be_bytes());
-        packet.extend([0, 0, 0, 7, 0xbe, 0xde, 0, 1, 1, 2, 3, 4, code, 0x8a]);
+        packet.extend([0, 0, 0, 7, 0xbe, 0xde, 0, 1, 1, 2, 3, 4, code, 0x0a]);
         packet.extend(duration.to_be_bytes());
         packet
     }
@@ -120,12 +127,18 @@ mod tests {
     fn rfc4733_2_5_1_3_long_events_have_segments_of_the_other_clock() {
         // Two seconds: 96,000 ticks for the browser, 16,000 for the phone.
         let mut up = EventTranslator::new(Dtmf { from: PHONE, to: BROWSER });
+        let sent = converted(&mut up, packet(PHONE, 100, 1, 11_040));
+        assert_eq!(sent, packet(BROWSER, 100, 1, 65_535), "the segments adjoin");
         let sent = converted(&mut up, packet(PHONE, 100, 1, 16_000));
         assert_eq!(sent, packet(BROWSER, 100 + 65_535, 1, 30_465));
         let mut down = EventTranslator::new(Dtmf { from: BROWSER, to: PHONE });
         converted(&mut down, packet(BROWSER, 100, 1, 65_535));
         let sent = converted(&mut down, packet(BROWSER, 100 + 65_535, 1, 30_465));
         assert_eq!(sent, packet(PHONE, 100, 1, 16_000), "one event, not two");
+        let late = converted(&mut down, packet(BROWSER, 100, 1, 60_000));
+        assert_eq!(late, packet(PHONE, 100, 1, 10_000));
+        let sent = converted(&mut down, packet(BROWSER, 100 + 65_535, 1, 31_425));
+        assert_eq!(sent, packet(PHONE, 100, 1, 16_160), "a late packet divides nothing");
         // The same digit again.
         let sent = converted(&mut down, packet(BROWSER, 400_000, 1, 960));
         assert_eq!(sent, packet(PHONE, 400_000, 1, 160));

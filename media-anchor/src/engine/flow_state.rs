@@ -77,6 +77,7 @@ impl FlowState {
                 0 => self.before.jitter_us,
                 _ => self.since.jitter_us,
             },
+            last: self.since.last.or(self.before.last),
         }
     }
 

@@ -5,13 +5,13 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use media_types::Side;
+use media_types::{Renumbering, Side, StreamKind};
 
 use super::flow_state::FlowState;
 use super::inherited::InheritedFlow;
 use super::session::{SideState, Stream};
 use super::work::Work;
-use super::{Engine, NO_SHARD, Output};
+use super::{Engine, KernelStats, NO_SHARD, Output};
 use crate::config::OffloadConfig;
 use crate::ids::{Component, SessionId, rtcp_of};
 use crate::offload::{
@@ -29,7 +29,7 @@ impl Engine {
     /// Compares the flows in the kernel with the wanted ones. Installs missing flows only if
     /// `install`.
     pub(super) fn plan(&mut self, now: Instant, id: SessionId, install: bool) {
-        let offload = self.offload;
+        let (offload, insight) = (self.offload, self.insight);
         let Some(slot) = self.slot(id) else { return };
         let Some(session) = self.sessions.get_mut(slot as usize) else { return };
         // The kernel has the flows of other nodes' calls already, in `standby.rs`.
@@ -42,7 +42,7 @@ impl Engine {
             let is_signalled = Side::BOTH.iter().all(|side| stream.side(*side).has_remote());
             for (from, component) in DIRECTIONS {
                 let flow_id = FlowId { session: id, stream: index, from, component };
-                let wanted = wanted(now, stream, flow_id, &offload);
+                let wanted = wanted(now, stream, flow_id, &offload, insight);
                 if component == Component::Rtp && (is_signalled || install) {
                     let inherited = &mut stream.side_mut(from).inherited;
                     if inherited.is_outdated_by(wanted.as_ref().ok()) {
@@ -56,7 +56,13 @@ impl Engine {
                 provisional |= stream.side(from).latch.closes().is_some_and(|at| at > now);
                 let flow = stream.side_mut(from).flow_mut(component);
                 let (change, path) = flow.steer(now, flow_id, wanted, install);
+                let total = flow.total();
                 stream.cell.side(from).set_path(component, path);
+                if let Some(FlowChange::Install(flow)) = change
+                    && flow.is_audio()
+                {
+                    stream.side_mut(from.other()).source.enter_kernel(now, total);
+                }
                 if let Some(change) = change {
                     requested |= matches!(change, FlowChange::Install(_));
                     self.outputs.push_back(Output::Flow(change));
@@ -121,6 +127,11 @@ impl Engine {
             }
         }
         let Some(path) = path else { return };
+        let flow = stream.side(flow_id.from).flow(flow_id.component);
+        if flow_id.component == Component::Rtp && !flow.is_in_kernel() {
+            let total = flow.total();
+            stream.side_mut(flow_id.from.other()).source.leave_kernel(now, total);
+        }
         let side = stream.side_mut(flow_id.from);
         let flow = side.flow_mut(flow_id.component);
         if flow.owner().is_some() && !flow.is_in_kernel() {
@@ -132,6 +143,7 @@ impl Engine {
         }
         if path != Path::Kernel {
             session.active_at = now;
+            self.resume_work(now, flow_id.session, flow_id.stream);
         }
         match outcome {
             FlowOutcome::Installed(_) => {}
@@ -178,8 +190,10 @@ impl Engine {
         if !flow.count(counters) {
             return;
         }
-        cell.side(id.from).kernel(id.component, flow.total());
+        let total = flow.total();
+        cell.side(id.from).kernel(id.component, total);
         if id.component == Component::Rtp {
+            stream.side_mut(id.from.other()).source.read_kernel(total);
             stream.side_mut(id.from).latch.confirm();
             stream.read_kernel(now, unix_ms, id.from, before, insight);
         }
@@ -187,13 +201,14 @@ impl Engine {
     }
 }
 
-/// The flow of a direction if its packets need only new addresses, else the reason why it stays in
-/// userspace.
+/// The flow of a direction if its packets need only new addresses and numbers, else the reason why
+/// it stays in userspace.
 pub(super) fn wanted(
     now: Instant,
     stream: &Stream,
     id: FlowId,
     config: &OffloadConfig,
+    insight: KernelStats,
 ) -> Result<Flow, UserspaceReason> {
     let (from, to) = (stream.side(id.from), stream.side(id.from.other()));
     let bound = from.bound.ok_or(UserspaceReason::NoPeer)?;
@@ -203,15 +218,14 @@ pub(super) fn wanted(
     if from.is_internal() || to.is_internal() {
         return Err(UserspaceReason::Internal);
     }
-    // Events may come in both directions, and both flows of a stream should take the same path.
-    let changes = |side: &SideState| side.secure.is_some() || side.dtmf.is_some();
-    if changes(from) || changes(to) {
+    if from.secure.is_some() || to.secure.is_some() {
         return Err(UserspaceReason::Transform);
     }
     let src = match id.component {
         Component::Rtp => rtp_source(now, from, to)?,
         // The kernel cannot remove feedback.
         Component::Rtcp if from.feedback && !to.feedback => return Err(UserspaceReason::Rtcp),
+        Component::Rtcp if stream.is_renumbered() => return Err(UserspaceReason::Rtcp),
         Component::Rtcp => rtcp_source(now, from, config)?,
     };
     let endpoint = match id.component {
@@ -232,6 +246,13 @@ pub(super) fn wanted(
         Component::Rtp => stream.audio_work().and_then(|work| work.tap(id.from)),
         Component::Rtcp => None,
     };
+    let is_audio = stream.kind == StreamKind::Audio && id.component == Component::Rtp;
+    let renumbering = if is_audio { renumbering(to, insight)? } else { None };
+    // The reports of both endpoints name a renumbered source, whichever of them hears it.
+    let leaves_rtcp = from.rtcp_mux() && stream.is_renumbered();
+    if leaves_rtcp && insight == KernelStats::Counts {
+        return Err(UserspaceReason::Renumber);
+    }
     Ok(Flow {
         id,
         kind: stream.kind,
@@ -241,7 +262,24 @@ pub(super) fn wanted(
         egress: egress.interface,
         dscp: egress.dscp,
         tap,
+        renumbering,
+        leaves_rtcp,
     })
+}
+
+/// The kernel's change of the audio to an endpoint.
+fn renumbering(
+    to: &SideState,
+    insight: KernelStats,
+) -> Result<Option<Renumbering>, UserspaceReason> {
+    match (to.source.renumbering(), insight) {
+        (Some(renumbering), KernelStats::Packets) => Ok(Some(renumbering)),
+        // nftables cannot add to a field.
+        (Some(_), KernelStats::Counts) | (None, _) if to.source.is_renumbered() => {
+            Err(UserspaceReason::Renumber)
+        }
+        (Some(_), KernelStats::Counts) | (None, _) => Ok(None),
+    }
 }
 
 fn rtp_source(

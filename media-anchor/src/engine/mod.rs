@@ -14,10 +14,11 @@
 //! - `packet.rs`, `protection.rs`, `negotiate.rs`: datagrams; their encryption; those that agree on
 //!   addresses and keys
 //! - `flows.rs`: the flows in the kernel; `standby.rs`: kernel flows for calls of other nodes
-//! - `process.rs`, `work/`: transcoding, DTMF, playback and recording; `mos.rs`: MOS
+//! - `process.rs`, `work/`, `dtmf.rs`: transcoding, DTMF, playback and recording; `mos.rs`: MOS
+//! - `sources.rs`, `source/`: the one RTP source that each endpoint hears
 //! - `checks.rs`, `fax.rs`: the packets that the relay originates
-//! - `session.rs`: the state of sessions, made of `secure.rs`, `forks.rs`, `handshake.rs`, `srtp.rs`,
-//!   `flow_state.rs` and `dtmf.rs`
+//! - `session.rs`: the state of sessions, made of `secure.rs`, `forks.rs`, `handshake.rs`, `srtp.rs`
+//!   and `flow_state.rs`
 
 #[cfg(test)]
 mod call_tests;
@@ -44,6 +45,8 @@ mod secure;
 #[cfg(test)]
 mod secure_tests;
 mod session;
+mod source;
+mod sources;
 mod srtp;
 mod standby;
 #[cfg(test)]
@@ -61,7 +64,9 @@ use std::time::{Duration, Instant};
 
 use hashbrown::{HashMap, HashSet};
 use media_crypto::dtls::Identity;
-use media_types::{Digit, InterfaceId, Keys, Processing, Protection, Remote, Side, StreamKind};
+use media_types::{
+    Digit, InterfaceId, Keys, Processing, Protection, Remote, Side, SourceCheckpoint, StreamKind,
+};
 use slab::Slab;
 
 use crate::address::Addresses;
@@ -201,6 +206,13 @@ pub(crate) enum Command {
         stream: u8,
         side: Side,
         latched: SocketAddr,
+    },
+    /// Continues the RTP source that the endpoint of a side has heard from another session.
+    Source {
+        id: SessionId,
+        stream: u8,
+        side: Side,
+        checkpoint: Option<SourceCheckpoint>,
     },
     Protect {
         id: SessionId,
@@ -430,6 +442,9 @@ impl Engine {
                     stream.side_mut(side.other()).unprompted = false;
                 }
             }
+            Command::Source { id, stream, side, checkpoint } => {
+                self.continue_source(now, id, (stream, side), checkpoint);
+            }
             Command::Protect { id, stream, side, mut protect } => {
                 self.protect(now, id, stream, side, &mut protect);
             }
@@ -626,6 +641,10 @@ impl Engine {
             if let Some(silent) = session.silent(now) {
                 let event = Event::Timeout { session: session.id, silent };
                 self.outputs.push_back(Output::Event { shard: session.shard, event });
+            }
+            // A change of a source that came too soon after another one is still unreported.
+            for index in 0..session.lines() {
+                self.review_sources(now, u32::try_from(slot).unwrap_or(u32::MAX), index);
             }
         }
     }

@@ -13,7 +13,7 @@ use super::{At, Engine, Output, Verdict};
 use crate::events::Event;
 use crate::ids::Component;
 use crate::latch::{Ident, Judgement};
-use crate::rtp::{Packet, RtpHeader, classify};
+use crate::rtp::{self, Packet, RtpHeader, classify};
 use crate::stats::DropReason;
 
 /// The content of a datagram, given the kind of its stream.
@@ -87,9 +87,14 @@ impl Engine {
         };
         // The time of the last tick is exact enough for the end of an interval.
         let jumped = header.is_some_and(|h| stream.receive(now, self.clock.unix_ms, at.side, &h));
+        if !stream.side(at.side).sends_to(stream.side(at.side.other())) {
+            // Packets that are dropped on hold leave no gap in a source that is ours.
+            stream.side_mut(at.side.other()).source.interrupt();
+        }
         let processed = stream.takes_packets();
+        let is_reviewed = stream.side(at.side.other()).source.needs_review();
         let verdict =
-            if processed { Verdict::Consumed } else { media(stream, at, header, buffer, len) };
+            if processed { Verdict::Consumed } else { media(stream, now, at, buffer, len) };
         if !audio && matches!(verdict, Verdict::Relay { .. }) {
             stream.side_mut(at.side.other()).unprompted = false;
         }
@@ -102,6 +107,8 @@ impl Engine {
                 self.services.counts.clock_jumps.add(1);
             }
             self.process_packet(now, at, buffer.get(..len).unwrap_or_default());
+        } else if is_reviewed {
+            self.review_sources(now, at.slot, at.stream);
         }
         verdict
     }
@@ -169,13 +176,7 @@ fn content(stream: &Stream, at: At, data: &[u8]) -> Option<Content> {
 }
 
 /// Relays media from the endpoint if the direction is on.
-fn media(
-    stream: &mut Stream,
-    at: At,
-    header: Option<RtpHeader>,
-    buffer: &mut [u8],
-    len: usize,
-) -> Verdict {
+fn media(stream: &mut Stream, now: Instant, at: At, buffer: &mut [u8], len: usize) -> Verdict {
     let (from, to) = (stream.side(at.side), stream.side(at.side.other()));
     if !from.sends_to(to) {
         return stream.refuse(at, DropReason::Direction);
@@ -183,8 +184,14 @@ fn media(
     let (Some(addr), Some((by, _))) = (to.destination(), to.sending_port(Component::Rtp)) else {
         return stream.refuse(at, DropReason::NoPeer);
     };
-    if let (Some(header), Some(translator)) = (header, &mut stream.side_mut(at.side).dtmf) {
-        translator.convert(&header, buffer.get_mut(..len).unwrap_or_default());
+    let packet = buffer.get_mut(..len).unwrap_or_default();
+    if stream.kind == StreamKind::Audio
+        && let Some((header, is_event)) = rtp::glance(packet)
+    {
+        match stream.side_mut(at.side.other()).source.relay(now, header, is_event) {
+            Some(sent) => rtp::set_header(packet, sent),
+            None => return Verdict::Consumed,
+        }
     }
     match stream.side_mut(at.side.other()).seal(Component::Rtp, buffer, len) {
         Ok(len) => {
@@ -224,6 +231,7 @@ fn rtcp(
     }
     let feedback = from.feedback;
     let packet = buffer.get_mut(..len).unwrap_or_default();
+    stream.restore_reports(at.side, packet);
     stream.read_rtcp(now, at.side, packet, insight);
     // T.38 has no RTCP.
     if stream.audio_work().is_some_and(Work::is_fax) {
@@ -232,12 +240,13 @@ fn rtcp(
     if let Some(work) = &mut stream.work {
         work.scale_reports(at.side, packet);
     }
+    len = stream.describe_source(now, at.side, packet);
     let to = stream.side_mut(at.side.other());
     if feedback && !to.feedback {
         len = without_feedback(buffer.get_mut(..len).unwrap_or_default());
-        if len == 0 {
-            return Verdict::Consumed;
-        }
+    }
+    if len == 0 {
+        return Verdict::Consumed;
     }
     let (Some(addr), Some((by, _))) = (to.rtcp_destination(), to.sending_port(Component::Rtcp))
     else {

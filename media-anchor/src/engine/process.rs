@@ -60,7 +60,7 @@ impl Engine {
             return;
         }
         stream.name_codec(side, &processing.formats);
-        stream.work.get_or_insert_with(|| Box::new(Work::new(now, seed)));
+        stream.work.get_or_insert_with(|| Box::new(Work::new(seed)));
         self.work(now, slot, index, |work, context| work.set(context, side, processing, taken));
     }
 
@@ -75,6 +75,13 @@ impl Engine {
         let Some(slot) = self.slot(id) else { return };
         if !self.work(now, slot, index, |work, context| work.press(context, side, digit)) {
             self.services.counts.digits_dropped.add(1);
+        }
+    }
+
+    /// Sends the packets that have waited for a stream to leave the kernel.
+    pub(super) fn resume_work(&mut self, now: Instant, id: SessionId, index: u8) {
+        if let Some(slot) = self.slot(id) {
+            self.work(now, slot, index, |_, _| {});
         }
     }
 
@@ -118,7 +125,8 @@ impl Engine {
         act(&mut work, &mut context);
         work.pace(&mut context);
         work.review(self.insight == KernelStats::Packets);
-        if let Some(at) = work.deadline().filter(|at| work.timer.is_none_or(|timer| *at < timer)) {
+        if let Some(at) = work.deadline(now).filter(|at| work.timer.is_none_or(|timer| *at < timer))
+        {
             work.timer = Some(at);
             self.timers.push(Reverse((at, id, index)));
         }
@@ -129,6 +137,7 @@ impl Engine {
         if affects_flows {
             self.changed(now, id);
         }
+        self.review_sources(now, slot, index);
         true
     }
 }

@@ -8,7 +8,6 @@ use std::time::Instant;
 use media_crypto::{dtls, stun};
 use media_types::{Keys, Protection, Side};
 
-use super::dtmf::EventTranslator;
 use super::secure::{PeerChange, reason};
 use super::session::SideState;
 use super::{Engine, Output, Protect};
@@ -21,11 +20,8 @@ use crate::stats::DropReason;
 impl SideState {
     /// Sets how the side's packets are protected. Returns what [`Secure::update`] does.
     fn protect(&mut self, protect: &Protect) -> Option<PeerChange> {
-        let Protection { ice, keys, feedback, dtmf } = &protect.protection;
+        let Protection { ice, keys, feedback, .. } = &protect.protection;
         self.feedback = *feedback;
-        if self.dtmf.as_ref().map(|translator| translator.formats()) != *dtmf {
-            self.dtmf = dtmf.map(|formats| Box::new(EventTranslator::new(formats)));
-        }
         if ice.is_none() && *keys == Keys::None {
             self.secure = None;
             return None;

@@ -7,7 +7,7 @@ use media_crypto::ice::{Candidate, Credentials, Mode, Peer};
 use media_crypto::srtp::{GROWTH_MAX, Receiver, Sender};
 use media_crypto::stun::{self, Writer};
 use media_crypto::{Fingerprint, MasterKey, Role, Suite};
-use media_types::{Dtmf, EventFormat, Ice, Keys, Latch, SrtpKeys};
+use media_types::{Ice, Keys, Latch, SrtpKeys};
 use smallvec::SmallVec;
 
 use super::tests::{Bench, endpoint, remote};
@@ -121,32 +121,6 @@ fn a_side_with_sdes_keys_talks_to_a_plain_one() {
         assert_eq!(bench.paths(), [Path::Userspace(UserspaceReason::Transform); 2]);
         assert_eq!(bench.changes, []);
     }
-}
-
-#[test]
-fn events_change_their_format_between_an_encrypted_side_and_a_plain_one() {
-    let (browser, phone) = (
-        EventFormat { payload_type: 110, clock_hz: 48_000 },
-        EventFormat { payload_type: 101, clock_hz: 8_000 },
-    );
-    let event = |payload_type: u8, duration: u16| {
-        let [high, low] = duration.to_be_bytes();
-        vec![0x80, payload_type, 0, 1, 0, 0, 0, 160, 0, 0, 0, 7, 5, 10, high, low]
-    };
-    let keys = keys(Suite::AesCm128HmacSha1_80, 1, 2);
-    let mut endpoint = Phone::new(&keys);
-    let mut bench = Bench::call(Latch::Auto);
-    let dtmf = Some(Dtmf { from: browser, to: phone });
-    bench.protect(Side::A, Protection { dtmf, ..sdes(&keys) });
-    let dtmf = Some(Dtmf { from: phone, to: browser });
-    bench.protect(Side::B, Protection { dtmf, ..Protection::default() });
-    assert_eq!(bench.speak(Side::A, &endpoint.seal(&event(110, 960))), event(101, 160));
-    let sent = bench.speak(Side::B, &event(101, 800));
-    assert_eq!(endpoint.open(sent), event(110, 4_800));
-    // Between plain sides this alone keeps the stream out of the kernel.
-    bench.protect(Side::A, Protection::default());
-    bench.pass(1_000);
-    assert_eq!(bench.paths(), [Path::Userspace(UserspaceReason::Transform); 2]);
 }
 
 #[test]

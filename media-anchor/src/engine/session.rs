@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use media_crypto::ice::Agent;
 use media_types::{Remote, Side, StreamKind};
 
-use super::dtmf::EventTranslator;
 use super::flow_state::FlowState;
 use super::inherited::InheritedFlow;
 use super::secure::Secure;
+use super::source::Source;
 use super::work::Work;
 use super::{At, Bound, Output, Token, Verdict};
 use crate::cells::StreamCell;
@@ -64,8 +64,8 @@ pub(super) struct SideState {
     pub(super) secure: Option<Box<Secure>>,
     /// The endpoint understands RTCP feedback (RFC 4585).
     pub(super) feedback: bool,
-    /// Changes the format of the endpoint's telephone events for the other side.
-    pub(super) dtmf: Option<Box<EventTranslator>>,
+    /// The audio that the endpoint hears.
+    pub(super) source: Source,
     /// A fax endpoint that has received nothing since T.38 was signalled, and may be waiting for a
     /// packet.
     pub(super) unprompted: bool,
@@ -224,7 +224,10 @@ impl Stream {
     /// Changes the kind. The endpoints of a new T.38 stream have received nothing yet.
     pub(super) fn set_kind(&mut self, kind: StreamKind) {
         if std::mem::replace(&mut self.kind, kind) != kind {
-            self.sides.iter_mut().for_each(|side| side.unprompted = kind == StreamKind::Image);
+            for side in &mut self.sides {
+                side.unprompted = kind == StreamKind::Image;
+                side.source.interrupt();
+            }
         }
     }
 

@@ -2,15 +2,15 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
 
-use media_types::{Remote, Side, SideSpec, StreamKind};
+use media_types::{Remote, Side, SideSpec, SourceCheckpoint, StreamKind};
 
-use super::Bound;
 use super::flows::wanted;
 use super::session::Stream;
+use super::{Bound, KernelStats};
 use crate::address::Addresses;
 use crate::cells::StreamCell;
+use crate::clock::Clock;
 use crate::config::{MAX_STREAMS, OffloadConfig};
 use crate::ids::{Component, SessionId};
 use crate::offload::{Flow, FlowId};
@@ -25,6 +25,8 @@ pub struct StandbySide {
     pub remote: Option<Remote>,
     /// The latched RTP source, if any.
     pub latched: Option<SocketAddr>,
+    /// The RTP source that the endpoint hears, if the SBC has written to it.
+    pub source: Option<SourceCheckpoint>,
 }
 
 /// One stream, from the record of its call.
@@ -36,14 +38,16 @@ pub struct StandbyStream {
 }
 
 /// The flows that the kernel can hold for a standby call: RTP with a latched source whose packets
-/// need only new addresses. RTCP is relayed only after a takeover.
+/// need only new addresses and numbers. RTCP is relayed only after a takeover.
 pub(crate) fn standby_flows(
     call: SessionId,
     streams: &[Option<StandbyStream>],
     addresses: &Addresses,
     config: &OffloadConfig,
+    insight: KernelStats,
 ) -> Vec<Flow> {
-    let now = Instant::now();
+    let clock = Clock::now();
+    let now = clock.at;
     let mut flows = Vec::new();
     for (index, stream) in (0u8..).zip(streams.iter().take(MAX_STREAMS)) {
         let Some(stream) = stream else { continue };
@@ -51,6 +55,7 @@ pub(crate) fn standby_flows(
         for (side, recorded) in [(Side::A, &stream.a), (Side::B, &stream.b)] {
             let state = state.side_mut(side);
             state.bound = bound(stream, recorded, addresses);
+            state.source.restore(now, clock, recorded.source);
             if let Some(latched) = recorded.latched.filter(|l| addresses.usable(*l)) {
                 state.restore(latched);
             }
@@ -61,7 +66,7 @@ pub(crate) fn standby_flows(
         }
         for from in [Side::A, Side::B] {
             let id = FlowId { session: call, stream: index, from, component: Component::Rtp };
-            flows.extend(wanted(now, &state, id.standby(), config).ok());
+            flows.extend(wanted(now, &state, id.standby(), config, insight).ok());
         }
     }
     flows

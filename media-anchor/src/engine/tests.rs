@@ -264,6 +264,8 @@ fn both_directions_go_to_the_kernel_together_once_settled() {
         egress: InterfaceId(egress),
         dscp: Some(46),
         tap: None,
+        renumbering: None,
+        leaves_rtcp: false,
     };
     let wanted = [flow(Side::A, 0, 1), flow(Side::B, 1, 0)].map(FlowChange::Install);
     assert_eq!(bench.changes, wanted);

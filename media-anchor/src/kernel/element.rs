@@ -5,7 +5,9 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use crate::offload::Tuple;
+use media_types::Renumbering;
+
+use crate::offload::{LastPacket, Tuple};
 
 /// Length of an address and port quadruple of IPv4 or IPv6, in bytes.
 pub(crate) const QUAD4: usize = 12;
@@ -117,10 +119,13 @@ pub(crate) struct Action {
     pub(crate) dscp: u8,
     /// Maximum length of a relayed IP packet. Longer ones go to userspace, which may fragment them.
     pub(crate) mtu: u32,
-    /// The packets are RTP with audio. Only eBPF uses this and the next field.
+    /// The packets are RTP with audio. Only eBPF uses this and the next fields.
     pub(crate) is_audio: bool,
     /// See [`crate::offload::Flow::tap`]; 0 for none.
     pub(crate) tap: u32,
+    pub(crate) renumbering: Option<Renumbering>,
+    /// See [`crate::offload::Flow::leaves_rtcp`].
+    pub(crate) leaves_rtcp: bool,
 }
 
 /// One flow in the kernel.
@@ -141,6 +146,7 @@ pub(crate) struct Counters {
     /// Lost packets. Only eBPF measures loss and jitter, and only for audio; otherwise both are 0.
     pub(crate) lost: u64,
     pub(crate) jitter_us: u32,
+    pub(crate) last: Option<LastPacket>,
 }
 
 impl Counters {
@@ -151,6 +157,7 @@ impl Counters {
             bytes: self.bytes.saturating_add(other.bytes),
             lost: self.lost.saturating_add(other.lost),
             jitter_us: if other.packets > 0 { other.jitter_us } else { self.jitter_us },
+            last: other.last.or(self.last),
         }
     }
 

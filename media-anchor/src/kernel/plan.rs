@@ -4,11 +4,8 @@
 
 use std::net::IpAddr;
 
-use media_types::StreamKind;
-
 use super::backend::Op;
 use super::element::{Action, Element, Key, Quad};
-use crate::ids::Component;
 use crate::offload::{Flow, UserspaceReason};
 
 /// The next hop of packets to a destination.
@@ -152,8 +149,10 @@ pub(crate) fn element(
         // look the same.
         dscp: flow.dscp.unwrap_or(0) & 0x3f,
         mtu: hop.mtu,
-        is_audio: flow.kind == StreamKind::Audio && flow.id.component == Component::Rtp,
+        is_audio: flow.is_audio(),
         tap: flow.tap.unwrap_or(0),
+        renumbering: flow.renumbering,
+        leaves_rtcp: flow.leaves_rtcp,
     };
     Ok(Element { key, action })
 }

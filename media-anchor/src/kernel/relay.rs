@@ -57,6 +57,7 @@ impl Installed {
             bytes: total.payload_bytes(self.element.key.is_v6()),
             lost: total.lost,
             jitter_us: total.jitter_us,
+            last: total.last,
         }
     }
 }

@@ -199,6 +199,8 @@ fn flow(n: u16) -> Flow {
         egress: InterfaceId(1),
         dscp: None,
         tap: None,
+        renumbering: None,
+        leaves_rtcp: false,
     }
 }
 
@@ -292,6 +294,8 @@ fn a_stale_element_is_replaced_and_a_missing_one_not_missed() {
         mtu: 1500,
         is_audio: true,
         tap: 0,
+        renumbering: None,
+        leaves_rtcp: false,
     };
     fake.world().table.insert(key(1), (old, packets(77)));
     assert_eq!(install(&mut relay, 0..2), installed(0..2));

@@ -27,9 +27,9 @@ pub(crate) struct Bench {
     pub(crate) handle: Handle,
     pub(crate) events: Receiver<Event>,
     /// The anchor's addresses for a and b.
-    to: [SocketAddr; 2],
-    a: UdpSocket,
-    b: UdpSocket,
+    pub(crate) to: [SocketAddr; 2],
+    pub(crate) a: UdpSocket,
+    pub(crate) b: UdpSocket,
     pub(crate) sequence: u16,
 }
 
@@ -215,7 +215,7 @@ fn the_last_word_of_a_closed_call_is_exact() {
         let last = loop {
             match bench.events.recv_timeout(PATIENCE).expect("the last word") {
                 Event::Final { streams, .. } => break streams[0],
-                Event::Latched { .. } | Event::Quality { .. } => {}
+                Event::Latched { .. } | Event::Renumbered { .. } | Event::Quality { .. } => {}
                 other => panic!("{other:?}"),
             }
         };

@@ -50,6 +50,8 @@ pub(crate) fn flow(
         egress: InterfaceId(0),
         dscp: Some(46),
         tap: None,
+        renumbering: None,
+        leaves_rtcp: false,
     }
 }
 

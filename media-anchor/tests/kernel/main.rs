@@ -9,5 +9,6 @@ mod moves;
 mod netns;
 mod privileges;
 mod recorded;
+mod renumbered;
 mod rewrite;
 mod takeover;

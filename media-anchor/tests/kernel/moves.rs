@@ -196,7 +196,7 @@ fn a_call_moves_into_the_kernel_and_counts_once() {
         let streams = loop {
             match call.events.recv_timeout(LIMIT).expect("the last counters") {
                 Event::Final { session: ID, streams } => break streams,
-                Event::Latched { .. } | Event::Quality { .. } => {}
+                Event::Latched { .. } | Event::Renumbered { .. } | Event::Quality { .. } => {}
                 other => panic!("{other:?}"),
             }
         };

@@ -55,6 +55,7 @@ fn recorded() -> StandbyStream {
         spec: spec(u16::try_from(n).expect("small")),
         port: PORTS[n],
         remote: Some(remote(SIGNALLED[n])),
+        source: None,
         latched: Some(at(HEARD[n])),
     };
     StandbyStream { kind: StreamKind::Audio, a: side(0), b: side(1) }

@@ -26,6 +26,7 @@ fn recorded(ports: [u16; 2], alice: &Endpoint, bob: &Endpoint) -> (SecuredStream
         spec: SPEC,
         port,
         remote: Some(remote(endpoint.addr(), Latch::Auto)),
+        source: None,
         latched: Some(endpoint.addr()),
     };
     let [a, b] = ports;

@@ -186,6 +186,7 @@ fn a_dormant_session_transcodes_and_records_nothing_before_the_takeover() {
         spec: SPEC,
         port,
         remote: Some(remote(endpoint.addr(), Latch::Auto)),
+        source: None,
         latched: Some(endpoint.addr()),
     };
     let (a, b) = (side(&alice, 23_580), side(&bob, 23_582));

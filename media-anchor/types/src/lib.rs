@@ -8,6 +8,7 @@ mod processing;
 mod protection;
 mod quality;
 mod recording;
+mod source;
 
 use std::net::SocketAddr;
 
@@ -24,6 +25,7 @@ pub use recording::{
     COPY_STREAMS, Gap, PayloadMapping, RecordedFile, RecorderCopy, RecordingFault, RecordingFile,
     Tap,
 };
+pub use source::{Renumbering, SourceCheckpoint};
 
 /// Index of an interface in the running configuration. Stable across reloads for the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -1,6 +1,7 @@
 //! The processing of one endpoint's audio: transcoding, DTMF, playback and recording.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
@@ -222,6 +223,12 @@ impl Digit {
         Some(Digit { code, duration_ms })
     }
 
+    /// The time that the relay needs to write the digit and the pause after it. The first digit of
+    /// a run may begin 200 ms late.
+    pub fn writing_time(self) -> Duration {
+        Duration::from_millis(u64::from(self.duration_ms.clamp(60, 10_000)) + 80)
+    }
+
     /// The character of the digit.
     pub fn key(self) -> char {
         Digit::KEYS.get(usize::from(self.code)).map_or('?', |key| char::from(*key))
@@ -252,7 +259,7 @@ pub enum PlayMode {
     Replace,
     /// The prompt plays only while the other side sends nothing, or silence.
     Fill,
-    /// The prompt ends with the first packet of the other side.
+    /// As `Fill`, but the prompt ends once the other side has been audible for a moment.
     Until,
 }
 

@@ -282,6 +282,7 @@ fn side(config: &Config, side: &ReplicatedStreamSide, group: u32) -> Option<Stan
         spec: SideSpec { interface: interface.id, ipv6: side.ipv6, group },
         port: side.local?.rtp.port(),
         remote: side.remote,
+        source: None,
         latched: side.latched,
     })
 }

@@ -50,7 +50,9 @@ pub(crate) struct State {
     frames: Vec<FrameContent>,
     /// The digits of received telephone events, with their SSRC and timestamp.
     events: Vec<(char, u32, u32)>,
-    /// The first packet that cannot be decoded.
+    /// The received packet with the highest sequence number.
+    newest: Option<Header>,
+    /// The first packet that cannot be decoded, or does not continue the source.
     fault: Option<String>,
     specials: VecDeque<Special>,
     stopped: bool,
@@ -192,6 +194,7 @@ impl State {
             timestamp: word(4),
             ssrc: word(8),
         };
+        self.follow(header)?;
         // RFC 3550 §5.1: other payload types are ignored. Packets that overtake the callee's answer
         // have such a type.
         if header.payload_type == agreed.format.payload_type {
@@ -207,6 +210,20 @@ impl State {
             if !self.events.contains(&event) {
                 self.events.push(event);
             }
+        }
+        Ok(())
+    }
+
+    /// Accepts only one source, whose numbers go on (RFC 3550 §A.1), as Asterisk and browsers need.
+    fn follow(&mut self, header: Header) -> Result<(), String> {
+        let newest = *self.newest.get_or_insert(header);
+        let ahead = header.sequence.wrapping_sub(newest.sequence).cast_signed();
+        // A packet in the kernel may overtake those that wait for a busy relay thread.
+        if header.ssrc != newest.ssrc || !(-100..3_000).contains(&ahead) {
+            return Err(format!("{header:?} does not continue {newest:?}"));
+        }
+        if ahead > 0 {
+            self.newest = Some(header);
         }
         Ok(())
     }

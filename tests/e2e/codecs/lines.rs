@@ -99,15 +99,19 @@ impl Lines {
         call["id"].as_str().expect("an id").to_owned()
     }
 
-    /// Waits until the kernel relays both directions of a call, if it can relay at all.
+    /// Waits until the kernel relays both directions of a call, if it can relay at all. With
+    /// nftables, a direction to which the SBC has written stays in userspace.
     pub(crate) fn wait_in_kernel(&self, line: usize) {
         if !self.node().has_kernel_relay() {
             return;
         }
         let show = format!("calls show {}", self.call_id(line));
+        let can_renumber = self.node().ctl("status")["kernel_way"] == "ebpf";
         wait_for("the audio to be in the kernel", LONG, || {
             let stream = &self.node().ctl(&show)["streams"][0];
-            (stream["a"]["way"] == "kernel" && stream["b"]["way"] == "kernel").then_some(())
+            let ways = ["a", "b"].map(|side| stream[side]["way"].as_str().unwrap_or_default());
+            let is_there = |way| way == "kernel" || (!can_renumber && way == "renumbering");
+            ways.into_iter().all(is_there).then_some(())
         });
     }
 

@@ -125,6 +125,8 @@ impl Spectrum {
 #[derive(Clone, Copy)]
 struct Detection {
     code: u8,
+    /// Whether both frequencies are right.
+    tuned: bool,
     /// Whether the tones meet all limits. Otherwise they can continue a digit, but not begin one.
     clear: bool,
 }
@@ -145,6 +147,7 @@ pub(super) struct Detector {
     /// The digit code that the latest windows showed, and the number of these windows.
     candidate: Option<(u8, u16)>,
     held: Option<Held>,
+    trace: Option<u8>,
 }
 
 impl Detector {
@@ -155,11 +158,17 @@ impl Detector {
             previous: Spectrum::default(),
             candidate: None,
             held: None,
+            trace: None,
         }
     }
 
     pub(super) fn is_key_down(&self) -> bool {
         self.held.is_some()
+    }
+
+    /// The code of a digit whose two tones any window has shown since the last call.
+    pub(super) fn take_trace(&mut self) -> Option<u8> {
+        self.trace.take()
     }
 
     /// The number of samples until the detector decides again.
@@ -185,6 +194,11 @@ impl Detector {
         self.previous = spectrum;
         self.samples.copy_within(HOP.., 0);
         self.filled = WINDOW - HOP;
+        if let Some(Detection { code, tuned, .. }) = detection
+            && (tuned || self.held.is_some_and(|held| held.digit.code == code))
+        {
+            self.trace = Some(code);
+        }
         self.hold(detection, out);
         self.begin(detection, out);
     }
@@ -207,7 +221,7 @@ impl Detector {
 
     /// Counts the windows that show the same digit, and begins it when they are enough.
     fn begin(&mut self, detection: Option<Detection>, out: &mut impl FnMut(DtmfEvent)) {
-        let Some(Detection { code, clear: true }) = detection else {
+        let Some(Detection { code, clear: true, .. }) = detection else {
             self.candidate = None;
             return;
         };
@@ -231,11 +245,9 @@ fn detect(spectrum: &Spectrum, previous: &Spectrum) -> Option<Detection> {
     if low.min(high) < TABLES.energy_min || low + high < PURITY_TO_HOLD * spectrum.total {
         return None;
     }
-    let clear = match (spectrum.tone(previous, row), spectrum.tone(previous, column)) {
-        (Some(low), Some(high)) => {
-            TWIST.contains(&(high / low)) && low + high >= PURITY_TO_BEGIN * spectrum.total
-        }
-        (None, _) | (_, None) => false,
-    };
-    Some(Detection { code: KEYPAD[row][column - 4], clear })
+    let tones = spectrum.tone(previous, row).zip(spectrum.tone(previous, column));
+    let clear = tones.is_some_and(|(low, high)| {
+        TWIST.contains(&(high / low)) && low + high >= PURITY_TO_BEGIN * spectrum.total
+    });
+    Some(Detection { code: KEYPAD[row][column - 4], tuned: tones.is_some(), clear })
 }

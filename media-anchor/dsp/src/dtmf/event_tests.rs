@@ -7,9 +7,9 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::{DtmfEvent, DtmfWriter, EventReader, ToneFilter};
-use crate::codec::Decoder;
+use crate::codec::{Decoder, Encoder};
 use crate::packet::{Header, PayloadError};
-use crate::signal::Rate;
+use crate::signal::{Rate, Sine, mix};
 
 const PHONE: EventFormat = EventFormat { payload_type: 101, clock_hz: 8_000 };
 const BROWSER: EventFormat = EventFormat { payload_type: 110, clock_hz: 48_000 };
@@ -116,6 +116,51 @@ fn rfc4733_2_5_1_3_a_long_digit_has_segments_and_is_one_digit() {
     timestamps.dedup();
     assert_eq!(timestamps, [0, 65_535, 131_070]);
     assert_eq!(read(BROWSER, &sent), [digit('7', 3_000)]);
+    for pair in sent.windows(2).filter(|pair| pair[0].timestamp != pair[1].timestamp) {
+        assert_eq!(pair[0].payload[1..], [10, 0xff, 0xff], "the segments adjoin");
+    }
+    // The end is less than a packet beyond the first segment.
+    assert_eq!(read(BROWSER, &events(BROWSER, &[digit('7', 1_370)])), [digit('7', 1_365)]);
+}
+
+#[test]
+fn a_stream_that_ends_gets_the_ends_of_all_its_digits() {
+    let start = Instant::now();
+    let mut writer = DtmfWriter::events(PHONE);
+    writer.press(start, digit('1', 160));
+    writer.press(start, digit('1', 2_000));
+    writer.follow(start, DtmfEvent::Down(digit('#', 20)));
+    let mut sent = drain(&mut writer, start, 0..30, 8_000);
+    assert!(writer.hurry());
+    sent.extend(drain(&mut writer, start, 30..3_000, 8_000));
+    assert_eq!(sent.len(), 2 + 3 * 3);
+    assert_eq!(read(PHONE, &sent), [digit('1', 160), digit('1', 2_000), digit('#', 60)]);
+}
+
+#[test]
+fn g722_tones_are_whole_for_a_decoder_that_has_adapted_to_other_audio() {
+    let format = AudioFormat { payload_type: 9, codec: AudioCodec::G722 };
+    for (hz, phase, key) in [300.0, 440.0, 700.0, 1_000.0, 3_000.0]
+        .into_iter()
+        .flat_map(|hz| (0..8).zip("15#90*2D".chars()).map(move |(phase, key)| (hz, phase * 4, key)))
+    {
+        let (mut former, mut payload, mut samples) = (Vec::new(), Vec::new(), Vec::new());
+        mix(&mut [Sine::new(hz, -8.0, Rate::Wide)], 6_400 + phase, &mut former);
+        let mut encoder = Encoder::new(format.codec, Rate::Wide);
+        let mut decoder = Decoder::new(format.codec, Rate::Narrow);
+        for frame in former[phase..].chunks(320) {
+            payload.clear();
+            encoder.encode(frame, &mut payload);
+            decoder.decode(&payload, &mut samples).unwrap();
+        }
+        for packet in written(DtmfWriter::tones(format, 20), 8_000, &[digit(key, 100)]) {
+            decoder.decode(&packet.payload, &mut samples).unwrap();
+        }
+        let mut found = Vec::new();
+        ToneFilter::detecting().filter(Rate::Narrow, &mut samples, |key| found.push(key));
+        let [_, DtmfEvent::Up(heard)] = found[..] else { panic!("{hz} {phase}: {found:?}") };
+        assert!(heard.key() == key && heard.duration_ms >= 90, "{hz} {phase}: {heard:?}");
+    }
 }
 
 #[test]
@@ -189,9 +234,13 @@ fn at_most_32_digits_wait() {
 fn written_tones_are_one_even_stream_in_which_each_digit_is_found() {
     let keys = "1123456789*0#ABCD";
     let digits: Vec<Digit> = keys.chars().map(|key| digit(key, 80)).collect();
-    for codec in [AudioCodec::Pcma, AudioCodec::Pcmu, AudioCodec::G722] {
-        let sent =
-            written(DtmfWriter::tones(AudioFormat { payload_type: 9, codec }), 8_000, &digits);
+    let codecs = [AudioCodec::Pcma, AudioCodec::Pcmu, AudioCodec::G722];
+    for (codec, packet_ms) in
+        codecs.into_iter().flat_map(|codec| [10, 20, 40].map(|ms| (codec, ms)))
+    {
+        let writer = DtmfWriter::tones(AudioFormat { payload_type: 9, codec }, packet_ms);
+        let sent = written(writer, 8_000, &digits);
+        assert!(sent.iter().all(|packet| packet.payload.len() == usize::from(packet_ms) * 8));
         let mut decoder = Decoder::new(codec, Rate::Narrow);
         let mut samples = Vec::new();
         for packet in &sent {

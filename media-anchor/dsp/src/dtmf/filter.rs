@@ -57,6 +57,11 @@ impl ToneFilter {
         }
     }
 
+    /// See [`Detector::take_trace`].
+    pub(crate) fn take_trace(&mut self) -> Option<u8> {
+        self.detector.take_trace()
+    }
+
     /// Feeds the detector `ms` of silence for which the sender sent no samples.
     pub(crate) fn silence(&mut self, ms: u32, mut out: impl FnMut(DtmfEvent)) {
         let mut rest = Rate::Narrow.samples(ms.min(RELEASE_MS) as usize);

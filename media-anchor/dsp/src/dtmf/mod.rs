@@ -6,6 +6,8 @@ mod event_reader;
 mod event_tests;
 mod filter;
 mod keypad;
+mod probe;
+mod segments;
 #[cfg(test)]
 mod tone_tests;
 mod writer;
@@ -13,4 +15,6 @@ mod writer;
 pub use self::event_reader::EventReader;
 pub(crate) use self::filter::ToneFilter;
 pub use self::keypad::DtmfEvent;
+pub use self::probe::{ProbedAudio, ToneProbe};
+pub use self::segments::Segments;
 pub use self::writer::{DtmfPacket, DtmfWriter};

@@ -5,13 +5,16 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use media_crypto::srtp::GROWTH_MAX;
+use media_dsp::Header;
 use media_types::{Side, StreamKind};
 
 use super::super::session::{Session, Stream};
+use super::super::source::Source;
 use super::super::{At, Output, Token};
 use crate::clock::Clock;
 use crate::events::Event;
 use crate::ids::{Component, SessionId};
+use crate::rtp;
 use crate::services::Services;
 use crate::stats::DropReason;
 
@@ -31,6 +34,46 @@ pub(in crate::engine) struct StreamContext<'a> {
 impl StreamContext<'_> {
     pub(super) fn stream(&mut self) -> Option<&mut Stream> {
         self.session.stream_mut(self.index)
+    }
+
+    /// The RTP source that the endpoint of a side hears.
+    pub(super) fn source(&mut self, side: Side) -> Option<&mut Source> {
+        Some(&mut self.stream()?.side_mut(side).source)
+    }
+
+    /// Makes the source that an endpoint hears ours, and splices the next packet into it.
+    pub(super) fn take_source(&mut self, side: Side) {
+        if let Some(source) = self.source(side) {
+            source.claim();
+            source.interrupt();
+        }
+    }
+
+    /// Leaves out a packet from the endpoint of a side, without a gap for the other endpoint.
+    pub(super) fn skip(&mut self, from: Side, header: Header) {
+        let now = self.now;
+        if let Some(source) = self.source(from.other()) {
+            source.skip(now, header);
+        }
+    }
+
+    /// Sends our own audio or event in the source that an endpoint hears, which gives the header its
+    /// SSRC and sequence number. The packet is due at `at`, and lasts `ticks`. Returns false if the
+    /// endpoint does not receive now.
+    pub(super) fn write(
+        &mut self,
+        to: Side,
+        (at, ticks): (Instant, u32),
+        header: Header,
+        payload: &[u8],
+    ) -> bool {
+        let Some(side) = self.stream().map(|stream| stream.side_mut(to)) else { return false };
+        // A packet that is not sent must leave no gap.
+        if !side.receives() || side.destination().is_none() {
+            return false;
+        }
+        let header = side.source.write(at, header, ticks, payload.len());
+        self.send(self.index, to, rtp::build(header, payload))
     }
 
     /// Whether SDP lets the endpoint of a side send.

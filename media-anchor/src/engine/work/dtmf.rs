@@ -10,15 +10,15 @@ use media_types::{AudioFormat, Digit, DtmfForm, EventFormat, Processing};
 const WAITING_MAX: usize = 32;
 
 /// DTMF digits must use the SSRC of the audio that the endpoint receives (RFC 4733 §2.1). If no
-/// packet of that audio has been seen, as while the kernel relays it, digits wait this long for
-/// one.
+/// packet of that audio has been seen yet, digits wait this long for one.
 const SOURCE_WAIT: Duration = Duration::from_millis(200);
 
 /// The format in which an endpoint accepts DTMF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DtmfFormat {
     Events(EventFormat),
-    Tones(AudioFormat),
+    /// With the length of a packet in milliseconds.
+    Tones(AudioFormat, u16),
 }
 
 impl DtmfFormat {
@@ -26,23 +26,16 @@ impl DtmfFormat {
     pub(super) fn of(processing: &Processing) -> Option<DtmfFormat> {
         match processing.dtmf_form {
             DtmfForm::Events => processing.events.map(DtmfFormat::Events),
-            DtmfForm::Inband => processing.formats.first().copied().map(DtmfFormat::Tones),
+            DtmfForm::Inband => {
+                Some(DtmfFormat::Tones(*processing.formats.first()?, processing.own_packet_ms()))
+            }
             DtmfForm::Signalled => None,
-        }
-    }
-
-    pub(super) fn clock_hz(self) -> u32 {
-        match self {
-            DtmfFormat::Events(format) => format.clock_hz,
-            DtmfFormat::Tones(format) => format.codec.clock_hz(),
         }
     }
 }
 
 pub(super) struct DtmfSender {
     pub(super) writer: DtmfWriter,
-    /// The digits in the writer are sent with our own SSRC.
-    pub(super) uses_own_source: bool,
     waiting: VecDeque<Digit>,
     wait_until: Option<Instant>,
 }
@@ -51,9 +44,9 @@ impl DtmfSender {
     pub(super) fn new(format: DtmfFormat) -> DtmfSender {
         let writer = match format {
             DtmfFormat::Events(format) => DtmfWriter::events(format),
-            DtmfFormat::Tones(format) => DtmfWriter::tones(format),
+            DtmfFormat::Tones(format, packet_ms) => DtmfWriter::tones(format, packet_ms),
         };
-        DtmfSender { writer, uses_own_source: false, waiting: VecDeque::new(), wait_until: None }
+        DtmfSender { writer, waiting: VecDeque::new(), wait_until: None }
     }
 
     pub(super) fn is_idle(&self) -> bool {

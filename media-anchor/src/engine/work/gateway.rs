@@ -7,7 +7,6 @@ use media_types::{AudioCodec, AudioFormat, Processing, Side};
 
 use super::super::{NO_SHARD, Output};
 use super::context::StreamContext;
-use super::numbering::{Own, PACKET_TIME};
 use crate::ids::SessionId;
 use crate::rtp;
 use crate::stats::DropReason;
@@ -54,7 +53,7 @@ impl Sides {
 pub(super) struct Gateway {
     /// `Some` while the gateway is open.
     sides: Option<Sides>,
-    /// The timestamp of its last audio.
+    /// The timestamp that continues its audio.
     timestamp: Option<u32>,
 }
 
@@ -99,39 +98,29 @@ impl Gateway {
         order(context, step);
     }
 
-    /// The side that gets the gateway's audio.
-    pub(super) fn audio_side(&self) -> Option<Side> {
-        Some(self.sides?.t38.other())
+    /// Sends an output of the gateway.
+    pub(super) fn send(&mut self, context: &mut StreamContext, made: media_fax::Output<'_>) {
+        let Some(Sides { t38, audio, .. }) = self.sides else { return };
+        match made {
+            media_fax::Output::Udptl(datagram) => {
+                context.send(context.index, t38, rtp::copy(datagram));
+            }
+            media_fax::Output::Audio(payload) => self.play(context, t38.other(), audio, payload),
+        }
     }
 
-    /// Sends an output of the gateway. Its audio is sent as the RTP source `source`.
-    pub(super) fn send(
-        &mut self,
-        context: &mut StreamContext,
-        source: &mut Own,
-        made: media_fax::Output<'_>,
-    ) {
-        let Some(Sides { t38, audio, .. }) = self.sides else { return };
-        let (to, packet) = match made {
-            media_fax::Output::Udptl(datagram) => (t38, rtp::copy(datagram)),
-            media_fax::Output::Audio(payload) => {
-                // A modem needs contiguous timestamps, regardless of when each packet is sent.
-                let clock_hz = audio.codec.clock_hz();
-                let timestamp = match self.timestamp {
-                    Some(last) => last.wrapping_add(clock_hz * PACKET_TIME.subsec_millis() / 1_000),
-                    None => source.timestamp(context.now, clock_hz),
-                };
-                let header = Header {
-                    marker: self.timestamp.replace(timestamp).is_none(),
-                    payload_type: audio.payload_type,
-                    sequence: source.next_sequence(),
-                    timestamp,
-                    ssrc: source.ssrc,
-                };
-                (t38.other(), rtp::build(header, payload))
-            }
-        };
-        context.send(context.index, to, packet);
+    /// Sends G.711, which has one byte for each tick.
+    fn play(&mut self, context: &mut StreamContext, to: Side, audio: AudioFormat, payload: &[u8]) {
+        let now = context.now;
+        let Some(source) = context.source(to).filter(|source| source.is_known(now)) else { return };
+        // A modem needs contiguous timestamps, regardless of when each packet is sent.
+        let timestamp = self.timestamp.unwrap_or_else(|| source.timestamp(now));
+        let marker = self.timestamp.is_none();
+        let header =
+            Header { marker, payload_type: audio.payload_type, timestamp, ..Header::default() };
+        let ticks = u32::try_from(payload.len()).unwrap_or(0);
+        let is_sent = context.write(to, (now, ticks), header, payload);
+        self.timestamp = is_sent.then_some(timestamp.wrapping_add(ticks));
     }
 }
 

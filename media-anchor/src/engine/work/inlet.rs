@@ -1,10 +1,10 @@
 //! Processes the packets of one endpoint before they go to the other side: reads its DTMF and
 //! transcodes its audio.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use media_dsp::{
-    DtmfEvent, EventReader, OpusSettings, Sorted, TimestampScale, Tones, TranscodingPlan,
+    DtmfEvent, EventReader, Header, OpusSettings, Sorted, TimestampScale, Tones, TranscodingPlan,
 };
 use media_types::{
     AudioCodec, AudioFormat, Digit, Dtmf, DtmfForm, DtmfUse, EventFormat, PacketTime, Processing,
@@ -23,10 +23,7 @@ use crate::stats::DropReason;
 /// This many consecutive packets that cannot be transcoded cause a report.
 const BAD_IN_A_ROW: u32 = 50;
 
-/// An endpoint repeats the end of an event within this time (RFC 4733 §2.5.1.4).
-const EVENT_REST: Duration = Duration::from_millis(300);
-
-/// The handling of an endpoint's DTMF.
+/// The handling of an endpoint's DTMF, except for the digits that `screen.rs` has collected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct DtmfRule {
     /// Digits are reported to signalling.
@@ -37,18 +34,13 @@ pub(super) struct DtmfRule {
     removes: bool,
     /// The form in which digits are read from the media; `None` if they are not read.
     reads: Option<DtmfForm>,
-    /// RFC 4733 events do not reach the other side, even if the endpoint's DTMF form is another
-    /// one.
-    hides_events: bool,
 }
 
 impl DtmfRule {
     fn new(from: &Processing, to: &Processing) -> DtmfRule {
-        let collects = from.dtmf_use == DtmfUse::Collect;
         let differs = from.dtmf_form != to.dtmf_form;
         let to_signalling = to.dtmf_form == DtmfForm::Signalled;
-        let reports = from.dtmf_use != DtmfUse::Pass || to_signalling;
-        let removes = collects || differs;
+        let reports = from.dtmf_use == DtmfUse::Report || to_signalling;
         let has_events = from.events.is_some() || !from.events_sent.is_empty();
         let in_media = match from.dtmf_form {
             DtmfForm::Events => has_events,
@@ -57,10 +49,9 @@ impl DtmfRule {
         };
         DtmfRule {
             reports,
-            rewrites: differs && !collects && !to_signalling,
-            removes,
-            reads: (in_media && (reports || removes)).then_some(from.dtmf_form),
-            hides_events: collects && has_events,
+            rewrites: differs && !to_signalling,
+            removes: differs,
+            reads: (in_media && (reports || differs)).then_some(from.dtmf_form),
         }
     }
 
@@ -76,11 +67,28 @@ impl DtmfRule {
 /// The handling of RFC 4733 events that are not removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Passage {
-    /// Events are translated as `Protection::dtmf` says.
     #[default]
-    Protected,
-    /// The stream is transcoded. Events get the other side's format, if it has one.
+    Unchanged,
+    /// The stream is transcoded, or the sides have different formats of events. Events get the
+    /// other side's format, if it has one.
     Converted(Option<EventFormat>),
+}
+
+impl Passage {
+    fn new(from: &Processing, to: &Processing) -> Passage {
+        let differs = from.events.zip(to.events).is_some_and(|(own, taken)| {
+            let sends_taken = match from.events_sent.as_slice() {
+                [] => own == taken,
+                sent => sent.contains(&taken),
+            };
+            own.clock_hz != taken.clock_hz || !sends_taken
+        });
+        if differs || !from.convert.is_empty() || !to.convert.is_empty() {
+            Passage::Converted(to.events)
+        } else {
+            Passage::Unchanged
+        }
+    }
 }
 
 #[derive(Default)]
@@ -98,10 +106,6 @@ pub(super) struct Inlet {
     rewriter: Option<Box<dtmf::EventTranslator>>,
     /// The DTMF digit that is down.
     held: Option<Digit>,
-    /// The timestamp of the last removed event, and the time until which more of its packets may
-    /// arrive. These are removed even if the rule changes, because signalling stops collecting as
-    /// soon as it has its last DTMF digit.
-    removed: Option<(u32, Instant)>,
     /// The codec pair of the last packet, and a scale that sees the same timestamps as the
     /// transcoder. RTCP timestamps are thus scaled like those of RTP, also after a wrap-around.
     scale: Option<(Transcoding, TimestampScale)>,
@@ -130,8 +134,7 @@ impl Inlet {
             self.reader = None;
         }
         self.transcodes = !from.convert.is_empty() || repacketizes(to);
-        let converts = !from.convert.is_empty() || !to.convert.is_empty();
-        self.passage = if converts { Passage::Converted(to.events) } else { Passage::Protected };
+        self.passage = Passage::new(from, to);
         let transcodings = transcodings(from, to, self.rule);
         if !self.has(&transcodings) {
             self.lanes = self.lanes.wrapping_add(1);
@@ -154,14 +157,24 @@ impl Inlet {
         self.transcodes
     }
 
-    /// Whether DTMF digits must be found in the media.
+    /// Whether DTMF digits must be found or changed in the media.
     pub(super) fn watches_dtmf(&self) -> bool {
-        self.rule.reads.is_some() || self.rule.hides_events
+        self.rule.reads.is_some() || self.passage != Passage::Unchanged
     }
 
-    /// Whether packets of an event that was removed may still come.
-    pub(super) fn awaits_rest(&self) -> bool {
-        self.removed.is_some()
+    /// The number of the lane, while it changes the numbers of the packets.
+    pub(super) fn renumbering_lane(&self) -> Option<u32> {
+        self.transcodes.then_some(self.lanes)
+    }
+
+    /// Takes the place of a packet that the other side does not get.
+    pub(super) fn leave_out(
+        &mut self,
+        context: &mut StreamContext,
+        side: Side,
+        header: Header,
+    ) -> Pieces {
+        self.enter(context, side, Input::Removed(header))
     }
 
     /// Takes a packet that is not a telephone event.
@@ -215,12 +228,7 @@ impl Inlet {
                 keys.push(Piece::Bad(None));
             }
         }
-        let removes =
-            self.rule.removes || self.removed.is_some_and(|(of, _)| of == header.timestamp);
-        if removes {
-            self.removed = Some((header.timestamp, context.now + EVENT_REST));
-        }
-        let rewritten = if removes { None } else { self.rewrite(context, side, format, packet) };
+        let rewritten = if self.rule.removes { None } else { self.rewrite(format, packet) };
         let mut pieces = self.enter(context, side, rewritten.unwrap_or(Input::Removed(header)));
         pieces.append(&mut keys);
         pieces
@@ -236,16 +244,10 @@ impl Inlet {
     }
 
     /// An event in the format of the other side; `None` if that has none.
-    fn rewrite(
-        &mut self,
-        context: &mut StreamContext,
-        side: Side,
-        from: EventFormat,
-        packet: &[u8],
-    ) -> Option<Input> {
+    fn rewrite(&mut self, from: EventFormat, packet: &[u8]) -> Option<Input> {
         let Packet::Rtp(header) = rtp::classify(packet) else { return None };
         let rewriter = match self.passage {
-            Passage::Protected => context.stream()?.side_mut(side).dtmf.as_mut(),
+            Passage::Unchanged => None,
             Passage::Converted(to) => {
                 let formats = Dtmf { from, to: to? };
                 self.rewriter.take_if(|known| known.formats() != formats);
@@ -288,12 +290,11 @@ impl Inlet {
     pub(super) fn deadline(&self) -> Option<Instant> {
         let reader = self.reader.as_ref().and_then(|reader| reader.1.deadline());
         let lane = self.lane.as_ref().and_then(|lane| lane.deadline());
-        reader.into_iter().chain(lane).chain(self.removed.map(|(_, until)| until)).min()
+        reader.into_iter().chain(lane).min()
     }
 
     /// Ends a DTMF digit whose last packets were lost.
     pub(super) fn expire(&mut self, now: Instant) -> Option<DtmfEvent> {
-        self.removed.take_if(|(_, until)| *until <= now);
         self.reader.as_mut()?.1.expire(now)
     }
 
@@ -397,7 +398,7 @@ fn transcodings(from: &Processing, to: &Processing, rule: DtmfRule) -> Option<Tr
 }
 
 /// The formats of an endpoint that can carry tones, each transcoded to itself.
-pub(super) fn identity_transcodings(processing: &Processing) -> SmallVec<[Transcoding; 1]> {
+fn identity_transcodings(processing: &Processing) -> SmallVec<[Transcoding; 1]> {
     let carries_tones = |format: &&AudioFormat| {
         matches!(format.codec, AudioCodec::Pcmu | AudioCodec::Pcma | AudioCodec::G722)
     };

@@ -1,13 +1,14 @@
 //! Audio processing: transcoding, DTMF, playback and recording.
 //!
 //! ```text
-//!             inlet of the sender                     outlet of the receiver
-//! packet ─▶ taps ─▶ DTMF ─▶ lane (here or a worker) ─▶ numbering ─▶ encrypt, send
-//!             └ file, recorders                           ▲ player, DTMF writer
+//!                             inlet of the sender          outlet of the receiver
+//! packet ─▶ screen ─▶ taps ─▶ DTMF ─▶ lane (here or a worker) ─▶ source ─▶ encrypt, send
+//!                       └ file, recorders                          ▲ player, DTMF writer
 //! ```
 //!
+//! - `screen.rs`: the DTMF digits that only signalling gets
 //! - `inlet.rs`, `lane.rs`: the processing of an endpoint's packets
-//! - `outlet.rs`, `numbering.rs`, `player.rs`, `dtmf.rs`: the media to an endpoint
+//! - `outlet.rs`, `player.rs`, `dtmf.rs`: the media to an endpoint
 //! - `taps.rs`, `copy.rs`: files and copies for recorders
 //! - `gateway.rs`: T.38 on one side, G.711 on the other
 //! - `context.rs`: the session and the engine's outputs, as all of these see them
@@ -18,15 +19,15 @@ mod dtmf;
 mod gateway;
 mod inlet;
 mod lane;
-mod numbering;
 mod outlet;
 mod player;
+mod screen;
 mod taps;
 
 use std::time::Instant;
 
 use media_dsp::DtmfEvent;
-use media_types::{AudioFormat, Digit, Processing, Side};
+use media_types::{AudioFormat, Digit, DtmfUse, Processing, Side};
 
 use crate::events::Event;
 use crate::ids::slot;
@@ -40,6 +41,7 @@ use inlet::Inlet;
 use lane::Piece;
 pub(crate) use lane::{Done, Job};
 use outlet::Outlet;
+use screen::{Screen, Screened};
 use taps::Taps;
 
 /// The processing of both sides of a stream.
@@ -58,16 +60,19 @@ pub(super) struct Work {
 /// The processing of one side.
 struct End {
     processing: Processing,
+    /// `Some` while digits are collected, and until their last packets have come.
+    screen: Option<Box<Screen>>,
     inlet: Inlet,
     outlet: Outlet,
 }
 
 impl Work {
-    pub(super) fn new(now: Instant, seed: [u64; 2]) -> Work {
+    pub(super) fn new(seed: [u64; 2]) -> Work {
         let end = |seed| End {
             processing: Processing::default(),
+            screen: None,
             inlet: Inlet::default(),
-            outlet: Outlet::new(now, seed),
+            outlet: Outlet::new(seed),
         };
         Work {
             ends: seed.map(end),
@@ -91,8 +96,7 @@ impl Work {
 
     /// Whether packets in userspace must be given to `packet`.
     pub(super) fn takes_packets(&self) -> bool {
-        let owes_marker = self.ends.iter().any(|end| end.outlet.was_interrupted());
-        self.userspace_reason.is_some() || self.taps.has_file() || owes_marker
+        self.userspace_reason.is_some() || self.taps.has_file()
     }
 
     pub(super) fn formats(&self, side: Side) -> &[AudioFormat] {
@@ -110,8 +114,11 @@ impl Work {
     }
 
     /// The time at which `pace` must be called next.
-    pub(super) fn deadline(&self) -> Option<Instant> {
-        let deadlines = self.ends.iter().flat_map(|e| [e.inlet.deadline(), e.outlet.deadline()]);
+    pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
+        let deadlines = self.ends.iter().flat_map(|end| {
+            let screen = end.screen.as_ref().and_then(|screen| screen.deadline(now));
+            [screen, end.inlet.deadline(), end.outlet.deadline()]
+        });
         deadlines.flatten().min()
     }
 
@@ -135,22 +142,23 @@ impl Work {
         if taken {
             end.inlet.taken_at.get_or_insert(context.now);
         }
+        end.outlet.configure(context, side, &end.processing);
+        let collects = end.processing.dtmf_use == DtmfUse::Collect;
+        match &mut end.screen {
+            Some(screen) => screen.set_collecting(context.now, collects),
+            None => end.screen = collects.then(|| Box::new(Screen::new(context.now))),
+        }
         if former.play != end.processing.play {
             end.outlet.play(context, side, &end.processing);
         }
         end.outlet.expect(&end.processing);
+        let is_restored = taken && former == Processing::default();
         for side in Side::BOTH {
-            let (from, to) = self.pair(side);
-            // A DTMF digit that is down would never go up in a new reader.
-            if let Some(released) = from.inlet.release_if_changed(&from.processing, &to.processing)
-            {
-                self.key(context, side, released);
-            }
-            let (from, to) = self.pair(side);
-            from.inlet.set(&from.processing, &to.processing);
+            self.set_inlet(context, side, is_restored);
         }
         let [a, b] = &self.ends;
         self.taps.set(context, [&a.processing, &b.processing]);
+        let was_fax = self.is_fax();
         self.lasting = if Side::BOTH.into_iter().any(|side| self.has_t38(side)) {
             Some(UserspaceReason::Fax)
         } else if self.ends.iter().any(|end| end.inlet.transcodes()) {
@@ -160,13 +168,39 @@ impl Work {
         } else {
             None
         };
-        if self.lasting.is_none() {
-            self.ends.iter_mut().for_each(|end| end.outlet.reopen_gaps());
+        // The gateway takes the audio of a fax, which the sources must not miss afterwards.
+        if self.is_fax() && !was_fax {
+            Side::BOTH.into_iter().for_each(|side| context.take_source(side));
+        }
+    }
+
+    /// Applies the processing of both sides to the packets of one. `is_restored` says that it only
+    /// continues that of another node.
+    fn set_inlet(&mut self, context: &mut StreamContext, side: Side, is_restored: bool) {
+        let (from, to) = self.pair(side);
+        // A DTMF digit that is down would never go up in a new reader.
+        if let Some(released) = from.inlet.release_if_changed(&from.processing, &to.processing) {
+            self.key(context, side, released);
+        }
+        let (from, to) = self.pair(side);
+        let lane = from.inlet.renumbering_lane();
+        from.inlet.set(&from.processing, &to.processing);
+        // Another lane may have another clock, and make more or fewer packets.
+        if from.inlet.renumbering_lane() == lane {
+            return;
+        }
+        if !is_restored {
+            context.take_source(side.other());
+        } else if let Some(source) = context.source(side.other()) {
+            source.claim();
         }
     }
 
     /// The stream ends: its prompts stop, and its files are finished.
     pub(super) fn end(&mut self, context: &mut StreamContext) {
+        for side in Side::BOTH {
+            self.ends[slot(side)].outlet.finish(context, side);
+        }
         for side in Side::BOTH {
             self.set(context, side, Processing::default(), false);
         }
@@ -176,14 +210,10 @@ impl Work {
     pub(super) fn review(&mut self, kernel_copies: bool) {
         let outlets = self.ends.iter().find_map(|end| end.outlet.userspace_reason());
         let tapped = self.taps.has_copies() || (self.taps.has_file() && !kernel_copies);
-        let inlets =
-            self.ends.iter().any(|end| end.inlet.awaits_rest()).then_some(UserspaceReason::Dtmf);
+        let screens =
+            self.ends.iter().any(|end| end.screen.is_some()).then_some(UserspaceReason::Dtmf);
         self.userspace_reason =
-            self.lasting.or(outlets).or(inlets).or(tapped.then_some(UserspaceReason::Tap));
-        if self.userspace_reason.is_none() {
-            // The kernel may relay packets from now on, so the outlets lose track of their sources.
-            self.ends.iter_mut().for_each(|end| end.outlet.forget_source());
-        }
+            self.lasting.or(outlets).or(screens).or(tapped.then_some(UserspaceReason::Tap));
     }
 
     /// Takes a decrypted packet from the endpoint of a side.
@@ -191,13 +221,45 @@ impl Work {
         if !context.sends(side) {
             return context.refuse(side, DropReason::Direction);
         }
-        let processing = &self.ends[slot(side)].processing;
+        let End { processing, screen, .. } = &mut self.ends[slot(side)];
         if processing.t38.is_some() {
             return self.gateway.packet(context, side, &[], packet);
         }
-        let Some((header, payload)) = rtp::split(packet) else {
-            return context.refuse(side, DropReason::Garbage);
-        };
+        match (rtp::split(packet), screen) {
+            (None, _) => context.refuse(side, DropReason::Garbage),
+            (Some((header, _)), Some(screen)) => {
+                screen.push(context.now, processing, header, packet)
+            }
+            (Some(_), None) => self.pass(context, side, packet),
+        }
+    }
+
+    /// Takes the results of a side's screen.
+    fn pace_screen(&mut self, context: &mut StreamContext, side: Side) {
+        loop {
+            let End { processing, screen, inlet, .. } = &mut self.ends[slot(side)];
+            match screen.as_mut().and_then(|screen| screen.poll(context.now, processing)) {
+                Some(Screened::Packet(packet)) => self.pass(context, side, &packet),
+                Some(Screened::Secret(header)) => {
+                    let pieces = inlet.leave_out(context, side, header);
+                    self.deliver(context, side, pieces);
+                }
+                Some(Screened::Digit(digit)) => {
+                    context.services.counts.digits.add(1);
+                    context.report(|session, stream| Event::Digit { session, stream, side, digit });
+                }
+                None => {
+                    screen.take_if(|screen| screen.is_over(context.now));
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Takes an RTP packet that the other side and recordings may get.
+    fn pass(&mut self, context: &mut StreamContext, side: Side, packet: &[u8]) {
+        let Some((header, payload)) = rtp::split(packet) else { return };
+        let processing = &self.ends[slot(side)].processing;
         let event = inlet::event_format(processing, header.payload_type);
         self.taps.packet(context, side, processing, packet, event.is_some());
         if self.is_fax() {
@@ -226,15 +288,14 @@ impl Work {
 
     /// Handles an output of the fax gateway.
     pub(super) fn fax(&mut self, context: &mut StreamContext, made: media_fax::Output<'_>) {
-        if let Some(side) = self.gateway.audio_side() {
-            self.gateway.send(context, self.ends[slot(side)].outlet.interrupt(), made);
-        }
+        self.gateway.send(context, made);
     }
 
     /// Sends the packets of prompts and DTMF digits that are due, and ends digits whose end was
     /// lost.
     pub(super) fn pace(&mut self, context: &mut StreamContext) {
         for side in Side::BOTH {
+            self.pace_screen(context, side);
             let pieces = self.ends[slot(side)].inlet.release(context, side);
             self.deliver(context, side, pieces);
             if let Some(key) = self.ends[slot(side)].inlet.expire(context.now) {
@@ -263,17 +324,15 @@ impl Work {
         side: Side,
         pieces: impl IntoIterator<Item = Piece>,
     ) {
-        // A stream that will return to the kernel must keep the sequence numbers of its packets.
-        let closes_gaps = self.lasting.is_some();
         for piece in pieces {
             let (from, to) = self.pair(side);
             match piece {
                 Piece::Audio(packet) => {
                     from.inlet.accept();
-                    to.outlet.relay(context, side, packet, true, closes_gaps);
+                    to.outlet.relay(context, side, packet, false);
                 }
-                Piece::Event(packet) => to.outlet.relay(context, side, packet, false, closes_gaps),
-                Piece::Removed(header) => to.outlet.remove(context.now, header, closes_gaps),
+                Piece::Event(packet) => to.outlet.relay(context, side, packet, true),
+                Piece::Removed(header) => context.skip(side, header),
                 Piece::Key(key) => self.key(context, side, key),
                 Piece::Bad(codec) => from.inlet.reject(context, side, codec),
                 Piece::Overtaken => context.refuse(side, DropReason::Late),

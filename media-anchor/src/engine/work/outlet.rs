@@ -1,17 +1,15 @@
 //! The media to one endpoint: the packets of the other side, prompts and DTMF digits.
 //!
-//! A prompt is an RTP source of its own. So the other side's packets keep their numbers, however
-//! long it plays, and can return to the kernel afterwards. Digits are inserted into the source that
-//! the endpoint hears, in place of its audio.
+//! All of them leave in one RTP source (`engine/source/`). A digit takes the place of a prompt, and
+//! both take that of the other side's audio.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use media_dsp::{DtmfEvent, DtmfWriter, Header};
-use media_types::{AudioCodec, Digit, Processing, Side};
+use media_dsp::{DtmfEvent, DtmfPacket, Header};
+use media_types::{AudioCodec, AudioFormat, Digit, Processing, Side, StreamKind};
 
 use super::context::StreamContext;
 use super::dtmf::{DtmfFormat, DtmfSender};
-use super::numbering::{Own, Relayed};
 use super::player::{Frame, Player};
 use super::taps::Taps;
 use crate::events::Event;
@@ -19,33 +17,28 @@ use crate::offload::UserspaceReason;
 use crate::rtp;
 use crate::stats::DropReason;
 
-/// If a DTMF digit had more packets than the audio that it replaced, audio is dropped for at most
-/// this time after it, until sent and received sequence numbers agree again.
-const EVEN_OUT: Duration = Duration::from_millis(200);
-
 pub(super) struct Outlet {
-    relayed: Option<Relayed>,
-    own: Own,
+    /// Random bits for the source, if it begins with our own packet.
+    seed: u64,
     player: Option<Box<Player>>,
     key_format: Option<DtmfFormat>,
     keys: Option<Box<DtmfSender>>,
-    /// The time at which the last packet of a DTMF digit was sent.
-    digit_sent_at: Option<Instant>,
-    /// The endpoint has heard something else since the last audio of the other side.
-    interrupted: bool,
+    delay: Delay,
+}
+
+/// The reason why our own packets cannot be numbered yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delay {
+    None,
+    /// The kernel returns its last packet with the flow.
+    Kernel,
+    /// A packet of the other side may show the numbers until then.
+    Until(Instant),
 }
 
 impl Outlet {
-    pub(super) fn new(now: Instant, random: u64) -> Outlet {
-        Outlet {
-            relayed: None,
-            own: Own::new(now, random),
-            player: None,
-            key_format: None,
-            keys: None,
-            digit_sent_at: None,
-            interrupted: false,
-        }
+    pub(super) fn new(seed: u64) -> Outlet {
+        Outlet { seed, player: None, key_format: None, keys: None, delay: Delay::None }
     }
 
     /// The reason why the packets to the endpoint need userspace.
@@ -53,24 +46,30 @@ impl Outlet {
         if self.player.is_some() {
             return Some(UserspaceReason::Play);
         }
-        let has_keys = self.keys.as_ref().is_some_and(|keys| !keys.is_idle());
-        let is_ahead = self.relayed.as_ref().is_some_and(Relayed::is_ahead);
-        (has_keys || is_ahead).then_some(UserspaceReason::Dtmf)
-    }
-
-    /// Our own source, for audio that takes the place of the other side's.
-    pub(super) fn interrupt(&mut self) -> &mut Own {
-        self.interrupted = true;
-        &mut self.own
-    }
-
-    pub(super) fn was_interrupted(&self) -> bool {
-        self.interrupted
+        self.keys.as_ref().is_some_and(|keys| !keys.is_idle()).then_some(UserspaceReason::Dtmf)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let keys = self.keys.as_ref().and_then(|keys| keys.deadline());
-        keys.into_iter().chain(self.player.as_ref().map(|player| player.deadline())).min()
+        match self.delay {
+            Delay::None => {
+                let keys = self.keys.as_ref().and_then(|keys| keys.deadline());
+                keys.into_iter().chain(self.player.as_ref().map(|player| player.deadline())).min()
+            }
+            Delay::Kernel => None,
+            Delay::Until(at) => Some(at),
+        }
+    }
+
+    /// Gives the source the clock of the endpoint's codec.
+    pub(super) fn configure(&self, context: &mut StreamContext, side: Side, to: &Processing) {
+        let is_audio = context.stream().is_some_and(|stream| stream.kind == StreamKind::Audio);
+        let Some(source) = context.source(side) else { return };
+        match to.formats.first() {
+            Some(format) => source.configure(format.codec.clock_hz(), self.seed),
+            // The audio may be encrypted from end to end, which protects its headers too.
+            None if is_audio && to.t38.is_none() => source.release(),
+            None => {}
+        }
     }
 
     /// Sets the form in which the endpoint expects DTMF. If the form changes, pending digits are
@@ -80,14 +79,6 @@ impl Outlet {
         if std::mem::replace(&mut self.key_format, format) != format {
             self.keys = None;
         }
-    }
-
-    pub(super) fn reopen_gaps(&mut self) {
-        self.relayed.iter_mut().for_each(Relayed::reopen_gaps);
-    }
-
-    pub(super) fn forget_source(&mut self) {
-        self.relayed = None;
     }
 
     /// Begins the prompt of `processing`, in place of any other.
@@ -124,55 +115,33 @@ impl Outlet {
     ) {
         if self.player.as_mut().is_some_and(|player| !player.hear(context.now, codec, payload))
             && let Some(player) = self.stop(context)
-            && !player.play.repeat
         {
             played(context, side, player.play.began_ms);
         }
     }
 
     /// Sends a packet from the endpoint of `from`, unless a prompt or a DTMF digit takes its place.
+    /// Its own DTMF passes beside a prompt.
     pub(super) fn relay(
-        &mut self,
+        &self,
         context: &mut StreamContext,
         from: Side,
         mut packet: Vec<u8>,
-        is_audio: bool,
-        closes_gaps: bool,
+        is_event: bool,
     ) {
         if !context.relays(from) {
             return context.refuse(from, DropReason::Direction);
         }
         let Some((header, _)) = rtp::split(&packet) else { return };
         let now = context.now;
-        let is_playing = self.is_playing(now);
-        let is_keying = self.is_keying();
-        let follows_digit = self.digit_sent_at.is_some_and(|at| now < at + EVEN_OUT);
-        let source = self.source(now, header);
-        if is_audio {
-            source.note_audio(now, header.timestamp);
+        let Some(source) = context.source(from.other()) else { return };
+        if self.is_keying() || (self.is_playing(now) && !is_event) {
+            return source.skip(now, header);
         }
-        let evens_out = is_audio && follows_digit && !closes_gaps && source.is_ahead();
-        if is_playing || is_keying || evens_out {
-            return source.remove(header.sequence, closes_gaps && !is_playing);
+        if let Some(sent) = source.relay(now, header, is_event) {
+            rtp::set_header(&mut packet, sent);
+            context.relay(from, packet);
         }
-        let Some(sequence) = source.forward(header.sequence) else { return };
-        // RFC 3551 §4.1: the marker bit lets the receiver adjust its jitter buffer.
-        let resumes = is_audio && std::mem::take(&mut self.interrupted);
-        rtp::set_header(
-            &mut packet,
-            Header { sequence, marker: header.marker || resumes, ..header },
-        );
-        context.relay(from, packet);
-    }
-
-    /// A packet of the other side is left out.
-    pub(super) fn remove(&mut self, now: Instant, header: Header, closes_gap: bool) {
-        self.source(now, header).remove(header.sequence, closes_gap);
-    }
-
-    fn source(&mut self, now: Instant, header: Header) -> &mut Relayed {
-        self.relayed.take_if(|source| source.ssrc != header.ssrc);
-        self.relayed.get_or_insert_with(|| Relayed::new(now, header))
     }
 
     fn is_playing(&self, now: Instant) -> bool {
@@ -193,7 +162,7 @@ impl Outlet {
     /// Writes a DTMF digit while the other endpoint holds it.
     pub(super) fn follow(&mut self, context: &mut StreamContext, key: DtmfEvent) {
         let now = context.now;
-        let taken = self.writer(now).is_some_and(|writer| writer.follow(now, key));
+        let taken = self.keys().is_some_and(|keys| keys.writer.follow(now, key));
         if !taken && matches!(key, DtmfEvent::Down(_)) {
             context.services.counts.digits_dropped.add(1);
         }
@@ -204,16 +173,6 @@ impl Outlet {
         Some(self.keys.get_or_insert_with(|| Box::new(DtmfSender::new(format))))
     }
 
-    /// The writer for a new DTMF digit. Digits in a row stay in one source.
-    fn writer(&mut self, now: Instant) -> Option<&mut DtmfWriter> {
-        let uses_own_source = self.relayed.is_none() || self.is_playing(now);
-        let keys = self.keys()?;
-        if !keys.writer.is_busy() {
-            keys.uses_own_source = uses_own_source;
-        }
-        Some(&mut keys.writer)
-    }
-
     /// Sends what is due.
     pub(super) fn pace(
         &mut self,
@@ -222,48 +181,63 @@ impl Outlet {
         processing: &Processing,
         taps: &Taps,
     ) {
-        self.release_digits(context);
-        self.send_digits(context, side, processing);
+        let now = context.now;
+        let delay = std::mem::replace(&mut self.delay, Delay::None);
+        let Some(source) = context.source(side) else { return };
+        if self.userspace_reason().is_none() {
+            return;
+        }
+        source.take_over(now);
+        if !source.is_known(now) {
+            self.delay = source.known_at().map_or(Delay::Kernel, Delay::Until);
+            return;
+        }
+        let has_begun = source.ssrc().is_some();
+        if let Some(player) = self.player.as_mut().filter(|_| delay != Delay::None) {
+            player.postpone(now);
+        }
+        self.release_digits(context, has_begun);
+        self.send_digits(context, side, now);
         self.send_sound(context, side, processing, taps);
     }
 
-    /// Passes the waiting DTMF digits to the writer when their source is known.
-    fn release_digits(&mut self, context: &mut StreamContext) {
+    /// Passes the waiting DTMF digits to the writer when their source has begun.
+    fn release_digits(&mut self, context: &mut StreamContext, has_begun: bool) {
         let now = context.now;
-        let knows_source = self.relayed.is_some() || self.is_playing(now);
+        let knows_source = has_begun || self.is_playing(now);
         let Some(keys) = &mut self.keys else { return };
         for digit in keys.release(now, knows_source) {
-            if !self.writer(now).is_some_and(|writer| writer.press(now, digit)) {
+            if !keys.writer.press(now, digit) {
                 context.services.counts.digits_dropped.add(1);
             }
         }
     }
 
-    fn send_digits(&mut self, context: &mut StreamContext, side: Side, processing: &Processing) {
-        let (Some(keys), Some(format)) = (&mut self.keys, self.key_format) else { return };
+    /// Sends the packets of digits that are due at this time.
+    fn send_digits(&mut self, context: &mut StreamContext, side: Side, at: Instant) {
+        let Some(keys) = &mut self.keys else { return };
+        while let Some(next) = context.source(side).map(|source| source.timestamp(at))
+            && let Some(packet) = keys.writer.poll(at, next)
+        {
+            let DtmfPacket { marker, payload_type, timestamp, ticks, payload } = packet;
+            let header = Header { marker, payload_type, timestamp, ..Header::default() };
+            context.write(side, (at, ticks), header, payload);
+        }
+    }
+
+    /// The stream ends. Sends the ends of its unfinished events at once, because a receiver reports
+    /// a digit only then.
+    pub(super) fn finish(&mut self, context: &mut StreamContext, side: Side) {
         let now = context.now;
-        let audio = processing.formats.first();
-        let clock_hz = audio.map_or(format.clock_hz(), |audio| audio.codec.clock_hz());
-        let mut relayed = if keys.uses_own_source { None } else { self.relayed.as_mut() };
-        let timestamp = match &relayed {
-            Some(source) => source.timestamp(now, clock_hz),
-            None => self.own.timestamp(now, clock_hz),
-        };
-        while let Some(packet) = keys.writer.poll(now, timestamp) {
-            let (ssrc, sequence) = match &mut relayed {
-                Some(source) => (source.ssrc, source.insert()),
-                None => (self.own.ssrc, self.own.next_sequence()),
-            };
-            let header = Header {
-                marker: packet.marker,
-                payload_type: packet.payload_type,
-                sequence,
-                timestamp: packet.timestamp,
-                ssrc,
-            };
-            context.send(context.index, side, rtp::build(header, packet.payload));
-            self.digit_sent_at = Some(now);
-            self.interrupted = true;
+        if !context.source(side).is_some_and(|source| source.is_known(now)) {
+            return;
+        }
+        self.release_digits(context, true);
+        if !self.keys.as_mut().is_some_and(|keys| keys.writer.hurry()) {
+            return;
+        }
+        while let Some(at) = self.keys.as_ref().and_then(|keys| keys.writer.deadline()) {
+            self.send_digits(context, side, at.max(now));
         }
     }
 
@@ -276,31 +250,26 @@ impl Outlet {
     ) {
         let is_keying = self.is_keying();
         let Some(player) = &mut self.player else { return };
+        let packet_ms = processing.own_packet_ms();
         // Without a format, the prompt ends as if it were over.
-        while let Some(format) = processing.formats.first() {
-            let marker = !player.continues;
-            player.continues =
-                match player.poll(context.now, format.codec, processing.own_packet_ms()) {
-                    None => return,
-                    Some(Frame::End) => break,
-                    Some(Frame::Audio { due, payload }) if !is_keying => {
-                        let header = Header {
-                            marker,
-                            payload_type: format.payload_type,
-                            sequence: self.own.next_sequence(),
-                            timestamp: self.own.timestamp(due, format.codec.clock_hz()),
-                            ssrc: self.own.ssrc,
-                        };
-                        self.interrupted = true;
-                        let is_sent =
-                            context.send(context.index, side, rtp::build(header, &payload));
-                        if is_sent {
-                            taps.played(context, side, format.codec, &payload, due);
-                        }
-                        is_sent
+        while let Some(&AudioFormat { payload_type, codec }) = processing.formats.first() {
+            player.continues = match player.poll(context.now, codec, packet_ms) {
+                None => return,
+                Some(Frame::End) => break,
+                Some(Frame::Audio { due, continues, payload }) if !is_keying => {
+                    let Some(source) = context.source(side) else { return };
+                    let timestamp = continues.unwrap_or_else(|| source.timestamp(due));
+                    let marker = continues.is_none();
+                    let header = Header { marker, payload_type, timestamp, ..Header::default() };
+                    let ticks = codec.clock_hz() / 1_000 * u32::from(packet_ms);
+                    let is_sent = context.write(side, (due, ticks), header, &payload);
+                    if is_sent {
+                        taps.played(context, side, codec, &payload, due);
                     }
-                    Some(Frame::Audio { .. } | Frame::Yielded) => false,
-                };
+                    is_sent.then_some(timestamp.wrapping_add(ticks))
+                }
+                Some(Frame::Audio { .. } | Frame::Yielded) => None,
+            };
         }
         played(context, side, player.play.began_ms);
         self.stop(context);

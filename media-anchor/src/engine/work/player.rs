@@ -11,8 +11,12 @@ const FROM_BEGINNING_MS: u64 = 200;
 /// After a delay of the relay thread, at most this many late frames are still sent.
 const CATCH_UP_FRAMES: u32 = 5;
 
-/// With [`PlayMode::Fill`], the prompt returns after this much silence of the other side.
+/// A prompt that has yielded returns after this much silence of the other side.
 const HANG_OVER: Duration = Duration::from_secs(1);
+
+/// With [`PlayMode::Until`], the prompt ends after this many audible packets. Gateways send a few
+/// packets to open the path, and not all of them are silent.
+const AUDIBLE_PACKETS: u8 = 10;
 
 pub(super) struct Player {
     pub(super) play: Play,
@@ -23,14 +27,18 @@ pub(super) struct Player {
     /// Until this time the endpoint hears the other side instead of the prompt.
     yields_until: Option<Instant>,
     silence: SilenceDetector,
-    /// The frame before the next one was sent.
-    pub(super) continues: bool,
+    /// The audible packets of the other side so far.
+    audible: u8,
+    /// The timestamp of the next frame, if the one before it was sent.
+    pub(super) continues: Option<u32>,
 }
 
 /// The output of a player for one packet time.
 pub(super) enum Frame {
     Audio {
         due: Instant,
+        /// See [`Player::continues`].
+        continues: Option<u32>,
         payload: Vec<u8>,
     },
     /// The other side is heard instead.
@@ -44,11 +52,25 @@ impl Player {
         let late_ms = unix_ms.saturating_sub(play.began_ms);
         let at_ms = if late_ms < FROM_BEGINNING_MS { 0 } else { late_ms };
         let silence = SilenceDetector::new();
-        Player { play, sound, at_ms, due: now, yields_until: None, silence, continues: false }
+        Player {
+            play,
+            sound,
+            at_ms,
+            due: now,
+            yields_until: None,
+            silence,
+            audible: 0,
+            continues: None,
+        }
     }
 
     pub(super) fn deadline(&self) -> Instant {
         self.due
+    }
+
+    /// Moves the next frame to `now`, after a time in which none could be sent.
+    pub(super) fn postpone(&mut self, now: Instant) {
+        self.due = self.due.max(now);
     }
 
     /// Whether the endpoint hears the prompt, and not the other side.
@@ -58,18 +80,16 @@ impl Player {
 
     /// Takes the payload of a packet from the other side. Returns false if the prompt ends with it.
     pub(super) fn hear(&mut self, now: Instant, codec: Option<AudioCodec>, payload: &[u8]) -> bool {
-        match self.play.mode {
-            PlayMode::Replace => true,
-            PlayMode::Until => false,
-            PlayMode::Fill => {
-                let is_silence = payload.is_empty()
-                    || codec.is_some_and(|codec| self.silence.is_silence(codec, payload));
-                if !is_silence {
-                    self.yields_until = Some(now + HANG_OVER);
-                }
-                true
-            }
+        if self.play.mode == PlayMode::Replace {
+            return true;
         }
+        let is_silence = payload.is_empty()
+            || codec.is_some_and(|codec| self.silence.is_silence(codec, payload));
+        if !is_silence {
+            self.yields_until = Some(now + HANG_OVER);
+            self.audible = self.audible.saturating_add(1);
+        }
+        self.play.mode == PlayMode::Fill || self.audible < AUDIBLE_PACKETS
     }
 
     /// The next frame of `packet_ms`, if it is due.
@@ -82,14 +102,14 @@ impl Player {
         let packet_time = Duration::from_millis(packet_ms.into());
         let late = now.checked_duration_since(self.due)?.as_micros() / packet_time.as_micros();
         let skipped = u32::try_from(late).unwrap_or(u32::MAX).saturating_sub(CATCH_UP_FRAMES);
-        self.continues &= skipped == 0;
+        let continues = if skipped == 0 { self.continues } else { None };
         let at_ms = self.at_ms + u64::from(skipped) * u64::from(packet_ms);
         let due = self.due + packet_time * skipped;
         self.at_ms = at_ms + u64::from(packet_ms);
         self.due = due + packet_time;
         Some(match self.sound.packet(codec, at_ms, packet_ms, self.play.repeat) {
             None => Frame::End,
-            Some(payload) if self.is_audible(now) => Frame::Audio { due, payload },
+            Some(payload) if self.is_audible(now) => Frame::Audio { due, continues, payload },
             Some(_) => Frame::Yielded,
         })
     }

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use media_dsp::{Tones, Transcoder, TranscodingPlan};
-use media_types::{AudioCodec, DtmfForm, DtmfUse, Processing, Side};
+use media_types::{AudioCodec, Processing, Side};
 use smallvec::SmallVec;
 
 use super::super::Output;
 use super::context::StreamContext;
 use super::copy::{COPY_LANE, Copier};
-use super::inlet::{event_format, identity_transcodings};
-use super::lane::{self, Done, Piece};
+use super::inlet::event_format;
+use super::lane::Done;
 use crate::ids::slot;
 use crate::record::{FileId, Order, Step};
 use crate::rtp;
@@ -35,8 +34,6 @@ struct OpenFile {
 struct SideTap {
     file: Option<FileId>,
     copiers: Vec<Copier>,
-    /// Removes the tones of DTMF digits that only signalling may get.
-    filter: Option<Box<Transcoder>>,
 }
 
 impl Taps {
@@ -67,10 +64,6 @@ impl Taps {
             self.set_copiers(side, processing);
             let tap = &mut self.sides[slot(side)];
             tap.file = file;
-            let filter = filter(processing);
-            if tap.filter.as_ref().map(|known| known.transcodings()) != filter.as_ref() {
-                tap.filter = filter.map(|filter| Box::new(Transcoder::new(filter)));
-            }
         }
         self.files.retain(|open| {
             let named = processing.iter().filter_map(|processing| processing.tap.file.as_ref());
@@ -131,30 +124,15 @@ impl Taps {
         is_event: bool,
     ) {
         let tap = &mut self.sides[slot(side)];
-        if is_event && processing.dtmf_use == DtmfUse::Collect {
-            return;
-        }
         if is_event {
             let Some((header, _)) = rtp::split(packet) else { return };
             let Some(format) = event_format(processing, header.payload_type) else { return };
             return tap.copiers.iter_mut().for_each(|copier| copier.event(context, format, packet));
         }
-        let mut copy = |packet: &[u8]| {
-            if let Some(file) = tap.file {
-                order(context, file, Step::Tapped { side, packet: packet.to_vec() });
-            }
-            tap.copiers.iter_mut().for_each(|copier| copier.audio(context, packet));
-        };
-        let Some(filter) = &mut tap.filter else { return copy(packet) };
-        for piece in lane::convert(filter, packet) {
-            match piece {
-                Piece::Audio(filtered) => copy(&filtered),
-                // The packet's codec cannot carry DTMF tones.
-                Piece::Bad(None) => copy(packet),
-                Piece::Bad(Some(_)) | Piece::Key(_) => {}
-                Piece::Event(_) | Piece::Removed(_) | Piece::Late | Piece::Overtaken => {}
-            }
+        if let Some(file) = tap.file {
+            order(context, file, Step::Tapped { side, packet: packet.to_vec() });
         }
+        tap.copiers.iter_mut().for_each(|copier| copier.audio(context, packet));
     }
 
     /// Takes a worker's result if it is a copy for a recorder, and returns any other.
@@ -184,20 +162,6 @@ impl Taps {
         let step = Step::Played { to, codec, payload: payload.to_vec() };
         context.outputs.push_back(Output::Record(Order { file, at: due, step }));
     }
-}
-
-/// The filter that removes DTMF tones from the copies of a side, if they must not have them.
-fn filter(processing: &Processing) -> Option<TranscodingPlan> {
-    let is_tapped = processing.tap.file.is_some() || !processing.tap.copies.is_empty();
-    let has_secret_tones =
-        processing.dtmf_form == DtmfForm::Inband && processing.dtmf_use == DtmfUse::Collect;
-    (is_tapped && has_secret_tones).then(|| TranscodingPlan {
-        formats: identity_transcodings(processing),
-        comfort_noise_from: processing.comfort_noise,
-        comfort_noise_to: processing.comfort_noise,
-        tones: Tones::Remove,
-        ..TranscodingPlan::default()
-    })
 }
 
 fn order(context: &mut StreamContext, file: FileId, step: Step) {

@@ -8,7 +8,7 @@ use super::*;
 
 impl Call {
     /// The processing of an endpoint that hears a prompt from now on.
-    fn playing(
+    pub(super) fn playing(
         &self,
         format: AudioFormat,
         sound: &str,
@@ -69,13 +69,8 @@ fn a_prompt_replaces_the_other_side_and_the_stream_returns_to_the_kernel() {
     let after = headers(&call.heard(Side::A));
     assert_continuous(&after, 160);
     assert!(after[0].marker && after[0].ssrc == before[0].ssrc);
-    assert_eq!(after[0].sequence, before[0].sequence.wrapping_add(45));
+    assert_continuous(&[before, headers(&during), after].concat(), 160);
     assert_eq!(tone_ms(&call.heard(Side::B), PCMA, 440.0), 1_500, "the other side hears no sound");
-
-    call.process(Side::A, call.playing(PCMA, "beep", PlayMode::Replace, false));
-    let (first, second) = (headers(&during)[0], headers(&call.heard(Side::A))[0]);
-    let expected = (first.ssrc, first.sequence + 20, first.timestamp + 8_000, true);
-    assert_eq!((second.ssrc, second.sequence, second.timestamp, second.marker), expected);
 }
 
 #[test]
@@ -102,18 +97,25 @@ fn music_fills_the_silence_of_the_other_side() {
 }
 
 #[test]
-fn ringback_ends_for_good_with_the_first_packet_of_the_other_side() {
+fn ringback_outlasts_silence_and_a_click_and_ends_for_good_with_audio() {
     let mut call = Call::new(KernelStats::Packets);
     call.process(Side::A, call.playing(PCMA, "beep", PlayMode::Until, true));
+    call.talk(Side::B, PCMA);
+    call.talker(Side::B).hz.clear();
     call.run(1_000);
     assert!(tone_ms(&call.heard(Side::A), PCMA, 1_000.0) >= 1_000);
-    call.talk(Side::B, PCMA);
-    call.run(100);
+    call.talker(Side::B).hz.push(700.0);
+    call.run(60);
+    call.talker(Side::B).hz.clear();
+    call.run(1_940);
+    assert!(tone_ms(&call.heard(Side::A), PCMA, 1_000.0) >= 900);
+    call.talker(Side::B).hz.push(700.0);
+    call.run(300);
     call.talkers[1] = None;
     call.run(2_000);
     let heard = call.heard(Side::A);
-    assert_eq!((heard.len(), tone_ms(&heard, PCMA, 700.0)), (5, 100));
-    assert_eq!((call.played(), call.services.totals().players), (vec![], 0));
+    assert_eq!((heard.len(), tone_ms(&heard, PCMA, 700.0)), (15, 300));
+    assert_eq!((call.played(), call.services.totals().players), (vec![(Side::A, UNIX_MS)], 0));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! DTMF interworking between RFC 4733 events, in-band tones and signalling.
 
-use media_types::{DtmfForm, DtmfUse};
+use media_types::{DtmfForm, DtmfUse, PlayMode};
 
 use super::*;
 
@@ -28,7 +28,7 @@ impl Call {
             let duration = u16::try_from(nth.min(5) * format.clock_hz / 50).unwrap().to_be_bytes();
             let payload = [5, if nth >= 5 { 0x8a } else { 0x0a }, duration[0], duration[1]];
             if nth + lost <= 7 {
-                self.send(side, &rtp::build(header, &payload));
+                self.transmit(side, rtp::build(header, &payload));
             }
             self.run(20);
         }
@@ -42,7 +42,7 @@ impl Call {
         self.talker(side).hz = speech;
     }
 
-    fn send_digit(&mut self, side: Side, key: char) {
+    pub(super) fn send_digit(&mut self, side: Side, key: char) {
         let digit = Digit::new(key, 100).unwrap();
         self.bench.command(Command::Digit { id: self.bench.id(), stream: 0, side, digit });
         self.collect();
@@ -57,7 +57,7 @@ impl Call {
 }
 
 /// The code and the duration of each event in the packets that has ended.
-fn events(packets: &[Vec<u8>], format: EventFormat) -> Vec<(u8, u16)> {
+pub(super) fn events(packets: &[Vec<u8>], format: EventFormat) -> Vec<(u8, u16)> {
     let mut ended = Vec::new();
     for (header, payload) in packets.iter().map(|packet| rtp::split(packet).unwrap()) {
         if header.payload_type == format.payload_type && payload[1] & 0x80 != 0 {
@@ -130,7 +130,7 @@ fn rfc4733_2_1_digits_from_signalling_join_the_source_of_the_audio() {
 }
 
 #[test]
-fn a_stream_leaves_the_kernel_for_a_digit_and_returns_with_its_own_numbers() {
+fn a_stream_leaves_the_kernel_for_a_digit_and_returns() {
     let mut call = Call::talking(speaking(PCMA), speaking(PCMA));
     call.run(500);
     call.send_digit(Side::B, '9');
@@ -139,11 +139,11 @@ fn a_stream_leaves_the_kernel_for_a_digit_and_returns_with_its_own_numbers() {
     assert!(call.is_in_kernel());
     let heard = call.heard(Side::B);
     assert_eq!(events(&heard, EVENTS), [(9, 800)]);
-    assert_one_source(&heard, 2);
+    assert_one_source(&heard, 0);
 }
 
 #[test]
-fn a_source_whose_numbers_were_shifted_stays_in_userspace() {
+fn a_source_whose_numbers_were_shifted_returns_to_the_kernel() {
     let mut call = Call::talking(speaking(PCMA), speaking(PCMA));
     call.run(100);
     call.send_digit(Side::B, '9');
@@ -154,7 +154,7 @@ fn a_source_whose_numbers_were_shifted_stays_in_userspace() {
     talker.header.timestamp += 8_000;
     call.talkers[0] = Some(talker);
     call.run(1_000);
-    assert!(call.stays(UserspaceReason::Dtmf));
+    assert!(call.is_in_kernel());
     assert_one_source(&call.heard(Side::B), 0);
 }
 
@@ -229,9 +229,9 @@ fn reported_digits_reach_the_other_side_and_collected_ones_do_not() {
             let has_key = !events(&heard, EVENTS).is_empty() || five_ms(&heard) > 0;
             assert_eq!(has_key, passes, "{dtmf_use:?} {form:?}");
             call.process(Side::A, passing(form));
-            call.run(500);
+            call.run(1_500);
             assert!(call.is_in_kernel());
-            assert_one_source(&[heard, call.heard(Side::B)].concat(), 7);
+            assert_one_source(&[heard, call.heard(Side::B)].concat(), 0);
         }
     }
 }
@@ -250,7 +250,7 @@ fn the_rest_of_a_collected_digit_is_not_passed_on_when_collecting_ends() {
     // Signalling has its last digit before the endpoint has retransmitted that digit's end packet.
     call.process(Side::A, speaking(PCMA));
     end(&mut call);
-    call.run(1_000);
+    call.run(1_500);
     assert_eq!(events(&call.heard(Side::B), EVENTS), []);
     assert!(call.is_in_kernel());
 }
@@ -280,6 +280,45 @@ fn events_of_a_transcoded_stream_follow_the_clock_of_its_audio() {
         let first = headers.iter().position(|h| h.payload_type == format.payload_type).unwrap();
         assert_continuous(&headers[..=first], ticks.into());
     }
+}
+
+#[test]
+fn events_get_the_clock_and_payload_type_of_the_other_side_without_transcoding() {
+    for format in [speaking(OPUS).events.unwrap(), EventFormat { payload_type: 96, ..EVENTS }] {
+        let a = Processing { events: Some(format), ..speaking(OPUS) };
+        let mut call = Call::talking(a, Processing { events: Some(EVENTS), ..speaking(OPUS) });
+        call.run(500);
+        call.press_event(Side::A, format, 0);
+        call.press_event(Side::B, EVENTS, 0);
+        assert_eq!(events(&call.heard(Side::B), EVENTS), [(5, 800)]);
+        let ticks = u16::try_from(format.clock_hz / 10).unwrap();
+        assert_eq!(events(&call.heard(Side::A), format), [(5, ticks)]);
+        assert!(call.stays(UserspaceReason::Dtmf));
+    }
+}
+
+#[test]
+fn a_session_that_closes_ends_its_events_first() {
+    let mut call = Call::talking(passing(DtmfForm::Signalled), passing(DtmfForm::Events));
+    call.run(100);
+    "77#".chars().for_each(|key| call.send_digit(Side::B, key));
+    call.run(30);
+    call.bench.command(Command::Close { id: call.bench.id() });
+    call.collect();
+    assert_eq!(events(&call.heard(Side::B), EVENTS), [(7, 800), (7, 800), (11, 800)]);
+}
+
+#[test]
+fn a_digit_of_the_other_side_passes_beside_an_announcement() {
+    let mut call = Call::talking(speaking(PCMA), speaking(PCMA));
+    call.run(500);
+    call.heard(Side::B);
+    call.process(Side::B, call.playing(PCMA, "beep", PlayMode::Replace, false));
+    call.run(100);
+    call.press_event(Side::A, EVENTS, 0);
+    call.run(300);
+    let heard = call.heard(Side::B);
+    assert_eq!((events(&heard, EVENTS), tone_ms(&heard, PCMA, 1_000.0)), (vec![(5, 800)], 400));
 }
 
 #[test]

@@ -29,7 +29,7 @@ impl Call {
 fn a_call_changes_to_a_fax_through_the_gateway_and_back() {
     let mut call = Call::talking(speaking(PCMA), speaking(PCMA));
     call.run(500);
-    call.talkers[0] = None;
+    let talker = call.talkers[0].take();
     call.process(Side::A, faxing());
     assert_eq!(call.fax_steps(), [FaxStep::Open(Settings { t38: AGREED, codec: PCMA.codec })]);
     call.heard = Default::default();
@@ -56,6 +56,7 @@ fn a_call_changes_to_a_fax_through_the_gateway_and_back() {
     assert_continuous(&heard, 160);
 
     call.fax_steps();
+    call.talkers[0] = talker;
     call.process(Side::A, speaking(PCMA));
     assert_eq!(call.fax_steps(), [FaxStep::Close]);
     call.run(500);

@@ -1,11 +1,14 @@
 //! Tests of transcoding, DTMF, playback, recording and MOS in virtual time. Endpoints send real
-//! audio, and what they hear is compared by signal.
+//! audio, and what they hear is compared by signal. Each endpoint is a strict receiver of RTP.
 
 mod announcements;
 mod dtmf;
 mod fax;
 mod mos;
 mod network;
+mod receiver;
+mod screen;
+mod source;
 mod taps;
 mod transcode;
 
@@ -14,11 +17,13 @@ use std::f64::consts::TAU;
 use media_dsp::{Decoder, Encoder, Header, Rate, Sound};
 use media_types::{AudioCodec, AudioFormat, EventFormat, Latch, Transcoding};
 
+use self::network::{Faults, Network};
+use self::receiver::Receiver;
 use super::tests::{Bench, endpoint, remote};
 use super::*;
 use crate::config::Config;
 use crate::ids::slot;
-use crate::offload::{Flow, FlowCounters, FlowOutcome, Path, UserspaceReason};
+use crate::offload::{Flow, FlowCounters, FlowOutcome, LastPacket, Path, UserspaceReason};
 use crate::rtp;
 
 const STEP: Duration = Duration::from_millis(10);
@@ -107,6 +112,10 @@ struct Call {
     talkers: [Option<Talker>; 2],
     /// The packets that each endpoint has received.
     heard: [Vec<Vec<u8>>; 2],
+    receivers: [Receiver; 2],
+    /// The paths from the talkers to the SBC, and the last packet that each has delivered.
+    networks: [Network; 2],
+    arrived: [Option<Header>; 2],
     /// The flows of sides A and B in the kernel.
     kernel: [Option<(Flow, FlowCounters)>; 2],
 }
@@ -131,8 +140,9 @@ impl Call {
         bench.engine.services = services.clone();
         bench.engine.insight = insight;
         bench.engine.set_clock(Clock { at: bench.now, unix_ms: UNIX_MS });
-        let (talkers, heard) = Default::default();
-        Call { began: bench.now, bench, services, talkers, heard, kernel: [None; 2] }
+        let (talkers, heard, receivers, networks) = Default::default();
+        let (began, arrived, kernel) = (bench.now, [None; 2], [None; 2]);
+        Call { began, bench, services, talkers, heard, receivers, networks, arrived, kernel }
     }
 
     /// A call in which A sends 440 Hz and B 700 Hz, each in the first of its formats.
@@ -148,6 +158,12 @@ impl Call {
     fn talk(&mut self, side: Side, format: AudioFormat) {
         let (ssrc, hz) = if side == Side::A { (0xa, 440.0) } else { (0xb, 700.0) };
         self.talkers[slot(side)] = Some(Talker::new(format, ssrc, hz));
+    }
+
+    /// Gives both talkers a path with loss, jitter and reordering.
+    fn on_usual_network(mut self, seed: u64) -> Call {
+        self.networks = [seed, !seed].map(|seed| Network::new(seed, Faults::USUAL));
+        self
     }
 
     fn talker(&mut self, side: Side) -> &mut Talker {
@@ -172,8 +188,12 @@ impl Call {
             if (self.bench.now - self.began).as_millis().is_multiple_of(20) {
                 for side in Side::BOTH {
                     let packet = self.talkers[slot(side)].as_mut().and_then(Talker::packet);
-                    packet.into_iter().for_each(|packet| self.send(side, &packet));
+                    packet.into_iter().for_each(|packet| self.transmit(side, packet));
                 }
+            }
+            for side in Side::BOTH {
+                let arrived = self.networks[slot(side)].arrived(self.bench.now);
+                arrived.iter().for_each(|packet| self.send(side, packet));
             }
             self.bench.now += STEP;
             if (self.bench.now - self.began).as_millis().is_multiple_of(TICK.as_millis()) {
@@ -187,24 +207,73 @@ impl Call {
         }
     }
 
-    /// The endpoint of a side sends an RTP packet.
+    /// The endpoint of a side sends an RTP packet over its network.
+    fn transmit(&mut self, side: Side, packet: Vec<u8>) {
+        self.networks[slot(side)].send(self.bench.now, packet);
+    }
+
+    /// An RTP packet from the endpoint of a side arrives.
     fn send(&mut self, side: Side, packet: &[u8]) {
-        if let Some((_, counters)) = &mut self.kernel[slot(side)] {
-            counters.packets += 1;
-            return self.heard[slot(side.other())].push(packet.to_vec());
+        self.note_arrival(side, packet);
+        if let Some(sent) = self.relay_in_kernel(side, packet) {
+            return self.hear(side.other(), sent);
         }
         let (verdict, sent) = self.bench.pass_on(side, Component::Rtp, endpoint(side), packet);
         if matches!(verdict, Verdict::Relay { .. }) {
-            self.heard[slot(side.other())].push(sent);
+            self.hear(side.other(), sent);
         }
         self.collect();
+    }
+
+    /// Lets the other endpoint miss the numbers that a packet leaves out.
+    fn note_arrival(&mut self, side: Side, packet: &[u8]) {
+        let Some((header, _)) = rtp::glance(packet) else { return };
+        if let Some(last) = self.arrived[slot(side)].filter(|last| last.ssrc == header.ssrc) {
+            let ahead = header.sequence.wrapping_sub(last.sequence).cast_signed();
+            let Ok(gap) = u32::try_from(i32::from(ahead) - 1) else { return };
+            self.receivers[slot(side.other())].gaps_allowed += gap;
+        }
+        self.arrived[slot(side)] = Some(header);
+    }
+
+    /// The packet as the kernel sends it; `None` if it is for userspace.
+    fn relay_in_kernel(&mut self, side: Side, packet: &[u8]) -> Option<Vec<u8>> {
+        let (flow, counters) = self.kernel[slot(side)].as_mut()?;
+        let mut packet = packet.to_vec();
+        if self.bench.engine.insight == KernelStats::Counts {
+            assert_eq!((flow.renumbering, flow.leaves_rtcp), (None, false));
+        } else if let Some((header, _)) = rtp::glance(&packet) {
+            let mut sent = LastPacket::of(header, self.bench.now);
+            if let Some(renumbering) = flow.renumbering {
+                if renumbering.from_ssrc != header.ssrc {
+                    return None;
+                }
+                sent = sent.renumbered(renumbering);
+            }
+            let LastPacket { ssrc, sequence, timestamp, .. } = sent;
+            rtp::set_header(&mut packet, Header { ssrc, sequence, timestamp, ..header });
+            let is_late = |last: LastPacket| sequence.wrapping_sub(last.sequence) > 0xff00;
+            if !counters.last.is_some_and(is_late) {
+                counters.last = Some(sent);
+            }
+        }
+        counters.packets += 1;
+        counters.bytes += packet.len() as u64;
+        Some(packet)
+    }
+
+    fn hear(&mut self, side: Side, packet: Vec<u8>) {
+        let reasons = [DropReason::Payload, DropReason::Overload, DropReason::Late];
+        let dropped = reasons.map(|reason| self.dropped(side.other(), reason)).iter().sum();
+        self.receivers[slot(side)].receive(self.bench.now, &packet, dropped);
+        self.heard[slot(side)].push(packet);
     }
 
     /// Delivers the engine's packets, and lets the kernel answer.
     fn collect(&mut self) {
         for side in Side::BOTH {
             let sent = self.bench.records.extract_if(.., |(_, to, _)| *to == endpoint(side));
-            self.heard[slot(side)].extend(sent.map(|(_, _, packet)| packet));
+            Vec::from_iter(sent).into_iter().for_each(|(_, _, packet)| self.hear(side, packet));
         }
         for change in std::mem::take(&mut self.bench.changes) {
             match change {
@@ -217,6 +286,10 @@ impl Call {
                     self.bench.outcome(FlowOutcome::Removed(id, counters));
                 }
             }
+        }
+        // Packets may have waited for the kernel.
+        if self.bench.records.iter().any(|(_, to, _)| Side::BOTH.map(endpoint).contains(to)) {
+            self.collect();
         }
     }
 

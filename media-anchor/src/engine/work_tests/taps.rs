@@ -33,7 +33,7 @@ fn copied(format: AudioFormat, copy: RecorderCopy) -> Call {
 
 impl Call {
     /// Takes the orders for writers. Returns what happened to files, and the packets of side A.
-    fn orders(&mut self) -> (Vec<String>, Vec<Vec<u8>>) {
+    pub(super) fn orders(&mut self) -> (Vec<String>, Vec<Vec<u8>>) {
         let (mut steps, mut packets) = (Vec::new(), Vec::new());
         for order in self.bench.orders.drain(..) {
             match order.step {
@@ -51,7 +51,7 @@ impl Call {
     }
 
     /// Opens stream 8 to a recorder.
-    fn add_recorder(&mut self) {
+    pub(super) fn add_recorder(&mut self) {
         let (id, stream, side) = (self.bench.id(), 8, Side::B);
         let rtp = SocketAddr::from(([192, 0, 2, 2], 10_002));
         let bound =
@@ -69,7 +69,7 @@ impl Call {
         });
     }
 
-    fn copies(&mut self) -> Vec<Vec<u8>> {
+    pub(super) fn copies(&mut self) -> Vec<Vec<u8>> {
         let sent = self.bench.records.drain(..);
         sent.inspect(|(by, to, _)| assert_eq!((*by, *to), (80, RECORDER)))
             .map(|sent| sent.2)
@@ -160,7 +160,9 @@ fn a_recorder_gets_its_own_payload_type_and_no_format_that_it_declined_rfc_3264_
         rtp::build(Header { payload_type: 96, ..header }, payload)
     });
     assert_eq!(call.copies(), relabelled.collect::<Vec<_>>());
+    let header = Header { payload_type: 8, ..call.talker(Side::A).header };
     call.talk(Side::A, PCMA);
+    call.talker(Side::A).header = header;
     call.press_event(Side::A, speaking(OPUS).events.unwrap(), 0);
     call.run(200);
     assert_eq!(call.copies().len(), 0);
@@ -227,7 +229,7 @@ fn collected_digits_reach_neither_file_nor_recorder() {
                 DtmfForm::Events => call.press_event(Side::A, EVENTS, 0),
                 _ => call.press_tones(Side::A),
             }
-            call.run(300);
+            call.run(400);
             assert_eq!(call.reported(), [(Side::A, '5')]);
             let (copies, (_, in_file)) = (call.copies(), call.orders());
             let has_event = headers(&copies).iter().any(|header| header.payload_type == 101);

@@ -1,6 +1,5 @@
 //! Transcoding between codecs, and bad input to it.
 
-use super::network::{Faults, Network};
 use super::*;
 
 impl Call {

@@ -17,6 +17,7 @@ use nix::errno::Errno;
 
 use super::super::backend::{Backend, CommitError, Device, Fault, Op};
 use super::super::element::{Counters, Element, Key, QUAD4, QUAD6, Quad};
+use super::audio::{self, AUDIO};
 use super::map::Map;
 use super::ring::Ring;
 use crate::offload::Copies;
@@ -28,8 +29,6 @@ const PROGRAM: &str = "sbc_relay";
 /// Number of keys in one part of a listing.
 const LISTED: usize = 512;
 
-/// Size of `struct audio`, with which both kinds of values end.
-const AUDIO: usize = 16;
 const VALUE4: usize = 16 + QUAD4 + 4 + 4 + 4 + AUDIO;
 const VALUE6: usize = 16 + QUAD6 + 4 + 16 + 8 + AUDIO;
 
@@ -187,7 +186,7 @@ fn value4(element: &Element) -> [u8; VALUE4] {
     value[36..38].copy_from_slice(&mtu(element));
     value[38] = element.action.dscp << 2;
     value[39] = element.action.is_audio.into();
-    value[44..48].copy_from_slice(&element.action.tap.to_ne_bytes());
+    value[40..].copy_from_slice(&audio::encode(&element.action));
     value
 }
 
@@ -200,7 +199,7 @@ fn value6(element: &Element) -> [u8; VALUE6] {
     value[72..74].copy_from_slice(&mtu(element));
     value[74] = element.action.dscp << 2;
     value[75] = element.action.is_audio.into();
-    value[84..88].copy_from_slice(&element.action.tap.to_ne_bytes());
+    value[80..].copy_from_slice(&audio::encode(&element.action));
     value
 }
 
@@ -211,10 +210,7 @@ fn counters(value: &[u8]) -> Counters {
         raw.map_or(0, u64::from_ne_bytes)
     };
     let audio = value.last_chunk::<AUDIO>().unwrap_or(&[0; AUDIO]);
-    let lost = u32::from_ne_bytes([audio[0], audio[1], audio[2], audio[3]]);
-    let jitter = u16::from_ne_bytes([audio[12], audio[13]]);
-    let jitter_us = u32::from(jitter) * 125 / 16;
-    Counters { packets: word(0), bytes: word(8), lost: lost.into(), jitter_us }
+    Counters { packets: word(0), bytes: word(8), ..audio::counters(audio) }
 }
 
 /// A deleted element, kept until the rest of its commit has succeeded.
@@ -464,6 +460,8 @@ mod tests {
                 mtu: 1500,
                 is_audio: true,
                 tap: 0,
+                renumbering: None,
+                leaves_rtcp: false,
             },
         }
     }

@@ -4,13 +4,17 @@
 //! ```text
 //! relay.bpf.c  the program, compiled by build.rs
 //! map.rs       access to the maps by bpf(2)
+//! audio.rs     the part of an element that is for RTP with audio
+//! clock.rs     the times that the program writes
 //! ring.rs      the copies of recorded packets
 //! backend.rs   the implementation of `Backend`: loading (with aya) and attaching
 //! ```
 //!
 //! The program, its maps and its links belong to descriptors of this process, and end with it.
 
+mod audio;
 mod backend;
+mod clock;
 mod map;
 mod ring;
 

@@ -4,8 +4,8 @@
 // with new ones, through the device and the neighbour in the map. All other packets pass unchanged to
 // the network stack. build.rs compiles this file with `clang -target bpf`; map.rs fills the maps.
 //
-// Of audio it also measures loss and jitter, and it copies the packets of recorded flows into a ring
-// buffer (ring.rs).
+// Of audio it also measures loss and jitter, changes SSRC, sequence number and timestamp where the SBC
+// has written to the receiver, and copies the packets of recorded flows into a ring buffer (ring.rs).
 //
 // Helpers and maps are declared here, so that the build needs only the kernel's headers.
 
@@ -36,6 +36,8 @@ static long (*redirect_neigh)(__u32 ifindex, struct bpf_redir_neigh *params, int
 			      __u64 flags) = (void *)BPF_FUNC_redirect_neigh;
 static long (*load_bytes)(const struct __sk_buff *skb, __u32 offset, void *to,
 			  __u32 len) = (void *)BPF_FUNC_skb_load_bytes;
+static long (*store_bytes)(struct __sk_buff *skb, __u32 offset, const void *from, __u32 len,
+			   __u64 flags) = (void *)BPF_FUNC_skb_store_bytes;
 static __u64 (*ktime_get_ns)(void) = (void *)BPF_FUNC_ktime_get_ns;
 static void *(*ringbuf_reserve)(void *map, __u64 size, __u64 flags) = (void *)BPF_FUNC_ringbuf_reserve;
 static void (*ringbuf_submit)(void *data, __u64 flags) = (void *)BPF_FUNC_ringbuf_submit;
@@ -68,17 +70,30 @@ struct key6 {
 	struct ports ports;
 };
 
-/* The RTP of an audio flow. With it an IPv4 element just fits into 128 bytes. The packets of a flow
- * arrive on one CPU, so nothing here is atomic. */
+/* The RTP of an audio flow; audio.rs has the same layout. The packets of a flow arrive on one CPU, so
+ * nothing here is atomic. */
 struct audio {
-	__u32 lost;
-	__u32 tap; /* not 0 if the flow is recorded */
+	__u64 timestamp_ns; /* the arrival of `timestamp`; 0 before the first packet */
+	__u32 ssrc;
+	__u32 timestamp; /* the latest one */
 	__u16 sequence; /* the highest one */
 	__u16 transit; /* arrival minus timestamp of the last packet */
+	__u32 lost;
 	__u16 jitter; /* in 1/16 of 125 microseconds */
-	__u8 source; /* a hash of the SSRC; 0 before the first packet */
 	__u8 missed; /* the ring had no room for the last packet */
+	__u8 orders;
+	__u32 tap; /* not 0 if the flow is recorded */
+	/* With RENUMBER: */
+	__u32 from_ssrc;
+	__u32 to_ssrc;
+	__u32 timestamp_offset;
+	__u16 sequence_offset;
+	__u8 pad[2];
 };
+
+/* The bits of `orders`. */
+#define RENUMBER 1
+#define LEAVE_RTCP 2
 
 /* One record in the ring. */
 struct copy {
@@ -171,18 +186,23 @@ struct rtphdr {
 /* Counts the gaps in the sequence numbers and follows the jitter (RFC 3550, A.3 and A.8). */
 INLINE void measure(struct audio *audio, const struct rtphdr *rtp, __u32 len, __u64 now_ns)
 {
-	__u32 folded = rtp->ssrc ^ rtp->ssrc >> 16;
-	__u8 source = (__u8)(folded ^ folded >> 8) ?: 1;
+	__u32 ssrc = BE32(rtp->ssrc);
+	__u32 timestamp = BE32(rtp->timestamp);
+	/* A telephone event (RFC 4733) has four bytes, and its timestamp stands still. */
+	int is_event = len == sizeof(*rtp) + 4;
 	__u16 sequence = BE16(rtp->sequence);
 	__s16 advance = sequence - audio->sequence;
 	/* The clock of a dynamic payload type is taken for that of Opus. */
 	__u32 khz = (rtp->type & 0x7f) < 96 ? 8 : 48;
-	__u16 transit = now_ns * khz / 1000000 - BE32(rtp->timestamp);
+	__u16 transit = now_ns * khz / 1000000 - timestamp;
 	__s16 change = transit - audio->transit;
 	__u32 delay = (__u32)(change < 0 ? -change : change) * 8 / khz;
 
-	if (source != audio->source || advance >= MAX_DROPOUT || advance < -MAX_MISORDER) {
-		audio->source = source;
+	if (!audio->timestamp_ns || ssrc != audio->ssrc || advance >= MAX_DROPOUT ||
+	    advance < -MAX_MISORDER) {
+		audio->timestamp_ns = now_ns;
+		audio->ssrc = ssrc;
+		audio->timestamp = timestamp;
 		audio->sequence = sequence;
 		audio->transit = transit;
 		return;
@@ -190,11 +210,14 @@ INLINE void measure(struct audio *audio, const struct rtphdr *rtp, __u32 len, __
 	if (advance > 0) {
 		audio->lost += advance - 1;
 		audio->sequence = sequence;
+		if (!is_event || (__s32)(timestamp - audio->timestamp) > 0) {
+			audio->timestamp_ns = now_ns;
+			audio->timestamp = timestamp;
+		}
 	} else if (advance < 0 && audio->lost) {
 		audio->lost--;
 	}
-	/* A telephone event (RFC 4733) has four bytes, and its timestamp stands still. */
-	if (len == sizeof(*rtp) + 4)
+	if (is_event)
 		return;
 	audio->transit = transit;
 	if (delay < JITTER_MAX)
@@ -224,19 +247,50 @@ INLINE void copy(struct __sk_buff *skb, struct audio *audio, __u32 at, __u64 len
 	ringbuf_submit(copy, BPF_RB_NO_WAKEUP);
 }
 
-/* Looks at the UDP payload of an audio flow, which has `len` bytes from `at` on. */
-INLINE void inspect(struct __sk_buff *skb, struct audio *audio, __u32 at, __u32 len)
-{
-	struct rtphdr rtp;
-	__u64 now_ns;
+enum content { OTHER, RTP, FOR_USERSPACE };
 
-	if (len < sizeof(rtp) || load_bytes(skb, at, &rtp, sizeof(rtp)) != 0)
+/* Judges the UDP payload of an audio flow, which has `len` bytes from `at` on. Reads the header of
+ * RTP. */
+INLINE enum content classify(struct __sk_buff *skb, const struct audio *audio, struct rtphdr *rtp,
+			     __u32 at, __u32 len)
+{
+	/* The shortest RTCP is shorter than the header of RTP. */
+	if (len < sizeof(*rtp) || load_bytes(skb, at, rtp, sizeof(*rtp)) != 0)
+		return audio->orders ? FOR_USERSPACE : OTHER;
+	if (rtp->flags >> 6 != 2)
+		return OTHER;
+	/* RFC 5761, 4 */
+	if (rtp->type >= 192 && rtp->type <= 223)
+		return audio->orders & LEAVE_RTCP ? FOR_USERSPACE : OTHER;
+	/* Userspace finds the offsets for another source, and replaces the flow. */
+	if (audio->orders & RENUMBER && BE32(rtp->ssrc) != audio->from_ssrc)
+		return FOR_USERSPACE;
+	return RTP;
+}
+
+/* Changes the header `rtp` of the packet in the UDP datagram at `l4`. */
+INLINE void renumber(struct __sk_buff *skb, const struct audio *audio, const struct rtphdr *rtp,
+		     __u32 l4)
+{
+	struct rtphdr sent = *rtp;
+
+	sent.sequence = BE16(BE16(rtp->sequence) + audio->sequence_offset);
+	sent.timestamp = BE32(BE32(rtp->timestamp) + audio->timestamp_offset);
+	sent.ssrc = BE32(audio->to_ssrc);
+	if (store_bytes(skb, l4 + sizeof(struct udphdr), &sent, sizeof(sent), 0) != 0)
 		return;
-	/* Version 2, and not RTCP on the same port (RFC 5761, 4). */
-	if (rtp.flags >> 6 != 2 || (rtp.type >= 192 && rtp.type <= 223))
-		return;
-	now_ns = ktime_get_ns();
-	measure(audio, &rtp, len, now_ns);
+	/* This leaves a checksum of 0 alone, and one that the device has yet to finish. */
+	l4_csum_replace(skb, l4 + UDP_CSUM, 0, csum_diff(rtp, sizeof(*rtp), &sent, sizeof(sent), 0),
+			BPF_F_MARK_MANGLED_0);
+}
+
+/* Measures and copies an RTP packet of `len` bytes from `at` on, as it came. */
+INLINE void inspect(struct __sk_buff *skb, struct audio *audio, const struct rtphdr *rtp, __u32 at,
+		    __u32 len)
+{
+	__u64 now_ns = ktime_get_ns();
+
+	measure(audio, rtp, len, now_ns);
 	if (!audio->tap)
 		return;
 	/* The size of a record must be a constant. The smallest one takes 20 ms of G.711. */
@@ -267,6 +321,8 @@ INLINE int relay4(struct __sk_buff *skb)
 	struct udphdr *udp = data + L4_4;
 	struct value4 *v;
 	struct key4 old;
+	struct rtphdr rtp = {};
+	enum content content = OTHER;
 	__u16 version_tos, ttl_protocol, payload_len;
 	__u32 sum;
 
@@ -283,6 +339,11 @@ INLINE int relay4(struct __sk_buff *skb)
 	v = map_lookup(&m4, &old);
 	/* A packet that is too long for the egress device goes to userspace, which may fragment it. */
 	if (!v || BE16(ip->len) > v->mtu)
+		return NEXT;
+	payload_len = BE16(udp->len) - sizeof(*udp);
+	if (v->is_audio)
+		content = classify(skb, &v->audio, &rtp, L4_4 + sizeof(*udp), payload_len);
+	if (content == FOR_USERSPACE)
 		return NEXT;
 
 	version_tos = BE16(0x4500 | v->tos);
@@ -303,7 +364,6 @@ INLINE int relay4(struct __sk_buff *skb)
 	udp->ports = v->leaves.ports;
 	__sync_fetch_and_add(&v->packets, 1);
 	__sync_fetch_and_add(&v->bytes, BE16(ip->len));
-	payload_len = BE16(udp->len) - sizeof(*udp);
 	if (udp->checksum) {
 		/* If the device finishes the checksum, it adds the ports itself, but not the addresses. */
 		__s64 addrs = csum_diff(old.addr, 8, v->leaves.addr, 8, 0);
@@ -312,8 +372,11 @@ INLINE int relay4(struct __sk_buff *skb)
 				BPF_F_PSEUDO_HDR | BPF_F_MARK_MANGLED_0);
 		l4_csum_replace(skb, L4_4 + UDP_CSUM, 0, ports, BPF_F_MARK_MANGLED_0);
 	}
-	if (v->is_audio)
-		inspect(skb, &v->audio, L4_4 + sizeof(*udp), payload_len);
+	if (content == RTP) {
+		inspect(skb, &v->audio, &rtp, L4_4 + sizeof(*udp), payload_len);
+		if (v->audio.orders & RENUMBER)
+			renumber(skb, &v->audio, &rtp, L4_4);
+	}
 
 	struct bpf_redir_neigh nh = { .nh_family = AF_INET };
 
@@ -329,6 +392,8 @@ INLINE int relay6(struct __sk_buff *skb)
 	struct udphdr *udp = data + L4_6;
 	struct value6 *v;
 	struct key6 old;
+	struct rtphdr rtp = {};
+	enum content content = OTHER;
 	__u16 payload_len;
 	__u32 len;
 
@@ -343,6 +408,11 @@ INLINE int relay6(struct __sk_buff *skb)
 	len = BE16(ip->payload_len) + 40;
 	if (!v || len > v->mtu)
 		return NEXT;
+	payload_len = BE16(udp->len) - sizeof(*udp);
+	if (v->is_audio)
+		content = classify(skb, &v->audio, &rtp, L4_6 + sizeof(*udp), payload_len);
+	if (content == FOR_USERSPACE)
+		return NEXT;
 
 	/* Version 6, traffic class, flow label 0. */
 	*(__u16 *)&ip->version_class_flow = BE16(0x6000 | v->tos << 4);
@@ -352,7 +422,6 @@ INLINE int relay6(struct __sk_buff *skb)
 	udp->ports = v->leaves.ports;
 	__sync_fetch_and_add(&v->packets, 1);
 	__sync_fetch_and_add(&v->bytes, len);
-	payload_len = BE16(udp->len) - sizeof(*udp);
 	if (udp->checksum) {
 		__s64 addrs = csum_diff(old.addr, 32, v->leaves.addr, 32, 0);
 		__s64 ports = csum_diff(&old.ports, 4, &v->leaves.ports, 4, 0);
@@ -360,8 +429,11 @@ INLINE int relay6(struct __sk_buff *skb)
 				BPF_F_PSEUDO_HDR | BPF_F_MARK_MANGLED_0);
 		l4_csum_replace(skb, L4_6 + UDP_CSUM, 0, ports, BPF_F_MARK_MANGLED_0);
 	}
-	if (v->is_audio)
-		inspect(skb, &v->audio, L4_6 + sizeof(*udp), payload_len);
+	if (content == RTP) {
+		inspect(skb, &v->audio, &rtp, L4_6 + sizeof(*udp), payload_len);
+		if (v->audio.orders & RENUMBER)
+			renumber(skb, &v->audio, &rtp, L4_6);
+	}
 
 	struct bpf_redir_neigh nh = { .nh_family = AF_INET6 };
 

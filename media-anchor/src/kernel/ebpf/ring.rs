@@ -1,11 +1,10 @@
 //! Reads the ring buffer into which the program copies the packets of recorded flows.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
 
 use aya::maps::{Map, MapData, RingBuf};
-use nix::time::{ClockId, clock_gettime};
 
+use super::clock::KernelClock;
 use crate::offload::{Copied, Copies};
 
 /// Maximum number of packets in one call of `drain`, so that the call ends under any load.
@@ -43,10 +42,7 @@ impl Copies for Ring {
             other @ (State::Missing | State::Mapped(_)) => other,
         };
         let State::Mapped(ring) = &mut *state else { return };
-        // The program uses the same clock as `Instant`, but an `Instant` cannot be built from a
-        // number.
-        let Ok(monotonic) = clock_gettime(ClockId::CLOCK_MONOTONIC) else { return };
-        let now = (Instant::now(), Duration::from(monotonic));
+        let Some(now) = KernelClock::now() else { return };
         for _ in 0..DRAINED_MAX {
             let Some(record) = ring.next() else { return };
             if let Some(copied) = copied(&record, now) {
@@ -67,15 +63,14 @@ fn mapped(map: Map) -> State {
 }
 
 /// Decodes `struct copy`.
-fn copied(record: &[u8], (now, monotonic): (Instant, Duration)) -> Option<Copied<'_>> {
+fn copied(record: &[u8], now: KernelClock) -> Option<Copied<'_>> {
     let (arrived_ns, rest) = record.split_first_chunk::<8>()?;
     let (tap, rest) = rest.split_first_chunk::<4>()?;
     let (len, rest) = rest.split_first_chunk::<2>()?;
     let (missed, rest) = rest.split_first_chunk::<2>()?;
-    let age = monotonic.saturating_sub(Duration::from_nanos(u64::from_ne_bytes(*arrived_ns)));
     Some(Copied {
         tap: u32::from_ne_bytes(*tap),
-        at: now.checked_sub(age).unwrap_or(now),
+        at: now.instant(u64::from_ne_bytes(*arrived_ns)),
         follows_gap: *missed != [0; 2],
         packet: rest.get(..usize::from(u16::from_ne_bytes(*len)))?,
     })

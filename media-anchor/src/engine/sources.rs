@@ -1,0 +1,91 @@
+//! Joins the RTP sources (`source/`) to the engine: their checkpoints go to signalling, and their
+//! renumbering into the kernel's flows.
+
+use std::time::Instant;
+
+use media_types::{Side, SourceCheckpoint, StreamKind};
+
+use super::session::Stream;
+use super::source::rtcp::Relayed;
+use super::{Engine, NO_SHARD, Output};
+use crate::events::Event;
+use crate::ids::SessionId;
+
+impl Engine {
+    /// Continues the source that the endpoint of a side has heard from another session.
+    pub(super) fn continue_source(
+        &mut self,
+        now: Instant,
+        id: SessionId,
+        (index, side): (u8, Side),
+        checkpoint: Option<SourceCheckpoint>,
+    ) {
+        let (clock, is_dormant) = (self.clock, self.is_dormant(id));
+        let Some(stream) = self.session_mut(id).and_then(|s| s.stream_mut(index)) else { return };
+        let source = &mut stream.side_mut(side).source;
+        source.restore(now, clock, checkpoint);
+        if !is_dormant {
+            source.take_over(now);
+        }
+    }
+
+    /// Acts on the changes of a stream's sources. Call it after anything that may have sent a packet.
+    pub(super) fn review_sources(&mut self, now: Instant, slot: u32, index: u8) {
+        let Some(session) = self.sessions.get_mut(slot as usize) else { return };
+        let (id, shard) = (session.id, session.shard);
+        if shard == NO_SHARD || session.closing {
+            return;
+        }
+        let Some(stream) = session.stream_mut(index) else { return };
+        let (mut affects_flows, mut is_due) = (false, false);
+        for side in Side::BOTH {
+            let source = &mut stream.side_mut(side).source;
+            if !source.needs_review() {
+                continue;
+            }
+            affects_flows |= source.take_flow_change();
+            let checkpoint = source.checkpoint(now, self.clock);
+            if stream.cell.side(side).try_set_source(checkpoint) {
+                is_due |= stream.side_mut(side).source.take_report(now, checkpoint);
+            }
+        }
+        if is_due {
+            self.outputs
+                .push_back(Output::Event { shard, event: Event::Renumbered { session: id } });
+        }
+        if affects_flows {
+            self.changed(now, id);
+        }
+    }
+}
+
+impl Stream {
+    /// Whether either endpoint gets other numbers than the other one sends.
+    pub(super) fn is_renumbered(&self) -> bool {
+        let is_renumbered = |side| self.side(side).source.is_renumbered();
+        self.kind == StreamKind::Audio && Side::BOTH.into_iter().any(is_renumbered)
+    }
+
+    /// Changes the reports of an endpoint on the source that it hears into reports on the other
+    /// endpoint's packets.
+    pub(super) fn restore_reports(&self, from: Side, packet: &mut [u8]) {
+        if self.is_renumbered() {
+            let sender = Some(self.cell.side(from.other()).ssrc()).filter(|ssrc| *ssrc != 0);
+            self.side(from).source.restore_reports(packet, sender);
+        }
+    }
+
+    /// Changes the RTCP of an endpoint into that of the source which the other one hears. Returns
+    /// its new length.
+    #[expect(clippy::cast_possible_truncation, reason = "the counts of RTCP wrap around")]
+    pub(super) fn describe_source(&self, now: Instant, from: Side, packet: &mut [u8]) -> usize {
+        if !self.is_renumbered() {
+            return packet.len();
+        }
+        let (packets, bytes) = self.cell.side(from).relayed();
+        // RFC 3550 §6.4.1: the count of bytes leaves out the headers.
+        let bytes = bytes.saturating_sub(packets * 12);
+        let relayed = Relayed { packets: packets as u32, bytes: bytes as u32 };
+        self.side(from.other()).source.describe(now, packet, relayed)
+    }
+}
