@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
-use media_types::{InterfaceId, Latch, Remote, Side, SideSpec, StreamKind};
+use media_types::{
+    InterfaceId, Latch, Remote, Renumbering, Side, SideSpec, SourceCheckpoint, StreamKind,
+};
 
 use super::*;
 use crate::config::{Config, Dscp, MediaAddr, MediaInterface};
@@ -85,6 +87,36 @@ fn a_record_makes_the_flows_that_its_session_would_have() {
     let FlowChange::Install(first) = &changes[0] else { panic!("an installation") };
     assert!(first.id.is_standby() && first.id.session == CALL);
     assert_eq!((first.dscp, first.id.from), (Some(46), Side::A));
+}
+
+#[test]
+fn a_standby_flow_renumbers_like_the_node_that_has_the_call() {
+    let by = Renumbering { from_ssrc: 1, to_ssrc: 2, sequence: 3, timestamp: 4 };
+    // Without a renumbering, the side hears music.
+    let cases = [
+        (KernelStats::Packets, Some(by), vec![None, Some(by)]),
+        (KernelStats::Packets, None, vec![None]),
+        (KernelStats::Counts, Some(by), vec![None]),
+    ];
+    for (insight, renumbering, expected) in cases {
+        let (standby, mut book) = standby();
+        let mut stream = audio();
+        stream.a.source = Some(SourceCheckpoint {
+            unix_ms: 0,
+            ssrc: 2,
+            sequence: 0,
+            timestamp: 0,
+            clock_hz: 8_000,
+            packet_ticks: 160,
+            renumbering,
+        });
+        Standby { insight, ..standby }.put(CALL, &[Some(stream)]).expect("taken");
+        let installed = polled(&mut book, Instant::now()).into_iter().map(|change| match change {
+            FlowChange::Install(flow) => flow.renumbering,
+            FlowChange::Remove(id) => panic!("{id:?}"),
+        });
+        assert_eq!(Vec::from_iter(installed), expected);
+    }
 }
 
 #[test]

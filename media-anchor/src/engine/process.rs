@@ -4,12 +4,12 @@
 use std::cmp::Reverse;
 use std::time::Instant;
 
-use media_types::{Digit, Processing, Side};
+use media_types::{Digit, Processing, Side, StreamKind};
 
 use super::mos::KernelStats;
 use super::session::Stream;
 use super::work::{Done, StreamContext, Work};
-use super::{At, Engine, Process};
+use super::{At, Engine, NO_SHARD, Process};
 use crate::ids::SessionId;
 
 impl Engine {
@@ -54,9 +54,17 @@ impl Engine {
         let Process { processing, kind, cell, taken, seed } = process;
         let Some(slot) = self.slot(id) else { return };
         let Some(session) = self.sessions.get_mut(slot as usize) else { return };
+        let is_dormant = session.shard == NO_SHARD;
         let stream = session.stream_or_insert(index, || Stream::new(kind, cell.clone()));
         stream.bind(kind, cell);
+        // Audio that we cannot read may be encrypted from end to end, which protects its headers
+        // too. A dormant session gets formats only for transcoding.
+        let is_unknown = processing.formats.is_empty() && processing.t38.is_none();
+        if is_unknown && kind == StreamKind::Audio && !is_dormant {
+            stream.side_mut(side).source.release();
+        }
         if stream.work.is_none() && processing == Processing::default() {
+            self.review_sources(now, slot, index);
             return;
         }
         stream.name_codec(side, &processing.formats);

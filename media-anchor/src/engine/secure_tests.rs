@@ -124,6 +124,32 @@ fn a_side_with_sdes_keys_talks_to_a_plain_one() {
 }
 
 #[test]
+fn rfc4103_text_passes_unchanged_between_srtp_and_rtp_and_in_the_kernel() {
+    // Redundancy (RFC 2198) with one empty generation, and then the primary block.
+    let text = |sequence: u8, text: &str| {
+        let header = [0x80, 100, 0, sequence, 0, 0, sequence, 44, 0, 0, 0, 7];
+        [&header[..], &[0x80 | 98, 4, 0xb0, 0, 98], text.as_bytes()].concat()
+    };
+    let keys = keys(Suite::AesCm128HmacSha1_80, 1, 2);
+    let mut phone = Phone::new(&keys);
+    let mut bench = Bench::call(Latch::Auto);
+    let (id, kind) = (bench.id(), StreamKind::Application);
+    bench.command(Command::Kind { id, stream: 0, kind, dscp: [None; 2] });
+    bench.protect(Side::A, sdes(&keys));
+    for (sequence, typed) in (1..).zip(["\u{feff}", "", "help", "å\u{8}"]) {
+        let packet = text(sequence, typed);
+        assert_eq!(bench.speak(Side::A, &phone.seal(&packet)), packet);
+        assert_eq!(phone.open(bench.speak(Side::B, &packet)), packet);
+        // Nothing is sent while nobody types.
+        bench.pass(5_000);
+    }
+    bench.protect(Side::A, Protection::default());
+    bench.pass(1_000);
+    let is_plain = |change: &FlowChange| matches!(change, FlowChange::Install(flow) if flow.kind == kind && flow.renumbering.is_none());
+    assert_eq!(bench.changes.iter().filter(|change| is_plain(change)).count(), 2);
+}
+
+#[test]
 fn two_sides_with_different_keys() {
     let (a, b) = (keys(Suite::AeadAes256Gcm, 1, 2), keys(Suite::AesCm128HmacSha1_32, 3, 4));
     let (mut alice, mut bob) = (Phone::new(&a), Phone::new(&b));

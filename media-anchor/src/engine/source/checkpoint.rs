@@ -87,14 +87,15 @@ impl Source {
     }
 
     /// Follows the source of another session, which goes on there until [`Source::take_over`] or
-    /// the first packet here. Does nothing after that.
+    /// the first packet here. Does nothing if this session continues it already.
     pub(in crate::engine) fn restore(
         &mut self,
         now: Instant,
         clock: Clock,
         checkpoint: Option<SourceCheckpoint>,
     ) {
-        if self.last.is_some() && self.certainty != Certainty::Elsewhere {
+        let is_same = |known: SourceCheckpoint| self.is_ours() && self.ssrc() == Some(known.ssrc);
+        if self.certainty != Certainty::Elsewhere && checkpoint.is_none_or(is_same) {
             return;
         }
         *self = Source { pace: self.pace, seed: self.seed, ..Source::default() };

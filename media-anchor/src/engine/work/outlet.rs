@@ -6,7 +6,7 @@
 use std::time::Instant;
 
 use media_dsp::{DtmfEvent, DtmfPacket, Header};
-use media_types::{AudioCodec, AudioFormat, Digit, Processing, Side, StreamKind};
+use media_types::{AudioCodec, AudioFormat, Digit, Processing, Side};
 
 use super::context::StreamContext;
 use super::dtmf::{DtmfFormat, DtmfSender};
@@ -62,13 +62,8 @@ impl Outlet {
 
     /// Gives the source the clock of the endpoint's codec.
     pub(super) fn configure(&self, context: &mut StreamContext, side: Side, to: &Processing) {
-        let is_audio = context.stream().is_some_and(|stream| stream.kind == StreamKind::Audio);
-        let Some(source) = context.source(side) else { return };
-        match to.formats.first() {
-            Some(format) => source.configure(format.codec.clock_hz(), self.seed),
-            // The audio may be encrypted from end to end, which protects its headers too.
-            None if is_audio && to.t38.is_none() => source.release(),
-            None => {}
+        if let (Some(format), Some(source)) = (to.formats.first(), context.source(side)) {
+            source.configure(format.codec.clock_hz(), self.seed);
         }
     }
 

@@ -232,6 +232,18 @@ fn another_node_renumbers_like_the_first_from_a_checkpoint_of_any_age() {
 }
 
 #[test]
+fn a_session_that_cannot_read_the_audio_does_not_continue_the_source() {
+    let call = Call::after_announcement(KernelStats::Packets);
+    let checkpoint = call.checkpoint();
+    let mut next = call.moved(checkpoint);
+    next.receivers[0] = Receiver::default();
+    next.process(Side::A, Processing::default());
+    let sent = next.talker(Side::B).header;
+    next.run(20);
+    assert_eq!((headers(&next.heard(Side::A)), next.checkpoint()), (vec![sent], None));
+}
+
+#[test]
 fn music_goes_on_after_a_takeover_with_the_same_ssrc_and_higher_numbers() {
     for packet_ms in [10, 20, 30] {
         let mut call = Call::after_announcement(KernelStats::Packets);
