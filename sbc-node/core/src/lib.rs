@@ -14,6 +14,7 @@ pub mod elsewhere;
 pub mod fuzz;
 pub mod guard;
 pub mod ids;
+mod invite_dialog;
 pub mod media;
 pub mod net;
 pub mod presence;

@@ -6,6 +6,7 @@ use super::answered::{LOST, is_answer_in};
 use super::attempt::offer;
 use super::call::{Awaited, Call, FinalRefusal, Phase, Step};
 use super::calls::Calls;
+use super::dialogs::hang_up_stray;
 use super::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, Purpose, Refuse, Waiter, WaitsFor,
 };
@@ -15,7 +16,6 @@ use super::passing::Refusal;
 use super::progress::Responder;
 use super::reason::EndHeaders;
 use super::refer_to::named;
-use super::stray::hang_up_stray;
 use super::targets::Dialer;
 use crate::consult::Reply;
 use crate::contract::{EndCause, EndedBy, ResolveId};
@@ -130,7 +130,7 @@ impl Call {
             let Some(mut dialer) = Dialer::of(self) else { return };
             has_invited |= offer.is_ok();
             match offer {
-                Ok(offer) => dialer.invite(cx, number, b, offer, None),
+                Ok(offer) => dialer.invite(cx, number, b, offer),
                 Err(failure) => dialer.end_attempt(cx, number, *failure),
             }
         }
@@ -149,8 +149,10 @@ impl Call {
         let status = message.status().unwrap_or(500);
         let is_ok = (200..300).contains(&status);
         let Some(mut dialer) = Dialer::of(self) else {
-            if is_ok {
-                self.ok_again(cx, Side::B, message);
+            if is_ok
+                && !self.agent(Side::B, 0).is_some_and(|mut b| b.acknowledge_again(cx, message))
+            {
+                hang_up_stray(cx, message, None);
             }
             return;
         };
@@ -171,7 +173,7 @@ impl Call {
                 let Err(refusal) = self.answered(cx, number, message) else { return };
                 // The call fails because of us. B has answered, so it gets an ACK and a BYE.
                 hang_up_stray(cx, message, None);
-                self.forget_tag(cx, message.from_tag());
+                cx.forget_tag(self.key, message.from_tag());
                 self.abandon(cx, EndHeaders::default());
                 let retry = refusal.retry.then_some(cx.env.config.calls.retry_after_s);
                 let by = EndedBy::Sbc(EndCause::Media);
@@ -193,7 +195,7 @@ impl Call {
         if !self.a.peer.rel100
             && let Some(rseq) = provisional.rseq
         {
-            self.own_prack(cx, provisional.fork, rseq, message);
+            self.send_prack(cx, provisional.fork, (rseq, message.cseq().ok()?.number), None, None);
         }
         let is_news = provisional.is_news;
         let mut responder = Responder::of(self)?;
@@ -239,9 +241,6 @@ impl Call {
         let (nobody, answered) = setup.confirmation(cx, &self.a);
         self.facts.answered_ms = Some(cx.unix_ms());
         self.relay_ok(cx, nobody, answered);
-        if let Some(wait) = self.up_mut().and_then(|up| up.ok_wait.as_mut()) {
-            wait.client_seq = None;
-        }
         let by = EndedBy::Sbc(EndCause::FeatureCode);
         self.hang_up(cx, by, Some(Side::B), EndHeaders::default());
     }

@@ -5,13 +5,14 @@
 use std::time::Duration;
 
 use super::call::{
-    Call, CallKey, CallTimer, DialogRef, Exchange, FORK_OVER, OpenOffer, PendingRequest, Phase,
-    Recipient, Referral, SubKey,
+    Call, CallKey, CallTimer, DialogRef, FORK_OVER, PendingRequest, Phase, Recipient, Referral,
+    SubKey,
 };
+use super::dialogs::hang_up_stray;
 use super::env::{Cx, Purpose, ResolveFor, TIMER_LEFT, Timer};
 use super::media_services::digit_in;
 use super::served;
-use super::stray::hang_up_stray;
+use super::takeover::rebind::{flow_of_device, flow_of_peer};
 use super::targets::Dialer;
 use crate::b2bua::calls::Calls;
 use crate::b2bua::demands;
@@ -63,7 +64,7 @@ impl Calls {
         let refers = pending.request.method() == Some(&Method::Refer);
         let referral = refers.then(|| self.referral(cx, server, &pending.request));
         self.with(cx, dialog.call, |call, cx| {
-            call.receive(cx, dialog.side, &flow, &mut pending.request);
+            call.receive(cx, dialog.side, Some(&flow), &mut pending.request);
             let again = pending.again();
             call.dialog_request(cx, dialog, pending, referral);
             call.check_answered(cx, dialog.side, &again);
@@ -84,7 +85,7 @@ impl Calls {
         };
         self.with(cx, dialog.call, |call, cx| {
             let mut message = message.clone();
-            call.receive(cx, dialog.side, flow, &mut message);
+            call.receive(cx, dialog.side, Some(flow), &mut message);
             call.ack(cx, dialog.side, &message);
         });
     }
@@ -100,7 +101,10 @@ impl Calls {
         self.with(cx, call, |call, cx| match &call.phase {
             Phase::Setup(setup) if setup.server == server => call.end_by_peer(cx, Side::A, message),
             Phase::Setup(_) | Phase::Up(_) | Phase::Ending(_) => {
-                call.reinvite_cancelled(cx, server, message);
+                let number = call.exchanges.iter().find(|e| e.serves(server)).map(|e| e.number);
+                if let Some(number) = number {
+                    call.cancel_reinvite(cx, number, Some(message));
+                }
             }
         });
     }
@@ -115,7 +119,7 @@ impl Calls {
     ) {
         let found = self.with(cx, key, |call, cx| {
             let mut message = message.clone();
-            call.receive_response(cx, Side::B, &mut message);
+            call.receive(cx, Side::B, None, &mut message);
             call.on_reply(cx, &mut message);
             call.invite_response(cx, attempt, &message);
         });
@@ -135,18 +139,23 @@ impl Calls {
         let ok = message.status().is_some_and(|s| (200..300).contains(&s));
         let invite = message.cseq().is_ok_and(|c| c.method == "INVITE");
         let found = self.with(cx, key, |call, cx| {
-            let side = call.exchanges.iter().find(|e| e.number == number).map(|e| e.to);
+            let exchange = call.exchanges.take(number);
+            // A repeated 2xx finds no exchange any more.
+            let is_of_a = message.call_id().is_ok_and(|id| *call.a.dialog.call_id == *id);
+            let side = exchange.as_ref().map_or(if is_of_a { Side::A } else { Side::B }, |e| e.to);
             let mut message = message.clone();
-            call.receive_response(cx, side.unwrap_or(Side::B), &mut message);
-            if let Some(exchange) = call.exchanges.iter().find(|e| e.number == number) {
-                let from = exchange.to.other();
+            call.receive(cx, side, None, &mut message);
+            if let Some(exchange) = exchange {
                 let pending = exchange.pending.as_ref().map(PendingRequest::again);
-                call.exchange_response(cx, number, &message);
+                call.exchange_response(cx, exchange, &message);
                 if let Some(pending) = pending {
-                    call.check_answered(cx, from, &pending);
+                    call.check_answered(cx, side.other(), &pending);
                 }
-            } else if ok && invite {
-                call.reinvite_ok_again(cx, &message);
+            } else if ok
+                && invite
+                && let Some(mut agent) = call.agent(side, 0)
+            {
+                agent.acknowledge_again(cx, &message);
             }
         });
         if !found && ok && invite {
@@ -165,7 +174,11 @@ impl Calls {
         });
         match known {
             Some(dialog) => {
-                self.with(cx, dialog.call, |call, cx| call.ok_again(cx, dialog.side, message));
+                self.with(cx, dialog.call, |call, cx| {
+                    if let Some(mut agent) = call.agent(dialog.side, 0) {
+                        agent.acknowledge_again(cx, message);
+                    }
+                });
             }
             None if self.recorder_ok_again(cx, message) => {}
             None => hang_up_stray(cx, message, flow),
@@ -217,17 +230,14 @@ impl Calls {
                 Some(mut dialer) => dialer.pause_timer(cx),
                 None => cx.bug(TIMER_LEFT),
             },
-            CallTimer::Ok => call.ok_timer(cx),
-            CallTimer::Repeat => call.repeat_timer(cx),
-            CallTimer::Reliable => call.reliable_timer(cx),
-            CallTimer::Session(side) => call.session_timer(cx, side),
+            CallTimer::Dialogs => {
+                call.timer = None;
+                call.update_dialogs(cx);
+            }
             CallTimer::Duration => {
                 let reason = "SIP;cause=200;text=\"Call duration limit\"";
                 call.end(cx, EndedBy::Sbc(EndCause::DurationLimit), None, Some(reason));
             }
-            CallTimer::Retry(side) => call.retry_reinvite(cx, side),
-            CallTimer::FlowRecovery(side) => call.recover_flow(cx, side),
-            CallTimer::Reinvite(side) => call.reinvite_timer(cx, side),
             CallTimer::Announcement => call.announced(cx),
             CallTimer::Gather(side) => call.with_services(|services, call| {
                 services.end_gather(cx, call.key().id, side, GatherEnd::Timeout);
@@ -253,7 +263,11 @@ impl Calls {
                 self.with_dialer(cx, call, |dialer, cx| dialer.resolved(cx, attempt, result));
             }
             ResolveFor::Leg { call, side } => {
-                self.with(cx, call, |call, _| call.hop_resolved(side, result));
+                self.with(cx, call, |call, _| {
+                    if let Some(leg) = call.leg_mut(side) {
+                        leg.hop_resolved(result);
+                    }
+                });
             }
             ResolveFor::Relay { index, number } => {
                 self.relays.resolved(cx, index, number, result);
@@ -276,7 +290,9 @@ impl Calls {
                 self.relays.located(cx, index, number, found);
             }
             Some(ResolveFor::Lost { call, side }) => {
-                self.with(cx, call, |call, cx| call.contacts_found(cx, side, &found));
+                self.with(cx, call, |call, cx| {
+                    call.rebind(cx, side, |leg| flow_of_device(leg, &found))
+                });
             }
             Some(ResolveFor::Subscription { key, side }) => {
                 self.relays.subscriptions.located(cx, key, side, &found);
@@ -288,7 +304,7 @@ impl Calls {
     /// Another shard has a connection from a trunk's peer: lost legs to that peer use it.
     pub(crate) fn peer_found(&mut self, cx: &mut Cx<'_>, flow: &Flow) {
         for (call, side) in cx.env.peers.answered(flow) {
-            self.with(cx, call, |call, cx| call.flow_found(cx, side, *flow));
+            self.with(cx, call, |call, cx| call.rebind(cx, side, |leg| flow_of_peer(leg, *flow)));
         }
     }
 
@@ -341,7 +357,14 @@ impl Calls {
     pub(crate) fn conn_closed(&mut self, cx: &mut Cx<'_>, conn: ConnId) {
         let keys = cx.env.conns.get(&conn).cloned().unwrap_or_default();
         for key in keys {
-            self.with(cx, key, |call, cx| call.conn_closed(cx, conn));
+            self.with(cx, key, |call, cx| {
+                // If leg A used this connection, its requests now go to its Contact, or wait.
+                if call.a.hop.flow.is_some_and(|flow| flow.conn == Some(conn))
+                    && let Some(mut a) = call.agent(Side::A, 0)
+                {
+                    a.lose_connection(cx);
+                }
+            });
         }
     }
 
@@ -372,7 +395,14 @@ impl Calls {
                 let waits = |call: &&Call| !on && call.up().is_some_and(|up| up.put_off.is_some());
                 let keys: Vec<CallKey> = self.iter().filter(waits).map(|c| c.key).collect();
                 for key in keys {
-                    self.with(cx, key, |call, cx| call.end_put_off(cx));
+                    self.with(cx, key, |call, cx| {
+                        let put_off = call.up_mut().and_then(|up| up.put_off.take());
+                        // Media may be back, and the anchor reports its timeout again if not.
+                        if let Some(end) = put_off.filter(|end| end.cause != EndCause::MediaTimeout)
+                        {
+                            call.end(cx, EndedBy::Sbc(end.cause), end.gone, end.reason.as_deref());
+                        }
+                    });
                 }
             }
             Command::Drain(on) => cx.env.draining = *on,
@@ -427,17 +457,17 @@ impl Call {
         if let Err(refuse) = demands::require(&pending.request) {
             return self.answer(cx, side, &pending, refuse.status, &refuse.headers);
         }
-        self.came_by(cx, side, fork, &pending.flow);
+        if let Some(leg) = self.leg_at_mut(side, fork) {
+            leg.came_by(cx, &pending.flow);
+            // A peer that hangs up by itself needs no BYE from us.
+            leg.recovery.holds_bye &= method != Method::Bye;
+        }
         // A request cannot reach a side that has hung up, so the call ends first.
         let held = self.media.services.as_mut().and_then(|services| services.release_bye(cx));
         self.obey(cx, held);
         let gone = matches!(self.phase, Phase::Ending(_)) || fork == FORK_OVER;
         let up = matches!(self.phase, Phase::Up(_));
-        if method == Method::Bye {
-            self.drop_waiting_bye(side);
-        } else {
-            self.bye_again(cx, side);
-        }
+        self.send_held_bye(cx, side);
         match method {
             Method::Bye
                 if self.media.services.is_some()
@@ -452,11 +482,7 @@ impl Call {
             Method::Prack => self.prack(cx, dialog, pending),
             Method::Options if !gone => self.answer_options(cx, side, &pending),
             _ if gone => self.answer(cx, side, &pending, 481, &[]),
-            Method::Update => self.update(cx, dialog, pending),
-            Method::Invite if up => self.reinvite(cx, side, pending),
-            Method::Invite => {
-                self.refuse_offer_now(cx, side, &pending, OpenOffer::of(Side::A, side))
-            }
+            Method::Invite | Method::Update => self.change_session(cx, dialog, pending),
             Method::Info
                 if let Some(digit) = digit_in(self.view(), &pending.request)
                     && self.with_services(|services, call| {
@@ -466,7 +492,7 @@ impl Call {
                 self.answer(cx, side, &pending, 200, &[]);
             }
             Method::Info | Method::Message | Method::Notify | Method::Subscribe => {
-                self.pass_on(cx, dialog, pending);
+                self.pass_on(cx, dialog, pending, &[]);
             }
             Method::Refer if up && let Some(referral) = referral => {
                 self.refer(cx, side, pending, referral);
@@ -484,8 +510,9 @@ impl Call {
     /// Makes sure that a request inside a dialog gets a final response, now or by an exchange that
     /// is still running. Otherwise there is a bug, and the peer gets a 500 instead of waiting.
     fn check_answered(&self, cx: &mut Cx<'_>, side: Side, pending: &PendingRequest) {
-        let waits = |e: &Exchange| e.pending.as_ref().is_some_and(|a| a.server == pending.server);
-        if !cx.env.txn.awaits_final(pending.server) || self.exchanges.iter().any(|e| waits(e)) {
+        if !cx.env.txn.awaits_final(pending.server)
+            || self.exchanges.iter().any(|e| e.serves(pending.server))
+        {
             return;
         }
         let method = pending.request.method();

@@ -40,6 +40,7 @@ impl Call {
             self.obey(cx, orders);
         }
         self.hand_over_if_free(cx);
+        self.update_dialogs(cx);
         blf::update(cx, self.view(), hasher);
 
         let mut replica = self.replica;
@@ -80,7 +81,7 @@ impl Call {
                             && let Some(leg) = self.leg_mut(side)
                             && leg.indicate(state, theirs.as_deref())
                         {
-                            self.retry_reinvite(cx, side);
+                            self.refresh(cx, side, 0);
                         }
                     }
                 }

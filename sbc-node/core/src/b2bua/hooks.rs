@@ -10,54 +10,14 @@ use bytes::Bytes;
 
 use super::call::{Call, CallAccount, Facts};
 use super::env::{Cx, Refuse, Sender};
+use super::message::local::run;
 use crate::consult::Decision;
 use crate::contract::{CdrAttempt, Event};
 use crate::media::Side;
 use crate::routing::{RegistrationState, RejectCause, Trunk};
-use crate::rules::{self, Draft, Rules};
-use crate::script::{Hook, HookResult, Scene, Script, Tried, Vars};
+use crate::rules::Draft;
+use crate::script::{Hook, HookResult, Scene, Tried, Vars};
 use crate::sip::{Limits, Message, parse};
-
-/// The script of a shard, if there is one.
-pub(crate) type Running = Option<Box<dyn Script>>;
-
-/// Runs a hook that cannot wait. `None` if the script lacks the hook or the hook has failed; the
-/// message then goes on unchanged.
-fn run(
-    script: &mut Running,
-    hook: Hook,
-    scene: impl FnOnce() -> Option<Scene>,
-) -> Option<(Box<Scene>, Decision)> {
-    let script = script.as_mut().filter(|script| script.has(hook))?;
-    match script.run(hook, scene()?) {
-        HookResult::Done(scene, decision) => Some((scene, decision)),
-        HookResult::Waits(ticket, _) => {
-            script.forget(ticket);
-            None
-        }
-        HookResult::Failed(_) => None,
-    }
-}
-
-/// Finishes a request that the SBC makes itself: the script may change it, then the trunk's rules do.
-pub(crate) fn finish_local(
-    script: &mut Running,
-    rules: &Rules,
-    trunk: &Arc<str>,
-    data: Bytes,
-) -> Bytes {
-    rules::finish(rules, trunk, on_local(script, trunk, data))
-}
-
-/// Lets the script change a request that the SBC makes itself.
-pub(crate) fn on_local(script: &mut Running, trunk: &Arc<str>, data: Bytes) -> Bytes {
-    let scene = || {
-        let draft = Draft::of(&parse(data.clone(), &Limits::NONE).ok()?);
-        Some(Scene::new(draft, trunk))
-    };
-    let changed = run(script, Hook::Local, scene);
-    changed.and_then(|(scene, _)| scene.draft.finish()).unwrap_or(data)
-}
 
 /// Lets the script change, refuse or route a request that is not a call. Returns the changed request and
 /// the decision.

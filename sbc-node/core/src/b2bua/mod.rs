@@ -11,15 +11,17 @@
 //! | `dialling.rs` | passes events to the set-up, and carries out its results |
 //! | `recording` | files and recorders of a call |
 //! | `outside` | requests that belong to no call, subscriptions, and forwarded registrations |
-//! | `in_dialog` | requests of a call that is up, and its end |
+//! | `in_dialog` | requests of a call that is up, and the deadlines of its dialogs |
 //! | `takeover` | calls that move to this node, and legs that have lost their connection |
 //! | `served` | requests that the SBC answers itself for its users: BLF, presence, MWI, messages |
+//! | `ending` | the end of a call: BYE, CANCEL or a final failure, and the CDR |
 //! | `setup` | from the INVITE to its final response |
 //! | `waiting` | requests that wait for an answer from another shard, node or system |
 //! | `hooks.rs`, `restore.rs` | the script; the replicated record of a call |
 //! | `calls.rs` | the calls of a shard |
 //! | `inbound` | checks and refusals of new requests |
 //! | `offer_answer` | SDP: offers, answers, encryption, DTMF, transcoding |
+//! | `dialogs` | the user agent: requests, responses and ACKs in the dialogs of legs and recorders |
 //! | `message` | the content of our messages: topology hiding, identities, next hops |
 //! | `env` | the state that the calls of a shard share |
 //! | `call` | the data of a call |
@@ -27,7 +29,9 @@
 mod call;
 mod calls;
 mod dialling;
+mod dialogs;
 mod dispatch;
+mod ending;
 mod env;
 mod follow_up;
 mod hooks;
@@ -42,7 +46,6 @@ mod replica;
 mod restore;
 pub(crate) mod served;
 mod setup;
-mod shims;
 mod summary;
 mod takeover;
 mod view;
@@ -61,7 +64,7 @@ use offer_answer::{
 };
 pub(crate) use outside::cache;
 pub(crate) use setup::users;
-use setup::{answered, attempt, failure, invite, outgoing, progress, redirect, stray, targets};
+use setup::{answered, attempt, failure, invite, outgoing, progress, redirect, targets};
 use takeover::{hand_over, peers, rebind};
 use waiting::admission;
 pub(crate) use waiting::{dialog_lookup, user_lookup};
@@ -81,7 +84,7 @@ pub(crate) use env::{
     users_trunk,
 };
 pub(crate) use hand_over::holds_back;
-pub(crate) use hooks::{Running, finish_local};
+pub(crate) use message::local::{Running, finish_local};
 pub(crate) use names::{OurNames, begin_own_request, contact as our_contact};
 pub(crate) use peers::{answer_find_peer, peer_connected};
 pub(crate) use refusal::{record_refused, refuse, refuse_insecure};

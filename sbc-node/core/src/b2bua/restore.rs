@@ -18,10 +18,14 @@ use super::call::{Call, CallKey, CallTimer, DialogRef, Established, Facts, Leg, 
 use super::env::Cx;
 use super::wire;
 use crate::b2bua::calls::Calls;
+use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::inbound::tenancy::user_in_record;
+use crate::contract::Destination;
 use crate::contract::{AdoptMode, ReplicatedAnswer, ReplicatedCall, ReplicatedLeg, Written};
 use crate::ids::ShardHint;
+use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
 use crate::media::Side;
+use crate::net::Target;
 use crate::net::{Flow, Transport};
 use crate::routing::Caller;
 
@@ -87,8 +91,10 @@ impl Calls {
         cx.env.stats.calls_up += 1;
         self.with(cx, key, |call, cx| {
             for (side, leg) in [(Side::A, &record.a), (Side::B, &record.b)] {
-                if leg.connection {
-                    call.lose_connection(cx, side);
+                if leg.connection
+                    && let Some(mut agent) = call.agent(side, 0)
+                {
+                    agent.lose_connection(cx);
                 }
             }
             if let Some(recording) = &record.recording {
@@ -103,7 +109,9 @@ impl Calls {
                     moved[slot(Side::A)] |= !knows_our_contact(cx, &record.a);
                     moved[slot(Side::B)] |= !knows_our_contact(cx, &record.b);
                     // The record describes the 2xx that the caller may have received.
-                    call.repeat_answer(cx, record);
+                    if let Some(mut caller) = call.agent(Side::A, 0) {
+                        caller.inherit_ok(cx, record);
+                    }
                 }
                 AdoptMode::Reinvite | AdoptMode::End => moved = [true; 2],
             }
@@ -145,16 +153,13 @@ fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg,
     let mut up = Established::new(b);
     if let Some(ends_by_ms) = record.ends_by_ms {
         let left = Duration::from_millis(ends_by_ms.saturating_sub(cx.unix_ms()));
-        up.timers.duration = Some(cx.arm(cx.now + left, key, CallTimer::Duration));
+        up.duration = Some(cx.arm(cx.now + left, key, CallTimer::Duration));
     }
     let phase = Phase::Up(Box::new(up));
     let mut call =
         Call::new(key, ShardHint(record.shard_hash), phase, a, facts, cx.is_traced(key.id));
     call.permits.extend(source.into_iter().chain(target).chain(caller));
     call.revision = record.revision;
-    for side in [Side::A, Side::B] {
-        call.arm_session(cx, side);
-    }
     call
 }
 
@@ -178,10 +183,8 @@ impl Call {
             AdoptMode::Reinvite | AdoptMode::End => cx.now,
         };
         for side in sides() {
-            if at > cx.now {
-                self.retry_after(cx, side, at - cx.now);
-            } else {
-                self.retry_reinvite(cx, side);
+            if let Some(leg) = self.leg_mut(side) {
+                leg.dialog.refresh_at(at);
             }
         }
     }
@@ -195,6 +198,31 @@ pub(crate) fn turn(cx: &mut Cx<'_>) -> Instant {
     let at = cx.env.next_move.map_or(cx.now, |next| next.max(cx.now));
     cx.env.next_move = Some(at + step);
     at
+}
+
+impl UserAgent<'_> {
+    /// Retransmits the 2xx of a call that was answered shortly before the takeover: the caller may not
+    /// have received it before its node died (RFC 3261 §13.3.1.4).
+    ///
+    /// The record does not say whether the ACK came, because that would double the writes of every
+    /// call. A caller that has sent its ACK sends it again (§13.2.2.4). One that sends none keeps its
+    /// call; if it is dead, the media timeout ends the call.
+    fn inherit_ok(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
+        let Some(answer) = &record.answer else { return };
+        let age = Duration::from_millis(cx.unix_ms().saturating_sub(record.answered_ms));
+        if age >= cx.env.txn.config().timers.t1 * 64 {
+            return;
+        }
+        // The bytes are the same, so a caller that has the 2xx takes this for a retransmission.
+        let body = self.leg.sdp.local().filter(|_| wants_body(&answer.head));
+        let data = [&answer.head[..], body.map_or(&[], |body| &body[..])].concat().into();
+        let hop = self.leg.hop;
+        let target =
+            Target { local: hop.target.local, ..Target::new(Transport::Udp, answer.source) };
+        let path = ResponsePath::Direct(Destination::Target { interface: hop.interface, target });
+        let invite = AcceptedInvite { seq: answer.seq, is_initial: true, is_offerless: false };
+        self.accept(cx, invite, InviteResponse { status: 200, data, path });
+    }
 }
 
 /// The data that another node needs to retransmit this 2xx. `None` if it could not do so: a
@@ -216,6 +244,6 @@ pub(crate) fn answer_record(
 }
 
 /// Whether a message ends before the body that its Content-Length announces.
-pub(crate) fn wants_body(head: &[u8]) -> bool {
+fn wants_body(head: &[u8]) -> bool {
     head.ends_with(b"\r\n\r\n") && !head.ends_with(b"\r\nContent-Length: 0\r\n\r\n")
 }

@@ -80,9 +80,9 @@ impl CallSummary {
         CallSummary {
             id: call.key.id,
             state,
-            from: redact::uri(call.parties().0).into_owned(),
-            from_name: call.caller_name(),
-            to: redact::uri(call.parties().1).into_owned(),
+            from: redact::uri(call.a.parties().0).into_owned(),
+            from_name: call.a.caller_name(),
+            to: redact::uri(call.a.parties().1).into_owned(),
             dialled: redact::uri(&call.facts.dialled).into_owned(),
             user: call.facts.billing.user.as_deref().map(str::to_owned),
             nas: call.facts.billing.nas,

@@ -165,7 +165,10 @@ impl<'a> CallView<'a> {
 
     /// Whether an INFO to a side has no final response yet.
     pub(crate) fn has_open_info(self, to: Side) -> bool {
-        self.0.exchanges.iter().any(|exchange| exchange.to == to && exchange.method == Method::Info)
+        self.0
+            .exchanges
+            .iter()
+            .any(|exchange| exchange.to == to && *exchange.request.method() == Method::Info)
     }
 
     /// Whether the SBC is carrying out a transfer for a side.

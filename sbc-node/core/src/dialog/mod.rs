@@ -3,12 +3,10 @@
 //! A [`Dialog`] is plain data and the view of one leg. It neither parses nor writes messages, and
 //! does not know the call it belongs to.
 
-mod reliable;
 mod session_timer;
 
 use std::sync::Arc;
 
-pub use reliable::*;
 pub use session_timer::*;
 
 /// The state of one dialog, early or confirmed. Its strings are shared with copies (forks) and with

@@ -1,4 +1,4 @@
-//! Session timers (RFC 4028): negotiation and due times. The call sends the refreshes and BYEs.
+//! Session timers (RFC 4028): negotiation and due times. `invite_dialog` reads and writes the headers.
 
 use std::time::{Duration, Instant};
 

@@ -24,10 +24,11 @@ use rand::Rng;
 use slab::Slab;
 
 use super::own_requests::OwnCx;
-use crate::b2bua::auth::{CHALLENGES_MAX, ChallengeAnswer, answer_for, why_unanswered};
+use crate::b2bua::auth::why_unanswered;
 use crate::b2bua::routes_in;
 use crate::contract::{Duties, HeldRegistration, Output, ResolveError, ResolveId};
 use crate::ids::ShardHint;
+use crate::invite_dialog::{CHALLENGES_MAX, ChallengeAnswer, answer_for};
 use crate::net::Target;
 use crate::registrar::expiry_of;
 use crate::routing::{Account, RegisterConfig, Registration, RegistrationState, Trunk};

@@ -1,31 +1,102 @@
 //! Requests inside a call that wait for their final response.
 
-use bytes::Bytes;
+use std::time::Instant;
 
+use smallvec::SmallVec;
+
+use crate::invite_dialog::{OpenOffer, SentRequest};
 use crate::media::Side;
 use crate::net::Flow;
-use crate::sip::{MAX_FORWARDS, Message, Method};
-use crate::transaction::{ClientId, ServerId};
+use crate::sip::{Message, Method};
+use crate::transaction::ServerId;
 
 /// A transaction that crosses from one leg to the other, or our own on one leg.
 #[derive(Debug)]
 pub(crate) struct Exchange {
     pub(crate) number: u16,
-    pub(crate) method: Method,
     /// The side that our request went to.
     pub(crate) to: Side,
     /// The fork whose dialog it belongs to, during set-up.
     pub(crate) fork: u8,
     /// The peer's request that it serves; `None` for our own requests.
     pub(crate) pending: Option<PendingRequest>,
-    pub(crate) client: Option<ClientId>,
-    /// CSeq of our request.
-    pub(crate) client_seq: u32,
     pub(crate) kind: ExchangeKind,
-    /// The number of challenges answered.
-    pub(crate) challenges: u8,
-    /// The request as sent, kept where the peer may challenge it.
-    pub(crate) sent: Option<Bytes>,
+    pub(crate) request: SentRequest,
+}
+
+impl Exchange {
+    /// Whether a peer's request with this transaction waits for the exchange.
+    pub(crate) fn serves(&self, server: ServerId) -> bool {
+        self.pending.as_ref().is_some_and(|pending| pending.server == server)
+    }
+}
+
+/// The exchanges of a call.
+#[derive(Debug, Default)]
+pub(crate) struct Exchanges {
+    open: SmallVec<[Box<Exchange>; 1]>,
+    next: u16,
+}
+
+impl Exchanges {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Exchange> {
+        self.open.iter().map(|exchange| &**exchange)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// The number for a new exchange.
+    pub(crate) fn next_number(&mut self) -> u16 {
+        self.next = self.next.wrapping_add(1);
+        self.next
+    }
+
+    pub(crate) fn push(&mut self, exchange: Box<Exchange>) {
+        self.open.push(exchange);
+    }
+
+    pub(crate) fn take(&mut self, number: u16) -> Option<Box<Exchange>> {
+        let at = self.open.iter().position(|exchange| exchange.number == number)?;
+        Some(self.open.swap_remove(at))
+    }
+
+    pub(crate) fn take_all(&mut self) -> SmallVec<[Box<Exchange>; 1]> {
+        std::mem::take(&mut self.open)
+    }
+
+    /// The time at which a re-INVITE has to be cancelled.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.iter().filter_map(|exchange| exchange.request.deadline()).min()
+    }
+
+    /// The number of a re-INVITE whose deadline has passed.
+    pub(crate) fn overdue(&self, now: Instant) -> Option<u16> {
+        let is_overdue = |e: &&Exchange| e.request.deadline().is_some_and(|at| at <= now);
+        self.iter().find(is_overdue).map(|exchange| exchange.number)
+    }
+
+    /// The sender of a request that holds an offer or INVITE open on the leg of `side`. Our own one
+    /// on the other leg counts only if `crosses` is set.
+    pub(crate) fn open_offer(&self, side: Side, crosses: bool) -> Option<OpenOffer> {
+        let open = self.iter().find(|exchange| {
+            let reaches = exchange.to == side || crosses;
+            match exchange.kind {
+                ExchangeKind::Session { .. } => exchange.pending.is_some() || reaches,
+                // Our own UPDATE carries no SDP.
+                ExchangeKind::Refresh => exchange.request.is_invite() && reaches,
+                ExchangeKind::Prack { offered } => offered,
+                ExchangeKind::Plain | ExchangeKind::Bye => false,
+            }
+        })?;
+        let is_theirs = open.pending.is_some() && open.to != side;
+        Some(if is_theirs { OpenOffer::Theirs } else { OpenOffer::Ours })
+    }
 }
 
 /// A request inside a dialog, or outside any, whose sender waits for our response.
@@ -37,11 +108,15 @@ pub(crate) struct PendingRequest {
 }
 
 impl PendingRequest {
+    pub(crate) fn is_invite(&self) -> bool {
+        self.request.method() == Some(&Method::Invite)
+    }
+
     /// The status to relay for a final response of the other side. RFC 4320 §4.2 forbids 408 for
     /// anything but INVITE.
     pub(crate) fn relayed_status(&self, status: u16) -> u16 {
         match status {
-            408 if self.request.method() != Some(&Method::Invite) => 504,
+            408 if !self.is_invite() => 504,
             status => status,
         }
     }
@@ -53,7 +128,7 @@ impl PendingRequest {
 }
 
 /// The purpose of an exchange, besides relaying a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExchangeKind {
     /// No special purpose: headers and body are relayed.
     Plain,
@@ -67,36 +142,22 @@ pub(crate) enum ExchangeKind {
     Prack { offered: bool },
 }
 
-/// The sender of the pending offer, from the point of view of one side.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OpenOffer {
-    /// That side itself.
-    Theirs,
-    /// The SBC, on its own or on behalf of the other side.
-    Ours,
-}
-
-impl OpenOffer {
-    /// Translates the sender of an offer into the point of view of `side`.
-    pub(crate) fn of(maker: Side, side: Side) -> Self {
-        if maker == side { OpenOffer::Theirs } else { OpenOffer::Ours }
-    }
-}
-
 /// A request to send inside a call.
-pub(crate) struct Request {
+pub(crate) struct Request<'m> {
     pub(crate) to: Side,
     /// The fork whose dialog it belongs to, during set-up.
     pub(crate) fork: u8,
     pub(crate) method: Method,
     pub(crate) kind: ExchangeKind,
+    /// The request of the other side that this one relays. Its headers cross.
     pub(crate) pending: Option<PendingRequest>,
-    pub(crate) max_forwards: u8,
+    /// Another message of the other side whose headers cross.
+    pub(crate) crossing: Option<&'m Message>,
 }
 
-impl Request {
+impl Request<'_> {
     /// A request that the SBC originates, not on behalf of a peer.
     pub(crate) fn own(to: Side, method: Method, kind: ExchangeKind) -> Self {
-        Request { to, fork: 0, method, kind, pending: None, max_forwards: MAX_FORWARDS }
+        Request { to, fork: 0, method, kind, pending: None, crossing: None }
     }
 }

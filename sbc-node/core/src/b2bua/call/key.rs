@@ -40,20 +40,9 @@ pub(crate) enum CallTimer {
     Attempt(u16),
     /// The target of a transfer may be called again.
     Pause,
-    /// Retransmit the 2xx, or give up waiting for its ACK.
-    Ok,
-    /// Retransmit the 2xx of a call that was taken over.
-    Repeat,
-    /// Retransmit the reliable provisional response, or give up waiting for its PRACK.
-    Reliable,
-    Session(Side),
+    /// A dialog or an exchange has reached a deadline.
+    Dialogs,
     Duration,
-    /// Our own re-INVITE hit glare and may be tried again.
-    Retry(Side),
-    /// Search for a new flow to the peer of a leg whose connection is lost.
-    FlowRecovery(Side),
-    /// A re-INVITE to this side had a provisional response and no final one (timer C).
-    Reinvite(Side),
     /// The announcement before a refusal has lasted too long.
     Announcement,
     /// A side has not sent the next DTMF digit that an application waits for.

@@ -2,15 +2,16 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
-use super::sdp_state::Negotiation;
+use super::sdp_state::SdpState;
 use crate::contract::CdrLeg;
-use crate::dialog::{Dialog, SessionTimer};
+use crate::invite_dialog::{DialogState, InviteDialog, earlier};
 use crate::media::Side;
 use crate::net::{Flow, InterfaceId, Target};
 use crate::routing::{MediaSecurity, Trunk};
 use crate::sdp::first_address;
-use crate::sip::Method;
+use crate::sip::{Message, Method};
 use crate::user_id::UserId;
 
 /// The capabilities that the far end of a leg has announced.
@@ -67,14 +68,11 @@ pub(crate) struct Leg {
     pub(crate) trunk: Arc<Trunk>,
     /// The registered user at the far end; `None` for the peer of a trunk.
     pub(crate) user: Option<UserId>,
-    pub(crate) dialog: Dialog,
+    pub(crate) dialog: InviteDialog,
     pub(crate) hop: PeerPath,
     pub(crate) peer: Peer,
-    pub(crate) timer: Option<SessionTimer>,
-    pub(crate) sdp: Negotiation,
-    /// CSeq of our last INVITE whose 2xx we ACKed, and whether the ACK had a body. A retransmitted
-    /// 2xx gets the same ACK.
-    pub(crate) acked: Option<(u32, bool)>,
+    pub(crate) recovery: FlowRecovery,
+    pub(crate) sdp: SdpState,
     /// The call was taken over and the peer does not know our addresses yet.
     pub(crate) moved: bool,
     /// The address that the leg's first request went to or came from; `None` after a takeover.
@@ -84,6 +82,60 @@ pub(crate) struct Leg {
     pub(crate) group: u32,
     /// The media encryption that this peer demands, unlike other peers of its trunk.
     pub(crate) media_security: Option<MediaSecurity>,
+}
+
+/// The search for a new flow to a peer whose connection is lost.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FlowRecovery {
+    pub(crate) attempts: u8,
+    pub(crate) search_at: Option<Instant>,
+    /// Our BYE waits for the new flow.
+    pub(crate) holds_bye: bool,
+}
+
+impl Leg {
+    /// A leg with the peer of a trunk, of which nothing else is known yet.
+    pub(crate) fn new(trunk: Arc<Trunk>, dialog: impl Into<InviteDialog>, hop: PeerPath) -> Leg {
+        Leg {
+            trunk,
+            user: None,
+            dialog: dialog.into(),
+            hop,
+            peer: Peer::default(),
+            recovery: FlowRecovery::default(),
+            sdp: Default::default(),
+            moved: false,
+            origin: Some(hop.target.addr.ip()),
+            group: 0,
+            media_security: None,
+        }
+    }
+
+    /// Whether the peer is, or was, reached by a connection that it opened.
+    pub(crate) fn by_connection(&self) -> bool {
+        self.hop.lost.is_some() || self.hop.flow.is_some_and(|flow| flow.conn.is_some())
+    }
+
+    /// The time at which the dialog or the search for a flow has something to do.
+    pub(crate) fn deadline(&self, state: DialogState) -> Option<Instant> {
+        earlier(self.dialog.deadline(state), self.recovery.search_at)
+    }
+
+    /// Whether the leg keeps a call that has ended: for an ACK, or for its BYE.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.dialog.awaits_ack() || self.recovery.holds_bye
+    }
+
+    /// See [`InviteDialog::refreshed_by_us`].
+    pub(crate) fn refreshed_by_us(&mut self, ok: &Message, now: Instant) {
+        self.dialog.refreshed_by_us(&self.trunk.config.session_timer, ok, now);
+    }
+
+    /// See [`InviteDialog::refreshed_by_peer`].
+    pub(crate) fn refreshed_by_peer(&mut self, request: &Message, now: Instant) {
+        let policy = &self.trunk.config.session_timer;
+        self.dialog.refreshed_by_peer(policy, request, self.peer.timer, now);
+    }
 }
 
 /// The index of a side in a pair.
@@ -102,8 +154,8 @@ impl CdrLeg {
             local_tag: str::to_owned(&leg.dialog.local_tag),
             remote_tag: str::to_owned(&leg.dialog.remote_tag),
             peer: Some(leg.hop.target.addr),
-            media: leg.sdp.remote().map(|sdp| &sdp[..]).and_then(first_address),
-            our_media: leg.sdp.local().map(|sdp| &sdp[..]).and_then(first_address),
+            media: leg.sdp.remote.as_deref().and_then(first_address),
+            our_media: leg.sdp.local.as_deref().and_then(first_address),
         }
     }
 }

@@ -35,6 +35,7 @@ pub(crate) use setup::*;
 pub(crate) use transfer::*;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use smallvec::SmallVec;
 
@@ -56,8 +57,9 @@ pub(crate) struct Call {
     pub(crate) a: Leg,
     pub(crate) media: Media,
     pub(crate) recordings: CallRecording,
-    pub(crate) exchanges: SmallVec<[Box<Exchange>; 1]>,
-    pub(crate) next_exchange: u16,
+    pub(crate) exchanges: Exchanges,
+    /// One timer for all deadlines of the dialogs and exchanges, and its time.
+    pub(crate) timer: Option<(Instant, TimerKey)>,
     pub(crate) owed_prack: Option<OwedPrack>,
     /// Tags by which A knows early dialogs other than the one that the 2xx confirms. They stay in
     /// the table as long as the call, because requests of A may cross the 2xx.
@@ -74,17 +76,8 @@ pub(crate) struct Call {
     pub(crate) trace: bool,
     pub(crate) revision: u32,
     pub(crate) replica: Replica,
-    /// By leg. A leg can lose its connection in every phase.
-    pub(crate) recovery: [FlowRecovery; 2],
     /// Variables of the script.
     pub(crate) vars: Vars,
-}
-
-/// The search for a new flow to a peer whose connection is lost.
-#[derive(Debug, Default)]
-pub(crate) struct FlowRecovery {
-    pub(crate) attempts: u8,
-    pub(crate) timer: Option<TimerKey>,
 }
 
 /// The state of a call as it was last replicated.
@@ -114,8 +107,8 @@ impl Call {
             a,
             media: Media::new(MediaId(key.id.0)),
             recordings: CallRecording::default(),
-            exchanges: SmallVec::new(),
-            next_exchange: 0,
+            exchanges: Exchanges::default(),
+            timer: None,
             owed_prack: None,
             early_tags: SmallVec::new(),
             identities: Default::default(),
@@ -126,7 +119,6 @@ impl Call {
             trace,
             revision: 0,
             replica: Replica::default(),
-            recovery: Default::default(),
             vars: Vars::new(),
         }
     }
@@ -160,10 +152,6 @@ impl Call {
             Side::A => Some(&mut self.a),
             Side::B => self.phase.b_at_mut(fork),
         }
-    }
-
-    pub(crate) fn hop_of(&self, side: Side, fork: u8) -> PeerPath {
-        self.leg_at(side, fork).map_or(self.a.hop, |l| l.hop)
     }
 
     /// Adds the fork that a request belongs to. On leg A the tag has identified the fork already;
@@ -200,7 +188,11 @@ impl Call {
     pub(crate) fn is_over(&self) -> bool {
         match &self.phase {
             Phase::Setup(_) | Phase::Up(_) => false,
-            Phase::Ending(ending) => self.exchanges.is_empty() && ending.ok_wait.is_none(),
+            Phase::Ending(ending) => {
+                self.exchanges.is_empty()
+                    && !self.a.is_busy()
+                    && !ending.b.as_ref().is_some_and(Leg::is_busy)
+            }
         }
     }
 
@@ -228,6 +220,19 @@ impl Call {
             Phase::Up(up) => Some(up),
             Phase::Setup(_) | Phase::Ending(_) => None,
         }
+    }
+
+    /// Whether a side has hung up while its transfer goes on.
+    pub(crate) fn has_left(&self, side: Side) -> bool {
+        self.phase.transfer().is_some_and(|t| t.has_left && t.by == side)
+    }
+
+    /// Whether a side cannot get requests in this call: it has hung up, or its leg is still in the call
+    /// that will hand it over.
+    pub(crate) fn is_absent(&self, side: Side) -> bool {
+        let is_elsewhere = matches!(&self.phase, Phase::Setup(setup) if setup.referred.is_some())
+            && side == Side::A;
+        is_elsewhere || self.has_left(side)
     }
 
     /// The trace that messages of a side belong to, if the call is traced.

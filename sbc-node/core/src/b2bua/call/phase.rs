@@ -1,17 +1,17 @@
 //! The phases of a call. Each owns the data that exists only while it lasts.
 
-use bytes::Bytes;
+use std::sync::Arc;
+
 use smallvec::SmallVec;
 
 use super::leg::Leg;
-use super::setup::Setup;
+use super::setup::{OwedPrack, Setup};
 use super::transfer::Transfer;
-use crate::contract::{Destination, EndCause};
+use crate::contract::EndCause;
+use crate::invite_dialog::{DialogState, OpenOffer, OwedAck};
 use crate::media::Side;
-use crate::net::Flow;
 use crate::sip::Message;
 use crate::timer::TimerKey;
-use crate::transaction::{OkRetransmit, ServerId};
 
 /// The phase of a call.
 #[derive(Debug)]
@@ -57,12 +57,82 @@ impl Phase {
         }
     }
 
-    /// The 2xx that waits for its ACK.
-    pub(crate) fn ok_wait_mut(&mut self) -> Option<&mut Option<Box<OkWait>>> {
+    /// The state of the call's dialogs.
+    pub(crate) fn dialog_state(&self) -> DialogState {
         match self {
-            Phase::Setup(_) => None,
-            Phase::Up(up) => Some(&mut up.ok_wait),
-            Phase::Ending(ending) => Some(&mut ending.ok_wait),
+            Phase::Setup(_) => DialogState::Early,
+            Phase::Up(_) => DialogState::Confirmed,
+            Phase::Ending(_) => DialogState::Terminated,
+        }
+    }
+
+    /// The tag by which A knows the early dialog of a fork; `None` for any other dialog.
+    pub(crate) fn early_tag(&self, side: Side, fork: u8) -> Option<Arc<str>> {
+        let (Phase::Setup(setup), Side::A) = (self, side) else { return None };
+        setup.fork(fork).map(|fork| fork.a_tag.clone())
+    }
+
+    /// The leg of the attempt whose INVITE has this Call-ID.
+    pub(crate) fn attempt_leg(&self, call_id: &str) -> Option<&Leg> {
+        let Phase::Setup(setup) = self else { return None };
+        let mut legs = setup.attempts().filter_map(|attempt| attempt.leg.as_ref());
+        legs.find(|leg| *leg.dialog.call_id == *call_id)
+    }
+
+    /// The sender of the call's first INVITE or of its offer, as `side` sees it, if that keeps the
+    /// side from sending another INVITE or, without `is_invite`, an UPDATE with an offer.
+    pub(crate) fn open_invite(&self, side: Side, fork: u8, is_invite: bool) -> Option<OpenOffer> {
+        let Phase::Setup(setup) = self else { return None };
+        let of = |sender| if sender == side { OpenOffer::Theirs } else { OpenOffer::Ours };
+        if is_invite {
+            return Some(of(Side::A));
+        }
+        if setup.committing().is_some() {
+            // The 2xx is held back. The session is settled once A has it.
+            return Some(OpenOffer::Ours);
+        }
+        // An answer in an unreliable response suffices, because both sides act on it.
+        let offer_answer = setup.fork(fork)?.offer_answer;
+        match setup.offered {
+            true => (!offer_answer.described).then(|| of(Side::A)),
+            false => (!offer_answer.acknowledged).then(|| of(Side::B)),
+        }
+    }
+
+    /// Takes the caller's PRACK in the early dialog of a fork. `None` if no response on leg `a` with
+    /// this RSeq and CSeq waits for one.
+    pub(crate) fn take_prack(
+        &mut self,
+        a: &mut Leg,
+        fork: u8,
+        (rseq, seq): (u32, u32),
+    ) -> Option<OwedPrack> {
+        let Phase::Setup(setup) = self else { return None };
+        if seq != setup.seq {
+            return None;
+        }
+        let has_sdp = a.dialog.prack_received(rseq)?;
+        let mut attempts = setup.attempts();
+        let attempt = attempts.find(|attempt| attempt.forks.iter().any(|f| f.number == fork));
+        let b_seq = attempt.and_then(|attempt| attempt.leg.as_ref()).map(|b| b.dialog.local_seq);
+        drop(attempts);
+        let b_rseq = setup.fork_mut(fork).and_then(|fork| {
+            fork.offer_answer.acknowledged |= has_sdp;
+            fork.reliable.filter(|map| map.a_rseq == rseq).map(|map| map.b_rseq)
+        });
+        Some(OwedPrack { a: (rseq, seq), b: b_rseq.zip(b_seq), offered: setup.offered })
+    }
+
+    /// The offer of a reliable response has its answer, so the ACK need not carry one.
+    pub(crate) fn offer_answered_by_prack(&mut self) {
+        if let Phase::Setup(setup) = self
+            && let Some(committing) = setup.committing_mut()
+        {
+            committing.answered.offer_in_ok = false;
+        } else if let Some(b) = self.b_mut()
+            && let Some(owed) = b.dialog.owed_ack()
+        {
+            b.dialog.owe_ack(OwedAck { needs_answer: false, ..owed });
         }
     }
 
@@ -88,10 +158,8 @@ impl Phase {
 #[derive(Debug)]
 pub(crate) struct Established {
     pub(crate) b: Leg,
-    pub(crate) timers: EstablishedTimers,
-    pub(crate) ok_wait: Option<Box<OkWait>>,
-    /// The 2xx that is retransmitted after a takeover, because its ACK may not have come.
-    pub(crate) repeat: Option<Box<Repeat>>,
+    /// The timer of the call duration limit.
+    pub(crate) duration: Option<TimerKey>,
     /// A hang-up by the SBC, deferred until a majority of the cluster confirms this node again.
     pub(crate) put_off: Option<Box<PutOff>>,
     /// The relayed REFERs: the referrer's side, the CSeq on its leg, and the CSeq on the other leg.
@@ -102,46 +170,8 @@ pub(crate) struct Established {
 
 impl Established {
     pub(crate) fn new(b: Leg) -> Self {
-        Established {
-            b,
-            timers: EstablishedTimers::default(),
-            ok_wait: None,
-            repeat: None,
-            put_off: None,
-            refers: SmallVec::new(),
-            transfer: None,
-        }
+        Established { b, duration: None, put_off: None, refers: SmallVec::new(), transfer: None }
     }
-}
-
-/// Timers of a call that is up; those of a leg are indexed by [`slot`](super::call::slot).
-#[derive(Debug, Default)]
-pub(crate) struct EstablishedTimers {
-    pub(crate) session: [Option<TimerKey>; 2],
-    pub(crate) retry: [Option<TimerKey>; 2],
-    pub(crate) duration: Option<TimerKey>,
-    pub(crate) reinvite: [Option<TimerKey>; 2],
-}
-
-/// A 2xx to an INVITE that waits for its ACK on the side that sent the INVITE.
-#[derive(Debug)]
-pub(crate) struct OkWait {
-    /// The side that sent the INVITE and owes the ACK.
-    pub(crate) side: Side,
-    pub(crate) server: ServerId,
-    pub(crate) flow: Flow,
-    pub(crate) status: u16,
-    /// CSeq of the INVITE on that side.
-    pub(crate) server_seq: u32,
-    /// CSeq of our INVITE on the other side; `None` if we answered without involving that side.
-    pub(crate) client_seq: Option<u32>,
-    pub(crate) ok: Bytes,
-    pub(crate) schedule: OkRetransmit,
-    pub(crate) timer: TimerKey,
-    /// The 2xx carried an offer: the ACK carries the answer.
-    pub(crate) offer_in_ok: bool,
-    /// The INVITE was a re-INVITE.
-    pub(crate) in_dialog: bool,
 }
 
 /// The arguments of a deferred [`Call::end`](super::call::Call::end).
@@ -157,21 +187,8 @@ pub(crate) struct PutOff {
 pub(crate) struct Ending {
     /// `None` if no fork answered.
     pub(crate) b: Option<Leg>,
-    /// The peer still waits for the final response to its INVITE, which may have been lost.
-    pub(crate) ok_wait: Option<Box<OkWait>>,
     /// The side that transferred the call still gets the result by NOTIFY.
     pub(crate) transfer: Option<Box<Transfer>>,
     /// The BYE or CANCEL by which a peer ended the call. Its headers cross to the other side.
     pub(crate) request: Option<Message>,
-}
-
-/// A 2xx that is retransmitted without a server transaction.
-#[derive(Debug)]
-pub(crate) struct Repeat {
-    pub(crate) ok: Bytes,
-    pub(crate) dest: Destination,
-    /// CSeq of the INVITE.
-    pub(crate) seq: u32,
-    pub(crate) schedule: OkRetransmit,
-    pub(crate) timer: TimerKey,
 }

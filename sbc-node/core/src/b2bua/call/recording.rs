@@ -14,12 +14,11 @@ use crate::contract::{
     AdoptMode, Participant, RecordingAction, RecordingFailure, RecordingPart, RecordingState,
     ReplicatedStreamSide, ResolveId,
 };
+use crate::invite_dialog::SentRequest;
 use crate::media::Side;
-use crate::net::{Flow, Target};
+use crate::net::Target;
 use crate::routing::{Hop, Permit, RecordPolicy, TrunkId};
-use crate::sip::Method;
 use crate::timer::TimerKey;
-use crate::transaction::{ClientId, OkRetransmit, ServerId};
 
 /// The demands to record a call, and its recording if it has one. Most calls have neither.
 #[derive(Debug, Default)]
@@ -230,22 +229,15 @@ pub(crate) struct RecorderSession {
     pub(crate) refused: Option<u64>,
     /// Our one request without a final response.
     pub(crate) request: Option<RecorderRequest>,
-    pub(crate) ok_wait: Option<RecorderOk>,
-    /// No re-INVITE is sent before this time.
-    pub(crate) not_before: Option<Instant>,
+    /// Our offer in the 2xx to a recorder's re-INVITE without one, until the ACK.
+    pub(crate) offer_in_ok: Option<Bytes>,
     pub(crate) keepalive_at: Instant,
 }
 
 /// A request to a recorder.
 #[derive(Debug)]
 pub(crate) struct RecorderRequest {
-    pub(crate) method: Method,
-    pub(crate) seq: u32,
-    pub(crate) client: ClientId,
-    /// The request as sent, kept to answer a challenge, and the number of challenges answered.
-    pub(crate) sent: Bytes,
-    pub(crate) challenges: u8,
-    pub(crate) give_up_at: Instant,
+    pub(crate) sent: SentRequest,
     /// `None` for OPTIONS.
     pub(crate) offer: Option<RecorderOffer>,
 }
@@ -258,16 +250,4 @@ pub(crate) struct RecorderOffer {
     pub(crate) digest: u64,
     /// A transfer has made its ports or SRTP keys useless since it was sent.
     pub(crate) is_outdated: bool,
-}
-
-/// Our 2xx to a recorder's re-INVITE, until its ACK.
-#[derive(Debug)]
-pub(crate) struct RecorderOk {
-    pub(crate) server: ServerId,
-    pub(crate) flow: Flow,
-    pub(crate) seq: u32,
-    pub(crate) ok: Bytes,
-    pub(crate) schedule: OkRetransmit,
-    /// Our offer in the 2xx, if the re-INVITE had none.
-    pub(crate) offer: Option<Bytes>,
 }

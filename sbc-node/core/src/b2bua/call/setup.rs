@@ -11,7 +11,7 @@ use super::leg::Leg;
 use super::redirections::Search;
 use super::transfer::Referred;
 use crate::contract::{AttemptCause, EndCause, EndedBy, Replaced, StoreId};
-use crate::dialog::{Dialog, Outgoing};
+use crate::invite_dialog::{InviteDialog, Retries};
 use crate::net::{Flow, Target};
 use crate::registrar::{LocatedContact, Unreached};
 use crate::routing::{Hop, MediaSecurity, Permit, Plan, Trunk};
@@ -27,8 +27,6 @@ pub(crate) struct Fork {
     pub(crate) number: u8,
     pub(crate) a_tag: Arc<str>,
     pub(crate) leg: Leg,
-    /// The last RSeq received from this fork (RFC 3262).
-    pub(crate) rseq: Option<u32>,
     /// RSeq on leg A → RSeq and CSeq on leg B, for the PRACK that comes from A.
     pub(crate) reliable: Option<ReliableMap>,
     pub(crate) offer_answer: OfferAnswer,
@@ -152,10 +150,7 @@ pub(crate) struct Attempt {
     pub(crate) began: Option<Instant>,
     /// A provisional response came.
     pub(crate) proceeding: bool,
-    /// The number of challenges that this attempt has answered.
-    pub(crate) challenges: u8,
-    /// The session interval that the target insists on, after its 422.
-    pub(crate) min_se: Option<u32>,
+    pub(crate) retries: Retries,
     /// See [`Leg::media_security`].
     pub(crate) media_security: Option<MediaSecurity>,
     pub(crate) timer: Option<TimerKey>,
@@ -174,7 +169,7 @@ pub(crate) struct Scripted {
 impl Scripted {
     /// Copies Request-URI, From and To of an INVITE into its dialog. `None` if they have not
     /// changed.
-    pub(crate) fn rename(dialog: &mut Dialog, invite: &Message) -> Option<Scripted> {
+    pub(crate) fn rename(dialog: &mut InviteDialog, invite: &Message) -> Option<Scripted> {
         let text = |name: NameAddr<'_>| -> Arc<str> {
             NameAddr::new(name.display_raw, name.uri_str, "").to_string().into()
         };
@@ -184,24 +179,15 @@ impl Scripted {
             if is_target { invite.request_uri_str().into() } else { dialog.target.clone() };
         let names = [target, text(invite.from().ok()?), text(invite.to().ok()?)];
         let called = bare_user(invite.request_uri().ok()?.user().unwrap_or(""), false);
-        let before = exchange(dialog, names);
+        let before = dialog.rename(names);
         let called = (before[0] != dialog.target).then(|| called.into());
         let after = [&dialog.target, &dialog.local, &dialog.remote];
         (before.each_ref() != after).then_some(Scripted { called, before })
     }
 
-    pub(crate) fn undo(self, dialog: &mut Dialog) {
-        exchange(dialog, self.before);
+    pub(crate) fn undo(self, dialog: &mut InviteDialog) {
+        dialog.rename(self.before);
     }
-}
-
-/// Replaces the target, local name and remote name of a dialog, and returns the old ones.
-fn exchange(dialog: &mut Dialog, [target, local, remote]: [Arc<str>; 3]) -> [Arc<str>; 3] {
-    [
-        std::mem::replace(&mut dialog.target, target),
-        std::mem::replace(&mut dialog.local, local),
-        std::mem::replace(&mut dialog.remote, remote),
-    ]
 }
 
 /// The state of a call without a final response, dropped once the caller has one.
@@ -226,9 +212,6 @@ pub(crate) struct Setup {
     /// No further early dialog may have `a_tag`: a response with it has carried an SDP, or the
     /// caller has ended its dialog.
     pub(crate) a_tag_spent: bool,
-    /// Reliable provisional responses towards the caller.
-    pub(crate) reliable: Outgoing,
-    pub(crate) reliable_timer: Option<TimerKey>,
     /// The call that this one replaces (RFC 3891).
     pub(crate) replaced: Option<Replaced>,
     /// The call was requested by REFER, so no response is sent.
@@ -329,8 +312,6 @@ impl Setup {
             flow,
             a_tag,
             a_tag_spent: false,
-            reliable: Outgoing::default(),
-            reliable_timer: None,
             replaced: None,
             referred: None,
             early_writes: 0,
@@ -497,7 +478,7 @@ pub(crate) struct Answered {
     pub(crate) client_seq: u32,
     /// [`Fork::settled`] of the fork that won.
     pub(crate) settled: bool,
-    /// See [`OkWait::offer_in_ok`].
+    /// The 2xx carries an offer, so the ACK carries the answer.
     pub(crate) offer_in_ok: bool,
 }
 

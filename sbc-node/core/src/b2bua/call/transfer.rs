@@ -114,3 +114,10 @@ pub(crate) enum Referral {
     /// It names a dialog that we do not have.
     Unknown,
 }
+
+impl Transfer {
+    /// Whether the target waits for the transferee's leg.
+    pub(crate) fn hands_over(&self) -> bool {
+        matches!(self.target, TransferTarget::Answered(_) | TransferTarget::Connecting)
+    }
+}

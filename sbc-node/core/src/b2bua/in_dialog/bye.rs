@@ -6,7 +6,7 @@ use crate::b2bua::call::{
 use crate::b2bua::env::Cx;
 use crate::b2bua::targets::Dialer;
 use crate::media::Side;
-use crate::sip::{Message, Method};
+use crate::sip::Method;
 
 impl Call {
     /// A side hangs up. It gets its 200 at once, and the other side gets a BYE with the
@@ -27,23 +27,16 @@ impl Call {
                 }
             }
             (Phase::Setup(setup), Side::A) if setup.forks().count() > 1 => {
-                self.leave_fork(cx, fork, &pending.request);
+                // The caller ends one of several early dialogs (RFC 3261 §15). The others ring on.
+                let bye = Request::own(Side::B, Method::Bye, ExchangeKind::Bye);
+                let bye = Request { fork, crossing: Some(&pending.request), ..bye };
+                self.start_exchange(cx, bye, |_| None);
+                self.refuse_pending(cx, |exchange| exchange.fork == fork);
+                if let Some(setup) = self.setup_mut() {
+                    setup.leave_fork(cx, fork);
+                }
             }
             (Phase::Setup(_) | Phase::Up(_), _) => self.end_by_peer(cx, side, &pending.request),
-        }
-    }
-
-    /// The caller ends one of several early dialogs (RFC 3261 §15). The others ring on.
-    fn leave_fork(&mut self, cx: &mut Cx<'_>, fork: u8, request: &Message) {
-        let bye = Request { fork, ..Request::own(Side::B, Method::Bye, ExchangeKind::Bye) };
-        let theirs = self.cross_to(cx, Side::B, fork, request);
-        self.start_exchange(cx, bye, |out| {
-            theirs.write(out);
-            None
-        });
-        self.refuse_pending(cx, |exchange| exchange.fork == fork);
-        if let Some(setup) = self.setup_mut() {
-            setup.leave_fork(cx, fork);
         }
     }
 }

@@ -2,28 +2,20 @@
 //! a transfer behind a PBX. A refresh that announces this is answered like any other. Our own refresh
 //! then announces it to the other side: an UPDATE, or a re-INVITE if it does not support UPDATE.
 
-use std::sync::Arc;
-
 use crate::b2bua::call::{Call, Leg, Phase, allows, slot};
 use crate::b2bua::env::Cx;
-use crate::b2bua::hide::{self, Crossing};
 use crate::b2bua::identity::{self, FROM_CHANGE, asserted};
 use crate::b2bua::inbound::originator::caller_id_of;
 use crate::b2bua::inbound::tenancy;
+use crate::b2bua::message::numbers::translated;
 use crate::b2bua::wire;
 use crate::media::Side;
 use crate::net::Host;
 use crate::registrar::{ANONYMOUS, aor_of, is_public_number};
-use crate::routing::{Field, Numbers, Trunk, TrunkConfig};
+use crate::routing::Field;
 use crate::sip::value::FromValue;
-use crate::sip::{
-    self, Builder, HeaderName, Limits, Lines, List, Message, Method, NameAddr, bare_user,
-    escape_user,
-};
+use crate::sip::{self, Builder, HeaderName, Limits, List, Message, Method, NameAddr, escape_user};
 use crate::user_id::UserId;
-
-/// The value of Supported in requests and responses inside a dialog.
-pub(crate) const SUPPORTED: &str = "timer, from-change";
 
 /// The first identity that a message asserts.
 fn asserted_name(message: &Message) -> Option<NameAddr<'_>> {
@@ -121,7 +113,7 @@ impl Call {
         let to = side.other();
         let updates = self.leg_at(to, fork).is_some_and(|leg| allows(leg, &Method::Update));
         match self.phase {
-            Phase::Up(_) => self.retry_reinvite(cx, to),
+            Phase::Up(_) => self.refresh(cx, to, 0),
             Phase::Setup(_) if updates => self.refresh(cx, to, fork),
             // Announced once the dialog is confirmed.
             Phase::Setup(_) | Phase::Ending(_) => {}
@@ -132,7 +124,7 @@ impl Call {
     pub(crate) fn announce_identities(&mut self, cx: &mut Cx<'_>) {
         for side in [Side::A, Side::B] {
             if self.identities[slot(side)].unannounced.is_some() {
-                self.retry_reinvite(cx, side.other());
+                self.refresh(cx, side.other(), 0);
             }
         }
     }
@@ -149,91 +141,6 @@ impl Call {
     pub(crate) fn unannounced_identity(&self, to: Side) -> Option<Message> {
         self.identities[slot(to.other())].unannounced.clone()
     }
-
-    /// Collects the headers of the other side's message that cross into a request to this one.
-    pub(crate) fn cross_to(&self, cx: &Cx<'_>, to: Side, fork: u8, message: &Message) -> Cross {
-        let leg = |side| self.leg_at(side, fork);
-        let private = self.is_private(to.other());
-        let introduced = &self.identities[slot(to.other())].introduced;
-        let (Some(writer), Some(reader)) = (leg(to.other()), leg(to)) else { return Cross(None) };
-        let Some(listener) = cx.listener(&reader.hop) else { return Cross(None) };
-        let from = &writer.trunk.config;
-        let to = &reader.trunk.config;
-        Cross(Some(Headers {
-            asserted: asserted_user(message, from, to).or_else(|| introduced.clone()),
-            private,
-            message: message.clone(),
-            from: writer.trunk.clone(),
-            to: reader.trunk.clone(),
-            host: listener.advertise_host.clone(),
-        }))
-    }
-}
-
-/// The headers of a message that cross to the other side. They are kept apart from the call, which
-/// is borrowed while the request is written.
-pub(crate) struct Cross(Option<Headers>);
-
-struct Headers {
-    message: Message,
-    /// See [`asserted_user`].
-    asserted: Option<String>,
-    /// See [`Crossing::private`].
-    private: bool,
-    from: Arc<Trunk>,
-    to: Arc<Trunk>,
-    /// Our own host name on the receiving side.
-    host: Host,
-}
-
-impl Headers {
-    fn way(&self) -> Crossing<'_> {
-        let Headers { from, to, host, .. } = self;
-        let pai_user = self.asserted.as_deref();
-        let private = self.private;
-        Crossing { pai_user, private, ..Crossing::new(&from.config, &to.config, host) }
-    }
-}
-
-impl Cross {
-    /// The headers in the form that a CANCEL takes.
-    pub(crate) fn lines(&self) -> Lines {
-        let cancel = |headers: &Headers| hide::cancel_headers(&headers.message, &headers.way());
-        self.0.as_ref().map(cancel).unwrap_or_default()
-    }
-
-    pub(crate) fn write(&self, out: &mut Builder) {
-        if let Some(headers) = &self.0 {
-            hide::cross(out, &headers.message, &headers.way());
-        }
-    }
-}
-
-/// The user part of a name in the format of the other trunk, translated as in a new call.
-fn translated(
-    name: &NameAddr<'_>,
-    field: Field,
-    from: &TrunkConfig,
-    to: &TrunkConfig,
-) -> Option<String> {
-    let uri = name.uri().ok()?;
-    let user = bare_user(uri.user()?, uri.is_phone()).into_owned();
-    let mut numbers = Numbers { from: user.clone(), pai: Some(user), ..Numbers::default() };
-    numbers.translate(&from.translate_in);
-    numbers.translate(&to.translate_out);
-    if field == Field::Pai { numbers.pai } else { Some(numbers.from) }
-}
-
-/// The user part of the first P-Asserted-Identity of a request within a call, in the format of the
-/// other trunk. `None` if that header is not accepted from the sender's trunk.
-pub(crate) fn asserted_user(
-    message: &Message,
-    from: &TrunkConfig,
-    to: &TrunkConfig,
-) -> Option<String> {
-    let believed = from.trusted || from.headers.accepts(HeaderName::PAssertedIdentity);
-    let name = message.first::<NameAddr<'_>>(HeaderName::PAssertedIdentity).ok().flatten();
-    translated(&name.filter(|_| believed)?, Field::Pai, from, to)
 }
 
 /// Whether a From names the same person as before. A display name that is missing on one of the two
@@ -299,7 +206,7 @@ fn name_for(cx: &Cx<'_>, callee: &Leg, asserted: Option<&str>, reader: &Leg) -> 
 fn withhold(leg: &mut Leg, takes: bool) -> Option<Box<str>> {
     let known = NameAddr::from_value(&leg.dialog.local).ok()?;
     let kept = NameAddr::new("\"Anonymous\"", known.uri_str, "").to_string();
-    leg.dialog.local = if takes { identity::ANONYMOUS.into() } else { kept.into() };
+    leg.dialog.set_local(if takes { identity::ANONYMOUS.into() } else { kept.into() });
     Some(identity::ANONYMOUS.into())
 }
 
@@ -339,6 +246,6 @@ fn rename(
     } else {
         NameAddr::new(name.display_raw, known.uri_str, "").to_string()
     };
-    leg.dialog.local = local.into();
+    leg.dialog.set_local(local.into());
     Some(full.into())
 }

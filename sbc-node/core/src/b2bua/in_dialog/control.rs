@@ -77,7 +77,7 @@ impl Call {
                 for side in Side::BOTH {
                     if self.leg_mut(side).is_some_and(|leg| leg.hold(*control == Control::Hold)) {
                         self.media.stale = true;
-                        self.retry_reinvite(cx, side);
+                        self.refresh(cx, side, 0);
                     }
                 }
                 Ok(())
@@ -93,7 +93,7 @@ impl Call {
         to: &str,
     ) -> Result<(), Obstacle> {
         let leg = self.leg(stays).ok_or(Obstacle::NotUp)?;
-        let listener = self.listener_of(cx, stays).ok_or(Obstacle::NotUp)?;
+        let listener = cx.listener(&leg.hop).ok_or(Obstacle::NotUp)?;
         let is_text = |byte: &u8| byte.is_ascii_graphic() && !b"<>\"\\".contains(byte);
         if to.is_empty() || !to.as_bytes().iter().all(is_text) {
             return Err(Obstacle::Target);

@@ -1,16 +1,13 @@
 //! The step from the set-up to a call that is up: the dialog is committed, and the caller gets its 2xx.
 
-use crate::b2bua::answered::is_answer_in;
 use crate::b2bua::call::{
-    Answered, Awaited, Call, CallKey, CallTimer, Established, Facts, Leg, OkWait, Phase, Setup,
+    Answered, Awaited, Call, CallKey, CallTimer, Established, Facts, Leg, Phase, Setup,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::restore::{answer_record, leg_record};
-use crate::b2bua::stray::hang_up_stray;
 use crate::contract::{Record, StoreId, Written};
+use crate::invite_dialog::{AcceptedInvite, InviteResponse, OwedAck, ResponsePath};
 use crate::media::Side;
-use crate::sip::Message;
-use crate::transaction::OkRetransmit;
 
 impl Call {
     /// Holds the 2xx back until the dialog is replicated, if that is configured.
@@ -20,7 +17,7 @@ impl Call {
         let Some(wait) = cx.env.config.calls.commit_wait else {
             self.facts.replicated = false;
             self.relay_ok(cx, b, answered);
-            return self.report_answered(cx);
+            return cx.report_answered(self);
         };
         let leg = leg_record(cx, &b);
         let mut record = self.record(cx, leg);
@@ -58,36 +55,25 @@ impl Call {
     }
 
     /// Sends the 2xx to the caller and drops the state of the set-up.
-    pub(crate) fn relay_ok(&mut self, cx: &mut Cx<'_>, b: Leg, answered: Answered) {
+    pub(crate) fn relay_ok(&mut self, cx: &mut Cx<'_>, mut b: Leg, answered: Answered) {
         let Answered { status, ok, client_seq, settled, offer_in_ok } = answered;
+        // The call of a feature code has no INVITE on leg B.
+        if client_seq != 0 {
+            b.dialog.owe_ack(OwedAck { seq: client_seq, needs_answer: offer_in_ok });
+        }
         let Some(setup) = self.has_answered(cx, b, status) else {
             return cx.bug("the caller gets a second final response");
         };
-        cx.respond(self.recipient(Side::A), &setup.flow, setup.server, status, ok.clone());
-        let schedule = OkRetransmit::new(cx.now, &cx.env.txn.config().timers);
-        let timer = cx.arm(schedule.deadline(), self.key, CallTimer::Ok);
-        let wait = OkWait {
-            side: Side::A,
-            server: setup.server,
-            flow: setup.flow,
-            status,
-            server_seq: setup.seq,
-            client_seq: Some(client_seq),
-            ok,
-            schedule,
-            timer,
-            offer_in_ok,
-            in_dialog: false,
-        };
-        if let Some(up) = self.up_mut() {
-            up.ok_wait = Some(Box::new(wait));
+        if let Some(mut a) = self.agent(Side::A, 0) {
+            let invite =
+                AcceptedInvite { seq: setup.seq, is_initial: true, is_offerless: !setup.offered };
+            let path = ResponsePath::Transaction(setup.server, setup.flow);
+            a.accept(cx, invite, InviteResponse { status, data: ok, path });
+            a.follow(cx);
         }
-        self.follow(cx, Side::A, 0);
-        if !settled {
-            self.follow(cx, Side::B, 0);
+        if !settled && let Some(mut b) = self.agent(Side::B, 0) {
+            b.follow(cx);
         }
-        self.arm_session(cx, Side::A);
-        self.arm_session(cx, Side::B);
     }
 
     /// Ends the set-up. Returns its state.
@@ -111,27 +97,11 @@ impl Call {
         let held = self.setup_mut().and_then(|setup| setup.release(Awaited::Transferee));
         let Some(held) = held else { return };
         self.has_answered(cx, held.b, held.answered.status);
-        self.send_ack(cx, Side::B, held.answered.client_seq, None);
+        if let Some(mut b) = self.agent(Side::B, 0) {
+            b.acknowledge(cx, held.answered.client_seq, None);
+        }
         self.media.settle();
         self.media.free_spares(cx);
-        self.arm_session(cx, Side::B);
-    }
-
-    /// A retransmitted 2xx of leg B: its ACK was lost, or A has not sent one yet.
-    pub(crate) fn ok_again(&mut self, cx: &mut Cx<'_>, side: Side, message: &Message) {
-        let Some(leg) = self.leg(side) else { return hang_up_stray(cx, message, None) };
-        if !is_answer_in(&leg.dialog, message) {
-            return hang_up_stray(cx, message, None);
-        }
-        let seq = message.cseq().map_or(0, |c| c.number);
-        // Before A's first ACK there is nothing to repeat.
-        let Some((acked, with_body)) = leg.acked else { return };
-        if seq > acked {
-            return;
-        }
-        // Only the ACK of the latest INVITE can still have its body.
-        let sdp = if with_body && acked == seq { leg.sdp.local().cloned() } else { None };
-        self.send_ack(cx, side, seq, sdp);
     }
 }
 
@@ -146,6 +116,6 @@ impl Established {
         let Some(limit) = limits.into_iter().flatten().min() else { return };
         let ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
         facts.ends_by_ms = Some(cx.unix_ms().saturating_add(ms));
-        self.timers.duration = Some(cx.arm(cx.now + limit, key, CallTimer::Duration));
+        self.duration = Some(cx.arm(cx.now + limit, key, CallTimer::Duration));
     }
 }

@@ -2,7 +2,7 @@
 //! Refer-To gets our address, Referred-By our host, Replaces the other side's identifiers, and
 //! `refer;id=` the CSeq of the other leg. Of a `message/sipfrag` body only the first line crosses.
 
-use crate::b2bua::call::{Call, PendingRequest, Referral, Step};
+use crate::b2bua::call::{Call, DialogRef, PendingRequest, Referral, Step};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
 use crate::b2bua::hide::{self, Crossing};
@@ -103,7 +103,7 @@ impl Call {
         if matches!(referral, Referral::Unknown) {
             return self.answer(cx, side, &pending, 481, &[]);
         }
-        let Some(listener) = self.listener_of(cx, side.other()) else {
+        let Some(listener) = cx.listener(&to.hop) else {
             return self.answer(cx, side, &pending, 481, &[]);
         };
 
@@ -125,10 +125,10 @@ impl Call {
             referral.withdraw(cx);
         }
         let seq = pending.request.cseq().map_or(0, |c| c.number);
-        self.pass_on_with(cx, side, pending, headers);
-        // The exchange that was just started has the CSeq of this REFER on the other leg.
-        let exchange = self.exchanges.last().filter(|e| e.to == side.other());
-        let pair = exchange.map(|exchange| (side, seq, exchange.client_seq));
+        let is_sent =
+            self.pass_on(cx, DialogRef { call: self.key, side, fork: 0 }, pending, &headers);
+        let other = self.leg(side.other()).filter(|_| is_sent);
+        let pair = other.map(|other| (side, seq, other.dialog.local_seq));
         if let (Some(pair), Some(up)) = (pair, self.up_mut()) {
             if up.refers.len() >= REFERS_MAX {
                 up.refers.remove(0);

@@ -23,9 +23,9 @@ use std::time::Duration;
 use super::transfer_media::{MovingMedia, offer_of, stand_in};
 use crate::b2bua::answered::ELSEWHERE;
 use crate::b2bua::call::{
-    Begin, Call, CallKey, CallTimer, ConnectedIdentity, DialogRef, ExchangeKind, Facts, Forwarder,
-    Leg, Peer, PendingRequest, Phase, Recording, Redirections, Referral, Referred, Request, Setup,
-    Stage, Step, Transfer, TransferTarget, slot,
+    Begin, Call, CallKey, CallTimer, ConnectedIdentity, DialogRef, ExchangeKind, Facts,
+    FlowRecovery, Forwarder, Leg, Peer, PendingRequest, Phase, Recording, Redirections, Referral,
+    Referred, Request, Setup, Stage, Step, Transfer, TransferTarget, slot,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, new_call_id};
@@ -55,19 +55,6 @@ impl Transfer {
             self.target = TransferTarget::Answered(target);
         }
         is_ours
-    }
-
-    /// Whether the target waits for the transferee's leg.
-    pub(crate) fn hands_over(&self) -> bool {
-        matches!(self.target, TransferTarget::Answered(_) | TransferTarget::Connecting)
-    }
-
-    /// Gives up the call to the target, because the call with the transfer ends.
-    pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
-        if let TransferTarget::Called(call) | TransferTarget::Answered(call) = self.target {
-            self.target = TransferTarget::None;
-            cx.env.transfers.push_back(Step::Abandoned { call });
-        }
     }
 }
 
@@ -238,13 +225,16 @@ impl Call {
         let Some(up) = self.up_mut() else { return false };
         let Some(transfer) = up.transfer.as_mut().filter(|t| t.by == side) else { return false };
         transfer.has_left = true;
-        cx.disarm(&mut up.timers.session[slot(side)]);
         if let Some(leg) = self.leg_mut(side) {
-            leg.timer = None;
+            leg.dialog.end_session();
         }
         // The pending requests and offers between the sides end.
         self.refuse_pending(cx, |exchange| exchange.pending.is_some());
-        if self.up().is_some_and(|up| up.ok_wait.is_some()) {
+        if Side::BOTH
+            .into_iter()
+            .filter_map(|side| self.leg(side))
+            .any(|leg| leg.dialog.awaits_ack())
+        {
             // Both sides have accepted the offer.
             self.media.settle();
             self.ack_before_bye(cx, Some(side), true);
@@ -252,24 +242,6 @@ impl Call {
             self.roll_back(cx, 0);
         }
         true
-    }
-
-    /// Whether a side has hung up while its transfer goes on.
-    pub(crate) fn has_left(&self, side: Side) -> bool {
-        self.phase.transfer().is_some_and(|t| t.has_left && t.by == side)
-    }
-
-    /// Whether a side cannot get requests in this call: it has hung up, or its leg is still in the call
-    /// that will hand it over.
-    pub(crate) fn is_absent(&self, side: Side) -> bool {
-        let is_elsewhere = matches!(&self.phase, Phase::Setup(setup) if setup.referred.is_some())
-            && side == Side::A;
-        is_elsewhere || self.has_left(side)
-    }
-
-    /// Whether the target of a transfer waits for a leg of this call.
-    pub(crate) fn hands_over(&self) -> bool {
-        self.phase.transfer().is_some_and(Transfer::hands_over)
     }
 
     /// Hands the leg over to the waiting target, once no INVITE or offer is pending on the leg.
@@ -299,13 +271,6 @@ impl Call {
             Phase::Setup(_) => {}
             Phase::Up(up) => up.transfer = None,
             Phase::Ending(ending) => ending.transfer = None,
-        }
-    }
-
-    /// Gives up the call to the target, because this one ends.
-    pub(crate) fn abandon_transfer(&mut self, cx: &mut Cx<'_>) {
-        if let Some(transfer) = self.phase.transfer_mut() {
-            transfer.abandon(cx);
         }
     }
 
@@ -348,9 +313,8 @@ impl Call {
         self.identities[slot(Side::A)] = identity;
         self.introduce_callee(cx);
         self.with_recording(|recordings, call| recordings.take_over(cx, call, recording));
-        self.arm_session(cx, Side::A);
-        self.retry_reinvite(cx, Side::A);
-        let Some(wait) = cx.env.config.calls.commit_wait else { return self.report_answered(cx) };
+        self.refresh(cx, Side::A, 0);
+        let Some(wait) = cx.env.config.calls.commit_wait else { return cx.report_answered(self) };
         if let Some(b) = self.phase.b().map(|b| leg_record(cx, b)) {
             let record = self.record(cx, b);
             self.facts.written = Written::Unsure;
@@ -480,9 +444,9 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
     };
     let facts = Facts::new(cx.unix_ms(), dialled.clone(), billing);
     let a = Leg {
-        dialog: Dialog { local_tag: a_tag.clone(), ..leg.dialog },
+        dialog: Dialog { local_tag: a_tag.clone(), ..Dialog::clone(&leg.dialog) }.into(),
         peer: Peer { rel100: false, ..leg.peer },
-        timer: None,
+        recovery: FlowRecovery::default(),
         ..leg
     };
     let named = invite.clone();

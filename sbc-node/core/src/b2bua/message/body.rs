@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::sip::value::{ContentType, Disposition, FromValue};
-use crate::sip::{HeaderName, Message, Method, Part, read_multipart};
+use crate::sip::{Builder, HeaderName, Message, Method, Part, read_multipart};
 
 /// The maximum depth to which nested multiparts are opened.
 const DEPTH_MAX: usize = 3;
@@ -138,6 +138,19 @@ fn is_session(part: &Part<'_>) -> bool {
 
 /// A body and its type.
 pub(crate) type Body = Option<(String, Bytes)>;
+
+/// An SDP as the body of a request.
+pub(crate) fn of_sdp(sdp: Option<Bytes>) -> Body {
+    sdp.map(|sdp| ("application/sdp".to_owned(), sdp))
+}
+
+/// Finishes a message with an SDP, or without a body.
+pub(crate) fn finish(out: Builder, sdp: Option<&[u8]>) -> Bytes {
+    match sdp {
+        Some(sdp) => out.finish_with("application/sdp", sdp),
+        None => out.finish(),
+    }
+}
 
 /// The body of a message, whatever its type.
 pub(crate) fn any_body(message: &Message) -> Body {

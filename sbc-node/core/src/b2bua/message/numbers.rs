@@ -1,5 +1,6 @@
 //! Normalises the numbers of a request that begins a call to the one form used inside the SBC.
 
+use crate::routing::Numbers;
 use crate::routing::{Field, TrunkConfig, translate_number};
 use crate::rules::{Draft, Name};
 use crate::sip::{HeaderName, Message, NameAddr, UriRef, bare_user};
@@ -54,4 +55,31 @@ fn international(uri: UriRef<'_>, trunk: &TrunkConfig, field: Field) -> Option<S
     translate_number(&trunk.translate_in, field, &mut number);
     let written = user.strip_suffix(uri.number_params().0).unwrap_or(user);
     (written != number).then_some(number)
+}
+
+/// The user part of a name in the format of the other trunk, translated as in a new call.
+pub(crate) fn translated(
+    name: &NameAddr<'_>,
+    field: Field,
+    from: &TrunkConfig,
+    to: &TrunkConfig,
+) -> Option<String> {
+    let uri = name.uri().ok()?;
+    let user = bare_user(uri.user()?, uri.is_phone()).into_owned();
+    let mut numbers = Numbers { from: user.clone(), pai: Some(user), ..Numbers::default() };
+    numbers.translate(&from.translate_in);
+    numbers.translate(&to.translate_out);
+    if field == Field::Pai { numbers.pai } else { Some(numbers.from) }
+}
+
+/// The user part of the first P-Asserted-Identity of a request within a call, in the format of the
+/// other trunk. `None` if that header is not accepted from the sender's trunk.
+pub(crate) fn asserted_user(
+    message: &Message,
+    from: &TrunkConfig,
+    to: &TrunkConfig,
+) -> Option<String> {
+    let believed = from.trusted || from.headers.accepts(HeaderName::PAssertedIdentity);
+    let name = message.first::<NameAddr<'_>>(HeaderName::PAssertedIdentity).ok().flatten();
+    translated(&name.filter(|_| believed)?, Field::Pai, from, to)
 }

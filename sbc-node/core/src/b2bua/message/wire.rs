@@ -6,14 +6,12 @@ use std::net::SocketAddr;
 use crate::b2bua::call::{Leg, Peer, PeerPath, method_bit};
 use crate::b2bua::env::Cx;
 use crate::contract::{Destination, ResolveQuery};
-use crate::dialog::{Dialog, Refresher, SessionExpires};
+use crate::dialog::Dialog;
 use crate::ids::{Branch, ShardHint};
 use crate::net::{Flow, Host, InterfaceId, Target, Transport};
 use crate::routing::{Transfers, TrunkConfig};
 use crate::sip::value::FromValue;
-use crate::sip::{
-    Builder, CSeq, HeaderName, Message, Method, NameAddr, Out, Params, UriRef, WriteValue,
-};
+use crate::sip::{Builder, CSeq, HeaderName, Message, Method, NameAddr, Out, UriRef, WriteValue};
 
 /// The methods that we support, for Allow.
 pub(crate) const ALLOW: &str = "INVITE, ACK, CANCEL, BYE, OPTIONS, PRACK, UPDATE, INFO, MESSAGE, \
@@ -201,7 +199,7 @@ pub(crate) fn refresh_target(message: &Message, leg: &mut Leg) -> bool {
     if *contact.uri_str == *leg.dialog.target {
         return false;
     }
-    leg.dialog.target = contact.uri_str.into();
+    leg.dialog.set_target(contact.uri_str.into());
     true
 }
 
@@ -345,19 +343,6 @@ pub(crate) fn hop_of_flow(flow: &Flow) -> PeerPath {
         flow: Some(*flow),
         lost: None,
     }
-}
-
-/// `Session-Expires` of a message (RFC 4028 §4).
-pub(crate) fn session_expires(message: &Message) -> Option<SessionExpires> {
-    let value = message.header(HeaderName::SessionExpires)?;
-    let (seconds, params) = match value.find(';') {
-        Some(at) => value.split_at(at),
-        None => (value, ""),
-    };
-    Some(SessionExpires {
-        seconds: seconds.trim().parse().ok()?,
-        refresher: Params(params).get("refresher").and_then(Refresher::from_token),
-    })
 }
 
 /// The URI in a From or To as a dialog keeps it, with or without a display name.

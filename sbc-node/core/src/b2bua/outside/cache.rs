@@ -32,10 +32,10 @@ use crate::b2bua::names::begin_own_request;
 use crate::contract::{Destination, Output, ResolveError, ResolveId};
 pub(crate) use renew::tick;
 
-use crate::b2bua::auth::{CHALLENGES_MAX, answer_for};
 use crate::b2bua::refused::{self, Answered};
 use crate::digest::Challenge;
 use crate::ids::ShardHint;
+use crate::invite_dialog::{CHALLENGES_MAX, answer_for};
 use crate::net::{Flow, Target};
 use crate::registrar::{
     CheckedRegister, RegistrarReply, Upstream, UpstreamMode, UpstreamPolicy, expiry_of,

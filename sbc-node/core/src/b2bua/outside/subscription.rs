@@ -23,9 +23,7 @@ use smallvec::SmallVec;
 
 use super::bodies::crossing_body;
 use crate::b2bua::body::any_body;
-use crate::b2bua::call::{
-    CallKey, CallTimer, Leg, Negotiation, Peer, PeerPath, PendingRequest, Recipient, SubKey,
-};
+use crate::b2bua::call::{CallKey, CallTimer, Leg, PeerPath, PendingRequest, Recipient, SubKey};
 use crate::b2bua::env::{
     Cx, Purpose, Refuse, ResolveFor, Sent, Subscription, SubscriptionRequest, Subscriptions,
 };
@@ -122,7 +120,7 @@ impl Subscriptions {
         }
         let hint = cx.ids().hints().of_call_id(message.call_id().unwrap_or("").as_bytes());
         let [tag, far_tag] = cx.ids().tag_pair(hint).map(|tag| Arc::<str>::from(tag.as_str()));
-        let a = leg(
+        let a = Leg::new(
             trunk.clone(),
             uas_dialog(message, &tag, &pending.flow),
             wire::hop_of_flow(&pending.flow),
@@ -200,7 +198,7 @@ impl Subscriptions {
         if let Some((_, ours)) = &mut subscription.refer {
             *ours = seq;
         }
-        let before = subscription.b.replace(leg(trunk, dialog, hop));
+        let before = subscription.b.replace(Leg::new(trunk, dialog, hop));
         if let Some(before) = before {
             self.tags.remove(&before.dialog.local_tag);
         }
@@ -263,8 +261,7 @@ impl Subscriptions {
         for index in std::iter::once(base).chain(forks.iter().copied()) {
             let Some(b) = self.get(index).and_then(|s| s.b.as_mut()) else { continue };
             if b.dialog.remote_tag.is_empty() {
-                b.dialog.remote_tag = tag.into();
-                b.dialog.routes = wire::route_set(message, !message.is_request());
+                b.dialog.establish(tag.into(), wire::route_set(message, !message.is_request()));
                 wire::refresh_target(message, b);
                 self.follow(cx, index, Side::B);
                 return Some(index);
@@ -281,11 +278,10 @@ impl Subscriptions {
         let mut a = first.a.clone();
         let mut b = first.b.clone()?;
         let [a_tag, _] = cx.ids().tag_pair(hint).map(|tag| Arc::<str>::from(tag.as_str()));
-        a.dialog.local_tag = a_tag.clone();
-        a.dialog.local_seq = 0;
-        b.dialog.remote_tag = tag.into();
-        b.dialog.remote_seq = None;
-        b.dialog.routes = wire::route_set(message, !message.is_request());
+        a.dialog =
+            Dialog { local_tag: a_tag.clone(), local_seq: 0, ..Dialog::clone(&a.dialog) }.into();
+        b.dialog = Dialog { remote_seq: None, ..Dialog::clone(&b.dialog) }.into();
+        b.dialog.establish(tag.into(), wire::route_set(message, !message.is_request()));
         wire::refresh_target(message, &mut b);
         let key = self.insert(cx, hint, a, refer);
         if let Some(fork) = self.get(key.index) {
@@ -698,23 +694,6 @@ impl Subscriptions {
             leg.hop.target = Target { local: leg.hop.target.local, ..target };
             leg.hop.flow = None;
         }
-    }
-}
-
-fn leg(trunk: Arc<Trunk>, dialog: Dialog, hop: PeerPath) -> Leg {
-    Leg {
-        trunk,
-        user: None,
-        dialog,
-        origin: Some(hop.target.addr.ip()),
-        hop,
-        peer: Peer::default(),
-        timer: None,
-        sdp: Negotiation::default(),
-        acked: None,
-        moved: false,
-        group: 0,
-        media_security: None,
     }
 }
 

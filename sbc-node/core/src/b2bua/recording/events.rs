@@ -6,8 +6,8 @@ use crate::b2bua::call::{
     CallKey, PendingRequest, RecorderId, RecorderSession, RecorderState, Recording,
 };
 use crate::b2bua::calls::Calls;
+use crate::b2bua::dialogs::hang_up_stray;
 use crate::b2bua::env::Cx;
-use crate::b2bua::stray::hang_up_stray;
 use crate::call_id::CallId;
 use crate::contract::{RecordedFile, RecordingFailure, RecordingFault, ResolveError, ResolveId};
 use crate::media::MediaId;

@@ -24,7 +24,6 @@ mod moving;
 mod parts;
 mod policy;
 mod recorder;
-mod requests;
 mod sdp;
 mod session;
 mod sides;

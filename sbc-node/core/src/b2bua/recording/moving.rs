@@ -158,7 +158,7 @@ impl CallRecording {
             if let Some(request) =
                 session.request.as_ref().filter(|_| session.confirmed_at.is_some())
             {
-                cx.env.txn.leave(request.client);
+                cx.env.txn.leave(request.sent.client());
             }
         }
     }
@@ -192,7 +192,7 @@ fn restored_session(
     session.known = Some(record.known);
     // The calls of a floating address arrive all at once, so their re-INVITEs are spread over time.
     if mode == AdoptMode::Address && (moved || demanded(&session.leg).is_some()) {
-        session.not_before = Some(turn(cx));
+        session.leg.dialog.refresh_at(turn(cx));
     }
     Some(session)
 }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use super::metadata::Snapshot;
 use super::parts::{Failed, RETRY, Scope};
 use crate::b2bua::call::{
-    Leg, Negotiation, Peer, PeerPath, Recorder, RecorderSession, RecorderState, Recording,
+    Leg, Negotiation, PeerPath, Recorder, RecorderSession, RecorderState, Recording,
 };
 use crate::b2bua::env::{Cx, ResolveFor};
 use crate::b2bua::secure;
@@ -168,18 +168,9 @@ fn new_leg(cx: &mut Cx<'_>, scope: Scope, name: &str, hop: &Hop, target: Target)
         secure: false,
     };
     Some(Leg {
-        user: None,
-        trunk: hop.trunk.clone(),
-        dialog,
-        hop: path,
-        peer: Peer::default(),
-        timer: None,
         sdp: Negotiation::new(cx.sdp_session()),
-        acked: None,
-        moved: false,
-        origin: Some(target.addr.ip()),
         group: scope.group,
-        media_security: None,
+        ..Leg::new(hop.trunk.clone(), dialog, path)
     })
 }
 

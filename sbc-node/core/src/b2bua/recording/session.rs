@@ -1,28 +1,29 @@
-//! Our requests in a dialog with a recorder, and their responses (RFC 7866 §6.1).
+//! The requests and responses that are special to a dialog with a recorder (RFC 7866 §6). The
+//! [`UserAgent`] of the calls does the rest.
 //!
-//! One request is open at a time. A change that comes meanwhile is found by the next update.
+//! One of our requests is open at a time. A change that comes meanwhile is found by the next update.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
-use rand::RngExt;
 
 use super::metadata::{self, Snapshot};
 use super::parts::{Failed, Scope};
 use super::sdp::copy_stream;
 use crate::b2bua::call::{
-    Leg, Recipient, RecorderId, RecorderOffer, RecorderRequest, RecorderSession, Track,
+    Leg, PendingRequest, RecorderId, RecorderOffer, RecorderRequest, RecorderSession, Track,
 };
-use crate::b2bua::env::{Cx, Purpose, Sent};
-use crate::b2bua::stray::hang_up_stray;
-use crate::b2bua::{auth, body, wire};
+use crate::b2bua::dialogs::{UserAgent, hang_up_stray};
+use crate::b2bua::env::{Cx, Purpose};
+use crate::b2bua::message::{body, wire};
 use crate::contract::RecordingFailure;
-use crate::ids::Branch;
+use crate::invite_dialog::{DialogDue, DialogState, OpenOffer, earlier};
 use crate::routing::Permit;
-use crate::sip::{self, Builder, HeaderName, Limits, Lines, MAX_FORWARDS, Message, Method};
+use crate::sdp::Sdp;
+use crate::sip::{Builder, HeaderName, Lines, MAX_FORWARDS, Message, Method};
 
 /// The methods that a recorder may send.
-pub(super) const ALLOW: &str = "INVITE, ACK, CANCEL, BYE, OPTIONS, UPDATE";
+const ALLOW: &str = "INVITE, ACK, CANCEL, BYE, OPTIONS, UPDATE";
 
 impl RecorderSession {
     /// A dialog without ports. `None` if we did not make its tag.
@@ -38,10 +39,13 @@ impl RecorderSession {
             known: None,
             refused: None,
             request: None,
-            ok_wait: None,
-            not_before: None,
+            offer_in_ok: None,
             keepalive_at: cx.now + cx.env.config.calls.recording.keepalive,
         })
+    }
+
+    fn agent(&mut self, scope: Scope) -> UserAgent<'_> {
+        UserAgent::of_recorder(&mut self.leg, scope.hint)
     }
 
     /// Sends what is due: a change, a keepalive, or our 2xx again.
@@ -51,14 +55,12 @@ impl RecorderSession {
         scope: Scope,
         snapshot: Snapshot,
     ) -> Result<(), Failed> {
-        self.not_before.take_if(|at| *at <= cx.now);
-        self.repeat_ok(cx)?;
-        if let Some(request) = &self.request {
-            let is_overdue = request.give_up_at <= cx.now;
-            return if is_overdue { Err(RecordingFailure::RecorderSilent.into()) } else { Ok(()) };
+        let due = self.agent(scope).poll(cx, DialogState::Confirmed);
+        let is_overdue = self.give_up_at().is_some_and(|at| at <= cx.now);
+        if is_overdue || matches!(due, Some(DialogDue::NoAck)) {
+            return Err(RecordingFailure::RecorderSilent.into());
         }
-        // RFC 3261 §14.1: no INVITE while one of the other side is open.
-        if self.ok_wait.is_some() {
+        if self.is_busy() {
             return Ok(());
         }
         let digest = Some(snapshot.digest());
@@ -67,26 +69,28 @@ impl RecorderSession {
             self.agreed.get_or_insert_with(|| snapshot.tracks.clone());
         }
         let has_changed = self.leg.moved || (digest != self.known && digest != self.refused);
-        if has_changed && self.not_before.is_none() {
+        if has_changed && !self.leg.dialog.is_backing_off() {
             return self.invite(cx, scope, snapshot);
         }
         if self.keepalive_at <= cx.now {
-            let (out, branch) = self.begin(cx, scope, &Method::Options)?;
-            return self.send(cx, Method::Options, branch, out.finish(), None);
+            return self.send(cx, scope, Method::Options, None, |_, _, out| out.finish());
         }
         Ok(())
     }
 
+    /// Whether our request is open, or an INVITE of the recorder (RFC 3261 §14.1).
+    fn is_busy(&self) -> bool {
+        self.request.is_some() || self.leg.dialog.awaits_ack()
+    }
+
+    fn give_up_at(&self) -> Option<Instant> {
+        self.request.as_ref()?.sent.give_up_at()
+    }
+
     /// The time at which [`RecorderSession::update`] has something to do.
     pub(super) fn deadline(&self) -> Instant {
-        match (&self.request, &self.ok_wait) {
-            (Some(request), Some(wait)) => request.give_up_at.min(wait.schedule.deadline()),
-            (Some(request), None) => request.give_up_at,
-            (None, Some(wait)) => wait.schedule.deadline(),
-            (None, None) => {
-                self.not_before.map_or(self.keepalive_at, |at| at.min(self.keepalive_at))
-            }
-        }
+        let own = if self.is_busy() { self.give_up_at() } else { Some(self.keepalive_at) };
+        earlier(own, self.leg.dialog.deadline(DialogState::Confirmed)).unwrap_or(self.keepalive_at)
     }
 
     /// Sends the first INVITE or a re-INVITE, with all streams and all metadata.
@@ -94,69 +98,39 @@ impl RecorderSession {
         let digest = snapshot.digest();
         let Snapshot { tracks, metadata } = snapshot;
         let sdp = self.describe(cx, &tracks, None)?;
-        let (mut out, branch) = self.begin(cx, scope, &Method::Invite)?;
-        out.remove(HeaderName::Contact);
-        self.write_contact(cx, &mut out);
-        out.header(HeaderName::Require, "siprec")
-            .header(HeaderName::Allow, ALLOW)
-            .header(HeaderName::Accept, "application/sdp, application/rs-metadata-request");
-        for (name, value) in &self.leg.trunk.config.headers.set {
-            out.other(name, &**value);
-        }
-        out.attach(metadata::HEAD.to_owned(), metadata.into());
-        let data = out.finish_with("application/sdp", &sdp);
-        let offer = RecorderOffer { sdp, tracks, digest, is_outdated: false };
-        self.send(cx, Method::Invite, branch, data, Some(offer))
-    }
-
-    /// Writes our Contact with the feature tag of a recording client (RFC 7866 §6.1.1).
-    pub(super) fn write_contact(&self, cx: &Cx<'_>, out: &mut Builder) {
-        let hop = &self.leg.hop;
-        if let Some(names) = cx.listener(hop).and_then(|listener| cx.names(hop, listener)) {
-            out.header(HeaderName::Contact, (names.contact(self.leg.dialog.secure), ";+sip.src"));
-        }
-    }
-
-    /// Begins a request with the next CSeq.
-    fn begin(
-        &mut self,
-        cx: &mut Cx<'_>,
-        scope: Scope,
-        method: &Method,
-    ) -> Result<(Builder, Branch), Failed> {
-        let seq = self.leg.dialog.next_seq();
-        let Leg { dialog, hop, .. } = &self.leg;
-        let begun = wire::begin_request(cx, scope.hint, dialog, hop, method, seq, MAX_FORWARDS);
-        begun.ok_or(RecordingFailure::RecorderUnreachable.into())
+        let offer = RecorderOffer { sdp: sdp.clone(), tracks, digest, is_outdated: false };
+        self.send(cx, scope, Method::Invite, Some(offer), |cx, leg, mut out| {
+            write_contact(cx, leg, out.remove(HeaderName::Contact));
+            out.header(HeaderName::Require, "siprec")
+                .header(HeaderName::Accept, "application/sdp, application/rs-metadata-request");
+            for (name, value) in &leg.trunk.config.headers.set {
+                out.other(name, &**value);
+            }
+            out.attach(metadata::HEAD.to_owned(), metadata.into());
+            out.finish_with("application/sdp", &sdp)
+        })
     }
 
     fn send(
         &mut self,
         cx: &mut Cx<'_>,
+        scope: Scope,
         method: Method,
-        branch: Branch,
-        data: Bytes,
         offer: Option<RecorderOffer>,
+        finish: impl FnOnce(&Cx<'_>, &Leg, Builder) -> Bytes,
     ) -> Result<(), Failed> {
-        let timeout = cx.env.config.calls.recording.timeout;
-        let sent = Sent {
-            method: method.clone(),
-            branch,
-            dest: wire::destination(&self.leg.hop),
-            data: data.clone(),
-            purpose: Purpose::Recorder(self.id),
-            timeout: None,
+        // Nobody waits for the outcome of a BYE.
+        let (purpose, limit) = match method {
+            Method::Bye => (Purpose::Stray, None),
+            _ => (Purpose::Recorder(self.id), Some(cx.env.config.calls.recording.timeout)),
         };
-        let client = cx.send(Recipient::trunk(&self.leg.trunk), sent);
-        self.request = Some(RecorderRequest {
-            method,
-            seq: self.leg.dialog.local_seq,
-            client: client.ok_or(RecordingFailure::RecorderUnreachable)?,
-            sent: data,
-            challenges: 0,
-            give_up_at: cx.now + timeout,
-            offer,
+        let mut agent = self.agent(scope);
+        let sent = agent.begin(cx, method, MAX_FORWARDS, None).and_then(|(out, unsent)| {
+            let data = finish(cx, agent.leg, out);
+            agent.send(cx, unsent, data, purpose, limit)
         });
+        let sent = sent.ok_or(RecordingFailure::RecorderUnreachable)?;
+        self.request = Some(RecorderRequest { sent, offer });
         Ok(())
     }
 
@@ -168,36 +142,48 @@ impl RecorderSession {
         place: u8,
         message: &Message,
     ) -> Result<bool, Failed> {
-        let status = message.status().unwrap_or(500);
-        let Ok(cseq) = message.cseq() else { return Ok(false) };
-        if status < 200 {
+        let (Some(status @ 200..), Ok(cseq)) = (message.status(), message.cseq()) else {
             return Ok(false);
+        };
+        if status < 300 && cseq.method == "INVITE" {
+            let tag = message.to_tag().unwrap_or("");
+            if self.confirmed_at.is_none() {
+                self.confirmed_at = Some(cx.now);
+                self.leg.dialog.establish(tag.into(), wire::route_set(message, true));
+            } else if *self.leg.dialog.remote_tag != *tag {
+                // Another fork has answered too.
+                hang_up_stray(cx, message, None);
+                return Ok(false);
+            }
+            let mut agent = self.agent(scope);
+            wire::refresh_target(message, agent.leg);
+            agent.follow(cx);
+            agent.acknowledge(cx, cseq.number, None);
         }
-        if status < 300 && cseq.method == "INVITE" && !self.acknowledge(cx, scope, message) {
-            return Ok(false);
-        }
-        let Some(request) = self.request.take_if(|request| request.seq == cseq.number) else {
+        let Some(mut request) = self.request.take_if(|ours| ours.sent.seq() == cseq.number) else {
             return Ok(false);
         };
         self.keepalive_at = cx.now + cx.env.config.calls.recording.keepalive;
-        let failed = |failure| Failed { failure, status: Some(status) };
+        let purpose = Purpose::Recorder(self.id);
+        if request.offer.is_some()
+            && self.agent(scope).retry(cx, &mut request.sent, message, purpose)
+        {
+            self.request = Some(request);
+            return Ok(false);
+        }
+        let failed = |failure| Err(Failed { failure, status: Some(status) });
         let is_confirmed = self.confirmed_at.is_some();
         match (status, &request.offer) {
             // RFC 3261 §12.2.1.2: the dialog is gone.
-            (408 | 481, _) if is_confirmed => Err(failed(RecordingFailure::RecorderLeft)),
+            (408 | 481, _) if is_confirmed => failed(RecordingFailure::RecorderLeft),
             // Any other response to a keepalive shows that the recorder is there.
             (_, None) => Ok(false),
             (200..=299, Some(offer)) => {
                 self.accepted(cx, scope, place, offer, message).map(|()| true)
             }
-            (401 | 407, Some(_)) => match self.authorize(cx, scope, request, message) {
-                Some(sent) => sent.map(|()| false),
-                None => Err(failed(RecordingFailure::RecorderRefused)),
-            },
+            (401 | 407, Some(_)) => failed(RecordingFailure::RecorderRefused),
             (491, Some(_)) if is_confirmed => {
-                // RFC 3261 §14.1, for the side that chose the Call-ID.
-                let wait_ms = cx.ids().rng().random_range(2_100..=4_000);
-                self.not_before = Some(cx.now + Duration::from_millis(wait_ms));
+                self.agent(scope).back_off(cx);
                 Ok(false)
             }
             (_, Some(offer)) if is_confirmed => {
@@ -205,40 +191,11 @@ impl RecorderSession {
                 self.refused = Some(offer.digest);
                 match self.carries(&offer.tracks) {
                     true => Ok(false),
-                    false => Err(failed(RecordingFailure::RecorderRefused)),
+                    false => failed(RecordingFailure::RecorderRefused),
                 }
             }
-            (_, Some(_)) => Err(failed(RecordingFailure::RecorderRefused)),
+            (_, Some(_)) => failed(RecordingFailure::RecorderRefused),
         }
-    }
-
-    /// Sends the ACK for a 2xx, also for a repeated one. Returns `false` if the 2xx is from another fork,
-    /// which gets a BYE too.
-    fn acknowledge(&mut self, cx: &mut Cx<'_>, scope: Scope, message: &Message) -> bool {
-        let tag = message.to_tag().unwrap_or("");
-        if self.confirmed_at.is_none() {
-            self.confirmed_at = Some(cx.now);
-            self.leg.dialog.remote_tag = tag.into();
-            self.leg.dialog.routes = wire::route_set(message, true);
-        } else if *self.leg.dialog.remote_tag != *tag {
-            hang_up_stray(cx, message, None);
-            return false;
-        }
-        self.follow(cx, message);
-        let seq = message.cseq().map_or(0, |cseq| cseq.number);
-        let Leg { dialog, hop, trunk, .. } = &self.leg;
-        let ack = wire::begin_request(cx, scope.hint, dialog, hop, &Method::Ack, seq, MAX_FORWARDS);
-        if let Some((out, _)) = ack {
-            cx.transmit(Recipient::trunk(trunk), wire::destination(hop), out.finish());
-        }
-        true
-    }
-
-    /// Takes the recorder's Contact as the target. If that is a name, requests go on to the address that
-    /// has answered.
-    pub(super) fn follow(&mut self, cx: &Cx<'_>, message: &Message) {
-        wire::refresh_target(message, &mut self.leg);
-        let _name = wire::follow_target(cx, &mut self.leg);
     }
 
     fn accepted(
@@ -261,57 +218,135 @@ impl RecorderSession {
         Ok(())
     }
 
-    /// Repeats a challenged INVITE with credentials. `None` if there are none, or they were refused.
-    fn authorize(
-        &mut self,
-        cx: &mut Cx<'_>,
-        scope: Scope,
-        request: RecorderRequest,
-        challenge: &Message,
-    ) -> Option<Result<(), Failed>> {
-        if !auth::reaches_trunk(cx, &self.leg) {
-            cx.env.stats.credentials_withheld += 1;
-            return None;
-        }
-        let invite = sip::parse(request.sent, &Limits::NONE).ok()?;
-        let trunk = &self.leg.trunk;
-        let (data, branch) =
-            auth::answered(cx, scope.hint, trunk, challenge, &invite, request.challenges)?;
-        self.leg.dialog.next_seq();
-        let sent = self.send(cx, Method::Invite, branch, data, request.offer);
-        if let Some(again) = &mut self.request {
-            again.challenges = request.challenges + 1;
-        }
-        Some(sent)
-    }
-
     /// Whether the session in force can carry all that a refused offer would have sent.
     fn carries(&self, offered: &[Track; 2]) -> bool {
         let Some(agreed) = self.agreed.as_ref().filter(|_| !self.leg.moved) else { return false };
         offered.iter().zip(agreed).all(|(offered, agreed)| !offered.is_active || offered == agreed)
     }
 
-    /// Ends the dialog by CANCEL or BYE, and frees its ports. Nobody waits for the outcome.
-    pub(super) fn hang_up(&mut self, cx: &mut Cx<'_>, scope: Scope, place: u8) {
-        if let Some(request) = self.request.take_if(|request| request.method == Method::Invite) {
-            cx.cancel(Some(request.client), Lines::default());
+    /// Answers a request. `tracks` are those that we would offer now.
+    pub(super) fn request(
+        &mut self,
+        cx: &mut Cx<'_>,
+        scope: Scope,
+        place: u8,
+        pending: &PendingRequest,
+        tracks: [Track; 2],
+    ) -> Result<(), Failed> {
+        let request = &pending.request;
+        let is_in_order =
+            self.leg.dialog.take_remote_seq(request.cseq().map_or(0, |cseq| cseq.number)).is_ok();
+        let is_unknown =
+            |tag: &&str| !["siprec", "timer"].iter().any(|t| tag.eq_ignore_ascii_case(t));
+        let unknown: Vec<&str> = request.values(HeaderName::Require).filter(is_unknown).collect();
+        let allow = [(HeaderName::Allow, ALLOW.to_owned())];
+        let agent = self.agent(scope);
+        match request.method() {
+            _ if !is_in_order => agent.answer(cx, pending, 500, &[]),
+            Some(Method::Bye) => {
+                agent.answer(cx, pending, 200, &[]);
+                // We need not send a BYE in this dialog.
+                self.confirmed_at = None;
+                return Err(RecordingFailure::RecorderLeft.into());
+            }
+            _ if !unknown.is_empty() => {
+                agent.answer(cx, pending, 420, &[(HeaderName::Unsupported, unknown.join(", "))]);
+            }
+            Some(Method::Options) => agent.answer(cx, pending, 200, &allow),
+            Some(Method::Invite | Method::Update) => self.change(cx, scope, place, pending, tracks),
+            Some(_) | None => agent.answer(cx, pending, 405, &allow),
         }
-        if self.confirmed_at.is_some()
-            && let Ok((out, branch)) = self.begin(cx, scope, &Method::Bye)
-        {
-            let sent = Sent {
-                method: Method::Bye,
-                branch,
-                dest: wire::destination(&self.leg.hop),
-                data: out.finish(),
-                purpose: Purpose::Stray,
-                timeout: None,
-            };
-            cx.send(Recipient::trunk(&self.leg.trunk), sent);
+        Ok(())
+    }
+
+    /// A re-INVITE or UPDATE: the recorder moves or pauses its media, refreshes the session, or asks for
+    /// the metadata.
+    fn change(
+        &mut self,
+        cx: &mut Cx<'_>,
+        scope: Scope,
+        place: u8,
+        pending: &PendingRequest,
+        tracks: [Track; 2],
+    ) {
+        let request = &pending.request;
+        let offer = body::sdp(request);
+        let open = match &self.request {
+            Some(ours) if ours.offer.is_some() => Some(OpenOffer::Ours),
+            Some(_) | None => self.offer_in_ok.as_ref().map(|_| OpenOffer::Theirs),
+        };
+        if let Some(open) = open.filter(|_| pending.is_invite() || offer.is_some()) {
+            return self.agent(scope).refuse_offer(cx, pending, open);
+        }
+        let tracks = self.agreed.clone().unwrap_or(tracks);
+        let sdp = match &offer {
+            Some(offer) => self.answer_offer(cx, scope, place, &tracks, offer).map(Some),
+            None if pending.is_invite() => self.describe(cx, &tracks, None).map(Some),
+            None => Ok(None),
+        };
+        let Ok(sdp) = sdp else { return self.agent(scope).answer(cx, pending, 488, &[]) };
+        if metadata::is_asked_for(request) {
+            self.known = None;
+            self.refused = None;
+        }
+        if offer.is_none() && sdp.is_some() {
+            self.offer_in_ok.clone_from(&sdp);
+        }
+        let mut agent = self.agent(scope);
+        agent.refresh_peer(cx, request);
+        let mut out = cx.response(request, &pending.flow, 200, "", None);
+        write_contact(cx, agent.leg, &mut out);
+        agent.respond(cx, pending, 200, body::finish(out, sdp.as_deref()));
+    }
+
+    fn answer_offer(
+        &mut self,
+        cx: &mut Cx<'_>,
+        scope: Scope,
+        place: u8,
+        tracks: &[Track; 2],
+        offer: &[u8],
+    ) -> Result<Bytes, RecordingFailure> {
+        let asked = Sdp::parse(offer).map_err(|_| RecordingFailure::RecorderMedia)?;
+        let answer = self.describe(cx, tracks, Some(&asked))?;
+        self.agree(cx, scope, place, &answer, offer)?;
+        Ok(answer)
+    }
+
+    /// The ACK of our 2xx. It has the answer if the 2xx had the offer.
+    pub(super) fn ack(
+        &mut self,
+        cx: &mut Cx<'_>,
+        scope: Scope,
+        place: u8,
+        message: &Message,
+    ) -> Result<(), Failed> {
+        let invite = self.leg.dialog.ack_received(message.cseq().map_or(0, |cseq| cseq.number));
+        let Some(offer) = invite.and_then(|_| self.offer_in_ok.take()) else { return Ok(()) };
+        let answer = body::sdp(message).ok_or(RecordingFailure::RecorderMedia)?;
+        Ok(self.agree(cx, scope, place, &offer, &answer)?)
+    }
+
+    /// Ends the dialog by CANCEL or BYE, and frees its ports.
+    pub(super) fn hang_up(&mut self, cx: &mut Cx<'_>, scope: Scope, place: u8) {
+        if let Some(mut request) = self.request.take_if(|request| request.sent.is_invite()) {
+            cx.cancel(Some(request.sent.cancel()), Lines::default());
+        }
+        if self.confirmed_at.is_some() {
+            // A recorder that cannot be reached ends the dialog by its own timers.
+            let _unsent = self.send(cx, scope, Method::Bye, None, |_, _, out| out.finish());
         }
         cx.env.recorders.remove(&self.id);
         for track in 0..self.streams.len() {
             cx.anchor.drop_stream(scope.media, copy_stream(place, track));
         }
     }
+}
+
+/// Writes Allow, and our Contact with the feature tag of a recording client (RFC 7866 §6.1.1).
+fn write_contact(cx: &Cx<'_>, leg: &Leg, out: &mut Builder) {
+    if let Some(names) = cx.listener(&leg.hop).and_then(|listener| cx.names(&leg.hop, listener)) {
+        out.header(HeaderName::Contact, (names.contact(leg.dialog.secure), ";+sip.src"));
+    }
+    out.header(HeaderName::Allow, ALLOW);
 }

@@ -4,8 +4,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use crate::b2bua::call::{Leg, Negotiation, Peer, PeerPath};
 use crate::b2bua::env::Cx;
-use crate::contract::{ReplicatedCall, ReplicatedLeg, ReplicatedSessionTimer};
-use crate::dialog::{Dialog, SessionTimer};
+use crate::contract::{ReplicatedCall, ReplicatedLeg};
+use crate::dialog::Dialog;
+use crate::invite_dialog::InviteDialog;
 use crate::net::{InterfaceId, Listener, Target};
 use crate::sip::NameAddr;
 use crate::sip::value::FromValue;
@@ -36,15 +37,13 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
         group: leg.group,
         our_address: cx.listener(&leg.hop).map(|listener| listener.local),
         contact: contact_of(cx, leg),
-        dialog: leg.dialog.clone(),
+        dialog: Dialog::clone(&leg.dialog),
         transport: leg.hop.target.transport,
         next_hop: Some(leg.hop.target.addr),
         connection: leg.by_connection(),
         allow: leg.peer.allow,
         supported: leg.peer.bits(),
-        session_timer: leg
-            .timer
-            .map(|t| ReplicatedSessionTimer { expires_s: t.expires_s, we_refresh: t.we_refresh }),
+        session_timer: leg.dialog.session_record(),
         sdp_session: leg.sdp.session(),
         sdp_version: leg.sdp.version(),
         sdp_local: leg.sdp.in_force().0.cloned(),
@@ -61,30 +60,15 @@ pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
     let local = expected_at(cx, interface, record);
     let target = Target { local, ..Target::new(transport, record.next_hop.unwrap_or(unknown)) };
     let lost = record.connection.then(|| target.addr.ip());
-    let timer = record.session_timer.map(|t| SessionTimer {
-        expires_s: t.expires_s,
-        we_refresh: t.we_refresh,
-        since: cx.now,
-    });
-    let local_seq = record.dialog.local_seq;
+    let step = cx.env.config.calls.adopt_cseq_step;
+    let dialog = InviteDialog::restored(&record.dialog, step, record.session_timer, cx.now);
     Some(Leg {
-        trunk,
         user: record.user.clone(),
-        dialog: Dialog {
-            // The other node may have sent requests without writing them.
-            local_seq: local_seq.saturating_add(cx.env.config.calls.adopt_cseq_step),
-            ..record.dialog.clone()
-        },
-        hop: PeerPath { interface, target, flow: None, lost },
         peer: Peer::from_bits(record.allow, record.supported),
-        timer,
         sdp: Negotiation::restored(record),
-        // A 2xx to the INVITE in the record may still come. It gets an ACK, not a BYE.
-        acked: Some((local_seq, false)),
-        moved: false,
         group: record.group,
-        media_security: None,
         origin: None,
+        ..Leg::new(trunk, dialog, PeerPath { interface, target, flow: None, lost })
     })
 }
 

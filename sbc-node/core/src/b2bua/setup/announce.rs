@@ -85,9 +85,7 @@ impl Responder<'_> {
     /// Our answer to the caller's offer; `None` if we cannot play audio to the caller.
     fn own_answer(&mut self, cx: &mut Cx<'_>) -> Option<Bytes> {
         let setup = &*self.setup;
-        // Only one reliable response may be outstanding (RFC 3262 §3).
-        let is_blocked = setup.requires_100rel && setup.reliable.waiting.is_some();
-        if !cx.env.config.calls.anchor_media || setup.referred.is_some() || is_blocked {
+        if !cx.env.config.calls.anchor_media || setup.referred.is_some() {
             return None;
         }
         let offer = body::sdp(setup.invite())?;
@@ -101,24 +99,14 @@ impl Responder<'_> {
     }
 
     /// Sends 183 with our answer.
-    fn send_early_media(&mut self, cx: &mut Cx<'_>, tag: &str, answer: &Bytes) {
-        let setup = &mut *self.setup;
+    fn send_early_media(&mut self, cx: &mut Cx<'_>, tag: &Arc<str>, answer: &Bytes) {
+        let setup = &*self.setup;
         let mut out = cx.response(&setup.received, &setup.flow, 183, "", Some(tag));
         wire::write_dialog(cx, &mut out, setup.invite(), &self.a.hop, self.a.dialog.secure);
         // Networks of the IMS pass early media only with this header (RFC 5009).
         if setup.invite().has(HeaderName::PEarlyMedia) {
             out.header(HeaderName::PEarlyMedia, "sendonly");
         }
-        let rseq = setup.requires_100rel.then(|| setup.reliable.next_rseq());
-        if let Some(rseq) = rseq {
-            out.header(HeaderName::Require, "100rel").header(HeaderName::RSeq, rseq);
-        }
-        let data = out.finish_with("application/sdp", answer);
-        if let Some(rseq) = rseq {
-            let t1 = cx.env.txn.config().timers.t1;
-            setup.reliable.wait_for(rseq, 183, (data.clone(), true), cx.now, t1);
-            setup.reliable_timer = Some(cx.arm(cx.now + t1, self.key, CallTimer::Reliable));
-        }
-        self.respond(cx, 183, data);
+        self.respond(cx, 183, out, Some(answer), setup.requires_100rel.then_some(tag));
     }
 }

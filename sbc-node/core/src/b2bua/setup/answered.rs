@@ -1,7 +1,6 @@
 //! The 2xx of leg B: one fork wins, and the 2xx for the caller is written.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -14,9 +13,9 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::passing::{Passing, Refusal, Role};
 use crate::b2bua::{body, wire};
 use crate::contract::CdrAttempt;
-use crate::dialog::{self, Dialog, SessionTimer, Wish};
+use crate::dialog::Dialog;
 use crate::media::Side;
-use crate::routing::{Permit, SessionTimerMode, SessionTimerPolicy};
+use crate::routing::Permit;
 use crate::sip::{Builder, HeaderName, Lines, Message};
 
 /// The fork that answered.
@@ -58,11 +57,10 @@ impl Responder<'_> {
         // RFC 3261 §13.2.2.4: the 2xx sets the route set again.
         let routes = wire::route_set(message, true);
         let settled = fork.settled && routes == fork.leg.dialog.routes;
-        fork.leg.dialog.routes = routes;
-        cx.disarm(&mut self.setup.reliable_timer);
-        let owed_prack = owed_prack(self.setup, &fork, message);
-        self.take_tag(cx, fork.a_tag);
-        self.a.dialog.remote_seq = fork.a_seq;
+        fork.leg.dialog.establish(fork.leg.dialog.remote_tag.clone(), routes);
+        let awaited = self.a.dialog.end_provisionals();
+        let owed_prack = awaited.map(|rseq| owed_prack(self.setup, rseq, &fork, message));
+        self.take_tag(cx, fork.a_tag, fork.a_seq);
         self.callee.learn(message);
         self.facts.attempts.push(CdrAttempt {
             trunk: fork.leg.trunk.config.name.clone(),
@@ -84,7 +82,9 @@ impl Responder<'_> {
         message: &Message,
     ) -> Result<Answered, Refusal> {
         let sdp = self.final_sdp(cx, winner, message)?;
-        self.start_session_timers(cx, message, &mut winner.leg);
+        // Each leg negotiates its own session timer (RFC 4028).
+        winner.leg.refreshed_by_us(message, cx.now);
+        self.a.refreshed_by_peer(self.setup.invite(), cx.now);
         let mut answered = Answered {
             status: message.status().unwrap_or(200),
             ok: Bytes::new(),
@@ -98,8 +98,9 @@ impl Responder<'_> {
         let b = &winner.leg;
         let mut out = self.begin_response(cx, answered.status, &self.a.dialog.local_tag, b);
         write_supported(&mut out, b);
-        write_session_expires(&mut out, self.a.timer.as_ref(), self.a.peer.timer);
-        answered.ok = self.finish_response(cx, out, message, b, sdp).ok_or(LOST)?;
+        self.a.dialog.write_session_response(&mut out, self.a.peer.timer);
+        self.cross(cx, &mut out, message, b).ok_or(LOST)?;
+        answered.ok = body::finish(out, sdp.as_deref());
         // Without an offer in the INVITE, the first reliable response carries it (RFC 3261 §13.2.1).
         answered.offer_in_ok = !self.setup.offered && !winner.offer_answer.acknowledged;
         Ok(answered)
@@ -133,10 +134,10 @@ impl Responder<'_> {
 
     /// Makes the tag by which A knows the winning fork the local tag of leg A. A may go on using
     /// the tag of the first early dialog for a while.
-    fn take_tag(&mut self, cx: &mut Cx<'_>, tag: Arc<str>) {
+    fn take_tag(&mut self, cx: &mut Cx<'_>, tag: Arc<str>, remote_seq: Option<u32>) {
         let dialog = DialogRef { call: self.key, side: Side::A, fork: 0 };
         cx.env.tags.insert(tag.clone(), dialog);
-        let first = std::mem::replace(&mut self.a.dialog.local_tag, tag);
+        let first = self.a.dialog.choose_early(tag, remote_seq);
         if first == self.a.dialog.local_tag {
             return;
         }
@@ -144,19 +145,6 @@ impl Responder<'_> {
             dialog.fork = FORK_OVER;
         }
         keep_tag(cx, self.early_tags, first);
-    }
-
-    /// Negotiates the session timer of each leg on its own (RFC 4028).
-    fn start_session_timers(&mut self, cx: &mut Cx<'_>, message: &Message, b: &mut Leg) {
-        b.timer = wish(&b.trunk.config.session_timer)
-            .and_then(|wish| SessionTimer::of_uac(wish, wire::session_expires(message), cx.now));
-        if let Some(wish) = wish(&self.a.trunk.config.session_timer) {
-            let min = self.setup.invite().number(HeaderName::MinSe).ok().flatten();
-            let asked = wire::session_expires(self.setup.invite());
-            // An interval that is too small was refused when the INVITE came.
-            let sent = dialog::answer(wish, self.a.peer.timer, asked, min).unwrap_or(None);
-            self.a.timer = SessionTimer::of_uas(sent, cx.now);
-        }
     }
 }
 
@@ -193,14 +181,13 @@ fn take_fork(attempt: &mut Attempt, number: u8) -> Option<Fork> {
 }
 
 /// The PRACK that A still owes when the INVITE is answered (RFC 3262 §3).
-fn owed_prack(setup: &mut Setup, fork: &Fork, message: &Message) -> Option<OwedPrack> {
-    let waiting = setup.reliable.waiting.take()?;
-    let a = (waiting.rseq, setup.seq);
+fn owed_prack(setup: &Setup, rseq: u32, fork: &Fork, message: &Message) -> OwedPrack {
+    let a = (rseq, setup.seq);
     let invite = message.cseq().map_or(1, |c| c.number);
     // B's response was reliable too if its RSeq maps to the one that A got.
-    let reliable = fork.reliable.filter(|map| map.a_rseq == waiting.rseq);
+    let reliable = fork.reliable.filter(|map| map.a_rseq == rseq);
     let b = reliable.map(|map| (map.b_rseq, invite));
-    Some(OwedPrack { a, b, offered: setup.offered })
+    OwedPrack { a, b, offered: setup.offered }
 }
 
 /// The Reason for the other phones of a user to stop ringing (RFC 3326).
@@ -210,32 +197,4 @@ pub(crate) const ELSEWHERE: &str = "SIP;cause=200;text=\"Call completed elsewher
 /// the same tag.
 pub(crate) fn is_answer_in(dialog: &Dialog, message: &Message) -> bool {
     dialog.is(message.call_id().unwrap_or(""), message.to_tag().unwrap_or(""))
-}
-
-/// The session timer settings of a trunk; `None` if it does not use them.
-pub(crate) fn wish(policy: &SessionTimerPolicy) -> Option<Wish> {
-    let seconds = |d: Duration| u32::try_from(d.as_secs()).unwrap_or(u32::MAX);
-    let always = match policy.mode {
-        SessionTimerMode::Off => return None,
-        SessionTimerMode::Accept => false,
-        SessionTimerMode::Require => true,
-    };
-    Some(Wish { always, expires_s: seconds(policy.expires), min_s: seconds(policy.min_se) })
-}
-
-/// Writes Session-Expires of our 2xx, and Require if the peer has to refresh (RFC 4028 §9).
-pub(crate) fn write_session_expires(
-    out: &mut Builder,
-    timer: Option<&SessionTimer>,
-    peer_knows: bool,
-) {
-    let Some(timer) = timer else { return };
-    let refresher = if timer.we_refresh { "uas" } else { "uac" };
-    // A peer without support would not understand the header.
-    if peer_knows {
-        if !timer.we_refresh {
-            out.header(HeaderName::Require, "timer");
-        }
-        out.header(HeaderName::SessionExpires, (timer.expires_s, ";refresher=", refresher));
-    }
 }

@@ -10,11 +10,10 @@ use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
 use super::targets::Dialer;
 use super::users;
-use crate::b2bua::auth::{answer_for, cnonce, why_unanswered};
+use crate::b2bua::auth::why_unanswered;
 use crate::b2bua::body;
 use crate::b2bua::call::{
-    Attempt, CallTimer, DialogRef, Facts, Failure, Leg, Media, Negotiation, Peer, Recipient,
-    Scripted,
+    Attempt, CallTimer, DialogRef, Facts, Failure, Leg, Media, Negotiation, Recipient, Scripted,
 };
 use crate::b2bua::demand::may_demand_srtp;
 use crate::b2bua::early_offer::{offers_early, our_offer};
@@ -116,18 +115,11 @@ impl Dialer<'_> {
             referred.name_target(setup.invite(), hop, &mut dialog);
         }
         Some(Leg {
-            trunk: hop.trunk.clone(),
             user,
-            dialog,
-            origin: Some(route.target.addr.ip()),
-            hop: route,
-            peer: Peer::default(),
-            timer: None,
             sdp: Negotiation::new(cx.sdp_session()),
-            acked: None,
-            moved: false,
             group,
             media_security: attempt.media_security,
+            ..Leg::new(hop.trunk.clone(), dialog, route)
         })
     }
 
@@ -139,7 +131,6 @@ impl Dialer<'_> {
         number: u16,
         mut leg: Leg,
         offer: Option<Bytes>,
-        authorization: Option<(HeaderName, String)>,
     ) {
         let setup = &mut *self.setup;
         let search = &setup.search;
@@ -167,9 +158,13 @@ impl Dialer<'_> {
         let Some((mut out, branch)) = begun else {
             return self.attempt_failed(cx, number, 503, None);
         };
-        if let Some((name, value)) = &authorization {
-            out.header(*name, value);
-        }
+        let line = (&Method::Invite, leg.dialog.path().request_uri);
+        attempt.retries.authorize(
+            &mut out,
+            line,
+            offer.as_deref().unwrap_or_default(),
+            cx.ids().rng(),
+        );
         let to = &hop.trunk.config;
         let written = Invite {
             message: &search.invite,
@@ -180,7 +175,7 @@ impl Dialer<'_> {
             to: hop,
             way: &leg.hop,
             emergency: search.plan.emergency,
-            min_se: attempt.min_se,
+            min_se: leg.dialog.min_se(),
             replaced: setup.replaced.as_ref(),
             diverted: &search.redirections.diverted,
             attestation: setup.attestation,
@@ -219,27 +214,13 @@ impl Dialer<'_> {
     /// failures, and if the target would refuse it again.
     pub(crate) fn repeat(&mut self, cx: &mut Cx<'_>, number: u16, refusal: &Message) -> bool {
         let Some(attempt) = self.setup.attempt_mut(number) else { return false };
-        let Some(leg) = &attempt.leg else { return false };
+        let Some(leg) = &mut attempt.leg else { return false };
+        if !attempt.retries.take(&mut leg.dialog, &leg.trunk, refusal) {
+            return false;
+        }
         let offer = leg.sdp.local().cloned();
-        let authorization = match refusal.status() {
-            Some(401 | 407) => {
-                let answer = answer_for(&leg.trunk, refusal, attempt.challenges);
-                let Some(mut answer) = answer else { return false };
-                attempt.challenges += 1;
-                let body = offer.as_deref().unwrap_or_default();
-                let uri = leg.dialog.path().request_uri;
-                Some((answer.header, answer.answerer.authorize("INVITE", uri, body, &cnonce(cx))))
-            }
-            // RFC 4028 §7.3: once more, with the interval that the target insists on.
-            Some(422) if attempt.min_se.is_none() => {
-                let Ok(Some(min)) = refusal.number(HeaderName::MinSe) else { return false };
-                attempt.min_se = Some(min);
-                None
-            }
-            Some(_) | None => return false,
-        };
         let leg = leg.clone();
-        self.invite(cx, number, leg, offer, authorization);
+        self.invite(cx, number, leg, offer);
         true
     }
 

@@ -78,9 +78,9 @@ impl Setup {
             call_id: "".into(),
             local_tag: "".into(),
             remote_tag: "".into(),
-            ..a.dialog.clone()
+            ..Dialog::clone(&a.dialog)
         };
-        let b = Leg { dialog: nobody, user: None, ..a.clone() };
+        let b = Leg { dialog: nobody.into(), user: None, ..a.clone() };
         (b, Answered { status: 200, ok, client_seq: 0, settled: true, offer_in_ok: !self.offered })
     }
 }

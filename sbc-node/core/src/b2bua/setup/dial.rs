@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use crate::b2bua::call::{
-    Call, CallKey, DialogRef, Facts, Leg, Negotiation, Peer, Phase, Referred, Setup, slot,
+    Call, CallKey, DialogRef, Facts, Leg, Negotiation, Phase, Referred, Setup, slot,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::early_offer::our_offer;
@@ -138,18 +138,10 @@ impl First {
         let facts = Facts::new(cx.unix_ms(), invite.request_uri_str().into(), billing);
         let hop = wire::hop_of_flow(&flow);
         let a = Leg {
-            trunk: trunk.clone(),
-            user: None,
-            dialog: uas_dialog(&invite, &a_tag, &flow),
             group: cx.listener(&hop).map_or(0, |listener| listener.group),
-            hop,
-            peer: Peer::default(),
-            timer: None,
             sdp: Negotiation::new(cx.sdp_session()),
-            acked: None,
-            moved: false,
-            media_security: None,
             origin: None,
+            ..Leg::new(trunk.clone(), uas_dialog(&invite, &a_tag, &flow), hop)
         };
         let setup = Setup {
             referred: Some(Referred { by: key, trunk, dials: Some(to) }),

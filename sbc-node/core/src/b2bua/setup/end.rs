@@ -111,7 +111,6 @@ impl Phase {
     /// whose attempts and announcement the caller has yet to end.
     pub(crate) fn end_setup(&mut self, cx: &mut Cx<'_>) -> Option<Box<Setup>> {
         let Phase::Setup(setup) = self else { return None };
-        cx.disarm(&mut setup.reliable_timer);
         cx.env.tags.remove(&setup.a_tag);
         let mut b = None;
         match setup.stage.take() {

@@ -13,11 +13,10 @@ use crate::b2bua::uas::{remote_target, uas_dialog};
 use crate::b2bua::{body, gate, wire};
 
 use crate::contract::{Billing, DialogName, Refused, Replaced};
-use crate::dialog::MIN_SE_S;
+use crate::contract::{Destination, Direction};
+use crate::invite_dialog::interval_too_small;
 use crate::media::Side;
-use crate::routing::{
-    Caller, Permit, Plan, RejectCause, RouteQuery, SessionTimerMode, Trunk, UserLimitKey,
-};
+use crate::routing::{Caller, Permit, Plan, RejectCause, RouteQuery, Trunk, UserLimitKey};
 use crate::sip::{HeaderName, Message};
 use std::sync::Arc;
 use std::time::Duration;
@@ -232,14 +231,10 @@ fn bodies(message: &Message, from: &Trunk, plan: &mut Plan) -> Result<(), Refuse
 
 /// Refuses a session interval below our minimum, if the peer understands 422 (RFC 4028 §9).
 fn session_interval(message: &Message, trunk: &Trunk) -> Result<(), Refuse> {
-    let policy = &trunk.config.session_timer;
-    let min = u32::try_from(policy.min_se.as_secs()).unwrap_or(MIN_SE_S).max(MIN_SE_S);
-    let asked = wire::session_expires(message).map(|s| s.seconds);
-    let knows = message.lists(HeaderName::Supported, "timer");
-    if policy.mode != SessionTimerMode::Off && knows && asked.is_some_and(|s| s < min) {
-        return Err(Refuse::with(422, "", HeaderName::MinSe, min.to_string()));
+    match interval_too_small(&trunk.config.session_timer, message) {
+        Some(min) => Err(Refuse::with(422, "", HeaderName::MinSe, min.to_string())),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Makes the call. The caller of this function puts it into the table under `key` and starts the
@@ -254,18 +249,12 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Call {
     wire::read_peer(received, &mut peer);
     let hop = wire::hop_of_flow(&flow);
     let a = Leg {
-        trunk: accepted.originator.trunk().clone(),
         user: accepted.originator.user().cloned(),
-        dialog: uas_dialog(received, &a_tag, &flow),
         group: cx.listener(&hop).map_or(0, |listener| listener.group),
-        hop,
         peer,
-        timer: None,
         sdp: Negotiation::new(cx.sdp_session()),
-        acked: None,
-        moved: false,
-        media_security: None,
         origin: Some(flow.remote.ip()),
+        ..Leg::new(accepted.originator.trunk().clone(), uas_dialog(received, &a_tag, &flow), hop)
     };
     let billing = Billing {
         route: accepted.plan.route.clone(),
@@ -307,7 +296,10 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Call {
     call.fraud_entries.extend(accepted.fraud_entry);
     call.conn = flow.conn;
     call.vars = candidate.vars;
-    call.trace_received(cx, Side::A, &flow, received, candidate.rules);
+    if let Some(whom) = call.traced(Side::A) {
+        let source = Destination::Flow(flow);
+        cx.trace(whom, Direction::Received, &source, received.as_bytes(), candidate.rules);
+    }
     let identity = &mut call.identities[slot(Side::A)];
     identity.learn(&candidate.request.message);
     // Later requests are compared with what the caller has written.

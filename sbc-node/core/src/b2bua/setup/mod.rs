@@ -30,7 +30,6 @@ pub(crate) mod progress;
 pub(crate) mod redirect;
 mod script;
 pub(crate) mod signature;
-pub(crate) mod stray;
 pub(crate) mod targets;
 pub(crate) mod users;
 pub(crate) mod verstat;

@@ -203,7 +203,8 @@ fn invite_options(
         }
     }
     out.header(HeaderName::Supported, wire::Tags(&supported));
-    if to.session_timer.mode == SessionTimerMode::Require {
+    // After a 422 the INVITE names an interval in any case (RFC 4028 §7.3).
+    if to.session_timer.mode == SessionTimerMode::Require || (timer && longer.is_some()) {
         let seconds = |d: Duration| d.as_secs().max(u64::from(crate::dialog::MIN_SE_S));
         let longer = u64::from(longer.unwrap_or(0));
         let expires = seconds(to.session_timer.expires);

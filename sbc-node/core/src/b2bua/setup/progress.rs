@@ -7,15 +7,16 @@ use smallvec::SmallVec;
 
 use crate::b2bua::call::{
     Call, CallKey, CallTimer, ConnectedIdentity, DialogRef, Facts, Fork, Leg, Media, OfferAnswer,
-    Phase, Recipient, Referred, ReliableMap, Setup, Step, Traced, slot,
+    Phase, Referred, ReliableMap, Setup, Step, Traced, slot,
 };
+use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::early_offer::offers_early;
 use crate::b2bua::env::Cx;
 use crate::b2bua::hide::{self, Crossing};
 use crate::b2bua::passing::{Passing, Role};
 use crate::b2bua::{body, wire};
-use crate::dialog::{Incoming, take_rseq};
 use crate::ids::ShardHint;
+use crate::invite_dialog::ResponsePath;
 use crate::media::Side;
 use crate::sip::{Builder, HeaderName, Message};
 
@@ -84,7 +85,7 @@ impl<'a> Responder<'a> {
         let fork = self.fork_of(cx, number, message)?;
         let rseq = reliable_rseq(message);
         if let Some(got) = rseq
-            && take_rseq(&mut self.setup.fork_mut(fork)?.rseq, got) == Incoming::Drop
+            && !self.setup.fork_mut(fork)?.leg.dialog.take_rseq(got)
         {
             return None;
         }
@@ -119,8 +120,7 @@ impl<'a> Responder<'a> {
         }
         let number = number?;
         let mut leg = attempt.leg.clone()?;
-        leg.dialog.remote_tag = tag.into();
-        leg.dialog.routes = wire::route_set(message, true);
+        leg.dialog.establish(tag.into(), wire::route_set(message, true));
         wire::read_peer(message, &mut leg.peer);
         wire::refresh_target(message, &mut leg);
         let settled = wire::follow_target(cx, &mut leg).is_none();
@@ -136,7 +136,6 @@ impl<'a> Responder<'a> {
             number,
             a_tag: a_tag.clone(),
             leg,
-            rseq: None,
             reliable: None,
             offer_answer: OfferAnswer::default(),
             a_seq: Some(setup.seq),
@@ -195,37 +194,36 @@ impl<'a> Responder<'a> {
             return cx.env.transfers.push_back(Step::Progress { by, status });
         }
         let reliably = self.a.peer.rel100 && (rseq.is_some() || self.setup.requires_100rel);
-        if reliably && self.setup.reliable.waiting.is_some() {
-            // Only one reliable response may be outstanding (RFC 3262 §3). B retransmits a reliable
-            // response until our PRACK, so its RSeq is treated as not seen. An unreliable one is
-            // dropped; the next response replaces it.
-            if let (Some(rseq), Some(fork)) = (rseq, self.setup.fork_mut(fork)) {
-                fork.rseq = rseq.checked_sub(1);
-            }
+        let Some(early) = self.setup.fork_mut(fork) else { return };
+        if reliably && rseq.is_some() && self.a.dialog.awaited_prack().is_some() {
+            // B repeats its response until our PRACK, so it need not wait here for its turn.
+            return early.leg.dialog.return_rseq();
+        }
+        let Some(early) = self.setup.fork(fork) else { return };
+        let tag = early.a_tag.clone();
+        let mut out = self.begin_response(cx, status, &tag, &early.leg);
+        if self.cross(cx, &mut out, message, &early.leg).is_none() {
             return;
         }
-        let a_rseq = reliably.then(|| self.setup.reliable.next_rseq());
-        let described = sdp.is_some();
-        let Some(early) = self.setup.fork(fork) else { return };
-        let mut out = self.begin_response(cx, status, &early.a_tag, &early.leg);
-        if let Some(rseq) = a_rseq {
-            out.header(HeaderName::Require, "100rel").header(HeaderName::RSeq, rseq);
+        let a_rseq = self.respond(cx, status, out, sdp.as_deref(), reliably.then_some(&tag));
+        if let (Some(a_rseq), Some(b_rseq), Some(fork)) = (a_rseq, rseq, self.setup.fork_mut(fork))
+        {
+            fork.reliable = Some(ReliableMap { a_rseq, b_rseq });
         }
-        let Some(data) = self.finish_response(cx, out, message, &early.leg, sdp) else { return };
-        if let Some(a_rseq) = a_rseq {
-            let t1 = cx.env.txn.config().timers.t1;
-            self.setup.reliable.wait_for(a_rseq, status, (data.clone(), described), cx.now, t1);
-            self.setup.reliable_timer = Some(cx.arm(cx.now + t1, self.key, CallTimer::Reliable));
-            if let (Some(b_rseq), Some(fork)) = (rseq, self.setup.fork_mut(fork)) {
-                fork.reliable = Some(ReliableMap { a_rseq, b_rseq });
-            }
-        }
-        self.respond(cx, status, data);
     }
 
-    pub(super) fn respond(&self, cx: &mut Cx<'_>, status: u16, data: Bytes) {
-        let caller = Recipient { trunk: Some(&self.a.trunk), traced: self.traced };
-        cx.respond(caller, &self.setup.flow, self.setup.server, status, data);
+    /// Sends a provisional response to the caller; see [`UserAgent::progress`].
+    pub(super) fn respond(
+        &mut self,
+        cx: &mut Cx<'_>,
+        status: u16,
+        out: Builder,
+        sdp: Option<&[u8]>,
+        reliable_in: Option<&Arc<str>>,
+    ) -> Option<u32> {
+        let path = ResponsePath::Transaction(self.setup.server, self.setup.flow);
+        let mut agent = UserAgent::of_call(self.a, self.hint, (self.key, Side::A), self.traced);
+        agent.progress(cx, (status, path), out, sdp, reliable_in)
     }
 
     /// Begins a response that creates a dialog with the caller, on behalf of leg `b`.
@@ -237,25 +235,21 @@ impl<'a> Responder<'a> {
         out
     }
 
-    /// Finishes a response with the headers that cross from the `message` of leg `b`.
-    pub(super) fn finish_response(
+    /// Adds the headers that cross from the `message` of leg `b`.
+    pub(super) fn cross(
         &self,
         cx: &Cx<'_>,
-        mut out: Builder,
+        out: &mut Builder,
         message: &Message,
         b: &Leg,
-        sdp: Option<Bytes>,
-    ) -> Option<Bytes> {
+    ) -> Option<()> {
         let host = &cx.listener(&self.a.hop)?.advertise_host;
         let way = Crossing {
             private: self.callee.is_private(Some(&*self.a)),
             ..Crossing::new(&b.trunk.config, &self.a.trunk.config, host)
         };
-        hide::cross(&mut out, message, &way);
-        Some(match sdp {
-            Some(sdp) => out.finish_with("application/sdp", &sdp),
-            None => out.finish(),
-        })
+        hide::cross(out, message, &way);
+        Some(())
     }
 }
 

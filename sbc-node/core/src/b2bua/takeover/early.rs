@@ -27,8 +27,9 @@ use crate::contract::{
     CdrAttempt, Destination, Record, ReplicatedAttempt, ReplicatedCall, ReplicatedFailure,
     ReplicatedFork, ReplicatedLeg, ReplicatedSetup, Written,
 };
-use crate::dialog::Outgoing;
+use crate::dialog::Dialog;
 use crate::ids::{Branch, ShardHint};
+use crate::invite_dialog::{InviteResponse, ResponsePath, Retries};
 use crate::media::Side;
 use crate::net::{Flow, Target, Transport};
 use crate::routing::{Caller, Field, Plan, RouteQuery, TrunkConfig};
@@ -72,7 +73,7 @@ impl Call {
         let trying = setup.trying()?;
         let received = body::sdp(setup.invite());
         let provisional = cx.env.txn.last_response(setup.server);
-        let waits = setup.reliable.waiting.as_ref();
+        let waits = self.a.dialog.awaited_prack();
         let attempts: Vec<_> =
             trying.attempts.iter().filter_map(|attempt| attempt_record(cx, attempt)).collect();
         let b = attempts.first()?.leg.clone();
@@ -83,8 +84,8 @@ impl Call {
             local: setup.flow.local,
             remote: setup.flow.remote,
             unacknowledged: waits.is_some(),
-            provisional: waits.map_or(provisional, |w| w.response.clone()),
-            rseq: setup.reliable.last(),
+            provisional: waits.map_or(provisional, |response| response.data.clone()),
+            rseq: self.a.dialog.last_rseq(),
             ringing_ms: self.facts.ringing_ms,
             failed: self.facts.attempts.iter().map(failed_record).collect(),
             attempts,
@@ -112,6 +113,23 @@ impl Call {
         })
     }
 
+    /// Gives up a call that another node carries on, without BYE and CDR. Requests that wait for an
+    /// answer are refused, so that no transaction is left.
+    pub(crate) fn leave(&mut self, cx: &mut Cx<'_>) {
+        self.recordings.leave(cx);
+        match &mut self.phase {
+            Phase::Setup(_) => return self.leave_early(cx),
+            Phase::Ending(_) => return,
+            Phase::Up(up) => up.b.dialog.forget_ok(),
+        }
+        self.a.dialog.forget_ok();
+        self.refuse_pending(cx, |_| true);
+        self.phase.end_established(cx);
+        self.release(cx);
+        // Our re-INVITE may keep the call here for a while.
+        self.forget(cx);
+    }
+
     /// Gives up an unanswered call that another node carries on, without a message to anybody.
     pub(crate) fn leave_early(&mut self, cx: &mut Cx<'_>) {
         let Some(mut setup) = self.phase.end_setup(cx) else {
@@ -126,10 +144,8 @@ impl Call {
                 cx.env.txn.leave(client);
             }
         }
-        for exchange in std::mem::take(&mut self.exchanges) {
-            if let Some(client) = exchange.client {
-                cx.env.txn.leave(client);
-            }
+        for exchange in self.exchanges.take_all() {
+            cx.env.txn.leave(exchange.request.client());
             if let Some(pending) = &exchange.pending {
                 cx.env.txn.forget(pending.server);
             }
@@ -188,7 +204,7 @@ fn attempt_record(cx: &mut Cx<'_>, attempt: &Attempt) -> Option<ReplicatedAttemp
         number: fork.number,
         a_tag: str::to_owned(&fork.a_tag),
         leg: lean(leg_record(cx, &fork.leg), None, sent.as_ref()),
-        rseq: fork.rseq,
+        rseq: fork.leg.dialog.remote_rseq(),
         reliable: fork.reliable.map(|r| (r.a_rseq, r.b_rseq)),
         described: fork.offer_answer.described,
     };
@@ -196,8 +212,8 @@ fn attempt_record(cx: &mut Cx<'_>, attempt: &Attempt) -> Option<ReplicatedAttemp
         leg: lean(leg_record(cx, leg), None, sent.as_ref()),
         request,
         proceeding: attempt.proceeding,
-        challenges: attempt.challenges,
-        min_se: attempt.min_se,
+        challenges: attempt.retries.challenges(),
+        min_se: leg.dialog.min_se(),
         forks: attempt.forks.iter().map(fork).collect(),
     })
 }
@@ -268,9 +284,16 @@ impl ParsedTarget {
         let via = request.via().ok()?;
         let sent = body::sdp(&request);
         let mut leg = early_leg(cx, &record.leg, None, sent.as_ref())?;
-        leg.dialog.local_seq = record.leg.dialog.local_seq;
-        leg.dialog.remote_seq = None;
-        let forks = record.forks.iter().map(|f| early_leg(cx, &f.leg, None, sent.as_ref()));
+        leg.dialog = Dialog { remote_seq: None, ..record.leg.dialog.clone() }.into();
+        leg.dialog.raise_min_se(record.min_se);
+        let forks = record.forks.iter().map(|fork| {
+            let mut leg = early_leg(cx, &fork.leg, None, sent.as_ref())?;
+            leg.dialog.raise_min_se(record.min_se);
+            if let Some(rseq) = fork.rseq {
+                leg.dialog.take_rseq(rseq);
+            }
+            Some(leg)
+        });
         Some(ParsedTarget {
             branch: Branch::parse(via.branch().as_bytes())?,
             by_tcp: leg.hop.target.transport == Transport::Udp
@@ -290,7 +313,8 @@ fn early_leg(
 ) -> Option<Leg> {
     let mut leg = restored_leg(cx, record)?;
     leg.sdp.complete(received, sent);
-    leg.acked = None;
+    // No 2xx has come yet, so no ACK can be due.
+    leg.dialog = Dialog::clone(&leg.dialog).into();
     leg.origin = record.next_hop.map(|addr| addr.ip());
     Some(leg)
 }
@@ -373,7 +397,6 @@ fn restored_setup(
                 number: fork.number,
                 a_tag: tag,
                 leg: leg.clone(),
-                rseq: fork.rseq,
                 reliable: fork.reliable.map(|(a_rseq, b_rseq)| ReliableMap { a_rseq, b_rseq }),
                 // The record does not say whether A has acknowledged an SDP, so the 2xx repeats it.
                 offer_answer: OfferAnswer { described: fork.described, ..OfferAnswer::default() },
@@ -386,8 +409,7 @@ fn restored_setup(
             leg: Some(place.leg.clone()),
             forks,
             proceeding: record.proceeding,
-            challenges: record.challenges,
-            min_se: record.min_se,
+            retries: Retries::restored(record.challenges),
             ..Attempt::default()
         }));
     }
@@ -399,7 +421,6 @@ fn restored_setup(
     let count = u16::try_from(attempts.len()).unwrap_or(u16::MAX);
     let mut setup = Setup {
         stage: Stage::Trying(Box::new(Trying { permits, attempts, ..Trying::default() })),
-        reliable: Outgoing::after(early.rseq),
         a_tag_spent,
         received: found.received.clone(),
         ..Setup::new(server, found.invite.clone(), offered, found.flow, a_tag, plan)
@@ -407,15 +428,6 @@ fn restored_setup(
     setup.search.next_hop = 1;
     setup.search.targets = 1;
     setup.search.attempts = count;
-    if early.unacknowledged {
-        let t1 = cx.env.txn.config().timers.t1;
-        let response = early.provisional.clone();
-        let parsed = sip::parse(response.clone(), &cx.env.config.limits).ok();
-        let status = parsed.as_ref().and_then(|m| m.status()).unwrap_or(183);
-        let described = parsed.as_ref().is_some_and(|m| body::sdp(m).is_some());
-        setup.reliable.wait_for(early.rseq, status, (response, described), cx.now, t1);
-        setup.reliable_timer = Some(cx.arm(cx.now + t1, key, CallTimer::Reliable));
-    }
     setup
 }
 
@@ -425,7 +437,7 @@ fn restored_call(
     record: &ReplicatedCall,
     early: &ReplicatedSetup,
     setup: Setup,
-    found: ParsedRecord,
+    mut found: ParsedRecord,
 ) -> Call {
     let failed = |failed: &ReplicatedFailure| {
         let ReplicatedFailure { trunk, peer, status } = failed;
@@ -449,6 +461,14 @@ fn restored_call(
     let number = invite::called(&setup.search.plan);
     let caller =
         cx.env.routing.admit_caller(cx.now, &Caller::of(user.as_deref()), number, true).ok();
+    let awaited = early.unacknowledged.then(|| {
+        let data = early.provisional.clone();
+        let parsed = sip::parse(data.clone(), &cx.env.config.limits).ok();
+        let status = parsed.as_ref().and_then(|m| m.status()).unwrap_or(183);
+        let path = ResponsePath::Transaction(setup.server, setup.flow);
+        (InviteResponse { status, data, path }, parsed.is_some_and(|m| body::sdp(&m).is_some()))
+    });
+    found.a.dialog.resume_provisionals(early.rseq, awaited, cx.now, &cx.env.txn.config().timers);
     let phase = Phase::Setup(Box::new(setup));
     let mut call =
         Call::new(key, ShardHint(record.shard_hash), phase, found.a, facts, cx.is_traced(key.id));

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use crate::b2bua::call::{Attempt, Awaited, Call, CallKey, Committing, Leg, Phase, Setup, Stage};
 use crate::b2bua::calls::Calls;
+use crate::b2bua::dialogs::hang_up_stray;
 use crate::b2bua::env::{Cx, GroupState, Waiter};
-use crate::b2bua::stray::hang_up_stray;
 use crate::call_id::CallId;
 use crate::contract::{
     EndCause, EndedBy, GroupChange, HandOverRound, Input, Output, Record, StoreId, Written,
@@ -253,13 +253,12 @@ fn next_step(cx: &Cx<'_>, call: &Call, round: HandOverRound) -> Step {
         || leaves(cx, call.a.group) || legs(call).any(|leg| leaves(cx, media_group(cx, leg)));
     match &call.phase {
         Phase::Setup(setup) if is_affected() => setup_step(cx, call, setup, round),
-        Phase::Up(up) => match up.ok_wait.as_ref().filter(|ok| !ok.in_dialog && is_affected()) {
+        Phase::Up(up) if call.a.dialog.awaits_first_ack() && is_affected() => {
             // The ACK has the SDP answer, which only this node could pass on (RFC 3261 §13.2.2.4).
-            Some(ok) if ok.offer_in_ok => round.wait_or(Step::End),
-            Some(_) => round.wait_or(Step::Stay),
-            None => Step::Stay,
-        },
-        Phase::Setup(_) | Phase::Ending(_) => Step::Stay,
+            let needs_answer = up.b.dialog.owed_ack().is_some_and(|owed| owed.needs_answer);
+            round.wait_or(if needs_answer { Step::End } else { Step::Stay })
+        }
+        Phase::Up(_) | Phase::Setup(_) | Phase::Ending(_) => Step::Stay,
     }
 }
 

@@ -4,4 +4,3 @@ pub(crate) mod early;
 pub(crate) mod hand_over;
 pub(crate) mod peers;
 pub(crate) mod rebind;
-pub(crate) mod repeat;

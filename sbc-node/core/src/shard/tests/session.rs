@@ -481,7 +481,7 @@ fn rfc4028_7_3_a_target_that_wants_longer_intervals_gets_them() {
     assert_eq!(second.header(HeaderName::SessionExpires), Some("3600"));
     assert_eq!(second.header(HeaderName::MinSe), Some("3600"));
     assert_eq!(second.cseq().unwrap().number, 2);
-    w.answer(Who::B, &second, 422, "bobtag", "Min-SE: 7200\n");
+    w.answer(Who::B, &second, 422, "bobtag", "Min-SE: 3600\n");
     w.expect(Who::B, "ACK");
     w.expect(Who::A, "500");
     let tried = w.cdrs[0].b.as_ref().unwrap();

@@ -14,6 +14,7 @@ use crate::b2bua::restore::{leg_record, restored_leg};
 use crate::call_id::CallId;
 use crate::contract::{Record, ReplicatedSubscription};
 use crate::ids::ShardHint;
+use crate::invite_dialog::InviteDialog;
 use crate::media::Side;
 
 /// If the number of requests sent is unknown, CSeq is advanced by one for each such interval.
@@ -119,8 +120,8 @@ impl Subscriptions {
         };
         let ticks = now_ms.saturating_sub(record.written_ms) / CSEQ_TICK_MS;
         let step = u32::try_from(ticks).unwrap_or(u32::MAX).saturating_add(CSEQ_STEP);
-        a.dialog.local_seq = record.a.dialog.local_seq.saturating_add(step);
-        b.dialog.local_seq = record.b.dialog.local_seq.saturating_add(step);
+        a.dialog = InviteDialog::restored(&record.a.dialog, step, None, cx.now);
+        b.dialog = InviteDialog::restored(&record.b.dialog, step, None, cx.now);
         let tags = (a.dialog.local_tag.clone(), b.dialog.local_tag.clone());
         let key = self.insert(cx, ShardHint(record.shard_hash), a, None);
         let Some(subscription) = self.get(key.index) else { return };

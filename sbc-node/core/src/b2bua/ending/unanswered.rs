@@ -77,7 +77,9 @@ impl Call {
         let Some(committing) = setup.committing() else { return };
         let seq = committing.answered.client_seq;
         let is_stored = committing.store().is_some();
-        self.send_ack(cx, Side::B, seq, None);
+        if let Some(mut b) = self.agent(Side::B, 0) {
+            b.acknowledge(cx, seq, None);
+        }
         self.send_bye(cx, Side::B, headers);
         if is_stored {
             cx.store(self.key, Record::CallEnded(self.key.id), None);

@@ -1,0 +1,257 @@
+//! Requests, responses and ACKs in one dialog, with a side of a call or with a recorder.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::b2bua::call::{CallKey, Leg, PendingRequest, Recipient, Traced};
+use crate::b2bua::env::{Cx, Purpose, Sent};
+use crate::b2bua::message::{auth, body, wire};
+use crate::dialog::Dialog;
+use crate::ids::{Branch, ShardHint};
+use crate::invite_dialog::{
+    AcceptedInvite, DialogDue, DialogState, InviteResponse, OpenOffer, ResponsePath, SentRequest,
+};
+use crate::media::Side;
+use crate::sip::{Builder, HeaderName, MAX_FORWARDS, Message, Method};
+
+/// A leg while it handles an event.
+pub(crate) struct UserAgent<'a> {
+    pub(crate) leg: &'a mut Leg,
+    hint: ShardHint,
+    /// The call and the side of the leg; `None` for a recorder.
+    pub(super) place: Option<(CallKey, Side)>,
+    traced: Option<Traced>,
+}
+
+/// A request whose first headers are written.
+pub(crate) struct UnsentRequest {
+    method: Method,
+    seq: u32,
+    branch: Branch,
+}
+
+impl<'a> UserAgent<'a> {
+    /// The user agent on the leg of a side of a call.
+    pub(crate) fn of_call(
+        leg: &'a mut Leg,
+        hint: ShardHint,
+        place: (CallKey, Side),
+        traced: Option<Traced>,
+    ) -> Self {
+        UserAgent { leg, hint, place: Some(place), traced }
+    }
+
+    /// The user agent in a dialog with a recorder.
+    pub(crate) fn of_recorder(leg: &'a mut Leg, hint: ShardHint) -> Self {
+        UserAgent { leg, hint, place: None, traced: None }
+    }
+
+    fn recipient(&self) -> Recipient<'_> {
+        Recipient { trunk: Some(&self.leg.trunk), traced: self.traced }
+    }
+
+    /// Begins a request with the next CSeq. `early_tag` is our tag in one of several early dialogs.
+    /// `None` if the leg's interface cannot reach the peer.
+    pub(crate) fn begin(
+        &mut self,
+        cx: &mut Cx<'_>,
+        method: Method,
+        max_forwards: u8,
+        early_tag: Option<Arc<str>>,
+    ) -> Option<(Builder, UnsentRequest)> {
+        let seq = self.leg.dialog.next_seq();
+        let Leg { dialog, hop, .. } = &*self.leg;
+        let early = early_tag.map(|local_tag| Dialog { local_tag, ..Dialog::clone(dialog) });
+        let dialog = early.as_ref().unwrap_or(dialog);
+        let (out, branch) =
+            wire::begin_request(cx, self.hint, dialog, hop, &method, seq, max_forwards)?;
+        Some((out, UnsentRequest { method, seq, branch }))
+    }
+
+    /// Sends a request, and waits at most `limit` for its final response. `None` if the table of
+    /// transactions is full.
+    pub(crate) fn send(
+        &mut self,
+        cx: &mut Cx<'_>,
+        UnsentRequest { method, seq, branch }: UnsentRequest,
+        data: Bytes,
+        purpose: Purpose,
+        limit: Option<Duration>,
+    ) -> Option<SentRequest> {
+        let dest = wire::destination(&self.leg.hop);
+        let timeout = if method == Method::Invite { None } else { limit };
+        let sent =
+            Sent { method: method.clone(), branch, dest, data: data.clone(), purpose, timeout };
+        let mut request = SentRequest::new(method, seq, cx.send(self.recipient(), sent)?, data);
+        if let Some(limit) = limit {
+            request.limit(cx.now + limit);
+        }
+        Some(request)
+    }
+
+    /// Sends a request again after a 401, 407 or 422. Returns `false` if its response is final.
+    pub(crate) fn retry(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: &mut SentRequest,
+        response: &Message,
+        purpose: Purpose,
+    ) -> bool {
+        match response.status() {
+            Some(401 | 407) if self.leg.trunk.config.credentials.is_empty() => return false,
+            Some(401 | 407) if !auth::reaches_trunk(cx, self.leg) => {
+                cx.env.stats.credentials_withheld += 1;
+                return false;
+            }
+            Some(401 | 407 | 422) => {}
+            _ => return false,
+        }
+        let branch = cx.ids().branch(self.hint);
+        let Leg { dialog, trunk, hop, .. } = &mut *self.leg;
+        let Some(data) = dialog.retry(request, trunk, response, &branch, cx.ids().rng()) else {
+            return false;
+        };
+        let timeout = match request.give_up_at() {
+            Some(at) if !request.is_invite() => Some(at.saturating_duration_since(cx.now)),
+            Some(_) | None => None,
+        };
+        let method = request.method().clone();
+        let sent = Sent { method, branch, dest: wire::destination(hop), data, purpose, timeout };
+        cx.send(self.recipient(), sent).map(|client| request.repeated(client)).is_some()
+    }
+
+    /// Repeats our own re-INVITE or UPDATE after the wait that glare demands.
+    pub(crate) fn back_off(&mut self, cx: &mut Cx<'_>) {
+        let owns_call_id = !matches!(self.place, Some((_, Side::A)));
+        self.leg.dialog.back_off(cx.now, owns_call_id, cx.ids().rng());
+    }
+
+    /// Sends the ACK for the 2xx to our INVITE `seq`.
+    pub(crate) fn acknowledge(&mut self, cx: &mut Cx<'_>, seq: u32, sdp: Option<Bytes>) {
+        let Leg { dialog, hop, .. } = &mut *self.leg;
+        dialog.ack_sent(seq, sdp.is_some());
+        let dest = wire::destination(hop);
+        let ack = wire::begin_request(cx, self.hint, dialog, hop, &Method::Ack, seq, MAX_FORWARDS);
+        let Some((out, _)) = ack else { return };
+        cx.transmit(self.recipient(), dest, body::finish(out, sdp.as_deref()));
+    }
+
+    /// The peer repeats a 2xx: its ACK was lost, or is not due yet. Returns `false` if the 2xx belongs
+    /// to another dialog.
+    pub(crate) fn acknowledge_again(&mut self, cx: &mut Cx<'_>, ok: &Message) -> bool {
+        if !self.leg.dialog.is(ok.call_id().unwrap_or(""), ok.to_tag().unwrap_or("")) {
+            return false;
+        }
+        let seq = ok.cseq().map_or(0, |cseq| cseq.number);
+        if let Some(has_sdp) = self.leg.dialog.repeated_ack(seq) {
+            let sdp = if has_sdp { self.leg.sdp.local().cloned() } else { None };
+            self.acknowledge(cx, seq, sdp);
+        }
+        true
+    }
+
+    /// Sends the ACK that has waited for that of the other side, which will not come any more.
+    pub(crate) fn acknowledge_alone(&mut self, cx: &mut Cx<'_>) {
+        let Some(owed) = self.leg.dialog.owed_ack() else { return };
+        // An offer in the 2xx needs an answer even so (RFC 3261 §13.2.2.4).
+        let sdp = if owed.needs_answer { self.leg.sdp.local().cloned() } else { None };
+        self.acknowledge(cx, owed.seq, sdp);
+    }
+
+    /// Answers a request without a body.
+    pub(crate) fn answer(
+        &self,
+        cx: &mut Cx<'_>,
+        pending: &PendingRequest,
+        status: u16,
+        headers: &[(HeaderName, String)],
+    ) {
+        cx.answer_pending(self.recipient(), pending, status, headers);
+    }
+
+    /// Refuses an offer or INVITE that crosses an open one.
+    pub(crate) fn refuse_offer(&self, cx: &mut Cx<'_>, pending: &PendingRequest, open: OpenOffer) {
+        let (status, wait_s) = open.refusal(cx.ids().rng());
+        let header = wait_s.map(|wait_s| (HeaderName::RetryAfter, wait_s.to_string()));
+        self.answer(cx, pending, status, header.as_slice());
+    }
+
+    /// Sends the final response to a request inside the dialog.
+    pub(crate) fn respond(
+        &mut self,
+        cx: &mut Cx<'_>,
+        pending: &PendingRequest,
+        status: u16,
+        data: Bytes,
+    ) {
+        let PendingRequest { server, request, flow } = pending;
+        if status >= 300 || request.method() != Some(&Method::Invite) {
+            return cx.respond(self.recipient(), flow, *server, status, data);
+        }
+        let invite = AcceptedInvite {
+            seq: request.cseq().map_or(0, |cseq| cseq.number),
+            is_initial: false,
+            is_offerless: body::sdp(request).is_none(),
+        };
+        let path = ResponsePath::Transaction(*server, *flow);
+        self.accept(cx, invite, InviteResponse { status, data, path });
+    }
+
+    /// Sends the 2xx to an INVITE, and repeats it until its ACK.
+    pub(crate) fn accept(&mut self, cx: &mut Cx<'_>, invite: AcceptedInvite, ok: InviteResponse) {
+        self.send_response(cx, ok.clone());
+        self.leg.dialog.ok_sent(invite, ok, cx.now, &cx.env.txn.config().timers);
+    }
+
+    /// Sends a provisional response to the INVITE; `out` has its headers so far. With `reliable_in`,
+    /// our tag in its early dialog, it is sent reliably (RFC 3262), and the result is its RSeq.
+    pub(crate) fn progress(
+        &mut self,
+        cx: &mut Cx<'_>,
+        (status, path): (u16, ResponsePath),
+        mut out: Builder,
+        sdp: Option<&[u8]>,
+        reliable_in: Option<&Arc<str>>,
+    ) -> Option<u32> {
+        let Some(tag) = reliable_in else {
+            self.send_response(cx, InviteResponse { status, data: body::finish(out, sdp), path });
+            return None;
+        };
+        let rseq = self.leg.dialog.next_rseq(tag)?;
+        out.header(HeaderName::Require, "100rel").header(HeaderName::RSeq, rseq);
+        let response = InviteResponse { status, data: body::finish(out, sdp), path };
+        let is_first = self.leg.dialog.awaited_prack().is_none();
+        self.leg.dialog.queue_provisional(rseq, sdp.is_some(), response, cx.now);
+        if is_first {
+            // It must not be overtaken by an unreliable response that follows it.
+            self.poll(cx, DialogState::Early);
+        }
+        Some(rseq)
+    }
+
+    fn send_response(
+        &self,
+        cx: &mut Cx<'_>,
+        InviteResponse { status, data, path }: InviteResponse,
+    ) {
+        match path {
+            ResponsePath::Transaction(server, flow) => {
+                cx.respond(self.recipient(), &flow, server, status, data);
+            }
+            ResponsePath::Direct(dest) => cx.transmit(self.recipient(), dest, data),
+        }
+    }
+
+    /// Sends the responses that are due. Returns the next event that the owner of the leg has to
+    /// handle, which is never [`DialogDue::Send`].
+    pub(crate) fn poll(&mut self, cx: &mut Cx<'_>, state: DialogState) -> Option<DialogDue> {
+        loop {
+            match self.leg.dialog.poll(cx.now, state, &cx.env.txn.config().timers)? {
+                DialogDue::Send(response) => self.send_response(cx, response),
+                due => return Some(due),
+            }
+        }
+    }
+}

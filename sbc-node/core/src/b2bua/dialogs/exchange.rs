@@ -1,0 +1,211 @@
+//! Sends the requests of a call: those that cross from one leg to the other, and our own. Their
+//! responses are handled in `in_dialog`.
+
+use std::time::Duration;
+
+use super::agent::UserAgent;
+use crate::b2bua::call::{
+    Call, Exchange, ExchangeKind, Peer, PendingRequest, Phase, Request, Transfer, slot,
+};
+use crate::b2bua::env::{Cx, Purpose};
+use crate::b2bua::message::body::Body;
+use crate::b2bua::message::hide::{self, Crossing};
+use crate::b2bua::message::local::on_local;
+use crate::b2bua::message::{numbers, wire};
+use crate::contract::{Destination, Direction};
+use crate::invite_dialog::OpenOffer;
+use crate::media::Side;
+use crate::net::Flow;
+use crate::sip::{Builder, HeaderName, Lines, MAX_FORWARDS, Message, Method};
+
+/// The value of Supported in requests and responses inside a dialog.
+pub(crate) const SUPPORTED: &str = "timer, from-change";
+
+impl Call {
+    /// The user agent on the leg of a side; see [`Call::leg_at`].
+    pub(crate) fn agent(&mut self, side: Side, fork: u8) -> Option<UserAgent<'_>> {
+        let traced = self.traced(side);
+        let place = (self.key, side);
+        let hint = self.hint;
+        Some(UserAgent::of_call(self.leg_at_mut(side, fork)?, hint, place, traced))
+    }
+
+    /// Applies the rules of a side's trunk to its message, and traces it. A response has no `flow`,
+    /// and is shown as coming from the leg's next hop.
+    pub(crate) fn receive(
+        &self,
+        cx: &mut Cx<'_>,
+        side: Side,
+        flow: Option<&Flow>,
+        message: &mut Message,
+    ) {
+        let rules = self.trunk(side).map(|trunk| cx.apply_inbound_rules(trunk, message));
+        let Some(whom) = self.traced(side) else { return };
+        let leg = self.leg(side).or_else(|| self.phase.attempt_leg(message.call_id().ok()?));
+        let source = flow.map(|flow| Destination::Flow(*flow));
+        if let Some(source) = source.or(leg.map(|leg| wire::destination(&leg.hop))) {
+            let rules = rules.unwrap_or_default();
+            cx.trace(whom, Direction::Received, &source, message.as_bytes(), rules);
+        }
+    }
+
+    /// The rules for headers that cross from the other side to `to`.
+    pub(crate) fn crossing<'a>(
+        &'a self,
+        cx: &'a Cx<'_>,
+        to: Side,
+        fork: u8,
+    ) -> Option<Crossing<'a>> {
+        let writer = self.leg_at(to.other(), fork)?;
+        let reader = self.leg_at(to, fork)?;
+        let host = &cx.listener(&reader.hop)?.advertise_host;
+        let private = self.is_private(to.other());
+        Some(Crossing {
+            private,
+            ..Crossing::new(&writer.trunk.config, &reader.trunk.config, host)
+        })
+    }
+
+    /// Sends a request. `write` adds headers and returns the body. Returns `false` if the request
+    /// could not be sent; a peer that waits for it has its response then.
+    pub(crate) fn start_exchange(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: Request<'_>,
+        write: impl FnOnce(&mut Builder) -> Body,
+    ) -> bool {
+        let Request { to, fork, method, kind, pending, crossing } = request;
+        let relayed = pending.as_ref().map(|pending| &pending.request);
+        let number = self.exchanges.next_number();
+        let sent = 'sent: {
+            // A request without Max-Forwards counts as having the default value (RFC 3261 §16.6).
+            let received = relayed.map(|m| m.max_forwards().ok().flatten().unwrap_or(MAX_FORWARDS));
+            let Some(forwards) = received.map_or(Some(MAX_FORWARDS), |n| n.checked_sub(1)) else {
+                break 'sent Err(483);
+            };
+            if self.is_absent(to) {
+                break 'sent Err(491);
+            }
+            let early_tag = self.phase.early_tag(to, fork);
+            let other = self.leg_at(to.other(), fork).map_or_else(Peer::default, |leg| leg.peer);
+            let is_refresh = matches!(method, Method::Invite | Method::Update);
+            let Some(mut agent) = self.agent(to, fork) else { break 'sent Err(481) };
+            if !agent.leg.is_reachable() {
+                break 'sent Err(503);
+            }
+            let Some((mut out, unsent)) = agent.begin(cx, method, forwards, early_tag) else {
+                break 'sent Err(503);
+            };
+            if is_refresh {
+                let allow = wire::Allow { to: &agent.leg.trunk.config, other: &other };
+                out.header(HeaderName::Allow, allow).header(HeaderName::Supported, SUPPORTED);
+                agent.leg.dialog.write_session_request(&mut out);
+            }
+            if let Some(message) = relayed.or(crossing)
+                && let Some(way) = self.crossing(cx, to, fork)
+            {
+                let introduced = &self.identities[slot(to.other())].introduced;
+                let asserted = numbers::asserted_user(message, way.from, way.to)
+                    .or_else(|| introduced.clone());
+                hide::cross(&mut out, message, &Crossing { pai_user: asserted.as_deref(), ..way });
+            }
+            let mut data = match write(&mut out) {
+                Some((kind, body)) => out.finish_with(&kind, &body),
+                None => out.finish(),
+            };
+            let purpose = Purpose::Exchange { call: self.key, number };
+            let Some(mut agent) = self.agent(to, fork) else { break 'sent Err(481) };
+            if pending.is_none() {
+                data = on_local(&mut cx.env.script, agent.leg.trunk.name(), data);
+            }
+            let limit = pending.as_ref().and_then(|pending| answer_within(cx, pending));
+            agent.send(cx, unsent, data, purpose, limit).ok_or(503)
+        };
+        match sent {
+            Ok(request) => {
+                self.exchanges.push(Box::new(Exchange {
+                    number,
+                    to,
+                    fork,
+                    kind,
+                    pending,
+                    request,
+                }));
+                true
+            }
+            Err(status) => {
+                if let Some(pending) = &pending {
+                    self.answer(cx, to.other(), pending, status, &[]);
+                }
+                false
+            }
+        }
+    }
+
+    /// Answers a request in the call without asking the other side.
+    pub(crate) fn answer(
+        &self,
+        cx: &mut Cx<'_>,
+        side: Side,
+        pending: &PendingRequest,
+        status: u16,
+        headers: &[(HeaderName, String)],
+    ) {
+        cx.answer_pending(self.recipient(side), pending, status, headers);
+    }
+
+    /// Sends 487 to the requests of an ending dialog that wait for the other side (RFC 3261
+    /// §15.1.2). BYE transactions continue. So does an INVITE until its final response, because a
+    /// 2xx that crosses our CANCEL needs an ACK.
+    pub(crate) fn refuse_pending(&mut self, cx: &mut Cx<'_>, ends: impl Fn(&Exchange) -> bool) {
+        for mut exchange in self.exchanges.take_all() {
+            if ends(&exchange) {
+                if let Some(pending) = exchange.pending.take() {
+                    self.answer(cx, exchange.to.other(), &pending, 487, &[]);
+                }
+                if exchange.request.is_invite() {
+                    cx.cancel(Some(exchange.request.cancel()), Lines::default());
+                } else if exchange.kind != ExchangeKind::Bye {
+                    continue;
+                }
+            }
+            self.exchanges.push(exchange);
+        }
+    }
+
+    /// The sender of a pending offer that keeps `side` from making one. An offer that the SBC
+    /// itself has sent on the other leg is ignored unless `crosses` is set.
+    pub(crate) fn pending_offer(&self, side: Side, crosses: bool) -> Option<OpenOffer> {
+        // During a transfer, the next offer is left to the call that takes over the leg.
+        let blocked = self.phase.transfer().is_some_and(Transfer::hands_over);
+        if blocked { Some(OpenOffer::Ours) } else { self.open_offer(side, crosses) }
+    }
+
+    /// The sender of an offer or INVITE that is pending on the leg of `side`. An offer that the SBC
+    /// itself has sent on the other leg is ignored unless `crosses` is set.
+    pub(crate) fn open_offer(&self, side: Side, crosses: bool) -> Option<OpenOffer> {
+        if let Some(open) = self.exchanges.open_offer(side, crosses) {
+            return Some(open);
+        }
+        let Phase::Up(up) = &self.phase else { return None };
+        let (ours, other) = match side {
+            Side::A => (&self.a.dialog, &up.b.dialog),
+            Side::B => (&up.b.dialog, &self.a.dialog),
+        };
+        // An INVITE is open until its ACK (RFC 3261 §14.1).
+        if ours.awaits_ack() {
+            return Some(OpenOffer::Theirs);
+        }
+        (ours.owed_ack().is_some() || (crosses && other.awaits_ack())).then_some(OpenOffer::Ours)
+    }
+}
+
+/// The timeout for a response that a peer waits for: shorter than that of the peer, which gives up
+/// after timer F (RFC 3261 §17.1.2.2). An INVITE may take longer.
+fn answer_within(cx: &Cx<'_>, pending: &PendingRequest) -> Option<Duration> {
+    if pending.request.method() == Some(&Method::Invite) {
+        return None;
+    }
+    let timers = cx.env.txn.config().timers;
+    Some(timers.f.saturating_sub(timers.t1 * 2))
+}

@@ -1,0 +1,70 @@
+//! The CDR of a call.
+
+use crate::b2bua::call::{Call, Leg};
+use crate::b2bua::env::Cx;
+use crate::b2bua::message::wire;
+use crate::contract::{Cdr, CdrAttempt, CdrLeg, EndCause, EndedBy, Event};
+use crate::media::StreamStats;
+use crate::redact;
+
+impl Cx<'_> {
+    /// Reports a call that was just answered, with the CDR to be written if this process dies.
+    pub(crate) fn report_answered(&mut self, call: &Call) {
+        let attempts = call.facts.attempts.to_vec();
+        let b = call.phase.b().map(CdrLeg::of);
+        let cdr = Cdr::of(call, self, EndedBy::Sbc(EndCause::Crash), Vec::new(), attempts, b);
+        self.event(Event::Answered(Box::new(cdr)));
+    }
+}
+
+impl Cdr {
+    pub(super) fn of(
+        call: &Call,
+        cx: &Cx<'_>,
+        by: EndedBy,
+        media: Vec<StreamStats>,
+        attempts: Vec<CdrAttempt>,
+        b: Option<CdrLeg>,
+    ) -> Cdr {
+        let facts = &*call.facts;
+        let answered_ms = facts.answered_ms.filter(|_| facts.status < 300);
+        let (from, to) = call.a.parties();
+        Cdr {
+            call: call.key.id,
+            started_ms: facts.started_ms,
+            ringing_ms: facts.ringing_ms,
+            answered_ms,
+            ended_ms: cx.unix_ms(),
+            dialled: redact::uri(&facts.dialled).into_owned(),
+            from: redact::uri(from).into_owned(),
+            to: redact::uri(to).into_owned(),
+            from_name: call.a.caller_name(),
+            a: CdrLeg::of(&call.a),
+            b,
+            attempts,
+            status: facts.status,
+            reason: str::to_owned(&facts.reason),
+            ended_by: by,
+            end_reason: facts.end_reason.as_deref().map(str::to_owned),
+            codecs: call.media.codecs(call.a.sdp.local()),
+            recordings: call.recordings.parts(),
+            media,
+            replicated: facts.replicated,
+            written: facts.written,
+            billing: facts.billing.clone(),
+            refused: facts.refused.as_deref().cloned(),
+        }
+    }
+}
+
+impl Leg {
+    /// The URIs in From and To of the INVITE that the peer sent.
+    pub(crate) fn parties(&self) -> (&str, &str) {
+        (wire::uri_of(&self.dialog.remote), wire::uri_of(&self.dialog.local))
+    }
+
+    /// The display name in From of the INVITE that the peer sent.
+    pub(crate) fn caller_name(&self) -> String {
+        wire::display_name_of(&self.dialog.remote)
+    }
+}

@@ -1,0 +1,261 @@
+//! The end of a call: BYE on both legs, and cleaning up.
+
+use crate::b2bua::call::{
+    Call, CallKey, Ending, ExchangeKind, Facts, Phase, PutOff, Request, Step, Transfer,
+    TransferTarget,
+};
+use crate::b2bua::env::Cx;
+use crate::b2bua::message::reason::EndHeaders;
+use crate::b2bua::offer_answer::encryption::note_encryptions;
+use crate::b2bua::offer_answer::processing::note_transcodings;
+use crate::b2bua::recording::Scope;
+use crate::contract::{Cdr, CdrLeg, EndCause, EndedBy, Event, Record, Written};
+use crate::media::Side;
+use crate::sip::{HeaderName, Message, Method};
+
+impl Transfer {
+    /// Gives up the call to the target, because the call with the transfer ends.
+    pub(crate) fn abandon(&mut self, cx: &mut Cx<'_>) {
+        if let TransferTarget::Called(call) | TransferTarget::Answered(call) = self.target {
+            self.target = TransferTarget::None;
+            cx.env.transfers.push_back(Step::Abandoned { call });
+        }
+    }
+}
+
+impl Phase {
+    /// Changes a call that is up to the ending phase, and gives up the target of its transfer.
+    pub(crate) fn end_established(&mut self, cx: &mut Cx<'_>) {
+        let (Phase::Up(mut up), Phase::Ending(ending)) =
+            (std::mem::replace(self, Phase::Ending(Box::default())), self)
+        else {
+            return cx.bug("a call that is not up ended as one that is");
+        };
+        cx.disarm(&mut up.duration);
+        if let Some(transfer) = &mut up.transfer {
+            transfer.abandon(cx);
+        }
+        **ending = Ending { b: Some(up.b), transfer: up.transfer, request: None };
+        cx.env.stats.calls_up = cx.env.stats.calls_up.saturating_sub(1);
+    }
+}
+
+impl Cx<'_> {
+    /// Removes a tag from the shard's table if it still belongs to this call, which may have left and
+    /// come back under another key.
+    pub(crate) fn forget_tag(&mut self, call: CallKey, tag: &str) {
+        if self.env.tags.get(tag).is_some_and(|dialog| dialog.call == call) {
+            self.env.tags.remove(tag);
+        }
+    }
+}
+
+impl Call {
+    /// Ends a call by our own decision. The side `gone` needs no BYE.
+    pub(crate) fn end(
+        &mut self,
+        cx: &mut Cx<'_>,
+        by: EndedBy,
+        gone: Option<Side>,
+        reason: Option<&str>,
+    ) {
+        self.end_with(cx, by, gone, EndHeaders { reason, request: None });
+    }
+
+    /// Ends a call by the BYE or CANCEL of a peer.
+    pub(crate) fn end_by_peer(&mut self, cx: &mut Cx<'_>, side: Side, request: &Message) {
+        let headers =
+            EndHeaders { reason: request.header(HeaderName::Reason), request: Some(request) };
+        self.end_with(cx, EndedBy::side(side), Some(side), headers);
+        // A BYE that has to be sent again needs its headers.
+        if let Phase::Ending(ending) = &mut self.phase {
+            ending.request.get_or_insert_with(|| request.clone());
+        }
+    }
+
+    fn end_with(
+        &mut self,
+        cx: &mut Cx<'_>,
+        by: EndedBy,
+        gone: Option<Side>,
+        headers: EndHeaders<'_>,
+    ) {
+        match &mut self.phase {
+            Phase::Ending(_) => {}
+            Phase::Setup(_) => {
+                let status = match by {
+                    EndedBy::Sbc(
+                        EndCause::Operator | EndCause::Shutdown | EndCause::AddressMoved,
+                    ) => 503,
+                    EndedBy::Sbc(EndCause::InternalError) => 500,
+                    EndedBy::Caller => 487,
+                    EndedBy::Sbc(_) | EndedBy::Callee => 480,
+                };
+                self.facts.end_reason = headers.reason.map(Into::into);
+                self.abandon(cx, headers);
+                self.fail(cx, status, "", None, None, by);
+            }
+            Phase::Up(up) => {
+                if let Some(cause) = waits_for_majority(cx, &self.facts, by) {
+                    let reason = headers.reason.map(Into::into);
+                    up.put_off.get_or_insert_with(|| Box::new(PutOff { cause, gone, reason }));
+                    return;
+                }
+                self.hang_up(cx, by, gone, headers);
+            }
+        }
+    }
+
+    /// Ends a call that is up. The side `gone` gets no BYE.
+    pub(crate) fn hang_up(
+        &mut self,
+        cx: &mut Cx<'_>,
+        by: EndedBy,
+        gone: Option<Side>,
+        headers: EndHeaders<'_>,
+    ) {
+        self.facts.end_reason = headers.reason.map(Into::into);
+        self.refuse_pending(cx, |_| true);
+        self.ack_before_bye(cx, gone, headers.request.is_some());
+        for side in [Side::A, Side::B] {
+            if gone != Some(side) {
+                self.send_bye(cx, side, headers);
+            }
+        }
+        self.phase.end_established(cx);
+        self.close(cx, by);
+        if cx.env.config.calls.commit_wait.is_some() {
+            cx.store(self.key, Record::CallEnded(self.key.id), None);
+        }
+    }
+
+    /// Ends a call taken over from another node whose SRTP keys are lost.
+    pub(crate) fn end_keyless(&mut self, cx: &mut Cx<'_>, early: bool) {
+        let by = EndedBy::Sbc(EndCause::MediaSecurity);
+        let reason = "SIP;cause=500;text=\"the keys of the media are lost\"";
+        if !early {
+            return self.end(cx, by, None, Some(reason));
+        }
+        // The call is unanswered, and its transactions were lost with the other node.
+        self.facts.answered_ms = None;
+        self.facts.status = 500;
+        self.facts.reason = crate::sip::reason_phrase(500).into();
+        self.facts.end_reason = Some(reason.into());
+        self.phase.end_established(cx);
+        self.close(cx, by);
+    }
+
+    /// Sends the ACK that one side still needs before its BYE, because the other side has not sent
+    /// its ACK. Our 2xx to that other side may have been lost. It is retransmitted even after the
+    /// call ends, because an INVITE transaction without a final response never ends (RFC 3261
+    /// §13.3.1.4).
+    pub(crate) fn ack_before_bye(&mut self, cx: &mut Cx<'_>, gone: Option<Side>, by_peer: bool) {
+        for side in Side::BOTH {
+            let Some(mut agent) = self.agent(side, 0) else { continue };
+            // A peer that ends the dialog has received the 2xx to its initial INVITE.
+            if gone == Some(side) && (!by_peer || agent.leg.dialog.awaits_first_ack()) {
+                agent.leg.dialog.forget_ok();
+            }
+            agent.acknowledge_alone(cx);
+        }
+    }
+
+    /// Sends a BYE, or keeps it until its peer can be reached again.
+    pub(super) fn send_bye(&mut self, cx: &mut Cx<'_>, side: Side, headers: EndHeaders<'_>) {
+        if let Some(leg) = self.leg_mut(side).filter(|leg| !leg.is_reachable()) {
+            return leg.recovery.hold_bye(cx.now);
+        }
+        let bye = Request::own(side, Method::Bye, ExchangeKind::Bye);
+        self.start_exchange(cx, Request { crossing: headers.request, ..bye }, |out| {
+            if let (None, Some(reason)) = (headers.request, headers.reason) {
+                out.header(HeaderName::Reason, reason);
+            }
+            None
+        });
+    }
+
+    /// Sends the BYE that has waited for a side, if there is one.
+    pub(crate) fn send_held_bye(&mut self, cx: &mut Cx<'_>, side: Side) {
+        if !self.leg_mut(side).is_some_and(|leg| std::mem::take(&mut leg.recovery.holds_bye)) {
+            return;
+        }
+        let Phase::Ending(ending) = &self.phase else { return };
+        let request = ending.request.clone();
+        let reason = self.facts.end_reason.clone();
+        self.send_bye(
+            cx,
+            side,
+            EndHeaders { reason: reason.as_deref(), request: request.as_ref() },
+        );
+    }
+
+    /// The last steps of every end: releases resources, counts the call and writes its CDR.
+    pub(super) fn close(&mut self, cx: &mut Cx<'_>, by: EndedBy) {
+        self.recordings.end(cx, Scope::of(self.view()), by);
+        let media = self.release(cx);
+        self.facts.ended_by = Some(by);
+        // A phone answers a challenge with a new INVITE, and only that one is counted and gets a CDR.
+        if !matches!(self.facts.status, 401 | 407) || self.facts.written != Written::Never {
+            match self.facts.answered_ms.filter(|_| self.facts.status < 300) {
+                Some(_) => cx.env.stats.completed += 1,
+                None => cx.env.stats.failed += 1,
+            }
+            let attempts = std::mem::take(&mut self.facts.attempts).into_vec();
+            let b = self.phase.b().map(CdrLeg::of).or(self.facts.tried.take());
+            let cdr = Cdr::of(self, cx, by, media, attempts, b);
+            cx.event(Event::Cdr(Box::new(cdr)));
+        }
+        // The call may stay in the table for a while, and needs no SDP there.
+        self.a.sdp.end();
+        if let Some(b) = self.phase.b_mut() {
+            b.sdp.end();
+        }
+    }
+
+    /// Removes the call from the shard's tables: as its last step, or because its further requests
+    /// are for another node.
+    pub(crate) fn forget(&mut self, cx: &mut Cx<'_>) {
+        cx.disarm(&mut self.timer.take().map(|(_, key)| key));
+        if let Some(conn) = self.conn
+            && let Some(calls) = cx.env.conns.get_mut(&conn)
+        {
+            calls.retain(|key| *key != self.key);
+            if calls.is_empty() {
+                cx.env.conns.remove(&conn);
+            }
+        }
+        let legs = [Some(&self.a), self.phase.b()].into_iter().flatten();
+        for tag in legs.map(|leg| &leg.dialog.local_tag).chain(&self.early_tags) {
+            cx.forget_tag(self.key, tag);
+        }
+    }
+
+    /// Releases media and permits. Returns the last counters of the media.
+    pub(crate) fn release(&mut self, cx: &mut Cx<'_>) -> Vec<crate::media::StreamStats> {
+        let mut media = if self.media.open { cx.anchor.close(self.media.id) } else { Vec::new() };
+        note_encryptions(&self.encryptions(), &mut media);
+        note_transcodings(self.media.transcodings(), &mut media);
+        self.media.end_services(cx);
+        self.media.open = false;
+        self.media.streams.clear();
+        self.permits.clear();
+        for fraud_entry in std::mem::take(&mut self.fraud_entries) {
+            let Some(guard) = &cx.env.guard else { break };
+            let talked = self.facts.answered_ms.map_or(0, |at| cx.unix_ms().saturating_sub(at));
+            let talked = std::time::Duration::from_millis(talked);
+            guard.call_ended(cx.now, &fraud_entry.user, &fraud_entry.number, talked);
+        }
+        media
+    }
+}
+
+/// Returns the cause if the end of a call that is up has to wait. Without a majority this node may be
+/// isolated: the call may have ended only from its point of view, while another node carries it on.
+fn waits_for_majority(cx: &Cx<'_>, facts: &Facts, by: EndedBy) -> Option<EndCause> {
+    match by {
+        EndedBy::Sbc(cause) if cause != EndCause::Operator => {
+            (cx.env.no_majority && facts.written == Written::Committed).then_some(cause)
+        }
+        EndedBy::Sbc(_) | EndedBy::Caller | EndedBy::Callee => None,
+    }
+}
