@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use media_types::{Interval, Side, SourceCheckpoint};
+use media_types::{FaxReport, Interval, Quality, Side, SourceCheckpoint, Tally};
 
 use crate::ids::Component;
 use crate::offload::{FlowCounters, Path, UserspaceReason};
@@ -39,8 +39,14 @@ pub(crate) struct SideCell {
     latched: Mutex<Option<SocketAddr>>,
     /// The source that the side's endpoint hears, if it is ours.
     source: Mutex<Option<SourceCheckpoint>>,
+    /// The counters of other nodes, and the report of a fax. Few calls have either.
+    carried: Mutex<Option<Box<Tally>>>,
     pub(crate) meter: Meter,
 }
+
+/// The drops of audio that the other side should have heard. They lower the MOS like loss.
+const DISCARDING: [DropReason; 4] =
+    [DropReason::Send, DropReason::Payload, DropReason::Overload, DropReason::Late];
 
 fn add64(cell: &AtomicU64, n: u64) {
     cell.store(cell.load(Relaxed).wrapping_add(n), Relaxed);
@@ -117,7 +123,31 @@ impl SideCell {
     }
 
     fn reading(&self) -> Reading {
-        Reading { lost: self.lost.load(Relaxed), jitter_us: self.jitter_us.load(Relaxed) }
+        let discarded = DISCARDING.iter().filter_map(|reason| self.dropped.get(reason.index()));
+        Reading {
+            lost: self.lost.load(Relaxed),
+            discarded: discarded.map(|count| u64::from(count.load(Relaxed))).sum(),
+            jitter_us: self.jitter_us.load(Relaxed),
+        }
+    }
+
+    /// Sets the counters that the call had on other nodes.
+    pub(crate) fn inherit(&self, tally: Tally) {
+        *self.lock_carried() = Some(Box::new(tally));
+    }
+
+    /// Notes the progress of a fax. A gateway that begins again after a crash or a takeover does not
+    /// undo confirmed pages.
+    pub(crate) fn report_fax(&self, report: FaxReport) {
+        let mut carried = self.lock_carried();
+        let known = &mut carried.get_or_insert_default().fax;
+        if known.is_none_or(|known| known.pages <= report.pages) {
+            *known = Some(report);
+        }
+    }
+
+    fn lock_carried(&self) -> MutexGuard<'_, Option<Box<Tally>>> {
+        self.carried.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets the total that the kernel relayed, over all installations of the flow.
@@ -171,22 +201,26 @@ impl SideCell {
     fn stats(&self) -> SideStats {
         let kernel_packets = self.kernel_packets.load(Relaxed);
         let (packets, bytes) = self.relayed();
+        let earlier = self.lock_carried().as_deref().copied().unwrap_or_default();
+        let qualities = earlier.quality.into_iter().chain(self.meter.quality(self.reading()));
         SideStats {
             path: self.path(Component::Rtp),
-            packets,
-            bytes,
+            packets: packets.saturating_add(earlier.packets),
+            bytes: bytes.saturating_add(earlier.bytes),
             rtcp_packets: self
                 .rtcp_packets
                 .load(Relaxed)
                 .wrapping_add(self.kernel_rtcp_packets.load(Relaxed)),
             dropped: std::array::from_fn(|n| self.dropped.get(n).map_or(0, |c| c.load(Relaxed))),
-            lost: self.lost.load(Relaxed),
+            dropped_earlier: earlier.dropped,
+            lost: self.lost.load(Relaxed).saturating_add(earlier.lost),
             jitter_us: self.jitter_us.load(Relaxed),
             ssrc: self.ssrc.load(Relaxed),
             latched: *self.lock_latched(),
             source: *self.lock_source(),
             kernel_packets,
-            quality: self.meter.quality(self.reading()),
+            quality: qualities.reduce(Quality::followed_by),
+            fax: earlier.fax,
         }
     }
 }

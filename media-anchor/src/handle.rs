@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 use media_types::{
     COPY_STREAMS, Digit, Keys, Latch, Local, MediaError, Processing, Protection, Remote, Side,
-    SideSpec, SourceCheckpoint, StreamKind,
+    SideSpec, SourceCheckpoint, StreamKind, Tally,
 };
 
 use crate::config::MAX_STREAMS;
@@ -417,6 +417,14 @@ impl Handle {
         // A record that is written before the relay thread has the command must not lack it.
         cell.side(side).set_source(checkpoint);
         self.try_post(id, Message::Command(Command::Source { id, stream, side, checkpoint }))
+    }
+
+    /// Continues the counters that a side had on another node. Call it after `bind`; a stream that
+    /// is unknown has no counters to continue.
+    pub fn continue_tally(&mut self, id: SessionId, index: usize, side: Side, tally: Tally) {
+        if let Some(stream) = self.sessions.get(&id).and_then(|entry| entry.stream(index)) {
+            stream.cell.side(side).inherit(tally);
+        }
     }
 
     /// Sets how the packets between us and the endpoint of a side are protected. Call it with every

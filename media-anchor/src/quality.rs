@@ -1,7 +1,7 @@
 //! The quality of the audio from one endpoint: its intervals and their MOS, the round trip to it,
-//! and an estimate of loss where the kernel only counts packets.
+//! silence where audio was due, and an estimate of loss where the kernel only counts packets.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,9 @@ const PACKETS_MIN: u64 = 50;
 /// A call without a whole interval gets a MOS from this many packets on.
 const PACKETS_MIN_ALONE: u64 = 5;
 
+/// Silence counts as one missing packet for each such time.
+const SILENT_PACKET_MS: u64 = 20;
+
 /// A longer round trip is treated as a faulty report.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
 
@@ -26,6 +29,8 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Reading {
     pub(crate) lost: u64,
+    /// Received packets that the SBC has dropped although the other side should have heard them.
+    pub(crate) discarded: u64,
     pub(crate) jitter_us: u32,
 }
 
@@ -35,8 +40,12 @@ pub(crate) struct Reading {
 pub(crate) struct Meter {
     /// Received packets for which the loss between them is known.
     received: AtomicU64,
-    /// Unix time of the last of these packets.
+    /// Unix time of the last packet.
     heard_ms: AtomicU64,
+    /// A packet has come since the last call of [`Meter::watch`].
+    is_heard: AtomicBool,
+    /// The endpoint has announced a pause by comfort noise.
+    is_pausing: AtomicBool,
     /// Not locked for each packet.
     history: Mutex<History>,
 }
@@ -50,19 +59,77 @@ struct History {
     whole_round_trip_ms: Option<u32>,
     /// The losses by [`Estimate`].
     estimated: u64,
-    /// Packets that were received and lost in the finished intervals.
+    /// The totals at the end of the last finished interval.
     received: u64,
     lost: u64,
+    discarded: u64,
     /// The sum of the MOS values of the finished intervals, each weighted by its number of expected
-    /// packets.
+    /// packets, and the sum of these numbers.
     weighted: u64,
+    weight: u64,
+    silence: Silence,
     worst: Option<Interval>,
 }
 
+/// The time in which audio was due and no packet came.
+#[derive(Clone, Copy, Debug, Default)]
+struct Silence {
+    state: Hearing,
+    /// Unix time of the end of the silence that is counted.
+    counted_ms: u64,
+    /// The silence of the interval that is not over.
+    open_ms: u64,
+    /// The packets that finished intervals have missed during the last silence. If it was an outage,
+    /// the sequence numbers show them as lost once more when it ends.
+    missed: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Hearing {
+    /// No packet has come yet.
+    #[default]
+    Waiting,
+    /// The last time at which a packet came or none was due.
+    Heard(Instant),
+    /// Silence is counted up to this time.
+    Silent(Instant),
+}
+
 impl Meter {
-    pub(crate) fn receive(&self, packets: u64, unix_ms: u64) {
-        self.received.store(self.received.load(Relaxed) + packets, Relaxed);
+    /// Notes that packets have come. `pauses` says that comfort noise was the last of them.
+    pub(crate) fn hear(&self, unix_ms: u64, pauses: bool) {
         self.heard_ms.store(unix_ms, Relaxed);
+        self.is_heard.store(true, Relaxed);
+        self.is_pausing.store(pauses, Relaxed);
+    }
+
+    pub(crate) fn receive(&self, packets: u64) {
+        self.received.store(self.received.load(Relaxed) + packets, Relaxed);
+    }
+
+    /// Counts the time since the last packet as silence once it exceeds `pause_max`. That is `None`
+    /// while no audio is due. Call it about once a second.
+    pub(crate) fn watch(&self, now: Instant, unix_ms: u64, pause_max: Option<Duration>) {
+        let is_heard = self.is_heard.swap(false, Relaxed);
+        let is_excused = pause_max.is_none() || self.is_pausing.load(Relaxed);
+        let silence = &mut self.lock().silence;
+        silence.state = match silence.state {
+            Hearing::Waiting if !is_heard => return,
+            Hearing::Waiting => Hearing::Heard(now),
+            Hearing::Heard(_) | Hearing::Silent(_) if is_heard || is_excused => Hearing::Heard(now),
+            Hearing::Heard(at) if Some(now.saturating_duration_since(at)) <= pause_max => return,
+            Hearing::Heard(at) | Hearing::Silent(at) => {
+                let ms = now.saturating_duration_since(at).as_millis();
+                silence.open_ms += u64::try_from(ms).unwrap_or(0);
+                silence.counted_ms = unix_ms;
+                Hearing::Silent(now)
+            }
+        };
+    }
+
+    /// Whether the time since the last packet counts as silence.
+    pub(crate) fn is_silent(&self) -> bool {
+        matches!(self.lock().silence.state, Hearing::Silent(_))
     }
 
     pub(crate) fn estimate_lost(&self, packets: u64) {
@@ -89,15 +156,17 @@ impl Meter {
         self.lock().finish(self.received.load(Relaxed), reading, unix_ms, PACKETS_MIN)
     }
 
-    /// The quality so far, as if the interval ended with its last packet.
+    /// The quality so far, as if the interval ended with its last packet or with its silence.
     pub(crate) fn quality(&self, reading: Reading) -> Option<Quality> {
         let mut history = History { ..*self.lock() };
         let least = if history.worst.is_some() { PACKETS_MIN } else { PACKETS_MIN_ALONE };
-        history.finish(self.received.load(Relaxed), reading, self.heard_ms.load(Relaxed), least);
-        let weight = history.received + history.lost;
+        let at_ms = self.heard_ms.load(Relaxed).max(history.silence.counted_ms);
+        history.finish(self.received.load(Relaxed), reading, at_ms, least);
+        let weight = history.weight;
         let mean = (history.weighted + weight / 2).checked_div(weight)?;
         Some(Quality {
             mean: Mos(u16::try_from(mean).ok()?),
+            weight,
             worst: history.worst?,
             round_trip_ms: history.round_trip_ms,
         })
@@ -111,20 +180,29 @@ impl Meter {
 impl History {
     fn finish(&mut self, total: u64, reading: Reading, at_ms: u64, least: u64) -> Option<Interval> {
         let received = total.saturating_sub(self.received);
-        if received < least {
+        let missed = self.silence.open_ms / SILENT_PACKET_MS;
+        if received + missed < least {
             return None;
         }
         // A late packet lowers the total; the interval that had missed it keeps its loss.
         let lost = reading.lost.max(self.estimated).saturating_sub(self.lost);
-        let expected = received + lost;
-        let loss = u16::try_from(lost * 10_000 / expected).unwrap_or(10_000);
+        let in_silence = lost.min(self.silence.missed + missed);
+        let missing = missed + lost - in_silence;
+        let discarded = reading.discarded.saturating_sub(self.discarded).min(received);
+        let expected = received + missing;
+        let loss = u16::try_from((missing + discarded) * 10_000 / expected).unwrap_or(10_000);
         let jitter_us = reading.jitter_us;
         let impairments = Impairments { loss, jitter_us, round_trip_ms: self.whole_round_trip_ms };
         let mos = media_dsp::mos(self.codec, impairments);
         let interval = Interval { at_ms, loss, jitter_us, round_trip_ms: self.round_trip_ms, mos };
         self.received += received;
         self.lost += lost;
+        self.discarded = reading.discarded;
+        self.silence.open_ms = 0;
+        self.silence.missed =
+            if missed > 0 { self.silence.missed + missed - in_silence } else { 0 };
         self.weighted += u64::from(mos.0) * expected;
+        self.weight += expected;
         if self.worst.is_none_or(|worst| mos < worst.mos) {
             self.worst = Some(interval);
         }
@@ -169,6 +247,8 @@ pub(crate) struct Estimate {
     since: Instant,
     received: u64,
     lost: u64,
+    /// The endpoint has paused, so that its count says nothing.
+    has_paused: bool,
 }
 
 impl Estimate {
@@ -176,11 +256,16 @@ impl Estimate {
     const TOLERANCE: u64 = 3;
 
     pub(crate) fn new(now: Instant, packet_time: Duration) -> Estimate {
-        Estimate { packet_time, since: now, received: 0, lost: 0 }
+        Estimate { packet_time, since: now, received: 0, lost: 0, has_paused: false }
     }
 
-    /// Adds `packets` received packets and returns the newly estimated losses. `None` if more than
-    /// a fifth is missing: silence suppression looks the same, so the count says nothing about
+    /// Begins again after a time without any packet, which was no pause between words.
+    pub(crate) fn restart(&mut self, now: Instant) {
+        *self = Estimate::new(now, self.packet_time);
+    }
+
+    /// Adds `packets` received packets and returns the newly estimated losses. `None` once more
+    /// than a fifth was missing: silence suppression looks the same, so the count says nothing about
     /// loss.
     pub(crate) fn lost(&mut self, now: Instant, packets: u64) -> Option<u64> {
         let elapsed = now.saturating_duration_since(self.since);
@@ -189,6 +274,7 @@ impl Estimate {
         let known = self.received + self.lost + Estimate::TOLERANCE;
         let lost = u64::try_from(expected).ok()?.saturating_sub(known);
         self.lost += lost;
-        (lost * 4 <= packets).then_some(lost)
+        self.has_paused |= lost * 4 > packets;
+        (!self.has_paused).then_some(lost)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use media_types::{Quality, Side, SourceCheckpoint};
+use media_types::{FaxReport, Quality, Side, SourceCheckpoint};
 
 use crate::offload::Path;
 
@@ -93,6 +93,7 @@ impl DropReason {
 
 /// Counters of the packets *received from* one side of one stream.
 ///
+/// Those of a [`media_types::Tally`] include what other nodes had counted before a takeover.
 /// `packets`, `bytes` and `rtcp_packets` include what the kernel relayed. eBPF measures `lost`
 /// and `jitter_us` of audio. While the kernel relays otherwise, both come from the other side's RTCP
 /// reports about the last source that userspace saw.
@@ -106,6 +107,8 @@ pub struct SideStats {
     pub rtcp_packets: u64,
     /// Dropped datagrams by reason, in the order of [`DropReason::ALL`].
     pub dropped: [u32; DropReason::COUNT],
+    /// The datagrams that other nodes had dropped.
+    pub dropped_earlier: u64,
     /// Packets expected minus packets received (RFC 3550 §A.3), at least 0.
     pub lost: u64,
     /// Interarrival jitter in microseconds (RFC 3550 §A.8). The clock rate of dynamic payload types
@@ -122,12 +125,14 @@ pub struct SideStats {
     pub path: Path,
     /// The MOS of the side's audio so far, including the interval that is not over yet.
     pub quality: Option<Quality>,
+    /// The fax of a side that has T.38 while the relay is the gateway.
+    pub fax: Option<FaxReport>,
 }
 
 impl SideStats {
     /// The sum over all reasons.
     pub fn dropped_total(&self) -> u64 {
-        self.dropped.iter().map(|n| u64::from(*n)).sum()
+        self.dropped.iter().map(|n| u64::from(*n)).fold(self.dropped_earlier, u64::saturating_add)
     }
 }
 

@@ -9,11 +9,10 @@ use nix::errno::Errno;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::socket::{MsgFlags, recv, send};
 
-use crate::gateway::Gateway;
+use crate::gateway::{Gateway, TICK};
 use crate::message::{GATEWAYS_MAX, GatewayId, MESSAGE_MAX, Output, Request};
 use crate::spandsp::is_installed;
 
-const TICK: Duration = Duration::from_millis(20);
 /// If ticks are further behind than this, the schedule restarts instead of catching up in a burst.
 const BEHIND_MAX: Duration = Duration::from_millis(400);
 /// The most messages that are read between two ticks.
@@ -101,7 +100,8 @@ impl Child<'_> {
         // At the limit no gateway is created. A later message creates it, once another gateway has
         // closed.
         if !self.gateways.contains_key(&id) && self.gateways.len() < GATEWAYS_MAX {
-            self.gateways.extend(Gateway::new(settings).map(|gateway| (id, gateway)));
+            self.gateways
+                .extend(Gateway::new(Instant::now(), settings).map(|gateway| (id, gateway)));
         }
         if let Some(gateway) = self.gateways.get_mut(&id) {
             gateway.handle(input, &mut |output| reply(self.socket, id, output));

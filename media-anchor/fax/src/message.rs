@@ -4,7 +4,7 @@
 //! settings too, so any of them can create it: a lost message or a new child needs no recovery.
 
 use media_dsp::Header;
-use media_types::{AudioCodec, T38};
+use media_types::{AudioCodec, FaxReport, T38};
 
 /// The longest message.
 pub(crate) const MESSAGE_MAX: usize = 2_048;
@@ -15,6 +15,7 @@ const OPEN: u8 = 0;
 const CLOSE: u8 = 1;
 const AUDIO: u8 = 2;
 const UDPTL: u8 = 3;
+const REPORT: u8 = 4;
 
 /// A gateway of one client. No id is used twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -26,15 +27,19 @@ pub struct Settings {
     pub t38: T38,
     /// The audio that the gateway sends is A-law for [`AudioCodec::Pcma`], otherwise µ-law.
     pub codec: AudioCodec,
+    /// The length of the packets of that audio.
+    pub packet_ms: u16,
 }
 
 /// An output of a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output<'a> {
-    /// The next 20 ms of G.711.
+    /// The next packet of G.711.
     Audio(&'a [u8]),
     /// A whole datagram.
     Udptl(&'a [u8]),
+    /// The fax has made progress.
+    Report(FaxReport),
 }
 
 /// An input of a gateway.
@@ -88,6 +93,7 @@ impl Request<'_> {
         message.extend(settings.t38.max_bit_rate.to_be_bytes());
         message.extend(settings.t38.max_datagram.to_be_bytes());
         message.push(law_byte(settings.codec));
+        message.extend(settings.packet_ms.to_be_bytes());
         match input {
             Input::Open => {}
             Input::Audio(codec, header, payload) => {
@@ -112,7 +118,8 @@ impl Request<'_> {
             max_bit_rate: u16::from_be_bytes(take(rest)?),
             max_datagram: u16::from_be_bytes(take(rest)?),
         };
-        let settings = Settings { t38, codec: law(*rest.split_off_first()?) };
+        let codec = law(*rest.split_off_first()?);
+        let settings = Settings { t38, codec, packet_ms: u16::from_be_bytes(take(rest)?) };
         let input = match kind {
             OPEN => Input::Open,
             AUDIO => {
@@ -137,6 +144,13 @@ impl Output<'_> {
         match self {
             Output::Audio(payload) => [&begin(AUDIO, id), payload].concat(),
             Output::Udptl(datagram) => [&begin(UDPTL, id), datagram].concat(),
+            Output::Report(report) => {
+                let mut message = begin(REPORT, id);
+                message.extend(report.pages.to_be_bytes());
+                message.extend(report.bit_rate.unwrap_or(0).to_be_bytes());
+                message.extend([report.ecm, report.is_complete].map(u8::from));
+                message
+            }
         }
     }
 
@@ -144,6 +158,14 @@ impl Output<'_> {
         match kind_and_id(&mut message)? {
             (AUDIO, id) => Some((id, Output::Audio(message))),
             (UDPTL, id) => Some((id, Output::Udptl(message))),
+            (REPORT, id) => {
+                let pages = u16::from_be_bytes(take(&mut message)?);
+                let bit_rate = Some(u16::from_be_bytes(take(&mut message)?)).filter(|n| *n > 0);
+                let &[ecm @ (0 | 1), is_complete @ (0 | 1)] = message else { return None };
+                let report =
+                    FaxReport { pages, bit_rate, ecm: ecm == 1, is_complete: is_complete == 1 };
+                Some((id, Output::Report(report)))
+            }
             (_, _) => None,
         }
     }

@@ -17,6 +17,7 @@ const TRANSFERRED_TCF: c_int = 2;
 
 pub(crate) type State = *mut c_void;
 type PacketHandler = unsafe extern "C" fn(State, *mut c_void, *const u8, c_int, c_int) -> c_int;
+type FrameHandler = unsafe extern "C" fn(State, *mut c_void, c_int, *const u8, c_int);
 type Setter = unsafe extern "C" fn(State, c_int);
 
 /// The functions of the library, by the names in its headers.
@@ -29,6 +30,7 @@ struct Functions {
     core: unsafe extern "C" fn(State) -> State,
     rx_ifp_packet: unsafe extern "C" fn(State, *const u8, c_int, u16) -> c_int,
     send_indicator: unsafe extern "C" fn(State, c_int) -> c_int,
+    set_frame_handler: unsafe extern "C" fn(State, FrameHandler, *mut c_void),
     set_transmit_on_idle: Setter,
     set_ecm_capability: Setter,
     set_supported_modems: Setter,
@@ -48,6 +50,7 @@ static FUNCTIONS: LazyLock<Option<Functions>> = LazyLock::new(|| {
             core: function(c"t38_gateway_get_t38_core_state")?,
             rx_ifp_packet: function(c"t38_core_rx_ifp_packet")?,
             send_indicator: function(c"t38_core_send_indicator")?,
+            set_frame_handler: function(c"t38_gateway_set_real_time_frame_handler")?,
             set_transmit_on_idle: function(c"t38_gateway_set_transmit_on_idle")?,
             set_ecm_capability: function(c"t38_gateway_set_ecm_capability")?,
             set_supported_modems: function(c"t38_gateway_set_supported_modems")?,
@@ -90,13 +93,15 @@ pub(crate) struct Packet {
 }
 
 type Packets = RefCell<Vec<Packet>>;
+type Frames = RefCell<Vec<Vec<u8>>>;
 
 /// The modems of one call, which turn samples into IFP packets and back.
 pub(crate) struct Modems {
     functions: &'static Functions,
     state: NonNull<c_void>,
-    /// The library has a pointer to this.
+    /// The library has pointers to these.
     packets: Rc<Packets>,
+    frames: Rc<Frames>,
 }
 
 unsafe extern "C" fn collect(
@@ -116,17 +121,34 @@ unsafe extern "C" fn collect(
     0
 }
 
+unsafe extern "C" fn collect_frame(
+    _gateway: State,
+    frames: *mut c_void,
+    _direction: c_int,
+    bytes: *const u8,
+    len: c_int,
+) {
+    let len = usize::try_from(len).unwrap_or(0);
+    // SAFETY: the library passes `len` readable bytes.
+    let frame = unsafe { std::slice::from_raw_parts(bytes, len) }.to_vec();
+    // SAFETY: this is the pointer that `Modems::new` gave, and its target outlives the state.
+    unsafe { &*frames.cast::<Frames>() }.borrow_mut().push(frame);
+}
+
 impl Modems {
     /// `None` without the library or memory.
     pub(crate) fn new(max_bit_rate: u16) -> Option<Modems> {
         let functions = FUNCTIONS.as_ref()?;
         let packets = Rc::new(Packets::default());
+        let frames = Rc::new(Frames::default());
         // Not V.17 (14,400 bit/s): with the faintest noise, the library misses some of its pages.
         let modems = if max_bit_rate >= 9_600 { V27TER | V29 } else { V27TER };
         // SAFETY: with a null pointer the library allocates the state, which the others then get.
         let state = unsafe {
             let user_data = Rc::as_ptr(&packets).cast_mut().cast();
             let state = NonNull::new((functions.init)(ptr::null_mut(), collect, user_data))?;
+            let user_data = Rc::as_ptr(&frames).cast_mut().cast();
+            (functions.set_frame_handler)(state.as_ptr(), collect_frame, user_data);
             (functions.set_transmit_on_idle)(state.as_ptr(), 1);
             (functions.set_ecm_capability)(state.as_ptr(), 1);
             (functions.set_supported_modems)(state.as_ptr(), modems);
@@ -135,7 +157,7 @@ impl Modems {
             (functions.set_data_rate_management_method)(core, TRANSFERRED_TCF);
             state
         };
-        Some(Modems { functions, state, packets })
+        Some(Modems { functions, state, packets, frames })
     }
 
     /// Takes received samples, which it may change.
@@ -179,6 +201,11 @@ impl Modems {
             let core = (self.functions.core)(self.state.as_ptr());
             (self.functions.rx_ifp_packet)(core, packet.as_ptr(), length(packet.len()), number);
         }
+    }
+
+    /// The control messages (T.30) of both directions since the last call.
+    pub(crate) fn frames(&mut self) -> Vec<Vec<u8>> {
+        self.frames.take()
     }
 
     /// The packets since the last call.

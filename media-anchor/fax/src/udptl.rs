@@ -1,14 +1,22 @@
 //! UDPTL (ITU-T T.38 §9.1): numbered IFP packets, each sent with redundant copies of earlier ones.
 
 use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use media_dsp::{Sorted, Sorter, SorterLimits};
 
 /// The number of redundant packets in a sent datagram, if they fit. An unrecovered loss fails the
 /// fax.
 const COPIES_MAX: usize = 3;
 /// The longest datagram that is read.
 pub(crate) const DATAGRAM_MAX: usize = 1_500;
-/// A number further back than this means that the sender began again.
-const MISORDER_MAX: i16 = 16;
+/// A fax bears delay better than loss: T.30 waits seconds for an answer.
+pub(crate) const SORTER_LIMITS: SorterLimits = SorterLimits {
+    first_wait: Duration::from_millis(120),
+    shortest_wait: Duration::from_millis(80),
+    longest_wait: Duration::from_millis(200),
+    misorder: 16,
+};
 
 /// A datagram that is not UDPTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -74,40 +82,64 @@ fn with_length(packet: &[u8]) -> Vec<u8> {
 }
 
 /// Delivers the packets of one sender in order, each once.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Receiver {
-    expected: Option<u16>,
+    sorter: Sorter<Vec<u8>>,
     /// The number of the next packet to deliver.
     number: u16,
 }
 
+impl Default for Receiver {
+    fn default() -> Receiver {
+        Receiver { sorter: Sorter::new(SORTER_LIMITS), number: 0 }
+    }
+}
+
 impl Receiver {
-    /// Calls `out` for each new packet in a datagram. Packets are numbered consecutively; one
-    /// number is skipped after an unrecovered loss.
+    /// Calls `out` for each new packet in a datagram, unless an earlier one is missing. Packets are
+    /// numbered consecutively; one number is skipped after an unrecovered loss.
     pub(crate) fn receive(
         &mut self,
+        now: Instant,
         datagram: &[u8],
         mut out: impl FnMut(u16, &[u8]),
     ) -> Result<(), BadDatagram> {
-        let Datagram { sequence, packets } = Datagram::parse(datagram).ok_or(BadDatagram)?;
-        let ahead = self.expected.map(|expected| sequence.wrapping_sub(expected).cast_signed());
-        let missing = match ahead {
-            Some(ahead @ 0..) => ahead.unsigned_abs(),
-            Some(ahead) if ahead >= -MISORDER_MAX => return Ok(()),
+        let Datagram { sequence, mut packets } = Datagram::parse(datagram).ok_or(BadDatagram)?;
+        let continues = self.sorter.continues(0, sequence);
+        if !continues {
             // Senders count from 0.
-            Some(_) | None => sequence,
-        };
-        self.expected = Some(sequence.wrapping_add(1));
-        let wanted = usize::from(missing) + 1;
-        if packets.len() < wanted {
-            self.number = self.number.wrapping_add(1);
+            let sent = usize::from(sequence) + 1;
+            packets.truncate(sent);
+            self.number = self.number.wrapping_add(u16::from(packets.len() < sent));
         }
-        for packet in packets.iter().take(wanted).rev().filter(|packet| !packet.is_empty()) {
-            out(self.number, packet);
-            self.number = self.number.wrapping_add(1);
+        let mut earlier = u16::try_from(packets.len()).unwrap_or(u16::MAX);
+        for packet in packets.into_iter().rev() {
+            earlier -= 1;
+            let sequence = sequence.wrapping_sub(earlier);
+            // An old copy does not mean that the sender began again.
+            if packet.is_empty() || (continues && !self.sorter.continues(0, sequence)) {
+                continue;
+            }
+            let deliver = |sorted| deliver(&mut self.number, sorted, &mut out);
+            self.sorter.push(now, 0, sequence, packet.to_vec(), deliver);
         }
         Ok(())
     }
+
+    /// Calls `out` for the packets that have waited long enough for an earlier one.
+    pub(crate) fn expire(&mut self, now: Instant, mut out: impl FnMut(u16, &[u8])) {
+        self.sorter.expire(now, |sorted| deliver(&mut self.number, sorted, &mut out));
+    }
+}
+
+fn deliver(next: &mut u16, sorted: Sorted<Vec<u8>>, out: &mut impl FnMut(u16, &[u8])) {
+    let (number, packet) = match sorted {
+        Sorted::Next(packet) => (*next, packet),
+        Sorted::AfterLoss(packet) => (next.wrapping_add(1), packet),
+        Sorted::Late(_) => return,
+    };
+    out(number, &packet);
+    *next = number.wrapping_add(1);
 }
 
 /// Numbers the packets for one receiver, and adds copies.
@@ -154,9 +186,12 @@ mod tests {
     fn received(datagrams: &[&[u8]]) -> Vec<(u16, Vec<u8>)> {
         let mut receiver = Receiver::default();
         let mut packets = Vec::new();
+        let mut out = |number, packet: &[u8]| packets.push((number, packet.to_vec()));
+        let now = Instant::now();
         for datagram in datagrams {
-            receiver.receive(datagram, |n, packet| packets.push((n, packet.to_vec()))).unwrap();
+            receiver.receive(now, datagram, &mut out).unwrap();
         }
+        receiver.expire(now + SORTER_LIMITS.longest_wait, out);
         packets
     }
 
@@ -174,6 +209,12 @@ mod tests {
     fn a_loss_beyond_the_copies_skips_a_number() {
         let packets = received(&[&[0, 0, 1, 10, 0, 0], &[0, 3, 1, 13, 0, 1, 1, 12]]);
         assert_eq!(packets, [(0, vec![10]), (2, vec![12]), (3, vec![13])]);
+    }
+
+    #[test]
+    fn datagrams_without_copies_are_sorted() {
+        let packets = received(&[&[0, 0, 1, 10, 0, 0], &[0, 2, 1, 12, 0, 0], &[0, 1, 1, 11, 0, 0]]);
+        assert_eq!(packets, [(0, vec![10]), (1, vec![11]), (2, vec![12])]);
     }
 
     #[test]
@@ -212,11 +253,14 @@ mod tests {
             datagrams in vec(vec(prop_oneof![0..4_u8, any::<u8>()], 0..20), 1..30),
         ) {
             let mut receiver = Receiver::default();
+            let now = Instant::now();
+            let mut room = 0;
+            let mut bytes = 0;
             for datagram in datagrams {
-                let mut bytes = 0;
-                let result = receiver.receive(&datagram, |_, packet| bytes += packet.len());
+                room += datagram.len();
+                let result = receiver.receive(now, &datagram, |_, packet| bytes += packet.len());
                 prop_assert_eq!(result.is_ok(), is_udptl(&datagram));
-                prop_assert!(bytes <= datagram.len());
+                prop_assert!(bytes <= room);
             }
         }
     }

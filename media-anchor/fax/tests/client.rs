@@ -8,8 +8,11 @@ use media_types::{AudioCodec, T38};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-const SETTINGS: Settings =
-    Settings { t38: T38 { max_bit_rate: 14_400, max_datagram: 400 }, codec: AudioCodec::Pcma };
+const SETTINGS: Settings = Settings {
+    t38: T38 { max_bit_rate: 14_400, max_datagram: 400 },
+    codec: AudioCodec::Pcma,
+    packet_ms: 20,
+};
 /// The indicator of the answer tone, as the first datagram.
 const ANSWER_TONE: [u8; 6] = [0, 0, 1, 0x04, 0, 0];
 

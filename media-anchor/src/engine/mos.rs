@@ -1,7 +1,7 @@
 //! Feeds the meters of audio streams from packets, RTCP and the kernel's counters, and reports
 //! their intervals.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use media_types::{AudioCodec, AudioFormat, Side, StreamKind};
 
@@ -12,6 +12,18 @@ use crate::ids::Component;
 use crate::offload::FlowCounters;
 use crate::quality::{Estimate, INTERVAL};
 use crate::rtp::{self, RtpHeader};
+
+/// A longer time without a packet is silence. Shorter ones are the pauses of an endpoint that
+/// suppresses silence without comfort noise.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The kernel's packets are seen only when its counters are read, every 5 s.
+const KERNEL_PAUSE_MAX: Duration = Duration::from_secs(8);
+
+/// The payload type of comfort noise at 8 kHz (RFC 3389 §4).
+const COMFORT_NOISE: u8 = 13;
+const HEADER_BYTES: usize = 12;
+/// Comfort noise is shorter than this, with its RTP header, and 20 ms of any codec are not.
+const AUDIO_BYTES_MIN: u64 = 32;
 
 /// The statistics that a kernel relay has for a flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +42,7 @@ impl Stream {
         unix_ms: u64,
         side: Side,
         header: &RtpHeader,
+        len: usize,
     ) -> bool {
         let from = self.side_mut(side);
         if from.flow(Component::Rtp).is_installed() {
@@ -42,7 +55,8 @@ impl Stream {
             return false;
         }
         let meter = &self.cell.side(side).meter;
-        meter.receive(1, unix_ms);
+        meter.hear(unix_ms, is_comfort_noise(header.payload_type, len));
+        meter.receive(1);
         if former_type != Some(header.payload_type) {
             let formats = self.work.as_ref().map_or(&[][..], |work| work.formats(side));
             if let Some(codec) = rtp::codec_of(formats, header.payload_type) {
@@ -103,6 +117,9 @@ impl Stream {
         }
         let cell = self.cell.clone();
         let cell = cell.side(side);
+        let was_silent = cell.meter.is_silent();
+        let bytes = total.bytes.saturating_sub(before.bytes);
+        cell.meter.hear(unix_ms, may_include_noise(cell.meter.codec(), packets, bytes));
         let jitter_us = self.has_kernel_clock(side).then_some(total.jitter_us);
         let from = self.side_mut(side);
         if insight == KernelStats::Packets {
@@ -111,14 +128,26 @@ impl Stream {
         } else if !from.reception.is_reported() {
             // The final reading may come long after the flow ended, so it gives no loss estimate.
             let relaying = from.flow(Component::Rtp).is_installed();
-            let estimate = from.estimate.as_mut().filter(|_| relaying);
-            let Some(lost) = estimate.and_then(|estimate| estimate.lost(now, packets)) else {
-                from.estimate = None;
-                return;
-            };
+            let Some(estimate) = from.estimate.as_mut().filter(|_| relaying) else { return };
+            if was_silent {
+                return estimate.restart(now);
+            }
+            let Some(lost) = estimate.lost(now, packets) else { return };
             cell.meter.estimate_lost(lost);
         }
-        cell.meter.receive(packets, unix_ms);
+        cell.meter.receive(packets);
+    }
+
+    /// The longest pause in the audio of a side that is not silence; `None` while none is due.
+    fn pause_max(&self, side: Side) -> Option<Duration> {
+        let (from, to) = (self.side(side), self.side(side.other()));
+        // A side that holds the call may send nothing, although its SDP says `sendonly`.
+        let is_two_way = from.sends_to(to) && to.sends_to(from);
+        let is_fax = self.work.as_ref().is_some_and(|work| work.is_fax());
+        if self.kind != StreamKind::Audio || !is_two_way || is_fax {
+            return None;
+        }
+        Some(if from.flow(Component::Rtp).is_installed() { KERNEL_PAUSE_MAX } else { PAUSE_MAX })
     }
 
     /// Reads an RTCP packet that the endpoint of `side` has sent.
@@ -166,10 +195,32 @@ impl Stream {
     }
 }
 
+/// Whether a packet of `len` bytes announces a pause. G.729 ends its last payload with 2 bytes of
+/// comfort noise (RFC 3551 §4.5.6). Opus goes on sending during pauses.
+fn is_comfort_noise(payload_type: u8, len: usize) -> bool {
+    let is_g729 = Some(payload_type) == AudioCodec::G729.static_payload_type();
+    payload_type == COMFORT_NOISE || (is_g729 && len.saturating_sub(HEADER_BYTES) % 10 == 2)
+}
+
+/// Whether comfort noise may be among packets of which only the total size is known: those of a
+/// codec with a fixed bit rate then differ in size, or are all short.
+fn may_include_noise(codec: Option<AudioCodec>, packets: u64, bytes: u64) -> bool {
+    let is_uneven = !bytes.is_multiple_of(packets) || bytes / packets < AUDIO_BYTES_MIN;
+    is_uneven && codec != Some(AudioCodec::Opus)
+}
+
 impl Session {
-    /// Ends the intervals of the audio streams if it is time, and reports them.
+    /// Looks for silence in the audio streams. Ends their intervals if it is time, and reports them.
     pub(super) fn score(&mut self, now: Instant, unix_ms: u64, outputs: &mut impl Extend<Output>) {
-        if self.closing || now < self.mos_at {
+        if self.closing {
+            return;
+        }
+        for (_, stream) in self.indexed().filter(|(_, stream)| !stream.dropped) {
+            for side in Side::BOTH {
+                stream.cell.side(side).meter.watch(now, unix_ms, stream.pause_max(side));
+            }
+        }
+        if now < self.mos_at {
             return;
         }
         self.mos_at = (self.mos_at + INTERVAL).max(now + INTERVAL / 2);

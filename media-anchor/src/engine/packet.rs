@@ -86,7 +86,8 @@ impl Engine {
             Judgement::Stranger => return stream.refuse(at, DropReason::Source),
         };
         // The time of the last tick is exact enough for the end of an interval.
-        let jumped = header.is_some_and(|h| stream.receive(now, self.clock.unix_ms, at.side, &h));
+        let jumped =
+            header.is_some_and(|h| stream.receive(now, self.clock.unix_ms, at.side, &h, len));
         if !stream.side(at.side).sends_to(stream.side(at.side.other())) {
             // Packets that are dropped on hold leave no gap in a source that is ours.
             stream.side_mut(at.side.other()).source.interrupt();

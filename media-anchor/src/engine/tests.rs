@@ -208,6 +208,8 @@ impl Bench {
             self.engine.tick(self.now);
             self.outputs();
         }
+        // Silence has a MOS too, which `work_tests` check.
+        self.events.retain(|event| !matches!(event, Event::Quality { .. }));
     }
 
     pub(super) fn outputs(&mut self) {

@@ -20,7 +20,7 @@ pub use processing::{
     Transcoding,
 };
 pub use protection::{Dtmf, EventFormat, Ice, Keys, Protection, SrtpKeys};
-pub use quality::{Interval, Mos, Quality};
+pub use quality::{FaxReport, Interval, Mos, Quality, Tally};
 pub use recording::{
     COPY_STREAMS, Gap, PayloadMapping, RecordedFile, RecorderCopy, RecordingFault, RecordingFile,
     Tap,

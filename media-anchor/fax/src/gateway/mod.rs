@@ -2,19 +2,24 @@
 
 #[cfg(test)]
 mod machine;
+mod progress;
 #[cfg(test)]
 mod tests;
 mod training;
 
-use media_dsp::{Decoder, Encoder, Header, Rate};
-use media_types::AudioCodec;
+use std::time::{Duration, Instant};
 
+use media_dsp::{Decoder, Encoder, Header, Rate, Sorted, Sorter, SorterLimits};
+use media_types::{AudioCodec, PacketTime};
+
+use self::progress::Progress;
 use self::training::is_false_training;
 use crate::message::{Input, Output, Settings};
 use crate::spandsp::{Modems, Packet};
-use crate::udptl::{Receiver, Sender};
+use crate::udptl::{Receiver, SORTER_LIMITS, Sender};
 
-/// The samples between two calls of [`Gateway::tick`]: 20 ms.
+/// The time between two calls of [`Gateway::tick`], and its samples.
+pub(crate) const TICK: Duration = Duration::from_millis(20);
 const FRAME: usize = 160;
 /// The most samples that are made up for a gap. Beyond that, the sender's clock has jumped.
 const GAP_MAX: i32 = 4_000;
@@ -28,6 +33,13 @@ pub(crate) struct Gateway {
     /// The packets that the modems have produced and that are not sent yet.
     packets: Vec<Packet>,
     encoder: Encoder,
+    /// The audio that does not fill a packet yet, and the bytes of one.
+    unsent: Vec<u8>,
+    packet_len: usize,
+    /// The time of the last tick, which is exact enough for the wait for a missing packet.
+    now: Instant,
+    sorter: Sorter<(Header, Vec<i16>)>,
+    progress: Progress,
     receiver: Receiver,
     sender: Sender,
     /// The header that continues the received audio.
@@ -37,13 +49,22 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     /// `None` without spandsp.
-    pub(crate) fn new(settings: Settings) -> Option<Gateway> {
+    pub(crate) fn new(now: Instant, settings: Settings) -> Option<Gateway> {
         let codec =
             if settings.codec == AudioCodec::Pcma { settings.codec } else { AudioCodec::Pcmu };
         Some(Gateway {
             modems: Modems::new(settings.t38.max_bit_rate)?,
             packets: Vec::new(),
             encoder: Encoder::new(codec, Rate::Narrow),
+            unsent: Vec::new(),
+            packet_len: Rate::Narrow
+                .samples(PacketTime::new(Some(settings.packet_ms), None).own_ms().into()),
+            now,
+            sorter: Sorter::new(SorterLimits {
+                misorder: SorterLimits::SPEECH.misorder,
+                ..SORTER_LIMITS
+            }),
+            progress: Progress::default(),
             receiver: Receiver::default(),
             sender: Sender::new(settings.t38.max_datagram),
             expected: None,
@@ -54,18 +75,23 @@ impl Gateway {
     pub(crate) fn handle(&mut self, input: Input<'_>, out: &mut impl FnMut(Output<'_>)) {
         match input {
             Input::Open => {}
-            Input::Audio(codec, header, payload) => self.audio(codec, header, payload),
+            Input::Audio(codec, header, payload) => self.sort(codec, header, payload),
             Input::Udptl(datagram) => {
-                let modems = &mut self.modems;
+                let receive = receiving(&mut self.modems, &mut self.progress);
                 // The client has refused and counted bad datagrams.
-                self.receiver.receive(datagram, |n, packet| modems.receive(n, packet)).ok();
+                self.receiver.receive(self.now, datagram, receive).ok();
             }
         }
         self.send_packets(out);
     }
 
-    /// Sends the next 20 ms of audio.
+    /// Ends the waits for missing packets, and makes the next 20 ms of audio.
     pub(crate) fn tick(&mut self, out: &mut impl FnMut(Output<'_>)) {
+        self.now += TICK;
+        self.receiver.expire(self.now, receiving(&mut self.modems, &mut self.progress));
+        let mut ready = Vec::new();
+        self.sorter.expire(self.now, |sorted| ready.push(sorted));
+        ready.into_iter().for_each(|sorted| self.audio(sorted));
         self.quiet_ticks = self.quiet_ticks.saturating_add(1);
         if self.quiet_ticks > QUIET_TICKS {
             self.expected = None;
@@ -73,18 +99,33 @@ impl Gateway {
         }
         let mut samples = [0; FRAME];
         self.modems.speak(&mut samples);
-        let mut payload = Vec::with_capacity(FRAME);
-        self.encoder.encode(&samples, &mut payload);
-        out(Output::Audio(&payload));
+        self.encoder.encode(&samples, &mut self.unsent);
+        while let Some(payload) = self.unsent.get(..self.packet_len) {
+            out(Output::Audio(payload));
+            self.unsent.drain(..self.packet_len);
+        }
         self.send_packets(out);
     }
 
-    /// Passes audio to the modems without gaps or duplicates, because they measure time in samples.
-    fn audio(&mut self, codec: AudioCodec, header: Header, payload: &[u8]) {
+    fn sort(&mut self, codec: AudioCodec, header: Header, payload: &[u8]) {
         let mut samples = Vec::new();
         if Decoder::new(codec, Rate::Narrow).decode(payload, &mut samples).is_err() {
             return;
         }
+        let mut ready = Vec::new();
+        let packet = (header, samples);
+        self.sorter
+            .push(self.now, header.ssrc, header.sequence, packet, |sorted| ready.push(sorted));
+        ready.into_iter().for_each(|sorted| self.audio(sorted));
+    }
+
+    /// Passes audio to the modems without gaps, because they measure time in samples.
+    fn audio(&mut self, sorted: Sorted<(Header, Vec<i16>)>) {
+        let (Sorted::Next((header, mut samples)) | Sorted::AfterLoss((header, mut samples))) =
+            sorted
+        else {
+            return;
+        };
         if let Some(expected) = self.expected.filter(|expected| expected.ssrc == header.ssrc) {
             let gap = header.timestamp.wrapping_sub(expected.timestamp).cast_signed();
             let is_in_sequence = header.sequence == expected.sequence;
@@ -92,8 +133,6 @@ impl Gateway {
                 // The sender has left out silence.
                 1.. if is_in_sequence => self.hear(&mut vec![0; gap.min(GAP_MAX) as usize]),
                 1..=GAP_MAX => self.modems.skip(gap as usize),
-                // A duplicate, or a packet whose place is already filled.
-                ..=-1 if !is_in_sequence && gap >= -GAP_MAX => return,
                 _ => {}
             }
         }
@@ -122,9 +161,23 @@ impl Gateway {
     }
 
     fn send_packets(&mut self, out: &mut impl FnMut(Output<'_>)) {
+        let before = self.progress.report();
+        self.modems.frames().iter().for_each(|frame| self.progress.frame(frame));
+        if self.progress.report() != before {
+            out(Output::Report(self.progress.report()));
+        }
         for packet in self.packets.drain(..).chain(self.modems.packets()) {
+            self.progress.packet(&packet.bytes);
             let datagram = self.sender.send(&packet.bytes);
             (0..packet.times).for_each(|_| out(Output::Udptl(&datagram)));
         }
+    }
+}
+
+/// The taker of received IFP packets.
+fn receiving(modems: &mut Modems, progress: &mut Progress) -> impl FnMut(u16, &[u8]) {
+    |number, packet| {
+        progress.packet(packet);
+        modems.receive(number, packet);
     }
 }

@@ -5,7 +5,7 @@
 //! machine ─ A-law ─ gateway ─ UDPTL ─ gateway ─ µ-law ─ machine
 //! ```
 
-use media_types::T38;
+use media_types::{FaxReport, T38};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -27,6 +27,10 @@ struct Path {
     noisy_delay: Option<usize>,
     /// The machines send no silence, and every packet twice.
     suppresses_and_repeats: bool,
+    /// Each packet of audio and each datagram is delayed by up to this many ticks.
+    jitter_ticks: u32,
+    /// The length of the packets to the machines.
+    packet_ms: u16,
 }
 
 const CLEAN: Path = Path {
@@ -36,6 +40,8 @@ const CLEAN: Path = Path {
     lost_audio: None,
     noisy_delay: None,
     suppresses_and_repeats: false,
+    jitter_ticks: 0,
+    packet_ms: 20,
 };
 
 /// A machine and its gateway.
@@ -48,13 +54,44 @@ struct Site {
     /// The samples on the line, and the state of its noise.
     line: Vec<i16>,
     noise: u32,
+    /// The audio and the datagrams on their way to the gateway, with the turns of their arrival.
+    travelling: Vec<(u32, Option<Header>, Vec<u8>)>,
+    /// The audio that the machine has not heard yet.
+    playing: Vec<i16>,
+    report: FaxReport,
 }
 
 impl Site {
-    fn new(machine: Machine, t38: T38, codec: AudioCodec) -> Site {
-        let gateway = Gateway::new(Settings { t38, codec }).expect("the package libspandsp2");
+    fn new(machine: Machine, path: Path, codec: AudioCodec) -> Site {
+        let settings = Settings { t38: path.t38, codec, packet_ms: path.packet_ms };
+        let gateway = Gateway::new(Instant::now(), settings).expect("the package libspandsp2");
         let header = Header { sequence: 65_000, timestamp: u32::MAX - 50_000, ..Header::default() };
-        Site { machine, gateway, codec, header, datagrams: 0, line: Vec::new(), noise: 0 }
+        Site {
+            machine,
+            gateway,
+            codec,
+            header,
+            datagrams: 0,
+            line: Vec::new(),
+            noise: 0,
+            travelling: Vec::new(),
+            playing: vec![0; 16 * usize::from(path.packet_ms) - 2 * FRAME],
+            report: FaxReport::default(),
+        }
+    }
+
+    fn random(&mut self) -> u8 {
+        self.noise = self.noise.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        self.noise.to_be_bytes()[0]
+    }
+
+    fn send(&mut self, turn: u32, path: Path, header: Option<Header>, bytes: &[u8]) {
+        let delay = if path.jitter_ticks > 0 {
+            u32::from(self.random()) % (path.jitter_ticks + 1)
+        } else {
+            0
+        };
+        self.travelling.push((turn + delay, header, bytes.to_vec()));
     }
 
     /// Lets 20 ms pass. Returns the datagrams that reach the other site.
@@ -64,28 +101,28 @@ impl Site {
         if let Some(delay) = path.noisy_delay {
             self.line.resize(delay, 0);
             self.line.extend(samples);
-            for (place, sample) in samples.iter_mut().zip(self.line.drain(..FRAME)) {
-                self.noise = self.noise.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-                *place = sample + i16::from(self.noise.to_be_bytes()[0] % 41) - 20;
+            let delayed = Vec::from_iter(self.line.drain(..FRAME));
+            for (place, sample) in samples.iter_mut().zip(delayed) {
+                *place = sample + i16::from(self.random() % 41) - 20;
             }
         }
         let mut payload = Vec::new();
         Encoder::new(self.codec, Rate::Narrow).encode(&samples, &mut payload);
-        let mut inputs = Vec::from_iter(received.iter().map(|datagram| Input::Udptl(datagram)));
+        received.iter().for_each(|datagram| self.send(turn, path, None, datagram));
         self.header.timestamp = self.header.timestamp.wrapping_add(160);
         if !path.suppresses_and_repeats || samples != [0; FRAME] {
             self.header.sequence = self.header.sequence.wrapping_add(1);
             let is_lost = path.lost_audio == Some(turn);
             let times = usize::from(!is_lost) + usize::from(path.suppresses_and_repeats);
-            inputs.extend(vec![Input::Audio(self.codec, self.header, &payload); times]);
+            (0..times).for_each(|_| self.send(turn, path, Some(self.header), &payload));
         }
         let mut sent = Vec::new();
         let mut out = |output: Output<'_>| match output {
             Output::Audio(payload) => {
-                let mut samples = Vec::new();
-                Decoder::new(self.codec, Rate::Narrow).decode(payload, &mut samples).unwrap();
-                self.machine.hear(&mut samples);
+                assert_eq!(payload.len(), 8 * usize::from(path.packet_ms));
+                Decoder::new(self.codec, Rate::Narrow).decode(payload, &mut self.playing).unwrap();
             }
+            Output::Report(report) => self.report = report,
             Output::Udptl(datagram) => {
                 assert!(datagram.len() <= usize::from(path.t38.max_datagram));
                 self.datagrams += 1;
@@ -94,8 +131,12 @@ impl Site {
                 }
             }
         };
-        inputs.into_iter().for_each(|input| self.gateway.handle(input, &mut out));
+        for (_, header, bytes) in self.travelling.extract_if(.., |(at, _, _)| *at <= turn) {
+            let audio = header.map(|header| Input::Audio(self.codec, header, &bytes));
+            self.gateway.handle(audio.unwrap_or(Input::Udptl(&bytes)), &mut out);
+        }
         self.gateway.tick(&mut out);
+        self.machine.hear(&mut Vec::from_iter(self.playing.drain(..FRAME)));
         sent
     }
 }
@@ -108,8 +149,8 @@ fn assert_passes(pages: u32, path: Path) -> u32 {
     let pages: Vec<Page> = (0..pages).map(page).collect();
     std::fs::write(&original, tiff(&pages)).unwrap();
     let machine = |sends, file| Machine::new(sends, file, path.corrects_errors);
-    let mut sender = Site::new(machine(true, &original), path.t38, AudioCodec::Pcma);
-    let mut receiver = Site::new(machine(false, &copy), path.t38, AudioCodec::Pcmu);
+    let mut sender = Site::new(machine(true, &original), path, AudioCodec::Pcma);
+    let mut receiver = Site::new(machine(false, &copy), path, AudioCodec::Pcmu);
     let mut answers = Vec::new();
     let mut turn = 0;
     // The sender hangs up when its last page is confirmed, or when it gives up.
@@ -118,6 +159,13 @@ fn assert_passes(pages: u32, path: Path) -> u32 {
         assert!(turn < 50 * 600, "the fax takes more than ten minutes");
         answers = receiver.step(turn, path, &sender.step(turn, path, &answers));
     }
+    let expected = FaxReport {
+        pages: u16::try_from(pages.len()).unwrap(),
+        bit_rate: Some(path.t38.max_bit_rate.min(9_600)),
+        ecm: path.corrects_errors,
+        is_complete: true,
+    };
+    assert_eq!([sender.report, receiver.report], [expected; 2]);
     drop(receiver);
     let received = pages_in(&copy);
     assert_eq!(received.len(), pages.len());
@@ -136,6 +184,20 @@ fn ten_pages_pass_although_a_tenth_of_the_datagrams_is_lost() {
     let lossy = Path { datagram_loss: Some(20), ..CLEAN };
     assert_passes(10, lossy);
     assert_passes(10, Path { corrects_errors: true, ..lossy });
+}
+
+#[test]
+fn pages_pass_through_jitter_that_reorders_audio_and_datagrams() {
+    // Datagrams of this size have no room for copies of image data.
+    let t38 = T38 { max_datagram: 72, ..FAST };
+    for corrects_errors in [false, true] {
+        assert_passes(3, Path { jitter_ticks: 2, t38, corrects_errors, ..CLEAN });
+    }
+}
+
+#[test]
+fn the_audio_has_the_packet_time_of_its_receiver() {
+    assert_passes(1, Path { packet_ms: 30, ..CLEAN });
 }
 
 #[test]
@@ -169,12 +231,13 @@ proptest! {
     fn any_packets_leave_the_audio_even(
         steps in vec((0..4_u8, any::<u32>(), vec(any::<u8>(), 1..60)), 1..40),
     ) {
-        let mut gateway = Gateway::new(Settings { t38: FAST, codec: AudioCodec::Pcma }).unwrap();
+        let mut gateway = Gateway::new(Instant::now(), Settings { t38: FAST, codec: AudioCodec::Pcma, packet_ms: 20 }).unwrap();
         let mut peer = Sender::new(400);
         let mut audio = Vec::new();
         let mut out = |output: Output<'_>| match output {
             Output::Audio(payload) => audio.push(payload.len()),
             Output::Udptl(datagram) => assert!(crate::udptl::is_udptl(datagram)),
+            Output::Report(_) => {}
         };
         for (sequence, (kind, number, bytes)) in (0..).zip(&steps) {
             let header = Header { sequence, timestamp: number >> (number % 32), ..Header::default() };

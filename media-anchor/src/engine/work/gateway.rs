@@ -3,7 +3,7 @@
 
 use media_dsp::Header;
 use media_fax::Settings;
-use media_types::{AudioCodec, AudioFormat, Processing, Side};
+use media_types::{AudioCodec, AudioFormat, FaxReport, Processing, Side};
 
 use super::super::{NO_SHARD, Output};
 use super::context::StreamContext;
@@ -45,7 +45,8 @@ impl Sides {
             (Some(_), Some(_)) | (None, None) => return None,
         };
         let audio = *other.formats.first().filter(|format| is_g711(format.codec))?;
-        Some(Sides { t38: side, audio, settings: Settings { t38, codec: audio.codec } })
+        let settings = Settings { t38, codec: audio.codec, packet_ms: other.own_packet_ms() };
+        Some(Sides { t38: side, audio, settings })
     }
 }
 
@@ -70,6 +71,7 @@ impl Gateway {
         }
         if let Some(sides) = wanted {
             order(context, FaxStep::Open(sides.settings));
+            report(context, sides.t38, FaxReport::default());
         }
         *self = Gateway { sides: wanted, timestamp: None };
     }
@@ -105,6 +107,7 @@ impl Gateway {
             media_fax::Output::Udptl(datagram) => {
                 context.send(context.index, t38, rtp::copy(datagram));
             }
+            media_fax::Output::Report(progress) => report(context, t38, progress),
             media_fax::Output::Audio(payload) => self.play(context, t38.other(), audio, payload),
         }
     }
@@ -126,6 +129,12 @@ impl Gateway {
 
 fn is_g711(codec: AudioCodec) -> bool {
     matches!(codec, AudioCodec::Pcma | AudioCodec::Pcmu)
+}
+
+fn report(context: &mut StreamContext, t38: Side, progress: FaxReport) {
+    if let Some(stream) = context.stream() {
+        stream.cell.side(t38).report_fax(progress);
+    }
 }
 
 fn order(context: &mut StreamContext, step: FaxStep) {

@@ -1,7 +1,7 @@
 //! The engine's side of a gateway between T.38 and G.711.
 
 use media_fax::Settings;
-use media_types::T38;
+use media_types::{FaxReport, T38};
 
 use super::*;
 
@@ -31,7 +31,10 @@ fn a_call_changes_to_a_fax_through_the_gateway_and_back() {
     call.run(500);
     let talker = call.talkers[0].take();
     call.process(Side::A, faxing());
-    assert_eq!(call.fax_steps(), [FaxStep::Open(Settings { t38: AGREED, codec: PCMA.codec })]);
+    assert_eq!(
+        call.fax_steps(),
+        [FaxStep::Open(Settings { t38: AGREED, codec: PCMA.codec, packet_ms: 20 })]
+    );
     call.heard = Default::default();
 
     call.send(Side::A, &NO_SIGNAL);
@@ -64,6 +67,24 @@ fn a_call_changes_to_a_fax_through_the_gateway_and_back() {
 }
 
 #[test]
+fn the_result_of_a_fax_outlasts_the_gateway_and_the_fax_is_not_silence() {
+    let mut call = Call::talking(speaking(PCMA), speaking(PCMA));
+    call.run(500);
+    call.talkers[0] = None;
+    call.process(Side::A, faxing());
+    assert_eq!(call.bench.cell.stats().a.fax, Some(FaxReport::default()));
+    let done = FaxReport { pages: 2, bit_rate: Some(9_600), ecm: true, is_complete: true };
+    call.make(media_fax::Output::Report(done));
+    // The process of the gateways has crashed, and the next one knows no page.
+    call.make(media_fax::Output::Report(FaxReport::default()));
+    call.run(10_000);
+    call.process(Side::A, speaking(PCMA));
+    let stats = call.bench.cell.stats();
+    assert_eq!((stats.a.fax, stats.b.fax), (Some(done), None));
+    assert_eq!(stats.a.quality.unwrap().worst.loss, 0);
+}
+
+#[test]
 fn a_gateway_waits_for_g711_and_ends_with_its_call() {
     let mut call = Call::new(KernelStats::Packets);
     call.process(Side::B, faxing());
@@ -72,7 +93,7 @@ fn a_gateway_waits_for_g711_and_ends_with_its_call() {
     assert_eq!((call.fax_steps(), call.dropped(Side::B, DropReason::NoPeer)), (vec![], 1));
     call.process(Side::A, speaking(PCMU));
     call.bench.command(Command::Close { id: call.bench.id() });
-    let settings = Settings { t38: AGREED, codec: PCMU.codec };
+    let settings = Settings { t38: AGREED, codec: PCMU.codec, packet_ms: 20 };
     assert_eq!(call.fax_steps(), [FaxStep::Open(settings), FaxStep::Close]);
 }
 

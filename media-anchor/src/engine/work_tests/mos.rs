@@ -1,6 +1,6 @@
 //! Intervals and MOS, in userspace and with both kinds of kernel relay.
 
-use media_types::{Interval, Mos};
+use media_types::{Interval, Mos, Quality, Remote, Tally};
 
 use super::*;
 
@@ -19,10 +19,14 @@ impl Call {
     fn run_and_read(&mut self, periods: u64) {
         for _ in 0..periods {
             self.run(4_900);
-            for (flow, counters) in self.kernel.into_iter().flatten() {
-                self.bench.engine.counters(self.bench.now, flow.id, counters);
-            }
+            self.read();
             self.run(100);
+        }
+    }
+
+    fn read(&mut self) {
+        for (flow, counters) in self.kernel.into_iter().flatten() {
+            self.bench.engine.counters(self.bench.now, flow.id, counters);
         }
     }
 
@@ -31,6 +35,10 @@ impl Call {
             Event::Quality { a, b, .. } => Some([*a, *b]),
             _ => None,
         })
+    }
+
+    fn quality(&self) -> Quality {
+        self.bench.cell.stats().a.quality.unwrap()
     }
 
     fn rtcp(&mut self, side: Side, data: &[u8]) {
@@ -117,6 +125,7 @@ fn an_endpoint_that_pauses_gets_no_estimate_but_its_reports_count() {
     call.run(1_000);
     let talker = call.talkers[0].take();
     call.run(4_000);
+    call.read();
     call.talkers[0] = talker;
     call.run_and_read(1);
     assert!(matches!(call.intervals()[..], [[None, Some(_)]]));
@@ -124,6 +133,108 @@ fn an_endpoint_that_pauses_gets_no_estimate_but_its_reports_count() {
     call.run_and_read(2);
     let [[Some(a), _]] = call.intervals()[..] else { panic!("one") };
     assert!((850..=900).contains(&a.loss), "{a:?}");
+}
+
+/// Userspace, eBPF and nftables.
+const RELAYS: [(KernelStats, bool); 3] =
+    [(KernelStats::Counts, false), (KernelStats::Packets, true), (KernelStats::Counts, true)];
+
+#[test]
+fn a_call_that_is_silent_for_50_of_60_seconds_has_a_bad_mos() {
+    for (insight, kernel) in RELAYS {
+        let mut call = Call::losing(insight, kernel, None);
+        call.run_and_read(2);
+        call.talkers[0] = None;
+        call.run_and_read(10);
+        let quality = call.quality();
+        assert!((Mos(160)..Mos(180)).contains(&quality.mean), "{insight:?} {kernel}: {quality:?}");
+        assert_eq!(quality.worst.mos, Mos(118));
+        assert!(call.bench.cell.stats().b.quality.unwrap().mean > Mos(430));
+    }
+}
+
+#[test]
+fn an_outage_counts_once_and_the_mos_rises_after_it() {
+    for (insight, kernel) in [RELAYS[0], RELAYS[2]] {
+        let mut call = Call::losing(insight, kernel, None);
+        call.run_and_read(2);
+        call.talker(Side::A).loses_every = Some(1);
+        call.run_and_read(4);
+        call.talker(Side::A).loses_every = None;
+        call.run_and_read(6);
+        let quality = call.quality();
+        assert!((2_700..=3_000).contains(&quality.weight), "{kernel}: {quality:?}");
+        assert!((Mos(300)..Mos(345)).contains(&quality.mean), "{kernel}: {quality:?}");
+        assert_eq!(call.intervals().last().unwrap()[0].unwrap().loss, 0);
+    }
+}
+
+#[test]
+fn hold_comfort_noise_and_short_pauses_are_not_silence() {
+    let hold = |call: &mut Call| {
+        let sendonly = Remote { receives: false, ..remote(endpoint(Side::A), Latch::Auto) };
+        call.bench.signal(Side::A, &sendonly);
+        call.collect();
+    };
+    let noise = |call: &mut Call| {
+        let header = Header { payload_type: 13, ..call.talker(Side::A).advance() };
+        call.send(Side::A, &rtp::build(header, &[60]));
+    };
+    let sid = |call: &mut Call| {
+        let header = Header { payload_type: 18, ..call.talker(Side::A).advance() };
+        call.send(Side::A, &rtp::build(header, &[1, 2]));
+    };
+    let pauses: [(fn(&mut Call), u64); 4] = [(hold, 4), (noise, 4), (sid, 4), (|_| {}, 1)];
+    for (insight, kernel) in RELAYS {
+        for (nth, (begin, periods)) in pauses.into_iter().enumerate() {
+            let mut call = Call::losing(insight, kernel, None);
+            call.run_and_read(1);
+            call.run(200);
+            begin(&mut call);
+            call.talkers[0] = None;
+            call.run(4_600);
+            call.read();
+            call.run_and_read(periods - 1);
+            assert_eq!(call.quality().worst.loss, 0, "{insight:?} {kernel} {nth}");
+        }
+    }
+}
+
+#[test]
+fn packets_that_the_sbc_drops_lower_the_mos_like_lost_ones() {
+    let mut call = Call::talking(transcoding(G722, PCMA), transcoding(PCMA, G722));
+    for _ in 0..10 {
+        call.run(20);
+        let late = call.talker(Side::A).packet().unwrap();
+        call.run(160);
+        call.send(Side::A, &late);
+    }
+    let stats = call.bench.cell.stats().a;
+    assert_eq!((stats.lost, stats.dropped_total(), call.quality().worst.loss), (0, 10, 1_000));
+}
+
+#[test]
+fn counters_and_mos_go_on_from_those_of_the_former_node() {
+    let mut first = Call::losing(KernelStats::Counts, false, Some(10));
+    first.run(6_000);
+    let crate::SideStats { packets, bytes, lost, quality, .. } = first.bench.cell.stats().a;
+    let mut next = Call::losing(KernelStats::Counts, false, None);
+    next.bench.cell.side(Side::A).inherit(Tally {
+        packets,
+        bytes,
+        dropped: 3,
+        lost,
+        quality,
+        fax: None,
+    });
+    assert_eq!(Some(next.quality()), quality);
+    next.run(6_000);
+    let whole = next.bench.cell.stats().a;
+    assert_eq!((whole.packets, whole.bytes), (570, 570 * 172));
+    assert_eq!((whole.lost, whole.dropped_total()), (29, 3));
+    let (bad, good) = (first.quality(), next.bench.cell.stats().b.quality.unwrap());
+    assert_eq!((next.quality().worst, next.quality().weight), (bad.worst, 599));
+    assert!(next.quality().mean.0.abs_diff((bad.mean.0 + good.mean.0) / 2) <= 1);
 }
 
 #[test]
