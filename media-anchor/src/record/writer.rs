@@ -158,7 +158,7 @@ impl Writer {
             RecordingFault::DiskFull | RecordingFault::TooSlow => self.services.fail(fault),
             // The name of this one file may be the cause.
             RecordingFault::Unwritable if self.services.fault().is_none() => probe(&self.services),
-            RecordingFault::Unwritable | RecordingFault::Codec => {}
+            RecordingFault::Unwritable | RecordingFault::Codec | RecordingFault::Takeover => {}
         }
         let session = file.session;
         (self.notify)(session, file.shard, Event::RecordingLost { session, fault });

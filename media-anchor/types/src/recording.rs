@@ -94,6 +94,9 @@ pub enum RecordingFault {
     Unwritable,
     #[error("the SBC cannot decode the call's codec")]
     Codec,
+    /// Never reported by the relay: the node that goes on with a call adds this gap.
+    #[error("another node took the call over")]
+    Takeover,
 }
 
 impl From<&io::Error> for RecordingFault {

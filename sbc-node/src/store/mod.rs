@@ -15,6 +15,7 @@ pub mod link;
 pub mod links;
 pub mod members;
 mod moved_call;
+mod outage;
 mod rate_limit;
 pub mod registrants;
 pub mod replicated_call;

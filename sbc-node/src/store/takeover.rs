@@ -21,6 +21,7 @@ use super::delivery::Delivery;
 use super::drain_confirmation::{DrainConfirmation, release_requests};
 use super::group_moves::PATIENCE;
 use super::links::Links;
+use super::outage::Outage;
 use super::rate_limit::RateLimit;
 use super::replicated_call::{self, RecordError};
 use super::shard_groups::ShardGroups;
@@ -112,6 +113,7 @@ pub struct Takeover {
     /// the key.
     keyless: VecDeque<(Instant, DialogKey, AdoptMode)>,
     keyless_rate: RateLimit,
+    outage: Outage,
     reinvite_rate: RateLimit,
     announce_at: Vec<Instant>,
     held: bool,
@@ -173,6 +175,7 @@ impl Takeover {
             reinvites: VecDeque::new(),
             keyless: VecDeque::new(),
             keyless_rate: RateLimit::new(config.reinvite_rate),
+            outage: Outage::new(config.timing.handover),
             reinvite_rate: RateLimit::new(config.reinvite_rate),
             announce_at: Vec::new(),
             held: false,
@@ -372,6 +375,7 @@ impl Takeover {
                     calls = dialogs.len(),
                     "taking over calls of another node"
                 );
+                self.outage.begin(&self.handle, from);
                 self.adopt(dialogs);
             }
             Event::DialogsLost { to, dialogs } => {
@@ -581,7 +585,7 @@ impl Takeover {
         // Since the event was written, the call may have ended or moved to another node.
         let row = self.handle.read(|tables| tables.dialog(key).filter(|d| d.owner == id).cloned());
         let Some(row) = row else { return };
-        let (record, mode) = match replicated_call::read(&self.handle, row.value()) {
+        let (mut record, mode) = match replicated_call::read(&self.handle, row.value()) {
             Ok(record) => (Box::new(record), mode),
             Err(RecordError::Sealed { why: SealError::NoKey, .. }) if Instant::now() < until => {
                 self.keyless.push_back((until, *key, mode));
@@ -598,6 +602,7 @@ impl Takeover {
                 return;
             }
         };
+        self.outage.note_in(&mut record);
         self.stats.adopted.fetch_add(1, Ordering::Relaxed);
         let shard = self.delivery.shard_of(record.shard_hash);
         self.delivery.deliver(shard, Input::Adopt { record, mode });

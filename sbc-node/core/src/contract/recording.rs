@@ -136,6 +136,7 @@ impl From<RecordingFault> for RecordingFailure {
             RecordingFault::TooSlow => RecordingFailure::TooSlow,
             RecordingFault::Unwritable => RecordingFailure::Unwritable,
             RecordingFault::Codec => RecordingFailure::Codec,
+            RecordingFault::Takeover => RecordingFailure::Takeover,
         }
     }
 }

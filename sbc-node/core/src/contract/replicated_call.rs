@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use super::cdr::Billing;
-use super::recording::{Participant, RecordingPart, RecordingState};
+use super::recording::{Gap, Participant, RecordingFault, RecordingPart, RecordingState};
 use crate::call_id::CallId;
 use crate::dialog::Dialog;
 use crate::media::{Play, Remote, SrtpKeys, StreamKind};
@@ -252,11 +252,26 @@ pub struct ReplicatedRecording {
     pub recorders: Vec<ReplicatedRecorder>,
 }
 
+impl ReplicatedRecording {
+    /// Gives the open parts a last gap: no node served the call between these Unix times.
+    pub fn note_outage(&mut self, from_ms: u64, to_ms: u64) {
+        for part in self.parts.iter_mut().filter(|part| part.is_open()) {
+            let from_ms = from_ms.max(part.from_ms);
+            part.gaps.push(Gap {
+                at_ms: from_ms - part.from_ms,
+                duration_ms: to_ms.saturating_sub(from_ms),
+                fault: Some(RecordingFault::Takeover),
+            });
+        }
+    }
+}
+
 /// A dialog that a recorder has accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicatedRecorder {
     pub name: String,
-    /// Without SDP, and so without SRTP keys: the next node agrees on new ones.
+    /// Without SRTP keys: the next node agrees on new ones. Its only SDP is that of a recorder
+    /// that takes plain RTP.
     pub leg: ReplicatedLeg,
     pub streams: [ReplicatedStreamSide; 2],
     /// The digest of the streams and the metadata that the recorder has accepted.

@@ -84,6 +84,7 @@ fn services(totals: &ServiceTotals, out: &mut Vec<Sample>) {
             RecordingFault::TooSlow => "too-slow",
             RecordingFault::Unwritable => "unwritable",
             RecordingFault::Codec => "codec",
+            RecordingFault::Takeover => "takeover",
         };
         samples! { out;
             /// Files of recordings that lack audio, by the cause.

@@ -138,11 +138,12 @@ fn part_in(part: wire::RecordingPart) -> RecordingPart {
     }
 }
 
-const FAULTS: [RecordingFault; 4] = [
+const FAULTS: [RecordingFault; 5] = [
     RecordingFault::DiskFull,
     RecordingFault::TooSlow,
     RecordingFault::Unwritable,
     RecordingFault::Codec,
+    RecordingFault::Takeover,
 ];
 
 fn recorder_out(recorder: &ReplicatedRecorder) -> wire::Recorder {

@@ -1,6 +1,7 @@
 //! A node carries on the calls of another.
 
 use super::basic::*;
+use super::recording::renegotiate;
 use super::session::hang_up;
 use super::world::*;
 use crate::contract::{AdoptMode, EndCause, EndedBy, Input, MessageOwner, ReplicatedCall};
@@ -488,4 +489,36 @@ fn a_call_whose_srtp_keys_are_lost_ends_with_a_cdr() {
     assert_eq!((cdr.call, cdr.ended_by), (record.id, EndedBy::Sbc(EndCause::MediaSecurity)));
     assert_eq!((cdr.status, &cdr.billing), (200, &record.billing));
     w.assert_clean();
+}
+
+#[test]
+fn a_call_is_written_again_only_if_the_next_node_would_miss_something() {
+    let mut settings = Settings::new();
+    settings.calls.adopt_cseq_step = 20;
+    let mut w = settings.begin();
+    let call = set_up(&mut w, "", "");
+    assert_eq!(w.records.len(), 1);
+    let moved = SDP_A.replace("40000", "40002").replace("2353687637", "2353687638");
+    renegotiate(&mut w, &call, 102, &sdp(&moved), SDP_B);
+    assert_eq!(w.records.len(), 2);
+    assert_eq!(w.records[1].streams[0].a.remote.unwrap().rtp.unwrap().port(), 40_002);
+
+    let refused = a_request(&mut w, &call.ok, "UPDATE", 103, &sdp(SDP_A));
+    w.says(Who::A, &refused);
+    let update = w.all(Who::B).pop().unwrap();
+    assert_eq!(w.records.len(), 2, "an open offer is not in force");
+    w.answer(Who::B, &update, 488, "", "");
+    w.forget(Who::B);
+    assert_eq!(w.records.last().unwrap().streams, w.records[1].streams);
+
+    // The next node must get beyond our CSeq, however many requests have crossed.
+    let before = w.records.len();
+    for seq in 104..134 {
+        let info = a_request(&mut w, &call.ok, "INFO", seq, "");
+        w.says(Who::A, &info);
+        let info = w.expect(Who::B, "INFO");
+        w.answer(Who::B, &info, 200, "", "");
+        assert!(info.cseq().unwrap().number < w.records.last().unwrap().b.dialog.local_seq + 20);
+    }
+    assert_eq!(w.records.len(), before + 3);
 }

@@ -289,3 +289,18 @@ fn the_prompt_of_an_application_goes_on_at_the_next_node() {
     assert_eq!(w.audio[0].what, AudioEventKind::Played("hello".into()));
     assert_eq!(heard(&w), None);
 }
+
+#[test]
+fn rfc3960_3_2_the_next_180_begins_ringback_again_after_the_audio_of_the_target() {
+    let mut w = ringing();
+    let invite = offer(&mut w, &sdp(SDP_A));
+    w.answer(Who::B, &invite, 180, "bobtag", "");
+    w.answer(Who::B, &invite, 183, "bobtag", &sdp(SDP_B));
+    assert_eq!(heard(&w), Some(("ring".into(), PlayMode::Until)), "an SDP alone does not end it");
+    sound_ends(&mut w);
+    assert_eq!(heard(&w), None);
+    w.ms(5_000);
+    w.answer(Who::B, &invite, 180, "bobtag", "");
+    assert_eq!(heard(&w), Some(("ring".into(), PlayMode::Until)));
+    assert_eq!(w.cdrs.len(), 0);
+}

@@ -9,7 +9,9 @@ use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
 use crate::b2bua::{Control, Obstacle, Prompt};
-use crate::contract::{AdoptMode, AudioEventKind, DtmfDigits, GatherEnd, Input, MediaReport};
+use crate::contract::{
+    AdoptMode, AudioEventKind, DtmfDigits, EndedBy, GatherEnd, Input, MediaReport,
+};
 use crate::media::{Digit, Side};
 use crate::routing::{AudioPolicy, DtmfMode};
 
@@ -205,5 +207,73 @@ fn audio_that_the_sbc_cannot_read_is_named() {
         let invite = offer(&mut w, &audio(Who::A, formats, of_a));
         answer(&mut w, invite, &audio(Who::B, formats, of_b));
         assert_eq!(prompt(&mut w, Prompt::Listen), Err(Obstacle::Unreadable));
+    }
+}
+
+/// B sends DTMF digits by INFO and hangs up at once.
+fn b_dials_and_hangs_up(w: &mut World, call: &UpCall, keys: &str) {
+    for (seq, key) in (1..).zip(keys.chars()) {
+        let text = b_request(w, &call.invite, "bobtag", "INFO", seq, &info(key));
+        w.says(Who::B, &text);
+        w.expect(Who::B, "200");
+    }
+    let bye = b_request(w, &call.invite, "bobtag", "BYE", 100, "Reason: Q.850;cause=16\n");
+    w.says(Who::B, &bye);
+    w.expect(Who::B, "200");
+}
+
+#[test]
+fn a_bye_waits_until_the_relay_has_written_the_digits_before_it() {
+    for form in [DtmfMode::Rfc4733, DtmfMode::Inband] {
+        let (mut w, call) = up(form, DtmfMode::Info);
+        b_dials_and_hangs_up(&mut w, &call, "12345");
+        w.ms(1_400);
+        w.nothing(Who::A);
+        assert_eq!((w.anchor.keys.len(), w.anchor.sessions.len()), (5, 1));
+        assert_eq!(prompt(&mut w, Prompt::Listen), Err(Obstacle::NotUp));
+        w.until(Who::A);
+        let bye = w.expect(Who::A, "BYE");
+        assert_eq!(bye.header(crate::sip::HeaderName::Reason), Some("Q.850;cause=16"));
+        w.answer(Who::A, &bye, 200, "", "");
+        w.nothing(Who::B);
+        assert_eq!(w.cdrs[0].ended_by, EndedBy::Callee);
+        w.assert_clean();
+    }
+}
+
+#[test]
+fn a_bye_waits_for_the_infos_before_it_but_not_for_ever() {
+    for answers in [true, false] {
+        let (mut w, call) = up(DtmfMode::Auto, DtmfMode::Info);
+        press(&mut w, Side::A, "123");
+        let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
+        w.says(Who::A, &bye);
+        w.expect(Who::A, "200");
+        if answers {
+            for key in ['1', '2', '3'] {
+                let request = w.expect(Who::B, "INFO");
+                assert!(body(&request).starts_with(&format!("Signal={key}")));
+                w.nothing(Who::B);
+                w.answer(Who::B, &request, 200, "", "");
+            }
+            w.expect(Who::B, "BYE");
+        } else {
+            w.ms(10_100);
+        }
+        assert_eq!(w.cdrs[0].ended_by, EndedBy::Caller);
+    }
+}
+
+#[test]
+fn a_request_of_the_other_side_ends_the_wait_for_digits() {
+    for (method, status) in [("BYE", "200"), ("INVITE", "481")] {
+        let (mut w, call) = up(DtmfMode::Auto, DtmfMode::Info);
+        b_dials_and_hangs_up(&mut w, &call, "1");
+        let request = a_request(&mut w, &call.ok, method, 102, "");
+        w.says(Who::A, &request);
+        w.expect(Who::A, "BYE");
+        w.expect(Who::A, status);
+        w.nothing(Who::B);
+        assert_eq!(w.cdrs[0].ended_by, EndedBy::Callee);
     }
 }

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use media_types::RecorderCopy;
+
+use super::audio::{self, EVENTS, OPUS, audio};
 use super::basic::*;
 use super::recording::{KEY, events, record, renegotiate, taps, text};
 use super::world::*;
@@ -177,6 +180,9 @@ fn rfc7866_a_recorder_gets_one_labelled_stream_of_each_side() {
     assert!(description.ends_with(&streams), "{description}");
     assert_eq!(senders(&invite), ["sip:+4989555@pbx.inside.example 1", "sip:+4930123@192.0.2.1 2"]);
     assert!(metadata.contains("<name>Alice</name>"), "{metadata}");
+    for call_id in [&call.ok, &call.invite].map(|message| message.call_id().unwrap()) {
+        assert!(metadata.contains(&format!("<call-id>{call_id}</call-id>")), "{metadata}");
+    }
     assert!(metadata.contains("<start-time>1970-01-01T00:16:41Z</start-time>"), "{metadata}");
     assert_eq!(copies(&w), [[8], [9]]);
     assert_eq!([copy_port(&w, 8), copy_port(&w, 9)], [Some(60_000), Some(60_002)]);
@@ -207,6 +213,7 @@ fn names_stay_text_and_only_a_trusted_recorder_knows_a_private_caller() {
         w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
         let invite = w.expect(Who::C, "INVITE");
         assert_eq!(senders(&invite)[0], caller);
+        assert_eq!(bodies(&invite).1.contains("inside-call-1"), trusted);
         assert_eq!(
             bodies(&invite).1.contains("<name>&lt;/name&gt;&lt;x y=&quot;&amp;</name>"),
             trusted
@@ -321,12 +328,15 @@ fn a_recorder_moves_and_pauses_its_media_and_asks_for_the_metadata() {
         w.expect(Who::C, status);
     }
     assert_eq!(copy_port(&w, 8), Some(60_000));
-    let request = "Content-Type: application/rs-metadata-request\n\n<requestsnapshot/>";
-    recorder_says(&mut w, &invite, "UPDATE", 10, request);
-    w.expect(Who::C, "200");
-    let again = w.expect(Who::C, "INVITE");
-    assert_eq!(bodies(&again).1, bodies(&invite).1);
-    accept(&mut w, &again, SDP_RECORDER);
+    // The type of RFC 7866 §9.2, and that of its drafts.
+    for (seq, kind) in [(10, "rs-metadata"), (11, "RS-Metadata+xml"), (12, "rs-metadata-request")] {
+        let request = format!("Content-Type: application/{kind}\n\n<rs:requestsnapshot/>");
+        recorder_says(&mut w, &invite, "UPDATE", seq, &request);
+        w.expect(Who::C, "200");
+        let again = w.expect(Who::C, "INVITE");
+        assert_eq!(bodies(&again).1, bodies(&invite).1);
+        accept(&mut w, &again, SDP_RECORDER);
+    }
     w.nothing(Who::A);
     end(&mut w, &call);
 }
@@ -530,4 +540,95 @@ fn a_recorder_may_have_a_name_and_want_a_password() {
     accept(&mut w, &again, SDP_RECORDER);
     assert_eq!(copies(&w), [[8], [9]]);
     end(&mut w, &call);
+}
+
+/// The copy of A's audio: each accepted payload type, then the target of all others, then events.
+pub(super) fn copy_of_a(w: &World) -> String {
+    let RecorderCopy { accepted, transcode_to, events, .. } = taps(w)[0].copies[0].clone();
+    let mut words: Vec<_> = accepted.iter().map(|pt| format!("{}>{}", pt.from, pt.to)).collect();
+    words.extend(transcode_to.map(|to| format!("{}/{}", to.codec.name(), to.payload_type)));
+    words.extend(events.map(|events| format!("dtmf/{}", events.payload_type)));
+    words.join(" ")
+}
+
+/// Both sides agree on `formats`, and B has answered. Returns the INVITE to the recorder.
+pub(super) fn agree_on(w: &mut World, formats: &str, attributes: &str) -> Message {
+    let invite = audio::offer(w, &audio(Who::A, formats, attributes));
+    w.answer(Who::B, &invite, 200, "bobtag", &audio(Who::B, formats, attributes));
+    w.expect(Who::C, "INVITE")
+}
+
+/// The recorder's answer with these formats in both streams.
+pub(super) fn taking(formats: &str, attributes: &str) -> String {
+    SDP_RECORDER.replace("AVP 8\n", &format!("AVP {formats}\n{attributes}"))
+}
+
+#[test]
+fn rfc3264_7_a_recorder_gets_only_the_formats_of_its_answer() {
+    let opus = format!("{OPUS}a=rtpmap:110 telephone-event/48000\n");
+    let its_own = "a=rtpmap:111 opus/48000/2\na=rtpmap:100 telephone-event/48000\n";
+    let amr = "a=rtpmap:97 AMR/8000\n";
+    for (call, offered, answer, copy) in [
+        (("0 8 101", EVENTS), "0 8 101", ("0 8 101", EVENTS), "0>0 8>8 dtmf/101"),
+        (("0 8 101", EVENTS), "0 8 101", ("0", ""), "0>0 PCMU/0"),
+        (("9 8 13", ""), "9 8 13", ("8 13", ""), "8>8 13>13 PCMA/8"),
+        (("96 110", &*opus), "96 8 0 110 101", ("111 100", its_own), "96>111 dtmf/100"),
+        (("96 110", &*opus), "96 8 0 110 101", ("8 101", EVENTS), "PCMA/8 dtmf/101"),
+        (("97", amr), "97", ("97", amr), "97>97"),
+        (("8 97", amr), "8 97", ("8", ""), "8>8"),
+    ] {
+        let mut w = to_recorder(RecordMode::Required).begin();
+        let invite = agree_on(&mut w, call.0, call.1);
+        let lines = bodies(&invite).0;
+        assert_eq!(lines.matches(&format!("RTP/AVP {offered}\n")).count(), 2, "{lines}");
+        accept(&mut w, &invite, &taking(answer.0, answer.1));
+        w.expect(Who::A, "200");
+        assert_eq!(copy_of_a(&w), copy);
+    }
+}
+
+#[test]
+fn a_required_call_fails_if_its_recorder_would_miss_a_voice() {
+    let amr = "a=rtpmap:97 AMR/8000\n";
+    let one_stream = SDP_RECORDER.replace("60002", "0");
+    for (formats, answer) in
+        [("97 8", taking("8", "")), ("8 97", taking("97", amr)), ("8", one_stream)]
+    {
+        let mut w = to_recorder(RecordMode::Required).begin();
+        let invite = agree_on(&mut w, formats, amr);
+        accept(&mut w, &invite, &answer);
+        w.expect(Who::C, "BYE");
+        w.expect(Who::A, "503 Recording Unavailable");
+        assert_eq!(failures(&w), [Some(RecordingFailure::RecorderMedia)], "{formats}");
+    }
+}
+
+#[test]
+fn a_new_codec_is_transcoded_until_the_recorder_has_accepted_it() {
+    let mut w = to_recorder(RecordMode::Always).begin();
+    let (call, _) = recorded(&mut w);
+    let offer = sdp(&SDP_A.replace("8 0 101", "0 101"));
+    renegotiate(&mut w, &call, 102, &offer, &SDP_B.replace("8 101", "0 101"));
+    assert_eq!(copy_of_a(&w), "PCMA/8");
+    let reinvite = w.expect(Who::C, "INVITE");
+    accept(&mut w, &reinvite, &taking("0", ""));
+    assert_eq!(copy_of_a(&w), "0>0");
+}
+
+#[test]
+fn a_recorder_is_called_at_the_answer_however_long_the_early_media_was() {
+    let mut settings = to_recorder(RecordMode::Required);
+    Arc::make_mut(&mut settings.calls.recording).files = true;
+    settings.pbx.record = Some(settings.calls.recording.everywhere(RecordMode::Required));
+    let mut w = settings.begin();
+    w.anchor.cannot_record = true;
+    let invite = audio::offer(&mut w, &sdp(SDP_A));
+    w.answer(Who::B, &invite, 183, "bobtag", &sdp(SDP_B));
+    w.expect(Who::A, "183");
+    w.ms(25_000);
+    w.nothing(Who::C);
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+    let invite = w.expect(Who::C, "INVITE");
+    accept(&mut w, &invite, SDP_RECORDER);
+    w.expect(Who::A, "200");
 }

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use media_types::Tap;
+use media_types::{RecordingFile, Tap};
 
+use super::audio::{answer, offer};
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
@@ -11,11 +12,13 @@ use crate::b2bua::{Control, Obstacle};
 use crate::call_id::CallId;
 use crate::consult::{Decision, Reply};
 use crate::contract::{
-    EndCause, EndedBy, Gap, Input, RecordedFile, RecordingAction, RecordingEvent, RecordingFailure,
-    RecordingFault, RecordingTarget,
+    Command, EndCause, EndedBy, Gap, Input, RecordedFile, RecordingAction, RecordingEvent,
+    RecordingFailure, RecordingFault, RecordingTarget,
 };
 use crate::media::{Keys, MediaId, Side};
-use crate::routing::{Destination, MediaSecurity, RecordMode, RecordPolicy, RecordingConfig};
+use crate::routing::{
+    Destination, MediaSecurity, RecordMode, RecordPolicy, RecordingConfig, SessionTimerMode,
+};
 use crate::sip::{HeaderName, Message};
 
 pub(super) const KEY: &str = "d0RmdmcmVCspeEc3QGZiNWpVLFJhQX1cfHAwJSoj";
@@ -382,4 +385,72 @@ fn a_side_cannot_switch_off_a_recording_that_is_demanded() {
     let call = set_up_with(&mut w, "Supported: record-aware\n", &offer, SDP_B);
     assert!(text(&call.ok).contains("a=record:on\n"));
     assert!(file(&w).is_some());
+}
+
+#[test]
+fn one_file_has_early_media_or_ringback_and_then_the_call() {
+    for (status, body) in [(183, sdp(SDP_B)), (180, String::new())] {
+        let mut settings = to_files(Some(RecordMode::Always));
+        settings.pbx.audio.ringback = Some("ring".into());
+        let mut w = settings.begin();
+        let invite = offer(&mut w, &format!("Supported: record-aware\n{}", sdp(SDP_A)));
+        assert_eq!(file(&w), None);
+        w.answer(Who::B, &invite, status, "bobtag", &body);
+        let progress = w.all(Who::A).pop().unwrap();
+        assert!(status == 180 || text(&progress).contains("a=record:on\n"), "{}", text(&progress));
+        let early = w.anchor.side(0, Side::A).processing.tap.file.unwrap().name;
+        w.ms(3_000);
+        let call = answer(&mut w, invite, &sdp(SDP_B));
+        assert_eq!(file(&w), Some((early.to_string(), false)));
+        assert_eq!(events(&mut w), ["Start policy"]);
+        hang_up(&mut w, &call);
+        let [part] = &w.cdrs[0].recordings[..] else { panic!("{:?}", w.cdrs[0].recordings) };
+        assert_eq!(part.to_ms, Some(part.from_ms + 3_000));
+    }
+}
+
+#[test]
+fn early_media_is_recorded_only_while_it_comes_from_a_recorded_trunk() {
+    for (mode, parts) in [(RecordMode::Always, 1), (RecordMode::Offered, 0)] {
+        let mut settings = to_files(None);
+        settings.one.record = Some(settings.calls.recording.everywhere(mode));
+        let mut w = settings.begin();
+        let invite = offer(&mut w, &sdp(SDP_A));
+        w.answer(Who::B, &invite, 183, "bobtag", &sdp(SDP_B));
+        w.expect(Who::A, "183");
+        assert_eq!(file(&w).iter().count(), parts);
+        w.answer(Who::B, &invite, 503, "bobtag", "");
+        let invite = w.expect(Who::C, "INVITE");
+        w.answer(Who::C, &invite, 200, "caroltag", &sdp(SDP_B));
+        w.expect(Who::A, "200");
+        assert_eq!(file(&w), None);
+        assert_eq!(record(&mut w, RecordingAction::Start), Ok(()));
+        w.input(Input::Command(Command::HangupAll));
+        assert_eq!(w.cdrs[0].recordings.len(), parts + 1);
+    }
+}
+
+#[test]
+fn a_call_that_fails_keeps_the_file_of_its_early_media() {
+    let mut w = to_files(Some(RecordMode::Required)).begin();
+    let invite = offer(&mut w, &sdp(SDP_A));
+    w.answer(Who::B, &invite, 183, "bobtag", &sdp(SDP_B));
+    w.answer(Who::B, &invite, 486, "bobtag", "");
+    assert_eq!(w.cdrs[0].status, 486);
+    assert!(w.cdrs[0].recordings[0].awaits_file());
+}
+
+#[test]
+fn the_next_file_begins_before_the_limit_of_riff() {
+    let mut settings = to_files(Some(RecordMode::Required));
+    settings.pbx.session_timer.mode = SessionTimerMode::Off;
+    settings.one.session_timer.mode = SessionTimerMode::Off;
+    let mut w = settings.begin();
+    let call = set_up(&mut w, "", "");
+    w.advance(RecordingFile::DURATION_MAX);
+    w.ms(1_000);
+    assert!(file(&w).unwrap().0.ends_with("-2.wav"));
+    hang_up(&mut w, &call);
+    let [first, second] = &w.cdrs[0].recordings[..] else { panic!("{:?}", w.cdrs[0].recordings) };
+    assert_eq!(first.to_ms, Some(second.from_ms));
 }

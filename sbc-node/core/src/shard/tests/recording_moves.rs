@@ -8,7 +8,8 @@ use super::recording::{call_id, file, record};
 use super::world::*;
 use crate::b2bua::Control;
 use crate::contract::{
-    AdoptMode, Command, Input, RecordingAction, RecordingFailure, ReplicatedCall,
+    AdoptMode, Command, Gap, Input, RecordingAction, RecordingFailure, RecordingFault,
+    ReplicatedCall,
 };
 use crate::media::Side;
 use crate::routing::{MediaSecurity, RecordMode};
@@ -209,4 +210,38 @@ fn a_call_that_cannot_go_on_ends_the_dialog_with_its_recorder() {
     w.expect(Who::C, "BYE");
     assert_eq!(w.cdrs[0].recordings.len(), 2);
     w.assert_clean();
+}
+
+#[test]
+fn the_next_node_knows_the_formats_of_the_recorder_or_asks_again() {
+    let mut first = to_both("n1", 1).begin();
+    let invite = agree_on(&mut first, "9 8", "");
+    accept(&mut first, &invite, SDP_RECORDER);
+    let mut w = take_over(&first, to_both("n2", 2), AdoptMode::Address);
+    w.nothing(Who::C);
+    assert_eq!(copy_of_a(&w), "8>8 PCMA/8");
+
+    // Earlier releases wrote no SDP of the recorder, and other metadata.
+    let recording = first.records.last_mut().unwrap().recording.as_mut().unwrap();
+    recording.recorders[0].leg.sdp_remote = None;
+    recording.recorders[0].known ^= 1;
+    let mut w = take_over(&first, to_both("n2", 2), AdoptMode::Address);
+    assert_eq!(copy_of_a(&w), "9>9 8>8");
+    let reinvite = w.expect(Who::C, "INVITE");
+    accept(&mut w, &reinvite, SDP_RECORDER);
+    assert_eq!(copy_of_a(&w), "8>8 PCMA/8");
+}
+
+#[test]
+fn the_cdr_has_the_gap_between_two_nodes() {
+    let mut first = to_both("n1", 1).begin();
+    let (call, _) = recorded(&mut first);
+    let recording = first.records.last_mut().unwrap().recording.as_mut().unwrap();
+    let began_ms = recording.began_ms;
+    recording.note_outage(began_ms + 7_000, began_ms + 8_300);
+    let mut w = take_over(&first, to_both("n2", 2), AdoptMode::Address);
+    end(&mut w, &call);
+    let gap = Gap { at_ms: 7_000, duration_ms: 1_300, fault: Some(RecordingFault::Takeover) };
+    let gaps: Vec<_> = w.cdrs[0].recordings.iter().map(|part| &part.gaps[..]).collect();
+    assert_eq!(gaps, [&[gap][..], &[gap], &[], &[]]);
 }

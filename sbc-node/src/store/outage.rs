@@ -1,0 +1,38 @@
+//! The time for which nobody served the calls that this node takes over.
+
+use std::time::Duration;
+
+use sbc_cluster::{Handle, NodeId, NodeState};
+use sbc_core::contract::ReplicatedCall;
+use sbc_files::time::unix_ms;
+
+/// The outage of the node whose calls came last.
+pub(super) struct Outage {
+    /// The time for which a node is silent before the cluster declares it down.
+    detection_ms: u64,
+    /// Unix time; `None` until calls come.
+    began_ms: Option<u64>,
+}
+
+impl Outage {
+    pub(super) fn new(detection: Duration) -> Outage {
+        let detection_ms = u64::try_from(detection.as_millis()).unwrap_or(0);
+        Outage { detection_ms, began_ms: None }
+    }
+
+    /// The cluster has given this node the calls of `from`.
+    pub(super) fn begin(&mut self, handle: &Handle, from: NodeId) {
+        let state = handle.read(|tables| tables.node(from).map(|node| node.state));
+        // A node that drains serves its calls until it hands them over.
+        let has_drained = matches!(state, Some(NodeState::Draining | NodeState::Drained));
+        let silent_ms = if has_drained { 0 } else { self.detection_ms };
+        self.began_ms = Some(unix_ms().saturating_sub(silent_ms));
+    }
+
+    /// Enters the outage into the recording of a call that goes on now.
+    pub(super) fn note_in(&self, call: &mut ReplicatedCall) {
+        if let (Some(began_ms), Some(recording)) = (self.began_ms, &mut call.recording) {
+            recording.note_outage(began_ms, unix_ms());
+        }
+    }
+}
