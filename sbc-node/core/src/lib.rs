@@ -27,6 +27,7 @@ pub mod servers;
 pub mod shard;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
+mod siprec;
 pub mod stir;
 pub mod stun;
 pub mod timer;

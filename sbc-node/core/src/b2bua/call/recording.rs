@@ -18,6 +18,7 @@ use crate::invite_dialog::SentRequest;
 use crate::media::Side;
 use crate::net::Target;
 use crate::routing::{Hop, Permit, RecordPolicy, TrunkId};
+use crate::siprec::Track;
 use crate::timer::TimerKey;
 
 /// The demands to record a call, and its recording if it has one. Most calls have neither.
@@ -126,28 +127,6 @@ pub(crate) enum RecordingStage {
     /// The two sides have just been connected, and the policy has yet to be applied.
     Answered,
     Connected,
-}
-
-/// The audio that one side sends.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Track {
-    /// The formats that the side may send, codecs first.
-    pub(crate) formats: Vec<TrackFormat>,
-    /// `false` while the side is on hold.
-    pub(crate) is_active: bool,
-}
-
-/// A format under the payload type that its sender uses.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct TrackFormat {
-    pub(crate) payload: u8,
-    pub(crate) name: Box<str>,
-    pub(crate) clock_hz: u32,
-    pub(crate) channels: u8,
-    /// The value of its `a=fmtp` line.
-    pub(crate) parameters: Option<Box<str>>,
-    /// It is the first agreed codec in one of the leg's two SDPs, so it is likely to be sent.
-    pub(crate) is_preferred: bool,
 }
 
 /// The file of a recording.

@@ -1,6 +1,5 @@
 //! Finds the recording that a message, a resolved name or a report of the relay belongs to.
 
-use super::metadata::Snapshot;
 use super::parts::{Failed, Scope};
 use crate::b2bua::call::{
     CallKey, PendingRequest, RecorderId, RecorderSession, RecorderState, Recording,
@@ -64,7 +63,7 @@ impl Calls {
         self.with_recorder(cx, id, |cx, RecorderDialog { recording, scope, session, place }| {
             let mut pending = pending.again();
             cx.apply_inbound_rules(&session.leg.trunk, &mut pending.request);
-            let tracks = Snapshot::of(recording, scope.call.id, false).tracks;
+            let tracks = recording.snapshot(scope, false).tracks;
             let before = (session.streams.clone(), session.leg.dialog.target.clone());
             session.request(cx, scope, place, &pending, tracks)?;
             recording.is_changed |=

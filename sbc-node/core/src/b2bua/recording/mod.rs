@@ -12,14 +12,12 @@
 //! | `policy.rs` | which calls are recorded; start, pause, resume and stop |
 //! | `sides.rs` | what the two sides send, who they are, and what they ask for |
 //! | `recorder.rs` | tries the peers of a recorder in turn |
-//! | `requests.rs`, `session.rs` | requests of a recorder; our requests to it |
-//! | `sdp.rs`, `metadata.rs` | the two bodies of an INVITE to a recorder |
-//! | `track.rs` | the formats of a side, and those in which a recorder gets it |
+//! | `session.rs` | the requests and responses in a dialog with a recorder |
+//! | `sdp.rs` | the media of a dialog with a recorder; `crate::siprec` writes the bodies |
 //! | `file.rs`, `parts.rs` | the file; the parts that the CDR lists |
 
 mod events;
 mod file;
-mod metadata;
 mod moving;
 mod parts;
 mod policy;
@@ -27,7 +25,6 @@ mod recorder;
 mod sdp;
 mod session;
 mod sides;
-mod track;
 mod update;
 
 pub(crate) use parts::Scope;

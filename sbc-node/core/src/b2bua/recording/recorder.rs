@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::metadata::Snapshot;
 use super::parts::{Failed, RETRY, Scope};
 use crate::b2bua::call::{
     Leg, Negotiation, PeerPath, Recorder, RecorderSession, RecorderState, Recording,
@@ -12,12 +11,13 @@ use crate::b2bua::call::{
 use crate::b2bua::env::{Cx, ResolveFor};
 use crate::b2bua::secure;
 use crate::b2bua::wire::{self, NextHop};
-use crate::contract::{RecordingFailure, RecordingTarget, ResolveError, ResolveId};
+use crate::contract::{RecordingFailure, RecordingState, RecordingTarget, ResolveError, ResolveId};
 use crate::dialog::Dialog;
 use crate::net::{Host, Target};
 use crate::routing::{Hop, Plan, RECORDERS_MAX, RecordMode};
 use crate::servers::Server;
 use crate::sip::escape_user;
+use crate::siprec::{Metadata, Snapshot};
 
 /// Addresses of one name that are tried at most.
 const ADDRESSES_MAX: usize = 4;
@@ -175,6 +175,18 @@ fn new_leg(cx: &mut Cx<'_>, scope: Scope, name: &str, hop: &Hop, target: Target)
 }
 
 impl Recording {
+    /// `is_trusted`: the recorder may know people who withhold their identity.
+    pub(super) fn snapshot(&self, scope: Scope, is_trusted: bool) -> Snapshot {
+        let mut tracks = self.tracks.clone();
+        for track in &mut tracks {
+            track.is_active &= self.state == RecordingState::On && self.audio.is_ok();
+        }
+        let Recording { id, began_ms, ref participants, ref call_ids, ref former, .. } = *self;
+        let metadata =
+            Metadata { id, began_ms, call: scope.call.id, participants, call_ids, former };
+        Snapshot::new(&metadata, tracks, is_trusted)
+    }
+
     /// Brings every recorder of the policy up to date.
     pub(super) fn update_recorders(&mut self, cx: &mut Cx<'_>, scope: Scope) {
         for name in &self.policy.recorders {
@@ -203,8 +215,7 @@ impl Recording {
                 RecorderState::Idle if self.audio.is_err() => return,
                 RecorderState::Idle => recorder.try_next(cx, scope),
                 RecorderState::Session(session) => {
-                    let snapshot =
-                        Snapshot::of(self, scope.call.id, session.leg.trunk.config.trusted);
+                    let snapshot = self.snapshot(scope, session.leg.trunk.config.trusted);
                     let digest = snapshot.digest();
                     let tracks = snapshot.tracks.clone();
                     let mut step = session.bind_carried(cx, scope, recorder.place);

@@ -1,14 +1,11 @@
 //! The SDP of a dialog with a recorder: one send-only stream with a label for each track (RFC 7866
 //! §7.1.1).
 
-use std::net::IpAddr;
-
 use bytes::Bytes;
 use media_types::{COPY_STREAMS, Keys, Protection, RecorderCopy};
 
-use super::metadata::label;
 use super::parts::Scope;
-use crate::b2bua::call::{FormerSecurity, Leg, RecorderSession, Track, TrackFormat};
+use crate::b2bua::call::{FormerSecurity, Leg, RecorderSession};
 use crate::b2bua::encryption::{self, LegSdp};
 use crate::b2bua::env::Cx;
 use crate::b2bua::streams::{remote_of, side_spec};
@@ -16,6 +13,7 @@ use crate::contract::RecordingFailure;
 use crate::media::{Latch, Local, Remote, Side, StreamKind};
 use crate::routing::MediaSecurity;
 use crate::sdp::{Direction, Media, Scheme, Sdp, Security, StreamAnchor};
+use crate::siprec::{Track, plain_sdp};
 
 /// The relay's stream for the copies of a track.
 pub(super) fn copy_stream(place: u8, track: usize) -> usize {
@@ -61,7 +59,7 @@ impl RecorderSession {
         };
         let ports = [first, second];
         let address = first.rtp.ip();
-        let text = plain_text(address, ports, tracks);
+        let text = plain_sdp(address, ports, tracks);
         let mut sdp = Sdp::parse(text.as_bytes()).map_err(|_| RecordingFailure::RecorderMedia)?;
         let securities = [self.security(cx, 0, asked)?, self.security(cx, 1, asked)?];
         let anchors = ports.map(|Local { rtp, rtcp }| StreamAnchor::Relay { rtp, rtcp });
@@ -150,8 +148,7 @@ impl RecorderSession {
         let stream = u8::try_from(copy_stream(place, index)).ok()?;
         // Records of earlier releases lack the recorder's SDP. It comes with the next re-INVITE.
         let Some(theirs) = self.leg.sdp.remote() else {
-            let formats: Vec<_> = track.formats.iter().map(TrackFormat::codec).collect();
-            return track.copy(stream, &formats);
+            return track.copy_unchanged(stream);
         };
         let theirs = crate::sdp::formats(theirs);
         let media = theirs.get(index).filter(|media| media.port() != 0)?;
@@ -174,21 +171,6 @@ impl RecorderSession {
         }
         Ok(())
     }
-}
-
-/// Our SDP for plain RTP, with an origin that has yet to be set.
-fn plain_text(address: IpAddr, ports: [Local; 2], tracks: &[Track; 2]) -> String {
-    let family = if address.is_ipv6() { "IP6" } else { "IP4" };
-    let mut text = format!(
-        "v=0\r\no=- 0 0 IN {family} {address}\r\ns=-\r\nc=IN {family} {address}\r\nt=0 0\r\n"
-    );
-    for (index, (track, local)) in tracks.iter().zip(ports).enumerate() {
-        let direction = Direction::new(track.is_active, false).as_str();
-        text.push_str(&format!("m=audio {} RTP/AVP{}\r\n", local.rtp.port(), track.payloads()));
-        text.push_str(&track.attributes());
-        text.push_str(&format!("a={direction}\r\na=label:{}\r\n", label(index)));
-    }
-    text
 }
 
 /// The destination and protection of a track's copies; `None` if the recorder could not read them.

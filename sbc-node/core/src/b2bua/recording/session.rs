@@ -7,11 +7,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::metadata::{self, Snapshot};
 use super::parts::{Failed, Scope};
 use super::sdp::copy_stream;
 use crate::b2bua::call::{
-    Leg, PendingRequest, RecorderId, RecorderOffer, RecorderRequest, RecorderSession, Track,
+    Leg, PendingRequest, RecorderId, RecorderOffer, RecorderRequest, RecorderSession,
 };
 use crate::b2bua::dialogs::{UserAgent, hang_up_stray};
 use crate::b2bua::env::{Cx, Purpose};
@@ -21,6 +20,7 @@ use crate::invite_dialog::{DialogDue, DialogState, OpenOffer, earlier};
 use crate::routing::Permit;
 use crate::sdp::Sdp;
 use crate::sip::{Builder, HeaderName, Lines, MAX_FORWARDS, Message, Method};
+use crate::siprec::{Snapshot, Track, metadata};
 
 /// The methods that a recorder may send.
 const ALLOW: &str = "INVITE, ACK, CANCEL, BYE, OPTIONS, UPDATE";

@@ -1,7 +1,7 @@
 //! The two sides of a recorded call: their formats, identities and preferences.
 
 use super::parts::Scope;
-use crate::b2bua::call::{Leg, Recording, StreamState, Track, slot};
+use crate::b2bua::call::{Leg, Recording, StreamState, slot};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::wire;
 use crate::b2bua::view::CallView;
@@ -11,6 +11,7 @@ use crate::routing::RecordMode;
 use crate::sdp::Sdp;
 use crate::sip::value::FromValue;
 use crate::sip::{List, NameAddr};
+use crate::siprec::Track;
 
 /// The longest URI and name in the metadata.
 const TEXT_MAX: usize = 256;
@@ -43,7 +44,11 @@ impl Recording {
                 continue;
             };
             let remote = stream.of(side).remote;
-            match Track::of(leg, index, remote.is_none_or(|remote| remote.sends)) {
+            match Track::of(
+                [leg.sdp.local(), leg.sdp.remote()],
+                index,
+                remote.is_none_or(|remote| remote.sends),
+            ) {
                 Some(track) => self.tracks[self.track_of(side)] = track,
                 None => self.audio = Err(RecordingFailure::NoAudio),
             }

@@ -4,20 +4,21 @@
 //! writes the same ones.
 
 use std::hash::Hasher as _;
+use std::sync::Arc;
 
 use data_encoding::BASE64;
 use sha2::{Digest as _, Sha256};
 use siphasher::sip::SipHasher24;
 
-use crate::b2bua::call::{Recording, Track};
+use super::track::{Track, label};
 use crate::call_id::CallId;
-use crate::contract::{Participant, RecordingState};
+use crate::contract::Participant;
 use crate::presence::xml::{attribute, element};
 use crate::sip::{HeaderName, Message};
 use crate::zone::utc;
 
 /// The headers of the body part with the metadata (RFC 7866 §9.1).
-pub(super) const HEAD: &str =
+pub(crate) const HEAD: &str =
     "Content-Type: application/rs-metadata+xml\r\nContent-Disposition: recording-session\r\n";
 
 /// The namespace of the SBC's own elements.
@@ -25,7 +26,7 @@ const EXTENSION: &str = "urn:x-sbc:recording:1";
 
 /// Whether a recorder's request asks for all metadata again (RFC 7866 §9.2). Drafts of the RFC had
 /// a type of their own for that. The type may be that of the body, or of one of its parts.
-pub(super) fn is_asked_for(request: &Message) -> bool {
+pub(crate) fn is_asked_for(request: &Message) -> bool {
     let kind = request.header(HeaderName::ContentType).unwrap_or("");
     let text = [kind.as_bytes(), request.body()].concat().to_ascii_lowercase();
     let has = |word: &str| memchr::memmem::find(&text, word.as_bytes()).is_some();
@@ -33,25 +34,34 @@ pub(super) fn is_asked_for(request: &Message) -> bool {
         || (has("application/rs-metadata") && has("requestsnapshot"))
 }
 
-/// The metadata that a recorder should have now.
-pub(super) struct Snapshot {
-    pub(super) tracks: [Track; 2],
-    pub(super) metadata: String,
+/// The facts of a recording that its metadata shows. Pairs are indexed by track.
+pub(crate) struct Metadata<'a> {
+    /// The call with which the recording began, and the Unix time at which it did.
+    pub(crate) id: CallId,
+    pub(crate) began_ms: u64,
+    /// The call that is recorded now.
+    pub(crate) call: CallId,
+    pub(crate) participants: &'a [Option<Participant>; 2],
+    pub(crate) call_ids: &'a [Arc<str>; 2],
+    /// The person who left last.
+    pub(crate) former: &'a Option<Participant>,
+}
+
+/// The streams and the metadata that a recorder should have now.
+pub(crate) struct Snapshot {
+    pub(crate) tracks: [Track; 2],
+    pub(crate) metadata: String,
 }
 
 impl Snapshot {
     /// `is_trusted`: the recorder may know people who withhold their identity.
-    pub(super) fn of(recording: &Recording, call: CallId, is_trusted: bool) -> Snapshot {
-        let mut tracks = recording.tracks.clone();
-        for track in &mut tracks {
-            track.is_active &= recording.state == RecordingState::On && recording.audio.is_ok();
-        }
-        let metadata = write(recording, call, &tracks, is_trusted);
+    pub(crate) fn new(recording: &Metadata<'_>, tracks: [Track; 2], is_trusted: bool) -> Snapshot {
+        let metadata = write(recording, &tracks, is_trusted);
         Snapshot { tracks, metadata }
     }
 
     /// Identifies a snapshot, on every node alike. The metadata says which tracks are active.
-    pub(super) fn digest(&self) -> u64 {
+    pub(crate) fn digest(&self) -> u64 {
         let mut hasher = SipHasher24::new();
         for track in &self.tracks {
             hasher.write(track.attributes().as_bytes());
@@ -62,16 +72,11 @@ impl Snapshot {
     }
 }
 
-/// The label of a track in the SDP and in the metadata (RFC 4574).
-pub(super) fn label(track: usize) -> usize {
-    track + 1
-}
-
 /// Writes the elements in the order of the schema (RFC 7865 §9).
-fn write(recording: &Recording, call: CallId, tracks: &[Track; 2], is_trusted: bool) -> String {
+fn write(recording: &Metadata<'_>, tracks: &[Track; 2], is_trusted: bool) -> String {
     let session = id(recording, "session");
     let streams = [0, 1].map(|track| id(recording, &format!("stream {track}")));
-    let people = || recording.participants.iter().chain([&recording.former]).flatten();
+    let people = || recording.participants.iter().chain([recording.former]).flatten();
     let mut out = String::with_capacity(2_048);
     out.push_str("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\r\n");
     out.push_str("<recording xmlns=\"urn:ietf:params:xml:ns:recording:1\">");
@@ -79,7 +84,7 @@ fn write(recording: &Recording, call: CallId, tracks: &[Track; 2], is_trusted: b
     nested(&mut out, "session", &[("session_id", &session)], |out| {
         element(out, "start-time", &time(recording.began_ms));
         nested(out, "call", &[("xmlns", EXTENSION)], |out| {
-            out.push_str(&call.to_string());
+            out.push_str(&recording.call.to_string());
         });
     });
     for person in people() {
@@ -95,7 +100,7 @@ fn write(recording: &Recording, call: CallId, tracks: &[Track; 2], is_trusted: b
                 );
             }
             name(out, person);
-            let mut tracks = recording.participants.iter().zip(&recording.call_ids);
+            let mut tracks = recording.participants.iter().zip(recording.call_ids);
             if let Some((_, call_id)) = tracks.find(|(sender, _)| sender.as_ref() == Some(person)) {
                 nested(out, "dialog", &[("xmlns", EXTENSION)], |out| {
                     element(out, "call-id", call_id)
@@ -165,12 +170,12 @@ fn nested(
 }
 
 /// The id is not derived from the person's URI, because the URI could then be guessed from it.
-fn participant_id(recording: &Recording, person: &Participant) -> String {
+fn participant_id(recording: &Metadata<'_>, person: &Participant) -> String {
     id(recording, &format!("participant {}", person.number))
 }
 
 /// A UUID in base64 (RFC 7865 §6.9) for one element of a recording.
-fn id(recording: &Recording, thing: &str) -> String {
+fn id(recording: &Metadata<'_>, thing: &str) -> String {
     let digest = Sha256::new().chain_update(recording.id.text()).chain_update(thing).finalize();
     let mut uuid = [0; 16];
     uuid.iter_mut().zip(digest).for_each(|(to, from)| *to = from);

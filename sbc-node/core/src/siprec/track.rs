@@ -1,27 +1,52 @@
 //! The formats that a side sends, those that a recorder is offered for them, and the copy that it
 //! gets (RFC 3264 §7).
 
+use std::net::IpAddr;
+
+use bytes::Bytes;
 use media_types::{AudioCodec, AudioFormat, EventFormat, PayloadMapping, RecorderCopy};
 
-use crate::b2bua::call::{Leg, Track, TrackFormat};
-use crate::sdp::{Codec, Media, Sdp};
+use crate::media::Local;
+use crate::sdp::{Codec, Direction, Media, Sdp};
 
 /// Formats of a side that a recorder is offered at most.
 const FORMATS_MAX: usize = 12;
 const EVENTS: &str = "telephone-event";
 
+/// The audio that one side sends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Track {
+    /// The formats that the side may send, codecs first.
+    formats: Vec<TrackFormat>,
+    /// `false` while the side is on hold.
+    pub(crate) is_active: bool,
+}
+
+/// A format under the payload type that its sender uses.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct TrackFormat {
+    payload: u8,
+    name: Box<str>,
+    clock_hz: u32,
+    channels: u8,
+    /// The value of its `a=fmtp` line.
+    parameters: Option<Box<str>>,
+    /// It is the first agreed codec in one of the leg's two SDPs, so it is likely to be sent.
+    is_preferred: bool,
+}
+
 impl TrackFormat {
-    pub(super) fn codec(&self) -> Codec<'_> {
+    fn codec(&self) -> Codec<'_> {
         let TrackFormat { payload, clock_hz, channels, .. } = *self;
         Codec { payload, name: &self.name, clock_hz, channels }
     }
 }
 
 impl Track {
-    /// The formats that the peer of a leg may send: those in both its SDP and ours, under our payload
+    /// The formats that the peer of a leg may send: those in both `sdps`, ours and its own, under our payload
     /// types (RFC 3264 §5.1). Until a late offer has its answer, there is only one SDP.
-    pub(super) fn of(leg: &Leg, index: usize, is_active: bool) -> Option<Track> {
-        let [ours, theirs] = [leg.sdp.local(), leg.sdp.remote()].map(|text| Sdp::parse(text?).ok());
+    pub(crate) fn of(sdps: [Option<&Bytes>; 2], index: usize, is_active: bool) -> Option<Track> {
+        let [ours, theirs] = sdps.map(|text| Sdp::parse(text?).ok());
         let media = ours.as_ref().or(theirs.as_ref())?.media().get(index)?;
         let known = theirs.as_ref().or(ours.as_ref())?.media().get(index)?.codecs();
         let is_agreed = |codec: &Codec<'_>| {
@@ -74,7 +99,7 @@ impl Track {
     }
 
     /// The payload types for the `m=` line, each after a space.
-    pub(super) fn payloads(&self) -> String {
+    fn payloads(&self) -> String {
         self.offered().iter().map(|(codec, _)| format!(" {}", codec.payload)).collect()
     }
 
@@ -89,9 +114,15 @@ impl Track {
         text
     }
 
+    /// The copy for a recorder that takes all formats as they are.
+    pub(crate) fn copy_unchanged(&self, stream: u8) -> Option<RecorderCopy> {
+        let formats: Vec<_> = self.formats.iter().map(TrackFormat::codec).collect();
+        self.copy(stream, &formats)
+    }
+
     /// The copy for a recorder that takes the formats `taken`; `None` if a preferred codec of the side
     /// can be neither copied nor transcoded.
-    pub(super) fn copy(&self, stream: u8, taken: &[Codec<'_>]) -> Option<RecorderCopy> {
+    pub(crate) fn copy(&self, stream: u8, taken: &[Codec<'_>]) -> Option<RecorderCopy> {
         let target = taken.iter().find_map(|codec| {
             Some(AudioFormat { payload_type: codec.payload, codec: codec.audio_codec()? })
         });
@@ -115,6 +146,26 @@ impl Track {
         }
         Some(copy)
     }
+}
+
+/// The label of a track in the SDP and in the metadata (RFC 4574).
+pub(super) fn label(track: usize) -> usize {
+    track + 1
+}
+
+/// Our SDP for plain RTP, with an origin that has yet to be set.
+pub(crate) fn plain_sdp(address: IpAddr, ports: [Local; 2], tracks: &[Track; 2]) -> String {
+    let family = if address.is_ipv6() { "IP6" } else { "IP4" };
+    let mut text = format!(
+        "v=0\r\no=- 0 0 IN {family} {address}\r\ns=-\r\nc=IN {family} {address}\r\nt=0 0\r\n"
+    );
+    for (index, (track, local)) in tracks.iter().zip(ports).enumerate() {
+        let direction = Direction::new(track.is_active, false).as_str();
+        text.push_str(&format!("m=audio {} RTP/AVP{}\r\n", local.rtp.port(), track.payloads()));
+        text.push_str(&track.attributes());
+        text.push_str(&format!("a={direction}\r\na=label:{}\r\n", label(index)));
+    }
+    text
 }
 
 /// The format of a recorder's events: that with the clock of its first codec, if it has several.
