@@ -150,8 +150,25 @@ console:
 recording:
   enabled: false
   # A PersistentVolumeClaim that all pods can write (ReadWriteMany). If empty, the files go to each pod's data
-  # volume, and you have to remove them before it is full.
+  # volume, which needs a limit or `s3`.
   existingClaim: ""
+  # Files are deleted after this many days, and the oldest ones above this size; 0 for no limit. Not with `s3`.
+  days: 0
+  maxMebibytes: 0
+  # An alarm and an alert while less than this share of the volume is free; 0 for none.
+  alarmFreePercent: 10
+  # Moves finished files to S3-compatible storage; off without a URL.
+  s3:
+    url: ""
+    bucket: ""
+    region: ""
+    prefix: ""
+    # true puts the bucket before the host name, and false into the path.
+    virtualHost: false
+    # A Secret with the keys `access-key` and `secret-key`. Needed.
+    existingSecret: ""
+    # A file with the endpoint's authority, such as /etc/sbc-secrets/s3.pem. Without it, those of the image count.
+    ca: ""
 
 metrics:
   port: 9090

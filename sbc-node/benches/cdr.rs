@@ -153,7 +153,7 @@ fn main() {
     let before = thread_cpu();
     for _ in 0..TIMES {
         line.clear();
-        cdr_json::write(&mut line, black_box(&record), "bench");
+        cdr_json::write(&mut line, black_box(&record), "bench", None);
         black_box(&line);
     }
     let each = (thread_cpu() - before) / TIMES;

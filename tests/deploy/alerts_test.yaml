@@ -33,6 +33,7 @@ tests:
       - {series: 'sbc_alarms{instance="n1", kind="billing"}', values: '1x180'}
       # It has an alert of its own.
       - {series: 'sbc_alarms{instance="n1", kind="trunk"}', values: '1x180'}
+      - {series: 'sbc_alarms{instance="n1", kind="recording-disk"}', values: '1x180'}
       - {series: 'process_open_fds{instance="n1"}', values: '81x180'}
       - {series: 'process_max_fds{instance="n1"}', values: '100x180'}
     promql_expr_test:
@@ -47,6 +48,7 @@ tests:
           - {labels: '{alertname="SbcTrunkDown"}', value: 1}
           - {labels: '{alertname="SbcRegistrationLost"}', value: 1}
           - {labels: '{alertname="SbcCertificateExpires"}', value: 1}
+          - {labels: '{alertname="SbcRecordingDiskFilling"}', value: 1}
           - {labels: '{alertname="SbcAlarm"}', value: 1}
           - {labels: '{alertname="SbcManyFailedCalls"}', value: 1}
           - {labels: '{alertname="SbcMediaPortsScarce"}', value: 1}

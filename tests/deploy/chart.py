@@ -371,6 +371,29 @@ def console():
     refused("a console at the port of the metrics", "console.port is", "--set", on + ",console.port=9090")
 
 
+def recordings():
+    """Recordings get a limit or a storage only from the values."""
+    def section(what, values):
+        template, manifests = template_of("pod", "--set", "recording.enabled=true" + values)
+        configuration(f"recordings {what}", manifests)
+        return template, tomllib.loads(one(manifests, "ConfigMap", "voice-sbc")["data"]["sbc.toml"])["recording"]
+
+    _, toml = section("by default", "")
+    check("recordings: nothing is deleted by default", set(toml) == {"directory"}, toml)
+    _, toml = section("with limits", ",recording.days=90,recording.maxMebibytes=5000000,recording.alarmFreePercent=0")
+    limits = [toml[key] for key in ("days", "max-bytes", "alarm-free-percent")]
+    check("recordings: their limits", limits == [90, 5000000 << 20, 0], toml)
+    s3 = ",recording.s3.url=https://s3.example,recording.s3.bucket=calls,recording.s3.prefix=west"
+    template, toml = section("in S3", s3 + ",recording.s3.existingSecret=keys,recording.s3.virtualHost=true")
+    sources = next(v for v in template["spec"]["volumes"] if v["name"] == "config")["projected"]["sources"]
+    items = [i for s in sources if s.get("secret", {}).get("name") == "keys" for i in s["secret"]["items"]]
+    files = {item["key"]: "${file:/etc/sbc/" + item["path"] + "}" for item in items}
+    expected = {"url": "https://s3.example", "bucket": "calls", "prefix": "west", "virtual-host": True, **files}
+    check("recordings: the keys of S3 come from their Secret", toml["s3"] == expected, toml)
+    refused("S3 without keys", "recording.s3.existingSecret", "--set", "recording.enabled=true" + s3)
+    refused("S3 with a limit", "lifecycle rule", "--set", "recording.enabled=true,recording.days=9,recording.s3.existingSecret=k" + s3)
+
+
 def allowed():
     """With a list of sources, the pod of `helm test` may still call."""
     _, manifests = template_of("pod", "--set", "networkPolicy.sipFrom[0].ipBlock.cidr=198.51.100.0/24")
@@ -450,6 +473,7 @@ def configuration(mode, manifests, pod_ip="10.1.2.3"):
                 file.write(text)
         data = data.replace("/run/sbc/address-", f"{place}/address-")
         data = data.replace("/etc/sbc/join/join-key", f"{place}/join-key")
+        data = re.sub("/etc/sbc/s3/[a-z-]+", f"{place}/join-key", data)
         # Replace the address of a second device, which the test machine lacks.
         data = data.replace("${device:net1}", "10.9.0.1")
         file = os.path.join(place, "sbc.toml")
@@ -560,6 +584,7 @@ def main():
     same_ports()
     encrypted()
     console()
+    recordings()
     allowed()
     roles()
     manual()

@@ -2,6 +2,7 @@
 //! after the death of a node.
 
 mod recorder;
+mod storage;
 mod tones;
 
 use std::io::{Read as _, Write as _};

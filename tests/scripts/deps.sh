@@ -6,7 +6,7 @@
 #   run          the programs with which `make run` shows calls
 #   run-browser  those, a browser and a phone
 #   pgo          for the profile of deploy/pgo.sh, with the compiler's LLVM
-#   test         all that `make test` needs, from Debian, PyPI and npm
+#   test         all that `make test` needs, from Debian, PyPI, npm and conda-forge
 #   kubernetes   a Kubernetes API server and Helm, from conda-forge
 #   bench        the tools of the tests, and the peers that the benchmarks compare with
 set -euo pipefail
@@ -24,7 +24,7 @@ tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-prese
 # Other builds of these than Debian's will do, and conflict with its packages.
 command -v kubectl >/dev/null || tests+=(kubernetes-client)
 command -v npm >/dev/null || tests+=(npm)
-peers=(valgrind kamailio-extra-modules)
+peers=(valgrind kamailio-extra-modules asterisk-core-sounds-en-wav python3-dev)
 
 purpose=${1:-test}
 case $purpose in
@@ -123,6 +123,26 @@ kubernetes() {
     micromamba create -q -y -p "$place" --override-channels -c conda-forge kubernetes-server=1.34 kubernetes-helm=3.19
 }
 
+# An S3-compatible server. Debian has neither it nor a client of conda-forge, so without micromamba the
+# conda project's library installs it.
+seaweedfs() {
+    local place=$PWD/target/seaweedfs spec=seaweedfs=4.18
+    [ -x "$place/bin/weed" ] && return
+    echo "deps: installing SeaweedFS into target/seaweedfs"
+    rm -rf "$place"
+    if command -v micromamba >/dev/null; then
+        micromamba create -q -y -p "$place" --override-channels -c conda-forge $spec
+        return
+    fi
+    python_peer rattler --only-binary :all: py-rattler==0.28.0 || return
+    PYTHONPATH=target/pypi python3 - $spec "$place" <<'END'
+import asyncio, sys, rattler
+async def main(spec, place):
+    await rattler.install(await rattler.solve(["conda-forge"], [spec]), place, show_progress=False)
+asyncio.run(main(*sys.argv[1:]))
+END
+}
+
 # Runs an installation whose failure leaves the other tests usable. CI needs every tool.
 for_tests() {
     "$@" && return
@@ -142,5 +162,7 @@ test | bench)
     for_tests python_peer pjsua2 --only-binary :all: pjsua2-python==2.15.1.post1
     for_tests python_peer aiortc --only-binary :all: aiortc==1.17.2
     for_tests asterisk
+    for_tests seaweedfs
+    [ "$purpose" != bench ] || python_peer pesq pesq==0.0.4 numpy
     ;;
 esac

@@ -122,9 +122,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: more than 80 % of the file descriptors are in use"
           runbook_url: docs/runbook.md#sbcdescriptorsscarce
+      - alert: SbcRecordingDiskFilling
+        expr: sbc_alarms{kind="recording-disk"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the disk of the recordings will soon be full"
+          runbook_url: docs/runbook.md#sbcrecordingdiskfilling
       # All alarms of `sbcctl status` that no other rule looks at.
       - alert: SbcAlarm
-        expr: sbc_alarms{kind!~"records|quorum|registration|trunk|certificate"} > 0
+        expr: sbc_alarms{kind!~"records|quorum|registration|trunk|certificate|recording-disk"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -3,6 +3,13 @@ The node's configuration. The chart writes some keys of some sections. If the va
 the chart adds its keys there, because TOML allows each section only once.
 */}}
 
+{{/* The Secret with the keys for the storage of recordings; empty if they are not moved. */}}
+{{- define "sbc.s3Secret" -}}
+{{- $recording := default dict .Values.recording -}}
+{{- $s3 := default dict $recording.s3 -}}
+{{- if and $recording.enabled $s3.url }}{{ required "recording.s3.existingSecret is needed" $s3.existingSecret }}{{ end -}}
+{{- end -}}
+
 {{/* The chart's keys by section, as lines of JSON. `fixed` says which value sets what `config` may not. */}}
 {{- define "sbc.keys" -}}
 {{- $peers := printf "%s-peers.%s.svc.%s" (include "sbc.fullname" .) .Release.Namespace .Values.clusterDomain -}}
@@ -37,8 +44,28 @@ the chart adds its keys there, because TOML allows each section only once.
   (dict "key" "max-bytes" "value" (toString (mul (int (default 512 $kept.maxMebibytes)) 1048576))) -}}
 {{- end -}}
 {{- $recording := list -}}
-{{- if (default dict .Values.recording).enabled -}}
+{{- $s3 := list -}}
+{{- $recorded := default dict .Values.recording -}}
+{{- if $recorded.enabled -}}
 {{- $recording = list (dict "key" "directory" "value" (quote "/var/lib/sbc/recordings")) -}}
+{{- with $recorded.days }}{{ $recording = append $recording (dict "key" "days" "value" (toString (int .))) }}{{ end -}}
+{{- with $recorded.maxMebibytes }}{{ $recording = append $recording (dict "key" "max-bytes" "value" (toString (mul (int .) 1048576))) }}{{ end -}}
+{{/* The default is left out: a pod of an earlier release that restarts during an update reads this file too. */}}
+{{- $free := int (dig "alarmFreePercent" 10 $recorded) -}}
+{{- if ne $free 10 }}{{ $recording = append $recording (dict "key" "alarm-free-percent" "value" (toString $free)) }}{{ end -}}
+{{- end -}}
+{{- if include "sbc.s3Secret" . -}}
+{{- if or $recorded.days $recorded.maxMebibytes }}{{ fail "recording.s3: set days and size in a lifecycle rule of the bucket" }}{{ end -}}
+{{- with $recorded.s3 -}}
+{{- $s3 = list
+  (dict "key" "url" "value" (quote .url)) (dict "key" "bucket" "value" (quote (required "recording.s3.bucket is needed" .bucket)))
+  (dict "key" "access-key" "value" (quote "${file:/etc/sbc/s3/access-key}") "fixed" "recording.s3.existingSecret")
+  (dict "key" "secret-key" "value" (quote "${file:/etc/sbc/s3/secret-key}") "fixed" "recording.s3.existingSecret") -}}
+{{- range $key, $value := pick . "region" "prefix" "ca" -}}
+{{- if $value }}{{ $s3 = append $s3 (dict "key" $key "value" (quote $value)) }}{{ end -}}
+{{- end -}}
+{{- if .virtualHost }}{{ $s3 = append $s3 (dict "key" "virtual-host" "value" "true") }}{{ end -}}
+{{- end -}}
 {{- end -}}
 {{- $media := list -}}
 {{- if not .Values.kernelMedia.enabled }}{{ $media = list (dict "key" "kernel" "value" (quote "off")) }}{{ end -}}
@@ -64,7 +91,7 @@ the chart adds its keys there, because TOML allows each section only once.
   (dict "key" "advertise" "value" (printf "${POD_NAME}.%s" $peers | quote) "fixed" "the chart")
   (dict "key" "failover" "value" (quote .Values.cluster.failover) "fixed" "cluster.failover")
   (dict "key" "on-quorum-loss" "value" (quote .Values.cluster.onQuorumLoss) "fixed" "cluster.onQuorumLoss") -}}
-{{ dict "node" $node "admin" $admin "metrics" $scraped "log" $log "cdr" $cdr "history" $history "console" $console "recording" $recording "media" $media "trace" $trace "hep" $hep "cluster" $cluster | toJson }}
+{{ dict "node" $node "admin" $admin "metrics" $scraped "log" $log "cdr" $cdr "history" $history "console" $console "recording" $recording "recording.s3" $s3 "media" $media "trace" $trace "hep" $hep "cluster" $cluster | toJson }}
 {{- end -}}
 
 {{/* The chart's sections, and `config` with the chart's keys in those that both have; in JSON. */}}
@@ -72,7 +99,7 @@ the chart adds its keys there, because TOML allows each section only once.
 {{- $config := .Values.config -}}
 {{- $own := list -}}
 {{- $keys := include "sbc.keys" . | fromJson -}}
-{{- range $section := list "node" "admin" "metrics" "log" "cdr" "history" "console" "recording" "media" "trace" "hep" "cluster" -}}
+{{- range $section := list "node" "admin" "metrics" "log" "cdr" "history" "console" "recording" "recording.s3" "media" "trace" "hep" "cluster" -}}
 {{- $header := printf `(?m)^[ \t]*\[[ \t]*%s[ \t]*\][ \t\r]*(#.*)?$` $section -}}
 {{- $given := regexFind (printf `(?ms)^[ \t]*\[[ \t]*%s[ \t]*\].*?(^[ \t]*\[|\z)` $section) $config -}}
 {{- $lines := list (printf "[%s]" $section) -}}

@@ -249,6 +249,11 @@ spec:
                   name: {{ . }}
                   items: [{key: accounts, path: console/accounts}]
               {{- end }}
+              {{- with include "sbc.s3Secret" . }}
+              - secret:
+                  name: {{ . }}
+                  items: [{key: access-key, path: s3/access-key}, {key: secret-key, path: s3/secret-key}]
+              {{- end }}
               {{- $certificates := compact (list $console.tlsSecret) }}
               {{- range .Values.interfaces }}
               {{- $certificates = concat $certificates (default list .tlsSecrets) }}

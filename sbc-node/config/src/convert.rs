@@ -300,6 +300,7 @@ fn file_config(
             262_144,
             1_000..=4_000_000,
         ),
+        recordings: super::recording::files(cx, file),
         dns: dns(cx, &file.dns),
         cdr: cdr(cx, &file.cdr),
         log: log(cx, &file.log),

@@ -134,6 +134,8 @@ pub struct Config {
     pub console: Option<ConsoleConfig>,
     /// `None` if the node keeps no history.
     pub history: Option<HistoryConfig>,
+    /// The fate of the files of recordings; `None` without their directory.
+    pub recordings: Option<sbc_recordings::RecordingsConfig>,
     /// `None` for a node on its own.
     pub cluster: Option<ClusterConfig>,
     /// The file with variables filled in and without secrets, for `config show` and [`diff`].

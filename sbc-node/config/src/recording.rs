@@ -8,17 +8,23 @@ use sbc_core::routing::{
     MediaSecurity, RECORDERS_MAX, RecordMode, RecordPolicy, RecorderConfig, RecordingConfig,
     RoutingConfig,
 };
+use sbc_recordings::{Bucket, Disposal, Limits, RecordingsConfig, S3Config};
 use serde::Deserialize;
 use toml::Spanned;
 
 use super::convert::Context;
-use super::raw;
+use super::secret::{SecretText, UrlText};
 use super::value::Span;
+use super::{lookup, raw};
 
 /// Stands for the directory in `record-to`.
 const FILE: &str = "file";
 /// A callee repeats its answer for 32 s, and a required recording may have to try several peers in that time.
 const TIMEOUT_MAX: Duration = Duration::from_secs(10);
+/// A smaller `max-bytes` is probably meant in another unit, and would delete every recording.
+const BYTES_RANGE: std::ops::RangeInclusive<u64> = 16 << 20..=1 << 60;
+/// S3 allows 1,024 bytes for the whole key.
+const PREFIX_BYTES_MAX: usize = 900;
 
 /// `[recording]`
 ///
@@ -29,12 +35,49 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(10);
 pub(super) struct Recording {
     /// The directory for WAV files. Default: none, so no files are written.
     directory: Option<PathBuf>,
+    /// A file is deleted this many days after its end, 1 to 36,500. Default: none, so files of any age
+    /// are kept.
+    days: Option<Spanned<u32>>,
+    /// The oldest files are deleted while all finished ones together are larger, even before their
+    /// `days` are over; at least 16 MiB. Default: no limit.
+    max_bytes: Option<Spanned<u64>>,
+    /// The node raises an alarm while less than this share of the directory's disk is free; 0 for
+    /// no alarm. Default: `10`.
+    alarm_free_percent: Option<Spanned<u8>>,
+    /// The storage that finished files are moved to.
+    s3: Option<Spanned<S3>>,
     /// The time that a recorder may take to answer a request, 10 s at most. Default: `"4s"`.
     timeout: Option<Spanned<Span>>,
     /// The interval at which each dialog with a recorder is checked by OPTIONS. Default: `"30s"`.
     keepalive: Option<Spanned<Span>>,
     /// The recording servers.
     recorder: Vec<Spanned<Recorder>>,
+}
+
+/// `[recording.s3]`
+///
+/// Moves each finished file to a bucket of [S3-compatible storage](recording.md#s3-compatible-storage).
+/// A file stays in `directory` until the server has confirmed it.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct S3 {
+    /// The endpoint, such as `"https://s3.eu-central-1.amazonaws.com"`. Credentials and a query in it
+    /// are not used.
+    url: Spanned<UrlText>,
+    /// The bucket, which must exist.
+    bucket: Spanned<String>,
+    /// The region in signatures. Default: `"us-east-1"`.
+    region: Option<Spanned<String>>,
+    /// The folder of the objects, such as `"sbc/frankfurt"`. Default: none.
+    prefix: Option<Spanned<String>>,
+    /// `true` puts the bucket before the host name, and `false` into the path. Default: `false`.
+    virtual_host: Option<bool>,
+    /// The id of the access key.
+    access_key: Spanned<SecretText>,
+    /// Its secret; `${file:…}` keeps it out of this file.
+    secret_key: Spanned<SecretText>,
+    /// PEM file of authorities for the certificate of `url`. Default: the system's.
+    ca: Option<Spanned<PathBuf>>,
 }
 
 /// `[[recording.recorder]]`
@@ -54,6 +97,82 @@ pub(super) struct Recorder {
 /// The directory of the relay's files.
 pub(super) fn directory(cx: &Context<'_>, file: &raw::File) -> Option<PathBuf> {
     file.recording.directory.as_ref().map(|directory| cx.path(directory))
+}
+
+/// The fate of the relay's files.
+pub(super) fn files(cx: &mut Context<'_>, file: &raw::File) -> Option<RecordingsConfig> {
+    let raw = &file.recording;
+    let limits = [raw.days.as_ref().map(Spanned::span), raw.max_bytes.as_ref().map(Spanned::span)];
+    let limit = limits.into_iter().flatten().next();
+    let Some(directory) = directory(cx, file) else {
+        let span = limit.or(raw.s3.as_ref().map(Spanned::span))?;
+        cx.problem(span, "[recording] has no directory");
+        return None;
+    };
+    let disposal = match (&raw.s3, limit) {
+        (Some(_), Some(span)) => {
+            let message = "with [recording.s3] a file is deleted only when it is stored: \
+                           set the limit in a lifecycle rule of the bucket";
+            cx.problem(span, message);
+            return None;
+        }
+        (Some(raw), None) => Disposal::Move(Box::new(s3(cx, raw.get_ref())?)),
+        (None, _) => Disposal::Keep(Limits {
+            days: raw.days.as_ref().map(|days| cx.bounded(Some(days), 1, 1..=36_500)),
+            max_bytes: raw.max_bytes.as_ref().map(|max| cx.bounded(Some(max), 0, BYTES_RANGE)),
+        }),
+    };
+    let alarm_free_percent = cx.bounded(raw.alarm_free_percent.as_ref(), 10, 0..=99);
+    Some(RecordingsConfig { directory, alarm_free_percent, disposal })
+}
+
+fn s3(cx: &mut Context<'_>, raw: &S3) -> Option<S3Config> {
+    cx.name(&raw.bucket);
+    raw.region.iter().for_each(|region| cx.name(region));
+    for key in [&raw.access_key, &raw.secret_key] {
+        if key.get_ref().expose().is_empty() {
+            cx.problem(key.span(), "the text is empty");
+        }
+    }
+    let prefix = raw.prefix.as_ref().map(|prefix| folder(cx, prefix)).unwrap_or_default();
+    if let Err(problem) = sbc_http::check(raw.url.get_ref().expose()) {
+        cx.problem(raw.url.span(), problem);
+        return None;
+    }
+    let mut url = sbc_http::Url::parse(raw.url.get_ref().expose()).ok()?;
+    // The URL is shown in logs, and signatures are the only credentials that S3 takes.
+    url.set_username("").and(url.set_password(None)).ok()?;
+    url.set_query(None);
+    url.set_fragment(None);
+    let config = S3Config {
+        url,
+        bucket: raw.bucket.get_ref().clone(),
+        region: raw.region.as_ref().map_or("us-east-1", |region| region.get_ref()).to_owned(),
+        prefix,
+        virtual_host: raw.virtual_host.unwrap_or(false),
+        access_key: raw.access_key.get_ref().secret(),
+        secret_key: raw.secret_key.get_ref().secret(),
+        ca: raw.ca.as_ref().and_then(|path| lookup::authorities(cx, path)),
+    };
+    if let Err(error) = Bucket::check(&config) {
+        cx.problem(raw.url.span(), error.to_string());
+    }
+    Some(config)
+}
+
+/// A folder of objects with `/` at its end, or nothing.
+fn folder(cx: &mut Context<'_>, prefix: &Spanned<String>) -> String {
+    let folder = prefix.get_ref().trim_matches('/');
+    if folder.is_empty() {
+        return String::new();
+    }
+    // A URL has no way to spell `.` and `..` as names (RFC 3986 §5.2.4).
+    let is_bad = |name: &str| matches!(name, "" | "." | "..") || name.contains(char::is_control);
+    if folder.len() > PREFIX_BYTES_MAX || folder.split('/').any(is_bad) {
+        let message = format!("the prefix is not a path of {PREFIX_BYTES_MAX} bytes at most");
+        cx.problem(prefix.span(), message);
+    }
+    format!("{folder}/")
 }
 
 /// The settings of the node `node`. The trunks of `routing` get their policies.

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use reqwest::header::HeaderMap;
 use reqwest::{RequestBuilder, Url};
 use rustls::RootCertStore;
 use sbc_files::tls;
@@ -34,16 +35,22 @@ impl From<reqwest::Error> for Error {
 #[derive(Debug)]
 pub struct HttpResponse {
     pub status: u16,
-    /// The value of `Cache-Control`.
-    pub cache_control: Option<Box<str>>,
+    pub headers: HeaderMap,
     pub body: Vec<u8>,
 }
 
 impl HttpResponse {
     fn new(response: &reqwest::Response, body: Vec<u8>) -> HttpResponse {
-        let cache_control = response.headers().get("Cache-Control");
-        let cache_control = cache_control.and_then(|value| value.to_str().ok()).map(Into::into);
-        HttpResponse { status: response.status().as_u16(), cache_control, body }
+        HttpResponse {
+            status: response.status().as_u16(),
+            headers: response.headers().clone(),
+            body,
+        }
+    }
+
+    /// The value of a header, if it is text.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
     }
 }
 
@@ -90,6 +97,14 @@ impl Client {
 
     pub fn post(&self, url: Url) -> RequestBuilder {
         self.pool.post(url)
+    }
+
+    pub fn put(&self, url: Url) -> RequestBuilder {
+        self.pool.put(url)
+    }
+
+    pub fn head(&self, url: Url) -> RequestBuilder {
+        self.pool.head(url)
     }
 
     /// Sends a request, and reads the whole response.

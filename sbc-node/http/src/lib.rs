@@ -1,4 +1,5 @@
-//! The node's HTTP client, for the operator's services and for the provider of single sign-on.
+//! The node's HTTP client, for the operator's services and storage, and for the provider of single
+//! sign-on.
 //!
 //! [`Client`] holds the rules for every request. [`Service`] adds the address and the credentials of
 //! one configured service.
@@ -6,7 +7,7 @@
 mod client;
 mod service;
 
-pub use reqwest::{RequestBuilder, StatusCode, Url};
+pub use reqwest::{Body, RequestBuilder, StatusCode, Url};
 
 pub use client::{Client, Error, HttpResponse};
 pub use service::{Endpoint, Service, check, signature};

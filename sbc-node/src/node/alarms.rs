@@ -65,6 +65,8 @@ kinds! {
     History = "history", "SbcAlarm";
     /// The files of recordings.
     Recording = "recording", "SbcAlarm";
+    /// The disk of the recordings will soon be full.
+    RecordingDisk = "recording-disk", "SbcRecordingDiskFilling";
     /// A shard that does not answer.
     Shard = "shard", "SbcAlarm";
 }
@@ -93,6 +95,8 @@ impl Context {
         let problem = self.anchor.totals().services.recording_problem;
         let failing = problem.map(|problem| format!("recording-failing: {problem}"));
         add(AlarmKind::Recording, failing.into_iter().collect());
+        add(AlarmKind::Recording, self.recordings.keeper.alarms());
+        add(AlarmKind::RecordingDisk, self.recordings.keeper.space_alarm().into_iter().collect());
         add(AlarmKind::Service, self.services.alarms());
         add(AlarmKind::Rates, sbc_policy::decks::alarms());
         add(AlarmKind::Revocation, sbc_edge::transport::revocation::alarms());

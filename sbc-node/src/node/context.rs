@@ -15,6 +15,7 @@ use sbc_proto::admin::v1::AlarmEntry;
 use tokio::sync::Mutex;
 
 use super::alarms;
+use super::recordings::Recordings;
 use super::reload::{Reloads, Running};
 use super::replication::Replication;
 use crate::guard::Border;
@@ -71,6 +72,7 @@ pub struct Components {
     pub cdrs: CdrSink,
     /// `None` on a node that keeps no history.
     pub history: Option<History>,
+    pub(crate) recordings: Recordings,
     pub(crate) sinks: Arc<Sinks>,
     pub(crate) services: Arc<Services>,
     /// The state that the scripts of all shards share.

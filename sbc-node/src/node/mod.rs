@@ -12,6 +12,7 @@ mod context;
 mod interfaces;
 pub(crate) mod media;
 mod peers;
+pub(crate) mod recordings;
 mod reload;
 mod reload_cluster;
 pub mod replication;

@@ -13,6 +13,7 @@ use sbc_files::time::unix_ms;
 use super::context::Context;
 use super::interfaces::{self, Retiring, merge, retiring};
 use super::media;
+use super::recordings::RecordingsChange;
 use super::users::add_shared;
 use crate::config::{self, Config, Keys, Problem};
 use sbc_edge::shard::listen::Opened;
@@ -174,6 +175,10 @@ impl Context {
             Ok(opened) => opened,
             Err(error) => return ReloadResult::refused(format!("{error:#}")),
         };
+        let recordings = match RecordingsChange::new(&new) {
+            Ok(recordings) => recordings,
+            Err(error) => return ReloadResult::refused(format!("{error:#}")),
+        };
         if new.log.level != running.config.log.level
             && let Err(error) = self.log.set(&new.log.level)
         {
@@ -189,6 +194,7 @@ impl Context {
         if let Err(error) = self.sinks.configure(sinks) {
             return ReloadResult::refused(format!("{error:#}"));
         }
+        recordings.apply(&self.recordings, &self.cdrs);
         // This also applies renewed certificates, whose files are read at every reload.
         self.policies.replace(new.connection_policies.clone());
         self.border.configure(&new);

@@ -42,6 +42,8 @@ const HANGUP_TIME: Duration = Duration::from_secs(5);
 /// The time that trunks may take to confirm the removal of this node's registrations, and the disk
 /// to store the last recordings.
 const WITHDRAW_TIME: Duration = Duration::from_secs(2);
+/// The time that the storage may take for the last recordings.
+const UPLOAD_TIME: Duration = Duration::from_secs(5);
 /// The time that the other nodes of a cluster may take to take over this node's calls before a
 /// stop.
 const MOVE_TIME: Duration = Duration::from_secs(10);
@@ -260,6 +262,9 @@ async fn stop(context: &Context) {
         );
     }
     finish_recordings(context, until).await;
+    if tokio::time::timeout(UPLOAD_TIME, context.recordings.keeper.flush()).await.is_err() {
+        tracing::warn!("recordings were not moved in time: they stay in their directory");
+    }
 }
 
 /// Waits for the last files of recordings, so that their CDRs get the digests.

@@ -18,6 +18,7 @@ use super::shards::{self, ShardEnd, ShardParts};
 use crate::config::{Config, Keys};
 use crate::guard::{Border, load};
 use crate::history::{History, copies};
+use crate::node::recordings::{Recordings, RecordingsChange};
 use crate::node::users::add_shared;
 use crate::node::{
     Components, Context, Made, Running, cdr_search, core_config, media, replication, standby,
@@ -77,6 +78,8 @@ pub(super) fn start(
 
     let cdrs = CdrWriter::start(config.cdr_settings(), name).context("CDR file")?;
     metrics.register(Arc::clone(&cdrs.sink().stats));
+    let recordings = metrics.with(Recordings::default());
+    RecordingsChange::new(&config)?.apply(&recordings, &cdrs.sink());
     let cdr = config.cdr.as_ref();
     let sinks = cdr.map_or(&[][..], |cdr| &cdr.sinks);
     let (sinks, deliveries) = Sinks::open(cdr.map(|cdr| &cdr.file), sinks).context("CDR sinks")?;
@@ -192,6 +195,7 @@ pub(super) fn start(
         unresolved,
         cdrs: cdrs.sink(),
         history,
+        recordings,
         sinks,
         services,
         scripts,
@@ -206,6 +210,7 @@ pub(super) fn start(
     let (path, loaded_ms) = (path.to_owned(), unix_ms());
     let running = Running { path, loaded_ms, config, core, keys, retiring: Vec::new() };
     let context = Context::new(components, running);
+    runtime.spawn(Arc::clone(&context.recordings.keeper).run());
     runtime.spawn(decks::watch());
     runtime.spawn(sbc_edge::transport::revocation::watch());
     context.sinks.start(deliveries, &context.events, &context.shards);

@@ -222,7 +222,7 @@ impl<'c> Stage<'c> {
             CallResult { status, reply: Some(reply), errors, ..CallResult::default() };
         if let Some(cdr) = &self.cdr {
             let mut record = Vec::new();
-            cdr_json::write(&mut record, cdr, &self.config.node.name);
+            cdr_json::write(&mut record, cdr, &self.config.node.name, None);
             outcome.record = serde_json::from_slice(&record).unwrap_or_default();
             outcome.targets = cdr.attempts.iter().map(|a| a.trunk.to_string()).collect();
             outcome.why = cdr.hangup();

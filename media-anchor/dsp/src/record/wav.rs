@@ -1,10 +1,12 @@
 //! The layout of a recording: WAV with two channels of G.711 at 8 kHz.
 
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 
 use ring::digest::{Context, SHA256};
 
-use super::medium::Medium;
+use super::medium::{Medium, PartFile};
 use crate::codec::Law;
 
 pub(super) const HEADER_BYTES: usize = 58;
@@ -53,6 +55,20 @@ pub(super) fn header(law: Law, frames: u64) -> Vec<u8> {
 pub(super) fn law(bytes: &[u8; HEADER_BYTES]) -> Option<Law> {
     // From `WAVE` to the length of the `fact` chunk, no field depends on the number of frames.
     [Law::A, Law::Mu].into_iter().find(|law| header(*law, 0)[8..46] == bytes[8..46])
+}
+
+impl PartFile {
+    /// Whether a file has exactly the header and the length of a complete recording.
+    pub fn is_finished(file: &File) -> io::Result<bool> {
+        let Some(data) = file.metadata()?.len().checked_sub(HEADER_BYTES as u64) else {
+            return Ok(false);
+        };
+        let mut bytes = [0; HEADER_BYTES];
+        file.read_exact_at(&mut bytes, 0)?;
+        let frames = data / FRAME_BYTES as u64;
+        let is_whole = data.is_multiple_of(FRAME_BYTES as u64);
+        Ok(is_whole && law(&bytes).is_some_and(|law| header(law, frames) == bytes))
+    }
 }
 
 /// Completes a file with this many frames, and returns its SHA-256.

@@ -77,6 +77,10 @@ sink = [
     { name = "sql", database = "postgresql://u:§@db.example/bill", table = "cdr" },
 ]
 
+[recording]
+directory = "/recordings"
+s3 = { url = "https://u:§@s3.example", bucket = "calls", access-key = "§", secret-key = "§" }
+
 [trace]
 endpoint = "http://u:§@otel.example:4317"
 

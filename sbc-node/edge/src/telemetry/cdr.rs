@@ -21,6 +21,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwapOption;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::Cdr;
 use sbc_files::call_records::rotated;
@@ -100,6 +101,8 @@ pub struct CdrSink {
     pub stats: Arc<CdrStats>,
     /// Name of the node, for every record.
     node: Arc<str>,
+    /// The URI of the object of a recording, without the name of its file.
+    objects: Arc<ArcSwapOption<String>>,
     /// The file that records are written to; `None` if none are wanted.
     file: Option<Arc<Path>>,
 }
@@ -121,7 +124,12 @@ impl CdrSink {
     /// A record as it is written, with its line end.
     pub fn line(&self, cdr: &Cdr) -> Vec<u8> {
         let mut line = Vec::with_capacity(LINE_BYTES);
-        cdr_json::write(&mut line, cdr, &self.node);
+        cdr_json::write(
+            &mut line,
+            cdr,
+            &self.node,
+            self.objects.load().as_deref().map(String::as_str),
+        );
         line.push(b'\n');
         line
     }
@@ -150,9 +158,15 @@ impl CdrSink {
     pub fn answered(&self, cdr: &Cdr) {
         if self.file.is_some() {
             let mut note = Vec::with_capacity(LINE_BYTES);
-            unfinished::note(&mut note, cdr, &self.node);
+            let objects = self.objects.load();
+            unfinished::note(&mut note, cdr, &self.node, objects.as_deref().map(String::as_str));
             let _ = self.queue.try_send(Job::Answered(cdr.call, note));
         }
+    }
+
+    /// Sets the place that recordings are moved to: `s3://BUCKET/PREFIX`.
+    pub fn set_objects(&self, objects: Option<String>) {
+        self.objects.store(objects.map(Arc::new));
     }
 
     /// The file that records are written to, if any are.
@@ -188,7 +202,13 @@ impl CdrWriter {
         let (queue, jobs) = sync_channel(QUEUE_MAX);
         let stats = Arc::new(CdrStats::default());
         let path = settings.path.as_deref().map(Arc::from);
-        let sink = CdrSink { queue, stats: Arc::clone(&stats), node: Arc::from(node), file: path };
+        let sink = CdrSink {
+            queue,
+            stats: Arc::clone(&stats),
+            node: Arc::from(node),
+            objects: Arc::default(),
+            file: path,
+        };
         let fsync = settings.fsync;
         let mut file = CdrFile::open(settings)?;
         let unfinished = match file.settings.path.clone() {
@@ -504,7 +524,7 @@ pub(crate) mod tests {
         let mut file = CdrFile::open(settings).unwrap();
         for n in 0..3 {
             let mut line = Vec::new();
-            cdr_json::write(&mut line, &cdr(n), "n1");
+            cdr_json::write(&mut line, &cdr(n), "n1", None);
             line.push(b'\n');
             file.write(&mut line.as_slice()).unwrap();
             file.rotate().unwrap();

@@ -126,7 +126,9 @@ use sbc_files::time::Utc;
 /// - `cause`, `failure`: The reason why the part did not begin or ended early, as [one
 ///   word](recording.md#failures) and as a sentence.
 /// - `status`: The response with which a recorder refused.
-pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str) {
+/// - `object`: The object that the file is [moved](recording.md#s3-compatible-storage) to, as
+///   `s3://BUCKET/KEY`; `null` for a recorder, and without `[recording.s3]`.
+pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str, objects: Option<&str>) {
     let (ended_by, cause) = match cdr.ended_by {
         EndedBy::Caller => ("caller", None),
         EndedBy::Callee => ("callee", None),
@@ -204,7 +206,7 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str) {
     json.raw(",\"nas\":");
     json.maybe(cdr.billing.nas, |json, ip| json.text(&ip.to_string()));
     json.raw(",\"recordings\":");
-    json.list(&cdr.recordings, Json::recording);
+    json.list(&cdr.recordings, |json, part| json.recording(part, objects));
     json.raw(",\"from_name\":");
     json.maybe(known(&cdr.from_name), Json::text);
     json.raw(",\"fields\":{");
@@ -337,7 +339,7 @@ impl Json<'_> {
         self.raw("}");
     }
 
-    fn recording(&mut self, part: &RecordingPart) {
+    fn recording(&mut self, part: &RecordingPart, objects: Option<&str>) {
         let (file, [recorder, trunk, call_id]) = match &part.target {
             RecordingTarget::File(name) => (&**name, [""; 3]),
             RecordingTarget::Recorder { name, trunk, call_id } => ("", [&**name, trunk, call_id]),
@@ -367,6 +369,9 @@ impl Json<'_> {
         self.maybe(part.failure, |json, failure| json.text(&failure.to_string()));
         self.raw(",\"status\":");
         self.maybe(part.status, Json::number);
+        self.raw(",\"object\":");
+        let object = objects.zip(known(file)).map(|(objects, file)| format!("{objects}{file}"));
+        self.maybe(object.as_deref(), Json::text);
         self.raw("}");
     }
 
@@ -438,7 +443,7 @@ mod tests {
 
     fn written(cdr: &Cdr) -> String {
         let mut out = Vec::new();
-        write(&mut out, cdr, "n\"1");
+        write(&mut out, cdr, "n\"1", Some("s3://calls/sbc/"));
         String::from_utf8(out).unwrap()
     }
 
@@ -527,10 +532,11 @@ mod tests {
         let expected = json!([
             {"file": "a/1.wav", "recorder": null, "trunk": null, "call_id": null, "node": "n1",
                 "from": from, "to": to, "gaps": [{"at_ms": 500, "duration_ms": 250, "cause": "pause"}],
-                "digest": "0a".repeat(32), "cause": null, "failure": null, "status": null},
+                "digest": "0a".repeat(32), "cause": null, "failure": null, "status": null,
+                "object": "s3://calls/sbc/a/1.wav"},
             {"file": null, "recorder": "archive", "trunk": "srs", "call_id": "c", "node": "n1",
                 "from": from, "to": to, "gaps": [], "digest": null, "cause": "recorder-refused",
-                "failure": "the recorder refuses the recording", "status": 403},
+                "failure": "the recorder refuses the recording", "status": 403, "object": null},
         ]);
         assert_eq!(serde_json::from_str::<Value>(&written(&cdr)).unwrap()["recordings"], expected);
     }

@@ -27,13 +27,13 @@ const RECENT_BYTES: u64 = 1 << 20;
 const CALL: &str = "\"call\":\"";
 
 /// Appends the note of an answered call; `cdr` is its record as known so far.
-pub(super) fn note(out: &mut Vec<u8>, cdr: &Cdr, node: &str) {
+pub(super) fn note(out: &mut Vec<u8>, cdr: &Cdr, node: &str, objects: Option<&str>) {
     out.push(b'+');
     out.extend_from_slice(&cdr.call.text());
     let answered_ms = cdr.answered_ms.unwrap_or(cdr.ended_ms);
     // Writing to a vector cannot fail.
     let _ = write!(out, " {answered_ms} ");
-    cdr_json::write(out, cdr, node);
+    cdr_json::write(out, cdr, node, objects);
     out.push(b'\n');
 }
 
@@ -243,7 +243,7 @@ mod tests {
         let ended_by = EndedBy::Sbc(EndCause::Crash);
         let cdr = *crate::telemetry::cdr::tests::cdr(id);
         let mut line = Vec::new();
-        note(&mut line, &Cdr { answered_ms: Some(1_000), ended_by, ..cdr }, "n1");
+        note(&mut line, &Cdr { answered_ms: Some(1_000), ended_by, ..cdr }, "n1", None);
         unfinished.answered(CallId(id), &line);
     }
 

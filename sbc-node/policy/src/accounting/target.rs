@@ -142,8 +142,11 @@ mod tests {
 
     #[test]
     fn an_answer_is_shown_as_one_short_line() {
-        let answer =
-            |status, body: &[u8]| HttpResponse { status, cache_control: None, body: body.into() };
+        let answer = |status, body: &[u8]| HttpResponse {
+            status,
+            headers: Default::default(),
+            body: body.into(),
+        };
         let refusal = answer(422, b"{\n\"error\": \"no price\"\n}\r\n");
         assert_eq!(shown(&refusal), "answered 422: { \"error\": \"no price\" }");
         assert_eq!(shown(&answer(500, b"")), "answered 500");

@@ -210,7 +210,7 @@ impl Certificates {
             _ => return Err(Fault::NoCertificate),
         }
         match self.trusted(&answer.body) {
-            Ok(found) => Ok((Arc::new(found), keep_for(answer.cache_control.as_deref()))),
+            Ok(found) => Ok((Arc::new(found), keep_for(answer.header("cache-control")))),
             Err(error) => {
                 tracing::warn!(url, error = format!("{error:#}"), "a provider's certificate");
                 Err(Fault::Untrusted)

@@ -135,8 +135,12 @@ fn download(web: &Arc<Mutex<Web>>) -> Download {
             let Some((status, cache_control, file)) = answer else {
                 return std::future::pending().await;
             };
-            let cache_control = cache_control.map(Into::into);
-            Ok(HttpResponse { status, cache_control, body: file.into_bytes() })
+            let mut response =
+                HttpResponse { status, headers: Default::default(), body: file.into() };
+            if let Some(value) = cache_control {
+                response.headers.insert("cache-control", value.parse().unwrap());
+            }
+            Ok(response)
         })
     })
 }
