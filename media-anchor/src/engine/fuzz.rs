@@ -61,7 +61,6 @@ fn protect(engine: &mut Engine, now: Instant) {
             agreed: None,
         },
         feedback: true,
-        dtmf: None,
     };
     let protect = Box::new(Protect { protection, taken: false, offset: 0 });
     engine.command(now, Command::Protect { id: ID, stream: 0, side: Side::A, protect });

@@ -20,7 +20,7 @@ use crate::stats::DropReason;
 impl SideState {
     /// Sets how the side's packets are protected. Returns what [`Secure::update`] does.
     fn protect(&mut self, protect: &Protect) -> Option<PeerChange> {
-        let Protection { ice, keys, feedback, .. } = &protect.protection;
+        let Protection { ice, keys, feedback } = &protect.protection;
         self.feedback = *feedback;
         if ice.is_none() && *keys == Keys::None {
             self.secure = None;

@@ -13,8 +13,6 @@ pub struct Protection {
     pub keys: Keys,
     /// Whether the endpoint understands RTCP feedback (RFC 4585: AVPF, SAVPF).
     pub feedback: bool,
-    /// The other side takes the endpoint's telephone events in another format.
-    pub dtmf: Option<Dtmf>,
 }
 
 /// The translation of telephone-event packets (RFC 4733) for the other side.

@@ -36,6 +36,27 @@ pub struct Taken {
     pub latched: Option<SocketAddr>,
 }
 
+/// The relay's orders for sides A and B of one stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StreamOrders {
+    pub protections: [Protection; 2],
+    pub processings: [Processing; 2],
+}
+
+impl StreamOrders {
+    /// Whether the relay transcodes, renumbers or translates what one side sends for the other.
+    pub fn converts(&self) -> bool {
+        let converts = |from: &Processing, to: &Processing| {
+            let translates_dtmf = from.events.zip(to.events).is_some_and(|(sent, taken)| {
+                sent.clock_hz != taken.clock_hz || !from.events_sent.contains(&taken)
+            });
+            !from.convert.is_empty() || from.t38.is_some() || translates_dtmf
+        };
+        let [a, b] = &self.processings;
+        converts(a, b) || converts(b, a)
+    }
+}
+
 /// The encryption of the packets between the SBC and an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Encryption {

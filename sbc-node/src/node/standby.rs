@@ -253,8 +253,9 @@ fn streams(
     let groups = [record.a.group, record.b.group];
     let mut plain = Vec::new();
     let mut changed = ChangedStreams::default();
-    let how = record.protections().into_iter().zip(record.transcodings());
-    for (record, (protections, conversions)) in record.streams.iter().zip(how) {
+    for (record, orders) in record.streams.iter().zip(record.relay_orders()) {
+        let conversions = orders.converts().then_some(orders.processings);
+        let protections = orders.protections;
         let stream = stream(config, record, groups);
         if protections == <[Protection; 2]>::default() && conversions.is_none() {
             plain.push(stream);

@@ -5,6 +5,7 @@
 
 mod early;
 mod recording;
+mod sdp_history;
 mod sealed;
 mod services;
 
@@ -218,6 +219,7 @@ pub(super) fn leg_out(leg: &ReplicatedLeg) -> wire::Leg {
         sdp_version: leg.sdp_version,
         sdp_local: leg.sdp_local.clone(),
         sdp_remote: leg.sdp_remote.clone(),
+        sdp_history: leg.sdp_history.as_ref().map(sdp_history::history_out),
         ..dialog_out(&leg.dialog)
     }
 }
@@ -243,6 +245,7 @@ pub(super) fn leg_in(leg: wire::Leg) -> Result<ReplicatedLeg, RecordError> {
         sdp_version: leg.sdp_version,
         sdp_local: leg.sdp_local,
         sdp_remote: leg.sdp_remote,
+        sdp_history: leg.sdp_history.map(sdp_history::history_in),
     })
 }
 
@@ -438,6 +441,21 @@ pub(super) mod tests {
         proptest::option::of(proptest::collection::vec(any::<u8>(), 0..300).prop_map(Bytes::from))
     }
 
+    fn history() -> impl Strategy<Value = sbc_core::contract::SdpHistory> {
+        let format = (any::<(u8, bool, u8)>(), "[ -~]{0,20}", "[ -~]{0,20}");
+        let format = format.prop_map(|((stream, is_peers, payload), encoding, parameters)| {
+            let format = sbc_core::sdp::Format {
+                payload,
+                encoding: encoding.into(),
+                parameters: parameters.into(),
+            };
+            sbc_core::contract::KnownFormat { stream, is_peers, format }
+        });
+        (proptest::collection::vec(format, 0..3), any::<bool>()).prop_map(
+            |(formats, was_two_way)| sbc_core::contract::SdpHistory { formats, was_two_way },
+        )
+    }
+
     prop_compose! {
         pub(super) fn leg()(
             words in proptest::collection::vec("[ -~é]{0,40}", 9),
@@ -452,6 +470,7 @@ pub(super) mod tests {
             sdp_numbers in any::<[u64; 2]>(),
             sdp_local in sdp(),
             sdp_remote in sdp(),
+            sdp_history in proptest::option::of(history()),
         ) -> ReplicatedLeg {
             ReplicatedLeg {
                 trunk: words[0].clone(),
@@ -483,6 +502,7 @@ pub(super) mod tests {
                 sdp_version: sdp_numbers[1],
                 sdp_local,
                 sdp_remote,
+                sdp_history,
             }
         }
     }

@@ -65,7 +65,6 @@ impl Call {
                 _ if matches!(self.phase, Phase::Ending(_)) => return,
                 Order::Tap(taps) => {
                     self.media.taps = taps;
-                    self.media.stale = true;
                     // A file must begin even if the next order ends the call.
                     self.process_media(cx);
                 }

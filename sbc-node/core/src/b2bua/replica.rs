@@ -77,5 +77,5 @@ fn hash_leg(leg: &Leg, cseq_step: u32, hasher: &mut impl Hasher) {
     (dialog.local_seq / (cseq_step / 2).max(1)).hash(hasher);
     (leg.hop.target, leg.moved, leg.peer.allow, leg.peer.bits()).hash(hasher);
     dialog.session_record().map(|timer| (timer.expires_s, timer.we_refresh)).hash(hasher);
-    (leg.sdp.version(), leg.sdp.remote()).hash(hasher);
+    (leg.sdp.version(), leg.sdp.in_force()).hash(hasher);
 }

@@ -89,7 +89,6 @@ impl Call {
         let mut services = self.media.services.take().unwrap_or_default();
         let result = act(&mut services, self.view());
         self.media.services = Some(services);
-        self.media.stale = true;
         result
     }
 }

@@ -5,6 +5,7 @@
 //! | `io.rs` | inputs and outputs, events and commands |
 //! | `config.rs`, `policy.rs` | the configuration, as the edge converts it |
 //! | `replicated_call.rs` | a call in the replicated state |
+//! | `sdp_history.rs` | the formats in the earlier SDPs of a leg |
 //! | `cdr.rs` | the CDR of a call that is over |
 //! | `recording.rs` | recordings of calls |
 //! | `refused_request.rs` | a refused request that leaves no CDR |
@@ -21,6 +22,7 @@ mod recording;
 mod refused_request;
 mod replicated_call;
 mod replicated_subscription;
+mod sdp_history;
 
 pub use cdr::*;
 pub use config::*;
@@ -32,3 +34,4 @@ pub use recording::*;
 pub use refused_request::*;
 pub use replicated_call::*;
 pub use replicated_subscription::*;
+pub use sdp_history::*;

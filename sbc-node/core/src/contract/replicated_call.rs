@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::cdr::Billing;
 use super::recording::{Gap, Participant, RecordingFault, RecordingPart, RecordingState};
+use super::sdp_history::SdpHistory;
 use crate::call_id::CallId;
 use crate::dialog::Dialog;
 use crate::media::{Play, Remote, SrtpKeys, StreamKind};
@@ -202,6 +203,8 @@ pub struct ReplicatedLeg {
     /// The last SDP that we sent and received on this leg.
     pub sdp_local: Option<Bytes>,
     pub sdp_remote: Option<Bytes>,
+    /// `None` in records of earlier releases.
+    pub sdp_history: Option<SdpHistory>,
 }
 
 /// A negotiated session timer (RFC 4028).

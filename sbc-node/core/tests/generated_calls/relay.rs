@@ -141,7 +141,11 @@ impl Port {
             Dtmf::Events(_) => {
                 let is_transcoded = !from.convert.is_empty() || !to.processing.convert.is_empty();
                 let both = from.events.zip(to.processing.events);
-                if is_transcoded || both.is_some_and(|(a, b)| a.clock_hz != b.clock_hz) {
+                if is_transcoded
+                    || both.is_some_and(|(a, b)| {
+                        a.clock_hz != b.clock_hz || !from.events_sent.contains(&b)
+                    })
+                {
                     return Ok(to.processing.events.map(event_format).map(Dtmf::Events));
                 }
                 Ok(Some(sent))

@@ -20,7 +20,33 @@ pub struct Codec<'a> {
     pub channels: u8,
 }
 
+/// A format of an RTP stream that outlives its SDP.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Format {
+    pub payload: u8,
+    /// As in `a=rtpmap`: `opus/48000/2`.
+    pub encoding: Box<str>,
+    /// As in `a=fmtp`; empty without one.
+    pub parameters: Box<str>,
+}
+
+impl Format {
+    pub fn codec(&self) -> Codec<'_> {
+        Codec::parse(self.payload, &self.encoding)
+    }
+}
+
 impl Codec<'_> {
+    /// `map` is the value of `a=rtpmap` behind the payload type.
+    fn parse(payload: u8, map: &str) -> Codec<'_> {
+        let mut parts = map.split('/');
+        let name = parts.next().unwrap_or("").trim();
+        // Some old devices leave the clock rate out.
+        let clock_hz = parts.next().map_or(Some(8_000), |c| c.trim().parse().ok()).unwrap_or(0);
+        let channels = parts.next().and_then(|c| c.trim().parse().ok()).unwrap_or(1);
+        Codec { payload, name, clock_hz, channels }
+    }
+
     /// Formats that carry no media of their own and are useless without a real codec.
     pub fn is_auxiliary(&self) -> bool {
         ["telephone-event", "CN", "red", "ulpfec", "flexfec-03", "rtx", "tone"]
@@ -160,7 +186,7 @@ impl Media<'_> {
         if !self.protocol().is_rtp() {
             return Vec::new();
         }
-        self.formats().filter_map(|f| self.codec(f.parse().ok()?)).collect()
+        self.formats().filter_map(|f| Some(self.codec(f.parse().ok()?))).collect()
     }
 
     /// The codecs that carry media of their own, in order.
@@ -224,7 +250,7 @@ impl Media<'_> {
         if !self.protocol().is_rtp() {
             return None;
         }
-        let named = |format: &str| Some(self.codec(format.parse().ok()?)?.name);
+        let named = |format: &str| Some(self.codec(format.parse().ok()?).name);
         self.formats().filter_map(named).find(|name| !name.is_empty())
     }
 
@@ -254,24 +280,65 @@ impl Media<'_> {
         self.formats.retain(|format| *format != text);
     }
 
-    fn codec(&self, payload: u8) -> Option<Codec<'_>> {
-        let mapped = self.lines().iter().find_map(|line| {
-            if !line.is_attribute("rtpmap") {
+    /// A codec of this stream with its parameters.
+    pub fn format(&self, codec: &Codec<'_>) -> Format {
+        let Codec { payload, name, clock_hz, channels } = *codec;
+        let mut encoding = format!("{name}/{clock_hz}");
+        if channels != 1 {
+            encoding = format!("{encoding}/{channels}");
+        }
+        let parameters = self.format_attribute("fmtp", payload).unwrap_or("");
+        Format { payload, encoding: encoding.into(), parameters: parameters.into() }
+    }
+
+    /// Adds a format of another SDP under `payload_type`.
+    pub fn add_as(&mut self, payload_type: u8, format: &Format) {
+        if format.codec().is_auxiliary() {
+            self.formats.push(Cow::Owned(payload_type.to_string()));
+        } else {
+            self.insert_codec(payload_type);
+        }
+        self.push_attribute("rtpmap", &format!("{payload_type} {}", format.encoding));
+        if !format.parameters.is_empty() {
+            self.push_attribute("fmtp", &format!("{payload_type} {}", format.parameters));
+        }
+    }
+
+    /// Gives a format and its attributes another payload type. Its place in the list stays.
+    pub fn renumber(&mut self, from: u8, to: u8) {
+        let from = from.to_string();
+        for format in self.formats.iter_mut().filter(|format| **format == from) {
+            *format = Cow::Owned(to.to_string());
+        }
+        for line in self.lines.iter_mut().filter(|line| format_of(line) == Some(&*from)) {
+            let text = line.value().replacen(&format!(":{from}"), &format!(":{to}"), 1);
+            *line = Line::new(b'a', text);
+        }
+    }
+
+    /// Whether no `a=rtpmap` names another clock rate than 8 kHz.
+    pub fn is_narrowband(&self) -> bool {
+        let mut maps = self.lines.iter().map(Line::value).filter(|text| !text.ends_with("/8000"));
+        !maps.any(|text| text.get(..7).is_some_and(|name| name.eq_ignore_ascii_case("rtpmap:")))
+    }
+
+    /// The value of the attribute `name` of a format, behind its payload type.
+    fn format_attribute(&self, name: &str, payload: u8) -> Option<&str> {
+        self.lines().iter().find_map(|line| {
+            if !line.is_attribute(name) {
                 return None;
             }
-            let (pt, map) = line.attribute()?.1.trim_start().split_once([' ', '\t'])?;
-            (pt.trim().parse() == Ok(payload)).then_some(map.trim())
-        });
-        let Some(map) = mapped else {
-            let (name, clock_hz) = static_codec(payload).unwrap_or(("", 0));
-            return Some(Codec { payload, name, clock_hz, channels: 1 });
-        };
-        let mut parts = map.split('/');
-        let name = parts.next().unwrap_or("").trim();
-        // Some old devices leave the clock rate out.
-        let clock_hz = parts.next().map_or(Some(8_000), |c| c.trim().parse().ok()).unwrap_or(0);
-        let channels = parts.next().and_then(|c| c.trim().parse().ok()).unwrap_or(1);
-        Some(Codec { payload, name, clock_hz, channels })
+            let (pt, value) = line.attribute()?.1.trim_start().split_once([' ', '\t'])?;
+            (pt.trim().parse() == Ok(payload)).then_some(value.trim())
+        })
+    }
+
+    fn codec(&self, payload: u8) -> Codec<'_> {
+        if let Some(map) = self.format_attribute("rtpmap", payload) {
+            return Codec::parse(payload, map);
+        }
+        let (name, clock_hz) = static_codec(payload).unwrap_or(("", 0));
+        Codec { payload, name, clock_hz, channels: 1 }
     }
 
     /// Applies a policy: removes the formats that may not pass, with their `rtpmap`, `fmtp` and
@@ -307,13 +374,8 @@ impl Media<'_> {
 
     /// The payload type in `apt=`: the codec that a retransmission format belongs to.
     fn associated(&self, payload: u8) -> Option<u8> {
-        self.lines().iter().find_map(|line| {
-            let (name, value) = line.attribute()?;
-            let (pt, config) = value.split_once(' ')?;
-            let own = name.eq_ignore_ascii_case("fmtp") && pt.parse() == Ok(payload);
-            let apt = config.split(';').find_map(|p| p.trim().strip_prefix("apt="));
-            own.then(|| apt?.trim().parse().ok())?
-        })
+        let mut parameters = self.format_attribute("fmtp", payload)?.split(';');
+        parameters.find_map(|p| p.trim().strip_prefix("apt="))?.trim().parse().ok()
     }
 }
 
@@ -340,6 +402,21 @@ impl Sdp<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_format_keeps_its_attributes_under_another_payload_type() {
+        let text = "v=0\r\no=- 1 1 IN IP4 192.0.2.1\r\ns=-\r\nc=IN IP4 192.0.2.1\r\nt=0 0\r\n\
+            m=audio 4000 RTP/AVP 96 8\r\na=rtpmap:96 opus/48000/2\r\na=fmtp:96 x=96\r\n";
+        let mut sdp = Sdp::parse(text.as_bytes()).unwrap();
+        let media = &mut sdp.media_mut()[0];
+        let opus = media.format(&media.codecs()[0]);
+        assert!(!media.is_narrowband());
+        media.renumber(96, 97);
+        media.add_as(98, &opus);
+        let wanted = "97 8 98\r\na=rtpmap:97 opus/48000/2\r\na=fmtp:97 x=96\r\n\
+            a=rtpmap:98 opus/48000/2\r\na=fmtp:98 x=96\r\n";
+        assert!(sdp.to_string().ends_with(wanted), "{sdp}");
+    }
 
     #[test]
     fn codecs_of_old_devices_are_recognised() {

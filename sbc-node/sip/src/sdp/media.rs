@@ -219,6 +219,12 @@ impl<'a> Media<'a> {
         line::attribute(&self.lines, name)
     }
 
+    /// The values of all attributes called `name`.
+    pub fn attributes(&self, name: &str) -> impl Iterator<Item = &str> {
+        let lines = self.lines.iter().filter(move |line| line.is_attribute(name));
+        lines.filter_map(|line| Some(line.attribute()?.1))
+    }
+
     /// Adds an attribute at the end of the section.
     pub fn push_attribute(&mut self, name: &str, value: &str) {
         let text = if value.is_empty() { name.to_owned() } else { format!("{name}:{value}") };

@@ -21,7 +21,7 @@ mod security;
 mod session;
 
 pub use address::{AddressClass, Connection, Origin, address_class, first_address};
-pub use codec::{Codec, CodecFilter};
+pub use codec::{Codec, CodecFilter, Format};
 pub use line::Line;
 pub use media::{Direction, Media, Protocol};
 pub use parse::{SdpError, SdpErrorKind, formats};

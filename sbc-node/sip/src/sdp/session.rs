@@ -164,6 +164,12 @@ impl<'a> Sdp<'a> {
         if same { Ok(()) } else { Err(SdpError::new(SdpErrorKind::AnswerMismatch, 0)) }
     }
 
+    /// Whether the first stream that is on uses IPv6; `None` without such an address.
+    pub fn is_ipv6(&self) -> Option<bool> {
+        let stream = self.streams().find(|stream| stream.active)?;
+        Some(stream.connection?.ip()?.is_ipv6())
+    }
+
     /// Whether any stream is on.
     pub fn has_active_stream(&self) -> bool {
         self.media.iter().any(|m| m.port != 0)

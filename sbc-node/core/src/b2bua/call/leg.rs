@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::sdp_state::SdpState;
+use super::negotiation::Negotiation;
 use crate::contract::CdrLeg;
 use crate::invite_dialog::{DialogState, InviteDialog, earlier};
 use crate::media::Side;
@@ -72,7 +72,7 @@ pub(crate) struct Leg {
     pub(crate) hop: PeerPath,
     pub(crate) peer: Peer,
     pub(crate) recovery: FlowRecovery,
-    pub(crate) sdp: SdpState,
+    pub(crate) sdp: Negotiation,
     /// The call was taken over and the peer does not know our addresses yet.
     pub(crate) moved: bool,
     /// The address that the leg's first request went to or came from; `None` after a takeover.
@@ -154,8 +154,8 @@ impl CdrLeg {
             local_tag: str::to_owned(&leg.dialog.local_tag),
             remote_tag: str::to_owned(&leg.dialog.remote_tag),
             peer: Some(leg.hop.target.addr),
-            media: leg.sdp.remote.as_deref().and_then(first_address),
-            our_media: leg.sdp.local.as_deref().and_then(first_address),
+            media: leg.sdp.remote().and_then(|sdp| first_address(sdp)),
+            our_media: leg.sdp.local().and_then(|sdp| first_address(sdp)),
         }
     }
 }

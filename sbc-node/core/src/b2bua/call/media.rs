@@ -1,6 +1,5 @@
 //! The media session of a call: its streams, and the offer that has no answer yet.
 
-use bytes::Bytes;
 use media_crypto::Role;
 use media_crypto::ice::Credentials;
 use media_types::Tap;
@@ -19,15 +18,9 @@ pub(crate) struct Media {
     pub(crate) id: MediaId,
     pub(crate) open: bool,
     pub(crate) streams: SmallVec<[StreamState; 1]>,
-    /// Whether a stream of the call was ever encrypted on only one leg, or differently on the two
-    /// legs.
-    pub(crate) secured: bool,
     /// Our ICE credentials for all phones that ring together: they are offered the same ports.
     pub(crate) ice: Option<Credentials>,
-    /// The last offer, until its exchange is over: several forks may answer it.
-    pub(crate) offer: Option<Box<Offer>>,
-    /// The state before the pending in-dialog offer, restored if the offer is refused.
-    pub(crate) before: Option<Box<FormerSession>>,
+    pub(crate) round: Round,
     /// The codecs of the last answer, one per line; `None` until one has passed here.
     pub(crate) codecs: Option<Box<str>>,
     /// The call is recorded or may be, so the relay has to read its audio.
@@ -38,10 +31,9 @@ pub(crate) struct Media {
     pub(crate) taps: Option<Box<Taps>>,
     /// The fork whose answer is in force while the call is being set up.
     pub(crate) fork: u8,
-    /// The relay's audio processing may be out of date.
-    pub(crate) stale: bool,
-    /// Media has been two-way, so a stream that is one-way now is on hold.
-    pub(crate) was_two_way: bool,
+    /// The state of the call when the relay last got its orders. `None` as long as the call has
+    /// needed none, as most calls never do.
+    pub(crate) ordered: Option<OrderBasis>,
     pub(crate) services: Option<Box<Services>>,
 }
 
@@ -52,25 +44,70 @@ impl Media {
             id,
             open: false,
             streams,
-            secured: false,
             ice: None,
-            offer: None,
-            before: None,
+            round: Round::Idle,
             codecs: None,
             may_be_recorded: false,
             indication: None,
             taps: None,
             fork: 0,
-            stale: false,
-            was_two_way: false,
+            ordered: None,
             services: None,
         }
     }
 
     /// Whether a re-INVITE or UPDATE is changing the session.
     pub(crate) fn is_renegotiating(&self) -> bool {
-        self.before.is_some()
+        matches!(self.round, Round::InDialog(_))
     }
+}
+
+/// The exchange of offer and answer that crosses between the legs.
+#[derive(Debug)]
+pub(crate) enum Round {
+    Idle,
+    /// The offer of the set-up. It stays after its answer, because several forks may answer it.
+    Initial(Box<Offer>),
+    InDialog(Box<Renegotiation>),
+}
+
+impl Round {
+    pub(crate) fn take_offer(&mut self) -> Option<Box<Offer>> {
+        match std::mem::replace(self, Round::Idle) {
+            Round::Idle => None,
+            Round::Initial(offer) => Some(offer),
+            Round::InDialog(mut renegotiation) => {
+                let offer = renegotiation.offer.take();
+                *self = Round::InDialog(renegotiation);
+                offer
+            }
+        }
+    }
+
+    pub(crate) fn set_offer(&mut self, offer: Box<Offer>) {
+        match self {
+            Round::Idle | Round::Initial(_) => *self = Round::Initial(offer),
+            Round::InDialog(renegotiation) => renegotiation.offer = Some(offer),
+        }
+    }
+}
+
+/// A re-INVITE or UPDATE that crosses.
+#[derive(Debug)]
+pub(crate) struct Renegotiation {
+    /// The streams before it, which are restored if it is refused.
+    pub(crate) streams: SmallVec<[StreamState; 1]>,
+    /// `None` while a re-INVITE without SDP waits for the offer.
+    pub(crate) offer: Option<Box<Offer>>,
+}
+
+/// The facts that the relay's orders follow from, besides the services of the call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OrderBasis {
+    /// Of the negotiations of both legs.
+    pub(crate) revisions: [u32; 2],
+    /// The call has services or a recording, or a transfer is under way. These change at any event.
+    pub(crate) is_volatile: bool,
 }
 
 /// The destinations to which the relay copies the media of sides A and B in a stream.
@@ -124,6 +161,8 @@ pub(crate) struct StreamSide {
     pub(crate) agreed: Option<Box<SrtpKeys>>,
     /// The fingerprints of the endpoint's certificate, to which `agreed` belongs.
     pub(crate) certificate: SmallVec<[Fingerprint; 1]>,
+    /// The relay has a protection for the side other than the default.
+    pub(crate) is_protected: bool,
     /// The relay's processing of the side's audio; `None` until the relay needs it.
     pub(crate) processing: Option<Box<Processing>>,
 }
@@ -149,7 +188,8 @@ pub(crate) struct Offer {
     /// The side that made it.
     pub(crate) from: Side,
     pub(crate) lines: SmallVec<[Offered; 1]>,
-    pub(crate) is_answered: bool,
+    /// The offer begins a session of plain RTP with DTMF at 8 kHz, and its maker gets the answer.
+    pub(crate) is_plain: bool,
 }
 
 /// One `m=` line of an offer, as it was sent on.
@@ -172,20 +212,4 @@ pub(crate) struct FormerSecurity {
     pub(crate) role: Option<Role>,
     /// The offer has new ICE credentials, so the answer needs new ones as well.
     pub(crate) restart: bool,
-}
-
-/// The state before the open in-dialog offer.
-#[derive(Debug)]
-pub(crate) struct FormerSession {
-    pub(crate) streams: SmallVec<[StreamState; 1]>,
-    pub(crate) a: FormerSdp,
-    pub(crate) b: Option<FormerSdp>,
-}
-
-/// The last SDPs of a leg.
-#[derive(Debug)]
-pub(crate) struct FormerSdp {
-    pub(crate) local: Option<Bytes>,
-    pub(crate) remote: Option<Bytes>,
-    pub(crate) ipv6: Option<bool>,
 }

@@ -156,7 +156,7 @@ impl<'a> UserAgent<'a> {
     pub(crate) fn acknowledge_alone(&mut self, cx: &mut Cx<'_>) {
         let Some(owed) = self.leg.dialog.owed_ack() else { return };
         // An offer in the 2xx needs an answer even so (RFC 3261 §13.2.2.4).
-        let sdp = if owed.needs_answer { self.leg.sdp.local().cloned() } else { None };
+        let sdp = if owed.needs_answer { self.leg.sdp.answer_unchanged() } else { None };
         self.acknowledge(cx, owed.seq, sdp);
     }
 

@@ -76,9 +76,11 @@ impl Call {
         }
         let Some(committing) = setup.committing() else { return };
         let seq = committing.answered.client_seq;
+        let offer_in_ok = committing.answered.offer_in_ok;
         let is_stored = committing.store().is_some();
         if let Some(mut b) = self.agent(Side::B, 0) {
-            b.acknowledge(cx, seq, None);
+            let answer = if offer_in_ok { b.leg.sdp.answer_unchanged() } else { None };
+            b.acknowledge(cx, seq, answer);
         }
         self.send_bye(cx, Side::B, headers);
         if is_stored {

@@ -1,6 +1,7 @@
 //! Call control by an application: it holds a call that is up, or replaces one side by another
 //! party.
 
+use super::transfer_media::stand_in;
 use crate::b2bua::call::{Begin, Call, Obstacle};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
@@ -76,7 +77,6 @@ impl Call {
             Control::Hold | Control::Resume => {
                 for side in Side::BOTH {
                     if self.leg_mut(side).is_some_and(|leg| leg.hold(*control == Control::Hold)) {
-                        self.media.stale = true;
                         self.refresh(cx, side, 0);
                     }
                 }
@@ -119,7 +119,7 @@ impl Call {
         let begin = Begin {
             by: self.key,
             hint: self.hint,
-            leg: leg.clone(),
+            leg: stand_in(cx, leg, self.leg(by).ok_or(Obstacle::NotUp)?),
             trunk: leg.trunk.clone(),
             user: leg.user.clone(),
             invite: invite.ok_or(Obstacle::Target)?,

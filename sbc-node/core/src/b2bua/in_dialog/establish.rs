@@ -82,7 +82,6 @@ impl Call {
         let Phase::Setup(setup) = std::mem::replace(&mut self.phase, up) else { return None };
         self.facts.status = status;
         self.facts.reason = crate::sip::reason_phrase(status).into();
-        self.media.stale = true;
         cx.env.stats.answered += 1;
         cx.env.stats.calls_up += 1;
         cx.script_answered(self);

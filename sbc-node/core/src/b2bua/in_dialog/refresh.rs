@@ -9,6 +9,7 @@ use crate::b2bua::call::{
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::body;
 use crate::b2bua::message::reason::{EndHeaders, cause};
+use crate::b2bua::offer_answer::in_dialog::own_offer;
 use crate::contract::{EndCause, EndedBy};
 use crate::invite_dialog::{DialogDue, earlier};
 use crate::media::Side;
@@ -90,7 +91,7 @@ impl Call {
         let may_send = !self.is_absent(side);
         let Some(leg) = self.leg_at_mut(side, fork) else { return };
         let has_offer = method == Method::Invite && may_send && leg.is_reachable();
-        let sdp = if has_offer { leg.sdp.local().cloned() } else { None };
+        let sdp = if has_offer { own_offer(leg) } else { None };
         let identity = self.unannounced_identity(side);
         let own = Request::own(side, method, ExchangeKind::Refresh);
         let request = Request { fork, crossing: identity.as_ref(), ..own };
@@ -142,13 +143,15 @@ impl Call {
                 }
             }
             _ => {
+                let is_withdrawn = is_invite && agent.leg.sdp.withdraw();
+                agent.leg.moved &= !is_withdrawn;
                 cx.env.stats.move_refusals += u64::from(agent.leg.moved);
                 let is_needed = agent.leg.moved || agent.leg.dialog.needs_refresh(cx.now);
-                // A refresh that only announced a new identity is not retried after a refusal.
-                let is_needed = is_needed || self.unannounced_identity(side).is_none();
+                // A refresh that only announced an identity or a proposal is not retried.
+                let is_optional = is_withdrawn || self.unannounced_identity(side).is_some();
                 self.identity_announced(side);
                 self.check_alive(cx, exchange, status);
-                if is_needed {
+                if is_needed || !is_optional {
                     self.refresh_later(cx, side);
                 }
             }

@@ -11,10 +11,10 @@ use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::demands;
 use crate::b2bua::message::reason::cause;
 use crate::b2bua::message::{body, hide, wire};
+use crate::b2bua::offer_answer::in_dialog::absorb_offer;
 use crate::b2bua::offer_answer::passing::Role;
 use crate::contract::{EndCause, EndedBy};
 use crate::invite_dialog::{OwedAck, interval_too_small};
-use crate::media::Side;
 use crate::sip::{HeaderName, Message, Method};
 
 impl Call {
@@ -204,20 +204,4 @@ impl Call {
         }
         self.exchanges.push(exchange);
     }
-}
-
-/// The SDP of our 2xx to a re-INVITE or UPDATE that does not concern the other leg; `None` if the
-/// request has to cross. Without `offer`, the result is an offer and the ACK has its answer.
-fn absorb_offer(
-    call: &mut Call,
-    cx: &mut Cx<'_>,
-    side: Side,
-    offer: Option<&Bytes>,
-) -> Option<Bytes> {
-    if !call.is_refresh(side, offer) {
-        return None;
-    }
-    // The peer may have a new NAT binding.
-    call.media.relearn(cx, side);
-    call.media.repeated(cx, call.leg(side)?)
 }

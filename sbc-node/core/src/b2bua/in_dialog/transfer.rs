@@ -199,8 +199,6 @@ impl Call {
         let Some(transfer) = self.phase.transfer_mut() else { return };
         // Further phones that ring cause no further NOTIFY.
         let is_known = std::mem::replace(&mut transfer.notified, status) == status;
-        // The other side may hear ringback.
-        self.media.stale = true;
         if is_known || transfer.is_silent {
             return;
         }

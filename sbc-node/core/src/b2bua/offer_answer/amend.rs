@@ -3,7 +3,7 @@
 
 use super::answer::indicated;
 use super::hold_music;
-use crate::b2bua::call::Leg;
+use crate::b2bua::call::{Leg, Revision};
 use crate::contract::RecordingState;
 use crate::sdp::{Direction, Media, Sdp};
 
@@ -41,16 +41,13 @@ impl Leg {
 
     /// Makes the next version of our SDP, if `change` says that it differs.
     fn amend(&mut self, change: impl FnOnce(&Leg, &mut Sdp<'_>) -> bool) -> bool {
-        let Some(said) = self.sdp.local.clone() else { return false };
+        let Some(said) = self.sdp.local().cloned() else { return false };
         let Ok(mut sdp) = Sdp::parse(&said) else { return false };
-        let address = sdp.origin().and_then(|origin| origin.address.parse().ok());
-        let Some(address) = address else { return false };
         if !change(self, &mut sdp) {
             return false;
         }
-        self.sdp.version += 1;
-        sdp.set_origin("-", self.sdp.session, self.sdp.version, address);
-        self.sdp.local = Some(sdp.to_bytes());
+        let text = self.sdp.redraft(&mut sdp);
+        self.sdp.revise(text, Revision::Own);
         // The re-INVITE is repeated until the peer knows the new SDP.
         self.moved = true;
         true

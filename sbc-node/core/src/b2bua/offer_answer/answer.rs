@@ -6,16 +6,36 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::b2bua::call::{Leg, Media, Offer, SdpState};
+use super::payload_types;
+use crate::b2bua::call::{Media, Negotiation, Offer};
 use crate::b2bua::encryption::{self, LegSdp};
 use crate::b2bua::env::Cx;
-use crate::b2bua::passing::{AnsweredStream, Passing, Refusal, Rewrite, Role, not_acceptable};
-use crate::b2bua::streams::{is_ipv6, remote_of, side_spec};
-use crate::b2bua::{dtmf, fax, hold_music, transcode};
+use crate::b2bua::passing::{Passing, Refusal, Rewrite, Role, is_readable, not_acceptable};
+use crate::b2bua::streams::{remote_of, side_spec};
+use crate::b2bua::{dtmf, fax, formats, hold_music, transcode};
 use crate::contract::RecordingState;
-use crate::media::{Local, Remote, Side};
+use crate::media::{Local, Remote, Side, StreamKind};
 use crate::routing::Hold;
-use crate::sdp::{Anchoring, Sdp, Stream, StreamAnchor};
+use crate::sdp::{Anchoring, Sdp, Security, Stream, StreamAnchor};
+
+/// The addresses of an answered stream. They are set last, so that no packet passes unprotected.
+struct Endpoints {
+    index: usize,
+    writer: Remote,
+    /// The new address of the reader, which made the offer.
+    reader: Option<Remote>,
+    /// Our answer has `rtcp-mux`.
+    mux: bool,
+}
+
+/// The protection of an answered stream.
+#[derive(Default)]
+struct AnsweredStream {
+    /// For the answer to the reader; `None` if it stays as the writer sent it.
+    security: Option<Box<Security>>,
+    /// Connectivity checks find the address of the writer.
+    by_checks: bool,
+}
 
 impl Media {
     /// Takes an SDP from one side and returns the text for the other.
@@ -23,39 +43,49 @@ impl Media {
         let mut sdp = Sdp::parse(p.sdp).map_err(|_| not_acceptable("Bad Session Description"))?;
         if !cx.env.config.calls.anchor_media {
             let body = Bytes::copy_from_slice(p.sdp);
-            p.writer.sdp.remote = Some(body.clone());
-            p.reader.sdp.local = Some(body.clone());
-            self.note_codecs(&sdp, p.role);
+            self.exchange(&mut p, &sdp, body.clone());
             return Ok(body);
         }
-        let rewrite = match p.role {
-            Role::Offer | Role::OurOffer => self.offer(cx, &mut sdp, &mut p)?,
-            Role::Answer => self.answer(cx, &mut sdp, &mut p)?,
-        };
-        let hold = p.reader.trunk.config.hold;
+        if p.role == Role::Answer {
+            return self.answer(cx, &mut sdp, &mut p);
+        }
+        let rewrite = self.offer(cx, &mut sdp, &mut p)?;
+        Ok(self.write_for_reader(&mut sdp, &rewrite, &mut p))
+    }
+
+    fn write_for_reader(
+        &mut self,
+        sdp: &mut Sdp<'_>,
+        rewrite: &Rewrite,
+        p: &mut Passing<'_>,
+    ) -> Bytes {
         if p.role != Role::OurOffer {
-            p.writer.sdp.ipv6 = is_ipv6(&sdp).or(p.writer.sdp.ipv6);
-            p.writer.sdp.remote = Some(Bytes::copy_from_slice(p.sdp));
+            p.writer.sdp.set_ipv6(sdp.is_ipv6());
         }
         if let Some(state) = self.indication
             && p.reader.peer.record_aware
         {
-            let state = indicated(state, p.sdp);
-            sdp.set_attribute("record", state.as_str());
+            sdp.set_attribute("record", indicated(state, p.sdp).as_str());
         }
-        let body = write(&mut sdp, &rewrite, hold, &mut p.reader.sdp);
-        p.reader.sdp.local = Some(body.clone());
-        self.note_codecs(&sdp, p.role);
-        Ok(body)
+        let body = write(sdp, rewrite, p.reader.trunk.config.hold, &p.reader.sdp);
+        self.exchange(p, sdp, body.clone());
+        body
     }
 
-    /// Our SDP on a leg, as the answer to an offer that only repeats its peer's last SDP.
-    pub(crate) fn repeated(&self, cx: &mut Cx<'_>, leg: &Leg) -> Option<Bytes> {
-        let said = leg.sdp.local.clone()?;
-        if !self.secured {
-            return Some(said);
+    /// Advances the negotiations of both legs. `body` is the text of `sdp` for the reader.
+    fn exchange(&mut self, p: &mut Passing<'_>, sdp: &Sdp<'_>, body: Bytes) {
+        match p.role {
+            Role::OurOffer => p.reader.sdp.send_offer(body),
+            Role::Offer => {
+                p.writer.sdp.receive_offer(Bytes::copy_from_slice(p.sdp));
+                p.reader.sdp.send_offer(body);
+            }
+            Role::Answer => {
+                p.writer.sdp.receive_answer(Bytes::copy_from_slice(p.sdp));
+                p.reader.sdp.send_answer(body);
+                self.note_codecs(sdp);
+            }
         }
-        Some(encryption::as_answer(cx, leg).unwrap_or(said))
     }
 
     /// Puts the offer and the answer into force.
@@ -64,46 +94,105 @@ impl Media {
         cx: &mut Cx<'_>,
         sdp: &mut Sdp<'_>,
         p: &mut Passing<'_>,
-    ) -> Result<Rewrite, Refusal> {
-        let mut offer = self.offer.take().filter(|offer| offer.from != p.from);
+    ) -> Result<Bytes, Refusal> {
+        let mut offer = self.round.take_offer().filter(|offer| offer.from != p.from);
         self.fit_answer(sdp, p, offer.as_deref())?;
         self.open_session(cx)?;
-        let mut answered = self.secure_answer(cx, sdp, p, offer.as_deref())?;
-        if transcode::may_transcode(p.writer, p.reader)
-            || transcode::translates_dtmf(p.writer, p.reader)
-        {
-            transcode::answer(sdp, p, &answered);
-        }
+        // Most calls are plain RTP at 8 kHz, for which the relay needs only addresses.
+        let is_plain = |media: &crate::sdp::Media<'_>| {
+            !media.may_be_secured() && (media.kind() != StreamKind::Audio || media.is_narrowband())
+        };
+        let is_plain = self.ordered.is_none()
+            && offer.as_ref().is_some_and(|offer| offer.is_plain)
+            && sdp.media().iter().all(is_plain);
         let mut rewrite = Rewrite::default();
+        let mut by_checks = SmallVec::<[bool; 8]>::new();
+        if !is_plain {
+            for answered in answered_security(cx, sdp, p, offer.as_deref())? {
+                rewrite.securities.push(answered.security);
+                by_checks.push(answered.by_checks);
+            }
+            dtmf::answer(sdp, p, &rewrite.securities);
+        }
+        self.answer_formats(sdp, p, &rewrite, is_plain);
+        let mut endpoints = SmallVec::<[Endpoints; 1]>::new();
         for (index, stream) in sdp.streams().enumerate() {
             let line = offer.as_mut().and_then(|offer| offer.lines.get_mut(index));
-            let is_bundled = line.as_ref().is_some_and(|line| line.bundled);
             let mut anchor = StreamAnchor::Off;
-            let mut security = None;
-            if is_bundled {
+            if line.as_ref().is_some_and(|line| line.bundled) {
                 // A bundled stream uses the ports of its group, or is off.
                 let group = sdp.bundle_of(index).filter(|_| stream.active);
                 let ports = group.and_then(|first| rewrite.anchors.get(first).copied());
                 anchor = ports.unwrap_or(StreamAnchor::Off);
             } else if stream.active && self.stream(index, stream.kind).is_some() {
-                let answered = answered.get_mut(index).map(std::mem::take);
-                let moved = line.and_then(|line| line.remote.take());
-                anchor = self.answer_stream(cx, p, (index, &stream), answered.as_ref(), moved)?;
-                security = answered.and_then(|answered| answered.security);
+                // RFC 8839 §4.2.5: without ICE in the answer, the addresses in its SDP are used.
+                let writer = remote_of(&stream, p.writer, by_checks.get(index) == Some(&true));
+                cx.anchor.check(self.id, &writer)?;
+                anchor = self.bind_answered(cx, p, index, &stream)?;
+                let security = rewrite.securities.get(index).and_then(Option::as_deref);
+                let mux = security.map_or(stream.rtcp_mux, |security| security.rtcp_mux);
+                let reader = line.and_then(|line| line.remote.take());
+                endpoints.push(Endpoints { index, writer, reader, mux });
             } else {
                 self.drop_stream(cx, index);
             }
             rewrite.anchors.push(anchor);
-            rewrite.securities.push(security);
         }
-        if let Some(offer) = &mut offer {
-            offer.is_answered = true;
+        if let Some(offer) = offer {
+            self.round.set_offer(offer);
         }
-        self.offer = offer;
-        self.stale = true;
         hold_music::answer(sdp, p);
         fax::answer_as_t38(sdp, p)?;
-        Ok(rewrite)
+        let body = self.write_for_reader(sdp, &rewrite, p);
+        match (is_plain, p.from) {
+            (true, _) => {}
+            (false, Side::A) => self.protect_all(cx, p.writer, p.reader)?,
+            (false, Side::B) => self.protect_all(cx, p.reader, p.writer)?,
+        }
+        for Endpoints { index, writer, reader, mux } in endpoints {
+            if let Some(reader) = reader {
+                self.set_remote(cx, index, p.from.other(), reader, true)?;
+            }
+            self.set_remote(cx, index, p.from, writer, self.is_renegotiating())?;
+            self.settle_mux(cx, index, p.from.other(), mux)?;
+        }
+        Ok(body)
+    }
+
+    /// Leaves an answer with formats that its reader has offered and that the relay can provide.
+    fn answer_formats(
+        &self,
+        sdp: &mut Sdp<'_>,
+        p: &mut Passing<'_>,
+        rewrite: &Rewrite,
+        is_plain: bool,
+    ) {
+        // An answer may list further codecs (RFC 3264 §6.1), also those that a trunk has denied.
+        let is_open = [&p.writer, &p.reader].iter().all(|leg| leg.trunk.config.codecs.is_open());
+        if !is_open && let Some(Ok(offered)) = p.writer.sdp.local().map(|text| Sdp::parse(text)) {
+            for (media, offered) in sdp.media_mut().iter_mut().zip(offered.media()) {
+                let offered = offered.media_codecs();
+                if !media.media_codecs().iter().all(|c| offered.iter().any(|o| o.is_same(c))) {
+                    formats::retain(media, &offered);
+                }
+            }
+        }
+        let transcodes = transcode::may_transcode(p.writer, p.reader) || self.is_transcoded();
+        if transcodes || transcode::translates_dtmf(p.writer, p.reader) {
+            transcode::answer(sdp, p, &rewrite.securities, transcodes);
+        } else if is_plain {
+            return;
+        }
+        // The writer may have chosen a payload type from a part of the offer that it did not get.
+        let asked = p.reader.sdp.remote().and_then(|text| Sdp::parse(text).ok());
+        if asked.is_some_and(|asked| payload_types::contradicts(sdp, &asked)) {
+            p.reader.sdp.remember();
+        }
+        for (index, media) in sdp.media_mut().iter_mut().enumerate() {
+            if is_readable(media, &rewrite.securities, index) {
+                payload_types::keep_meanings(&p.reader.sdp, index, media, false);
+            }
+        }
     }
 
     /// Makes an answer fit its offer (RFC 3264 §6).
@@ -120,52 +209,26 @@ impl Media {
             }
         }
         let had_stream = sdp.has_active_stream();
-        let asked = p.reader.sdp.remote.as_ref().and_then(|asked| Sdp::parse(asked).ok());
+        let asked = p.reader.sdp.remote().and_then(|asked| Sdp::parse(asked).ok());
         if let Some(asked) = asked {
             sdp.fit(&asked);
         }
-        let in_dialog = self.before.is_some();
+        let in_dialog = self.is_renegotiating();
         if had_stream && !sdp.has_active_stream() && !in_dialog {
             return Err(not_acceptable("Answer Does Not Match"));
         }
         Ok(())
     }
 
-    /// The protection and the telephone-event formats of an answer, by `m=` line; empty if all
-    /// packets pass unchanged.
-    fn secure_answer(
-        &mut self,
-        cx: &mut Cx<'_>,
-        sdp: &mut Sdp<'_>,
-        p: &Passing<'_>,
-        offer: Option<&Offer>,
-    ) -> Result<Vec<AnsweredStream>, Refusal> {
-        let mut answered = Vec::new();
-        if self.secured || sdp.media().iter().any(crate::sdp::Media::may_be_secured) {
-            answered = answered_security(cx, sdp, p, offer)?;
-        }
-        let translations = dtmf::answer(sdp, p, &answered);
-        if translations.iter().any(Option::is_some) {
-            self.secured = true;
-            answered.resize_with(sdp.media().len(), AnsweredStream::default);
-        }
-        for (answered, translation) in answered.iter_mut().zip(translations) {
-            let [of_writer, of_reader] = &mut answered.protections;
-            (of_writer.dtmf, of_reader.dtmf) = translation.map(|[w, r]| (w, r)).unzip();
-        }
-        Ok(answered)
-    }
-
-    /// Puts one stream into force. `moved` is the new address of the reader, which made the offer.
-    fn answer_stream(
+    /// Gives an answered stream its ports on the reader's side.
+    fn bind_answered(
         &mut self,
         cx: &mut Cx<'_>,
         p: &Passing<'_>,
-        (index, stream): (usize, &Stream<'_>),
-        answered: Option<&AnsweredStream>,
-        moved: Option<Remote>,
+        index: usize,
+        stream: &Stream<'_>,
     ) -> Result<StreamAnchor, Refusal> {
-        let in_dialog = self.before.is_some();
+        let in_dialog = self.is_renegotiating();
         let to = p.from.other();
         let kind = stream.kind;
         let near = side_spec(p.reader);
@@ -178,60 +241,11 @@ impl Media {
             self.bind(cx, index, kind, p.from, far)?;
         }
         let Local { rtp, rtcp } = self.bind(cx, index, kind, to, near)?;
-        // Protection is set before the addresses, so that no packet passes unprotected.
-        if let Some(AnsweredStream { protections: [of_writer, of_reader], .. }) = answered {
-            self.protect(cx, index, p.from, of_writer.clone())?;
-            self.protect(cx, index, to, of_reader.clone())?;
-        }
-        if let Some(remote) = moved {
-            self.set_remote(cx, index, to, remote, true)?;
-        }
-        // RFC 8839 §4.2.5: without ICE in the answer, the addresses in its SDP are used.
-        let by_checks = answered.is_some_and(|answered| answered.protections[0].ice.is_some());
-        self.set_remote(cx, index, p.from, remote_of(stream, p.writer, by_checks), in_dialog)?;
-        let security = answered.and_then(|answered| answered.security.as_ref());
-        let mux = security.map_or(stream.rtcp_mux, |security| security.rtcp_mux);
-        self.settle_mux(cx, index, to, mux)?;
         Ok(StreamAnchor::Relay { rtp, rtcp })
     }
 
-    /// Takes the answer of `side` to our own offer, which only repeated the session in force.
-    /// Nothing is sent on. After a transfer, another endpoint may answer, with other SRTP keys and
-    /// without ICE.
-    pub(crate) fn note(
-        &mut self,
-        cx: &mut Cx<'_>,
-        side: Side,
-        (a, b): (&mut Leg, &mut Leg),
-        sdp: &Bytes,
-    ) -> Result<(), Refusal> {
-        let parsed = Sdp::parse(sdp).map_err(|_| not_acceptable(""))?;
-        let leg = match side {
-            Side::A => &mut *a,
-            Side::B => &mut *b,
-        };
-        leg.sdp.remote = Some(Bytes::copy_from_slice(sdp));
-        let sdps = LegSdp::new(&leg.sdp);
-        let mut remotes: SmallVec<[(usize, Remote); 1]> = SmallVec::new();
-        for (index, stream) in parsed.streams().enumerate().filter(|(_, s)| s.active) {
-            remotes.push((index, remote_of(&stream, leg, sdps.has_checks(index))));
-        }
-        // Protection is set before the addresses, so that no packet passes unprotected.
-        self.protect_again(cx, a, Some(b));
-        for (index, remote) in remotes {
-            self.set_remote(cx, index, side, remote, false)?;
-        }
-        self.relearn(cx, side);
-        self.stale = true;
-        Ok(())
-    }
-
     /// Remembers the codecs of an answer, so that it need not be parsed again when the call ends.
-    /// Offers are ignored: they only list what could be used.
-    fn note_codecs(&mut self, sdp: &Sdp<'_>, role: Role) {
-        if role != Role::Answer {
-            return;
-        }
+    fn note_codecs(&mut self, sdp: &Sdp<'_>) {
         let mut names = String::with_capacity(16);
         for name in codecs(sdp.media()) {
             names.push_str(name);
@@ -283,25 +297,23 @@ fn answered_security(
         let Some(answered) = sdp.security(index) else { return Ok(AnsweredStream::default()) };
         let line = offer.and_then(|offer| offer.lines.get(index));
         let before = line.map(|line| line.before).unwrap_or_default();
-        encryption::answer(
-            cx,
-            index,
-            &answered,
-            (&*p.writer, &*p.reader),
-            (&writer_sdp, &reader_sdp),
-            before,
-        )
+        let legs = (&*p.writer, &*p.reader);
+        let security =
+            encryption::answer(cx, index, &answered, legs, (&writer_sdp, &reader_sdp), before)?;
+        let sent = writer_sdp.local(index).filter(|_| security.is_some());
+        let by_checks =
+            sent.is_some_and(|sent| encryption::protection(&sent, Some(&answered)).ice.is_some());
+        Ok(AnsweredStream { security, by_checks })
     };
     (0..sdp.media().len()).map(security).collect()
 }
 
-/// Writes an SDP with our addresses. The version goes up only if the text differs from the last one
-/// on that leg (RFC 3264 §8).
+/// Writes an SDP with our addresses for a leg.
 pub(super) fn write(
     sdp: &mut Sdp<'_>,
     rewrite: &Rewrite,
     hold: Hold,
-    state: &mut SdpState,
+    state: &Negotiation,
 ) -> Bytes {
     let streams = &rewrite.anchors;
     let first = streams.iter().find_map(|s| match s {
@@ -311,10 +323,10 @@ pub(super) fn write(
     let dtls = sdp.has_raw_dtls();
     // If every stream is off, any address will do except that of the other side.
     let address = first.unwrap_or(std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED));
-    let mut anchoring = Anchoring {
+    let anchoring = Anchoring {
         username: "-",
-        session_id: state.session,
-        version: state.version,
+        session_id: state.session(),
+        version: state.version(),
         address,
         streams,
         rtcp_mux: true,
@@ -326,15 +338,5 @@ pub(super) fn write(
     if hold == Hold::Inactive {
         sdp.hold_as_inactive();
     }
-    let body = sdp.to_bytes();
-    match &state.local {
-        None => body,
-        Some(last) if *last == body => body,
-        Some(_) => {
-            state.version += 1;
-            anchoring.version = state.version;
-            sdp.set_origin(anchoring.username, anchoring.session_id, state.version, address);
-            sdp.to_bytes()
-        }
-    }
+    state.draft(sdp, address)
 }

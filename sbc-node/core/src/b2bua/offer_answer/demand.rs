@@ -28,7 +28,7 @@ pub(crate) fn to_offer(leg: &Leg) -> Option<MediaSecurity> {
 /// Whether a phone that refused our offer may take one with SRTP: it got plain media, and neither its
 /// trunk nor its transport determines the protection.
 pub(crate) fn may_demand_srtp(leg: &Leg) -> bool {
-    let offered = leg.sdp.local.as_deref().and_then(|sdp| Sdp::parse(sdp).ok());
+    let offered = leg.sdp.local().and_then(|sdp| Sdp::parse(sdp).ok());
     let is_plain = |sdp: Sdp<'_>| !sdp.media().iter().any(|media| media.may_be_secured());
     leg.trunk.config.users && to_offer(leg).is_none() && offered.is_some_and(is_plain)
 }

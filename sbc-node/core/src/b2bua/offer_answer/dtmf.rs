@@ -4,63 +4,46 @@
 //! events at 8 kHz only. An offer therefore gets the rates that its reader may need, the answer
 //! names a format that the offerer knows, and the relay translates where the two differ.
 
-use media_types::{Dtmf, EventFormat};
+use media_types::EventFormat;
 use smallvec::SmallVec;
 
 use crate::b2bua::demand;
-use crate::b2bua::passing::{AnsweredStream, Passing, Securities};
+use crate::b2bua::passing::{Passing, Securities, is_readable};
 use crate::sdp::{Media, Sdp};
 
 /// The telephone-event clock rate that every phone supports.
 const USUAL_HZ: u32 = 8_000;
 
-/// Adds telephone-event to an offer at the clock rates that its reader may need.
-pub(crate) fn offer(sdp: &mut Sdp<'_>, p: &Passing<'_>, securities: &Securities) {
+/// Adds telephone-event to an offer at the clock rates that its reader may need. Returns whether both
+/// sides need only the usual rate.
+pub(crate) fn offer(sdp: &mut Sdp<'_>, p: &Passing<'_>, securities: &Securities) -> bool {
     let by_codec = demand::counts_events_by_codec(p.reader);
     if !by_codec && !has_odd_events(p.sdp) {
-        return;
+        return true;
     }
     for (index, media) in sdp.media_mut().iter_mut().enumerate() {
-        let ended = securities.get(index).is_some_and(Option::is_some);
-        if media.port() != 0 && (ended || !media.may_be_secured()) {
+        if media.port() != 0 && is_readable(media, securities, index) {
             complete(media, by_codec);
         }
     }
+    false
 }
 
-/// Rewrites the telephone-event formats of an answer to those that its reader has offered. Returns
-/// the translation of events from the writer, and of events from the reader.
-pub(crate) fn answer(
-    sdp: &mut Sdp<'_>,
-    p: &Passing<'_>,
-    answered: &[AnsweredStream],
-) -> SmallVec<[Option<[Dtmf; 2]>; 1]> {
-    let asked = p.reader.sdp.remote.as_deref();
-    let offered = p.writer.sdp.local.as_deref();
-    let (Some(asked), Some(offered)) = (asked, offered) else { return SmallVec::new() };
-    if ![p.sdp, asked, offered].into_iter().any(has_odd_events) {
-        return SmallVec::new();
-    }
-    let (Ok(asked), Ok(offered)) = (Sdp::parse(asked), Sdp::parse(offered)) else {
-        return SmallVec::new();
+/// Rewrites the telephone-event formats of an answer to those that its reader has offered.
+pub(crate) fn answer(sdp: &mut Sdp<'_>, p: &Passing<'_>, securities: &Securities) {
+    let (Some(asked), Some(offered)) = (p.reader.sdp.remote(), p.writer.sdp.local()) else {
+        return;
     };
-    let by_codec = demand::counts_events_by_codec(p.reader);
-    let mut translations = SmallVec::new();
-    for (index, media) in sdp.media_mut().iter_mut().enumerate() {
-        let ended = answered.get(index).is_some_and(|answered| answered.security.is_some());
-        // The relay cannot read a stream that passes with the SRTP keys of the endpoints.
-        let is_readable = ended || !media.may_be_secured();
-        let before = asked.media().get(index).zip(offered.media().get(index));
-        translations.push(match before {
-            Some((asked, offered)) if is_readable && media.port() != 0 => {
-                let theirs = media.clone();
-                fit(media, asked, by_codec);
-                translations_of((offered, &theirs), (media, asked))
-            }
-            Some(_) | None => None,
-        });
+    if ![p.sdp, asked, offered].into_iter().any(has_odd_events) {
+        return;
     }
-    translations
+    let Ok(asked) = Sdp::parse(asked) else { return };
+    let by_codec = demand::counts_events_by_codec(p.reader);
+    for (index, (media, asked)) in sdp.media_mut().iter_mut().zip(asked.media()).enumerate() {
+        if media.port() != 0 && is_readable(media, securities, index) {
+            fit(media, asked, by_codec);
+        }
+    }
 }
 
 /// Whether an SDP has events at another rate than the usual one.
@@ -130,26 +113,3 @@ fn fit(answer: &mut Media<'_>, asked: &Media<'_>, by_codec: bool) {
 
 /// A stream in our last SDP on a leg and in that of its peer.
 pub(crate) type Stream<'m, 'a> = (&'m Media<'a>, &'m Media<'a>);
-
-/// The translation of each endpoint's events for the other one; `None` if they pass as they are.
-pub(crate) fn translations_of(a: Stream<'_, '_>, b: Stream<'_, '_>) -> Option<[Dtmf; 2]> {
-    // The SDP with the fewest codecs is the answer, which determines the codec in use.
-    let count = |media: &&Media<'_>| media.codecs().iter().filter(|c| !c.is_auxiliary()).count();
-    let clock_hz = [a.0, a.1, b.0, b.1].into_iter().min_by_key(count)?.clock_hz()?;
-    let (a_sends, a_takes) = used(a, clock_hz)?;
-    let (b_sends, b_takes) = used(b, clock_hz)?;
-    (a_takes.clock_hz != b_takes.clock_hz)
-        .then_some([Dtmf { from: a_sends, to: b_takes }, Dtmf { from: b_sends, to: a_takes }])
-}
-
-/// The formats in which an endpoint sends and takes events.
-fn used((ours, theirs): Stream<'_, '_>, clock_hz: u32) -> Option<(EventFormat, EventFormat)> {
-    let theirs = theirs.events();
-    let both = |ours: EventFormat| {
-        let same = theirs.iter().find(|theirs| theirs.clock_hz == ours.clock_hz);
-        same.map(|theirs| (ours, *theirs))
-    };
-    let common: SmallVec<[_; 2]> = ours.events().into_iter().filter_map(both).collect();
-    let fits = common.iter().find(|(ours, _)| ours.clock_hz == clock_hz);
-    fits.or(common.first()).copied()
-}

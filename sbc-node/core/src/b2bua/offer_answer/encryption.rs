@@ -15,14 +15,14 @@ use media_types::{Keys, Protection, SrtpKeys};
 use rand::Rng;
 use smallvec::{SmallVec, smallvec};
 
-use crate::b2bua::call::{Call, FormerSecurity, Leg, SdpState, StreamSide, StreamState};
+use crate::b2bua::call::{Call, FormerSecurity, Leg, Negotiation, StreamSide, StreamState};
 use crate::b2bua::demand::{answers_with_key, demanded, to_offer};
 use crate::b2bua::env::Cx;
-use crate::b2bua::passing::{AnsweredStream, Refusal, Securities};
+use crate::b2bua::passing::{Refusal, Securities};
 use crate::b2bua::{dtmf, ice};
-use crate::media::{Encryption, StreamStats};
+use crate::media::{Encryption, MAX_STREAMS, StreamStats};
 use crate::routing::MediaSecurity;
-use crate::sdp::{Direction, Media, Scheme, Sdp, Security, Setup, StreamAnchor, has_keys};
+use crate::sdp::{Direction, Media, Scheme, Sdp, Security, Setup};
 
 /// The SRTP suites that we offer by SDES, the preferred one first. Some peers support only the
 /// first suite, and take the first `a=crypto` line without looking further.
@@ -39,13 +39,31 @@ pub(crate) struct LegSdp<'s> {
 }
 
 impl<'s> LegSdp<'s> {
-    pub(crate) fn new(state: &'s SdpState) -> LegSdp<'s> {
-        LegSdp::of(&state.local, &state.remote)
+    pub(crate) fn new(leg: &'s Negotiation) -> LegSdp<'s> {
+        LegSdp::of((leg.local(), leg.remote()))
     }
 
-    pub(crate) fn of(local: &'s Option<Bytes>, remote: &'s Option<Bytes>) -> LegSdp<'s> {
-        let parse = |text: &'s Option<Bytes>| Sdp::parse(text.as_deref()?).ok();
+    pub(crate) fn of((local, remote): (Option<&'s Bytes>, Option<&'s Bytes>)) -> LegSdp<'s> {
+        let parse = |text: Option<&'s Bytes>| Sdp::parse(text?).ok();
         LegSdp { local: parse(local), remote: parse(remote) }
+    }
+
+    pub(crate) fn ours(&self) -> Option<&Sdp<'s>> {
+        self.local.as_ref()
+    }
+
+    pub(crate) fn theirs(&self) -> Option<&Sdp<'s>> {
+        self.remote.as_ref()
+    }
+
+    /// The direction of stream `index` in the peer's last SDP.
+    pub(crate) fn their_direction(&self, index: usize) -> Option<Direction> {
+        Some(self.remote.as_ref()?.stream(index)?.direction)
+    }
+
+    /// Whether our last SDP has more than plain RTP in stream `index`.
+    fn is_secured(&self, index: usize) -> bool {
+        self.ours().and_then(|sdp| sdp.media().get(index)).is_some_and(Media::may_be_secured)
     }
 
     /// Stream `index` in our last SDP.
@@ -95,18 +113,44 @@ impl FormerSecurity {
     }
 }
 
-/// Whether an offer needs nothing from this file: plain RTP between legs without a setting.
+/// Whether an offer needs nothing from this file: plain RTP between legs without a setting, on
+/// which the SBC does not encrypt.
 pub(crate) fn is_plain(sdp: &Sdp<'_>, writer: &Leg, reader: &Leg) -> bool {
     let free = demanded(writer).is_none() && to_offer(reader).is_none();
-    free && !sdp.media().iter().any(|media| media.may_be_secured())
+    free && !sdp.media().iter().any(|media| media.may_be_secured()) && !terminates(writer, reader)
+}
+
+/// Whether the SBC itself encrypts a stream on one of two legs.
+fn terminates(one: &Leg, other: &Leg) -> bool {
+    if one.sdp.local().is_none() && other.sdp.local().is_none() {
+        return false;
+    }
+    let [a, b] = [one, other].map(|leg| LegSdp::new(&leg.sdp));
+    let is_secured = |index: &usize| a.is_secured(*index) || b.is_secured(*index);
+    (0..MAX_STREAMS).filter(is_secured).any(|index| !is_unchanged(&a, &b, index))
+}
+
+/// Whether one of two legs has encrypted media, or must have.
+pub(super) fn has_encryption(writer: &Leg, reader: &Leg) -> bool {
+    let is_encrypted = |leg: &Leg| {
+        let sdps = LegSdp::new(&leg.sdp);
+        let mut streams = (0..MAX_STREAMS).filter_map(|index| sdps.stream(index));
+        streams.any(|(ours, theirs)| ours.may_be_secured() && theirs.may_be_secured())
+    };
+    let is_demanded = must_encrypt(demanded(writer)) || must_encrypt(to_offer(reader));
+    is_demanded || is_encrypted(writer) || is_encrypted(reader)
+}
+
+fn must_encrypt(setting: Option<MediaSecurity>) -> bool {
+    matches!(setting, Some(MediaSecurity::Sdes | MediaSecurity::Dtls))
 }
 
 /// The path of an offer from one leg to the other.
 pub(crate) struct OfferPath<'w, 's> {
     /// The protection that the writer must use.
     pub(crate) demanded: Option<MediaSecurity>,
-    /// The relay has to read the audio, so SRTP keys do not pass unless a trunk demands it.
-    pub(crate) reads_audio: bool,
+    /// SRTP keys do not pass unless a trunk demands it.
+    pub(crate) terminates: bool,
     pub(crate) reader: &'w Leg,
     pub(crate) writer_sdp: &'w LegSdp<'s>,
     pub(crate) reader_sdp: &'w LegSdp<'s>,
@@ -121,7 +165,7 @@ impl OfferPath<'_, '_> {
 
     /// Whether the SBC terminates SRTP although neither trunk has a setting.
     fn terminates_srtp(&self) -> bool {
-        self.reads_audio && self.demanded.is_none() && to_offer(self.reader).is_none()
+        self.terminates && self.demanded.is_none() && to_offer(self.reader).is_none()
     }
 
     /// Whether the SBC itself currently encrypts a stream towards the reader.
@@ -171,7 +215,6 @@ pub(crate) fn offer(
 /// Checks a stream that is not RTP: fax, BFCP and others. We can encrypt only RTP, so neither an encrypted
 /// trunk nor a leg with encrypted audio gets such a stream, unless its endpoints encrypt it.
 pub(crate) fn offer_other(media: &Media<'_>, way: &OfferPath<'_, '_>) -> Result<(), Refusal> {
-    let must_encrypt = |setting| matches!(setting, Some(MediaSecurity::Sdes | MediaSecurity::Dtls));
     if media.is_raw_dtls() {
         return Ok(());
     }
@@ -293,7 +336,8 @@ pub(crate) fn offered_by_us(
     })
 }
 
-/// Checks an answered stream against what we offered, and answers the reader's own offer.
+/// Checks an answered stream against what we offered, and answers the reader's own offer. `None`:
+/// the stream passes with the protection that it has.
 pub(crate) fn answer(
     cx: &mut Cx<'_>,
     index: usize,
@@ -301,32 +345,64 @@ pub(crate) fn answer(
     (writer, reader): (&Leg, &Leg),
     (writer_sdp, reader_sdp): (&LegSdp<'_>, &LegSdp<'_>),
     before: FormerSecurity,
-) -> Result<AnsweredStream, Refusal> {
+) -> Result<Option<Box<Security>>, Refusal> {
     let sent = writer_sdp.local(index);
     let offered = sent.as_ref().is_some_and(|s| s.scheme != Scheme::Plain || !s.keys.is_empty());
     if writer_sdp.local.is_some() && !offered && answered.scheme != Scheme::Plain {
         return Err(refuse("Answer With Encryption That Was Not Offered"));
     }
     let (Some(sent), Some(asked)) = (sent, reader_sdp.remote(index)) else {
-        return Ok(AnsweredStream::default());
+        return Ok(None);
     };
     // SRTP keys that were not offered do not cross.
     if passes(&sent, &asked) && (offered || answered.keys.is_empty()) {
-        return Ok(AnsweredStream::default());
+        return Ok(None);
     }
+    check_answer(writer, &sent, answered)?;
+    let former = reader_sdp.local(index);
+    Ok(Some(Box::new(answered_by_us(cx, &asked, former.as_ref(), reader, before)?)))
+}
+
+/// Checks that an answer accepts the encryption of our offer `sent`.
+fn check_answer(writer: &Leg, sent: &Security, answered: &Security) -> Result<(), Refusal> {
     match sent.scheme {
-        Scheme::Plain => {}
-        Scheme::Sdes if agreed_keys(&sent, answered).is_some() => {}
-        Scheme::Dtls if !answered.fingerprints.is_empty() => {}
+        Scheme::Plain => Ok(()),
+        Scheme::Sdes if agreed_keys(sent, answered).is_some() => Ok(()),
+        Scheme::Dtls if !answered.fingerprints.is_empty() => Ok(()),
         // Not every phone on WebSocket is a browser.
         Scheme::Dtls
-            if is_plain_answer(answered) && writer.trunk.config.media_security.is_none() => {}
-        Scheme::Sdes | Scheme::Dtls => return Err(refuse("Answer Without SRTP Key")),
+            if is_plain_answer(answered) && writer.trunk.config.media_security.is_none() =>
+        {
+            Ok(())
+        }
+        Scheme::Sdes | Scheme::Dtls => Err(refuse("Answer Without SRTP Key")),
     }
-    let former = reader_sdp.local(index);
-    let security = answered_by_us(cx, &asked, former.as_ref(), reader, before)?;
-    let protections = [protection(&sent, Some(answered)), protection(&security, Some(&asked))];
-    Ok(AnsweredStream { security: Some(Box::new(security)), protections })
+}
+
+/// Checks the answer to our own offer on a leg, so that it cannot switch encryption off.
+pub(super) fn check_own_answer(leg: &Leg, answer: &Sdp<'_>) -> Result<(), Refusal> {
+    let sdps = LegSdp::new(&leg.sdp);
+    for index in 0..answer.media().len() {
+        // Keys of a suite that we do not know pass unchecked.
+        let sent = sdps.local(index).filter(|s| s.scheme != Scheme::Sdes || !s.keys.is_empty());
+        if let (Some(sent), Some(answered)) = (sent, answer.security(index)) {
+            check_answer(leg, &sent, &answered)?;
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the keys in `ours`, stream `index` of our SDP on a leg, by a new one from the SBC.
+pub(super) fn take_over_keys(
+    cx: &mut Cx<'_>,
+    leg: &LegSdp<'_>,
+    index: usize,
+    ours: &mut Media<'_>,
+) {
+    let both = leg.local(index).zip(leg.remote(index));
+    let Some(keys) = both.and_then(|(ours, theirs)| agreed_keys(&ours, &theirs)) else { return };
+    ours.remove_attribute("crypto");
+    ours.push_attribute("crypto", &new_key(cx, 1, keys.ours.suite()).expose());
 }
 
 /// Our answer to a peer's offer of one stream.
@@ -380,29 +456,47 @@ pub(crate) fn answered_by_us(
     Ok(Security { keys: smallvec![key], rtcp_mux, ..base })
 }
 
-/// Turns our last SDP on a leg into an answer to the peer's last SDP. Ours may have been an offer,
-/// with several SRTP keys and an open DTLS role.
-pub(crate) fn as_answer(cx: &mut Cx<'_>, leg: &Leg) -> Option<Bytes> {
-    let sdps = LegSdp::new(&leg.sdp);
-    let mut sdp = sdps.local.clone()?;
+/// Turns `sdp`, our last SDP on the first of `legs`, into an answer to the peer's last SDP. Ours may
+/// have been an offer, with several SRTP keys and an open DTLS role. Returns the protections that have
+/// to be written again.
+pub(super) fn as_answer(
+    cx: &mut Cx<'_>,
+    sdp: &mut Sdp<'_>,
+    leg: &Leg,
+    [sdps, other]: &[LegSdp<'_>; 2],
+) -> Result<Securities, Refusal> {
     let mut securities = Securities::new();
-    let mut anchors = SmallVec::<[StreamAnchor; 2]>::new();
-    for index in 0..sdp.media().len() {
+    let mut is_changed = false;
+    for (index, media) in sdp.media_mut().iter_mut().enumerate() {
         let both = sdps.local(index).zip(sdps.remote(index));
-        let ports = sdp.stream(index).and_then(|stream| stream.rtp.zip(stream.rtcp));
-        let (Some((ours, theirs)), Some((rtp, rtcp))) = (both, ports) else {
+        let Some((ours, theirs)) = both.filter(|_| media.port() != 0) else {
             securities.push(None);
-            anchors.push(StreamAnchor::Off);
             continue;
         };
+        if is_unchanged(sdps, other, index) {
+            keep_agreed_key(media, &ours, &theirs);
+            securities.push(None);
+            continue;
+        }
         let role = (ours.scheme == Scheme::Dtls).then(|| role(&ours, Some(&theirs)));
         let before = FormerSecurity { role, restart: false };
-        let answer = answered_by_us(cx, &theirs, Some(&ours), leg, before).ok()?;
+        let answer = answered_by_us(cx, &theirs, Some(&ours), leg, before)?;
+        is_changed |= (&answer.protocol, &answer.keys, answer.setup, &answer.ice, answer.rtcp_mux)
+            != (&ours.protocol, &ours.keys, ours.setup, &ours.ice, ours.rtcp_mux);
         securities.push(Some(Box::new(answer)));
-        anchors.push(StreamAnchor::Relay { rtp, rtcp });
     }
-    sdp.secure(&securities, &anchors);
-    Some(sdp.to_bytes())
+    Ok(if is_changed { securities } else { Securities::new() })
+}
+
+/// Leaves one of the keys that pass end to end: an answer has only one (RFC 4568 §5.1.2).
+fn keep_agreed_key(media: &mut Media<'_>, ours: &Security, theirs: &Security) {
+    let Some(agreed) = agreed_keys(ours, theirs) else { return };
+    let is_agreed = |line: &&str| Crypto::parse(line).is_ok_and(|c| c.key == agreed.ours);
+    let line = media.attributes("crypto").find(is_agreed).map(str::to_owned);
+    if let Some(line) = line.filter(|_| media.attributes("crypto").count() > 1) {
+        media.remove_attribute("crypto");
+        media.push_attribute("crypto", &line);
+    }
 }
 
 /// Whether the SRTP keys of one side's SDP are those that we sent to the other side, or there are
@@ -468,7 +562,7 @@ pub(crate) fn protection(ours: &Security, theirs: Option<&Security>) -> Protecti
         }
     };
     let feedback = theirs.is_some_and(Security::has_feedback);
-    Protection { ice: ice::of_relay(ours, theirs), keys, feedback, dtmf: None }
+    Protection { ice: ice::of_relay(ours, theirs), keys, feedback }
 }
 
 /// Whether stream `index` passes with the protection that its endpoints have given it.
@@ -483,25 +577,15 @@ fn is_unchanged(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> bool {
 /// Whether stream `index` is encrypted with the SRTP keys of its endpoints, so that the relay
 /// cannot read it.
 pub(crate) fn is_end_to_end(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> bool {
-    a.local(index).is_some_and(|ours| !ours.keys.is_empty()) && is_unchanged(a, b, index)
+    a.is_secured(index) && b.is_secured(index) && is_unchanged(a, b, index)
 }
 
 /// The relay's protection of stream `index`, for both legs.
 pub(crate) fn protections(a: &LegSdp<'_>, b: &LegSdp<'_>, index: usize) -> [Protection; 2] {
-    let unchanged = is_unchanged(a, b, index);
-    let ours = |leg: &LegSdp<'_>| leg.local(index).unwrap_or_default();
-    let mut protections = match unchanged {
-        true if !ours(a).keys.is_empty() => return <[Protection; 2]>::default(),
-        true => <[Protection; 2]>::default(),
-        false => [a, b].map(|leg| protection(&ours(leg), leg.remote(index).as_ref())),
-    };
-    let translations =
-        a.stream(index).zip(b.stream(index)).and_then(|(a, b)| dtmf::translations_of(a, b));
-    for (protection, translation) in protections.iter_mut().zip(translations.into_iter().flatten())
-    {
-        protection.dtmf = Some(translation);
+    if is_unchanged(a, b, index) {
+        return Default::default();
     }
-    protections
+    [a, b].map(|leg| protection(&leg.local(index).unwrap_or_default(), leg.remote(index).as_ref()))
 }
 
 impl Call {
@@ -509,8 +593,8 @@ impl Call {
     pub(crate) fn encryptions(&self) -> Vec<[Encryption; 2]> {
         let Some(b) = self.phase.b() else { return Vec::new() };
         let streams = &self.media.streams;
-        let secret = |sdp: &Option<Bytes>| sdp.as_deref().is_some_and(has_keys);
-        if !(self.media.secured || secret(&self.a.sdp.local) || secret(&self.a.sdp.remote)) {
+        // The relay has orders for every call with more than plain RTP.
+        if self.media.ordered.is_none() {
             return vec![[Encryption::None; 2]; streams.len()];
         }
         let legs = [LegSdp::new(&self.a.sdp), LegSdp::new(&b.sdp)];

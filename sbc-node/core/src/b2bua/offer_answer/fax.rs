@@ -5,6 +5,8 @@
 
 use media_types::T38;
 
+use super::encryption::LegSdp;
+use super::formats;
 use crate::b2bua::call::Leg;
 use crate::b2bua::dtmf::Stream;
 use crate::b2bua::passing::{Passing, Refusal, not_acceptable};
@@ -25,20 +27,19 @@ fn is_g711(codec: &AudioCodec) -> bool {
     matches!(codec, AudioCodec::Pcma | AudioCodec::Pcmu)
 }
 
-/// The T.38 stream of an offer that has no audio, if the offer's reader does not support T.38.
-pub(super) fn unwanted_t38(sdp: &Sdp<'_>, reader: &Leg) -> Option<usize> {
-    if reader.trunk.config.audio.fax != FaxMode::G711 {
-        return None;
-    }
-    if sdp.streams().any(|stream| stream.active && stream.kind == StreamKind::Audio) {
-        return None;
-    }
-    sdp.media().iter().position(is_t38)
+pub(super) fn lacks_t38(leg: &Leg) -> bool {
+    leg.trunk.config.audio.fax == FaxMode::G711
 }
 
-/// Offers G.711 in the place of the T.38 of stream `index`.
-pub(super) fn offer_as_audio(sdp: &mut Sdp<'_>, index: usize) {
-    let Some(media) = sdp.media_mut().get_mut(index) else { return };
+/// Offers G.711 in the place of T.38. T.38 is declined instead if the offer has audio too, or if the
+/// call `is_encrypted`: the fax would not be.
+pub(super) fn replace_t38(sdp: &mut Sdp<'_>, is_encrypted: bool) {
+    let has_audio = sdp.streams().any(|stream| stream.active && stream.kind == StreamKind::Audio);
+    let mut streams = sdp.media_mut().iter_mut().filter(|media| is_t38(media));
+    if has_audio || is_encrypted {
+        return streams.for_each(Media::reject);
+    }
+    let Some(media) = streams.next() else { return };
     media.change_to("audio", "RTP/AVP");
     media.add_codec(8, AudioCodec::Pcma, None);
     media.add_codec(0, AudioCodec::Pcmu, None);
@@ -48,10 +49,10 @@ pub(super) fn offer_as_audio(sdp: &mut Sdp<'_>, index: usize) {
 
 /// Answers T.38 where the reader has offered that and the writer has answered with audio.
 pub(super) fn answer_as_t38(sdp: &mut Sdp<'_>, p: &Passing<'_>) -> Result<(), Refusal> {
-    if p.writer.trunk.config.audio.fax != FaxMode::G711 {
+    if !lacks_t38(p.writer) {
         return Ok(());
     }
-    let Some(Ok(asked)) = p.reader.sdp.remote.as_deref().map(Sdp::parse) else { return Ok(()) };
+    let Some(Ok(asked)) = p.reader.sdp.remote().map(|text| Sdp::parse(text)) else { return Ok(()) };
     for (media, asked) in sdp.media_mut().iter_mut().zip(asked.media()) {
         if !is_t38(asked) || media.kind() != StreamKind::Audio {
             continue;
@@ -82,6 +83,30 @@ pub(super) fn gateway(of_t38: Stream<'_, '_>, of_audio: Stream<'_, '_>) -> Optio
     }
     let max_datagram = number(theirs, "T38FaxMaxDatagram").unwrap_or(DATAGRAM_MAX);
     Some(T38 { max_bit_rate: bit_rate(theirs), max_datagram })
+}
+
+/// Whether the gateway stands between two legs, and nothing else runs. An offer from `leg` then does
+/// not concern the other leg, if it goes on with the fax; nor does its request for an offer.
+pub(super) fn absorbs(leg: &LegSdp<'_>, other: &LegSdp<'_>, offer: Option<&Sdp<'_>>) -> bool {
+    let Some(index) = leg.ours().and_then(only_stream) else { return false };
+    let (Some(near), Some(far)) = (leg.stream(index), other.stream(index)) else { return false };
+    let Some(t38) = gateway(near, far).or(gateway(far, near)) else { return false };
+    let Some(offer) = offer else { return true };
+    let has_same_lines = leg.ours().is_some_and(|ours| ours.media().len() == offer.media().len());
+    let is_alone = has_same_lines && only_stream(offer) == Some(index);
+    let Some(media) = offer.media().get(index).filter(|_| is_alone) else { return false };
+    if is_t38(near.0) {
+        return is_t38(media) && bit_rate(media) == t38.max_bit_rate;
+    }
+    let offered = media.codecs();
+    let in_use = formats::arriving(near).first().copied();
+    !media.may_be_secured() && in_use.is_some_and(|used| offered.iter().any(|c| c.is_same(&used)))
+}
+
+fn only_stream(sdp: &Sdp<'_>) -> Option<usize> {
+    let mut active = sdp.media().iter().enumerate().filter(|(_, media)| media.port() != 0);
+    let (index, _) = active.next()?;
+    active.next().is_none().then_some(index)
 }
 
 fn bit_rate(media: &Media<'_>) -> u16 {

@@ -3,10 +3,11 @@
 use media_types::{AudioFormat, DtmfForm, Processing, Transcoding};
 use smallvec::SmallVec;
 
+use super::encryption::LegSdp;
 use crate::b2bua::dtmf::Stream;
-use crate::media::AudioCodec;
+use crate::media::{AudioCodec, StreamKind};
 use crate::routing::DtmfMode;
-use crate::sdp::{Codec, Media};
+use crate::sdp::{Codec, CodecFilter, Media, Sdp};
 
 /// A codec that both SDPs of a leg have.
 struct Agreed<'m> {
@@ -22,13 +23,43 @@ fn agreed<'m>((ours, theirs): Stream<'m, '_>) -> SmallVec<[Agreed<'m>; 4]> {
     let theirs = theirs.media_codecs();
     let mut agreed: SmallVec<[(usize, Agreed<'m>); 4]> = SmallVec::new();
     for (our_rank, codec) in ours.iter().enumerate() {
-        let mut same = theirs.iter().enumerate().filter(|(_, their)| their.is_same(codec));
-        let Some((their_rank, their)) = same.next() else { continue };
+        // A codec may be listed several times, with different parameters.
+        let same = theirs.iter().enumerate().filter(|(_, their)| their.is_same(codec));
+        let best = same.min_by_key(|(_, their)| their.payload != codec.payload);
+        let Some((their_rank, their)) = best else { continue };
         let rank = if ours.len() < theirs.len() { our_rank } else { their_rank };
         agreed.push((rank, Agreed { ours: *codec, theirs: their.payload }));
     }
     agreed.sort_by_key(|(rank, _)| *rank);
     agreed.into_iter().map(|(_, agreed)| agreed).collect()
+}
+
+/// The codecs that a leg's peer may send at any time (RFC 3264 §6.1), under our payload types, the
+/// preferred one first.
+pub(crate) fn arriving<'m>(stream: Stream<'m, '_>) -> SmallVec<[Codec<'m>; 4]> {
+    agreed(stream).iter().map(|agreed| agreed.ours).collect()
+}
+
+/// Removes the other codecs from a stream, unless it has none of these.
+pub(super) fn retain(media: &mut Media<'_>, codecs: &[Codec<'_>]) {
+    let allow = codecs.iter().map(|codec| format!("{}/{}", codec.name, codec.clock_hz)).collect();
+    media.filter_codecs(&CodecFilter { allow, ..CodecFilter::default() });
+}
+
+/// Whether an audio stream of an offer has none of the codecs that are agreed on `leg`.
+pub(super) fn lacks_agreed_codec(offer: &Sdp<'_>, leg: &LegSdp<'_>) -> bool {
+    offer.media().iter().enumerate().any(|(index, media)| {
+        let offered = media.codecs();
+        let agreed = leg.stream(index).map(arriving).unwrap_or_default();
+        let is_shared = agreed.iter().any(|codec| offered.iter().any(|o| o.is_same(codec)));
+        media.port() != 0 && media.kind() == StreamKind::Audio && !is_shared
+    })
+}
+
+/// Whether the relay can transcode every codec that only one of two legs has agreed on.
+pub(super) fn is_convertible(a: Stream<'_, '_>, b: Stream<'_, '_>) -> bool {
+    let is_known = |codec: &Codec<'_>| codec.audio_codec().is_some();
+    [a, b].into_iter().map(arriving).all(|codecs| !codecs.is_empty() && codecs.iter().all(is_known))
 }
 
 /// The codecs of a leg's stream that the SBC can transcode, the one in use first.
@@ -37,17 +68,22 @@ pub(super) fn codecs_in_force(stream: Stream<'_, '_>) -> SmallVec<[AudioCodec; 4
 }
 
 /// Describes an endpoint's formats to the relay, without any processing of its packets.
-pub(super) fn endpoint(stream: Stream<'_, '_>) -> Processing {
+pub(super) fn endpoint(leg: &LegSdp<'_>, index: usize) -> Option<Processing> {
+    let stream = leg.stream(index)?;
     let (ours, theirs) = stream;
+    let agreed = agreed(stream);
     let mut formats: SmallVec<[AudioFormat; 2]> = SmallVec::new();
-    for agreed in agreed(stream) {
+    for agreed in &agreed {
         let Some(codec) = agreed.ours.audio_codec() else { continue };
         formats.push(AudioFormat { payload_type: agreed.theirs, codec });
         if agreed.ours.payload != agreed.theirs {
             formats.push(AudioFormat { payload_type: agreed.ours.payload, codec });
         }
     }
-    let clock_hz = formats.first().map(|format| format.codec.clock_hz());
+    let clock_hz = match formats.first() {
+        Some(format) => Some(format.codec.clock_hz()),
+        None => agreed.first().map(|agreed| agreed.ours.clock_hz),
+    };
     let events_sent = ours.events();
     let mut taken = theirs.events();
     taken.retain(|taken| events_sent.iter().any(|sent| sent.clock_hz == taken.clock_hz));
@@ -56,36 +92,50 @@ pub(super) fn endpoint(stream: Stream<'_, '_>) -> Processing {
         let is_noise = |c: &Codec<'_>| c.is_called("CN") && Some(c.clock_hz) == clock_hz;
         media.codecs().into_iter().find(is_noise).map(|codec| codec.payload)
     };
-    Processing {
+    // Some phones write `20.0`.
+    let milliseconds = |name| {
+        let value = theirs.attribute(name).or_else(|| leg.theirs()?.attribute(name))?;
+        value.split('.').next()?.trim().parse().ok()
+    };
+    Some(Processing {
         formats,
         events: at_codec_rate.or(taken.first()).copied(),
         events_sent,
         comfort_noise: noise(ours).and(noise(theirs)),
-        max_packet_ms: theirs.attribute("maxptime").and_then(|ms| ms.trim().parse().ok()),
+        packet_ms: milliseconds("ptime"),
+        max_packet_ms: milliseconds("maxptime"),
         ..Processing::default()
-    }
+    })
 }
 
-/// The transcoding of packets from the endpoint of `from` for that of `to`. Nothing changes if the
-/// other side knows the codec in use, so that the stream can stay in the kernel.
+/// The transcoding of packets from the endpoint of `from` for that of `to`: of each codec that may
+/// arrive and that the other side lacks, or has under another payload type.
 pub(super) fn transcodings(from: Stream<'_, '_>, to: Stream<'_, '_>) -> SmallVec<[Transcoding; 1]> {
+    let (ours, _) = from;
     let sent = agreed(from);
     let taken = agreed(to);
-    let is_taken = |sent: &Agreed<'_>| taken.iter().any(|taken| taken.ours.is_same(&sent.ours));
+    let listed = to.1.codecs();
+    let same = |sent: &Agreed<'_>| taken.iter().find(|taken| taken.ours.is_same(&sent.ours));
+    let passes = |sent: &Agreed<'_>| {
+        let is_it = |c: &Codec<'_>| c.payload == sent.ours.payload && c.is_same(&sent.ours);
+        same(sent).is_some() && listed.iter().any(is_it)
+    };
     let mut transcodings = SmallVec::new();
-    if sent.first().is_none_or(is_taken) {
+    // A relay that transcodes drops the codecs that it does not know.
+    if sent.first().is_some_and(|first| first.ours.audio_codec().is_none() && passes(first)) {
         return transcodings;
     }
-    let to = taken.iter().find_map(|taken| {
-        Some(AudioFormat { payload_type: taken.theirs, codec: taken.ours.audio_codec()? })
-    });
-    let Some(to) = to else { return transcodings };
-    for sent in sent.iter().filter(|sent| !is_taken(sent)) {
-        let Some(codec) = sent.ours.audio_codec() else { continue };
+    let preferred = taken.iter().find(|taken| taken.ours.audio_codec().is_some());
+    for sent in sent.iter().filter(|sent| !passes(sent)) {
+        let Some(target) = same(sent).or(preferred) else { continue };
+        let (Some(codec), Some(to)) = (sent.ours.audio_codec(), target.ours.audio_codec()) else {
+            continue;
+        };
+        let to = AudioFormat { payload_type: target.theirs, codec: to };
         let from = AudioFormat { payload_type: sent.ours.payload, codec };
         transcodings.push(Transcoding { from, to });
         // Some phones send with the payload type of their own SDP.
-        if sent.theirs != sent.ours.payload {
+        if !ours.has_format(sent.theirs) {
             let from = AudioFormat { payload_type: sent.theirs, codec };
             transcodings.push(Transcoding { from, to });
         }

@@ -45,7 +45,7 @@ pub(super) fn answer(sdp: &mut Sdp<'_>, p: &Passing<'_>) {
     if !hears_music(p.writer) {
         return;
     }
-    let Some(Ok(asked)) = p.reader.sdp.remote.as_deref().map(Sdp::parse) else { return };
+    let Some(Ok(asked)) = p.reader.sdp.remote().map(|text| Sdp::parse(text)) else { return };
     for index in inactive(&asked) {
         if let Some(media) = sdp.media_mut().get_mut(index).filter(|media| media.port() != 0) {
             media.set_direction(Direction::Inactive);

@@ -2,6 +2,9 @@
 
 use bytes::Bytes;
 
+use super::align::{Answering, Former};
+use super::encryption::LegSdp;
+use super::fax;
 use crate::b2bua::body;
 use crate::b2bua::call::{Call, Leg, Phase};
 use crate::b2bua::early_offer::offers_early;
@@ -21,7 +24,7 @@ impl Call {
         fork: u8,
         offer: Option<Bytes>,
     ) -> Result<Option<Bytes>, Refusal> {
-        self.media.begin_offer(&self.a, self.phase.b_at(fork));
+        self.media.begin_offer(&mut self.a, self.phase.b_at_mut(fork));
         let Some(offer) = offer.or_else(|| self.session_again(cx, from, fork)) else {
             return Ok(None);
         };
@@ -42,11 +45,12 @@ impl Call {
         if !cx.env.config.calls.anchor_media {
             return None;
         }
-        let known = self.leg_at(side.other(), fork)?.sdp.remote.clone()?;
+        let known = self.leg_at(side.other(), fork)?.sdp.remote().cloned()?;
         if !self.media.is_transcoded() && !shares_codecs(offer, &known) {
             return None;
         }
-        self.media.begin_offer(&self.a, self.phase.b_at(fork));
+        self.media.begin_offer(&mut self.a, self.phase.b_at_mut(fork));
+        let unasked = self.leg_at(side.other(), fork)?.sdp.clone();
         let answer = self
             .cross_sdp(cx, side, fork, Role::Offer, offer)
             .and_then(|_| self.cross_sdp(cx, side.other(), fork, Role::Answer, &known));
@@ -54,20 +58,17 @@ impl Call {
             Ok(_) => self.media.settle(),
             Err(_) => self.roll_back(cx, fork),
         }
+        // The other side has got no offer. The relay absorbs what it does not know.
+        self.leg_at_mut(side.other(), fork)?.sdp = unasked;
+        self.media.protect_again(cx, &self.a, self.phase.b_at(fork));
         answer.ok()
-    }
-
-    /// Whether a re-INVITE only repeats the SDP in force.
-    pub(crate) fn is_refresh(&self, side: Side, offer: Option<&Bytes>) -> bool {
-        let known = self.leg(side).and_then(|l| l.sdp.remote.as_ref());
-        offer.is_some() && offer == known
     }
 
     /// The offer for a side that needs one in every INVITE: the other side's last SDP, taken off
     /// hold.
     fn session_again(&self, cx: &Cx<'_>, from: Side, fork: u8) -> Option<Bytes> {
         self.leg_at(from.other(), fork).filter(|reader| offers_early(cx, reader))?;
-        let said = self.leg_at(from, fork)?.sdp.remote.as_ref()?;
+        let said = self.leg_at(from, fork)?.sdp.remote()?;
         let mut sdp = Sdp::parse(said).ok()?;
         sdp.resume();
         Some(sdp.to_bytes())
@@ -101,18 +102,20 @@ impl Call {
         media.pass(cx, Passing { from, role, sdp, writer, reader })
     }
 
-    /// Takes the answer to our repeated offer, because the peer may have moved its media.
+    /// Takes the answer to our own offer. A leg whose SDP has to change then is sent a re-INVITE.
     pub(crate) fn take_answer(&mut self, cx: &mut Cx<'_>, side: Side, message: &Message) {
         let Some(sdp) = body::sdp(message) else { return };
         let Call { a, phase, media, .. } = self;
         let Some(b) = phase.b_mut() else { return };
-        let known = match side {
-            Side::A => &a.sdp.remote,
-            Side::B => &b.sdp.remote,
+        let (leg, other) = match side {
+            Side::A => (a, b),
+            Side::B => (b, a),
         };
-        if known.as_ref() != Some(&sdp) && media.note(cx, side, (a, b), &sdp).is_err() {
+        let mut legs = Answering { side, leg, other };
+        if media.take_own_answer(cx, &mut legs, &sdp).is_err() {
             cx.env.stats.media_errors += 1;
         }
+        announce_revisions(cx, legs);
     }
 
     /// Rewrites the SDP answer in an ACK (late offer) for the other leg.
@@ -131,17 +134,21 @@ impl Call {
             Side::A => (a, b),
             Side::B => (b, a),
         };
-        let before = offers_early(cx, reader).then(|| reader.sdp.clone());
-        let passing = Passing { from, role: Role::Answer, sdp, writer, reader: &mut *reader };
-        let answer = media.pass(cx, passing).map_err(|_| ())?;
-        Ok(match before {
-            // This side has answered our own offer and needs no further SDP.
-            Some(before) => {
-                reader.sdp = before;
-                None
-            }
-            None => Some(answer),
-        })
+        if !offers_early(cx, reader) {
+            let passing = Passing { from, role: Role::Answer, sdp, writer, reader };
+            return media.pass(cx, passing).map(Some).map_err(|_| ());
+        }
+        // The reader has answered our own offer, so this answer does not reach it.
+        let unasked = reader.sdp.clone();
+        let mut legs = Answering { side: from, leg: writer, other: reader };
+        let former = Former::of(media, &legs);
+        let passing =
+            Passing { from, role: Role::Answer, sdp, writer: legs.leg, reader: legs.other };
+        media.pass(cx, passing).map_err(|_| ())?;
+        legs.other.sdp = unasked;
+        media.align(cx, &mut legs, &former);
+        announce_revisions(cx, legs);
+        Ok(None)
     }
 
     /// The SDP in a PRACK, written for B: the answer to an offer in the 18x, or a new offer.
@@ -166,17 +173,59 @@ pub(crate) fn absorb_offer(
     side: Side,
     offer: Option<&Bytes>,
 ) -> Option<Bytes> {
-    if !call.is_refresh(side, offer) {
-        return None;
+    let Call { a, phase, media, .. } = call;
+    let b = phase.b_mut()?;
+    let (leg, other) = match side {
+        Side::A => (&mut *a, &*b),
+        Side::B => (&mut *b, &*a),
+    };
+    // Our revised SDP need not be an answer to the peer's last one.
+    let is_refresh = offer.is_some() && offer == leg.sdp.remote() && !is_unanswerable(leg);
+    if !is_refresh {
+        if !(media.open && (fax::lacks_t38(leg) || fax::lacks_t38(other))) {
+            return None;
+        }
+        let offered = offer.map(|offer| Sdp::parse(offer)).transpose().ok()?;
+        if !fax::absorbs(&LegSdp::new(&leg.sdp), &LegSdp::new(&other.sdp), offered.as_ref()) {
+            return None;
+        }
     }
-    // The peer may have a new NAT binding.
-    call.media.relearn(cx, side);
-    call.media.repeated(cx, call.leg(side)?)
+    match offer {
+        Some(offer) => media.answer_again(cx, side, (a, b), offer).ok(),
+        None => own_offer(leg),
+    }
 }
 
-/// The offer for our own re-INVITE on a leg, which is sent now.
+fn is_unanswerable(leg: &Leg) -> bool {
+    let (Some(ours), Some(theirs)) = leg.sdp.in_force() else { return true };
+    leg.sdp.revised().is_some() && !shares_codecs(ours, theirs)
+}
+
+/// The offer for our own re-INVITE on a leg, which is sent now: our SDP in force.
 pub(crate) fn own_offer(leg: &mut Leg) -> Option<Bytes> {
-    leg.sdp.local().cloned()
+    let sdps = LegSdp::new(&leg.sdp);
+    let mut sdp = sdps.ours()?.clone();
+    // The ports of a stream that the peer has declined are free.
+    let is_anchored = sdp.origin()?.session_id.parse() == Ok(leg.sdp.session());
+    let answered = sdps.theirs().map_or(&[][..], Sdp::media);
+    for (media, theirs) in sdp.media_mut().iter_mut().zip(answered) {
+        if is_anchored && media.port() != 0 && theirs.port() == 0 && !theirs.is_bundle_only() {
+            media.reject();
+        }
+    }
+    let offer = if is_anchored { leg.sdp.redraft(&mut sdp) } else { leg.sdp.local()?.clone() };
+    leg.sdp.send_again(offer.clone());
+    Some(offer)
+}
+
+/// Has a re-INVITE sent on the legs whose peers lack our revised SDP.
+fn announce_revisions(cx: &Cx<'_>, legs: Answering<'_>) {
+    for leg in [legs.leg, legs.other] {
+        if leg.sdp.revised().is_some() && !leg.sdp.is_sent() {
+            leg.moved = true;
+            leg.dialog.refresh_at(cx.now);
+        }
+    }
 }
 
 /// Whether two SDPs have the same streams, each with a codec in common.

@@ -3,15 +3,17 @@
 //! | file | |
 //! |---|---|
 //! | `offer.rs`, `answer.rs` | an SDP on its way to the other side |
-//! | `in_dialog.rs` | offers and answers in re-INVITE, UPDATE, PRACK and ACK |
+//! | `in_dialog.rs`, `align.rs` | offers inside a dialog; answers that change what the other leg must know |
+//! | `transfer.rs`, `payload_types.rs` | the SDP of a transfer; payload types keep their meaning on a leg |
 //! | `passing.rs` | the rewritten SDP for the other side, or its refusal |
 //! | `encryption.rs`, `ice.rs` | SRTP keys and connectivity checks of each leg |
 //! | `amend.rs` | our own changes to the SDP of a leg |
 //! | `dtmf.rs`, `early_offer.rs` | DTMF (RFC 4733); offers that we make |
 //! | `transcode.rs`, `fax.rs`, `hold_music.rs`, `own_answer.rs` | codecs, directions and answers for the media services |
-//! | `formats.rs`, `processing.rs` | the relay's processing of the audio |
+//! | `orders.rs`, `formats.rs`, `processing.rs` | the relay's orders, and when it gets them |
 //! | `streams.rs`, `rollback.rs` | the relay's streams of a call; a refused offer changes nothing |
 
+mod align;
 mod amend;
 pub(super) mod answer;
 pub(super) mod demand;
@@ -22,11 +24,14 @@ pub(super) mod fax;
 pub(super) mod formats;
 pub(super) mod hold_music;
 pub(super) mod ice;
-mod in_dialog;
+pub(super) mod in_dialog;
 pub(super) mod offer;
+pub(super) mod orders;
 mod own_answer;
 pub(super) mod passing;
+mod payload_types;
 pub(super) mod processing;
 mod rollback;
 pub(super) mod streams;
 pub(super) mod transcode;
+pub(super) mod transfer;

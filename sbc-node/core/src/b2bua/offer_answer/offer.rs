@@ -3,14 +3,15 @@
 use media_types::Protection;
 use smallvec::SmallVec;
 
+use super::payload_types;
 use crate::b2bua::call::{FormerSecurity, Media, Offer, Offered, StreamState};
 use crate::b2bua::encryption::{self, LegSdp, OfferPath};
 use crate::b2bua::env::Cx;
 use crate::b2bua::passing::{
-    Passing, Refusal, Rewrite, Role, Securities, apply_codecs, not_acceptable,
+    Passing, Refusal, Rewrite, Role, Securities, apply_codecs, is_readable, not_acceptable,
 };
 use crate::b2bua::streams::{remote_of, side_spec};
-use crate::b2bua::{demand, dtmf, fax, hold_music, ice, processing, transcode};
+use crate::b2bua::{demand, dtmf, fax, formats, hold_music, ice, processing, transcode};
 use crate::media::{Local, MAX_STREAMS, MediaError, Remote};
 use crate::sdp::{Sdp, StreamAnchor};
 
@@ -69,15 +70,13 @@ impl Media {
         sdp.decline_unrelayed();
         apply_codecs(sdp, &p.writer.trunk.config.codecs);
         let added = self.add_codecs(cx, sdp, p);
-        if let Some(index) = fax::unwanted_t38(sdp, p.reader)
-            && !self.secured
-            && encryption::is_plain(sdp, p.writer, p.reader)
-            && cx.anchor.can_fax()
-        {
-            fax::offer_as_audio(sdp, index);
+        if fax::lacks_t38(p.reader) && cx.anchor.can_fax() {
+            fax::replace_t38(sdp, encryption::has_encryption(p.writer, p.reader));
         }
+        let is_unprotected = encryption::is_plain(sdp, p.writer, p.reader);
         apply_codecs(sdp, &p.reader.trunk.config.codecs);
-        let Secured { securities, answers, mut refused } = self.secure_offer(cx, sdp, p);
+        let Secured { securities, answers, mut refused } =
+            if is_unprotected { Secured::default() } else { self.secure_offer(cx, sdp, p) };
         match added {
             Ok(added) => {
                 transcode::put_last(sdp, &added);
@@ -88,7 +87,12 @@ impl Media {
         if transcode::translates_dtmf(p.writer, p.reader) {
             transcode::offer_events(sdp, p.reader, &securities);
         }
-        dtmf::offer(sdp, p, &securities);
+        let has_usual_events = dtmf::offer(sdp, p, &securities);
+        for (index, media) in sdp.media_mut().iter_mut().enumerate() {
+            if is_unprotected || is_readable(media, &securities, index) {
+                payload_types::keep_meanings(&p.reader.sdp, index, media, true);
+            }
+        }
         let nothing_left = asked.contains(&true) && !sdp.has_active_stream();
         if nothing_left || self.loses_stream(sdp, &asked) {
             return Err(refused.unwrap_or(not_acceptable("No Acceptable Media")));
@@ -96,7 +100,8 @@ impl Media {
         self.open_session(cx)?;
         // The peer will answer for the address family that it was offered, whatever its
         // Contact says.
-        p.reader.sdp.ipv6.get_or_insert(side_spec(p.reader).ipv6);
+        let ipv6 = p.reader.sdp.ipv6().unwrap_or_else(|| side_spec(p.reader).ipv6);
+        p.reader.sdp.set_ipv6(Some(ipv6));
         let mut lines = SmallVec::new();
         for (index, stream) in sdp.streams().enumerate() {
             let ToAnswer { before, by_checks } = answers.get(index).copied().unwrap_or_default();
@@ -117,8 +122,10 @@ impl Media {
             lines.push(line);
         }
         let anchors = lines.iter().map(|line: &Offered| line.anchor).collect();
-        self.offer = Some(Box::new(Offer { from: p.from, lines, is_answered: false }));
-        if self.before.is_some() {
+        let is_first = p.writer.sdp.local().is_none() && p.reader.sdp.local().is_none();
+        let is_plain = is_unprotected && has_usual_events && is_first && p.role == Role::Offer;
+        self.round.set_offer(Box::new(Offer { from: p.from, lines, is_plain }));
+        if self.is_renegotiating() {
             hold_music::offer(sdp, p.reader);
         }
         Ok(Rewrite { anchors, securities })
@@ -132,15 +139,19 @@ impl Media {
         sdp: &mut Sdp<'_>,
         p: &Passing<'_>,
     ) -> Result<transcode::Added, Refusal> {
-        let transcoded = self.before.is_some() && self.is_transcoded();
-        if !transcoded && p.reader.trunk.config.audio.transcode.is_empty() {
+        let transcoded = self.is_renegotiating() && self.is_transcoded();
+        // The writer may turn to a codec that only the SBC has offered it.
+        let turns = self.is_renegotiating()
+            && transcode::may_transcode(p.writer, p.reader)
+            && formats::lacks_agreed_codec(sdp, &LegSdp::new(&p.reader.sdp));
+        if !transcoded && !turns && p.reader.trunk.config.audio.transcode.is_empty() {
             return Ok(transcode::Added::new());
         }
         if !transcoded && !cx.anchor.can_transcode() {
             cx.env.stats.transcoding_limited += 1;
             return Err(not_acceptable("Transcoding Limit"));
         }
-        Ok(transcode::add_codecs(sdp, p.reader, transcoded))
+        Ok(transcode::add_codecs(sdp, p.reader, transcoded || turns))
     }
 
     /// Whether we had to decline a running stream in an in-dialog offer. The peer would lose that
@@ -151,7 +162,7 @@ impl Media {
             |((media, asked), state): ((&crate::sdp::Media<'_>, &bool), &StreamState)| {
                 *asked && media.port() == 0 && state.is_running()
             };
-        self.before.is_some() && streams.any(declined)
+        self.is_renegotiating() && streams.any(declined)
     }
 
     /// Gives one stream its ports on the reader's side. `remote` is the writer's address, and `early` the
@@ -164,7 +175,7 @@ impl Media {
         line: &mut Offered,
         (remote, early): (Remote, Option<Protection>),
     ) -> Result<(), Refusal> {
-        let in_dialog = self.before.is_some();
+        let in_dialog = self.is_renegotiating();
         let state = self.stream(index, line.kind).ok_or(MediaError::Unknown)?;
         let running = in_dialog && state.is_running();
         let mut kind = line.kind;
@@ -189,15 +200,16 @@ impl Media {
     /// relayed.
     fn secure_offer(&mut self, cx: &mut Cx<'_>, sdp: &mut Sdp<'_>, p: &Passing<'_>) -> Secured {
         let mut secured = Secured::default();
-        if !self.secured && encryption::is_plain(sdp, p.writer, p.reader) {
-            return secured;
-        }
         let writer_sdp = LegSdp::new(&p.writer.sdp);
         let reader_sdp = LegSdp::new(&p.reader.sdp);
         let way = OfferPath {
             // The protection demanded of the writer does not matter if the offer is ours.
             demanded: demand::demanded(p.writer).filter(|_| p.role != Role::OurOffer),
-            reads_audio: self.may_be_recorded || processing::reads_audio(p.writer, p.reader),
+            // The target of a transfer cannot know the transferee's rollover counter (RFC 4568
+            // §6.4.1), so it gets a stream and a key from the SBC.
+            terminates: self.may_be_recorded
+                || processing::reads_audio(p.writer, p.reader)
+                || p.writer.sdp.is_stand_in(),
             reader: p.reader,
             writer_sdp: &writer_sdp,
             reader_sdp: &reader_sdp,
@@ -228,7 +240,6 @@ impl Media {
             secured.answers.push(answer);
         }
         if secured.securities.iter().any(Option::is_some) {
-            self.secured = true;
             sdp.decline_bundled();
         }
         secured

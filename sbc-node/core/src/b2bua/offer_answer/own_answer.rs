@@ -1,18 +1,18 @@
-//! The SBC's own SDP answer, so that a caller hears an announcement or ringback tone before any
-//! target answers.
+//! Answers that the SBC gives without the other leg: to a caller that hears an announcement or
+//! ringback tone before any target answers, and to an offer that changes nothing for the other leg.
 
 use bytes::Bytes;
 
 use crate::b2bua::answer::write;
-use crate::b2bua::call::{FormerSecurity, Leg, Media};
+use crate::b2bua::call::{FormerSecurity, Leg, Media, StreamState};
 use crate::b2bua::encryption::{self, LegSdp};
 use crate::b2bua::env::Cx;
-use crate::b2bua::passing::{Refusal, Rewrite, apply_codecs, not_acceptable};
-use crate::b2bua::streams::{is_ipv6, remote_of, side_spec};
-use crate::b2bua::transcode;
-use crate::media::{Local, MAX_STREAMS, Protection, Side, StreamKind};
+use crate::b2bua::passing::{Refusal, Rewrite, Securities, apply_codecs, not_acceptable};
+use crate::b2bua::streams::{remote_of, side_spec};
+use crate::b2bua::{fax, formats, transcode};
+use crate::media::{Local, MAX_STREAMS, Side, StreamKind};
 use crate::routing::Hold;
-use crate::sdp::{Sdp, StreamAnchor};
+use crate::sdp::{Direction, Sdp, Security, StreamAnchor};
 
 impl Media {
     /// Answers the first audio stream of the caller's offer and declines the others. Offers that were
@@ -29,10 +29,11 @@ impl Media {
         let (Some(stream), Some(offered)) = (asked.stream(index), asked.security(index)) else {
             return Err(not_acceptable(""));
         };
-        a.sdp.ipv6 = is_ipv6(&asked).or(a.sdp.ipv6);
+        a.sdp.set_ipv6(asked.is_ipv6());
         encryption::check_offered(a, &offered)?;
         // SRTP keys that were passed through from a target must not be reused as our own.
-        let former = if self.secured { LegSdp::new(&a.sdp).local(index) } else { None };
+        let former = LegSdp::new(&a.sdp).local(index);
+        let former = former.map(|former| Security { keys: Default::default(), ..former });
         let before = FormerSecurity::default();
         let ours = encryption::answered_by_us(cx, &offered, former.as_ref(), a, before)?;
         let protection = encryption::protection(&ours, Some(&offered));
@@ -43,7 +44,6 @@ impl Media {
         }
         let Local { rtp, rtcp } = self.bind(cx, index, StreamKind::Audio, Side::A, side_spec(a))?;
         let by_checks = protection.ice.is_some();
-        self.secured |= protection != Protection::default();
         self.protect(cx, index, Side::A, protection)?;
         self.set_remote(cx, index, Side::A, remote_of(&stream, a, by_checks), false)?;
         self.settle_mux(cx, index, Side::A, ours.rtcp_mux)?;
@@ -53,9 +53,12 @@ impl Media {
         rewrite.anchors.push(StreamAnchor::Relay { rtp, rtcp });
         rewrite.securities.resize(index, None);
         rewrite.securities.push(Some(Box::new(ours)));
-        let body = write(&mut sdp, &rewrite, Hold::Pass, &mut a.sdp);
-        a.sdp.remote = Some(offer.clone());
-        a.sdp.local = Some(body.clone());
+        if let Some(state) = self.indication.filter(|_| a.peer.record_aware) {
+            sdp.set_attribute("record", state.as_str());
+        }
+        let body = write(&mut sdp, &rewrite, Hold::Pass, &a.sdp);
+        a.sdp.receive_offer(offer.clone());
+        a.sdp.send_answer(body.clone());
         Ok(body)
     }
 }
@@ -80,4 +83,83 @@ fn audio_answer<'a>(asked: &Sdp<'a>, leg: &Leg) -> Option<(Sdp<'a>, usize)> {
         }
     }
     Some((sdp, index))
+}
+
+impl Media {
+    /// Answers an offer inside a dialog with our SDP in force, narrowed to what the offer allows.
+    pub(super) fn answer_again(
+        &mut self,
+        cx: &mut Cx<'_>,
+        side: Side,
+        (a, b): (&mut Leg, &mut Leg),
+        offer: &Bytes,
+    ) -> Result<Bytes, Refusal> {
+        let (leg, other) = match side {
+            Side::A => (&mut *a, &*b),
+            Side::B => (&mut *b, &*a),
+        };
+        let said = leg.sdp.local().cloned().ok_or(not_acceptable(""))?;
+        let asked = Sdp::parse(offer).map_err(|_| not_acceptable(""))?;
+        let mut sdp = Sdp::parse(&said).map_err(|_| not_acceptable(""))?;
+        let mut securities = Securities::new();
+        let mut remotes = Vec::new();
+        if self.open {
+            let legs = [LegSdp::new(&leg.sdp), LegSdp::new(&other.sdp)];
+            narrow_to(&mut sdp, &asked, &legs);
+            securities = encryption::as_answer(cx, &mut sdp, leg, &legs)?;
+            for (index, stream) in asked.streams().enumerate() {
+                if stream.active && self.streams.get(index).is_some_and(StreamState::is_running) {
+                    let mut remote = remote_of(&stream, leg, legs[0].has_checks(index));
+                    remote.rtcp_mux &= sdp.stream(index).is_some_and(|ours| ours.rtcp_mux);
+                    cx.anchor.check(self.id, &remote)?;
+                    remotes.push((index, remote));
+                }
+            }
+        }
+        let answer = if securities.iter().any(Option::is_some) {
+            let rewrite = Rewrite { anchors: self.anchors(side), securities };
+            write(&mut sdp, &rewrite, Hold::Pass, &leg.sdp)
+        } else {
+            leg.sdp.redraft(&mut sdp)
+        };
+        let is_changed = answer != said || leg.sdp.remote() != Some(offer);
+        if is_changed {
+            leg.sdp.remember();
+            leg.sdp.receive_offer(Bytes::copy_from_slice(offer));
+        }
+        leg.sdp.send_answer(answer.clone());
+        if is_changed {
+            self.protect_again(cx, a, Some(b));
+        }
+        // The peer may have a new NAT binding.
+        for (index, remote) in remotes {
+            self.set_remote(cx, index, side, remote, true)?;
+        }
+        Ok(answer)
+    }
+}
+
+/// Our last SDP may have been an offer, which allows more than an answer to `asked` may
+/// (RFC 3264 §6.1).
+fn narrow_to(sdp: &mut Sdp<'_>, asked: &Sdp<'_>, [leg, other]: &[LegSdp<'_>; 2]) {
+    let streams = asked.streams().zip(asked.media());
+    for (index, (media, (theirs, offered))) in sdp.media_mut().iter_mut().zip(streams).enumerate() {
+        let Some(ours) = leg.our_direction(index).filter(|_| media.port() != 0) else { continue };
+        if !theirs.active && !offered.is_bundle_only() {
+            media.reject();
+            continue;
+        }
+        let sends = ours.sends() && theirs.direction.receives();
+        let way = Direction::new(sends, ours.receives() && theirs.direction.sends());
+        if way != ours {
+            media.set_direction(way);
+        }
+        // The fax gateway stays with its codec, whatever else the new offer has.
+        if let (Some(audio), Some(t38)) = (leg.stream(index), other.stream(index))
+            && fax::gateway(t38, audio).is_some()
+            && let Some(codec) = formats::arriving(audio).first()
+        {
+            formats::retain(media, &[*codec]);
+        }
+    }
 }

@@ -1,12 +1,11 @@
 //! An SDP that passes from one leg to the other: how it is rewritten, or why it is refused.
 
-use media_types::Protection;
 use smallvec::SmallVec;
 
 use crate::b2bua::call::Leg;
 use crate::media::{MediaError, Side};
 use crate::routing::CodecPolicy;
-use crate::sdp::{Sdp, Security, StreamAnchor};
+use crate::sdp::{Media, Sdp, Security, StreamAnchor};
 
 /// The refusal of an SDP that cannot be relayed, with the response for its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,13 +65,9 @@ pub(crate) struct Rewrite {
 /// The protection that we write for each `m=` line; `None` where it stays as its writer has it.
 pub(crate) type Securities = SmallVec<[Option<Box<Security>>; 1]>;
 
-/// An answered stream.
-#[derive(Default)]
-pub(crate) struct AnsweredStream {
-    /// For the answer to the reader; `None` if it stays as the writer sent it.
-    pub(crate) security: Option<Box<Security>>,
-    /// The relay's protection of the packets of the writer and of the reader.
-    pub(crate) protections: [Protection; 2],
+/// Whether the relay can read stream `index` of an SDP: it is plain RTP, or the SBC terminates SRTP.
+pub(super) fn is_readable(media: &Media<'_>, securities: &Securities, index: usize) -> bool {
+    !media.may_be_secured() || securities.get(index).is_some_and(Option::is_some)
 }
 
 /// Applies a codec policy, and declines streams without an allowed codec.

@@ -1,48 +1,29 @@
 //! An offer inside a dialog that is refused leaves the session as it was (RFC 3261 §14.1).
 
-use crate::b2bua::call::{FormerSdp, FormerSession, Leg, Media, StreamState};
+use crate::b2bua::call::{Leg, Media, Renegotiation, Round, StreamState};
 use crate::b2bua::env::Cx;
 use crate::b2bua::passing::Refusal;
 use crate::media::Side;
 
-impl FormerSdp {
-    fn of(leg: &Leg) -> FormerSdp {
-        let sdp = &leg.sdp;
-        FormerSdp { local: sdp.local.clone(), remote: sdp.remote.clone(), ipv6: sdp.ipv6 }
-    }
-
-    fn restore(self, leg: &mut Leg) {
-        let FormerSdp { local, remote, ipv6 } = self;
-        leg.sdp.local = local;
-        leg.sdp.remote = remote;
-        leg.sdp.ipv6 = ipv6;
-    }
-}
-
 impl Media {
     /// Remembers the current state before an in-dialog offer is tried.
-    pub(crate) fn begin_offer(&mut self, a: &Leg, b: Option<&Leg>) {
-        let streams = self.streams.clone();
-        let a = FormerSdp::of(a);
-        let b = b.map(FormerSdp::of);
-        self.before = Some(Box::new(FormerSession { streams, a, b }));
+    pub(super) fn begin_offer(&mut self, a: &mut Leg, b: Option<&mut Leg>) {
+        [Some(a), b].into_iter().flatten().for_each(|leg| leg.sdp.remember());
+        let renegotiation = Renegotiation { streams: self.streams.clone(), offer: None };
+        self.round = Round::InDialog(Box::new(renegotiation));
     }
 
     /// The offer was answered.
     pub(crate) fn settle(&mut self) {
-        self.before = None;
-        self.offer = None;
+        self.round = Round::Idle;
     }
 
     /// The offer was refused: restores the state before it.
     pub(crate) fn roll_back(&mut self, cx: &mut Cx<'_>, a: &mut Leg, mut b: Option<&mut Leg>) {
-        let Some(before) = self.before.take() else { return };
-        let FormerSession { streams, a: said_by_a, b: said_by_b } = *before;
-        self.offer = None;
-        said_by_a.restore(a);
-        if let (Some(b), Some(said)) = (b.as_deref_mut(), said_by_b) {
-            said.restore(b);
-        }
+        let Round::InDialog(before) = &mut self.round else { return };
+        let streams = std::mem::take(&mut before.streams);
+        self.round = Round::Idle;
+        [Some(&mut *a), b.as_deref_mut()].into_iter().flatten().for_each(|leg| leg.sdp.roll_back());
         for index in 0..self.streams.len() {
             let was_on = |old: &&StreamState| old.a.local.is_some() || old.b.local.is_some();
             let restored = match streams.get(index).filter(was_on) {
@@ -58,7 +39,6 @@ impl Media {
         }
         self.streams.truncate(streams.len());
         self.protect_again(cx, a, b.as_deref());
-        self.stale = true;
     }
 
     /// Restores a stream. The anchor still has its ports.

@@ -3,13 +3,15 @@
 use std::net::SocketAddr;
 
 use media_types::{Keys, Protection};
+use smallvec::SmallVec;
 
-use crate::b2bua::call::{Leg, Media, StreamSide, StreamState};
-use crate::b2bua::encryption::{self, LegSdp};
+use super::orders::{AudioServices, relay_orders};
+use crate::b2bua::call::{Leg, Media, OrderBasis, StreamSide, StreamState};
+use crate::b2bua::encryption::LegSdp;
 use crate::b2bua::env::Cx;
 use crate::b2bua::passing::Refusal;
 use crate::media::{Local, MAX_STREAMS, Remote, Side, SideSpec, SrtpKeys, StreamKind};
-use crate::sdp::{Sdp, Stream};
+use crate::sdp::{Stream, StreamAnchor};
 
 impl Media {
     /// Opens the relay's session, unless it is open.
@@ -110,43 +112,49 @@ impl Media {
             stream.know(theirs);
             agreed.clone_from(&stream.agreed);
         }
-        if stream.local.is_some() {
+        let is_protected = protection != Protection::default();
+        if stream.local.is_some() && (is_protected || stream.is_protected) {
             cx.anchor.protect(self.id, index, side, &protection)?;
+            stream.is_protected = is_protected;
         }
         Ok(())
     }
 
-    /// Gives the relay the protection in force again.
-    pub(crate) fn protect_again(&mut self, cx: &mut Cx<'_>, a: &Leg, b: Option<&Leg>) {
-        let Some(b) = b.filter(|_| self.secured) else { return };
-        let a = LegSdp::new(&a.sdp);
-        let b = LegSdp::new(&b.sdp);
-        for index in 0..self.streams.len() {
-            let protections = encryption::protections(&a, &b, index);
-            for (side, protection) in Side::BOTH.into_iter().zip(protections) {
-                if self.protect(cx, index, side, protection).is_err() {
-                    cx.env.stats.media_errors += 1;
-                }
+    /// Gives the relay the protection that the SDPs in force demand. It gets their processing when the
+    /// event is handled.
+    pub(super) fn protect_all(&mut self, cx: &mut Cx<'_>, a: &Leg, b: &Leg) -> Result<(), Refusal> {
+        self.ordered = Some(OrderBasis::default());
+        let legs = [a, b].map(|leg| LegSdp::of(leg.sdp.in_force()));
+        let all = relay_orders(&legs, self.streams.len(), &AudioServices::default());
+        let mut result = Ok(());
+        for (index, orders) in all.into_iter().enumerate() {
+            for (side, protection) in Side::BOTH.into_iter().zip(orders.protections) {
+                result = result.and(self.protect(cx, index, side, protection));
             }
         }
+        result
+    }
+
+    /// Like [`Media::protect_all`], where no SDP can be refused.
+    pub(crate) fn protect_again(&mut self, cx: &mut Cx<'_>, a: &Leg, b: Option<&Leg>) {
+        if b.is_some_and(|b| self.protect_all(cx, a, b).is_err()) {
+            cx.env.stats.media_errors += 1;
+        }
+    }
+
+    /// Our ports for one side of each stream.
+    pub(crate) fn anchors(&self, side: Side) -> SmallVec<[StreamAnchor; 2]> {
+        let anchor = |stream: &StreamState| match stream.of(side).local {
+            Some(Local { rtp, rtcp }) => StreamAnchor::Relay { rtp, rtcp },
+            None => StreamAnchor::Off,
+        };
+        self.streams.iter().map(anchor).collect()
     }
 
     /// A DTLS handshake with an endpoint has agreed on SRTP keys.
     pub(crate) fn agreed(&mut self, index: usize, side: Side, keys: Box<SrtpKeys>) {
         if let Some(stream) = self.streams.get_mut(index) {
             stream.side(side).agreed = Some(keys);
-        }
-    }
-
-    /// Latches a side again: it repeated its SDP, but may have a new NAT mapping.
-    pub(crate) fn relearn(&mut self, cx: &mut Cx<'_>, side: Side) {
-        for index in 0..self.streams.len() {
-            let remote = self.streams.get_mut(index).and_then(|s| s.side(side).remote);
-            if let Some(remote) = remote
-                && self.set_remote(cx, index, side, remote, true).is_err()
-            {
-                cx.env.stats.media_errors += 1;
-            }
         }
     }
 
@@ -169,18 +177,12 @@ impl Media {
 /// The binding of a leg's media: the interface of its signalling, the address family that its trunk
 /// or its own SDP asks for, and the address group of the call.
 pub(crate) fn side_spec(leg: &Leg) -> SideSpec {
-    let ipv6 = leg.trunk.config.media_ipv6.or(leg.sdp.ipv6);
+    let ipv6 = leg.trunk.config.media_ipv6.or(leg.sdp.ipv6());
     SideSpec {
         interface: leg.hop.interface,
         ipv6: ipv6.unwrap_or(leg.hop.target.addr.is_ipv6()),
         group: leg.group,
     }
-}
-
-/// Whether the first live stream uses IPv6.
-pub(super) fn is_ipv6(sdp: &Sdp<'_>) -> Option<bool> {
-    let stream = sdp.streams().find(|s| s.active)?;
-    Some(stream.connection?.ip()?.is_ipv6())
 }
 
 /// The writer's address as its SDP states it. With `by_checks`, ICE finds it instead.

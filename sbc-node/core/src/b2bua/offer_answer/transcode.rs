@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use crate::b2bua::call::Leg;
 use crate::b2bua::formats::codecs_in_force;
-use crate::b2bua::passing::{AnsweredStream, Passing, Securities, apply_codecs};
+use crate::b2bua::passing::{Passing, Securities, apply_codecs, is_readable};
 use crate::media::{AudioCodec, StreamKind};
 use crate::routing::DtmfMode;
 use crate::sdp::{Media, Sdp};
@@ -34,18 +34,18 @@ fn is_audio(media: &Media<'_>) -> bool {
 /// The payload types that were added to an offer, with the indexes of their streams.
 pub(super) type Added = SmallVec<[(usize, u8); 4]>;
 
-/// Adds the codecs that the SBC can transcode to for the reader. `transcoded` says that the call
-/// needs transcoding now, so that the reader keeps its codec whichever trunk has asked for it.
-pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, transcoded: bool) -> Added {
+/// Adds the codecs that the SBC can transcode to for the reader. With `keeps`, the reader is also
+/// offered its codecs in force, whichever trunk has asked for transcoding.
+pub(super) fn add_codecs(sdp: &mut Sdp<'_>, reader: &Leg, keeps: bool) -> Added {
     let mut added = Added::new();
-    let before = [&reader.sdp.local, &reader.sdp.remote].map(|s| Sdp::parse(s.as_deref()?).ok());
+    let before = [reader.sdp.local(), reader.sdp.remote()].map(|s| Sdp::parse(s?).ok());
     for (index, media) in sdp.media_mut().iter_mut().enumerate() {
         if !is_audio(media) || media.audio_codecs().is_empty() {
             continue;
         }
         let [ours, theirs] = before.each_ref().map(|sdp| sdp.as_ref()?.media().get(index));
         let mut wanted = SmallVec::new();
-        if transcoded && let Some(stream) = ours.zip(theirs) {
+        if keeps && let Some(stream) = ours.zip(theirs) {
             wanted = codecs_in_force(stream);
         }
         wanted.extend_from_slice(&reader.trunk.config.audio.transcode);
@@ -85,10 +85,6 @@ pub(super) fn withdraw_unreadable(sdp: &mut Sdp<'_>, added: &Added, securities: 
             media.remove_format(*payload_type);
         }
     }
-}
-
-fn is_readable(media: &Media<'_>, securities: &Securities, index: usize) -> bool {
-    !media.may_be_secured() || securities.get(index).is_some_and(Option::is_some)
 }
 
 /// The payload type for a codec that is added to `media`. A session keeps the meaning of its
@@ -140,16 +136,21 @@ pub(super) fn offer_events(sdp: &mut Sdp<'_>, reader: &Leg, securities: &Securit
     }
 }
 
-/// Leaves an answer with the codecs and telephone events that its reader has offered.
-pub(super) fn answer(sdp: &mut Sdp<'_>, p: &Passing<'_>, answered: &[AnsweredStream]) {
-    let Some(Ok(mut asked)) = p.reader.sdp.remote.as_deref().map(Sdp::parse) else { return };
+/// Leaves an answer with the codecs and telephone events that its reader has offered. With
+/// `transcodes`, the offer may have had codecs from the SBC.
+pub(super) fn answer(
+    sdp: &mut Sdp<'_>,
+    p: &Passing<'_>,
+    securities: &Securities,
+    transcodes: bool,
+) {
+    let Some(Ok(mut asked)) = p.reader.sdp.remote().map(|text| Sdp::parse(text)) else { return };
     apply_codecs(&mut asked, &p.reader.trunk.config.codecs);
     for (index, (media, asked)) in sdp.media_mut().iter_mut().zip(asked.media()).enumerate() {
-        let is_ended = answered.get(index).is_some_and(|answered| answered.security.is_some());
-        if !is_audio(media) || (media.may_be_secured() && !is_ended) {
+        if !is_audio(media) || !is_readable(media, securities, index) {
             continue;
         }
-        let is_transcoded = may_transcode(p.writer, p.reader) && answer_codecs(media, asked);
+        let is_transcoded = transcodes && answer_codecs(media, asked);
         if is_transcoded || translates_dtmf(p.writer, p.reader) {
             answer_events(media, asked, p.reader.trunk.config.audio.dtmf);
         }

@@ -48,6 +48,7 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
         sdp_version: leg.sdp.version(),
         sdp_local: leg.sdp.in_force().0.cloned(),
         sdp_remote: leg.sdp.in_force().1.cloned(),
+        sdp_history: Some(leg.sdp.history().clone()),
     }
 }
 

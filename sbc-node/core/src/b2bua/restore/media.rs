@@ -2,18 +2,18 @@
 
 use std::net::SocketAddr;
 
-use media_types::{Keys, Protection};
-use smallvec::SmallVec;
+use media_types::Keys;
 
 use super::leg::{group_here, interface_by_name, interface_name};
-use crate::b2bua::call::{Call, SdpState, StreamSide, StreamState, slot};
+use crate::b2bua::call::{Call, Negotiation, Revision, StreamSide, StreamState, slot};
 use crate::b2bua::env::Cx;
-use crate::b2bua::offer_answer::encryption::{self, LegSdp};
+use crate::b2bua::offer_answer::encryption::LegSdp;
+use crate::b2bua::offer_answer::orders::{AudioServices, relay_orders};
 use crate::contract::{
-    AdoptMode, ReplicatedCall, ReplicatedLeg, ReplicatedStream, ReplicatedStreamSide, TAKEOVERS_MAX,
+    AdoptMode, ReplicatedCall, ReplicatedStream, ReplicatedStreamSide, TAKEOVERS_MAX,
 };
-use crate::media::{MediaId, Side, SideSpec, StreamKind, Taken};
-use crate::sdp::{Anchoring, Media, Scheme, Sdp, Security, Setup, StreamAnchor};
+use crate::media::{MediaId, Side, SideSpec, StreamKind, StreamOrders, Taken};
+use crate::sdp::{Anchoring, Scheme, Sdp, Security, Setup, StreamAnchor};
 
 /// Binds one side of a stream of another node's call. If its address moved here, it uses the port
 /// that the peer sends to, or another one if that is taken. Also returns whether the relay has to learn
@@ -113,9 +113,9 @@ impl Call {
             });
             self.media.streams.push(StreamState { kind: stream.kind, a, b });
         }
-        self.media.secured = [&record.a, &record.b].into_iter().any(is_secured);
-        self.media.protect_again(cx, &self.a, self.phase.b());
         self.restore_services(cx, &record.services);
+        self.media.protect_again(cx, &self.a, self.phase.b_at(self.media.fork));
+        self.process_media(cx);
         // The addresses are set last, so that no packet passes unprotected or in the wrong codec.
         for (index, side, remote, relearn) in remotes {
             if cx.anchor.remote(id, index, side, &remote, relearn).is_err() {
@@ -142,7 +142,6 @@ impl Call {
             *now = StreamSide { remote: now.remote, ..bound };
         }
         self.media.protect_again(cx, &self.a, self.phase.b());
-        self.media.stale = true;
         for (index, remote, relearn) in remotes {
             if cx.anchor.remote(id, index, side, &remote, relearn).is_err() {
                 cx.env.stats.media_errors += 1;
@@ -153,57 +152,38 @@ impl Call {
 
     /// Writes the current ports into our last SDP on a leg.
     pub(super) fn renew_sdp(&mut self, side: Side) {
-        let streams: SmallVec<[StreamAnchor; 2]> =
-            self.media.streams.iter().map(|stream| anchor_of(stream, side)).collect();
+        let streams = self.media.anchors(side);
         if let Some(leg) = self.leg_mut(side) {
             renew(&mut leg.sdp, &streams);
         }
     }
 }
 
-fn anchor_of(stream: &StreamState, side: Side) -> StreamAnchor {
-    stream
-        .of(side)
-        .local
-        .map_or(StreamAnchor::Off, |l| StreamAnchor::Relay { rtp: l.rtp, rtcp: l.rtcp })
-}
-
 impl ReplicatedCall {
-    /// The protection of each stream on both legs. If that is the default, its packets pass
-    /// unchanged.
-    pub fn protections(&self) -> Vec<[Protection; 2]> {
-        if ![&self.a, &self.b].into_iter().any(is_secured) {
-            return vec![<[Protection; 2]>::default(); self.streams.len()];
-        }
-        let [a, b] = [&self.a, &self.b].map(|leg| LegSdp::of(&leg.sdp_local, &leg.sdp_remote));
-        let protections = self.streams.iter().enumerate().map(|(index, stream)| {
-            let mut protections = encryption::protections(&a, &b, index);
-            for (protection, side) in protections.iter_mut().zip([&stream.a, &stream.b]) {
+    /// The relay's orders for each stream, without those of trunks and applications.
+    pub fn relay_orders(&self) -> Vec<StreamOrders> {
+        let legs = [&self.a, &self.b].map(|leg| (leg.sdp_local.as_ref(), leg.sdp_remote.as_ref()));
+        let mut all =
+            relay_orders(&legs.map(LegSdp::of), self.streams.len(), &AudioServices::default());
+        for (orders, stream) in all.iter_mut().zip(&self.streams) {
+            for (protection, side) in orders.protections.iter_mut().zip([&stream.a, &stream.b]) {
                 if let Keys::Dtls { agreed, .. } = &mut protection.keys {
                     agreed.clone_from(&side.agreed);
                 }
             }
-            protections
-        });
-        protections.collect()
+        }
+        all.into_vec()
     }
-}
-
-/// Whether an SDP of a leg is for more than plain RTP.
-fn is_secured(leg: &ReplicatedLeg) -> bool {
-    let sdp = [&leg.sdp_local, &leg.sdp_remote].into_iter().flatten();
-    sdp.filter_map(|sdp| Sdp::parse(sdp).ok())
-        .any(|sdp| sdp.media().iter().any(Media::may_be_secured))
 }
 
 /// Puts the current addresses of our streams into our last SDP on a leg. Without anchored media it
 /// stays as it is.
-fn renew(state: &mut SdpState, streams: &[StreamAnchor]) {
+fn renew(state: &mut Negotiation, streams: &[StreamAnchor]) {
     let ours = streams.iter().find_map(|stream| match stream {
         StreamAnchor::Relay { rtp, .. } => Some(rtp.ip()),
         StreamAnchor::Off => None,
     });
-    let (Some(address), Some(said)) = (ours, &state.local) else { return };
+    let (Some(address), Some(said)) = (ours, state.local()) else { return };
     let Ok(mut sdp) = Sdp::parse(said) else { return };
     // The peer may have a handshake to repeat, so it may choose its role again.
     let setup = Some(Setup::ActPass);
@@ -214,8 +194,8 @@ fn renew(state: &mut SdpState, streams: &[StreamAnchor]) {
     let securities: Vec<_> = (0..streams.len()).map(again).collect();
     sdp.anchor(&Anchoring {
         username: "-",
-        session_id: state.session,
-        version: state.version + 1,
+        session_id: state.session(),
+        version: state.version(),
         address,
         streams,
         rtcp_mux: true,
@@ -223,7 +203,6 @@ fn renew(state: &mut SdpState, streams: &[StreamAnchor]) {
         dtls: true,
     });
     sdp.secure(&securities, streams);
-    let renewed = sdp.to_bytes();
-    state.version += 1;
-    state.local = Some(renewed);
+    let renewed = state.draft(&mut sdp, address);
+    state.revise(renewed, Revision::Own);
 }

@@ -61,12 +61,8 @@ impl Call {
                 self.media.fork = described.map_or(0, |fork| fork.number);
             }
             Phase::Up(_) | Phase::Ending(_) => {
-                self.media.was_two_way = true;
-                // With its codecs known, a plain call costs the relay no further command.
                 self.media.codecs = Some(codecs_of(self.a.sdp.local()).join("\n").into());
             }
         }
-        self.media.stale = true;
-        self.process_media(cx);
     }
 }

@@ -79,7 +79,6 @@ impl Responder<'_> {
     /// Ends ringback, because a target has answered.
     pub(crate) fn stop_ringback(&mut self) {
         self.media.services = None;
-        self.media.stale = true;
     }
 
     /// Our answer to the caller's offer; `None` if we cannot play audio to the caller.

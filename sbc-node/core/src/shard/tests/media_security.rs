@@ -385,14 +385,13 @@ fn a_record_gives_another_node_the_protection_of_the_packets() {
         Keys::Dtls { agreed, .. } => agreed.is_some(),
         _ => false,
     };
-    let protections = lost_call().0.protections();
-    let [[a, b]] = protections.as_slice() else { panic!("{protections:?}") };
+    let [a, b] = &lost_call().0.relay_orders().remove(0).protections;
     assert!(agreed(a), "{a:?}");
     assert!(matches!(b.keys, Keys::Sdes(_)), "{b:?}");
     let mut w = World::new();
     let invite = call(&mut w, &sdes(KEY));
     answered(&mut w, invite, &sdes(OTHER_KEY));
-    assert_eq!(w.records[0].protections(), [<[Protection; 2]>::default()]);
+    assert_eq!(w.records[0].relay_orders(), [Default::default()]);
 }
 
 #[test]

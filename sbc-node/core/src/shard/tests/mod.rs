@@ -34,6 +34,7 @@ mod listeners;
 mod media_security;
 mod moves;
 mod moving_legs;
+mod negotiation;
 mod numbers;
 mod offers;
 mod operator;

@@ -4,7 +4,7 @@
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
-use crate::media::{Protection, Side};
+use crate::media::Side;
 use crate::routing::{Hold, MediaSecurity};
 use crate::sip::Message;
 
@@ -152,8 +152,9 @@ fn phone(event: u8) -> String {
 }
 
 fn dtmf(w: &World, side: Side) -> Option<[(u8, u32); 2]> {
-    let dtmf = w.anchor.side(0, side).protection.dtmf?;
-    Some([dtmf.from, dtmf.to].map(|format| (format.payload_type, format.clock_hz)))
+    let [from, to] = [side, side.other()].map(|side| w.anchor.side(0, side).processing.events);
+    let formats = [from?, to?].map(|format| (format.payload_type, format.clock_hz));
+    (from != to).then_some(formats)
 }
 
 #[test]
@@ -176,7 +177,7 @@ fn rfc4733_a_browser_with_opus_sends_digits_to_a_phone_that_counts_at_8_khz() {
     a_acks(&mut w, &ok);
     w.expect(Who::B, "ACK");
     // Another node translates them, too.
-    assert_ne!(w.records.last().unwrap().protections(), [<[Protection; 2]>::default()]);
+    assert!(w.records.last().unwrap().relay_orders()[0].converts());
     hang_up(&mut w, &UpCall { invite, ok });
 }
 

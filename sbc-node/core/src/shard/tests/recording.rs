@@ -397,7 +397,7 @@ fn one_file_has_early_media_or_ringback_and_then_the_call() {
         assert_eq!(file(&w), None);
         w.answer(Who::B, &invite, status, "bobtag", &body);
         let progress = w.all(Who::A).pop().unwrap();
-        assert!(status == 180 || text(&progress).contains("a=record:on\n"), "{}", text(&progress));
+        assert!(text(&progress).contains("a=record:on\n"), "{}", text(&progress));
         let early = w.anchor.side(0, Side::A).processing.tap.file.unwrap().name;
         w.ms(3_000);
         let call = answer(&mut w, invite, &sdp(SDP_B));

@@ -72,7 +72,7 @@ fn a_common_codec_wins_and_added_ones_do_not_reach_the_caller() {
     assert_eq!(formats(&invite), "8 18 9 101", "whatever the trunk prefers");
     let call = answer(&mut w, invite, &audio(Who::B, "8 18 101", EVENTS));
     assert_eq!(formats(&call.ok), "8 101");
-    assert_eq!(transcodings(&w), [[], []]);
+    assert_eq!(transcodings(&w), [vec![], vec![(18, 8)]], "the callee may send both");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn t38_reaches_a_trunk_without_it_as_g711_until_the_call_is_audio_again() {
     let t38 = media_types::T38 { max_bit_rate: 9_600, max_datagram: 200 };
     assert_eq!(processing(&w, Side::A).t38, Some(t38));
     assert_eq!(processing(&w, Side::B).formats[0].codec, Pcmu);
-    assert!(w.records.last().unwrap().transcodings()[0].is_some(), "not for the standby kernel");
+    assert!(w.records.last().unwrap().relay_orders()[0].converts(), "not for the standby kernel");
 
     b_offers(&mut w, &call, 1, (&sdp(SDP_B), &sdp(SDP_A)));
     assert_eq!(processing(&w, Side::A).t38, None);
@@ -237,7 +237,7 @@ fn the_next_node_transcodes_alike_and_notes_the_takeover() {
     let call = transcoded(&mut w);
     let before = Side::BOTH.map(|side| processing(&w, side));
     let record = w.records[0].clone();
-    let prepared = record.transcodings().remove(0).unwrap();
+    let prepared = record.relay_orders().remove(0).processings;
     assert_eq!(prepared.map(|side| side.convert), before.clone().map(|side| side.convert));
 
     let mut w = Settings { seed: 2, ..settings(&[G729]) }.begin();
@@ -253,7 +253,7 @@ fn the_relay_gets_no_processing_for_a_plain_call_and_its_mos_names_the_trunk() {
     let mut w = World::new();
     set_up(&mut w, "", "");
     assert_eq!(processing(&w, Side::A), Processing::default());
-    assert_eq!(w.records[0].transcodings(), [None]);
+    assert_eq!(w.records[0].relay_orders(), [Default::default()]);
     let interval = Interval { at_ms: 1, loss: 0, jitter_us: 0, round_trip_ms: None, mos: Mos(300) };
     report(&mut w, MediaReport::Quality([None, Some(interval)]));
     assert_eq!(w.mos_reports, [("one".into(), Mos(300))]);

@@ -1,0 +1,122 @@
+//! The relay's orders for a call, as a pure function of the SDPs of both legs.
+//!
+//! A live call, the node that stands by for it and the node that takes it over all call
+//! [`relay_orders`], so they cannot disagree. Default orders leave a stream in the kernel.
+
+use media_types::{DtmfUse, Processing};
+use smallvec::SmallVec;
+
+use super::encryption::{self, LegSdp};
+use super::{fax, formats};
+use crate::b2bua::call::Taps;
+use crate::media::{AudioCodec, Play, StreamKind, StreamOrders};
+use crate::routing::{AudioPolicy, DtmfMode};
+use crate::sdp::Direction;
+
+/// The services that trunks and applications ask of the relay. The default asks only for what the
+/// SDPs demand.
+#[derive(Default)]
+pub(crate) struct AudioServices<'c> {
+    /// The relay gets the formats of both sides even if it changes no packet.
+    pub(super) reads_audio: bool,
+    /// An application uses DTMF, so each side gets it in its own form.
+    pub(super) serves_dtmf: bool,
+    pub(super) sides: [SideWishes<'c>; 2],
+    pub(super) taps: Option<&'c Taps>,
+}
+
+/// The services for one side.
+#[derive(Default)]
+pub(super) struct SideWishes<'c> {
+    pub(super) policy: Option<&'c AudioPolicy>,
+    pub(super) dtmf_use: DtmfUse,
+    pub(super) play: Option<Play>,
+    /// Plays while the side is on hold and nothing else plays.
+    pub(super) hold_music: Option<Play>,
+}
+
+/// The orders for the first `streams` streams between legs A and B.
+pub(crate) fn relay_orders(
+    legs: &[LegSdp<'_>; 2],
+    streams: usize,
+    services: &AudioServices<'_>,
+) -> SmallVec<[StreamOrders; 1]> {
+    let mut all = SmallVec::new();
+    let mut is_served = false;
+    for index in 0..streams {
+        let protections = encryption::protections(&legs[0], &legs[1], index);
+        let mut orders = StreamOrders { protections, processings: audio(legs, index) };
+        // The relay needs the dynamic payload type of Opus for the MOS. It knows the static ones.
+        let mut formats = orders.processings.iter().flat_map(|side| &side.formats);
+        let has_opus = formats.any(|format| format.codec == AudioCodec::Opus);
+        if !(services.reads_audio || has_opus || orders.converts()) {
+            orders.processings = Default::default();
+        }
+        let sides = &mut orders.processings;
+        // Playback and DTMF use the first audio stream that the relay can read.
+        if !is_served && !sides[0].formats.is_empty() && sides[1].t38.is_none() {
+            is_served = true;
+            add_dtmf(services, sides);
+            add_playback(services, legs, index, sides);
+        }
+        for (side, wishes) in sides.iter_mut().zip(&services.sides) {
+            if let Some(policy) = wishes.policy.filter(|_| !side.formats.is_empty()) {
+                policy.apply_to(side);
+            }
+        }
+        if let Some(taps) = services.taps.filter(|taps| taps.stream == index) {
+            for (side, tap) in sides.iter_mut().zip(&taps.sides) {
+                side.tap = tap.clone();
+            }
+        }
+        all.push(orders);
+    }
+    all
+}
+
+/// The formats of both sides of an audio stream, and the conversions between them.
+fn audio([a, b]: &[LegSdp<'_>; 2], index: usize) -> [Processing; 2] {
+    let streams = [a.stream(index), b.stream(index)];
+    let is_audio = streams.iter().flatten().any(|(ours, _)| ours.kind() == StreamKind::Audio);
+    if !is_audio || encryption::is_end_to_end(a, b, index) {
+        return Default::default();
+    }
+    let mut sides = [a, b].map(|leg| formats::endpoint(leg, index).unwrap_or_default());
+    if let [Some(a), Some(b)] = streams {
+        for (side, (from, to)) in sides.iter_mut().zip([(a, b), (b, a)]) {
+            side.t38 = fax::gateway(from, to);
+            side.convert = formats::transcodings(from, to);
+        }
+    }
+    sides
+}
+
+fn add_dtmf(services: &AudioServices<'_>, sides: &mut [Processing; 2]) {
+    let [Some(a), Some(b)] = services.sides.each_ref().map(|side| side.policy) else { return };
+    for (side, wishes) in sides.iter_mut().zip(&services.sides) {
+        side.dtmf_use = wishes.dtmf_use;
+    }
+    let is_used = |side: &Processing| side.dtmf_use != DtmfUse::Pass || !side.convert.is_empty();
+    let interworks = [a.dtmf, b.dtmf] != [DtmfMode::Auto; 2] || services.serves_dtmf;
+    let is_answered = !sides[1].formats.is_empty();
+    // Otherwise DTMF passes as it comes, in whatever form.
+    if is_answered && (interworks || sides.iter().any(is_used)) {
+        for (side, policy) in sides.iter_mut().zip([a, b]) {
+            side.dtmf_form = formats::dtmf_form(policy.dtmf, side);
+        }
+    }
+}
+
+fn add_playback(
+    services: &AudioServices<'_>,
+    legs: &[LegSdp<'_>; 2],
+    index: usize,
+    sides: &mut [Processing; 2],
+) {
+    for ((side, wishes), leg) in sides.iter_mut().zip(&services.sides).zip(legs) {
+        side.play.clone_from(&wishes.play);
+        if side.play.is_none() && leg.our_direction(index) == Some(Direction::SendOnly) {
+            side.play.clone_from(&wishes.hold_music);
+        }
+    }
+}
