@@ -10,7 +10,7 @@ use media_anchor::{self as relay, EventSink, Handle, MediaAnchor};
 use sbc_core::contract::{Input, MediaReport, RecordedFile};
 use sbc_core::media::{
     Anchor, Digit, Fingerprint, Local, MediaError, MediaId, Processing, Protection, Remote, Side,
-    SideSpec, SideStats, StreamKind, StreamStats, Taken,
+    SideSpec, SideStats, SourceCheckpoint, StreamKind, StreamStats, Taken,
 };
 #[cfg(test)]
 use sbc_core::{media::Latch, net::InterfaceId};
@@ -238,6 +238,16 @@ impl Anchor for ShardAnchor {
         self.handle.restore(session(id), index, side, latched)
     }
 
+    fn continue_source(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+        checkpoint: SourceCheckpoint,
+    ) -> Result<(), MediaError> {
+        self.handle.continue_source(session(id), index, side, Some(checkpoint))
+    }
+
     fn drop_stream(&mut self, id: MediaId, index: usize) {
         for side in [Side::A, Side::B] {
             self.take_early(id, index, side);
@@ -272,6 +282,7 @@ fn stats(stats: &relay::StreamStats) -> StreamStats {
         jitter_us: side.jitter_us,
         ssrc: side.ssrc,
         latched: side.latched,
+        source: side.source,
         way: side.path.label(),
         encryption: None,
         quality: side.quality,

@@ -11,8 +11,8 @@ use std::time::Duration;
 pub use media_crypto::{Fingerprint, Suite};
 pub use media_types::{
     AudioCodec, Digit, InterfaceId, Interval, Keys, Latch, Local, MediaError, Mos, Play, PlayMode,
-    Processing, Protection, Quality, RecordingFault, Remote, Side, SideSpec, SrtpKeys, StreamKind,
-    Transcoding,
+    Processing, Protection, Quality, RecordingFault, Remote, Renumbering, Side, SideSpec,
+    SourceCheckpoint, SrtpKeys, StreamKind, Transcoding,
 };
 
 #[cfg(test)]
@@ -111,6 +111,8 @@ pub struct SideStats {
     pub ssrc: u32,
     /// The latched source, if any.
     pub latched: Option<SocketAddr>,
+    /// The RTP source that the side's endpoint hears, once the SBC has written to it.
+    pub source: Option<SourceCheckpoint>,
     /// `kernel`, or the reason why the media goes through userspace; for display.
     pub way: &'static str,
     /// Added by the call; `None` until it is answered.
@@ -161,6 +163,19 @@ pub trait Anchor {
         side: Side,
         taken: &Taken,
     ) -> Result<(), MediaError>;
+
+    /// Continues the RTP source that the endpoint of a side has heard in another call or from
+    /// another node. Call it after the side is bound, and then give it a [`Processing`]: the source
+    /// ends if that has no formats.
+    fn continue_source(
+        &mut self,
+        _id: MediaId,
+        _index: usize,
+        _side: Side,
+        _checkpoint: SourceCheckpoint,
+    ) -> Result<(), MediaError> {
+        Ok(())
+    }
 
     /// Whether media may be sent to the address in the SDP. Changes nothing.
     fn check(&mut self, _id: MediaId, _remote: &Remote) -> Result<(), MediaError> {

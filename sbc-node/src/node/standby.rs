@@ -174,7 +174,7 @@ impl DialogFollower {
         match seen {
             CallStatus::Theirs(row) => match replicated_call::read(&self.handle, row.value()) {
                 Ok(record) => {
-                    let (plain, changed) = streams(config, &record);
+                    let (plain, changed) = streams(config, &record, self.standby.can_renumber());
                     self.standby.put(call, &plain)?;
                     self.on_standby.insert(key);
                     self.prepare(key, changed);
@@ -247,6 +247,7 @@ struct ChangedStreams {
 fn streams(
     config: &Config,
     record: &ReplicatedCall,
+    can_renumber: bool,
 ) -> (Vec<Option<StandbyStream>>, ChangedStreams) {
     let has_keys =
         |protection: &Protection| !matches!(protection.keys, Keys::Dtls { agreed: None, .. });
@@ -257,7 +258,9 @@ fn streams(
         let conversions = orders.converts().then_some(orders.processings);
         let protections = orders.protections;
         let stream = stream(config, record, groups);
-        if protections == <[Protection; 2]>::default() && conversions.is_none() {
+        let is_renumbered = record.a.source.is_some() || record.b.source.is_some();
+        let fits_kernel = conversions.is_none() && (can_renumber || !is_renumbered);
+        if protections == <[Protection; 2]>::default() && fits_kernel {
             plain.push(stream);
             changed.streams.push(None);
         } else {
@@ -283,7 +286,7 @@ fn side(config: &Config, side: &ReplicatedStreamSide, group: u32) -> Option<Stan
         spec: SideSpec { interface: interface.id, ipv6: side.ipv6, group },
         port: side.local?.rtp.port(),
         remote: side.remote,
-        source: None,
+        source: side.source,
         latched: side.latched,
     })
 }

@@ -8,6 +8,7 @@ mod recording;
 mod sdp_history;
 mod sealed;
 mod services;
+mod source;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Deref;
@@ -317,6 +318,7 @@ fn side_out(side: &ReplicatedStreamSide) -> wire::StreamSide {
             .into(),
         }),
         latched: address_out(side.latched),
+        source: side.source.map(source::checkpoint_out),
         agreed: side.agreed.as_deref().map(keys_out),
     }
 }
@@ -328,6 +330,7 @@ fn side_in(side: wire::StreamSide) -> Result<ReplicatedStreamSide, RecordError> 
         ipv6: side.ipv6,
         remote: side.remote.map(remote_in).transpose()?,
         latched: address_in(&side.latched, "latched address")?,
+        source: side.source.map(source::checkpoint_in).transpose()?,
         agreed: side.agreed.as_ref().map(keys_in).transpose()?.map(Box::new),
     })
 }
@@ -575,6 +578,7 @@ pub(super) mod tests {
                 any::<[bool; 3]>(), prop_oneof![Just(Latch::Off), Just(Latch::Auto), Just(Latch::Force)],
             )),
             latched in proptest::option::of(address()),
+            source in proptest::option::of(source::any_checkpoint()),
             agreed in proptest::option::of(any::<[u8; 30]>()),
         ) -> ReplicatedStreamSide {
             ReplicatedStreamSide {
@@ -585,6 +589,7 @@ pub(super) mod tests {
                     rtp, rtcp, rtcp_mux, sends, receives, latch,
                 }),
                 latched,
+                source,
                 agreed: agreed.map(|bytes| {
                     let key = MasterKey::new(Suite::AesCm128HmacSha1_80, &bytes).unwrap();
                     Box::new(SrtpKeys { ours: key.clone(), theirs: key, mki_len: 0 })

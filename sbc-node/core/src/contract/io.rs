@@ -55,7 +55,8 @@ pub enum Input {
     Resolved { id: ResolveId, result: Result<Vec<Target>, ResolveError> },
     /// Both directions of a session have been silent for its timeout.
     MediaTimeout { session: MediaId },
-    /// A remote endpoint was latched or moved (worth replicating).
+    /// A remote endpoint was latched or moved, or the RTP numbers that it hears have changed (worth
+    /// replicating).
     MediaLatched { session: MediaId },
     /// A DTLS handshake with an endpoint has agreed on SRTP keys (worth replicating).
     MediaSecured { session: MediaId, stream: usize, side: Side, keys: Box<SrtpKeys> },

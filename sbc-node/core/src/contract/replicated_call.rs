@@ -16,7 +16,7 @@ use super::recording::{Gap, Participant, RecordingFault, RecordingPart, Recordin
 use super::sdp_history::SdpHistory;
 use crate::call_id::CallId;
 use crate::dialog::Dialog;
-use crate::media::{Play, Remote, SrtpKeys, StreamKind};
+use crate::media::{Play, Remote, SourceCheckpoint, SrtpKeys, StreamKind};
 use crate::net::Transport;
 use crate::routing::RecordPolicy;
 use crate::sip::Message;
@@ -233,6 +233,8 @@ pub struct ReplicatedStreamSide {
     pub ipv6: bool,
     pub remote: Option<Remote>,
     pub latched: Option<SocketAddr>,
+    /// The RTP source that the peer hears, once the SBC has written to it.
+    pub source: Option<SourceCheckpoint>,
     /// The SRTP keys of the last DTLS handshake with the endpoint.
     pub agreed: Option<Box<SrtpKeys>>,
 }

@@ -163,6 +163,8 @@ pub(crate) struct StreamSide {
     pub(crate) certificate: SmallVec<[Fingerprint; 1]>,
     /// The relay has a protection for the side other than the default.
     pub(crate) is_protected: bool,
+    /// The relay continues the RTP source of another call or node for the side.
+    pub(crate) continues_source: bool,
     /// The relay's processing of the side's audio; `None` until the relay needs it.
     pub(crate) processing: Option<Box<Processing>>,
 }

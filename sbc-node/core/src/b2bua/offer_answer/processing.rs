@@ -46,13 +46,20 @@ impl Media {
         self.transcodings().any(|sides| sides != [None, None])
     }
 
+    /// Whether the relay may have written to an endpoint. It keeps that RTP source only while it
+    /// has the endpoint's formats.
+    pub(crate) fn may_renumber(&self) -> bool {
+        let mut sides = self.streams.iter().flat_map(|stream| [&stream.a, &stream.b]);
+        sides.any(|side| side.continues_source || side.processing.is_some())
+    }
+
     fn set_processing(&mut self, cx: &mut Cx<'_>, index: usize, side: Side, new: Processing) {
         let Some(state) = self.streams.get_mut(index).map(|stream| stream.side(side)) else {
             return;
         };
         let is_known = match &state.processing {
             Some(known) => **known == new,
-            None => new == Processing::default(),
+            None => new == Processing::default() && !state.continues_source,
         };
         if is_known || state.local.is_none() {
             return;
@@ -71,7 +78,9 @@ impl Call {
         let b = self.phase.b_at(media.fork);
         let is_served = media.services.is_some() || media.may_be_recorded;
         let may_fax = |b| fax::lacks_t38(&self.a) || fax::lacks_t38(b);
-        let reads_audio = is_served || b.is_some_and(|b| reads_audio(&self.a, b) || may_fax(b));
+        let reads_audio = is_served
+            || media.may_renumber()
+            || b.is_some_and(|b| reads_audio(&self.a, b) || may_fax(b));
         if !media.open || (media.ordered.is_none() && !reads_audio) {
             return;
         }

@@ -1,7 +1,5 @@
 //! The media of a call in its record, and on the node that takes the call over.
 
-use std::net::SocketAddr;
-
 use media_types::Keys;
 
 use super::leg::{group_here, interface_by_name, interface_name};
@@ -12,7 +10,7 @@ use crate::b2bua::offer_answer::orders::{AudioServices, relay_orders};
 use crate::contract::{
     AdoptMode, ReplicatedCall, ReplicatedStream, ReplicatedStreamSide, TAKEOVERS_MAX,
 };
-use crate::media::{MediaId, Side, SideSpec, StreamKind, StreamOrders, Taken};
+use crate::media::{MediaId, Side, SideSpec, SideStats, StreamKind, StreamOrders, Taken};
 use crate::sdp::{Anchoring, Scheme, Sdp, Security, Setup, StreamAnchor};
 
 /// Binds one side of a stream of another node's call. If its address moved here, it uses the port
@@ -43,6 +41,10 @@ pub(crate) fn bind_side(
                 bound.local = Some(here);
                 // Behind a NAT, the peer may reach our new port from another port of its own.
                 relearn = !kept || here != advertised || old.latched.is_none();
+                if let Some(checkpoint) = old.source {
+                    let continued = cx.anchor.continue_source(id, index, side, checkpoint);
+                    bound.continues_source = continued.is_ok();
+                }
             }
             Err(_) => cx.env.stats.media_errors += 1,
         }
@@ -53,21 +55,22 @@ pub(crate) fn bind_side(
 impl Call {
     /// The ports of each stream on this node, and the addresses of its peers.
     pub(crate) fn stream_records(&self, cx: &mut Cx<'_>) -> Vec<ReplicatedStream> {
-        // Nothing can be latched before the first write.
-        let known = self.revision > 0 && self.media.open;
-        let latched = if known { cx.anchor.stats(self.media.id) } else { Vec::new() };
-        let side = |side: &StreamSide, latched: Option<SocketAddr>| ReplicatedStreamSide {
+        // Before the first write, nothing of note is latched, but ringback may have played.
+        let known = self.media.open && (self.revision > 0 || self.media.may_renumber());
+        let stats = if known { cx.anchor.stats(self.media.id) } else { Vec::new() };
+        let side = |side: &StreamSide, stats: Option<&SideStats>| ReplicatedStreamSide {
             local: side.local,
             interface: side.spec.map_or_else(String::new, |s| interface_name(cx, s.interface)),
             ipv6: side.spec.is_some_and(|s| s.ipv6),
             remote: side.remote,
-            latched,
+            latched: stats.and_then(|stats| stats.latched),
+            source: stats.and_then(|stats| stats.source),
             agreed: side.agreed.clone(),
         };
         let record = |(index, s): (usize, &StreamState)| {
-            let stats = latched.get(index);
-            let a = side(&s.a, stats.and_then(|s| s.a.latched));
-            let b = side(&s.b, stats.and_then(|s| s.b.latched));
+            let stats = stats.get(index);
+            let a = side(&s.a, stats.map(|s| &s.a));
+            let b = side(&s.b, stats.map(|s| &s.b));
             ReplicatedStream { kind: s.kind, a, b }
         };
         self.media.streams.iter().enumerate().map(record).collect()

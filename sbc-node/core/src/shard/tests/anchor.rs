@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::world::INSIDE;
 use crate::media::{
     Anchor, Digit, Fingerprint, Local, MediaError, MediaId, Processing, Protection, Remote, Side,
-    SideSpec, StreamKind, StreamStats, Taken,
+    SideSpec, SourceCheckpoint, StreamKind, StreamStats, Taken,
 };
 
 /// An anchor that counts ports and remembers its calls. `media/contract.rs` checks that it behaves
@@ -33,6 +33,8 @@ pub(super) struct SideState {
     pub(super) remote: Option<Remote>,
     pub(super) protection: Protection,
     pub(super) processing: Processing,
+    /// The RTP source that the endpoint hears, once the relay has written to it.
+    pub(super) source: Option<SourceCheckpoint>,
     /// Ports of other interfaces or address families, open until the offer has its final answer.
     pub(super) spares: Vec<(SideSpec, Local)>,
 }
@@ -215,8 +217,26 @@ impl Anchor for FakeAnchor {
         }
     }
 
+    fn continue_source(
+        &mut self,
+        id: MediaId,
+        index: usize,
+        side: Side,
+        checkpoint: SourceCheckpoint,
+    ) -> Result<(), MediaError> {
+        let session = self.sessions.get_mut(&id).ok_or(MediaError::Unknown)?;
+        let state = session.get_mut(&(index, is_b(side))).ok_or(MediaError::Unknown)?;
+        state.source = Some(checkpoint);
+        Ok(())
+    }
+
     fn stats(&mut self, id: MediaId) -> Vec<StreamStats> {
-        self.sessions.get(&id).map_or_else(Vec::new, |_| vec![StreamStats::default()])
+        let Some(session) = self.sessions.get(&id) else { return Vec::new() };
+        let source = |side| session.get(&(0, is_b(side))).and_then(|state| state.source);
+        let mut stats = StreamStats::default();
+        stats.a.source = source(Side::A);
+        stats.b.source = source(Side::B);
+        vec![stats]
     }
 
     fn close(&mut self, id: MediaId) -> Vec<StreamStats> {

@@ -6,7 +6,7 @@ use super::session::hang_up;
 use super::world::*;
 use crate::b2bua::{Control, Prompt};
 use crate::contract::{AdoptMode, AudioEventKind, EndCause, EndedBy, Input, MediaReport};
-use crate::media::{Keys, PlayMode, Side};
+use crate::media::{Keys, PlayMode, Side, SourceCheckpoint};
 use crate::routing::{
     Announcements, AudioPolicy, Hold, RejectCause, RouteConfig, RouteMatch, RouteTarget,
 };
@@ -269,6 +269,52 @@ fn the_hold_of_an_application_has_music_too() {
     assert!(body(&w.expect(Who::A, "INVITE")).contains("a=sendonly"));
     assert!(body(&w.expect(Who::B, "INVITE")).contains("a=inactive"));
     assert_eq!(heard(&w), Some(("music".into(), PlayMode::Fill)));
+}
+
+const CHECKPOINT: SourceCheckpoint = SourceCheckpoint {
+    unix_ms: 1,
+    ssrc: 2,
+    sequence: 3,
+    timestamp: 4,
+    clock_hz: 8_000,
+    packet_ticks: 160,
+    renumbering: None,
+};
+
+/// An answered call whose caller has heard ringback.
+fn after_ringback() -> World {
+    let mut w = ringing();
+    let invite = offer(&mut w, &sdp(SDP_A));
+    w.answer(Who::B, &invite, 180, "bobtag", "");
+    w.expect(Who::A, "180");
+    w.expect(Who::A, "183");
+    let session = w.anchor.sessions.values_mut().next().unwrap();
+    session.get_mut(&(0, false)).unwrap().source = Some(CHECKPOINT);
+    answer(&mut w, invite, &sdp(SDP_B));
+    w
+}
+
+#[test]
+fn the_next_node_continues_the_rtp_source_of_ringback() {
+    let record = after_ringback().records[0].clone();
+    for mode in [AdoptMode::Address, AdoptMode::Reinvite] {
+        let mut w = Settings { seed: 2, ..Settings::new() }.begin();
+        w.input(Input::Adopt { record: Box::new(record.clone()), mode });
+        assert_eq!(Side::BOTH.map(|side| w.anchor.side(0, side).source), [Some(CHECKPOINT), None]);
+        assert!(!processing(&w, Side::A).formats.is_empty(), "the relay would end the source");
+    }
+}
+
+#[test]
+fn a_transferred_side_keeps_its_rtp_source() {
+    let mut w = after_ringback();
+    let connect = Control::Connect { stays: Side::A, to: "+4940777".into() };
+    assert_eq!(w.control(call_id(&w), &connect), Ok(()));
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "caroltag", &sdp(SDP_B));
+    assert_eq!(w.anchor.sessions.len(), 1);
+    assert_eq!(w.anchor.side(0, Side::A).source, Some(CHECKPOINT));
+    assert!(!processing(&w, Side::A).formats.is_empty());
 }
 
 #[test]

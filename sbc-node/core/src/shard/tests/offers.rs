@@ -81,6 +81,28 @@ fn fax_takes_over_the_ports_of_audio_once_it_is_accepted() {
     hang_up(&mut w, &call);
 }
 
+#[test]
+fn rfc4103_real_time_text_is_anchored_beside_audio_with_its_formats() {
+    let formats = "RTP/AVP 100 98\na=rtpmap:100 red/1000\na=fmtp:100 98/98/98\n\
+                   a=rtpmap:98 t140/1000\na=fmtp:98 cps=30\n";
+    let mut w = World::new();
+    let text = invite_text(&mut w, &sdp(&format!("{HEAD_A}{AUDIO}m=text 40002 {formats}")));
+    w.says(Who::A, &text);
+    let invite = w.expect(Who::B, "INVITE");
+    let answer = format!("{HEAD_B}m=audio 50000 RTP/AVP 8\nm=text 50002 {formats}");
+    w.answer(Who::B, &invite, 200, "bobtag", &sdp(&answer));
+    let ok = w.expect(Who::A, "200");
+    for (side, message, peer_port) in [(Side::A, &ok, 40_002), (Side::B, &invite, 50_002)] {
+        let state = w.anchor.side(1, side);
+        let port = state.local.unwrap().rtp.port();
+        assert!(body(message).contains(&format!("m=text {port} {formats}")), "{}", body(message));
+        assert_eq!(state.remote.unwrap().rtp.unwrap().port(), peer_port);
+    }
+    a_acks(&mut w, &ok);
+    w.expect(Who::B, "ACK");
+    hang_up(&mut w, &UpCall { invite, ok });
+}
+
 /// Our answer to the caller has the lines of the offer, whatever the callee wrote.
 #[test]
 fn rfc3264_6_an_answer_gets_the_lines_of_its_offer() {
