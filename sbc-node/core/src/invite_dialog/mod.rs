@@ -75,6 +75,8 @@ pub(crate) enum DialogDue {
     SessionRefresh,
     /// The peer has not refreshed the session (RFC 4028 §10).
     SessionExpired,
+    /// The session has expired although we have tried to refresh it.
+    RefreshesFailed,
     /// The time given to [`InviteDialog::refresh_at`] has come.
     Refresh,
 }

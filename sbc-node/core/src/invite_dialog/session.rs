@@ -8,11 +8,16 @@ use crate::dialog::{self, Refresher, SessionExpires, SessionTimer, Wish};
 use crate::routing::{SessionTimerMode, SessionTimerPolicy};
 use crate::sip::{Builder, HeaderName, Message, Params};
 
+/// The wait before a refresh that failed or had to wait is tried again.
+const RETRY: Duration = Duration::from_secs(10);
+
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Session {
     timer: Option<SessionTimer>,
     /// The time at which the timer needs attention; `None` while our refresh is under way.
     due: Option<Instant>,
+    /// Our refreshes have failed for the whole interval.
+    is_lost: bool,
     /// The largest Min-SE of the peer, from a 422 or a request (§7.4).
     min_se: Option<u32>,
 }
@@ -28,6 +33,7 @@ impl Session {
 
     fn start(&mut self, timer: Option<SessionTimer>) {
         self.timer = timer;
+        self.is_lost = false;
         self.due = timer.as_ref().map(SessionTimer::due);
     }
 
@@ -37,8 +43,11 @@ impl Session {
 
     pub(super) fn poll(&mut self, now: Instant) -> Option<DialogDue> {
         self.due.take_if(|due| *due <= now)?;
-        let we_refresh = self.timer?.we_refresh;
-        Some(if we_refresh { DialogDue::SessionRefresh } else { DialogDue::SessionExpired })
+        Some(match self.timer?.we_refresh {
+            _ if self.is_lost => DialogDue::RefreshesFailed,
+            true => DialogDue::SessionRefresh,
+            false => DialogDue::SessionExpired,
+        })
     }
 }
 
@@ -73,26 +82,36 @@ impl InviteDialog {
         self.session.start(SessionTimer::of_uas(sent.unwrap_or(None), now));
     }
 
-    /// Stops the timer and our own refreshes, because the peer has left.
-    pub(crate) fn end_session(&mut self) {
+    /// The peer has hung up, so it needs no refresh. It has also received the 2xx to its first
+    /// INVITE, but perhaps not that to a re-INVITE.
+    pub(crate) fn bye_received(&mut self) {
+        if self.awaits_first_ack() {
+            self.forget_ok();
+        }
         self.session.start(None);
         self.refresh_at = None;
     }
 
-    /// Puts off a refresh that is due. An open offer that succeeds until then makes it needless.
-    pub(crate) fn postpone_session_refresh(&mut self, until: Instant) {
-        self.session.due = Some(until);
+    /// Puts off a refresh that is due. An open offer that succeeds meanwhile makes it needless.
+    pub(crate) fn postpone_session_refresh(&mut self, now: Instant) {
+        self.session.due = Some(now + RETRY);
+    }
+
+    /// Our own refresh has failed for a reason that may be temporary. It is repeated as long as the
+    /// session lasts.
+    pub(crate) fn refresh_failed(&mut self, now: Instant) {
+        let end = |timer: SessionTimer| timer.since + Duration::from_secs(timer.expires_s.into());
+        if self.session.timer.is_some_and(|timer| end(timer) <= now) {
+            self.session.is_lost = true;
+            self.session.due = Some(now);
+        } else {
+            self.refresh_at(now + RETRY);
+        }
     }
 
     /// Whether the session needs our refresh by now.
     pub(crate) fn needs_refresh(&self, now: Instant) -> bool {
         self.session.timer.is_some_and(|timer| timer.we_refresh && timer.due() <= now)
-    }
-
-    /// Whether the whole interval has passed without a refresh.
-    pub(crate) fn has_expired(&self, now: Instant) -> bool {
-        let end = |timer: SessionTimer| timer.since + Duration::from_secs(timer.expires_s.into());
-        self.session.timer.is_some_and(|timer| end(timer) <= now)
     }
 
     /// The timer as another node needs it.

@@ -85,3 +85,15 @@ fn the_2xx_of_another_node_blocks_nothing_and_needs_no_ack() {
     assert_eq!(dialog.next_seq(), 106);
     assert_eq!([5, 6].map(|seq| dialog.repeated_ack(seq)), [Some(false), None]);
 }
+
+#[test]
+fn rfc4028_10_a_failed_refresh_is_repeated_as_long_as_the_session_lasts() {
+    let start = Instant::now();
+    let timer = ReplicatedSessionTimer { expires_s: 90, we_refresh: true };
+    let mut dialog = InviteDialog::restored(&dialog(), 0, Some(timer), start);
+    assert_eq!(run(&mut dialog, DialogState::Confirmed, start), "45000:SessionRefresh");
+    for (failed_s, next) in [(80, "90000:Refresh"), (90, "90000:RefreshesFailed")] {
+        dialog.refresh_failed(start + Duration::from_secs(failed_s));
+        assert_eq!(run(&mut dialog, DialogState::Confirmed, start), next);
+    }
+}

@@ -77,6 +77,7 @@ impl Core {
             out: VecDeque::new(),
             tags: HashMap::new(),
             recorders: HashMap::new(),
+            recorder_byes: HashMap::new(),
             conns: HashMap::new(),
             peers: Default::default(),
             waiters: Default::default(),
@@ -411,6 +412,7 @@ impl Core {
             && self.env.timers.is_empty()
             && self.env.tags.is_empty()
             && self.env.recorders.is_empty()
+            && self.env.recorder_byes.is_empty()
             && self.env.conns.is_empty()
             && self.env.stores.is_empty()
             && !self.env.groups.has_suspended()

@@ -14,6 +14,7 @@ use crate::contract::{
     AdoptMode, Participant, RecordingAction, RecordingFailure, RecordingPart, RecordingState,
     ReplicatedStreamSide, ResolveId,
 };
+use crate::ids::ShardHint;
 use crate::invite_dialog::SentRequest;
 use crate::media::Side;
 use crate::net::Target;
@@ -219,6 +220,14 @@ pub(crate) struct RecorderRequest {
     pub(crate) sent: SentRequest,
     /// `None` for OPTIONS.
     pub(crate) offer: Option<RecorderOffer>,
+}
+
+/// Our BYE to a recorder until its final response, with all that is left of the dialog.
+#[derive(Debug)]
+pub(crate) struct RecorderBye {
+    pub(crate) leg: Leg,
+    pub(crate) hint: ShardHint,
+    pub(crate) sent: SentRequest,
 }
 
 /// The offer in an INVITE to a recorder.

@@ -116,7 +116,17 @@ impl Call {
     ) {
         self.facts.end_reason = headers.reason.map(Into::into);
         self.refuse_pending(cx, |_| true);
-        self.ack_before_bye(cx, gone, headers.request.is_some());
+        for side in Side::BOTH {
+            let Some(mut agent) = self.agent(side, 0) else { continue };
+            // Our 2xx is repeated even after the end, because an INVITE without a final response never
+            // ends (RFC 3261 §13.3.1.4). A side that we give up does not need it.
+            match (gone == Some(side), headers.request) {
+                (true, Some(_)) => agent.leg.dialog.bye_received(),
+                (true, None) => agent.leg.dialog.forget_ok(),
+                (false, _) => {}
+            }
+            agent.acknowledge_alone(cx);
+        }
         for side in [Side::A, Side::B] {
             if gone != Some(side) {
                 self.send_bye(cx, side, headers);
@@ -143,21 +153,6 @@ impl Call {
         self.facts.end_reason = Some(reason.into());
         self.phase.end_established(cx);
         self.close(cx, by);
-    }
-
-    /// Sends the ACK that one side still needs before its BYE, because the other side has not sent
-    /// its ACK. Our 2xx to that other side may have been lost. It is retransmitted even after the
-    /// call ends, because an INVITE transaction without a final response never ends (RFC 3261
-    /// §13.3.1.4).
-    pub(crate) fn ack_before_bye(&mut self, cx: &mut Cx<'_>, gone: Option<Side>, by_peer: bool) {
-        for side in Side::BOTH {
-            let Some(mut agent) = self.agent(side, 0) else { continue };
-            // A peer that ends the dialog has received the 2xx to its initial INVITE.
-            if gone == Some(side) && (!by_peer || agent.leg.dialog.awaits_first_ack()) {
-                agent.leg.dialog.forget_ok();
-            }
-            agent.acknowledge_alone(cx);
-        }
     }
 
     /// Sends a BYE, or keeps it until its peer can be reached again.

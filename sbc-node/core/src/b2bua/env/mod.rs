@@ -40,8 +40,8 @@ use smallvec::SmallVec;
 use names::{Names, OurNames};
 
 use super::call::{
-    CallKey, CallTimer, DialogRef, PeerPath, PendingRequest, Recipient, RecorderId, Step, SubKey,
-    Traced,
+    CallKey, CallTimer, DialogRef, PeerPath, PendingRequest, Recipient, RecorderBye, RecorderId,
+    Step, SubKey, Traced,
 };
 use crate::call_id::CallId;
 use crate::contract::{
@@ -185,6 +185,8 @@ pub(crate) struct Env {
     pub(crate) tags: HashMap<Arc<str>, DialogRef>,
     /// The call of each dialog with a recorder.
     pub(crate) recorders: HashMap<RecorderId, CallKey>,
+    /// Our BYEs that a recorder may challenge. Each has a client transaction, which bounds them.
+    pub(crate) recorder_byes: HashMap<RecorderId, Box<RecorderBye>>,
     /// Calls whose INVITE came by a connection.
     pub(crate) conns: HashMap<ConnId, SmallVec<[CallKey; 1]>>,
     pub(crate) peers: Peers,

@@ -75,6 +75,10 @@ impl Call {
                 agent.acknowledge(cx, exchange.request.seq(), None);
             }
         }
+        if is_ending {
+            // The response shows that the peer can be reached again.
+            self.send_held_bye(cx, to);
+        }
         if is_open {
             if let Some(pending) = &exchange.pending
                 && pending.is_invite()
@@ -87,10 +91,7 @@ impl Call {
         match exchange.kind {
             _ if is_invite && is_ending => {}
             ExchangeKind::Bye => {}
-            ExchangeKind::Plain => {
-                self.relay_final(cx, &exchange, message, None);
-                self.check_alive(cx, &exchange, status);
-            }
+            ExchangeKind::Plain => self.relay_final(cx, &exchange, message, None),
             ExchangeKind::Session { offered } => {
                 self.session_final(cx, &exchange, offered, message);
             }
@@ -103,6 +104,7 @@ impl Call {
                 }
             }
         }
+        self.check_alive(cx, &exchange, status);
     }
 
     /// The request of an exchange got no answer or could not be sent.
@@ -131,14 +133,14 @@ impl Call {
             agent.lose_connection(cx);
         }
         if exchange.kind == ExchangeKind::Refresh {
-            self.refresh_later(cx, to);
+            agent.leg.dialog.refresh_failed(cx.now);
         }
     }
 
     /// Ends the call if a peer has lost its dialog or does not answer (RFC 3261 §12.2.1.2). Any
     /// other failure concerns only its transaction (RFC 5057 §5.1). That peer gets a BYE too,
     /// because the response may come from a proxy while the peer still has the dialog.
-    pub(super) fn check_alive(&mut self, cx: &mut Cx<'_>, exchange: &Exchange, status: u16) {
+    fn check_alive(&mut self, cx: &mut Cx<'_>, exchange: &Exchange, status: u16) {
         let ends = matches!(
             (exchange.request.method(), status),
             (Method::Invite | Method::Update, 408 | 481) | (Method::Info, 481)

@@ -1,7 +1,7 @@
 //! The deadlines of a call's dialogs, and our own re-INVITE and UPDATE: they refresh the session
 //! (RFC 4028), or tell a peer of a new address, SDP or identity.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::b2bua::call::{
     Call, CallTimer, Exchange, ExchangeKind, Phase, Request, allows, method_bit,
@@ -15,9 +15,6 @@ use crate::invite_dialog::{DialogDue, earlier};
 use crate::media::Side;
 use crate::sip::{Message, Method};
 
-/// The wait after a refresh that failed for a reason that may be temporary.
-const RETRY: Duration = Duration::from_secs(10);
-
 impl Call {
     /// Does what is due in the dialogs, and arms the timer for the next deadline. It runs after each
     /// event, so no operation arms or disarms a timer of a dialog.
@@ -28,7 +25,10 @@ impl Call {
                 self.cancel_reinvite(cx, number, None);
             }
             for side in Side::BOTH {
-                self.recover_flow(cx, side);
+                let place = (self.key, side);
+                let is_ending = matches!(self.phase, Phase::Ending(_));
+                let flow = self.leg_mut(side).and_then(|leg| leg.search_flow(cx, place, is_ending));
+                self.rebind(cx, side, |_| flow);
                 self.poll_dialog(cx, side);
             }
             deadline = dialogs_deadline(self);
@@ -62,9 +62,12 @@ impl Call {
                     let reason = "SIP;cause=408;text=\"Session timer expired\"";
                     self.end(cx, EndedBy::Sbc(EndCause::SessionExpired), None, Some(reason));
                 }
+                DialogDue::RefreshesFailed => {
+                    self.end(cx, EndedBy::Sbc(EndCause::PeerGone), Some(side), Some(&cause(408)));
+                }
                 DialogDue::SessionRefresh if self.pending_offer(side, false).is_some() => {
                     if let Some(leg) = self.leg_mut(side) {
-                        leg.dialog.postpone_session_refresh(cx.now + RETRY);
+                        leg.dialog.postpone_session_refresh(cx.now);
                     }
                 }
                 DialogDue::SessionRefresh | DialogDue::Refresh => self.refresh(cx, side, 0),
@@ -92,23 +95,16 @@ impl Call {
         let Some(leg) = self.leg_at_mut(side, fork) else { return };
         let has_offer = method == Method::Invite && may_send && leg.is_reachable();
         let sdp = if has_offer { own_offer(leg) } else { None };
+        // An identity that is still unannounced at the answer is announced after the ACK.
+        let is_up = self.up().is_some();
         let identity = self.unannounced_identity(side);
         let own = Request::own(side, method, ExchangeKind::Refresh);
         let request = Request { fork, crossing: identity.as_ref(), ..own };
-        if !self.start_exchange(cx, request, |_| body::of_sdp(sdp)) {
-            self.refresh_later(cx, side);
+        if !self.start_exchange(cx, request, |_| body::of_sdp(sdp))
+            && let Some(leg) = self.leg_mut(side).filter(|_| is_up)
+        {
+            leg.dialog.refresh_failed(cx.now);
         }
-    }
-
-    /// Repeats our own refresh after [`RETRY`], as long as the session lasts. An identity that is
-    /// still unannounced when the call is answered is announced after the ACK.
-    pub(super) fn refresh_later(&mut self, cx: &mut Cx<'_>, side: Side) {
-        let is_up = self.up().is_some();
-        let Some(leg) = self.leg_mut(side).filter(|_| is_up) else { return };
-        if leg.dialog.has_expired(cx.now) {
-            return self.end(cx, EndedBy::Sbc(EndCause::PeerGone), Some(side), Some(&cause(408)));
-        }
-        leg.dialog.refresh_at(cx.now + RETRY);
     }
 
     /// Handles the final response to our own refresh.
@@ -122,6 +118,7 @@ impl Call {
         let status = message.status().unwrap_or(500);
         let is_up = self.up().is_some();
         let is_invite = exchange.request.is_invite();
+        let names_identity = self.unannounced_identity(side).is_some();
         let Some(mut agent) = self.agent(side, exchange.fork) else { return };
         match status {
             200..=299 => {
@@ -146,14 +143,12 @@ impl Call {
                 let is_withdrawn = is_invite && agent.leg.sdp.withdraw();
                 agent.leg.moved &= !is_withdrawn;
                 cx.env.stats.move_refusals += u64::from(agent.leg.moved);
-                let is_needed = agent.leg.moved || agent.leg.dialog.needs_refresh(cx.now);
                 // A refresh that only announced an identity or a proposal is not retried.
-                let is_optional = is_withdrawn || self.unannounced_identity(side).is_some();
-                self.identity_announced(side);
-                self.check_alive(cx, exchange, status);
-                if is_needed || !is_optional {
-                    self.refresh_later(cx, side);
+                let is_needed = agent.leg.moved || agent.leg.dialog.needs_refresh(cx.now);
+                if is_up && (is_needed || !(is_withdrawn || names_identity)) {
+                    agent.leg.dialog.refresh_failed(cx.now);
                 }
+                self.identity_announced(side);
             }
         }
     }

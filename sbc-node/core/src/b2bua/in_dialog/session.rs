@@ -144,8 +144,7 @@ impl Call {
         // The early dialog may have ended in the meantime.
         let Some(mut agent) = self.agent(to, fork).filter(|_| status < 300) else {
             self.roll_back(cx, fork);
-            self.relay_final(cx, exchange, message, None);
-            return self.check_alive(cx, exchange, status);
+            return self.relay_final(cx, exchange, message, None);
         };
         let Some(pending) = &exchange.pending else {
             // This 2xx crossed our CANCEL. We offer the session in force again.

@@ -223,9 +223,6 @@ impl Call {
         let Some(up) = self.up_mut() else { return false };
         let Some(transfer) = up.transfer.as_mut().filter(|t| t.by == side) else { return false };
         transfer.has_left = true;
-        if let Some(leg) = self.leg_mut(side) {
-            leg.dialog.end_session();
-        }
         // The pending requests and offers between the sides end.
         self.refuse_pending(cx, |exchange| exchange.pending.is_some());
         if Side::BOTH
@@ -235,9 +232,16 @@ impl Call {
         {
             // Both sides have accepted the offer.
             self.media.settle();
-            self.ack_before_bye(cx, Some(side), true);
+            for side in Side::BOTH {
+                if let Some(mut agent) = self.agent(side, 0) {
+                    agent.acknowledge_alone(cx);
+                }
+            }
         } else {
             self.roll_back(cx, 0);
+        }
+        if let Some(leg) = self.leg_mut(side) {
+            leg.dialog.bye_received();
         }
         true
     }

@@ -2,7 +2,7 @@
 
 use super::parts::{Failed, Scope};
 use crate::b2bua::call::{
-    CallKey, PendingRequest, RecorderId, RecorderSession, RecorderState, Recording,
+    CallKey, PendingRequest, RecorderBye, RecorderId, RecorderSession, RecorderState, Recording,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::dialogs::hang_up_stray;
@@ -24,6 +24,9 @@ struct RecorderDialog<'a> {
 impl Calls {
     /// A response to a request to a recorder.
     pub(crate) fn recorder_response(&mut self, cx: &mut Cx<'_>, id: RecorderId, message: &Message) {
+        if message.cseq().is_ok_and(|cseq| cseq.method == "BYE") {
+            return RecorderBye::response(cx, id, message);
+        }
         let is_found = self.with_recorder(
             cx,
             id,
@@ -49,6 +52,7 @@ impl Calls {
 
     /// A request to a recorder could not be sent, or its transaction timed out.
     pub(crate) fn recorder_unreached(&mut self, cx: &mut Cx<'_>, id: RecorderId, is_unsent: bool) {
+        cx.env.recorder_byes.remove(&id);
         self.with_recorder(cx, id, |_, _| match is_unsent {
             true => Err(RecordingFailure::RecorderUnreachable.into()),
             false => Err(RecordingFailure::RecorderSilent.into()),

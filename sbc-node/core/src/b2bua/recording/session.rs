@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::parts::{Failed, Scope};
 use super::sdp::copy_stream;
 use crate::b2bua::call::{
-    Leg, PendingRequest, RecorderId, RecorderOffer, RecorderRequest, RecorderSession,
+    Leg, PendingRequest, RecorderBye, RecorderId, RecorderOffer, RecorderRequest, RecorderSession,
 };
 use crate::b2bua::dialogs::{UserAgent, hang_up_stray};
 use crate::b2bua::env::{Cx, Purpose};
@@ -119,11 +119,9 @@ impl RecorderSession {
         offer: Option<RecorderOffer>,
         finish: impl FnOnce(&Cx<'_>, &Leg, Builder) -> Bytes,
     ) -> Result<(), Failed> {
-        // Nobody waits for the outcome of a BYE.
-        let (purpose, limit) = match method {
-            Method::Bye => (Purpose::Stray, None),
-            _ => (Purpose::Recorder(self.id), Some(cx.env.config.calls.recording.timeout)),
-        };
+        let purpose = Purpose::Recorder(self.id);
+        // Nothing waits for a BYE, so it may take its time.
+        let limit = (method != Method::Bye).then_some(cx.env.config.calls.recording.timeout);
         let mut agent = self.agent(scope);
         let sent = agent.begin(cx, method, MAX_FORWARDS, None).and_then(|(out, unsent)| {
             let data = finish(cx, agent.leg, out);
@@ -332,13 +330,29 @@ impl RecorderSession {
         if let Some(mut request) = self.request.take_if(|request| request.sent.is_invite()) {
             cx.cancel(Some(request.sent.cancel()), Lines::default());
         }
-        if self.confirmed_at.is_some() {
-            // A recorder that cannot be reached ends the dialog by its own timers.
-            let _unsent = self.send(cx, scope, Method::Bye, None, |_, _, out| out.finish());
+        if self.confirmed_at.is_some()
+            && self.send(cx, scope, Method::Bye, None, |_, _, out| out.finish()).is_ok()
+            && !self.leg.trunk.config.credentials.is_empty()
+            && let Some(RecorderRequest { sent, .. }) = self.request.take()
+        {
+            let bye = RecorderBye { leg: self.leg.clone(), hint: scope.hint, sent };
+            cx.env.recorder_byes.insert(self.id, Box::new(bye));
         }
         cx.env.recorders.remove(&self.id);
         for track in 0..self.streams.len() {
             cx.anchor.drop_stream(scope.media, copy_stream(place, track));
+        }
+    }
+}
+
+impl RecorderBye {
+    /// Handles a response. A recorder that challenges the BYE would otherwise go on recording.
+    pub(super) fn response(cx: &mut Cx<'_>, id: RecorderId, message: &Message) {
+        let Some(mut bye) = cx.env.recorder_byes.remove(&id) else { return };
+        let mut agent = UserAgent::of_recorder(&mut bye.leg, bye.hint);
+        let is_provisional = message.status().is_some_and(|status| status < 200);
+        if is_provisional || agent.retry(cx, &mut bye.sent, message, Purpose::Recorder(id)) {
+            cx.env.recorder_byes.insert(id, bye);
         }
     }
 }

@@ -9,7 +9,7 @@
 //! but do not end the call.
 
 use super::peers::find_peer;
-use crate::b2bua::call::{Call, Leg, Phase};
+use crate::b2bua::call::{Call, CallKey, Leg};
 use crate::b2bua::env::{Cx, ResolveFor};
 use crate::b2bua::message::{secure, wire};
 use crate::b2bua::setup::users;
@@ -23,32 +23,35 @@ use crate::sip::{Method, UriRef};
 /// is retransmitted (RFC 3261 §17.1.2).
 const BYE_ATTEMPTS: u8 = 32;
 
-impl Call {
-    /// Searches for another flow to a leg's peer, if that is due.
-    pub(crate) fn recover_flow(&mut self, cx: &mut Cx<'_>, side: Side) {
-        let call = self.key;
-        let is_ending = matches!(self.phase, Phase::Ending(_));
-        let Some(leg) = self.leg_mut(side) else { return };
-        if leg.recovery.search_at.take_if(|at| *at <= cx.now).is_none() {
-            return;
-        }
-        leg.recovery.attempts = leg.recovery.attempts.saturating_add(1);
-        let is_wanted =
-            !is_ending || (leg.recovery.holds_bye && leg.recovery.attempts <= BYE_ATTEMPTS);
-        let Some(host) = leg.hop.lost.filter(|_| is_wanted) else {
-            leg.recovery.holds_bye = false;
-            return;
+impl Leg {
+    /// Searches for another flow to the peer, if that is due. Other shards may answer later.
+    pub(crate) fn search_flow(
+        &mut self,
+        cx: &mut Cx<'_>,
+        (call, side): (CallKey, Side),
+        is_ending: bool,
+    ) -> Option<Flow> {
+        let recovery = &mut self.recovery;
+        recovery.search_at.take_if(|at| *at <= cx.now)?;
+        recovery.attempts = recovery.attempts.saturating_add(1);
+        // A call that has ended needs the leg only for its BYE.
+        let is_wanted = !is_ending || (recovery.holds_bye && recovery.attempts <= BYE_ATTEMPTS);
+        let Some(host) = self.hop.lost.filter(|_| is_wanted) else {
+            recovery.holds_bye = false;
+            return None;
         };
-        leg.recovery.search_later(cx.now);
-        let peer = match leg.trunk.config.users {
+        recovery.search_later(cx.now);
+        let peer = match self.trunk.config.users {
             true => None,
-            false => find_peer(cx, (leg.hop.interface, host), (call, side)),
+            false => find_peer(cx, (self.hop.interface, host), (call, side)),
         };
         let whom = ResolveFor::Lost { call, side };
-        let found = user_of(cx, leg).and_then(|ask| users::locate(cx, ask, whom));
-        self.rebind(cx, side, |leg| peer.or_else(|| flow_of_device(leg, &found?)));
+        let found = user_of(cx, self).and_then(|ask| users::locate(cx, ask, whom));
+        peer.or_else(|| flow_of_device(self, &found?))
     }
+}
 
+impl Call {
     /// Gives a lost leg the flow that `find` returns for it, and sends what has waited.
     pub(crate) fn rebind(
         &mut self,

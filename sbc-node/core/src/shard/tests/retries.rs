@@ -142,18 +142,28 @@ fn our_own_refresh_meets_every_demand() {
 }
 
 #[test]
-fn the_invite_to_a_recorder_meets_every_demand() {
+fn invite_and_bye_to_a_recorder_meet_every_demand() {
     for demands in ORDERS {
         let mut settings = to_recorder(RecordMode::Always);
         let password = Secret::new("secret");
         settings.two.credentials =
             vec![Credential { realm: "carrier".into(), username: "sbc".into(), password }];
         let mut w = settings.begin();
-        set_up(&mut w, "", "");
+        let call = set_up(&mut w, "", "");
         let first = w.expect(Who::C, "INVITE");
         let last = demand(&mut w, Who::C, first, demands);
         accept(&mut w, &last, SDP_RECORDER);
         assert_eq!(w.core.stats().recording.sessions, 1);
+
+        let text = a_request(&mut w, &call.ok, "BYE", 102, "");
+        w.says(Who::A, &text);
+        let first = w.expect(Who::C, "BYE");
+        let last = demand(&mut w, Who::C, first, &[Proxy("3"), StaleProxy("4")]);
+        // The dialog is forgotten with or without a response.
+        if demands.len() == 1 {
+            w.answer(Who::C, &last, 200, "", "");
+        }
+        w.assert_clean();
     }
 }
 
