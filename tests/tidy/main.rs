@@ -1,6 +1,7 @@
 //! Checks rules about the source tree that no compiler checks.
 
 mod dependencies;
+mod layers;
 mod module;
 mod reference;
 mod words;

@@ -23,58 +23,23 @@ pub(super) fn imports(sources: &Path, folder: &str) -> BTreeMap<String, BTreeSet
     }
     texts.retain(|(module, ..)| !["lib", "main", "fuzz"].contains(&module.as_str()));
     let modules: BTreeSet<String> = texts.iter().map(|(module, ..)| module.clone()).collect();
-    // Files of a folder in a folder are also imported by the names that the outer one gives them.
-    let mut names = BTreeMap::new();
-    let mut prefixes = vec![String::from("crate::")];
-    for outer in folder.split('/').filter(|outer| !outer.is_empty()) {
-        let prefix = format!("{}{outer}::", prefixes.last().map_or("", String::as_str));
-        prefixes.push(prefix);
-    }
-    let of_crate = prefixes.remove(0);
-    if prefixes.is_empty() {
-        prefixes.push(of_crate);
-    } else {
-        names = short_names(&code(&read(&place.join("mod.rs"))));
-    }
-    // `refuse` comes from `refusal`, and that from the folder `inbound`.
-    let module_of = |mut name: String| {
-        for _ in 0..names.len() {
-            match names.get(&name) {
-                Some(module) if !modules.contains(&name) => name.clone_from(module),
-                Some(_) | None => break,
-            }
-        }
-        name
-    };
+    let outer = folder.split('/').filter(|outer| !outer.is_empty());
+    let prefix: String = ["crate"].into_iter().chain(outer).flat_map(|name| [name, "::"]).collect();
     let mut imports: BTreeMap<String, BTreeSet<String>> =
         modules.iter().map(|module| (module.clone(), BTreeSet::new())).collect();
     for (module, depth, text) in &texts {
         let mut named = after(text, &"super::".repeat(*depth));
-        named.extend(prefixes.iter().flat_map(|prefix| after(text, prefix)));
-        let others = named.into_iter().map(module_of);
-        let others = others.filter(|name| name != module && modules.contains(name));
+        named.extend(after(text, &prefix));
+        let others = named.into_iter().filter(|name| name != module && modules.contains(name));
         imports.entry(module.clone()).or_default().extend(others);
     }
     imports
 }
 
 /// The shipped code of a file, without its comments.
-fn code(text: &str) -> String {
+pub(super) fn code(text: &str) -> String {
     let lines = shipped(text).lines().filter(|line| !line.trim_start().starts_with("//"));
     lines.flat_map(|line| [line, "\n"]).collect()
-}
-
-/// The names that a folder's `mod.rs` takes from its modules, and where each comes from.
-fn short_names(root: &str) -> BTreeMap<String, String> {
-    let mut names = BTreeMap::new();
-    for line in root.split("use ").skip(1) {
-        let line = line.split(';').next().unwrap_or("");
-        let module = first_name(line);
-        for name in after(line, &format!("{module}::")) {
-            names.insert(name, module.clone());
-        }
-    }
-    names
 }
 
 /// The names that directly follow a prefix, also those in braces.

@@ -23,6 +23,7 @@ pub mod registrar;
 pub mod routing;
 pub mod rules;
 pub mod script;
+mod script_events;
 pub mod servers;
 pub mod shard;
 #[cfg(any(test, feature = "sim"))]

@@ -8,10 +8,6 @@ use slab::Slab;
 use super::call::{Call, CallKey};
 use super::env::{Cx, Relays};
 use crate::call_id::CallId;
-use crate::contract::Written;
-
-/// Larger than the number of calls that end on a shard before their end is written.
-const ENDED_MAX: usize = 4_096;
 
 /// Calls of one shard.
 #[derive(Default)]
@@ -23,7 +19,8 @@ pub(crate) struct Calls {
     pub(super) ended: VecDeque<CallId>,
     /// Requests outside dialogs that are being forwarded.
     pub(crate) relays: Relays,
-    hasher: DefaultHashBuilder,
+    /// Makes the digests by which features find the changes of a call.
+    pub(super) hasher: DefaultHashBuilder,
 }
 
 impl Calls {
@@ -51,29 +48,9 @@ impl Calls {
         else {
             return false;
         };
-        let key = call.key;
         cx.env.bugs.in_call = false;
         act(call, cx);
-        call.follow_up(cx, &self.hasher);
-        if call.is_over() {
-            call.forget(cx);
-            if call.facts.written != Written::Never && call.facts.ended_by.is_some() {
-                if self.ended.len() >= ENDED_MAX {
-                    self.ended.pop_front();
-                }
-                self.ended.push_back(key.id);
-            }
-            self.slots.remove(key.index as usize);
-            // A call that moved to another node may have come back while its last
-            // transaction ended here.
-            if self.by_id.get(&key.id) == Some(&key.index) {
-                self.by_id.remove(&key.id);
-            }
-            cx.env.stats.calls = self.slots.len() as u64;
-        }
-        while let Some(step) = cx.env.transfers.pop_front() {
-            self.transfer(cx, step);
-        }
+        self.after_event(cx, key);
         true
     }
 

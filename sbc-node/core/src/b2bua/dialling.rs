@@ -1,22 +1,22 @@
 //! Drives the set-up of calls: passes events to the types of `setup`, and carries out their results
 //! that concern the rest of the call, which are its recording, its exchanges and its phase.
 
-use super::admission;
-use super::answered::{LOST, is_answer_in};
-use super::attempt::offer;
 use super::call::{Awaited, Call, FinalRefusal, Phase, Step};
 use super::calls::Calls;
 use super::dialogs::hang_up_stray;
 use super::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, Purpose, Refuse, Waiter, WaitsFor,
 };
-use super::hand_over::{commit_withheld, refuses_answer};
-use super::invite::{self, CallService, NewCall};
-use super::passing::Refusal;
-use super::progress::Responder;
-use super::reason::EndHeaders;
-use super::refer_to::named;
-use super::targets::Dialer;
+use super::message::reason::EndHeaders;
+use super::message::refer_to::named;
+use super::offer_answer::passing::Refusal;
+use super::setup::answered::{LOST, is_answer_in};
+use super::setup::attempt::offer;
+use super::setup::invite::{self, CallService, NewCall};
+use super::setup::progress::Responder;
+use super::setup::targets::Dialer;
+use super::takeover::hand_over::{commit_withheld, refuses_answer};
+use super::waiting::admission;
 use crate::consult::Reply;
 use crate::contract::{EndCause, EndedBy, ResolveId};
 use crate::media::Side;
@@ -137,7 +137,9 @@ impl Call {
         if has_invited {
             self.store_early(cx);
         }
-        let Some(refusal) = self.setup_mut().and_then(|setup| setup.take_refused()) else { return };
+        let Some(refusal) = self.phase.setup_mut().and_then(|setup| setup.take_refused()) else {
+            return;
+        };
         let refusal = Responder::of(self).and_then(|mut caller| caller.announce(cx, *refusal));
         if let Some(FinalRefusal { status, reason, message, retry_after_s, by }) = refusal {
             self.fail(cx, status, &reason, message.as_ref(), retry_after_s, by);

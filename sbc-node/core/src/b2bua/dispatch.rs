@@ -12,10 +12,10 @@ use super::dialogs::hang_up_stray;
 use super::env::{Cx, Purpose, ResolveFor, TIMER_LEFT, Timer};
 use super::media_services::digit_in;
 use super::served;
+use super::setup::targets::Dialer;
 use super::takeover::rebind::{flow_of_device, flow_of_peer};
-use super::targets::Dialer;
 use crate::b2bua::calls::Calls;
-use crate::b2bua::demands;
+use crate::b2bua::inbound::demands;
 use crate::call_id::CallId;
 use crate::contract::{Command, EndCause, EndedBy, GatherEnd, ResolveError, ResolveId, StoreId};
 use crate::media::{MediaId, Side, SrtpKeys};
@@ -31,7 +31,7 @@ impl Calls {
         let call = self.slots.get(dialog.call.index as usize)?;
         let call_id = message.call_id().ok()?;
         let from_tag = message.from_tag();
-        let known = call.key == dialog.call && call.has_dialog(&dialog, call_id, from_tag);
+        let known = call.key == dialog.call && call.view().has_dialog(&dialog, call_id, from_tag);
         known.then_some(dialog)
     }
 
@@ -392,11 +392,12 @@ impl Calls {
             Command::TakeOver => cx.env.taking_over_until = Some(cx.now + TAKE_OVER),
             Command::NoMajority(on) => {
                 cx.env.no_majority = *on;
-                let waits = |call: &&Call| !on && call.up().is_some_and(|up| up.put_off.is_some());
+                let waits =
+                    |call: &&Call| !on && call.phase.up().is_some_and(|up| up.put_off.is_some());
                 let keys: Vec<CallKey> = self.iter().filter(waits).map(|c| c.key).collect();
                 for key in keys {
                     self.with(cx, key, |call, cx| {
-                        let put_off = call.up_mut().and_then(|up| up.put_off.take());
+                        let put_off = call.phase.up_mut().and_then(|up| up.put_off.take());
                         // Media may be back, and the anchor reports its timeout again if not.
                         if let Some(end) = put_off.filter(|end| end.cause != EndCause::MediaTimeout)
                         {
@@ -423,21 +424,6 @@ impl Calls {
 const TAKE_OVER: Duration = Duration::from_secs(5);
 
 impl Call {
-    /// Whether the call has a dialog with these identifiers.
-    fn has_dialog(&self, dialog: &DialogRef, call_id: &str, remote_tag: &str) -> bool {
-        match (dialog.side, &self.phase) {
-            (Side::A, _) => self.a.dialog.is(call_id, remote_tag),
-            (Side::B, Phase::Setup(setup)) => {
-                let forks = setup.forks();
-                let answered = setup.committing().map(|committing| &committing.b);
-                forks.map(|f| &f.leg).chain(answered).any(|l| l.dialog.is(call_id, remote_tag))
-            }
-            (Side::B, Phase::Up(_) | Phase::Ending(_)) => {
-                self.phase.b().is_some_and(|b| b.dialog.is(call_id, remote_tag))
-            }
-        }
-    }
-
     /// Checks the CSeq of a request inside one of the call's dialogs and passes it to
     /// its operation.
     fn dialog_request(
@@ -447,7 +433,7 @@ impl Call {
         pending: PendingRequest,
         referral: Option<Referral>,
     ) {
-        let dialog = self.forked(dialog, &pending.request);
+        let dialog = self.phase.forked(dialog, &pending.request);
         let DialogRef { side, fork, .. } = dialog;
         let seq = pending.request.cseq().map_or(0, |c| c.number);
         let method = pending.request.method().cloned().unwrap_or(Method::Options);
@@ -526,5 +512,5 @@ impl Call {
 }
 
 fn allow() -> (HeaderName, String) {
-    (HeaderName::Allow, super::wire::ALLOW.to_owned())
+    (HeaderName::Allow, super::message::wire::ALLOW.to_owned())
 }

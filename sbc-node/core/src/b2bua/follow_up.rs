@@ -5,7 +5,8 @@
 
 use hashbrown::DefaultHashBuilder;
 
-use super::call::{Awaited, Call, ExchangeKind, Phase, Request};
+use super::call::{Awaited, Call, CallKey, ExchangeKind, Phase, Request};
+use super::calls::Calls;
 use super::env::Cx;
 use super::message::dtmf_relay;
 use super::message::reason::EndHeaders;
@@ -13,16 +14,46 @@ use super::recording::UNAVAILABLE;
 use super::restore::leg_record;
 use super::served::blf;
 use super::view::Order;
-use crate::contract::{EndCause, EndedBy, Record};
+use crate::contract::{EndCause, EndedBy, Record, Written};
 use crate::media::Side;
 use crate::sip::Method;
 
 /// The Reason with which a call ends without its required recording.
 const UNRECORDED: &str = "SIP;cause=503;text=\"Recording failed\"";
 
+/// Larger than the number of calls that end on a shard before their end is written.
+const ENDED_MAX: usize = 4_096;
+
+impl Calls {
+    /// Follows up an event, and removes the call if that was its end.
+    pub(super) fn after_event(&mut self, cx: &mut Cx<'_>, key: CallKey) {
+        let Some(call) = self.slots.get_mut(key.index as usize) else { return };
+        call.follow_up(cx, &self.hasher);
+        if call.view().is_over() {
+            call.forget(cx);
+            if call.facts.written != Written::Never && call.facts.ended_by.is_some() {
+                if self.ended.len() >= ENDED_MAX {
+                    self.ended.pop_front();
+                }
+                self.ended.push_back(key.id);
+            }
+            self.slots.remove(key.index as usize);
+            // A call that moved to another node may have come back while its last
+            // transaction ended here.
+            if self.by_id.get(&key.id) == Some(&key.index) {
+                self.by_id.remove(&key.id);
+            }
+            cx.env.stats.calls = self.slots.len() as u64;
+        }
+        while let Some(step) = cx.env.transfers.pop_front() {
+            self.transfer(cx, step);
+        }
+    }
+}
+
 impl Call {
-    /// Runs after every event. Features compare digests by `hasher` to find changes.
-    pub(super) fn follow_up(&mut self, cx: &mut Cx<'_>, hasher: &DefaultHashBuilder) {
+    /// Runs after every event.
+    fn follow_up(&mut self, cx: &mut Cx<'_>, hasher: &DefaultHashBuilder) {
         self.follow_setup(cx);
         if cx.env.bugs.in_call {
             let reason = "SIP;cause=500;text=\"Internal error\"";
@@ -71,8 +102,8 @@ impl Call {
                 Order::Indicate(state) => {
                     self.media.indication = Some(state);
                     for side in Side::BOTH {
-                        let is_free = self.up().is_some()
-                            && !self.has_left(side)
+                        let is_free = self.phase.up().is_some()
+                            && !self.phase.has_left(side)
                             && self.pending_offer(side, true).is_none();
                         let theirs =
                             self.leg(side.other()).and_then(|leg| leg.sdp.remote().cloned());
@@ -85,12 +116,12 @@ impl Call {
                     }
                 }
                 Order::ReleaseAnswer => {
-                    let Some(setup) = self.setup_mut() else { continue };
+                    let Some(setup) = self.phase.setup_mut() else { continue };
                     let Some(held) = setup.release(Awaited::Recorder) else { continue };
                     self.recordings.note_replicated();
                     self.commit(cx, held.b, held.answered);
                 }
-                Order::EndUnrecorded if self.up().is_some() => {
+                Order::EndUnrecorded if self.phase.up().is_some() => {
                     self.end(cx, EndedBy::Sbc(EndCause::RecordingLost), None, Some(UNRECORDED));
                 }
                 Order::EndUnrecorded => {
@@ -101,7 +132,7 @@ impl Call {
                 }
                 Order::Replicate => self.replica.outdate(),
                 Order::SendInfo { to, digit } => {
-                    let fork = if self.up().is_some() { 0 } else { self.media.fork };
+                    let fork = if self.phase.up().is_some() { 0 } else { self.media.fork };
                     let info = Request::own(to, Method::Info, ExchangeKind::Plain);
                     let info = Request { fork, ..info };
                     if !self.start_exchange(cx, info, |_| dtmf_relay::write(digit)) {
@@ -109,7 +140,10 @@ impl Call {
                     }
                 }
                 Order::Refuse => self.announced(cx),
-                Order::HangUp { side, bye } => self.end_by_peer(cx, side, &bye),
+                Order::HangUp { side, bye, at_ms } => {
+                    self.facts.hung_up_ms = Some(at_ms);
+                    self.end_by_peer(cx, side, &bye);
+                }
             }
         }
     }

@@ -12,9 +12,9 @@ use super::call::{Call, CallAccount, Facts};
 use super::env::{Cx, Refuse, Sender};
 use super::message::local::run;
 use crate::consult::Decision;
-use crate::contract::{CdrAttempt, Event};
+use crate::contract::CdrAttempt;
 use crate::media::Side;
-use crate::routing::{RegistrationState, RejectCause, Trunk};
+use crate::routing::{RejectCause, Trunk};
 use crate::rules::Draft;
 use crate::script::{Hook, HookResult, Scene, Tried, Vars};
 use crate::sip::{Limits, Message, parse};
@@ -129,50 +129,6 @@ impl Cx<'_> {
             ("to_trunk", trunk(Side::B)),
         ];
         script.event("answered", &facts);
-    }
-
-    /// Passes an event for observers to the script too.
-    pub(crate) fn notify_script(&mut self, event: &Event) {
-        let Some(script) = &mut self.env.script else { return };
-        match event {
-            Event::Cdr(cdr) => {
-                let seconds =
-                    cdr.answered_ms.map_or(0, |at| cdr.ended_ms.saturating_sub(at) / 1_000);
-                let facts = [
-                    ("call", cdr.call.to_string()),
-                    ("from", cdr.from.clone()),
-                    ("to", cdr.to.clone()),
-                    ("status", cdr.status.to_string()),
-                    ("seconds", seconds.to_string()),
-                ];
-                script.event("ended", &facts);
-            }
-            Event::Peer { trunk, host, up, .. } => {
-                let facts = [("trunk", trunk.to_string()), ("host", host.to_string())];
-                script.event(if *up { "trunk_up" } else { "trunk_down" }, &facts);
-            }
-            Event::Registration(changed) => {
-                let facts = [("aor", changed.aor.to_string())];
-                script.event(
-                    if changed.contacts == 0 { "unregistered" } else { "registered" },
-                    &facts,
-                );
-            }
-            Event::TrunkRegistration { trunk, aor, state, .. } => {
-                let facts = [("trunk", trunk.to_string()), ("aor", aor.to_string())];
-                if *state == RegistrationState::Failed {
-                    script.event("registration_failed", &facts);
-                }
-            }
-            Event::Answered(_)
-            | Event::Audio(_)
-            | Event::Quality { .. }
-            | Event::Trace(_)
-            | Event::Refused(_)
-            | Event::UserSettings { .. }
-            | Event::Recording(_)
-            | Event::Drained => {}
-        }
     }
 
     /// Shows the script a message that was refused because it is malformed.

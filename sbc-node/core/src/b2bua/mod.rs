@@ -8,8 +8,9 @@
 //! | file or folder | |
 //! |---|---|
 //! | `dispatch.rs` | finds the call that an event belongs to |
+//! | `follow_up.rs` | the steps after each event: features catch up, and the call carries out their orders |
 //! | `dialling.rs` | passes events to the set-up, and carries out its results |
-//! | `recording` | files and recorders of a call |
+//! | `summary.rs` | snapshots of calls for operators |
 //! | `outside` | requests that belong to no call, subscriptions, and forwarded registrations |
 //! | `in_dialog` | requests of a call that is up, and the deadlines of its dialogs |
 //! | `takeover` | calls that move to this node, and legs that have lost their connection |
@@ -17,8 +18,12 @@
 //! | `ending` | the end of a call: BYE, CANCEL or a final failure, and the CDR |
 //! | `setup` | from the INVITE to its final response |
 //! | `waiting` | requests that wait for an answer from another shard, node or system |
-//! | `hooks.rs`, `restore.rs` | the script; the replicated record of a call |
+//! | `hooks.rs`, `replica.rs` | the script; the replicated record of a call |
+//! | `recording` | files and recorders of a call |
+//! | `restore` | legs, media and services in a record, and back |
 //! | `calls.rs` | the calls of a shard |
+//! | `media_services` | prompts and DTMF |
+//! | `view.rs` | the read-only view of a call, and the orders of features |
 //! | `inbound` | checks and refusals of new requests |
 //! | `offer_answer` | SDP: offers, answers, encryption, DTMF, transcoding |
 //! | `dialogs` | the user agent: requests, responses and ACKs in the dialogs of legs and recorders |
@@ -51,42 +56,31 @@ mod takeover;
 mod view;
 mod waiting;
 
-// Within `b2bua`, files are imported without their folder.
-use env::names;
-use in_dialog::control;
-pub(crate) use inbound::refused;
-use inbound::{demands, refusal};
-pub(crate) use message::{auth, secure};
-use message::{body, emergency, gate, hide, identity, numbers, reason, refer_to, uas, wire};
-use offer_answer::{
-    answer, demand, dtmf, early_offer, encryption, fax, formats, hold_music, ice, passing,
-    processing, streams, transcode,
-};
-pub(crate) use outside::cache;
-pub(crate) use setup::users;
-use setup::{answered, attempt, failure, invite, outgoing, progress, redirect, targets};
-use takeover::{hand_over, peers, rebind};
-use waiting::admission;
-pub(crate) use waiting::{dialog_lookup, user_lookup};
+use offer_answer::{answer, encryption, fax, formats, passing, streams, transcode};
 
 pub use call::Obstacle;
-pub use control::Control;
 pub use env::{CacheStats, Stats, WallClock};
+pub use in_dialog::control::Control;
 pub use media_services::{DIGITS_MAX, Prompt};
 pub use setup::dial::{Dial, NotDialled};
 pub use summary::*;
 
 pub(crate) use call::{Recipient, Traced};
 pub(crate) use calls::Calls;
-pub(crate) use emergency::is_emergency;
+pub(crate) use env::names::{OurNames, begin_own_request, contact as our_contact};
 pub(crate) use env::{
     Bugs, Cache, ClientResult, Cx, Env, InboundRequest, Incoming, Purpose, Refuse, Transactions,
     users_trunk,
 };
-pub(crate) use hand_over::holds_back;
+pub(crate) use inbound::refusal::{record_refused, refuse, refuse_insecure};
+pub(crate) use inbound::refused;
+pub(crate) use message::emergency::is_emergency;
 pub(crate) use message::local::{Running, finish_local};
-pub(crate) use names::{OurNames, begin_own_request, contact as our_contact};
-pub(crate) use peers::{answer_find_peer, peer_connected};
-pub(crate) use refusal::{record_refused, refuse, refuse_insecure};
+pub(crate) use message::wire::routes_in;
+pub(crate) use message::{auth, secure};
+pub(crate) use outside::cache;
+pub(crate) use setup::users;
+pub(crate) use takeover::hand_over::holds_back;
+pub(crate) use takeover::peers::{answer_find_peer, peer_connected};
 pub(crate) use waiting::cancel::cancel_waiting;
-pub(crate) use wire::routes_in;
+pub(crate) use waiting::{dialog_lookup, user_lookup};

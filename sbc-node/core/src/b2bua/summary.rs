@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use super::call::{Call, Leg, Phase, Trying};
-use super::encryption::note_encryptions;
 use super::env::WallClock;
-use super::processing::note_transcodings;
+use super::offer_answer::encryption::note_encryptions;
+use super::offer_answer::processing::note_transcodings;
 use crate::call_id::CallId;
 use crate::contract::{CdrLeg, RecordingState};
 use crate::media::{Encryption, MediaId, StreamStats, Transcoding};
@@ -106,5 +106,8 @@ impl CallSummary {
 }
 
 fn leg(leg: &Leg) -> LegSummary {
-    LegSummary { leg: CdrLeg::of(leg), codecs: super::answer::codecs_of(leg.sdp.local()) }
+    LegSummary {
+        leg: CdrLeg::of(leg),
+        codecs: super::offer_answer::answer::codecs_of(leg.sdp.local()),
+    }
 }

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use super::call::{
-    Call, CallKey, CallRecording, ConnectedIdentity, Facts, Leg, Media, Phase, Services, Setup,
-    Taps, slot,
+    Call, CallKey, CallRecording, ConnectedIdentity, DialogRef, Facts, Leg, Media, Phase, Services,
+    Setup, Taps, slot,
 };
 use crate::contract::RecordingState;
 use crate::ids::ShardHint;
@@ -53,6 +53,7 @@ pub(crate) enum Order {
     HangUp {
         side: Side,
         bye: Message,
+        at_ms: u64,
     },
 }
 
@@ -181,6 +182,33 @@ impl<'a> CallView<'a> {
         let may_get_one = self.progress() == Progress::Calling;
         let has_one = on(self.caller()) || self.leg(Side::B).is_some_and(on);
         self.facts().started_ms <= until_ms && (has_one || may_get_one)
+    }
+
+    /// Whether nothing is left to wait for and the call can be forgotten.
+    pub(crate) fn is_over(self) -> bool {
+        match &self.0.phase {
+            Phase::Setup(_) | Phase::Up(_) => false,
+            Phase::Ending(ending) => {
+                self.0.exchanges.is_empty()
+                    && !self.0.a.is_busy()
+                    && !ending.b.as_ref().is_some_and(Leg::is_busy)
+            }
+        }
+    }
+
+    /// Whether the call has a dialog with these identifiers.
+    pub(crate) fn has_dialog(self, dialog: &DialogRef, call_id: &str, remote_tag: &str) -> bool {
+        match (dialog.side, &self.0.phase) {
+            (Side::A, _) => self.0.a.dialog.is(call_id, remote_tag),
+            (Side::B, Phase::Setup(setup)) => {
+                let forks = setup.forks();
+                let answered = setup.committing().map(|committing| &committing.b);
+                forks.map(|f| &f.leg).chain(answered).any(|l| l.dialog.is(call_id, remote_tag))
+            }
+            (Side::B, Phase::Up(_) | Phase::Ending(_)) => {
+                self.0.phase.b().is_some_and(|b| b.dialog.is(call_id, remote_tag))
+            }
+        }
     }
 
     fn setup(self) -> Option<&'a Setup> {

@@ -13,6 +13,8 @@ pub(crate) struct Facts {
     pub(crate) ringing_ms: Option<u64>,
     pub(crate) answered_ms: Option<u64>,
     pub(crate) ends_by_ms: Option<u64>,
+    /// The time of a BYE that had to wait before it ended the call.
+    pub(crate) hung_up_ms: Option<u64>,
     pub(crate) dialled: Box<str>,
     pub(crate) attempts: SmallVec<[CdrAttempt; 1]>,
     /// Leg B of the last target that was tried and did not answer.
@@ -36,6 +38,7 @@ impl Facts {
             ringing_ms: None,
             answered_ms: None,
             ends_by_ms: None,
+            hung_up_ms: None,
             dialled,
             attempts: SmallVec::new(),
             tried: None,

@@ -45,7 +45,6 @@ use crate::media::{MediaId, Side};
 use crate::net::ConnId;
 use crate::routing::{Permit, Trunk};
 use crate::script::Vars;
-use crate::sip::Message;
 use crate::timer::TimerKey;
 
 /// A call that is being set up, is up, or is ending.
@@ -86,6 +85,8 @@ pub(crate) struct Replica {
     /// The digest of the call at this revision.
     pub(crate) digest: u64,
     pub(crate) revision: u32,
+    /// Our highest CSeq on each leg that needs no write.
+    pub(crate) seq_limits: Option<[u32; 2]>,
     /// Something that the digest does not cover has changed since.
     pub(crate) is_outdated: bool,
 }
@@ -154,85 +155,19 @@ impl Call {
         }
     }
 
-    /// Adds the fork that a request belongs to. On leg A the tag has identified the fork already;
-    /// on leg B it is found by the dialog ID.
-    pub(crate) fn forked(&self, dialog: DialogRef, request: &Message) -> DialogRef {
-        match (dialog.side, &self.phase) {
-            (Side::B, Phase::Setup(setup)) => {
-                let call_id = request.call_id().unwrap_or("");
-                let tag = request.from_tag();
-                let mut forks = setup.forks();
-                let fork = forks.find(|f| f.leg.dialog.is(call_id, tag)).map_or(0, |f| f.number);
-                DialogRef { fork, ..dialog }
-            }
-            (_, _) => dialog,
-        }
-    }
-
     /// Checks the CSeq of a peer's request and remembers it.
     pub(crate) fn take_seq(&mut self, dialog: &DialogRef, seq: u32) -> Result<(), OutOfOrder> {
         if dialog.fork == FORK_OVER {
             return Ok(());
         }
         let early = dialog.side == Side::A && self.phase.b().is_none();
-        if early && let Some(fork) = self.fork_mut(dialog.fork) {
+        if early && let Some(fork) = self.phase.fork_mut(dialog.fork) {
             return take_remote_seq(&mut fork.a_seq, seq);
         }
         match self.leg_at_mut(dialog.side, dialog.fork) {
             Some(leg) => leg.dialog.take_remote_seq(seq),
             None => Ok(()),
         }
-    }
-
-    /// Whether nothing is left to wait for and the call can be forgotten.
-    pub(crate) fn is_over(&self) -> bool {
-        match &self.phase {
-            Phase::Setup(_) | Phase::Up(_) => false,
-            Phase::Ending(ending) => {
-                self.exchanges.is_empty()
-                    && !self.a.is_busy()
-                    && !ending.b.as_ref().is_some_and(Leg::is_busy)
-            }
-        }
-    }
-
-    pub(crate) fn setup_mut(&mut self) -> Option<&mut Setup> {
-        match &mut self.phase {
-            Phase::Setup(setup) => Some(setup),
-            Phase::Up(_) | Phase::Ending(_) => None,
-        }
-    }
-
-    pub(crate) fn fork_mut(&mut self, fork: u8) -> Option<&mut Fork> {
-        self.setup_mut()?.fork_mut(fork)
-    }
-
-    /// The state that the call has only while it is up.
-    pub(crate) fn up(&self) -> Option<&Established> {
-        match &self.phase {
-            Phase::Up(up) => Some(up),
-            Phase::Setup(_) | Phase::Ending(_) => None,
-        }
-    }
-
-    pub(crate) fn up_mut(&mut self) -> Option<&mut Established> {
-        match &mut self.phase {
-            Phase::Up(up) => Some(up),
-            Phase::Setup(_) | Phase::Ending(_) => None,
-        }
-    }
-
-    /// Whether a side has hung up while its transfer goes on.
-    pub(crate) fn has_left(&self, side: Side) -> bool {
-        self.phase.transfer().is_some_and(|t| t.has_left && t.by == side)
-    }
-
-    /// Whether a side cannot get requests in this call: it has hung up, or its leg is still in the call
-    /// that will hand it over.
-    pub(crate) fn is_absent(&self, side: Side) -> bool {
-        let is_elsewhere = matches!(&self.phase, Phase::Setup(setup) if setup.referred.is_some())
-            && side == Side::A;
-        is_elsewhere || self.has_left(side)
     }
 
     /// The trace that messages of a side belong to, if the call is traced.

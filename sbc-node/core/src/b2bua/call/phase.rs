@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use super::key::DialogRef;
 use super::leg::Leg;
-use super::setup::{OwedPrack, Setup};
+use super::setup::{Fork, OwedPrack, Setup};
 use super::transfer::Transfer;
 use crate::contract::EndCause;
 use crate::invite_dialog::{DialogState, OpenOffer, OwedAck};
@@ -25,6 +26,60 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
+    pub(crate) fn setup_mut(&mut self) -> Option<&mut Setup> {
+        match self {
+            Phase::Setup(setup) => Some(setup),
+            Phase::Up(_) | Phase::Ending(_) => None,
+        }
+    }
+
+    pub(crate) fn fork_mut(&mut self, fork: u8) -> Option<&mut Fork> {
+        self.setup_mut()?.fork_mut(fork)
+    }
+
+    /// The state that the call has only while it is up.
+    pub(crate) fn up(&self) -> Option<&Established> {
+        match self {
+            Phase::Up(up) => Some(up),
+            Phase::Setup(_) | Phase::Ending(_) => None,
+        }
+    }
+
+    pub(crate) fn up_mut(&mut self) -> Option<&mut Established> {
+        match self {
+            Phase::Up(up) => Some(up),
+            Phase::Setup(_) | Phase::Ending(_) => None,
+        }
+    }
+
+    /// Whether a side has hung up while its transfer goes on.
+    pub(crate) fn has_left(&self, side: Side) -> bool {
+        self.transfer().is_some_and(|t| t.has_left && t.by == side)
+    }
+
+    /// Whether a side cannot get requests in this call: it has hung up, or its leg is still in the call
+    /// that will hand it over.
+    pub(crate) fn is_absent(&self, side: Side) -> bool {
+        let is_elsewhere =
+            matches!(self, Phase::Setup(setup) if setup.referred.is_some()) && side == Side::A;
+        is_elsewhere || self.has_left(side)
+    }
+
+    /// Adds the fork that a request belongs to. On leg A the tag has identified the fork already;
+    /// on leg B it is found by the dialog ID.
+    pub(crate) fn forked(&self, dialog: DialogRef, request: &Message) -> DialogRef {
+        match (dialog.side, self) {
+            (Side::B, Phase::Setup(setup)) => {
+                let call_id = request.call_id().unwrap_or("");
+                let tag = request.from_tag();
+                let mut forks = setup.forks();
+                let fork = forks.find(|f| f.leg.dialog.is(call_id, tag)).map_or(0, |f| f.number);
+                DialogRef { fork, ..dialog }
+            }
+            (_, _) => dialog,
+        }
+    }
+
     /// Leg B once a fork has answered.
     pub(crate) fn b(&self) -> Option<&Leg> {
         match self {

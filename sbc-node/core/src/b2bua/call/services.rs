@@ -48,6 +48,7 @@ pub(crate) struct SideServices {
 pub(crate) struct HeldBye {
     pub(crate) side: Side,
     pub(crate) request: Message,
+    pub(crate) at_ms: u64,
     pub(crate) timer: Option<TimerKey>,
 }
 

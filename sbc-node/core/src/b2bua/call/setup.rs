@@ -501,3 +501,20 @@ pub(crate) struct Failure {
     /// The response goes to the caller as it is.
     pub(crate) passed: bool,
 }
+
+impl Failure {
+    pub(crate) fn own(status: u16, cause: AttemptCause) -> Failure {
+        Failure::new(status, None, Some(cause))
+    }
+
+    pub(crate) fn new(
+        status: u16,
+        message: Option<Message>,
+        cause: Option<AttemptCause>,
+    ) -> Failure {
+        let trunk = None;
+        let followed = false;
+        let passed = false;
+        Failure { status, message, cause, reason: "", retry: false, trunk, followed, passed }
+    }
+}

@@ -83,7 +83,7 @@ impl Call {
             let Some(forwards) = received.map_or(Some(MAX_FORWARDS), |n| n.checked_sub(1)) else {
                 break 'sent Err(483);
             };
-            if self.is_absent(to) {
+            if self.phase.is_absent(to) {
                 break 'sent Err(491);
             }
             let early_tag = self.phase.early_tag(to, fork);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::b2bua::call::{PeerPath, Recipient};
 use crate::b2bua::env::{Cx, Purpose, Sent};
-use crate::b2bua::{secure, wire};
+use crate::b2bua::message::{secure, wire};
 use crate::dialog::Dialog;
 use crate::net::{Flow, Target};
 use crate::sip::{MAX_FORWARDS, Message, Method, NameAddr};

@@ -34,7 +34,7 @@ impl Cdr {
             started_ms: facts.started_ms,
             ringing_ms: facts.ringing_ms,
             answered_ms,
-            ended_ms: cx.unix_ms(),
+            ended_ms: facts.hung_up_ms.unwrap_or(cx.unix_ms()),
             dialled: redact::uri(&facts.dialled).into_owned(),
             from: redact::uri(from).into_owned(),
             to: redact::uri(to).into_owned(),

@@ -2,8 +2,8 @@
 
 use crate::b2bua::call::{Call, FinalRefusal, Leg, PendingRefusal, Phase, Step};
 use crate::b2bua::env::Cx;
-use crate::b2bua::hide::{self, Crossing};
-use crate::b2bua::reason::EndHeaders;
+use crate::b2bua::message::hide::{self, Crossing};
+use crate::b2bua::message::reason::EndHeaders;
 use crate::contract::{EndedBy, Record};
 use crate::media::Side;
 use crate::sip::{Lines, Message, reason_phrase};
@@ -50,7 +50,8 @@ impl Call {
 
     /// The announcement is over, so the caller gets its refusal.
     pub(crate) fn announced(&mut self, cx: &mut Cx<'_>) {
-        let Some(mut pending) = self.setup_mut().and_then(|setup| setup.take_announced()) else {
+        let Some(mut pending) = self.phase.setup_mut().and_then(|setup| setup.take_announced())
+        else {
             return;
         };
         cx.disarm(&mut pending.timer);

@@ -510,7 +510,9 @@ impl Cx<'_> {
     }
 
     pub(crate) fn event(&mut self, event: Event) {
-        self.notify_script(&event);
+        if let Some(script) = &mut self.env.script {
+            script.observe(&event);
+        }
         self.env.out.push_back(Output::Event(event));
     }
 

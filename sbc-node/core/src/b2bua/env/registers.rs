@@ -158,6 +158,12 @@ pub(crate) struct Renewals {
     pub(crate) unlisted: u32,
 }
 
+impl Renewals {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.look_at.into_iter().chain(self.paused_until).min()
+    }
+}
+
 pub(crate) struct Round {
     pub(crate) trunk: Arc<str>,
     /// The next index in the table of users.

@@ -4,7 +4,7 @@ use crate::b2bua::call::{
     Call, DialogRef, ExchangeKind, FORK_OVER, PendingRequest, Phase, Request,
 };
 use crate::b2bua::env::Cx;
-use crate::b2bua::targets::Dialer;
+use crate::b2bua::setup::targets::Dialer;
 use crate::media::Side;
 use crate::sip::Method;
 
@@ -32,7 +32,7 @@ impl Call {
                 let bye = Request { fork, crossing: Some(&pending.request), ..bye };
                 self.start_exchange(cx, bye, |_| None);
                 self.refuse_pending(cx, |exchange| exchange.fork == fork);
-                if let Some(setup) = self.setup_mut() {
+                if let Some(setup) = self.phase.setup_mut() {
                     setup.leave_fork(cx, fork);
                 }
             }

@@ -4,11 +4,11 @@
 
 use crate::b2bua::call::{Call, Leg, Phase, allows, slot};
 use crate::b2bua::env::Cx;
-use crate::b2bua::identity::{self, FROM_CHANGE, asserted};
 use crate::b2bua::inbound::originator::caller_id_of;
 use crate::b2bua::inbound::tenancy;
+use crate::b2bua::message::identity::{self, FROM_CHANGE, asserted};
 use crate::b2bua::message::numbers::translated;
-use crate::b2bua::wire;
+use crate::b2bua::message::wire;
 use crate::media::Side;
 use crate::net::Host;
 use crate::registrar::{ANONYMOUS, aor_of, is_public_number};

@@ -49,7 +49,7 @@ impl Calls {
 
 impl Call {
     fn control(&mut self, cx: &mut Cx<'_>, control: &Control) -> Result<(), Obstacle> {
-        let up = self.up().ok_or(Obstacle::NotUp)?;
+        let up = self.phase.up().ok_or(Obstacle::NotUp)?;
         if self.media.services.as_ref().is_some_and(|services| services.bye.is_some()) {
             return Err(Obstacle::NotUp);
         }

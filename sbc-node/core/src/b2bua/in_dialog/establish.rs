@@ -93,7 +93,7 @@ impl Call {
 
     /// Accepts the 2xx of a transfer target, which is connected now.
     pub(super) fn accept_target(&mut self, cx: &mut Cx<'_>) {
-        let held = self.setup_mut().and_then(|setup| setup.release(Awaited::Transferee));
+        let held = self.phase.setup_mut().and_then(|setup| setup.release(Awaited::Transferee));
         let Some(held) = held else { return };
         self.has_answered(cx, held.b, held.answered.status);
         if let Some(mut b) = self.agent(Side::B, 0) {

@@ -145,7 +145,7 @@ impl Call {
             (exchange.request.method(), status),
             (Method::Invite | Method::Update, 408 | 481) | (Method::Info, 481)
         );
-        if ends && matches!(self.phase, Phase::Up(_)) && !self.has_left(exchange.to) {
+        if ends && matches!(self.phase, Phase::Up(_)) && !self.phase.has_left(exchange.to) {
             self.end(cx, EndedBy::Sbc(EndCause::PeerGone), None, Some(&cause(status)));
         }
     }
@@ -214,7 +214,7 @@ impl Call {
         };
         let Some(owed) = self.leg(side.other()).and_then(|leg| leg.dialog.owed_ack()) else {
             // We have answered the INVITE without the other side.
-            if invite.is_offerless && self.up().is_some() && !self.has_left(side) {
+            if invite.is_offerless && self.phase.up().is_some() && !self.phase.has_left(side) {
                 self.take_answer(cx, side, message);
             }
             return;

@@ -7,7 +7,6 @@ mod establish;
 pub(crate) mod exchange;
 pub(crate) mod refer;
 mod refresh;
-pub(crate) mod replaces;
 mod reports;
 pub(crate) mod session;
 pub(crate) mod transfer;

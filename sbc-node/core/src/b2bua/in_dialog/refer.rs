@@ -5,11 +5,11 @@
 use crate::b2bua::call::{Call, DialogRef, PendingRequest, Referral, Step};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
-use crate::b2bua::hide::{self, Crossing};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy;
-use crate::b2bua::refer_to;
-use crate::b2bua::refer_to::{escape, named, referred_by};
+use crate::b2bua::message::hide::{self, Crossing};
+use crate::b2bua::message::refer_to;
+use crate::b2bua::message::refer_to::{escape, named, referred_by};
 use crate::contract::Replaced;
 use crate::media::Side;
 use crate::routing::{Transfers, Trunk};
@@ -129,7 +129,7 @@ impl Call {
             self.pass_on(cx, DialogRef { call: self.key, side, fork: 0 }, pending, &headers);
         let other = self.leg(side.other()).filter(|_| is_sent);
         let pair = other.map(|other| (side, seq, other.dialog.local_seq));
-        if let (Some(pair), Some(up)) = (pair, self.up_mut()) {
+        if let (Some(pair), Some(up)) = (pair, self.phase.up_mut()) {
             if up.refers.len() >= REFERS_MAX {
                 up.refers.remove(0);
             }
@@ -145,7 +145,7 @@ impl Call {
             return None;
         }
         let id: u32 = crate::sip::Params(params).get("id")?.parse().ok()?;
-        let pair = self.up()?.refers.iter().find_map(|&(referrer, theirs, ours)| {
+        let pair = self.phase.up()?.refers.iter().find_map(|&(referrer, theirs, ours)| {
             match (referrer == from, id) {
                 // In a SUBSCRIBE, the referrer names the CSeq of its own leg.
                 (true, id) if id == theirs => Some(ours),

@@ -47,7 +47,7 @@ impl Call {
             };
             match due {
                 DialogDue::Send(_) => {}
-                DialogDue::NoAck if self.up().is_none() || self.has_left(side) => {}
+                DialogDue::NoAck if self.phase.up().is_none() || self.phase.has_left(side) => {}
                 DialogDue::NoAck => {
                     cx.env.stats.no_ack += 1;
                     let reason = "SIP;cause=408;text=\"ACK not received\"";
@@ -78,7 +78,7 @@ impl Call {
     /// Sends our own refresh, now or once no offer is open: an UPDATE if that is enough and the peer
     /// supports it, or else a re-INVITE.
     pub(crate) fn refresh(&mut self, cx: &mut Cx<'_>, side: Side, fork: u8) {
-        let is_blocked = self.up().is_some() && self.pending_offer(side, false).is_some();
+        let is_blocked = self.phase.up().is_some() && self.pending_offer(side, false).is_some();
         let is_ending = matches!(self.phase, Phase::Ending(_));
         let Some(mut agent) = self.agent(side, fork).filter(|_| !is_ending) else { return };
         if is_blocked {
@@ -91,12 +91,12 @@ impl Call {
 
     /// Sends our own refresh by the given method. Only an INVITE has an offer.
     pub(super) fn send_refresh(&mut self, cx: &mut Cx<'_>, side: Side, fork: u8, method: Method) {
-        let may_send = !self.is_absent(side);
+        let may_send = !self.phase.is_absent(side);
         let Some(leg) = self.leg_at_mut(side, fork) else { return };
         let has_offer = method == Method::Invite && may_send && leg.is_reachable();
         let sdp = if has_offer { own_offer(leg) } else { None };
         // An identity that is still unannounced at the answer is announced after the ACK.
-        let is_up = self.up().is_some();
+        let is_up = self.phase.up().is_some();
         let identity = self.unannounced_identity(side);
         let own = Request::own(side, method, ExchangeKind::Refresh);
         let request = Request { fork, crossing: identity.as_ref(), ..own };
@@ -116,7 +116,7 @@ impl Call {
     ) {
         let side = exchange.to;
         let status = message.status().unwrap_or(500);
-        let is_up = self.up().is_some();
+        let is_up = self.phase.up().is_some();
         let is_invite = exchange.request.is_invite();
         let names_identity = self.unannounced_identity(side).is_some();
         let Some(mut agent) = self.agent(side, exchange.fork) else { return };

@@ -28,7 +28,7 @@ impl Call {
         let DialogRef { side, fork, .. } = dialog;
         let request = &pending.request;
         let is_invite = pending.is_invite();
-        let is_up = self.up().is_some();
+        let is_up = self.phase.up().is_some();
         let way = self.crossing(cx, side.other(), fork).filter(|_| is_invite && is_up);
         if let Some(Err(refuse)) = way.map(|way| demands::carried(request, way.from, way.to)) {
             return self.answer(cx, side, &pending, refuse.status, &refuse.headers);
@@ -63,7 +63,7 @@ impl Call {
         }
         let to = side.other();
         let knows_update = self.leg_at(to, fork).is_some_and(|leg| allows(leg, &Method::Update));
-        if !is_invite && knows_update && !self.is_absent(to) {
+        if !is_invite && knows_update && !self.phase.is_absent(to) {
             return self.pass_offer(cx, dialog, Method::Update, pending, offer);
         }
         if is_up {
@@ -75,7 +75,7 @@ impl Call {
         else {
             return self.answer(cx, side, &pending, 488, &[]);
         };
-        if let Some(fork) = self.fork_mut(fork) {
+        if let Some(fork) = self.phase.fork_mut(fork) {
             fork.offer_answer.changed = true;
         }
         self.accept_alone(cx, dialog, &pending, Some(answer));
@@ -89,7 +89,7 @@ impl Call {
         pending: &PendingRequest,
         sdp: Option<Bytes>,
     ) {
-        let is_up = self.up().is_some();
+        let is_up = self.phase.up().is_some();
         let other = self.leg_at(side.other(), fork).map_or_else(Peer::default, |leg| leg.peer);
         let Some(mut agent) = self.agent(side, fork) else { return };
         let leg = &mut *agent.leg;
@@ -174,7 +174,7 @@ impl Call {
         };
         self.relay_final(cx, exchange, message, sdp);
         if !awaits_ack {
-            if let Some(fork) = self.fork_mut(fork) {
+            if let Some(fork) = self.phase.fork_mut(fork) {
                 fork.offer_answer.changed = true;
             }
             self.media.settle();

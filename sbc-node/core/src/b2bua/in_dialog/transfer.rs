@@ -21,7 +21,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::transfer_media::{MovingMedia, offer_of, stand_in};
-use crate::b2bua::answered::ELSEWHERE;
 use crate::b2bua::call::{
     Begin, Call, CallKey, CallTimer, ConnectedIdentity, DialogRef, ExchangeKind, Facts,
     FlowRecovery, Forwarder, Leg, Peer, PendingRequest, Phase, Recording, Redirections, Referral,
@@ -29,10 +28,11 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, new_call_id};
-use crate::b2bua::reason::{EndHeaders, cause};
+use crate::b2bua::message::reason::{EndHeaders, cause};
+use crate::b2bua::message::{body, hide, numbers, wire};
 use crate::b2bua::restore::leg_record;
-use crate::b2bua::targets::Dialer;
-use crate::b2bua::{body, hide, numbers, wire};
+use crate::b2bua::setup::answered::ELSEWHERE;
+use crate::b2bua::setup::targets::Dialer;
 use crate::contract::{Billing, DialogName, EndCause, EndedBy, Input, Output, Record, Written};
 use crate::dialog::Dialog;
 use crate::media::Side;
@@ -146,7 +146,7 @@ impl Call {
         seq: u32,
         is_silent: bool,
     ) {
-        let Some(up) = self.up_mut() else {
+        let Some(up) = self.phase.up_mut() else {
             return cx.bug("a call that is not up cannot be transferred");
         };
         up.transfer = Some(Box::new(Transfer {
@@ -220,7 +220,7 @@ impl Call {
     /// The transferring side hangs up before the target has answered. The other side keeps its leg.
     /// Returns `false` if this side transfers nothing.
     pub(crate) fn leaves_transfer(&mut self, cx: &mut Cx<'_>, side: Side) -> bool {
-        let Some(up) = self.up_mut() else { return false };
+        let Some(up) = self.phase.up_mut() else { return false };
         let Some(transfer) = up.transfer.as_mut().filter(|t| t.by == side) else { return false };
         transfer.has_left = true;
         // The pending requests and offers between the sides end.
@@ -248,7 +248,7 @@ impl Call {
 
     /// Hands the leg over to the waiting target, once no INVITE or offer is pending on the leg.
     pub(crate) fn hand_over_if_free(&mut self, cx: &mut Cx<'_>) {
-        let Some(transfer) = self.up().and_then(|up| up.transfer.as_ref()) else { return };
+        let Some(transfer) = self.phase.up().and_then(|up| up.transfer.as_ref()) else { return };
         let TransferTarget::Answered(call) = transfer.target else { return };
         if self.open_offer(transfer.by.other(), false).is_none()
             && let Some(transfer) = self.phase.transfer_mut()
@@ -392,7 +392,7 @@ impl Calls {
     /// A phone has answered the first call of a click-to-dial: calls the other party.
     fn phone_answered(&mut self, cx: &mut Cx<'_>, key: CallKey) {
         self.with(cx, key, |call, cx| {
-            let to = call.setup_mut().and_then(|setup| setup.referred.as_mut()?.dials.take());
+            let to = call.phase.setup_mut().and_then(|setup| setup.referred.as_mut()?.dials.take());
             call.accept_target(cx);
             let begun = to.is_some_and(|to| call.connect_to(cx, Side::B, &to).is_ok());
             if !begun || !call.leaves_transfer(cx, Side::A) {

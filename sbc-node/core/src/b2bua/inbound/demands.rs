@@ -2,7 +2,7 @@
 //! §8.2.2.3, §8.2.3).
 
 use crate::b2bua::env::Refuse;
-use crate::b2bua::gate;
+use crate::b2bua::message::gate;
 use crate::routing::TrunkConfig;
 use crate::sip::{HeaderName, Message};
 

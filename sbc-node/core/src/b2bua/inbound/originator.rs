@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use crate::b2bua::call::{CallerId, Forwarder, Leg, Redirections, Referral};
-use crate::b2bua::emergency::is_exempt;
 use crate::b2bua::env::{Cx, Refuse, Sender};
-use crate::b2bua::identity;
+use crate::b2bua::message::emergency::is_exempt;
+use crate::b2bua::message::identity;
 use crate::consult::Decision;
 use crate::contract::Replaced;
 use crate::routing::{Field, FromNames, Phones, Plan, RejectCause, RouteQuery, Trunk};

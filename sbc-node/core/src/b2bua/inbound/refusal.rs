@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::refused;
-use crate::b2bua::call::Traced;
+use crate::b2bua::call::{Recipient, Traced};
 use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, new_call_id, users_trunk};
-use crate::b2bua::{secure, wire};
+use crate::b2bua::message::{secure, wire};
 use crate::contract::{
     Billing, Cdr, CdrLeg, Destination, Direction, EndCause, EndedBy, Event, Refused, Written,
 };
@@ -163,4 +163,25 @@ pub(crate) fn refuse_insecure(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> bool 
         _ => refuse(cx, incoming, &why),
     }
     true
+}
+
+impl Cx<'_> {
+    /// Answers a request that was refused. A UDP source that is not a trunk is answered statelessly
+    /// if the response is a challenge, or if the interface has no phones. Such a source may be
+    /// spoofed: a transaction would occupy a slot for 32 s and retransmit the response to somebody
+    /// who never asked. A retransmitted request gets a new response (RFC 3261 §8.2.7, §26.3.2.4).
+    pub(crate) fn answer(&mut self, incoming: &Incoming<'_>, status: u16, data: bytes::Bytes) {
+        let flow = &incoming.flow;
+        let stranger = !flow.transport.is_reliable()
+            && self.env.routing.identify(flow).is_none()
+            && (matches!(status, 401 | 407) || users_trunk(self, flow).is_none());
+        if !stranger {
+            let rules = &self.env.config.rules;
+            let trunk = || self.env.routing.identify(flow).or(users_trunk(self, flow)).cloned();
+            let trunk = if rules.is_empty() { None } else { trunk() };
+            let towards = Recipient { trunk: trunk.as_deref(), traced: None };
+            return self.respond(towards, flow, incoming.server, status, data);
+        }
+        self.env.txn.answer_once(incoming.server, data);
+    }
 }

@@ -3,7 +3,7 @@
 use super::originator::Originator;
 use crate::b2bua::call::Leg;
 use crate::b2bua::env::Cx;
-use crate::b2bua::wire;
+use crate::b2bua::message::wire;
 use crate::contract::ReplicatedCall;
 use crate::media::Side;
 use crate::registrar::is_public_number;

@@ -20,11 +20,8 @@ use crate::sip::Message;
 const DUPLICATE_WITHIN: Duration = Duration::from_millis(800);
 /// DTMF digits that may wait for INFO requests to one side. Further ones are dropped and counted.
 pub(super) const UNSENT_MAX: usize = 64;
-/// The time that the relay may take before the first of a run of DTMF digits, and after each one.
-const LEAD_IN: Duration = Duration::from_millis(320);
-const PAUSE: Duration = Duration::from_millis(120);
-/// The relay stretches shorter DTMF digits to this time.
-const DIGIT_MIN: Duration = Duration::from_millis(60);
+/// The time by which the relay may begin a run of DTMF digits late.
+const LEAD_IN: Duration = Duration::from_millis(200);
 /// The longest time for which a BYE waits for DTMF.
 const BYE_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -112,7 +109,7 @@ impl Services {
         } else if cx.anchor.send_digit(call.media().id, index, to, digit).is_ok() {
             let busy = services.written_at.filter(|at| *at > cx.now);
             let begins = busy.unwrap_or(cx.now + LEAD_IN);
-            services.written_at = Some(begins + duration(digit).max(DIGIT_MIN) + PAUSE);
+            services.written_at = Some(begins + digit.writing_time());
         } else {
             cx.env.stats.digits_dropped += 1;
         }
@@ -138,15 +135,15 @@ impl Services {
             Some(_) | None => limit,
         };
         let timer = Some(cx.arm(until, call.key(), CallTimer::HeldBye));
-        self.bye = Some(HeldBye { side, request: bye.clone(), timer });
+        self.bye = Some(HeldBye { side, request: bye.clone(), at_ms: cx.unix_ms(), timer });
         true
     }
 
     /// Stops waiting for DTMF. Returns the order that ends the call, if a BYE was held.
     pub(crate) fn release_bye(&mut self, cx: &mut Cx<'_>) -> Option<Order> {
-        let HeldBye { side, request, mut timer } = self.bye.take()?;
+        let HeldBye { side, request, at_ms, mut timer } = self.bye.take()?;
         cx.disarm(&mut timer);
-        Some(Order::HangUp { side, bye: request })
+        Some(Order::HangUp { side, bye: request, at_ms })
     }
 
     /// Whether [`Services::update`] may have something to order.

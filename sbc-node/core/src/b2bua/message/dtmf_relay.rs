@@ -1,7 +1,7 @@
 //! The body of an INFO request with DTMF: `application/dtmf-relay`, or the bare digit as
 //! `application/dtmf`. No RFC defines them, but all gateways write them alike.
 
-use crate::b2bua::body::Body;
+use super::body::Body;
 use crate::media::Digit;
 use crate::sip::{HeaderName, Message};
 

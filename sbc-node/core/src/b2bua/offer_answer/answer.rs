@@ -6,13 +6,13 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::encryption::{self, LegSdp};
+use super::passing::{Passing, Refusal, Rewrite, Role, is_readable, not_acceptable};
 use super::payload_types;
+use super::streams::{remote_of, side_spec};
+use super::{dtmf, fax, formats, hold_music, transcode};
 use crate::b2bua::call::{Media, Negotiation, Offer};
-use crate::b2bua::encryption::{self, LegSdp};
 use crate::b2bua::env::Cx;
-use crate::b2bua::passing::{Passing, Refusal, Rewrite, Role, is_readable, not_acceptable};
-use crate::b2bua::streams::{remote_of, side_spec};
-use crate::b2bua::{dtmf, fax, formats, hold_music, transcode};
 use crate::contract::RecordingState;
 use crate::media::{Local, Remote, Side, StreamKind};
 use crate::routing::Hold;

@@ -7,8 +7,8 @@
 use media_types::EventFormat;
 use smallvec::SmallVec;
 
-use crate::b2bua::demand;
-use crate::b2bua::passing::{Passing, Securities, is_readable};
+use super::demand;
+use super::passing::{Passing, Securities, is_readable};
 use crate::sdp::{Media, Sdp};
 
 /// The telephone-event clock rate that every phone supports.

@@ -15,11 +15,11 @@ use media_types::{Keys, Protection, SrtpKeys};
 use rand::Rng;
 use smallvec::{SmallVec, smallvec};
 
+use super::demand::{answers_with_key, demanded, to_offer};
+use super::passing::{Refusal, Securities};
+use super::{dtmf, ice};
 use crate::b2bua::call::{Call, FormerSecurity, Leg, Negotiation, StreamSide, StreamState};
-use crate::b2bua::demand::{answers_with_key, demanded, to_offer};
 use crate::b2bua::env::Cx;
-use crate::b2bua::passing::{Refusal, Securities};
-use crate::b2bua::{dtmf, ice};
 use crate::media::{Encryption, MAX_STREAMS, StreamStats};
 use crate::routing::MediaSecurity;
 use crate::sdp::{Direction, Media, Scheme, Sdp, Security, Setup};

@@ -5,11 +5,11 @@
 
 use media_types::T38;
 
+use super::dtmf::Stream;
 use super::encryption::LegSdp;
 use super::formats;
+use super::passing::{Passing, Refusal, not_acceptable};
 use crate::b2bua::call::Leg;
-use crate::b2bua::dtmf::Stream;
-use crate::b2bua::passing::{Passing, Refusal, not_acceptable};
 use crate::media::{AudioCodec, StreamKind};
 use crate::routing::FaxMode;
 use crate::sdp::{Media, Protocol, Sdp};

@@ -3,8 +3,8 @@
 use media_types::{AudioFormat, DtmfForm, Processing, Transcoding};
 use smallvec::SmallVec;
 
+use super::dtmf::Stream;
 use super::encryption::LegSdp;
-use crate::b2bua::dtmf::Stream;
 use crate::media::{AudioCodec, StreamKind};
 use crate::routing::DtmfMode;
 use crate::sdp::{Codec, CodecFilter, Media, Sdp};

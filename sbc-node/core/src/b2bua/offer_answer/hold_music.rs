@@ -1,8 +1,8 @@
 //! SDP directions for music on hold: a side that is held with `inactive` would not receive the
 //! music.
 
+use super::passing::Passing;
 use crate::b2bua::call::Leg;
-use crate::b2bua::passing::Passing;
 use crate::media::StreamKind;
 use crate::routing::Hold;
 use crate::sdp::{Direction, Media, Sdp};

@@ -8,8 +8,8 @@ use media_crypto::ice::{Credentials, Mode, Peer};
 use media_types::Ice;
 use rand::Rng;
 
+use super::demand::answers_with_key;
 use crate::b2bua::call::Leg;
-use crate::b2bua::demand::answers_with_key;
 use crate::b2bua::env::Cx;
 use crate::sdp::{Scheme, Security, Setup};
 

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 
 use super::align::{Answering, Former};
+use super::early_offer::offers_early;
 use super::encryption::LegSdp;
 use super::fax;
-use crate::b2bua::body;
+use super::passing::{Passing, Refusal, Role};
 use crate::b2bua::call::{Call, Leg, Phase};
-use crate::b2bua::early_offer::offers_early;
 use crate::b2bua::env::Cx;
-use crate::b2bua::passing::{Passing, Refusal, Role};
+use crate::b2bua::message::body;
 use crate::media::Side;
 use crate::sdp::Sdp;
 use crate::sip::Message;

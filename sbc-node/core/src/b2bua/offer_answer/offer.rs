@@ -3,15 +3,15 @@
 use media_types::Protection;
 use smallvec::SmallVec;
 
-use super::payload_types;
-use crate::b2bua::call::{FormerSecurity, Media, Offer, Offered, StreamState};
-use crate::b2bua::encryption::{self, LegSdp, OfferPath};
-use crate::b2bua::env::Cx;
-use crate::b2bua::passing::{
+use super::encryption::{self, LegSdp, OfferPath};
+use super::passing::{
     Passing, Refusal, Rewrite, Role, Securities, apply_codecs, is_readable, not_acceptable,
 };
-use crate::b2bua::streams::{remote_of, side_spec};
-use crate::b2bua::{demand, dtmf, fax, formats, hold_music, ice, processing, transcode};
+use super::payload_types;
+use super::streams::{remote_of, side_spec};
+use super::{demand, dtmf, fax, formats, hold_music, ice, processing, transcode};
+use crate::b2bua::call::{FormerSecurity, Media, Offer, Offered, StreamState};
+use crate::b2bua::env::Cx;
 use crate::media::{Local, MAX_STREAMS, MediaError, Remote};
 use crate::sdp::{Sdp, StreamAnchor};
 

@@ -93,7 +93,7 @@ impl Call {
         }
         let services = AudioServices {
             reads_audio,
-            serves_dtmf: media.services.is_some() && self.up().is_some(),
+            serves_dtmf: media.services.is_some() && self.phase.up().is_some(),
             sides: [wishes(self, Side::A, Some(&self.a)), wishes(self, Side::B, b)],
             taps: media.taps.as_deref(),
         };
@@ -123,12 +123,12 @@ fn wishes<'c>(call: &Call, side: Side, leg: Option<&'c Leg>) -> SideWishes<'c> {
         Some(Play { sound: sound.clone()?, began_ms, repeat: true, mode: PlayMode::Fill })
     };
     let mut play = services.and_then(|services| services.play.clone());
-    let transfer = call.up().and_then(|up| up.transfer.as_ref());
+    let transfer = call.phase.up().and_then(|up| up.transfer.as_ref());
     if transfer.is_some_and(|t| t.by != side && (180..200).contains(&t.notified)) {
         play = play.or_else(|| looped(&policy.ringback));
     }
     // A call that was one-way from its beginning, as for paging, is not on hold.
-    let may_be_held = call.up().is_some() && leg.sdp.history().was_two_way;
+    let may_be_held = call.phase.up().is_some() && leg.sdp.history().was_two_way;
     let hold_music = if may_be_held { looped(&policy.hold_music) } else { None };
     SideWishes { policy: Some(policy), dtmf_use, play, hold_music }
 }

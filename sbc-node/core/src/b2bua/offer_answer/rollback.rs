@@ -1,8 +1,8 @@
 //! An offer inside a dialog that is refused leaves the session as it was (RFC 3261 §14.1).
 
+use super::passing::Refusal;
 use crate::b2bua::call::{Leg, Media, Renegotiation, Round, StreamState};
 use crate::b2bua::env::Cx;
-use crate::b2bua::passing::Refusal;
 use crate::media::Side;
 
 impl Media {

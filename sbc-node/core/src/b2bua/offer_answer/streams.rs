@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use media_types::{Keys, Protection};
 use smallvec::SmallVec;
 
+use super::encryption::LegSdp;
 use super::orders::{AudioServices, relay_orders};
+use super::passing::Refusal;
 use crate::b2bua::call::{Leg, Media, OrderBasis, StreamSide, StreamState};
-use crate::b2bua::encryption::LegSdp;
 use crate::b2bua::env::Cx;
-use crate::b2bua::passing::Refusal;
 use crate::media::{Local, MAX_STREAMS, Remote, Side, SideSpec, SrtpKeys, StreamKind};
 use crate::sdp::{Stream, StreamAnchor};
 

@@ -7,9 +7,9 @@
 use media_types::EventFormat;
 use smallvec::SmallVec;
 
+use super::formats::codecs_in_force;
+use super::passing::{Passing, Securities, apply_codecs, is_readable};
 use crate::b2bua::call::Leg;
-use crate::b2bua::formats::codecs_in_force;
-use crate::b2bua::passing::{Passing, Securities, apply_codecs, is_readable};
 use crate::media::{AudioCodec, StreamKind};
 use crate::routing::DtmfMode;
 use crate::sdp::{Media, Sdp};

@@ -1,9 +1,9 @@
 //! Bodies of requests outside calls as the other side may see them.
 
 use super::dialog_info::{self, Reader};
-use crate::b2bua::body::{Body, any_body, mapped_body};
 use crate::b2bua::env::Cx;
-use crate::b2bua::hide::Hosted;
+use crate::b2bua::message::body::{Body, any_body, mapped_body};
+use crate::b2bua::message::hide::Hosted;
 use crate::net::Host;
 use crate::sip::{HeaderName, Message, UriRef};
 

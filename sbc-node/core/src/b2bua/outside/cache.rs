@@ -27,12 +27,12 @@ use bytes::Bytes;
 use rand::Rng;
 
 use crate::b2bua::call::Recipient;
+use crate::b2bua::env::names::begin_own_request;
 use crate::b2bua::env::{Cx, Incoming, Own, Pending, Purpose, RegisterOrigin};
-use crate::b2bua::names::begin_own_request;
 use crate::contract::{Destination, Output, ResolveError, ResolveId};
 pub(crate) use renew::tick;
 
-use crate::b2bua::refused::{self, Answered};
+use crate::b2bua::inbound::refused::{self, Answered};
 use crate::digest::Challenge;
 use crate::ids::ShardHint;
 use crate::invite_dialog::{CHALLENGES_MAX, answer_for};

@@ -5,8 +5,8 @@
 
 use std::fmt::Write as _;
 
-use crate::b2bua::body::Body;
-use crate::b2bua::hide::Hosted;
+use crate::b2bua::message::body::Body;
+use crate::b2bua::message::hide::Hosted;
 use crate::ids::HintKey;
 use crate::net::Host;
 use crate::sip::{HeaderName, Message, Scheme, UriRef};

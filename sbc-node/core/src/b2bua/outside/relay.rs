@@ -8,16 +8,19 @@
 use smallvec::SmallVec;
 
 use super::bodies::crossing_body;
-use crate::b2bua::body::any_body;
 use crate::b2bua::call::{Call, PeerPath, PendingRequest, Recipient, Referral, SubKey};
 use crate::b2bua::env::{Cx, Incoming, Purpose, Refuse, Relay, Relays, ResolveFor, Sender, Sent};
-use crate::b2bua::failure::{held_back, mapped, relayed_status};
-use crate::b2bua::hide::{self, Crossing};
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy;
-use crate::b2bua::outgoing::outgoing_dialog;
-use crate::b2bua::wire::{self, NextHop};
-use crate::b2bua::{auth, demands, hooks, redirect, refer_to, refusal, secure, served, users};
+use crate::b2bua::inbound::{demands, refusal};
+use crate::b2bua::message::body::any_body;
+use crate::b2bua::message::hide::{self, Crossing};
+use crate::b2bua::message::wire::{self, NextHop};
+use crate::b2bua::message::{auth, refer_to, secure};
+use crate::b2bua::setup::failure::{held_back, mapped, relayed_status};
+use crate::b2bua::setup::outgoing::outgoing_dialog;
+use crate::b2bua::setup::{redirect, users};
+use crate::b2bua::{hooks, served};
 use crate::contract::ResolveError;
 use crate::dialog::Dialog;
 use crate::media::Side;

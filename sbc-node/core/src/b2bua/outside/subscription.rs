@@ -22,16 +22,17 @@ use rand::RngExt;
 use smallvec::SmallVec;
 
 use super::bodies::crossing_body;
-use crate::b2bua::body::any_body;
 use crate::b2bua::call::{CallKey, CallTimer, Leg, PeerPath, PendingRequest, Recipient, SubKey};
 use crate::b2bua::env::{
     Cx, Purpose, Refuse, ResolveFor, Sent, Subscription, SubscriptionRequest, Subscriptions,
 };
-use crate::b2bua::failure::relayed_status;
-use crate::b2bua::hide::{self, Crossing};
+use crate::b2bua::inbound::demands;
 use crate::b2bua::inbound::originator::Originator;
-use crate::b2bua::uas::uas_dialog;
-use crate::b2bua::{demands, secure, wire};
+use crate::b2bua::message::body::any_body;
+use crate::b2bua::message::hide::{self, Crossing};
+use crate::b2bua::message::uas::uas_dialog;
+use crate::b2bua::message::{secure, wire};
+use crate::b2bua::setup::failure::relayed_status;
 use crate::call_id::CallId;
 use crate::contract::ResolveError;
 use crate::dialog::Dialog;

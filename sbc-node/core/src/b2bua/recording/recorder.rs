@@ -9,8 +9,8 @@ use crate::b2bua::call::{
     Leg, Negotiation, PeerPath, Recorder, RecorderSession, RecorderState, Recording,
 };
 use crate::b2bua::env::{Cx, ResolveFor};
-use crate::b2bua::secure;
-use crate::b2bua::wire::{self, NextHop};
+use crate::b2bua::message::secure;
+use crate::b2bua::message::wire::{self, NextHop};
 use crate::contract::{RecordingFailure, RecordingState, RecordingTarget, ResolveError, ResolveId};
 use crate::dialog::Dialog;
 use crate::net::{Host, Target};

@@ -75,7 +75,7 @@ pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
 
 /// The address group for the media of a leg. After a transfer, the legs of a call may have belonged to
 /// different groups, of which another node may hold one by now.
-pub(super) fn group_here(cx: &Cx<'_>, call: &ReplicatedCall, leg: &ReplicatedLeg) -> u32 {
+pub(crate) fn group_here(cx: &Cx<'_>, call: &ReplicatedCall, leg: &ReplicatedLeg) -> u32 {
     if cx.env.config.elsewhere.has(leg.group) { call.group() } else { leg.group }
 }
 

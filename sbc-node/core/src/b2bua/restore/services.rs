@@ -1,9 +1,9 @@
 //! The playback and DTMF services of a call in its record, and on the node that takes it over.
 
-use crate::b2bua::answer::codecs_of;
 use crate::b2bua::call::{Call, Phase};
 use crate::b2bua::env::Cx;
 use crate::b2bua::media_services::raise;
+use crate::b2bua::offer_answer::answer::codecs_of;
 use crate::contract::{
     AudioEventKind, DtmfDigits, GatherEnd, ReplicatedLeg, ReplicatedServices,
     ReplicatedSideServices,

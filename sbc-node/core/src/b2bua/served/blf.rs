@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::b2bua::call::Leg;
 use crate::b2bua::env::{BlfState, Cx, UserCalls};
+use crate::b2bua::message::wire;
 use crate::b2bua::view::{CallView, Invitation, Progress};
-use crate::b2bua::wire;
 use crate::call_id::CallId;
 use crate::media::Side;
 use crate::presence::{CallPhase, PresenceUpdate, UserCall};

@@ -12,7 +12,7 @@ mod push;
 mod requests;
 
 use super::env::Cx;
-use super::users;
+use super::setup::users;
 use crate::contract::{Input, Output};
 use crate::presence::PresenceUpdate;
 use crate::registrar::Device;

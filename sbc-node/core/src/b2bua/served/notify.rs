@@ -2,8 +2,9 @@
 
 use crate::b2bua::call::{PeerPath, Recipient};
 use crate::b2bua::env::{self, Cx, Purpose, Sent, users_trunk};
-use crate::b2bua::wire::{self, NextHop};
-use crate::b2bua::{secure, users};
+use crate::b2bua::message::secure;
+use crate::b2bua::message::wire::{self, NextHop};
+use crate::b2bua::setup::users;
 use crate::contract::{Locate, Output, Record, StoreId};
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;

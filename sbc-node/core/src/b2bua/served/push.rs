@@ -3,7 +3,7 @@
 //! long enough.
 
 use crate::b2bua::env::{Cx, Sleeper};
-use crate::b2bua::users::look_up;
+use crate::b2bua::setup::users::look_up;
 use crate::consult::{Question, Wake};
 use crate::contract::{Input, Locate, Output, ResolveId};
 use crate::registrar::{Device, LocatedContact, PushTarget};

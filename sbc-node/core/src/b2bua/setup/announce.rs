@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::progress::{Responder, keep_tag};
 use crate::b2bua::call::{CallTimer, DialogRef, FORK_OVER, FinalRefusal, PendingRefusal};
 use crate::b2bua::env::Cx;
-use crate::b2bua::{body, wire};
+use crate::b2bua::message::{body, wire};
 use crate::media::{Play, PlayMode, Side};
 use crate::routing::Trunk;
 use crate::sip::HeaderName;

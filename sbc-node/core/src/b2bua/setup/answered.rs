@@ -8,10 +8,10 @@ use super::progress::{Responder, keep_tag};
 use crate::b2bua::call::{
     Answered, Attempt, DialogRef, FORK_OVER, Fork, Leg, OfferAnswer, OwedPrack, Setup,
 };
-use crate::b2bua::early_offer::offers_early;
 use crate::b2bua::env::Cx;
-use crate::b2bua::passing::{Passing, Refusal, Role};
-use crate::b2bua::{body, wire};
+use crate::b2bua::message::{body, wire};
+use crate::b2bua::offer_answer::early_offer::offers_early;
+use crate::b2bua::offer_answer::passing::{Passing, Refusal, Role};
 use crate::contract::CdrAttempt;
 use crate::dialog::Dialog;
 use crate::media::Side;

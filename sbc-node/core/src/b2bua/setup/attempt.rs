@@ -10,16 +10,16 @@ use super::outgoing::{self, outgoing_dialog};
 use super::parts::Invite;
 use super::targets::Dialer;
 use super::users;
-use crate::b2bua::auth::why_unanswered;
-use crate::b2bua::body;
 use crate::b2bua::call::{
     Attempt, CallTimer, DialogRef, Facts, Failure, Leg, Media, Negotiation, Recipient, Scripted,
 };
-use crate::b2bua::demand::may_demand_srtp;
-use crate::b2bua::early_offer::{offers_early, our_offer};
 use crate::b2bua::env::{Cx, NO_ATTEMPT, Purpose, ResolveFor, Sent, TIMER_LEFT};
-use crate::b2bua::passing::{Passing, Role};
-use crate::b2bua::wire::{self, NextHop};
+use crate::b2bua::message::auth::why_unanswered;
+use crate::b2bua::message::body;
+use crate::b2bua::message::wire::{self, NextHop};
+use crate::b2bua::offer_answer::demand::may_demand_srtp;
+use crate::b2bua::offer_answer::early_offer::{offers_early, our_offer};
+use crate::b2bua::offer_answer::passing::{Passing, Role};
 use crate::contract::{AttemptCause, CdrAttempt, CdrLeg, ResolveError};
 use crate::media::Side;
 use crate::net::{SendError, Target};

@@ -10,13 +10,14 @@
 use super::announce::announcement;
 use super::invite::{self, Accepted, CallService, NewCall, NotYet};
 use super::{codes, users, verstat};
-use crate::b2bua::admission::wait_for_capacity;
 use crate::b2bua::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, Refuse, Waiter, new_call_id,
 };
 use crate::b2bua::inbound::originator::Originator;
+use crate::b2bua::inbound::refusal;
 use crate::b2bua::inbound::tenancy;
-use crate::b2bua::{body, emergency, numbers, refusal};
+use crate::b2bua::message::{body, emergency, numbers};
+use crate::b2bua::waiting::admission::wait_for_capacity;
 use crate::consult::{Decision, Findings, Question, Reply, Subject};
 use crate::routing::{Field, RejectCause, Trunk};
 use crate::rules::{Draft, Name, Part};

@@ -18,7 +18,7 @@ use crate::b2bua::call::{CallAccount, Clearance, Contact, Redirection, Search};
 use crate::b2bua::env::{Candidate, Cx, Refuse, Waiter};
 use crate::b2bua::inbound::originator::{Originator, application_for, called};
 use crate::b2bua::inbound::tenancy;
-use crate::b2bua::numbers;
+use crate::b2bua::message::numbers;
 use crate::consult::{Decision, Question, Reply, Subject};
 use crate::net::Transport;
 use crate::presence::uri_of;

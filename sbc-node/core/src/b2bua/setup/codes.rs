@@ -8,7 +8,7 @@ use super::forward::settings_of;
 use super::invite::{self, Accepted, CallService, NewCall};
 use crate::b2bua::call::{Answered, Leg, Setup};
 use crate::b2bua::env::{Candidate, Cx, Refuse};
-use crate::b2bua::{body, wire};
+use crate::b2bua::message::{body, wire};
 use crate::contract::Event;
 use crate::dialog::Dialog;
 use crate::media::StreamKind;

@@ -11,15 +11,16 @@
 
 use std::sync::Arc;
 
+use super::users;
 use crate::b2bua::call::{
     Call, CallKey, DialogRef, Facts, Leg, Negotiation, Phase, Referred, Setup, slot,
 };
 use crate::b2bua::calls::Calls;
-use crate::b2bua::early_offer::our_offer;
 use crate::b2bua::env::{Cx, GroupState, new_call_id};
 use crate::b2bua::inbound::originator::Originator;
-use crate::b2bua::uas::uas_dialog;
-use crate::b2bua::{users, wire};
+use crate::b2bua::message::uas::uas_dialog;
+use crate::b2bua::message::wire;
+use crate::b2bua::offer_answer::early_offer::our_offer;
 use crate::call_id::CallId;
 use crate::contract::Billing;
 use crate::ids::ShardHint;

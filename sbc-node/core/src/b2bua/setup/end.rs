@@ -7,8 +7,8 @@ use crate::b2bua::call::{
     Attempt, Ending, FORK_OVER, Facts, Fork, Leg, Phase, Setup, Stage, Trying,
 };
 use crate::b2bua::env::Cx;
-use crate::b2bua::hide::{self, Crossing};
-use crate::b2bua::secure;
+use crate::b2bua::message::hide::{self, Crossing};
+use crate::b2bua::message::secure;
 use crate::contract::{AttemptCause, CdrAttempt, CdrLeg};
 use crate::sip::{HeaderName, Lines, Message};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::b2bua::call::Failure;
-use crate::b2bua::gate;
-use crate::b2bua::passing::Refusal;
+use crate::b2bua::message::gate;
+use crate::b2bua::offer_answer::passing::Refusal;
 use crate::contract::{AttemptCause, EndCause, EndedBy};
 use crate::net::SendError;
 use crate::routing::{PeerProblem, Redirects, TrunkConfig};
@@ -33,21 +33,6 @@ pub(super) fn explanation(message: &Message) -> Option<Box<str>> {
 impl Failure {
     pub(super) fn answered(status: u16, message: &Message) -> Failure {
         Failure::new(status, Some(message.clone()), None)
-    }
-
-    pub(crate) fn own(status: u16, cause: AttemptCause) -> Failure {
-        Failure::new(status, None, Some(cause))
-    }
-
-    pub(super) fn new(
-        status: u16,
-        message: Option<Message>,
-        cause: Option<AttemptCause>,
-    ) -> Failure {
-        let trunk = None;
-        let followed = false;
-        let passed = false;
-        Failure { status, message, cause, reason: "", retry: false, trunk, followed, passed }
     }
 
     /// The table of transactions is full.

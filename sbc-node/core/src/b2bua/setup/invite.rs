@@ -6,11 +6,11 @@ use crate::b2bua::call::{
     Call, CallKey, DialogRef, Facts, FinalRefusal, FraudEntry, Leg, Negotiation, Peer, Phase,
     Setup, slot,
 };
-use crate::b2bua::demands::{encoding, not_understood, require};
 use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, Refuse};
+use crate::b2bua::inbound::demands::{encoding, not_understood, require};
 use crate::b2bua::inbound::originator::{Originator, application_for};
-use crate::b2bua::uas::{remote_target, uas_dialog};
-use crate::b2bua::{body, gate, wire};
+use crate::b2bua::message::uas::{remote_target, uas_dialog};
+use crate::b2bua::message::{body, gate, wire};
 
 use crate::contract::{Billing, DialogName, Refused, Replaced};
 use crate::contract::{Destination, Direction};

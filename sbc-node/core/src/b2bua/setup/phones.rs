@@ -7,7 +7,7 @@ use super::users::{locate, lookup_of, next_hop, own_targets};
 use crate::b2bua::call::{Attempt, CalledUser, Trying};
 use crate::b2bua::env::{Cx, NO_ATTEMPT, ResolveFor};
 use crate::b2bua::inbound::tenancy;
-use crate::b2bua::secure;
+use crate::b2bua::message::secure;
 use crate::contract::Locate;
 use crate::registrar::{Device, LocatedContact};
 use crate::routing::Plan;

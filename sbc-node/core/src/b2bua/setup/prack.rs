@@ -87,7 +87,7 @@ impl Call {
     ) -> Option<Bytes> {
         let sdp = body::sdp(message).filter(|_| offered)?;
         let answer = self.cross_sdp(cx, Side::B, exchange.fork, Role::Answer, &sdp).ok()?;
-        if let Some(fork) = self.fork_mut(exchange.fork) {
+        if let Some(fork) = self.phase.fork_mut(exchange.fork) {
             fork.offer_answer.changed = true;
         }
         Some(answer)

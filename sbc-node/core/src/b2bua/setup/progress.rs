@@ -10,11 +10,11 @@ use crate::b2bua::call::{
     Phase, Referred, ReliableMap, Setup, Step, Traced, slot,
 };
 use crate::b2bua::dialogs::UserAgent;
-use crate::b2bua::early_offer::offers_early;
 use crate::b2bua::env::Cx;
-use crate::b2bua::hide::{self, Crossing};
-use crate::b2bua::passing::{Passing, Role};
-use crate::b2bua::{body, wire};
+use crate::b2bua::message::hide::{self, Crossing};
+use crate::b2bua::message::{body, wire};
+use crate::b2bua::offer_answer::early_offer::offers_early;
+use crate::b2bua::offer_answer::passing::{Passing, Role};
 use crate::ids::ShardHint;
 use crate::invite_dialog::ResponsePath;
 use crate::media::Side;

@@ -23,17 +23,17 @@ use super::clearance::{Cleared, target_uri, trunk_of};
 use super::failure::keep_best;
 use super::targets::Dialer;
 use super::{invite, loops, users};
-use crate::b2bua::admission::wait_for_capacity;
 use crate::b2bua::call::{
     CallAccount, CallKey, CalledUser, Clearance, Contact, Diverted, Facts, Failure, Forwarder,
     Redirection, Redirections, Rest, Search,
 };
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
-use crate::b2bua::hide::Hosted;
 use crate::b2bua::inbound::originator::caller_id_of;
 use crate::b2bua::inbound::tenancy;
-use crate::b2bua::refer_to::refer_to;
-use crate::b2bua::secure;
+use crate::b2bua::message::hide::Hosted;
+use crate::b2bua::message::refer_to::refer_to;
+use crate::b2bua::message::secure;
+use crate::b2bua::waiting::admission::wait_for_capacity;
 use crate::contract::{AttemptCause, Billing};
 use crate::net::{Host, Listener, Transport};
 use crate::presence::uri_of;

@@ -7,7 +7,7 @@ use crate::b2bua::call::{CallAccount, Search};
 use crate::b2bua::env::{Cx, Waiter};
 use crate::b2bua::hooks::scene_of;
 use crate::b2bua::inbound::originator::Originator;
-use crate::b2bua::numbers;
+use crate::b2bua::message::numbers;
 use crate::consult::{Decision, Question};
 use crate::routing::RouteQuery;
 use crate::rules::Draft;

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::parts::Invite;
 use crate::b2bua::env::Cx;
-use crate::b2bua::{hide, identity};
+use crate::b2bua::message::{hide, identity};
 use crate::routing::HeaderPolicy;
 use crate::sip::value::{Date, FromValue};
 use crate::sip::{Builder, HeaderName, Message, NameAddr, UriRef};

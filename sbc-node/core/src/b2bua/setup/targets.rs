@@ -12,8 +12,8 @@ use crate::b2bua::call::{
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, NO_ATTEMPT};
-use crate::b2bua::secure;
-use crate::b2bua::wire::NextHop;
+use crate::b2bua::message::secure;
+use crate::b2bua::message::wire::NextHop;
 use crate::contract::{AttemptCause, CdrAttempt};
 use crate::ids::ShardHint;
 use crate::media::Side;

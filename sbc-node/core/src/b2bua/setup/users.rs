@@ -8,13 +8,13 @@ use std::sync::Arc;
 use rand::Rng;
 use smallvec::SmallVec;
 
-use crate::b2bua::call::{PeerPath, Recipient};
+use crate::b2bua::call::PeerPath;
 use crate::b2bua::env::{
     Cx, Incoming, Refuse, ResolveFor, Sender, Waiter, users_trunk, users_trunk_on,
 };
-use crate::b2bua::identity;
-use crate::b2bua::secure;
-use crate::b2bua::wire::{self, NextHop};
+use crate::b2bua::message::identity;
+use crate::b2bua::message::secure;
+use crate::b2bua::message::wire::{self, NextHop};
 use crate::contract::{Input, Locate, Output};
 use crate::dialog::Dialog;
 use crate::net::{Target, Transport};
@@ -70,27 +70,6 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
             }
             Err(answer.into())
         }
-    }
-}
-
-impl Cx<'_> {
-    /// Answers a request that was refused. A UDP source that is not a trunk is answered statelessly
-    /// if the response is a challenge, or if the interface has no phones. Such a source may be
-    /// spoofed: a transaction would occupy a slot for 32 s and retransmit the response to somebody
-    /// who never asked. A retransmitted request gets a new response (RFC 3261 §8.2.7, §26.3.2.4).
-    pub(crate) fn answer(&mut self, incoming: &Incoming<'_>, status: u16, data: bytes::Bytes) {
-        let flow = &incoming.flow;
-        let stranger = !flow.transport.is_reliable()
-            && self.env.routing.identify(flow).is_none()
-            && (matches!(status, 401 | 407) || users_trunk(self, flow).is_none());
-        if !stranger {
-            let rules = &self.env.config.rules;
-            let trunk = || self.env.routing.identify(flow).or(users_trunk(self, flow)).cloned();
-            let trunk = if rules.is_empty() { None } else { trunk() };
-            let towards = Recipient { trunk: trunk.as_deref(), traced: None };
-            return self.respond(towards, flow, incoming.server, status, data);
-        }
-        self.env.txn.answer_once(incoming.server, data);
     }
 }
 

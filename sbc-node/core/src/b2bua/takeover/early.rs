@@ -10,19 +10,20 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::hand_over::end_without_address;
 use crate::b2bua::call::{
     Attempt, Call, CallAccount, CallKey, CallTimer, DialogRef, Facts, Fork, Leg, OfferAnswer,
     Phase, ReliableMap, Setup, Stage, Trying,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, Purpose};
-use crate::b2bua::hand_over::end_without_address;
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy::user_in_record;
-use crate::b2bua::progress::keep_tag;
+use crate::b2bua::message::{body, numbers, wire};
 use crate::b2bua::restore::{leg_record, restored_leg};
-use crate::b2bua::targets::Dialer;
-use crate::b2bua::{body, invite, numbers, wire};
+use crate::b2bua::setup::invite;
+use crate::b2bua::setup::progress::keep_tag;
+use crate::b2bua::setup::targets::Dialer;
 use crate::contract::{
     CdrAttempt, Destination, Record, ReplicatedAttempt, ReplicatedCall, ReplicatedFailure,
     ReplicatedFork, ReplicatedLeg, ReplicatedSetup, Written,
@@ -51,7 +52,7 @@ impl Call {
         let has_record = self.facts.written != Written::Never;
         let wanted = (policy.early_records || has_record) && policy.commit_wait.is_some();
         let done = |s: &mut Setup| s.early_writes >= WRITES_MAX || s.referred.is_some();
-        if !wanted || self.setup_mut().is_none_or(done) {
+        if !wanted || self.phase.setup_mut().is_none_or(done) {
             return;
         }
         let Some(record) = self.early_record(cx) else { return };
@@ -59,7 +60,7 @@ impl Call {
             cx.env.stats.early_too_large += 1;
             return;
         }
-        if let Some(setup) = self.setup_mut() {
+        if let Some(setup) = self.phase.setup_mut() {
             setup.early_writes += 1;
         }
         if self.facts.written == Written::Never {

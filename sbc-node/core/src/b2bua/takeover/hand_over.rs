@@ -237,7 +237,7 @@ pub(crate) fn commit_withheld(call: &mut Call, cx: &mut Cx<'_>) {
         return end_without_address(call, cx);
     }
     if let Some(committing) =
-        call.setup_mut().and_then(|setup| setup.release(Awaited::Commit(store)))
+        call.phase.setup_mut().and_then(|setup| setup.release(Awaited::Commit(store)))
     {
         call.commit(cx, committing.b, committing.answered);
     }

@@ -1,5 +1,6 @@
 //! Ringing calls of another node, and legs whose peer has to be found again.
 
+mod adopt;
 pub(crate) mod early;
 pub(crate) mod hand_over;
 pub(crate) mod peers;

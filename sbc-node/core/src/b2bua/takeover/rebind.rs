@@ -59,7 +59,7 @@ impl Call {
         side: Side,
         find: impl FnOnce(&Leg) -> Option<Flow>,
     ) {
-        let is_up = self.up().is_some();
+        let is_up = self.phase.up().is_some();
         let Some(leg) = self.leg_mut(side) else { return };
         let Some(flow) = find(leg).filter(|flow| secure::may_go_by(&leg.dialog, flow)) else {
             return;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, InboundRequest, PendingLookup, Waiter, WaitsFor};
-use crate::b2bua::refer_to::named;
+use crate::b2bua::message::refer_to::named;
 use crate::contract::{DialogName, Input, Output, Replaced, ResolveId};
 
 /// The time for which a request waits for an answer.

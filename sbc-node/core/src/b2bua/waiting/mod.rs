@@ -3,4 +3,5 @@
 pub(crate) mod admission;
 pub(crate) mod cancel;
 pub(crate) mod dialog_lookup;
+mod replaces;
 pub(crate) mod user_lookup;

@@ -2,7 +2,7 @@
 //! for a dialog are in `dialog_lookup.rs`.
 
 use crate::b2bua::env::{Cx, InboundRequest, Incoming, Refuse, Waiter, WaitsFor, users_trunk};
-use crate::b2bua::refusal::refuse_call;
+use crate::b2bua::inbound::refusal::refuse_call;
 use crate::contract::{Output, ResolveId};
 use crate::registrar::DirectoryReply;
 use crate::routing::RejectCause;

@@ -227,7 +227,7 @@ fn a_bye_waits_until_the_relay_has_written_the_digits_before_it() {
     for form in [DtmfMode::Rfc4733, DtmfMode::Inband] {
         let (mut w, call) = up(form, DtmfMode::Info);
         b_dials_and_hangs_up(&mut w, &call, "12345");
-        w.ms(1_400);
+        w.ms(1_300);
         w.nothing(Who::A);
         assert_eq!((w.anchor.keys.len(), w.anchor.sessions.len()), (5, 1));
         assert_eq!(prompt(&mut w, Prompt::Listen), Err(Obstacle::NotUp));
@@ -237,6 +237,7 @@ fn a_bye_waits_until_the_relay_has_written_the_digits_before_it() {
         w.answer(Who::A, &bye, 200, "", "");
         w.nothing(Who::B);
         assert_eq!(w.cdrs[0].ended_by, EndedBy::Callee);
+        assert_eq!(Some(w.cdrs[0].ended_ms), w.cdrs[0].answered_ms, "the wait is not billed");
         w.assert_clean();
     }
 }

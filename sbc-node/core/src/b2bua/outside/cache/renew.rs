@@ -16,11 +16,11 @@
 //! If the core refuses or challenges our REGISTER, the phone's next refresh is forwarded to it.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::{Own, PENDING_MAX, Pending, RegisterOrigin, begin, is_here};
 use crate::b2bua::env::{Cx, Proof, Renewals, Round};
-use crate::b2bua::users::owner;
+use crate::b2bua::setup::users::owner;
 use crate::registrar::{Registrar, Upstream, UpstreamMode, UpstreamPolicy, aor_of, expiry_of};
 use crate::routing::Health;
 use crate::sip::{HeaderName, Message, NameAddr};
@@ -107,10 +107,6 @@ fn look_at_peers(cx: &mut Cx<'_>) {
 }
 
 impl Renewals {
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.look_at.into_iter().chain(self.paused_until).min()
-    }
-
     /// Starts a round, or restarts the one under way.
     fn begin(&mut self, trunk: &Arc<str>) {
         self.rounds.retain(|round| round.trunk != *trunk);

@@ -3,8 +3,9 @@
 
 use crate::b2bua::call::{PendingRequest, Recipient, SubKey};
 use crate::b2bua::env::{Cx, ResolveFor, Seeking, Subscription, Subscriptions};
-use crate::b2bua::rebind::{flow_of_device, user_of};
-use crate::b2bua::{users, wire};
+use crate::b2bua::message::wire;
+use crate::b2bua::setup::users;
+use crate::b2bua::takeover::rebind::{flow_of_device, user_of};
 use crate::media::Side;
 use crate::registrar::LocatedContact;
 

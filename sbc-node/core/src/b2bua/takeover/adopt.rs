@@ -1,0 +1,150 @@
+//! Carries on an answered call of another node.
+//!
+//! The cluster decides which node adopts a record, and says so by `Input::Adopt`.
+
+use std::time::Duration;
+
+use crate::b2bua::call::{
+    Call, CallKey, CallTimer, DialogRef, Established, Facts, Leg, Phase, Replica, slot,
+};
+use crate::b2bua::calls::Calls;
+use crate::b2bua::dialogs::UserAgent;
+use crate::b2bua::env::Cx;
+use crate::b2bua::inbound::tenancy::user_in_record;
+use crate::b2bua::message::wire;
+use crate::b2bua::restore::{group_here, restored_leg, turn, wants_body};
+use crate::contract::{AdoptMode, Destination, ReplicatedCall, Written};
+use crate::ids::ShardHint;
+use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
+use crate::media::Side;
+use crate::net::{Target, Transport};
+use crate::routing::Caller;
+
+impl Calls {
+    /// Carries on a call of another node.
+    pub(crate) fn adopt(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall, mode: AdoptMode) {
+        let is_here = self.find(record.id).is_some() || cx.env.groups.is_suspended(record.id);
+        if is_here || self.has_ended(record.id) {
+            return;
+        }
+        match (&record.early, mode) {
+            (Some(early), AdoptMode::Address) => {
+                return self.adopt_early(cx, record, early, Written::Committed);
+            }
+            // The phone's answer would go to the dead node's address.
+            (Some(_), AdoptMode::Reinvite) => {
+                cx.env.stats.adopt_failed += 1;
+                return;
+            }
+            (Some(_), AdoptMode::End) | (None, _) => {}
+        }
+        let leg = |side, leg| {
+            let restored = restored_leg(cx, leg)?;
+            let user = user_in_record(cx, record, side, &restored);
+            Some(Leg { user, group: group_here(cx, record, leg), ..restored })
+        };
+        let (Some(a), Some(b)) = (leg(Side::A, &record.a), leg(Side::B, &record.b)) else {
+            // The call's trunk or interface is not configured here.
+            cx.env.stats.adopt_failed += 1;
+            return;
+        };
+        let key = self.insert(cx, record.id, |cx, key| restored_call(cx, key, record, a, b));
+        let Some(key) = key else { return };
+        cx.env.stats.adopted += 1;
+        cx.env.stats.calls_up += 1;
+        self.with(cx, key, |call, cx| {
+            for (side, leg) in [(Side::A, &record.a), (Side::B, &record.b)] {
+                if leg.connection
+                    && let Some(mut agent) = call.agent(side, 0)
+                {
+                    agent.lose_connection(cx);
+                }
+            }
+            if let Some(recording) = &record.recording {
+                call.with_recording(|new, call| new.restore(cx, call, recording, mode));
+            }
+            if mode == AdoptMode::End {
+                return call.end_keyless(cx, record.early.is_some());
+            }
+            // The record describes the 2xx that the caller may have received.
+            if mode == AdoptMode::Address
+                && let Some(mut caller) = call.agent(Side::A, 0)
+            {
+                caller.inherit_ok(cx, record);
+            }
+            let moved = call.restore_media(cx, record, mode);
+            // Peers whose address has moved to this node need no re-INVITE.
+            let mut at = None;
+            for side in Side::BOTH.into_iter().filter(|side| moved[slot(*side)]) {
+                let Some(leg) = call.leg_mut(side) else { continue };
+                leg.moved = true;
+                leg.dialog.refresh_at(*at.get_or_insert_with(|| match mode {
+                    AdoptMode::Address => turn(cx),
+                    // The edge already spreads these calls over time.
+                    AdoptMode::Reinvite | AdoptMode::End => cx.now,
+                }));
+            }
+        });
+    }
+}
+
+fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg, b: Leg) -> Call {
+    for (leg, side) in [(&a, Side::A), (&b, Side::B)] {
+        let dialog = DialogRef { call: key, side, fork: 0 };
+        cx.env.tags.insert(leg.dialog.local_tag.clone(), dialog);
+    }
+    // The limits count the call but never refuse it: it was admitted where it began.
+    let source = cx.env.routing.admit(cx.now, &a.trunk, true).ok();
+    let target = cx.env.routing.carry_on(cx.now, &b.trunk);
+    let user = record.billing.user.clone();
+    let number = wire::uri_of(&b.dialog.remote);
+    let number = crate::sip::UriRef::parse(number).ok().and_then(|u| u.user()).unwrap_or("");
+    let caller =
+        cx.env.routing.admit_caller(cx.now, &Caller::of(user.as_deref()), number, true).ok();
+    let facts = Facts {
+        answered_ms: Some(record.answered_ms),
+        ends_by_ms: record.ends_by_ms,
+        status: 200,
+        reason: "OK".into(),
+        replicated: true,
+        written: Written::Committed,
+        ..Facts::new(record.started_ms, record.dialled.as_str().into(), record.billing.clone())
+    };
+    let mut up = Established::new(b);
+    if let Some(ends_by_ms) = record.ends_by_ms {
+        let left = Duration::from_millis(ends_by_ms.saturating_sub(cx.unix_ms()));
+        up.duration = Some(cx.arm(cx.now + left, key, CallTimer::Duration));
+    }
+    let phase = Phase::Up(Box::new(up));
+    let mut call =
+        Call::new(key, ShardHint(record.shard_hash), phase, a, facts, cx.is_traced(key.id));
+    call.permits.extend(source.into_iter().chain(target).chain(caller));
+    call.revision = record.revision;
+    call.replica = Replica::restored(call.view());
+    call
+}
+
+impl UserAgent<'_> {
+    /// Retransmits the 2xx of a call that was answered shortly before the takeover: the caller may not
+    /// have received it before its node died (RFC 3261 §13.3.1.4).
+    ///
+    /// The record does not say whether the ACK came, because that would double the writes of every
+    /// call. A caller that has sent its ACK sends it again (§13.2.2.4). One that sends none keeps its
+    /// call; if it is dead, the media timeout ends the call.
+    fn inherit_ok(&mut self, cx: &mut Cx<'_>, record: &ReplicatedCall) {
+        let Some(answer) = &record.answer else { return };
+        let age = Duration::from_millis(cx.unix_ms().saturating_sub(record.answered_ms));
+        if age >= cx.env.txn.config().timers.t1 * 64 {
+            return;
+        }
+        // The bytes are the same, so a caller that has the 2xx takes this for a retransmission.
+        let body = self.leg.sdp.local().filter(|_| wants_body(&answer.head));
+        let data = [&answer.head[..], body.map_or(&[], |body| &body[..])].concat().into();
+        let hop = self.leg.hop;
+        let target =
+            Target { local: hop.target.local, ..Target::new(Transport::Udp, answer.source) };
+        let path = ResponsePath::Direct(Destination::Target { interface: hop.interface, target });
+        let invite = AcceptedInvite { seq: answer.seq, is_initial: true, is_offerless: false };
+        self.accept(cx, invite, InviteResponse { status: 200, data, path });
+    }
+}

@@ -1,0 +1,235 @@
+//! Keeps `b2bua` in layers by its method calls, and keeps `Call` small.
+//!
+//! Imports alone do not show the layers: any file can call a method that another one adds to `Call`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{files, is_test, module, read, report};
+
+/// The most methods that `Call` may have. Lower it when methods go; never raise it.
+const CALL_METHODS_MAX: usize = 115;
+
+/// The files with an `impl Call`. The list only shrinks: new behaviour belongs to the type that owns
+/// its state, and a feature reads a `CallView` and returns orders.
+const CALL_FILES: &[&str] = &[
+    "call/mod.rs",
+    "dialling.rs",
+    "dialogs/exchange.rs",
+    "dispatch.rs",
+    "ending/end.rs",
+    "ending/unanswered.rs",
+    "follow_up.rs",
+    "hooks.rs",
+    "in_dialog/bye.rs",
+    "in_dialog/connected.rs",
+    "in_dialog/control.rs",
+    "in_dialog/establish.rs",
+    "in_dialog/exchange.rs",
+    "in_dialog/refer.rs",
+    "in_dialog/refresh.rs",
+    "in_dialog/session.rs",
+    "in_dialog/transfer.rs",
+    "in_dialog/transfer_media.rs",
+    "message/identity.rs",
+    "offer_answer/encryption.rs",
+    "offer_answer/in_dialog.rs",
+    "offer_answer/processing.rs",
+    "outside/relay.rs",
+    "replica.rs",
+    "restore.rs",
+    "restore/media.rs",
+    "restore/services.rs",
+    "setup/prack.rs",
+    "takeover/early.rs",
+    "takeover/rebind.rs",
+    "view.rs",
+];
+
+/// The calls that go against the layers, as `LAYER: Type::method`. The list only shrinks.
+const UPWARD: &[&str] = &[
+    "calls: Calls::after_event",
+    "in_dialog: Call::obey",
+    "takeover: Call::commit",
+    "takeover: Calls::stored",
+];
+
+/// An `impl` block without a trait, or the code between two of them.
+struct Block<'a> {
+    owner: Option<&'a str>,
+    code: &'a str,
+}
+
+/// The shipped code of each file of `b2bua`, by its path below that folder.
+fn sources() -> BTreeMap<String, String> {
+    let folder = sbc_tests::root().join("sbc-node/core/src/b2bua");
+    let all = files("rs");
+    let below = all.iter().filter_map(|path| Some((path.strip_prefix(&folder).ok()?, path)));
+    let shipped = below.filter(|(name, _)| !is_test(name));
+    shipped.map(|(name, path)| (name.display().to_string(), module::code(&read(path)))).collect()
+}
+
+/// The row of each module in the table of `b2bua/mod.rs`, counted from the top.
+fn rows() -> BTreeMap<String, usize> {
+    let text = read(&sbc_tests::root().join("sbc-node/core/src/b2bua/mod.rs"));
+    let mut rows = BTreeMap::new();
+    for (row, line) in text.lines().filter(|line| line.starts_with("//! | `")).enumerate() {
+        let names = line.split('|').nth(1).unwrap_or("").split('`').skip(1).step_by(2);
+        rows.extend(names.map(|name| (layer_of(name).to_owned(), row)));
+    }
+    rows
+}
+
+fn layer_of(path: &str) -> &str {
+    path.split(['/', '.']).next().unwrap_or(path)
+}
+
+fn is_in_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
+
+fn first_name(text: &str) -> &str {
+    text.split(|c| !is_in_name(c)).next().unwrap_or("")
+}
+
+fn last_name(text: &str) -> &str {
+    text.rsplit(|c| !is_in_name(c)).next().unwrap_or("")
+}
+
+/// Splits a file at its items. rustfmt ends each of them with a brace in the first column.
+fn blocks(code: &str) -> impl Iterator<Item = Block<'_>> {
+    code.split("\n}\n").map(|code| {
+        let head = code.lines().find(|line| line.starts_with("impl") && !line.contains(" for "));
+        let name = head.and_then(|head| head.split(' ').nth(1));
+        Block { owner: name.map(first_name), code }
+    })
+}
+
+fn functions(code: &str) -> impl Iterator<Item = &str> {
+    code.split("fn ").skip(1).map(first_name).filter(|name| !name.is_empty())
+}
+
+/// The calls in some code as receiver and name: `call.end(` and `Call::end(` alike.
+fn calls(code: &str) -> impl Iterator<Item = (&str, &str)> {
+    code.match_indices('(').filter_map(|(at, _)| {
+        let name = last_name(&code[..at]);
+        let before = &code[..at - name.len()];
+        let receiver = before.strip_suffix('.').or(before.strip_suffix("::"))?;
+        Some((last_name(receiver.trim_end()), name))
+    })
+}
+
+/// The calls of methods that a higher layer defines. The type of a receiver is that of the `impl` for
+/// `self`, and the one that it is named after otherwise. A name of several words that only one
+/// function has needs no receiver.
+fn upward_calls(
+    sources: &BTreeMap<String, String>,
+    rows: &BTreeMap<String, usize>,
+    all_code: &[String],
+) -> BTreeSet<String> {
+    let mut owners_of: BTreeMap<&str, Vec<Option<&str>>> = BTreeMap::new();
+    for block in all_code.iter().flat_map(|code| blocks(code)) {
+        for name in functions(block.code) {
+            owners_of.entry(name).or_default().push(block.owner);
+        }
+    }
+    let mut methods: BTreeMap<&str, Vec<(&str, usize)>> = BTreeMap::new();
+    for (path, code) in sources {
+        for block in blocks(code) {
+            let (Some(owner), Some(row)) = (block.owner, rows.get(layer_of(path))) else {
+                continue;
+            };
+            for name in functions(block.code) {
+                methods.entry(name).or_default().push((owner, *row));
+            }
+        }
+    }
+    let mut found = BTreeSet::new();
+    for (path, code) in sources {
+        let layer = layer_of(path);
+        let Some(own_row) = rows.get(layer) else { continue };
+        for block in blocks(code) {
+            for (receiver, name) in calls(block.code) {
+                let owners = methods.get(name).map_or(&[][..], Vec::as_slice);
+                let is_of_view = block.code.contains("CallView<")
+                    && owners.iter().any(|(owner, _)| *owner == "CallView");
+                let everywhere = owners_of.get(name).map_or(&[][..], Vec::as_slice);
+                for (owner, row) in owners {
+                    let is_meant = match receiver {
+                        // A `CallView` is named `call` too.
+                        "call" if *owner == "Call" && is_of_view => false,
+                        "self" | "Self" => block.owner == Some(owner),
+                        _ if receiver.replace('_', "").eq_ignore_ascii_case(owner) => {
+                            // Two crates may each have a type of this name with such a method.
+                            everywhere.iter().filter(|other| **other == Some(owner)).count() == 1
+                        }
+                        _ => name.contains('_') && everywhere.len() == 1,
+                    };
+                    if is_meant && row < own_row {
+                        found.insert(format!("{layer}: {owner}::{name}"));
+                    }
+                }
+            }
+        }
+    }
+    found
+}
+
+/// The differences between what a list allows and what is there.
+fn differences(found: &BTreeSet<String>, list: &[&str], name: &str, fault: &str) -> Vec<String> {
+    let new = found.iter().filter(|entry| !list.contains(&entry.as_str()));
+    let gone = list.iter().filter(|entry| !found.contains(**entry));
+    let new = new.map(|entry| format!("{entry}: {fault}"));
+    new.chain(gone.map(|entry| format!("{entry}: gone, so remove it from {name}"))).collect()
+}
+
+#[test]
+fn b2bua_calls_only_the_layers_below() {
+    let sources = sources();
+    let rows = rows();
+    let shipped = files("rs").into_iter().filter(|path| !is_test(path));
+    let all_code: Vec<String> = shipped.map(|path| module::code(&read(&path))).collect();
+    let found = upward_calls(&sources, &rows, &all_code);
+    let mut bad = differences(&found, UPWARD, "UPWARD", "calls a higher layer of b2bua/mod.rs");
+    let imports = module::imports(&sbc_tests::root().join("sbc-node/core/src"), "b2bua");
+    for (layer, imported) in &imports {
+        let Some(row) = rows.get(layer) else {
+            bad.push(format!("{layer}: missing in the table of b2bua/mod.rs"));
+            continue;
+        };
+        let higher = imported.iter().filter(|other| rows.get(*other).is_some_and(|at| at < row));
+        bad.extend(higher.map(|other| format!("{layer}: imports the higher layer {other}")));
+    }
+    report(&bad);
+}
+
+#[test]
+fn call_has_few_methods_in_few_files() {
+    let mut count = 0;
+    let mut found = BTreeSet::new();
+    for (path, code) in &sources() {
+        for block in blocks(code).filter(|block| block.owner == Some("Call")) {
+            count += functions(block.code).count();
+            found.insert(path.clone());
+        }
+    }
+    let mut bad = differences(&found, CALL_FILES, "CALL_FILES", "adds methods to Call");
+    if count != CALL_METHODS_MAX {
+        bad.push(format!("Call has {count} methods, and CALL_METHODS_MAX is {CALL_METHODS_MAX}"));
+    }
+    report(&bad);
+}
+
+#[test]
+fn an_upward_call_is_found_by_its_receiver_or_its_name() {
+    let high =
+        "impl Call {\n    fn end() {}\n    fn hang_up() {}\n    fn ack() {}\n    fn bye() {}\n}\n";
+    let low = "impl Call {\n    fn a() { self\n        .end(); other.hang_up(); timer.ack(); }\n}\n\
+               impl Leg {\n    fn b() { self.ack(); call.bye(); }\n}\n";
+    let all_code = [high, low].map(str::to_owned);
+    let sources = [("high.rs", high), ("low/mod.rs", low)];
+    let sources = sources.map(|(path, code)| (path.to_owned(), code.to_owned())).into();
+    let rows = |high, low| [("high".to_owned(), high), ("low".to_owned(), low)].into();
+    let found: Vec<_> = upward_calls(&sources, &rows(0, 1), &all_code).into_iter().collect();
+    assert_eq!(found, ["low: Call::bye", "low: Call::end", "low: Call::hang_up"]);
+    assert_eq!(upward_calls(&sources, &rows(1, 0), &all_code), BTreeSet::new());
+}
