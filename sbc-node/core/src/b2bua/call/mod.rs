@@ -4,6 +4,7 @@
 
 mod exchange;
 mod facts;
+mod failure;
 mod identity;
 mod key;
 mod leg;
@@ -20,6 +21,7 @@ mod transfer;
 
 pub(crate) use exchange::*;
 pub(crate) use facts::*;
+pub(crate) use failure::*;
 pub(crate) use identity::*;
 pub(crate) use key::*;
 pub(crate) use leg::*;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::facts::{Facts, FraudEntry};
+use super::failure::Failure;
 use super::identity::CallerId;
 use super::key::CallKey;
 use super::leg::Leg;
-use super::setup::Failure;
 use crate::consult::Decision;
 use crate::contract::{Billing, RegistrarConfig};
 use crate::routing::{Permit, Plan, Trunk};

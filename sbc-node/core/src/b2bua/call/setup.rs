@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::leg::Leg;
 use super::redirections::Search;
 use super::transfer::Referred;
-use crate::contract::{AttemptCause, EndCause, EndedBy, Replaced, StoreId};
+use crate::contract::{EndCause, EndedBy, Replaced, StoreId};
 use crate::invite_dialog::{InviteDialog, Retries};
 use crate::net::{Flow, Target};
 use crate::registrar::{LocatedContact, Unreached};
@@ -480,41 +480,4 @@ pub(crate) struct Answered {
     pub(crate) settled: bool,
     /// The 2xx carries an offer, so the ACK carries the answer.
     pub(crate) offer_in_ok: bool,
-}
-
-/// The failure of a target: its own final response, or a status that we chose.
-#[derive(Clone, Debug)]
-pub(crate) struct Failure {
-    pub(crate) status: u16,
-    /// The target's response; `None` when it sent none.
-    pub(crate) message: Option<Message>,
-    /// The reason why there is no response.
-    pub(crate) cause: Option<AttemptCause>,
-    /// Our own reason phrase; empty for the usual one.
-    pub(crate) reason: &'static str,
-    /// The cause is local and may be temporary, so the caller gets a Retry-After.
-    pub(crate) retry: bool,
-    /// The target's trunk, whose policy says which headers of the response may cross.
-    pub(crate) trunk: Option<Arc<Trunk>>,
-    /// The response is a redirection that the call follows, or that its caller will follow.
-    pub(crate) followed: bool,
-    /// The response goes to the caller as it is.
-    pub(crate) passed: bool,
-}
-
-impl Failure {
-    pub(crate) fn own(status: u16, cause: AttemptCause) -> Failure {
-        Failure::new(status, None, Some(cause))
-    }
-
-    pub(crate) fn new(
-        status: u16,
-        message: Option<Message>,
-        cause: Option<AttemptCause>,
-    ) -> Failure {
-        let trunk = None;
-        let followed = false;
-        let passed = false;
-        Failure { status, message, cause, reason: "", retry: false, trunk, followed, passed }
-    }
 }

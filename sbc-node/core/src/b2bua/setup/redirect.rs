@@ -21,7 +21,7 @@ use smallvec::SmallVec;
 
 use super::clearance::{Cleared, target_uri, trunk_of};
 use super::failure::keep_best;
-use super::targets::Dialer;
+use super::targets::{Dialer, Next};
 use super::{invite, loops, users};
 use crate::b2bua::call::{
     CallAccount, CallKey, CalledUser, Clearance, Contact, Diverted, Facts, Failure, Forwarder,
@@ -46,15 +46,6 @@ use crate::user_id::UserId;
 const FOLLOWED_MAX: usize = 5;
 /// Contacts tried of one redirection.
 const CONTACTS_MAX: usize = 8;
-
-/// The result of looking for the next redirection.
-pub(crate) enum Next {
-    Taken,
-    /// The call waits until the cluster has answered whether the user's limit has capacity.
-    Waits,
-    /// No redirection is left.
-    None,
-}
 
 impl Redirections {
     /// The redirections of a call requested by REFER: the transfer target is the only contact.

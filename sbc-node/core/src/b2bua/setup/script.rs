@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::targets::Dialer;
+use super::targets::{Dialer, Verdict};
 use crate::b2bua::call::{CallAccount, Search};
 use crate::b2bua::env::{Cx, Waiter};
 use crate::b2bua::hooks::scene_of;
@@ -12,19 +12,6 @@ use crate::consult::{Decision, Question};
 use crate::routing::RouteQuery;
 use crate::rules::Draft;
 use crate::script::{Hook, HookResult, Scene};
-
-/// The next step after the script has seen the failure of a target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// The call goes on as usual.
-    Usual,
-    /// It goes on to targets that the script has chosen.
-    Routed,
-    /// It ends with this status.
-    Ends(u16),
-    /// The script looks something up.
-    Waits,
-}
 
 impl Dialer<'_> {
     /// The look-up of `on_failure` is answered. `over` is as in [`Search::on_failure`].

@@ -4,8 +4,6 @@
 use smallvec::SmallVec;
 
 use super::failure::keep_best;
-use super::redirect::Next;
-use super::script::Verdict;
 use crate::b2bua::call::{
     Attempt, Call, CallAccount, CallKey, Facts, Failure, FinalRefusal, Phase, Search, Setup, Stage,
     Traced, Trying,
@@ -18,6 +16,28 @@ use crate::contract::{AttemptCause, CdrAttempt};
 use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::routing::TrunkConfig;
+
+/// The result of looking for the next redirection.
+pub(crate) enum Next {
+    Taken,
+    /// The call waits until the cluster has answered whether the user's limit has capacity.
+    Waits,
+    /// No redirection is left.
+    None,
+}
+
+/// The next step after the script has seen the failure of a target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The call goes on as usual.
+    Usual,
+    /// It goes on to targets that the script has chosen.
+    Routed,
+    /// It ends with this status.
+    Ends(u16),
+    /// The script looks something up.
+    Waits,
+}
 
 /// Tries the targets of an unanswered call. It can change neither the caller's leg, nor the media,
 /// nor the phase: new legs wait for [`Dialer::next_leg`], and a refusal in [`Stage::Refused`].
