@@ -9,7 +9,8 @@
 //! ```
 //!
 //! If the REFER names a call of X that still rings (RFC 5589 §7.6), that call is cancelled and its
-//! number is called again. This works wherever the two calls are, and the target's phones show Y.
+//! number is called again. It may be on any shard of this node, and the target's phones show Y.
+//! A call that rings on another node is not found: the REFER gets 481.
 //!
 //! While an INVITE is open on the leg of Y, in either direction, the target has to wait: the new call
 //! could not know it and would send its own too early (RFC 3261 §14.1).
