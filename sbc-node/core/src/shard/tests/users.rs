@@ -49,7 +49,8 @@ pub(super) fn settings(auth: bool) -> Settings {
         users: Arc::new(users),
         replays: Arc::new(Replays::new(64)),
         settings: Arc::new(ChangedSettings::new(1_000)),
-        flows: Arc::new(Flows::new(64)),
+        // The limit holds for each stripe, and a random hash chooses the stripe of a flow.
+        flows: Arc::new(Flows::new(1 << 16)),
         trunks: vec!["one".into()],
     });
     settings
