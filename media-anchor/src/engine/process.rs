@@ -8,7 +8,7 @@ use media_types::{Digit, Processing, Side, StreamKind};
 
 use super::mos::KernelStats;
 use super::session::Stream;
-use super::work::{Done, StreamContext, Work};
+use super::work::{Done, StreamContext, Work, is_unreadable};
 use super::{At, Engine, NO_SHARD, Process};
 use crate::ids::SessionId;
 
@@ -57,10 +57,8 @@ impl Engine {
         let is_dormant = session.shard == NO_SHARD;
         let stream = session.stream_or_insert(index, || Stream::new(kind, cell.clone()));
         stream.bind(kind, cell);
-        // Audio that we cannot read may be encrypted from end to end, which protects its headers
-        // too. A dormant session gets formats only for transcoding.
-        let is_unknown = processing.formats.is_empty() && processing.t38.is_none();
-        if is_unknown && kind == StreamKind::Audio && !is_dormant {
+        // A dormant session gets formats only for transcoding.
+        if is_unreadable(&processing) && kind == StreamKind::Audio && !is_dormant {
             stream.side_mut(side).source.release();
         }
         if stream.work.is_none() && processing == Processing::default() {

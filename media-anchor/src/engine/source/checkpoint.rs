@@ -23,12 +23,18 @@ const AHEAD_MAX: i16 = 2_500;
 
 /// The shortest time between two reports. Each one costs a commit in a cluster.
 const REPORT_EVERY: Duration = Duration::from_millis(200);
+/// Some sources never hold to an estimate: their SSRC alternates, or their clock is not that of the
+/// first format. After a burst of reports, they get one in this time.
+const REPORT_SUSTAINED: Duration = Duration::from_secs(5);
+const REPORT_BURST: u32 = 20;
 
 /// The state that the engine and signalling last acted on.
 #[derive(Debug, Default)]
 pub(super) struct Reported {
     checkpoint: Option<SourceCheckpoint>,
     next_at: Option<Instant>,
+    /// The time until which the reports so far would have lasted at the sustained rate.
+    spent_until: Option<Instant>,
     /// Whether the source was ours when its flow was planned, and its renumbering then.
     planned: (bool, Option<Renumbering>),
 }
@@ -82,7 +88,11 @@ impl Source {
             return false;
         }
         reported.checkpoint = current;
-        reported.next_at = Some(now + REPORT_EVERY);
+        let spent = reported.spent_until.unwrap_or(now).saturating_duration_since(now);
+        let spent = spent + REPORT_SUSTAINED;
+        let excess = spent.saturating_sub(REPORT_SUSTAINED * REPORT_BURST);
+        reported.spent_until = Some(now + spent);
+        reported.next_at = Some(now + excess.max(REPORT_EVERY));
         true
     }
 

@@ -145,6 +145,10 @@ impl Source {
 
     /// A packet of the other side is not sent. It leaves no gap in the sequence numbers.
     pub(super) fn skip(&mut self, now: Instant, header: Header) {
+        // nftables passes any SSRC unseen, so the endpoint may have left that of the last packet.
+        if !self.is_ours() && self.known_at().is_some_and(|at| now < at) {
+            self.last = None;
+        }
         self.claim();
         if !self.is_known(now) {
             self.catch_up(now, header);

@@ -66,6 +66,12 @@ struct End {
     outlet: Outlet,
 }
 
+/// Whether an endpoint's audio is in no format that we know. It may be encrypted from end to end,
+/// which protects its headers too, so its packets must keep their numbers.
+pub(super) fn is_unreadable(processing: &Processing) -> bool {
+    processing.formats.is_empty() && processing.t38.is_none()
+}
+
 impl Work {
     pub(super) fn new(seed: [u64; 2]) -> Work {
         let end = |seed| End {
@@ -187,6 +193,10 @@ impl Work {
         from.inlet.set(&from.processing, &to.processing);
         // Another lane may have another clock, and make more or fewer packets.
         if from.inlet.renumbering_lane() == lane {
+            return;
+        }
+        // The transcoding ends side by side, and must not take back a source that was released.
+        if lane.is_some() && is_unreadable(&to.processing) {
             return;
         }
         if !is_restored {

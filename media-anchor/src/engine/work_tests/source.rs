@@ -119,6 +119,21 @@ fn with_nftables_a_packet_of_the_other_side_shows_the_exact_numbers() {
 }
 
 #[test]
+fn with_nftables_an_announcement_continues_an_ssrc_that_began_in_the_kernel() {
+    let mut call = Call::new(KernelStats::Counts);
+    call.talk(Side::B, PCMA);
+    call.process(Side::A, speaking(PCMA));
+    call.run(1_000);
+    call.change_source(0xc);
+    call.receivers[0] = Receiver::default();
+    call.heard(Side::A);
+    call.run(1_000);
+    call.process(Side::A, call.playing(PCMA, "beep", PlayMode::Replace, false));
+    call.run(1_000);
+    assert_continuous(&headers(&call.heard(Side::A)), 160);
+}
+
+#[test]
 fn another_source_of_the_other_side_is_spliced_in_while_the_kernel_has_the_stream() {
     let mut call = Call::after_announcement(KernelStats::Packets);
     call.heard(Side::A);
@@ -180,6 +195,38 @@ fn audio_that_the_sbc_cannot_read_passes_unchanged_again() {
     call.run(1_000);
     assert_eq!((headers(&call.heard(Side::A))[0], call.checkpoint()), (next, None));
     assert_eq!(call.kernel[1].unwrap().0.renumbering, None);
+}
+
+#[test]
+fn audio_that_the_sbc_cannot_read_passes_unchanged_after_transcoding() {
+    for first in Side::BOTH {
+        let mut call = Call::talking(transcoding(PCMA, PCMU), transcoding(PCMU, PCMA));
+        call.run(200);
+        call.process(first, Processing::default());
+        call.process(first.other(), Processing::default());
+        call.receivers = Default::default();
+        for side in Side::BOTH {
+            call.talker(side).header.ssrc += 0x10;
+            call.heard(side);
+        }
+        let sent = Side::BOTH.map(|side| vec![call.talker(side).header]);
+        call.run(20);
+        assert_eq!(Side::BOTH.map(|side| headers(&call.heard(side.other()))), sent);
+    }
+}
+
+#[test]
+fn a_source_that_keeps_changing_costs_few_commits() {
+    let mut call = Call::after_announcement(KernelStats::Packets);
+    call.process(Side::B, Processing { dtmf_use: DtmfUse::Report, ..speaking(PCMA) });
+    let mut replicated = Vec::new();
+    for ssrc in 100..700 {
+        call.change_source(ssrc);
+        call.run_replicated(100, &mut replicated);
+    }
+    assert!((20..35).contains(&replicated.len()), "{} in a minute", replicated.len());
+    call.run_replicated(5_100, &mut replicated);
+    assert_eq!(replicated.pop().unwrap().renumbering, call.checkpoint().unwrap().renumbering);
 }
 
 #[test]
