@@ -10,7 +10,7 @@ use media_anchor::{self as relay, EventSink, Handle, MediaAnchor};
 use sbc_core::contract::{Input, MediaReport, RecordedFile};
 use sbc_core::media::{
     Anchor, Digit, Fingerprint, Local, MediaError, MediaId, Processing, Protection, Remote, Side,
-    SideSpec, SideStats, SourceCheckpoint, StreamKind, StreamStats, Taken,
+    SideSpec, SideStats, SourceCheckpoint, StreamKind, StreamStats, Taken, Tally,
 };
 #[cfg(test)]
 use sbc_core::{media::Latch, net::InterfaceId};
@@ -255,6 +255,10 @@ impl Anchor for ShardAnchor {
         self.handle.drop_stream(session(id), index);
     }
 
+    fn continue_tally(&mut self, id: MediaId, index: usize, side: Side, tally: Tally) {
+        self.handle.continue_tally(session(id), index, side, tally);
+    }
+
     fn stats(&mut self, id: MediaId) -> Vec<StreamStats> {
         self.handle.stats(session(id)).iter().map(stats).collect()
     }
@@ -286,6 +290,7 @@ fn stats(stats: &relay::StreamStats) -> StreamStats {
         way: side.path.label(),
         encryption: None,
         quality: side.quality,
+        fax: side.fax,
         converted: None,
     };
     StreamStats { a: side(&stats.a), b: side(&stats.b), kernel: stats.kernel }

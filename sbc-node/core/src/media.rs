@@ -10,9 +10,9 @@ use std::time::Duration;
 
 pub use media_crypto::{Fingerprint, Suite};
 pub use media_types::{
-    AudioCodec, Digit, InterfaceId, Interval, Keys, Latch, Local, MediaError, Mos, Play, PlayMode,
-    Processing, Protection, Quality, RecordingFault, Remote, Renumbering, Side, SideSpec,
-    SourceCheckpoint, SrtpKeys, StreamKind, Transcoding,
+    AudioCodec, Digit, FaxReport, InterfaceId, Interval, Keys, Latch, Local, MediaError, Mos, Play,
+    PlayMode, Processing, Protection, Quality, RecordingFault, Remote, Renumbering, Side, SideSpec,
+    SourceCheckpoint, SrtpKeys, StreamKind, Tally, Transcoding,
 };
 
 #[cfg(test)]
@@ -119,8 +119,19 @@ pub struct SideStats {
     pub encryption: Option<Encryption>,
     /// `None` without audio from the side.
     pub quality: Option<Quality>,
+    /// The fax of a side that has T.38 while the SBC is the gateway.
+    pub fax: Option<FaxReport>,
     /// The last transcoding of the side's audio; added by the call.
     pub converted: Option<Transcoding>,
+}
+
+impl SideStats {
+    /// The counters that another node continues; `None` if nothing was counted.
+    pub fn tally(&self) -> Option<Tally> {
+        let SideStats { packets, bytes, dropped, lost, quality, fax, .. } = *self;
+        let tally = Tally { packets, bytes, dropped, lost, quality, fax };
+        (tally != Tally::default()).then_some(tally)
+    }
 }
 
 /// Counters of one stream.
@@ -246,6 +257,9 @@ pub trait Anchor {
 
     /// Ends one stream (port 0) and frees its ports.
     fn drop_stream(&mut self, id: MediaId, index: usize);
+
+    /// Continues the counters that a bound side had on another node.
+    fn continue_tally(&mut self, _id: MediaId, _index: usize, _side: Side, _tally: Tally) {}
 
     /// Counters of every stream; empty if the session is unknown.
     fn stats(&mut self, id: MediaId) -> Vec<StreamStats>;

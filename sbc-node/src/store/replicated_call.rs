@@ -9,6 +9,7 @@ mod sdp_history;
 mod sealed;
 mod services;
 mod source;
+mod tally;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Deref;
@@ -320,6 +321,7 @@ fn side_out(side: &ReplicatedStreamSide) -> wire::StreamSide {
         latched: address_out(side.latched),
         source: side.source.map(source::checkpoint_out),
         agreed: side.agreed.as_deref().map(keys_out),
+        tally: side.tally.as_deref().map(tally::to_wire),
     }
 }
 
@@ -331,6 +333,7 @@ fn side_in(side: wire::StreamSide) -> Result<ReplicatedStreamSide, RecordError> 
         remote: side.remote.map(remote_in).transpose()?,
         latched: address_in(&side.latched, "latched address")?,
         source: side.source.map(source::checkpoint_in).transpose()?,
+        tally: side.tally.as_ref().map(tally::from_wire).map(Box::new),
         agreed: side.agreed.as_ref().map(keys_in).transpose()?.map(Box::new),
     })
 }
@@ -579,6 +582,7 @@ pub(super) mod tests {
             )),
             latched in proptest::option::of(address()),
             source in proptest::option::of(source::any_checkpoint()),
+            tally in proptest::option::of(super::tally::tests::tally()),
             agreed in proptest::option::of(any::<[u8; 30]>()),
         ) -> ReplicatedStreamSide {
             ReplicatedStreamSide {
@@ -590,6 +594,7 @@ pub(super) mod tests {
                 }),
                 latched,
                 source,
+                tally: tally.map(Box::new),
                 agreed: agreed.map(|bytes| {
                     let key = MasterKey::new(Suite::AesCm128HmacSha1_80, &bytes).unwrap();
                     Box::new(SrtpKeys { ours: key.clone(), theirs: key, mki_len: 0 })

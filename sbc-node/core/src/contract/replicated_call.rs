@@ -16,7 +16,7 @@ use super::recording::{Gap, Participant, RecordingFault, RecordingPart, Recordin
 use super::sdp_history::SdpHistory;
 use crate::call_id::CallId;
 use crate::dialog::Dialog;
-use crate::media::{Play, Remote, SourceCheckpoint, SrtpKeys, StreamKind};
+use crate::media::{Play, Remote, SourceCheckpoint, SrtpKeys, StreamKind, Tally};
 use crate::net::Transport;
 use crate::routing::RecordPolicy;
 use crate::sip::Message;
@@ -237,6 +237,8 @@ pub struct ReplicatedStreamSide {
     pub source: Option<SourceCheckpoint>,
     /// The SRTP keys of the last DTLS handshake with the endpoint.
     pub agreed: Option<Box<SrtpKeys>>,
+    /// The counters and the MOS of the media from the endpoint so far.
+    pub tally: Option<Box<Tally>>,
 }
 
 /// The recording of a call.

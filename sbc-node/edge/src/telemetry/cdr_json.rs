@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use sbc_core::contract::{
     Cdr, CdrAttempt, CdrLeg, EndedBy, Gap, RecordingFailure, RecordingPart, RecordingTarget,
 };
-use sbc_core::media::{Mos, SideStats, StreamStats};
+use sbc_core::media::{FaxReport, Mos, SideStats, StreamStats};
 use sbc_core::text::Dotted;
 use sbc_files::time::Utc;
 
@@ -106,6 +106,8 @@ use sbc_files::time::Utc;
 /// - `round_trip_ms`: Between the SBC and this side; `null` without RTCP.
 /// - `converted`: The transcoding of this side's audio, as in `opus to PCMA`; `null` without
 ///   transcoding.
+/// - `fax`: For the side with T.38 of a fax through the [gateway](audio.md#t38-gateway): `result` (`complete`
+///   if the last page was confirmed, else `failed`), the confirmed `pages`, `bit_rate` and `ecm`. Otherwise `null`.
 ///
 /// ## Recordings
 ///
@@ -426,7 +428,19 @@ impl Json<'_> {
         self.maybe(quality.and_then(|quality| quality.round_trip_ms), Json::number);
         self.raw(",\"converted\":");
         self.maybe(stats.converted, |json, conversion| json.text(&conversion.to_string()));
+        self.raw(",\"fax\":");
+        self.maybe(stats.fax, Json::fax);
         self.raw("}");
+    }
+
+    fn fax(&mut self, fax: FaxReport) {
+        self.raw("{\"result\":");
+        self.text(if fax.is_complete { "complete" } else { "failed" });
+        self.raw(",\"pages\":");
+        self.number(fax.pages);
+        self.raw(",\"bit_rate\":");
+        self.maybe(fax.bit_rate, Json::number);
+        self.raw(if fax.ecm { ",\"ecm\":true}" } else { ",\"ecm\":false}" });
     }
 }
 
@@ -445,6 +459,18 @@ mod tests {
         let mut out = Vec::new();
         write(&mut out, cdr, "n\"1", Some("s3://calls/sbc/"));
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn the_side_with_t38_has_the_result_of_its_fax() {
+        let mut cdr = *crate::telemetry::cdr::tests::cdr(1);
+        let done = FaxReport { pages: 3, bit_rate: Some(9_600), ecm: true, is_complete: true };
+        cdr.media[0].a.fax = Some(done);
+        cdr.media[0].b.fax = Some(FaxReport::default());
+        let media = &serde_json::from_str::<Value>(&written(&cdr)).unwrap()["media"][0];
+        let complete = json!({"result": "complete", "pages": 3, "bit_rate": 9_600, "ecm": true});
+        let failed = json!({"result": "failed", "pages": 0, "bit_rate": null, "ecm": false});
+        assert_eq!([&media["a"]["fax"], &media["b"]["fax"]], [&complete, &failed]);
     }
 
     #[test]
@@ -467,7 +493,7 @@ mod tests {
                 json!({"packets": packets, "bytes": 0, "dropped": 0, "lost": 0,
                     "jitter_us": jitter, "ssrc": ssrc, "latched": latched,
                     "encryption": encryption, "mos": null, "mos_worst": null, "mos_worst_at": null,
-                    "round_trip_ms": null, "converted": null})
+                    "round_trip_ms": null, "converted": null, "fax": null})
             };
             let expected = json!({
                 "call": "0123456789abcdef", "node": "n\"1",

@@ -7,9 +7,23 @@ use crate::call_id::CallId;
 use crate::contract::{AudioEventKind, Event, MediaReport};
 use crate::media::{MediaId, Side};
 
+/// The relay reports the quality of a call at this interval.
+const REPORT_MS: u64 = 10_000;
+/// The most calls of a shard that are replicated for their counters in one such interval.
+const TALLIES_MAX: usize = 250;
+
+/// Whether a report of quality writes the call, so that another node can continue its counters.
+/// The calls of a busy shard take turns.
+fn is_tally_due(unix_ms: u64, call: CallId, calls: usize) -> bool {
+    let turns = calls.div_ceil(TALLIES_MAX).max(1) as u64;
+    let mixed = call.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+    (unix_ms / REPORT_MS + mixed).is_multiple_of(turns)
+}
+
 impl Calls {
     pub(crate) fn media_report(&mut self, cx: &mut Cx<'_>, session: MediaId, report: MediaReport) {
         let Some(key) = self.key_of(CallId(session.0)) else { return };
+        let calls = self.len();
         self.with(cx, key, |call, cx| {
             // The report was in flight when the call ended.
             if !call.media.open {
@@ -31,6 +45,9 @@ impl Calls {
                     raise(cx, key.id, side, AudioEventKind::BadPayload(codec));
                 }
                 MediaReport::Quality(intervals) => {
+                    if is_tally_due(cx.unix_ms(), key.id, calls) {
+                        call.replica.outdate();
+                    }
                     for (side, interval) in Side::BOTH.into_iter().zip(intervals) {
                         if let (Some(interval), Some(trunk)) = (interval, call.trunk(side)) {
                             let limit = trunk.config.audio.min_mos;
@@ -41,5 +58,19 @@ impl Calls {
                 }
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_calls_of_a_busy_shard_take_turns_to_write_their_counters() {
+        let due = |round: u64, id: u64| is_tally_due(round * REPORT_MS, CallId(id << 8), 5_000);
+        for round in 0..20 {
+            assert!((200..300).contains(&(0..5_000).filter(|id| due(round, *id)).count()));
+        }
+        assert!((0..5_000).all(|id| (0..20).filter(|round| due(*round, id)).count() == 1));
     }
 }

@@ -66,6 +66,7 @@ impl Call {
             latched: stats.and_then(|stats| stats.latched),
             source: stats.and_then(|stats| stats.source),
             agreed: side.agreed.clone(),
+            tally: stats.and_then(SideStats::tally).map(Box::new),
         };
         let record = |(index, s): (usize, &StreamState)| {
             let stats = stats.get(index);
@@ -110,6 +111,9 @@ impl Call {
             let [a, b] = sides.map(|(side, leg, old)| {
                 let group = group_here(cx, record, leg);
                 let (bound, relearn) = bind_side(cx, place, (side, group), old, mode);
+                if let Some(tally) = &old.tally {
+                    cx.anchor.continue_tally(id, index, side, **tally);
+                }
                 moved[slot(side)] |= bound.local != old.local;
                 remotes.extend(old.remote.map(|remote| (index, side, remote, relearn)));
                 bound

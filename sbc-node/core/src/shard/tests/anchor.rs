@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::world::INSIDE;
 use crate::media::{
     Anchor, Digit, Fingerprint, Local, MediaError, MediaId, Processing, Protection, Remote, Side,
-    SideSpec, SourceCheckpoint, StreamKind, StreamStats, Taken,
+    SideSpec, SideStats, SourceCheckpoint, StreamKind, StreamStats, Taken, Tally,
 };
 
 /// An anchor that counts ports and remembers its calls. `media/contract.rs` checks that it behaves
@@ -23,6 +23,8 @@ pub(super) struct FakeAnchor {
     pub(super) cannot_record: bool,
     /// The DTMF digits that were written into the audio for each side.
     pub(super) keys: Vec<(Side, char)>,
+    /// The counters of side A of the first stream.
+    pub(super) tally: Tally,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -59,6 +61,12 @@ impl FakeAnchor {
     pub(super) fn side(&self, index: usize, side: Side) -> SideState {
         let session = self.sessions.values().next().expect("one session");
         session.get(&(index, is_b(side))).cloned().unwrap_or_default()
+    }
+
+    fn counters(&self) -> StreamStats {
+        let Tally { packets, bytes, dropped, lost, quality, fax } = self.tally;
+        let a = SideStats { packets, bytes, dropped, lost, quality, fax, ..SideStats::default() };
+        StreamStats { a, ..StreamStats::default() }
     }
 
     fn local(&mut self, spec: SideSpec) -> Local {
@@ -230,16 +238,21 @@ impl Anchor for FakeAnchor {
         Ok(())
     }
 
+    fn continue_tally(&mut self, _id: MediaId, index: usize, side: Side, tally: Tally) {
+        assert_eq!((index, side), (0, Side::A));
+        self.tally = tally;
+    }
+
     fn stats(&mut self, id: MediaId) -> Vec<StreamStats> {
         let Some(session) = self.sessions.get(&id) else { return Vec::new() };
         let source = |side| session.get(&(0, is_b(side))).and_then(|state| state.source);
-        let mut stats = StreamStats::default();
+        let mut stats = self.counters();
         stats.a.source = source(Side::A);
         stats.b.source = source(Side::B);
         vec![stats]
     }
 
     fn close(&mut self, id: MediaId) -> Vec<StreamStats> {
-        self.sessions.remove(&id).map_or_else(Vec::new, |_| vec![StreamStats::default()])
+        self.sessions.remove(&id).map_or_else(Vec::new, |_| vec![self.counters()])
     }
 }

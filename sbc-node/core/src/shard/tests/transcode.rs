@@ -263,3 +263,20 @@ fn the_relay_gets_no_processing_for_a_plain_call_and_its_mos_names_the_trunk() {
     w.input(Input::Adopt { record, mode: AdoptMode::Address });
     assert_eq!(processing(&w, Side::A), Processing::default(), "nor on the next node");
 }
+
+#[test]
+fn the_cdr_has_the_counters_of_the_nodes_before_two_takeovers() {
+    let mut w = World::new();
+    let call = set_up(&mut w, "", "");
+    let tally = crate::media::Tally { packets: 500, bytes: 86_000, lost: 3, ..Default::default() };
+    w.anchor.tally = tally;
+    for seed in [2, 3] {
+        report(&mut w, MediaReport::Quality([None, None]));
+        let record = Box::new(w.records.last().unwrap().clone());
+        w = Settings { seed, ..Settings::new() }.begin();
+        w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    }
+    w.forget(Who::A);
+    hang_up(&mut w, &call);
+    assert_eq!(w.cdrs[0].media[0].a.tally(), Some(tally));
+}
