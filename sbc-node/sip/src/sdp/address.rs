@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::lines::position;
+use crate::lines::{line_starts, position};
 use crate::text::{parse_ip, parse_ipv4, push_ip};
 
 /// The originator of a session.
@@ -118,16 +118,23 @@ pub(super) fn divided(
 
 /// The address at which an SDP's first stream is received: from its `c=`, or else from that of the
 /// session. `None` for a name or without a stream.
-pub fn first_address(description: &[u8]) -> Option<IpAddr> {
-    let text = std::str::from_utf8(description).ok()?;
-    let (session, streams) = text.split_once("\nm=")?;
-    let first = streams.split("\nm=").next().unwrap_or("");
-    connection(first).or_else(|| connection(session))?.ip()
-}
-
-/// The first `c=` of a part of an SDP.
-fn connection(part: &str) -> Option<Connection<'_>> {
-    part.lines().find_map(|line| Connection::parse(line.strip_prefix("c=")?.trim_end()))
+pub fn first_address(sdp: &[u8]) -> Option<IpAddr> {
+    // The first `c=` of the session, and that of the stream.
+    let mut connections = [None, None];
+    let mut streams = 0;
+    for start in line_starts(sdp) {
+        match sdp.get(start..)? {
+            [b'm', b'=', ..] if streams == 1 => break,
+            [b'm', b'=', ..] => streams = 1,
+            [b'c', b'=', rest @ ..] if connections[streams].is_none() => {
+                let value = rest.get(..position(rest, b'\n').unwrap_or(rest.len()))?;
+                connections[streams] = Connection::parse(str::from_utf8(value).ok()?.trim_end());
+            }
+            _ => {}
+        }
+    }
+    let [session, own] = connections;
+    if streams == 0 { None } else { own.or(session)?.ip() }
 }
 
 /// The kind of an address. Whether media may go there is policy.
@@ -197,6 +204,9 @@ mod tests {
             assert_eq!(first_address(text.as_bytes()), expected.map(|ip| ip.parse().expect("ip")));
         }
         assert_eq!(first_address(b"\xff"), None);
+        assert_eq!(first_address(b"v=0\nc=IN IP4 192.0.2.1\n"), None, "no stream");
+        let second = b"v=0\nm=audio 9 RTP/AVP 0\nm=video 9 RTP/AVP 9\nc=IN IP4 192.0.2.1";
+        assert_eq!(first_address(second), None);
     }
 
     #[test]
