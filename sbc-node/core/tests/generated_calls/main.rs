@@ -9,6 +9,7 @@
 //! | `message.rs`, `sdp.rs` | the peers' own readers and writers |
 //! | `monitor.rs` | the order of the SBC's messages: CSeq, RSeq, `o=` |
 //! | `relay.rs`, `media.rs` | the orders for the relay, and the packets that follow from them |
+//! | `reported.rs` | fixed scripts of faults from the field |
 //! | `coverage.rs` | the pairings of steps and features that must happen |
 //!
 //! `CALL_SEED=n` plays one call and prints its ladder. `CALL_SEEDS=n` plays n calls, and prints the
@@ -24,6 +25,7 @@ mod node;
 mod peer;
 mod play;
 mod relay;
+mod reported;
 mod script;
 mod sdp;
 mod session;
@@ -34,7 +36,7 @@ mod world;
 use std::collections::BTreeMap;
 
 use coverage::Coverage;
-use play::play;
+use play::{Ending, play};
 use script::{Action, Script};
 
 const SEEDS: u64 = 2_000;
@@ -73,6 +75,10 @@ fn variable(name: &str) -> Option<u64> {
     Some(value.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
 }
 
+fn is_excused(rule: &str) -> bool {
+    KNOWN_FAULTS.contains(&rule) && variable("CALL_SEEDS").is_none()
+}
+
 /// The shortest script that breaks the same rule as that of a seed, with its ladder.
 fn explain(seed: u64, rule: &str) -> String {
     let fails = |script: &Script| play(script, false).fault.is_some_and(|(f, _)| f.rule == rule);
@@ -109,7 +115,7 @@ fn generated_calls_keep_the_rules_of_sip_and_sdp_and_have_audio() {
             failures.entry(fault.rule).or_default().entry(action).or_default().push(seed);
         }
     }
-    failures.retain(|rule, _| asked.is_some() || !KNOWN_FAULTS.contains(rule));
+    failures.retain(|rule, _| !is_excused(rule));
     for (rule, actions) in &failures {
         println!("\n### {rule}");
         for (action, seeds) in actions {
@@ -129,4 +135,20 @@ fn generated_calls_keep_the_rules_of_sip_and_sdp_and_have_audio() {
         let missing: Vec<_> = counts.iter().filter(|(_, count)| *count == 0).collect();
         assert!(missing.is_empty(), "these have never happened: {missing:#?}");
     }
+}
+
+#[test]
+fn every_step_of_the_reported_calls_succeeds() {
+    let mut failed = Vec::new();
+    for (subject, script) in reported::scripts() {
+        let run = play(&script, true);
+        if run.fault.as_ref().is_some_and(|(fault, _)| is_excused(fault.rule)) {
+            continue;
+        }
+        if run.fault.is_some() || run.steps.iter().any(|step| step.ending != Ending::Done) {
+            println!("{subject}: {:?}\n{script}\n{}", run.fault, run.ladder);
+            failed.push(subject);
+        }
+    }
+    assert!(failed.is_empty(), "{failed:#?}");
 }

@@ -50,6 +50,8 @@ pub(crate) enum Feature {
     NoEvents,
     /// Has telephone-event at 48 kHz too, if it has Opus.
     WideEvents,
+    /// Has telephone-event at 48 kHz alone, if it has Opus.
+    OnlyWideEvents,
     /// Holds by `a=inactive`.
     HoldsInactive,
     T38,
@@ -95,7 +97,7 @@ const PHONE_FEATURES: &[&[(Feature, u32)]] = &[
     &[(OtherNumbers, 30)],
     &[(OwnNumbers, 15)],
     &[(KeepsCodecs, 40)],
-    &[(NoEvents, 12), (WideEvents, 35)],
+    &[(NoEvents, 12), (WideEvents, 25), (OnlyWideEvents, 15)],
     &[(HoldsInactive, 25)],
     &[(T38, 55), (TrunkFaxGateway, 25)],
     &[(Video, 12)],
@@ -252,7 +254,7 @@ const ACTIONS: &[(Action, u32)] = &[
     (Action::Glare(Change::AskForOffer), 2),
     (Action::Glare(Change::Refresh), 2),
     (Action::Dtmf, 4),
-    (Action::Wait, 4),
+    (Action::Wait, 6),
     (Action::Transfer(Transfer::Blind), 6),
     (Action::Transfer(Transfer::Attended), 4),
     (Action::Transfer(Transfer::WhileRinging), 3),
@@ -309,10 +311,10 @@ impl Script {
         // Independent features would rarely give either to all phones.
         let kind = rng.random_range(0..10);
         for party in &mut parties {
-            if kind < 4 {
+            if kind < 5 {
                 party.features.retain(|f| !matches!(f, Sdes | Dtls | TrunkOptionalSrtp));
             }
-            if kind == 0 {
+            if kind < 2 {
                 party.features.retain(|f| *f < TrunkSecurity || *f == TrunkTrusted);
                 party.features.insert(0, Sdes);
             }

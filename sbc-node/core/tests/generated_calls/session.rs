@@ -275,6 +275,8 @@ impl Session {
             Vec::new()
         } else if self.party.has(Feature::WideEvents) && codecs.contains(&Codec::Opus) {
             vec![Codec::WideEvents, Codec::Events]
+        } else if self.party.has(Feature::OnlyWideEvents) && codecs.contains(&Codec::Opus) {
+            vec![Codec::WideEvents]
         } else {
             vec![Codec::Events]
         }
