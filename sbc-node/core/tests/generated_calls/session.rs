@@ -336,8 +336,9 @@ impl Session {
             answer.streams.len() == offer.streams.len(),
             "an answer has other m= lines than its offer"
         );
+        let is_unchanged = self.is_in_force(text)?;
         for (offered, answered) in offer.streams.iter().zip(&answer.streams) {
-            check_answer(offered, answered)?;
+            check_answer(offered, answered, is_unchanged)?;
         }
         self.wishes = wishes;
         self.agree(offer, answer)
@@ -498,15 +499,23 @@ fn set_dtls(stream: &mut Stream, setup: &str) {
 }
 
 /// The rules for one stream of an answer: RFC 3264 §6, RFC 4568 §5.1.2, RFC 5763 §5.
-fn check_answer(offered: &Stream, answered: &Stream) -> Checked {
+fn check_answer(offered: &Stream, answered: &Stream, is_unchanged: bool) -> Checked {
     ensure!(answered.kind == offered.kind, "an answer has other m= lines than its offer");
     if !answered.is_active() {
         return Ok(());
     }
     ensure!(offered.is_active(), "an answer accepts a stream with port 0");
     ensure!(answered.protocol == offered.protocol, "an answer changes the protocol");
+    let has_codec = answered.codecs().into_iter().any(|codec| offered.has(codec));
+    ensure!(has_codec || answered.kind == Kind::Image, "an answer has no codec of its offer");
+    // §6.1 allows further formats, but many phones take them for agreed. Only a refresh needs them,
+    // whose answer repeats the SDP in force (RFC 4028 §7.4).
     let foreign = answered.formats.iter().find(|format| !offered.has(format.codec));
-    ensure!(foreign.is_none(), "an answer has a format that was not offered", "{foreign:?}");
+    ensure!(
+        foreign.is_none() || is_unchanged,
+        "an answer has a format that was not offered",
+        "{foreign:?}"
+    );
     ensure!(
         (offered.receives || !answered.sends) && (offered.sends || !answered.receives),
         "the direction of an answer does not fit its offer"
