@@ -29,7 +29,7 @@ pub(super) mod offer;
 pub(super) mod orders;
 mod own_answer;
 pub(super) mod passing;
-mod payload_types;
+pub(super) mod payload_types;
 pub(super) mod processing;
 mod rollback;
 pub(super) mod streams;

@@ -49,16 +49,21 @@ pub(crate) fn relay_orders(
         // The relay needs the dynamic payload type of Opus for the MOS. It knows the static ones.
         let mut formats = orders.processings.iter().flat_map(|side| &side.formats);
         let has_opus = formats.any(|format| format.codec == AudioCodec::Opus);
-        if !(services.reads_audio || has_opus || orders.converts()) {
+        let events_differ = events_differ(legs, index, &orders.processings);
+        if !(services.reads_audio || has_opus || events_differ || orders.converts()) {
             orders.processings = Default::default();
         }
         let sides = &mut orders.processings;
         // Playback and DTMF use the first audio stream that the relay can read.
         if !is_served && !sides[0].formats.is_empty() && sides[1].t38.is_none() {
             is_served = true;
-            add_dtmf(services, sides);
+            add_dtmf(services, events_differ, sides);
             add_playback(services, legs, index, sides);
         }
+        if events_differ && !orders.converts() {
+            rewrite_events(&mut orders.processings);
+        }
+        let sides = &mut orders.processings;
         for (side, wishes) in sides.iter_mut().zip(&services.sides) {
             if let Some(policy) = wishes.policy.filter(|_| !side.formats.is_empty()) {
                 policy.apply_to(side);
@@ -91,7 +96,32 @@ fn audio([a, b]: &[LegSdp<'_>; 2], index: usize) -> [Processing; 2] {
     sides
 }
 
-fn add_dtmf(services: &AudioServices<'_>, sides: &mut [Processing; 2]) {
+/// Whether one peer has agreed on telephone-event at a clock rate that the other has not. It may send
+/// events at any of its rates (RFC 3264 §6.1).
+fn events_differ(legs: &[LegSdp<'_>; 2], index: usize, sides: &[Processing; 2]) -> bool {
+    let rates = |leg: &LegSdp<'_>, side: &Processing| {
+        let theirs = leg.stream(index).map(|(_, theirs)| theirs.events()).unwrap_or_default();
+        let mut rates: SmallVec<[u32; 2]> = side.events_sent.iter().map(|e| e.clock_hz).collect();
+        rates.retain(|rate| theirs.iter().any(|event| event.clock_hz == *rate));
+        rates.sort_unstable();
+        rates.dedup();
+        rates
+    };
+    let is_answered = sides.iter().all(|side| !side.formats.is_empty());
+    is_answered && rates(&legs[0], &sides[0]) != rates(&legs[1], &sides[1])
+}
+
+/// The relay gives events the other side's format in every stream that it converts. A conversion of
+/// a format to itself asks for that, and leaves the audio as it is.
+fn rewrite_events([a, b]: &mut [Processing; 2]) {
+    let both_use_events = a.events.is_some() && b.events.is_some() && a.dtmf_form == b.dtmf_form;
+    let shared = a.formats.iter().find(|format| b.formats.contains(format));
+    if let Some(&format) = shared.filter(|_| both_use_events) {
+        a.convert.push(media_types::Transcoding { from: format, to: format });
+    }
+}
+
+fn add_dtmf(services: &AudioServices<'_>, events_differ: bool, sides: &mut [Processing; 2]) {
     let [Some(a), Some(b)] = services.sides.each_ref().map(|side| side.policy) else { return };
     for (side, wishes) in sides.iter_mut().zip(&services.sides) {
         side.dtmf_use = wishes.dtmf_use;
@@ -100,7 +130,7 @@ fn add_dtmf(services: &AudioServices<'_>, sides: &mut [Processing; 2]) {
     let interworks = [a.dtmf, b.dtmf] != [DtmfMode::Auto; 2] || services.serves_dtmf;
     let is_answered = !sides[1].formats.is_empty();
     // Otherwise DTMF passes as it comes, in whatever form.
-    if is_answered && (interworks || sides.iter().any(is_used)) {
+    if is_answered && (interworks || events_differ || sides.iter().any(is_used)) {
         for (side, policy) in sides.iter_mut().zip([a, b]) {
             side.dtmf_form = formats::dtmf_form(policy.dtmf, side);
         }

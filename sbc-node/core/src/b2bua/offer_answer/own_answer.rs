@@ -116,12 +116,21 @@ impl Media {
                 }
             }
         }
-        let answer = if securities.iter().any(Option::is_some) {
-            let rewrite = Rewrite { anchors: self.anchors(side), securities };
-            write(&mut sdp, &rewrite, Hold::Pass, &leg.sdp)
-        } else {
-            leg.sdp.redraft(&mut sdp)
+        let rewrite = Rewrite { anchors: self.anchors(side), securities };
+        let draft = |sdp: &mut Sdp<'_>| {
+            if rewrite.securities.iter().any(Option::is_some) {
+                write(sdp, &rewrite, Hold::Pass, &leg.sdp)
+            } else {
+                leg.sdp.redraft(sdp)
+            }
         };
+        let mut answer = draft(&mut sdp.clone());
+        // A refresh gets the SDP unchanged if that can be (RFC 4028 §7.4). A new version keeps to the
+        // offer, because many phones take every format of an answer for agreed.
+        if self.open && answer != said {
+            remove_unoffered(&mut sdp, &asked);
+            answer = draft(&mut sdp);
+        }
         let is_changed = answer != said || leg.sdp.remote() != Some(offer);
         if is_changed {
             leg.sdp.remember();
@@ -136,6 +145,19 @@ impl Media {
             self.set_remote(cx, index, side, remote, true)?;
         }
         Ok(answer)
+    }
+}
+
+/// Removes the formats that `asked` lacks from each stream that has a codec in common with it.
+fn remove_unoffered(sdp: &mut Sdp<'_>, asked: &Sdp<'_>) {
+    for (media, offered) in sdp.media_mut().iter_mut().zip(asked.media()) {
+        let offered = offered.codecs();
+        let ours = media.clone();
+        let (shared, foreign): (Vec<_>, Vec<_>) =
+            ours.codecs().into_iter().partition(|c| offered.iter().any(|o| o.is_same(c)));
+        if shared.iter().any(|codec| !codec.is_auxiliary()) {
+            foreign.iter().for_each(|codec| media.remove_format(codec.payload));
+        }
     }
 }
 

@@ -55,7 +55,7 @@ pub(super) fn add(leg: &Negotiation, index: usize, media: &mut Media<'_>, format
 /// Renumbers the formats of a stream whose payload types have had another meaning on `leg`. The relay
 /// must be able to read the stream. With `may_remove`, a format whose packets the relay cannot
 /// rewrite is left out instead, unless it is the last codec.
-pub(super) fn keep_meanings(
+pub(crate) fn keep_meanings(
     leg: &Negotiation,
     index: usize,
     media: &mut Media<'_>,

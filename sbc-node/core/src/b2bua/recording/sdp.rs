@@ -8,6 +8,7 @@ use super::parts::Scope;
 use crate::b2bua::call::{FormerSecurity, Leg, RecorderSession};
 use crate::b2bua::encryption::{self, LegSdp};
 use crate::b2bua::env::Cx;
+use crate::b2bua::offer_answer::payload_types;
 use crate::b2bua::streams::{remote_of, side_spec};
 use crate::contract::RecordingFailure;
 use crate::media::{Latch, Local, Remote, Side, StreamKind};
@@ -61,6 +62,11 @@ impl RecorderSession {
         let address = first.rtp.ip();
         let text = plain_sdp(address, ports, tracks);
         let mut sdp = Sdp::parse(text.as_bytes()).map_err(|_| RecordingFailure::RecorderMedia)?;
+        // RFC 3264 §8.3.2: the next party or codec of a track may have another use for a number.
+        self.leg.sdp.remember();
+        for (track, media) in sdp.media_mut().iter_mut().enumerate() {
+            payload_types::keep_meanings(&self.leg.sdp, track, media, true);
+        }
         let securities = [self.security(cx, 0, asked)?, self.security(cx, 1, asked)?];
         let anchors = ports.map(|Local { rtp, rtcp }| StreamAnchor::Relay { rtp, rtcp });
         sdp.secure(&securities, &anchors);
