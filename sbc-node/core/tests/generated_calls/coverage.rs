@@ -63,6 +63,7 @@ impl Coverage {
             let name = format!("{kind} {way} the SBC");
             add(name.clone(), self.traffic.get(&name));
         }
+        add("calls".to_owned(), self.traffic.get("calls"));
         counts
     }
 }

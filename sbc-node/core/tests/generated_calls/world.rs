@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_core::b2bua::WallClock;
-use sbc_core::contract::{AdoptMode, Destination, Input, Output, Record, ReplicatedCall, Transmit};
+use sbc_core::contract::{
+    AdoptMode, Destination, Event, Input, Output, Record, ReplicatedCall, Transmit,
+};
 use sbc_core::shard::Core;
 
 use crate::fault::{Checked, ensure, fail};
@@ -50,7 +52,7 @@ pub(crate) struct World {
     /// The number of messages in this step, and the one to lose.
     messages: u32,
     lost: Option<u32>,
-    /// The number of messages so far of each method and status, and of `lost` ones.
+    /// The number of messages so far of each method and status, of `lost` ones, and of `calls`.
     pub(crate) traffic: BTreeMap<String, usize>,
     /// `None` unless the run is to be shown.
     pub(crate) ladder: Option<String>,
@@ -122,6 +124,7 @@ impl World {
             }
             Output::Shard { input, .. } => return Ok(Some(*input)),
             Output::FindNode { flow, data, .. } => return Ok(Some(Input::Here { flow, data })),
+            Output::Event(Event::Cdr(_)) => *self.traffic.entry("calls".into()).or_default() += 1,
             Output::Event(_) => {}
             other => fail!("the core asks for a service that is not configured", "{other:?}"),
         }
