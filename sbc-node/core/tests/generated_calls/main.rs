@@ -42,33 +42,7 @@ use script::{Action, Script};
 const SEEDS: u64 = 2_000;
 
 /// Rules that the SBC still breaks in some calls. They fail the test only with `CALL_SEEDS`.
-const KNOWN_FAULTS: &[&str] = &[
-    "CSeq does not rise",
-    "T.38 is offered to a trunk with fax = g711",
-    "a 422 has no higher Min-SE",
-    "a call fails",
-    "a caller hears neither early media nor ringback",
-    "a changed SDP has an old version",
-    "a dialog is left",
-    "a payload type changes its codec",
-    "a peer cannot decode DTMF",
-    "a peer cannot decode a prompt",
-    "a peer cannot decode the audio",
-    "a peer gets SRTP with an unknown rollover counter",
-    "a recorder cannot decode a copy",
-    "a refresh begins or ends a fax",
-    "a request that should succeed is refused",
-    "a transfer fails",
-    "an ACK lacks its answer",
-    "an answer accepts a stream with port 0",
-    "an answer has a format that was not offered",
-    "audio goes against the agreed direction",
-    "the SDP version jumps",
-    "the a=crypto of an answer does not fit its offer",
-    "the direction of an answer does not fit its offer",
-    "the first reliable 1xx has no offer",
-    "the transferee does not learn its new partner",
-];
+const KNOWN_FAULTS: &[&str] = &["the first reliable 1xx has no offer"];
 
 fn variable(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
@@ -124,12 +98,12 @@ fn generated_calls_keep_the_rules_of_sip_and_sdp_and_have_audio() {
         let first = actions.values().flatten().min().expect("a seed for each rule");
         println!("{}", explain(*first, rule));
     }
-    assert!(failures.is_empty(), "broken rules: {:#?}", failures.keys());
 
     let counts = coverage.counts();
     if asked.is_some() {
         counts.iter().for_each(|(pairing, count)| println!("{count:>7} {pairing}"));
     }
+    assert!(failures.is_empty(), "broken rules: {:#?}", failures.keys());
     // A fault ends its call, and with it the pairings that would have followed.
     if seeds >= SEEDS && KNOWN_FAULTS.is_empty() {
         let missing: Vec<_> = counts.iter().filter(|(_, count)| *count == 0).collect();
