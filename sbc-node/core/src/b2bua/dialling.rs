@@ -194,7 +194,7 @@ impl Call {
     fn progress(&mut self, cx: &mut Cx<'_>, number: u16, message: &Message) -> Option<()> {
         let provisional = Responder::of(self)?.take_provisional(cx, number, message)?;
         // RFC 3262 §4: somebody has to acknowledge a reliable response.
-        if !self.a.peer.rel100
+        if !provisional.is_for_prack
             && let Some(rseq) = provisional.rseq
         {
             self.send_prack(cx, provisional.fork, (rseq, message.cseq().ok()?.number), None, None);

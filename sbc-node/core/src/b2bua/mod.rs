@@ -56,8 +56,6 @@ mod takeover;
 mod view;
 mod waiting;
 
-use offer_answer::{answer, encryption, fax, formats, passing, streams, transcode};
-
 pub use call::Obstacle;
 pub use env::{CacheStats, Stats, WallClock};
 pub use in_dialog::control::Control;

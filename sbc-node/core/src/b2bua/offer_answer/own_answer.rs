@@ -3,13 +3,13 @@
 
 use bytes::Bytes;
 
-use crate::b2bua::answer::write;
+use super::answer::write;
+use super::encryption::{self, LegSdp};
+use super::passing::{Refusal, Rewrite, Securities, apply_codecs, not_acceptable};
+use super::streams::{remote_of, side_spec};
+use super::{fax, formats, transcode};
 use crate::b2bua::call::{FormerSecurity, Leg, Media, StreamState};
-use crate::b2bua::encryption::{self, LegSdp};
 use crate::b2bua::env::Cx;
-use crate::b2bua::passing::{Refusal, Rewrite, Securities, apply_codecs, not_acceptable};
-use crate::b2bua::streams::{remote_of, side_spec};
-use crate::b2bua::{fax, formats, transcode};
 use crate::media::{Local, MAX_STREAMS, Side, StreamKind};
 use crate::routing::Hold;
 use crate::sdp::{Direction, Sdp, Security, StreamAnchor};

@@ -6,10 +6,10 @@ use media_types::{COPY_STREAMS, Keys, Protection, RecorderCopy};
 
 use super::parts::Scope;
 use crate::b2bua::call::{FormerSecurity, Leg, RecorderSession};
-use crate::b2bua::encryption::{self, LegSdp};
 use crate::b2bua::env::Cx;
+use crate::b2bua::offer_answer::encryption::{self, LegSdp};
 use crate::b2bua::offer_answer::payload_types;
-use crate::b2bua::streams::{remote_of, side_spec};
+use crate::b2bua::offer_answer::streams::{remote_of, side_spec};
 use crate::contract::RecordingFailure;
 use crate::media::{Latch, Local, Remote, Side, StreamKind};
 use crate::routing::MediaSecurity;

@@ -24,6 +24,7 @@ pub(crate) struct Winner {
     /// The permit of its target, which the call keeps.
     pub(crate) permit: Option<Permit>,
     pub(crate) owed_prack: Option<OwedPrack>,
+    fork: u8,
     offer_answer: OfferAnswer,
     settled: bool,
 }
@@ -71,7 +72,14 @@ impl Responder<'_> {
         });
         let permit = trying.permits.drain(..).find(|(hop, _)| *hop == attempt.hop);
         let permit = permit.map(|(_, permit)| permit);
-        Some(Winner { leg: fork.leg, permit, owed_prack, offer_answer: fork.offer_answer, settled })
+        Some(Winner {
+            fork: fork.number,
+            leg: fork.leg,
+            permit,
+            owed_prack,
+            offer_answer: fork.offer_answer,
+            settled,
+        })
     }
 
     /// Writes the 2xx for A.
@@ -113,8 +121,13 @@ impl Responder<'_> {
         winner: &mut Winner,
         message: &Message,
     ) -> Result<Option<Bytes>, Refusal> {
-        let Winner { leg, offer_answer, .. } = winner;
+        let Winner { leg, fork, offer_answer, .. } = winner;
         let offered = self.setup.offered;
+        // After an UPDATE, the callee's last SDP may be an offer. As an answer it would change a
+        // session that both peers have agreed on.
+        if offer_answer.changed && offer_answer.acknowledged && self.media.fork == *fork {
+            return Ok(None);
+        }
         // A session agreed on before the 2xx stays in force, even if the 2xx repeats an older SDP.
         let agreed = offer_answer.changed || (offer_answer.acknowledged && !offered);
         let fresh = if agreed { None } else { body::sdp(message) };

@@ -45,6 +45,10 @@ pub(crate) struct Provisional {
     pub(crate) rseq: Option<u32>,
     /// Its SDP, rewritten for the caller.
     sdp: Option<Bytes>,
+    /// The caller's PRACK will acknowledge it.
+    pub(crate) is_for_prack: bool,
+    /// The caller would have to get it reliably, but lacks the offer for that.
+    is_held: bool,
     /// It has changed something that another node needs to carry the call on.
     pub(crate) is_news: bool,
 }
@@ -92,7 +96,11 @@ impl<'a> Responder<'a> {
         self.callee.learn(message);
         let sdp = self.early_sdp(cx, fork, message, rseq.is_some());
         let is_news = self.setup.forks().count() > known || sdp.is_some() || rseq.is_some();
-        Some(Provisional { fork, rseq, sdp, is_news })
+        // RFC 3262 §5: the first reliable response to an INVITE without an offer must have one.
+        let has_offer = self.setup.offered || self.setup.fork(fork)?.offer_answer.described;
+        let is_for_prack = self.a.peer.rel100 && has_offer && rseq.is_some();
+        let is_held = self.setup.requires_100rel && !has_offer;
+        Some(Provisional { fork, rseq, sdp, is_for_prack, is_held, is_news })
     }
 
     /// The fork that a response belongs to, created if its To tag is new. `None` when the call
@@ -187,15 +195,18 @@ impl<'a> Responder<'a> {
 
     /// Passes a provisional response on: to the caller, or to the call that has asked for this one.
     pub(crate) fn relay(&mut self, cx: &mut Cx<'_>, provisional: Provisional, message: &Message) {
-        let Provisional { fork, rseq, sdp, .. } = provisional;
+        let Provisional { fork, rseq, sdp, is_for_prack, is_held, .. } = provisional;
         let status = message.status().unwrap_or(180);
         self.facts.ringing_ms.get_or_insert(cx.unix_ms());
         if let Some(Referred { by, .. }) = self.setup.referred {
             return cx.env.transfers.push_back(Step::Progress { by, status });
         }
-        let reliably = self.a.peer.rel100 && (rseq.is_some() || self.setup.requires_100rel);
+        if is_held {
+            return;
+        }
+        let reliably = is_for_prack || (self.a.peer.rel100 && self.setup.requires_100rel);
         let Some(early) = self.setup.fork_mut(fork) else { return };
-        if reliably && rseq.is_some() && self.a.dialog.awaited_prack().is_some() {
+        if is_for_prack && self.a.dialog.awaited_prack().is_some() {
             // B repeats its response until our PRACK, so it need not wait here for its turn.
             return early.leg.dialog.return_rseq();
         }

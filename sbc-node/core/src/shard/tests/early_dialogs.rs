@@ -652,3 +652,25 @@ proptest! {
         chaos.w.assert_clean();
     }
 }
+
+#[test]
+fn rfc3262_5_a_caller_without_an_offer_gets_no_reliable_response_without_one() {
+    for of_caller in ["Require: 100rel\n", "Supported: 100rel\n"] {
+        for of_callee in ["", "Require: 100rel\nRSeq: 1\n"] {
+            let mut w = World::new();
+            let text = invite_text(&mut w, of_caller);
+            w.says(Who::A, &text);
+            let invite = w.expect(Who::B, "INVITE");
+            w.answer(Who::B, &invite, 180, "bobtag", of_callee);
+            if !of_callee.is_empty() {
+                w.expect(Who::B, "PRACK");
+            }
+            if of_caller.starts_with("Supported") {
+                assert!(!w.expect(Who::A, "180").has(HeaderName::RSeq));
+            }
+            w.nothing(Who::A);
+            w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
+            assert!(!w.expect(Who::A, "200").body().is_empty());
+        }
+    }
+}
