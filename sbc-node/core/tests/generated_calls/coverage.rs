@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::media::SERVICES;
 use crate::play::{Ending, Run};
-use crate::script::{Action, Change, Feature, Script, Transfer};
+use crate::script::{Action, Change, Feature, Script};
 
 /// Messages that must have crossed in both directions.
 const MESSAGES: [&str; 14] = [
@@ -12,14 +12,77 @@ const MESSAGES: [&str; 14] = [
     "488", "491", "lost",
 ];
 
+/// A family of steps. Each must meet every feature, service and other family.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Family {
+    Call,
+    Hold,
+    Refresh,
+    MediaChange,
+    Fax,
+    Glare,
+    Dtmf,
+    Transfer,
+    Takeover,
+}
+
+impl Family {
+    fn of(action: Action) -> Option<Family> {
+        Some(match action {
+            Action::Call | Action::ForwardedCall | Action::CallWithEarlyUpdate => Family::Call,
+            Action::Invite(change) | Action::Update(change) => match change {
+                Change::Hold => Family::Hold,
+                Change::Refresh | Change::NewVersion | Change::AskForOffer => Family::Refresh,
+                Change::OtherCodec | Change::AllCodecs | Change::Move => Family::MediaChange,
+                Change::Fax => Family::Fax,
+            },
+            Action::Wait => Family::Refresh,
+            Action::Glare(_) => Family::Glare,
+            Action::Dtmf => Family::Dtmf,
+            Action::Transfer(_) => Family::Transfer,
+            Action::Takeover | Action::TakeoverByReinvite => Family::Takeover,
+            Action::HangUp => return None,
+        })
+    }
+
+    /// Whether such a step may happen during a fax.
+    fn fits_fax(self) -> bool {
+        matches!(self, Family::Refresh | Family::Fax | Family::Takeover)
+    }
+
+    fn can_have(self, service: &str) -> bool {
+        match service {
+            "T.38" | "fax gateway" => self.fits_fax(),
+            "music on hold" => !matches!(self, Family::Call | Family::Fax | Family::Dtmf),
+            // T.38 is not encrypted, and a fax is not recorded.
+            "SDES" | "DTLS" | "end-to-end SRTP" | "recording" | "transcoding" => {
+                self != Family::Fax
+            }
+            _ => true,
+        }
+    }
+
+    fn can_precede(self, next: Family) -> bool {
+        match (self, next) {
+            (_, Family::Call) => false,
+            (Family::Fax, next) => next.fits_fax(),
+            // The peers send neither a fax nor DTMF on hold.
+            (Family::Hold | Family::Glare, Family::Fax | Family::Dtmf) => false,
+            (_, _) => true,
+        }
+    }
+}
+
+/// The numbers of steps that have succeeded.
 #[derive(Default)]
 pub(crate) struct Coverage {
-    /// Steps that have succeeded, by each feature of the call's parties.
-    features: BTreeMap<(Action, Feature), usize>,
-    /// The same, by each service of the relay after the step.
-    services: BTreeMap<(Action, &'static str), usize>,
-    /// The same, by the step before.
-    sequences: BTreeMap<(Action, Action), usize>,
+    actions: BTreeMap<Action, usize>,
+    /// By each feature of the call's parties.
+    features: BTreeMap<(Family, Feature), usize>,
+    /// By each service of the relay after the step.
+    services: BTreeMap<(Family, &'static str), usize>,
+    /// By the step before.
+    sequences: BTreeMap<(Family, Family), usize>,
     traffic: BTreeMap<String, usize>,
 }
 
@@ -27,14 +90,16 @@ impl Coverage {
     pub(crate) fn add(&mut self, script: &Script, run: &Run) {
         let mut before = None;
         for played in run.steps.iter().filter(|played| played.ending == Ending::Done) {
+            *self.actions.entry(played.action).or_default() += 1;
+            let Some(family) = Family::of(played.action) else { continue };
             for feature in played.parties.iter().flat_map(|at| &script.parties[*at].features) {
-                *self.features.entry((played.action, *feature)).or_default() += 1;
+                *self.features.entry((family, *feature)).or_default() += 1;
             }
             for service in &played.services {
-                *self.services.entry((played.action, service)).or_default() += 1;
+                *self.services.entry((family, service)).or_default() += 1;
             }
-            if let Some(before) = before.replace(played.action) {
-                *self.sequences.entry((before, played.action)).or_default() += 1;
+            if let Some(before) = before.replace(family) {
+                *self.sequences.entry((before, family)).or_default() += 1;
             }
         }
         for (kind, count) in &run.traffic {
@@ -42,20 +107,26 @@ impl Coverage {
         }
     }
 
-    /// Each pairing that must happen, with its count.
+    /// Each step and pairing that must happen, with its count.
     pub(crate) fn counts(&self) -> Vec<(String, usize)> {
         let mut counts = Vec::new();
         let mut add =
             |name: String, count: Option<&usize>| counts.push((name, count.copied().unwrap_or(0)));
-        for action in Action::all().filter(|action| *action != Action::HangUp) {
+        for action in Action::all() {
+            add(format!("{action:?}"), self.actions.get(&action));
+        }
+        let mut families: Vec<Family> = Action::all().filter_map(Family::of).collect();
+        families.sort();
+        families.dedup();
+        for &family in &families {
             for feature in Feature::all() {
-                add(format!("{action:?} with {feature:?}"), self.features.get(&(action, feature)));
+                add(format!("{family:?} with {feature:?}"), self.features.get(&(family, feature)));
             }
-            for service in SERVICES.into_iter().filter(|service| can_have(action, service)) {
-                add(format!("{action:?} with {service}"), self.services.get(&(action, service)));
+            for service in SERVICES.into_iter().filter(|service| family.can_have(service)) {
+                add(format!("{family:?} with {service}"), self.services.get(&(family, service)));
             }
-            for next in Action::all().filter(|next| can_follow(action, *next)) {
-                add(format!("{action:?}, then {next:?}"), self.sequences.get(&(action, next)));
+            for &next in families.iter().filter(|next| family.can_precede(**next)) {
+                add(format!("{family:?}, then {next:?}"), self.sequences.get(&(family, next)));
             }
         }
         let both_ways = MESSAGES.iter().flat_map(|kind| ["to", "from"].map(|way| (*kind, way)));
@@ -66,35 +137,4 @@ impl Coverage {
         add("calls".to_owned(), self.traffic.get("calls"));
         counts
     }
-}
-
-/// Whether a step may happen during a fax.
-fn fits_fax(action: Action) -> bool {
-    match action {
-        Action::Invite(change) | Action::Update(change) => {
-            matches!(
-                change,
-                Change::Refresh | Change::NewVersion | Change::AskForOffer | Change::Fax
-            )
-        }
-        Action::Wait | Action::Takeover | Action::TakeoverByReinvite | Action::HangUp => true,
-        _ => false,
-    }
-}
-
-fn can_have(action: Action, service: &str) -> bool {
-    match service {
-        "T.38" | "fax gateway" => fits_fax(action),
-        "music on hold" => matches!(action, Action::Invite(Change::Hold) | Action::Takeover),
-        // The SBC ends SRTP when it carries a transfer out.
-        "end-to-end SRTP" if matches!(action, Action::Transfer(_)) => {
-            action == Action::Transfer(Transfer::ToBusy)
-        }
-        "SDES" | "DTLS" | "end-to-end SRTP" => action != Action::Invite(Change::Fax),
-        _ => true,
-    }
-}
-
-fn can_follow(action: Action, next: Action) -> bool {
-    !next.is_first() && (action != Action::Invite(Change::Fax) || fits_fax(next))
 }

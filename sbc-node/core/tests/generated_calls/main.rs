@@ -39,10 +39,15 @@ use coverage::Coverage;
 use play::{Ending, play};
 use script::{Action, Script};
 
-const SEEDS: u64 = 2_000;
+/// These scripts make about 2,000 calls, with their consultations and transfers.
+const SEEDS: u64 = 1_300;
 
 /// Rules that the SBC still breaks in some calls. They fail the test only with `CALL_SEEDS`.
-const KNOWN_FAULTS: &[&str] = &["the first reliable 1xx has no offer"];
+const KNOWN_FAULTS: &[&str] = &[
+    // Seen with trusted trunks: after a takeover, a peer's refresh makes the SBC send a re-INVITE
+    // to the other leg. That peer's answer then lists fewer formats than its offer did.
+    "a takeover changes formats that are not in use",
+];
 
 fn variable(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
@@ -104,8 +109,7 @@ fn generated_calls_keep_the_rules_of_sip_and_sdp_and_have_audio() {
         counts.iter().for_each(|(pairing, count)| println!("{count:>7} {pairing}"));
     }
     assert!(failures.is_empty(), "broken rules: {:#?}", failures.keys());
-    // A fault ends its call, and with it the pairings that would have followed.
-    if seeds >= SEEDS && KNOWN_FAULTS.is_empty() {
+    if seeds >= SEEDS {
         let missing: Vec<_> = counts.iter().filter(|(_, count)| *count == 0).collect();
         assert!(missing.is_empty(), "these have never happened: {missing:#?}");
     }

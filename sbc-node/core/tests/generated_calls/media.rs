@@ -405,17 +405,23 @@ impl End<'_> {
         Ok(())
     }
 
+    /// The formats in the peer's SDP and in the SBC's.
+    pub(crate) fn listed(&self) -> [Vec<Format>; 2] {
+        [self.stream.own, self.stream.sbc].map(|stream| stream.formats.clone())
+    }
+
     /// The state of the stream without its addresses and keys, to compare two runs.
     pub(crate) fn summary(&self) -> String {
-        let Agreed { own, sbc } = self.stream;
+        let own = self.stream.own;
+        let taken: Vec<&Format> = own.formats.iter().filter(|f| self.stream.takes(**f)).collect();
         let processing = &self.port.processing;
         let ends_srtp = self.port.protection.keys != Keys::None;
         format!(
             "{}: {:?} {:?} from {:?}, sends {}, receives {}, {:?}, ends SRTP {ends_srtp}, {:?}, {:?}, {} copies, plays {}",
             name(self.leg.party),
             own.kind,
-            own.formats,
-            sbc.formats,
+            taken,
+            self.stream.sent_formats(),
             self.stream.sends(),
             self.stream.receives(),
             self.stream.scheme(),

@@ -14,7 +14,7 @@ use crate::node;
 use crate::peer::{RING_MS, Reaction};
 use crate::relay::Dtmf;
 use crate::script::{Action, Change, Feature, Party, RECORDER, Script, Step, Transfer, name};
-use crate::sdp::{Codec, Kind};
+use crate::sdp::{Codec, Format, Kind};
 use crate::session::Scheme;
 use crate::session_timer::LONG_INTERVAL_S;
 use crate::world::World;
@@ -39,6 +39,8 @@ pub(crate) struct Played {
     pub(crate) parties: Vec<usize>,
     pub(crate) services: Vec<&'static str>,
     summary: Vec<String>,
+    /// All formats in the SDPs of both legs.
+    listed: Vec<Vec<Format>>,
 }
 
 #[derive(Default)]
@@ -69,19 +71,25 @@ pub(crate) fn play(script: &Script, has_ladder: bool) -> Run {
 
 fn compare(with: &[Played], without: &[Played]) -> Option<(Fault, Action)> {
     let mut is_taken_over = false;
+    let mut lesser = None;
     for (with, without) in with.iter().zip(without) {
         is_taken_over |= with.action == Action::Takeover;
         // The two nodes draw other random delays, so another side may win a glare.
         if is_taken_over && matches!(with.action, Action::Glare(_)) {
-            return None;
+            break;
         }
         let [a, b] = [with, without].map(|played| (played.ending, &played.summary));
         if a != b {
             let detail = format!("\n   with: {a:?}\nwithout: {b:?}");
             return Some((Fault { rule: "a takeover changes the call", detail }, with.action));
         }
+        if with.listed != without.listed {
+            let rule = "a takeover changes formats that are not in use";
+            let detail = format!("{:?}, without it {:?}", with.listed, without.listed);
+            lesser.get_or_insert((Fault { rule, detail }, with.action));
+        }
     }
-    None
+    lesser
 }
 
 thread_local! {
@@ -147,6 +155,7 @@ impl Stage {
             parties: Vec::new(),
             services: Vec::new(),
             summary: Vec::new(),
+            listed: Vec::new(),
         };
         self.check_dialogs()?;
         let Some(legs) = self.legs else { return Ok(played) };
@@ -159,6 +168,7 @@ impl Stage {
             played.parties.push(leg.party);
             played.services.extend(end.services());
             played.summary.push(end.summary());
+            played.listed.extend(end.listed());
         }
         Ok(played)
     }

@@ -267,10 +267,6 @@ impl Action {
     pub(crate) fn all() -> impl Iterator<Item = Action> {
         FIRST_ACTIONS.iter().chain(ACTIONS).map(|(action, _)| *action).chain([Action::HangUp])
     }
-
-    pub(crate) fn is_first(self) -> bool {
-        FIRST_ACTIONS.iter().any(|(action, _)| *action == self)
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -323,6 +319,14 @@ impl Script {
         parties.push(Party { codecs: Codec::VOICE.to_vec(), features });
 
         let mut steps = vec![Step::generate(rng, FIRST_ACTIONS)];
+        // An UPDATE in an early dialog needs a reliable answer first (RFC 3311 §5.1).
+        if steps[0].action == Action::CallWithEarlyUpdate {
+            for party in &mut parties[..2] {
+                let mut needed = vec![Supports100rel, Update, EarlyMedia];
+                needed.retain(|feature| !party.has(*feature));
+                party.features.extend(needed);
+            }
+        }
         for _ in 0..rng.random_range(1..=6) {
             steps.push(Step::generate(rng, ACTIONS));
         }
