@@ -56,6 +56,11 @@ impl Media {
         }
     }
 
+    /// Whether a side has hung up, and its BYE waits for DTMF.
+    pub(crate) fn holds_bye(&self) -> bool {
+        self.services.as_ref().is_some_and(|services| services.bye.is_some())
+    }
+
     /// Whether a re-INVITE or UPDATE is changing the session.
     pub(crate) fn is_renegotiating(&self) -> bool {
         matches!(self.round, Round::InDialog(_))

@@ -9,6 +9,7 @@ use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::offer_answer::encryption::note_encryptions;
 use crate::b2bua::offer_answer::processing::note_transcodings;
 use crate::b2bua::recording::Scope;
+use crate::b2bua::view::Order;
 use crate::contract::{Cdr, CdrLeg, EndCause, EndedBy, Event, Record, Written};
 use crate::media::Side;
 use crate::sip::{HeaderName, Message, Method};
@@ -59,6 +60,12 @@ impl Call {
         gone: Option<Side>,
         reason: Option<&str>,
     ) {
+        // A side whose BYE waits for DTMF has hung up first.
+        let held = self.media.services.as_mut().and_then(|services| services.release_bye(cx));
+        if let Some(Order::HangUp { side, bye, at_ms }) = held {
+            self.facts.hung_up_ms = Some(at_ms);
+            return self.end_by_peer(cx, side, &bye);
+        }
         self.end_with(cx, by, gone, EndHeaders { reason, request: None });
     }
 

@@ -50,7 +50,7 @@ impl Calls {
 impl Call {
     fn control(&mut self, cx: &mut Cx<'_>, control: &Control) -> Result<(), Obstacle> {
         let up = self.phase.up().ok_or(Obstacle::NotUp)?;
-        if self.media.services.as_ref().is_some_and(|services| services.bye.is_some()) {
+        if self.media.holds_bye() {
             return Err(Obstacle::NotUp);
         }
         if cx.env.no_majority {

@@ -253,6 +253,8 @@ fn next_step(cx: &Cx<'_>, call: &Call, round: HandOverRound) -> Step {
         || leaves(cx, call.a.group) || legs(call).any(|leg| leaves(cx, media_group(cx, leg)));
     match &call.phase {
         Phase::Setup(setup) if is_affected() => setup_step(cx, call, setup, round),
+        // The record does not say that a side has hung up, so only this node can pass its BYE on.
+        Phase::Up(_) if call.media.holds_bye() && is_affected() => round.wait_or(Step::End),
         Phase::Up(up) if call.a.dialog.awaits_first_ack() && is_affected() => {
             // The ACK has the SDP answer, which only this node could pass on (RFC 3261 §13.2.2.4).
             let needs_answer = up.b.dialog.owed_ack().is_some_and(|owed| owed.needs_answer);

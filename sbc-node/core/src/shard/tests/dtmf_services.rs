@@ -211,7 +211,7 @@ fn audio_that_the_sbc_cannot_read_is_named() {
 }
 
 /// B sends DTMF digits by INFO and hangs up at once.
-fn b_dials_and_hangs_up(w: &mut World, call: &UpCall, keys: &str) {
+pub(super) fn b_dials_and_hangs_up(w: &mut World, call: &UpCall, keys: &str) {
     for (seq, key) in (1..).zip(keys.chars()) {
         let text = b_request(w, &call.invite, "bobtag", "INFO", seq, &info(key));
         w.says(Who::B, &text);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::basic::*;
+use super::dtmf_services::b_dials_and_hangs_up;
 use super::session::hang_up;
 use super::users;
 use super::world::*;
@@ -11,7 +12,7 @@ use crate::contract::HandOverRound::{self, Last, Patient};
 use crate::contract::{AdoptMode, Command, EndCause, EndedBy, GroupChange, Input, ReplicatedCall};
 use crate::media::Side;
 use crate::net::{ConnId, Flow, Transport};
-use crate::routing::Announcements;
+use crate::routing::{Announcements, DtmfMode};
 use crate::sip::{HeaderName, Message, parse};
 
 const GROUP: u32 = 1;
@@ -627,4 +628,21 @@ fn a_ringing_call_that_does_not_get_its_ports_on_the_next_node_ends() {
     new.expect(Who::A, "503");
     new.expect(Who::B, "CANCEL");
     assert!(new.ended_by_move());
+}
+
+#[test]
+fn a_bye_that_waits_for_dtmf_is_sent_before_the_address_leaves() {
+    let mut settings = Settings::new();
+    settings.pbx.audio.dtmf = DtmfMode::Inband;
+    settings.one.audio.dtmf = DtmfMode::Info;
+    let mut w = node_with(1, settings);
+    let call = set_up(&mut w, "", "");
+    b_dials_and_hangs_up(&mut w, &call, "12345");
+    assert_eq!(w.hand_over(Patient), 1);
+    w.nothing(Who::A);
+    w.hand_over(Last);
+    let bye = w.expect(Who::A, "BYE");
+    assert_eq!(bye.header(HeaderName::Reason), Some("Q.850;cause=16"));
+    w.nothing(Who::B);
+    assert_eq!((w.cdrs[0].ended_by, w.ended), (EndedBy::Callee, 1));
 }
