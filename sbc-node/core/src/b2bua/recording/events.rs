@@ -33,6 +33,9 @@ impl Calls {
             |cx, RecorderDialog { recording, scope, session, place }| {
                 let mut message = message.clone();
                 cx.apply_inbound_rules(&session.leg.trunk, &mut message);
+                // The next node adds a step to our CSeq, and must get beyond all our keepalives.
+                let half_step = cx.env.config.calls.adopt_cseq_step / 2;
+                recording.is_changed |= session.leg.dialog.local_seq.is_multiple_of(half_step);
                 recording.is_changed |= session.response(cx, scope, place, &message)?;
                 Ok(())
             },

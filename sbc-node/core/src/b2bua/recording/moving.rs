@@ -119,11 +119,16 @@ impl CallRecording {
     ) {
         let scope = Scope::of(call);
         let mut participants = record.participants.iter().cloned();
+        let (stage, preferences) = if call.progress() == Progress::Calling {
+            (RecordingStage::Early, [None; 2])
+        } else {
+            (RecordingStage::Connected, preferences(call))
+        };
         let mut recording = Recording {
             began_ms: record.began_ms,
-            stage: RecordingStage::Connected,
+            stage,
             state: record.state,
-            preferences: preferences(call),
+            preferences,
             is_swapped: record.is_swapped,
             participants: [participants.next(), participants.next()],
             former: participants.next(),

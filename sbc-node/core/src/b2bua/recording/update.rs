@@ -48,6 +48,10 @@ impl CallRecording {
         }
         if recording.is_connected() {
             recording.decide(cx, call, &mut orders);
+        } else if recording.stage == RecordingStage::Early
+            && std::mem::take(&mut recording.is_changed)
+        {
+            orders.push(Order::Replicate);
         }
         orders
     }
@@ -70,7 +74,14 @@ impl CallRecording {
                 recording.act(cx, scope, RecordingAction::Start, "policy");
                 recording.update_file(cx, scope, Some(stream));
             }
-            (Some(_), _) => {}
+            (Some(_), _) => {
+                // Without audio nothing tries the file again, so its deadline must not stay.
+                if let Some(recording) = &mut self.current
+                    && matches!(recording.file, FileState::Failed { .. })
+                {
+                    recording.file = FileState::Idle;
+                }
+            }
             (None, _) => {
                 if let Some(recording) = &mut self.current {
                     recording.act(cx, scope, RecordingAction::Stop, "policy");

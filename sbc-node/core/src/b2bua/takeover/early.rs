@@ -25,8 +25,8 @@ use crate::b2bua::setup::invite;
 use crate::b2bua::setup::progress::keep_tag;
 use crate::b2bua::setup::targets::Dialer;
 use crate::contract::{
-    CdrAttempt, Destination, Record, ReplicatedAttempt, ReplicatedCall, ReplicatedFailure,
-    ReplicatedFork, ReplicatedLeg, ReplicatedSetup, Written,
+    AdoptMode, CdrAttempt, Destination, Record, ReplicatedAttempt, ReplicatedCall,
+    ReplicatedFailure, ReplicatedFork, ReplicatedLeg, ReplicatedSetup, Written,
 };
 use crate::dialog::Dialog;
 use crate::ids::{Branch, ShardHint};
@@ -107,7 +107,7 @@ impl Call {
             ends_by_ms: None,
             dialled: str::to_owned(&self.facts.dialled),
             billing: self.facts.billing.clone(),
-            recording: None,
+            recording: self.recordings.record(cx),
             services,
             answer: None,
             revision: self.revision,
@@ -361,6 +361,15 @@ impl Calls {
         cx.env.stats.adopted += 1;
         self.with(cx, key, |call, cx| {
             call.facts.written = written;
+            let plan = call.with_recording(|new, call| {
+                if let Some(recording) = &record.recording {
+                    new.restore(cx, call, recording, AdoptMode::Address);
+                }
+                call.invitations().next().map(|invitation| new.plan(cx, call, invitation.leg))
+            });
+            if let Some(plan) = plan {
+                plan.apply_to(&mut call.media);
+            }
             let has_its_ports = call.take_media(cx, record);
             for ((number, attempt), (branch, by_tcp)) in (1..).zip(&early.attempts).zip(ways) {
                 if let Some(mut dialer) = Dialer::of(call) {

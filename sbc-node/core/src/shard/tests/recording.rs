@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use media_types::{RecordingFile, Tap};
 
-use super::audio::{answer, offer};
+use super::audio::{answer, audio, offer};
 use super::basic::*;
 use super::session::hang_up;
 use super::world::*;
@@ -453,4 +453,18 @@ fn the_next_file_begins_before_the_limit_of_riff() {
     hang_up(&mut w, &call);
     let [first, second] = &w.cdrs[0].recordings[..] else { panic!("{:?}", w.cdrs[0].recordings) };
     assert_eq!(first.to_ms, Some(second.from_ms));
+}
+
+#[test]
+fn a_failed_file_has_no_deadline_while_early_media_cannot_be_read() {
+    let mut w = to_files(Some(RecordMode::Always)).begin();
+    w.anchor.cannot_record = true;
+    let invite = offer(&mut w, &audio(Who::A, "8 4", ""));
+    w.answer(Who::B, &invite, 183, "bobtag", &audio(Who::B, "8", ""));
+    assert_eq!(events(&mut w), ["Start policy", "unwritable"]);
+    w.answer(Who::B, &invite, 183, "caroltag", &audio(Who::B, "4", ""));
+    assert!(w.anchor.side(0, Side::A).processing.formats.is_empty());
+    w.now += std::time::Duration::from_secs(31);
+    w.input(Input::Tick);
+    assert!(w.core.deadline().is_some_and(|at| at > w.now + std::time::Duration::from_secs(1)));
 }

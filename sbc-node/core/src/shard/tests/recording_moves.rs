@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use super::audio::{answer, offer};
 use super::basic::*;
 use super::recorders::*;
-use super::recording::{call_id, file, record};
+use super::recording::{call_id, file, record, to_files};
+use super::session::hang_up;
 use super::world::*;
 use crate::b2bua::Control;
 use crate::contract::{
@@ -244,4 +246,51 @@ fn the_cdr_has_the_gap_between_two_nodes() {
     let gap = Gap { at_ms: 7_000, duration_ms: 1_300, fault: Some(RecordingFault::Takeover) };
     let gaps: Vec<_> = w.cdrs[0].recordings.iter().map(|part| &part.gaps[..]).collect();
     assert_eq!(gaps, [&[gap][..], &[gap], &[], &[]]);
+}
+
+#[test]
+fn a_ringing_call_keeps_the_file_of_its_early_media_on_the_next_node() {
+    let settings = |node: &str, seed| {
+        let mut settings = to_files(Some(RecordMode::Required));
+        Arc::make_mut(&mut settings.calls.recording).node = node.into();
+        settings.calls.early_records = true;
+        Settings { seed, ..settings }
+    };
+    for has_early_media in [true, false] {
+        let mut first = settings("n1", 1).begin();
+        let invite = offer(&mut first, &sdp(SDP_A));
+        if has_early_media {
+            first.answer(Who::B, &invite, 183, "bobtag", &sdp(SDP_B));
+        }
+        let mut w = take_over(&first, settings("n2", 2), AdoptMode::Address);
+        if !has_early_media {
+            w.answer(Who::B, &invite, 183, "bobtag", &sdp(SDP_B));
+        }
+        let early = file(&w).expect("the next node records before the answer");
+        w.forget(Who::A);
+        w.forget(Who::B);
+        let call = answer(&mut w, invite, &sdp(SDP_B));
+        assert_eq!(file(&w), Some(early));
+        hang_up(&mut w, &call);
+        let parts: Vec<_> =
+            w.cdrs[0].recordings.iter().map(|part| (&*part.node, part.failure)).collect();
+        let all = [("n1", Some(RecordingFailure::Takeover)), ("n2", None)];
+        assert_eq!(parts, all[usize::from(!has_early_media)..]);
+    }
+}
+
+#[test]
+fn the_next_node_gets_beyond_the_cseq_of_all_keepalives() {
+    let mut settings = to_both("n1", 1);
+    settings.calls.adopt_cseq_step = 10;
+    let mut w = settings.begin();
+    recorded(&mut w);
+    for _ in 0..15 {
+        w.until(Who::C);
+        let keepalive = w.expect(Who::C, "OPTIONS");
+        w.answer(Who::C, &keepalive, 200, "", "");
+        let recording = w.records.last().unwrap().recording.as_ref().unwrap();
+        let written = recording.recorders[0].leg.dialog.local_seq;
+        assert!(keepalive.cseq().unwrap().number < written + 10);
+    }
 }
