@@ -1,5 +1,7 @@
 //! The step from the set-up to a call that is up: the dialog is committed, and the caller gets its 2xx.
 
+use std::time::Duration;
+
 use crate::b2bua::call::{
     Answered, Awaited, Call, CallKey, CallTimer, Established, Facts, Leg, Phase, Setup,
 };
@@ -19,6 +21,8 @@ impl Call {
             self.relay_ok(cx, b, answered);
             return cx.report_answered(self);
         };
+        // This may be the only record of the call, so it has the duration limit already.
+        self.facts.ends_by_ms = duration_limit(cx, &self.a, &b).map(|limit| unix_ms_in(cx, limit));
         let leg = leg_record(cx, &b);
         let mut record = self.record(cx, leg);
         if let Phase::Setup(setup) = &self.phase {
@@ -105,16 +109,20 @@ impl Call {
 }
 
 impl Established {
-    /// Starts the timer of the call duration limit: the least of the node's and both trunks'.
+    /// Starts the timer of the call duration limit.
     fn limit_duration(&mut self, cx: &mut Cx<'_>, key: CallKey, a: &Leg, facts: &mut Facts) {
-        let limits = [
-            cx.env.config.calls.max_duration,
-            a.trunk.config.max_duration,
-            self.b.trunk.config.max_duration,
-        ];
-        let Some(limit) = limits.into_iter().flatten().min() else { return };
-        let ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
-        facts.ends_by_ms = Some(cx.unix_ms().saturating_add(ms));
+        let Some(limit) = duration_limit(cx, a, &self.b) else { return };
+        facts.ends_by_ms = Some(unix_ms_in(cx, limit));
         self.duration = Some(cx.arm(cx.now + limit, key, CallTimer::Duration));
     }
+}
+
+/// The call duration limit: the least of the node's and both trunks'.
+fn duration_limit(cx: &Cx<'_>, a: &Leg, b: &Leg) -> Option<Duration> {
+    let of_trunks = [a, b].map(|leg| leg.trunk.config.max_duration);
+    of_trunks.into_iter().chain([cx.env.config.calls.max_duration]).flatten().min()
+}
+
+fn unix_ms_in(cx: &Cx<'_>, time: Duration) -> u64 {
+    cx.unix_ms().saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }

@@ -539,3 +539,19 @@ fn a_second_takeover_repeats_no_cseq() {
         record = w.records.pop().unwrap();
     }
 }
+
+#[test]
+fn the_duration_limit_outlasts_a_takeover() {
+    let mut settings = Settings::new();
+    settings.one.max_duration = Some(std::time::Duration::from_secs(60));
+    let mut first = settings.begin();
+    set_up(&mut first, "", "");
+    let [record] = &first.records[..] else { panic!("{:?}", first.records) };
+    let mut w = World::new();
+    w.ms(40_000);
+    w.input(Input::Adopt { record: Box::new(record.clone()), mode: AdoptMode::Address });
+    w.ms(19_000);
+    assert!(w.cdrs.is_empty());
+    w.ms(5_000);
+    assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::DurationLimit));
+}
