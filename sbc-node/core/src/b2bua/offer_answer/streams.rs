@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use media_types::{Keys, Protection};
 use smallvec::SmallVec;
 
-use super::encryption::LegSdp;
+use super::encryption::{self, LegSdp};
 use super::orders::{AudioServices, relay_orders};
 use super::passing::Refusal;
 use crate::b2bua::call::{Leg, Media, OrderBasis, StreamSide, StreamState};
@@ -137,9 +137,22 @@ impl Media {
 
     /// Like [`Media::protect_all`], where no SDP can be refused.
     pub(crate) fn protect_again(&mut self, cx: &mut Cx<'_>, a: &Leg, b: Option<&Leg>) {
-        if b.is_some_and(|b| self.protect_all(cx, a, b).is_err()) {
+        let result = match b {
+            Some(b) => self.protect_all(cx, a, b),
+            None => self.protect_caller(cx, a),
+        };
+        if result.is_err() {
             cx.env.stats.media_errors += 1;
         }
+    }
+
+    /// Protects side A of a call without a leg B. The caller may hear ringback or an announcement.
+    fn protect_caller(&mut self, cx: &mut Cx<'_>, a: &Leg) -> Result<(), Refusal> {
+        let legs = [a.sdp.in_force(), (None, None)].map(LegSdp::of);
+        (0..self.streams.len()).try_for_each(|index| {
+            let [protection, _] = encryption::protections(&legs[0], &legs[1], index);
+            self.protect(cx, index, Side::A, protection)
+        })
     }
 
     /// Our ports for one side of each stream.

@@ -236,6 +236,47 @@ fn the_answer_to_a_refresh_changes_the_relays_key_but_cannot_end_encryption() {
     is_quiet(&mut w);
 }
 
+/// B refuses the call. Returns the INVITE to the next target.
+fn fail_over(w: &mut World, invite: &Message) -> Message {
+    w.answer(Who::B, invite, 503, "bobtag", "");
+    w.expect(Who::B, "ACK");
+    w.expect(Who::C, "INVITE")
+}
+
+#[test]
+fn a_plain_target_does_not_inherit_the_dtls_of_the_one_before() {
+    let mut settings = Settings::new();
+    settings.one.media_security = Some(MediaSecurity::Dtls);
+    let mut w = settings.begin();
+    let first = offer(&mut w, &audio(Who::A, "8", ""));
+    assert!(!is_in_kernel(&w));
+    let second = fail_over(&mut w, &first);
+    w.answer(Who::C, &second, 200, "caroltag", &audio(Who::C, "8", ""));
+    w.expect(Who::A, "200");
+    assert!(is_in_kernel(&w));
+}
+
+#[test]
+fn ringback_stays_encrypted_on_the_next_node_after_a_failover() {
+    let settings = |node| {
+        let of_a = AudioPolicy { ringback: Some("ring".into()), ..AudioPolicy::default() };
+        let mut settings = with_audio(of_a, AudioPolicy::default());
+        settings.node = Some(node);
+        settings.calls.early_records = true;
+        settings
+    };
+    let mut w = settings(1).begin();
+    let first = offer(&mut w, &audio(Who::A, "8", &key("AAAA")));
+    w.answer(Who::B, &first, 180, "bobtag", "");
+    let second = fail_over(&mut w, &first);
+    w.answer(Who::C, &second, 180, "caroltag", "");
+    w.ms(250);
+    let next = take_over(settings(2), w.records.last().unwrap());
+    assert!(processing(&next, Side::A).play.is_some());
+    assert_eq!(key_from(&next, Side::A).as_deref(), Some("AAAA"));
+    assert_eq!(next.anchor.side(0, Side::A).protection, w.anchor.side(0, Side::A).protection);
+}
+
 #[test]
 fn rfc3264_8_the_version_counts_on_after_a_refused_offer() {
     let mut w = World::new();
