@@ -23,9 +23,10 @@ impl Outage {
     /// The cluster has given this node the calls of `from`.
     pub(super) fn begin(&mut self, handle: &Handle, from: NodeId) {
         let state = handle.read(|tables| tables.node(from).map(|node| node.state));
-        // A node that drains serves its calls until it hands them over.
-        let has_drained = matches!(state, Some(NodeState::Draining | NodeState::Drained));
-        let silent_ms = if has_drained { 0 } else { self.detection_ms };
+        // Another living node serves its calls until it hands them over.
+        let is_alive =
+            matches!(state, Some(NodeState::Up | NodeState::Draining | NodeState::Drained));
+        let silent_ms = if is_alive && from != handle.id() { 0 } else { self.detection_ms };
         self.began_ms = Some(unix_ms().saturating_sub(silent_ms));
     }
 
