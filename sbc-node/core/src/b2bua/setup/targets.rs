@@ -110,7 +110,10 @@ impl<'a> Dialer<'a> {
             Some(trunk) => search.on_failure(cx, &mut self.account, &trunk, tried.over),
             None => Verdict::Usual,
         };
-        self.after_failure(cx, tried.over, verdict);
+        let over = tried.over;
+        // The next target may need the permit of this one, under the limit of a trunk or group.
+        drop(tried);
+        self.after_failure(cx, over, verdict);
     }
 
     /// Goes on after a target has failed, as the script wants it.

@@ -371,3 +371,15 @@ fn a_registered_phone_has_an_allowance_and_a_stranger_at_its_address_has_none() 
     assert!((19..=60).contains(&passed(&w, stranger)));
     assert_eq!(passed(&w, Who::B.flow()), 200, "what is its own it has still");
 }
+
+#[test]
+fn a_call_that_fills_its_trunk_fails_over_to_the_next_peer() {
+    let mut settings = Settings::new();
+    settings.one.limits.max_calls = Some(1);
+    settings.one.peers.push(peer("192.0.2.2"));
+    settings.two.peers = vec![peer("192.0.2.3")];
+    let mut w = settings.begin();
+    let invite = call(&mut w, 1, "+4930123", "").unwrap();
+    w.answer(Who::B, &invite, 503, "bobtag", "");
+    w.expect(Who::C, "INVITE");
+}
