@@ -139,6 +139,9 @@ impl Dialer<'_> {
         let Some(attempt) = attempt else { return cx.bug(NO_ATTEMPT) };
         let Some(hop) = search.plan.targets.get(attempt.hop) else { return cx.bug(NO_ATTEMPT) };
         cx.disarm(&mut attempt.timer);
+        // Credentials name the Request-URI as the script has left it (RFC 3261 §22.4).
+        let scripted_uri =
+            attempt.scripted.as_ref().map(|_| leg.dialog.path().request_uri.to_owned());
         // The script sees the repeated INVITE as it saw the first one.
         if let Some(scripted) = attempt.scripted.take() {
             scripted.undo(&mut leg.dialog);
@@ -158,7 +161,8 @@ impl Dialer<'_> {
         let Some((mut out, branch)) = begun else {
             return self.attempt_failed(cx, number, 503, None);
         };
-        let line = (&Method::Invite, leg.dialog.path().request_uri);
+        let line =
+            (&Method::Invite, scripted_uri.as_deref().unwrap_or(leg.dialog.path().request_uri));
         attempt.retries.authorize(
             &mut out,
             line,

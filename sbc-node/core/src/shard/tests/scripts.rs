@@ -4,12 +4,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use super::basic::*;
+use super::transfer::CHALLENGE;
 use super::world::*;
 use crate::consult::{Decision, Destination, LookUp, Question, Reply};
 use crate::contract::Input;
+use crate::routing::{Credential, Secret};
 use crate::rules::{Name, Part};
 use crate::script::{Hook, HookResult, Scene, Script, Source};
-use crate::sip::Method;
+use crate::sip::{HeaderName, Method};
 
 pub(super) type LookupResult = Result<Option<Box<str>>, Box<str>>;
 type Act = dyn Fn(Hook, &mut Scene, Option<&LookupResult>) -> Verdict + Send + Sync;
@@ -285,6 +287,31 @@ fn a_script_gives_one_target_its_own_form_of_the_numbers() {
     let bye = w.expect(Who::B, "BYE");
     assert!(bye.from().unwrap().uri_str.starts_with("sip:100@"), "{bye:?}");
     assert_eq!(&*w.cdrs[0].billing.number, "9+4930123");
+}
+
+#[test]
+fn rfc3261_22_4_credentials_name_the_request_uri_of_the_script() {
+    let mut settings = Settings::new();
+    let password = Secret::new("secret");
+    settings.one.credentials =
+        vec![Credential { realm: "carrier".into(), username: "sbc".into(), password }];
+    settings.script = Some(script(|hook, scene, _| {
+        if hook == Hook::Branch {
+            scene.draft.set_user(Name::RequestUri, "030123").unwrap();
+        }
+        GO
+    }));
+    let mut w = settings.begin();
+    w.core.start_script(w.now);
+    let text = invite_text(&mut w, &sdp(SDP_A));
+    w.says(Who::A, &text);
+    let first = w.expect(Who::B, "INVITE sip:030123@");
+    w.answer(Who::B, &first, 407, "b", CHALLENGE);
+    w.expect(Who::B, "ACK");
+    let second = w.expect(Who::B, "INVITE sip:030123@");
+    let credentials = second.header(HeaderName::ProxyAuthorization).unwrap();
+    let uri = format!("uri=\"{}\"", second.request_uri_str());
+    assert!(credentials.contains(&uri), "{credentials}");
 }
 
 #[test]
