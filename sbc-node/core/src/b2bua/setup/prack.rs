@@ -31,7 +31,9 @@ impl Call {
         };
         let Some(b) = owed.b.filter(|_| !matches!(self.phase, Phase::Ending(_))) else {
             // The response was our own, or only A wanted it to be reliable.
-            return self.answer(cx, Side::A, &pending, 200, &[]);
+            self.answer(cx, Side::A, &pending, 200, &[]);
+            // A sends no second PRACK (§4), so the next node must not wait for one.
+            return self.store_early(cx);
         };
         let fork = if late.is_some() { 0 } else { dialog.fork };
         match self.prack_body(cx, fork, owed.offered, &pending.request) {

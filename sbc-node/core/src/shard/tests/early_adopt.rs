@@ -298,6 +298,22 @@ fn rfc3262_what_was_pracked_is_not_repeated_by_the_survivor() {
 }
 
 #[test]
+fn rfc3262_the_survivor_waits_for_no_prack_that_the_dead_node_has_answered_itself() {
+    let (mut first, mut call) = ring("Require: 100rel\n", None);
+    first.answer(Who::B, &call.invite, 180, "bobtag", "");
+    let ringing = first.expect(Who::A, "180");
+    let prack = a_request(&mut first, &ringing, "PRACK", 102, "RAck: 1 101 INVITE\n");
+    first.says(Who::A, &prack);
+    first.expect(Who::A, "200");
+    call.record = first.records.last().unwrap().clone();
+    let mut w = survivor(&call);
+    w.ms(40_000);
+    w.nothing(Who::A);
+    w.answer(Who::B, &call.invite, 200, "bobtag", &sdp(SDP_B));
+    w.expect(Who::A, "200");
+}
+
+#[test]
 fn each_fork_keeps_the_tag_by_which_the_caller_knows_it() {
     let mut w = node(1);
     let text = invite_text(&mut w, &sdp(SDP_A));
