@@ -14,8 +14,6 @@ pub(crate) struct ConnectedIdentity {
     /// The side's name for the other side, if it has changed. Our From there has it only if that
     /// side accepts another From.
     pub(crate) shown: Option<Box<str>>,
-    /// This side accepts another From in our requests.
-    pub(crate) from_change: bool,
     /// The side has requested privacy. After a takeover, only our anonymous From towards the other
     /// side shows this.
     pub(crate) private: bool,
@@ -30,8 +28,7 @@ impl ConnectedIdentity {
     pub(crate) fn settled(&self) -> ConnectedIdentity {
         let asserted = self.asserted.clone();
         let from = self.from.clone();
-        let ConnectedIdentity { from_change, private, .. } = *self;
-        ConnectedIdentity { asserted, from, from_change, private, ..ConnectedIdentity::default() }
+        ConnectedIdentity { asserted, from, private: self.private, ..ConnectedIdentity::default() }
     }
 }
 

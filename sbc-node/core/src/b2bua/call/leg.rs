@@ -24,6 +24,8 @@ pub(crate) struct Peer {
     pub(crate) replaces: bool,
     /// The peer is recording-aware: it wants recording indications (RFC 7866 §6.3).
     pub(crate) record_aware: bool,
+    /// The peer accepts another From in our requests (RFC 4916).
+    pub(crate) from_change: bool,
 }
 
 impl Peer {
@@ -33,6 +35,7 @@ impl Peer {
             | u32::from(self.timer) << 1
             | u32::from(self.replaces) << 2
             | u32::from(self.record_aware) << 3
+            | u32::from(self.from_change) << 4
     }
 
     pub(crate) fn from_bits(allow: u32, bits: u32) -> Self {
@@ -42,6 +45,7 @@ impl Peer {
             timer: bits & 2 != 0,
             replaces: bits & 4 != 0,
             record_aware: bits & 8 != 0,
+            from_change: bits & 16 != 0,
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::b2bua::call::{Call, Leg, Phase, allows, slot};
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::caller_id_of;
 use crate::b2bua::inbound::tenancy;
-use crate::b2bua::message::identity::{self, FROM_CHANGE, asserted};
+use crate::b2bua::message::identity::{self, asserted};
 use crate::b2bua::message::numbers::translated;
 use crate::b2bua::message::wire;
 use crate::media::Side;
@@ -45,9 +45,6 @@ impl Call {
         let known = NameAddr::from_value(known).ok();
         let same_user = known.is_some_and(|known| user_of(&known) == user_of(&from));
         let announced = &mut self.identities[slot(side)];
-        if request.has(HeaderName::Supported) {
-            announced.from_change = request.lists(HeaderName::Supported, FROM_CHANGE);
-        }
         // A request for privacy does not carry over to a new party.
         let same_person = same_user && !other_party;
         announced.private = identity::privacy(request).unwrap_or(announced.private && same_person);
@@ -59,14 +56,12 @@ impl Call {
         announced.from = Some(from_text.into());
         announced.introduced = None;
         let name = if other_party { asserted_name(request) } else { Some(from) };
-        let takes = self.identities[slot(side.other())].from_change;
         if let (Some(name), Some(reader)) = (name, self.leg_at_mut(side.other(), fork)) {
             let to = &reader.trunk.config;
             let own_host = wire::named_host(cx, &reader.hop, to);
             let field = if other_party { Field::Pai } else { Field::From };
             let user = translated(&name, field, &trunk.config, to);
-            self.identities[slot(side)].shown =
-                rename(reader, own_host, private, &name, user, takes);
+            self.identities[slot(side)].shown = rename(reader, own_host, private, &name, user);
         }
         true
     }
@@ -75,7 +70,7 @@ impl Call {
     /// The re-INVITE that connects it carries the name.
     pub(super) fn introduce_callee(&mut self, cx: &Cx<'_>) {
         let Some(callee) = self.phase.b() else { return };
-        let [stays, target] = &mut self.identities;
+        let target = &mut self.identities[slot(Side::B)];
         let text = name_for(cx, callee, target.asserted.as_deref(), &self.a);
         let Ok(name) = NameAddr::from_value(&text) else { return };
         let is_nameless = identity::is_nobody(&name);
@@ -94,10 +89,10 @@ impl Call {
         let is_hidden = is_nameless || (target.private && !to.trusted);
         let known = NameAddr::from_value(&self.a.dialog.local).ok();
         if is_hidden {
-            target.shown = withhold(&mut self.a, stays.from_change);
+            target.shown = withhold(&mut self.a);
         } else if known.is_none_or(|known| user_of(&known) != user.as_deref()) {
             let own_host = wire::named_host(cx, &self.a.hop, to);
-            target.shown = rename(&mut self.a, own_host, false, &name, user, stays.from_change);
+            target.shown = rename(&mut self.a, own_host, false, &name, user);
         }
     }
 
@@ -203,10 +198,11 @@ fn name_for(cx: &Cx<'_>, callee: &Leg, asserted: Option<&str>, reader: &Leg) -> 
 }
 
 /// Makes our From towards a leg anonymous. Returns the name as [`rename`] does.
-fn withhold(leg: &mut Leg, takes: bool) -> Option<Box<str>> {
+fn withhold(leg: &mut Leg) -> Option<Box<str>> {
     let known = NameAddr::from_value(&leg.dialog.local).ok()?;
     let kept = NameAddr::new("\"Anonymous\"", known.uri_str, "").to_string();
-    leg.dialog.set_local(if takes { identity::ANONYMOUS.into() } else { kept.into() });
+    let local = if leg.peer.from_change { identity::ANONYMOUS.into() } else { kept.into() };
+    leg.dialog.set_local(local);
     Some(identity::ANONYMOUS.into())
 }
 
@@ -221,10 +217,9 @@ fn rename(
     private: bool,
     name: &NameAddr<'_>,
     user: Option<String>,
-    takes: bool,
 ) -> Option<Box<str>> {
     if private && !leg.trunk.config.trusted {
-        return withhold(leg, takes);
+        return withhold(leg);
     }
     let known = NameAddr::from_value(&leg.dialog.local).ok()?;
     let user = user?;
@@ -239,7 +234,7 @@ fn rename(
         Some(_) | None => host.to_owned(),
     };
     let full = NameAddr::new(name.display_raw, &format!("{scheme}:{user}@{host}"), "").to_string();
-    let local = if takes {
+    let local = if leg.peer.from_change {
         full.clone()
     } else if name.display_raw.is_empty() {
         NameAddr::new(&format!("\"{user}\""), known.uri_str, "").to_string()

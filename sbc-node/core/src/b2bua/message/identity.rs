@@ -16,14 +16,10 @@ use crate::user_id::UserId;
 /// The From of a caller that withholds its name (RFC 3323 §4.1.1.3).
 pub(crate) const ANONYMOUS: &str = "\"Anonymous\" <sip:anonymous@anonymous.invalid>";
 
-/// The option tag of peers that accept another From within a dialog (RFC 4916).
-pub(crate) const FROM_CHANGE: &str = "from-change";
-
 impl ConnectedIdentity {
     /// Remembers the identity in a message of the set-up. Relaying that message announces it to the
     /// other side.
     pub(crate) fn learn(&mut self, message: &Message) {
-        self.from_change |= message.lists(HeaderName::Supported, FROM_CHANGE);
         self.private = privacy(message).unwrap_or(self.private);
         self.learn_asserted(message);
     }

@@ -179,8 +179,11 @@ pub(crate) fn read_peer(message: &Message, peer: &mut Peer) {
     let replaces = says("replaces");
     let record_aware = says("record-aware");
     if message.is_request() || message.has(HeaderName::Supported) {
-        *peer = Peer { allow: peer.allow, rel100, timer, replaces, record_aware };
+        *peer = Peer { rel100, timer, replaces, record_aware, ..*peer };
     }
+    // A peer need not repeat this tag. Only a request with another Supported takes it back.
+    let is_restated = message.is_request() && message.has(HeaderName::Supported);
+    peer.from_change = says("from-change") || (peer.from_change && !is_restated);
 }
 
 /// The first Contact, as [`Message::contact`] gives it.

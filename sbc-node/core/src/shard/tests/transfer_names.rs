@@ -3,6 +3,7 @@
 use super::basic::*;
 use super::hoster::*;
 use super::world::*;
+use crate::contract::{AdoptMode, Input, ReplicatedCall};
 use crate::routing::Transfers;
 use crate::sip::{HeaderName, Message, Method};
 
@@ -12,20 +13,29 @@ const FROM_CHANGE: &str = "Supported: from-change\n";
 /// that B gets.
 fn transfer(w: &mut World, of_b: &str, of_target: &str) -> (UpCall, Message) {
     let call = set_up(w, "", of_b);
+    let again = transfer_of(w, &call, of_target);
+    (call, again)
+}
+
+fn transfer_of(w: &mut World, call: &UpCall, of_target: &str) -> Message {
     let refer = a_request(w, &call.ok, "REFER", 102, "Refer-To: <sip:+4940777@10.0.0.9>\n");
     w.says(Who::A, &refer);
     let invite = w.expect(Who::B, "INVITE");
     w.answer(Who::B, &invite, 200, "caroltag", &format!("{of_target}{}", sdp(SDP_B)));
     w.expect(Who::B, "ACK");
-    (call, w.expect(Who::B, "INVITE"))
+    w.expect(Who::B, "INVITE")
 }
 
 fn world(is_trusted: bool) -> World {
+    carrying_out(is_trusted).begin()
+}
+
+fn carrying_out(is_trusted: bool) -> Settings {
     let mut settings = Settings::new();
     settings.pbx.transfers = Transfers::CarryOut;
     settings.one.transfers = Transfers::CarryOut;
     settings.one.trusted = is_trusted;
-    settings.begin()
+    settings
 }
 
 /// Display name and user part of From.
@@ -42,6 +52,19 @@ fn rfc4916_4_4_only_a_peer_with_from_change_gets_another_uri() {
         assert_eq!(from(&again), shown);
         assert_eq!(again.from_tag(), call.invite.from_tag());
         assert!(!again.has(HeaderName::PAssertedIdentity));
+    }
+}
+
+#[test]
+fn the_next_node_knows_which_peer_has_from_change() {
+    for (supported, shown) in [(FROM_CHANGE, "+4940777"), ("", "+4989555")] {
+        let mut first = world(false);
+        let call = set_up(&mut first, "", supported);
+        // The answer is too old for its 2xx to be repeated.
+        let record = ReplicatedCall { answered_ms: 0, ..first.records.last().unwrap().clone() };
+        let mut w = Settings { seed: 2, ..carrying_out(false) }.begin();
+        w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
+        assert_eq!(from(&transfer_of(&mut w, &call, "")).1, shown);
     }
 }
 
