@@ -44,6 +44,8 @@ impl DialogName {
 pub struct Replaced {
     pub near: Option<(Arc<str>, DialogName)>,
     pub far: Option<(Arc<str>, DialogName)>,
+    /// Our name in the dialog that a request has named: the party that its peer talks to.
+    pub partner: Option<Arc<str>>,
     /// The registered users that take part in the call.
     pub users: Vec<UserId>,
     /// Set if `near` is the caller's leg of a call that nobody has answered.
@@ -89,6 +91,7 @@ impl Replaced {
         record.early.is_none().then(|| Replaced {
             near: of(near),
             far: of(far),
+            partner: Some(Arc::from(&*near.dialog.local)),
             users,
             ringing: None,
         })

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::key::DialogRef;
 use super::leg::Leg;
 use super::setup::{Fork, OwedPrack, Setup};
-use super::transfer::Transfer;
+use super::transfer::{RelayedRefer, Transfer};
 use crate::contract::EndCause;
 use crate::invite_dialog::{DialogState, OpenOffer, OwedAck};
 use crate::media::Side;
@@ -217,8 +217,7 @@ pub(crate) struct Established {
     pub(crate) duration: Option<TimerKey>,
     /// A hang-up by the SBC, deferred until a majority of the cluster confirms this node again.
     pub(crate) put_off: Option<Box<PutOff>>,
-    /// The relayed REFERs: the referrer's side, the CSeq on its leg, and the CSeq on the other leg.
-    pub(crate) refers: SmallVec<[(Side, u32, u32); 0]>,
+    pub(crate) refers: SmallVec<[RelayedRefer; 0]>,
     /// A REFER that we are carrying out.
     pub(crate) transfer: Option<Box<Transfer>>,
 }

@@ -102,6 +102,18 @@ pub(crate) struct Begin {
     pub(crate) flow: Flow,
 }
 
+/// A REFER that was passed to the other side.
+#[derive(Debug)]
+pub(crate) struct RelayedRefer {
+    pub(crate) by: Side,
+    /// Its CSeq on the referrer's leg.
+    pub(crate) theirs: u32,
+    /// Its CSeq on the other leg.
+    pub(crate) ours: u32,
+    /// The ringing call that ends if the other side accepts the REFER.
+    pub(crate) withdraws: Option<Box<DialogName>>,
+}
+
 /// The result of looking up the dialog in a REFER, before its own call handles the request.
 #[derive(Debug)]
 pub(crate) enum Referral {

@@ -91,7 +91,14 @@ impl Call {
         match exchange.kind {
             _ if is_invite && is_ending => {}
             ExchangeKind::Bye => {}
-            ExchangeKind::Plain => self.relay_final(cx, &exchange, message, None),
+            ExchangeKind::Plain => {
+                if let (200..300, Some(up), Some(pending)) =
+                    (status, self.phase.up_mut(), &exchange.pending)
+                {
+                    up.request_accepted(cx, to.other(), &pending.request);
+                }
+                self.relay_final(cx, &exchange, message, None);
+            }
             ExchangeKind::Session { offered } => {
                 self.session_final(cx, &exchange, offered, message);
             }

@@ -2,17 +2,22 @@
 //! Refer-To gets our address, Referred-By our host, Replaces the other side's identifiers, and
 //! `refer;id=` the CSeq of the other leg. Of a `message/sipfrag` body only the first line crosses.
 
-use crate::b2bua::call::{Call, DialogRef, PendingRequest, Referral, Step};
+use crate::b2bua::call::{
+    Call, DialogRef, Established, PendingRequest, Referral, RelayedRefer, Step,
+};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::hide::{self, Crossing};
+use crate::b2bua::message::identity::is_nobody;
 use crate::b2bua::message::refer_to;
 use crate::b2bua::message::refer_to::{escape, named, referred_by};
-use crate::contract::Replaced;
+use crate::b2bua::setup::redirect::is_ours;
+use crate::contract::{DialogName, Replaced};
 use crate::media::Side;
 use crate::routing::{Transfers, Trunk};
+use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, Message, NameAddr, UriRef};
 use crate::transaction::ServerId;
 
@@ -29,8 +34,14 @@ impl Calls {
         };
         match found {
             // The referrer gives its own dialog, but the new call must replace the other leg.
-            Some(Replaced { near, far: Some(far), users, .. }) => {
-                Referral::Attended(Replaced { near: Some(far), far: near, users, ringing: None })
+            Some(Replaced { near, far: Some(far), partner, users, .. }) => {
+                Referral::Attended(Replaced {
+                    near: Some(far),
+                    far: near,
+                    partner,
+                    users,
+                    ringing: None,
+                })
             }
             Some(replaced) if replaced.ringing.is_some() => Referral::Ringing(replaced),
             Some(_) | None => Referral::Unknown,
@@ -38,22 +49,51 @@ impl Calls {
     }
 }
 
-impl Referral {
-    /// The URI that the new call goes to. The Refer-To for a call that rings often has the Contact of
-    /// its early dialog, which names nobody, so that call's own number is taken.
-    pub(super) fn target<'a>(&'a self, refer_to: UriRef<'a>) -> UriRef<'a> {
-        let Referral::Ringing(Replaced { ringing: Some(ringing), .. }) = self else {
-            return refer_to;
-        };
-        UriRef::parse(&ringing.dialled).unwrap_or(refer_to)
+impl Replaced {
+    /// The caller's dialog, if the call still rings. A phone lets only an early dialog that it has begun
+    /// itself be replaced (RFC 3891 §3), so a transfer cancels such a call and makes a new one.
+    pub(super) fn ringing_caller(&self) -> Option<Box<DialogName>> {
+        self.ringing.as_ref()?;
+        self.near.as_ref().map(|(_, caller)| Box::new(caller.clone()))
     }
+}
 
-    /// Ends the named call if it still rings. A phone lets only an early dialog that it has begun
-    /// itself be replaced (RFC 3891 §3), so the target gets a CANCEL and a new call.
-    pub(super) fn withdraw(&self, cx: &mut Cx<'_>) {
-        if let Referral::Ringing(Replaced { near: Some((_, caller)), .. }) = self {
-            cx.env.transfers.push_back(Step::Withdraw(Box::new(caller.clone())));
+impl Established {
+    /// The other side has accepted a `request` of the side `by`. If that is a REFER for a call that
+    /// rings, the call ends now.
+    pub(super) fn request_accepted(&mut self, cx: &mut Cx<'_>, by: Side, request: &Message) {
+        let seq = request.cseq().map_or(0, |c| c.number);
+        let refer = self.refers.iter_mut().find(|refer| refer.by == by && refer.theirs == seq);
+        if let Some(caller) = refer.and_then(|refer| refer.withdraws.take()) {
+            cx.env.transfers.push_back(Step::Withdraw(caller));
         }
+    }
+}
+
+impl Referral {
+    /// The URI that the new call goes to. Phones put the Contact of the named dialog into Refer-To
+    /// (RFC 5589 §7.3). That is ours and names nobody, so the number of that call is taken. `from` is
+    /// the referrer's trunk.
+    pub(super) fn target<'a>(
+        &'a self,
+        cx: &Cx<'_>,
+        from: &Trunk,
+        refer_to: UriRef<'a>,
+    ) -> UriRef<'a> {
+        let named = match self {
+            Referral::Ringing(replaced) => {
+                replaced.ringing.as_ref().and_then(|ringing| UriRef::parse(&ringing.dialled).ok())
+            }
+            Referral::Attended(replaced)
+                if refer_to.user().is_none() && is_ours(cx, from, refer_to) =>
+            {
+                let partner =
+                    replaced.partner.as_deref().and_then(|name| NameAddr::from_value(name).ok());
+                partner.filter(|name| !is_nobody(name)).and_then(|name| name.uri().ok())
+            }
+            Referral::Attended(_) | Referral::Blind | Referral::Unknown => None,
+        };
+        named.unwrap_or(refer_to)
     }
 
     /// The value of Replaces in a REFER that is passed on to the trunk `to`.
@@ -111,9 +151,9 @@ impl Call {
         let way = Crossing::new(&from.trunk.config, &to.trunk.config, host);
         let way = Crossing { private: self.is_private(side), ..way };
         let more = hide::uri_headers(uri, &pending.request, &way);
+        let target = referral.target(cx, &from.trunk, uri);
         let replaces = referral.replaces(&to.trunk);
-        let refer_to =
-            refer_to::refer_to(referral.target(uri), listener, replaces.as_deref(), &more);
+        let refer_to = refer_to::refer_to(target, listener, replaces.as_deref(), &more);
         let mut headers = vec![(HeaderName::ReferTo, refer_to)];
         headers.extend(referred_by(&pending.request, &way));
         // A trusted side gets the referrer's name. Privacy is added because the transferred call
@@ -121,19 +161,21 @@ impl Call {
         if way.private && way.to.trusted && !pending.request.has(HeaderName::Privacy) {
             headers.push((HeaderName::Privacy, "id".to_owned()));
         }
-        if replaces.is_none() {
-            referral.withdraw(cx);
-        }
-        let seq = pending.request.cseq().map_or(0, |c| c.number);
+        let withdraws = match referral {
+            Referral::Ringing(ringing) if replaces.is_none() => ringing.ringing_caller(),
+            Referral::Ringing(_) | Referral::Attended(_) | Referral::Blind | Referral::Unknown => {
+                None
+            }
+        };
+        let theirs = pending.request.cseq().map_or(0, |c| c.number);
         let is_sent =
             self.pass_on(cx, DialogRef { call: self.key, side, fork: 0 }, pending, &headers);
-        let other = self.leg(side.other()).filter(|_| is_sent);
-        let pair = other.map(|other| (side, seq, other.dialog.local_seq));
-        if let (Some(pair), Some(up)) = (pair, self.phase.up_mut()) {
+        let ours = self.leg(side.other()).filter(|_| is_sent).map(|other| other.dialog.local_seq);
+        if let (Some(ours), Some(up)) = (ours, self.phase.up_mut()) {
             if up.refers.len() >= REFERS_MAX {
                 up.refers.remove(0);
             }
-            up.refers.push(pair);
+            up.refers.push(RelayedRefer { by: side, theirs, ours, withdraws });
         }
     }
 
@@ -145,14 +187,16 @@ impl Call {
             return None;
         }
         let id: u32 = crate::sip::Params(params).get("id")?.parse().ok()?;
-        let pair = self.phase.up()?.refers.iter().find_map(|&(referrer, theirs, ours)| {
-            match (referrer == from, id) {
-                // In a SUBSCRIBE, the referrer names the CSeq of its own leg.
-                (true, id) if id == theirs => Some(ours),
-                (false, id) if id == ours => Some(theirs),
-                (_, _) => None,
-            }
-        })?;
+        let pair = self.phase.up()?.refers.iter().find_map(
+            |&RelayedRefer { by, theirs, ours, .. }| {
+                match (by == from, id) {
+                    // In a SUBSCRIBE, the referrer names the CSeq of its own leg.
+                    (true, id) if id == theirs => Some(ours),
+                    (false, id) if id == ours => Some(theirs),
+                    (_, _) => None,
+                }
+            },
+        )?;
         Some(format!("refer;id={pair}"))
     }
 }

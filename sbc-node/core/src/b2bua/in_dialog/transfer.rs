@@ -34,7 +34,9 @@ use crate::b2bua::message::{body, hide, numbers, wire};
 use crate::b2bua::restore::leg_record;
 use crate::b2bua::setup::answered::ELSEWHERE;
 use crate::b2bua::setup::targets::Dialer;
-use crate::contract::{Billing, DialogName, EndCause, EndedBy, Input, Output, Record, Written};
+use crate::contract::{
+    Billing, DialogName, EndCause, EndedBy, Input, Output, Record, Replaced, Written,
+};
 use crate::dialog::Dialog;
 use crate::media::Side;
 use crate::routing::{Field, Plan};
@@ -99,18 +101,18 @@ impl Call {
         if let Some(status) = refusal {
             return self.answer(cx, side, pending, status, &[]);
         }
-        // The transferor's dialog still has the former name, unless it accepts another From.
-        let from = self.identities[slot(side.other())].shown.as_deref();
-        let from = from.or(self.leg(side).map(|leg| &*leg.dialog.local)).unwrap_or("");
-        let refer = Some((request, uri));
-        let invite = self.referred_invite(cx, side, from, refer, referral.target(uri), forwards);
-        let Some(invite) = invite else {
-            return self.answer(cx, side, pending, 488, &[]);
-        };
         let (Some(transferor), Some(transferee)) = (self.leg(side), self.leg(side.other())) else {
             return cx.bug("a REFER was taken by a call that is not up");
         };
-        referral.withdraw(cx);
+        // The transferor's dialog still has the former name, unless it accepts another From.
+        let from = self.identities[slot(side.other())].shown.as_deref();
+        let from = from.unwrap_or(&transferor.dialog.local);
+        let target = referral.target(cx, &transferor.trunk, uri);
+        let refer = Some((request, uri));
+        let invite = self.referred_invite(cx, side, from, refer, target, forwards);
+        let Some(invite) = invite else {
+            return self.answer(cx, side, pending, 488, &[]);
+        };
         let begin = Begin {
             by: self.key,
             hint: self.hint,
@@ -408,8 +410,12 @@ impl Calls {
             self.with(cx, by, |call, cx| call.transfer_failed(cx, 503));
             return;
         }
+        let ringing = begin.replaced.as_ref().and_then(Replaced::ringing_caller);
         let id = new_call_id(cx);
         let Some(key) = self.insert(cx, id, |cx, key| target_call(cx, key, begin)) else { return };
+        if let Some(caller) = ringing {
+            self.withdraw(cx, caller);
+        }
         self.with(cx, by, |call, _| {
             if let Some(transfer) = call.phase.transfer_mut() {
                 transfer.target = TransferTarget::Called(key);

@@ -420,7 +420,7 @@ fn reason(message: &Message, rang: bool) -> &str {
 
 /// Whether a URI names one of our own addresses or domains, or has no host (`tel:`). Routing
 /// decides where it leads.
-fn is_ours(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> bool {
+pub(crate) fn is_ours(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> bool {
     if uri.scheme() == Scheme::Tel {
         return true;
     }

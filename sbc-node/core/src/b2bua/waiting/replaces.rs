@@ -44,7 +44,7 @@ impl Calls {
         };
         let far = Some((call.a.trunk.config.name.clone(), caller));
         let users = call.a.user.iter().chain(&fork.leg.user).cloned().collect();
-        Some(Replaced { near: None, far, users, ringing: None })
+        Some(Replaced { near: None, far, partner: None, users, ringing: None })
     }
 
     fn find_answered(&self, cx: &Cx<'_>, name: &DialogName) -> Option<Replaced> {
@@ -75,7 +75,8 @@ impl Calls {
         let users = Side::BOTH.into_iter().filter_map(|side| call.leg(side)?.user.clone());
         // A call between two trunks belongs to the user that has forwarded it.
         let users = users.chain(call.facts.billing.user.as_deref().map(UserId::new)).collect();
-        Some(Replaced { near: of(side), far: of(side.other()), users, ringing })
+        let partner = call.leg(side).map(|leg| leg.dialog.local.clone());
+        Some(Replaced { near: of(side), far: of(side.other()), partner, users, ringing })
     }
 
     /// Finds the dialog that a request refers to, on any shard or node. Other shards and nodes were

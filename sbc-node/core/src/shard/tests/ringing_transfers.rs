@@ -191,7 +191,6 @@ fn transfer_in_an_office(transfers: Transfers) -> Hoster {
     let ringing = received(&h.w, Who::B).into_iter().rfind(|m| m.status() == Some(180)).unwrap();
     h.w.seen.clear();
     A100.refers(&mut h.w, &first, &replacing(&ringing));
-    assert_eq!(requests(&h, Method::Cancel).len(), 2, "{}", h.w.ladder);
     h
 }
 
@@ -202,6 +201,7 @@ fn requests(h: &Hoster, method: Method) -> Vec<Message> {
 #[test]
 fn all_devices_of_the_target_ring_again_and_show_the_transferee() {
     let mut h = transfer_in_an_office(Transfers::CarryOut);
+    assert_eq!(requests(&h, Method::Cancel).len(), 2, "{}", h.w.ladder);
     h.w.ms(PAUSE_MS);
     let invites = requests(&h, Method::Invite);
     assert_eq!(invites.len(), 2, "{}", h.w.ladder);
@@ -213,7 +213,51 @@ fn all_devices_of_the_target_ring_again_and_show_the_transferee() {
 
 #[test]
 fn a_refer_that_is_passed_on_names_the_number_and_no_early_dialog_of_a_phone() {
-    let h = transfer_in_an_office(Transfers::Pass);
-    let refer = received(&h.w, Who::A).pop().unwrap();
-    assert_eq!(refer.header(HeaderName::ReferTo), Some("<sip:101@10.0.0.9>"));
+    for (status, cancels) in [(202, 2), (403, 0)] {
+        let mut h = transfer_in_an_office(Transfers::Pass);
+        let refer = received(&h.w, Who::A).pop().unwrap();
+        assert_eq!(refer.header(HeaderName::ReferTo), Some("<sip:101@10.0.0.9>"));
+        assert!(requests(&h, Method::Cancel).is_empty());
+        h.w.answer(Who::A, &refer, status, "", "");
+        assert_eq!(requests(&h, Method::Cancel).len(), cancels, "{}", h.w.ladder);
+    }
+}
+
+#[test]
+fn the_target_rings_on_if_the_node_takes_no_further_call() {
+    let mut settings = carrying_out();
+    settings.calls.max_calls = 2;
+    let mut w = settings.begin();
+    let call = set_up(&mut w, "", "");
+    let second = consult(&mut w, "second");
+    refer(&mut w, &call, &second);
+    assert_eq!(last_notify(&mut w), "SIP/2.0 503 Service Unavailable");
+    w.nothing(Who::B);
+}
+
+#[test]
+fn rfc5589_7_3_our_contact_in_refer_to_means_the_target_also_after_its_answer() {
+    for transfers in [Transfers::CarryOut, Transfers::Pass] {
+        let mut settings = hoster();
+        settings.one.transfers = transfers;
+        let mut h = Hoster::begin(settings);
+        let first = h.talks(A100);
+        A100.calls(&mut h.w, "sip:101@a.example");
+        let second = A101.answers(&mut h.w);
+        let ok = received(&h.w, Who::B).into_iter().rfind(|m| m.status() == Some(200)).unwrap();
+        assert_eq!(ok.contact().unwrap().unwrap().uri().unwrap().user(), None);
+        acknowledge(&mut h.w, Who::B);
+        h.w.seen.clear();
+        A100.refers(&mut h.w, &first, &replacing(&ok));
+        let replaces = if transfers == Transfers::CarryOut {
+            let invite = A101.got(&h.w).unwrap_or_else(|| panic!("{}", h.w.ladder));
+            invite.header(HeaderName::Replaces).unwrap().to_owned()
+        } else {
+            let refer = received(&h.w, Who::A).pop().unwrap();
+            let refer_to = refer.header(HeaderName::ReferTo).unwrap();
+            percent_decode(refer_to.strip_prefix("<sip:101@10.0.0.9?Replaces=").unwrap())
+                .into_owned()
+        };
+        assert!(replaces.starts_with(second.call_id().unwrap()), "{replaces}");
+    }
 }
