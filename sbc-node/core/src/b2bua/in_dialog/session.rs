@@ -15,6 +15,7 @@ use crate::b2bua::offer_answer::in_dialog::absorb_offer;
 use crate::b2bua::offer_answer::passing::Role;
 use crate::contract::{EndCause, EndedBy};
 use crate::invite_dialog::{OwedAck, interval_too_small};
+use crate::media::Side;
 use crate::sip::{HeaderName, Message, Method};
 
 impl Call {
@@ -141,8 +142,9 @@ impl Call {
         let status = message.status().unwrap_or(500);
         let seq = exchange.request.seq();
         let by_invite = exchange.request.is_invite();
-        // The early dialog may have ended in the meantime.
-        let Some(mut agent) = self.agent(to, fork).filter(|_| status < 300) else {
+        // The early dialog may have ended in the meantime, whichever side made the offer.
+        let is_accepted = status < 300 && self.leg_at(Side::B, fork).is_some();
+        let Some(mut agent) = self.agent(to, fork).filter(|_| is_accepted) else {
             self.roll_back(cx, fork);
             return self.relay_final(cx, exchange, message, None);
         };

@@ -68,6 +68,27 @@ fn rfc3311_the_callee_moves_its_media_before_it_answers() {
     hang_up(&mut w, &UpCall { invite, ok });
 }
 
+#[test]
+fn the_answer_to_an_update_of_a_target_that_has_failed_leaves_the_next_target_ringing() {
+    let mut w = World::new();
+    let (invite, _) = early_session(&mut w);
+    let moved = SDP_B.replace("bob 1 1", "bob 1 2").replace("50000", "52000");
+    let update = b_request(&mut w, &invite, "bobtag", "UPDATE", 1, &sdp(&moved));
+    w.says(Who::B, &update);
+    let update = w.expect(Who::A, "UPDATE");
+    w.answer(Who::B, &invite, 503, "bobtag", "");
+    w.expect(Who::B, "ACK");
+    let second = w.expect(Who::C, "INVITE");
+    w.answer(Who::A, &update, 200, "", &sdp(SDP_A));
+    w.expect(Who::B, "481");
+    w.nothing(Who::A);
+    w.answer(Who::C, &second, 180, "caroltag", "");
+    w.expect(Who::A, "180");
+    w.answer(Who::C, &second, 486, "caroltag", "");
+    w.expect(Who::A, "486");
+    w.assert_clean();
+}
+
 /// The caller does not support UPDATE. It need not know where the callee receives media.
 #[test]
 fn the_callee_moves_its_media_although_the_caller_has_no_update() {
