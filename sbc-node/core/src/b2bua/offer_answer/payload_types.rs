@@ -13,10 +13,21 @@ pub(super) fn known(leg: &Negotiation, index: usize) -> impl Iterator<Item = &Kn
     leg.history().formats.iter().filter(move |known| usize::from(known.stream) == index)
 }
 
-/// Whether the payload type of `codec` has had another meaning on a leg, in the SDP of either end.
+/// Whether `codec` needs another payload type: its own has had another meaning on a leg, in the SDP
+/// of either end.
 fn is_taken(leg: &Negotiation, index: usize, codec: &Codec<'_>) -> bool {
     let mut uses = known(leg, index).filter(|known| known.format.payload == codec.payload);
-    uses.any(|known| !known.format.codec().is_same(codec))
+    uses.any(|known| !known.format.codec().is_same(codec)) && !is_in_force(leg, index, codec)
+}
+
+/// Whether our SDP in force has `codec` under its payload type. It may stay there although the peer
+/// receives another codec under that number: each direction has its own numbers (RFC 3264 §5.1).
+fn is_in_force(leg: &Negotiation, index: usize, codec: &Codec<'_>) -> bool {
+    let (Some(text), _) = leg.in_force() else { return false };
+    let Ok(ours) = Sdp::parse(text) else { return false };
+    let Some(media) = ours.media().get(index) else { return false };
+    let is_it = |own: &Codec<'_>| own.payload == codec.payload && own.is_same(codec);
+    media.port() != 0 && media.codecs().iter().any(is_it)
 }
 
 /// Whether an answer has a payload type of its offer for another codec.

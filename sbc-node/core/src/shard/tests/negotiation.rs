@@ -328,6 +328,23 @@ fn rfc3264_8_3_2_payload_types_keep_their_meaning_on_a_leg_also_after_a_takeover
 }
 
 #[test]
+fn a_hold_keeps_payload_types_that_differ_by_direction() {
+    let mut w = World::new();
+    let of_a = |way: &str| audio(Who::A, "96 8 101", &format!("{OPUS}{EVENTS}{way}"));
+    let of_b = |way: &str| audio(Who::B, "8 96", &format!("{}{way}", EVENTS.replace("101", "96")));
+    let call = call(&mut w, &of_a(""), &of_b(""));
+    assert_eq!(formats(&call.ok), "8 96");
+
+    let text = a_request(&mut w, &call.ok, "INVITE", 102, &of_a("a=sendonly\n"));
+    w.says(Who::A, &text);
+    let invite = w.expect(Who::B, "INVITE");
+    assert_eq!(formats(&invite), "96 8 101");
+    w.answer(Who::B, &invite, 200, "", &of_b("a=recvonly\n"));
+    assert_eq!(formats(&w.expect(Who::A, "200")), "8 96");
+    assert_eq!(Side::BOTH.map(|side| processing(&w, side)), <[Processing; 2]>::default());
+}
+
+#[test]
 fn dtmf_is_translated_on_the_next_node_too() {
     let mut w = World::new();
     let wide = format!("{OPUS}a=rtpmap:101 telephone-event/48000\n");
