@@ -44,8 +44,8 @@ const SEEDS: u64 = 1_300;
 
 /// Rules that the SBC still breaks in some calls. They fail the test only with `CALL_SEEDS`.
 const KNOWN_FAULTS: &[&str] = &[
-    // Seen with trusted trunks: after a takeover, a peer's refresh makes the SBC send a re-INVITE
-    // to the other leg. That peer's answer then lists fewer formats than its offer did.
+    // The asserted identity of a side is not replicated, so its first refresh after a takeover is
+    // announced to the other leg. That peer's answer then lists fewer formats than its offer did.
     "a takeover changes formats that are not in use",
 ];
 
@@ -120,9 +120,6 @@ fn every_step_of_the_reported_calls_succeeds() {
     let mut failed = Vec::new();
     for (subject, script) in reported::scripts() {
         let run = play(&script, true);
-        if run.fault.as_ref().is_some_and(|(fault, _)| is_excused(fault.rule)) {
-            continue;
-        }
         if run.fault.is_some() || run.steps.iter().any(|step| step.ending != Ending::Done) {
             println!("{subject}: {:?}\n{script}\n{}", run.fault, run.ladder);
             failed.push(subject);
