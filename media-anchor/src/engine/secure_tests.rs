@@ -565,8 +565,7 @@ fn another_node_continues_with_agreed_keys_until_the_peer_changes() {
         theirs: [identity.fingerprint()].into_iter().collect(),
         agreed: Some(Box::new(known.clone())),
     };
-    let protection =
-        Protection { ice: Some(ice()), keys: of(&theirs), feedback: true, ..Protection::default() };
+    let protection = Protection { ice: Some(ice()), keys: of(&theirs), feedback: true };
     bench.protect_as(Side::A, protection.clone(), true);
     for sequence in [1, 2] {
         let (_, sent) = bench.pass_on(Side::A, Component::Rtp, nat(), &phone.seal(&rtp(sequence)));

@@ -73,7 +73,8 @@ impl Source {
                 SENDER_REPORT => original.report_blocks(part, 28, count),
                 RECEIVER_REPORT => original.report_blocks(part, 8, count),
                 TRANSPORT_FEEDBACK | PAYLOAD_FEEDBACK => {
-                    if original.rename(part, 8) && (kind, count) == (TRANSPORT_FEEDBACK, NACK) {
+                    let is_renamed = original.rename(part, 8);
+                    if is_renamed && (kind, count) == (TRANSPORT_FEEDBACK, NACK) {
                         (12..part.len()).step_by(4).for_each(|at| original.sequence(part, at));
                     }
                 }
@@ -129,7 +130,8 @@ impl Original {
             // Loss, duplicates, receipt times and statistics cover a range of packets.
             let has_range = matches!(kind, 1..=3 | 6);
             let is_voip_metrics = kind == 7;
-            if (has_range || is_voip_metrics) && self.rename(part, at + 4) && has_range {
+            let is_renamed = (has_range || is_voip_metrics) && self.rename(part, at + 4);
+            if is_renamed && has_range {
                 self.sequence(part, at + 8);
                 self.sequence(part, at + 10);
             }

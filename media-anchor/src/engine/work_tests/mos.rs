@@ -184,7 +184,8 @@ fn hold_comfort_noise_and_short_pauses_are_not_silence() {
         let header = Header { payload_type: 18, ..call.talker(Side::A).advance() };
         call.send(Side::A, &rtp::build(header, &[1, 2]));
     };
-    let pauses: [(fn(&mut Call), u64); 4] = [(hold, 4), (noise, 4), (sid, 4), (|_| {}, 1)];
+    type Begin = fn(&mut Call);
+    let pauses: [(Begin, u64); 4] = [(hold, 4), (noise, 4), (sid, 4), (|_| {}, 1)];
     for (insight, kernel) in RELAYS {
         for (nth, (begin, periods)) in pauses.into_iter().enumerate() {
             let mut call = Call::losing(insight, kernel, None);

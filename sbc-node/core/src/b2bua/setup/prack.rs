@@ -73,7 +73,7 @@ impl Call {
         self.start_exchange(cx, request, |out| {
             out.header(
                 HeaderName::RAck,
-                &RAck { rseq, cseq: CSeq { number: seq, method: "INVITE" } },
+                RAck { rseq, cseq: CSeq { number: seq, method: "INVITE" } },
             );
             body::of_sdp(sdp)
         });
