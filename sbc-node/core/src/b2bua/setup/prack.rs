@@ -33,7 +33,7 @@ impl Call {
             // The response was our own, or only A wanted it to be reliable.
             self.answer(cx, Side::A, &pending, 200, &[]);
             // A sends no second PRACK (§4), so the next node must not wait for one.
-            return self.store_early(cx);
+            return self.replica.outdate();
         };
         let fork = if late.is_some() { 0 } else { dialog.fork };
         match self.prack_body(cx, fork, owed.offered, &pending.request) {
