@@ -202,8 +202,8 @@ fn is_comfort_noise(payload_type: u8, len: usize) -> bool {
     payload_type == COMFORT_NOISE || (is_g729 && len.saturating_sub(HEADER_BYTES) % 10 == 2)
 }
 
-/// Whether comfort noise may be among packets of which only the total size is known: those of a
-/// codec with a fixed bit rate then differ in size, or are all short.
+/// Whether the packets that the kernel has counted may include comfort noise. Only their total size
+/// is known. With a fixed bit rate, comfort noise makes the sizes uneven or the mean small.
 fn may_include_noise(codec: Option<AudioCodec>, packets: u64, bytes: u64) -> bool {
     let is_uneven = !bytes.is_multiple_of(packets) || bytes / packets < AUDIO_BYTES_MIN;
     is_uneven && codec != Some(AudioCodec::Opus)

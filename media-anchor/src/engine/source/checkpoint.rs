@@ -33,7 +33,8 @@ const REPORT_BURST: u32 = 20;
 pub(super) struct Reported {
     checkpoint: Option<SourceCheckpoint>,
     next_at: Option<Instant>,
-    /// The time until which the reports so far would have lasted at the sustained rate.
+    /// Each report moves this time on by `REPORT_SUSTAINED`. Reports are delayed while it is more
+    /// than a burst ahead of the clock.
     spent_until: Option<Instant>,
     /// Whether the source was ours when its flow was planned, and its renumbering then.
     planned: (bool, Option<Renumbering>),

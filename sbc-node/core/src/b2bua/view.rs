@@ -81,8 +81,8 @@ impl Call {
         result
     }
 
-    /// Runs an operation of the media services, which begin with the first one. Meanwhile the view
-    /// shows a call without any.
+    /// Runs an operation of the media services, and creates their state if the call has none.
+    /// During the operation, the view shows a call without media services.
     pub(crate) fn with_services<R>(
         &mut self,
         act: impl FnOnce(&mut Services, CallView<'_>) -> R,

@@ -80,7 +80,8 @@ impl ReplicatedCall {
 /// The media services of a call, as far as they do not follow from its SDP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicatedServices {
-    /// The relay transcodes if the legs have different codecs.
+    /// The relay transcodes if the legs have different codecs. Only nodes of bdf9ecc read this; later
+    /// ones derive it from the SDP.
     pub converts: bool,
     /// Of sides A and B.
     pub sides: [ReplicatedSideServices; 2],

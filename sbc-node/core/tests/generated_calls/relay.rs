@@ -98,7 +98,8 @@ impl Port {
         !convert.is_empty() || !tap.copies.is_empty() || *dtmf_form != DtmfForm::Events
     }
 
-    /// Whether the relay knows a format of the endpoint. It fails if it takes it for another.
+    /// Whether the relay knows a format of the endpoint. An error if the relay has another codec
+    /// under that payload type.
     pub(crate) fn knows(&self, sent: Format) -> Checked<bool> {
         let Processing { formats, convert, events, events_sent, .. } = &self.processing;
         let transcoded = convert.iter().map(|transcoding| transcoding.from).map(audio_format);

@@ -40,8 +40,8 @@ pub(crate) fn offer_of(transferee: &Leg) -> Option<Bytes> {
             continue;
         }
         let theirs = payload_types::known(&leg, index).filter(|known| known.is_peers);
-        // Many phones answer with one codec, and nearly all have G.711. It is offered for a callee that
-        // was offered it, if the relay could transcode should the phone lack it after all.
+        // Many phones answer with one codec, and nearly all have G.711. So the target is offered G.711
+        // if the transferee was. The relay must be able to transcode, in case the phone lacks it.
         let has_g711 = theirs.clone().any(is_g711);
         let may_guess = !has_g711 && !media.audio_codecs().is_empty();
         let guessed = payload_types::known(&leg, index).filter(|known| may_guess && is_g711(known));
