@@ -258,6 +258,7 @@ fn message_out(kept: &StoredMessage) -> wire::KeptMessage {
         content_type: kept.content_type.to_string(),
         body: kept.body.clone(),
         sent_ms: kept.sent_ms,
+        ..wire::KeptMessage::default()
     }
 }
 
