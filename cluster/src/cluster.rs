@@ -166,7 +166,7 @@ fn begin_cluster(config: &Config) -> Result<(), StartError> {
     Ok(())
 }
 
-fn core_config(config: &Config, id: NodeId, boot: u64) -> RaftNodeConfig {
+pub(crate) fn core_config(config: &Config, id: NodeId, boot: u64) -> RaftNodeConfig {
     let tick = config.timing.heartbeat / 4;
     let ticks = |duration: Duration| {
         let ticks = duration.as_nanos() / tick.as_nanos().max(1);
@@ -277,6 +277,7 @@ fn run(
             relayed,
             published,
             channel,
+            simulated_relay: None,
             seal_keys,
             thread: Mutex::new(Some(thread)),
             runtime: Mutex::new(Some(runtime)),

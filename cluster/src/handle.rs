@@ -45,6 +45,8 @@ pub(crate) struct Shared {
     pub(crate) relayed: broadcast::Sender<(NodeId, Bytes)>,
     pub(crate) published: Arc<Published>,
     pub(crate) channel: Option<Channel>,
+    /// Takes the messages of [`Handle::relay`] in a simulation, which has no channel.
+    pub(crate) simulated_relay: Option<std::sync::mpsc::SyncSender<(NodeId, Bytes)>>,
     pub(crate) seal_keys: SealKeys,
     pub(crate) thread: Mutex<Option<JoinHandle<()>>>,
     pub(crate) runtime: Mutex<Option<tokio::runtime::Runtime>>,
@@ -251,9 +253,10 @@ impl Handle {
     /// Sends bytes to another node, which receives them from [`Handle::relayed`]: in order, each at
     /// most once.
     pub fn relay(&self, to: NodeId, data: Bytes) -> Result<(), RelayError> {
-        match &self.shared.channel {
-            Some(channel) => channel.relay(to, data),
-            None => Err(RelayError::NoPeer),
+        match (&self.shared.channel, &self.shared.simulated_relay) {
+            (Some(channel), _) => channel.relay(to, data),
+            (None, Some(queue)) => queue.try_send((to, data)).map_err(|_| RelayError::Full),
+            (None, None) => Err(RelayError::NoPeer),
         }
     }
 
