@@ -91,7 +91,7 @@ pub struct Replication {
 ///
 /// # Errors
 /// If no member has sent the tables in time.
-pub(crate) fn keys(handle: &ClusterHandle) -> anyhow::Result<Keys> {
+pub fn keys(handle: &ClusterHandle) -> anyhow::Result<Keys> {
     let until = Instant::now() + TABLES_WITHIN;
     loop {
         let secrets = ["shard hints", "nonces", "media certificate"].map(|l| handle.secret(l));
@@ -154,6 +154,27 @@ pub(crate) fn start(
     forget_removed(config)?;
     let _inside = runtime.enter();
     let handle = Cluster::start(made).context("cluster")?;
+    let takeover = |handle, delivery| start_takeover(handle, delivery, config);
+    assemble(handle, config, shards, sink, nas, runtime, takeover)
+}
+
+/// The counters of a running takeover task, and the signal of its end.
+pub type RunningTakeover = (Arc<TakeoverStats>, oneshot::Receiver<()>);
+
+/// Connects a running cluster node to the shards. The simulation begins here, with a cluster node
+/// and devices of its own. Must be called inside `runtime`.
+///
+/// # Errors
+/// A data directory that cannot be used, or the error of `start_takeover`.
+pub fn assemble(
+    handle: ClusterHandle,
+    config: &ClusterConfig,
+    shards: &[Handle<Core>],
+    sink: CdrSink,
+    nas: NasAddress,
+    runtime: &Runtime,
+    start_takeover: impl FnOnce(ClusterHandle, Arc<Delivery>) -> anyhow::Result<RunningTakeover>,
+) -> anyhow::Result<Replication> {
     let delivery = Arc::new(Delivery::new(shards.to_vec()));
     let holders = Arc::new(Holders::default());
     runtime.spawn(Arc::clone(&holders).follow(handle.clone()));
@@ -180,7 +201,7 @@ pub(crate) fn start(
     });
     let store = Arc::new(store);
     let written = Arc::clone(&store.stats);
-    let (taken, takeover) = start_takeover(handle.clone(), Arc::clone(&delivery), config)?;
+    let (taken, takeover) = start_takeover(handle.clone(), Arc::clone(&delivery))?;
     let bans = ClusterBans::new(handle.clone());
     tracing::info!(node = handle.id().0, data = %config.data.display(), "cluster node started");
     let followed = Arc::default();
@@ -213,7 +234,7 @@ fn start_takeover(
     handle: ClusterHandle,
     delivery: Arc<Delivery>,
     config: &ClusterConfig,
-) -> anyhow::Result<(Arc<TakeoverStats>, oneshot::Receiver<()>)> {
+) -> anyhow::Result<RunningTakeover> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let takeover = {
         let _inside = runtime.enter();
@@ -273,7 +294,7 @@ fn origin(config: &ClusterConfig) -> Origin {
 impl Replication {
     /// Starts the tasks that need the shared keys, such as the one that gives the
     /// shards what other nodes write.
-    pub(crate) fn follow(&self, core: &sbc_core::contract::Config, runtime: &Runtime) {
+    pub fn follow(&self, core: &sbc_core::contract::Config, runtime: &Runtime) {
         self.configured(core);
         self.holders.publish_to(&core.elsewhere, &self.handle);
         let follow = TableFollower {
@@ -374,7 +395,7 @@ impl Replication {
 
     /// Moves calls and addresses to the other nodes. True when nothing is left here; false if no
     /// other node can take them, or if it takes longer than `within`.
-    pub(crate) async fn move_away(&self, within: Duration) -> bool {
+    pub async fn move_away(&self, within: Duration) -> bool {
         // A removed node was drained before or declared down: the others have its calls,
         // and accept nothing from it.
         if self.taken.removed.load(Ordering::Relaxed) {
@@ -454,7 +475,7 @@ impl Replication {
 
     /// Must be called whenever an operator or the stop of the process closes this node to new
     /// calls, or opens it.
-    pub(crate) fn set_closed(&self, closed: bool) {
+    pub fn set_closed(&self, closed: bool) {
         self.taken.closed.store(closed, Ordering::Relaxed);
     }
 
