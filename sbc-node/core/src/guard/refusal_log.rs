@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, Hash};
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, TryLockError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hashbrown::{DefaultHashBuilder, HashMap};
@@ -40,11 +40,10 @@ struct Period {
 
 impl RefusalLog {
     /// `Some` if this refusal of `source` is to be reported, with the number of refusals left out
-    /// in the period before. `what` distinguishes the refusals of one source. Never waits: while
-    /// another shard holds the lock, nothing is reported.
+    /// in the period before. `what` distinguishes the refusals of one source.
     pub fn should_report(&self, now: Instant, source: IpAddr, what: impl Hash) -> Option<u64> {
         let what = self.hasher.hash_one(what);
-        let mut period = self.period(now)?;
+        let mut period = self.period(now);
         let is_new = !period.reported.contains_key(&source);
         if is_new && period.reported.len() >= SOURCES {
             period.others += 1;
@@ -62,10 +61,9 @@ impl RefusalLog {
         Some(std::mem::take(&mut period.left_out))
     }
 
-    /// Whether a refused call of `source` leaves a CDR. Never waits, like
-    /// [`RefusalLog::should_report`].
+    /// Whether a refused call of `source` leaves a CDR.
     pub(super) fn should_record(&self, now: Instant, source: IpAddr) -> bool {
-        let Some(mut period) = self.period(now) else { return false };
+        let mut period = self.period(now);
         if period.calls.len() >= SOURCES && !period.calls.contains_key(&source) {
             return false;
         }
@@ -74,17 +72,14 @@ impl RefusalLog {
         *calls <= CALLS
     }
 
-    /// The counts of the current period; `None` while another shard holds the lock.
-    fn period(&self, now: Instant) -> Option<MutexGuard<'_, Period>> {
-        let mut period = match self.period.try_lock() {
-            Ok(period) => period,
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => return None,
-        };
+    /// The counts of the current period. Shards hold the lock for one look-up, and wait for it: a call
+    /// within the limits has its CDR, whatever another shard refuses at that moment.
+    fn period(&self, now: Instant) -> MutexGuard<'_, Period> {
+        let mut period = self.period.lock().unwrap_or_else(PoisonError::into_inner);
         if period.since.is_none_or(|since| now.saturating_duration_since(since) >= EVERY) {
             *period = Period { since: Some(now), left_out: period.others, ..Period::default() };
         }
-        Some(period)
+        period
     }
 }
 
@@ -118,5 +113,21 @@ mod tests {
         };
         let most = SOURCES * usize::try_from(CALLS).unwrap();
         assert_eq!([recorded(t0), recorded(t0), recorded(t0 + EVERY)], [most, 0, most]);
+    }
+
+    #[test]
+    fn calls_that_shards_refuse_at_the_same_moment_all_leave_their_records() {
+        let refusals = RefusalLog::default();
+        let t0 = Instant::now();
+        let source = |n: u8| IpAddr::from([192, 0, 2, n]);
+        let is_recorded = std::thread::scope(|scope| {
+            let other_shard = refusals.period(t0);
+            let shard = scope.spawn(|| refusals.should_record(t0, source(1)));
+            // The result is the same however far the shard gets meanwhile.
+            (0..1_000).for_each(|_| std::thread::yield_now());
+            drop(other_shard);
+            shard.join().unwrap()
+        });
+        assert!(is_recorded);
     }
 }
