@@ -22,6 +22,10 @@ use crate::history;
 use crate::node::Context;
 use crate::store::members::{self, Member};
 
+/// A shard derives the time of day from its monotonic clock in whole milliseconds, so the start of a
+/// call can read a little earlier than an event that came just before it.
+const SHARD_CLOCK_SLACK_MS: u64 = 5;
+
 /// The time that a node has to answer.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
 /// The time that a node may spend reading. After it, the node answers with a partial result.
@@ -232,7 +236,7 @@ async fn explain_offline(context: Arc<Context>, reply: &mut pb::PastCallReply) {
     let Some(user) = record["called_user"].as_str() else { return };
     let request = pb::PastEventsRequest {
         filter: user.to_owned(),
-        to_ms: summary.started_ms + 1,
+        to_ms: summary.started_ms + SHARD_CLOCK_SLACK_MS,
         ..pb::PastEventsRequest::default()
     };
     let Ok(past) = registrations(context, request).await else { return };

@@ -97,10 +97,9 @@ impl Site {
                 ));
             }
             let reply = whole(node, &format!("calls search {}", fault.search))?;
-            let reply = whole(
-                node,
-                &format!("calls explain {} --ladder", reply["calls"][0]["id"].as_str()?),
-            )?;
+            // The calls that fill a trunk have the number too, and may begin in the same millisecond.
+            let call = reply["calls"].as_array()?.iter().find(|call| call["cause"] != "busy")?;
+            let reply = whole(node, &format!("calls explain {} --ladder", call["id"].as_str()?))?;
             let call = reply["summary"].as_object()?;
             Some((text(&call["cause"]), text(&call["finding"]) + " " + &text(&call["advice"])))
         })
