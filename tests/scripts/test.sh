@@ -42,6 +42,9 @@ passed=$(awk '/^test result:/ {n += $4} END {print n + 0}' "$log")
 failed=$(awk '/^test result:/ {n += $6} END {print n + 0}' "$log")
 sort -u -o "$skips" "$skips"
 skipped=$(wc -l <"$skips")
+# The logs of nodes follow a failed assertion, and push it out of sight.
+awk '/^---- .* stdout ----$/ {failed = 1} /^test result:/ {failed = 0}
+    failed && /panicked at/ {lines = 5} lines-- > 0 {print substr($0, 1, 600)}' "$log" | head -60
 grep -E '^test .* FAILED$' "$log" | sort -u
 sed 's/^/skipped: /' "$skips"
 [ "$failed" = 0 ] || status=1
