@@ -77,9 +77,10 @@ soak: deps ## 100,000 calls with losses, abandoned calls and malformed requests;
 	SBC_BIN=$(CURDIR)/target/release SOAK_CALLS=100000 SOAK_RATE=170 cargo test -p sbc-tests --test e2e soak -- --nocapture
 	SBC_BIN=$(CURDIR)/target/release FLOOD_SECONDS=90 cargo test -p sbc-tests --test e2e floods -- --nocapture --test-threads=1
 
-faults: deps ## the fault matrix of the cluster as a table (FAULTS_CALLS, FAULTS_SIZES, FAULTS)
+faults: deps ## the fault matrix of the cluster (FAULTS_CALLS, FAULTS_SIZES, FAULTS), then random faults (FAULTS_SEED)
 	cargo build --release -p sbc-node -p sbcctl --bins
 	SBC_BIN=$(CURDIR)/target/release cargo bench -p sbc-tests --bench faults
+	SBC_BIN=$(CURDIR)/target/release cargo bench -p sbc-tests --bench random_faults
 
 fuzz: build-deps ## a minute of each fuzz target (needs cargo-fuzz and a nightly toolchain)
 	@tests/scripts/fuzz.sh
