@@ -98,6 +98,16 @@ pub struct Wake {
     /// The address of record of its user.
     pub user: Box<str>,
     pub target: PushTarget,
+    pub reason: WakeReason,
+}
+
+/// The reason for a push notification. Some push services have a kind of notification for calls only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WakeReason {
+    Call,
+    Message,
+    /// The phone's registration ends soon.
+    Refresh,
 }
 
 /// The answer to a [`Question`].

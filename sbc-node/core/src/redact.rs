@@ -18,6 +18,8 @@ pub const SECRET: &str = "<secret>";
 const DIGEST_PARAMS: [&str; 2] = ["response", "rspauth"];
 /// Push tokens (RFC 8599 §4.1.1), and Linphone's older name. They let anybody wake the phone.
 const PUSH_PARAMS: [&str; 2] = ["pn-prid", "pn-tok"];
+/// The parameter of Via that lets a connection act for the phones behind another SBC.
+const FLOW_KEY_PARAM: &str = "flow-key";
 /// Beginnings of the SDP attributes with keys or passwords (RFC 4568, RFC 8839, RFC 4567).
 const KEY_ATTRIBUTES: [&str; 3] = ["crypto", "ice-pwd", "key-mgmt"];
 /// Endings of the words that name a header with a credential: `X-Api-Key`, `X-AuthToken`.
@@ -36,7 +38,8 @@ const CREDENTIAL_WORDS: [&str; 10] = [
 /// The longest name of a parameter above, with every letter escaped, and one escape before it.
 const ESCAPED_NAME_BYTES_MAX: usize = 27;
 
-/// A message without digest responses, credentials in headers and URIs, media keys and push tokens.
+/// A message without digest responses, credentials in headers and URIs, media keys, push tokens and
+/// flow keys.
 pub fn message(message: &Bytes) -> Bytes {
     let mut secrets = secret_params(message);
     secrets.extend(uri_passwords(message));
@@ -146,6 +149,8 @@ fn secret_params(text: &[u8]) -> Vec<Range<usize>> {
             b","
         } else if is_one_of(PUSH_PARAMS) {
             b";<>\""
+        } else if is_name(&name, FLOW_KEY_PARAM) {
+            b";,"
         } else {
             continue;
         };
@@ -300,7 +305,8 @@ mod tests {
     use super::*;
 
     /// Lines with a secret at `$`. A `~` stands for optional white space, which may fold the line.
-    const PLACES: [&str; 17] = [
+    const PLACES: [&str; 18] = [
+        "v:~SIP/2.0/TCP h;rport;flow-key~=~$;branch=z9hG4bK1",
         "Authorization:~Digest nonce=\"n\",~response~=~\"$\"~, nc=00000001",
         "Proxy-Authorization :~Digest response~=~$~,nonce=\"n\"",
         "Authorization: Digest response=\"a\\\"~$\"",

@@ -6,6 +6,7 @@
 
 use super::uri_of;
 use super::xml;
+use crate::registrar::without_push_params;
 
 pub(super) const TYPE: &str = "application/pidf+xml";
 
@@ -86,7 +87,7 @@ impl Document {
                     document.tuples.push(Tuple {
                         id,
                         open: basic.is_some_and(|b| xml::text(b).eq_ignore_ascii_case("open")),
-                        contact: text("contact"),
+                        contact: without_push_params(&text("contact")).into(),
                         note: text("note"),
                     });
                 }

@@ -9,6 +9,8 @@ use crate::net::{ConnId, Flow, InterfaceId, Transport};
 
 /// A phone over UDP that push notifications can wake counts as awake for this long after a REGISTER.
 const AWAKE_S: u32 = 60;
+/// A phone is woken this long before its binding ends. RFC 8599 §5.5 recommends at least 120 s.
+const WAKE_AHEAD_S: u32 = 125;
 
 /// One contact as a REGISTER describes it.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +47,7 @@ pub(super) struct Binding {
     pub(super) push: bool,
     /// This node received the REGISTER. Bindings of other nodes are kept for lookups only.
     pub(super) own: bool,
-    /// This node sends the keepalives.
+    /// This node sends the keepalives, and the push notification before the binding ends.
     pub(super) keeper: bool,
     /// Keepalives in a row without an answer.
     pub(super) missed: u8,
@@ -62,6 +64,8 @@ pub(super) struct Binding {
     pub(super) stored_s: u32,
     /// The time of the next keepalive; `u32::MAX` for never.
     pub(super) ping_s: u32,
+    /// The time of the push notification that asks for a refresh; `u32::MAX` for never.
+    pub(super) wake_s: u32,
     /// The registration at a core registrar that represents this binding.
     pub(super) upstream: Option<Box<Upstream>>,
     /// The core registrar may have lost the contact: the phone's next refresh goes there.
@@ -81,7 +85,7 @@ impl Binding {
                 *slot = end;
             }
         }
-        Some(Binding {
+        let mut binding = Binding {
             text: text.into(),
             ends,
             interface: said.flow.interface,
@@ -102,9 +106,28 @@ impl Binding {
             refreshed_s: now_s,
             stored_s: 0,
             ping_s: u32::MAX,
+            wake_s: u32::MAX,
             upstream: None,
             doubted: false,
-        })
+        };
+        binding.plan_wake();
+        Some(binding)
+    }
+
+    /// Sets the time at which a sleeping phone is woken to refresh. A short binding gets its
+    /// notification at half its lifetime.
+    pub(super) fn plan_wake(&mut self) {
+        if !self.push || !self.keeper {
+            self.wake_s = u32::MAX;
+            return;
+        }
+        let lifetime_s = self.expires_s.saturating_sub(self.refreshed_s);
+        self.wake_s = self.expires_s - WAKE_AHEAD_S.min(lifetime_s / 2);
+    }
+
+    /// Whether the contact has this push token.
+    pub(super) fn has_token(&self, token: &str) -> bool {
+        PushTarget::of(self.contact()).is_some_and(|push| *push.device == *token)
     }
 
     fn part(&self, from: Option<u16>, to: Option<u16>) -> &str {
@@ -246,9 +269,14 @@ impl Binding {
         }
     }
 
-    /// The binding of another node, made from its replicated record. `None` for a contact behind
-    /// NAT whose connection is closed.
-    pub(super) fn adopted(held: &ReplicatedBinding, now_s: u32, until_s: u32) -> Option<Binding> {
+    /// The binding of another node, made from its replicated record. `before` are the bindings
+    /// that the user had here so far. `None` for a contact behind NAT whose connection is closed.
+    pub(super) fn adopted(
+        held: &ReplicatedBinding,
+        before: &[Binding],
+        now_s: u32,
+        until_s: u32,
+    ) -> Option<Binding> {
         let b = &held.record;
         let push = PushTarget::of(&b.contact).is_some();
         if b.natted && b.transport.is_reliable() && b.conn.is_none() && !push {
@@ -279,6 +307,16 @@ impl Binding {
         binding.keeper = held.keeper;
         binding.stored_s = until_s;
         binding.upstream = b.upstream.clone().map(Box::new);
+        // A record arrives again with each change of the user or of the cluster. That must neither
+        // put off its push notification nor repeat it.
+        let is_unchanged = |old: &&Binding| {
+            (old.contact(), old.call_id(), old.cseq) == (&*b.contact, &*b.call_id, b.cseq)
+                && old.keeper == held.keeper
+        };
+        match before.iter().find(is_unchanged) {
+            Some(old) => binding.wake_s = old.wake_s,
+            None => binding.plan_wake(),
+        }
         Some(binding)
     }
 
@@ -286,9 +324,7 @@ impl Binding {
         match device {
             Device::Any => true,
             Device::Instance(instance) => self.instance() == instance,
-            Device::Sleeping(device) => {
-                PushTarget::of(self.contact()).is_some_and(|push| push.device == *device)
-            }
+            Device::Sleeping(token) | Device::Silent(token) => self.has_token(token),
             Device::Temporary(_) if self.instance().is_empty() => false,
             Device::Contact(key) => self.device_key() == *key,
             Device::Temporary(known) => print(self.instance(), self.call_id()) == *known,
@@ -407,7 +443,7 @@ pub struct ReplicatedBinding {
     pub record: BindingRecord,
     /// This process wrote the record last, so its own table is more recent than the record.
     pub ours: bool,
-    /// This node sends the keepalives, because the node that sent them is gone.
+    /// This node sends the keepalives and push notifications, because the writer is gone.
     pub keeper: bool,
 }
 

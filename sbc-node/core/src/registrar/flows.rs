@@ -1,9 +1,13 @@
 //! The flows of phones that a core registrar has accepted, and the users registered on them. Other
 //! requests by such a flow, in the name of such a user, need no digest of the SBC. All shards of a
 //! node share one table, which is split into stripes by flow, each with its own lock.
+//!
+//! Another SBC in front of this one has a connection for each of its shards. It shows by a
+//! [`FlowKey`] that they belong together.
 
+use std::fmt;
 use std::hash::BuildHasher;
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,11 +16,26 @@ use hashbrown::{DefaultHashBuilder, HashMap};
 use smallvec::SmallVec;
 
 use super::binding::contact_key;
+use crate::ids::HintKey;
 use crate::net::{ConnId, Flow, InterfaceId, Transport};
-use crate::sip::UriRef;
+use crate::sip::{Message, UriRef};
 
-type Key = (InterfaceId, Transport, SocketAddr, Option<ConnId>);
+type Key = (InterfaceId, Transport, IpAddr, Scope);
 type Names = SmallVec<[Name; 1]>;
+
+/// The part of a host that an entry is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Scope {
+    /// One flow, by its port and connection.
+    Flow(u16, Option<ConnId>),
+    /// Its closed connections.
+    Closed,
+    /// The flow keys of the user with this hash. One entry for each user, so that `NAMES_MAX` does
+    /// not limit the phones behind another SBC.
+    KeysOfUser(u64),
+    /// The users of this flow key, for anonymous requests.
+    UsersOfKey(u64),
+}
 
 /// A user on a flow.
 #[derive(Clone, Copy, Debug)]
@@ -24,8 +43,37 @@ struct Name {
     /// Hash of the address of record.
     aor: u64,
     until: Instant,
-    /// For a closed connection, the hash of its phone (see [`device`]); 0 for a flow in use.
+    /// For a closed connection, the hash of its phone (see [`device`]). Among the keys of a user, a
+    /// [`FlowKey`]. Otherwise 0.
     device: u64,
+}
+
+/// The secret in the Via of all requests that an SBC sends to one core registrar over connections. Other
+/// senders behind the same address lack it, because a Via never crosses an SBC. No `Debug`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct FlowKey(u64);
+
+impl FlowKey {
+    /// Our own key towards a host.
+    pub(crate) fn towards(hints: &HintKey, host: IpAddr) -> FlowKey {
+        FlowKey(hints.token(&format!("flow-key {host}")))
+    }
+
+    /// The key in a request that came over a connection.
+    pub(crate) fn of(flow: &Flow, request: &Message) -> Option<FlowKey> {
+        if !flow.transport.is_reliable() {
+            return None;
+        }
+        let text = request.via().ok()?.params.get("flow-key")?;
+        u64::from_str_radix(text, 16).ok().map(FlowKey)
+    }
+}
+
+impl fmt::Display for FlowKey {
+    /// The parameter of Via.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, ";flow-key={:016x}", self.0)
+    }
 }
 
 const STRIPES: usize = 64;
@@ -75,7 +123,7 @@ impl Flows {
     }
 
     fn with<R>(&self, flow: &Flow, f: impl FnOnce(&mut HashMap<Key, Names>, Key) -> R) -> R {
-        self.with_key((flow.interface, flow.transport, flow.remote, flow.conn), f)
+        self.with_key(key_of(flow), f)
     }
 
     fn with_key<R>(&self, key: Key, f: impl FnOnce(&mut HashMap<Key, Names>, Key) -> R) -> R {
@@ -86,8 +134,7 @@ impl Flows {
 
     /// Records that a user is registered on a flow until a time.
     pub fn insert(&self, flow: &Flow, aor: &str, until: Instant, now: Instant) {
-        let key = (flow.interface, flow.transport, flow.remote, flow.conn);
-        self.put(key, Name { aor: contact_key(aor), until, device: 0 }, now);
+        self.put(key_of(flow), Name { aor: contact_key(aor), until, device: 0 }, now);
     }
 
     fn put(&self, key: Key, name: Name, now: Instant) {
@@ -112,7 +159,11 @@ impl Flows {
     /// phone may continue on a new connection from the same host.
     pub fn lost(&self, flow: &Flow, aor: &str, contact: &str, until: Instant, now: Instant) {
         if let Some(device) = device(contact).filter(|_| flow.transport.is_reliable()) {
-            self.put(host_of(flow), Name { aor: contact_key(aor), until, device }, now);
+            self.put(
+                scoped(flow, Scope::Closed),
+                Name { aor: contact_key(aor), until, device },
+                now,
+            );
         }
     }
 
@@ -124,7 +175,7 @@ impl Flows {
         };
         let name = contact_key(aor);
         let is = |known: &&Name| (known.aor, known.device) == (name, device) && known.until > now;
-        let until = self.with_key(host_of(flow), |stripe, key| {
+        let until = self.with_key(scoped(flow, Scope::Closed), |stripe, key| {
             stripe.get(&key).and_then(|names| names.iter().find(is)).map(|known| known.until)
         });
         if let Some(until) = until {
@@ -146,8 +197,44 @@ impl Flows {
         };
         self.with(flow, remove);
         if flow.transport.is_reliable() {
-            self.with_key(host_of(flow), remove);
+            self.with_key(scoped(flow, Scope::Closed), remove);
         }
+    }
+
+    /// Records that a user is registered until a time on all connections from the host of `flow`
+    /// that show `key`.
+    pub fn insert_keyed(&self, flow: &Flow, key: FlowKey, aor: &str, until: Instant, now: Instant) {
+        // Another phone of the user may be registered for longer.
+        if self.holds_keyed(flow, key, Some(aor), until) {
+            return;
+        }
+        let aor = contact_key(aor);
+        self.put(scoped(flow, Scope::KeysOfUser(aor)), Name { aor, until, device: key.0 }, now);
+        self.put(scoped(flow, Scope::UsersOfKey(key.0)), Name { aor, until, device: 0 }, now);
+    }
+
+    /// Removes a user from all keys of the host of `flow`.
+    pub fn remove_keyed(&self, flow: &Flow, aor: &str) {
+        let aor = contact_key(aor);
+        let keys =
+            self.with_key(scoped(flow, Scope::KeysOfUser(aor)), |stripe, at| stripe.remove(&at));
+        for name in keys.unwrap_or_default() {
+            self.with_key(scoped(flow, Scope::UsersOfKey(name.device)), |stripe, at| {
+                if let Some(names) = stripe.get_mut(&at) {
+                    names.retain(|known| known.aor != aor);
+                }
+            });
+        }
+    }
+
+    /// Like [`Flows::holds`], for all connections from the host of `flow` that show `key`.
+    pub fn holds_keyed(&self, flow: &Flow, key: FlowKey, aor: Option<&str>, now: Instant) -> bool {
+        let (at, device) = match aor {
+            Some(aor) => (scoped(flow, Scope::KeysOfUser(contact_key(aor))), key.0),
+            None => (scoped(flow, Scope::UsersOfKey(key.0)), 0),
+        };
+        let fits = |known: &Name| known.until > now && known.device == device;
+        self.with_key(at, |stripe, at| stripe.get(&at).is_some_and(|names| names.iter().any(fits)))
     }
 
     /// Notes that an answer of a core denied a user. Ignored if the user was noted within the last
@@ -195,9 +282,12 @@ impl Flows {
     }
 }
 
-/// The key of the closed connections of a host.
-fn host_of(flow: &Flow) -> Key {
-    (flow.interface, flow.transport, SocketAddr::new(flow.remote.ip(), 0), None)
+fn scoped(flow: &Flow, scope: Scope) -> Key {
+    (flow.interface, flow.transport, flow.remote.ip(), scope)
+}
+
+fn key_of(flow: &Flow) -> Key {
+    scoped(flow, Scope::Flow(flow.remote.port(), flow.conn))
 }
 
 /// The parts of a phone's Contact that stay the same when it connects again: user and host. Many

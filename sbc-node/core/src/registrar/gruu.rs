@@ -33,6 +33,9 @@ pub enum Device {
     Contact(u64),
     /// The phone with this identifier at its push service. A call waits until it is awake.
     Sleeping(Box<str>),
+    /// Like `Sleeping`, for a phone that seems awake but has not answered. A call waits until it
+    /// registers again.
+    Silent(Box<str>),
 }
 
 /// The user part has the form of a temporary GRUU but was not made with this key.

@@ -34,10 +34,11 @@ pub use binding::{
 };
 pub use ephemeral::Ephemeral;
 pub use feature_codes::{FeatureCodes, Wish};
-pub use flows::Flows;
+pub use flows::{FlowKey, Flows};
 pub use gruu::{Device, GruuKey, Invalid};
 pub use nat::{add_rport, is_natted, lacks_rport};
 pub use policy::{AuthPolicy, Keepalive, KeepaliveKind, Overflow, RegistrarPolicy};
+pub(crate) use push::without_push_params;
 pub use push::{PushPolicy, PushTarget};
 pub use register::RegistrarReply;
 pub use remote::{AskUser, DirectoryReply, RemotePolicy};

@@ -1,9 +1,10 @@
 //! Phones that sleep until a push notification wakes them (RFC 8599): their Contact names the push
 //! service and the device there.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
-use crate::sip::UriRef;
+use crate::sip::{UriRef, percent_decode};
 
 /// The settings for waking phones.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,22 +39,51 @@ impl std::fmt::Debug for PushTarget {
 
 impl PushTarget {
     /// The push service that a Contact names; `None` if a push cannot reach the phone.
-    pub(super) fn of(contact: &str) -> Option<PushTarget> {
+    pub(crate) fn of(contact: &str) -> Option<PushTarget> {
         // A quick check first: few contacts have push parameters.
         memchr::memmem::find(contact.as_bytes(), b"pn-")?;
         let uri = UriRef::parse(contact).ok()?;
-        let param = |name| uri.params().get(name).filter(|value| !value.is_empty());
+        // RFC 3261 §19.1.2: an escape stands for its character, which the push service expects.
+        let param = |name| -> Option<Box<str>> {
+            let value = uri.params().get(name).filter(|value| !value.is_empty())?;
+            Some(percent_decode(value).into())
+        };
         Some(PushTarget {
-            provider: param("pn-provider")?.into(),
-            param: param("pn-param").unwrap_or_default().into(),
-            device: param("pn-prid")?.into(),
+            provider: param("pn-provider")?,
+            param: param("pn-param").unwrap_or_default(),
+            device: param("pn-prid")?,
         })
     }
 }
 
+/// A contact URI as others than its phone may see it: without the `pn-` parameters (RFC 8599 §13).
+/// The text need not be a valid URI.
+pub(crate) fn without_push_params(contact: &str) -> Cow<'_, str> {
+    let is_push = |param: &str| {
+        percent_decode(param).get(..3).is_some_and(|start| start.eq_ignore_ascii_case("pn-"))
+    };
+    if !contact.split(';').skip(1).any(is_push) {
+        return Cow::Borrowed(contact);
+    }
+    let kept: Vec<&str> = contact.split(';').filter(|part| !is_push(part)).collect();
+    Cow::Owned(kept.join(";"))
+}
+
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn rfc8599_a_token_is_read_without_escapes_and_hidden_from_others(token in "\\PC{1,40}") {
+            let escaped: String = token.bytes().map(|byte| format!("%{byte:02X}")).collect();
+            let contact = format!("sip:a@b;pn-provider=fcm;ob;pn-prid={escaped};PN-Tok=1;lr");
+            prop_assert_eq!(&*PushTarget::of(&contact).unwrap().device, &*token);
+            prop_assert_eq!(without_push_params(&contact), "sip:a@b;ob;lr");
+        }
+    }
 
     #[test]
     fn rfc8599_a_contact_names_its_push_service() {

@@ -9,7 +9,7 @@ use super::binding::{Binding, ContactInfo};
 use super::gruu::print;
 use super::nat::is_natted;
 use super::policy::{Overflow, RegistrarPolicy};
-use super::push::PushTarget;
+use super::push::{PushTarget, without_push_params};
 use super::table::Bindings;
 use super::upstream::{self, CheckedRegister, Granted, device_key};
 use crate::net::Flow;
@@ -535,7 +535,12 @@ fn ok(
     let mut outbound = false;
     for b in table.of(aor).iter().filter(|b| b.expires_s > now_s) {
         let mut contact = String::with_capacity(b.contact().len() + 24);
-        ["<", b.contact(), ">;expires="].into_iter().for_each(|piece| contact.push_str(piece));
+        // Only the phone itself sees its push token, not the other phones of its user.
+        let uri = match message.call_id().is_ok_and(|call_id| call_id == b.call_id()) {
+            true => b.contact().into(),
+            false => without_push_params(b.contact()),
+        };
+        ["<", &*uri, ">;expires="].into_iter().for_each(|piece| contact.push_str(piece));
         push_number(&mut contact, b.expires_s - now_s);
         if b.q != 1_000 {
             contact.push_str(&format!(";q={}.{:03}", b.q / 1_000, b.q % 1_000));

@@ -1,12 +1,15 @@
-//! The table of bindings of one shard. One timer per address of record serves expiry and
-//! keepalives; [`Bindings::poll`] yields what has to be replicated, pinged and reported.
+//! The table of bindings of one shard. One timer per address of record serves expiry,
+//! keepalives and push notifications; [`Bindings::poll`] yields what has to be replicated, sent and
+//! reported.
 //!
 //! `register.rs` checks a REGISTER and computes the new set of bindings. The table replaces the old
 //! set by the new one in a single step, so that a REGISTER takes effect wholly or not at all
 //! (RFC 3261 §10.3).
 
+mod pings;
+mod wakes;
+
 use std::collections::VecDeque;
-use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
 use hashbrown::{DefaultHashBuilder, HashMap};
@@ -20,10 +23,12 @@ use super::gruu::Device;
 use super::index::Index;
 use super::learn::Learner;
 use super::policy::{Keepalive, KeepaliveKind};
+use super::push::PushTarget;
 use super::upstream::Upstream;
 use crate::net::{ConnId, Flow};
 use crate::sip::Message;
 use crate::timer::{TimerKey, TimerWheel};
+use pings::ping_id;
 
 /// One address of record. A name of usual length and the first binding are stored inline, because
 /// the time of a lookup is the number of dependent memory reads.
@@ -65,6 +70,11 @@ pub enum Due {
     /// Write these changes to the replicated state.
     Store(AorRecord),
     Ping(Ping),
+    /// Wake a phone, so that it registers again before its binding ends.
+    Wake {
+        aor: Box<str>,
+        target: PushTarget,
+    },
     /// A binding with a registration at a core registrar ended; `left` bindings of the user remain.
     Withdraw {
         aor: Box<str>,
@@ -340,6 +350,7 @@ impl Bindings {
         b.refreshed_s = now_s;
         b.missed = 0;
         b.expires_s = now_s.saturating_add(seconds);
+        b.plan_wake();
         let flow = b.flow();
         let expires_s = b.expires_s;
         if !self.store(index, now_s, Vec::new()) {
@@ -458,7 +469,8 @@ impl Bindings {
             let until_s = self.seconds_of_unix(held.record.good_until_ms);
             let known = new.iter().any(|b| b.is_device_of(&held.record));
             if until_s > now_s && !known {
-                new.extend(Binding::adopted(held, now_s, until_s));
+                let before = self.of(&state.aor);
+                new.extend(Binding::adopted(held, before, now_s, until_s));
             }
         }
         let Some(index) = self.swap(now_s, &state.aor, new)? else { return Ok(()) };
@@ -507,63 +519,6 @@ impl Bindings {
         }
     }
 
-    /// Applies a new configuration of keepalives.
-    pub(super) fn set_keepalive(&mut self, keepalive: Option<Keepalive>) {
-        self.keepalive = keepalive;
-        let seconds = |d: Duration| u32::try_from(d.as_secs()).unwrap_or(SECONDS_MAX);
-        let longest = keepalive.and_then(|k| k.longest).map_or(0, seconds);
-        self.learner.configure(self.ping_interval().unwrap_or(0), longest);
-    }
-
-    /// A keepalive was answered.
-    pub fn ping_answered(&mut self, now: Instant, id: u64) {
-        let (index, check) = open_ping(id);
-        let now_s = self.seconds(now);
-        self.stats.ping_answers += 1;
-        let Some(entry) = self.aors.get_mut(index as usize) else { return };
-        let named = |b: &&mut Binding| check_of(&self.hasher, b.contact()) == check;
-        for b in entry.bindings.iter_mut().filter(named) {
-            b.missed = 0;
-            if b.ping_s != u32::MAX
-                && let Some(gap_s) = self.learner.answered(b.remote.ip(), id, now_s)
-            {
-                b.ping_s = now_s + gap_s;
-            }
-        }
-        self.settle(index, now_s);
-    }
-
-    /// A keepalive was not answered. The binding is dropped after as many in a row as the policy
-    /// allows.
-    pub fn ping_failed(&mut self, now: Instant, id: u64) {
-        let (index, check) = open_ping(id);
-        let misses = self.keepalive.map_or(0, |k| k.misses);
-        self.stats.ping_misses += 1;
-        let now_s = self.seconds(now);
-        let Some(entry) = self.aors.get_mut(index as usize) else { return };
-        let hasher = &self.hasher;
-        let learner = &mut self.learner;
-        let mut lost = Vec::new();
-        let mut ended = Vec::new();
-        entry.bindings.retain_mut(|b| {
-            if check_of(hasher, b.contact()) != check {
-                return true;
-            }
-            if b.missed == 0 && learner.missed(b.remote.ip(), id, now_s) {
-                return true;
-            }
-            b.missed = b.missed.saturating_add(1);
-            let stays = misses == 0 || b.missed < misses;
-            if !stays {
-                lost.push(b.gone());
-                ended.extend(b.upstream.take().filter(|_| b.own).map(|u| *u));
-            }
-            stays
-        });
-        self.withdraw(index, ended);
-        self.dropped(index, lost, now_s);
-    }
-
     /// Expires bindings and queues the keepalives that are due.
     pub fn handle_tick(&mut self, now: Instant) {
         let now_s = self.seconds(now);
@@ -593,6 +548,7 @@ impl Bindings {
             self.report(index, (lost > 0).then_some(Change::Expired));
             self.store(index, now_s, gone);
             self.ping(index, now_s);
+            self.wake(index, now_s);
             self.settle(index, now_s);
         }
     }
@@ -705,63 +661,11 @@ impl Bindings {
         u32::try_from(seconds).unwrap_or(SECONDS_MAX).min(SECONDS_MAX)
     }
 
-    /// Sets when the next keepalive of each binding is due. First keepalives are spread evenly over
-    /// the interval by the hash of the contact.
-    fn schedule_pings(&mut self, index: u32, new: &mut [Binding], now_s: u32) {
-        let interval = self.ping_interval();
-        let old = self.aors.get(index as usize).map_or(&[][..], |a| &a.bindings);
-        for b in new {
-            let wanted = interval.filter(|_| b.is_pinged());
-            b.ping_s = match (wanted, old.iter().find(|o| o.contact() == b.contact())) {
-                (None, _) => u32::MAX,
-                (Some(_), Some(before)) if before.ping_s != u32::MAX => {
-                    let ip = before.remote.ip();
-                    let id = ping_id(&self.hasher, index, b.contact());
-                    let again = b.refreshed_s > before.refreshed_s;
-                    let moved = b.remote != before.remote;
-                    let gap_s =
-                        again.then(|| self.learner.refreshed(ip, id, moved, now_s)).flatten();
-                    gap_s.map_or(before.ping_s, |gap_s| now_s + gap_s)
-                }
-                (Some(interval), _) => {
-                    let phase = check_of(&self.hasher, b.contact()) % interval;
-                    now_s + 1 + phase
-                }
-            };
-        }
-    }
-
-    fn ping_interval(&self) -> Option<u32> {
-        let interval = self.keepalive?.interval.as_secs();
-        Some(u32::try_from(interval).unwrap_or(SECONDS_MAX).max(1))
-    }
-
-    fn ping(&mut self, index: u32, now_s: u32) {
-        let configured = self.ping_interval().zip(self.keepalive);
-        let Some(entry) = self.aors.get_mut(index as usize) else { return };
-        let due = entry.bindings.iter_mut().filter(|b| b.ping_s <= now_s);
-        let Some((interval, policy)) = configured else {
-            // Keepalives were switched off. A time in the past would make the timer fire for ever.
-            due.for_each(|b| b.ping_s = u32::MAX);
-            return;
-        };
-        for b in due {
-            b.ping_s = now_s + self.learner.gap(b.remote.ip()).unwrap_or(interval);
-            self.stats.pings += 1;
-            self.due.push_back(Due::Ping(Ping {
-                flow: b.flow(),
-                uri: b.contact().into(),
-                kind: policy.kind,
-                id: ping_id(&self.hasher, index, b.contact()),
-            }));
-        }
-    }
-
-    /// Arms the timer of an entry for its next expiry or keepalive, or removes an entry without
-    /// bindings.
+    /// Arms the timer of an entry for its next expiry, keepalive or push notification, or removes
+    /// an entry without bindings.
     fn settle(&mut self, index: u32, now_s: u32) {
         let Some(entry) = self.aors.get_mut(index as usize) else { return };
-        let next = entry.bindings.iter().map(|b| b.expires_s.min(b.ping_s)).min();
+        let next = entry.bindings.iter().map(|b| b.expires_s.min(b.ping_s).min(b.wake_s)).min();
         // A timer that fires too early may stay: it finds nothing to do and is armed again. That is
         // cheaper than moving it at every refresh.
         if next.is_some_and(|at| entry.timer.is_some() && entry.timer_s <= at) {
@@ -781,20 +685,4 @@ impl Bindings {
         entry.timer = Some(self.wheel.insert(at, index));
         entry.timer_s = at_s;
     }
-}
-
-fn ping_id(hasher: &DefaultHashBuilder, index: u32, contact: &str) -> u64 {
-    u64::from(index) << 31 | u64::from(check_of(hasher, contact))
-}
-
-fn open_ping(id: u64) -> (u32, u32) {
-    let index = u32::try_from(id >> 31 & u64::from(u32::MAX)).unwrap_or(u32::MAX);
-    (index, u32::try_from(id & CHECK).unwrap_or(0))
-}
-
-const CHECK: u64 = (1 << 31) - 1;
-
-/// A 31-bit hash that distinguishes the contacts of one user.
-fn check_of(hasher: &DefaultHashBuilder, contact: &str) -> u32 {
-    u32::try_from(hasher.hash_one(contact) & CHECK).unwrap_or(0)
 }

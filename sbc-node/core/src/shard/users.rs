@@ -212,7 +212,7 @@ pub(super) fn unstored(cx: &mut Cx<'_>, aor: &str) {
 
 /// Answers the question of another shard.
 pub(super) fn answer_locate(cx: &mut Cx<'_>, from: u32, id: ResolveId, ask: &Locate) {
-    if let Device::Sleeping(device) = &ask.device {
+    if let Device::Sleeping(device) | Device::Silent(device) = &ask.device {
         return served::wake(cx, from, id, ask, device);
     }
     let input = Box::new(Input::Located { id, found: look_up(cx, ask) });
@@ -227,7 +227,7 @@ pub(super) fn tick(cx: &mut Cx<'_>) {
     crate::b2bua::cache::tick(cx);
 }
 
-/// Sends keepalives and stores changed bindings.
+/// Sends keepalives and push notifications, and stores changed bindings.
 pub(super) fn flush(cx: &mut Cx<'_>, stun: &mut StunPings) {
     while let Some(due) = cx.env.registrar.as_mut().and_then(|r| r.bindings().poll()) {
         match due {
@@ -237,14 +237,11 @@ pub(super) fn flush(cx: &mut Cx<'_>, stun: &mut StunPings) {
                 cx.env.out.push_back(Output::Store { id, wait: None, record });
             }
             Due::Ping(ping) => send_ping(cx, stun, &ping),
+            Due::Wake { aor, target } => served::wake_for_refresh(cx, aor, target),
             Due::Withdraw { aor, upstream, left } => {
                 crate::b2bua::cache::withdraw(cx, &aor, upstream, left);
             }
-            Due::Left { aor, flow } => {
-                if let Some(c) = &cx.env.config.registrar {
-                    c.flows.remove(&flow, &aor);
-                }
-            }
+            Due::Left { aor, flow } => crate::b2bua::cache::forget_flow(cx, &flow, &aor),
             Due::KeepOpen { flow, until } => {
                 cx.env.out.push_back(Output::KeepPhoneConnection { flow, until });
             }

@@ -2,13 +2,14 @@
 //! push services.
 //!
 //! ```text
-//! {"event": "wake", "user": "alice@example.com", "provider": "apns", "param": "…", "device": "…"}
+//! {"event": "wake", "reason": "call", "user": "alice@example.com",
+//!  "provider": "apns", "param": "…", "device": "…"}
 //! ```
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use sbc_core::consult::Wake;
+use sbc_core::consult::{Wake, WakeReason};
 use sbc_http::{Endpoint, Service};
 use serde_json::json;
 
@@ -59,9 +60,15 @@ impl Push {
 }
 
 fn body(wake: &Wake) -> Vec<u8> {
-    let Wake { user, target } = wake;
+    let Wake { user, target, reason } = wake;
+    let reason = match reason {
+        WakeReason::Call => "call",
+        WakeReason::Message => "message",
+        WakeReason::Refresh => "refresh",
+    };
     json!({
         "event": "wake",
+        "reason": reason,
         "user": user,
         "provider": target.provider,
         "param": target.param,
@@ -80,10 +87,11 @@ mod tests {
     fn the_server_gets_what_the_phone_has_registered() {
         let target =
             PushTarget { provider: "apns".into(), param: "T.app".into(), device: "00fc\"".into() };
-        let text = body(&Wake { user: "alice@example.com".into(), target });
+        let text =
+            body(&Wake { user: "alice@example.com".into(), target, reason: WakeReason::Refresh });
         let read: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
         let wanted = json!({"event": "wake", "user": "alice@example.com", "provider": "apns",
-            "param": "T.app", "device": "00fc\""});
+            "reason": "refresh", "param": "T.app", "device": "00fc\""});
         assert_eq!(read, wanted);
     }
 }

@@ -87,6 +87,8 @@ pub(crate) struct Trying {
     pub(crate) ring: Option<Duration>,
     /// The reason why the user's phones did not take the call.
     pub(crate) unreached: Option<Unreached>,
+    /// The push tokens of the phones that were woken. A call wakes each phone once.
+    pub(crate) woken: Vec<Box<str>>,
 }
 
 /// A registered user whose phones are tried.
@@ -150,6 +152,8 @@ pub(crate) struct Attempt {
     pub(crate) began: Option<Instant>,
     /// A provisional response came.
     pub(crate) proceeding: bool,
+    /// The phone was silent, and the attempt waits for it to register after a push notification.
+    pub(crate) is_waking: bool,
     pub(crate) retries: Retries,
     /// See [`Leg::media_security`].
     pub(crate) media_security: Option<MediaSecurity>,

@@ -61,8 +61,19 @@ pub(crate) fn begin_own_request(
     listener: &Listener,
     branch: Branch,
 ) -> Builder {
+    begin_own_request_with(method, uri, listener, branch, "")
+}
+
+/// Like [`begin_own_request`], with further parameters of Via.
+pub(crate) fn begin_own_request_with(
+    method: &Method,
+    uri: &str,
+    listener: &Listener,
+    branch: Branch,
+    params: &str,
+) -> Builder {
     let mut out = Builder::request(method, uri);
-    out.header(HeaderName::Via, format_args!("{}{branch};rport", via(listener)))
+    out.header(HeaderName::Via, format_args!("{}{branch};rport{params}", via(listener)))
         .header(HeaderName::MaxForwards, MAX_FORWARDS);
     out
 }

@@ -19,6 +19,9 @@ pub(crate) struct Served {
     pub(crate) blf: HashMap<CallId, BlfState>,
     /// Calls that wait for phones to wake up, the oldest first.
     pub(crate) sleepers: VecDeque<Sleeper>,
+    /// Push notifications for a refresh that the operator's server has not answered yet, each with
+    /// the address of record and the token of its phone.
+    pub(crate) refreshes: HashMap<ResolveId, (Box<str>, Box<str>)>,
 }
 
 /// A call that waits for a phone.
@@ -32,6 +35,8 @@ pub(crate) struct Sleeper {
     pub(crate) aor: String,
     /// The phone's identifier at its push service.
     pub(crate) device: Box<str>,
+    /// The `register_mark` of the phone when the wait began.
+    pub(crate) mark: u64,
 }
 
 impl Served {

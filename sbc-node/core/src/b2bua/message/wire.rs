@@ -9,6 +9,7 @@ use crate::contract::{Destination, ResolveQuery};
 use crate::dialog::Dialog;
 use crate::ids::{Branch, ShardHint};
 use crate::net::{Flow, Host, InterfaceId, Target, Transport};
+use crate::registrar::FlowKey;
 use crate::routing::{Transfers, TrunkConfig};
 use crate::sip::value::FromValue;
 use crate::sip::{Builder, CSeq, HeaderName, Message, Method, NameAddr, Out, UriRef, WriteValue};
@@ -125,7 +126,11 @@ pub(crate) fn begin_request(
     let path = dialog.path();
     let mut out = Builder::request(method, path.request_uri);
     let names = cx.names(hop, listener)?;
-    out.header(HeaderName::Via, (names.via(), &*branch.token(), ";rport"));
+    let key = match dialog.remote_tag.is_empty() {
+        true => flow_key(cx, hop.interface, &hop.target),
+        false => String::new(),
+    };
+    out.header(HeaderName::Via, (names.via(), &*branch.token(), ";rport", &*key));
     for route in path.routes {
         out.header(HeaderName::Route, &**route);
     }
@@ -149,6 +154,22 @@ pub(crate) fn begin_request(
         out.header(HeaderName::UserAgent, &**product);
     }
     Some((out, branch))
+}
+
+/// The parameter of Via by which another SBC recognises all our connections; empty unless the target
+/// is reached by a connection on the interface of a core registrar.
+pub(crate) fn flow_key(cx: &Cx<'_>, interface: InterfaceId, target: &Target) -> String {
+    let Some(registrar) = cx.env.registrar.as_ref().filter(|_| target.transport.is_reliable())
+    else {
+        return String::new();
+    };
+    let table = cx.env.routing.table();
+    let mut cores =
+        registrar.policy().upstream.iter().filter_map(|u| table.trunk_by_name(&u.trunk));
+    if !cores.any(|trunk| trunk.config.interface == interface) {
+        return String::new();
+    }
+    FlowKey::towards(cx.env.txn.ids_ref().hints(), target.addr.ip()).to_string()
 }
 
 /// Whether requests of this method create or refresh a remote target (RFC 3261 table 2 and the RFCs

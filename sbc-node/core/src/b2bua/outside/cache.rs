@@ -27,18 +27,20 @@ use bytes::Bytes;
 use rand::Rng;
 
 use crate::b2bua::call::Recipient;
-use crate::b2bua::env::names::begin_own_request;
+use crate::b2bua::env::names::begin_own_request_with;
 use crate::b2bua::env::{Cx, Incoming, Own, Pending, Purpose, RegisterOrigin};
 use crate::contract::{Destination, Output, ResolveError, ResolveId};
 pub(crate) use renew::tick;
 
 use crate::b2bua::inbound::refused::{self, Answered};
+use crate::b2bua::message::wire;
+use crate::b2bua::served;
 use crate::digest::Challenge;
 use crate::ids::ShardHint;
 use crate::invite_dialog::{CHALLENGES_MAX, answer_for};
 use crate::net::{Flow, Target};
 use crate::registrar::{
-    CheckedRegister, RegistrarReply, Upstream, UpstreamMode, UpstreamPolicy, expiry_of,
+    CheckedRegister, FlowKey, RegistrarReply, Upstream, UpstreamMode, UpstreamPolicy, expiry_of,
 };
 use crate::routing::Health;
 use crate::sip::{HeaderName, Message, Method, UriRef, escape_user, reason_phrase};
@@ -146,11 +148,11 @@ fn absorb(
         return false;
     }
     let answer = registrar.granted(now, salt, &incoming.flow, incoming.message, None, u32::MAX);
+    respond(cx, incoming.server, &incoming.flow, incoming.message, &answer);
     if answer.status == 200 {
         cx.env.cache.stats.absorbed += 1;
-        known(cx, &incoming.flow, &checked.aor, checked.longest_s());
+        known(cx, &incoming.flow, incoming.message, &checked.aor, checked.longest_s());
     }
-    respond(cx, incoming.server, &incoming.flow, incoming.message, &answer);
     renew::check(cx, &checked.aor, upstream);
     true
 }
@@ -251,8 +253,9 @@ fn ask(
     let branch = cx.ids().branch(hint);
     let tag = cx.ids().tag(hint);
     let unix_ms = cx.unix_ms();
+    let interface = cx.env.cache.pending.get(index)?.trunk.config.interface;
+    let key = wire::flow_key(cx, interface, &target);
     let pending = cx.env.cache.pending.get_mut(index)?;
-    let interface = pending.trunk.config.interface;
     let listener = cx.env.config.interfaces.get(usize::from(interface.0))?.listener_for(&target)?;
     let at = at(listener, &target);
     let registrar = cx.env.registrar.as_mut()?;
@@ -270,7 +273,7 @@ fn ask(
         }
     };
     let user = escape_user(user);
-    let mut out = begin_own_request(&Method::Register, uri, listener, branch);
+    let mut out = begin_own_request_with(&Method::Register, uri, listener, branch, &key);
     out.header(HeaderName::From, format_args!("<sip:{user}@{domain}>;tag={tag}"))
         .header(HeaderName::To, format_args!("<sip:{user}@{domain}>"))
         .header(HeaderName::CallId, &*pending.call_id)
@@ -447,10 +450,10 @@ fn accepted(cx: &mut Cx<'_>, index: usize, message: &Message) {
     }
     let asks = checked.all || !checked.contacts.is_empty();
     let seconds = checked.longest_s().min(granted_s.unwrap_or(0));
-    if answer.status == 200 && asks {
-        known(cx, &flow, &checked.aor, seconds);
-    }
     respond(cx, server, &flow, &request, &answer);
+    if answer.status == 200 && asks {
+        known(cx, &flow, &request, &checked.aor, seconds);
+    }
 }
 
 /// Passes a final refusal on. 403 and 404 mean that the core no longer knows the phone.
@@ -467,9 +470,7 @@ fn refused(cx: &mut Cx<'_>, index: usize, message: &Message, status: u16) {
         && let Some(registrar) = &mut cx.env.registrar
     {
         let dropped = registrar.drop_refused(cx.now, &checked, status == 404);
-        if let Some(c) = &cx.env.config.registrar {
-            dropped.iter().chain([&flow]).for_each(|flow| c.flows.remove(flow, &checked.aor));
-        }
+        dropped.iter().chain([&flow]).for_each(|flow| forget_flow(cx, flow, &checked.aor));
     }
     let mut answer = RegistrarReply::new(if status < 400 { 480 } else { status }, "");
     let names = [
@@ -528,6 +529,7 @@ fn unanswered(cx: &mut Cx<'_>, index: usize) {
     };
     cx.env.cache.stats.bridged += 1;
     respond(cx, server, &flow, &message, &answer);
+    served::phone_registered(cx, &checked.aor);
 }
 
 fn unavailable() -> RegistrarReply {
@@ -537,18 +539,35 @@ fn unavailable() -> RegistrarReply {
 }
 
 /// Notes that the core accepted the phone behind a flow, so that its other requests are accepted
-/// too. 0 seconds: the phone has unregistered.
-fn known(cx: &mut Cx<'_>, flow: &Flow, aor: &str, seconds: u32) {
+/// too, and calls that wait for it go on. 0 seconds: the phone has unregistered.
+fn known(cx: &mut Cx<'_>, flow: &Flow, request: &Message, aor: &str, seconds: u32) {
+    if seconds == 0 {
+        return forget_flow(cx, flow, aor);
+    }
     let until: Instant = cx.now + Duration::from_secs(seconds.into());
     if let Some(c) = &cx.env.config.registrar {
-        match seconds {
-            0 => c.flows.remove(flow, aor),
-            _ => c.flows.insert(flow, aor, until, cx.now),
+        c.flows.insert(flow, aor, until, cx.now);
+        if let Some(key) = FlowKey::of(flow, request) {
+            c.flows.insert_keyed(flow, key, aor, until, cx.now);
         }
     }
-    if let Some(guard) = cx.env.guard.as_ref().filter(|_| seconds > 0) {
+    if let Some(guard) = &cx.env.guard {
         guard.auth_succeeded(flow.remote.ip());
         guard.registered(cx.now, flow, until);
+    }
+    if served::awaits_phones(cx) {
+        served::phone_registered(cx, aor);
+    }
+}
+
+/// Stops accepting the requests of a user by a flow. The other connections of an SBC in front of us
+/// count until the user's last contact there is gone.
+pub(crate) fn forget_flow(cx: &Cx<'_>, flow: &Flow, aor: &str) {
+    let (Some(c), Some(registrar)) = (&cx.env.config.registrar, &cx.env.registrar) else { return };
+    c.flows.remove(flow, aor);
+    let mut left = registrar.registration(cx.now, aor).into_iter().flat_map(|r| r.contacts);
+    if flow.transport.is_reliable() && !left.any(|other| other.remote.ip() == flow.remote.ip()) {
+        c.flows.remove_keyed(flow, aor);
     }
 }
 

@@ -19,7 +19,7 @@ use crate::registrar::Device;
 use crate::sip::Method;
 
 pub(crate) use notify::{event, flush};
-pub(crate) use push::{pushed, wake};
+pub(crate) use push::{pushed, wake, wake_for_refresh};
 pub(crate) use requests::{answer, answered, in_dialog, offline, takes};
 
 /// Sends an update to the shard that owns a user.

@@ -1,56 +1,89 @@
 //! Wakes phones by push notifications (RFC 8599). The shard that owns the user asks the operator's
 //! server once, and answers the calls that wait when the phone registers, or when they have waited
-//! long enough.
+//! long enough. It also wakes phones for messages, and before their registration ends.
 
 use crate::b2bua::env::{Cx, Sleeper};
 use crate::b2bua::setup::users::look_up;
-use crate::consult::{Question, Wake};
+use crate::consult::{Question, Wake, WakeReason};
 use crate::contract::{Input, Locate, Output, ResolveId};
 use crate::registrar::{Device, LocatedContact, PushTarget};
 use crate::sip::Method;
 
 /// Calls of one shard that may wait for phones; further ones go to their next target.
 const SLEEPERS_MAX: usize = 4_096;
+/// Unanswered notifications for a refresh of one shard; further ones are put off.
+const REFRESHES_MAX: usize = 256;
 
 /// Wakes the phone that a call on shard `from` is for, and answers the lookup once the phone has
 /// registered.
 pub(crate) fn wake(cx: &mut Cx<'_>, from: u32, id: ResolveId, ask: &Locate, device: &str) {
+    // The phone may have registered since the call found it asleep.
     let there = awake(cx, &ask.aor, device);
-    let policy = cx.env.registrar.as_ref().and_then(|r| r.policy().push.clone());
-    let asleep = asleep(cx, &ask.aor).into_iter().find(|target| *target.device == *device);
-    let (Some(policy), Some(target), true) = (policy, asleep, there.is_empty()) else {
+    if !there.is_empty() && !matches!(ask.device, Device::Silent(_)) {
         return answer(cx, from, id, there);
-    };
-    if cx.env.served.sleepers.len() >= SLEEPERS_MAX {
-        return answer(cx, from, id, Vec::new());
     }
+    let wait = cx.env.registrar.as_ref().and_then(|r| Some(r.policy().push.as_ref()?.wait));
+    let contact = contacts(cx, &ask.aor, ask.device.clone()).into_iter().next();
+    let target = contact.and_then(|contact| PushTarget::of(&contact.uri));
+    let has_room = cx.env.served.sleepers.len() < SLEEPERS_MAX;
+    let (Some(wait), Some(target), true) = (wait, target, has_room) else {
+        return answer(cx, from, id, Vec::new());
+    };
     let mut known = cx.env.served.sleepers.iter();
     let known = known.find(|s| s.aor == ask.aor && *s.device == *device).map(|s| s.push);
-    let push = known.unwrap_or_else(|| send(cx, &ask.aor, target));
-    let until = cx.now + policy.wait;
-    let aor = ask.aor.clone();
-    cx.env.served.sleepers.push_back(Sleeper { until, from, id, push, aor, device: device.into() });
+    let push = known.unwrap_or_else(|| send(cx, &ask.aor, target, WakeReason::Call));
+    let sleeper = Sleeper {
+        until: cx.now + wait,
+        from,
+        id,
+        push,
+        aor: ask.aor.clone(),
+        device: device.into(),
+        mark: register_mark(cx, &ask.aor, device),
+    };
+    cx.env.served.sleepers.push_back(sleeper);
 }
 
 /// Wakes all phones of a user, so that they fetch their messages.
 pub(super) fn wake_all(cx: &mut Cx<'_>, aor: &str) {
     for target in asleep(cx, aor) {
-        send(cx, aor, target);
+        send(cx, aor, target, WakeReason::Message);
     }
 }
 
-fn send(cx: &mut Cx<'_>, aor: &str, target: PushTarget) -> ResolveId {
+/// Wakes a phone whose registration ends soon (RFC 8599 §5.5).
+pub(crate) fn wake_for_refresh(cx: &mut Cx<'_>, aor: Box<str>, target: PushTarget) {
+    let Some(registrar) = cx.env.registrar.as_mut().filter(|r| r.policy().push.is_some()) else {
+        return;
+    };
+    if cx.env.served.refreshes.len() >= REFRESHES_MAX {
+        return registrar.bindings().wake_failed(cx.now, &aor, &target.device);
+    }
+    let token = target.device.clone();
+    let push = send(cx, &aor, target, WakeReason::Refresh);
+    cx.env.served.refreshes.insert(push, (aor, token));
+}
+
+fn send(cx: &mut Cx<'_>, aor: &str, target: PushTarget, reason: WakeReason) -> ResolveId {
     let id = ResolveId(cx.next_id());
-    let question = Box::new(Question::Push(Wake { user: aor.into(), target }));
+    let question = Box::new(Question::Push(Wake { user: aor.into(), target, reason }));
     cx.env.out.push_back(Output::Ask { id, question });
     id
 }
 
 /// The operator's server has answered a push request. If it failed, calls stop waiting for the
-/// phone.
+/// phone, and a notification for a refresh is repeated later.
 pub(crate) fn pushed(cx: &mut Cx<'_>, push: ResolveId, passed_on: bool) {
-    if !passed_on {
-        end(cx, |sleeper| sleeper.push == push);
+    let refresh = cx.env.served.refreshes.remove(&push);
+    if passed_on {
+        return;
+    }
+    match (refresh, &mut cx.env.registrar) {
+        (Some((aor, token)), Some(registrar)) => {
+            registrar.bindings().wake_failed(cx.now, &aor, &token);
+        }
+        (Some(_), None) => {}
+        (None, _) => end(cx, |sleeper| sleeper.push == push),
     }
 }
 
@@ -58,15 +91,19 @@ pub(crate) fn pushed(cx: &mut Cx<'_>, push: ResolveId, passed_on: bool) {
 pub(super) fn registered(cx: &mut Cx<'_>, aor: &str) {
     let waiting: Vec<Sleeper> = cx.env.served.sleepers.drain(..).collect();
     for sleeper in waiting {
-        let found = match *sleeper.aor == *aor {
-            true => awake(cx, aor, &sleeper.device),
-            false => Vec::new(),
-        };
+        // An open connection does not show that the phone is awake; only its REGISTER does.
+        let is_back =
+            *sleeper.aor == *aor && register_mark(cx, aor, &sleeper.device) != sleeper.mark;
+        let found = if is_back { awake(cx, aor, &sleeper.device) } else { Vec::new() };
         match found.is_empty() {
             true => cx.env.served.sleepers.push_back(sleeper),
             false => answer(cx, sleeper.from, sleeper.id, found),
         }
     }
+}
+
+fn register_mark(cx: &mut Cx<'_>, aor: &str, token: &str) -> u64 {
+    cx.env.registrar.as_mut().map_or(0, |r| r.bindings().register_mark(aor, token))
 }
 
 /// Ends the waits that have timed out.

@@ -132,6 +132,7 @@ impl Dialer<'_> {
         mut leg: Leg,
         offer: Option<Bytes>,
     ) {
+        let silence_max = self.silence_max(cx, number);
         let setup = &mut *self.setup;
         let search = &setup.search;
         let key = self.account.key;
@@ -199,7 +200,7 @@ impl Dialer<'_> {
             Err(status) => return self.attempt_failed(cx, number, status, None),
         }
         let dest = wire::destination(&leg.hop);
-        let timeout = to.failover.no_answer;
+        let timeout = to.failover.no_answer.into_iter().chain(silence_max).min();
         let purpose = Purpose::Invite { call: key, attempt: attempt.number };
         let sent = Sent { method: Method::Invite, branch, dest, data, purpose, timeout: None };
         attempt.timer =
@@ -251,6 +252,9 @@ impl Dialer<'_> {
 
     /// The INVITE of an attempt had no response, or could not be sent for the reason in `error`.
     pub(crate) fn attempt_lost(&mut self, cx: &mut Cx<'_>, number: u16, error: Option<SendError>) {
+        if self.wake_silent(cx, number) {
+            return self.give_up_invite(cx, number);
+        }
         match error {
             None => self.attempt_failed(cx, number, 408, None),
             Some(SendError::Tls(fault)) => {
@@ -264,7 +268,9 @@ impl Dialer<'_> {
     pub(crate) fn attempt_timer(&mut self, cx: &mut Cx<'_>, number: u16) {
         let Some(attempt) = self.setup.attempt_mut(number) else { return cx.bug(TIMER_LEFT) };
         attempt.timer = None;
-        self.cancel_attempt(cx, number, 408);
+        if !self.wake_silent(cx, number) {
+            self.cancel_attempt(cx, number, 408);
+        }
     }
 
     /// Cancels an attempt, which then counts as failed with `status`.

@@ -1,5 +1,7 @@
 //! A registered user as a target: its contacts, which ring together or one after the other.
 
+use std::time::Duration;
+
 use smallvec::SmallVec;
 
 use super::targets::Dialer;
@@ -9,9 +11,13 @@ use crate::b2bua::env::{Cx, NO_ATTEMPT, ResolveFor};
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::secure;
 use crate::contract::Locate;
-use crate::registrar::{Device, LocatedContact};
+use crate::registrar::{Device, LocatedContact, PushTarget};
 use crate::routing::Plan;
+use crate::sip::Lines;
 use crate::user_id::UserId;
+
+/// A phone with a push service that has not answered an INVITE in this time is woken.
+const SILENT_AFTER: Duration = Duration::from_secs(2);
 
 impl Dialer<'_> {
     /// The target of an attempt is the registrar's users: looks up the contacts of the called one.
@@ -38,6 +44,10 @@ impl Dialer<'_> {
     /// Takes the contacts of the called user, best first; without one the attempt fails with 480.
     /// `number` is the attempt that waited for them.
     pub(crate) fn located(&mut self, cx: &mut Cx<'_>, number: u16, mut found: Vec<LocatedContact>) {
+        // A silent phone has registered again, or has not woken in time.
+        if self.setup.attempt(number).is_some_and(|a| a.is_waking && !a.proceeding) {
+            self.give_up_invite(cx, number);
+        }
         let waiting = self.setup.attempt(number).filter(|attempt| attempt.leg.is_none());
         let Some(hop) = waiting.map(|attempt| attempt.hop) else { return };
         if self.is_turned_away(cx, number, &found) {
@@ -82,24 +92,70 @@ impl Dialer<'_> {
     }
 
     fn call_contact(&mut self, cx: &mut Cx<'_>, number: u16) {
-        let search = &self.setup.search;
         // The failure of another contact may have ended the call.
-        let attempt = self.setup.stage.trying_mut().and_then(|trying| trying.attempt_mut(number));
-        let Some(attempt) = attempt else { return };
+        let Some(attempt) = self.setup.attempt_mut(number) else { return };
         let Some(contact) = &attempt.contact else { return };
         let Some(push) = &contact.push else {
             let next_hop = next_hop(contact);
             return self.resolve(cx, number, next_hop);
         };
-        // RFC 8599: the attempt waits until its phone is awake, and then gets its contact or none.
-        let device = Device::Sleeping(push.device.clone());
-        let hop = search.plan.targets.get(attempt.hop);
-        let ask = hop.and_then(|hop| lookup_of(cx, &search.invite, &search.plan, hop).ok());
-        let Some(ask) = ask else { return self.attempt_failed(cx, number, 480, None) };
+        let token = push.device.clone();
         attempt.contact = None;
+        self.wake(cx, number, token, Device::Sleeping);
+    }
+
+    /// Lets an attempt wait until its phone is awake. It then gets the contact, or none (RFC 8599
+    /// §5.6.2).
+    fn wake(
+        &mut self,
+        cx: &mut Cx<'_>,
+        number: u16,
+        token: Box<str>,
+        device: fn(Box<str>) -> Device,
+    ) {
+        let search = &self.setup.search;
+        let Some(trying) = self.setup.stage.trying_mut() else { return cx.bug(NO_ATTEMPT) };
+        trying.woken.push(token.clone());
+        let hop = trying.attempt(number).and_then(|attempt| search.plan.targets.get(attempt.hop));
+        let ask = hop.and_then(|hop| lookup_of(cx, &search.invite, &search.plan, hop).ok());
+        let Some(ask) = ask else { return self.cancel_attempt(cx, number, 480) };
         let whom = ResolveFor::Attempt { call: self.account.key, attempt: number };
         // Always answered later, by the shard that owns the user.
-        let _ = locate(cx, Locate { device, ..ask }, whom);
+        let _ = locate(cx, Locate { device: device(token), ..ask }, whom);
+    }
+
+    /// The push token of an attempt's phone, if the phone may be asleep although it can be sent to: a
+    /// mobile system suspends an app without closing its connection.
+    fn token_of_silent(&self, cx: &Cx<'_>, number: u16) -> Option<Box<str>> {
+        cx.env.registrar.as_ref()?.policy().push.as_ref()?;
+        let trying = self.setup.trying()?;
+        let attempt = trying.attempt(number).filter(|attempt| !attempt.proceeding)?;
+        let token = PushTarget::of(&attempt.contact.as_ref()?.uri)?.device;
+        (!trying.woken.contains(&token)).then_some(token)
+    }
+
+    /// The time after which the phone of an attempt is woken if it stays silent.
+    pub(super) fn silence_max(&self, cx: &Cx<'_>, number: u16) -> Option<Duration> {
+        self.token_of_silent(cx, number).map(|_| SILENT_AFTER)
+    }
+
+    /// Wakes the phone of an attempt that has no response; `false` if no push notification can help.
+    /// The INVITE stays in force, because the phone may still read it.
+    pub(super) fn wake_silent(&mut self, cx: &mut Cx<'_>, number: u16) -> bool {
+        let token = self.token_of_silent(cx, number);
+        let Some(attempt) = self.setup.attempt_mut(number) else { return false };
+        let Some(token) = token else { return attempt.is_waking && !attempt.proceeding };
+        attempt.is_waking = true;
+        self.wake(cx, number, token, Device::Silent);
+        true
+    }
+
+    /// Cancels the INVITE to a silent phone. The attempt stays, and waits for the phone's contact.
+    pub(super) fn give_up_invite(&mut self, cx: &mut Cx<'_>, number: u16) {
+        let Some(attempt) = self.setup.attempt_mut(number) else { return };
+        cx.cancel(attempt.client, Lines::default());
+        attempt.forget(cx);
+        *attempt = Attempt { number, hop: attempt.hop, ..Attempt::default() };
     }
 }
 

@@ -18,7 +18,9 @@ use crate::b2bua::message::wire::{self, NextHop};
 use crate::contract::{Input, Locate, Output};
 use crate::dialog::Dialog;
 use crate::net::{Target, Transport};
-use crate::registrar::{Device, LocatedContact, NotReachable, Reach, Registrar, RegistrarReply};
+use crate::registrar::{
+    Device, FlowKey, LocatedContact, NotReachable, Reach, Registrar, RegistrarReply,
+};
 use crate::routing::{Hop, Plan, RejectCause, Trunk, TrunkId};
 use crate::sip::value::FromValue;
 use crate::sip::{Message, Method, NameAddr, Uri, UriRef, escape_user};
@@ -88,7 +90,11 @@ fn behind_core(cx: &Cx<'_>, registrar: &Registrar, incoming: &Incoming<'_>) -> O
     let from = incoming.message.from().ok()?.uri().ok()?;
     let c = cx.env.config.registrar.as_ref()?;
     let flows = &c.flows;
-    let holds = |aor: Option<&str>| flows.holds(&incoming.flow, aor, cx.now);
+    let key = FlowKey::of(&incoming.flow, incoming.message);
+    let holds = |aor: Option<&str>| {
+        flows.holds(&incoming.flow, aor, cx.now)
+            || key.is_some_and(|key| flows.holds_keyed(&incoming.flow, key, aor, cx.now))
+    };
     let nameless = from.host().eq_ignore_ascii_case(crate::registrar::ANONYMOUS);
     let anonymous = nameless && holds(None);
     let core = registrar.policy().upstream_of(from.host());
@@ -224,7 +230,7 @@ pub(crate) fn locate(
     let owner = owner(cx, &ask.aor);
     let (own, _) = cx.env.place;
     // The answer about a phone that sleeps comes later.
-    if owner == own && !matches!(ask.device, Device::Sleeping(_)) {
+    if owner == own && !matches!(ask.device, Device::Sleeping(_) | Device::Silent(_)) {
         return Some(look_up(cx, &ask));
     }
     let id = cx.wait(Waiter::Address(whom));

@@ -74,6 +74,7 @@ mod transcode;
 mod transfer;
 mod transfer_names;
 mod transfers;
+mod two_caches;
 mod user_calls;
 mod user_directory;
 mod users;

@@ -4,19 +4,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::basic::{SDP_A, SDP_B, invite_text, sdp};
+use super::cache::{cache_settings, grant, resolve};
 use super::presence::{office, says};
 use super::world::*;
-use crate::consult::{Question, Reply, Wake};
+use crate::consult::{Question, Reply, Wake, WakeReason};
 use crate::contract::{Command, Input, ResolveId};
 use crate::net::{ConnId, Flow, Transport};
 use crate::presence::Policy;
-use crate::registrar::PushPolicy;
+use crate::registrar::{AorState, PushPolicy, ReplicatedBinding, UpstreamMode};
 use crate::sip::{HeaderName, Message};
 
-const PUSH: &str = ";pn-provider=apns;pn-param=T.app;pn-prid=00fc13adff";
+pub(super) const PUSH: &str = ";pn-provider=apns;pn-param=T.app;pn-prid=00fc13adff";
 
-fn with_push() -> Settings {
-    let mut settings = office(Policy::default());
+pub(super) fn with_push() -> Settings {
+    add_push(office(Policy::default()))
+}
+
+fn add_push(mut settings: Settings) -> Settings {
     let registrar = settings.registrar.as_mut().unwrap();
     let providers = vec!["apns".into(), "fcm".into()];
     let push = Some(PushPolicy { providers, wait: Duration::from_secs(10) });
@@ -27,12 +31,17 @@ fn with_push() -> Settings {
 }
 
 /// The phone's flow: each time that it wakes it opens another connection.
-fn flow(conn: u64) -> Flow {
+pub(super) fn flow(conn: u64) -> Flow {
     let remote = format!("192.0.2.1:{}", 40_000 + conn).parse().unwrap();
     Flow { transport: Transport::Tcp, conn: Some(ConnId(conn)), remote, ..Who::B.flow() }
 }
 
-fn register(w: &mut World, conn: u64, params: &str) -> Message {
+pub(super) fn register(w: &mut World, conn: u64, params: &str) -> Message {
+    send_register(w, conn, params);
+    w.got(Who::B)
+}
+
+fn send_register(w: &mut World, conn: u64, params: &str) {
     let branch = w.branch();
     let text = format!(
         "REGISTER sip:example.com SIP/2.0
@@ -46,11 +55,10 @@ Contact: <sip:bob@10.9.9.9:{conn};transport=tcp{params}>
 "
     );
     w.input(Input::Message { flow: flow(conn), data: wire_form(&text).into() });
-    w.got(Who::B)
 }
 
 /// The notification that the operator's server gets.
-fn pushed(w: &mut World) -> (ResolveId, Wake) {
+pub(super) fn pushed(w: &mut World) -> (ResolveId, Wake) {
     match w.questions.pop_front() {
         Some((id, Question::Push(wake))) => (id, wake),
         other => panic!("{other:?}\n{}", w.ladder),
@@ -174,4 +182,168 @@ fn operators_find_and_remove_a_contact_without_its_push_token() {
     let (_, found) = registrar.registrations(now, "pn-provider=apns", 9);
     let shown = crate::redact::uri(&found[0].contacts[0].uri);
     assert_eq!(registrar.remove(now, "bob@example.com", &shown), 1);
+}
+
+#[test]
+fn rfc8599_5_5_a_phone_is_woken_once_before_its_registration_ends() {
+    let mut w = with_push().begin();
+    for conn in [1, 2] {
+        register(&mut w, conn, PUSH);
+        w.input(Input::ConnClosed { flow: flow(conn) });
+        w.ms(3_470_000);
+        assert!(w.questions.is_empty());
+        w.ms(10_000);
+        let (id, wake) = pushed(&mut w);
+        assert_eq!((wake.reason, &*wake.target.device), (WakeReason::Refresh, "00fc13adff"));
+        w.input(Input::Answered { id, reply: Reply::Pushed(true) });
+        w.ms(100_000);
+        assert!(w.questions.is_empty());
+    }
+}
+
+#[test]
+fn a_notification_for_a_refresh_is_repeated_while_the_server_fails() {
+    let mut w = with_push().begin();
+    register(&mut w, 1, PUSH);
+    w.ms(3_480_000);
+    let mut sent = 0;
+    while let Some((id, _)) = w.questions.pop_front() {
+        sent += 1;
+        w.input(Input::Answered { id, reply: Reply::Pushed(false) });
+        w.ms(16_000);
+    }
+    assert_eq!(sent, 8, "until the registration ends");
+}
+
+#[test]
+fn of_the_other_nodes_only_the_heir_wakes_a_phone_for_a_refresh() {
+    let mut first = with_push().begin();
+    register(&mut first, 1, PUSH);
+    let record = &first.aors[0].bindings[0];
+    for is_heir in [false, true] {
+        let mut w = with_push().begin();
+        // Each change in the cluster brings the record again.
+        for round in 0..36 {
+            let keeper = is_heir && round > 3;
+            let bindings = vec![ReplicatedBinding { record: record.clone(), ours: false, keeper }];
+            let state = AorState { aor: "bob@example.com".into(), bindings, deleted: Vec::new() };
+            w.input(Input::Bindings(Box::new(state)));
+            w.ms(100_000);
+        }
+        assert_eq!(w.questions.len(), usize::from(is_heir));
+    }
+}
+
+/// A call to a phone whose connection is open. Returns its INVITE after the phone was woken.
+fn call_silent_phone(w: &mut World) -> Message {
+    register(w, 1, PUSH);
+    call(w);
+    let invite = w.expect(Who::B, "INVITE");
+    w.ms(1_900);
+    settle(w);
+    assert!(w.questions.is_empty());
+    w.ms(200);
+    settle(w);
+    let (id, wake) = pushed(w);
+    assert_eq!(wake.reason, WakeReason::Call);
+    w.input(Input::Answered { id, reply: Reply::Pushed(true) });
+    w.expect(Who::A, "100");
+    invite
+}
+
+fn phone_answers(w: &mut World, conn: u64, invite: &Message, status: u16, rest: &str) {
+    let answer = response_text(Who::B, invite, status, "bobtag", rest);
+    w.input(Input::Message { flow: flow(conn), data: wire_form(&answer).into() });
+}
+
+#[test]
+fn rfc8599_5_6_2_a_silent_phone_is_woken_and_called_on_its_new_connection() {
+    for is_closed in [false, true] {
+        let mut w = with_push().begin();
+        call_silent_phone(&mut w);
+        if is_closed {
+            w.input(Input::ConnClosed { flow: flow(1) });
+        }
+        // Another phone of the user does not end the wait.
+        super::users::register(&mut w, Who::C, 1, "Contact: <sip:bob@192.0.2.2>\n");
+        settle(&mut w);
+        w.ms(6_000);
+        w.nothing(Who::A);
+        w.nothing(Who::B);
+        register(&mut w, 2, PUSH);
+        settle(&mut w);
+        let invite = w.expect(Who::B, "INVITE sip:bob@10.9.9.9:2");
+        phone_answers(&mut w, 2, &invite, 200, &sdp(SDP_B));
+        w.expect(Who::A, "200");
+    }
+}
+
+#[test]
+fn a_woken_phone_that_reads_its_invite_is_not_called_again() {
+    let mut w = with_push().begin();
+    let invite = call_silent_phone(&mut w);
+    phone_answers(&mut w, 1, &invite, 180, "");
+    w.expect(Who::A, "180");
+    register(&mut w, 2, PUSH);
+    w.ms(15_000);
+    settle(&mut w);
+    w.nothing(Who::B);
+    phone_answers(&mut w, 1, &invite, 200, &sdp(SDP_B));
+    w.expect(Who::A, "200");
+}
+
+#[test]
+fn a_call_wakes_a_silent_phone_only_once() {
+    for (registers, status) in [(false, "480"), (true, "408")] {
+        let mut w = with_push().begin();
+        call_silent_phone(&mut w);
+        if registers {
+            register(&mut w, 2, PUSH);
+            settle(&mut w);
+        }
+        w.ms(10_100);
+        settle(&mut w);
+        w.expect(Who::A, status);
+        assert!(w.questions.is_empty());
+    }
+}
+
+#[test]
+fn a_phone_behind_a_core_registrar_is_woken_for_a_refresh_and_for_a_call() {
+    let mut w = add_push(cache_settings(UpstreamMode::Contact, None)).begin();
+    let register = |w: &mut World, conn| {
+        send_register(w, conn, PUSH);
+        resolve(w);
+        let upstream = w.expect(Who::A, "REGISTER");
+        assert!(!String::from_utf8_lossy(upstream.as_bytes()).contains("00fc13adff"));
+        grant(w, &upstream, 600);
+        w.expect(Who::B, "200");
+    };
+    register(&mut w, 1);
+    w.input(Input::ConnClosed { flow: flow(1) });
+    w.ms(480_000);
+    assert_eq!(pushed(&mut w).1.reason, WakeReason::Refresh);
+    call(&mut w);
+    assert_eq!(pushed(&mut w).1.reason, WakeReason::Call);
+    w.forget(Who::A);
+    register(&mut w, 2);
+    settle(&mut w);
+    w.expect(Who::B, "INVITE sip:bob@10.9.9.9:2");
+}
+
+#[test]
+fn rfc8599_13_other_phones_and_watchers_do_not_get_a_push_token() {
+    let mut w = with_push().begin();
+    let own = register(&mut w, 1, PUSH);
+    assert!(own.header(HeaderName::Contact).unwrap().contains(PUSH));
+    super::users::register(&mut w, Who::C, 1, "Contact: <sip:bob@192.0.2.2>\n");
+    let other = w.expect(Who::C, "200");
+    let contacts: Vec<&str> = other.values(HeaderName::Contact).collect();
+    assert!(contacts.len() == 2 && !contacts.concat().contains("pn-"), "{contacts:?}");
+    let published = format!(
+        "<presence xmlns='urn:ietf:params:xml:ns:pidf'><tuple id='a'>\
+         <contact>sip:bob@example.com{PUSH}</contact></tuple></presence>"
+    );
+    let document = crate::presence::Document::read(published.as_bytes()).unwrap();
+    assert_eq!(&*document.tuples[0].contact, "sip:bob@example.com");
 }
