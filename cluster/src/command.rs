@@ -131,8 +131,8 @@ impl Command {
         }))
     }
 
-    #[cfg(test)]
-    pub(crate) fn delete_address(address: &str) -> Self {
+    /// Deletes a floating address, as soon as its holder has released it.
+    pub fn delete_address(address: &str) -> Self {
         let address = address.to_owned();
         Command::new(Op::DeleteAddress(pb::DeleteAddress { address }))
     }
@@ -140,6 +140,19 @@ impl Command {
     /// Asks the holder of an address group to release it to `to`.
     pub fn move_addresses(group: u32, to: NodeId) -> Self {
         Command::new(Op::MoveAddresses(pb::MoveAddresses { group, to: to.0 }))
+    }
+
+    /// Confirms that `node` has dropped the addresses of a group that it was asked to release.
+    /// `asked` is the latest [`Address::asked`](crate::Address::asked) among them, read when none
+    /// of those addresses was on a device any more.
+    pub fn release_addresses(group: u32, node: NodeId, asked: u64) -> Self {
+        Command::new(Op::ReleaseAddresses(pb::ReleaseAddresses { group, node: node.0, asked }))
+    }
+
+    /// Confirms that a draining node has written its calls and dropped its floating addresses. The
+    /// other nodes take over now. `drain` is the node's [`drains`](crate::Node::drains).
+    pub fn hand_over(node: NodeId, drain: u64) -> Self {
+        Command::new(Op::HandOver(pb::HandOver { id: node.0, drain }))
     }
 
     /// Asks a node to move its calls away. `undo` cancels the drain.

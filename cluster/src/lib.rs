@@ -53,9 +53,11 @@ pub use priority::{lower_priority, raise_priority};
 pub use raft_node::{Committed, Counters, ProposeError, RaftNodeStatus};
 pub use recover::{RecoverableState, inspect, recover};
 pub use seal::SealError;
+#[doc(hidden)]
+pub use state::TestTables;
 pub use state::{
-    Address, Ban, BanKey, Binding, BindingKey, BindingRows, ChangePlace, Dialog, FORMAT_VERSION,
-    ITEMS, Item, ItemKey, Next, Node, NodeState, SnapshotError, Tables,
+    Address, AddressList, Ban, BanKey, Binding, BindingKey, BindingRows, ChangePlace, Dialog,
+    FORMAT_VERSION, ITEMS, Item, ItemKey, Next, Node, NodeState, SnapshotError, Tables,
 };
 pub use store::StoreError;
 pub use types::{AorKey, BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};

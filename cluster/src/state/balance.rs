@@ -10,13 +10,13 @@ use crate::types::NodeId;
 
 impl Tables {
     /// The next group that should move, and its destination: its preferred node, or from the node
-    /// with the most groups to the one with the fewest. `None` while a node is not up or a group is
-    /// moving.
+    /// with the most groups to the one with the fewest. `None` while a node is not up, a group is
+    /// moving, or the nodes have different lists of addresses.
     ///
     /// Each such move either brings a group to its preferred node for good, or evens out the
     /// numbers of groups. So groups do not move back and forth.
     pub(crate) fn next_to_balance(&self) -> Option<(u32, NodeId)> {
-        if self.nodes().any(|(_, node)| !node.state.is_eligible()) {
+        if self.nodes().any(|(_, node)| !node.state.is_eligible()) || !self.address_lists_agree() {
             return None;
         }
         let held = self.held_groups();

@@ -8,13 +8,16 @@
 //! - `items.rs`: commands for items, and how they are found
 //! - `ownership.rs`: nodes, addresses, and the hand-over of dialogs
 //! - `balance.rs`: the intended and the predicted placement of address groups
+//! - `address_lists.rs`: the floating addresses that each member is configured with
 //! - `snapshot.rs`: the file form of the tables
 //! - `changes.rs`: recent changes of dialogs and items
 //! - `cow.rs`: the copy-on-write map that the large tables use
 //! - `packed.rs`: compact storage for the rarely used part of a row
 //! - `digest.rs`: fingerprints of rows
 //! - `recover.rs`: recovery as a cluster of one
+//! - `test_tables.rs`: tables without Raft, for tests
 
+mod address_lists;
 mod apply;
 mod balance;
 mod changes;
@@ -27,6 +30,7 @@ mod record;
 mod recover;
 mod snapshot;
 mod tables;
+mod test_tables;
 #[cfg(test)]
 mod tests;
 
@@ -34,6 +38,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use sbc_proto::cluster::v1 as pb;
 
+pub use address_lists::AddressList;
 pub use changes::ChangePlace;
 pub(crate) use digest::Hasher;
 #[cfg(test)]
@@ -45,6 +50,7 @@ pub use record::{
 pub use snapshot::SnapshotError;
 pub(crate) use snapshot::{Frozen, Position};
 pub use tables::{BindingRows, Tables};
+pub use test_tables::TestTables;
 
 use crate::types::{BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};
 

@@ -5,6 +5,7 @@
 //! | `io.rs` | inputs and outputs, events and commands |
 //! | `config.rs`, `policy.rs` | the configuration, as the edge converts it |
 //! | `replicated_call.rs` | a call in the replicated state |
+//! | `census.rs` | the calls that a shard has |
 //! | `sdp_history.rs` | the formats in the earlier SDPs of a leg |
 //! | `cdr.rs` | the CDR of a call that is over |
 //! | `recording.rs` | recordings of calls |
@@ -13,6 +14,7 @@
 //! | `dialog_name.rs` | the identifiers by which messages name a dialog of another call |
 
 mod cdr;
+mod census;
 mod config;
 mod dialog_name;
 mod io;
@@ -25,6 +27,7 @@ mod replicated_subscription;
 mod sdp_history;
 
 pub use cdr::*;
+pub use census::*;
 pub use config::*;
 pub use dialog_name::*;
 pub use io::*;

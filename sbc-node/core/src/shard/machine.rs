@@ -23,7 +23,7 @@ use crate::b2bua::{
 };
 use crate::call_id::CallId;
 use crate::consult::Reply;
-use crate::contract::{Command, Config, Destination, Event, HandOverRound, Input, Output};
+use crate::contract::{Census, Command, Config, Destination, Event, HandOverRound, Input, Output};
 use crate::ids::{Ids, ShardHint};
 use crate::media::Anchor;
 use crate::net::{Flow, InterfaceId};
@@ -426,6 +426,11 @@ impl Core {
     /// Snapshots of all calls, in no particular order.
     pub fn calls(&self) -> impl Iterator<Item = CallSummary> + '_ {
         self.calls.iter().map(|call| CallSummary::of(call, &self.env.clock))
+    }
+
+    /// The ids of all calls, which cost much less than their snapshots.
+    pub fn census(&self) -> Census {
+        self.calls.census(&self.env)
     }
 
     /// A snapshot of one call.

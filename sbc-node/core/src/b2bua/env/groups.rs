@@ -60,6 +60,10 @@ impl AddressGroups {
         self.suspended.values().any(|suspended| suspended.records.contains_key(&call))
     }
 
+    pub(crate) fn suspended_ids(&self) -> impl Iterator<Item = CallId> {
+        self.suspended.values().flat_map(|suspended| suspended.records.keys().copied())
+    }
+
     pub(crate) fn has_suspended(&self) -> bool {
         !self.suspended.is_empty()
     }

@@ -1,0 +1,24 @@
+//! Lists the calls of a shard, so that the node can compare them with the replicated state.
+
+use crate::b2bua::call::Phase;
+use crate::b2bua::calls::Calls;
+use crate::b2bua::env::Env;
+use crate::contract::{Census, Written};
+
+impl Calls {
+    pub(crate) fn census(&self, env: &Env) -> Census {
+        let mut census = Census { is_draining: env.draining, ..Census::default() };
+        for call in self.iter() {
+            match call.phase {
+                Phase::Setup(_) | Phase::Up(_) => {
+                    census.living.push((call.key.id, call.facts.written));
+                }
+                // A call that went to another node stays for its last transaction, without its id.
+                Phase::Ending(_) if self.key_of(call.key.id).is_none() => {}
+                Phase::Ending(_) => census.ending.push(call.key.id),
+            }
+        }
+        census.living.extend(env.groups.suspended_ids().map(|id| (id, Written::Unsure)));
+        census
+    }
+}
