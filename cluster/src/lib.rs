@@ -14,6 +14,7 @@
 //! channel/   gRPC streams between nodes with mutual TLS, joining, certificates
 //! driver     the thread that owns the core
 //! handle     the interface to the rest of the node
+//! simulated/ a node without threads or I/O, for simulations of whole nodes
 //! ```
 
 mod accept;
@@ -36,6 +37,8 @@ mod recover;
 mod seal;
 #[cfg(test)]
 mod sim;
+#[doc(hidden)]
+pub mod simulated;
 mod state;
 mod store;
 mod types;

@@ -14,7 +14,7 @@
 //! ```
 //!
 //! - `world.rs`: time, network and nodes
-//! - `disk.rs`: the disk
+//! - `../simulated/disk.rs`: the disk
 //! - `desk.rs`: nodes whose work takes time
 //! - `edge.rs`: the part of a node that holds the addresses
 //! - `client.rs`: the clients that write
@@ -28,7 +28,6 @@ mod balance;
 mod checks;
 mod client;
 mod desk;
-mod disk;
 mod edge;
 mod faults;
 mod liveness;
@@ -43,6 +42,7 @@ use std::time::Duration;
 use world::{SLOW_LINK_MS, World};
 
 use crate::config::Timing;
+use crate::simulated::disk;
 
 /// A bug that is built in on purpose, to check that the simulation finds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

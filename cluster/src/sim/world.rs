@@ -378,7 +378,7 @@ impl World {
         host.syncing = false;
         host.waiting.clear();
         host.paused_until = Duration::ZERO;
-        host.disk.crash(&mut chance);
+        host.disk.crash(|unsynced| chance.below(unsynced + 1));
         // The wall clock may have been set while the node was down.
         host.wall_ms = WALL_MS - DAY_MS + chance.below(DAY_MS * 3);
         self.chance = chance;

@@ -5,21 +5,20 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raft::eraftpb::{Entry, HardState};
 
-use super::Chance;
 use crate::raft_node::{Persist, Recovered};
 use crate::state::{Position, Tables};
 use crate::store::{LogStore, StoreError};
 
 /// The cluster's id.
-pub(super) const CLUSTER: &[u8] = b"simulation";
+pub(crate) const CLUSTER: &[u8] = b"simulation";
 
 #[derive(Default)]
-pub(super) struct Disk {
+pub(crate) struct Disk {
     durable: Durable,
     /// Written but not synced.
     cached: VecDeque<Persist>,
-    pub(super) snapshots: BTreeMap<u64, Vec<u8>>,
-    pub(super) boot: u64,
+    pub(crate) snapshots: BTreeMap<u64, Vec<u8>>,
+    pub(crate) boot: u64,
 }
 
 #[derive(Default)]
@@ -57,7 +56,7 @@ impl LogStore for Durable {
 }
 
 impl Disk {
-    pub(super) fn first(tables: &Tables, position: &Position) -> Self {
+    pub(crate) fn first(tables: &Tables, position: &Position) -> Self {
         let mut disk = Disk::default();
         disk.save(&tables.freeze(), position);
         disk.durable.snapshot = position.index;
@@ -66,18 +65,22 @@ impl Disk {
         disk
     }
 
-    pub(super) fn save(&mut self, rows: &crate::state::Frozen, position: &Position) {
+    pub(crate) fn save(&mut self, rows: &crate::state::Frozen, position: &Position) {
         let mut bytes = Vec::new();
         rows.write(position, &mut bytes).expect("memory takes it");
         self.snapshots.insert(position.index, bytes);
     }
 
-    pub(super) fn cache(&mut self, persist: Persist) {
+    pub(crate) fn cache(&mut self, persist: Persist) {
         self.cached.push_back(persist);
     }
 
+    pub(crate) fn has_cached(&self) -> bool {
+        !self.cached.is_empty()
+    }
+
     /// Syncs all writes that have gathered. Returns the number of the last one.
-    pub(super) fn sync(&mut self) -> Option<u64> {
+    pub(crate) fn sync(&mut self) -> Option<u64> {
         let batch: Vec<Persist> = self.cached.drain(..).collect();
         self.durable.write(&batch).expect("memory takes it");
         batch.last().map(|persist| persist.number)
@@ -85,7 +88,7 @@ impl Disk {
 
     /// Syncs earlier writes first, as the writer thread keeps the order, and returns the number of
     /// the last one.
-    pub(super) fn compact(&mut self, snapshot: u64, entries: u64) -> Option<u64> {
+    pub(crate) fn compact(&mut self, snapshot: u64, entries: u64) -> Option<u64> {
         let synced = self.sync();
         self.durable.compact(snapshot, entries).expect("memory takes it");
         self.snapshots = self.snapshots.split_off(&self.durable.snapshot);
@@ -93,14 +96,15 @@ impl Disk {
     }
 
     /// The disk of a node that joins.
-    pub(super) fn empty() -> Self {
+    #[cfg(test)]
+    pub(crate) fn empty() -> Self {
         Disk::default()
     }
 
-    /// The power fails. Of the unsynced writes, the first few may have reached the disk.
-    pub(super) fn crash(&mut self, chance: &mut Chance) {
-        let kept = chance.below(self.cached.len() as u64 + 1);
-        for _ in 0..kept {
+    /// The power fails. Of the unsynced writes, the first few may have reached the disk: `kept` gets
+    /// their number, and says how many.
+    pub(crate) fn crash(&mut self, kept: impl FnOnce(u64) -> u64) {
+        for _ in 0..kept(self.cached.len() as u64) {
             if let Some(persist) = self.cached.pop_front() {
                 self.durable.write(&[persist]).expect("memory takes it");
             }
@@ -108,7 +112,7 @@ impl Disk {
         self.cached.clear();
     }
 
-    pub(super) fn recover(&mut self, format: u32) -> Recovered {
+    pub(crate) fn recover(&mut self, format: u32) -> Recovered {
         self.boot += 1;
         if self.durable.snapshot == 0 {
             return Recovered {

@@ -1,0 +1,248 @@
+//! A cluster node without threads, sockets or files, for simulations in other crates. The rest of
+//! the node uses it through an ordinary [`Handle`].
+//!
+//! Call order: [`Member::receive`] and [`Member::sync`] as packets arrive and the disk completes,
+//! then [`Member::run`]. Call that again after [`Member::due_in`], and after any use of the handle.
+//! Time is that of the process's clocks, which the simulation controls.
+
+pub(crate) mod disk;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use tokio::sync::broadcast;
+
+use crate::channel::pki::SECRET;
+use crate::clock;
+use crate::cluster::core_config;
+use crate::config::Config;
+use crate::event::Event;
+use crate::handle::{Handle, Shared};
+use crate::mailbox::{Inbox, Mailbox, Message, Reply};
+use crate::raft_node::{Input, LeaseCell, Output, RaftNode, ReplyId};
+use crate::state::{FORMAT_VERSION, Node, Position, Tables};
+use crate::types::NodeId;
+use disk::{CLUSTER, Disk};
+
+/// The length of each queue. A queue is allocated in full at every start, and simulated loads are
+/// small.
+const QUEUE_MAX: usize = 512;
+
+/// The disk of a member that does not run.
+pub struct Volume {
+    id: NodeId,
+    disk: Disk,
+}
+
+impl Volume {
+    /// The disks of a new cluster whose members have these names, and the ids 1, 2, 3 and so on.
+    pub fn of_new_cluster(names: &[String]) -> Vec<Volume> {
+        let row = |name: &String| Node::founder(name.clone(), format!("{name}:1"), FORMAT_VERSION);
+        let members: Vec<_> = (1..).map(NodeId).zip(names.iter().map(row)).collect();
+        let ids: Vec<NodeId> = members.iter().map(|(id, _)| *id).collect();
+        let mut tables = Tables::genesis(CLUSTER, &members);
+        tables.preset(SECRET, b"the secret of a simulated cluster");
+        let position = Position::genesis(&ids);
+        ids.iter().map(|id| Volume { id: *id, disk: Disk::first(&tables, &position) }).collect()
+    }
+}
+
+/// A message from one member to another.
+pub struct Packet(Content);
+
+enum Content {
+    Raft(Bytes),
+    Snapshot { message: Bytes, file: Vec<u8> },
+    Relayed(Bytes),
+}
+
+/// A running member. Its methods panic where a real node would stop.
+pub struct Member {
+    core: RaftNode,
+    disk: Disk,
+    handle: Handle,
+    inbox: Inbox,
+    /// The messages of [`Handle::relay`].
+    relays: Receiver<(NodeId, Bytes)>,
+    replies: BTreeMap<ReplyId, Reply>,
+    next_reply: u64,
+    /// Whether the core has had an input since its outputs were drained.
+    has_input: bool,
+    /// Whether the users of the handle have got something since the last [`Member::run`].
+    has_published: bool,
+}
+
+impl Member {
+    /// Starts a member from its disk. `config` gives the timing and the limits.
+    pub fn start(config: &Config, volume: Volume) -> Member {
+        let Volume { id, mut disk } = volume;
+        let recovered = disk.recover(config.format);
+        let lease = LeaseCell::default();
+        let settings = core_config(config, id, disk.boot);
+        let core = RaftNode::new(settings, recovered, lease.clone(), clock::now());
+        let core = core.expect("the log is sound");
+        let (mailbox, inbox) = Mailbox::new();
+        let (events, first_subscriber) = broadcast::channel(QUEUE_MAX);
+        let (relay_queue, relays) = sync_channel(QUEUE_MAX);
+        let shared = Shared {
+            id,
+            timing: config.timing,
+            mailbox,
+            tables: core.tables(),
+            lease,
+            boot: Arc::new(AtomicU64::new(disk.boot)),
+            events,
+            first_subscriber: Mutex::new(Some(first_subscriber)),
+            changes: broadcast::channel(QUEUE_MAX).0,
+            relayed: broadcast::channel(QUEUE_MAX).0,
+            published: Arc::default(),
+            channel: None,
+            simulated_relay: Some(relay_queue),
+            seal_keys: Default::default(),
+            thread: Mutex::new(None),
+            runtime: Mutex::new(None),
+        };
+        Member {
+            core,
+            disk,
+            handle: Handle { shared: Arc::new(shared) },
+            inbox,
+            relays,
+            replies: BTreeMap::new(),
+            next_reply: 0,
+            has_input: true,
+            has_published: false,
+        }
+    }
+
+    pub fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.core.progress().is_leader
+    }
+
+    /// The power fails. `kept` chooses how many of the unsynced writes have reached the disk.
+    pub fn crash(mut self, kept: impl FnOnce(u64) -> u64) -> Volume {
+        self.disk.crash(kept);
+        Volume { id: self.handle.id(), disk: self.disk }
+    }
+
+    pub fn receive(&mut self, from: NodeId, packet: Packet) {
+        match packet.0 {
+            Content::Raft(bytes) => self.give(Input::Message { from, bytes }),
+            Content::Snapshot { message, file } => {
+                let restored = Tables::restore(&mut file.as_slice(), FORMAT_VERSION);
+                let (tables, position) = restored.expect("the snapshot is sound");
+                self.disk.snapshots.insert(position.index, file);
+                self.give(Input::Snapshot { from, message, tables: Box::new(tables), position });
+            }
+            Content::Relayed(data) => {
+                self.has_published = true;
+                // Sending fails only if nobody subscribes.
+                let _ = self.handle.shared.relayed.send((from, data));
+            }
+        }
+    }
+
+    /// Whether writes wait for [`Member::sync`].
+    pub fn needs_sync(&self) -> bool {
+        self.disk.has_cached()
+    }
+
+    /// Makes all writes durable.
+    pub fn sync(&mut self) {
+        if let Some(number) = self.disk.sync() {
+            self.give(Input::Persisted(number));
+        }
+    }
+
+    /// The time until the member has something to do by itself.
+    pub fn due_in(&self) -> std::time::Duration {
+        self.core.deadline().saturating_sub(clock::now())
+    }
+
+    /// Does all that is due, and adds the packets for other members to `sent`. True if the users of
+    /// the handle have got an event, a reply or a relayed message.
+    pub fn run(&mut self, sent: &mut Vec<(NodeId, Packet)>) -> bool {
+        if self.due_in().is_zero() {
+            self.give(Input::Tick);
+        }
+        self.take_mail();
+        while std::mem::take(&mut self.has_input) {
+            self.core.flush().expect("the log is sound");
+            while let Some(output) = self.core.poll() {
+                self.carry_out(output, sent);
+            }
+            self.take_mail();
+        }
+        sent.extend(self.relays.try_iter().map(|(to, data)| (to, Packet(Content::Relayed(data)))));
+        std::mem::take(&mut self.has_published)
+    }
+
+    fn give(&mut self, input: Input) {
+        self.has_input = true;
+        self.core.handle(clock::now(), input).expect("the log is sound");
+    }
+
+    fn take_mail(&mut self) {
+        while let Ok(message) = self.inbox.try_recv() {
+            match message {
+                Message::Input(input) => self.give(input),
+                Message::Propose { command, timeout, reply } => {
+                    self.next_reply += 1;
+                    let id = ReplyId(self.next_reply);
+                    self.replies.insert(id, reply);
+                    self.give(Input::Propose { id, command, timeout });
+                }
+                Message::StorageFailed(_) | Message::Stop => unreachable!("there is no thread"),
+            }
+        }
+    }
+
+    fn carry_out(&mut self, output: Output, sent: &mut Vec<(NodeId, Packet)>) {
+        match output {
+            Output::Send { to, bytes } => sent.push((to, Packet(Content::Raft(bytes)))),
+            Output::SendSnapshot { to, message, index } => {
+                let file = self.disk.snapshots.get(&index).cloned();
+                self.give(Input::SnapshotSent { to, ok: file.is_some() });
+                sent.extend(file.map(|file| (to, Packet(Content::Snapshot { message, file }))));
+            }
+            Output::Persist(persist) => self.disk.cache(persist),
+            Output::TakeSnapshot { rows, position } => {
+                self.disk.save(&rows, &position);
+                self.give(Input::SnapshotTaken(position));
+            }
+            Output::Compact { snapshot, entries } => {
+                if let Some(number) = self.disk.compact(snapshot, entries) {
+                    self.give(Input::Persisted(number));
+                }
+            }
+            Output::Reply { id, result } => {
+                self.has_published = true;
+                if let Some(reply) = self.replies.remove(&id) {
+                    reply(result);
+                }
+            }
+            Output::Event(event) => self.publish(event),
+        }
+    }
+
+    fn publish(&mut self, event: Event) {
+        self.has_published = true;
+        let shared = &self.handle.shared;
+        shared.published.status.store(Arc::new(self.core.progress()));
+        let is_row = matches!(event, Event::BanChanged { .. } | Event::BindingChanged { .. });
+        // Sending fails only if nobody subscribes.
+        if is_row || event == Event::Reloaded {
+            let _ = shared.changes.send(event.clone());
+        }
+        if !is_row {
+            let _ = shared.events.send(event);
+        }
+    }
+}
