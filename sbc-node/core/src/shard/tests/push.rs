@@ -164,8 +164,11 @@ fn a_push_token_or_the_password_of_a_uri_is_in_no_ladder_and_no_cdr() {
     let invite = invite_text(&mut w, &sdp(SDP_A)).replace("@10.0.0.9", &format!("@10.0.0.9{PUSH}"));
     w.says(Who::A, &invite.replace("<sip:+4989555@", "<sip:+4989555:hunter2@"));
     settle(&mut w);
-    w.ms(400_000);
-    settle(&mut w);
+    // The silent phone is woken, and the call ends after its wait.
+    for _ in 0..2 {
+        w.ms(200_000);
+        settle(&mut w);
+    }
     let shown = format!("{:?} {:?}", w.traces, w.cdrs);
     assert!(shown.contains("pn-prid=xxxxxxxxxx") && !shown.contains("00fc13adff"), "{shown}");
     assert!(w.cdrs[0].from.contains(":xxxxxxx@") && !shown.contains("hunter2"), "{shown}");

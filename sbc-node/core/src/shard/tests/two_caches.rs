@@ -1,13 +1,15 @@
 //! Two registration caches in a row: the first has a connection for each of its shards, and the second
 //! recognises them by the flow key in Via.
 
+use std::sync::Arc;
+
 use super::basic::{SDP_A, sdp};
 use super::cache::{cache_settings, grant, resolve};
 use super::push::flow;
 use super::users;
 use super::world::*;
 use crate::contract::Input;
-use crate::net::{Flow, Target, Transport};
+use crate::net::{Flow, Listener, Target, Transport};
 use crate::registrar::UpstreamMode;
 use crate::sip::Message;
 
@@ -100,6 +102,10 @@ fn a_key_ends_with_the_registration() {
 fn requests_to_a_core_registrar_show_one_key_on_connections_only() {
     for transport in [Transport::Tcp, Transport::Udp] {
         let mut w = cache().begin();
+        let mut config = cache().config(w.now);
+        let inside = &mut config.interfaces[0].listeners;
+        inside.push(Listener { transport: Transport::Tcp, ..inside[0].clone() });
+        w.input(Input::Configure(Arc::new(config)));
         let sent = |w: &mut World, method: &str| {
             let (id, _) = w.resolves.pop_front().unwrap();
             let result = Ok(vec![Target::new(transport, Who::A.addr())]);
