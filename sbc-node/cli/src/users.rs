@@ -228,12 +228,8 @@ pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
         Users::Import { table, how } => {
             let realms = Realms::of(&mut client).await?;
             let mut count = Count::default();
-            for row in rows_to_import(&table, &how, Some(&realms))? {
-                match client.put(request(row, true)).await {
-                    Ok(_) => count.added += 1,
-                    Err(status) if status.code() == tonic::Code::AlreadyExists => count.there += 1,
-                    Err(status) => return Err(status.into()),
-                }
+            for batch in batches(rows_to_import(&table, &how, Some(&realms))?) {
+                count.import(&mut client, batch).await?;
             }
             count.show(json)
         }
@@ -252,6 +248,32 @@ struct Count {
 }
 
 impl Count {
+    /// Adds users at a node, and counts them.
+    async fn import(
+        &mut self,
+        client: &mut UsersClient<Channel>,
+        users: Vec<pb::PutUserRequest>,
+    ) -> Done {
+        match client.import(pb::ImportUsersRequest { users: users.clone() }).await {
+            Ok(reply) => {
+                self.added += reply.get_ref().added as usize;
+                self.there += reply.get_ref().existing as usize;
+                return Ok(());
+            }
+            // A node of an earlier release takes one user at a time.
+            Err(status) if status.code() == tonic::Code::Unimplemented => {}
+            Err(status) => return Err(status.into()),
+        }
+        for user in users {
+            match client.put(user).await {
+                Ok(_) => self.added += 1,
+                Err(status) if status.code() == tonic::Code::AlreadyExists => self.there += 1,
+                Err(status) => return Err(status.into()),
+            }
+        }
+        Ok(())
+    }
+
     fn show(&self, json: bool) -> Done {
         let Count { added, there } = self;
         match json {
@@ -262,6 +284,30 @@ impl Count {
         }
         Ok(())
     }
+}
+
+/// Splits users into requests that a node accepts.
+fn batches(rows: Vec<Row>) -> Vec<Vec<pb::PutUserRequest>> {
+    /// Half of the largest message of gRPC.
+    const BATCH_BYTES: usize = 2 * 1024 * 1024;
+    /// The HA1 values and the caller ID of a user.
+    const FIXED_BYTES: usize = 128;
+    let mut batches = Vec::new();
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    for row in rows {
+        let texts = row.addresses.iter().chain(&row.aliases).chain([&row.name, &row.realm]);
+        bytes += FIXED_BYTES + texts.map(String::len).sum::<usize>();
+        batch.push(request(row, true));
+        if bytes >= BATCH_BYTES {
+            batches.push(std::mem::take(&mut batch));
+            bytes = 0;
+        }
+    }
+    if !batch.is_empty() {
+        batches.push(batch);
+    }
+    batches
 }
 
 /// Reads the users of a table. Fails if any row is invalid.

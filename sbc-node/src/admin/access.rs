@@ -66,7 +66,7 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Trunks", VIEW, &["list"]),
     ("Trunks", OPERATE, &["probe", "enable", "disable"]),
     ("Users", VIEW, &["list"]),
-    ("Users", ADMINISTER, &["put", "remove", "set", "issue_credentials"]),
+    ("Users", ADMINISTER, &["put", "import", "remove", "set", "issue_credentials"]),
 ];
 
 /// The fields of requests that name the subject of an action. No other field is recorded, because

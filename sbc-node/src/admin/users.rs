@@ -7,6 +7,7 @@ use hashbrown::HashMap;
 use sbc_core::registrar::UserSettings;
 use sbc_files::time::unix_ms;
 use sbc_files::users::{Edit, EditError, RING_S, Row};
+use sbc_policy::users::Source;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::users_server::Users;
 use tonic::Status;
@@ -21,6 +22,7 @@ service! {
     Users {
         fn list(pb::ListUsersRequest) -> pb::ListUsersReply;
         fn put(pb::PutUserRequest) -> pb::PutUserReply;
+        fn import(pb::ImportUsersRequest) -> pb::ImportUsersReply;
         fn remove(pb::RemoveUserRequest) -> pb::RemoveUserReply;
         fn set(pb::SetUserRequest) -> pb::UserSettings;
         fn issue_credentials(pb::IssueCredentialsRequest) -> pb::IssueCredentialsReply;
@@ -161,11 +163,40 @@ pub(super) async fn set(
 
 async fn put(context: Arc<Context>, user: pb::PutUserRequest) -> Result<pb::PutUserReply, Status> {
     let running = context.running.load_full();
+    let (Some(registrar), Some(source)) = (&running.config.registrar, &running.config.users) else {
+        return Err(status(&UsersError::NoRegistrar));
+    };
+    let create = user.create;
+    let row = row_of(source, user);
+    if create {
+        source.check_numbers(&registrar.users, &row).map_err(Status::invalid_argument)?;
+    }
+    let name = row.name.clone();
+    let edit = if create { Edit::Add(row) } else { Edit::Passwd(row) };
+    context.edit_users(edit).await.map_err(|e| status(&e))?;
+    tracing::info!(user = name, create, "a user was changed by an operator");
+    Ok(pb::PutUserReply {})
+}
+
+async fn import(
+    context: Arc<Context>,
+    request: pb::ImportUsersRequest,
+) -> Result<pb::ImportUsersReply, Status> {
+    let running = context.running.load_full();
     let source = running.config.users.as_ref();
     let source = source.ok_or_else(|| status(&UsersError::NoRegistrar))?;
+    let rows: Vec<Row> = request.users.into_iter().map(|user| row_of(source, user)).collect();
+    let total = rows.len();
+    let added = context.import_users(rows).await.map_err(|e| status(&e))?;
+    tracing::info!(added, "users were imported by an operator");
+    let count = |users: usize| u32::try_from(users).unwrap_or(u32::MAX);
+    Ok(pb::ImportUsersReply { added: count(added), existing: count(total - added) })
+}
+
+fn row_of(source: &Source, user: pb::PutUserRequest) -> Row {
     let given = |text: String| Some(text).filter(|t| !t.is_empty());
     let realm = source.realm.clone().filter(|_| !source.tenants);
-    let row = Row {
+    Row {
         name: user.name,
         realm: realm.or(given(user.realm)).unwrap_or_default(),
         md5: given(user.ha1_md5),
@@ -174,28 +205,6 @@ async fn put(context: Arc<Context>, user: pb::PutUserRequest) -> Result<pb::PutU
         aliases: user.aliases,
         caller_id: given(user.caller_id),
         ..Row::default()
-    };
-    if source.tenants && user.create {
-        check_numbers(&context, &row)?;
-    }
-    let name = row.name.clone();
-    let edit = if user.create { Edit::Add(row) } else { Edit::Passwd(row) };
-    context.edit_users(edit).await.map_err(|e| status(&e))?;
-    tracing::info!(user = name, create = user.create, "a user was changed by an operator");
-    Ok(pb::PutUserReply {})
-}
-
-/// Refuses a new user with a public number of another tenant: calls to it would then reach neither.
-fn check_numbers(context: &Context, row: &Row) -> Result<(), Status> {
-    let running = context.running.load();
-    let Some(registrar) = &running.config.registrar else { return Ok(()) };
-    let names = row.aliases.iter().chain(&row.addresses).chain([&row.name]);
-    let mut numbers = names.filter_map(|name| name.split('@').next());
-    match numbers.find(|number| registrar.users.is_number_of_another(&row.realm, number)) {
-        Some(number) => {
-            Err(Status::invalid_argument(format!("another tenant has the number {number}")))
-        }
-        None => Ok(()),
     }
 }
 

@@ -4,11 +4,14 @@
 //! (`store/users.rs`), which take the place of users of the same name in each node's file.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use sbc_core::registrar::{AmbiguousUser, SettingsFull};
 use sbc_files::tables::Text;
 use sbc_files::users::{self as file, Edit, EditError, Row, change};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::context::Context;
 use super::reload::Running;
@@ -18,6 +21,12 @@ use crate::store::items::{ItemChange, ItemError};
 use crate::store::users as stored;
 use sbc_cluster::Command;
 use sbc_policy::users::{Loaded, SharedUser, Source};
+
+/// The users of an import whose writes are under way at a time. Calls and registrations never wait
+/// behind more of them.
+const IMPORT_WINDOW: usize = 256;
+/// The longest pause between two builds of the table of users.
+const REBUILD_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The reason why the users could not be changed.
 #[derive(Debug, thiserror::Error)]
@@ -111,6 +120,71 @@ impl Context {
         Ok(())
     }
 
+    /// Adds the users that do not exist yet, and returns their number. The table of users is built
+    /// again for all of them together.
+    ///
+    /// # Errors
+    /// If a row is invalid, no user is added. If the cluster does not answer, some may be.
+    pub async fn import_users(&self, rows: Vec<Row>) -> Result<usize, UsersError> {
+        let source = self.running.load().config.users.clone().ok_or(UsersError::NoRegistrar)?;
+        let used = source.clone();
+        let new = tokio::task::spawn_blocking(move || used.new_users(rows)).await;
+        let new = new.map_err(|e| UsersError::Failed(e.to_string()))?.map_err(EditError::Bad)?;
+        if new.is_empty() {
+            return Ok(0);
+        }
+        if let Some(cluster) = &self.cluster {
+            match self.import_shared(cluster, &source, &new).await {
+                // A node that is not updated yet reads only its file.
+                Err(ItemError::NotYet) => {}
+                result => return Ok(result.map(|()| new.len())?),
+            }
+        }
+        self.import_to_file(new).await
+    }
+
+    async fn import_shared(
+        &self,
+        cluster: &Replication,
+        source: &Source,
+        rows: &[Row],
+    ) -> Result<(), ItemError> {
+        for window in rows.chunks(IMPORT_WINDOW) {
+            let mut writes = Vec::with_capacity(window.len());
+            for row in window {
+                self.forget_former_owner(source, &row.name, &row.realm).await;
+                let key = stored::user_key(&row.name, &row.realm);
+                let user = SharedUser {
+                    name: row.name.clone(),
+                    realm: row.realm.clone(),
+                    row: Some(row.clone()),
+                };
+                let command = Command::put_item(&key, None, stored::user_out(&user));
+                writes.push(cluster.items.write(command));
+            }
+            join_all(writes).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        self.take_shared(cluster).await;
+        Ok(())
+    }
+
+    async fn import_to_file(&self, rows: Vec<Row>) -> Result<usize, UsersError> {
+        let _one_at_a_time = self.reloading.lock().await;
+        let source = self.running.load().config.users.clone().ok_or(UsersError::NoRegistrar)?;
+        let path = source.file.clone().ok_or(UsersError::NoFile)?;
+        let used = source.clone();
+        let work = move || -> Result<(usize, Loaded), EditError> {
+            // Check again under the lock: another edit may have taken a name or an alias.
+            let added = file::import(&path, &used.new_users(rows).map_err(EditError::Bad)?)?;
+            let loaded = used.load().map_err(|faults| EditError::Bad(faults.to_string()))?;
+            Ok((added, loaded))
+        };
+        let done = tokio::task::spawn_blocking(work).await;
+        let (added, loaded) = done.map_err(|e| UsersError::Failed(e.to_string()))??;
+        self.take_users(Source { is_file_new: false, ..source }, loaded).await;
+        Ok(added)
+    }
+
     /// Deletes settings that a former user of this name has left in the cluster. They remain if an
     /// earlier release removed the user, or if the user was removed from the configuration while
     /// all nodes were stopped.
@@ -139,7 +213,10 @@ impl Context {
         tokio::spawn(async move {
             loop {
                 changed.notified().await;
+                let began = Instant::now();
                 self.take_shared(&cluster).await;
+                // An import changes users all the time. Spend at most half of it on their table.
+                tokio::time::sleep(began.elapsed().min(REBUILD_PAUSE_MAX)).await;
             }
         });
     }

@@ -153,6 +153,10 @@ fn users_are_imported_from_a_table_and_exported_into_one() {
     // A table with a wrong line adds nobody.
     let (code, out) = ctl_with_input(&node, "users import -", "name,password\ncarol,x\nd@d,x\n");
     assert!(code == 1 && out.contains("line 3: \"d@d\" is not a user name"), "{out}");
+    // So does a table whose users contradict each other.
+    let table = "name,password,aliases\ncarol,x,77\ndave,x,77\n";
+    let (code, out) = ctl_with_input(&node, "users import -", table);
+    assert!(code == 1 && out.contains("user \"dave\": the alias"), "{out}");
     assert_eq!(node.json("users list")["total"], 2);
 
     let (code, export) = node.ctl("users export");

@@ -153,6 +153,44 @@ impl Source {
         self.add(&mut users, row.clone())
     }
 
+    /// Selects the rows whose users do not exist yet, and checks that all of them can be added
+    /// together.
+    ///
+    /// # Errors
+    /// The first fault, with the name of its user.
+    pub fn new_users(&self, rows: Vec<Row>) -> Result<Vec<Row>, String> {
+        let mut users = self.load().map_err(|faults| faults.to_string())?.users;
+        let mut new = Vec::new();
+        for row in rows {
+            if users.get(&self.key(&row.name, &row.realm)).is_some() {
+                continue;
+            }
+            row.check()?;
+            self.check_numbers(&users, &row)
+                .and_then(|()| self.add(&mut users, row.clone()))
+                .map_err(|fault| format!("user \"{}\": {fault}", row.name))?;
+            new.push(row);
+        }
+        Ok(new)
+    }
+
+    /// Refuses a new user with a public number of another tenant: calls to it would then reach
+    /// neither.
+    ///
+    /// # Errors
+    /// The number.
+    pub fn check_numbers(&self, users: &Users, row: &Row) -> Result<(), String> {
+        if !self.tenants {
+            return Ok(());
+        }
+        let names = row.aliases.iter().chain(&row.addresses).chain([&row.name]);
+        let mut numbers = names.filter_map(|name| name.split('@').next());
+        match numbers.find(|number| users.is_number_of_another(&row.realm, number)) {
+            Some(number) => Err(format!("another tenant has the number {number}")),
+            None => Ok(()),
+        }
+    }
+
     fn add(&self, users: &mut Users, row: Row) -> Result<(), String> {
         if self.tenants && !self.domains.iter().any(|domain| **domain == *row.realm) {
             return Err(format!(
