@@ -138,6 +138,8 @@ impl TableFollower {
         let aor =
             rows.first().map(|(_, row)| row).or(last).and_then(|row| binding::aor_of(row.value()));
         let deleted = match change {
+            // The rows are newer than the event: the contact may have registered again.
+            BindingChange::Deleted if rows.iter().any(|(row, _)| *row == key) => Vec::new(),
             BindingChange::Deleted => vec![key.contact],
             BindingChange::Put | BindingChange::Expired | BindingChange::Void => Vec::new(),
         };
@@ -220,10 +222,14 @@ impl TableFollower {
                     if !ours {
                         record.conn = self.remote_conn(row, &record, live);
                     }
-                    let heir = self.is_heir(key, record.local.ip(), live);
                     let (owner, _) = row.writer();
-                    let orphan = owner == self.handle.id() || !live.nodes.contains(&owner);
-                    bindings.push(ReplicatedBinding { record, ours, keeper: orphan && heir });
+                    // A node that has started again keeps the contacts of its earlier runs.
+                    let keeper = if live.nodes.contains(&owner) {
+                        owner == self.handle.id()
+                    } else {
+                        self.is_heir(key, record.local.ip(), live)
+                    };
+                    bindings.push(ReplicatedBinding { record, ours, keeper });
                 }
                 Err(error) => {
                     self.stats.unreadable.fetch_add(1, Ordering::Relaxed);
