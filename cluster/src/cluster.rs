@@ -16,7 +16,7 @@ use crate::clock;
 use crate::config::{Config, Discovery, Origin};
 use crate::driver::{Driver, Published, Reopen};
 use crate::error::StartError;
-use crate::handle::{Handle, Shared};
+use crate::handle::{Events, Handle, Shared};
 use crate::mailbox::Mailbox;
 use crate::priority::raise_priority;
 use crate::raft_node::{LeaseCell, RaftNode, RaftNodeConfig};
@@ -86,6 +86,7 @@ fn vanished() -> StartError {
 fn open(config: &Config) -> Result<Option<Opened>, StartError> {
     let _lock = store::lock_directory(&config.dir);
     recover::finish(&config.dir)?;
+    store::check_not_outdated(&config.dir)?;
     store::prepare(&config.dir, config.format)?;
     Ok(store::open(&config.dir, config.format)?)
 }
@@ -231,8 +232,7 @@ fn run(
                 snapshots: opened.snapshots.clone(),
                 seal_keys: seal_keys.clone(),
                 runtime: runtime.handle().clone(),
-            });
-            let channel = channel.map_err(|e| StartError::Pki(e.to_string()))?;
+            })?;
             let leaving = core.leaving();
             channel.set_peers(&tables.read().unwrap_or_else(|e| e.into_inner()), leaving);
             channel.add_peers(seeds);
@@ -244,12 +244,14 @@ fn run(
         let report = move |name: String, address: String| channel.discovered(&name, address);
         runtime.spawn(discovery::follow(etcd.clone(), report));
     }
+    runtime.spawn(recover::mark_lost_majority(config.dir.clone(), Events(events.subscribe())));
     let report = mailbox.clone();
     let writer = Writer::start(opened.log, opened.snapshots, move |done| report.report(done))?;
     let boots = Arc::new(AtomicU64::new(boot));
     let reopen = reopener(config.clone(), lease.clone(), mailbox.clone(), Arc::clone(&boots));
     let driver = Driver {
         core,
+        dir: config.dir.clone(),
         inbox,
         writer,
         channel: channel.clone(),

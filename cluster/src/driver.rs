@@ -1,14 +1,15 @@
 //! The thread that owns the core. It takes messages from its mailbox, gives the core the time, and
 //! hands its outputs to disk, channel and callers.
 //!
-//! A panic of raft-rs is contained here: the node stops taking part in the cluster, and the process
-//! continues without a lease. A failed or full disk suspends the node only until the disk recovers.
+//! A panic of raft-rs is contained here: the node stops taking part in the cluster, and reports the
+//! failure to its process. A failed or full disk suspends the node only until the disk recovers.
 //! The node then continues from the log on the disk.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::sync::mpsc::RecvTimeoutError;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -21,13 +22,15 @@ use crate::event::Event;
 use crate::mailbox::{Burst, Inbox, Message, Reply};
 use crate::priority::raise_priority;
 use crate::raft_node::{
-    Counters, Input, LeaseCell, Output, ProposeError, RaftNode, RaftNodeStatus, ReplyId, Time,
+    Counters, Input, LeaseCell, Output, ProposeError, RaftNode, RaftNodeError, RaftNodeStatus,
+    ReplyId, Time,
 };
-use crate::store::{Job, StoreError, Writer};
+use crate::store::{self, Job, StoreError, Writer};
 
 /// The driver's state.
 pub(crate) struct Driver {
     pub(crate) core: RaftNode,
+    pub(crate) dir: PathBuf,
     pub(crate) inbox: Inbox,
     pub(crate) writer: Writer,
     pub(crate) channel: Option<Channel>,
@@ -53,6 +56,8 @@ const DISK_RETRY: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 2
 pub(crate) struct Published {
     pub(crate) status: ArcSwap<RaftNodeStatus>,
     pub(crate) counters: ArcSwap<Counters>,
+    /// The reason why the node has stopped by itself.
+    pub(crate) failure: OnceLock<String>,
 }
 
 /// The reason why the driver no longer serves.
@@ -80,7 +85,10 @@ impl Driver {
                 reply(Err(ProposeError::Stopped));
             }
         }
-        let reason = failure.unwrap_or_else(|| "asked to".to_owned());
+        let reason = match failure {
+            Some(reason) => self.published.failure.get_or_init(|| reason).clone(),
+            None => "asked to".to_owned(),
+        };
         self.publish_event(Event::Stopped { reason });
     }
 
@@ -127,6 +135,7 @@ impl Driver {
                 Ok(Message::Stop) | Err(RecvTimeoutError::Disconnected) => {
                     return Some(error.to_string());
                 }
+                Ok(Message::Refused(reason)) => return Some(reason),
                 Ok(Message::Input(_) | Message::StorageFailed(_)) => {}
                 Err(RecvTimeoutError::Timeout) => {}
             }
@@ -151,7 +160,7 @@ impl Driver {
         let mut published_at = Time::ZERO;
         loop {
             if let Err(e) = self.core.flush() {
-                return End::Failed(e.to_string());
+                return self.fail(&e);
             }
             self.drain();
             let now = clock::now();
@@ -184,10 +193,20 @@ impl Driver {
                 Input::Propose { id, command, timeout }
             }
             Message::StorageFailed(e) => return Some(End::Disk(e)),
+            Message::Refused(reason) => return Some(End::Failed(reason)),
             Message::Stop => return Some(End::Stopped),
         };
         let result = self.core.handle(clock::now(), input);
-        result.err().map(|e| End::Failed(e.to_string()))
+        result.err().map(|e| self.fail(&e))
+    }
+
+    fn fail(&self, error: &RaftNodeError) -> End {
+        let reason = error.to_string();
+        if matches!(error, RaftNodeError::Outdated(_)) {
+            self.lease.revoke();
+            store::mark_outdated(&self.dir, &reason);
+        }
+        End::Failed(reason)
     }
 
     fn drain(&mut self) {
@@ -307,6 +326,7 @@ mod tests {
         let (events, mut received) = broadcast::channel(64);
         let driver = Driver {
             core,
+            dir: config.dir,
             inbox,
             writer: writer.expect("a writer"),
             channel: None,

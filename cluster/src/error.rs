@@ -17,4 +17,7 @@ pub enum StartError {
     Pki(String),
     #[error("joining the cluster: {0}")]
     Join(String),
+    /// The data directory is a copy, and the original runs.
+    #[error("{0}")]
+    Copy(String),
 }

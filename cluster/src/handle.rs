@@ -280,6 +280,19 @@ impl Handle {
         self.shared.published.status.load().leaving.contains(&self.shared.id)
     }
 
+    /// Waits until the node has stopped by itself, and returns the reason. It never takes part in the
+    /// cluster again, so its process should end.
+    pub async fn failure(&self) -> String {
+        let mut events = self.subscribe();
+        loop {
+            if let Some(reason) = self.shared.published.failure.get() {
+                return reason.clone();
+            }
+            // The events do not end while this handle exists.
+            events.next().await;
+        }
+    }
+
     /// Stops and waits until what was accepted is on disk. Blocks for a few milliseconds.
     pub fn stop(&self) {
         self.shared.stop();
@@ -350,7 +363,7 @@ impl Relayed {
 
 /// Events in their order. A subscriber that falls behind by thousands gets [`Event::Reloaded`]
 /// instead of the events it missed, and must read the tables again.
-pub struct Events(broadcast::Receiver<Event>);
+pub struct Events(pub(crate) broadcast::Receiver<Event>);
 
 impl Events {
     /// The next event; `None` once the node has stopped. Works on any async runtime.

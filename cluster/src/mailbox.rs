@@ -30,8 +30,14 @@ pub(crate) type Reply = Box<dyn FnOnce(Result<Committed, ProposeError>) + Send>;
 /// A message to the driver.
 pub(crate) enum Message {
     Input(Input),
-    Propose { command: pb::Command, timeout: Duration, reply: Reply },
+    Propose {
+        command: pb::Command,
+        timeout: Duration,
+        reply: Reply,
+    },
     StorageFailed(StoreError),
+    /// A peer refuses this process for good, with this reason.
+    Refused(String),
     Stop,
 }
 
@@ -113,7 +119,7 @@ impl Mailbox {
         Mailbox::with_capacity(MESSAGES_MAX)
     }
 
-    fn with_capacity(messages_max: usize) -> (Mailbox, Inbox) {
+    pub(crate) fn with_capacity(messages_max: usize) -> (Mailbox, Inbox) {
         let (queue, queued) = sync_channel(messages_max);
         let (urgent, first) = sync_channel(URGENT_MAX);
         (Mailbox { queue, urgent }, Inbox { queue: queued, urgent: first })
@@ -174,6 +180,12 @@ impl Mailbox {
             Done::Failed(e) => Message::StorageFailed(e),
         };
         self.send(message);
+    }
+
+    /// Ends the driver because a peer refuses this process. If the queue is full, the peer's next
+    /// refusal does.
+    pub(crate) fn refused(&self, reason: String) {
+        let _ = self.queue.try_send(Some(Message::Refused(reason)));
     }
 
     /// Ends the driver.

@@ -3,7 +3,11 @@
 //!
 //! The new cluster has another id and another CA. Members of the former cluster are refused in the
 //! TLS handshake, so that none of them can return with its old identity. The former files are kept.
+//!
+//! The directory may also be a backup. Its calls have then ended, and were billed, after the copy was
+//! made, so they must not be continued.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use raft::eraftpb::EntryType;
@@ -11,8 +15,10 @@ use raft::eraftpb::EntryType;
 use crate::channel::pki::{Ca, Files, PkiError, Request};
 use crate::clock;
 use crate::error::StartError;
+use crate::event::Event;
+use crate::handle::Events;
 use crate::state::{FORMAT_VERSION, Position, Tables};
-use crate::store::{self, Identity, Opened, StoreError};
+use crate::store::{self, Identity, Opened, StoreError, remove_if_present};
 use crate::types::{NodeId, Table};
 
 /// The state found in a data directory.
@@ -22,6 +28,8 @@ pub struct RecoverableState {
     /// Names of the other members, which are given up.
     pub others: Vec<String>,
     pub dialogs: usize,
+    /// Whether the cluster may have gone on after this state, and ended its calls.
+    pub is_backup: bool,
     /// Index of the last entry on this node, and of the last one that it knows to be committed.
     pub last: u64,
     pub committed: u64,
@@ -33,6 +41,38 @@ const NEW: &str = "recovered.tmp";
 const FORMER: &str = "former";
 /// The parts of a node's directory. The identity is moved away first and put back last.
 const PARTS: [&str; 4] = ["pki", "snapshots", "log.redb", "identity"];
+/// The file that exists while the node runs on without the majority that it had.
+const NO_MAJORITY: &str = "no-majority";
+/// The age up to which the directory of a node that stopped together with the others counts as the
+/// cluster's last state.
+const RECENT_MS: u64 = 5 * 60_000;
+
+/// Keeps the file [`NO_MAJORITY`] up to date until the node stops.
+pub(crate) async fn mark_lost_majority(dir: PathBuf, mut events: Events) {
+    while let Some(event) = events.next().await {
+        let is_lost = event == Event::QuorumLost;
+        if !is_lost && event != Event::QuorumRegained {
+            continue;
+        }
+        let path = dir.join(NO_MAJORITY);
+        let mark =
+            move || if is_lost { std::fs::write(path, "") } else { remove_if_present(&path) };
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(mark).await {
+            tracing::debug!(%error, "the state of the majority is not noted in the data directory");
+        }
+    }
+}
+
+/// Whether the cluster may have gone on after the state in `dir`, which ends at `clock_ms`.
+fn is_backup(dir: &Path, clock_ms: u64) -> std::io::Result<bool> {
+    if dir.join(NO_MAJORITY).exists() {
+        return Ok(false);
+    }
+    // The identity is written once, before the log. A later inode was made by copying it here.
+    let placed_s = std::fs::metadata(dir.join("identity"))?.ctime();
+    let is_copy = u64::try_from(placed_s).is_ok_and(|placed_s| placed_s > clock_ms / 1_000 + 1);
+    Ok(is_copy || clock::wall_ms().saturating_sub(clock_ms) > RECENT_MS)
+}
 
 fn open(dir: &Path) -> Result<(Identity, RecoverableState, Tables, u64), StartError> {
     let none = || StartError::Config(format!("{} holds no cluster node", dir.display()));
@@ -60,6 +100,7 @@ fn open(dir: &Path) -> Result<(Identity, RecoverableState, Tables, u64), StartEr
         node: identity.node,
         others: others.map(|(id, row)| format!("{} (node {id})", row.name)).collect(),
         dialogs: tables.len(Table::Dialogs),
+        is_backup: is_backup(dir, tables.clock_ms())?,
         last,
         committed: recovered.hard_state.commit,
     };
@@ -77,15 +118,19 @@ pub fn inspect(dir: &Path) -> Result<RecoverableState, StartError> {
 }
 
 /// Makes the node in `dir` the only member of a new cluster, with the tables as they are here.
-/// Returns the directory in which the former files are kept.
+/// `keep_calls` should be false for a backup ([`RecoverableState::is_backup`]). Returns the directory
+/// in which the former files are kept.
 ///
 /// # Errors
 /// As [`inspect`], and if the node has never been up.
-pub fn recover(dir: &Path) -> Result<PathBuf, StartError> {
+pub fn recover(dir: &Path, keep_calls: bool) -> Result<PathBuf, StartError> {
     // A node that is started meanwhile waits.
     let _lock = store::lock_directory(dir);
     finish(dir)?;
     let (former, _, mut tables, term) = open(dir)?;
+    if !keep_calls {
+        tables.drop_dialogs();
+    }
     let cluster_id: [u8; 16] = clock::entropy();
     if !tables.become_sole_member(former.node, &cluster_id) {
         return Err(StartError::Config(
@@ -157,6 +202,9 @@ fn replace(
     for part in PARTS.iter().filter(waits) {
         rename(&new.join(part), &dir.join(part))?;
     }
+    // The marks describe the former files.
+    remove_if_present(&dir.join(store::OUTDATED))?;
+    remove_if_present(&dir.join(NO_MAJORITY))?;
     std::fs::File::open(dir)?.sync_all()?;
     std::fs::remove_dir_all(&new)?;
     Ok(kept)

@@ -202,7 +202,7 @@ impl Membership for EmptyNode {
         request: Request<pb::AskRequest>,
     ) -> Result<Response<pb::AskReply>, Status> {
         EmptyNode::check_caller(&request)?;
-        Ok(Response::new(pb::AskReply { name: self.0.clone(), empty: true }))
+        Ok(Response::new(pb::AskReply { name: self.0.clone(), empty: true, process: 0 }))
     }
 
     async fn join(

@@ -12,12 +12,14 @@
 //! - `discovery.rs`: discovery of members
 //! - `bootstrap.rs`: automatic bootstrap of a cluster by nodes without data
 //! - `auth.rs`: mutual authentication of members and joining nodes
+//! - `clones.rs`: refusal of a second process with the data directory of a member
 //! - `key.rs`: authentication by the join key
 //! - `pki.rs`, `tls.rs`: certificates and their files, TLS
 
 mod acks;
 mod auth;
 pub(crate) mod bootstrap;
+mod clones;
 pub(crate) mod content;
 pub(crate) mod discovery;
 pub(crate) mod join;
@@ -45,6 +47,8 @@ use sbc_proto::cluster::v1::membership_client::MembershipClient;
 use tokio::net::TcpListener;
 use tokio::sync::{broadcast, mpsc};
 
+use crate::clock;
+use crate::error::StartError;
 use crate::event::Event;
 use crate::join_key::JoinKey;
 use crate::mailbox::Mailbox;
@@ -56,6 +60,7 @@ use crate::types::NodeId;
 
 use auth::CurrentCertificates;
 pub use auth::{Caller, Connection};
+use clones::Processes;
 use peer::{Item, Peer};
 use pki::{Files, PkiError, Request, Token};
 
@@ -126,6 +131,9 @@ pub(crate) struct Setup {
 /// State that all tasks of the channel share.
 struct Local {
     id: NodeId,
+    /// The random number by which peers tell this process from others with the same id.
+    process: u64,
+    processes: Processes,
     address: String,
     software: String,
     format: u32,
@@ -173,11 +181,32 @@ fn with_causes(error: &dyn std::error::Error) -> String {
 }
 
 impl Channel {
-    /// Opens the listening socket and begins to serve. [`Channel::set_peers`] adds the peers.
-    pub(crate) fn start(setup: Setup) -> Result<Self, PkiError> {
+    /// Opens the listening socket and begins to serve, unless this node runs at another address
+    /// already. [`Channel::set_peers`] adds the peers.
+    pub(crate) fn start(setup: Setup) -> Result<Self, StartError> {
+        let failed = |error: PkiError| StartError::Pki(error.to_string());
         let files = Files::new(&setup.dir);
-        let loaded = files.load(&tls::provider())?;
+        let loaded = files.load(&tls::provider()).map_err(failed)?;
         let current = Arc::new(CurrentCertificates(ArcSwap::from_pointee(loaded)));
+        let former = {
+            let tables = setup.tables.read().unwrap_or_else(PoisonError::into_inner);
+            tables.node(setup.id).map(|row| row.address.clone())
+        };
+        if let Some(former) = former.filter(|former| *former != setup.address) {
+            let config = auth::client_config(&current).map_err(|error| failed(error.into()))?;
+            let search = clones::find_original(setup.id, former, Arc::new(config));
+            if let Some(original) = setup.runtime.block_on(search) {
+                return Err(StartError::Copy(original.to_string()));
+            }
+        }
+        Channel::listen(setup, files, current).map_err(failed)
+    }
+
+    fn listen(
+        setup: Setup,
+        files: Files,
+        current: Arc<CurrentCertificates>,
+    ) -> Result<Self, PkiError> {
         let key = setup.key.as_ref().map(key::Proof::new).transpose()?.map(Arc::new);
         let server = auth::server_config(&current, Arc::clone(&setup.tables), key.clone())?;
         let listener = setup
@@ -191,6 +220,8 @@ impl Channel {
         let (services, service_connections) = mpsc::channel(services::WAITING_MAX);
         let local = Arc::new(Local {
             id: setup.id,
+            process: u64::from_be_bytes(clock::entropy()),
+            processes: Processes::default(),
             address: setup.address,
             software: setup.software,
             format: setup.format,
@@ -357,6 +388,7 @@ impl Local {
             node: self.id.0,
             address: self.address.clone(),
             keys: keys.to_pb(),
+            process: self.process,
         }
     }
 

@@ -279,6 +279,9 @@ impl Task {
         if status.code() == Code::PermissionDenied {
             self.local.refused();
         }
+        if status.code() == Code::AlreadyExists {
+            self.local.mailbox.refused(status.message().to_owned());
+        }
         Ended::Lost(status.to_string())
     }
 

@@ -27,6 +27,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::acks::Acks;
 use super::auth::{Caller, Connection};
+use super::clones::Process;
 use super::content::{self, Content, UnexpectedFrame};
 use super::key::Proof;
 use super::pki::{self, Ca};
@@ -163,7 +164,11 @@ impl Service {
         Ok(())
     }
 
-    fn receive_hello(&self, from: NodeId, frame: Option<pb::PeerFrame>) -> Result<(), Status> {
+    async fn receive_hello(
+        &self,
+        from: NodeId,
+        frame: Option<pb::PeerFrame>,
+    ) -> Result<Arc<Process>, Status> {
         let Some(Body::Hello(hello)) = frame.and_then(|frame| frame.body) else {
             return Err(Status::invalid_argument("hello expected"));
         };
@@ -171,6 +176,7 @@ impl Service {
         if hello.node != from.0 || hello.cluster_id != own.cluster_id {
             return Err(Status::permission_denied("another cluster or another node"));
         }
+        let process = self.local.admit(from, &hello).await?;
         if hello.version > self.local.format {
             tracing::info!(peer = %from, version = hello.version, "peer of a later release");
         }
@@ -178,7 +184,7 @@ impl Service {
         keys.map_err(|BadKeys| Status::invalid_argument("bad keys"))?;
         self.local.learn(from, hello.address);
         self.local.peer_connected(from);
-        Ok(())
+        Ok(process)
     }
 
     fn receive_frame(&self, from: NodeId, frame: pb::PeerFrame) -> Result<(), Status> {
@@ -214,6 +220,7 @@ impl Service {
     async fn serve_stream(
         self,
         from: NodeId,
+        _admitted: Arc<Process>,
         mut frames: Streaming<pb::PeerFrame>,
         acks: Sender<Result<pb::PeerAck, Status>>,
     ) {
@@ -321,9 +328,9 @@ impl Replication for Service {
         let mut frames = request.into_inner();
         let first = timeout(HANDSHAKE_WITHIN, frames.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no hello"))??;
-        self.receive_hello(from, first)?;
+        let process = self.receive_hello(from, first).await?;
         let (acks, stream) = channel(64);
-        tokio::spawn(self.clone().serve_stream(from, frames, acks));
+        tokio::spawn(self.clone().serve_stream(from, process, frames, acks));
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
     }
 
@@ -391,7 +398,8 @@ impl Membership for Service {
         if !holds_key(&request) && caller(&request).is_none() {
             return Err(Status::permission_denied("unknown caller"));
         }
-        Ok(Response::new(pb::AskReply { name: String::new(), empty: false }))
+        let process = self.local.process;
+        Ok(Response::new(pb::AskReply { name: String::new(), empty: false, process }))
     }
 
     async fn renew(

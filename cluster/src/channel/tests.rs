@@ -123,7 +123,7 @@ fn a_frame_out_of_place_closes_the_stream_and_is_counted() {
             cluster_id: cluster_id.clone(),
             node,
             address: String::new(),
-            keys: Vec::new(),
+            ..pb::Hello::default()
         })),
     };
     let frame = |body| pb::PeerFrame { seq: 2, body };
@@ -199,7 +199,7 @@ fn connections_that_say_nothing_keep_no_member_out() {
             cluster_id: a.read(|tables| Bytes::copy_from_slice(tables.cluster_id())),
             node: b.0,
             address: String::new(),
-            keys: Vec::new(),
+            ..pb::Hello::default()
         })),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();

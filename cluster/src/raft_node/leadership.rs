@@ -19,7 +19,7 @@ use crate::types::NodeId;
 const CLOCK_EVERY: Duration = Duration::from_secs(1);
 /// A change of a node's state or of the membership that is not applied after this time is proposed
 /// again.
-const PROPOSE_AGAIN: Duration = Duration::from_secs(1);
+pub(super) const PROPOSE_AGAIN: Duration = Duration::from_secs(1);
 /// Time between two attempts to bring the addresses of a group together.
 const GATHER_AGAIN: Duration = Duration::from_secs(1);
 /// The time for which a new leader waits for contact with the living nodes before it declares any
@@ -172,7 +172,10 @@ impl RaftNode {
         if !self.is_leader() || !self.raft.raft.commit_to_current_term() {
             return;
         }
-        self.check_nodes();
+        // The entries of earlier leaders may hold a node's hand-over delay.
+        if self.raft.store().term_of(self.applied) == Some(self.raft.raft.term) {
+            self.check_nodes();
+        }
         self.move_clock();
         self.align_members();
         self.gather_addresses();
@@ -234,7 +237,7 @@ impl RaftNode {
                     continue;
                 }
                 let last = contact.unwrap_or(self.leadership.since).max(self.leadership.since);
-                let at = (last + self.config.handover).max(self.leadership.elected + GRACE);
+                let at = (last + self.handover_of(id)).max(self.leadership.elected + GRACE);
                 if self.now < at {
                     let soonest = self.leadership.check_at.map_or(at, |soonest| soonest.min(at));
                     self.leadership.check_at = Some(soonest);

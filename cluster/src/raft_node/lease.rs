@@ -176,6 +176,11 @@ impl Lease {
         self.resumed
     }
 
+    /// Whether this node had a lease, and has none now.
+    pub(super) fn is_lost(&self) -> bool {
+        self.resumed && !self.was_valid
+    }
+
     /// The time at which to ask for the next confirmation, while a new address may wait for it.
     pub(super) fn next_fast_renewal(&self, now: Time) -> Option<Time> {
         (now < self.fast_until).then_some(self.renew_at)
@@ -287,6 +292,9 @@ impl RaftNode {
             return;
         };
         self.lease.note_round_trip(self.now.saturating_sub(sent));
+        if !self.is_handover_recorded() {
+            return;
+        }
         let granted = Grant { until: sent + self.config.lease, counts_from: sent + slack };
         self.lease.waiting.push((index, granted));
         self.note_applied();
@@ -353,6 +361,9 @@ impl RaftNode {
         // Report this last, so that a subscriber already knows this node's addresses and calls.
         if valid != self.lease.was_valid {
             self.lease.was_valid = valid;
+            if !valid {
+                self.give_up_bindings();
+            }
             self.event(if valid { Event::QuorumRegained } else { Event::QuorumLost });
         }
     }

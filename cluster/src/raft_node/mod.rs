@@ -10,6 +10,8 @@
 //! - `fence.rs`: calls that this node may no longer write
 //! - `lease.rs`: the lease, and the floating addresses that depend on it
 //! - `earlier_leases.rs`: a new leader's knowledge of earlier leases, from its votes
+//! - `handover.rs`: the hand-over delay of each node
+//! - `outdated.rs`: detects a disk that was set back to an earlier state
 //! - `disk.rs`: handles a hang of this node's disk
 //! - `leadership.rs`: the duties of a leader
 //! - `log.rs`: the log as raft-rs reads it
@@ -21,9 +23,11 @@ mod disk;
 mod earlier_leases;
 mod fence;
 mod gather;
+mod handover;
 mod leadership;
 mod lease;
 mod log;
+mod outdated;
 mod ready;
 mod session;
 #[cfg(test)]
@@ -56,6 +60,7 @@ use gather::Gather;
 use leadership::{Clock, Leadership};
 use lease::Lease;
 use log::MirrorLog;
+use outdated::Outdated;
 use session::Session;
 
 /// Time since a fixed moment, on a clock that never goes back and runs on while the machine is
@@ -209,6 +214,11 @@ pub(crate) enum RaftNodeError {
     Raft(#[from] raft::Error),
     #[error(transparent)]
     Unsupported(#[from] UnsupportedVersion),
+    #[error(
+        "the data directory is an earlier state of this node ({0}): empty it and join the cluster \
+         again"
+    )]
+    Outdated(#[from] Outdated),
 }
 
 pub(crate) struct RaftNode {
@@ -256,6 +266,7 @@ pub(crate) struct RaftNode {
     clock: Clock,
     /// The time at which this build next announces the format version that it reads.
     announce_at: Time,
+    announce_handover_at: Time,
     counters: Counters,
 }
 
@@ -324,6 +335,7 @@ impl RaftNode {
             leadership: Leadership::default(),
             clock: Clock::default(),
             announce_at: Time::ZERO,
+            announce_handover_at: Time::ZERO,
             next_tick: now + config.tick,
             term: raft.raft.term,
             raft,
@@ -389,10 +401,10 @@ impl RaftNode {
         self.begin_clock();
         match input {
             Input::Tick => {}
-            Input::Message { from, bytes } => self.take_message(from, &bytes),
+            Input::Message { from, bytes } => self.take_message(from, &bytes)?,
             Input::Snapshot { from, message, tables, position } => {
                 self.incoming = Some((position, tables));
-                self.take_message(from, &message);
+                self.take_message(from, &message)?;
                 self.process_ready()?;
                 self.incoming = None;
             }
@@ -420,7 +432,8 @@ impl RaftNode {
     pub(crate) fn flush(&mut self) -> Result<(), RaftNodeError> {
         self.send_gathered();
         self.fix_election_timeout();
-        self.process_ready()
+        self.process_ready()?;
+        self.check_session()
     }
 
     pub(crate) fn poll(&mut self) -> Option<Output> {
@@ -460,6 +473,7 @@ impl RaftNode {
             self.check_disk();
             self.renew_lease();
             self.announce_format();
+            self.announce_handover();
             self.expire_proposals();
             self.lead();
             self.consider_snapshot();
@@ -474,11 +488,11 @@ impl RaftNode {
         }
     }
 
-    fn take_message(&mut self, from: NodeId, bytes: &[u8]) {
+    fn take_message(&mut self, from: NodeId, bytes: &[u8]) -> Result<(), RaftNodeError> {
         let mut message = Message::default();
         if message.merge_from_bytes(bytes).is_err() {
             self.counters.malformed += 1;
-            return;
+            return Ok(());
         }
         let kind = message.get_msg_type();
         // Followers forward proposals and reads of other nodes. Every other message must come from
@@ -486,8 +500,15 @@ impl RaftNode {
         let forwarded = matches!(kind, MessageType::MsgPropose | MessageType::MsgReadIndex);
         if message.to != self.config.id.0 || (message.from != from.0 && !forwarded) {
             self.counters.malformed += 1;
-            return;
+            return Ok(());
         }
+        self.check_heartbeat(&message)?;
+        self.step_message(from, message);
+        Ok(())
+    }
+
+    fn step_message(&mut self, from: NodeId, message: Message) {
+        let kind = message.get_msg_type();
         if kind == MessageType::MsgReadIndex && !self.admit_read(&message) {
             return;
         }

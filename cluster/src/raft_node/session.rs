@@ -2,7 +2,8 @@
 //! leader, and answered when they are applied or time out.
 //!
 //! A proposal that has timed out is still retried for a while: its call continues unreplicated, and
-//! is replicated a little later.
+//! is replicated a little later. Writes of bindings end with the lease instead. The phone may go to
+//! another node then, and the tables could not tell that the late write is the older one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -79,6 +80,11 @@ impl Session {
         self.pending.len()
     }
 
+    /// The sequence number of the latest proposal; 0 before the first.
+    pub(super) fn last_seq(&self) -> u64 {
+        self.next_seq - 1
+    }
+
     pub(super) fn resend_all(&mut self) {
         self.sent = 0;
         self.in_flight = 0;
@@ -89,6 +95,10 @@ impl RaftNode {
     pub(super) fn propose(&mut self, id: ReplyId, command: pb::Command, timeout: Duration) {
         if self.session.pending.len() >= self.config.pending_max {
             self.reply(Some(id), Err(ProposeError::Overloaded));
+            return;
+        }
+        if self.lease.is_lost() && writes_binding(&command) {
+            self.reply(Some(id), Err(ProposeError::NoQuorum));
             return;
         }
         let bytes = command.encoded_len();
@@ -118,6 +128,20 @@ impl RaftNode {
         self.gather.note(self.now);
         let pending = Pending { reply, due, command, epoch, bytes };
         self.session.pending.insert(seq, pending);
+    }
+
+    /// Drops the pending writes of bindings, at the end of the lease.
+    pub(super) fn give_up_bindings(&mut self) {
+        let writes = self.session.pending.extract_if(.., |_, p| writes_binding(&p.command));
+        let replies: Vec<Option<ReplyId>> = writes.map(|(_, pending)| pending.reply).collect();
+        if replies.is_empty() {
+            return;
+        }
+        // Proposals that were sent name the dropped ones as their predecessors.
+        self.session.resend_all();
+        for reply in replies {
+            self.reply(reply, Err(ProposeError::NoQuorum));
+        }
     }
 
     /// Whether the command writes a call that went to another node or is about to.
@@ -336,6 +360,10 @@ impl RaftNode {
             self.outputs.push_back(Output::Reply { id, result });
         }
     }
+}
+
+fn writes_binding(command: &pb::Command) -> bool {
+    matches!(command.op, Some(Op::PutBinding(_) | Op::DeleteBinding(_)))
 }
 
 /// The call that a command writes, with its address group.

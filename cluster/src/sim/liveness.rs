@@ -24,7 +24,7 @@ pub(super) struct Cost {
 }
 
 impl World {
-    fn holder(&self) -> Option<NodeId> {
+    pub(super) fn holder(&self) -> Option<NodeId> {
         let (address, _) = ADDRESSES[0];
         let holds = |id: &NodeId| {
             let host = &self.hosts[id];

@@ -22,8 +22,10 @@
 //! - `balance.rs`: whether the leader balances the address groups
 //! - `faults.rs`: the injected faults
 //! - `record.rs`, `checks.rs`: the record of a run, and the invariants
+//! - `accidents.rs`: disks that are set back, different leases, late writes of bindings
 //! - `liveness.rs`: the permitted cost of a single fault
 
+mod accidents;
 mod balance;
 mod checks;
 mod client;
@@ -167,11 +169,18 @@ fn finds_the_bugs_that_were_put_in() {
         (
             Plant::AckBeforePersist,
             71,
-            &["lost", "differs at", "to_commit", "out of range", "has two leaders", "ended twice"],
+            &[
+                "lost",
+                "differs at",
+                "earlier state",
+                "out of range",
+                "has two leaders",
+                "ended twice",
+            ],
         ),
         (Plant::EarlyHandover, 10, &["held by two"]),
         (Plant::SaysDroppedTooEarly, 58, &["held by two"]),
-        (Plant::SameIdAfterLoss, 8, &["lost", "differs at", "to_commit"]),
+        (Plant::SameIdAfterLoss, 8, &["lost", "differs at", "earlier state"]),
         (Plant::AssumesUpdated, 0, &["version 5"]),
         (Plant::MovesBack, 0, &["back and forth"]),
     ];

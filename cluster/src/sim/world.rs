@@ -44,6 +44,8 @@ pub(super) struct Host {
     wake_at: Duration,
     /// The highest format that its build reads.
     pub(super) format: u32,
+    /// Its lease and hand-over delay from the next start on.
+    pub(super) timing: Timing,
     pub(super) name: String,
     pub(super) edge: Edge,
     /// Calls that its process believes it owns.
@@ -185,6 +187,7 @@ impl World {
             waiting: Vec::new(),
             wake_at: Duration::MAX,
             format,
+            timing: Timing::DEFAULT,
             name,
             edge: Edge::default(),
             wrote: BTreeSet::new(),
@@ -350,10 +353,10 @@ impl World {
             tick: Duration::from_millis(25),
             heartbeat_ticks: 4,
             election_ticks: 16,
-            lease: Timing::DEFAULT.lease,
+            lease: host.timing.lease,
             handover: match early {
                 true => Duration::from_millis(500),
-                false => Timing::DEFAULT.handover,
+                false => host.timing.handover,
             },
             balance_after: Some(super::balance::AFTER),
             wall_ms_at_zero: host.wall_ms,

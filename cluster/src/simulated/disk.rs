@@ -21,7 +21,7 @@ pub(crate) struct Disk {
     pub(crate) boot: u64,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Durable {
     snapshot: u64,
     hard_state: HardState,
@@ -93,6 +93,16 @@ impl Disk {
         self.durable.compact(snapshot, entries).expect("memory takes it");
         self.snapshots = self.snapshots.split_off(&self.durable.snapshot);
         synced
+    }
+
+    /// A snapshot of the machine: everything that is synced.
+    pub(super) fn copy(&self) -> Self {
+        Disk {
+            durable: self.durable.clone(),
+            cached: VecDeque::new(),
+            snapshots: self.snapshots.clone(),
+            boot: self.boot,
+        }
     }
 
     /// The disk of a node that joins.

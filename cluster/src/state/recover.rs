@@ -3,9 +3,17 @@
 use std::sync::Arc;
 
 use super::{NodeState, Tables};
-use crate::types::NodeId;
+use crate::types::{DialogKey, NodeId};
 
 impl Tables {
+    /// Deletes all dialogs.
+    pub(crate) fn drop_dialogs(&mut self) {
+        let keys: Vec<DialogKey> = self.dialogs().map(|(key, _)| *key).collect();
+        for key in &keys {
+            self.remove_dialog(key);
+        }
+    }
+
     /// Turns these tables into those of a new cluster whose only member is `id`. It takes over
     /// everything that the other members held. Its session starts again with the new log. False if
     /// `id` has never been up.

@@ -7,6 +7,8 @@
 //! <dir>/log.redb            entries after the last snapshot, hard state, boot counter
 //! <dir>/snapshots/<index>   the tables at an index
 //! <dir>/pki/                certificates (pki.rs)
+//! <dir>/outdated            marks a directory that was found to be an earlier state of the node
+//! <dir>/no-majority         marks a node that has outlived its majority (recover.rs)
 //! ```
 
 mod files;
@@ -18,7 +20,7 @@ mod torn;
 mod writer;
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 
 use raft::eraftpb::{Entry, HardState};
@@ -43,6 +45,11 @@ pub enum StoreError {
     /// again under this identity. Empty the directory and join the cluster again.
     #[error("the log of node {0} is missing: empty the directory and join the cluster again")]
     LogMissing(NodeId),
+    /// An earlier run found that the directory was set back, as with a snapshot of its machine.
+    #[error(
+        "the data directory is an earlier state of this node: empty it and join the cluster again"
+    )]
+    Outdated,
     /// The log cannot be read. Empty the directory and join the cluster again.
     #[error("the log is damaged: {0}")]
     LogDamaged(String),
@@ -99,6 +106,31 @@ pub(crate) struct Opened {
 }
 
 const LOG: &str = "log.redb";
+
+/// The file that marks a directory as an earlier state of its node. It has the reason as text.
+pub(crate) const OUTDATED: &str = "outdated";
+
+/// Refuses a directory that [`mark_outdated`] has marked. Only a recovery may still use it.
+pub(crate) fn check_not_outdated(dir: &Path) -> Result<(), StoreError> {
+    let is_marked = dir.join(OUTDATED).exists() && Identity::read(dir)?.is_some();
+    if is_marked { Err(StoreError::Outdated) } else { Ok(()) }
+}
+
+/// Keeps the node from running on this directory again: it has forgotten votes and writes, and the
+/// next leader may not know that.
+pub(crate) fn mark_outdated(dir: &Path, reason: &str) {
+    if let Err(error) = write_whole(dir, OUTDATED, |file| writeln!(file, "{reason}")) {
+        tracing::error!(%error, "cannot mark the data directory as outdated");
+    }
+}
+
+/// Deletes a file that may not exist.
+pub(crate) fn remove_if_present(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
 
 /// Waits until no other process opens the directory or replaces files in it. Others wait until the
 /// result is dropped.
@@ -165,10 +197,8 @@ pub(crate) fn create(
 ) -> Result<(), StoreError> {
     std::fs::create_dir_all(dir).map_err(|e| StoreError::io(dir, e))?;
     let path = dir.join(LOG);
-    match std::fs::remove_file(&path) {
-        Ok(()) => {}
-        Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-        Err(e) => return Err(StoreError::io(&path, e)),
+    for former in [&path, &dir.join(OUTDATED)] {
+        remove_if_present(former).map_err(|e| StoreError::io(former, e))?;
     }
     let snapshots = Snapshots::open(dir, FORMAT_VERSION)?;
     let mut log = RedbLog::create(&path)?;

@@ -15,7 +15,8 @@ use redb::{
     TableDefinition,
 };
 
-use super::{LogContent, LogStore, StoreError, write_whole};
+use super::{LogContent, LogStore, MADE, StoreError, write_whole};
+use crate::clock;
 use crate::raft_node::Persist;
 use crate::state::{Hasher, Position};
 
@@ -148,7 +149,7 @@ impl RedbLog {
         let boot = {
             txn.open_table(ENTRIES).map_err(storage)?;
             let mut facts = txn.open_table(FACTS).map_err(storage)?;
-            let boot = number(&facts, BOOT)? + 1;
+            let boot = next_boot(number(&facts, BOOT)?);
             facts.insert(BOOT, sealed_number(BOOT, boot).as_slice()).map_err(storage)?;
             boot
         };
@@ -192,6 +193,12 @@ impl RedbLog {
             snapshot: Some(position.clone()),
         }])
     }
+}
+
+/// The number of the next start. It follows the wall clock, so that a disk that was set back does not
+/// use the numbers of the starts again that it has forgotten.
+fn next_boot(last: u64) -> u64 {
+    if last < MADE { MADE } else { clock::wall_ms().max(last + 1) }
 }
 
 fn number(

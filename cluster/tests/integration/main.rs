@@ -1,6 +1,7 @@
 //! Tests of cluster nodes with their channel, disks and discovery, as one program.
 
 mod bootstrap;
+mod copies;
 mod discovery;
 mod disk;
 mod fuzz;

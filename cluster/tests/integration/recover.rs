@@ -38,13 +38,13 @@ fn the_last_member_goes_on_alone_with_all_calls() {
         }
         until(WAIT, "a has both", || a.read(|t| t.dialog(&DialogKey([2; 16])).is_some()));
         b.stop();
-        let used = sbc_cluster::recover(&a_config.dir).expect_err("the node runs");
+        let used = sbc_cluster::recover(&a_config.dir, true).expect_err("the node runs");
         assert!(matches!(used, StartError::Store(sbc_cluster::StoreError::InUse)), "{used}");
         a.stop();
 
         let found = sbc_cluster::inspect(&a_config.dir).expect("readable");
         assert_eq!((found.node, found.dialogs, found.others.len()), (NodeId(1), 2, 1));
-        let kept = sbc_cluster::recover(&a_config.dir).expect("recovered");
+        let kept = sbc_cluster::recover(&a_config.dir, true).expect("recovered");
         assert!(kept.join("log.redb").exists());
         let a = Cluster::start(a_config.clone()).expect("a again");
         until(WAIT, "a majority of one", || a.lease_valid());

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{Subcommand, ValueEnum};
 use sbc_cluster::Origin;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_client::ClusterClient;
@@ -37,9 +37,9 @@ pub(super) enum Cluster {
         #[arg(required = true)]
         seeds: Vec<String>,
     },
-    /// Make a member whose majority is lost for ever a cluster of one, on its data directory and
-    /// with the node stopped. Without `--the-others-are-lost` it only says what would be kept and
-    /// lost.
+    /// Make a member whose majority is lost for ever a cluster of one, on its data directory or a
+    /// backup of it, and with the node stopped. Without `--the-others-are-lost` it only says what
+    /// would be kept and lost.
     Recover {
         /// The data directory: `[cluster] data`.
         #[arg(long)]
@@ -47,6 +47,10 @@ pub(super) enum Cluster {
         /// Confirms that no other member will ever run again on the data that it has.
         #[arg(long)]
         the_others_are_lost: bool,
+        /// The fate of the calls in the directory. By default those of a backup are dropped,
+        /// because they were billed after it was made.
+        #[arg(long, value_enum)]
+        calls: Option<Calls>,
     },
     /// Move this node's calls and addresses to the others and leave the cluster for good.
     Leave {
@@ -82,6 +86,15 @@ pub(super) enum Cluster {
     TransferLeader { node: u64 },
     /// Write a snapshot now and shorten the log.
     Snapshot,
+}
+
+/// The fate of the calls in a recovered directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Calls {
+    /// Continue them; each gets a CDR.
+    Keep,
+    /// Forget them; they get no CDR.
+    Drop,
 }
 
 /// The data directory and addresses of a node that does not run yet.
@@ -122,9 +135,9 @@ pub(super) async fn offline(command: &Cluster, json: bool) -> Option<Done> {
             let seeds = sbc_cluster::Discovery::Static(seeds.clone());
             (place, place.config(Origin::Join { token: token.clone(), seeds }, *within))
         }
-        Cluster::Recover { data, the_others_are_lost } => {
-            let (data, sure) = (data.clone(), *the_others_are_lost);
-            let done = tokio::task::spawn_blocking(move || recover(&data, sure, json)).await;
+        Cluster::Recover { data, the_others_are_lost, calls } => {
+            let (data, sure, calls) = (data.clone(), *the_others_are_lost, *calls);
+            let done = tokio::task::spawn_blocking(move || recover(&data, sure, calls, json)).await;
             return Some(done.unwrap_or_else(|error| Err(Failure::Refused(error.to_string()))));
         }
         Cluster::Status
@@ -152,11 +165,22 @@ pub(super) async fn offline(command: &Cluster, json: bool) -> Option<Done> {
 }
 
 /// Shows what the data directory has. If confirmed, makes the node a cluster of one.
-fn recover(data: &Path, sure: bool, json: bool) -> Done {
+fn recover(data: &Path, sure: bool, calls: Option<Calls>, json: bool) -> Done {
     let refused = |error: sbc_cluster::StartError| Failure::Refused(error.to_string());
     let found = sbc_cluster::inspect(data).map_err(refused)?;
+    let keep_calls = calls.map_or(!found.is_backup, |calls| calls == Calls::Keep);
     if !json {
         println!("node {} knows {} calls, up to write {}", found.node, found.dialogs, found.last);
+        if found.is_backup {
+            println!(
+                "this is a copy or an old state: the cluster may have billed these calls since"
+            );
+        }
+        if keep_calls {
+            println!("the calls are continued; --calls drop forgets them without a CDR");
+        } else {
+            println!("the calls are forgotten without a CDR; --calls keep continues them");
+        }
         println!("given up for ever: {}", found.others.join(", "));
         println!(
             "lost: what the others wrote after {} and this node never got; if they still run, both sides",
@@ -168,10 +192,11 @@ fn recover(data: &Path, sure: bool, json: bool) -> Done {
         let why = "nothing was changed: confirm with --the-others-are-lost";
         return Err(Failure::Refused(why.to_owned()));
     }
-    let kept = sbc_cluster::recover(data).map_err(refused)?;
+    let kept = sbc_cluster::recover(data, keep_calls).map_err(refused)?;
     match json {
         true => crate::terminal::json(
-            &serde_json::json!({ "node": found.node.0, "kept": kept }).to_string(),
+            &serde_json::json!({ "node": found.node.0, "kept": kept, "calls_kept": keep_calls })
+                .to_string(),
         ),
         false => {
             println!(

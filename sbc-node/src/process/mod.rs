@@ -35,7 +35,7 @@ use supervisor::Supervisor;
 const EXIT_CONFIG: u8 = 2;
 /// Exit code of a node that could not start.
 const EXIT_START: u8 = 1;
-/// Exit code of a node that lost a shard; the supervisor then restarts the node.
+/// Exit code of a node that lost a shard or its part in the cluster; the supervisor then restarts the node.
 const EXIT_PANIC: u8 = 70;
 /// The time that BYEs may take to be answered at the end of the drain time.
 const HANGUP_TIME: Duration = Duration::from_secs(5);
@@ -192,7 +192,7 @@ impl Signals {
     }
 }
 
-/// Waits for signals and for the end of a shard.
+/// Waits for signals, and for the end of a shard or of the cluster node.
 async fn supervise(
     context: Arc<Context>,
     mut ends: tokio::sync::mpsc::Receiver<ShardEnd>,
@@ -212,6 +212,7 @@ async fn supervise(
             }
             _ = clock.tick() => set_clocks(&context),
             Some(end) = ends.recv() => return lost_shard(&end),
+            reason = cluster_failure(&context) => return lost_cluster(&reason),
         }
     }
     let drain = context.running.load().config.node.drain_time;
@@ -229,6 +230,21 @@ async fn supervise(
 fn lost_shard(end: &ShardEnd) -> ExitCode {
     tracing::error!(shard = end.shard, reason = %end.reason, "a shard died: the process ends");
     print_error(&format!("sbc-node: shard {} died: {}", end.shard, end.reason));
+    ExitCode::from(EXIT_PANIC)
+}
+
+/// Waits until the cluster node has stopped by itself; for ever without a cluster.
+async fn cluster_failure(context: &Context) -> String {
+    match &context.cluster {
+        Some(cluster) => cluster.handle.failure().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// The calls get no BYE, because other nodes continue them.
+fn lost_cluster(reason: &str) -> ExitCode {
+    tracing::error!(reason, "this node cannot take part in its cluster: the process ends");
+    print_error(&format!("sbc-node: cluster: {reason}"));
     ExitCode::from(EXIT_PANIC)
 }
 
