@@ -13,7 +13,7 @@ use super::cluster::{call_of, lookup};
 use super::delivery::Delivery;
 use super::replicated_call;
 
-/// The owner of a call at floating addresses.
+/// The owner of a call.
 pub(super) enum CallOwner {
     /// This node. The input adopts the call, unless its shard has it already.
     Here(Box<Input>),
@@ -26,16 +26,18 @@ pub(super) fn owner(handle: &Handle, delivery: &Delivery, data: &Bytes) -> Optio
     let row = handle.read(|tables| {
         let (key, row) = row_of(tables, &message)?;
         let is_live = tables.node(row.owner).is_some_and(|node| node.state.is_live());
-        (row.group != 0 && is_live && !delivery.has_ended(call_of(key))).then(|| row.clone())
+        (is_live && !delivery.has_ended(call_of(key))).then(|| row.clone())
     })?;
     let record = replicated_call::read(handle, row.value()).ok()?;
-    if !record.expects(&message) {
+    // A ringing call can move only with its address.
+    if !record.expects(&message) || (row.group == 0 && record.early.is_some()) {
         return None;
     }
     if row.owner != handle.id() {
         return Some(CallOwner::Other(row.owner));
     }
-    let adopt = Input::Adopt { record: Box::new(record), mode: AdoptMode::Address };
+    let mode = if row.group == 0 { AdoptMode::Reinvite } else { AdoptMode::Address };
+    let adopt = Input::Adopt { record: Box::new(record), mode };
     Some(CallOwner::Here(Box::new(adopt)))
 }
 

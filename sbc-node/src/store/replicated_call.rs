@@ -8,6 +8,7 @@ mod recording;
 mod sdp_history;
 mod sealed;
 mod services;
+mod side;
 mod source;
 mod tally;
 
@@ -107,6 +108,9 @@ fn encode(call: &ReplicatedCall, seal: impl FnOnce(&[u8], Vec<u8>) -> Option<Vec
         services: services::services_out(&call.services),
         takeovers_ms: call.billing.takeovers.clone(),
         nas: address_out(call.billing.nas.map(|ip| (ip, 0).into())),
+        written_ms: call.written_ms.unwrap_or(0),
+        side_a: side::to_wire(&call.sides[0]),
+        side_b: side::to_wire(&call.sides[1]),
     };
     if sealed::seal(&mut call, seal) {
         call.version = VERSION_SEALED;
@@ -160,6 +164,8 @@ fn call_in(call: wire::Call) -> Result<ReplicatedCall, RecordError> {
             takeovers: call.takeovers_ms,
         },
         services: services::services_in(call.services),
+        sides: [side::from_wire(call.side_a)?, side::from_wire(call.side_b)?],
+        written_ms: Some(call.written_ms).filter(|ms| *ms != 0),
     })
 }
 
@@ -631,6 +637,8 @@ pub(super) mod tests {
         ) -> ReplicatedCall {
             ReplicatedCall {
                 services: Default::default(),
+                sides: [Default::default(), side::tests::busy()],
+                written_ms: Some(numbers[2]).filter(|ms| *ms != 0),
                 id: CallId(numbers[0]),
                 shard_hash, a, b, streams,
                 started_ms: numbers[1],

@@ -135,7 +135,7 @@ impl Call {
             }
         }
         if has_invited {
-            self.store_early(cx);
+            self.replica.outdate();
         }
         let Some(refusal) = self.phase.setup_mut().and_then(|setup| setup.take_refused()) else {
             return;
@@ -183,7 +183,7 @@ impl Call {
             }
             _ => {
                 if dialer.repeat(cx, number, message) {
-                    return self.store_early(cx);
+                    return self.replica.outdate();
                 }
                 dialer.attempt_failed(cx, number, status, Some(message));
             }
@@ -206,7 +206,7 @@ impl Call {
             responder.ring_back(cx);
         }
         if is_news {
-            self.store_early(cx);
+            self.replica.outdate();
         }
         Some(())
     }

@@ -5,11 +5,12 @@
 use std::time::Duration;
 
 use super::call::{
-    Call, CallKey, CallTimer, DialogRef, FORK_OVER, PendingRequest, Phase, Recipient, Referral,
-    SubKey,
+    Call, CallKey, CallTimer, DialogRef, FORK_OVER, HeldStep, PendingRequest, Phase, Recipient,
+    Referral, SubKey,
 };
 use super::dialogs::hang_up_stray;
 use super::env::{Cx, Purpose, ResolveFor, TIMER_LEFT, Timer};
+use super::in_dialog::commit::continue_change;
 use super::media_services::digit_in;
 use super::served;
 use super::setup::targets::Dialer;
@@ -104,6 +105,12 @@ impl Calls {
                 let number = call.exchanges.iter().find(|e| e.serves(server)).map(|e| e.number);
                 if let Some(number) = number {
                     call.cancel_reinvite(cx, number, Some(message));
+                }
+                let unsent = call.exchanges.held.take_if(|held| {
+                    held.pending.server == server && matches!(held.step, HeldStep::Offer { .. })
+                });
+                if let Some(held) = unsent {
+                    call.answer(cx, held.from, &held.pending, 487, &[]);
                 }
             }
         });
@@ -310,7 +317,10 @@ impl Calls {
 
     pub(crate) fn stored(&mut self, cx: &mut Cx<'_>, id: StoreId, replicated: bool) {
         if let Some(key) = cx.env.stores.remove(&id) {
-            self.with(cx, key, |call, cx| call.stored(cx, id, replicated));
+            self.with(cx, key, |call, cx| {
+                call.stored(cx, id, replicated);
+                continue_change(call, cx, id, replicated);
+            });
         }
     }
 
@@ -388,7 +398,10 @@ impl Calls {
                 }
             }
             Command::Forget(id) => self.forget_call(cx, *id),
-            Command::Group { group, change } => self.group_changed(cx, *group, change),
+            Command::Group { group, change } => {
+                self.group_changed(cx, *group, change);
+                self.write_unconfirmed(cx);
+            }
             Command::TakeOver => cx.env.taking_over_until = Some(cx.now + TAKE_OVER),
             Command::NoMajority(on) => {
                 cx.env.no_majority = *on;
@@ -405,6 +418,7 @@ impl Calls {
                         }
                     });
                 }
+                self.write_unconfirmed(cx);
             }
             Command::Drain(on) => cx.env.draining = *on,
             Command::Trace { call: None, on } => cx.env.trace_all = *on,
@@ -496,9 +510,7 @@ impl Call {
     /// Makes sure that a request inside a dialog gets a final response, now or by an exchange that
     /// is still running. Otherwise there is a bug, and the peer gets a 500 instead of waiting.
     fn check_answered(&self, cx: &mut Cx<'_>, side: Side, pending: &PendingRequest) {
-        if !cx.env.txn.awaits_final(pending.server)
-            || self.exchanges.iter().any(|e| e.serves(pending.server))
-        {
+        if !cx.env.txn.awaits_final(pending.server) || self.exchanges.serves(pending.server) {
             return;
         }
         let method = pending.request.method();

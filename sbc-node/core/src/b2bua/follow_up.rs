@@ -11,10 +11,10 @@ use super::env::Cx;
 use super::message::dtmf_relay;
 use super::message::reason::EndHeaders;
 use super::recording::UNAVAILABLE;
-use super::restore::leg_record;
+use super::replica;
 use super::served::blf;
 use super::view::Order;
-use crate::contract::{EndCause, EndedBy, Record, Written};
+use crate::contract::{EndCause, EndedBy, Written};
 use crate::media::Side;
 use crate::sip::Method;
 
@@ -74,19 +74,14 @@ impl Call {
         self.update_dialogs(cx);
         blf::update(cx, self.view(), hasher);
 
-        let mut replica = self.replica;
-        if replica.needs_write(cx, self.view(), hasher) {
+        if replica::needs_write(self, cx, hasher) {
             match &self.phase {
                 Phase::Setup(_) => self.store_early(cx),
-                Phase::Up(up) => {
-                    let record = self.record(cx, leg_record(cx, &up.b));
-                    cx.store(self.key, Record::Call(Box::new(record)), None);
-                }
+                Phase::Up(_) => _ = replica::write(self, cx, None),
                 Phase::Ending(_) => {}
             }
-            replica.note_write(self.revision);
+            self.replica.note_write(self.revision);
         }
-        self.replica = replica;
     }
 
     /// Carries out orders in turn, until one of them ends the call.

@@ -65,6 +65,7 @@ pub use summary::*;
 
 pub(crate) use call::{Recipient, Traced};
 pub(crate) use calls::Calls;
+pub(crate) use dialogs::acknowledge_inherited_failure;
 pub(crate) use env::names::{OurNames, begin_own_request, contact as our_contact};
 pub(crate) use env::{
     Bugs, Cache, ClientResult, Cx, Env, InboundRequest, Incoming, Purpose, Refuse, Transactions,

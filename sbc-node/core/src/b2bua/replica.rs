@@ -1,22 +1,27 @@
 //! The record of an answered call, and the decision to write it again.
 //!
-//! The set-up writes the first record, because the answer waits for it. From then on, a digest of
-//! the call is compared after each event with that of its record.
+//! The set-up writes the first record, because the answer waits for it, and so do the changes in
+//! `in_dialog/commit.rs`. For all others, a digest of the call is compared after each event with that
+//! of its record.
 
 use std::hash::{BuildHasher, Hash, Hasher};
+use std::time::Duration;
 
 use super::call::{Call, Leg, Replica};
-use super::env::Cx;
+use super::calls::Calls;
+use super::env::{Cx, GroupState};
 use super::restore::leg_record;
+use super::restore::side::{hash_sides, mark_unsettled, side_record};
 use super::view::{CallView, Progress};
-use crate::contract::{ReplicatedCall, ReplicatedLeg};
+use crate::contract::{Record, ReplicatedCall, ReplicatedLeg, StoreId};
 use crate::media::Side;
 
 impl Call {
     /// The record of an answered call, with everything that another node needs to carry it on. `b` is
     /// the record of leg B.
-    pub(crate) fn record(&mut self, cx: &mut Cx<'_>, b: ReplicatedLeg) -> ReplicatedCall {
-        let a = leg_record(cx, &self.a);
+    pub(crate) fn record(&mut self, cx: &mut Cx<'_>, mut b: ReplicatedLeg) -> ReplicatedCall {
+        let mut a = leg_record(cx, &self.a);
+        mark_unsettled(self, [&mut a, &mut b]);
         let streams = self.stream_records(cx);
         let services = self.services_record(cx, &b);
         self.revision += 1;
@@ -35,7 +40,9 @@ impl Call {
             recording: self.recordings.record(cx),
             services,
             answer: None,
+            sides: Side::BOTH.map(|side| side_record(self, cx, side)),
             revision: self.revision,
+            written_ms: Some(cx.unix_ms()),
         }
     }
 }
@@ -53,56 +60,93 @@ impl Replica {
         self.is_outdated = true;
     }
 
-    /// Whether the record lacks something that another node needs. If so, the caller writes the
-    /// call and then calls [`Replica::note_write`].
-    pub(crate) fn needs_write(
-        &mut self,
-        cx: &Cx<'_>,
-        call: CallView<'_>,
-        hasher: &impl BuildHasher,
-    ) -> bool {
-        let mut is_outdated = std::mem::take(&mut self.is_outdated);
-        let policy = &cx.env.config.calls;
-        if call.revision() == 0 || policy.commit_wait.is_none() {
-            return false;
-        }
-        match call.progress() {
-            // The record is being committed, or is deleted already.
-            Progress::Answering | Progress::Ending => return false,
-            Progress::Calling | Progress::Up => {}
-        }
-        // The next node adds a step to our CSeq, and must get beyond all that we have sent. A leg that
-        // moves is written with the answer to its re-INVITE.
-        let legs = [Some(call.caller()), call.callee()];
-        let seqs = legs.map(|leg| leg.map_or(0, |leg| leg.dialog.local_seq));
-        let next_limits = seqs.map(|seq| seq.saturating_add(policy.adopt_cseq_step / 2));
-        let limits = self.seq_limits.get_or_insert(next_limits);
-        is_outdated |= legs
-            .iter()
-            .zip(*limits)
-            .any(|(leg, limit)| leg.is_some_and(|leg| !leg.moved && leg.dialog.local_seq > limit));
-        // The set-up, a transfer or a takeover has just made the record.
-        let is_new = self.revision != call.revision();
-        // An open offer may yet be refused (RFC 3264 §8), so it waits for its answer.
-        if call.has_open_offer() && !is_new && !is_outdated {
-            return false;
-        }
-        let digest = digest(call, hasher.build_hasher());
-        let has_changed = std::mem::replace(&mut self.digest, digest) != digest;
-        self.revision = call.revision();
-        let is_due = is_outdated || (has_changed && !is_new);
-        if is_due {
-            *limits = next_limits;
-        }
-        is_due
-    }
-
     pub(crate) fn note_write(&mut self, revision: u32) {
         self.revision = revision;
     }
 }
 
-fn digest(call: CallView<'_>, mut hasher: impl Hasher) -> u64 {
+impl Calls {
+    /// Writes the calls whose last write may have failed, if the node is able to again.
+    pub(crate) fn write_unconfirmed(&mut self, cx: &mut Cx<'_>) {
+        let due = self.iter().filter(|call| needs_rewrite(call, cx));
+        for key in due.map(|call| call.key).collect::<Vec<_>>() {
+            self.with(cx, key, |call, _| call.replica.outdate());
+        }
+    }
+}
+
+/// The address groups of the legs; 0 for a leg whose address does not float.
+pub(crate) fn groups(call: CallView<'_>) -> impl Iterator<Item = u32> {
+    [Some(call.caller()), call.callee()].into_iter().flatten().map(|leg| leg.group)
+}
+
+/// A call whose address is away may have ended on another node, and a write would bring it back.
+fn needs_rewrite(call: &Call, cx: &Cx<'_>) -> bool {
+    call.replica.is_unconfirmed
+        && !cx.env.no_majority
+        && groups(call.view()).all(|group| cx.env.groups.state(group) != GroupState::Absent)
+}
+
+/// Writes a call that is up; `None` for any other. With `wait`, the result comes as an input.
+pub(crate) fn write(call: &mut Call, cx: &mut Cx<'_>, wait: Option<Duration>) -> Option<StoreId> {
+    let b = leg_record(cx, &call.phase.up()?.b);
+    let record = call.record(cx, b);
+    call.replica.is_unconfirmed = cx.env.no_majority;
+    Some(cx.store(call.key, Record::Call(Box::new(record)), wait))
+}
+
+/// Whether the record lacks something that another node needs. If so, the caller writes the call and
+/// then calls [`Replica::note_write`].
+pub(crate) fn needs_write(call: &mut Call, cx: &Cx<'_>, hasher: &impl BuildHasher) -> bool {
+    let mut is_outdated = std::mem::take(&mut call.replica.is_outdated);
+    let policy = &cx.env.config.calls;
+    if policy.commit_wait.is_none() {
+        return false;
+    }
+    match call.view().progress() {
+        // The record is being committed, or is deleted already.
+        Progress::Answering | Progress::Ending => return false,
+        Progress::Calling if call.revision == 0 => return is_outdated,
+        Progress::Up if call.revision == 0 => return false,
+        Progress::Calling => {}
+        Progress::Up => is_outdated |= needs_rewrite(call, cx),
+    }
+    // The next node adds a step to our CSeq, and must get beyond all that we have sent. A leg that
+    // moves is written with the answer to its re-INVITE.
+    let legs = [Some(&call.a), call.phase.b_at(call.media.fork)];
+    let seqs = legs.map(|leg| leg.map_or(0, |leg| leg.dialog.local_seq));
+    let next_limits = seqs.map(|seq| seq.saturating_add(policy.adopt_cseq_step / 2));
+    let limits = *call.replica.seq_limits.get_or_insert(next_limits);
+    let is_beyond = legs
+        .iter()
+        .zip(limits)
+        .any(|(leg, limit)| leg.is_some_and(|leg| !leg.moved && leg.dialog.local_seq > limit));
+    is_outdated |= is_beyond;
+    // The set-up, a change, a transfer or a takeover has just made the record.
+    let is_new = call.replica.revision != call.revision;
+    // An open offer may yet be refused (RFC 3264 §8), so it waits for its answer.
+    if call.view().has_open_offer() && !is_new && !is_outdated {
+        return false;
+    }
+    let digest = digest(call, hasher.build_hasher());
+    let replica = &mut call.replica;
+    let has_changed = std::mem::replace(&mut replica.digest, digest) != digest;
+    replica.revision = call.revision;
+    let is_due = is_outdated || (has_changed && !is_new);
+    if is_due {
+        replica.seq_limits = Some(next_limits);
+    }
+    is_due
+}
+
+fn digest(call: &Call, mut hasher: impl Hasher) -> u64 {
+    if call.phase.up().is_some() {
+        hash_sides(call, &mut hasher);
+    } else {
+        // The next node must go on without a gap in RSeq (RFC 3262 §4).
+        call.a.dialog.last_rseq().hash(&mut hasher);
+    }
+    let call = call.view();
     // A record that was written during an offer is written again with the outcome.
     call.has_open_offer().hash(&mut hasher);
     for leg in [Some(call.caller()), call.callee()].into_iter().flatten() {

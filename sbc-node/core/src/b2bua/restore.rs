@@ -3,6 +3,7 @@
 mod leg;
 mod media;
 mod services;
+pub(crate) mod side;
 
 use std::time::{Duration, Instant};
 

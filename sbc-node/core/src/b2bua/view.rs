@@ -103,11 +103,6 @@ impl<'a> CallView<'a> {
         self.0.hint
     }
 
-    /// The number of times that the call was replicated.
-    pub(crate) fn revision(self) -> u32 {
-        self.0.revision
-    }
-
     pub(crate) fn facts(self) -> &'a Facts {
         &self.0.facts
     }

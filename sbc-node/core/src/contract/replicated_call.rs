@@ -49,8 +49,12 @@ pub struct ReplicatedCall {
     /// The data for retransmitting the 2xx to the caller; only in the first record of an answered
     /// call.
     pub answer: Option<ReplicatedAnswer>,
+    /// Of sides A and B; empty while the call has no final response.
+    pub sides: [ReplicatedSide; 2],
     /// Counts the writes of this call; a higher one replaces a lower one.
     pub revision: u32,
+    /// Unix time of this write, milliseconds; `None` in records of earlier releases.
+    pub written_ms: Option<u64>,
 }
 
 impl ReplicatedCall {
@@ -62,19 +66,64 @@ impl ReplicatedCall {
 
     /// Whether a message of this call belongs to the node that owns the record, whichever node
     /// began its transaction. The owner has the transactions of an unanswered call, and
-    /// acknowledges a retransmitted 2xx to an INVITE that the record covers (RFC 3261 §13.2.2.4).
+    /// acknowledges the final response to any INVITE in its dialogs (RFC 3261 §13.2.2.4).
     pub fn expects(&self, message: &Message) -> bool {
         if let Some(early) = &self.early {
             let mut tags = early.attempts.iter().map(|attempt| &*attempt.leg.dialog.local_tag);
             return message.is_request() || tags.any(|tag| tag == message.from_tag());
         }
-        let Ok(cseq) = message.cseq() else { return false };
-        let is_ok = message.status().is_some_and(|status| (200..300).contains(&status));
-        let sent = |leg: &&ReplicatedLeg| {
-            *leg.dialog.local_tag == *message.from_tag() && cseq.number <= leg.dialog.local_seq
-        };
-        is_ok && cseq.method == "INVITE" && [&self.a, &self.b].iter().any(sent)
+        let is_final = message.status() >= Some(200);
+        let is_of_invite = message.cseq().is_ok_and(|cseq| cseq.method == "INVITE");
+        let sent = |leg: &&ReplicatedLeg| *leg.dialog.local_tag == *message.from_tag();
+        is_final && is_of_invite && [&self.a, &self.b].iter().any(sent)
     }
+
+    /// Whether a request or a transfer is under way in a call that was answered before.
+    pub fn is_changing(&self) -> bool {
+        self.sides.iter().any(|side| !side.requests.is_empty() || side.transfer.is_some())
+    }
+}
+
+/// The identity of a side of an answered call, and its transactions that are under way.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicatedSide {
+    /// Its identity headers, one value per line.
+    pub asserted: Option<Box<str>>,
+    /// The From of its last request, if that differs from the dialog's.
+    pub from: Option<Box<str>>,
+    /// Its name for the other side, if that has changed.
+    pub shown: Option<Box<str>>,
+    pub is_private: bool,
+    pub requests: Vec<ReplicatedRequest>,
+    /// The CSeq of our open INVITE without SDP, whose 2xx has an offer.
+    pub offerless_seq: Option<u32>,
+    pub transfer: Option<ReplicatedTransfer>,
+    /// Its REFERs that were passed on: their CSeq on this leg, and on the other.
+    pub refers: Vec<(u32, u32)>,
+    /// Its BYE is answered, and the other side has none yet.
+    pub has_hung_up: bool,
+}
+
+/// A re-INVITE, UPDATE or REFER whose sender may lack its final response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicatedRequest {
+    /// The start line and the headers that a response repeats. An SDP might have SRTP keys.
+    pub head: Bytes,
+    /// Its transport, our address and the sender's.
+    pub transport: Transport,
+    pub local: SocketAddr,
+    pub remote: SocketAddr,
+    /// Our 2xx up to the SDP, which is the leg's `sdp_local`; `None` while the request has no answer.
+    pub ok: Option<Bytes>,
+}
+
+/// A transfer that the SBC carries out for a side. The call to its target has no record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicatedTransfer {
+    /// The CSeq of the REFER.
+    pub seq: u32,
+    /// The side gets no NOTIFY.
+    pub is_silent: bool,
 }
 
 /// The media services of a call, as far as they do not follow from its SDP.
@@ -185,7 +234,8 @@ pub struct ReplicatedLeg {
     pub group: u32,
     /// Our address on this leg; `None` in records of earlier releases.
     pub our_address: Option<SocketAddr>,
-    /// Our Contact as the peer knows it; empty in records of earlier releases.
+    /// Our Contact as the peer knows it; `-` if the peer needs a re-INVITE in any case; empty in
+    /// records of earlier releases.
     pub contact: String,
     pub dialog: Dialog,
     pub transport: Transport,

@@ -3,6 +3,7 @@
 
 use std::time::Instant;
 
+use super::request::RETRIES_MAX;
 use super::{DialogDue, InviteDialog, InviteResponse, ResponsePath};
 use crate::transaction::{OkDue, OkRetransmit, TimerConfig};
 
@@ -31,7 +32,7 @@ impl UnacknowledgedOk {
 
     /// Another node sent it first, and may have got its ACK.
     fn is_inherited(&self) -> bool {
-        matches!(self.response.path, ResponsePath::Direct(_))
+        matches!(self.response.path, ResponsePath::Direct(_) | ResponsePath::Adopted(..))
     }
 }
 
@@ -51,7 +52,48 @@ pub(super) struct SentAck {
     pub(super) has_sdp: bool,
 }
 
+/// The INVITEs that the node before us may have sent, until one of our own is accepted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct InheritedInvites {
+    /// Our CSeq in that node's record, which lacks the outcome of later INVITEs.
+    recorded_seq: u32,
+    offerless_seq: Option<u32>,
+}
+
+impl InheritedInvites {
+    pub(super) fn after(recorded_seq: u32) -> Self {
+        InheritedInvites { recorded_seq, offerless_seq: None }
+    }
+}
+
 impl InviteDialog {
+    /// Adds to a restored dialog: our CSeq jumps by a further `step`, and the other node's INVITE
+    /// `offerless_seq` has asked for an offer.
+    pub(crate) fn inherit(&mut self, step: u32, offerless_seq: Option<u32>) {
+        self.dialog.local_seq = self.dialog.local_seq.saturating_add(step);
+        self.last_ack = Some(SentAck { seq: self.dialog.local_seq, has_sdp: false });
+        if let Some(inherited) = &mut self.inherited {
+            inherited.offerless_seq = offerless_seq;
+        }
+    }
+
+    /// The CSeq of an INVITE without SDP whose 2xx may come from before a takeover.
+    pub(crate) fn inherited_offerless_seq(&self) -> Option<u32> {
+        self.inherited?.offerless_seq
+    }
+
+    /// Whether the 2xx to the INVITE `seq` of another node has an offer. Each repetition after a
+    /// challenge has taken the next CSeq.
+    pub(crate) fn is_inherited_offer(&self, seq: u32) -> bool {
+        let repetitions = self.inherited_offerless_seq().and_then(|first| seq.checked_sub(first));
+        repetitions.is_some_and(|count| count <= u32::from(RETRIES_MAX))
+    }
+
+    /// Whether the peer may have changed its session for the INVITE `seq` of another node.
+    pub(crate) fn is_outcome_unknown(&self, seq: u32) -> bool {
+        self.inherited.is_some_and(|inherited| seq > inherited.recorded_seq)
+    }
+
     /// Our 2xx to an INVITE was sent at `now`, and is repeated until its ACK.
     pub(crate) fn ok_sent(
         &mut self,
@@ -113,6 +155,9 @@ impl InviteDialog {
     /// Our ACK for the INVITE `seq` is sent.
     pub(crate) fn ack_sent(&mut self, seq: u32, has_sdp: bool) {
         self.owed_ack.take_if(|owed| owed.seq == seq);
+        if self.last_ack.is_some_and(|last| last.seq < seq) {
+            self.inherited = None;
+        }
         // The ACK of an older INVITE may be repeated too.
         if self.last_ack.is_none_or(|last| last.seq <= seq) {
             self.last_ack = Some(SentAck { seq, has_sdp });

@@ -49,6 +49,7 @@ pub(crate) struct InviteDialog {
     ok: Option<Box<ack::UnacknowledgedOk>>,
     owed_ack: Option<OwedAck>,
     last_ack: Option<ack::SentAck>,
+    inherited: Option<ack::InheritedInvites>,
     provisionals: Option<Box<reliable::Provisionals>>,
     /// The last RSeq that the peer sent in order.
     remote_rseq: Option<u32>,
@@ -95,6 +96,8 @@ pub(crate) enum ResponsePath {
     Transaction(ServerId, Flow),
     /// The transaction was lost with the node that had the call before us.
     Direct(Destination),
+    /// The transaction was restored from the record of that node.
+    Adopted(ServerId, Flow),
 }
 
 /// The sender of an open offer or INVITE, from the point of view of one dialog.
@@ -126,6 +129,7 @@ impl From<Dialog> for InviteDialog {
             ok: None,
             owed_ack: None,
             last_ack: None,
+            inherited: None,
             provisionals: None,
             remote_rseq: None,
         }
@@ -152,8 +156,9 @@ impl InviteDialog {
         let local_seq = dialog.local_seq.saturating_add(step);
         InviteDialog {
             session: session::Session::restored(timer, now),
-            // A 2xx to the INVITE in the record may still come. It gets an ACK, not a BYE.
-            last_ack: Some(ack::SentAck { seq: dialog.local_seq, has_sdp: false }),
+            // A 2xx to any INVITE of that node may still come. It gets an ACK, not a BYE.
+            last_ack: Some(ack::SentAck { seq: local_seq, has_sdp: false }),
+            inherited: Some(ack::InheritedInvites::after(dialog.local_seq)),
             ..Dialog { local_seq, ..dialog.clone() }.into()
         }
     }

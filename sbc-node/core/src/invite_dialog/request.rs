@@ -20,7 +20,7 @@ use crate::transaction::ClientId;
 /// a peer that calls every nonce stale would get requests for ever.
 pub(crate) const CHALLENGES_MAX: u8 = 3;
 /// The maximum number of repetitions of a request for all reasons together.
-const RETRIES_MAX: u8 = 8;
+pub(super) const RETRIES_MAX: u8 = 8;
 
 /// The credentials for a challenge, and the header that they go into.
 pub(crate) struct ChallengeAnswer {

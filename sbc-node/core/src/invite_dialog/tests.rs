@@ -83,7 +83,8 @@ fn the_2xx_of_another_node_blocks_nothing_and_needs_no_ack() {
     assert_eq!(dialog.deadline(DialogState::Terminated), None);
     assert!(run(&mut dialog, DialogState::Confirmed, now).ends_with(" 31500:200"));
     assert_eq!(dialog.next_seq(), 106);
-    assert_eq!([5, 6].map(|seq| dialog.repeated_ack(seq)), [Some(false), None]);
+    assert_eq!([5, 6, 106].map(|seq| dialog.repeated_ack(seq)), [Some(false), Some(false), None]);
+    assert_eq!([5, 6].map(|seq| dialog.is_outcome_unknown(seq)), [false, true]);
 }
 
 #[test]

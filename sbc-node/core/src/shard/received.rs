@@ -5,7 +5,9 @@ use bytes::Bytes;
 use super::guarded;
 use super::stateless_register::StatelessRegister;
 use super::stun_pings::StunPings;
-use crate::b2bua::{Cx, Refuse, holds_back, record_refused, refused};
+use crate::b2bua::{
+    Cx, Refuse, acknowledge_inherited_failure, holds_back, record_refused, refused,
+};
 use crate::contract::{Destination, MessageOwner};
 use crate::ids::Branch;
 use crate::net::Flow;
@@ -79,6 +81,9 @@ fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, me
     let message = super::users::with_rport(cx, &flow, &message).unwrap_or(message);
     let key = cx.env.txn.key(&message);
     if !guarded::admits(cx, &flow, &message, key) {
+        return;
+    }
+    if acknowledge_inherited_failure(cx, &flow, &message).is_some() {
         return;
     }
     match StatelessRegister::is_possible(cx, &flow, &message, key) {

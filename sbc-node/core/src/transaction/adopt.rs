@@ -1,4 +1,4 @@
-//! Transactions that move between nodes. This node carries on an INVITE without a final response
+//! Transactions that move between nodes. This node carries on a request without a final response
 //! that another node received or sent, and silently drops one that another node has taken over.
 
 use std::time::Instant;
@@ -10,22 +10,22 @@ use crate::ids::Branch;
 use crate::net::Flow;
 use crate::sip::Message;
 
-/// The server transaction of an INVITE that another node received.
+/// The server transaction of a request that another node received.
 #[derive(Clone, Debug)]
 pub struct AdoptedServer {
-    /// The flow of the INVITE. If its connection ended with the old node, `conn` is `None` and the
+    /// The flow of the request. If its connection ended with the old node, `conn` is `None` and the
     /// response uses a new one (RFC 3261 §18.2.2).
     pub flow: Flow,
-    pub invite: Message,
+    pub request: Message,
     /// The last provisional response; empty if none was sent.
     pub provisional: Bytes,
 }
 
 impl<O: Copy> TransactionLayer<O> {
-    /// Carries on the INVITE server transaction of another node: repeated INVITEs are absorbed and
+    /// Carries on the server transaction of another node: repeated requests are absorbed and
     /// a CANCEL finds it. `None` if the table is full or the transaction already exists here.
     pub fn adopt_server(&mut self, now: Instant, from: AdoptedServer) -> Option<ServerId> {
-        if self.servers.is_full() || self.is_retransmission(&from.invite) {
+        if self.servers.is_full() || self.is_retransmission(&from.request) {
             return None;
         }
         self.insert_adopted_server(now, from)

@@ -72,6 +72,8 @@ pub(super) struct Client<O> {
     bytes: Bytes,
     timers: Timers<ClientTimer>,
     cancel: Cancel,
+    /// The number of further send errors that count as lost datagrams.
+    tolerated_errors: u8,
     /// The UDP form of a request that went by TCP only because of its size.
     udp: Option<Box<ByUdp>>,
 }
@@ -248,6 +250,16 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// Treats the next `count` send errors of a request over UDP as lost datagrams, so that its
+    /// retransmissions go on.
+    pub fn tolerate_send_errors(&mut self, id: ClientId, count: u8) {
+        if let Some(index) = self.clients.check(id.index, id.generation)
+            && let Some((_, client)) = self.clients.get(index)
+        {
+            client.tolerated_errors = count;
+        }
+    }
+
     /// The owner of the client transaction that our request or its response belongs to.
     pub fn purpose(&self, message: &Message) -> Option<O> {
         let branch = Branch::parse(message.branch().as_bytes())?;
@@ -326,6 +338,10 @@ impl<O: Copy> TransactionLayer<O> {
             return;
         }
         let went_on = for_size && client.udp.is_none();
+        if client.tolerated_errors > 0 && !went_on && !is_reliable(&client.dest) {
+            client.tolerated_errors -= 1;
+            return;
+        }
         let server = by_tcp(&client.dest);
         if self.go_by_udp(now, index) || went_on {
             return self.known.note_no_stream(now, server);
@@ -400,6 +416,7 @@ impl<O: Copy> TransactionLayer<O> {
             bytes,
             timers: Timers::none(),
             cancel: Cancel::No,
+            tolerated_errors: 0,
             udp,
         };
         let (index, generation) = self.clients.insert(client);

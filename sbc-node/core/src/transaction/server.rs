@@ -262,6 +262,33 @@ impl<O: Copy> TransactionLayer<O> {
         }
     }
 
+    /// Sends no 100 for an INVITE until [`TransactionLayer::resume_trying`], so that its sender goes
+    /// on retransmitting it (RFC 3261 §17.1.1.2).
+    pub fn suspend_trying(&mut self, id: ServerId) {
+        if let Some(index) = self.unanswered_invite(id)
+            && let Some((_, server)) = self.servers.get(index)
+        {
+            server.timers.stop(ServerTimer::Invite(ist::Timer::Trying).place());
+            server.timers.settle(&mut self.wheel, Due::Server(index));
+        }
+    }
+
+    /// Starts the wait before the 100 again.
+    pub fn resume_trying(&mut self, now: Instant, id: ServerId) {
+        if let Some(index) = self.unanswered_invite(id) {
+            let (_, actions) = InviteServer::start(&self.config.timers);
+            self.perform_server(now, index, &actions, &mut Context::default());
+        }
+    }
+
+    /// The index of an INVITE's transaction that has sent no response.
+    fn unanswered_invite(&self, id: ServerId) -> Option<u32> {
+        let index = self.servers.check(id.index, id.generation)?;
+        let machine = self.servers.peek(index)?.machine;
+        matches!(machine, Machine::Invite(InviteServer::Proceeding { answered: false }))
+            .then_some(index)
+    }
+
     /// Sets the owner of a transaction, which its later events name.
     pub fn set_owner(&mut self, id: ServerId, owner: O) {
         if let Some(index) = self.servers.check(id.index, id.generation)
@@ -401,18 +428,18 @@ impl<O: Copy> TransactionLayer<O> {
         Some((id, merged))
     }
 
-    /// Inserts the transaction of an INVITE that another node received. If the caller has no
+    /// Inserts the transaction of a request that another node received. If the sender has no
     /// provisional response yet, it soon gets a 100.
     pub(super) fn insert_adopted_server(
         &mut self,
         now: Instant,
-        AdoptedServer { flow, invite, provisional }: AdoptedServer,
+        AdoptedServer { flow, request, provisional }: AdoptedServer,
     ) -> Option<ServerId> {
-        let key = self.matcher.server(&invite).ok()?;
-        let route = reply_route(&flow, &invite.via().ok()?);
+        let key = self.matcher.server(&request).ok()?;
+        let route = reply_route(&flow, &request.via().ok()?);
         let lost = flow.transport.is_reliable() && flow.conn.is_none();
         let dest = route.fallback.filter(|_| lost).unwrap_or(route.dest);
-        let original = self.matcher.merged(&invite);
+        let original = self.matcher.merged(&request);
         let original = original.filter(|print| !self.originals.contains(print));
         let (fresh, actions) = InviteServer::start(&self.config.timers);
         let answered = !provisional.is_empty();
@@ -425,6 +452,7 @@ impl<O: Copy> TransactionLayer<O> {
             (true, false) => (InviteServer::Proceeding { answered }, &[][..]),
             (false, _) => (fresh, &actions[..]),
         };
+        let is_invite = request.method() == Some(&Method::Invite);
         let server = Server {
             owner: None,
             key,
@@ -433,14 +461,19 @@ impl<O: Copy> TransactionLayer<O> {
             dest,
             fallback: route.fallback.filter(|_| !lost).map(Box::new),
             source: flow.remote,
-            request: (!answered).then_some(invite),
+            request: (!answered).then_some(request),
             response: provisional,
             tag: None,
             timers: Timers::none(),
             cancelled: false,
             is_register: false,
         };
-        Some(self.enter_server(now, server, actions))
+        if is_invite {
+            return Some(self.enter_server(now, server, actions));
+        }
+        let (state, actions) = NonInviteServer::start(&self.config.timers, is_reliable(&dest));
+        let server = Server { machine: Machine::NonInvite(state), ..server };
+        Some(self.enter_server(now, server, &actions))
     }
 
     /// Inserts a server transaction into the tables and performs its first actions.

@@ -235,10 +235,12 @@ impl EventHub {
         });
     }
 
-    /// Reports a call as answered if its 2xx waits for the commit of this record.
+    /// Reports a call as answered if its first 2xx waits for the commit of this record.
     pub fn stored(&self, record: &Record, is_waited_for: bool) {
         match record {
-            Record::Call(call) if is_waited_for && call.early.is_none() => self.committed(call),
+            Record::Call(call) if is_waited_for && call.early.is_none() && !call.is_changing() => {
+                self.committed(call);
+            }
             Record::Aor(_)
             | Record::Call(_)
             | Record::CallEnded(_)

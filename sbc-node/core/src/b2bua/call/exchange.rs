@@ -2,8 +2,10 @@
 
 use std::time::Instant;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
+use crate::contract::StoreId;
 use crate::invite_dialog::{OpenOffer, SentRequest};
 use crate::media::Side;
 use crate::net::Flow;
@@ -31,11 +33,32 @@ impl Exchange {
     }
 }
 
+/// A re-INVITE or UPDATE whose next step waits for a commit: see `in_dialog/commit.rs`.
+#[derive(Debug)]
+pub(crate) struct HeldChange {
+    pub(crate) from: Side,
+    pub(crate) pending: PendingRequest,
+    pub(crate) step: HeldStep,
+    /// `None` only while its record is made.
+    pub(crate) store: Option<StoreId>,
+}
+
+/// The message that waits for a commit.
+#[derive(Debug)]
+pub(crate) enum HeldStep {
+    /// The request for the other side.
+    Offer { method: Method, offer: Option<Bytes> },
+    /// The 2xx for the sender.
+    Answer { status: u16, data: Bytes },
+}
+
 /// The exchanges of a call.
 #[derive(Debug, Default)]
 pub(crate) struct Exchanges {
     open: SmallVec<[Box<Exchange>; 1]>,
     next: u16,
+    /// A call has one open offer at most.
+    pub(crate) held: Option<Box<HeldChange>>,
 }
 
 impl Exchanges {
@@ -49,6 +72,12 @@ impl Exchanges {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.open.is_empty()
+    }
+
+    /// Whether a peer's request with this transaction waits for the other side or for a commit.
+    pub(crate) fn serves(&self, server: ServerId) -> bool {
+        self.iter().any(|exchange| exchange.serves(server))
+            || self.held.as_ref().is_some_and(|held| held.pending.server == server)
     }
 
     /// The number for a new exchange.
@@ -84,6 +113,9 @@ impl Exchanges {
     /// The sender of a request that holds an offer or INVITE open on the leg of `side`. Our own one
     /// on the other leg counts only if `crosses` is set.
     pub(crate) fn open_offer(&self, side: Side, crosses: bool) -> Option<OpenOffer> {
+        if let Some(held) = &self.held {
+            return Some(if held.from == side { OpenOffer::Theirs } else { OpenOffer::Ours });
+        }
         let open = self.iter().find(|exchange| {
             let reaches = exchange.to == side || crosses;
             match exchange.kind {

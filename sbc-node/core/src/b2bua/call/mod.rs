@@ -91,6 +91,8 @@ pub(crate) struct Replica {
     pub(crate) seq_limits: Option<[u32; 2]>,
     /// Something that the digest does not cover has changed since.
     pub(crate) is_outdated: bool,
+    /// The last write has failed, or was made without a majority.
+    pub(crate) is_unconfirmed: bool,
 }
 
 impl Call {

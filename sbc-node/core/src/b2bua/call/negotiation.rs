@@ -93,6 +93,11 @@ impl Negotiation {
         restored
     }
 
+    /// Lets the version of a restored leg jump by a further `step`.
+    pub(crate) fn skip_versions(&mut self, step: u32) {
+        self.version = self.version.saturating_add(step.into());
+    }
+
     /// Adds the SDPs that the record of an unanswered call has only in its messages.
     pub(crate) fn complete(&mut self, received: Option<&Bytes>, sent: Option<&Bytes>) {
         let ours = self.local().or(sent).cloned();
@@ -278,6 +283,16 @@ impl Negotiation {
             self.draft(&mut declined, address)
         };
         self.send_answer(answer.clone());
+        Some(answer)
+    }
+
+    /// Answers an offer with our SDP in force, and leaves the session as it is. The caller has to offer
+    /// that session to the peer again.
+    pub(crate) fn answer_aside(&mut self, offer: &[u8]) -> Option<Bytes> {
+        let mut ours = Sdp::parse(&self.agreed()?.ours).ok()?;
+        ours.fit(&Sdp::parse(offer).ok()?);
+        let answer = self.redraft(&mut ours);
+        self.note_sent(&answer);
         Some(answer)
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::key::CallKey;
 use super::leg::Leg;
-use crate::contract::{DialogName, Replaced};
+use crate::contract::{DialogName, Replaced, StoreId};
 use crate::ids::ShardHint;
 use crate::media::Side;
 use crate::net::Flow;
@@ -28,6 +28,8 @@ pub(crate) struct Transfer {
     pub(crate) is_silent: bool,
     /// The transferor has hung up. The transferee waits for the target.
     pub(crate) has_left: bool,
+    /// The write that the hand-over of the transferee's leg waits for.
+    pub(crate) commit: Option<StoreId>,
 }
 
 /// The call to the target of a transfer.
@@ -128,6 +130,12 @@ pub(crate) enum Referral {
 }
 
 impl Transfer {
+    /// A transfer whose target is not called yet.
+    pub(crate) fn new(by: Side, seq: u32, is_silent: bool) -> Transfer {
+        let target = TransferTarget::None;
+        Transfer { by, seq, target, notified: 0, is_silent, has_left: false, commit: None }
+    }
+
     /// Whether the target waits for the transferee's leg.
     pub(crate) fn hands_over(&self) -> bool {
         matches!(self.target, TransferTarget::Answered(_) | TransferTarget::Connecting)

@@ -15,6 +15,11 @@ use crate::invite_dialog::{
 };
 use crate::media::Side;
 use crate::sip::{Builder, HeaderName, MAX_FORWARDS, Message, Method};
+use crate::transaction::ClientId;
+
+/// The send errors that a request at a floating address survives. The address may be on its way to
+/// another node, which then sends the retransmissions. The fifth attempt is after 7.5 s.
+const FLOATING_SEND_ERRORS: u8 = 4;
 
 /// A leg while it handles an event.
 pub(crate) struct UserAgent<'a> {
@@ -84,11 +89,19 @@ impl<'a> UserAgent<'a> {
         let timeout = if method == Method::Invite { None } else { limit };
         let sent =
             Sent { method: method.clone(), branch, dest, data: data.clone(), purpose, timeout };
-        let mut request = SentRequest::new(method, seq, cx.send(self.recipient(), sent)?, data);
+        let mut request = SentRequest::new(method, seq, self.start(cx, sent)?, data);
         if let Some(limit) = limit {
             request.limit(cx.now + limit);
         }
         Some(request)
+    }
+
+    fn start(&self, cx: &mut Cx<'_>, sent: Sent) -> Option<ClientId> {
+        let client = cx.send(self.recipient(), sent)?;
+        if self.place.is_some() && self.leg.group != 0 {
+            cx.env.txn.tolerate_send_errors(client, FLOATING_SEND_ERRORS);
+        }
+        Some(client)
     }
 
     /// Sends a request again after a 401, 407 or 422. Returns `false` if its response is final.
@@ -119,7 +132,7 @@ impl<'a> UserAgent<'a> {
         };
         let method = request.method().clone();
         let sent = Sent { method, branch, dest: wire::destination(hop), data, purpose, timeout };
-        cx.send(self.recipient(), sent).map(|client| request.repeated(client)).is_some()
+        self.start(cx, sent).map(|client| request.repeated(client)).is_some()
     }
 
     /// Repeats our own re-INVITE or UPDATE after the wait that glare demands.
@@ -145,9 +158,18 @@ impl<'a> UserAgent<'a> {
             return false;
         }
         let seq = ok.cseq().map_or(0, |cseq| cseq.number);
-        if let Some(has_sdp) = self.leg.dialog.repeated_ack(seq) {
-            let sdp = if has_sdp { self.leg.sdp.local().cloned() } else { None };
-            self.acknowledge(cx, seq, sdp);
+        let Some(has_sdp) = self.leg.dialog.repeated_ack(seq) else { return true };
+        let sdp = if self.leg.dialog.is_inherited_offer(seq) {
+            body::sdp(ok).and_then(|offer| self.leg.sdp.answer_aside(&offer))
+        } else {
+            self.leg.sdp.local().filter(|_| has_sdp).cloned()
+        };
+        self.acknowledge(cx, seq, sdp);
+        // The peer has accepted an offer that only the node before us knew, so it gets ours again.
+        let is_planned = self.leg.moved && !self.leg.dialog.is_backing_off();
+        if self.leg.dialog.is_outcome_unknown(seq) && !is_planned {
+            self.leg.moved = true;
+            self.leg.dialog.refresh_at(cx.now);
         }
         true
     }
@@ -237,7 +259,7 @@ impl<'a> UserAgent<'a> {
         InviteResponse { status, data, path }: InviteResponse,
     ) {
         match path {
-            ResponsePath::Transaction(server, flow) => {
+            ResponsePath::Transaction(server, flow) | ResponsePath::Adopted(server, flow) => {
                 cx.respond(self.recipient(), &flow, server, status, data);
             }
             ResponsePath::Direct(dest) => cx.transmit(self.recipient(), dest, data),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::agent::UserAgent;
 use crate::b2bua::call::{
-    Call, Exchange, ExchangeKind, Peer, PendingRequest, Phase, Request, Transfer, slot,
+    Call, Exchange, ExchangeKind, HeldStep, Peer, PendingRequest, Phase, Request, Transfer, slot,
 };
 use crate::b2bua::env::{Cx, Purpose};
 use crate::b2bua::message::body::Body;
@@ -156,8 +156,16 @@ impl Call {
 
     /// Sends 487 to the requests of an ending dialog that wait for the other side (RFC 3261
     /// §15.1.2). BYE transactions continue. So does an INVITE until its final response, because a
-    /// 2xx that crosses our CANCEL needs an ACK.
+    /// 2xx that crosses our CANCEL needs an ACK. A 2xx that waits for its commit is sent now.
     pub(crate) fn refuse_pending(&mut self, cx: &mut Cx<'_>, ends: impl Fn(&Exchange) -> bool) {
+        if let Some(held) = self.exchanges.held.take()
+            && let Some(mut agent) = self.agent(held.from, 0)
+        {
+            match held.step {
+                HeldStep::Offer { .. } => agent.answer(cx, &held.pending, 487, &[]),
+                HeldStep::Answer { status, data } => agent.respond(cx, &held.pending, status, data),
+            }
+        }
         for mut exchange in self.exchanges.take_all() {
             if ends(&exchange) {
                 if let Some(pending) = exchange.pending.take() {

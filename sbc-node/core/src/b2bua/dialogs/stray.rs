@@ -1,13 +1,15 @@
-//! A 2xx that belongs to no call: its sender gets an ACK and a BYE.
+//! Final responses to an INVITE whose transaction or call is not here.
 
 use std::sync::Arc;
 
 use crate::b2bua::call::{PeerPath, Recipient};
 use crate::b2bua::env::{Cx, Purpose, Sent};
 use crate::b2bua::message::{secure, wire};
+use crate::contract::Destination;
 use crate::dialog::Dialog;
+use crate::ids::Branch;
 use crate::net::{Flow, Target};
-use crate::sip::{MAX_FORWARDS, Message, Method, NameAddr};
+use crate::sip::{Builder, CSeq, HeaderName, MAX_FORWARDS, Message, Method, NameAddr};
 
 /// Sends ACK and BYE for a 2xx that belongs to no call, using only the response itself
 /// (RFC 3261 §13.2.2.4). `flow` is where it came from, if known.
@@ -33,7 +35,31 @@ pub(crate) fn hang_up_stray(cx: &mut Cx<'_>, message: &Message, flow: Option<&Fl
     }
 }
 
-/// The CSeq of such a BYE is this much higher than the INVITE's: above any that the
+/// Acknowledges the failure of a re-INVITE that the node before us has sent (RFC 3261 §17.1.1.3). Does
+/// nothing for any other message. The Request-URI of that INVITE is lost, but the peer finds its
+/// transaction by the branch (§17.2.3).
+pub(crate) fn acknowledge_inherited_failure(
+    cx: &mut Cx<'_>,
+    flow: &Flow,
+    response: &Message,
+) -> Option<()> {
+    response.status().filter(|status| *status >= 300)?;
+    let number = response.cseq().ok().filter(|cseq| cseq.method == "INVITE")?.number;
+    let branch = Branch::parse(response.branch().as_bytes())?;
+    if cx.env.txn.knows_branch(branch) || !cx.env.tags.contains_key(response.from_tag()) {
+        return None;
+    }
+    let mut out = Builder::request(&Method::Ack, response.to().ok()?.uri_str);
+    for name in [HeaderName::Via, HeaderName::From, HeaderName::To, HeaderName::CallId] {
+        out.copy(response, name);
+    }
+    out.header(HeaderName::CSeq, CSeq { number, method: "ACK" })
+        .header(HeaderName::MaxForwards, MAX_FORWARDS);
+    cx.transmit(Recipient::none(), Destination::Flow(*flow), out.finish());
+    Some(())
+}
+
+/// The CSeq of the BYE for a stray 2xx is this much higher than the INVITE's: above any that the
 /// early dialog used.
 const STRAY_STEP: u32 = 100;
 

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use super::commit;
 use crate::b2bua::call::{Call, DialogRef, Exchange, ExchangeKind, PendingRequest, Phase, Request};
 use crate::b2bua::dialogs::SUPPORTED;
 use crate::b2bua::env::{Cx, Purpose};
@@ -107,7 +108,7 @@ impl Call {
                 let sdp = self.prack_answer(cx, &exchange, offered, message);
                 self.relay_final(cx, &exchange, message, sdp);
                 if exchange.pending.is_some() {
-                    self.store_early(cx);
+                    self.replica.outdate();
                 }
             }
         }
@@ -207,7 +208,11 @@ impl Call {
             Some((kind, body)) => out.finish_with(&kind, &body),
             None => body::finish(out, sdp.as_deref()),
         };
-        if let Some(mut agent) = self.agent(from, fork) {
+        let confirms_offer =
+            status < 300 && exchange.kind == ExchangeKind::Session { offered: true };
+        if confirms_offer && commit::is_needed(self, cx) {
+            commit::hold_answer(self, cx, from, pending.again(), (status, data));
+        } else if let Some(mut agent) = self.agent(from, fork) {
             agent.respond(cx, pending, status, data);
         }
     }

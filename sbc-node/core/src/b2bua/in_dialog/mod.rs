@@ -1,6 +1,7 @@
 //! Requests inside the dialogs of a call.
 
 pub(crate) mod bye;
+pub(crate) mod commit;
 pub(crate) mod connected;
 pub(crate) mod control;
 mod establish;

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use super::commit;
 use crate::b2bua::call::{
     Call, DialogRef, Exchange, ExchangeKind, Peer, PendingRequest, Request, allows,
 };
@@ -64,11 +65,13 @@ impl Call {
         }
         let to = side.other();
         let knows_update = self.leg_at(to, fork).is_some_and(|leg| allows(leg, &Method::Update));
-        if !is_invite && knows_update && !self.phase.is_absent(to) {
-            return self.pass_offer(cx, dialog, Method::Update, pending, offer);
+        let by_update = !is_invite && knows_update && !self.phase.is_absent(to);
+        let method = if by_update { Method::Update } else { Method::Invite };
+        if commit::is_needed(self, cx) {
+            return commit::hold_offer(self, cx, side, pending, (method, offer));
         }
-        if is_up {
-            return self.pass_offer(cx, dialog, Method::Invite, pending, offer);
+        if by_update || is_up {
+            return self.pass_offer(cx, dialog, method, pending, offer);
         }
         // The other side of an early dialog cannot get the offer. Its last SDP suffices if the sender
         // has only moved its media or removed codecs.
@@ -106,7 +109,7 @@ impl Call {
     }
 
     /// Passes an offer, or a request for one, to the other side.
-    fn pass_offer(
+    pub(super) fn pass_offer(
         &mut self,
         cx: &mut Cx<'_>,
         DialogRef { side, fork, .. }: DialogRef,

@@ -21,6 +21,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::commit;
 use super::transfer_media::{MovingMedia, offer_of, stand_in};
 use crate::b2bua::call::{
     Begin, Call, CallKey, CallTimer, ConnectedIdentity, DialogRef, ExchangeKind, Facts,
@@ -152,14 +153,7 @@ impl Call {
         let Some(up) = self.phase.up_mut() else {
             return cx.bug("a call that is not up cannot be transferred");
         };
-        up.transfer = Some(Box::new(Transfer {
-            by,
-            seq,
-            target: TransferTarget::None,
-            notified: 0,
-            is_silent,
-            has_left: false,
-        }));
+        up.transfer = Some(Box::new(Transfer::new(by, seq, is_silent)));
         cx.env.transfers.push_back(Step::Begin(Box::new(begin)));
     }
 
@@ -253,9 +247,12 @@ impl Call {
     pub(crate) fn hand_over_if_free(&mut self, cx: &mut Cx<'_>) {
         let Some(transfer) = self.phase.up().and_then(|up| up.transfer.as_ref()) else { return };
         let TransferTarget::Answered(call) = transfer.target else { return };
-        if self.open_offer(transfer.by.other(), false).is_none()
-            && let Some(transfer) = self.phase.transfer_mut()
-        {
+        if transfer.commit.is_some() || self.open_offer(transfer.by.other(), false).is_some() {
+            return;
+        }
+        if commit::is_needed(self, cx) {
+            commit::hold_hand_over(self, cx);
+        } else if let Some(transfer) = self.phase.transfer_mut() {
             transfer.target = TransferTarget::Connecting;
             cx.env.transfers.push_back(Step::HandOver { by: self.key, call });
         }

@@ -26,8 +26,8 @@ fn contact_of(cx: &Cx<'_>, leg: &Leg) -> String {
 }
 
 /// The placeholder for our Contact in a record while the peer still has the Contact of a former
-/// node.
-const UNANNOUNCED: &str = "-";
+/// node, or may have another session than the record. The next node sends it a re-INVITE.
+pub(super) const UNANNOUNCED: &str = "-";
 
 pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
     ReplicatedLeg {

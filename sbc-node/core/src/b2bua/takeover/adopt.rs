@@ -12,8 +12,9 @@ use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::b2bua::message::wire;
+use crate::b2bua::restore::side::restore_side;
 use crate::b2bua::restore::{group_here, restored_leg, turn, wants_body};
-use crate::contract::{AdoptMode, Destination, ReplicatedCall, Written};
+use crate::contract::{AdoptMode, Destination, EndedBy, ReplicatedCall, Written};
 use crate::ids::ShardHint;
 use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
 use crate::media::Side;
@@ -59,7 +60,9 @@ impl Calls {
                 {
                     agent.lose_connection(cx);
                 }
+                restore_side(call, cx, record, side);
             }
+            call.replica = Replica::restored(call.view());
             if let Some(recording) = &record.recording {
                 call.with_recording(|new, call| new.restore(cx, call, recording, mode));
             }
@@ -73,6 +76,10 @@ impl Calls {
                 caller.inherit_ok(cx, record);
             }
             let moved = call.restore_media(cx, record, mode);
+            let has_hung_up = |side: &Side| record.sides[slot(*side)].has_hung_up;
+            if let Some(side) = Side::BOTH.into_iter().find(has_hung_up) {
+                return call.end(cx, EndedBy::side(side), Some(side), None);
+            }
             // Peers whose address has moved to this node need no re-INVITE.
             let mut at = None;
             for side in Side::BOTH.into_iter().filter(|side| moved[slot(*side)]) {
@@ -120,7 +127,6 @@ fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg,
         Call::new(key, ShardHint(record.shard_hash), phase, a, facts, cx.is_traced(key.id));
     call.permits.extend(source.into_iter().chain(target).chain(caller));
     call.revision = record.revision;
-    call.replica = Replica::restored(call.view());
     call
 }
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use super::hand_over::end_without_address;
 use crate::b2bua::call::{
-    Attempt, Call, CallAccount, CallKey, CallTimer, DialogRef, Facts, Fork, Leg, OfferAnswer,
-    Phase, ReliableMap, Setup, Stage, Trying,
+    Attempt, Call, CallAccount, CallKey, CallTimer, DialogRef, ExchangeKind, Facts, Fork, Leg,
+    OfferAnswer, Phase, ReliableMap, Setup, Stage, Trying,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, Purpose};
@@ -110,7 +110,9 @@ impl Call {
             recording: self.recordings.record(cx),
             services,
             answer: None,
+            sides: Default::default(),
             revision: self.revision,
+            written_ms: Some(cx.unix_ms()),
         })
     }
 
@@ -124,6 +126,18 @@ impl Call {
             Phase::Up(up) => up.b.dialog.forget_ok(),
         }
         self.a.dialog.forget_ok();
+        // The other node has this request in its record, or gets its retransmission.
+        if let Some(held) = self.exchanges.held.take() {
+            cx.env.txn.forget(held.pending.server);
+        }
+        // A node of an earlier release would not answer an offer. After 491 its sender tries again.
+        for mut exchange in self.exchanges.take_all() {
+            let is_offer = matches!(exchange.kind, ExchangeKind::Session { .. });
+            if let Some(pending) = exchange.pending.take_if(|_| is_offer) {
+                self.answer(cx, exchange.to.other(), &pending, 491, &[]);
+            }
+            self.exchanges.push(exchange);
+        }
         self.refuse_pending(cx, |_| true);
         self.phase.end_established(cx);
         self.release(cx);
@@ -332,7 +346,7 @@ impl Calls {
         let adopted = ParsedRecord::read(cx, record, early).and_then(|found| {
             let server = AdoptedServer {
                 flow: found.flow,
-                invite: found.received.clone(),
+                request: found.received.clone(),
                 provisional: early.provisional.clone(),
             };
             let caller = Originator::of_leg(cx, &found.a);

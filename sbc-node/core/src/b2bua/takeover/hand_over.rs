@@ -12,7 +12,9 @@
 
 use std::time::Duration;
 
-use crate::b2bua::call::{Attempt, Awaited, Call, CallKey, Committing, Leg, Phase, Setup, Stage};
+use crate::b2bua::call::{
+    Attempt, Awaited, Call, CallKey, Committing, ExchangeKind, Leg, Phase, Setup, Stage,
+};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::dialogs::hang_up_stray;
 use crate::b2bua::env::{Cx, GroupState, Waiter};
@@ -253,15 +255,26 @@ fn next_step(cx: &Cx<'_>, call: &Call, round: HandOverRound) -> Step {
         || leaves(cx, call.a.group) || legs(call).any(|leg| leaves(cx, media_group(cx, leg)));
     match &call.phase {
         Phase::Setup(setup) if is_affected() => setup_step(cx, call, setup, round),
-        // The record does not say that a side has hung up, so only this node can pass its BYE on.
+        // Only this node has the DTMF digits that the BYE waits for.
         Phase::Up(_) if call.media.holds_bye() && is_affected() => round.wait_or(Step::End),
         Phase::Up(up) if call.a.dialog.awaits_first_ack() && is_affected() => {
             // The ACK has the SDP answer, which only this node could pass on (RFC 3261 §13.2.2.4).
             let needs_answer = up.b.dialog.owed_ack().is_some_and(|owed| owed.needs_answer);
             round.wait_or(if needs_answer { Step::End } else { Step::Stay })
         }
+        Phase::Up(_) | Phase::Ending(_) if is_in_transaction(call) && is_affected() => {
+            round.wait_or(Step::Stay)
+        }
         Phase::Up(_) | Phase::Setup(_) | Phase::Ending(_) => Step::Stay,
     }
+}
+
+/// Whether a peer waits for a response, or may lack our BYE. The next node would refuse the request,
+/// and a BYE over a connection would be lost.
+fn is_in_transaction(call: &Call) -> bool {
+    let mut open = call.exchanges.iter();
+    call.exchanges.held.is_some()
+        || open.any(|exchange| exchange.pending.is_some() || exchange.kind == ExchangeKind::Bye)
 }
 
 fn setup_step(cx: &Cx<'_>, call: &Call, setup: &Setup, round: HandOverRound) -> Step {

@@ -500,16 +500,16 @@ fn a_call_is_written_again_only_if_the_next_node_would_miss_something() {
     assert_eq!(w.records.len(), 1);
     let moved = SDP_A.replace("40000", "40002").replace("2353687637", "2353687638");
     renegotiate(&mut w, &call, 102, &sdp(&moved), SDP_B);
-    assert_eq!(w.records.len(), 2);
-    assert_eq!(w.records[1].streams[0].a.remote.unwrap().rtp.unwrap().port(), 40_002);
+    assert_eq!(w.records.len(), 4, "before the offer, before the 2xx, and after the ACK");
+    assert_eq!(w.records[2].streams[0].a.remote.unwrap().rtp.unwrap().port(), 40_002);
 
     let refused = a_request(&mut w, &call.ok, "UPDATE", 103, &sdp(SDP_A));
     w.says(Who::A, &refused);
     let update = w.all(Who::B).pop().unwrap();
-    assert_eq!(w.records.len(), 2, "an open offer is not in force");
+    assert_eq!(w.records[4].streams, w.records[3].streams, "an open offer is not in force");
     w.answer(Who::B, &update, 488, "", "");
     w.forget(Who::B);
-    assert_eq!(w.records.last().unwrap().streams, w.records[1].streams);
+    assert_eq!(w.records.last().unwrap().streams, w.records[3].streams);
 
     // The next node must get beyond our CSeq, however many requests have crossed.
     let before = w.records.len();

@@ -45,8 +45,8 @@ fn hold_reaches_the_other_side_and_the_anchor() {
   2020                           -> B ACK
 "
     );
-    assert_eq!(w.records.len(), 2, "written again after the change");
-    assert_eq!(w.records[1].a.sdp_version, 1);
+    assert_eq!(w.records.len(), 4, "written again with each step of the change");
+    assert_eq!(w.records[2].a.sdp_version, 1);
     hang_up(&mut w, &call);
 }
 

@@ -1,0 +1,131 @@
+//! Changes of a replicated call wait for their commit, so that a takeover does not undo them.
+//!
+//! ```text
+//! re-INVITE ─▶ commit ─▶ passed on ─▶ its 2xx ─▶ commit ─▶ our 2xx      (UPDATE alike)
+//! the target of a transfer answers ─▶ commit ─▶ NOTIFY, BYE, re-INVITE
+//! ```
+//!
+//! The sender gets no 100 before the first commit. So the next node either has the request in its
+//! record, or gets its retransmission. `restore/side.rs` has that node's part.
+//!
+//! If a commit fails, the change goes on unprotected, as the first 2xx does. The exception is a change
+//! that has not begun, in a call at floating addresses: this node is probably cut off and about to
+//! lose the call, so it refuses the change.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::b2bua::call::{
+    Call, DialogRef, HeldChange, HeldStep, PendingRequest, Step, TransferTarget,
+};
+use crate::b2bua::env::Cx;
+use crate::b2bua::replica;
+use crate::contract::{StoreId, Written};
+use crate::media::Side;
+use crate::sip::Method;
+
+/// The wait for a commit in a call at floating addresses. It outlasts the lease, so that a node that
+/// is cut off confirms nothing.
+const FLOATING_WAIT: Duration = Duration::from_secs(4);
+
+/// Whether the changes of a call wait for a commit.
+pub(super) fn is_needed(call: &Call, cx: &Cx<'_>) -> bool {
+    cx.env.config.calls.commit_wait.is_some() && call.revision > 0 && call.phase.up().is_some()
+}
+
+/// Whether another node gets the call, with its addresses, if this one is cut off.
+fn floats(call: &Call) -> bool {
+    call.facts.written == Written::Committed && replica::groups(call.view()).any(|group| group != 0)
+}
+
+/// Writes the call. `may_outlast_lease`: no peer is left waiting if this node loses its addresses
+/// meanwhile.
+fn write(call: &mut Call, cx: &mut Cx<'_>, may_outlast_lease: bool) -> Option<StoreId> {
+    let usual = cx.env.config.calls.commit_wait?;
+    let wait = if may_outlast_lease && floats(call) { usual.max(FLOATING_WAIT) } else { usual };
+    replica::write(call, cx, Some(wait))
+}
+
+/// Holds a re-INVITE or UPDATE before it crosses.
+pub(super) fn hold_offer(
+    call: &mut Call,
+    cx: &mut Cx<'_>,
+    from: Side,
+    pending: PendingRequest,
+    (method, offer): (Method, Option<Bytes>),
+) {
+    cx.env.txn.suspend_trying(pending.server);
+    // A request over a connection is not retransmitted, so only this node can answer it.
+    let is_retransmitted = !pending.flow.transport.is_reliable();
+    let step = HeldStep::Offer { method, offer };
+    hold(call, cx, HeldChange { from, pending, step, store: None }, is_retransmitted);
+}
+
+/// Holds the 2xx to a re-INVITE or UPDATE that the other side has accepted.
+pub(super) fn hold_answer(
+    call: &mut Call,
+    cx: &mut Cx<'_>,
+    from: Side,
+    pending: PendingRequest,
+    (status, data): (u16, Bytes),
+) {
+    let step = HeldStep::Answer { status, data };
+    hold(call, cx, HeldChange { from, pending, step, store: None }, true);
+}
+
+fn hold(call: &mut Call, cx: &mut Cx<'_>, change: HeldChange, may_outlast_lease: bool) {
+    call.exchanges.held = Some(Box::new(change));
+    let store = write(call, cx, may_outlast_lease);
+    if let Some(held) = &mut call.exchanges.held {
+        held.store = store;
+    }
+}
+
+/// Holds the hand-over of a transfer. The transferor's BYE cannot be taken back, so the node first
+/// makes sure that it can write.
+pub(super) fn hold_hand_over(call: &mut Call, cx: &mut Cx<'_>) {
+    let store = write(call, cx, true);
+    if let Some(transfer) = call.phase.transfer_mut() {
+        transfer.commit = store;
+    }
+}
+
+/// Takes the result of a write, and goes on with the change that has waited for it.
+pub(crate) fn continue_change(call: &mut Call, cx: &mut Cx<'_>, store: StoreId, replicated: bool) {
+    let is_refused = !replicated && floats(call);
+    if let Some(held) = call.exchanges.held.take_if(|held| held.store == Some(store)) {
+        call.replica.is_unconfirmed = !replicated;
+        let HeldChange { from, pending, step, .. } = *held;
+        match step {
+            // RFC 3261 §14.1: the sender tries again within 4 s.
+            HeldStep::Offer { .. } if is_refused => call.answer(cx, from, &pending, 491, &[]),
+            HeldStep::Offer { method, offer } => {
+                cx.env.txn.resume_trying(cx.now, pending.server);
+                let dialog = DialogRef { call: call.key, side: from, fork: 0 };
+                call.pass_offer(cx, dialog, method, pending, offer);
+            }
+            HeldStep::Answer { status, data } => {
+                cx.env.stats.unreplicated += u64::from(!replicated);
+                if let Some(mut agent) = call.agent(from, 0) {
+                    agent.respond(cx, &pending, status, data);
+                }
+            }
+        }
+    } else if let Some(transfer) = call.phase.transfer_mut()
+        && transfer.commit == Some(store)
+        && let TransferTarget::Answered(target) = transfer.target
+    {
+        if is_refused {
+            transfer.abandon(cx);
+            cx.env.transfers.push_back(Step::Failed { by: call.key, status: 503 });
+        } else {
+            cx.env.stats.unreplicated += u64::from(!replicated);
+            transfer.target = TransferTarget::Connecting;
+            cx.env.transfers.push_back(Step::HandOver { by: call.key, call: target });
+        }
+    } else {
+        // The cluster retries a write for a while, but not for as long as it may lack a majority.
+        call.replica.is_unconfirmed |= !replicated && cx.env.no_majority;
+    }
+}

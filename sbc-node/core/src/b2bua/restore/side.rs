@@ -1,0 +1,227 @@
+//! The identity of a side and its transactions that are under way: in the record of a call, and on the
+//! node that takes the call over.
+//!
+//! | the record has | the next node |
+//! |---|---|
+//! | a re-INVITE or UPDATE without an answer | refuses it with 491, so that it is sent again, and offers the other side the recorded session |
+//! | one with its 2xx | repeats the 2xx |
+//! | a REFER without an answer | refuses it with 500 |
+//! | a transfer | reports its failure |
+
+use std::hash::{Hash, Hasher};
+
+use bytes::Bytes;
+
+use super::leg::UNANNOUNCED;
+use crate::b2bua::call::{
+    Call, ConnectedIdentity, ExchangeKind, HeldStep, Leg, PendingRequest, RelayedRefer, Step,
+    Transfer, slot,
+};
+use crate::b2bua::dialogs::UserAgent;
+use crate::b2bua::env::Cx;
+use crate::b2bua::offer_answer::early_offer::offers_early;
+use crate::contract::{
+    ReplicatedCall, ReplicatedLeg, ReplicatedRequest, ReplicatedSide, ReplicatedTransfer,
+};
+use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
+use crate::media::Side;
+use crate::net::Flow;
+use crate::sip::{self, Builder, HeaderName, Limits, Method};
+use crate::transaction::AdoptedServer;
+
+/// Our CSeq and `o=` version jump by one more for each such time that a record is old. Two nodes that
+/// restore the same record then use different numbers, even if the first could not write.
+const SKIP_EVERY_MS: u64 = 100;
+/// The largest such jump, reached after four months. CSeq must stay below 2^31 (RFC 3261 §8.1.1.5).
+const SKIP_MAX: u32 = 100_000_000;
+
+pub(crate) fn side_record(call: &Call, cx: &Cx<'_>, side: Side) -> ReplicatedSide {
+    let identity = &call.identities[slot(side)];
+    let mut record = ReplicatedSide {
+        asserted: identity.asserted.clone(),
+        from: identity.from.clone(),
+        shown: identity.shown.clone(),
+        is_private: identity.private,
+        ..ReplicatedSide::default()
+    };
+    let (Some(up), Some(leg)) = (call.phase.up(), call.leg(side)) else { return record };
+    let requests = open_requests(call, side).map(|(pending, ok)| request_record(leg, pending, ok));
+    record.requests = requests.collect();
+    let own = offerless_seq(call, side).filter(|_| !offers_early(cx, leg));
+    record.offerless_seq = own.or(leg.dialog.inherited_offerless_seq());
+    let transfer = up.transfer.as_ref().filter(|transfer| transfer.by == side);
+    record.transfer = transfer.map(|t| ReplicatedTransfer { seq: t.seq, is_silent: t.is_silent });
+    let refers = up.refers.iter().filter(|refer| refer.by == side);
+    record.refers = refers.map(|refer| (refer.theirs, refer.ours)).collect();
+    record.has_hung_up = has_hung_up(call, side);
+    record
+}
+
+/// Has the next node send a re-INVITE to each peer that may have another session than the record.
+pub(crate) fn mark_unsettled(call: &Call, legs: [&mut ReplicatedLeg; 2]) {
+    for (side, leg) in Side::BOTH.into_iter().zip(legs) {
+        if call.phase.up().is_some() && is_unsettled(call, side) {
+            UNANNOUNCED.clone_into(&mut leg.contact);
+        }
+    }
+}
+
+/// Covers what [`side_record`] and [`mark_unsettled`] write for a call that is up.
+pub(crate) fn hash_sides(call: &Call, hasher: &mut impl Hasher) {
+    for side in Side::BOTH {
+        let identity = &call.identities[slot(side)];
+        (&identity.asserted, &identity.from, &identity.shown).hash(hasher);
+        [identity.private, is_unsettled(call, side), has_hung_up(call, side)].hash(hasher);
+        for (pending, ok) in open_requests(call, side) {
+            (pending.request.branch(), ok.is_some()).hash(hasher);
+        }
+    }
+    if let Some(transfer) = call.phase.transfer() {
+        (transfer.by, transfer.seq).hash(hasher);
+    }
+}
+
+/// The re-INVITE, UPDATE and REFERs of a side that have no final response, each with the 2xx that
+/// waits for its commit. Other requests get no provisional response that would end their
+/// retransmissions, and would cost two writes each.
+fn open_requests(
+    call: &Call,
+    side: Side,
+) -> impl Iterator<Item = (&PendingRequest, Option<&Bytes>)> {
+    let held = call.exchanges.held.iter().filter(move |held| held.from == side);
+    let held = held.map(|held| match &held.step {
+        HeldStep::Offer { .. } => (&held.pending, None),
+        HeldStep::Answer { data, .. } => (&held.pending, Some(data)),
+    });
+    let passed = call.exchanges.iter().filter(move |exchange| {
+        let method = exchange.request.method();
+        exchange.to != side && matches!(method, Method::Invite | Method::Update | Method::Refer)
+    });
+    held.chain(passed.filter_map(|exchange| Some((exchange.pending.as_ref()?, None))))
+}
+
+fn request_record(leg: &Leg, pending: &PendingRequest, ok: Option<&Bytes>) -> ReplicatedRequest {
+    let PendingRequest { request, flow, .. } = pending;
+    let method = request.method().unwrap_or(&Method::Invite);
+    let mut head = Builder::request(method, request.request_uri_str());
+    for name in
+        [HeaderName::Via, HeaderName::From, HeaderName::To, HeaderName::CallId, HeaderName::CSeq]
+    {
+        head.copy(request, name);
+    }
+    let ok = ok.zip(leg.sdp.in_force().0).and_then(|(ok, sdp)| ok.strip_suffix(&sdp[..]));
+    ReplicatedRequest {
+        head: head.finish(),
+        transport: flow.transport,
+        local: flow.local,
+        remote: flow.remote,
+        ok: ok.map(Bytes::copy_from_slice),
+    }
+}
+
+/// Whether the peer of a side has an offer, or may get one before the next write, whose outcome is
+/// open. After a re-INVITE without SDP that holds for both sides until its ACK.
+fn is_unsettled(call: &Call, side: Side) -> bool {
+    let is_offered = |to: Side, has_offer: bool| to == side || !has_offer;
+    let is_held = call.exchanges.held.as_ref().is_some_and(|held| match &held.step {
+        HeldStep::Offer { offer, .. } => is_offered(held.from.other(), offer.is_some()),
+        HeldStep::Answer { .. } => false,
+    });
+    let is_passed = call.exchanges.iter().any(|exchange| {
+        matches!(exchange.kind, ExchangeKind::Session { offered } if is_offered(exchange.to, offered))
+    });
+    let lacks_answer = Side::BOTH.into_iter().any(|side| unanswered_offer(call, side).is_some());
+    let is_revised = call.leg(side).is_some_and(|leg| leg.sdp.revised().is_some());
+    is_held || is_passed || lacks_answer || is_revised
+}
+
+/// The CSeq of our re-INVITE whose 2xx had an offer, while the ACK waits for the answer.
+fn unanswered_offer(call: &Call, side: Side) -> Option<u32> {
+    let owed = call.leg(side)?.dialog.owed_ack()?;
+    (owed.needs_answer && call.media.is_renegotiating()).then_some(owed.seq)
+}
+
+/// The CSeq that a re-INVITE without SDP has on the leg of `to`, or will have at least.
+fn offerless_seq(call: &Call, to: Side) -> Option<u32> {
+    if let Some(held) = &call.exchanges.held {
+        let is_offerless =
+            held.from != to && matches!(held.step, HeldStep::Offer { offer: None, .. });
+        return call.leg(to)?.dialog.local_seq.checked_add(1).filter(|_| is_offerless);
+    }
+    let mut sent = call.exchanges.iter().filter(|exchange| exchange.to == to);
+    let open = sent.find(|exchange| exchange.kind == ExchangeKind::Session { offered: false });
+    open.map(|exchange| exchange.request.seq()).or_else(|| unanswered_offer(call, to))
+}
+
+/// Whether the BYE of a side waits for DTMF or for the target of its transfer.
+fn has_hung_up(call: &Call, side: Side) -> bool {
+    let held = call.media.services.as_ref().and_then(|services| services.bye.as_ref());
+    held.is_some_and(|bye| bye.side == side) || call.phase.has_left(side)
+}
+
+/// Restores a side of a call that is up, and completes the transactions of the other node.
+pub(crate) fn restore_side(call: &mut Call, cx: &mut Cx<'_>, whole: &ReplicatedCall, side: Side) {
+    let record = &whole.sides[slot(side)];
+    call.identities[slot(side)] = ConnectedIdentity {
+        asserted: record.asserted.clone(),
+        from: record.from.clone(),
+        shown: record.shown.clone(),
+        private: record.is_private,
+        ..ConnectedIdentity::default()
+    };
+    let age_ms = whole.written_ms.map_or(0, |written_ms| cx.unix_ms().saturating_sub(written_ms));
+    let step = u32::try_from(age_ms / SKIP_EVERY_MS).map_or(SKIP_MAX, |step| step.min(SKIP_MAX));
+    let Some(mut agent) = call.agent(side, 0) else { return };
+    agent.leg.dialog.inherit(step, record.offerless_seq);
+    agent.leg.sdp.skip_versions(step);
+    for request in &record.requests {
+        if let Some(pending) = adopt_request(cx, agent.leg, request) {
+            complete(&mut agent, cx, &pending, request.ok.as_ref());
+        }
+    }
+    let Some(up) = call.phase.up_mut() else { return };
+    let refer = |&(theirs, ours)| RelayedRefer { by: side, theirs, ours, withdraws: None };
+    up.refers.extend(record.refers.iter().map(refer));
+    if let Some(ReplicatedTransfer { seq, is_silent }) = record.transfer
+        && !record.has_hung_up
+    {
+        up.transfer = Some(Box::new(Transfer::new(side, seq, is_silent)));
+        cx.env.transfers.push_back(Step::Failed { by: call.key, status: 503 });
+    }
+}
+
+/// `None` if the transaction cannot be restored, or exists already.
+fn adopt_request(cx: &mut Cx<'_>, leg: &Leg, record: &ReplicatedRequest) -> Option<PendingRequest> {
+    let request = sip::parse(record.head.clone(), &Limits::NONE).ok()?;
+    let interface = leg.hop.interface;
+    let listeners = &cx.env.config.interfaces.get(usize::from(interface.0))?.listeners;
+    let same = listeners.iter().find(|listener| listener.local == record.local);
+    let local = same.or_else(|| cx.listener(&leg.hop))?.local;
+    let ReplicatedRequest { transport, remote, .. } = *record;
+    let flow = Flow { interface, transport, local, remote, conn: None };
+    let adopted = AdoptedServer { flow, request: request.clone(), provisional: Bytes::new() };
+    let server = cx.env.txn.adopt_server(cx.now, adopted)?;
+    Some(PendingRequest { server, request, flow })
+}
+
+/// Sends the final response to a request that another node received.
+fn complete(
+    agent: &mut UserAgent<'_>,
+    cx: &mut Cx<'_>,
+    pending: &PendingRequest,
+    ok: Option<&Bytes>,
+) {
+    let Some((head, sdp)) = ok.zip(agent.leg.sdp.local()) else {
+        let is_refer = pending.request.method() == Some(&Method::Refer);
+        return agent.answer(cx, pending, if is_refer { 500 } else { 491 }, &[]);
+    };
+    // The bytes are the same, so a peer that has the 2xx takes this for a retransmission.
+    let data = [&head[..], &sdp[..]].concat().into();
+    if !pending.is_invite() {
+        return agent.respond(cx, pending, 200, data);
+    }
+    let seq = pending.request.cseq().map_or(0, |cseq| cseq.number);
+    let invite = AcceptedInvite { seq, is_initial: false, is_offerless: false };
+    let path = ResponsePath::Adopted(pending.server, pending.flow);
+    agent.accept(cx, invite, InviteResponse { status: 200, data, path });
+}
