@@ -96,7 +96,8 @@ impl Disk {
     }
 
     /// A snapshot of the machine: everything that is synced.
-    pub(super) fn copy(&self) -> Self {
+    #[cfg(test)]
+    pub(crate) fn copy(&self) -> Self {
         Disk {
             durable: self.durable.clone(),
             cached: VecDeque::new(),

@@ -199,7 +199,9 @@ impl Member {
                     self.replies.insert(id, reply);
                     self.give(Input::Propose { id, command, timeout });
                 }
-                Message::StorageFailed(_) | Message::Stop => unreachable!("there is no thread"),
+                Message::StorageFailed(_) | Message::Refused(_) | Message::Stop => {
+                    unreachable!("there is no thread")
+                }
             }
         }
     }
