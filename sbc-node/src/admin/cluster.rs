@@ -220,6 +220,16 @@ async fn move_addresses(
             "node {node} is {state}: it takes no calls"
         )));
     }
+    // The node would pass the group on at once.
+    let lacked = handle.read(|tables| {
+        tables.better_holder(group, to)?;
+        tables.addresses_lacked(to, group).first().map(|address| (*address).to_owned())
+    });
+    if let Some(address) = lacked {
+        return Err(Status::failed_precondition(format!(
+            "node {node} is not configured with {address} in group {group}"
+        )));
+    }
     propose(&context, Command::move_addresses(group, to)).await?;
     let arrived = || {
         handle.read(|tables| {

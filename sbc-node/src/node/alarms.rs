@@ -45,6 +45,8 @@ kinds! {
     Quorum = "quorum", "SbcNoQuorum";
     /// A device of floating addresses.
     Link = "link", "SbcAlarm";
+    /// A floating address that the node cannot serve.
+    Address = "address", "SbcAlarm";
     /// Lookups and applications.
     Service = "service", "SbcAlarm";
     /// A rate deck that could not be loaded.
@@ -91,6 +93,7 @@ impl Context {
         if let Some(cluster) = &self.cluster {
             add(AlarmKind::Quorum, cluster.quorum_alarm().into_iter().collect());
             add(AlarmKind::Link, cluster.link_alarm().into_iter().collect());
+            add(AlarmKind::Address, cluster.address_alarms());
         }
         let problem = self.anchor.totals().services.recording_problem;
         let failing = problem.map(|problem| format!("recording-failing: {problem}"));

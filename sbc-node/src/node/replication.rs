@@ -32,7 +32,7 @@ use crate::store::link::{Link, LinkStats};
 use crate::store::registrants::{PROBING_SHARD, Registrants};
 use crate::store::shares::{ShareStats, Shares};
 use crate::store::table_follower::{FollowerStats, TableFollower};
-use crate::store::takeover::{REMOVED, Takeover, TakeoverStats, drained};
+use crate::store::takeover::{Driver, KernelDevices, REMOVED, TakeoverHandle, drained, regrouped};
 use crate::store::unsettled::Unsettled;
 use crate::store::user_follower::UserFollower;
 use crate::store::user_limits::{REQUESTS_MAX, ReservationRequest, UserLimits};
@@ -58,6 +58,9 @@ const RELEASE_WITHIN: Duration = Duration::from_secs(1);
 const FLUSH: Duration = Duration::from_secs(2);
 /// The time for which a node that has just joined waits for the tables before it takes calls.
 const TABLES_WITHIN: Duration = Duration::from_secs(60);
+/// The time in which the cluster changes the group of an address, once the members that have stopped
+/// are declared down.
+const REGROUP_WITHIN: Duration = Duration::from_secs(5);
 
 /// A running cluster node and the tasks around it.
 pub struct Replication {
@@ -82,7 +85,7 @@ pub struct Replication {
     /// Small records about phones, shared by all nodes.
     pub items: ClusterItems,
     written: Arc<StoreStats>,
-    taken: Arc<TakeoverStats>,
+    taken: Arc<TakeoverHandle>,
     /// Receives the end of the thread that keeps the floating addresses.
     takeover: Mutex<Option<oneshot::Receiver<()>>>,
 }
@@ -155,11 +158,38 @@ pub(crate) fn start(
     let _inside = runtime.enter();
     let handle = Cluster::start(made).context("cluster")?;
     let takeover = |handle, delivery| start_takeover(handle, delivery, config);
-    assemble(handle, config, shards, sink, nas, runtime, takeover)
+    let replication = assemble(handle, config, shards, sink, nas, runtime, takeover)?;
+    await_groups(&replication.handle, config)?;
+    Ok(replication)
 }
 
-/// The counters of a running takeover task, and the signal of its end.
-pub type RunningTakeover = (Arc<TakeoverStats>, oneshot::Receiver<()>);
+/// Refuses a configuration that gives a floating address another group than the cluster does: a
+/// takeover would give calls to another node than their address. The tables may still be behind, and
+/// the cluster adopts the new group if all living members have it and no call is up.
+fn await_groups(handle: &ClusterHandle, config: &ClusterConfig) -> anyhow::Result<()> {
+    if config.addresses.is_empty() {
+        return Ok(());
+    }
+    // A node that has just joined has no tables yet.
+    keys(handle)?;
+    let mut until = Instant::now() + TABLES_WITHIN;
+    while let Some(conflict) = handle.read(|tables| regrouped(tables, &config.addresses)) {
+        if handle.lease_valid() {
+            until = until.min(Instant::now() + config.timing.handover + REGROUP_WITHIN);
+        }
+        if Instant::now() >= until {
+            anyhow::bail!(
+                "cluster: {conflict}. Start with the former group. To change a group, drain and \
+                 stop all nodes, then start them with the new files"
+            );
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+    Ok(())
+}
+
+/// The handle of a running takeover task, and the signal of its end.
+pub type RunningTakeover = (Arc<TakeoverHandle>, oneshot::Receiver<()>);
 
 /// Connects a running cluster node to the shards. The simulation begins here, with a cluster node
 /// and devices of its own. Must be called inside `runtime`.
@@ -236,11 +266,12 @@ fn start_takeover(
     config: &ClusterConfig,
 ) -> anyhow::Result<RunningTakeover> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let takeover = {
+    let devices = {
         let _inside = runtime.enter();
-        Takeover::new(handle, delivery, config).context("floating addresses")?
+        KernelDevices::open(config).context("floating addresses")?
     };
-    let stats = Arc::clone(&takeover.stats);
+    let takeover = Driver::new(handle, delivery, config, devices);
+    let taken = takeover.handle();
     let (ended, end) = oneshot::channel();
     std::thread::Builder::new().name("sbc-addresses".to_owned()).spawn(move || {
         // Without the privilege the thread keeps its priority; the cluster's own thread logs that.
@@ -249,7 +280,7 @@ fn start_takeover(
         // The receiver is gone if the node stops without waiting.
         let _ = ended.send(());
     })?;
-    Ok((stats, end))
+    Ok((taken, end))
 }
 
 /// Empties the data directory of a node that was removed from its cluster, so that
@@ -398,7 +429,7 @@ impl Replication {
     pub async fn move_away(&self, within: Duration) -> bool {
         // A removed node was drained before or declared down: the others have its calls,
         // and accept nothing from it.
-        if self.taken.removed.load(Ordering::Relaxed) {
+        if self.taken.is_removed() {
             return true;
         }
         let id = self.handle.id();
@@ -453,7 +484,7 @@ impl Replication {
         }
         let state = self.handle.read(|tables| tables.node(self.handle.id()).map(|row| row.state));
         match state {
-            Some(NodeState::Up) if self.taken.stranded.load(Ordering::Relaxed) => Some("draining"),
+            Some(NodeState::Up) if self.taken.status().is_stranded => Some("draining"),
             Some(NodeState::Up) => None,
             Some(NodeState::Joining) | None => Some("joining the cluster"),
             Some(NodeState::Draining | NodeState::Drained) => Some("draining"),
@@ -470,13 +501,18 @@ impl Replication {
     /// The alarm while a device of floating addresses has no carrier.
     pub(super) fn link_alarm(&self) -> Option<String> {
         let alarm = "a device of floating addresses has no carrier";
-        (self.taken.link_lost.load(Ordering::Relaxed) != 0).then(|| alarm.to_owned())
+        self.taken.status().is_link_lost.then(|| alarm.to_owned())
+    }
+
+    /// The alarms about floating addresses that this node cannot serve.
+    pub(super) fn address_alarms(&self) -> Vec<String> {
+        self.taken.status().address_problems.iter().map(ToString::to_string).collect()
     }
 
     /// Must be called whenever an operator or the stop of the process closes this node to new
     /// calls, or opens it.
     pub fn set_closed(&self, closed: bool) {
-        self.taken.closed.store(closed, Ordering::Relaxed);
+        self.taken.set_closed(closed);
     }
 
     /// Undoes a drain, if there is one.
@@ -489,7 +525,7 @@ impl Replication {
         if matches!(state, Some(NodeState::Draining | NodeState::Drained)) {
             self.handle.propose(Command::drain(id, true)).await?;
         }
-        self.taken.stranded.store(false, Ordering::Relaxed);
+        self.taken.undo_drain();
         Ok(())
     }
 }
@@ -497,7 +533,7 @@ impl Replication {
 impl Source for Replication {
     fn samples(&self, out: &mut Vec<Sample>) {
         peers::samples(&self.handle, out);
-        let (written, taken, bans) = (&self.written, &self.taken, self.bans.stats());
+        let (written, taken, bans) = (&self.written, self.taken.status(), self.bans.stats());
         samples! { out;
             /// 1 while a majority confirms this node within its lease; alert at 0.
             gauge "sbc_cluster_quorum" = self.handle.lease_valid();
@@ -512,14 +548,17 @@ impl Source for Replication {
             /// CDRs left to the node that ended the call first.
             counter "sbc_cluster_cdrs_elsewhere" = &written.cdrs_elsewhere;
             /// Calls taken over from another node.
-            counter "sbc_cluster_calls_adopted" = &taken.adopted;
+            counter "sbc_cluster_calls_adopted" = taken.adopted;
             /// Calls given to another node.
-            counter "sbc_cluster_calls_lost" = &taken.lost;
+            counter "sbc_cluster_calls_lost" = taken.lost;
+            /// Calls that a regular comparison found missing in the shards, or no longer owned by
+            /// this node.
+            counter "sbc_cluster_calls_repaired" = taken.repaired;
             /// Replicated calls whose state could not be read; alert above 0.
-            counter "sbc_cluster_records_unreadable" = &taken.unreadable;
+            counter "sbc_cluster_records_unreadable" = taken.unreadable;
             /// Calls that ended at a takeover because no member had their SRTP keys any more,
             /// as after a stop of the whole cluster.
-            counter "sbc_cluster_keys_lost" = &taken.keyless;
+            counter "sbc_cluster_keys_lost" = taken.keyless;
             /// Contacts of users written to the log, or deleted there.
             counter "sbc_cluster_bindings_written" = &written.bindings;
             /// Contacts not committed in time; the next refresh writes them.
@@ -561,18 +600,18 @@ impl Source for Replication {
             /// Such records that were not written in time, or found the table full.
             counter "sbc_cluster_items_failed" = &self.items.stats().failed;
             /// Floating addresses taken.
-            counter "sbc_cluster_addresses_taken" = &taken.addresses_taken;
+            counter "sbc_cluster_addresses_taken" = taken.addresses_taken;
             /// Floating addresses given up.
-            counter "sbc_cluster_addresses_released" = &taken.addresses_released;
+            counter "sbc_cluster_addresses_released" = taken.addresses_released;
             /// 1 while a device of a floating address has no carrier: the other nodes then have its
             /// calls and addresses.
-            gauge "sbc_cluster_link_lost" = &taken.link_lost;
+            gauge "sbc_cluster_link_lost" = taken.is_link_lost;
             /// Floating addresses that could not be taken, refreshed or given up; alert above 0.
-            counter "sbc_cluster_address_errors" = &taken.address_errors;
+            counter "sbc_cluster_address_errors" = taken.address_errors;
             /// Floating addresses kept or taken although the last confirmation of the lease was not
             /// fresh. Should the node hang at that moment, its kernel might keep them a little
             /// longer than the hand-over. If this keeps rising, raise `handover`.
-            counter "sbc_cluster_address_late" = &taken.address_late;
+            counter "sbc_cluster_address_late" = taken.address_late;
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{HandOverRound, Input};
+use sbc_core::contract::{Census, HandOverRound, Input};
 use sbc_core::ids::ShardHint;
 use sbc_core::media::Anchor;
 use sbc_core::net::Flow;
@@ -108,6 +108,22 @@ impl Delivery {
                 // A shard with a full queue needs another round.
                 let _ = done.send(1);
             }
+        }
+    }
+
+    /// Has every shard send its [`Core::census`] to a clone of `done`. A shard with a full queue sends
+    /// none, and no shard does while earlier inputs wait: the census must include their effects.
+    pub fn census(&self, done: &Sender<Census>) {
+        if self.waiting() > 0 {
+            return;
+        }
+        for handle in &self.shards {
+            let answer = done.clone();
+            let job = Box::new(move |core: &mut Core, _, _: &mut dyn Anchor| {
+                // The receiver is gone if the node stops.
+                let _ = answer.send(core.census());
+            });
+            let _ = handle.command(Command::Job(job));
         }
     }
 

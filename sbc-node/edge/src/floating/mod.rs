@@ -185,16 +185,10 @@ impl Floating {
         }
     }
 
-    /// Removes every held address. An error does not stop the others; all errors are returned.
-    pub async fn release_all(&mut self) -> Vec<FloatingError> {
-        let held: Vec<Placed> = self.held.keys().cloned().collect();
-        let mut errors = Vec::new();
-        for placed in held {
-            if let Err(error) = self.release(&placed).await {
-                errors.push(error);
-            }
-        }
-        errors
+    /// The held addresses that could not be added, refreshed or announced.
+    pub fn failing(&self) -> impl Iterator<Item = &Placed> {
+        let failing = self.held.iter().filter(|(_, held)| matches!(held, Placement::Failing));
+        failing.map(|(placed, _)| placed)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Limits the rate of re-INVITEs after a takeover of many calls.
 
-use tokio::time::Instant;
+use std::time::Instant;
 
 /// The burst size is the rate per second divided by this.
 const BURST_DIVISOR: u32 = 10;

@@ -43,12 +43,10 @@ enum Place {
     Elsewhere,
 }
 
-/// Something to do for the shards or the devices.
+/// Something to do for the shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Order {
     Held(u32),
-    /// The move was called off after the addresses were released: take them again.
-    Retake(u32),
     Lost(u32),
     Moved(u32),
     /// Answered with the number of calls that need another round.
@@ -136,9 +134,6 @@ impl GroupMoves {
         };
         self.places.insert(group, place);
         self.orders.extend(order);
-        if (before, place) == (Some(Place::Released), Place::Here) {
-            self.orders.push_back(Order::Retake(group));
-        }
     }
 
     pub(super) fn poll(&mut self) -> Option<Order> {
@@ -226,9 +221,7 @@ mod tests {
             for _ in 0..steps {
                 b.see([Asked, Held], Some(0));
             }
-            let mut expected = vec![Order::Held(1)];
-            expected.extend((steps == 4).then_some(Order::Retake(1)));
-            assert_eq!(b.see([Held, Held], Some(0)), expected);
+            assert_eq!(b.see([Held, Held], Some(0)), [Order::Held(1)]);
             assert!(!b.moves.is_busy() && !b.moves.may_release(1));
         }
     }

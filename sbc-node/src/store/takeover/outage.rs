@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use sbc_cluster::{Handle, NodeId, NodeState};
+use sbc_cluster::{NodeId, NodeState};
 use sbc_core::contract::ReplicatedCall;
-use sbc_files::time::unix_ms;
+
+use super::contract::Host;
+use super::step::Step;
 
 /// The outage of the node whose calls came last.
 pub(super) struct Outage {
@@ -21,19 +23,19 @@ impl Outage {
     }
 
     /// The cluster has given this node the calls of `from`.
-    pub(super) fn begin(&mut self, handle: &Handle, from: NodeId) {
-        let state = handle.read(|tables| tables.node(from).map(|node| node.state));
+    pub(super) fn begin(&mut self, step: &Step<'_, impl Host>, from: NodeId) {
+        let state = step.host.read(|tables| tables.node(from).map(|node| node.state));
         // Another living node serves its calls until it hands them over.
         let is_alive =
             matches!(state, Some(NodeState::Up | NodeState::Draining | NodeState::Drained));
-        let silent_ms = if is_alive && from != handle.id() { 0 } else { self.detection_ms };
-        self.began_ms = Some(unix_ms().saturating_sub(silent_ms));
+        let silent_ms = if is_alive && from != step.id { 0 } else { self.detection_ms };
+        self.began_ms = Some(step.host.unix_ms().saturating_sub(silent_ms));
     }
 
     /// Enters the outage into the recording of a call that goes on now.
-    pub(super) fn note_in(&self, call: &mut ReplicatedCall) {
+    pub(super) fn note_in(&self, call: &mut ReplicatedCall, now_ms: u64) {
         if let (Some(began_ms), Some(recording)) = (self.began_ms, &mut call.recording) {
-            recording.note_outage(began_ms, unix_ms());
+            recording.note_outage(began_ms, now_ms);
         }
     }
 }

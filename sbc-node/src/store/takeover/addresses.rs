@@ -1,0 +1,314 @@
+//! Keeps on the devices the floating addresses that this node holds, and no others.
+//!
+//! One order is under way at a time, and the next is chosen by the facts of that moment: the lease
+//! may have run out meanwhile, or the cluster may have asked for an address. Releases go first.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use super::contract::{AddressProblem, DeviceOrder, DeviceReport, Host, Output, Settings};
+use super::step::Step;
+use sbc_edge::floating::{Lifetime, Placed};
+
+/// After this long without a fresh confirmation, an older one is accepted.
+const LATE: Duration = Duration::from_millis(400);
+/// Two confirmations whose times are closer than this are the same one.
+const SAME_CONFIRMATION: Duration = Duration::from_millis(1);
+/// The pause before a release that has failed is tried again.
+const RELEASE_AGAIN: Duration = Duration::from_millis(200);
+/// Delays of the repeated gratuitous ARPs and neighbour advertisements after a takeover, in case a
+/// switch misses the first.
+const ANNOUNCE_AGAIN: [Duration; 3] =
+    [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(3)];
+
+/// The place at which an address should be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    On,
+    /// It is about to leave, and its calls still need it: it stays if it is there.
+    Unchanged,
+    Off,
+}
+
+/// The place at which an address is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Placement {
+    /// An earlier process may have left it on its device.
+    Inherited,
+    Off,
+    On,
+    /// It could not be added or refreshed. Each refresh tries again.
+    Failing,
+    /// It could not be released. The kernel has removed it by `gone_at`.
+    Lingering {
+        retry_at: Instant,
+        gone_at: Instant,
+    },
+}
+
+struct FloatingAddress {
+    placed: Placed,
+    placement: Placement,
+    goal: Goal,
+}
+
+impl FloatingAddress {
+    fn is_taken(&self) -> bool {
+        matches!(self.placement, Placement::On | Placement::Failing)
+    }
+
+    fn is_missing(&self) -> bool {
+        self.goal == Goal::On && !self.is_taken()
+    }
+
+    fn is_in_the_way(&self, now: Instant, has_lease: bool) -> bool {
+        match self.placement {
+            Placement::Off => false,
+            // A process that restarts at once may still hold the address, and its media flows.
+            Placement::Inherited => self.goal == Goal::Off && has_lease,
+            Placement::On | Placement::Failing => self.goal == Goal::Off,
+            Placement::Lingering { retry_at, .. } => self.goal != Goal::On && now >= retry_at,
+        }
+    }
+}
+
+/// The use of the lease's confirmations. Each fresh one allows one round, which takes the missing
+/// addresses and then refreshes all: see [`Lifetime`].
+#[derive(Clone, Copy, Debug)]
+enum Round {
+    /// No address is taken or missing.
+    Unneeded,
+    /// `since` is the time of the last round, or the time at which an address was first missing.
+    Due {
+        since: Instant,
+    },
+    Running {
+        since: Instant,
+    },
+}
+
+/// The floating addresses of this node's configuration.
+pub(super) struct Addresses {
+    all: Vec<FloatingAddress>,
+    lifetime: Lifetime,
+    /// The time within which the kernel removes an address that is not refreshed.
+    expiry: Duration,
+    /// Until then, an address that only the previous process was configured with may be on a device.
+    unknown_gone_at: Instant,
+    round: Round,
+    /// The time at which the confirmation for the last round was requested.
+    confirmed_at: Option<Instant>,
+    announce_at: Vec<Instant>,
+    pending: Option<DeviceOrder>,
+}
+
+/// The lifetime of floating addresses. A configuration with addresses always allows one.
+pub(super) fn lifetime(handover: Duration) -> Lifetime {
+    Lifetime::within(handover).unwrap_or(Lifetime { seconds: 1, fresh: Duration::ZERO })
+}
+
+impl Addresses {
+    pub(super) fn new(settings: &Settings, now: Instant) -> Addresses {
+        let all = settings.addresses.iter().map(|floating| FloatingAddress {
+            placed: Placed { address: floating.address, device: floating.device.clone() },
+            placement: Placement::Inherited,
+            goal: Goal::Off,
+        });
+        Addresses {
+            all: all.collect(),
+            lifetime: lifetime(settings.handover),
+            expiry: settings.handover,
+            unknown_gone_at: now + settings.handover,
+            round: Round::Unneeded,
+            confirmed_at: None,
+            announce_at: Vec::new(),
+            pending: None,
+        }
+    }
+
+    /// Sets the goal of each address. Returns whether this node has gained one.
+    pub(super) fn aim(&mut self, now: Instant, goal_of: impl Fn(IpAddr) -> Goal) -> bool {
+        let mut has_gained = false;
+        for address in &mut self.all {
+            let goal = goal_of(address.placed.address);
+            has_gained |= goal == Goal::On && address.goal != Goal::On;
+            address.goal = goal;
+            if matches!(address.placement, Placement::Lingering { gone_at, .. } if now >= gone_at) {
+                address.placement = Placement::Off;
+            }
+        }
+        has_gained
+    }
+
+    /// Gives the next order, if one is due.
+    pub(super) fn step(&mut self, step: &mut Step<'_, impl Host>) {
+        if self.pending.is_some() {
+            return;
+        }
+        self.pending = self.next_order(step);
+        if let Some(order) = &self.pending {
+            step.push(Output::Device(order.clone()));
+        }
+    }
+
+    fn next_order(&mut self, step: &mut Step<'_, impl Host>) -> Option<DeviceOrder> {
+        let now = step.now;
+        let has_lease = step.facts.has_lease();
+        if let Some(address) = self.all.iter().find(|a| a.is_in_the_way(now, has_lease)) {
+            return Some(DeviceOrder::Release(address.placed.clone()));
+        }
+        if !self.is_active() {
+            self.round = Round::Unneeded;
+            self.announce_at.clear();
+            return None;
+        }
+        self.begin_round(step);
+        if let Round::Running { since } = self.round {
+            if let Some(address) = self.all.iter().find(|a| a.is_missing()) {
+                return Some(DeviceOrder::Take(address.placed.clone()));
+            }
+            self.round = Round::Due { since };
+            return Some(DeviceOrder::Refresh);
+        }
+        let planned = self.announce_at.len();
+        self.announce_at.retain(|at| *at > now);
+        (self.announce_at.len() < planned).then_some(DeviceOrder::Announce)
+    }
+
+    fn begin_round(&mut self, step: &mut Step<'_, impl Host>) {
+        let now = step.now;
+        let Some(age) = step.facts.lease_age else { return };
+        let since = match self.round {
+            Round::Running { .. } => return,
+            Round::Due { since } => since,
+            Round::Unneeded => now,
+        };
+        self.round = Round::Due { since };
+        let confirmed_at = now.checked_sub(age).unwrap_or(now);
+        let is_used = self.confirmed_at.is_some_and(|last| confirmed_at < last + SAME_CONFIRMATION);
+        if is_used && !self.is_taking() {
+            return;
+        }
+        if age > self.lifetime.fresh {
+            if now < since + LATE {
+                return;
+            }
+            step.status.address_late += 1;
+            tracing::debug!(?age, "floating addresses are kept by an old confirmation");
+        }
+        // The kernel may have removed the addresses while this thread did not run.
+        if now >= since + Duration::from_secs(self.lifetime.seconds.into()) {
+            self.announce_later(now);
+            self.announce_at.push(now);
+        }
+        self.round = Round::Running { since: now };
+        self.confirmed_at = Some(confirmed_at);
+    }
+
+    /// Takes the result of the last order.
+    pub(super) fn note(&mut self, step: &mut Step<'_, impl Host>, report: &DeviceReport) {
+        let Some(order) = self.pending.take() else { return };
+        let taken = step.status.addresses_taken;
+        for address in &mut self.all {
+            let has_failed = report.failing.contains(&address.placed.address);
+            match &order {
+                DeviceOrder::Take(placed) if *placed == address.placed => {
+                    note_put(step, address, has_failed, true);
+                }
+                DeviceOrder::Refresh if address.is_taken() => {
+                    note_put(
+                        step,
+                        address,
+                        has_failed,
+                        report.back.contains(&address.placed.address),
+                    );
+                }
+                DeviceOrder::Release(placed) if *placed == address.placed => {
+                    note_release(step, address, has_failed, self.expiry);
+                }
+                DeviceOrder::Take(_)
+                | DeviceOrder::Refresh
+                | DeviceOrder::Release(_)
+                | DeviceOrder::Announce => {}
+            }
+        }
+        if step.status.addresses_taken > taken {
+            self.announce_later(step.now);
+        }
+    }
+
+    fn announce_later(&mut self, now: Instant) {
+        self.announce_at = ANNOUNCE_AGAIN.iter().map(|after| now + *after).collect();
+    }
+
+    /// Whether an address is taken or missing, so that each confirmation of the lease matters.
+    pub(super) fn is_active(&self) -> bool {
+        self.all.iter().any(|address| address.is_taken() || address.is_missing())
+    }
+
+    fn is_taking(&self) -> bool {
+        self.all.iter().any(FloatingAddress::is_missing)
+    }
+
+    /// Whether no address is missing and no order is under way.
+    pub(super) fn is_settled(&self) -> bool {
+        self.pending.is_none() && !self.is_taking()
+    }
+
+    /// Whether an address is not on its device, and no order could put it there.
+    pub(super) fn is_off(&self, now: Instant, ip: IpAddr) -> bool {
+        let is_coming = matches!(&self.pending, Some(DeviceOrder::Take(p)) if p.address == ip);
+        match self.all.iter().find(|address| address.placed.address == ip) {
+            Some(address) => address.placement == Placement::Off && !is_coming,
+            None => now >= self.unknown_gone_at,
+        }
+    }
+
+    pub(super) fn problems(&self) -> impl Iterator<Item = AddressProblem> {
+        let failing = self.all.iter().filter(|address| address.placement == Placement::Failing);
+        failing.map(|address| AddressProblem::Failing(address.placed.clone()))
+    }
+}
+
+fn note_put(
+    step: &mut Step<'_, impl Host>,
+    address: &mut FloatingAddress,
+    has_failed: bool,
+    is_new: bool,
+) {
+    if has_failed {
+        step.status.address_errors += u64::from(address.placement != Placement::Failing);
+        address.placement = Placement::Failing;
+        return;
+    }
+    if is_new || address.placement != Placement::On {
+        step.status.addresses_taken += 1;
+        let Placed { address, device } = &address.placed;
+        tracing::info!(%address, %device, "took a floating address");
+    }
+    address.placement = Placement::On;
+}
+
+fn note_release(
+    step: &mut Step<'_, impl Host>,
+    address: &mut FloatingAddress,
+    has_failed: bool,
+    expiry: Duration,
+) {
+    if has_failed {
+        step.status.address_errors += 1;
+        let gone_at = match address.placement {
+            Placement::Lingering { gone_at, .. } => gone_at,
+            Placement::Inherited | Placement::Off | Placement::On | Placement::Failing => {
+                step.now + expiry
+            }
+        };
+        address.placement = Placement::Lingering { retry_at: step.now + RELEASE_AGAIN, gone_at };
+        return;
+    }
+    if address.placement == Placement::On {
+        step.status.addresses_released += 1;
+        tracing::info!(address = %address.placed.address, "released a floating address");
+    }
+    address.placement = Placement::Off;
+}

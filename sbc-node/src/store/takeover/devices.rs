@@ -1,0 +1,88 @@
+//! Carries out the machine's orders on the network devices.
+
+use std::future::Future;
+
+use super::addresses::lifetime;
+use super::contract::{DeviceOrder, DeviceReport};
+use crate::config::ClusterConfig;
+use sbc_edge::floating::{Floating, FloatingError, Placed};
+
+/// The devices of the floating addresses.
+pub trait Devices {
+    fn execute(&mut self, order: DeviceOrder) -> impl Future<Output = DeviceReport>;
+    fn has_carrier(&self, device: &str) -> bool;
+}
+
+/// The devices of this machine's kernel.
+pub struct KernelDevices {
+    /// `None` on a node without floating addresses, which needs no privileges and gets no orders.
+    floating: Option<Floating>,
+}
+
+impl KernelDevices {
+    /// Must be called inside the runtime that is to run the orders.
+    ///
+    /// # Errors
+    /// If netlink cannot be opened although addresses are to float.
+    pub fn open(config: &ClusterConfig) -> Result<KernelDevices, FloatingError> {
+        if config.addresses.is_empty() {
+            return Ok(KernelDevices { floating: None });
+        }
+        let floating = Floating::new(lifetime(config.timing.handover).seconds)?;
+        Ok(KernelDevices { floating: Some(floating) })
+    }
+}
+
+impl Devices for KernelDevices {
+    async fn execute(&mut self, order: DeviceOrder) -> DeviceReport {
+        let mut report = DeviceReport::default();
+        let Some(floating) = &mut self.floating else { return report };
+        let address = |placed: &Placed| placed.address;
+        match order {
+            DeviceOrder::Take(placed) => {
+                if let Err(error) = floating.take(&placed).await {
+                    tracing::error!(address = %placed.address, %error, "could not take a floating address: trying again");
+                    report.failing.push(placed.address);
+                }
+            }
+            DeviceOrder::Refresh => {
+                let refreshed = floating.refresh().await;
+                for error in refreshed.failed {
+                    tracing::error!(%error, "a floating address could not be refreshed: trying again");
+                }
+                report.back = refreshed.back.iter().map(address).collect();
+                report.failing = floating.failing().map(address).collect();
+            }
+            DeviceOrder::Release(placed) => {
+                if let Err(error) = floating.release(&placed).await {
+                    tracing::error!(address = %placed.address, %error, "could not release a floating address");
+                    report.failing.push(placed.address);
+                }
+            }
+            DeviceOrder::Announce => {
+                for error in floating.announce_held() {
+                    tracing::warn!(%error, "a floating address could not be announced");
+                }
+            }
+        }
+        report
+    }
+
+    /// Reading fails for a device that is down or missing: it has no carrier.
+    fn has_carrier(&self, device: &str) -> bool {
+        std::fs::read(format!("/sys/class/net/{device}/carrier"))
+            .is_ok_and(|text| text.starts_with(b"1"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loopback_has_a_carrier_and_a_missing_device_has_none() {
+        let devices = KernelDevices { floating: None };
+        assert!(devices.has_carrier("lo"));
+        assert!(!devices.has_carrier("no-such-device"));
+    }
+}

@@ -1,0 +1,42 @@
+//! Takes over and gives up floating addresses and calls, as the cluster decides.
+//!
+//! [`Takeover`] is a state machine without I/O. At every step it compares this node with the tables
+//! and the lease, and orders what removes the difference. Events only make it look sooner, so a lost
+//! event costs time and nothing else. [`Driver`] runs it.
+//!
+//! | file | |
+//! |---|---|
+//! | `contract.rs` | inputs, outputs, and the reads of the machine |
+//! | `machine.rs` | one step, and the order of its parts |
+//! | `step.rs` | the facts and the outputs of one step; proposals |
+//! | `addresses.rs` | the addresses on the devices |
+//! | `groups.rs`, `group_moves.rs` | the address groups in the shards, and their hand-over |
+//! | `drain.rs`, `links.rs` | drains: by an operator, or for a lost link |
+//! | `adoptions.rs`, `outage.rs`, `rate_limit.rs` | calls on their way to the shards |
+//! | `audit.rs` | the comparison of the shards' calls with the dialogs table |
+//! | `declarations.rs` | the comparison of the configured addresses with the addresses table |
+//! | `driver.rs`, `devices.rs` | the task, and the kernel |
+
+mod addresses;
+mod adoptions;
+mod audit;
+mod contract;
+mod declarations;
+mod devices;
+mod drain;
+mod driver;
+mod group_moves;
+mod groups;
+mod links;
+mod machine;
+mod outage;
+mod rate_limit;
+mod step;
+#[cfg(test)]
+mod tests;
+
+pub use contract::*;
+pub use declarations::regrouped;
+pub use devices::{Devices, KernelDevices};
+pub use driver::{Driver, REMOVED, TakeoverHandle, drained};
+pub use machine::Takeover;
