@@ -179,8 +179,8 @@ fn await_groups(handle: &ClusterHandle, config: &ClusterConfig) -> anyhow::Resul
         }
         if Instant::now() >= until {
             anyhow::bail!(
-                "cluster: {conflict}. Start with the former group. To change a group, drain and \
-                 stop all nodes, then start them with the new files"
+                "cluster: {conflict}. Start with the former group. To change a group, stop all \
+                 nodes so that no call is left, then start them with the new files"
             );
         }
         std::thread::sleep(LOOK_EVERY);
