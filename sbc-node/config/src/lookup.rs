@@ -240,5 +240,6 @@ pub(super) fn remote(cx: &mut Context<'_>, raw: &Registrar, shards: usize) -> Op
         waiting_max: each(cx.bounded(waiting, 1_000, 1..=100_000)),
         unavailable: unavailable.map_or(503, |u| *u.get_ref()),
         challenges: radius.is_some_and(|radius| radius.nonces == NoncesText::Server),
+        describes: sql.is_some(),
     })
 }

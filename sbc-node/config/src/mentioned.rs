@@ -27,7 +27,7 @@ pub struct Mentioned {
     names: Vec<PeerName>,
     addresses: Vec<(usize, IpAddr)>,
     /// Warnings that depend on the file alone.
-    doubts: Vec<Problem>,
+    pub(super) doubts: Vec<Problem>,
 }
 
 /// A peer that is given by its name.

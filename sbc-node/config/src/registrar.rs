@@ -199,9 +199,9 @@ pub(super) fn is_upstream(file: &raw::File, trunk: &str) -> bool {
     registrar.is_some_and(|r| r.upstream.iter().any(|u| u.get_ref().trunk == trunk))
 }
 
-/// The realm of our own challenges to phones; empty where a core registrar challenges the phones of
-/// every domain.
-pub(super) fn realm(file: &raw::File) -> Option<Arc<str>> {
+/// The realms of our own challenges to phones: with tenants, one for each domain. A core registrar
+/// challenges the phones of its domains itself.
+pub(super) fn realms(file: &raw::File) -> Option<Arc<[Box<str>]>> {
     let registrar = file.registrar.as_ref()?.get_ref();
     let behind = |domain: &str| {
         let of = |u: &Spanned<UpstreamText>| {
@@ -210,11 +210,13 @@ pub(super) fn realm(file: &raw::File) -> Option<Arc<str>> {
         };
         registrar.upstream.iter().any(of)
     };
-    if registrar.domains.iter().all(|d| behind(d.get_ref())) {
-        return Some("".into());
+    let own = registrar.domains.iter().map(Spanned::get_ref).filter(|domain| !behind(domain));
+    let own: Arc<[Box<str>]> = own.map(|domain| domain.to_ascii_lowercase().into()).collect();
+    if registrar.tenants || own.is_empty() {
+        return Some(own);
     }
     let realm = registrar.realm.as_ref().or(registrar.domains.first())?;
-    Some(realm.get_ref().as_str().into())
+    Some(Arc::new([realm.get_ref().as_str().into()]))
 }
 
 /// The registrar of a file, and the source of its users. [`super::Keys`] adds the key of its

@@ -37,7 +37,7 @@ pub(super) fn convert(
         config.symmetric |= config.users;
         let passes = trunk.pass_challenges.as_ref().map(|p| *p.get_ref());
         if passes.unwrap_or_else(|| registrar::is_upstream(file, trunk.name.get_ref())) {
-            config.pass_challenges = registrar::realm(file);
+            config.pass_challenges = registrar::realms(file);
         }
         let no_phones = config.users || config.pass_challenges.is_none();
         if let Some(pass) = trunk.pass_challenges.as_ref().filter(|p| *p.get_ref() && no_phones) {

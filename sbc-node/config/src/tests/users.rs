@@ -92,6 +92,32 @@ fn a_public_number_of_two_tenants_is_a_mistake() {
 }
 
 #[test]
+fn a_user_without_its_tenant_starts_as_before_and_is_warned_of() {
+    let warned = |more: &str| {
+        let config = good(&hoster(&user(more)));
+        assert!(config.registrar.as_ref().unwrap().users.has("100@a.example"));
+        config
+            .mentioned
+            .doubts
+            .iter()
+            .any(|warning| warning.message.contains("100@a.example, 100@b.example"))
+    };
+    assert!(warned(""));
+    assert!(!warned("domain = \"a.example\"\n"));
+}
+
+#[test]
+fn a_trunk_that_challenges_phones_knows_the_realm_of_every_tenant() {
+    let realms = |text: String| {
+        let text = text.replace("name = \"pbx\"\n", "name = \"pbx\"\npass-challenges = true\n");
+        let mut trunks = good(&text).routing.trunks.into_iter();
+        trunks.find_map(|trunk| trunk.pass_challenges).unwrap().join(" ")
+    };
+    assert_eq!(realms(hoster("")), "a.example b.example");
+    assert_eq!(realms(format!("{MINIMAL}{PHONES}")), "Example.com");
+}
+
+#[test]
 fn a_list_stays_in_its_tenant() {
     let list = |name: &str| {
         format!("[[presence.list]]\nname = \"{name}\"\nmembers = [\"100\", \"101@a.example\"]\n")

@@ -17,10 +17,12 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashMap;
 
+use super::Registrar;
 use super::aor::aor_of;
 use super::auth::User;
 use crate::digest::{Algorithm, Credentials};
 use crate::sip::{Message, Method};
+use crate::user_id::UserId;
 
 /// The policy for the user directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +39,8 @@ pub struct RemotePolicy {
     pub unavailable: u16,
     /// The directory makes the challenges, and accepts no other nonces.
     pub challenges: bool,
+    /// The directory describes a user without its credentials, and so tells its caller ID.
+    pub describes: bool,
 }
 
 /// A lookup of a user, with the credentials of the request. Without a nonce, it asks for a
@@ -86,15 +90,23 @@ impl AskUser {
 
     /// Asks for a challenge to a request without credentials.
     pub(super) fn for_challenge(realm: &str, message: &Message) -> AskUser {
-        let aor = aor(message).unwrap_or_default();
+        AskUser {
+            method: message.method().map_or("", |m| m.as_str()).into(),
+            uri: message.request_uri_str().into(),
+            ..AskUser::for_address(realm, &aor(message).unwrap_or_default())
+        }
+    }
+
+    /// Asks for the user whose name is that of an address of record.
+    fn for_address(realm: &str, aor: &str) -> AskUser {
         AskUser {
             name: aor.split('@').next().unwrap_or_default().into(),
             aor: aor.into(),
             realm: realm.into(),
-            method: message.method().map_or("", |m| m.as_str()).into(),
+            method: "".into(),
             algorithm: Algorithm::Md5,
             nonce: "".into(),
-            uri: message.request_uri_str().into(),
+            uri: "".into(),
             qop: "",
             nc: "".into(),
             cnonce: "".into(),
@@ -208,6 +220,10 @@ impl Remote {
         }
     }
 
+    fn entry(&self, user: &UserId) -> Option<&(Option<Arc<User>>, Instant)> {
+        self.users.get(if self.tenants { user.aor() } else { user.name() })
+    }
+
     /// Forgets the verdict or challenges once their request has been handled.
     pub(super) fn forget_verdict(&mut self) {
         self.verdict = None;
@@ -231,6 +247,26 @@ impl Remote {
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.users.len()
+    }
+}
+
+impl Registrar {
+    /// The lookup that tells the caller ID of a user that forwards or transfers a call. `None` if the
+    /// user is known, or no directory can tell.
+    pub(crate) fn missing_entry(&self, now: Instant, user: &UserId) -> Option<AskUser> {
+        let remote = self.remote.as_ref().filter(|remote| remote.policy.describes)?;
+        let is_cached = remote.entry(user).is_some_and(|(_, until)| *until > now);
+        if is_cached || self.users.has(user.aor()) {
+            return None;
+        }
+        let realm = if remote.tenants { user.domain() } else { &self.policy.auth.as_ref()?.realm };
+        Some(AskUser::for_address(realm, user.aor()))
+    }
+
+    /// The directory's last answer about a user, however old it is.
+    pub(crate) fn directory_entry(&self, user: &UserId) -> Option<&User> {
+        let (entry, _) = self.remote.as_ref()?.entry(user)?;
+        entry.as_deref().filter(|entry| entry.aors.iter().any(|aor| **aor == *user.aor()))
     }
 }
 
@@ -277,6 +313,7 @@ mod tests {
             waiting_max: 1,
             unavailable: 503,
             challenges: false,
+            describes: true,
         };
         let mut remote = Remote::new(policy);
         let t0 = Instant::now();

@@ -13,6 +13,7 @@ mod audio;
 mod callers;
 mod destination;
 mod explain;
+mod forwardings;
 mod group;
 mod headers;
 mod health;
@@ -49,6 +50,7 @@ pub use audio::{Announcements, AudioPolicy, DtmfMode, FaxMode};
 pub use callers::{Caller, CallerLimit, CallerStatus, CallsBy, NamedLimit};
 pub use destination::Destination;
 pub use explain::Explanation;
+pub(crate) use forwardings::Forwarding;
 pub use group::{GroupConfig, Member, Strategy};
 pub use headers::{HeaderRule, is_personal};
 pub use health::{Health, HealthChange, PeerHealth, PeerProblem, ProbePolicy};
@@ -109,6 +111,8 @@ pub struct RouteQuery<'a> {
     pub asserted_id: Option<&'a str>,
     /// The caller withholds its number: a number that we present for it stays out of From.
     pub withheld: bool,
+    /// From has the number that the caller withholds.
+    pub has_withheld_from: bool,
     /// The registered user that causes the request: it sends, forwards or transfers it.
     pub user: Option<&'a UserId>,
     /// The party that From names, if there is a `user`.

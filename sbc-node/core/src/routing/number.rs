@@ -95,6 +95,16 @@ impl Numbers {
         ported.or_else(|| deck.price(&self.ruri, unix_s))
     }
 
+    /// Moves a withheld number from From to P-Asserted-Identity, which a network removes before the
+    /// called party sees it (RFC 3325 §7). An emergency call withholds nothing.
+    pub(super) fn apply_privacy(&mut self, query: &RouteQuery<'_>, emergency: bool) {
+        self.withheld &= !emergency;
+        if query.has_withheld_from && !emergency {
+            self.anonymous = true;
+            self.pai.get_or_insert_with(|| self.from.clone());
+        }
+    }
+
     /// Presents the caller ID that targets other than phones see.
     pub(super) fn show_caller_id(&mut self) {
         if let Some(number) = self.caller_id.take() {

@@ -177,6 +177,8 @@ pub struct Table {
     addresses: Arc<PeerAddresses>,
     /// The state of the servers that requests go to; kept across reloads.
     servers: Arc<Servers>,
+    /// Kept across reloads.
+    pub(crate) forwardings: Arc<super::forwardings::Forwardings>,
     /// Limits of the node.
     limits: CallLimits,
     emergency: Emergency,
@@ -203,6 +205,7 @@ impl Table {
             sources: Sources::default(),
             addresses: previous.map_or_else(Arc::default, |p| p.addresses.clone()),
             servers: previous.map_or_else(Arc::default, |p| p.servers.clone()),
+            forwardings: previous.map_or_else(Arc::default, |p| p.forwardings.clone()),
             limits: config.admission.node,
             emergency: Emergency::new(&config.admission.emergency),
             node: previous.map_or_else(Arc::default, |p| p.node.clone()),
@@ -495,7 +498,7 @@ impl Table {
         let emergency = query.emergency
             || self.is_emergency(query.ruri_user)
             || self.is_emergency(&numbers.ruri);
-        numbers.withheld &= !emergency;
+        numbers.apply_privacy(query, emergency);
         let (route, group) = self
             .routes
             .iter()

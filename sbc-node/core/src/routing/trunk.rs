@@ -138,10 +138,10 @@ pub struct TrunkConfig {
     pub diversions: Diversions,
     /// Credentials for 401 and 407 challenges, each for its realm only.
     pub credentials: Vec<Credential>,
-    /// The SBC's own realm, if challenges are relayed. Challenges of the trunk that `credentials`
+    /// The SBC's own realms, if challenges are relayed. Challenges of the trunk that `credentials`
     /// do not answer then go to the phones, and the phones' credentials go to the trunk, except
-    /// those for this realm. `None` turns such challenges into 403.
-    pub pass_challenges: Option<Arc<str>>,
+    /// those for these realms. `None` turns such challenges into 403.
+    pub pass_challenges: Option<Arc<[Box<str>]>>,
     /// Addresses of record that the SBC registers with the trunk.
     pub register: Vec<RegisterConfig>,
     pub failover: FailoverPolicy,

@@ -270,7 +270,10 @@ impl Core {
                 self.calls.command(&mut cx, &command);
             }
             Input::UserFound { id, found } => {
-                if let Some(waited) = crate::b2bua::user_lookup::found(&mut cx, id, &found) {
+                if let Some(call) = crate::b2bua::user_lookup::caller_id_found(&mut cx, id, &found)
+                {
+                    self.calls.with_dialer(&mut cx, call, |dialer, cx| dialer.try_redirection(cx));
+                } else if let Some(waited) = crate::b2bua::user_lookup::found(&mut cx, id, &found) {
                     resume(&mut cx, &mut self.calls, vec![waited]);
                     if let Some(registrar) = &mut cx.env.registrar {
                         registrar.forget_verdict();

@@ -11,7 +11,7 @@ use super::key::CallKey;
 use super::leg::Leg;
 use crate::consult::Decision;
 use crate::contract::{Billing, RegistrarConfig};
-use crate::routing::{Permit, Plan, Trunk};
+use crate::routing::{Forwarding, Permit, Plan, Trunk};
 use crate::script::Vars;
 use crate::sip::Message;
 use crate::user_id::UserId;
@@ -87,6 +87,8 @@ pub(crate) struct Redirections {
     pub(crate) replaced: Option<FraudEntry>,
     /// The identity of the calling user, as established by authentication.
     pub(crate) caller: Option<CallerId>,
+    /// Counts the call while a user forwards it to another network.
+    pub(crate) forwarding: Option<Forwarding>,
 }
 
 #[derive(Debug)]
@@ -126,6 +128,8 @@ impl Forwarder {
 pub(crate) enum Clearance {
     #[default]
     New,
+    /// The user directory has been asked for the caller ID of the forwarding user.
+    LookedUp,
     /// The script looks something up, or the application decides.
     Waiting {
         invite: Message,

@@ -76,6 +76,8 @@ pub(crate) enum Waiter {
     Admission(PendingAdmission, UserLimitKey),
     /// Waits for an external system that knows its user.
     User(Box<(InboundRequest, AskUser)>),
+    /// A call that a user forwards or transfers waits for the same system, for the user's caller ID.
+    Forwarder(CallKey, Box<AskUser>),
     /// Names a dialog of another shard or node.
     Dialog(Box<PendingLookup>),
     /// Waits for the shard that serves its user.
@@ -101,7 +103,7 @@ impl Waiter {
                 WaitsFor::Service
             }
             Waiter::Admission(..) => WaitsFor::Admission,
-            Waiter::User(_) => WaitsFor::User,
+            Waiter::User(_) | Waiter::Forwarder(..) => WaitsFor::User,
             Waiter::Dialog(_) => WaitsFor::Dialog,
             Waiter::Served(_) => WaitsFor::Served,
         }
@@ -117,6 +119,7 @@ impl Waiter {
             Waiter::Address(_)
             | Waiter::Contact { .. }
             | Waiter::Failure { .. }
+            | Waiter::Forwarder(..)
             | Waiter::Admission(PendingAdmission::Forwarded(_), _)
             | Waiter::Served(_) => None,
         }
@@ -165,6 +168,13 @@ impl Waiters {
     pub(crate) fn take_address(&mut self, id: ResolveId) -> Option<ResolveFor> {
         let Waiter::Address(whom) = self.take(id, WaitsFor::Address)? else { return None };
         Some(whom)
+    }
+
+    /// Removes a [`Waiter::Forwarder`]; other waiters for the same system stay.
+    pub(crate) fn take_forwarder(&mut self, id: ResolveId) -> Option<(CallKey, Box<AskUser>)> {
+        let Waiter::Forwarder(..) = self.all.get(&id)? else { return None };
+        let Waiter::Forwarder(call, ask) = self.take(id, WaitsFor::User)? else { return None };
+        Some((call, ask))
     }
 
     /// Removes the waiter that has the request of a server transaction.

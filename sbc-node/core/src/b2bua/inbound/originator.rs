@@ -11,6 +11,7 @@ use crate::b2bua::message::emergency::is_exempt;
 use crate::b2bua::message::identity;
 use crate::consult::Decision;
 use crate::contract::Replaced;
+use crate::registrar::is_public_number;
 use crate::routing::{Field, FromNames, Phones, Plan, RejectCause, RouteQuery, Trunk};
 use crate::sip::{HeaderName, Message, NameAddr, Scheme, UriRef, escape_user};
 use crate::user_id::UserId;
@@ -29,7 +30,7 @@ pub(crate) struct Originator {
 struct DivertedCall {
     /// The trunk that the caller's INVITE came from.
     caller_trunk: Arc<Trunk>,
-    /// The `caller-id` of the user that diverts it.
+    /// The public number of the user that diverts it.
     number: Option<Arc<str>>,
 }
 
@@ -74,7 +75,7 @@ impl Originator {
             caller.caller = id.clone();
         }
         let Some(Forwarder { trunk, user }) = forwarder else { return caller };
-        let number = user.as_ref().and_then(|user| caller_id_of(cx, user));
+        let number = user.as_ref().and_then(|user| public_number_of(cx, user));
         Originator {
             trunk: trunk.clone(),
             user: user.clone(),
@@ -145,7 +146,7 @@ impl Originator {
     ) -> Result<RouteQuery<'m>, Refuse> {
         let writer = self.diverted.as_ref().map_or(&self.trunk, |call| &call.caller_trunk);
         let mut query = read(message, writer, cx.unix_ms() / 1_000)?;
-        self.present_caller(&mut query, message);
+        self.present_caller(cx, &mut query, message);
         query.emergency = is_exempt(message, self.trunk.config.users || writer.config.users);
         query.user = self.user.as_ref();
         query.tenant = self.tenant(cx);
@@ -170,7 +171,7 @@ impl Originator {
     }
 
     /// Adds the numbers that the SBC presents for the caller.
-    fn present_caller<'m>(&'m self, query: &mut RouteQuery<'m>, message: &Message) {
+    fn present_caller<'m>(&'m self, cx: &Cx<'_>, query: &mut RouteQuery<'m>, message: &Message) {
         if let Some(asserted) = &self.caller.asserted {
             *query = query.asserting(Some(asserted));
             query.foreign = &[Field::Pai];
@@ -192,15 +193,30 @@ impl Originator {
         } else if is_nameless {
             query.from_names = FromNames::Nobody;
         }
-        let is_presented = query.caller_id.is_some() || query.asserted_id.is_some();
-        query.withheld = is_nameless || (is_presented && identity::privacy(message) == Some(true));
+        query.withheld = identity::privacy(message) == Some(true) || is_nameless;
+        query.has_withheld_from = query.withheld && !is_nameless && !self.is_behind_core(cx);
+    }
+
+    /// Whether this is a user of a core registrar. That core knows its phones by From, and applies
+    /// their privacy itself.
+    fn is_behind_core(&self, cx: &Cx<'_>) -> bool {
+        let (Some(user), Some(registrar)) = (&self.user, &cx.env.registrar) else { return false };
+        registrar.policy().upstream_of(user.domain()).is_some()
     }
 }
 
-/// The `caller-id` of a configured user.
+/// The `caller-id` of a configured user, or of one that the user directory has described to this shard.
 pub(crate) fn caller_id_of(cx: &Cx<'_>, user: &UserId) -> Option<Arc<str>> {
     let users = &cx.env.config.registrar.as_ref()?.users;
-    users.owner(users.resolve(user.aor()))?.caller_id.as_deref().map(Arc::from)
+    let owner = users.owner(users.resolve(user.aor()));
+    let owner = owner.or_else(|| cx.env.registrar.as_ref()?.directory_entry(user));
+    owner?.caller_id.as_deref().map(Arc::from)
+}
+
+/// The number by which carriers know a user: its `caller-id`, or else its name if that is a public
+/// number, as it usually is for users in RADIUS.
+pub(crate) fn public_number_of(cx: &Cx<'_>, user: &UserId) -> Option<Arc<str>> {
+    caller_id_of(cx, user).or_else(|| is_public_number(user.name()).then(|| user.name().into()))
 }
 
 /// The application that has to decide about a call before it goes to the targets of `plan`. None is

@@ -116,8 +116,8 @@ pub(crate) fn challenges_pass(from: &TrunkConfig, to: &TrunkConfig) -> bool {
 }
 
 /// Whether credentials are for another realm than our own. Unreadable ones do not cross.
-fn is_for_others(value: &str, own: &str) -> bool {
-    Credentials::parse(value).is_ok_and(|c| c.realm != own)
+fn is_for_others(value: &str, own: &[Box<str>]) -> bool {
+    Credentials::parse(value).is_ok_and(|c| own.iter().all(|realm| **realm != *c.realm))
 }
 
 /// Attaches the parts that may cross to `out`.

@@ -104,11 +104,11 @@ pub(crate) fn cross_all(
             push_escaped(&mut name, user);
             out.header(HeaderName::PAssertedIdentity, ("<sip:", &*name, "@", way.host, ">"));
         }
-        // A caller with an anonymous From wants its number withheld too (RFC 3325 §7).
+        // A caller with an anonymous From or a private Remote-Party-ID wants this header withheld too
+        // (RFC 3325 §7).
         if !message.has(HeaderName::Privacy)
             && (pai_user.is_some() || message.has(HeaderName::PAssertedIdentity))
-            && (identity::is_nameless(message)
-                || (way.from.users && identity::privacy(message) == Some(true)))
+            && identity::privacy(message) == Some(true)
         {
             out.header(HeaderName::Privacy, "id");
         }

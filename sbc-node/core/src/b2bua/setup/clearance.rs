@@ -1,7 +1,7 @@
 //! Decides whether a call may go to the target of a forwarding, a 3xx, a transfer or click-to-dial.
 //!
 //! ```text
-//! contact ─ numbers ─▶ on_request ─▶ route ─▶ application ─▶ limits and fraud profiles (`redirect.rs`)
+//! contact ─▶ user directory ─ numbers ─▶ on_request ─▶ route ─▶ application ─▶ limits and fraud profiles (`redirect.rs`)
 //! ```
 //!
 //! A target that a registered user names passes the same steps as a call that this user dials
@@ -19,6 +19,7 @@ use crate::b2bua::env::{Candidate, Cx, Refuse, Waiter};
 use crate::b2bua::inbound::originator::{Originator, application_for, called};
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::numbers;
+use crate::b2bua::waiting::user_lookup::wait_for_caller_id;
 use crate::consult::{Decision, Question, Reply, Subject};
 use crate::net::Transport;
 use crate::presence::uri_of;
@@ -50,9 +51,16 @@ impl Search {
         source: IpAddr,
         contact: &mut Contact,
     ) -> Result<Option<Cleared>, Refuse> {
+        if matches!(contact.clearance, Clearance::New) {
+            contact.clearance = Clearance::LookedUp;
+            let user = contact.forwarder.as_ref().and_then(|by| by.user.as_ref());
+            if user.is_some_and(|user| wait_for_caller_id(cx, call.key, user)) {
+                return Ok(None);
+            }
+        }
         let by = Originator::of_call(cx, call.a, &self.redirections, contact.forwarder.as_ref());
         let user = contact.forwarder.as_ref().and_then(|by| by.user.as_ref()).map(Arc::from);
-        if matches!(contact.clearance, Clearance::New) {
+        if matches!(contact.clearance, Clearance::LookedUp) {
             let invite = readdressed(cx, &by, &self.invite, &contact.uri)?;
             contact.clearance = run_script(cx, call, &by, user.clone(), invite);
         }

@@ -1,12 +1,16 @@
 //! Detects forwarding loops that lead through another network.
 //!
 //! A call that a carrier brings back is a new call, often with a fresh Max-Forwards. Only Diversion
-//! (RFC 5806) and History-Info (RFC 7044) tell where it has been.
+//! (RFC 5806) and History-Info (RFC 7044) tell where it has been. Without them, the rounds are counted.
 
 use smallvec::SmallVec;
 
+use crate::b2bua::env::{Cx, Refuse};
+use crate::b2bua::message::identity;
+use crate::routing::{Forwarding, Plan};
 use crate::sip::value::FromValue;
 use crate::sip::{HeaderName, Message, NameAddr, UriRef, bare_user};
+use crate::user_id::UserId;
 
 /// Shorter numbers are extensions, which mean somebody else in every network.
 const DIGITS_MIN: usize = 6;
@@ -28,6 +32,25 @@ pub(super) fn returns(invite: &Message, diverting: &str, target: &str) -> bool {
             || parties.iter().skip(1).any(|party| is(&diverting, party))
     };
     repeats(diversions(invite)) || repeats(history(invite))
+}
+
+/// Counts a call that `user` forwards by `plan`, if it leaves for another network.
+///
+/// # Errors
+/// Too many calls of its caller ring there already.
+pub(super) fn count(
+    cx: &Cx<'_>,
+    user: &UserId,
+    invite: &Message,
+    plan: &Plan,
+) -> Result<Option<Forwarding>, Refuse> {
+    if plan.emergency || plan.targets.iter().all(|hop| hop.trunk.config.users) {
+        return Ok(None);
+    }
+    let from = invite.from().ok().filter(|from| !identity::is_nobody(from));
+    let caller = from.and_then(|from| from.uri().ok()?.user());
+    let forwarding = cx.env.routing.table().forwardings.enter(user, caller);
+    forwarding.map(Some).ok_or_else(|| Refuse::new(480, ""))
 }
 
 /// The numbers of the parties that have diverted a call, the latest first.

@@ -28,7 +28,7 @@ use crate::b2bua::call::{
     Redirection, Redirections, Rest, Search,
 };
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
-use crate::b2bua::inbound::originator::caller_id_of;
+use crate::b2bua::inbound::originator::public_number_of;
 use crate::b2bua::inbound::tenancy;
 use crate::b2bua::message::hide::Hosted;
 use crate::b2bua::message::refer_to::refer_to;
@@ -298,6 +298,9 @@ impl Search {
     ) -> Result<(), Refuse> {
         let Cleared { by, invite, plan, controlled_route } = cleared;
         let forwarder = contact.forwarder.as_ref().and_then(|by| by.user.as_ref());
+        if let Some(user) = forwarder.filter(|_| !contact.referred) {
+            self.redirections.forwarding = loops::count(cx, user, &invite, &plan)?;
+        }
         account.permits.iter_mut().for_each(Permit::leave_prefixes);
         let permit = invite::caller(cx, forwarder.map(UserId::aor), &plan)?;
         let user = match forwarder {
@@ -362,6 +365,7 @@ impl Redirections {
 
     /// The last redirection has failed: gives back its permit and its fraud profile entry.
     fn uncount(&mut self, cx: &Cx<'_>, account: &mut CallAccount<'_>) {
+        self.forwarding = None;
         let (permit, fraud_entry) = std::mem::take(&mut self.counted);
         if permit {
             account.permits.pop();
@@ -442,7 +446,7 @@ pub(crate) fn is_ours(cx: &Cx<'_>, from: &Trunk, uri: UriRef<'_>) -> bool {
 
 /// The URI that Diversion names for a party. Carriers want to see a number of their customer.
 fn diverting_uri(cx: &Cx<'_>, invite: &Message, user: Option<&UserId>) -> Box<str> {
-    let own = user.and_then(|user| Some(target_uri(user, &caller_id_of(cx, user)?)));
+    let own = user.and_then(|user| Some(target_uri(user, &public_number_of(cx, user)?)));
     own.map_or_else(|| invite.request_uri_str().into(), Into::into)
 }
 

@@ -22,6 +22,7 @@ pub(crate) fn cancel_waiting(cx: &mut Cx<'_>, server: ServerId) -> Vec<InboundRe
         | Waiter::Contact { .. }
         | Waiter::Failure { .. }
         | Waiter::User(_)
+        | Waiter::Forwarder(..)
         | Waiter::Served(_) => {}
     }
     Vec::new()

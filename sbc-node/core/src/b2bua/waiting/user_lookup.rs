@@ -1,12 +1,14 @@
-//! Requests of phones that wait while an external system looks up their user. Requests that wait
-//! for a dialog are in `dialog_lookup.rs`.
+//! Requests of phones, and calls that users forward, that wait while an external system looks up their
+//! user. Requests that wait for a dialog are in `dialog_lookup.rs`.
 
+use crate::b2bua::call::CallKey;
 use crate::b2bua::env::{Cx, InboundRequest, Incoming, Refuse, Waiter, WaitsFor, users_trunk};
 use crate::b2bua::inbound::refusal::refuse_call;
 use crate::contract::{Output, ResolveId};
 use crate::registrar::DirectoryReply;
 use crate::routing::RejectCause;
 use crate::sip::{HeaderName, Method};
+use crate::user_id::UserId;
 
 /// `Retry-After` while the external system does not answer, in seconds.
 const RETRY_AFTER_S: u32 = 5;
@@ -55,6 +57,33 @@ pub(crate) fn found(
         registrar.learned(cx.now, &ask, found);
     }
     Some(request)
+}
+
+/// Lets a call wait if the caller ID of the user that forwards or transfers it has to be looked up.
+/// If too many wait, the call goes on with what this shard knows.
+pub(crate) fn wait_for_caller_id(cx: &mut Cx<'_>, call: CallKey, user: &UserId) -> bool {
+    let Some(registrar) = &cx.env.registrar else { return false };
+    let waiting = cx.env.waiters.count(WaitsFor::User);
+    if registrar.remote().is_none_or(|policy| waiting >= policy.waiting_max) {
+        return false;
+    }
+    let Some(ask) = registrar.missing_entry(cx.now, user).map(Box::new) else { return false };
+    let id = cx.wait(Waiter::Forwarder(call, ask.clone()));
+    cx.env.out.push_back(Output::FindUser { id, ask });
+    true
+}
+
+/// Handles the answer of the external system, if a call waits for it. Returns that call.
+pub(crate) fn caller_id_found(
+    cx: &mut Cx<'_>,
+    id: ResolveId,
+    found: &DirectoryReply,
+) -> Option<CallKey> {
+    let (call, ask) = cx.env.waiters.take_forwarder(id)?;
+    if let Some(registrar) = &mut cx.env.registrar {
+        registrar.learned(cx.now, &ask, found);
+    }
+    Some(call)
 }
 
 /// Refuses a request that has waited, or that could not wait.

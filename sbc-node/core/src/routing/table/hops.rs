@@ -32,7 +32,7 @@ impl Table {
             return Err(Reject::new(404, "Not Found", RejectCause::NoRoute));
         }
         let emergency = query.emergency || self.is_emergency(&numbers.ruri);
-        numbers.withheld &= !emergency;
+        numbers.apply_privacy(query, emergency);
         let mut plan = Plan { emergency, tenant: query.target_tenant(), ..Plan::default() };
         let mut unknown = String::new();
         // The position for the next target that rings together with those before it.
@@ -101,13 +101,11 @@ impl Table {
         let first = plan.targets.iter().position(same).map(|at| plan.targets.remove(at));
         plan.targets.retain(|hop| !same(hop) && !tried.contains(&&*hop.trunk.config.name));
         // If no route leads to the trunk any more, it gets the numbers untranslated.
-        let first = first.unwrap_or_else(|| Hop {
-            trunk: current.clone(),
-            peer: 0,
-            numbers: Numbers::of(query, &source.config),
-            plain: None,
-            chosen: None,
-            together: false,
+        let first = first.unwrap_or_else(|| {
+            let mut numbers = Numbers::of(query, &source.config);
+            numbers.apply_privacy(query, plan.emergency);
+            let trunk = current.clone();
+            Hop { trunk, peer: 0, numbers, plain: None, chosen: None, together: false }
         });
         plan.targets.insert(0, first);
         plan

@@ -36,7 +36,7 @@ pub(super) fn cache_settings(mode: UpstreamMode, pass: Option<&str>) -> Settings
     })];
     registrar.policy = Arc::new(policy);
     settings.pbx.peers = vec![peer("core-1"), peer("core-2")];
-    settings.pbx.pass_challenges = pass.map(Into::into);
+    settings.pbx.pass_challenges = pass.map(|realm| Arc::from([realm.into()]));
     settings.pbx.sources = vec![crate::routing::Source {
         net: "10.0.0.1".parse().unwrap(),
         transport: None,

@@ -1,8 +1,12 @@
 //! The numbers that a trusted carrier sees in From and P-Asserted-Identity of the calls of users.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use super::basic::{SDP_A, sdp};
 use super::hoster::*;
-use crate::registrar::UserSettings;
+use crate::contract::Input;
+use crate::registrar::{DirectoryReply, RemotePolicy, User, UserSettings};
 use crate::sip::{HeaderName, NameAddr};
 
 const OUTSIDE: &str = "tel:+4989777";
@@ -61,6 +65,62 @@ fn rfc3323_a_withheld_number_never_stands_in_from() {
             A101.sends_as(&mut h.w, from, "INVITE", &format!("sip:{called}@a.example"), &rest);
             assert_eq!(shown(&h), ["anonymous", asserted, "id"], "{from} {headers} {called}");
         }
+    }
+}
+
+#[test]
+fn rfc3325_a_withheld_name_moves_from_from_to_the_asserted_identity() {
+    let mut h = Hoster::begin(hoster());
+    // User 102 has no caller ID.
+    let rest = format!("Privacy: id\n{}", sdp(SDP_A));
+    A102.sends_as(&mut h.w, "<sip:+4930111102@a.example>", "INVITE", OUTSIDE, &rest);
+    assert_eq!(shown(&h), ["anonymous", "+4930111102", "id"]);
+}
+
+/// The carrier calls a user of `a.example` that only the user directory knows, and that forwards all
+/// calls. `describes` is set for SQL, and not for RADIUS.
+fn forwarded_by_directory_user(name: &str, describes: bool) -> Hoster {
+    let mut settings = hoster();
+    let registrar = settings.registrar.as_mut().unwrap();
+    let keep = Duration::from_secs(60);
+    Arc::make_mut(&mut registrar.policy).auth.as_mut().unwrap().remote = Some(RemotePolicy {
+        keep,
+        keep_unknown: keep,
+        users_max: 100,
+        waiting_max: 2,
+        unavailable: 503,
+        challenges: false,
+        describes,
+    });
+    let mut h = Hoster::begin(settings);
+    let always = UserSettings { always: Some("+4989777".into()), ..Default::default() };
+    h.registrar.settings.set(&format!("{name}@a.example"), Some(always)).unwrap();
+    h.carrier_dials(&format!("sip:{name}@a.example"), "");
+    h
+}
+
+#[test]
+fn a_user_of_a_database_forwards_with_its_caller_id() {
+    let entry = User { caller_id: Some("+4930111555".into()), ..User::default() };
+    for (found, asserted) in
+        [(DirectoryReply::User(Arc::new(entry)), "+4930111555"), (DirectoryReply::Unavailable, "")]
+    {
+        let mut h = forwarded_by_directory_user("zoe", true);
+        assert!(h.carrier_got().is_none());
+        let (id, ask) = h.w.asked.pop().unwrap();
+        assert_eq!((&*ask.name, &*ask.realm), ("zoe", "a.example"));
+        h.w.input(Input::UserFound { id, found });
+        assert_eq!(shown(&h), ["+4989555", asserted, ""]);
+        h.carrier_dials("sip:zoe@a.example", "");
+        assert_eq!(h.w.asked.is_empty(), !asserted.is_empty(), "only an answer is cached");
+    }
+}
+
+#[test]
+fn a_user_in_radius_forwards_with_its_name_if_that_is_a_public_number() {
+    for (name, asserted) in [("+4930111555", "+4930111555"), ("zoe", "")] {
+        let h = forwarded_by_directory_user(name, false);
+        assert_eq!(shown(&h), ["+4989555", asserted, ""]);
     }
 }
 

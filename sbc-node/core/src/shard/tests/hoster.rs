@@ -222,6 +222,10 @@ impl Hoster {
     pub(super) fn carrier_calls(&mut self, phone: Phone, headers: &str) {
         let prefix = if phone.who() == Who::B { "+4930111" } else { "+4940222" };
         let uri = format!("sip:{prefix}{}@10.0.0.9", phone.0.split_once('@').unwrap().0);
+        self.carrier_dials(&uri, headers);
+    }
+
+    pub(super) fn carrier_dials(&mut self, uri: &str, headers: &str) {
         let branch = self.w.branch();
         let text = format!(
             "INVITE {uri} SIP/2.0\nVia: SIP/2.0/UDP 10.0.0.1:5060;branch={branch}\nMax-Forwards: 70\n\

@@ -1,5 +1,6 @@
 //! Every call that a user causes passes that user's routes, script and application, and loops end.
 
+use super::basic::{SDP_A, SDP_B, sdp};
 use super::hoster::*;
 use super::scripts::{Verdict, script};
 use super::world::*;
@@ -10,6 +11,7 @@ use crate::registrar::UserSettings;
 use crate::routing::{RouteMatch, RouteTarget, UserMatch};
 use crate::rules::{Name, Part};
 use crate::script::Hook;
+use crate::sip::HeaderName;
 
 const PREMIUM: &str = "sip:+1900555@b.example";
 
@@ -158,6 +160,42 @@ fn rfc5806_a_call_that_a_carrier_brings_back_is_not_forwarded_again() {
             assert_eq!(h.carrier_got().is_none(), is_loop, "{headers}");
             assert_eq!(last_status(&h.w, Who::A), is_loop.then_some(480), "{headers}");
         }
+    }
+}
+
+#[test]
+fn a_loop_ends_although_the_carrier_removes_diversion_and_history_info() {
+    for cause in [Cause::Forward, Cause::ForwardBusy, Cause::Redirect] {
+        let mut h = Hoster::begin(hoster());
+        let calls = |h: &Hoster| received(&h.w, Who::A).iter().filter(|m| m.is_request()).count();
+        for round in 1..=4 {
+            h.causes(B100, cause, "sip:+4915112345@b.example");
+            assert_eq!(calls(&h), round.min(3), "{cause:?}\n{}", h.w.ladder);
+        }
+        assert!(last_status(&h.w, Who::A).is_some_and(|status| status >= 400), "{cause:?}");
+        // Other users count for themselves, and so do calls that are answered.
+        let third = h.carrier_got().unwrap();
+        h.causes(B101, cause, "sip:+4915112345@b.example");
+        assert_eq!(calls(&h), 4, "{cause:?}");
+        h.w.answer(Who::A, &third, 200, "carrier", &sdp(SDP_B));
+        h.causes(B100, cause, "sip:+4915112345@b.example");
+        assert_eq!(calls(&h), 5, "{cause:?}");
+    }
+}
+
+#[test]
+fn rfc3261_22_3_the_credentials_of_no_tenant_reach_a_trunk_that_challenges_phones() {
+    for phone in [A100, B100] {
+        let mut settings = hoster();
+        settings.pbx.pass_challenges = Some(["a.example".into(), "b.example".into()].into());
+        let mut h = Hoster::begin(settings);
+        let theirs = "Digest username=\"x\", realm=\"carrier\", nonce=\"n\", uri=\"tel:+4989777\", \
+                      response=\"00000000000000000000000000000000\"";
+        let rest = format!("Proxy-Authorization: {theirs}\n{}", sdp(SDP_A));
+        phone.sends(&mut h.w, "INVITE", "tel:+4989777", &rest);
+        let invite = h.carrier_got().unwrap();
+        let passed: Vec<&str> = invite.lines(HeaderName::ProxyAuthorization).collect();
+        assert_eq!(passed, [theirs], "{phone:?}");
     }
 }
 

@@ -30,6 +30,7 @@ fn directory(unavailable: u16, challenges: bool) -> World {
             waiting_max: 2,
             unavailable,
             challenges,
+            describes: true,
         });
         registrar.policy = Arc::new(policy);
         // Bob is not configured here any more.
