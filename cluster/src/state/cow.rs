@@ -3,13 +3,18 @@
 //! on. The order of iteration is the same on every node.
 //!
 //! A chunk is a sorted vector with little spare space. For rows of about fifty bytes a tree, whose
-//! nodes are two thirds full, would take half as much memory again.
+//! nodes are two thirds full, would take half as much memory again. Keys that must be adjacent share
+//! a chunk, as all subscriptions do. A large chunk is therefore cut into pages, so that a write never
+//! moves or copies more than one page.
 
 use std::sync::Arc;
 
 /// Number of chunks: with 100,000 records each has about a hundred. All nodes must agree on it, as
 /// expired rows are looked for chunk by chunk.
 pub(crate) const CHUNKS: usize = 1024;
+
+/// A page with more entries is cut in two. Nodes need not agree on it.
+const PAGE_MAX: usize = if cfg!(test) { 16 } else { 1024 };
 
 /// Chooses the chunk of a key. Any fixed function that spreads the keys will do.
 pub(crate) trait ChunkKey: Ord + Clone {
@@ -18,23 +23,31 @@ pub(crate) trait ChunkKey: Ord + Clone {
 
 #[derive(Clone)]
 pub(crate) struct CowMap<K, V> {
-    chunks: Vec<Arc<Chunk<K, V>>>,
+    chunks: Vec<Chunk<K, V>>,
     len: usize,
 }
 
-/// Entries in the order of their keys.
-struct Chunk<K, V>(Vec<(K, V)>);
+/// Pages in the order of their keys. Most chunks have only one.
+#[derive(Clone)]
+struct Chunk<K, V> {
+    first: Arc<Page<K, V>>,
+    /// Each further page with the lowest key that belongs into it. None of them is empty.
+    further: Vec<(K, Arc<Page<K, V>>)>,
+}
 
-/// A full chunk grows by an eighth of its size. It shrinks when less than half of it is used.
+/// Entries in the order of their keys.
+struct Page<K, V>(Vec<(K, V)>);
+
+/// A full page grows by an eighth of its size. It shrinks when less than half of it is used.
 const GROWTH: usize = 8;
 
-impl<K: Clone, V: Clone> Clone for Chunk<K, V> {
-    /// A chunk is copied because it is about to change, so the copy has space for a few more
+impl<K: Clone, V: Clone> Clone for Page<K, V> {
+    /// A page is copied because it is about to change, so the copy has space for a few more
     /// entries.
     fn clone(&self) -> Self {
         let mut entries = Vec::with_capacity(grown(self.0.len()));
         entries.extend_from_slice(&self.0);
-        Chunk(entries)
+        Page(entries)
     }
 }
 
@@ -43,7 +56,7 @@ fn grown(len: usize) -> usize {
     len + len / GROWTH + 1
 }
 
-impl<K: ChunkKey, V> Chunk<K, V> {
+impl<K: ChunkKey, V> Page<K, V> {
     fn find(&self, key: &K) -> Result<usize, usize> {
         self.0.binary_search_by(|(known, _)| known.cmp(key))
     }
@@ -69,14 +82,78 @@ impl<K: ChunkKey, V> Chunk<K, V> {
         value
     }
 
+    /// Gives up the upper half of the entries.
+    fn split(&mut self) -> Page<K, V> {
+        let upper = self.0.split_off(self.0.len() / 2);
+        self.0.shrink_to(grown(self.0.len()));
+        Page(upper)
+    }
+
     fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
         self.0.iter().map(|(key, value)| (key, value))
     }
 }
 
+impl<K: ChunkKey, V: Clone> Chunk<K, V> {
+    /// The number of the page into which a key belongs; 0 for the first.
+    fn number_of(&self, key: &K) -> usize {
+        self.further.partition_point(|(lowest, _)| lowest <= key)
+    }
+
+    fn page(&self, number: usize) -> &Page<K, V> {
+        let further = number.checked_sub(1).and_then(|at| self.further.get(at));
+        further.map_or(&self.first, |(_, page)| page)
+    }
+
+    /// A page for writing. It is copied if a snapshot shares it.
+    fn page_mut(&mut self, number: usize) -> &mut Page<K, V> {
+        let further = number.checked_sub(1).and_then(|at| self.further.get_mut(at));
+        Arc::make_mut(further.map_or(&mut self.first, |(_, page)| page))
+    }
+
+    fn insert(&mut self, key: K, value: V) -> Option<V> {
+        let number = self.number_of(&key);
+        let page = self.page_mut(number);
+        let old = page.insert(key, value);
+        if page.0.len() > PAGE_MAX {
+            let upper = page.split();
+            if let Some((lowest, _)) = upper.0.first() {
+                self.further.insert(number, (lowest.clone(), Arc::new(upper)));
+            }
+        }
+        old
+    }
+
+    fn remove(&mut self, key: &K) -> Option<V> {
+        let number = self.number_of(key);
+        let at = self.page(number).find(key).ok()?;
+        let value = self.page_mut(number).remove(at);
+        if number > 0 && self.page(number).0.is_empty() {
+            self.further.remove(number - 1);
+        }
+        Some(value)
+    }
+
+    /// The entries of the pages after page `number`.
+    fn after(&self, number: usize) -> impl Iterator<Item = (&K, &V)> {
+        self.further.iter().skip(number).flat_map(|(_, page)| page.iter())
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.first.iter().chain(self.after(0))
+    }
+
+    fn range_from(&self, key: K) -> impl Iterator<Item = (&K, &V)> {
+        let number = self.number_of(&key);
+        let page = self.page(number);
+        let from = page.find(&key).unwrap_or_else(|at| at);
+        page.iter().skip(from).chain(self.after(number))
+    }
+}
+
 impl<K: ChunkKey, V: Clone> CowMap<K, V> {
     pub(crate) fn new() -> Self {
-        let empty = Arc::new(Chunk(Vec::new()));
+        let empty = Chunk { first: Arc::new(Page(Vec::new())), further: Vec::new() };
         CowMap { chunks: vec![empty; CHUNKS], len: 0 }
     }
 
@@ -90,19 +167,20 @@ impl<K: ChunkKey, V: Clone> CowMap<K, V> {
 
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
         let chunk = self.chunks.get(Self::slot(key))?;
-        let at = chunk.find(key).ok()?;
-        chunk.0.get(at).map(|(_, value)| value)
+        let page = chunk.page(chunk.number_of(key));
+        let at = page.find(key).ok()?;
+        page.0.get(at).map(|(_, value)| value)
     }
 
     pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let chunk = self.chunks.get_mut(Self::slot(key))?;
-        let at = chunk.find(key).ok()?;
-        Arc::make_mut(chunk).0.get_mut(at).map(|(_, value)| value)
+        let number = chunk.number_of(key);
+        let at = chunk.page(number).find(key).ok()?;
+        chunk.page_mut(number).0.get_mut(at).map(|(_, value)| value)
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let chunk = self.chunks.get_mut(Self::slot(&key))?;
-        let old = Arc::make_mut(chunk).insert(key, value);
+        let old = self.chunks.get_mut(Self::slot(&key))?.insert(key, value);
         if old.is_none() {
             self.len += 1;
         }
@@ -110,10 +188,9 @@ impl<K: ChunkKey, V: Clone> CowMap<K, V> {
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
-        let chunk = self.chunks.get_mut(Self::slot(key))?;
-        let at = chunk.find(key).ok()?;
+        let value = self.chunks.get_mut(Self::slot(key))?.remove(key)?;
         self.len -= 1;
-        Some(Arc::make_mut(chunk).remove(at))
+        Some(value)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
@@ -123,8 +200,7 @@ impl<K: ChunkKey, V: Clone> CowMap<K, V> {
     /// Entries in the chunk of `key`, from `key` on.
     pub(crate) fn range_from(&self, key: K) -> impl Iterator<Item = (&K, &V)> {
         let chunk = self.chunks.get(Self::slot(&key));
-        let from = chunk.map_or(0, |chunk| chunk.find(&key).unwrap_or_else(|at| at));
-        chunk.into_iter().flat_map(move |chunk| chunk.iter().skip(from))
+        chunk.map(|chunk| chunk.range_from(key)).into_iter().flatten()
     }
 
     /// Entries of one chunk, to look for expired ones.
@@ -192,16 +268,38 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_has_little_to_spare_and_gives_back_what_it_does_not_use() {
-        let mut chunk = Chunk(Vec::new());
+    fn a_page_has_little_to_spare_and_gives_back_what_it_does_not_use() {
+        let mut page = Page(Vec::new());
         for n in 0..40_000u16 {
-            chunk.insert(n, u64::from(n));
-            let (len, capacity) = (chunk.0.len(), chunk.0.capacity());
+            page.insert(n, u64::from(n));
+            let (len, capacity) = (page.0.len(), page.0.capacity());
             assert!(capacity <= len + len / GROWTH + 1, "{capacity} for {len}");
         }
         for _ in 0..39_000 {
-            chunk.remove(0);
+            page.remove(0);
         }
-        assert!(chunk.0.capacity() <= 2_000, "{}", chunk.0.capacity());
+        assert!(page.0.capacity() <= 2_000, "{}", page.0.capacity());
+    }
+
+    #[test]
+    fn a_write_to_a_large_chunk_copies_one_small_page_and_empty_pages_go() {
+        let mut chunk = Chunk { first: Arc::new(Page(Vec::new())), further: Vec::new() };
+        let keys = || (0..5_000u16).map(|n| n.wrapping_mul(40_503));
+        for key in keys() {
+            chunk.insert(key, ());
+        }
+        assert!(chunk.iter().map(|(key, ())| key).is_sorted());
+        assert_eq!(chunk.iter().count(), 5_000);
+        assert!((0..=chunk.further.len()).all(|n| chunk.page(n).0.len() <= PAGE_MAX));
+
+        let snapshot = chunk.clone();
+        chunk.insert(40_503, ());
+        let pages = chunk.further.iter().zip(&snapshot.further);
+        assert_eq!(pages.filter(|((_, now), (_, then))| !Arc::ptr_eq(now, then)).count(), 1);
+
+        for key in keys() {
+            assert_eq!(chunk.remove(&key), Some(()));
+        }
+        assert!(chunk.further.is_empty());
     }
 }
