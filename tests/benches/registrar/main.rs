@@ -18,12 +18,15 @@
 //!   REGISTERs that reach the core.
 //! - `restart`: the node of `refresh` is stopped and started again. It measures the time until a
 //!   MESSAGE for a user that registered before arrives at the phone, and until all users are known.
+//! - `subscriptions`: phones with BLF, presence and MWI; see `subscriptions.rs`.
 //!
 //! Many registrations at once are limited to `PACE` (8,000) a second. The rate falls while the node
 //! refuses REGISTERs (503) or does not answer, and rises again afterwards. Phones repeat a request
 //! after half a second without an answer. Overload control has its default settings.
 //!
 //! `PHASES` selects among them.
+
+mod subscriptions;
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt::Write as _;
@@ -46,13 +49,16 @@ fn number(name: &str, default: &str) -> usize {
 }
 
 fn main() {
-    for phase in env("PHASES", "digest,memory,memory-cluster,refresh,restart").split(',') {
+    for phase in
+        env("PHASES", "digest,memory,memory-cluster,refresh,restart,subscriptions").split(',')
+    {
         match phase {
             "digest" => digest(),
             "memory" => memory(false),
             "memory-cluster" => memory(true),
             "refresh" => refresh(env("PHASES", "restart").contains("restart")),
             "restart" => {}
+            "subscriptions" => subscriptions::run(),
             other => panic!("unknown phase {other}"),
         }
     }
