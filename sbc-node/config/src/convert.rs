@@ -267,6 +267,7 @@ fn file_config(
     let of_users = registrar.as_ref().map(|r| r.policy.clone());
     let presence = presence::convert(cx, file, of_users.as_deref(), node.shards);
     let sip_limits = sip_limits(cx, &file.sip);
+    let max_subscriptions = presence::relayed_max(node.shards);
     let media = interface::media(cx, file, &interfaces, node.shards);
     let connection_policies = secure::connection_policies(cx, file, &interfaces);
     let mentioned = mentioned::all(cx, file, &interfaces, &routing);
@@ -275,7 +276,7 @@ fn file_config(
         connection_policies,
         product: product(cx, &file.node),
         interfaces: interfaces.into_iter().map(|d| d.interface).collect(),
-        calls: CallPolicy { recording, ..calls(cx, file, cluster.as_ref()) },
+        calls: CallPolicy { recording, max_subscriptions, ..calls(cx, file, cluster.as_ref()) },
         routing,
         rules: rule::convert(cx, file),
         script: services::script(cx, file),

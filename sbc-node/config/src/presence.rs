@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sbc_core::contract::CallPolicy;
 use sbc_core::presence::{Lists, MessagePolicy, Policy};
 use sbc_core::registrar::RegistrarPolicy;
 use serde::Deserialize;
@@ -24,7 +25,8 @@ pub(super) struct Presence {
     min_expires: Option<Spanned<Span>>,
     /// Longer ones are shortened. Default: `"1h"`.
     max_expires: Option<Spanned<Span>>,
-    /// Subscriptions on the node; further ones get 503. Default: `100000`.
+    /// Subscriptions on the node, which also holds those of the rest of its cluster; further ones get
+    /// 503. Default: `1000000`.
     max_subscriptions: Option<Spanned<usize>>,
     /// Subscriptions to one user. Default: `200`.
     max_watchers: Option<Spanned<usize>>,
@@ -67,6 +69,13 @@ struct List {
 const MEMBERS_MAX: usize = 200;
 /// Bytes of all stored messages of a node.
 const MESSAGES_BYTES_MAX: usize = 256 << 20;
+/// Subscriptions of a node: three for each of 300,000 phones, with room to spare.
+const SUBSCRIPTIONS: usize = 1_000_000;
+
+/// The subscriptions to other servers that one shard keeps in memory.
+pub(super) fn relayed_max(shards: usize) -> usize {
+    SUBSCRIPTIONS.div_ceil(shards.max(1)).max(CallPolicy::default().max_subscriptions)
+}
 
 /// The policy of one shard; `None` without the section.
 pub(super) fn convert(
@@ -91,7 +100,7 @@ pub(super) fn convert(
         cx.problem(spanned.span(), "min-expires is longer than max-expires");
     }
     let shards = shards.max(1);
-    let subscriptions = cx.bounded(raw.max_subscriptions.as_ref(), 100_000, 1..=10_000_000);
+    let subscriptions = cx.bounded(raw.max_subscriptions.as_ref(), SUBSCRIPTIONS, 1..=10_000_000);
     let per_s = cx.bounded(raw.subscriptions_per_second.as_ref(), 500, 1..=100_000);
     let messages = MessagePolicy {
         count: cx.bounded(raw.messages.as_ref(), 50, 0..=10_000),
@@ -109,6 +118,12 @@ pub(super) fn convert(
         subscriptions_per_s: per_s.div_ceil(u32::try_from(shards).unwrap_or(1)),
         show_parties: raw.show_parties,
         across_domains: raw.across_domains,
+        // A tenant does not learn the domains of the others.
+        public_domains: if registrar.tenants {
+            Arc::default()
+        } else {
+            registrar.domains.clone().into()
+        },
         document_max: cx.bounded(raw.max_document_bytes.as_ref(), 16_384, 1..=60_000),
         messages,
         lists: Arc::new(lists(cx, raw, registrar)),

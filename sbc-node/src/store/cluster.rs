@@ -17,7 +17,7 @@ use sbc_core::contract::{
     StoreId, Written,
 };
 use sbc_core::net::Flow;
-use sbc_core::presence::Row;
+use sbc_core::presence::{PresenceUpdate, Row, Value};
 use sbc_core::registrar::{AorRecord, contact_key};
 use sbc_core::routing::UserLimitKey;
 use sbc_files::time::unix_ms;
@@ -148,10 +148,18 @@ impl ClusterStore {
     }
 
     /// Writes a row about a user for the other nodes.
-    fn write_user(&self, row: &Row) {
+    fn write_user(&self, shard: usize, row: &Row) {
         let writer = (self.handle.id().0, self.handle.boot());
-        let row = user_rows::encode(row, writer, &self.names);
-        self.items.put(&row.key, row.ttl, row.value);
+        let encoded = user_rows::encode(row, writer, &self.names);
+        let Value::Watcher { tag, held: Some(_) } = &row.value else {
+            return self.items.put(&encoded.key, encoded.ttl, encoded.value);
+        };
+        // Most refreshes of a subscription write nothing, so its shard has to learn of a failure.
+        let (delivery, aor, tag) = (Arc::clone(&self.delivery), row.aor.clone(), tag.clone());
+        self.items.put_or_else(&encoded.key, encoded.ttl, encoded.value, move || {
+            let update = Box::new(PresenceUpdate::Unstored { tag });
+            delivery.deliver(shard, Input::PresenceUpdate { aor: (*aor).into(), update });
+        });
     }
 
     /// Waits until the CDRs that wait for the cluster are in their file, at most `within`. Must be
@@ -354,7 +362,7 @@ impl Store for ClusterStore {
                 return true;
             }
             Record::User(row) => {
-                self.write_user(&row);
+                self.write_user(shard, &row);
                 return true;
             }
             Record::Registration { trunk, aor, held } => {

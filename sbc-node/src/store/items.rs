@@ -75,18 +75,32 @@ impl ClusterItems {
 
     /// Writes an item in the background; without `ttl` it stays until it is deleted.
     pub fn put(&self, name: &[u8], ttl: Option<Duration>, value: Bytes) {
-        self.submit(Command::put_item(name, ttl, value));
+        self.put_or_else(name, ttl, value, || {});
+    }
+
+    /// Like [`ClusterItems::put`], and calls `failed` unless the write is known to have been applied.
+    pub fn put_or_else(
+        &self,
+        name: &[u8],
+        ttl: Option<Duration>,
+        value: Bytes,
+        failed: impl FnOnce() + Send + 'static,
+    ) {
+        self.submit(Command::put_item(name, ttl, value), failed);
     }
 
     pub fn delete(&self, name: &[u8]) {
-        self.submit(Command::delete_item(name));
+        self.submit(Command::delete_item(name), || {});
     }
 
-    fn submit(&self, command: Command) {
+    fn submit(&self, command: Command, failed: impl FnOnce() + Send + 'static) {
         let shared = Arc::clone(&self.shared);
         self.handle.submit(command, BACKGROUND, move |result| {
             let applied = result.is_ok_and(|committed| committed.outcome.is_applied());
             shared.stats.count(applied);
+            if !applied {
+                failed();
+            }
         });
     }
 

@@ -1,14 +1,16 @@
 //! Gives the shards the rows that other nodes write about users: subscriptions, calls, documents,
 //! messages. When a node is gone, the others share its subscriptions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use sbc_cluster::{Event, Handle, ItemKey, NodeId, Table, Tables};
 use sbc_core::contract::Input;
 use sbc_core::ids::HintKey;
 use sbc_core::presence::{PresenceUpdate, Value, Written};
+use tokio::sync::Notify;
 
 use super::binding::{Names, aor_key};
 use super::delivery::Delivery;
@@ -20,6 +22,9 @@ use super::user_rows;
 const WATCHED: &[u8] = b"watch/";
 /// Rows that outlive their node.
 const KEPT: [&[u8]; 2] = [b"pub/", b"msg/"];
+/// When all rows are read again, the follower gives way to other tasks after this many, and waits
+/// while more inputs than this wait for full shard queues.
+const BATCH: usize = 256;
 
 /// Follows the rows for one node.
 pub struct UserFollower {
@@ -56,24 +61,94 @@ impl Live {
     }
 }
 
+/// The rows that have to be read again. There may be a million, so they reach the shards gradually.
+#[derive(Default)]
+struct Rereads {
+    /// A later list of a prefix replaces an earlier one.
+    names: Mutex<BTreeMap<&'static [u8], (Scope, Vec<ItemKey>)>>,
+    added: Notify,
+}
+
+/// The rows that are given to the shards.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    All,
+    /// Those whose writer is gone.
+    OfGone,
+}
+
+impl Rereads {
+    fn add(&self, prefix: &'static [u8], scope: Scope, rows: Vec<(ItemKey, Arc<[u8]>)>) {
+        let mut lists = lock(&self.names);
+        let is_all_due = lists.get(prefix).is_some_and(|(scope, _)| *scope == Scope::All);
+        let scope = if is_all_due { Scope::All } else { scope };
+        lists.insert(prefix, (scope, rows.into_iter().map(|(name, _)| name).collect()));
+        self.added.notify_one();
+    }
+
+    async fn next(&self) -> (Scope, Vec<ItemKey>) {
+        loop {
+            let first = lock(&self.names).pop_first();
+            match first {
+                Some((_, list)) => return list,
+                None => self.added.notified().await,
+            }
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 impl UserFollower {
     /// Runs until the cluster node stops.
     pub async fn run(self) {
         let mut events = self.handle.subscribe();
         let follower = Arc::new(self);
         follower.note_live();
+        let rereads = Arc::new(Rereads::default());
         for prefix in [WATCHED].into_iter().chain(KEPT) {
-            let follower = Arc::clone(&follower);
-            follower.items.clone().on_change(prefix, move |change| follower.changed(change));
+            let (follower, rereads) = (Arc::clone(&follower), Arc::clone(&rereads));
+            follower.items.clone().on_change(prefix, move |change| match change {
+                ItemChange::Put { name, .. } => follower.give(&name, Scope::All),
+                ItemChange::All(rows) => rereads.add(prefix, Scope::All, rows),
+                // The end of a state was written as a row before, and the shards detect expiry
+                // themselves.
+                ItemChange::Removed { .. } => {}
+            });
         }
-        while let Some(event) = events.next().await {
-            let moved = matches!(
-                event,
-                Event::TableChanged(Table::Nodes | Table::Addresses) | Event::Reloaded
-            );
-            if moved && follower.note_live() {
-                let rows = follower.items.list(WATCHED);
-                rows.iter().for_each(|(name, value)| follower.give(name, value, true));
+        let follow_nodes = async {
+            while let Some(event) = events.next().await {
+                let moved = matches!(
+                    event,
+                    Event::TableChanged(Table::Nodes | Table::Addresses) | Event::Reloaded
+                );
+                if moved && follower.note_live() {
+                    rereads.add(WATCHED, Scope::OfGone, follower.items.list(WATCHED));
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = follow_nodes => {}
+            () = follower.reread(&rereads) => {}
+        }
+    }
+
+    /// Gives the shards the rows that have to be read again, as fast as they take them. Never returns.
+    async fn reread(&self, rereads: &Rereads) {
+        loop {
+            let (scope, names) = rereads.next().await;
+            for batch in names.chunks(BATCH) {
+                for name in batch {
+                    self.give(name, scope);
+                }
+                tokio::task::yield_now().await;
+                while self.delivery.waiting() > BATCH {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                    self.delivery.flush();
+                }
             }
         }
     }
@@ -81,29 +156,19 @@ impl UserFollower {
     /// Notes which nodes are up; returns whether that has changed.
     fn note_live(&self) -> bool {
         let now = self.handle.read(Live::of);
-        let mut live = self.live.lock().unwrap_or_else(|e| e.into_inner());
+        let mut live = lock(&self.live);
         let changed = *live != now;
         *live = now;
         changed
     }
 
-    fn changed(&self, change: ItemChange) {
-        match change {
-            ItemChange::Put { name, value } => self.give(&name, &value, false),
-            ItemChange::All(rows) => {
-                rows.iter().for_each(|(name, value)| self.give(name, value, false));
-            }
-            // The end of a state was written as a row before, and the shards detect expiry
-            // themselves.
-            ItemChange::Removed { .. } => {}
-        }
-    }
-
-    /// Gives a row to the shard that owns its user. With `of_gone`, it does so only if the row's
-    /// writer is gone.
-    fn give(&self, name: &ItemKey, value: &[u8], of_gone: bool) {
+    /// Gives the present value of a row to the shard that owns its user.
+    fn give(&self, name: &ItemKey, scope: Scope) {
+        // Two tasks call this. The lock keeps an older value of a row from passing a newer one.
+        let live = lock(&self.live);
+        let Some(value) = self.items.get(&name.0) else { return };
         let own = (self.handle.id(), self.handle.boot());
-        let decoded = match user_rows::decode(value, &self.names) {
+        let decoded = match user_rows::decode(&value, &self.names) {
             Ok(decoded) => decoded,
             Err(error) => {
                 self.stats.unreadable.fetch_add(1, Ordering::Relaxed);
@@ -115,10 +180,9 @@ impl UserFollower {
         if (writer, decoded.boot) == own {
             return;
         }
-        let live = self.live.lock().unwrap_or_else(|e| e.into_inner()).clone();
         // An earlier run of this node is gone as well.
         let gone = writer == own.0 || !live.nodes.contains(&writer);
-        if of_gone && !gone {
+        if scope == Scope::OfGone && !gone {
             return;
         }
         let aor = Arc::clone(&decoded.row.aor);

@@ -146,6 +146,7 @@ fn watcher_out(held: &HeldWatcher, names: &Names) -> wire::WatcherState {
         conn: held.way.flow.conn.map(|conn| conn.0),
         natted: held.way.natted,
         version: held.version,
+        lifetime_s: held.lifetime_s,
     }
 }
 
@@ -176,6 +177,7 @@ fn watcher_in(
         subscriber: Some(d.user).filter(|user| !user.is_empty()).map(UserId::new),
         way: WatcherRoute { flow, natted: state.natted },
         version: state.version,
+        lifetime_s: state.lifetime_s,
         until_ms,
     })
 }
@@ -322,6 +324,7 @@ mod tests {
                 natted: true,
             },
             version: 9,
+            lifetime_s: 600,
             until_ms: 1_060_000,
         }
     }

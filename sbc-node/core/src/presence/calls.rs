@@ -83,7 +83,7 @@ impl Presence {
     /// Replicates the calls of a user, if another node serves a subscription to the user.
     pub(super) fn share_calls(&mut self, aor: &Arc<str>) {
         let Some(resource) = self.resources.get_mut(&**aor) else { return };
-        let watchers = resource.watchers.iter().filter_map(|at| self.watchers.get(*at as usize));
+        let watchers = resource.watchers.iter().filter_map(|at| self.watchers.get(*at));
         let wanted = watchers.into_iter().any(|w| !w.here && w.package != Package::Summary);
         let calls = if wanted { resource.calls.own.clone() } else { Vec::new() };
         let stored = !calls.is_empty();

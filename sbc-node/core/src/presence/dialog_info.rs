@@ -1,12 +1,14 @@
 //! The calls of a user as a document for BLF: `application/dialog-info+xml` (RFC 4235).
 
-use super::uri_of;
+use std::cmp::Reverse;
+
+use super::view::View;
 use super::xml;
 
 pub(super) const TYPE: &str = "application/dialog-info+xml";
 
 /// The dialog state of a user's call (RFC 4235 §3.7.1).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CallPhase {
     /// The user has dialled, and nothing rings yet.
     Trying,
@@ -43,29 +45,33 @@ pub struct UserCall {
     pub party: Box<str>,
 }
 
-/// The content of a document.
+/// The content of a document. It always has the full state: many phones keep no table of dialogs
+/// (RFC 4235 §4.3), and show the first dialog of each document.
 pub(super) struct DialogInfo<'a> {
-    pub(super) aor: &'a str,
+    pub(super) view: &'a View<'a>,
     pub(super) version: u32,
-    /// The document has all calls. Otherwise it has only those that changed.
-    pub(super) full: bool,
     pub(super) calls: Vec<&'a UserCall>,
     /// Calls that have ended since the last document.
     pub(super) ended: Vec<&'a str>,
 }
 
 impl DialogInfo<'_> {
-    pub(super) fn write(&self) -> String {
-        let entity = uri_of(self.aor);
+    pub(super) fn write(mut self) -> String {
         let mut out = String::with_capacity(256 + 512 * self.calls.len());
         out.push_str("<?xml version=\"1.0\"?>\n");
         out.push_str("<dialog-info xmlns=\"urn:ietf:params:xml:ns:dialog-info\"");
         xml::attribute(&mut out, "version", &self.version.to_string());
-        xml::attribute(&mut out, "state", if self.full { "full" } else { "partial" });
-        xml::attribute(&mut out, "entity", &entity);
+        xml::attribute(&mut out, "state", "full");
+        xml::attribute(&mut out, "entity", &self.view.entity);
         out.push_str(">\n");
+        // The call that has come furthest tells the state of the user.
+        self.calls.sort_by_key(|call| Reverse(call.phase));
         for call in &self.calls {
-            push_call(&mut out, &entity, call);
+            push_call(&mut out, self.view, call);
+        }
+        if self.calls.is_empty() && self.ended.is_empty() {
+            // Some phones clear their BLF only for a dialog that has ended.
+            self.ended.push("none");
         }
         for id in &self.ended {
             out.push_str("<dialog");
@@ -77,10 +83,10 @@ impl DialogInfo<'_> {
     }
 }
 
-fn push_call(out: &mut String, entity: &str, call: &UserCall) {
+fn push_call(out: &mut String, view: &View<'_>, call: &UserCall) {
     out.push_str("<dialog");
     xml::attribute(out, "id", &call.id);
-    xml::attribute(out, "call-id", &call.call_id);
+    xml::attribute(out, "call-id", &view.call_id(&call.call_id));
     for (name, tag) in [("local-tag", &call.local_tag), ("remote-tag", &call.remote_tag)] {
         if !tag.is_empty() {
             xml::attribute(out, name, tag);
@@ -89,9 +95,10 @@ fn push_call(out: &mut String, entity: &str, call: &UserCall) {
     xml::attribute(out, "direction", if call.initiator { "initiator" } else { "recipient" });
     out.push('>');
     xml::element(out, "state", call.phase.as_str());
-    push_party(out, "local", "", entity);
-    if !call.party.is_empty() {
-        push_party(out, "remote", &call.party_name, &call.party);
+    push_party(out, "local", "", &view.entity);
+    let party = view.address(&call.party);
+    if !party.is_empty() {
+        push_party(out, "remote", &call.party_name, &party);
     }
     out.push_str("</dialog>\n");
 }
@@ -111,6 +118,8 @@ fn push_party(out: &mut String, side: &str, display: &str, uri: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::HintKey;
+    use crate::presence::view::Outside;
 
     #[test]
     fn rfc4235_a_ringing_phone_and_a_call_that_is_over() {
@@ -118,22 +127,22 @@ mod tests {
             id: "c1b".into(),
             phase: CallPhase::Early,
             initiator: false,
-            call_id: "a&b@x".into(),
+            call_id: "a&b".into(),
             local_tag: "bobtag".into(),
             remote_tag: "ours".into(),
             party_name: "\"Al\" <ice>".into(),
             party: "sip:alice@example.com".into(),
         };
+        let outside = Outside { domains: [].into(), hints: HintKey::default() };
         let document = DialogInfo {
-            aor: "b b@example.com",
+            view: &View::of_member("b b@example.com", &outside),
             version: 3,
-            full: false,
             calls: vec![&call],
             ended: vec!["c0a"],
         };
         let wanted = "<?xml version=\"1.0\"?>
-<dialog-info xmlns=\"urn:ietf:params:xml:ns:dialog-info\" version=\"3\" state=\"partial\" entity=\"sip:b%20b@example.com\">
-<dialog id=\"c1b\" call-id=\"a&amp;b@x\" local-tag=\"bobtag\" remote-tag=\"ours\" direction=\"recipient\"><state>early</state>\
+<dialog-info xmlns=\"urn:ietf:params:xml:ns:dialog-info\" version=\"3\" state=\"full\" entity=\"sip:b%20b@example.com\">
+<dialog id=\"c1b\" call-id=\"a&amp;b\" local-tag=\"bobtag\" remote-tag=\"ours\" direction=\"recipient\"><state>early</state>\
 <local><identity>sip:b%20b@example.com</identity><target uri=\"sip:b%20b@example.com\"/></local>\
 <remote><identity display=\"&quot;Al&quot; &lt;ice&gt;\">sip:alice@example.com</identity><target uri=\"sip:alice@example.com\"/></remote></dialog>
 <dialog id=\"c0a\"><state>terminated</state></dialog>

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::watcher::NotifyResult;
+use super::notifier::NotifyResult;
 use super::{Due, Presence, PresenceReply, StoredMessage, Value};
 use crate::sip::{HeaderName, Message, NameAddr};
 

@@ -4,6 +4,9 @@
 //! Members may belong to other shards. The shard of the list follows them there: it gets their
 //! documents at the start and after each change. It renews this request at intervals, so that a
 //! member forgets a list that nobody watches any more.
+//!
+//! A NOTIFY carries the documents of as many members as fit. The others are pending, and follow in
+//! the next ones (RFC 4662 §4.5).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,7 +14,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::resource::{Composed, NotifiedState, Resource, fingerprint};
-use super::{Due, Package, Presence, PresenceUpdate, uri_of, xml};
+use super::subscription::FIRST;
+use super::view::View;
+use super::watchers::{EndReason, Watcher};
+use super::{Due, Lists, Package, Presence, PresenceUpdate, uri_of, xml};
 use crate::sip::{Part, write_multipart};
 
 const TYPE: &str = "application/rlmi+xml";
@@ -19,12 +25,18 @@ const TYPE: &str = "application/rlmi+xml";
 /// request.
 const FOLLOWED: Duration = Duration::from_secs(900);
 const RENEWED: Duration = Duration::from_secs(600);
+/// Bytes of documents in one NOTIFY. The loss of one IP fragment loses a datagram, and many phones
+/// take no message above 64 KiB on a connection.
+const DATAGRAM_DOCUMENTS_MAX: usize = 8_000;
+const STREAM_DOCUMENTS_MAX: usize = 24_000;
 
 /// A list that wants the documents about a user.
 #[derive(Debug)]
 pub(super) struct Follower {
     shard: u32,
     list: Arc<str>,
+    /// The name of the user in the list, which may be an alias.
+    member: Arc<str>,
     package: Package,
     version: u32,
     pub(super) until: Instant,
@@ -33,66 +45,84 @@ pub(super) struct Follower {
 /// One member of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    aor: Box<str>,
+    name: Arc<str>,
     package: Package,
+    /// Empty until the shard of the member has answered.
     document: Bytes,
 }
 
 impl Resource {
+    pub(super) fn is_list(&self) -> bool {
+        !self.members.is_empty()
+    }
+
     /// Writes the states of the members that a watcher has not seen, or of all.
     pub(super) fn list(
         &self,
-        aor: &str,
-        package: Package,
-        version: u32,
+        watcher: &Watcher,
         notified: Option<&NotifiedState>,
     ) -> Option<Composed> {
-        let members: Vec<&Member> = self.members.iter().filter(|m| m.package == package).collect();
-        let print = |member: &&Member| (member.aor.clone(), fingerprint(&*member.document));
-        let now: NotifiedState = members.iter().map(print).collect();
-        let is_new =
-            |said: &(Box<str>, u64)| notified.is_none_or(|notified| !notified.contains(said));
-        let said: Vec<&Member> = members
-            .into_iter()
-            .zip(&now)
-            .filter(|(_, said)| is_new(said))
-            .map(|(m, _)| m)
-            .collect();
-        if notified.is_some() && said.is_empty() {
+        let is_stream = watcher.way.flow.transport.is_reliable();
+        let mut room = if is_stream { STREAM_DOCUMENTS_MAX } else { DATAGRAM_DOCUMENTS_MAX };
+        let mut listed: Vec<(&str, &[u8])> = Vec::new();
+        let mut conveyed = Vec::new();
+        let mut has_more = false;
+        let members = self.members.iter().filter(|member| member.package == watcher.package);
+        for (at, member) in members.enumerate() {
+            let before = notified.and_then(|notified| notified.get(at)).map(|(_, print)| *print);
+            let mut print = fingerprint(&*member.document);
+            if before != Some(print) && room > 0 {
+                room = room.saturating_sub(member.document.len());
+                listed.push((&member.name, &member.document));
+            } else if before != Some(print) {
+                has_more = true;
+                // The full state names every member.
+                if before.is_none() {
+                    listed.push((&member.name, &[]));
+                }
+                print = before.unwrap_or_else(|| fingerprint(&[0u8; 0][..]));
+            }
+            conveyed.push((member.name.clone(), print));
+        }
+        if notified.is_some() && listed.is_empty() {
             return None;
         }
-        let mut list = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<list");
-        xml::attribute(&mut list, "xmlns", "urn:ietf:params:xml:ns:rlmi");
-        xml::attribute(&mut list, "uri", &uri_of(aor));
-        xml::attribute(&mut list, "version", &version.to_string());
-        xml::attribute(&mut list, "fullState", if notified.is_none() { "true" } else { "false" });
-        list.push_str(">\n");
-        let mut heads = vec![head(TYPE, "list")];
-        for (n, member) in said.iter().enumerate() {
-            list.push_str("<resource");
-            xml::attribute(&mut list, "uri", &uri_of(&member.aor));
-            list.push('>');
-            if member.document.is_empty() {
-                list.push_str("<instance id=\"1\" state=\"pending\"/>");
-            } else {
-                list.push_str(&format!(
-                    "<instance id=\"1\" state=\"active\" cid=\"member{n}@list\"/>"
-                ));
-                heads.push(head(package.media_type(), &format!("member{n}")));
-            }
-            list.push_str("</resource>\n");
-        }
-        list.push_str("</list>\n");
-        let documents = said.iter().map(|m| &*m.document).filter(|document| !document.is_empty());
-        let bodies = std::iter::once(list.as_bytes()).chain(documents);
-        let parts: Vec<Part<'_>> =
-            heads.iter().zip(bodies).map(|(head, body)| Part { head, body }).collect();
-        // No document contains the boundary line: they are XML, and every line that we write begins
-        // with `<`.
-        let (kind, body) = write_multipart("related", "list-of-states", &parts);
-        let content_type = format!("{kind};type=\"{TYPE}\";start=\"<list@list>\"").into();
-        Some(Composed { content_type, body, notified: now })
+        let (content_type, body) = write(watcher, notified.is_none(), &listed);
+        Some(Composed { content_type, body, notified: conveyed.into(), has_more })
     }
+}
+
+/// Writes the media type and body with these members and their documents. A member without a
+/// document is pending.
+fn write(watcher: &Watcher, is_full: bool, members: &[(&str, &[u8])]) -> (Box<str>, Bytes) {
+    let mut list = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<list");
+    xml::attribute(&mut list, "xmlns", "urn:ietf:params:xml:ns:rlmi");
+    xml::attribute(&mut list, "uri", &uri_of(&watcher.aor));
+    xml::attribute(&mut list, "version", &watcher.version.to_string());
+    xml::attribute(&mut list, "fullState", if is_full { "true" } else { "false" });
+    list.push_str(">\n");
+    let mut heads = vec![head(TYPE, "list")];
+    for (n, (name, document)) in members.iter().enumerate() {
+        list.push_str("<resource");
+        xml::attribute(&mut list, "uri", &uri_of(name));
+        list.push('>');
+        if document.is_empty() {
+            list.push_str("<instance id=\"1\" state=\"pending\"/>");
+        } else {
+            list.push_str(&format!("<instance id=\"1\" state=\"active\" cid=\"member{n}@list\"/>"));
+            heads.push(head(watcher.package.media_type(), &format!("member{n}")));
+        }
+        list.push_str("</resource>\n");
+    }
+    list.push_str("</list>\n");
+    let documents = members.iter().map(|(_, document)| *document).filter(|d| !d.is_empty());
+    let bodies = std::iter::once(list.as_bytes()).chain(documents);
+    let parts: Vec<Part<'_>> =
+        heads.iter().zip(bodies).map(|(head, body)| Part { head, body }).collect();
+    // No document contains the boundary line: they are XML, and every line that we write begins
+    // with `<`.
+    let (kind, body) = write_multipart("related", "list-of-states", &parts);
+    (format!("{kind};type=\"{TYPE}\";start=\"<list@list>\"").into(), body)
 }
 
 fn head(media_type: &str, id: &str) -> String {
@@ -112,17 +142,54 @@ impl Presence {
         }
         for name in names {
             let document = Bytes::new();
-            resource.members.push(Member { aor: name.clone(), package, document });
+            resource.members.push(Member { name: (**name).into(), package, document });
         }
         self.ask_members(aor, package);
         self.expires_at(now + RENEWED, aor);
     }
 
+    /// Applies changed lists to their subscriptions.
+    pub(super) fn lists_changed(&mut self, now: Instant, before: &Lists) {
+        let lists = self.policy.lists.clone();
+        let added = lists.keys().filter(|name| !before.contains_key(*name));
+        for name in before.keys().chain(added) {
+            if before.get(name) == lists.get(name) {
+                continue;
+            }
+            let aor = self.name_of(name);
+            let Some(resource) = self.resources.get_mut(&*aor) else { continue };
+            resource.members.clear();
+            for index in resource.watchers.clone() {
+                match (before.contains_key(name), lists.contains_key(name)) {
+                    (true, true) => self.begin_list_again(now, index),
+                    (true, false) => self.revoke(now, index, EndReason::NoResource),
+                    // The phone has not said that it understands lists.
+                    (false, _) => self.revoke(now, index, EndReason::Deactivated),
+                }
+            }
+        }
+    }
+
+    /// Sends a watcher the full state of the new members, once their documents have arrived.
+    fn begin_list_again(&mut self, now: Instant, index: u32) {
+        let Some(watcher) = self.watchers.get_mut(index).filter(|w| w.here) else { return };
+        watcher.notified = None;
+        let (aor, package) = (watcher.aor.clone(), watcher.package);
+        self.begin_list(now, &aor, package);
+        self.pause(index, now + FIRST);
+    }
+
     fn ask_members(&mut self, aor: &Arc<str>, package: Package) {
         let Some(resource) = self.resources.get(&**aor) else { return };
         for member in resource.members.iter().filter(|member| member.package == package) {
-            let update = PresenceUpdate::Follow { package, shard: self.shard, list: aor.clone() };
-            self.due.push_back(Due::SendUpdate { aor: member.aor.clone(), update });
+            let name = member.name.clone();
+            let update = PresenceUpdate::Follow {
+                package,
+                shard: self.shard,
+                list: aor.clone(),
+                member: name,
+            };
+            self.due.push_back(Due::SendUpdate { aor: (*member.name).into(), update });
         }
     }
 
@@ -149,14 +216,17 @@ impl Presence {
         aor: &str,
         package: Package,
         (shard, list): (u32, Arc<str>),
+        member: Arc<str>,
     ) {
         let aor = self.name_of(aor);
         let followers = &mut self.resources.entry(aor.clone()).or_default().followers;
         let until = now + FOLLOWED;
-        let is_known = |f: &&mut Follower| (f.shard, &f.list, f.package) == (shard, &list, package);
+        let is_known = |f: &&mut Follower| {
+            (f.shard, &f.list, &f.member, f.package) == (shard, &list, &member, package)
+        };
         match followers.iter_mut().find(is_known) {
             Some(known) => known.until = until,
-            None => followers.push(Follower { shard, list, package, version: 0, until }),
+            None => followers.push(Follower { shard, list, member, package, version: 0, until }),
         }
         self.expires_at(until, &aor);
         self.notify_followers(&aor, package);
@@ -168,12 +238,14 @@ impl Presence {
         let mut followers = std::mem::take(&mut resource.followers);
         for follower in followers.iter_mut().filter(|follower| follower.package == package) {
             follower.version += 1;
-            let composed = resource.document(aor, package, follower.version, None);
+            let view = View::of_member(&follower.member, &self.outside);
+            let member = (*follower.member).into();
+            let composed = resource.document(&view, package, follower.version, None);
             let Some(Composed { body: document, .. }) = composed else { continue };
             self.due.push_back(Due::SendUpdateToShard {
                 shard: follower.shard,
                 aor: (*follower.list).into(),
-                update: PresenceUpdate::Followed { package, member: aor.into(), document },
+                update: PresenceUpdate::Followed { package, member, document },
             });
         }
         resource.followers = followers;
@@ -186,14 +258,14 @@ impl Presence {
         aor: &str,
         package: Package,
         name: &str,
-        document: Bytes,
+        document: &Bytes,
     ) {
         let Some(resource) = self.resources.get_mut(aor) else { return };
-        let mut members = resource.members.iter_mut();
-        let Some(member) = members.find(|m| m.package == package && *m.aor == *name) else {
-            return;
-        };
-        member.document = document;
+        for member in &mut resource.members {
+            if member.package == package && *member.name == *name {
+                member.document = document.clone();
+            }
+        }
         self.changed(now, aor, package);
     }
 }

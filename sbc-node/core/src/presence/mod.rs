@@ -12,7 +12,10 @@
 //!
 //! | file | |
 //! |---|---|
-//! | `watcher.rs` | subscriptions: their dialogs, lifetimes and NOTIFYs |
+//! | `watchers.rs`, `packed_dialog.rs` | the table of subscriptions |
+//! | `subscription.rs`, `notifier.rs` | their lifetimes, and their NOTIFYs |
+//! | `roaming.rs`, `takeover.rs` | their moves to another flow, and to another node |
+//! | `view.rs` | the names and addresses that a watcher may see |
 //! | `resource.rs` | the state of one user, and the documents about it |
 //! | `calls.rs`, `dialog_info.rs` | calls of users, for BLF (RFC 4235) |
 //! | `publication.rs`, `pidf.rs` | documents that devices publish (RFC 3903, RFC 3863) |
@@ -26,13 +29,19 @@ mod dialog_info;
 mod inbox;
 mod list;
 mod mwi;
+mod notifier;
+mod packed_dialog;
 mod pidf;
 mod policy;
 mod publication;
 mod replicated;
 mod resource;
+mod roaming;
 mod stats;
-mod watcher;
+mod subscription;
+mod takeover;
+mod view;
+mod watchers;
 pub(crate) mod xml;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -41,24 +50,26 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hashbrown::HashMap;
-use slab::Slab;
 
 pub use dialog_info::{CallPhase, UserCall};
 pub use inbox::Delivery;
 pub use list::Member;
 pub use mwi::Mwi;
+pub use notifier::{Notify, NotifyResult, WatcherKey};
 pub use pidf::{Document, Tuple};
 pub use policy::{Lists, MessagePolicy, Policy};
 pub use replicated::{HeldDocument, HeldWatcher, Row, StoredMessage, Value, Written};
+pub use roaming::Whereabouts;
 pub use stats::Stats;
-pub use watcher::{Notify, NotifyResult, WatcherKey};
 
+use crate::ids::HintKey;
 use crate::net::Flow;
 use crate::sip::value::{Event, FromValue};
 use crate::sip::{HeaderName, Message, escape_user};
 use crate::timer::TimerWheel;
 use resource::Resource;
-use watcher::{Alarm, Watcher};
+use view::Outside;
+use watchers::{EndReason, RESERVED_MAX, Watchers};
 
 /// The event package that a watcher subscribes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -97,7 +108,7 @@ impl Package {
 /// The route by which requests reach a watcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatcherRoute {
-    /// The flow of its last SUBSCRIBE.
+    /// The flow of its last SUBSCRIBE, or of a later REGISTER of its phone.
     pub flow: Flow,
     /// The watcher is behind NAT and can be reached only over that flow.
     pub natted: bool,
@@ -139,12 +150,23 @@ impl PresenceReply {
 /// Work that the owner of the state machine has to carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Due {
-    Notify(Box<Notify>),
+    Notify(WatcherKey, Box<Notify>),
+    /// Send the MWI state to the user's phones that have no subscription, or only to the one on a flow.
+    UnsolicitedMwi {
+        aor: Box<str>,
+        only: Option<Box<Flow>>,
+    },
+    /// Look up the phones of a user, and pass them to [`Presence::announce`].
+    FindPhones {
+        aor: Box<str>,
+    },
+    /// Send an update to every shard.
+    Broadcast(PresenceUpdate),
     /// Send a stored message to the phones of its user.
     Deliver(Box<Delivery>),
     /// Write a row to the replicated table.
     Store(Box<Row>),
-    /// Send an update to the shard that owns an address of record.
+    /// Send an update to the shard that owns an address of record, which may be an alias.
     SendUpdate {
         aor: Box<str>,
         update: PresenceUpdate,
@@ -163,13 +185,28 @@ pub enum PresenceUpdate {
     /// A call of the user has changed; `None` if it is over.
     Call { id: Box<str>, call: Option<Box<UserCall>> },
     /// A list on a shard requests the documents about the user for a limited time.
-    Follow { package: Package, shard: u32, list: Arc<str> },
+    Follow { package: Package, shard: u32, list: Arc<str>, member: Arc<str> },
     /// The document about a member of the list, at first and after each change.
     Followed { package: Package, member: Box<str>, document: Bytes },
     /// The MWI state of the user's mailbox has been reported.
     Mwi(Mwi),
     /// Another node has written a row.
     Written(Box<Written>),
+    /// The row of the subscription with this tag was not written.
+    Unstored { tag: Arc<str> },
+    /// A subscription of the user has lost the route to its phone.
+    Seek,
+    /// The phones of several users, for their subscriptions.
+    Whereabouts(Arc<[Whereabouts]>),
+}
+
+/// A timer of the subscription in this slot. It is cancelled when the subscription is removed.
+#[derive(Clone, Copy, Debug)]
+enum Alarm {
+    /// Nobody has renewed the subscription.
+    Expired(u32),
+    /// The next NOTIFY may leave.
+    Notify(u32),
 }
 
 /// BLF, presence, MWI and stored messages of the users of one shard.
@@ -179,11 +216,16 @@ pub struct Presence {
     clock: (Instant, u64),
     /// Index of this shard.
     shard: u32,
-    resources: HashMap<Arc<str>, Resource>,
-    watchers: Slab<Watcher>,
-    /// Our tags in the dialogs of the watchers.
-    tags: HashMap<Arc<str>, u32>,
-    /// Number of the last watcher.
+    outside: Outside,
+    /// Boxed, because up to half of the table's slots are empty.
+    resources: HashMap<Arc<str>, Box<Resource>>,
+    watchers: Watchers,
+    /// Phones that the shards have not learned of yet, and the earliest time for that.
+    announcements: Vec<Whereabouts>,
+    next_announcement: Instant,
+    /// The time of the first NOTIFY of the subscription that was inherited last.
+    next_orphan: Instant,
+    /// Number of the last NOTIFY.
     last: u32,
     /// State of the rate limit for new subscriptions: the rate is used up until this time.
     admitted: Instant,
@@ -198,27 +240,38 @@ pub struct Presence {
 
 impl Presence {
     /// `unix_ms` is the wall clock at `now`.
-    pub fn new(policy: Arc<Policy>, shard: u32, now: Instant, unix_ms: u64) -> Presence {
+    pub fn new(
+        policy: Arc<Policy>,
+        shard: u32,
+        hints: HintKey,
+        now: Instant,
+        unix_ms: u64,
+    ) -> Presence {
         Presence {
-            policy,
+            outside: Outside { domains: policy.public_domains.clone(), hints },
             clock: (now, unix_ms),
             shard,
             resources: HashMap::new(),
-            watchers: Slab::new(),
-            tags: HashMap::new(),
+            watchers: Watchers::new(policy.subscriptions_max),
+            announcements: Vec::new(),
+            next_announcement: now,
+            next_orphan: now,
             last: 0,
             admitted: now.checked_sub(Duration::from_secs(1)).unwrap_or(now),
-            wheel: TimerWheel::new(now),
+            wheel: TimerWheel::with_capacity(now, policy.subscriptions_max.min(RESERVED_MAX)),
             expiries: BTreeSet::new(),
             due: VecDeque::new(),
             kept_bytes: 0,
             stats: Stats::default(),
+            policy,
         }
     }
 
     /// Applies a new configuration; subscriptions and messages stay.
-    pub fn configure(&mut self, policy: Arc<Policy>) {
-        self.policy = policy;
+    pub fn configure(&mut self, now: Instant, policy: Arc<Policy>) {
+        self.outside.domains = policy.public_domains.clone();
+        let before = std::mem::replace(&mut self.policy, policy);
+        self.lists_changed(now, &before.lists);
     }
 
     pub fn policy(&self) -> &Arc<Policy> {
@@ -240,13 +293,18 @@ impl Presence {
 
     pub fn deadline(&self) -> Option<Instant> {
         let expiry = self.expiries.first().map(|(at, _)| *at);
-        [self.wheel.deadline(), expiry].into_iter().flatten().min()
+        let announcement = self.announcements.first().map(|_| self.next_announcement);
+        [self.wheel.deadline(), expiry, announcement].into_iter().flatten().min()
     }
 
     /// Ends expired state and sends the delayed NOTIFYs that are due.
     pub fn handle_tick(&mut self, now: Instant) {
+        self.send_announcements(now);
         while let Some((_, alarm)) = self.wheel.pop(now) {
-            self.alarm(now, alarm);
+            match alarm {
+                Alarm::Expired(index) => self.expired(now, index),
+                Alarm::Notify(index) => self.pause_is_over(now, index),
+            }
         }
         while let Some((at, aor)) = self.expiries.pop_first() {
             if at > now {
@@ -261,26 +319,22 @@ impl Presence {
     pub fn apply_update(&mut self, now: Instant, aor: &str, update: PresenceUpdate) {
         match update {
             PresenceUpdate::Call { id, call } => self.call_changed(now, aor, &id, call),
-            PresenceUpdate::Follow { package, shard, list } => {
-                self.follow(now, aor, package, (shard, list))
+            PresenceUpdate::Follow { package, shard, list, member } => {
+                self.follow(now, aor, package, (shard, list), member)
             }
             PresenceUpdate::Followed { package, member, document } => {
-                self.followed(now, aor, package, &member, document);
+                self.followed(now, aor, package, &member, &document);
             }
-            PresenceUpdate::Mwi(waiting) => self.set_waiting(now, aor, waiting),
+            PresenceUpdate::Mwi(waiting) => self.mailbox_reported(now, aor, waiting),
             PresenceUpdate::Written(written) => self.written(now, *written),
+            PresenceUpdate::Unstored { tag } => self.watcher_unstored(&tag),
+            PresenceUpdate::Seek => self.due.push_back(Due::FindPhones { aor: aor.into() }),
+            PresenceUpdate::Whereabouts(users) => {
+                for whereabouts in &*users {
+                    self.follow_phones(now, whereabouts);
+                }
+            }
         }
-    }
-
-    /// Sets the MWI state of a user.
-    pub fn set_waiting(&mut self, now: Instant, aor: &str, waiting: Mwi) {
-        let aor: Arc<str> = aor.into();
-        let resource = self.resources.entry(aor.clone()).or_default();
-        if std::mem::replace(&mut resource.waiting, waiting) != waiting {
-            self.store(&aor, Value::Mwi(waiting), None);
-            self.changed(now, &aor, Package::Summary);
-        }
-        self.tidy(&aor);
     }
 
     /// Deletes the stored messages, publications and MWI of a removed user, and ends the subscriptions to it.
@@ -291,9 +345,10 @@ impl Presence {
         self.drop_messages(&aor);
         self.drop_publications(&aor);
         for index in watchers {
-            self.revoke(now, index, "noresource");
+            self.revoke(now, index, EndReason::NoResource);
         }
-        self.set_waiting(now, &aor, Mwi::default());
+        self.drop_mailbox(&aor);
+        self.tidy(&aor);
     }
 
     /// A phone of the user has registered, or the last one has left.
@@ -312,11 +367,7 @@ impl Presence {
             Value::Watcher { tag, held } => self.watcher_written(now, &aor, &tag, held, orphan),
             Value::Calls(calls) => self.calls_written(now, &aor, node, calls, gone),
             Value::Publication { id, held } => self.publication_written(now, &aor, &id, held),
-            Value::Mwi(waiting) => {
-                self.resources.entry(aor.clone()).or_default().waiting = waiting;
-                self.changed(now, &aor, Package::Summary);
-                self.tidy(&aor);
-            }
+            Value::Mwi(waiting) => self.mailbox_written(now, &aor, waiting, gone),
             Value::Message { id, held } => self.message_written(now, &aor, id, held),
         }
     }
@@ -330,7 +381,7 @@ impl Presence {
 
     /// Removes the entry of a user if it has no state left.
     fn tidy(&mut self, aor: &str) {
-        if self.resources.get(aor).is_some_and(Resource::is_empty) {
+        if self.resources.get(aor).is_some_and(|resource| resource.is_empty()) {
             self.resources.remove(aor);
         }
     }
@@ -345,6 +396,7 @@ impl Presence {
         self.expire_publications(now, aor);
         self.expire_messages(now, aor);
         self.expire_calls(now, aor);
+        self.expire_mailbox(now, aor);
         if let Some(resource) = self.resources.get_mut(&**aor) {
             resource.followers.retain(|follower| follower.until > now);
         }

@@ -1,8 +1,30 @@
 //! MWI: the summary of messages in an external mailbox, `message-summary` (RFC 3842).
 
-use super::uri_of;
+use std::time::{Duration, Instant};
+
+use super::watchers::Reachability;
+use super::{Due, Package, Presence, Value, uri_of};
+use crate::registrar::{Arrival, Phone};
 
 pub(super) const TYPE: &str = "application/simple-message-summary";
+
+/// A phone without a subscription that registers within this time learns that its mailbox was emptied.
+const EMPTIED_FOR: Duration = Duration::from_secs(7 * 24 * 3_600);
+
+/// The MWI state of one user.
+#[derive(Debug, Default)]
+pub(super) struct Mailbox {
+    pub(super) waiting: Mwi,
+    /// Until this time, a phone that was offline may still show messages that are gone.
+    emptied_until: Option<Instant>,
+}
+
+impl Mailbox {
+    /// Whether no phone can show anything but an empty mailbox.
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting == Mwi::default() && self.emptied_until.is_none()
+    }
+}
 
 /// Voice messages of a user, as the operator's mailbox reports them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -40,6 +62,76 @@ impl Mwi {
         let counts = counts.unwrap_or_default();
         // Some mailboxes send no counts.
         Some(Mwi { new: if any { counts.new.max(1) } else { 0 }, ..counts })
+    }
+}
+
+impl Presence {
+    /// The mailbox of a user has reported its state.
+    pub(super) fn mailbox_reported(&mut self, now: Instant, aor: &str, waiting: Mwi) {
+        if self.set_mailbox(now, aor, waiting) {
+            self.store(&aor.into(), Value::Mwi(waiting), None);
+            self.due.push_back(Due::UnsolicitedMwi { aor: aor.into(), only: None });
+        }
+    }
+
+    /// Another node has written the state of a mailbox. The rows of a node that is `gone` are not news.
+    pub(super) fn mailbox_written(&mut self, now: Instant, aor: &str, waiting: Mwi, gone: bool) {
+        if self.set_mailbox(now, aor, waiting) && !gone {
+            self.due.push_back(Due::UnsolicitedMwi { aor: aor.into(), only: None });
+        }
+    }
+
+    /// Notifies the subscribers if the state has changed, and returns whether it has.
+    fn set_mailbox(&mut self, now: Instant, aor: &str, waiting: Mwi) -> bool {
+        let before = self.resources.get(aor).map(|resource| resource.mailbox.waiting);
+        if before.unwrap_or_default() == waiting {
+            return false;
+        }
+        let aor = self.name_of(aor);
+        let emptied_until = (waiting == Mwi::default()).then_some(now + EMPTIED_FOR);
+        let mailbox = &mut self.resources.entry(aor.clone()).or_default().mailbox;
+        let before = std::mem::replace(mailbox, Mailbox { waiting, emptied_until });
+        if let Some(until) = before.emptied_until {
+            self.expiries.remove(&(until, aor.clone()));
+        }
+        if let Some(until) = emptied_until {
+            self.expires_at(until, &aor);
+        }
+        self.changed(now, &aor, Package::Summary);
+        true
+    }
+
+    /// Empties the mailbox of a removed user on all nodes, and leaves no trace of it on this one.
+    pub(super) fn drop_mailbox(&mut self, aor: &str) {
+        let Some(resource) = self.resources.get_mut(aor) else { return };
+        if std::mem::take(&mut resource.mailbox).waiting != Mwi::default() {
+            self.store(&aor.into(), Value::Mwi(Mwi::default()), None);
+        }
+    }
+
+    pub(super) fn expire_mailbox(&mut self, now: Instant, aor: &str) {
+        if let Some(resource) = self.resources.get_mut(aor) {
+            resource.mailbox.emptied_until.take_if(|until| *until <= now);
+        }
+    }
+
+    /// Queues the state of its mailbox for a phone that has registered anew.
+    pub fn greet(&mut self, arrival: &Arrival) {
+        if self.resources.get(&*arrival.aor).is_some_and(|resource| !resource.mailbox.is_empty()) {
+            let only = Some(Box::new(arrival.flow));
+            self.due.push_back(Due::UnsolicitedMwi { aor: arrival.aor.clone(), only });
+        }
+    }
+
+    /// The state for an unsolicited NOTIFY to a phone of the user. `None` if the phone has a
+    /// subscription, or cannot be wrong about the mailbox.
+    pub fn unsolicited_mwi(&self, aor: &str, phone: &Phone) -> Option<Mwi> {
+        let resource = self.resources.get(aor).filter(|resource| !resource.mailbox.is_empty())?;
+        let mut watchers = resource.watchers.iter().filter_map(|at| self.watchers.get(*at));
+        let has_subscribed = watchers.any(|w| {
+            w.package == Package::Summary && w.reachability != Reachability::Lost && w.is_of(phone)
+        });
+        (!has_subscribed).then_some(resource.mailbox.waiting)
     }
 }
 

@@ -25,6 +25,8 @@ pub struct Policy {
     pub show_parties: bool,
     /// Whether users of one domain may watch those of others.
     pub across_domains: bool,
+    /// Domains that documents may name. Any other host is replaced by the one that the watcher knows.
+    pub public_domains: Arc<[Box<str>]>,
     /// Largest published document, in bytes.
     pub document_max: usize,
     /// Devices of one user that may publish at a time.
@@ -73,6 +75,7 @@ impl Default for Policy {
             subscriptions_per_s: 200,
             show_parties: true,
             across_domains: false,
+            public_domains: Arc::default(),
             document_max: 16_384,
             publications_max: 8,
             messages: MessagePolicy::default(),

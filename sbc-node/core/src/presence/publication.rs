@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::pidf::{self, Document};
-use super::watcher::bad_event;
+use super::subscription::bad_event;
 use super::{Ask, HeldDocument, Package, Presence, PresenceReply, Value, expires};
 use crate::sip::value::{ContentType, FromValue};
 use crate::sip::{HeaderName, Message};

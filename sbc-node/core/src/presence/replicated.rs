@@ -58,6 +58,9 @@ pub struct HeldWatcher {
     pub way: WatcherRoute,
     /// Version of the last document.
     pub version: u32,
+    /// The seconds granted by the last SUBSCRIBE; 0 in rows of earlier releases.
+    pub lifetime_s: u32,
+    /// The expiry of the row. The subscription ends earlier unless it is refreshed.
     pub until_ms: u64,
 }
 

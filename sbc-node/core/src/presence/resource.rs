@@ -11,9 +11,10 @@ use super::calls::Calls;
 use super::dialog_info::{CallPhase, DialogInfo};
 use super::inbox::Inbox;
 use super::list::{Follower, Member};
-use super::mwi::Mwi;
-use super::pidf::{self, UserStatus};
+use super::mwi::Mailbox;
+use super::pidf::{self, Document, UserStatus};
 use super::publication::Publication;
+use super::view::View;
 use super::{Package, Presence};
 
 /// The state of one user, or of a list.
@@ -23,10 +24,10 @@ pub(super) struct Resource {
     pub(super) calls: Calls,
     /// The newest first.
     pub(super) publications: Vec<Publication>,
-    pub(super) waiting: Mwi,
+    pub(super) mailbox: Mailbox,
     pub(super) inbox: Inbox,
     /// Indexes of the subscriptions to it.
-    pub(super) watchers: SmallVec<[u32; 2]>,
+    pub(super) watchers: SmallVec<[u32; 4]>,
     /// Lists on shards of this node that have the user as a member.
     pub(super) followers: Vec<Follower>,
     /// The members, if this is a list.
@@ -35,89 +36,80 @@ pub(super) struct Resource {
 
 /// The parts of a document that a watcher was notified of, each by its name and a fingerprint of
 /// its content.
-pub(super) type NotifiedState = SmallVec<[(Box<str>, u64); 1]>;
+pub(super) type NotifiedState = Box<[(Arc<str>, u64)]>;
 
 /// A document for a watcher, and the state that it conveys.
 pub(super) struct Composed {
     pub(super) content_type: Box<str>,
     pub(super) body: Bytes,
     pub(super) notified: NotifiedState,
+    /// A part of the state is left for the next NOTIFY.
+    pub(super) has_more: bool,
 }
 
 impl Resource {
     pub(super) fn is_empty(&self) -> bool {
         self.calls.is_empty()
             && self.publications.is_empty()
-            && self.waiting == Mwi::default()
+            && self.mailbox.is_empty()
             && self.inbox.is_empty()
             && self.watchers.is_empty()
             && self.followers.is_empty()
     }
 
-    /// Writes the document for a watcher that has the state `notified`, or the whole one. `None` if
+    /// Writes the document for a watcher that has the state `notified`, or for a new one. `None` if
     /// nothing has changed.
     pub(super) fn document(
         &self,
-        aor: &str,
+        view: &View<'_>,
         package: Package,
         version: u32,
         notified: Option<&NotifiedState>,
     ) -> Option<Composed> {
-        match package {
-            Package::Dialog => self.dialog_info(aor, version, notified),
-            Package::Presence => whole(package, self.presence(aor), notified),
-            Package::Summary => whole(package, self.waiting.write(aor), notified),
-        }
+        let (body, now) = match package {
+            Package::Dialog => self.dialog_info(view, version, notified),
+            Package::Presence => with_fingerprint(self.presence(view)),
+            Package::Summary => with_fingerprint(self.mailbox.waiting.write(&view.name)),
+        };
+        (notified != Some(&now)).then(|| Composed {
+            content_type: package.media_type().into(),
+            body: body.into(),
+            notified: now,
+            has_more: false,
+        })
     }
 
     fn dialog_info(
         &self,
-        aor: &str,
+        view: &View<'_>,
         version: u32,
         notified: Option<&NotifiedState>,
-    ) -> Option<Composed> {
-        let all = self.calls.all();
-        let now: NotifiedState =
-            all.iter().map(|call| (call.id.clone(), fingerprint(call))).collect();
-        let is_new = |id: &str| {
-            let said = now.iter().find(|(known, _)| **known == *id);
-            notified.is_none_or(|notified| said.is_none_or(|said| !notified.contains(said)))
-        };
-        let mut ended: Vec<&str> = notified
-            .into_iter()
-            .flatten()
-            .filter(|(id, _)| !now.iter().any(|(known, _)| known == id))
-            .map(|(id, _)| &**id)
-            .collect();
-        let calls: Vec<_> = all.iter().copied().filter(|call| is_new(&call.id)).collect();
-        if notified.is_some() && calls.is_empty() && ended.is_empty() {
-            return None;
-        }
-        if all.is_empty() && ended.is_empty() {
-            // Some phones clear their BLF only for a dialog that has ended.
-            ended.push("none");
-        }
-        let body = DialogInfo { aor, version, full: notified.is_none(), calls, ended }.write();
-        Some(Composed {
-            content_type: Package::Dialog.media_type().into(),
-            body: body.into(),
-            notified: now,
-        })
+    ) -> (String, NotifiedState) {
+        let mut calls = self.calls.all();
+        // A call that moves between nodes keeps its place.
+        calls.sort_by_key(|call| &call.id);
+        let now = calls.iter().map(|call| (Arc::from(&*call.id), fingerprint(call))).collect();
+        let before = notified.into_iter().flatten().map(|(id, _)| &**id);
+        let ended = before.filter(|id| !calls.iter().any(|call| *call.id == **id)).collect();
+        (DialogInfo { view, version, calls, ended }.write(), now)
     }
 
-    fn presence(&self, aor: &str) -> String {
+    fn presence(&self, view: &View<'_>) -> String {
         let on_the_phone = self.calls.all().iter().any(|c| c.phase == CallPhase::Confirmed);
         let user_status = UserStatus { registered: self.registered, on_the_phone };
-        let published: Vec<_> = self.publications.iter().map(|p| &p.document).collect();
-        pidf::write(aor, user_status, &published)
+        let mut shown: Vec<Document> =
+            self.publications.iter().map(|p| p.document.clone()).collect();
+        for tuple in shown.iter_mut().flat_map(|document| &mut document.tuples) {
+            tuple.contact = view.address(&tuple.contact).into();
+        }
+        pidf::write(&view.name, user_status, &shown.iter().collect::<Vec<_>>())
     }
 }
 
-/// A document that is always sent whole, unless the watcher has seen it.
-fn whole(package: Package, body: String, notified: Option<&NotifiedState>) -> Option<Composed> {
-    let now: NotifiedState = [("".into(), fingerprint(&body))].into_iter().collect();
-    let content_type = package.media_type().into();
-    (notified != Some(&now)).then_some(Composed { content_type, body: body.into(), notified: now })
+/// A document that has no parts, with the state that it conveys.
+fn with_fingerprint(body: String) -> (String, NotifiedState) {
+    let state = [(Arc::default(), fingerprint(&body))].into();
+    (body, state)
 }
 
 pub(super) fn fingerprint(of: impl Hash) -> u64 {
@@ -133,7 +125,7 @@ impl Presence {
         let watchers = resource.watchers.clone();
         let has_followers = !resource.followers.is_empty();
         for index in watchers {
-            if self.watchers.get(index as usize).is_some_and(|w| w.package == package) {
+            if self.watchers.get(index).is_some_and(|w| w.package == package) {
                 self.touch(now, index);
             }
         }

@@ -8,6 +8,7 @@ use super::auth::{Access, Users};
 use super::binding::{Binding, ContactInfo};
 use super::gruu::print;
 use super::nat::is_natted;
+use super::phone::Arrival;
 use super::policy::{Overflow, RegistrarPolicy};
 use super::push::{PushTarget, without_push_params};
 use super::table::Bindings;
@@ -34,6 +35,8 @@ pub struct RegistrarReply {
     /// A retransmission will be recognised by the binding that the request left, and gets the same
     /// answer. The request needs no server transaction (RFC 3261 §8.2.7).
     pub repeatable: bool,
+    /// The request was more than a refresh of a contact.
+    pub arrival: Option<Box<Arrival>>,
 }
 
 impl RegistrarReply {
@@ -44,6 +47,7 @@ impl RegistrarReply {
             headers: Vec::new(),
             wrong_password: false,
             repeatable: false,
+            arrival: None,
         }
     }
 
@@ -87,10 +91,11 @@ pub(super) fn register(
     granted: Option<&Granted<'_>>,
 ) -> RegistrarReply {
     match carry_out(table, policy, users, now, flow, message, access, granted) {
-        Ok(Done { aor, leaves }) => {
+        Ok(Done { aor, leaves, arrival }) => {
             let mut answer = ok(table, policy, now, salt, message, &aor);
             // A retransmission would need another lookup in the user directory.
             answer.repeatable = leaves && granted.is_none() && !matches!(access, Access::Remote(_));
+            answer.arrival = arrival.map(Box::new);
             answer
         }
         Err(answer) => answer,
@@ -135,6 +140,7 @@ struct Done {
     aor: String,
     /// It left a binding by which a retransmission can be recognised.
     leaves: bool,
+    arrival: Option<Arrival>,
 }
 
 #[expect(clippy::too_many_arguments, reason = "a registrar's parts, borrowed one by one")]
@@ -157,14 +163,14 @@ fn carry_out(
         && granted.is_none()
         && table.refresh(now, &aor, said, *seconds, policy.contacts_max.max(1))
     {
-        return Ok(Done { aor, leaves: true });
+        return Ok(Done { aor, leaves: true, arrival: None });
     }
     let (new, leaves) = match wish {
-        Wish::Nothing => return Ok(Done { aor, leaves: false }),
+        Wish::Nothing => return Ok(Done { aor, leaves: false, arrival: None }),
         Wish::Contacts(contacts)
             if granted.is_none() && is_done(table, now, &aor, message, &contacts) =>
         {
-            return Ok(Done { aor, leaves: true });
+            return Ok(Done { aor, leaves: true, arrival: None });
         }
         Wish::RemoveAll => {
             in_order(table.of(&aor), message)?;
@@ -177,8 +183,9 @@ fn carry_out(
     };
     let full =
         |_| RegistrarReply::new(503, "Too Many Registrations").with(HeaderName::RetryAfter, 60);
+    let arrival = Arrival::of(&aor, flow, table.of(&aor), &new);
     table.replace(now, &aor, new).map_err(full)?;
-    Ok(Done { aor, leaves })
+    Ok(Done { aor, leaves, arrival })
 }
 
 /// Steps 1 to 5: finds the address of record and checks that the sender may change it.

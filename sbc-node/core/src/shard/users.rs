@@ -49,7 +49,7 @@ pub(super) fn build_presence(
     now: Instant,
 ) -> Option<Presence> {
     let policy = config.presence.as_ref().filter(|_| config.registrar.is_some())?;
-    Some(Presence::new(policy.clone(), shard, now, clock.unix_ms(now)))
+    Some(Presence::new(policy.clone(), shard, config.hint_key, now, clock.unix_ms(now)))
 }
 
 /// Host names and addresses that phones may use instead of a domain.
@@ -78,7 +78,7 @@ pub(super) fn configure(cx: &mut Cx<'_>, config: &Arc<Config>) {
     }
     match (&mut cx.env.presence, &config.presence) {
         (Some(presence), Some(policy)) if config.registrar.is_some() => {
-            presence.configure(policy.clone());
+            presence.configure(cx.now, policy.clone());
         }
         (none_yet, _) => {
             *none_yet = build_presence(config, cx.env.place.0, &cx.env.clock, cx.now);
@@ -150,6 +150,9 @@ pub(super) fn made(
         && let Some(aor) = message.to().ok().and_then(|to| aor_of(&to.uri().ok()?))
     {
         served::phone_registered(cx, &aor);
+    }
+    if let Some(arrival) = &answer.arrival {
+        served::phone_arrived(cx, arrival);
     }
     Made { status: answer.status, repeatable: answer.repeatable, data }
 }

@@ -7,9 +7,11 @@
 //! ```
 
 pub(super) mod blf;
+mod mwi;
 mod notify;
 mod push;
 mod requests;
+mod roaming;
 
 use super::env::Cx;
 use super::setup::users;
@@ -21,6 +23,7 @@ use crate::sip::Method;
 pub(crate) use notify::{event, flush};
 pub(crate) use push::{pushed, wake, wake_for_refresh};
 pub(crate) use requests::{answer, answered, in_dialog, offline, takes};
+pub(crate) use roaming::phone_arrived;
 
 /// Sends an update to the shard that owns a user.
 pub(crate) fn send_update(cx: &mut Cx<'_>, aor: &str, update: PresenceUpdate) {

@@ -23,14 +23,27 @@ pub(crate) fn flush(cx: &mut Cx<'_>) {
     }
     while let Some(due) = cx.env.presence.as_mut().and_then(|presence| presence.poll()) {
         match due {
-            Due::Notify(notify) => send_notify(cx, &notify),
+            Due::Notify(key, notify) => send_notify(cx, key, &notify),
+            Due::UnsolicitedMwi { aor, only } => {
+                super::mwi::send_unsolicited(cx, &aor, only.as_deref())
+            }
+            Due::FindPhones { aor } => super::roaming::announce_phones(cx, &aor, None),
+            Due::Broadcast(update) => {
+                for shard in 0..cx.env.place.1 {
+                    super::send_update_to_shard(cx, shard, "", update.clone());
+                }
+            }
             Due::Deliver(delivery) => send_message(cx, &delivery),
             Due::Store(row) => {
                 let id = StoreId(cx.next_id());
                 let record = Record::User(row);
                 cx.env.out.push_back(Output::Store { id, wait: None, record });
             }
-            Due::SendUpdate { aor, update } => super::send_update(cx, &aor, update),
+            Due::SendUpdate { aor, update } => {
+                let config = cx.env.config.clone();
+                let aor = config.registrar.as_ref().map_or(&*aor, |c| c.users.resolve(&aor));
+                super::send_update(cx, aor, update);
+            }
             Due::SendUpdateToShard { shard, aor, update } => {
                 super::send_update_to_shard(cx, shard, &aor, update)
             }
@@ -38,15 +51,17 @@ pub(crate) fn flush(cx: &mut Cx<'_>) {
     }
 }
 
-fn send_notify(cx: &mut Cx<'_>, notify: &Notify) {
-    if write_notify(cx, notify).is_none()
+fn send_notify(cx: &mut Cx<'_>, key: WatcherKey, notify: &Notify) {
+    let purpose = Purpose::Notify { index: key.index, number: key.number };
+    if write_notify(cx, notify, purpose).is_none()
         && let Some(presence) = &mut cx.env.presence
     {
-        presence.notified(cx.now, notify.key, NotifyResult::Unsent);
+        presence.notified(cx.now, key, NotifyResult::Unsent);
     }
 }
 
-fn write_notify(cx: &mut Cx<'_>, notify: &Notify) -> Option<()> {
+/// Sends a NOTIFY; `None` if that is not possible.
+pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, purpose: Purpose) -> Option<()> {
     let Notify { dialog, way, .. } = notify;
     let hop = path(cx, dialog, way);
     let hint = ShardHint::of_tag(dialog.local_tag.as_bytes())?;
@@ -59,9 +74,11 @@ fn write_notify(cx: &mut Cx<'_>, notify: &Notify) -> Option<()> {
     if notify.content_type.starts_with("multipart/") {
         out.header(HeaderName::Require, "eventlist");
     }
-    let data = out.finish_with(&notify.content_type, &notify.body);
-    let WatcherKey { index, number } = notify.key;
-    let purpose = Purpose::Notify { index, number };
+    let data = if notify.body.is_empty() {
+        out.finish()
+    } else {
+        out.finish_with(&notify.content_type, &notify.body)
+    };
     send(
         cx,
         &way.flow,

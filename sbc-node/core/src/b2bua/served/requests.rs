@@ -41,12 +41,13 @@ pub(crate) fn takes(
             Package::of(message).is_some() && (unrouted || to_phones)
         }
         Some(Method::Message) => unrouted,
-        Some(Method::Notify) if unrouted || to_phones => {
-            return note_mailbox(cx, incoming, sender, unrouted);
-        }
+        Some(Method::Notify) if unrouted || to_phones => return note_mailbox(cx, incoming, sender),
         _ => false,
     };
-    let Some(aor) = user_of(cx, incoming, sender).filter(|_| served) else { return false };
+    if !served {
+        return false;
+    }
+    let Some(aor) = user_of(cx, incoming, sender) else { return false };
     let pending =
         PendingRequest { server: incoming.server, request: message.clone(), flow: incoming.flow };
     match allowed(cx, message, sender, &aor) {
@@ -56,9 +57,9 @@ pub(crate) fn takes(
     true
 }
 
-/// Takes an MWI NOTIFY from a mailbox behind the SBC: phones that have subscribed get its state
-/// from here. Returns `true` if the NOTIFY was answered, because no route takes it to the phones.
-fn note_mailbox(cx: &mut Cx<'_>, incoming: &Incoming<'_>, sender: &Sender, answers: bool) -> bool {
+/// Answers an MWI NOTIFY from a mailbox behind the SBC: all phones of the user get its state from
+/// here. Returns `false` for any other NOTIFY.
+fn note_mailbox(cx: &mut Cx<'_>, incoming: &Incoming<'_>, sender: &Sender) -> bool {
     let message = incoming.message;
     if Package::of(message) != Some(Package::Summary) {
         return false;
@@ -66,15 +67,10 @@ fn note_mailbox(cx: &mut Cx<'_>, incoming: &Incoming<'_>, sender: &Sender, answe
     let waiting = Mwi::read(message.body());
     let (Some(aor), Some(waiting)) = (user_of(cx, incoming, sender), waiting) else { return false };
     super::send_update(cx, &aor, PresenceUpdate::Mwi(waiting));
-    if answers {
-        let pending = PendingRequest {
-            server: incoming.server,
-            request: message.clone(),
-            flow: incoming.flow,
-        };
-        respond(cx, &pending, &sender.trunk, &PresenceReply::new(200, ""));
-    }
-    answers
+    let pending =
+        PendingRequest { server: incoming.server, request: message.clone(), flow: incoming.flow };
+    respond(cx, &pending, &sender.trunk, &PresenceReply::new(200, ""));
+    true
 }
 
 /// The address of record of the user or list that a request is for; `None` if it is for nobody here.
@@ -104,12 +100,17 @@ fn user_of(cx: &Cx<'_>, incoming: &Incoming<'_>, sender: &Sender) -> Option<Box<
         watches && presence.policy().across_domains && registrar.policy().serves(uri.host());
     let tenant = if is_open { None } else { by.tenant(cx) };
     let (aor, _) = registrar.in_tenant(tenant, number.unwrap_or(&user), &uri).ok()?;
-    if number.is_some() {
-        return Some(aor.into());
-    }
     // Without a list of users, everybody who registers is one.
-    let listed = config.users.is_empty() || registrar.remote().is_some();
-    let known = listed || config.users.knows(&aor) || presence.policy().lists.contains_key(&*aor);
+    let is_unlisted = config.users.is_empty() || registrar.remote().is_some();
+    let is_user = |aor: &str| is_unlisted || config.users.knows(aor);
+    // A phone may subscribe to the number of its voicemail key. It gets the mailbox of its own user.
+    let wants_mwi = watches && Package::of(incoming.message) == Some(Package::Summary);
+    if wants_mwi && sender.trunk.config.users && !config.users.knows(&aor) {
+        let own = config.users.resolve(dialling.as_deref()?);
+        let domain = own.rsplit('@').next().unwrap_or_default();
+        return (registrar.policy().serves(domain) && is_user(own)).then(|| own.into());
+    }
+    let known = number.is_some() || is_user(&aor) || presence.policy().lists.contains_key(&*aor);
     known.then(|| aor.into())
 }
 

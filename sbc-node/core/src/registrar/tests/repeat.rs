@@ -18,7 +18,7 @@ fn rfc3261_8_2_7_a_retransmission_is_recognised_by_its_binding_and_changes_nothi
         assert_eq!((first.status, first.repeatable), (200, true));
         b.due();
         b.seen.clear();
-        assert_eq!(b.send(&message), first);
+        assert_eq!(b.send(&message), RegistrarReply { arrival: None, ..first });
         b.run(32);
         let again = b.send(&message);
         assert_eq!(again.status, 200);

@@ -8,6 +8,8 @@ mod announcements;
 mod attacks;
 mod audio;
 mod basic;
+mod blf_documents;
+mod blf_roaming;
 mod cache;
 mod caller_id;
 mod callers;

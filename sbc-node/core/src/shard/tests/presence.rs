@@ -56,7 +56,7 @@ Contact: <sip:{user}@{addr}>
 }
 
 /// A request of a phone in the dialog of its subscription.
-fn says_again(w: &mut World, who: Who, ok: &Message, seq: u32, rest: &str) {
+pub(super) fn says_again(w: &mut World, who: Who, ok: &Message, seq: u32, rest: &str) {
     let branch = w.branch();
     let text = format!(
         "SUBSCRIBE {} SIP/2.0
@@ -86,13 +86,13 @@ pub(super) fn notified(w: &mut World, who: Who) -> (Message, String) {
     (notify, body)
 }
 
-fn register(w: &mut World, who: Who) {
+pub(super) fn register(w: &mut World, who: Who) {
     let user = if who == Who::B { "bob" } else { "carol" };
     says(w, who, "REGISTER", user, "");
     w.expect(who, "200");
 }
 
-fn has(text: &str, wanted: &[&str]) {
+pub(super) fn has(text: &str, wanted: &[&str]) {
     for part in wanted {
         assert!(text.contains(part), "no {part} in\n{text}");
     }
@@ -123,7 +123,7 @@ fn rfc4235_blf_follows_the_calls_of_a_user() {
         invite.call_id().unwrap(),
         invite.from_tag()
     );
-    has(&body, &["version=\"1\"", "state=\"partial\"", &dialog, "display=\"Alice\">sip:+4989555@"]);
+    has(&body, &["version=\"1\"", "state=\"full\"", &dialog, "display=\"Alice\">sip:+4989555@"]);
 
     w.answer(Who::B, &invite, 200, "bobtag", &sdp(SDP_B));
     let up = w.expect(Who::A, "200");
@@ -137,7 +137,7 @@ fn rfc4235_blf_follows_the_calls_of_a_user() {
     let bye = w.expect(Who::B, "BYE");
     w.answer(Who::B, &bye, 200, "", "");
     let (_, body) = notified(&mut w, Who::C);
-    has(&body, &["version=\"3\"", "state=\"partial\"", "<state>terminated</state>"]);
+    has(&body, &["version=\"3\"", "state=\"full\"", "<state>terminated</state>"]);
 
     // A phone that renews gets the whole state, and the last NOTIFY when it ends the subscription.
     says_again(&mut w, Who::C, &ok, 8, "Event: dialog\nExpires: 600\n");
@@ -227,7 +227,7 @@ fn blf_follows_a_speed_dial_to_a_number_elsewhere() {
     let invite = w.expect(Who::A, "INVITE sip:+4989555@");
     w.answer(Who::A, &invite, 180, "t", "");
     let (_, body) = notified(&mut w, Who::B);
-    has(&body, &["entity=\"sip:+4989555@example.com\"", "<state>early</state>", "sip:carol@"]);
+    has(&body, &["entity=\"sip:7@example.com\"", "<state>early</state>", "sip:carol@"]);
     w.answer(Who::A, &invite, 486, "t", "");
     let (_, body) = notified(&mut w, Who::B);
     has(&body, &["<state>terminated</state>"]);
@@ -379,7 +379,7 @@ fn rfc4662_a_phone_watches_a_list_of_users() {
 }
 
 /// Delivers the messages between the shards of a node until none is left.
-fn exchange(shards: &mut [World]) {
+pub(super) fn exchange(shards: &mut [World]) {
     loop {
         let inputs: Vec<(u32, Input)> =
             shards.iter_mut().flat_map(|w| w.shards.drain(..)).collect();

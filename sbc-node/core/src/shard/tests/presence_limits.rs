@@ -123,7 +123,7 @@ fn a_phone_that_never_renews_or_answers_is_forgotten() {
 }
 
 /// Gives what one node has written to another.
-fn replicate(from: &mut World, to: &mut World, gone: bool) {
+pub(super) fn replicate(from: &mut World, to: &mut World, gone: bool) {
     for row in from.rows.drain(..) {
         let aor: Box<str> = (*row.aor).into();
         let written = Written { row, node: 1, orphan: gone, gone };
@@ -132,7 +132,7 @@ fn replicate(from: &mut World, to: &mut World, gone: bool) {
     }
 }
 
-fn node(number: u16) -> World {
+pub(super) fn node(number: u16) -> World {
     let mut settings = office(Policy { replicated: true, ..Policy::default() });
     settings.node = Some(number);
     settings.seed = u8::try_from(number).unwrap();

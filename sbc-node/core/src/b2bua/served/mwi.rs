@@ -1,0 +1,50 @@
+//! MWI for phones that do not subscribe: a NOTIFY outside any dialog, as PBXs send it.
+
+use crate::b2bua::env::{Cx, Purpose};
+use crate::b2bua::message::secure;
+use crate::dialog::Dialog;
+use crate::ids::ShardHint;
+use crate::net::Flow;
+use crate::presence::{Mwi, Notify, Package, WatcherRoute, uri_of};
+use crate::registrar::Phone;
+
+/// Sends the state of a mailbox to the user's phones on this node that have no subscription, or only
+/// to the one on a flow.
+pub(super) fn send_unsolicited(cx: &mut Cx<'_>, aor: &str, only: Option<&Flow>) {
+    let phones = cx.env.registrar.as_ref().map(|registrar| registrar.phones(cx.now, aor));
+    for phone in phones.unwrap_or_default() {
+        if !phone.is_here || only.is_some_and(|flow| *flow != phone.flow) {
+            continue;
+        }
+        let presence = cx.env.presence.as_ref();
+        let Some(waiting) = presence.and_then(|p| p.unsolicited_mwi(aor, &phone)) else { continue };
+        let notify = unsolicited(cx, aor, phone, waiting);
+        // A phone that misses it gets the state at the next change, or when it registers anew.
+        let _unsent = super::notify::write_notify(cx, &notify, Purpose::Stray);
+    }
+}
+
+fn unsolicited(cx: &mut Cx<'_>, aor: &str, phone: Phone, waiting: Mwi) -> Notify {
+    let hint = ShardHint(cx.env.place.0);
+    let account = uri_of(aor);
+    let dialog = Dialog {
+        call_id: cx.ids().call_id(hint).as_str().into(),
+        local_tag: cx.ids().tag(hint).as_str().into(),
+        remote_tag: "".into(),
+        local: format!("<{account}>").into(),
+        remote: format!("<{account}>").into(),
+        local_seq: 1,
+        remote_seq: None,
+        secure: secure::is_sips(&phone.contact),
+        target: phone.contact.into(),
+        routes: phone.path,
+    };
+    Notify {
+        dialog,
+        way: WatcherRoute { flow: phone.flow, natted: phone.by_flow },
+        event: "message-summary".into(),
+        state: "active".to_owned(),
+        content_type: Package::Summary.media_type().into(),
+        body: waiting.write(aor).into(),
+    }
+}

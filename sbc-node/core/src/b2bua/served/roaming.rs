@@ -1,0 +1,33 @@
+//! Phones that have registered anew: their subscriptions follow them, and they get their MWI state.
+
+use crate::b2bua::env::Cx;
+use crate::presence::Whereabouts;
+use crate::registrar::Arrival;
+
+/// Handles a REGISTER that is not a plain refresh.
+pub(crate) fn phone_arrived(cx: &mut Cx<'_>, arrival: &Arrival) {
+    announce_phones(cx, &arrival.aor, Some(arrival));
+    if let Some(presence) = &mut cx.env.presence {
+        presence.greet(arrival);
+    }
+}
+
+/// Passes the phones of a user of this shard to its subscriptions on all shards.
+pub(super) fn announce_phones(cx: &mut Cx<'_>, aor: &str, arrival: Option<&Arrival>) {
+    let (Some(presence), Some(registrar), Some(config)) =
+        (&mut cx.env.presence, &cx.env.registrar, &cx.env.config.registrar)
+    else {
+        return;
+    };
+    let phones = registrar.phones(cx.now, aor);
+    if !phones.iter().any(|phone| phone.is_here) {
+        return;
+    }
+    let whereabouts = Whereabouts { subscriber: aor.into(), phones, arrival: arrival.cloned() };
+    // A subscriber that has authenticated is known by the first of its addresses.
+    let main = config.users.main_address(aor);
+    if main != aor {
+        presence.announce(cx.now, Whereabouts { subscriber: main.into(), ..whereabouts.clone() });
+    }
+    presence.announce(cx.now, whereabouts);
+}

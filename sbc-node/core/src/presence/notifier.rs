@@ -1,0 +1,183 @@
+//! The NOTIFYs of subscriptions (RFC 6665 §4.2.2).
+//!
+//! One NOTIFY of a subscription is under way at a time. Changes in the meantime go into the next
+//! one, so a phone that is slow gets fewer and the latest.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::resource::Composed;
+use super::view::View;
+use super::watchers::{EndReason, Reachability, Underway, Watcher};
+use super::{Alarm, Due, Package, Presence, WatcherRoute};
+use crate::dialog::Dialog;
+
+/// Time between two NOTIFYs of presence (RFC 3856 §6.10 asks for 5 s, which nobody wants to wait).
+const PRESENCE_PACE_MS: u64 = 1_000;
+/// A NOTIFY that could not be sent is tried again after this time.
+const RETRY: Duration = Duration::from_secs(10);
+/// The largest body that leaves room for the headers in a datagram.
+const DATAGRAM_BODY_MAX: usize = 60_000;
+
+/// Identifies a NOTIFY. Its result is ignored if the subscription has ended or moved since.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WatcherKey {
+    pub index: u32,
+    pub number: u32,
+}
+
+/// A NOTIFY to send.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notify {
+    /// The dialog, with the CSeq of this request as `local_seq`.
+    pub dialog: Dialog,
+    pub way: WatcherRoute,
+    pub event: Box<str>,
+    /// Value of Subscription-State.
+    pub state: String,
+    pub content_type: Box<str>,
+    /// Empty if the NOTIFY has no document.
+    pub body: Bytes,
+}
+
+/// The result of a NOTIFY or a delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NotifyResult {
+    /// The final status.
+    Answered(u16),
+    /// No answer in time.
+    Silent,
+    /// It could not be sent.
+    Unsent,
+}
+
+impl Presence {
+    /// Notes that the watched state has changed. The watcher gets a NOTIFY as soon as pacing
+    /// allows.
+    pub(super) fn touch(&mut self, now: Instant, index: u32) {
+        let now_ms = self.unix_ms(now);
+        let Some(watcher) = self.watchers.get(index).filter(|w| w.here) else { return };
+        if watcher.is_queued {
+            return self.leave_queue(now, index);
+        }
+        if watcher.pause.is_some() {
+            return;
+        }
+        let next_ms = match watcher.package {
+            Package::Presence if watcher.sent_ms > 0 => watcher.sent_ms + PRESENCE_PACE_MS,
+            Package::Presence | Package::Dialog | Package::Summary => now_ms,
+        };
+        if next_ms > now_ms {
+            self.pause(index, self.instant(next_ms));
+        } else {
+            self.notify(now, index);
+        }
+    }
+
+    /// Sends the next NOTIFY at this time.
+    pub(super) fn pause(&mut self, index: u32, at: Instant) {
+        let Some(watcher) = self.watchers.get_mut(index) else { return };
+        watcher.is_queued = false;
+        if let Some(before) = watcher.pause.replace(self.wheel.insert(at, Alarm::Notify(index))) {
+            self.wheel.cancel(before);
+        }
+    }
+
+    pub(super) fn pause_is_over(&mut self, now: Instant, index: u32) {
+        let Some(watcher) = self.watchers.get_mut(index) else { return };
+        watcher.pause = None;
+        watcher.is_queued = false;
+        self.notify(now, index);
+    }
+
+    /// Sends a NOTIFY if the watcher has not seen the present state.
+    fn notify(&mut self, now: Instant, index: u32) {
+        let Some(watcher) = self.watchers.get_mut(index) else { return };
+        if let Some(underway) = &mut watcher.underway {
+            underway.again = true;
+            return;
+        }
+        if watcher.reachability == Reachability::Lost {
+            return;
+        }
+        let composed = self.watchers.get(index).and_then(|watcher| self.compose(watcher));
+        let Some(mut composed) = composed else { return };
+        let now_ms = self.unix_ms(now);
+        let Some(watcher) = self.watchers.get_mut(index) else { return };
+        if composed.body.len() > DATAGRAM_BODY_MAX && !watcher.way.flow.transport.is_reliable() {
+            let (aor, bytes) = (&*watcher.aor, composed.body.len());
+            tracing::warn!(aor, bytes, "a NOTIFY is too large for UDP: its subscription ends");
+            watcher.ends.get_or_insert(EndReason::TooLarge);
+            composed.body = Bytes::new();
+        }
+        let state = match watcher.ends {
+            Some(reason) => reason.state().to_owned(),
+            None => format!("active;expires={}", watcher.until_ms.saturating_sub(now_ms) / 1_000),
+        };
+        self.last = self.last.wrapping_add(1);
+        let is_last = watcher.ends.is_some();
+        watcher.underway = Some(Underway { number: self.last, again: composed.has_more, is_last });
+        watcher.notified = Some(composed.notified);
+        watcher.version = watcher.version.saturating_add(1);
+        watcher.dialog.local_seq = watcher.dialog.local_seq.saturating_add(1);
+        watcher.sent_ms = now_ms;
+        let notify = Notify {
+            dialog: watcher.dialog.unpack(),
+            way: watcher.way,
+            event: watcher.dialog.event().into(),
+            state,
+            content_type: composed.content_type,
+            body: composed.body,
+        };
+        self.stats.notifies += 1;
+        self.due.push_back(Due::Notify(WatcherKey { index, number: self.last }, Box::new(notify)));
+        self.store_watcher(now, index);
+    }
+
+    /// The document for a watcher; `None` if it has the present state.
+    fn compose(&self, watcher: &Watcher) -> Option<Composed> {
+        let resource = self.resources.get(&*watcher.aor)?;
+        // The last NOTIFY has the whole state.
+        let notified = watcher.notified.as_ref().filter(|_| watcher.ends.is_none());
+        if resource.is_list() {
+            return resource.list(watcher, notified);
+        }
+        let view = View::of_subscription(&watcher.aor, watcher.dialog.local(), &self.outside);
+        resource.document(&view, watcher.package, watcher.version, notified)
+    }
+
+    /// Handles the result of a NOTIFY.
+    pub fn notified(&mut self, now: Instant, key: WatcherKey, outcome: NotifyResult) {
+        let index = key.index;
+        let Some(watcher) = self.watchers.get_mut(index) else { return };
+        let Some(underway) = watcher.underway.take_if(|u| u.number == key.number) else { return };
+        if underway.is_last {
+            return self.remove(index);
+        }
+        match outcome {
+            // These statuses say that the phone does not know the subscription (RFC 6665 §4.2.2).
+            NotifyResult::Answered(404 | 405 | 410 | 416 | 480..=485 | 489 | 501 | 604) => {
+                self.stats.subscriptions_lost += 1;
+                self.remove(index);
+            }
+            NotifyResult::Answered(status) => {
+                watcher.reachability = Reachability::Answering;
+                if status >= 300 {
+                    watcher.notified = None;
+                }
+                match (underway.again, status) {
+                    (false, _) => {}
+                    (true, ..300) => self.touch(now, index),
+                    // A list in several parts would otherwise begin again at once, without end.
+                    (true, 300..) => self.pause(index, now + RETRY),
+                }
+            }
+            NotifyResult::Unsent if watcher.way.flow.conn.is_none() => {
+                watcher.notified = None;
+                self.pause(index, now + RETRY);
+            }
+            NotifyResult::Silent | NotifyResult::Unsent => self.route_failed(index),
+        }
+    }
+}

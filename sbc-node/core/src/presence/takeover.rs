@@ -1,0 +1,154 @@
+//! Subscriptions in a cluster: their replicated rows, the copies on other nodes, and the move to
+//! another node.
+//!
+//! A row lasts for several lifetimes of its subscription, so a refresh that changes nothing needs no
+//! write. The end of a subscription is always written.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::watchers::{EndReason, Reachability};
+use super::{HeldWatcher, Presence, Value};
+
+/// The lifetimes of a subscription for which its row lasts.
+const STORED_LIFETIMES: u64 = 8;
+/// A row and its copies last this much longer, so that a node that takes the subscription over can
+/// still send the final NOTIFY.
+const LINGER: Duration = Duration::from_secs(60);
+/// The first NOTIFY after the death of a node waits for this long, so that BLF does not flicker
+/// while its calls move.
+const SETTLE: Duration = Duration::from_secs(1);
+/// A shard announces the subscriptions of a dead node one in this time. Each costs a NOTIFY and a write.
+const ORPHAN_GAP: Duration = Duration::from_micros(500);
+/// The jump of CSeq and version when a subscription moves to another node: beyond everything that
+/// the former node may have sent without writing it.
+const STEP: u32 = 100_000;
+/// A subscription whose CSeq has jumped this far begins anew: CSeq stays below 2^31 (RFC 3261 §8.1.1.5).
+const CSEQ_MAX: u32 = 1 << 30;
+
+impl Presence {
+    /// Replicates a subscription, unless another node could continue it from the present row.
+    pub(super) fn store_watcher(&mut self, now: Instant, index: u32) {
+        let now_ms = self.unix_ms(now);
+        let Some(watcher) = self.watchers.get_mut(index) else { return };
+        let is_stored = watcher.stored_until_ms >= watcher.until_ms
+            && watcher.version.saturating_sub(watcher.stored_version) < STEP / 2;
+        if is_stored || !self.policy.replicated || !watcher.here || watcher.ends.is_some() {
+            return;
+        }
+        let ahead_ms = STORED_LIFETIMES * u64::from(watcher.lifetime_s) * 1_000;
+        watcher.stored_until_ms = watcher.until_ms.max(now_ms + ahead_ms);
+        watcher.stored_version = watcher.version;
+        let held = HeldWatcher {
+            package: watcher.package,
+            subscriber: watcher.dialog.user(),
+            event: watcher.dialog.event().into(),
+            dialog: watcher.dialog.unpack(),
+            way: watcher.way,
+            version: watcher.version,
+            lifetime_s: watcher.lifetime_s,
+            until_ms: watcher.stored_until_ms,
+        };
+        let aor = watcher.aor.clone();
+        let tag = held.dialog.local_tag.clone();
+        let ttl = Duration::from_millis(held.until_ms - now_ms) + LINGER;
+        self.store(&aor, Value::Watcher { tag, held: Some(Box::new(held)) }, Some(ttl));
+    }
+
+    /// The row of a subscription was not written. Its next refresh or NOTIFY repeats the write.
+    pub(super) fn watcher_unstored(&mut self, tag: &str) {
+        if let Some(index) = self.watchers.with_tag(tag)
+            && let Some(watcher) = self.watchers.get_mut(index)
+        {
+            watcher.stored_until_ms = 0;
+        }
+    }
+
+    /// Takes over a subscription: from now on, this node sends its NOTIFYs. The first of them also
+    /// writes the row.
+    pub(super) fn take_over(&mut self, now: Instant, index: u32) {
+        let now_ms = self.unix_ms(now);
+        let Some(watcher) = self.watchers.get_mut(index) else { return };
+        watcher.here = true;
+        watcher.notified = None;
+        watcher.stored_until_ms = 0;
+        watcher.version = watcher.version.saturating_add(STEP);
+        watcher.dialog.local_seq = watcher.dialog.local_seq.saturating_add(STEP);
+        if watcher.dialog.local_seq > CSEQ_MAX {
+            watcher.ends = Some(EndReason::Deactivated);
+        }
+        // The row does not tell the time of the last refresh, so the subscription gets a whole lifetime.
+        let until_ms = match watcher.lifetime_s {
+            0 => watcher.until_ms,
+            seconds => watcher.until_ms.min(now_ms + u64::from(seconds) * 1_000),
+        };
+        let (aor, package) = (watcher.aor.clone(), watcher.package);
+        self.stats.subscriptions += 1;
+        self.stats.subscriptions_adopted += 1;
+        self.expire_at(index, self.instant(until_ms));
+        self.share_calls(&aor);
+        self.begin_list(now, &aor, package);
+    }
+
+    /// Another node has written or deleted a subscription. `orphan`: that node is gone, and this
+    /// one is its heir.
+    pub(super) fn watcher_written(
+        &mut self,
+        now: Instant,
+        aor: &str,
+        tag: &Arc<str>,
+        held: Option<Box<HeldWatcher>>,
+        orphan: bool,
+    ) {
+        if let Some(index) = self.watchers.with_tag(tag) {
+            let is_served_here = self.watchers.get(index).is_some_and(|watcher| watcher.here);
+            if is_served_here && orphan && held.is_some() {
+                // This node has taken over already, and its own row has yet to replace this one.
+                return;
+            }
+            // The subscription has ended, has gone to another node, or that node has changed it.
+            self.forget(index);
+        }
+        let Some(held) = held else { return };
+        if self.watchers.len() >= self.policy.subscriptions_max {
+            return;
+        }
+        let aor = self.name_of(aor);
+        let Some(index) = self.insert(&aor, &held, false) else { return };
+        if orphan && held.way.flow.conn.is_none() {
+            return self.inherit(now, index);
+        }
+        self.expire_at(index, self.instant(held.until_ms) + LINGER);
+        self.share_calls(&aor);
+        if orphan {
+            // The connection has ended with its node. The node at which the phone registers takes over.
+            if let Some(watcher) = self.watchers.get_mut(index) {
+                watcher.reachability = Reachability::Lost;
+            }
+            self.seek(index);
+        }
+    }
+
+    /// Takes over a subscription of a node that is gone, and queues its NOTIFY behind those of the others.
+    fn inherit(&mut self, now: Instant, index: u32) {
+        self.take_over(now, index);
+        self.next_orphan = (self.next_orphan + ORPHAN_GAP).max(now + SETTLE);
+        self.pause(index, self.next_orphan);
+        if let Some(watcher) = self.watchers.get_mut(index) {
+            watcher.is_queued = self.next_orphan > now + 2 * SETTLE;
+        }
+    }
+
+    /// Lets an inherited subscription whose state has changed pass the others.
+    pub(super) fn leave_queue(&mut self, now: Instant, index: u32) {
+        self.pause(index, now + SETTLE);
+    }
+
+    /// Removes a subscription on this node only.
+    fn forget(&mut self, index: u32) {
+        if let Some(watcher) = self.watchers.get_mut(index) {
+            self.stats.subscriptions -= u64::from(std::mem::take(&mut watcher.here));
+        }
+        self.remove(index);
+    }
+}
