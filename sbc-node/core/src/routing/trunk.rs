@@ -260,6 +260,21 @@ pub struct TrunkStatus {
 }
 
 impl Trunk {
+    /// A stand-in with the default settings, for an adopted call whose trunk is not configured. It is
+    /// in no table, and keeps the name for the CDR.
+    pub(crate) fn removed(name: &str, interface: InterfaceId) -> Trunk {
+        let enabled = AtomicBool::new(true);
+        let state = TrunkState { enabled, gate: Gate::default(), quality: Quality::default() };
+        Trunk {
+            id: TrunkId(u32::MAX),
+            config: TrunkConfig::new(name, interface),
+            state: Arc::new(state),
+            literals: Vec::new(),
+            health: Vec::new(),
+            registrations: Vec::new(),
+        }
+    }
+
     /// Whether the addresses that a peer's name resolves to are sources of the trunk.
     pub(super) fn learns(&self, peer: usize) -> bool {
         self.config.sources.is_empty()

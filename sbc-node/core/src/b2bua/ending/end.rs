@@ -146,10 +146,15 @@ impl Call {
         }
     }
 
-    /// Ends a call taken over from another node whose SRTP keys are lost.
-    pub(crate) fn end_keyless(&mut self, cx: &mut Cx<'_>, early: bool) {
-        let by = EndedBy::Sbc(EndCause::MediaSecurity);
-        let reason = "SIP;cause=500;text=\"the keys of the media are lost\"";
+    /// Ends a call of another node that this node cannot continue.
+    pub(crate) fn end_adopted(
+        &mut self,
+        cx: &mut Cx<'_>,
+        (cause, reason): (EndCause, &str),
+        early: bool,
+    ) {
+        tracing::warn!(call = %self.key.id, cause = cause.words(), "an adopted call cannot be continued");
+        let by = EndedBy::Sbc(cause);
         if !early {
             return self.end(cx, by, None, Some(reason));
         }

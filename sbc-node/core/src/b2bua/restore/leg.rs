@@ -1,6 +1,7 @@
 //! A leg in the record of its call, and on the node that takes the call over.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use crate::b2bua::call::{Leg, Negotiation, Peer, PeerPath};
 use crate::b2bua::env::Cx;
@@ -8,6 +9,7 @@ use crate::contract::{ReplicatedCall, ReplicatedLeg};
 use crate::dialog::Dialog;
 use crate::invite_dialog::InviteDialog;
 use crate::net::{InterfaceId, Listener, Target};
+use crate::routing::Trunk;
 use crate::sip::NameAddr;
 use crate::sip::value::FromValue;
 
@@ -52,10 +54,13 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
     }
 }
 
-/// Restores a leg from its record; `None` if its trunk or interface does not exist here.
+/// Restores a leg from its record; `None` if its interface does not exist here.
 pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
-    let trunk = cx.env.routing.table().trunk_by_name(&record.trunk)?.clone();
     let interface = interface_by_name(cx, &record.interface)?;
+    let trunk = match cx.env.routing.table().trunk_by_name(&record.trunk) {
+        Some(trunk) => trunk.clone(),
+        None => Arc::new(Trunk::removed(&record.trunk, interface)),
+    };
     let transport = record.transport;
     let unknown = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), transport.default_port());
     let local = expected_at(cx, interface, record);

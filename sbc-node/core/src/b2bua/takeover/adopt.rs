@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use super::successors::LocalRecord;
 use crate::b2bua::call::{
     Call, CallKey, CallTimer, DialogRef, Established, Facts, Leg, Phase, Replica, slot,
 };
@@ -14,12 +15,19 @@ use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::b2bua::message::wire;
 use crate::b2bua::restore::side::restore_side;
 use crate::b2bua::restore::{group_here, restored_leg, turn, wants_body};
-use crate::contract::{AdoptMode, Destination, EndedBy, ReplicatedCall, Written};
+use crate::contract::{AdoptMode, Destination, EndCause, EndedBy, ReplicatedCall, Written};
 use crate::ids::ShardHint;
 use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
 use crate::media::Side;
 use crate::net::{Target, Transport};
 use crate::routing::Caller;
+
+/// The causes for which an adopted call ends, each with the Reason header of its BYEs.
+const KEYLESS: (EndCause, &str) =
+    (EndCause::MediaSecurity, "SIP;cause=500;text=\"the keys of the media are lost\"");
+const ADDRESS_GONE: (EndCause, &str) =
+    (EndCause::AddressMoved, "SIP;cause=503;text=\"Address moved\"");
+const NO_PORTS: (EndCause, &str) = (EndCause::Media, "SIP;cause=503;text=\"No media port\"");
 
 impl Calls {
     /// Carries on a call of another node.
@@ -28,30 +36,47 @@ impl Calls {
         if is_here || self.has_ended(record.id) {
             return;
         }
-        match (&record.early, mode) {
-            (Some(early), AdoptMode::Address) => {
-                return self.adopt_early(cx, record, early, Written::Committed);
+        let LocalRecord { record, is_cut_off } = LocalRecord::of(cx, record);
+        let obstacle = match (&record.early, mode) {
+            (_, AdoptMode::End) => Some(KEYLESS),
+            (None, _) if !is_cut_off => None,
+            (Some(early), AdoptMode::Address) if !is_cut_off => {
+                self.adopt_early(cx, &record, early, Written::Committed);
+                if self.find(record.id).is_some() || self.has_ended(record.id) {
+                    return;
+                }
+                Some(ADDRESS_GONE)
             }
-            // The phone's answer would go to the dead node's address.
-            (Some(_), AdoptMode::Reinvite) => {
+            // The peer's messages would go to an address that this node does not have.
+            (_, AdoptMode::Address | AdoptMode::Reinvite) => {
                 cx.env.stats.adopt_failed += 1;
-                return;
+                Some(ADDRESS_GONE)
             }
-            (Some(_), AdoptMode::End) | (None, _) => {}
-        }
+        };
+        self.restore(cx, &record, mode, obstacle);
+    }
+
+    /// Restores a call as an answered one, and continues it. With an obstacle it ends at once, so
+    /// that its peers get a BYE, its CDR is written, and its record is deleted.
+    fn restore(
+        &mut self,
+        cx: &mut Cx<'_>,
+        record: &ReplicatedCall,
+        mode: AdoptMode,
+        obstacle: Option<(EndCause, &str)>,
+    ) {
         let leg = |side, leg| {
             let restored = restored_leg(cx, leg)?;
             let user = user_in_record(cx, record, side, &restored);
             Some(Leg { user, group: group_here(cx, record, leg), ..restored })
         };
         let (Some(a), Some(b)) = (leg(Side::A, &record.a), leg(Side::B, &record.b)) else {
-            // The call's trunk or interface is not configured here.
-            cx.env.stats.adopt_failed += 1;
+            // This node has no interface at all.
             return;
         };
         let key = self.insert(cx, record.id, |cx, key| restored_call(cx, key, record, a, b));
         let Some(key) = key else { return };
-        cx.env.stats.adopted += 1;
+        cx.env.stats.adopted += u64::from(obstacle != Some(ADDRESS_GONE));
         cx.env.stats.calls_up += 1;
         self.with(cx, key, |call, cx| {
             for (side, leg) in [(Side::A, &record.a), (Side::B, &record.b)] {
@@ -64,10 +89,11 @@ impl Calls {
             }
             call.replica = Replica::restored(call.view());
             if let Some(recording) = &record.recording {
+                let mode = if obstacle.is_some() { AdoptMode::End } else { mode };
                 call.with_recording(|new, call| new.restore(cx, call, recording, mode));
             }
-            if mode == AdoptMode::End {
-                return call.end_keyless(cx, record.early.is_some());
+            if let Some(obstacle) = obstacle {
+                return call.end_adopted(cx, obstacle, record.early.is_some());
             }
             // The record describes the 2xx that the caller may have received.
             if mode == AdoptMode::Address
@@ -79,6 +105,9 @@ impl Calls {
             let has_hung_up = |side: &Side| record.sides[slot(*side)].has_hung_up;
             if let Some(side) = Side::BOTH.into_iter().find(has_hung_up) {
                 return call.end(cx, EndedBy::side(side), Some(side), None);
+            }
+            if has_lost_its_ports(call, record) {
+                return call.end_adopted(cx, NO_PORTS, false);
             }
             // Peers whose address has moved to this node need no re-INVITE.
             let mut at = None;
@@ -93,6 +122,12 @@ impl Calls {
             }
         });
     }
+}
+
+/// Whether the call had a relayed stream, and this node has found ports for none.
+fn has_lost_its_ports(call: &Call, record: &ReplicatedCall) -> bool {
+    let had_ports = record.streams.iter().any(|s| s.a.local.is_some() && s.b.local.is_some());
+    had_ports && !call.media.streams.iter().any(|s| s.a.local.is_some() && s.b.local.is_some())
 }
 
 fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg, b: Leg) -> Call {

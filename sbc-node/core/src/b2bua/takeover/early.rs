@@ -276,7 +276,7 @@ struct ParsedTarget {
 impl ParsedRecord {
     fn read(cx: &Cx<'_>, record: &ReplicatedCall, early: &ReplicatedSetup) -> Option<ParsedRecord> {
         let received = sip::parse(early.invite.clone(), &cx.env.config.limits).ok()?;
-        let trunk = cx.env.routing.table().trunk_by_name(&record.a.trunk)?;
+        let trunk = restored_leg(cx, &record.a)?.trunk;
         let invite = changed(cx, &received, &early.changed, &trunk.config)?;
         let mut a = early_leg(cx, &record.a, body::sdp(&invite).as_ref(), None)?;
         a.user = user_in_record(cx, record, Side::A, &a);

@@ -6,3 +6,4 @@ pub(crate) mod early;
 pub(crate) mod hand_over;
 pub(crate) mod peers;
 pub(crate) mod rebind;
+mod successors;

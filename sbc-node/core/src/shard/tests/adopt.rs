@@ -321,14 +321,67 @@ fn what_is_sent_after_a_takeover_goes_on_where_the_other_node_stopped() {
     w.assert_clean();
 }
 
-#[test]
-fn a_record_of_an_unknown_trunk_is_counted_and_dropped() {
-    let (mut record, _) = lost_call();
-    record.b.trunk = "nobody".to_owned();
-    let mut w = survivor();
-    w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
-    assert_eq!((w.core.stats().adopted, w.core.stats().adopt_failed), (0, 1));
+/// Lets B hang up a call that was adopted, and returns the trunk of B in its CDR.
+fn trunk_after_bye(w: &mut World, call: &UpCall) -> String {
+    let bye = b_request(w, &call.invite, "bobtag", "BYE", 1, "");
+    w.says(Who::B, &bye);
+    w.expect(Who::B, "200");
+    let bye = w.expect(Who::A, "BYE");
+    w.answer(Who::A, &bye, 200, "", "");
     w.assert_clean();
+    w.cdrs[0].b.as_ref().unwrap().trunk.to_string()
+}
+
+#[test]
+fn a_call_goes_on_unnoticed_after_its_trunk_or_interface_was_renamed() {
+    for (trunk, interface) in [("former", "public"), ("one", "former"), ("former", "former")] {
+        let (mut record, call) = lost_call();
+        record.b.trunk = trunk.to_owned();
+        record.b.interface = interface.to_owned();
+        record.streams[0].b.interface = interface.to_owned();
+        let mut w = survivor();
+        w.input(Input::Adopt { record: Box::new(record.clone()), mode: AdoptMode::Address });
+        w.ms(1_000);
+        w.nothing(Who::B);
+        assert_eq!(w.anchor.side(0, Side::B).local, record.streams[0].b.local);
+        assert_eq!(trunk_after_bye(&mut w, &call), "one");
+    }
+}
+
+#[test]
+fn a_call_goes_on_after_its_trunk_was_removed() {
+    let (mut record, call) = lost_call();
+    record.b.trunk = "removed".to_owned();
+    let mut settings = Settings::new();
+    settings.seed = 2;
+    settings.one.peers = vec![peer("192.0.2.77")];
+    let mut w = settings.begin();
+    w.input(Input::Adopt { record: Box::new(record.clone()), mode: AdoptMode::Address });
+    assert_eq!(w.anchor.side(0, Side::B).local, record.streams[0].b.local);
+    assert_eq!(trunk_after_bye(&mut w, &call), "removed");
+}
+
+#[test]
+fn a_call_without_an_interface_or_a_port_gets_byes_and_a_cdr() {
+    for cause in [EndCause::AddressMoved, EndCause::Media] {
+        let (mut record, _) = lost_call();
+        let mut w = survivor();
+        if cause == EndCause::Media {
+            w.anchor.no_ports = true;
+        } else {
+            record.a.trunk = "removed".to_owned();
+            record.a.interface = "removed".to_owned();
+            record.a.our_address = None;
+        }
+        w.input(Input::Adopt { record: Box::new(record.clone()), mode: AdoptMode::Reinvite });
+        for who in [Who::A, Who::B] {
+            let bye = w.expect(who, "BYE");
+            w.answer(who, &bye, 200, "", "");
+        }
+        let cdr = &w.cdrs[0];
+        assert_eq!((cdr.call, cdr.ended_by, cdr.status), (record.id, EndedBy::Sbc(cause), 200));
+        w.assert_clean();
+    }
 }
 
 #[test]

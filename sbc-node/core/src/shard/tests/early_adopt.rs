@@ -406,7 +406,19 @@ fn without_its_addresses_a_ringing_call_cannot_be_carried_on() {
     let mut w = node(2);
     w.input(Input::Adopt { record: Box::new(call.record), mode: AdoptMode::Reinvite });
     assert_eq!((w.core.stats().adopted, w.core.stats().adopt_failed), (0, 1));
+    let cdr = &w.cdrs[0];
+    assert_eq!((cdr.answered_ms, cdr.written), (None, crate::contract::Written::Committed));
     w.assert_clean();
+}
+
+#[test]
+fn a_ringing_call_is_answered_after_its_trunks_were_renamed() {
+    let (_, mut call) = ring("", Some((180, "")));
+    call.record.a.trunk = "former".to_owned();
+    call.record.early.as_mut().unwrap().attempts[0].leg.trunk = "other".to_owned();
+    let mut w = survivor(&call);
+    w.answer(Who::B, &call.invite, 200, "bobtag", &sdp(SDP_B));
+    assert!(w.all(Who::A).iter().any(|response| response.status() == Some(200)));
 }
 
 /// The end has not reached the log yet, and a late request made the edge look up the call again.
