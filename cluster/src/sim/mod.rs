@@ -168,7 +168,7 @@ fn finds_the_bugs_that_were_put_in() {
     let plants: [(Plant, u64, &[&str]); 6] = [
         (
             Plant::AckBeforePersist,
-            71,
+            81,
             &[
                 "lost",
                 "differs at",
@@ -178,9 +178,9 @@ fn finds_the_bugs_that_were_put_in() {
                 "ended twice",
             ],
         ),
-        (Plant::EarlyHandover, 10, &["held by two"]),
+        (Plant::EarlyHandover, 19, &["held by two"]),
         (Plant::SaysDroppedTooEarly, 58, &["held by two"]),
-        (Plant::SameIdAfterLoss, 8, &["lost", "differs at", "earlier state"]),
+        (Plant::SameIdAfterLoss, 9, &["lost", "differs at", "earlier state"]),
         (Plant::AssumesUpdated, 0, &["version 5"]),
         (Plant::MovesBack, 0, &["back and forth"]),
     ];

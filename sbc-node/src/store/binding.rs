@@ -1,5 +1,7 @@
 //! Encodes users' contacts for the replicated bindings table, and decodes them.
 
+pub(super) mod writer;
+
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;

@@ -18,13 +18,11 @@ use sbc_core::contract::{
 };
 use sbc_core::net::Flow;
 use sbc_core::presence::{PresenceUpdate, Row, Value};
-use sbc_core::registrar::{AorRecord, contact_key};
 use sbc_core::routing::UserLimitKey;
-use sbc_files::time::unix_ms;
-use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
 
-use super::binding::{self, Names, aor_key};
+use super::binding::Names;
+use super::binding::writer::BindingWriter;
 use super::delivery::Delivery;
 use super::holders::{Holder, Holders};
 use super::items::ClusterItems;
@@ -49,10 +47,6 @@ const BACKGROUND: Duration = Duration::from_secs(5);
 const LOOKUPS_MAX: usize = 8;
 /// The time for which a response waits for its commit while no majority confirms this node.
 const NO_QUORUM: Duration = Duration::from_millis(20);
-/// The number of attempts to delete a contact, [`BACKGROUND`] each.
-const DELETE_TRIES: u32 = 60;
-/// The pause before retrying a delete that was refused as overloaded.
-const OVERLOADED: Duration = Duration::from_secs(1);
 
 /// Counters for metrics.
 #[derive(Debug, Default)]
@@ -88,8 +82,7 @@ pub struct ClusterStore {
     unsettled: Unsettled,
     nas: NasAddress,
     items: ClusterItems,
-    /// For writes that have to be tried again later.
-    runtime: Runtime,
+    bindings: Arc<BindingWriter>,
     /// Whether all media is anchored at floating addresses.
     media_floats: AtomicBool,
     pub stats: Arc<StoreStats>,
@@ -129,7 +122,12 @@ impl ClusterStore {
             items,
             stats,
         } = parts;
-        let runtime = Runtime::current();
+        let bindings = BindingWriter::start(
+            handle.clone(),
+            Arc::clone(&delivery),
+            Arc::clone(&names),
+            Arc::clone(&stats),
+        );
         ClusterStore {
             handle,
             delivery,
@@ -141,7 +139,7 @@ impl ClusterStore {
             unsettled,
             nas,
             items,
-            runtime,
+            bindings,
             media_floats: AtomicBool::new(false),
             stats,
         }
@@ -212,38 +210,6 @@ impl ClusterStore {
         let message = link::transmit(flow, data, &self.names);
         self.linked.note(self.handle.relay(node, message))
     }
-
-    /// Writes changed contacts of a user. If a write is lost, the next refresh repeats it.
-    fn write_aor(&self, shard: usize, aor: &AorRecord) {
-        let (key, now_ms) = (aor_key(&aor.aor), unix_ms());
-        for record in &aor.bindings {
-            let value = binding::encode(&aor.aor, record, &self.names);
-            let ttl = Duration::from_millis(record.good_until_ms.saturating_sub(now_ms));
-            let contact = contact_key(&record.contact);
-            let command = Command::put_binding(key, contact, ttl, record.flow_only, value);
-            let (delivery, stats) = (Arc::clone(&self.delivery), Arc::clone(&self.stats));
-            let aor = aor.aor.clone();
-            self.handle.submit(command, BACKGROUND, move |result| {
-                match result.map(|committed| committed.outcome) {
-                    Ok(CommandResult::Done { .. } | CommandResult::Node(_)) => {
-                        stats.bindings.fetch_add(1, Ordering::Relaxed);
-                    }
-                    Ok(CommandResult::Rejected(_)) | Err(_) => {
-                        stats.bindings_failed.fetch_add(1, Ordering::Relaxed);
-                        delivery.deliver(shard, Input::BindingsUnstored(aor));
-                    }
-                }
-            });
-        }
-        for gone in &aor.gone {
-            let command = match gone.own_only {
-                true => Command::delete_own_binding(key, gone.contact),
-                false => Command::delete_binding(key, gone.contact),
-            };
-            let (handle, stats) = (self.handle.clone(), Arc::clone(&self.stats));
-            Delete { handle, stats, runtime: self.runtime.clone(), command }.run(DELETE_TRIES);
-        }
-    }
 }
 
 enum DialogLocation {
@@ -254,37 +220,6 @@ enum DialogLocation {
 
 fn is_live(tables: &Tables, node: NodeId) -> bool {
     tables.node(node).is_some_and(|node| node.state.is_live())
-}
-
-/// Deletes a contact, with retries: nobody may call a user who has unregistered.
-struct Delete {
-    handle: Handle,
-    stats: Arc<StoreStats>,
-    runtime: Runtime,
-    command: Command,
-}
-
-impl Delete {
-    fn run(self, tries: u32) {
-        let (handle, command) = (self.handle.clone(), self.command.clone());
-        handle.submit(command, BACKGROUND, move |result| match result {
-            Ok(_) => {
-                self.stats.bindings.fetch_add(1, Ordering::Relaxed);
-            }
-            Err(ProposeError::Timeout | ProposeError::NoQuorum) if tries > 1 => {
-                self.run(tries - 1);
-            }
-            Err(ProposeError::Overloaded) if tries > 1 => {
-                self.runtime.clone().spawn(async move {
-                    tokio::time::sleep(OVERLOADED).await;
-                    self.run(tries - 1);
-                });
-            }
-            Err(_) => {
-                self.stats.bindings_failed.fetch_add(1, Ordering::Relaxed);
-            }
-        });
-    }
 }
 
 /// The key of a call in the dialogs table.
@@ -358,7 +293,7 @@ impl Store for ClusterStore {
                 return true;
             }
             Record::Aor(aor) => {
-                self.write_aor(shard, &aor);
+                self.bindings.write(shard, id, wait, *aor);
                 return true;
             }
             Record::User(row) => {

@@ -68,8 +68,8 @@ pub(crate) use calls::Calls;
 pub(crate) use dialogs::acknowledge_inherited_failure;
 pub(crate) use env::names::{OurNames, begin_own_request, contact as our_contact};
 pub(crate) use env::{
-    Bugs, Cache, ClientResult, Cx, Env, InboundRequest, Incoming, Purpose, Refuse, Transactions,
-    users_trunk,
+    AnsweredRegister, Bugs, Cache, ClientResult, Cx, Env, InboundRequest, Incoming, Purpose,
+    Refuse, ReplyPath, Transactions, users_trunk,
 };
 pub(crate) use inbound::refusal::{record_refused, refuse, refuse_insecure};
 pub(crate) use inbound::refused;

@@ -22,7 +22,9 @@ use crate::media::{MediaId, Mos, Side, SrtpKeys};
 pub use crate::net::{Destination, ResolveQuery, SendError, SendToken, Transmit};
 use crate::net::{Flow, InterfaceId, Target, Transport};
 use crate::presence;
-use crate::registrar::{AorRecord, AorState, AskUser, Device, DirectoryReply, LocatedContact};
+use crate::registrar::{
+    AorRecord, AorState, AskUser, Device, DirectoryReply, Gone, LocatedContact,
+};
 use crate::routing::{Account, PeerProblem, UserLimitKey};
 use crate::servers::Server;
 use crate::sip::Method;
@@ -84,8 +86,12 @@ pub enum Input {
     ///
     /// [`Core::shard_of_aor`]: crate::shard::Core::shard_of_aor
     Bindings(Box<AorState>),
-    /// The bindings in the last [`Record::Aor`] of this address of record were not committed.
+    /// The bindings in the last [`Record::Aor`] of this address of record were refused. The next
+    /// refresh writes them.
     BindingsUnstored(Box<str>),
+    /// Writes of this address of record have failed, and the cluster takes writes again. `gone` has
+    /// the deletions among them.
+    RewriteBindings { aor: Box<str>, gone: Vec<Gone> },
     /// Another shard of this node asks where a user is.
     Locate { from: u32, id: ResolveId, ask: Box<Locate> },
     /// The answer to an [`Input::Locate`] sent by [`Output::Shard`]; empty when the user is offline

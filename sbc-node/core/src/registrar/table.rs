@@ -8,6 +8,7 @@
 
 mod pings;
 mod wakes;
+mod writes;
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -477,14 +478,6 @@ impl Bindings {
         self.store(index, now_s, Vec::new());
         self.settle(index, now_s);
         Ok(())
-    }
-
-    /// A replicated write failed; the next refresh repeats it.
-    pub fn unstored(&mut self, aor: &str) {
-        let entry = self.find(aor).and_then(|index| self.aors.get_mut(index as usize));
-        for b in entry.into_iter().flat_map(|entry| &mut entry.bindings).filter(|b| b.own) {
-            b.stored_s = 0;
-        }
     }
 
     /// Removes the bindings that only this closed connection could reach.

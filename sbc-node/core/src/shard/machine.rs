@@ -13,6 +13,7 @@ use super::guarded;
 use super::outside_ladder;
 use super::own_requests::OwnCx;
 use super::received::Received;
+use super::register_replies::{self, Commit};
 use super::stateless_register::{self, StatelessRegister};
 use super::stun_pings::StunPings;
 use super::{Prober, Registrant};
@@ -96,6 +97,7 @@ impl Core {
             stats: Stats::default(),
             bugs: Bugs::default(),
             cache: Cache::default(),
+            held_registers: Default::default(),
             next_id: 0,
         };
         Core {
@@ -221,8 +223,17 @@ impl Core {
             Input::RecordingLost { session, fault } => {
                 self.calls.recording_lost(&mut cx, session, fault);
             }
-            Input::Stored { id, replicated } => self.calls.stored(&mut cx, id, replicated),
-            Input::StoredWithoutLease(id) => self.calls.stored_without_lease(&mut cx, id),
+            Input::Stored { id, replicated } => {
+                let commit = if replicated { Commit::Done } else { Commit::Late };
+                if !register_replies::committed(&mut cx, id, commit) {
+                    self.calls.stored(&mut cx, id, replicated);
+                }
+            }
+            Input::StoredWithoutLease(id) => {
+                if !register_replies::committed(&mut cx, id, Commit::NoLease) {
+                    self.calls.stored_without_lease(&mut cx, id);
+                }
+            }
             Input::Adopt { record, mode } => self.calls.adopt(&mut cx, &record, mode),
             Input::AdoptSubscription(record) => {
                 self.calls.relays.subscriptions.adopt(&mut cx, &record);
@@ -230,6 +241,7 @@ impl Core {
             Input::SubscriptionUnstored(tag) => self.calls.relays.subscriptions.unstored(&tag),
             Input::Bindings(state) => super::users::adopt(&mut cx, &state),
             Input::BindingsUnstored(aor) => super::users::unstored(&mut cx, &aor),
+            Input::RewriteBindings { aor, gone } => super::users::rewrite(&mut cx, &aor, gone),
             Input::Locate { from, id, ask } => super::users::answer_locate(&mut cx, from, id, &ask),
             Input::Located { id, found } => self.calls.located(&mut cx, id, found),
             Input::Serve { from, id, ask } => {
@@ -422,6 +434,7 @@ impl Core {
             && self.env.waiters.is_idle()
             && self.env.out.is_empty()
             && self.env.cache.is_idle()
+            && self.env.held_registers.is_empty()
             && self.env.served.is_idle()
             && self.stun.is_empty()
     }

@@ -9,6 +9,7 @@ mod outside_ladder;
 mod own_requests;
 mod probe;
 mod received;
+mod register_replies;
 mod registrant;
 mod removed_users;
 mod stateless_register;

@@ -6,9 +6,9 @@
 
 use rand::Rng;
 
-use super::users::{self, Made};
+use super::{register_replies, users};
 use crate::b2bua::secure::wants_tls;
-use crate::b2bua::{Cx, Recipient};
+use crate::b2bua::{AnsweredRegister, Cx, ReplyPath};
 use crate::net::Flow;
 use crate::registrar::{Access, Registrar, RegistrarReply};
 use crate::sip::{Message, Method};
@@ -80,13 +80,12 @@ pub(super) fn answer(cx: &mut Cx<'_>, together: &mut Vec<StatelessRegister>) {
         }
     }
     for StatelessRegister { flow, message, key, step, .. } in together.drain(..) {
-        let Step::Answered(answer) = step else { continue };
-        let Made { status, repeatable, data } = users::made(cx, &flow, &message, &answer);
+        let Step::Answered(reply) = step else { continue };
         // An earlier copy in this batch may just have begun the transaction.
-        let keep = !repeatable && status != 401 && !cx.env.txn.is_retransmission(&message);
-        match keep.then(|| cx.env.txn.begin(cx.now, &flow, &message, key)).flatten() {
-            Some(server) => cx.respond(Recipient::none(), &flow, server, status, data),
-            None => cx.env.txn.answer_apart(&flow, &message, data),
-        }
+        let keep =
+            !reply.repeatable && reply.status != 401 && !cx.env.txn.is_retransmission(&message);
+        let server = keep.then(|| cx.env.txn.begin(cx.now, &flow, &message, key)).flatten();
+        let path = ReplyPath::Stateless(server);
+        register_replies::reply(cx, AnsweredRegister { flow, request: message, reply, path });
     }
 }

@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rand::Rng;
 
+use super::register_replies;
 use super::stun_pings::StunPings;
 use crate::b2bua::users::look_up;
 use crate::b2bua::{
-    ClientResult, Cx, Incoming, Purpose, WallClock, begin_own_request, refused, served, users_trunk,
+    AnsweredRegister, ClientResult, Cx, Incoming, Purpose, ReplyPath, WallClock, begin_own_request,
+    refused, served, users_trunk,
 };
 use crate::contract::{
     Config, Destination, Event, Input, Locate, Output, Record, ResolveId, StoreId,
@@ -19,7 +21,7 @@ use crate::ids::ShardHint;
 use crate::net::{ConnId, Flow, Host, InterfaceId, Target};
 use crate::presence::Presence;
 use crate::registrar::{
-    AorState, Device, Due, KeepaliveKind, Ping, Registrar, RegistrarReply, add_rport, aor_of,
+    AorState, Device, Due, Gone, KeepaliveKind, Ping, Registrar, RegistrarReply, add_rport, aor_of,
     lacks_rport,
 };
 use crate::sip::{self, HeaderName, Message, Method};
@@ -114,18 +116,14 @@ pub(super) fn register(cx: &mut Cx<'_>, incoming: &Incoming<'_>) {
     let now_s = cx.unix_ms() / 1_000;
     let salt = cx.ids().rng().next_u64();
     if let Some(registrar) = &mut cx.env.registrar {
-        let answer = registrar.register(now, now_s, salt, &incoming.flow, incoming.message);
-        let made = made(cx, &incoming.flow, incoming.message, &answer);
-        cx.answer(incoming, made.status, made.data);
+        let Incoming { server, flow, message, .. } = *incoming;
+        let reply = registrar.register(now, now_s, salt, &flow, message);
+        let path = ReplyPath::Registrar(server);
+        register_replies::reply(
+            cx,
+            AnsweredRegister { flow, request: message.clone(), reply, path },
+        );
     }
-}
-
-/// The finished response to a REGISTER.
-pub(super) struct Made {
-    pub(super) status: u16,
-    /// See [`RegistrarReply::repeatable`].
-    pub(super) repeatable: bool,
-    pub(super) data: Bytes,
 }
 
 /// Writes the response and reports the outcome to the guard.
@@ -134,7 +132,7 @@ pub(super) fn made(
     flow: &Flow,
     message: &Message,
     answer: &RegistrarReply,
-) -> Made {
+) -> Bytes {
     report_to_guard(cx, flow, message, answer);
     // Derived from the Via, so that a retransmission gets the same tag. No dialog depends on it.
     let via = message.header(HeaderName::Via).unwrap_or("");
@@ -154,7 +152,7 @@ pub(super) fn made(
     if let Some(arrival) = &answer.arrival {
         served::phone_arrived(cx, arrival);
     }
-    Made { status: answer.status, repeatable: answer.repeatable, data }
+    data
 }
 
 /// Reports the outcome of a REGISTER to the guard: a valid login, a wrong password or an unknown
@@ -190,6 +188,8 @@ pub(super) fn conn_closed(cx: &mut Cx<'_>, conn: ConnId) {
 /// Takes over the replicated bindings of a user. If the table is full they are dropped: the user
 /// registers again.
 pub(super) fn adopt(cx: &mut Cx<'_>, state: &AorState) {
+    let current = cx.env.held_registers.without_outdated(state);
+    let state = current.as_ref().unwrap_or(state);
     if let Some(registrar) = &mut cx.env.registrar
         && registrar.bindings().adopt(cx.now, state).is_err()
     {
@@ -206,7 +206,14 @@ pub(super) fn adopt(cx: &mut Cx<'_>, state: &AorState) {
     }
 }
 
-/// A write of bindings was not committed.
+/// Repeats writes of bindings that were not committed.
+pub(super) fn rewrite(cx: &mut Cx<'_>, aor: &str, gone: Vec<Gone>) {
+    if let Some(registrar) = &mut cx.env.registrar {
+        registrar.bindings().rewrite(cx.now, aor, gone);
+    }
+}
+
+/// A write of bindings was refused.
 pub(super) fn unstored(cx: &mut Cx<'_>, aor: &str) {
     if let Some(registrar) = &mut cx.env.registrar {
         registrar.bindings().unstored(aor);

@@ -64,6 +64,8 @@ impl CoreStats {
             counter "sbc_call_failovers" {shard} = calls.failovers;
             /// Answers relayed before the cluster held their call.
             counter "sbc_calls_unprotected" {shard} = calls.unreplicated;
+            /// REGISTERs that got 200 before the cluster held their contacts.
+            counter "sbc_registrations_unprotected" {shard} = calls.registers_unreplicated;
             /// Ringing calls too large to be replicated (`early-dialogs`).
             counter "sbc_calls_early_too_large" {shard} = calls.early_too_large;
             /// Calls ended because neither side sent media.

@@ -5,6 +5,7 @@ mod bugs;
 mod client_result;
 mod dialog_lookups;
 mod groups;
+mod held_registers;
 mod incoming;
 pub(crate) mod names;
 mod peers;
@@ -18,6 +19,7 @@ pub(crate) use bugs::*;
 pub(crate) use client_result::ClientResult;
 pub(crate) use dialog_lookups::*;
 pub(crate) use groups::*;
+pub(crate) use held_registers::*;
 pub(crate) use incoming::*;
 pub(crate) use peers::*;
 pub use registers::CacheStats;
@@ -216,6 +218,7 @@ pub(crate) struct Env {
     pub(crate) bugs: Bugs,
     /// REGISTERs under way to core registrars.
     pub(crate) cache: Cache,
+    pub(crate) held_registers: HeldRegisters,
     pub(crate) next_id: u64,
 }
 

@@ -23,6 +23,8 @@ pub struct Stats {
     pub failovers: u64,
     /// 2xx relayed although their dialog was not committed in time.
     pub unreplicated: u64,
+    /// REGISTERs that got 200 although their bindings were not committed in time.
+    pub registers_unreplicated: u64,
     /// Unanswered calls that were too large to be replicated.
     pub early_too_large: u64,
     pub media_timeouts: u64,

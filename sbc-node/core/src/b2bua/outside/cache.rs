@@ -28,7 +28,9 @@ use rand::Rng;
 
 use crate::b2bua::call::Recipient;
 use crate::b2bua::env::names::begin_own_request_with;
-use crate::b2bua::env::{Cx, Incoming, Own, Pending, Purpose, RegisterOrigin};
+use crate::b2bua::env::{
+    AnsweredRegister, Cx, Incoming, Own, Pending, Purpose, RegisterOrigin, ReplyPath,
+};
 use crate::contract::{Destination, Output, ResolveError, ResolveId};
 pub(crate) use renew::tick;
 
@@ -450,9 +452,21 @@ fn accepted(cx: &mut Cx<'_>, index: usize, message: &Message) {
     }
     let asks = checked.all || !checked.contacts.is_empty();
     let seconds = checked.longest_s().min(granted_s.unwrap_or(0));
-    respond(cx, server, &flow, &request, &answer);
-    if answer.status == 200 && asks {
-        known(cx, &flow, &request, &checked.aor, seconds);
+    let path = ReplyPath::Cache { server, seconds: asks.then_some(seconds) };
+    if let Some(answered) =
+        cx.hold_register(AnsweredRegister { flow, request, reply: answer, path })
+    {
+        confirm(cx, &answered);
+    }
+}
+
+/// Answers a REGISTER that the core has accepted, once its bindings are committed.
+pub(crate) fn confirm(cx: &mut Cx<'_>, answered: &AnsweredRegister) {
+    let AnsweredRegister { flow, request, reply, path } = answered;
+    let ReplyPath::Cache { server, seconds } = *path else { return };
+    respond(cx, server, flow, request, reply);
+    if let (200, Some(seconds), Some(aor)) = (reply.status, seconds, answered.aor()) {
+        known(cx, flow, request, &aor, seconds);
     }
 }
 

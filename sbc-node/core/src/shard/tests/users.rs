@@ -1,6 +1,8 @@
 //! Registered users through a whole shard: REGISTER, calls to users, challenges, keepalives, and
 //! lookups between shards.
 
+mod commits;
+
 use std::sync::Arc;
 use std::time::Duration;
 
