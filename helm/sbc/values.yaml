@@ -125,6 +125,9 @@ cdr:
   enabled: true
   # In the pod's data volume.
   file: /var/lib/sbc/cdr/cdr.jsonl
+  # The size of the CDRs that a pod keeps. Its copies of other pods' CDRs take up to twice as much. 0 for a third of
+  # the room that the rest leaves in the volume, at most 3,100.
+  maxMebibytes: 0
 
 # Past calls for `sbcctl calls search` and the console, in the pod's data volume. The console turns it on, too.
 history:

@@ -335,6 +335,21 @@ def encrypted():
     refused("tls without a certificate", "needs a certificate", "--set", "interfaces[1].listen={tls:5061}")
 
 
+def cdrs_fit():
+    """The CDRs, twice as many copies, the history and the log fit into the volume."""
+    def kept_mib(values):
+        _, manifests = template_of("pod", "--set", f"cluster.persistence.enabled=true,{values}")
+        toml = tomllib.loads(one(manifests, "ConfigMap", "voice-sbc")["data"]["sbc.toml"])
+        return round(31 * toml["cdr"].get("rotate-bytes", 100 << 20) / (1 << 20))
+
+    for values, wanted in [("history.enabled=false", 469), ("history.enabled=true", 298),
+                           ("cluster.persistence.size=1G", 159), ("cluster.persistence.size=1Ti", 3100),
+                           ("cluster.persistence.enabled=false,cluster.sizeLimit=1Gi", 170),
+                           ("cdr.maxMebibytes=9000", 9000)]:
+        kept = kept_mib(values)
+        check(f"CDRs: {wanted} MiB with {values}", kept == wanted, kept)
+
+
 def console():
     """Console, history and recordings are off by default, and complete when they are on."""
     _, manifests = template_of("pod")
@@ -583,6 +598,7 @@ def main():
     merged()
     same_ports()
     encrypted()
+    cdrs_fit()
     console()
     recordings()
     allowed()

@@ -10,6 +10,35 @@ the chart adds its keys there, because TOML allows each section only once.
 {{- if and $recording.enabled $s3.url }}{{ required "recording.s3.existingSecret is needed" $s3.existingSecret }}{{ end -}}
 {{- end -}}
 
+{{/* A quantity of Kubernetes, as the schema allows it, in MiB. */}}
+{{- define "sbc.mebibytes" -}}
+{{- $unit := regexFind "[A-Za-z]+$" . -}}
+{{- $bytes := float64 (trimSuffix $unit .) -}}
+{{- $power := get (dict "" 0 "k" 1 "K" 1 "M" 2 "G" 3 "T" 4 "P" 5 "E" 6) (trimSuffix "i" $unit) -}}
+{{- range until $power }}{{ $bytes = mulf $bytes (ternary 1024 1000 (hasSuffix "i" $unit)) }}{{ end -}}
+{{- int64 (divf $bytes 1048576) -}}
+{{- end -}}
+
+{{/*
+The size of one of a pod's 31 CDR files in bytes; empty if the node's default fits. Without `cdr.maxMebibytes` they get a
+third of the room that the log, the history and the recordings leave, because the copies of CDRs may take twice as much.
+*/}}
+{{- define "sbc.cdrFileBytes" -}}
+{{- $cluster := .Values.cluster -}}
+{{- $volume := int64 (include "sbc.mebibytes" (ternary $cluster.persistence.size $cluster.sizeLimit $cluster.persistence.enabled)) -}}
+{{- $room := sub $volume (min 640 (div $volume 2)) -}}
+{{- $history := default dict .Values.history -}}
+{{- if or $history.enabled (include "sbc.console" . | fromJson) }}{{ $room = sub $room (default 512 $history.maxMebibytes) }}{{ end -}}
+{{- $recording := default dict .Values.recording -}}
+{{- if and $recording.enabled (not $recording.existingClaim) }}{{ $room = sub $room (default 0 $recording.maxMebibytes) }}{{ end -}}
+{{- $share := max (div $room 3) (div $volume 16) 1 -}}
+{{- if .Values.cdr.maxMebibytes -}}
+{{- div (mul .Values.cdr.maxMebibytes 1048576) 31 -}}
+{{- else if and (lt $share 3100) (not (regexMatch `(?m)^[ \t]*keep[ \t]*=` .Values.config)) -}}
+{{- div (mul $share 1048576) 31 -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The chart's keys by section, as lines of JSON. `fixed` says which value sets what `config` may not. */}}
 {{- define "sbc.keys" -}}
 {{- $peers := printf "%s-peers.%s.svc.%s" (include "sbc.fullname" .) .Release.Namespace .Values.clusterDomain -}}
@@ -22,7 +51,10 @@ the chart adds its keys there, because TOML allows each section only once.
 {{- $scraped := list (dict "key" "listen" "value" (printf "%s:%d" $podAddress (int .Values.metrics.port) | quote) "fixed" "metrics.port") -}}
 {{- $log := list (dict "key" "level" "value" (quote .Values.log.level)) (dict "key" "format" "value" (quote .Values.log.format)) -}}
 {{- $cdr := list -}}
-{{- if .Values.cdr.enabled }}{{ $cdr = list (dict "key" "file" "value" (quote .Values.cdr.file)) }}{{ end -}}
+{{- if .Values.cdr.enabled -}}
+{{- $cdr = list (dict "key" "file" "value" (quote .Values.cdr.file)) -}}
+{{- with include "sbc.cdrFileBytes" . }}{{ $cdr = append $cdr (dict "key" "rotate-bytes" "value" .) }}{{ end -}}
+{{- end -}}
 {{- $any := ternary "[::]" "0.0.0.0" (eq .Values.ipFamily "IPv6") -}}
 {{/* `kubectl port-forward` connects to the pod's loopback address. In the other modes, further addresses may be public. */}}
 {{- $consoleAddress := ternary $podAddress $any (ne .Values.network.mode "pod") -}}
