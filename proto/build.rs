@@ -18,6 +18,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // `sbcctl --output json` prints the replies of the management API unchanged.
         .type_attribute(".sbc.admin.v1", "#[derive(serde::Serialize)]")
         .field_attribute("TraceEvent.message", "#[serde(skip)]")
+        .field_attribute("ReadCdrFileReply.data", "#[serde(skip)]")
         // `lib.rs` implements it without the secret.
         .skip_debug(["sbc.cluster.v1.SealKey"])
         .compile_protos(&files, &[dir.to_owned()])?;

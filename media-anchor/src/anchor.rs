@@ -244,6 +244,15 @@ impl MediaAnchor {
         Some(Dormant::new(Arc::clone(&self.shared)))
     }
 
+    /// While this is set, recordings fail as they do on a full disk.
+    pub fn set_no_room(&self, no_room: bool) {
+        let services = &self.shared.services;
+        services.room.set_used_up(no_room);
+        if let Err(error) = services.room.check() {
+            services.fail_by(&error);
+        }
+    }
+
     /// Totals over all sessions.
     pub fn totals(&self) -> Totals {
         let addresses = &self.shared.addresses;

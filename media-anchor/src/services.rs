@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -135,6 +135,27 @@ pub(crate) struct SeenFault {
     pub(crate) at: Instant,
 }
 
+/// Whether recordings may use more of their disk. Clones share the state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Room {
+    is_used_up: Arc<AtomicBool>,
+}
+
+impl Room {
+    pub(crate) fn set_used_up(&self, is_used_up: bool) {
+        self.is_used_up.store(is_used_up, Relaxed);
+    }
+
+    /// Fails as a full disk does.
+    pub(crate) fn check(&self) -> io::Result<()> {
+        if self.is_used_up.load(Relaxed) {
+            let why = "the rest of the disk is reserved for the cluster's log";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+        }
+        Ok(())
+    }
+}
+
 /// The shared state.
 #[derive(Debug, Default)]
 pub(crate) struct Services {
@@ -147,6 +168,7 @@ pub(crate) struct Services {
     transcode_max: AtomicUsize,
     files: AtomicU32,
     fault: Mutex<Option<SeenFault>>,
+    pub(crate) room: Room,
 }
 
 impl Services {

@@ -6,6 +6,7 @@
 pub mod account;
 pub mod admin;
 pub mod anchor;
+pub mod cdrs;
 mod console;
 pub mod guard;
 pub mod history;
@@ -13,6 +14,7 @@ pub mod init;
 pub mod node;
 pub mod process;
 pub mod rehearsal;
+mod room;
 pub mod store;
 
 pub use sbc_config as config;

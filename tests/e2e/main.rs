@@ -9,6 +9,7 @@ mod bed;
 mod border;
 mod budgets;
 mod causes;
+mod cdrs;
 mod cluster;
 mod codecs;
 mod console;

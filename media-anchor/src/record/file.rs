@@ -14,6 +14,7 @@ use crate::clock::{Clock, ms_between};
 use crate::ids::{SessionId, slot};
 use crate::rfc3550::Reception;
 use crate::rtp::{self, Packet};
+use crate::services::Room;
 
 /// This many consecutive packets that cannot be decoded are reported as a fault.
 const UNDECODED_MAX: u32 = 50;
@@ -33,16 +34,17 @@ struct Target {
     /// `None` if there is no directory, or the name would leave it.
     path: Option<PathBuf>,
     file: Option<PartFile>,
+    room: Room,
     /// The last access has failed, and the log says so.
     is_failing: bool,
 }
 
 impl Target {
-    fn new(directory: Option<&Path>, name: &str) -> Target {
+    fn new(directory: Option<&Path>, room: Room, name: &str) -> Target {
         let is_plain = |part| matches!(part, Component::Normal(_));
         let is_below = !name.is_empty() && Path::new(name).components().all(is_plain);
         let path = if is_below { directory.map(|directory| directory.join(name)) } else { None };
-        Target { path, file: None, is_failing: false }
+        Target { path, file: None, room, is_failing: false }
     }
 
     fn file(&mut self) -> io::Result<&mut PartFile> {
@@ -69,7 +71,9 @@ impl Target {
 
 impl Medium for Target {
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.access(|file| file.write_at(offset, bytes))
+        // The header at the start takes no new room, and a file cannot be finished without it.
+        let room = if offset == 0 && self.file.is_some() { Ok(()) } else { self.room.check() };
+        room.and_then(|()| self.access(|file| file.write_at(offset, bytes)))
     }
 
     fn read_at(&mut self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
@@ -111,12 +115,12 @@ impl File {
     pub(super) fn new(
         at: Instant,
         (session, shard): (SessionId, usize),
-        directory: Option<&Path>,
+        (directory, room): (Option<&Path>, Room),
         name: Arc<str>,
         codec: AudioCodec,
     ) -> File {
         let clock = Clock::now();
-        let target = Target::new(directory, &name);
+        let target = Target::new(directory, room, &name);
         File {
             session,
             shard,

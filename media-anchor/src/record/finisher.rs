@@ -83,7 +83,7 @@ impl Finisher {
 /// Tries whether files can be written, and sets or clears the fault of recording accordingly.
 pub(super) fn probe(services: &Services) {
     let result = services.directory().map_or(Ok(()), |directory| write_probe(&directory));
-    match result {
+    match services.room.check().and(result) {
         Ok(()) => services.recover(),
         Err(error) => services.fail_by(&error),
     }

@@ -152,6 +152,22 @@ fn a_name_outside_the_directory_fails_alone() {
 }
 
 #[test]
+fn a_recording_without_room_ends_as_on_a_full_disk_and_keeps_its_audio() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut bench = Bench::new(directory.path(), "a.wav");
+    bench.talk(2, 8);
+    let size = |name| std::fs::metadata(directory.path().join(name)).unwrap().len();
+    let before = size("a.wav.part");
+    bench.services.room.set_used_up(true);
+    bench.talk(2, 8);
+    finisher::probe(&bench.services);
+    assert!(!bench.services.can_record());
+    assert!(bench.finish().digest.is_ok());
+    assert!((16_000..=before).contains(&size("a.wav")));
+    assert_eq!(bench.faults(), [RecordingFault::DiskFull]);
+}
+
+#[test]
 fn a_directory_that_returns_gets_the_audio_that_has_waited() {
     let outer = tempfile::tempdir().unwrap();
     let directory = outer.path().join("recordings");

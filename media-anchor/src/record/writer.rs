@@ -101,7 +101,8 @@ impl Writer {
             (Step::Open { session, shard, name, codec }, _) => {
                 let directory = self.services.directory();
                 let directory = directory.as_deref().map(PathBuf::as_path);
-                let file = File::new(at, (session, shard), directory, name, codec);
+                let room = self.services.room.clone();
+                let file = File::new(at, (session, shard), (directory, room), name, codec);
                 self.files.insert(id, Box::new(file));
                 self.services.counts.recordings_open.add(1);
                 return self.write(at, id);

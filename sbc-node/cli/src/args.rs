@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use super::bans::Bans;
 use super::call::Call;
+use super::cdr::Cdr;
 use super::certificates::Certificates;
 use super::cluster::Cluster;
 use super::history::{Period, Search};
@@ -63,6 +64,9 @@ pub(super) enum Command {
     /// Calls in progress, and past ones.
     #[command(subcommand)]
     Calls(Calls),
+    /// Call detail records.
+    #[command(subcommand, alias = "cdrs")]
+    Cdr(Cdr),
     /// Trunks: the peers that calls come from and go to.
     #[command(subcommand)]
     Trunks(Trunks),

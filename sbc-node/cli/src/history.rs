@@ -83,7 +83,7 @@ impl From<Search> for pb::SearchCallsRequest {
 }
 
 /// Reads a time as Unix milliseconds.
-fn time(text: &str, now_ms: u64) -> Result<u64, String> {
+pub(super) fn time(text: &str, now_ms: u64) -> Result<u64, String> {
     for (unit, unit_ms) in [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)] {
         if let Some(Ok(count)) = text.strip_suffix(unit).map(str::parse::<u64>) {
             // 0 would leave the end of the period open.

@@ -11,6 +11,7 @@ mod terminal;
 mod args;
 mod bans;
 mod call;
+mod cdr;
 mod certificates;
 mod client;
 mod cluster;

@@ -73,6 +73,7 @@ pub(super) async fn run(args: Args) -> Done {
             history::alarms(channel, period, current, json).await
         }
         Command::Calls(command) => calls(channel, command, json).await,
+        Command::Cdr(command) => super::cdr::run(channel, command).await,
         Command::Trunks(command) => trunks(channel, command, json).await,
         Command::Route(Route::Explain { number, from, caller, at, method, event }) => {
             let request = pb::ExplainRouteRequest {

@@ -44,6 +44,8 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Bans", OPERATE, &["add", "remove", "flush"]),
     ("Calls", VIEW, &["list", "show", "explain"]),
     ("Calls", OPERATE, &["trace", "hangup", "change", "start"]),
+    ("Cdrs", ADMINISTER, &["export"]),
+    ("Cdrs", Needs::Node, &["list_files", "read_file"]),
     ("Certificates", VIEW, &["list"]),
     ("Cluster", VIEW, &["status"]),
     ("Cluster", OPERATE, &["drain", "move_addresses"]),

@@ -9,6 +9,7 @@ mod access;
 mod authority;
 mod bans;
 mod calls;
+mod cdrs;
 mod certificates;
 mod cluster;
 mod configuration;

@@ -12,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use sbc_files::tls;
 use sbc_proto::admin::v1::bans_server::BansServer;
 use sbc_proto::admin::v1::calls_server::CallsServer;
+use sbc_proto::admin::v1::cdrs_server::CdrsServer;
 use sbc_proto::admin::v1::certificates_server::CertificatesServer;
 use sbc_proto::admin::v1::cluster_server::ClusterServer;
 use sbc_proto::admin::v1::config_server::ConfigServer;
@@ -137,6 +138,7 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
         .add_service(NodeServer::new(api.clone()))
         .add_service(BansServer::new(api.clone()))
         .add_service(CallsServer::new(api.clone()))
+        .add_service(CdrsServer::new(api.clone()))
         .add_service(CertificatesServer::new(api.clone()))
         .add_service(ClusterServer::new(api.clone()))
         .add_service(EventsServer::new(api.clone()))

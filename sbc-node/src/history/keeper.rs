@@ -30,6 +30,7 @@ const MAINTAIN_EVERY: Duration = Duration::from_secs(10);
 const LADDERS_MAX: usize = 200;
 /// The time used when the node stops, so that all ladders are due.
 const END_OF_TIME_MS: u64 = u64::MAX / 2;
+const NO_ROOM: &str = "the rest of the disk is reserved for the cluster's log";
 
 pub(super) struct Keeper {
     shared: Arc<Shared>,
@@ -122,6 +123,7 @@ impl Keeper {
             None => self.open(now_ms)?,
         };
         let Files { writer, follower } = self.files.insert(files);
+        anyhow::ensure!(!self.shared.no_room.load(Ordering::Relaxed), NO_ROOM);
         let batch = follower.next_batch()?;
         if std::mem::take(&mut follower.lost_files) > 0 {
             self.shared.errors.fetch_add(1, Ordering::Relaxed);
@@ -295,6 +297,7 @@ impl Keeper {
         write: impl FnOnce(&mut Writer) -> Result<T, E>,
     ) -> Result<T, String> {
         let result = match &mut self.files {
+            Some(_) if self.shared.no_room.load(Ordering::Relaxed) => Err(NO_ROOM.to_owned()),
             Some(files) => write(&mut files.writer).map_err(|error| error.to_string()),
             None => Err("its history cannot be opened".to_owned()),
         };

@@ -15,7 +15,7 @@ mod ladders;
 
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -65,6 +65,8 @@ struct Shared {
     /// The reasons why writing and copying fail.
     problems: Mutex<Vec<String>>,
     copy_problem: Mutex<Option<String>>,
+    /// Whether the rest of the disk is reserved for the cluster's log.
+    no_room: AtomicBool,
     /// All calls that ended before this time are stored.
     complete_until_ms: AtomicU64,
     /// Other nodes have a copy of the calls that ended before this time.
@@ -124,6 +126,7 @@ impl History {
             held: Mutex::new(Ladders::new(HELD_LADDER_BYTES)),
             problems: Mutex::default(),
             copy_problem: Mutex::default(),
+            no_room: AtomicBool::new(false),
             complete_until_ms: AtomicU64::new(unix_ms()),
             copied_until_ms: AtomicU64::default(),
             calls: AtomicU64::default(),
@@ -196,6 +199,11 @@ impl History {
             0..USUAL_DELAY_MS => 0,
             behind_ms => behind_ms,
         }
+    }
+
+    /// While this is set, nothing is stored, as on a full disk.
+    pub fn set_no_room(&self, no_room: bool) {
+        self.shared.no_room.store(no_room, Ordering::Relaxed);
     }
 
     /// The texts of its alarms.

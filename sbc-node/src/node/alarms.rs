@@ -39,6 +39,8 @@ macro_rules! kinds {
 kinds! {
     /// The file of CDRs.
     Records = "records", "SbcCdrsFailing";
+    /// CDRs are on one disk only, or wait for the cluster.
+    CdrCopies = "cdr-copies", "SbcAlarm";
     /// A billing system that gets CDRs.
     Billing = "billing", "SbcAlarm";
     /// No majority confirms the node.
@@ -88,9 +90,14 @@ impl Context {
             alarms.extend(texts.into_iter().map(|text| Alarm { kind, text }));
         };
         add(AlarmKind::Records, self.cdrs.alarm().map(str::to_owned).into_iter().collect());
+        add(
+            AlarmKind::CdrCopies,
+            self.archive.iter().flat_map(|archive| archive.alarms()).collect(),
+        );
         add(AlarmKind::Billing, self.sinks.alarms());
         add(AlarmKind::History, self.history.iter().flat_map(History::alarms).collect());
         if let Some(cluster) = &self.cluster {
+            add(AlarmKind::CdrCopies, cluster.ended.alarm().into_iter().collect());
             add(AlarmKind::Quorum, cluster.quorum_alarm().into_iter().collect());
             add(AlarmKind::Link, cluster.link_alarm().into_iter().collect());
             add(AlarmKind::Address, cluster.address_alarms());

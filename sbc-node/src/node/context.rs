@@ -18,6 +18,7 @@ use super::alarms;
 use super::recordings::Recordings;
 use super::reload::{Reloads, Running};
 use super::replication::Replication;
+use crate::cdrs::Archive;
 use crate::guard::Border;
 use crate::history::History;
 use sbc_edge::resolve::unresolved::Unresolved;
@@ -70,6 +71,8 @@ pub struct Components {
     /// Host names that do not resolve.
     pub unresolved: Unresolved,
     pub cdrs: CdrSink,
+    /// `None` on a node that keeps no files of CDRs.
+    pub archive: Option<Arc<Archive>>,
     /// `None` on a node that keeps no history.
     pub history: Option<History>,
     pub(crate) recordings: Recordings,

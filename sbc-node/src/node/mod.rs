@@ -16,6 +16,7 @@ pub(crate) mod recordings;
 mod reload;
 mod reload_cluster;
 pub mod replication;
+pub(crate) mod room;
 pub(crate) mod standby;
 mod user_settings;
 pub(crate) mod users;

@@ -26,6 +26,7 @@ use crate::store::binding::Names;
 use crate::store::cdr_search::CdrSearch;
 use crate::store::cluster::{ClusterStore, Parts, StoreStats};
 use crate::store::delivery::Delivery;
+use crate::store::ended::{self, EndedCalls, SearchRequest, Settler};
 use crate::store::holders::Holders;
 use crate::store::items::ClusterItems;
 use crate::store::link::{Link, LinkStats};
@@ -33,7 +34,6 @@ use crate::store::registrants::{PROBING_SHARD, Registrants};
 use crate::store::shares::{ShareStats, Shares};
 use crate::store::table_follower::{FollowerStats, TableFollower};
 use crate::store::takeover::{Driver, KernelDevices, REMOVED, TakeoverHandle, drained, regrouped};
-use crate::store::unsettled::Unsettled;
 use crate::store::user_follower::UserFollower;
 use crate::store::user_limits::{REQUESTS_MAX, ReservationRequest, UserLimits};
 use sbc_edge::shard::queue::Handle;
@@ -53,6 +53,8 @@ const PARTING: Duration = Duration::from_secs(10);
 const PARTED: Duration = Duration::from_millis(500);
 /// The time that it may take to give up the floating addresses at the end.
 const RELEASE_WITHIN: Duration = Duration::from_secs(1);
+/// The time that a node that stops waits for the CDRs of its last calls to be safe.
+const SETTLE_WITHIN: Duration = Duration::from_secs(2);
 /// The time allowed for writing unsettled CDRs to disk: those of calls whose end the cluster does
 /// not know.
 const FLUSH: Duration = Duration::from_secs(2);
@@ -78,6 +80,9 @@ pub struct Replication {
     interfaces: Arc<ArcSwap<Vec<Interface>>>,
     /// Set once this node no longer registers with trunks.
     leaving: Arc<AtomicBool>,
+    /// Calls that have ended here and are not settled yet.
+    pub ended: EndedCalls,
+    searches: Mutex<Option<mpsc::Receiver<SearchRequest>>>,
     /// Finds CDRs on other nodes.
     pub cdrs: Arc<CdrSearch>,
     /// Bans of the whole cluster.
@@ -158,7 +163,9 @@ pub(crate) fn start(
     let _inside = runtime.enter();
     let handle = Cluster::start(made).context("cluster")?;
     let takeover = |handle, delivery| start_takeover(handle, delivery, config);
-    let replication = assemble(handle, config, shards, sink, nas, runtime, takeover)?;
+    let (replication, settler) =
+        assemble((name, handle), config, shards, sink, nas, runtime, takeover)?;
+    settler.spawn().context("the thread for the ends of calls")?;
     await_groups(&replication.handle, config)?;
     Ok(replication)
 }
@@ -192,19 +199,19 @@ fn await_groups(handle: &ClusterHandle, config: &ClusterConfig) -> anyhow::Resul
 pub type RunningTakeover = (Arc<TakeoverHandle>, oneshot::Receiver<()>);
 
 /// Connects a running cluster node to the shards. The simulation begins here, with a cluster node
-/// and devices of its own. Must be called inside `runtime`.
+/// and devices of its own. Must be called inside `runtime`. The caller runs the [`Settler`].
 ///
 /// # Errors
 /// A data directory that cannot be used, or the error of `start_takeover`.
 pub fn assemble(
-    handle: ClusterHandle,
+    (name, handle): (&str, ClusterHandle),
     config: &ClusterConfig,
     shards: &[Handle<Core>],
     sink: CdrSink,
     nas: NasAddress,
     runtime: &Runtime,
     start_takeover: impl FnOnce(ClusterHandle, Arc<Delivery>) -> anyhow::Result<RunningTakeover>,
-) -> anyhow::Result<Replication> {
+) -> anyhow::Result<(Replication, Settler)> {
     let delivery = Arc::new(Delivery::new(shards.to_vec()));
     let holders = Arc::new(Holders::default());
     runtime.spawn(Arc::clone(&holders).follow(handle.clone()));
@@ -212,12 +219,20 @@ pub fn assemble(
     let linked = Arc::new(LinkStats::default());
     let (ask, requests) = mpsc::channel(REQUESTS_MAX);
     let stats = Arc::new(StoreStats::default());
-    let unsettled = Unsettled::start(handle.clone(), &config.data, sink, Arc::clone(&stats));
-    let unsettled = unsettled.context("CDRs that wait for the cluster")?;
-    delivery.skip_ended(unsettled.ended_calls());
+    let (search, searches) = mpsc::channel(1);
+    let (ended, settler) = Settler::new(ended::Parts {
+        handle: handle.clone(),
+        name,
+        data: &config.data,
+        handover: config.timing.handover,
+        delivery: Arc::clone(&delivery),
+        sink,
+        searches: search,
+    })
+    .context("CDRs that wait for the cluster")?;
     let items = ClusterItems::new(handle.clone());
     let store = ClusterStore::new(Parts {
-        unsettled,
+        ended: ended.clone(),
         nas,
         items: items.clone(),
         stats,
@@ -235,7 +250,9 @@ pub fn assemble(
     let bans = ClusterBans::new(handle.clone());
     tracing::info!(node = handle.id().0, data = %config.data.display(), "cluster node started");
     let followed = Arc::default();
-    Ok(Replication {
+    let replication = Replication {
+        ended,
+        searches: Mutex::new(Some(searches)),
         delivery,
         holders,
         names,
@@ -254,7 +271,8 @@ pub fn assemble(
         written,
         taken,
         takeover: Mutex::new(Some(takeover)),
-    })
+    };
+    Ok((replication, settler))
 }
 
 /// Starts the thread that keeps the floating addresses. It has a higher priority than the others and
@@ -409,12 +427,26 @@ impl Replication {
         std::thread::sleep(PARTED);
     }
 
+    /// The requests to look for CDRs in the files of all nodes; `None` after the first call.
+    pub fn take_searches(&self) -> Option<mpsc::Receiver<SearchRequest>> {
+        self.searches.lock().unwrap_or_else(|e| e.into_inner()).take()
+    }
+
+    /// Gives the last calls time to get their CDRs onto two disks. Others wait for the next start.
+    fn wait_until_settled(&self) {
+        let until = Instant::now() + SETTLE_WITHIN;
+        while !self.ended.is_settled() && self.handle.lease_valid() && Instant::now() < until {
+            std::thread::sleep(LOOK_EVERY);
+        }
+    }
+
     /// Stops the cluster node and gives up the floating addresses; all accepted commands are then
-    /// on disk. Blocks for a few milliseconds, or for seconds if this node has just been removed.
+    /// on disk. Blocks for seconds if calls have just ended, or this node has just been removed.
     pub(crate) fn stop(&self, runtime: &Runtime) {
         self.wait_until_left();
+        self.wait_until_settled();
         self.handle.stop();
-        self.store.flush(FLUSH);
+        self.ended.flush(FLUSH);
         let end = self.takeover.lock().unwrap_or_else(|e| e.into_inner()).take();
         let Some(end) = end else { return };
         // The timeout is created inside the future, because it needs the runtime's clock.
@@ -545,8 +577,6 @@ impl Source for Replication {
             counter "sbc_cluster_writes_fenced" = &written.fenced;
             /// Bytes of replicated call state written.
             counter "sbc_cluster_record_bytes" = &written.bytes;
-            /// CDRs left to the node that ended the call first.
-            counter "sbc_cluster_cdrs_elsewhere" = &written.cdrs_elsewhere;
             /// Calls taken over from another node.
             counter "sbc_cluster_calls_adopted" = taken.adopted;
             /// Calls given to another node.

@@ -3,6 +3,7 @@
 //! `start.rs` starts the components and `shards.rs` the threads of the shards. `node_handle.rs`
 //! connects a shard to the other components.
 
+mod archive;
 mod node_handle;
 mod pending_cdrs;
 mod privilege;
@@ -48,7 +49,7 @@ const UPLOAD_TIME: Duration = Duration::from_secs(5);
 /// stop.
 const MOVE_TIME: Duration = Duration::from_secs(10);
 /// The time that the shards, history, the cluster node and the CDR writer may take to end.
-const END_TIME: Duration = Duration::from_secs(5);
+const END_TIME: Duration = Duration::from_secs(7);
 /// The interval at which the shards' clocks are synchronised with the system's.
 const CLOCK_EVERY: Duration = Duration::from_secs(60);
 

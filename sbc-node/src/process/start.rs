@@ -14,6 +14,7 @@ use sbc_files::time::unix_ms;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
+use super::archive;
 use super::shards::{self, ShardEnd, ShardParts};
 use crate::config::{Config, Keys};
 use crate::guard::{Border, load};
@@ -21,7 +22,7 @@ use crate::history::{History, copies};
 use crate::node::recordings::{Recordings, RecordingsChange};
 use crate::node::users::add_shared;
 use crate::node::{
-    Components, Context, Made, Running, cdr_search, core_config, media, replication, standby,
+    Components, Context, Made, Running, cdr_search, core_config, media, replication, room, standby,
 };
 use sbc_edge::resolve;
 use sbc_policy::decks;
@@ -121,6 +122,8 @@ pub(super) fn start(
         add_shared(&mut config, cluster);
         history.iter().for_each(|history| copies::start(history, &cluster.handle));
     }
+    let archive = archive::start(&config, &cdrs.sink(), cluster.as_deref(), runtime);
+    let archive = archive.map(|archive| metrics.with(archive));
     let keys = match &cluster {
         Some(cluster) => replication::keys(&cluster.handle)?,
         None => Keys::drawn(),
@@ -145,6 +148,7 @@ pub(super) fn start(
         Some(cluster) => {
             cluster.follow(&core, runtime);
             metrics.register(Arc::clone(cluster));
+            metrics.register(Arc::clone(&cluster.ended.stats));
             Arc::clone(&cluster.store) as Arc<dyn Store>
         }
         None => Arc::new(Standalone),
@@ -194,6 +198,7 @@ pub(super) fn start(
         refusals,
         unresolved,
         cdrs: cdrs.sink(),
+        archive,
         history,
         recordings,
         sinks,
@@ -211,6 +216,7 @@ pub(super) fn start(
     let running = Running { path, loaded_ms, config, core, keys, retiring: Vec::new() };
     let context = Context::new(components, running);
     runtime.spawn(Arc::clone(&context.recordings.keeper).run());
+    runtime.spawn(room::watch(Arc::clone(&context)));
     runtime.spawn(decks::watch());
     runtime.spawn(sbc_edge::transport::revocation::watch());
     context.sinks.start(deliveries, &context.events, &context.shards);

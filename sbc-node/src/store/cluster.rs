@@ -14,7 +14,7 @@ use sbc_cluster::{
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
     AdoptMode, Cdr, DialogName, Input, MessageOwner, Record, Replaced, ReplicatedCall, ResolveId,
-    StoreId, Written,
+    StoreId,
 };
 use sbc_core::net::Flow;
 use sbc_core::presence::{PresenceUpdate, Row, Value};
@@ -24,6 +24,7 @@ use tokio::sync::mpsc;
 use super::binding::Names;
 use super::binding::writer::BindingWriter;
 use super::delivery::Delivery;
+use super::ended::EndedCalls;
 use super::holders::{Holder, Holders};
 use super::items::ClusterItems;
 use super::link::{self, LinkStats};
@@ -31,7 +32,6 @@ use super::moved_call::{self, CallOwner};
 use super::registrants;
 use super::replicated_call;
 use super::subscriptions;
-use super::unsettled::{ANSWER_WITHIN, Unsettled, writes_cdr};
 use super::user_limits::ReservationRequest;
 use super::user_rows;
 use crate::config::FailoverMode;
@@ -56,8 +56,6 @@ pub struct StoreStats {
     pub failed: AtomicU64,
     /// Writes refused because another node has taken the call over.
     pub fenced: AtomicU64,
-    /// CDRs left to the node that ended the call first.
-    pub cdrs_elsewhere: AtomicU64,
     /// Bytes of the records written.
     pub bytes: AtomicU64,
     /// Contacts written and deleted.
@@ -79,7 +77,7 @@ pub struct ClusterStore {
     mode: FailoverMode,
     linked: Arc<LinkStats>,
     reservations: mpsc::Sender<ReservationRequest>,
-    unsettled: Unsettled,
+    ended: EndedCalls,
     nas: NasAddress,
     items: ClusterItems,
     bindings: Arc<BindingWriter>,
@@ -98,7 +96,7 @@ pub struct Parts {
     pub linked: Arc<LinkStats>,
     /// Takes requests for capacity in users' limits.
     pub reservations: mpsc::Sender<ReservationRequest>,
-    pub unsettled: Unsettled,
+    pub ended: EndedCalls,
     /// The address of this node in RADIUS.
     pub nas: NasAddress,
     /// Small records about phones.
@@ -117,7 +115,7 @@ impl ClusterStore {
             mode,
             linked,
             reservations,
-            unsettled,
+            ended,
             nas,
             items,
             stats,
@@ -136,7 +134,7 @@ impl ClusterStore {
             mode,
             linked,
             reservations,
-            unsettled,
+            ended,
             nas,
             items,
             bindings,
@@ -158,12 +156,6 @@ impl ClusterStore {
             let update = Box::new(PresenceUpdate::Unstored { tag });
             delivery.deliver(shard, Input::PresenceUpdate { aor: (*aor).into(), update });
         });
-    }
-
-    /// Waits until the CDRs that wait for the cluster are in their file, at most `within`. Must be
-    /// called after the cluster node has stopped.
-    pub fn flush(&self, within: Duration) {
-        self.unsettled.flush(within);
     }
 
     /// Finds the node that has the dialog of a message. Several calls may share a Call-ID, so our
@@ -188,6 +180,7 @@ impl ClusterStore {
     /// Must be called with each new configuration.
     pub fn configured(&self, core: &sbc_core::contract::Config) {
         let floats = core.interfaces.iter().all(|i| !i.media_groups.contains(&0));
+        self.ended.set_media_timeout(core.calls.media_timeout);
         self.media_floats.store(core.calls.anchor_media && floats, Ordering::Relaxed);
     }
 
@@ -413,49 +406,12 @@ impl Store for ClusterStore {
         }
     }
 
-    /// Writes one CDR per call in the whole cluster: the node whose delete finds the dialog writes
-    /// it. If the dialog was never committed, this node writes the CDR at once. Otherwise the CDR
-    /// waits for the cluster's answer, across a restart if necessary: see `unsettled.rs`.
     fn ended(&self, cdr: Box<Cdr>, sink: &CdrSink) {
-        let (sink, stats) = (sink.clone(), Arc::clone(&self.stats));
-        let command = Command::delete_dialog(dialog_key(cdr.call));
-        match cdr.written {
-            Written::Never => sink.push(&cdr),
-            // The row may exist, or may still be committed: delete it in any case.
-            Written::Unsure => {
-                self.handle.submit(command, BACKGROUND, move |_| sink.push(&cdr));
-            }
-            Written::Committed if !self.handle.lease_valid() => {
-                hold(&self.unsettled, &cdr, &sink, false);
-            }
-            Written::Committed => {
-                let unsettled = self.unsettled.clone();
-                self.handle.submit(command, ANSWER_WITHIN, move |result| {
-                    match writes_cdr(&result, false) {
-                        Some(true) => sink.push(&cdr),
-                        Some(false) => {
-                            stats.cdrs_elsewhere.fetch_add(1, Ordering::Relaxed);
-                            tracing::debug!(call = %cdr.call, "another node writes the record of this call");
-                        }
-                        None => {
-                            let delete_proposed = !matches!(result, Err(ProposeError::Overloaded));
-                            hold(&unsettled, &cdr, &sink, delete_proposed);
-                        }
-                    }
-                });
-            }
-        }
+        self.ended.ended(cdr, sink);
     }
 
     fn find_dialog(&self, name: &DialogName) -> Option<Replaced> {
         link::find_dialog(&self.handle, name)
-    }
-}
-
-fn hold(unsettled: &Unsettled, cdr: &Cdr, sink: &CdrSink, delete_proposed: bool) {
-    if !unsettled.hold(cdr.call, sink.line(cdr), delete_proposed) {
-        tracing::warn!(call = %cdr.call, "too many CDRs wait for the cluster: this one is written at once");
-        sink.push(cdr);
     }
 }
 

@@ -1,9 +1,9 @@
 //! Delivers inputs to the shards, also when their queues are full for a moment.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use bytes::Bytes;
 use sbc_core::call_id::CallId;
@@ -14,12 +14,14 @@ use sbc_core::net::Flow;
 use sbc_core::shard::Core;
 use tokio::sync::oneshot;
 
-use super::unsettled::EndedCalls;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::queue::{Handle, Parcel};
 
 /// Slots of a shard's table of users that are read at a time.
 const PAGE: usize = 2_000;
+
+/// Calls that several threads look up.
+pub type CallSet = Arc<RwLock<HashSet<CallId>>>;
 
 /// Gives inputs to shards. If a queue is full, the input waits here and goes before anything newer:
 /// without the result of its commit a 2xx would never be sent. The number of proposals that may be
@@ -27,7 +29,7 @@ const PAGE: usize = 2_000;
 pub struct Delivery {
     shards: Vec<Handle<Core>>,
     /// Calls that have ended here but are still in the tables; they are not adopted.
-    ended_calls: OnceLock<EndedCalls>,
+    ended_calls: OnceLock<CallSet>,
     backlog: Mutex<VecDeque<(usize, Input)>>,
 }
 
@@ -37,7 +39,7 @@ impl Delivery {
     }
 
     /// Sets the calls that must not be adopted.
-    pub fn skip_ended(&self, ended_calls: EndedCalls) {
+    pub fn skip_ended(&self, ended_calls: CallSet) {
         // Called once, before any input is given.
         let _ = self.ended_calls.set(ended_calls);
     }

@@ -158,6 +158,22 @@ fn attempt(node: &Node, caller: &Phone, callee: &Phone, call: &str) {
 }
 
 #[test]
+fn a_standalone_node_exports_the_cdrs_of_a_period() {
+    let node = Node::start();
+    let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
+    attempt(&node, &caller, &callee, "1");
+    let written = node.cdrs(1).remove(0);
+    let (code, lines) = node.ctl("cdr export --since 2020-01-01");
+    assert_eq!((code, serde_json::from_str::<Value>(&lines).unwrap()), (0, written.clone()));
+    assert_eq!(node.ctl("cdr export --until 2020-01-01"), (0, String::new()));
+    let (code, sheet) = node.ctl("cdr export --format csv");
+    let calls: Vec<_> = sheet.lines().filter_map(|row| row.split(',').next()).collect();
+    assert_eq!((code, calls), (0, vec!["call", written["call"].as_str().unwrap()]));
+    assert_eq!(node.ctl("cdr export --since 1h --until 2h").0, 1);
+    node.stop();
+}
+
+#[test]
 fn a_full_disk_is_logged_and_loses_no_record() {
     let node = Node::start();
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));

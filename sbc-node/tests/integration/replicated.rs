@@ -20,9 +20,9 @@ use sbc_node::node::{Made, core_config};
 use sbc_node::store::bans::ClusterBans;
 use sbc_node::store::cluster::{ClusterStore, Parts};
 use sbc_node::store::delivery::Delivery;
+use sbc_node::store::ended::{self, Settler};
 use sbc_node::store::items::ClusterItems;
 use sbc_node::store::table_follower::TableFollower;
-use sbc_node::store::unsettled::Unsettled;
 
 const CONFIG: &str = r#"
 [[interface]]
@@ -111,20 +111,28 @@ async fn a_user_who_logs_off_during_a_burst_is_deleted_after_it() {
     let dir = tempfile::tempdir().unwrap();
     let handle = cluster(dir.path(), 4);
     let cdrs = CdrWriter::start(Settings::default(), "n1").unwrap();
-    let stats = Arc::default();
+    let delivery = Arc::new(Delivery::new(vec![]));
+    let parts = ended::Parts {
+        handle: handle.clone(),
+        name: "n1",
+        data: dir.path(),
+        handover: Duration::ZERO,
+        delivery: Arc::clone(&delivery),
+        sink: cdrs.sink(),
+        searches: tokio::sync::mpsc::channel(1).0,
+    };
     let store = ClusterStore::new(Parts {
         nas: Arc::default(),
         handle: handle.clone(),
-        delivery: Arc::new(Delivery::new(vec![])),
+        delivery,
         holders: Arc::default(),
         items: ClusterItems::new(handle.clone()),
         names: Arc::default(),
         mode: FailoverMode::None,
         linked: Arc::default(),
         reservations: tokio::sync::mpsc::channel(1).0,
-        unsettled: Unsettled::start(handle.clone(), dir.path(), cdrs.sink(), Arc::clone(&stats))
-            .unwrap(),
-        stats,
+        ended: Settler::new(parts).unwrap().0,
+        stats: Arc::default(),
     });
     let gone = (0..8).map(|contact| Gone { contact, own_only: false }).collect();
     let record = AorRecord { aor: "alice@example.com".into(), bindings: Vec::new(), gone };

@@ -6,14 +6,15 @@
 //!
 //! A record that comes alone is written at once. Records within [`GATHER`] of the last write are
 //! written together, and a crash of the process can lose those. Meanwhile the thread sleeps for
-//! a fixed time, so that a new record does not wake it. `fsync` covers a crash of the machine.
+//! a fixed time, so that a new record does not wake it. The file is synced every
+//! [`SYNC_EVERY`], and [`CdrStats::synced_mark`] tells a cluster which records are on the disk.
 //!
 //! The queue is bounded, and a shard never waits: a record that does not fit is counted and logged.
 //! A backlog raises an alarm well before that.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -39,6 +40,10 @@ const BATCH_MAX: usize = 512;
 /// Records within this time of the last write are written together: a wake-up and a write for each
 /// would cost several times more than its text.
 const GATHER: Duration = Duration::from_millis(10);
+/// The least time between two syncs. Each delays the cluster's log if that shares the disk.
+const SYNC_EVERY: Duration = Duration::from_millis(200);
+/// The interval at which an idle writer looks at the age of its file.
+const IDLE: Duration = Duration::from_secs(1);
 /// Pause before a failed write is tried again.
 const RETRY: Duration = Duration::from_millis(500);
 /// Attempts for a batch once the node is stopping.
@@ -55,8 +60,6 @@ pub struct Settings {
     pub rotate_every: Option<Duration>,
     /// Older files that are kept; `None` keeps all.
     pub keep: Option<usize>,
-    /// Whether each batch is synced to the disk.
-    pub fsync: bool,
 }
 
 impl Default for Settings {
@@ -66,7 +69,6 @@ impl Default for Settings {
             rotate_bytes: Some(256 << 20),
             rotate_every: Some(Duration::from_secs(86_400)),
             keep: None,
-            fsync: false,
         }
     }
 }
@@ -76,6 +78,8 @@ enum Job {
     Record(CallId, Vec<u8>),
     /// A call was answered; its note for `unfinished.rs`.
     Answered(CallId, Vec<u8>),
+    /// See [`CdrSink::mark`].
+    Mark(u64),
     Reopen,
     Stop,
 }
@@ -92,6 +96,11 @@ pub struct CdrStats {
     pub queued: AtomicU64,
     /// The last write failed.
     pub failing: AtomicBool,
+    /// The last [mark](CdrSink::mark) whose records are on the disk.
+    pub synced_mark: AtomicU64,
+    /// While this is set, records wait as they do for a full disk.
+    pub no_room: AtomicBool,
+    stopping: AtomicBool,
 }
 
 /// Hands records to the writer.
@@ -114,10 +123,14 @@ pub struct CdrWriter {
 }
 
 impl CdrSink {
-    /// Queues a record; never waits.
+    /// Queues a record; never waits. If the queue is full, only the log gets it.
     pub fn push(&self, cdr: &Cdr) {
-        if self.file.is_some() {
-            self.push_line(cdr.call, self.line(cdr));
+        if self.file.is_some()
+            && let Err(line) = self.offer(cdr.call, self.line(cdr))
+        {
+            let lost = self.stats.lost.fetch_add(1, Ordering::Relaxed) + 1;
+            let record = String::from_utf8_lossy(line.trim_ascii_end());
+            tracing::error!(lost, %record, "CDR queue full: record only in the log");
         }
     }
 
@@ -135,22 +148,29 @@ impl CdrSink {
     }
 
     /// Queues a record that is formatted already; never waits.
-    pub fn push_line(&self, call: CallId, line: Vec<u8>) {
+    ///
+    /// # Errors
+    /// Returns the record if the queue is full.
+    pub fn offer(&self, call: CallId, line: Vec<u8>) -> Result<(), Vec<u8>> {
         if self.file.is_none() {
-            return;
+            return Ok(());
         }
         // Counted before it is sent, so that the writer never counts below zero.
         self.stats.queued.fetch_add(1, Ordering::Relaxed);
         if let Err(TrySendError::Full(job) | TrySendError::Disconnected(job)) =
             self.queue.try_send(Job::Record(call, line))
+            && let Job::Record(_, line) = job
         {
             self.stats.queued.fetch_sub(1, Ordering::Relaxed);
-            let lost = self.stats.lost.fetch_add(1, Ordering::Relaxed) + 1;
-            if let Job::Record(_, line) = job {
-                let record = String::from_utf8_lossy(line.trim_ascii_end());
-                tracing::error!(lost, %record, "CDR queue full: record only in the log");
-            }
+            return Err(line);
         }
+        Ok(())
+    }
+
+    /// Has `mark` appear in [`CdrStats::synced_mark`] once all records queued so far are on the disk.
+    /// False if the queue is full.
+    pub fn mark(&self, mark: u64) -> bool {
+        self.queue.try_send(Job::Mark(mark)).is_ok()
     }
 
     /// Notes that a call was answered, in case the process ends before the call. A full queue drops
@@ -199,29 +219,8 @@ impl CdrWriter {
     /// # Errors
     /// If the file cannot be opened.
     pub fn start(settings: Settings, node: &str) -> io::Result<CdrWriter> {
-        let (queue, jobs) = sync_channel(QUEUE_MAX);
-        let stats = Arc::new(CdrStats::default());
-        let path = settings.path.as_deref().map(Arc::from);
-        let sink = CdrSink {
-            queue,
-            stats: Arc::clone(&stats),
-            node: Arc::from(node),
-            objects: Arc::default(),
-            file: path,
-        };
-        let fsync = settings.fsync;
-        let mut file = CdrFile::open(settings)?;
-        let unfinished = match file.settings.path.clone() {
-            Some(path) => {
-                let (unfinished, lines) = Unfinished::open(&path, fsync)?;
-                file.write(&mut lines.as_slice())?;
-                Some(unfinished.begin()?)
-            }
-            None => None,
-        };
-        let thread = std::thread::Builder::new()
-            .name("cdr".to_owned())
-            .spawn(move || Writer { jobs, file, unfinished, stats, stopping: false }.run())?;
+        let (sink, writer) = Writer::open(settings, node)?;
+        let thread = std::thread::Builder::new().name("cdr".to_owned()).spawn(|| writer.run())?;
         Ok(CdrWriter { sink, thread })
     }
 
@@ -231,42 +230,101 @@ impl CdrWriter {
 
     /// Writes the queued records and ends the thread.
     pub fn stop(self) {
+        self.sink.stats.stopping.store(true, Ordering::Relaxed);
         if self.sink.queue.send(Job::Stop).is_ok() && self.thread.join().is_err() {
             tracing::error!("the CDR writer panicked");
         }
     }
 }
 
-struct Writer {
+/// Writes the records of its [`CdrSink`]s. [`CdrWriter`] runs it on a thread.
+pub struct Writer {
     jobs: Receiver<Job>,
     file: CdrFile,
     unfinished: Option<Unfinished>,
     stats: Arc<CdrStats>,
+    /// A buffer for the records of a batch.
+    lines: Vec<u8>,
+    /// The last mark that was taken from the queue.
+    mark: u64,
+    /// The time of the first write since the last sync.
+    unsynced_since: Option<Instant>,
     stopping: bool,
 }
 
 impl Writer {
+    /// Opens the file, and writes the records of calls that a crash has ended.
+    ///
+    /// # Errors
+    /// If the file cannot be opened.
+    pub fn open(settings: Settings, node: &str) -> io::Result<(CdrSink, Writer)> {
+        let (queue, jobs) = sync_channel(QUEUE_MAX);
+        let stats = Arc::new(CdrStats::default());
+        let sink = CdrSink {
+            queue,
+            stats: Arc::clone(&stats),
+            node: Arc::from(node),
+            objects: Arc::default(),
+            file: settings.path.as_deref().map(Arc::from),
+        };
+        let mut file = CdrFile::open(settings)?;
+        let unfinished = match file.settings.path.clone() {
+            Some(path) => {
+                let (unfinished, lines) = Unfinished::open(&path)?;
+                file.write(&mut lines.as_slice())?;
+                file.sync()?;
+                Some(unfinished.begin()?)
+            }
+            None => None,
+        };
+        let writer = Writer {
+            jobs,
+            file,
+            unfinished,
+            stats,
+            lines: Vec::new(),
+            mark: 0,
+            unsynced_since: None,
+            stopping: false,
+        };
+        Ok((sink, writer))
+    }
+
+    /// Writes and syncs all queued records, for a caller that has no thread for the writer.
+    pub fn step(&mut self) {
+        while let Ok(first) = self.jobs.try_recv() {
+            self.batch(first);
+        }
+        self.sync();
+    }
+
     fn run(mut self) {
-        let mut lines = Vec::new();
         while !self.stopping {
-            match self.jobs.recv_timeout(Duration::from_secs(1)) {
+            let sync_in = self.unsynced_since.map(|at| SYNC_EVERY.saturating_sub(at.elapsed()));
+            if sync_in == Some(Duration::ZERO) {
+                self.sync();
+                continue;
+            }
+            match self.jobs.recv_timeout(sync_in.unwrap_or(IDLE)) {
                 Ok(first) => {
-                    let taken = self.batch(first, &mut lines);
+                    let taken = self.batch(first);
                     if taken < BATCH_MAX && !self.stopping {
                         std::thread::sleep(GATHER);
                     }
                 }
                 Err(RecvTimeoutError::Timeout) => self.rotate(),
-                Err(RecvTimeoutError::Disconnected) => return,
+                Err(RecvTimeoutError::Disconnected) => break,
             }
         }
+        self.sync();
     }
 
-    /// Handles `first` and the jobs queued behind it, up to one batch. `lines` is a buffer for
-    /// them. Returns the number of jobs.
-    fn batch(&mut self, first: Job, lines: &mut Vec<u8>) -> usize {
+    /// Handles `first` and the jobs queued behind it, up to one batch. Returns the number of jobs.
+    fn batch(&mut self, first: Job) -> usize {
         let (mut taken, mut count, mut reopen) = (0, 0, false);
+        let mut lines = std::mem::take(&mut self.lines);
         lines.clear();
+        self.unsynced_since.get_or_insert_with(Instant::now);
         let mut next = Some(first);
         while let Some(job) = next.take() {
             taken += 1;
@@ -283,6 +341,7 @@ impl Writer {
                         unfinished.answered(call, &note);
                     }
                 }
+                Job::Mark(mark) => self.mark = mark,
                 Job::Reopen => reopen = true,
                 Job::Stop => self.stopping = true,
             }
@@ -300,7 +359,8 @@ impl Writer {
                 tracing::error!(%error, "cannot reopen the CDR file");
             }
         }
-        self.write(lines, count);
+        self.write(&lines, count);
+        self.lines = lines;
         // Notes come after the records: a crash in between writes a record twice rather than never.
         if let Some(unfinished) = &mut self.unfinished
             && let Err(error) = unfinished.flush()
@@ -318,7 +378,13 @@ impl Writer {
         }
         let mut attempts = 0;
         loop {
-            match self.file.write(&mut lines) {
+            // The last records of a node that stops are few, and would be lost.
+            let result = if self.stats.no_room.load(Ordering::Relaxed) && !self.is_stopping() {
+                Err(io::Error::other("the rest of the disk is reserved for the cluster's log"))
+            } else {
+                self.file.write(&mut lines)
+            };
+            match result {
                 Ok(()) => {
                     self.stats.failing.store(false, Ordering::Relaxed);
                     self.stats.written.fetch_add(count, Ordering::Relaxed);
@@ -329,7 +395,7 @@ impl Writer {
                     self.stats.failing.store(true, Ordering::Relaxed);
                     self.stats.errors.fetch_add(1, Ordering::Relaxed);
                     tracing::error!(%error, records = count, "cannot write CDRs");
-                    if self.stopping && attempts >= LAST_ATTEMPTS {
+                    if self.is_stopping() && attempts >= LAST_ATTEMPTS {
                         let records = String::from_utf8_lossy(lines);
                         tracing::error!(%records, "cannot write these CDRs: only the log has them");
                         break;
@@ -343,6 +409,33 @@ impl Writer {
             }
         }
         self.stats.queued.fetch_sub(count, Ordering::Relaxed);
+    }
+
+    /// Syncs the file, and tries again until that succeeds or the node stops.
+    fn sync(&mut self) {
+        if self.unsynced_since.take().is_none() {
+            return;
+        }
+        while let Err(error) = self.file.sync() {
+            self.stats.failing.store(true, Ordering::Relaxed);
+            self.stats.errors.fetch_add(1, Ordering::Relaxed);
+            tracing::error!(%error, "cannot sync the CDR file");
+            if self.is_stopping() {
+                return;
+            }
+            std::thread::sleep(RETRY);
+        }
+        self.stats.failing.store(false, Ordering::Relaxed);
+        self.stats.synced_mark.store(self.mark, Ordering::Relaxed);
+        if let Some(Err(error)) = self.unfinished.as_mut().map(Unfinished::sync) {
+            self.stats.errors.fetch_add(1, Ordering::Relaxed);
+            tracing::error!(%error, "cannot note which calls are up");
+        }
+    }
+
+    /// Whether the node stops, even if [`Job::Stop`] still waits behind records that cannot be written.
+    fn is_stopping(&self) -> bool {
+        self.stats.stopping.load(Ordering::Relaxed)
     }
 
     fn rotate(&mut self) {
@@ -360,6 +453,12 @@ struct CdrFile {
     inode: Option<(u64, u64)>,
     bytes: u64,
     since: Instant,
+    /// False for a pipe or a device, which cannot be synced.
+    is_regular: bool,
+    /// The bytes that were written since the last sync.
+    unsynced: Vec<u8>,
+    /// The offset of these bytes, after a sync has failed.
+    write_again_at: Option<u64>,
 }
 
 /// Device and inode of a file.
@@ -369,19 +468,52 @@ fn inode(file: &fs::Metadata) -> (u64, u64) {
 
 impl CdrFile {
     fn open(settings: Settings) -> io::Result<CdrFile> {
-        let mut file =
-            CdrFile { settings, file: None, inode: None, bytes: 0, since: Instant::now() };
+        let mut file = CdrFile {
+            settings,
+            file: None,
+            inode: None,
+            bytes: 0,
+            since: Instant::now(),
+            is_regular: false,
+            unsynced: Vec::new(),
+            write_again_at: None,
+        };
         file.reopen()?;
+        // A power cut may have torn the last line, which must not spoil the next record. If the disk
+        // is full, the node starts all the same.
+        if file.ends_within_a_line()
+            && let Err(error) = file.write(&mut b"\n".as_slice())
+        {
+            tracing::error!(%error, "cannot end the last line of the CDR file");
+        }
         Ok(file)
     }
 
+    fn ends_within_a_line(&self) -> bool {
+        let Some((path, last)) = self.settings.path.as_ref().zip(self.bytes.checked_sub(1)) else {
+            return false;
+        };
+        let mut byte = [0];
+        File::open(path).and_then(|file| file.read_exact_at(&mut byte, last)).is_ok()
+            && byte != *b"\n"
+    }
+
     fn reopen(&mut self) -> io::Result<()> {
-        let Some(path) = &self.settings.path else { return Ok(()) };
-        if let Some(dir) = path.parent().filter(|d| !d.as_os_str().is_empty()) {
-            fs::create_dir_all(dir)?;
+        if let Err(error) = self.sync() {
+            tracing::error!(%error, "the last CDRs of the former file may not be on the disk");
         }
+        self.unsynced.clear();
+        self.write_again_at = None;
+        let Some(path) = &self.settings.path else { return Ok(()) };
+        let dir = path.parent().filter(|d| !d.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        fs::create_dir_all(dir)?;
         let file = OpenOptions::new().create(true).append(true).open(path)?;
+        // The name of a new file is durable only with its directory. Not every file system can sync one.
+        if let Err(error) = File::open(dir).and_then(|dir| dir.sync_all()) {
+            tracing::debug!(%error, "the directory of the CDR file was not synced");
+        }
         let about = file.metadata()?;
+        self.is_regular = about.is_file();
         (self.bytes, self.inode) = (about.len(), Some(inode(&about)));
         self.since = Instant::now();
         self.file = Some(file);
@@ -407,13 +539,38 @@ impl CdrFile {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(count) => {
                     self.bytes += u64::try_from(count).unwrap_or(0);
-                    *lines = lines.get(count..).unwrap_or_default();
+                    let (written, rest) = lines.split_at(count);
+                    if self.is_regular {
+                        self.unsynced.extend_from_slice(written);
+                    }
+                    *lines = rest;
                 }
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => return Err(e),
             }
         }
-        if self.settings.fsync { file.sync_data() } else { Ok(()) }
+        Ok(())
+    }
+
+    /// Brings all written records onto the disk.
+    fn sync(&mut self) -> io::Result<()> {
+        let Some(file) = &mut self.file else { return Ok(()) };
+        if self.unsynced.is_empty() {
+            return Ok(());
+        }
+        // After a failed sync Linux takes the pages for clean, and a second sync would skip them.
+        if let Some(offset) = self.write_again_at {
+            file.set_len(offset)?;
+            file.write_all(&self.unsynced)?;
+        }
+        if let Err(error) = file.sync_data() {
+            let offset = file.metadata()?.len().saturating_sub(self.unsynced.len() as u64);
+            self.write_again_at = Some(offset);
+            return Err(error);
+        }
+        self.unsynced.clear();
+        self.write_again_at = None;
+        Ok(())
     }
 
     /// Moves a file that is too large or too old aside and begins another.
@@ -500,7 +657,7 @@ pub(crate) mod tests {
     fn one_line_per_call_whatever_the_peer_sent() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("sub/cdr.jsonl");
-        let settings = Settings { path: Some(path.clone()), fsync: true, ..Settings::default() };
+        let settings = Settings { path: Some(path.clone()), ..Settings::default() };
         let writer = CdrWriter::start(settings, "n1").unwrap();
         writer.sink().push(&cdr(1));
         writer.sink().push(&cdr(2));
@@ -533,6 +690,49 @@ pub(crate) mod tests {
         assert_eq!(files.len(), 4, "three full and one fresh: {files:?}");
         let all: usize = files.iter().map(|f| records(f).len()).sum();
         assert_eq!(all, 3);
+    }
+
+    #[test]
+    fn a_mark_is_reported_once_the_records_before_it_are_synced() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cdr.jsonl");
+        let settings = Settings { path: Some(path.clone()), ..Settings::default() };
+        let (sink, mut writer) = Writer::open(settings, "n1").unwrap();
+        sink.push(&cdr(1));
+        assert!(sink.mark(7));
+        let first = writer.jobs.try_recv().unwrap();
+        writer.batch(first);
+        let synced = || sink.stats.synced_mark.load(Ordering::Relaxed);
+        assert_eq!((records(&path).len(), synced()), (1, 0));
+        writer.step();
+        assert_eq!((writer.file.unsynced.len(), synced()), (0, 7));
+    }
+
+    #[test]
+    fn records_are_written_again_in_their_place_after_a_failed_sync() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cdr.jsonl");
+        let settings = Settings { path: Some(path.clone()), ..Settings::default() };
+        let mut file = CdrFile::open(settings).unwrap();
+        file.write(&mut b"1\n".as_slice()).unwrap();
+        file.sync().unwrap();
+        file.write(&mut b"2\n".as_slice()).unwrap();
+        fs::write(&path, b"1\n\0\0").unwrap();
+        file.write_again_at = Some(2);
+        file.sync().unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"1\n2\n");
+    }
+
+    #[test]
+    fn a_torn_line_does_not_spoil_the_next_record() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cdr.jsonl");
+        fs::write(&path, "{\"call\":").unwrap();
+        let settings = Settings { path: Some(path.clone()), ..Settings::default() };
+        for _ in 0..2 {
+            CdrFile::open(settings.clone()).unwrap().write(&mut b"{}\n".as_slice()).unwrap();
+        }
+        assert_eq!(fs::read_to_string(&path).unwrap(), "{\"call\":\n{}\n{}\n");
     }
 
     #[test]

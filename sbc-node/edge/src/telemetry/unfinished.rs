@@ -41,7 +41,7 @@ pub(super) fn note(out: &mut Vec<u8>, cdr: &Cdr, node: &str, objects: Option<&st
 pub(super) struct Unfinished {
     path: PathBuf,
     file: Option<File>,
-    fsync: bool,
+    is_synced: bool,
     up: HashSet<CallId>,
     buffer: Vec<u8>,
     /// The last write failed: the file may end within a line.
@@ -56,7 +56,7 @@ impl Unfinished {
     ///
     /// # Errors
     /// If the notes cannot be read.
-    pub(super) fn open(records: &Path, fsync: bool) -> io::Result<(Unfinished, Vec<u8>)> {
+    pub(super) fn open(records: &Path) -> io::Result<(Unfinished, Vec<u8>)> {
         let mut path = records.as_os_str().to_owned();
         path.push(".answered");
         let path = PathBuf::from(path);
@@ -68,7 +68,7 @@ impl Unfinished {
         let unfinished = Unfinished {
             path,
             file: None,
-            fsync,
+            is_synced: true,
             up: HashSet::new(),
             buffer: Vec::new(),
             torn: false,
@@ -124,13 +124,23 @@ impl Unfinished {
             self.torn = true;
             return Err(error);
         }
-        if self.fsync {
-            file.sync_data()?;
-        }
+        self.is_synced = false;
         self.bytes += noted.len() as u64;
         self.buffer = noted;
         self.buffer.clear();
         if self.bytes >= self.compact_at { self.compact() } else { Ok(()) }
+    }
+
+    /// Brings the written notes onto the disk.
+    ///
+    /// # Errors
+    /// If the disk fails. The notes are not written again.
+    pub(super) fn sync(&mut self) -> io::Result<()> {
+        let was_synced = std::mem::replace(&mut self.is_synced, true);
+        match &self.file {
+            Some(file) if !was_synced => file.sync_data(),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Rewrites the file with the notes of calls that are still up.
@@ -152,9 +162,7 @@ impl Unfinished {
             line.clear();
         }
         let file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
-        if self.fsync {
-            file.sync_data()?;
-        }
+        file.sync_data()?;
         fs::rename(&fresh, &self.path)?;
         (self.file, self.bytes) = (Some(file), bytes);
         self.compact_at = COMPACT_BYTES.max(bytes * 2);
@@ -262,7 +270,7 @@ mod tests {
     fn an_answered_call_without_a_record_gets_one_record() {
         let dir = tempfile::tempdir().unwrap();
         let records = dir.path().join("cdr.jsonl");
-        let (unfinished, lines) = Unfinished::open(&records, true).unwrap();
+        let (unfinished, lines) = Unfinished::open(&records).unwrap();
         assert!(lines.is_empty());
         let mut unfinished = unfinished.begin().unwrap();
         for id in 1..=4 {
@@ -277,17 +285,17 @@ mod tests {
         let notes = dir.path().join("cdr.jsonl.answered");
         let half = b"+0000000000000005 1000 {\"call\":";
         OpenOptions::new().append(true).open(&notes).unwrap().write_all(half).unwrap();
-        let (unfinished, lines) = Unfinished::open(&records, true).unwrap();
+        let (unfinished, lines) = Unfinished::open(&records).unwrap();
         assert_eq!(calls(&lines), ["1", "4"]);
         unfinished.begin().unwrap();
-        assert!(Unfinished::open(&records, true).unwrap().1.is_empty());
+        assert!(Unfinished::open(&records).unwrap().1.is_empty());
     }
 
     #[test]
     fn half_a_note_spoils_no_other() {
         let dir = tempfile::tempdir().unwrap();
         let records = dir.path().join("cdr.jsonl");
-        let mut unfinished = Unfinished::open(&records, false).unwrap().0.begin().unwrap();
+        let mut unfinished = Unfinished::open(&records).unwrap().0.begin().unwrap();
         answer(&mut unfinished, 1);
         unfinished.flush().unwrap();
         // The part that was written before the disk was full.
@@ -298,14 +306,14 @@ mod tests {
         unfinished.ended(CallId(1));
         unfinished.flush().unwrap();
         drop(unfinished);
-        assert_eq!(calls(&Unfinished::open(&records, false).unwrap().1), ["3"]);
+        assert_eq!(calls(&Unfinished::open(&records).unwrap().1), ["3"]);
     }
 
     #[test]
     fn the_notes_shrink_to_the_current_calls() {
         let dir = tempfile::tempdir().unwrap();
         let records = dir.path().join("cdr.jsonl");
-        let mut unfinished = Unfinished::open(&records, false).unwrap().0.begin().unwrap();
+        let mut unfinished = Unfinished::open(&records).unwrap().0.begin().unwrap();
         unfinished.compact_at = 1;
         for id in 1..=100 {
             answer(&mut unfinished, id);
@@ -317,6 +325,6 @@ mod tests {
         let left = fs::metadata(dir.path().join("cdr.jsonl.answered")).unwrap().len();
         assert_eq!(left, unfinished.bytes);
         drop(unfinished);
-        assert_eq!(calls(&Unfinished::open(&records, false).unwrap().1), ["63", "64"]);
+        assert_eq!(calls(&Unfinished::open(&records).unwrap().1), ["63", "64"]);
     }
 }

@@ -1,0 +1,113 @@
+//! This node's files of CDRs, as the admin service and the tasks of this folder use them.
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use sbc_cluster::Handle;
+use sbc_edge::telemetry::cdr::CdrStats;
+use sbc_edge::telemetry::metrics::{Sample, Source, samples};
+use sbc_proto::admin::v1 as pb;
+use tokio::sync::Semaphore;
+use tonic::Status;
+
+use super::files::CdrFiles;
+use crate::store::ended::EndStats;
+use crate::store::members::{self, Member};
+
+/// The most exports at a time: each keeps the ids of its calls in memory.
+const EXPORTS_MAX: usize = 2;
+
+/// The CDRs on this node's disk.
+pub struct Archive {
+    pub(super) node: String,
+    pub(super) files: CdrFiles,
+    pub(super) writer: Arc<CdrStats>,
+    pub(super) cluster: Option<(Handle, Arc<EndStats>)>,
+    pub(super) exports: Arc<Semaphore>,
+    pub(super) copying: Copying,
+}
+
+/// The state of the copies.
+#[derive(Default)]
+pub(super) struct Copying {
+    pub(super) takes_copies: AtomicBool,
+    pub(super) bytes: AtomicU64,
+    pub(super) uncopied_bytes: AtomicU64,
+    pub(super) errors: AtomicU64,
+    pub(super) alarms: Mutex<Vec<String>>,
+}
+
+impl Archive {
+    /// `file` is the one being written, and `keep` the number of rotated ones.
+    pub fn new(
+        node: &str,
+        (file, keep): (&Path, usize),
+        writer: Arc<CdrStats>,
+        cluster: Option<(Handle, Arc<EndStats>)>,
+    ) -> Archive {
+        Archive {
+            node: node.to_owned(),
+            files: CdrFiles::new(node, file, keep),
+            writer,
+            cluster,
+            exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
+            copying: Copying::default(),
+        }
+    }
+
+    /// # Errors
+    /// If the directories cannot be read.
+    pub async fn list(self: &Arc<Self>) -> Result<pb::ListCdrFilesReply, Status> {
+        let mut list = self.on_disk(CdrFiles::list).await?;
+        list.takes_copies = self.copying.takes_copies.load(Ordering::Relaxed);
+        if let Some((_, ends)) = &self.cluster {
+            list.waiting += ends.noted.load(Ordering::Relaxed);
+        }
+        if self.writer.failing.load(Ordering::Relaxed) {
+            list.waiting += self.writer.queued.load(Ordering::Relaxed);
+        }
+        Ok(list)
+    }
+
+    /// # Errors
+    /// If the file is gone or cannot be read.
+    pub async fn read(
+        self: &Arc<Self>,
+        request: pb::ReadCdrFileRequest,
+    ) -> Result<pb::ReadCdrFileReply, Status> {
+        self.on_disk(move |files| files.read(&request)).await
+    }
+
+    pub fn alarms(&self) -> Vec<String> {
+        self.copying.alarms.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn other_members(&self) -> Vec<Member> {
+        self.cluster.as_ref().map(|(handle, _)| members::others(handle)).unwrap_or_default()
+    }
+
+    pub(super) async fn on_disk<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&CdrFiles) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Status> {
+        let archive = Arc::clone(self);
+        let done = tokio::task::spawn_blocking(move || work(&archive.files)).await;
+        let result = done.unwrap_or_else(|error| Err(io::Error::other(error)));
+        result.map_err(|error| Status::internal(format!("cannot use its CDR files: {error}")))
+    }
+}
+
+impl Source for Archive {
+    fn samples(&self, out: &mut Vec<Sample>) {
+        samples! { out;
+            /// The size of this node's copies of CDR files.
+            gauge "sbc_cdr_copies_bytes" = &self.copying.bytes;
+            /// The part of this node's CDR files that no other reachable node has.
+            gauge "sbc_cdr_uncopied_bytes" = &self.copying.uncopied_bytes;
+            /// Copies of CDR files that could not be fetched, stored or deleted.
+            counter "sbc_cdr_copy_errors" = &self.copying.errors;
+        }
+    }
+}
