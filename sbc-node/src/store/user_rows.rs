@@ -6,8 +6,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use sbc_core::net::{ConnId, Flow};
 use sbc_core::presence::{
-    CallPhase, Document, HeldDocument, HeldWatcher, Mwi, Package, Row, StoredMessage, Tuple,
-    UserCall, Value, WatcherRoute,
+    CallPhase, Document, Envelope, HeldDocument, HeldWatcher, Mwi, Package, Row, StoredMessage,
+    Tuple, UserCall, Value, WatcherRoute,
 };
 use sbc_core::user_id::UserId;
 use sbc_proto::record::v1 as wire;
@@ -256,18 +256,32 @@ fn document_in(document: wire::PresenceDocument, until_ms: u64) -> HeldDocument 
 fn message_out(kept: &StoredMessage) -> wire::KeptMessage {
     wire::KeptMessage {
         id: 0,
-        from: kept.from.to_string(),
+        from: kept.envelope.from.to_string(),
+        called: kept.envelope.called.to_string(),
+        headers: kept.envelope.headers.to_string(),
+        awaited: kept.awaited.clone(),
+        seen: kept.is_seen,
         content_type: kept.content_type.to_string(),
         body: kept.body.clone(),
         sent_ms: kept.sent_ms,
-        ..wire::KeptMessage::default()
     }
 }
 
 fn message_in(message: wire::KeptMessage, until_ms: u64) -> Option<Box<StoredMessage>> {
-    let wire::KeptMessage { from, content_type, body, sent_ms, .. } = message;
-    let (from, content_type) = (from.into(), content_type.into());
-    let kept = StoredMessage { from, content_type, body, sent_ms, until_ms };
+    let sent_ms = message.sent_ms;
+    let kept = StoredMessage {
+        envelope: Envelope {
+            from: message.from.into(),
+            called: message.called.into(),
+            headers: message.headers.into(),
+        },
+        awaited: message.awaited,
+        is_seen: message.seen,
+        content_type: message.content_type.into(),
+        body: message.body,
+        sent_ms,
+        until_ms,
+    };
     (sent_ms > 0).then(|| Box::new(kept))
 }
 
@@ -353,7 +367,13 @@ mod tests {
             until_ms: 1_060_000,
         };
         let kept = StoredMessage {
-            from: "<sip:al@x>".into(),
+            envelope: Envelope {
+                from: "<sip:al@x>".into(),
+                called: "+4930".into(),
+                headers: "Content-Encoding: deflate\r\n".into(),
+            },
+            awaited: vec![1, u64::MAX],
+            is_seen: true,
             content_type: "text/plain".into(),
             body: "hi".into(),
             sent_ms: 6,

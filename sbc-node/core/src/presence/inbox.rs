@@ -1,5 +1,6 @@
-//! Stored messages for users who are offline (RFC 3428): stored within limits, and delivered one
-//! after the other when a phone registers.
+//! Stored messages for users who are offline (RFC 3428): stored within limits, and delivered to each
+//! phone one after the other. A message stays until all phones have it that the user had when the
+//! first one got it. The caller names each phone by a key.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::notifier::NotifyResult;
 use super::{Due, Presence, PresenceReply, StoredMessage, Value};
-use crate::sip::{HeaderName, Message, NameAddr};
+use crate::sip::{HeaderName, Message};
 
 /// The bytes that one message takes besides its texts.
 const OVERHEAD: usize = 128;
@@ -18,8 +19,8 @@ const COMPOSING: &str = "application/im-iscomposing+xml";
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     waiting: VecDeque<Waits>,
-    /// The first message is on its way.
-    underway: bool,
+    /// The phones to which a message is on its way.
+    underway: Vec<u64>,
 }
 
 #[derive(Debug)]
@@ -32,8 +33,9 @@ struct Waits {
 
 impl Waits {
     fn bytes(&self) -> usize {
-        let StoredMessage { from, content_type, body, .. } = &self.kept;
-        OVERHEAD + from.len() + content_type.len() + body.len()
+        let StoredMessage { envelope, content_type, body, .. } = &self.kept;
+        let Envelope { from, called, headers } = envelope;
+        OVERHEAD + from.len() + called.len() + headers.len() + content_type.len() + body.len()
     }
 }
 
@@ -43,18 +45,35 @@ impl Inbox {
     }
 }
 
+/// The parts of a MESSAGE besides its body, as the phones of its user may see them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Envelope {
+    /// The sender, a name-addr.
+    pub from: Box<str>,
+    /// The number that was called; empty if it is not known.
+    pub called: Box<str>,
+    /// Further header lines, each with its CRLF.
+    pub headers: Box<str>,
+}
+
 /// A message to deliver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    pub aor: Arc<str>,
     pub id: u64,
     pub message: StoredMessage,
 }
 
 impl Presence {
-    /// Stores a MESSAGE for an offline user. Returns 202 or a refusal. `salt` is a fresh random
-    /// number.
-    pub fn keep(&mut self, now: Instant, aor: &str, message: &Message, salt: u64) -> PresenceReply {
+    /// Stores a MESSAGE, and returns 202 or a refusal. `only_for` names the phones that lack it, if
+    /// other phones have got it already. `salt` is a fresh random number.
+    pub fn keep(
+        &mut self,
+        now: Instant,
+        aor: &str,
+        (message, envelope): (&Message, &Envelope),
+        only_for: Option<Vec<u64>>,
+        salt: u64,
+    ) -> PresenceReply {
         let policy = self.policy.messages;
         let life = message.number(HeaderName::Expires).ok().flatten();
         let life = life.map_or(policy.age, |s| policy.age.min(Duration::from_secs(s.into())));
@@ -66,10 +85,11 @@ impl Presence {
         {
             return PresenceReply::new(480, "");
         }
-        let from = message.from().map(|f| NameAddr::new(f.display_raw, f.uri_str, "").to_string());
         let sent_ms = self.unix_ms(now);
         let kept = StoredMessage {
-            from: from.unwrap_or_default().into(),
+            envelope: envelope.clone(),
+            is_seen: only_for.is_some(),
+            awaited: only_for.unwrap_or_default(),
             content_type: content_type.into(),
             body: message.body_bytes(),
             sent_ms,
@@ -80,12 +100,12 @@ impl Presence {
         let waits = Waits { id, until: now + life, kept };
         let bytes = waits.bytes();
         let aor = self.name_of(aor);
-        let before = self.resources.get(&*aor).map(|r| &r.inbox.waiting);
-        let count = before.map_or(0, VecDeque::len);
-        let held: usize = before.into_iter().flatten().map(Waits::bytes).sum();
+        if bytes <= policy.bytes {
+            self.make_room(&aor, bytes);
+        }
         let refusal = match () {
             () if bytes > policy.bytes => Some((413, "")),
-            () if count >= policy.count || held + bytes > policy.bytes => {
+            () if !self.fits_in_inbox(&aor, bytes) => {
                 Some((480, "Too Many Messages Wait For This User"))
             }
             () if self.kept_bytes + bytes > policy.bytes_in_all => {
@@ -104,6 +124,27 @@ impl Presence {
         PresenceReply::new(202, "")
     }
 
+    fn waiting(&self, aor: &str) -> impl Iterator<Item = &Waits> {
+        self.resources.get(aor).into_iter().flat_map(|resource| &resource.inbox.waiting)
+    }
+
+    fn fits_in_inbox(&self, aor: &str, bytes: usize) -> bool {
+        let policy = self.policy.messages;
+        let held: usize = self.waiting(aor).map(Waits::bytes).sum();
+        self.waiting(aor).count() < policy.count && held + bytes <= policy.bytes
+    }
+
+    /// Drops messages that the user has seen, the oldest first, so that a phone which never wakes
+    /// does not fill the inbox.
+    fn make_room(&mut self, aor: &Arc<str>, bytes: usize) {
+        while !self.fits_in_inbox(aor, bytes) {
+            let oldest = self.waiting(aor).find(|waits| waits.kept.is_seen).map(|waits| waits.id);
+            let Some(id) = oldest else { return };
+            self.stats.messages_dropped += 1;
+            self.delete(aor, id);
+        }
+    }
+
     fn put(&mut self, aor: &Arc<str>, waits: Waits) {
         self.kept_bytes += waits.bytes();
         self.stats.messages += 1;
@@ -118,26 +159,48 @@ impl Presence {
         self.kept_bytes > 0
     }
 
-    /// A phone of the user has registered: sends the first message that waits.
+    /// A phone of the user has registered: it gets the messages that wait.
     pub fn deliver(&mut self, aor: &str) {
-        let Some((aor, resource)) = self.resources.get_key_value(aor) else { return };
-        let aor = aor.clone();
-        let Some(first) = resource.inbox.waiting.front().filter(|_| !resource.inbox.underway)
-        else {
-            return;
-        };
-        let delivery = Delivery { aor: aor.clone(), id: first.id, message: first.kept.clone() };
-        self.due.push_back(Due::Deliver(Box::new(delivery)));
-        if let Some(resource) = self.resources.get_mut(&*aor) {
-            resource.inbox.underway = true;
+        if self.waiting(aor).next().is_some() {
+            self.due.push_back(Due::Deliver(self.name_of(aor)));
         }
     }
 
-    /// Handles the result of a delivery. If the message was accepted or refused for good, the next
-    /// one follows. Otherwise it waits until a phone registers.
-    pub fn delivered(&mut self, aor: &Arc<str>, id: u64, outcome: NotifyResult) {
+    /// Addresses the messages of a user to the phones that it has now, awake or not.
+    pub fn address_messages(&mut self, aor: &Arc<str>, phones: &[u64]) {
+        let Some(resource) = self.resources.get_mut(&**aor) else { return };
+        for Waits { kept, .. } in &mut resource.inbox.waiting {
+            match kept.is_seen {
+                true => kept.awaited.retain(|phone| phones.contains(phone)),
+                false => kept.awaited = phones.to_vec(),
+            }
+        }
+        self.delete_finished(aor);
+    }
+
+    /// The next message for a phone; `None` while one is on its way there. The caller reports the
+    /// result to [`Presence::delivered`].
+    pub fn next_message(&mut self, aor: &str, phone: u64) -> Option<Delivery> {
+        let inbox = &mut self.resources.get_mut(aor)?.inbox;
+        if inbox.underway.contains(&phone) {
+            return None;
+        }
+        let next = inbox.waiting.iter().find(|waits| waits.kept.awaited.contains(&phone))?;
+        inbox.underway.push(phone);
+        Some(Delivery { id: next.id, message: next.kept.clone() })
+    }
+
+    /// Handles the result of a delivery. Returns whether the phone has accepted the message or refused
+    /// it for good, so that the next one may follow. Otherwise it waits until the phone registers.
+    pub fn delivered(
+        &mut self,
+        now: Instant,
+        aor: &Arc<str>,
+        (id, phone): (u64, u64),
+        outcome: NotifyResult,
+    ) -> bool {
         if let Some(resource) = self.resources.get_mut(&**aor) {
-            resource.inbox.underway = false;
+            resource.inbox.underway.retain(|other| *other != phone);
         }
         match outcome {
             NotifyResult::Answered(200..=299) => self.stats.messages_delivered += 1,
@@ -145,12 +208,38 @@ impl Presence {
             NotifyResult::Answered(400 | 405 | 406 | 413 | 415 | 488 | 493 | 501 | 513 | 606) => {
                 self.stats.messages_dropped += 1;
             }
-            NotifyResult::Answered(_) | NotifyResult::Silent | NotifyResult::Unsent => return,
+            NotifyResult::Answered(_) | NotifyResult::Silent | NotifyResult::Unsent => {
+                return false;
+            }
         }
+        let inbox = self.resources.get_mut(&**aor).map(|resource| &mut resource.inbox);
+        let found = inbox.and_then(|inbox| inbox.waiting.iter_mut().find(|waits| waits.id == id));
+        let Some(Waits { kept, until, .. }) = found else { return true };
+        kept.is_seen = true;
+        kept.awaited.retain(|other| *other != phone);
+        if !kept.awaited.is_empty() {
+            let life = until.saturating_duration_since(now).max(Duration::from_secs(1));
+            let held = Some(Box::new(kept.clone()));
+            self.store(aor, Value::Message { id, held }, Some(life));
+        }
+        self.delete_finished(aor);
+        true
+    }
+
+    /// Deletes the messages that no phone lacks any more.
+    fn delete_finished(&mut self, aor: &Arc<str>) {
+        let finished = self.waiting(aor).filter(|w| w.kept.is_seen && w.kept.awaited.is_empty());
+        let ids: Vec<u64> = finished.map(|waits| waits.id).collect();
+        for id in ids {
+            self.delete(aor, id);
+        }
+        self.tidy(aor);
+    }
+
+    /// Deletes a message on all nodes.
+    fn delete(&mut self, aor: &Arc<str>, id: u64) {
         self.take_out(aor, |waits| waits.id == id);
         self.store(aor, Value::Message { id, held: None }, None);
-        self.deliver(aor);
-        self.tidy(aor);
     }
 
     /// Removes messages and returns how many there were.
@@ -171,12 +260,11 @@ impl Presence {
 
     /// Deletes all messages of a user, on all nodes.
     pub(super) fn drop_messages(&mut self, aor: &Arc<str>) {
-        let stored = self.resources.get(&**aor).into_iter().flat_map(|r| &r.inbox.waiting);
-        let ids: Vec<u64> = stored.map(|message| message.id).collect();
+        let ids: Vec<u64> = self.waiting(aor).map(|waits| waits.id).collect();
         for id in ids {
-            self.store(aor, Value::Message { id, held: None }, None);
+            self.stats.messages_dropped += 1;
+            self.delete(aor, id);
         }
-        self.stats.messages_dropped += self.take_out(aor, |_| true);
     }
 
     pub(super) fn expire_messages(&mut self, now: Instant, aor: &Arc<str>) {
@@ -191,13 +279,19 @@ impl Presence {
         id: u64,
         held: Option<Box<StoredMessage>>,
     ) {
+        let known = self.waiting(aor).find(|waits| waits.id == id && waits.kept.is_seen);
+        let lacking = known.map(|waits| waits.kept.awaited.clone());
         self.take_out(aor, |waits| waits.id == id);
-        if let Some(kept) = held {
+        if let Some(mut kept) = held {
+            // Two nodes may have delivered the message to different phones at the same time.
+            if let Some(lacking) = lacking.filter(|_| kept.is_seen) {
+                kept.awaited.retain(|phone| lacking.contains(phone));
+            }
             let until = self.instant(kept.until_ms);
             if until > now {
                 self.put(aor, Waits { id, until, kept: *kept });
             }
         }
-        self.tidy(aor);
+        self.delete_finished(aor);
     }
 }

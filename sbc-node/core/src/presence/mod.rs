@@ -52,7 +52,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 
 pub use dialog_info::{CallPhase, UserCall};
-pub use inbox::Delivery;
+pub use inbox::{Delivery, Envelope};
 pub use list::Member;
 pub use mwi::Mwi;
 pub use notifier::{Notify, NotifyResult, WatcherKey};
@@ -123,6 +123,10 @@ pub struct Ask {
     pub flow: Flow,
     /// The address of record of the sender.
     pub sender: Option<Arc<str>>,
+    /// The names and headers with which a MESSAGE is stored.
+    pub envelope: Option<Box<Envelope>>,
+    /// A phone has taken the MESSAGE, so it is stored only for the phones that sleep.
+    pub is_copy: bool,
 }
 
 /// The answer to a request.
@@ -162,8 +166,8 @@ pub enum Due {
     },
     /// Send an update to every shard.
     Broadcast(PresenceUpdate),
-    /// Send a stored message to the phones of its user.
-    Deliver(Box<Delivery>),
+    /// Send the stored messages of a user to the phones that have registered at this node.
+    Deliver(Arc<str>),
     /// Write a row to the replicated table.
     Store(Box<Row>),
     /// Send an update to the shard that owns an address of record, which may be an alias.

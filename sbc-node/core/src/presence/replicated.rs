@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::dialog_info::UserCall;
+use super::inbox::Envelope;
 use super::mwi::Mwi;
 use super::pidf::Document;
 use super::{Package, WatcherRoute};
@@ -77,8 +78,11 @@ pub struct HeldDocument {
 /// A message that waits for its user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredMessage {
-    /// The sender, a name-addr.
-    pub from: Box<str>,
+    pub envelope: Envelope,
+    /// The keys of the phones that still lack the message.
+    pub awaited: Vec<u64>,
+    /// A phone has got the message. Until then it is for whichever phones the user has.
+    pub is_seen: bool,
     pub content_type: Box<str>,
     pub body: Bytes,
     /// The times at which it was sent and at which it expires, in Unix milliseconds.

@@ -113,6 +113,11 @@ impl Registrar {
         (!contacts.is_empty()).then(|| Registration { aor: aor.into(), contacts })
     }
 
+    /// Whether a contact of a user has registered at this node.
+    pub fn is_own(&self, aor: &str, contact: &str) -> bool {
+        self.bindings.of(aor).iter().any(|b| b.own && b.contact() == contact)
+    }
+
     /// Removes one contact of a user, or all of them if `uri` is empty, and returns how many it
     /// removed. The device is not notified and may register again.
     pub fn remove(&mut self, now: Instant, aor: &str, uri: &str) -> usize {

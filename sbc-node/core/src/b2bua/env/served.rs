@@ -11,17 +11,28 @@ use smallvec::SmallVec;
 use crate::call_id::CallId;
 use crate::contract::ResolveId;
 use crate::presence::UserCall;
+use crate::registrar::LocatedContact;
 
 #[derive(Default)]
 pub(crate) struct Served {
-    /// Users whose messages are on their way, by the id of the message.
-    pub(crate) deliveries: HashMap<u64, Arc<str>>,
+    /// Stored messages that are on their way, by the id of their transaction.
+    pub(crate) deliveries: HashMap<u64, PendingDelivery>,
     pub(crate) blf: HashMap<CallId, BlfState>,
     /// Calls that wait for phones to wake up, the oldest first.
     pub(crate) sleepers: VecDeque<Sleeper>,
     /// Push notifications for a refresh that the operator's server has not answered yet, each with
     /// the address of record and the token of its phone.
     pub(crate) refreshes: HashMap<ResolveId, (Box<str>, Box<str>)>,
+}
+
+/// A stored message on its way to one phone.
+pub(crate) struct PendingDelivery {
+    pub(crate) aor: Arc<str>,
+    /// The id of the message.
+    pub(crate) id: u64,
+    pub(crate) contact: LocatedContact,
+    /// The phone has not just registered, so a push notification may help if it stays silent.
+    pub(crate) may_wake: bool,
 }
 
 /// A call that waits for a phone.
@@ -40,6 +51,17 @@ pub(crate) struct Sleeper {
 }
 
 impl Served {
+    /// Notes a stored message on its way to a phone.
+    pub(crate) fn begin_delivery(
+        &mut self,
+        transaction: u64,
+        (aor, id): (Arc<str>, u64),
+        contact: LocatedContact,
+        may_wake: bool,
+    ) {
+        self.deliveries.insert(transaction, PendingDelivery { aor, id, contact, may_wake });
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.deliveries.is_empty() && self.blf.is_empty() && self.sleepers.is_empty()
     }

@@ -431,11 +431,14 @@ impl Relays {
             (None, _) => None,
         };
         let called = relay.plan.targets.get(relay.hop).filter(|hop| hop.trunk.config.users);
-        if let Some(called) = called.filter(|_| status == 480 && message.is_none())
-            && let Some(user) = users::callee(cx, &relay.request, &relay.plan, called)
-            && served::offline(cx, pending, &relay.from, &user)
-        {
-            return;
+        let is_taken = status < 300;
+        let is_offline = status == 480 && message.is_none();
+        if let Some(to) = called.filter(|_| is_taken || is_offline) {
+            let Relay { request, from, plan, .. } = &*relay;
+            if served::relayed(cx, &served::Relayed { pending, request, from, plan, to, is_taken })
+            {
+                return;
+            }
         }
         let tag = cx.ids().tag(hint);
         let tag = accepted.as_deref().unwrap_or(&tag);

@@ -4,9 +4,11 @@
 //! ```text
 //! SUBSCRIBE, PUBLISH, MESSAGE ─▶ requests.rs ─ Serve ─▶ shard of the user ─ Served ─▶ the answer
 //! a call changes ─▶ blf.rs ─ PresenceUpdate ─▶ shard of the user ─▶ notify.rs ─▶ NOTIFY
+//! a phone registers ─▶ messages.rs ─▶ its stored messages
 //! ```
 
 pub(super) mod blf;
+mod messages;
 mod mwi;
 mod notify;
 mod push;
@@ -22,7 +24,7 @@ use crate::sip::Method;
 
 pub(crate) use notify::{event, flush};
 pub(crate) use push::{pushed, wake, wake_for_refresh};
-pub(crate) use requests::{answer, answered, in_dialog, offline, takes};
+pub(crate) use requests::{Relayed, answer, answered, in_dialog, relayed, takes};
 pub(crate) use roaming::phone_arrived;
 
 /// Sends an update to the shard that owns a user.

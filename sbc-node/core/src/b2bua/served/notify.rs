@@ -1,17 +1,13 @@
-//! Requests of the SBC itself to phones: NOTIFYs and stored messages.
+//! Requests of the SBC itself to phones: NOTIFYs, and the results of these and of stored messages.
 
 use crate::b2bua::call::{PeerPath, Recipient};
 use crate::b2bua::env::{self, Cx, Purpose, Sent, users_trunk};
-use crate::b2bua::message::secure;
 use crate::b2bua::message::wire::{self, NextHop};
-use crate::b2bua::setup::users;
-use crate::contract::{Locate, Output, Record, StoreId};
+use crate::contract::{Output, Record, StoreId};
 use crate::dialog::Dialog;
 use crate::ids::ShardHint;
 use crate::net::{Flow, Target};
-use crate::presence::{Delivery, Due, Notify, NotifyResult, WatcherKey, WatcherRoute};
-use crate::registrar::{Device, LocatedContact, Reach};
-use crate::sip::value::Date;
+use crate::presence::{Due, Notify, NotifyResult, WatcherKey, WatcherRoute};
 use crate::sip::{HeaderName, MAX_FORWARDS, Method};
 use crate::transaction;
 
@@ -33,7 +29,7 @@ pub(crate) fn flush(cx: &mut Cx<'_>) {
                     super::send_update_to_shard(cx, shard, "", update.clone());
                 }
             }
-            Due::Deliver(delivery) => send_message(cx, &delivery),
+            Due::Deliver(aor) => super::messages::deliver_here(cx, &aor),
             Due::Store(row) => {
                 let id = StoreId(cx.next_id());
                 let record = Record::User(row);
@@ -87,7 +83,7 @@ pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, purpose: Purpose) -
     )
 }
 
-fn send(cx: &mut Cx<'_>, flow: &Flow, hop: &PeerPath, sent: Sent) -> Option<()> {
+pub(super) fn send(cx: &mut Cx<'_>, flow: &Flow, hop: &PeerPath, sent: Sent) -> Option<()> {
     debug_assert_eq!(flow.interface, hop.interface);
     let trunk = cx.env.routing.identify(flow).or(users_trunk(cx, flow)).cloned();
     let whom = Recipient { trunk: trunk.as_deref(), traced: None };
@@ -111,65 +107,6 @@ fn path(cx: &Cx<'_>, dialog: &Dialog, way: &WatcherRoute) -> PeerPath {
     }
 }
 
-/// Sends a stored message to a phone of its user.
-fn send_message(cx: &mut Cx<'_>, delivery: &Delivery) {
-    cx.env.served.deliveries.insert(delivery.id, delivery.aor.clone());
-    let ask =
-        Locate { aor: delivery.aor.to_string(), method: Method::Message, device: Device::Any };
-    let found = users::look_up(cx, &ask);
-    let sent = found.into_iter().any(|contact| write_message(cx, delivery, &contact).is_some());
-    if !sent {
-        delivered(cx, delivery.id, NotifyResult::Unsent);
-    }
-}
-
-fn write_message(cx: &mut Cx<'_>, delivery: &Delivery, contact: &LocatedContact) -> Option<()> {
-    let NextHop::Address(target) = users::next_hop(contact) else { return None };
-    let target = users::expected(target, Some(contact));
-    let (interface, flow) = match contact.reach {
-        Reach::Flow(flow) => (flow.interface, Some(flow)),
-        Reach::Uri(interface) => (interface, None),
-    };
-    let hop = PeerPath { interface, target, flow, lost: None };
-    let hint = ShardHint(cx.env.place.0);
-    let to = format!("<{}>", crate::presence::uri_of(&delivery.aor));
-    let mut dialog = Dialog {
-        call_id: cx.ids().call_id(hint).as_str().into(),
-        local_tag: cx.ids().tag(hint).as_str().into(),
-        remote_tag: "".into(),
-        local: (*delivery.message.from).into(),
-        remote: to.into(),
-        local_seq: 0,
-        remote_seq: None,
-        target: (*contact.uri).into(),
-        routes: contact.path.clone(),
-        secure: secure::is_sips(&contact.uri),
-    };
-    let method = Method::Message;
-    let seq = dialog.next_seq();
-    let (mut out, branch) =
-        wire::begin_request(cx, hint, &dialog, &hop, &method, seq, MAX_FORWARDS)?;
-    out.header(HeaderName::Date, Date(delivery.message.sent_ms / 1_000));
-    let data = out.finish_with(&delivery.message.content_type, &delivery.message.body);
-    let purpose = Purpose::StoredMessage(delivery.id);
-    let dest = wire::destination(&hop);
-    let way = Flow {
-        interface,
-        transport: target.transport,
-        local: contact.local,
-        remote: target.addr,
-        conn: None,
-    };
-    send(cx, &way, &hop, Sent { method, branch, dest, data, purpose, timeout: None })
-}
-
-fn delivered(cx: &mut Cx<'_>, id: u64, outcome: NotifyResult) {
-    let aor = cx.env.served.deliveries.remove(&id);
-    if let (Some(presence), Some(aor)) = (&mut cx.env.presence, aor) {
-        presence.delivered(&aor, id, outcome);
-    }
-}
-
 /// Handles the outcome of one of these requests; `false` if the event is about another one.
 pub(crate) fn event(cx: &mut Cx<'_>, event: &transaction::Event<Purpose>) -> bool {
     let Some((owner, outcome)) = env::ClientResult::of(event) else { return false };
@@ -187,7 +124,7 @@ pub(crate) fn event(cx: &mut Cx<'_>, event: &transaction::Event<Purpose>) -> boo
                 presence.notified(cx.now, WatcherKey { index, number }, outcome);
             }
         }
-        (Purpose::StoredMessage(id), Some(outcome)) => delivered(cx, id, outcome),
+        (Purpose::StoredMessage(id), Some(outcome)) => super::messages::delivered(cx, id, outcome),
         (Purpose::Notify { .. } | Purpose::StoredMessage(_), None) => {}
         _ => return false,
     }

@@ -44,9 +44,9 @@ pub(crate) fn wake(cx: &mut Cx<'_>, from: u32, id: ResolveId, ask: &Locate, devi
     cx.env.served.sleepers.push_back(sleeper);
 }
 
-/// Wakes all phones of a user, so that they fetch their messages.
-pub(super) fn wake_all(cx: &mut Cx<'_>, aor: &str) {
-    for target in asleep(cx, aor) {
+/// Wakes a phone, so that it fetches its messages.
+pub(super) fn wake_for_message(cx: &mut Cx<'_>, aor: &str, target: PushTarget) {
+    if cx.env.registrar.as_ref().is_some_and(|r| r.policy().push.is_some()) {
         send(cx, aor, target, WakeReason::Message);
     }
 }
@@ -137,8 +137,4 @@ fn contacts(cx: &Cx<'_>, aor: &str, device: Device) -> Vec<LocatedContact> {
 fn awake(cx: &Cx<'_>, aor: &str, device: &str) -> Vec<LocatedContact> {
     let found = contacts(cx, aor, Device::Sleeping(device.into()));
     found.into_iter().filter(|contact| contact.push.is_none()).collect()
-}
-
-fn asleep(cx: &Cx<'_>, aor: &str) -> Vec<PushTarget> {
-    contacts(cx, aor, Device::Any).into_iter().filter_map(|c| c.push.map(|push| *push)).collect()
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rand::Rng;
 
+use super::messages;
 use crate::b2bua::call::{PendingRequest, Recipient};
 use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, Waiter, WaitsFor, users_trunk};
 use crate::b2bua::inbound::originator::Originator;
@@ -14,9 +15,8 @@ use crate::b2bua::setup::users;
 use crate::contract::{Input, Locate, Output, ResolveId};
 use crate::presence::{Ask, Mwi, Package, PresenceReply, PresenceUpdate};
 use crate::registrar::Device;
-use crate::routing::{Plan, RejectCause, Trunk};
+use crate::routing::{Hop, Plan, RejectCause, Trunk};
 use crate::sip::{HeaderName, Message, Method};
-use crate::user_id::UserId;
 
 /// Requests that may wait for other shards; further ones get 503.
 const PENDING_MAX: usize = 16_384;
@@ -51,7 +51,18 @@ pub(crate) fn takes(
     let pending =
         PendingRequest { server: incoming.server, request: message.clone(), flow: incoming.flow };
     match allowed(cx, message, sender, &aor) {
-        Ok(sender_aor) => ask(cx, pending, &sender.trunk, aor, sender_aor),
+        Ok(sender_aor) => {
+            let envelope = messages::envelope(cx, message, &sender.trunk, None, &aor);
+            let question = Ask {
+                aor,
+                message: message.clone(),
+                flow: incoming.flow,
+                sender: sender_aor,
+                envelope,
+                is_copy: false,
+            };
+            ask(cx, pending, &sender.trunk, question);
+        }
         Err(answer) => respond(cx, &pending, &sender.trunk, &answer),
     }
     true
@@ -146,15 +157,8 @@ fn allowed(
 }
 
 /// Gives a request to the shard that owns its user.
-fn ask(
-    cx: &mut Cx<'_>,
-    pending: PendingRequest,
-    trunk: &Arc<Trunk>,
-    aor: Box<str>,
-    sender: Option<Arc<str>>,
-) {
-    let owner = users::owner(cx, &aor);
-    let ask = Ask { aor, message: pending.request.clone(), flow: pending.flow, sender };
+fn ask(cx: &mut Cx<'_>, pending: PendingRequest, trunk: &Arc<Trunk>, ask: Ask) {
+    let owner = users::owner(cx, &ask.aor);
     let (own, _) = cx.env.place;
     if owner == own {
         let answer = answer(cx, &ask);
@@ -188,21 +192,11 @@ pub(crate) fn answer(cx: &mut Cx<'_>, ask: &Ask) -> PresenceReply {
             presence.subscribe(now, ask, dialog, salt)
         }
         Some(Method::Publish) => presence.publish(now, ask, salt),
-        _ => presence.keep(now, &ask.aor, &ask.message, salt),
+        _ if ask.is_copy => messages::copy_for_sleeping(cx, ask, salt),
+        _ => messages::store(cx, ask, salt),
     };
     super::note_registration(cx, &ask.aor);
-    if ask.message.method() == Some(&Method::Message) && answer.status < 300 {
-        match is_registered(cx, &ask.aor) {
-            true => super::phone_registered(cx, &ask.aor),
-            false => super::push::wake_all(cx, &ask.aor),
-        }
-    }
     answer
-}
-
-fn is_registered(cx: &Cx<'_>, aor: &str) -> bool {
-    let ask = Locate { aor: aor.to_owned(), method: Method::Message, device: Device::Any };
-    !users::look_up(cx, &ask).is_empty()
 }
 
 /// The answer of the shard that owns the user.
@@ -261,30 +255,54 @@ pub(crate) fn in_dialog(cx: &mut Cx<'_>, pending: PendingRequest) -> Result<(), 
     Ok(())
 }
 
-/// Stores a MESSAGE that no phone of its user has taken. `false` if the SBC stores no messages, so
-/// that the sender gets the failure.
-pub(crate) fn offline(
-    cx: &mut Cx<'_>,
-    pending: &PendingRequest,
-    trunk: &Arc<Trunk>,
-    callee: &UserId,
-) -> bool {
-    let keeps = cx.env.presence.as_ref().is_some_and(|p| p.policy().messages.count > 0);
-    if !keeps || pending.request.method() != Some(&Method::Message) {
-        return false;
-    }
+/// The end of a request that a route has led to the phones of a user.
+pub(crate) struct Relayed<'a> {
+    pub(crate) pending: &'a PendingRequest,
+    /// The request as the script has left it.
+    pub(crate) request: &'a Message,
+    pub(crate) from: &'a Arc<Trunk>,
+    pub(crate) plan: &'a Plan,
+    pub(crate) to: &'a Hop,
+    /// A phone has accepted it.
+    pub(crate) is_taken: bool,
+}
 
-    let known = |aor: &str| {
-        let config = cx.env.config.registrar.as_ref();
-        config.is_some_and(|c| c.users.is_empty() || c.users.knows(aor))
-    };
-    let upstream = |aor: &str| {
-        let host = aor.rsplit('@').next().unwrap_or_default();
-        cx.env.registrar.as_ref().is_some_and(|r| r.policy().upstream_of(host).is_some())
-    };
-    if !known(callee.aor()) || upstream(callee.aor()) {
+/// Stores a MESSAGE that no phone of its user has taken, or a copy of it for the phones that sleep.
+/// Returns whether the sender gets its response from here.
+pub(crate) fn relayed(cx: &mut Cx<'_>, relayed: &Relayed<'_>) -> bool {
+    let Relayed { pending, request, from, plan, to, is_taken } = *relayed;
+    let keeps = cx.env.presence.as_ref().is_some_and(|p| p.policy().messages.count > 0);
+    let Some(config) = cx.env.config.registrar.as_ref().filter(|_| keeps) else { return false };
+    if request.method() != Some(&Method::Message) || (is_taken && config.policy.push.is_none()) {
         return false;
     }
-    ask(cx, pending.again(), trunk, callee.into(), None);
-    true
+    let Ok(Locate { aor, device, .. }) = users::lookup_of(cx, request, plan, to) else {
+        return false;
+    };
+    let is_known = config.users.is_empty() || config.users.knows(&aor);
+    let domain = aor.rsplit('@').next().unwrap_or_default();
+    if !is_known || config.policy.upstream_of(domain).is_some() {
+        return false;
+    }
+    let Some(envelope) = messages::envelope(cx, request, from, Some(to), &aor) else {
+        return false;
+    };
+    let question = Ask {
+        aor: aor.into(),
+        message: request.clone(),
+        flow: pending.flow,
+        sender: None,
+        envelope: Some(envelope),
+        is_copy: is_taken,
+    };
+    if !is_taken {
+        ask(cx, pending.again(), from, question);
+    } else if device == Device::Any {
+        let shard = users::owner(cx, &question.aor);
+        // Nobody waits for the answer; the id is unused.
+        let id = ResolveId(cx.next_id());
+        let input = Box::new(Input::Serve { from: cx.env.place.0, id, ask: Box::new(question) });
+        cx.env.out.push_back(Output::Shard { shard, input });
+    }
+    !is_taken
 }

@@ -246,7 +246,7 @@ impl<'a> Named<'a> {
 }
 
 /// Writes From towards a trunk: display name, translated user, our host.
-fn push_local_name(text: &mut String, from: &NameAddr<'_>, user: &str, host: &Host) {
+pub(crate) fn push_local_name(text: &mut String, from: &NameAddr<'_>, user: &str, host: &Host) {
     text.push_str(from.display_raw);
     text.push_str(if from.display_raw.is_empty() { "" } else { " " });
     text.push('<');

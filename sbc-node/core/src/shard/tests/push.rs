@@ -1,5 +1,7 @@
 //! Phones that sleep until a push notification wakes them (RFC 8599).
 
+mod stored_messages;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +16,9 @@ use crate::presence::Policy;
 use crate::registrar::{AorState, PushPolicy, ReplicatedBinding, UpstreamMode};
 use crate::sip::{HeaderName, Message};
 
-pub(super) const PUSH: &str = ";pn-provider=apns;pn-param=T.app;pn-prid=00fc13adff";
+const PUSH: &str = ";pn-provider=apns;pn-param=T.app;pn-prid=00fc13adff";
 
-pub(super) fn with_push() -> Settings {
+fn with_push() -> Settings {
     add_push(office(Policy::default()))
 }
 
@@ -36,7 +38,7 @@ pub(super) fn flow(conn: u64) -> Flow {
     Flow { transport: Transport::Tcp, conn: Some(ConnId(conn)), remote, ..Who::B.flow() }
 }
 
-pub(super) fn register(w: &mut World, conn: u64, params: &str) -> Message {
+fn register(w: &mut World, conn: u64, params: &str) -> Message {
     send_register(w, conn, params);
     w.got(Who::B)
 }
@@ -58,7 +60,7 @@ Contact: <sip:bob@10.9.9.9:{conn};transport=tcp{params}>
 }
 
 /// The notification that the operator's server gets.
-pub(super) fn pushed(w: &mut World) -> (ResolveId, Wake) {
+fn pushed(w: &mut World) -> (ResolveId, Wake) {
     match w.questions.pop_front() {
         Some((id, Question::Push(wake))) => (id, wake),
         other => panic!("{other:?}\n{}", w.ladder),
