@@ -138,6 +138,11 @@ struct CodesText {
     offline: Option<Spanned<String>>,
     /// Do not disturb: `*26#` and `#26#` for `"26"`.
     do_not_disturb: Option<Spanned<String>>,
+    /// Picks up the call that has rung longest in the user's domain. Written in full; usually `"*8"`.
+    pickup: Option<Spanned<String>>,
+    /// Picks up the call of the user whose name or alias follows; usually `"**"`. With this key or
+    /// `pickup`, the SBC also carries out the pickups of BLF buttons itself.
+    directed_pickup: Option<Spanned<String>>,
 }
 
 /// `[[registrar.upstream]]`
@@ -460,7 +465,26 @@ fn codes<'r>(cx: &mut Context<'_>, raw: &'r CodesText) -> FeatureCodes {
     ] {
         *own = code(text);
     }
+    codes.pickup = pickup_code(cx, raw.pickup.as_ref());
+    codes.directed_pickup = pickup_code(cx, raw.directed_pickup.as_ref());
+    let hidden = |digits: &&&str| {
+        ['*', '#'].iter().any(|sign| codes.read_pickup(&format!("{sign}{digits}#")).is_some())
+    };
+    let text = raw.directed_pickup.as_ref().or(raw.pickup.as_ref());
+    if let Some((text, digits)) = text.zip(taken.iter().find(hidden)) {
+        cx.problem(text.span(), format!("a pickup code hides the code \"{digits}\""));
+    }
     codes
+}
+
+/// A pickup code begins with `*`, so it takes no number away from the routes.
+fn pickup_code(cx: &mut Context<'_>, text: Option<&Spanned<String>>) -> Option<Box<str>> {
+    let text = text?;
+    let rest = text.get_ref().strip_prefix('*').unwrap_or_default();
+    if !(1..=4).contains(&rest.len()) || !rest.bytes().all(|b| b.is_ascii_digit() || b == b'*') {
+        cx.problem(text.span(), "a pickup code is * and 1 to 4 digits or further *");
+    }
+    Some(text.get_ref().as_str().into())
 }
 
 fn dials(cx: &mut Context<'_>, raw: &Registrar) -> SpeedDials {

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use sbc_core::call_id::CallId;
 use sbc_core::consult::Question;
 use sbc_core::contract::{
-    DialogName, Event, Input, MediaReport, MessageOwner, Record, RecordingEvent, RefusedRequest,
-    Replaced, ResolveId, StoreId,
+    DialogName, Event, Input, MediaReport, MessageOwner, PickupMessage, Record, RecordingEvent,
+    RefusedRequest, Replaced, ResolveId, ShardAddress, StoreId,
 };
 use sbc_core::net::Flow;
 use sbc_core::registrar::AskUser;
@@ -220,6 +220,10 @@ impl NodeHandle for ShardNodeHandle {
 
     fn find_dialog(&mut self, name: &DialogName) -> Option<Replaced> {
         self.store.find_dialog(name)
+    }
+
+    fn send_pickup(&mut self, to: Option<ShardAddress>, message: &PickupMessage) {
+        self.store.send_pickup(to, message);
     }
 
     fn send_on_remote_flow(&mut self, flow: &Flow, data: &Bytes) -> bool {

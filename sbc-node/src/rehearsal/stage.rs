@@ -366,7 +366,7 @@ impl<'c> Stage<'c> {
                 let result = Ok(vec![self.resolve(&query)]);
                 Some(Input::Resolved { id, result })
             }
-            Output::KeepPhoneConnection { .. } => None,
+            Output::KeepPhoneConnection { .. } | Output::Pickup { .. } => None,
             Output::Store { id, wait, .. } => wait.map(|_| Input::Stored { id, replicated: true }),
             Output::Ask { id, question } => {
                 Some(Input::Answered { id, reply: self.reply(&question) })

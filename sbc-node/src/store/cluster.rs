@@ -13,8 +13,8 @@ use sbc_cluster::{
 };
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
-    AdoptMode, Cdr, DialogName, Input, MessageOwner, Record, Replaced, ReplicatedCall, ResolveId,
-    StoreId,
+    AdoptMode, Cdr, DialogName, Input, MessageOwner, PickupMessage, Record, Replaced,
+    ReplicatedCall, ResolveId, ShardAddress, StoreId,
 };
 use sbc_core::net::Flow;
 use sbc_core::presence::{PresenceUpdate, Row, Value};
@@ -379,6 +379,12 @@ impl Store for ClusterStore {
                     },
                 }
             }
+        }
+    }
+
+    fn send_pickup(&self, to: Option<ShardAddress>, message: &PickupMessage) {
+        for (node, data) in link::pickups(&self.handle, to, message, &self.names) {
+            self.linked.note(self.handle.relay(node, data));
         }
     }
 

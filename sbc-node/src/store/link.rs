@@ -10,13 +10,15 @@
 //!
 //! Looking up a dialog of another node needs no message: every node has the records of all dialogs.
 
+mod pickup;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use prost::Message as _;
 use sbc_cluster::{Handle, NodeId, RelayError, Tables};
-use sbc_core::contract::{DialogName, Input, Replaced};
+use sbc_core::contract::{DialogName, Input, PickupMessage, Replaced, ShardAddress};
 use sbc_core::ids::HintKey;
 use sbc_core::net::{ConnId, Flow};
 use sbc_proto::record::v1 as wire;
@@ -106,6 +108,22 @@ pub fn transmit(flow: &Flow, data: &Bytes, names: &Names) -> Bytes {
     encode(Body::Transmit(wire::LinkMessage { flow, data }))
 }
 
+/// Encodes a message of a pickup for the node of `to`, or for each other live node.
+pub fn pickups(
+    handle: &Handle,
+    to: Option<ShardAddress>,
+    message: &PickupMessage,
+    names: &Names,
+) -> Vec<(NodeId, Bytes)> {
+    let data = encode(Body::Pickup(pickup::encode(to.map(|to| to.shard), message, names)));
+    let own = handle.id();
+    let is_meant = |id: NodeId| id != own && to.is_none_or(|to| to.node == Some(id.0));
+    handle.read(|tables| {
+        let meant = tables.nodes().filter(|(id, node)| node.state.is_live() && is_meant(*id));
+        meant.map(|(id, _)| (id, data.clone())).collect()
+    })
+}
+
 /// Handles the messages that other nodes pass on.
 pub struct Link {
     pub handle: Handle,
@@ -163,6 +181,14 @@ impl Link {
                     return Err(RecordError::Bad("connection"));
                 }
                 Ok(self.delivery.transmit(flow, message.data))
+            }
+            Body::Pickup(message) => {
+                let to_shard = message.to_shard.and_then(|shard| usize::try_from(shard).ok());
+                let message = Box::new(pickup::decode(from, message, &self.names)?);
+                let shards = to_shard.map_or(0..self.delivery.shards(), |shard| shard..shard + 1);
+                let offer =
+                    |shard: &usize| self.delivery.offer_now(*shard, Input::Pickup(message.clone()));
+                Ok(shards.clone().filter(offer).count() == shards.len())
             }
             Body::CdrQuestion(question) => Ok(self.cdrs.question(from, question)),
             Body::CdrAnswer(answer) => Ok(self.cdrs.answer(from, answer)),

@@ -56,6 +56,22 @@ fn each_feature_code_has_its_own_digits() {
 }
 
 #[test]
+fn pickup_codes_take_neither_numbers_nor_other_codes() {
+    let of = |text: &str| format!("{MINIMAL}{PHONES}{CODES}always = \"21\"\n{text}");
+    let config = good(&of("pickup = \"*8\"\ndirected-pickup = \"**\"\n"));
+    assert!(config.registrar.unwrap().policy.codes.read_pickup("**10").is_some());
+    assert!(!good(&of("")).registrar.unwrap().policy.codes.has_pickup());
+    for (text, said) in [
+        ("pickup = \"8\"", "a pickup code is *"),
+        ("directed-pickup = \"*\"", "a pickup code is *"),
+        ("pickup = \"*21\"", "hides the code \"21\""),
+        ("directed-pickup = \"*2\"", "hides the code \"21\""),
+    ] {
+        assert!(problems_in(&of(text)).join("\n").contains(said), "{text}");
+    }
+}
+
+#[test]
 fn phones_have_one_trunk_on_each_interface() {
     let outside = "\n[[trunk]]\nname = \"home\"\ninterface = \"outside\"\n";
     let both = PHONES.replace("trunk = \"phones\"", "trunk = [\"phones\", \"home\"]");

@@ -1,7 +1,7 @@
 //! Drives the set-up of calls: passes events to the types of `setup`, and carries out their results
 //! that concern the rest of the call, which are its recording, its exchanges and its phase.
 
-use super::call::{Awaited, Call, FinalRefusal, Phase, Step};
+use super::call::{Answered, Awaited, Call, FinalRefusal, Leg, Phase, Step};
 use super::calls::Calls;
 use super::dialogs::hang_up_stray;
 use super::env::{
@@ -25,7 +25,7 @@ use crate::sip::Message;
 impl Calls {
     /// An INVITE outside any dialog.
     pub(crate) fn invite(&mut self, cx: &mut Cx<'_>, request: InboundRequest) {
-        if let Some(new) = Candidate::received(cx, request, self.len()) {
+        if let Some(new) = Candidate::received(cx, request, self) {
             self.begin(cx, new);
         }
     }
@@ -71,12 +71,12 @@ impl Calls {
     }
 
     /// Makes the call of an accepted INVITE, and begins its service.
-    fn begin(&mut self, cx: &mut Cx<'_>, mut new: NewCall) {
+    pub(super) fn begin(&mut self, cx: &mut Cx<'_>, mut new: NewCall) {
         let dials = matches!(new.service, CallService::Dial);
         let confirms = matches!(new.service, CallService::Confirm);
-        if dials && !self.finds_replaced(cx, &mut new) {
+        if dials && let Err(status) = self.find_replaced(cx, &mut new) {
             new.accepted.drop_it(cx);
-            return new.candidate.refuse(cx, Refuse::new(481, ""));
+            return new.candidate.refuse(cx, Refuse::new(status, ""));
         }
         let server = new.candidate.request.server;
         let id = new.candidate.id;
@@ -92,20 +92,42 @@ impl Calls {
     }
 
     /// Looks up the Replaces of a new INVITE. It is translated later, when the target is known.
-    /// `false` if the caller may not know such a dialog (RFC 3891 §3: 481).
-    fn finds_replaced(&self, cx: &Cx<'_>, new: &mut NewCall) -> bool {
+    ///
+    /// # Errors
+    /// The status of RFC 3891 §3, if the caller may not know such a dialog or is too late for it.
+    fn find_replaced(&self, cx: &Cx<'_>, new: &mut NewCall) -> Result<(), u16> {
         let request = &new.candidate.request;
         let name = match named(cx, &request.message) {
-            Ok(Some(name)) => name,
-            Ok(None) => return true,
-            Err(()) => return false,
+            Ok(Some(name)) if new.accepted.replaced.is_none() => name,
+            Ok(_) => return Ok(()),
+            Err(()) => return Err(481),
         };
         let Some(replaced) = self.find_anywhere(cx, request.server, &name) else {
-            return new.accepted.replaces_elsewhere(name);
+            return if new.accepted.replaces_elsewhere(name) { Ok(()) } else { Err(481) };
         };
-        let may_replace = new.accepted.originator.may_replace(cx, &replaced);
+        if !new.accepted.originator.may_replace(cx, &replaced) {
+            return Err(481);
+        }
+        if name.early_only && !replaced.is_pickup() && replaced.ringing.is_none() {
+            return Err(486);
+        }
         new.accepted.replaced = Some(replaced);
-        may_replace
+        Ok(())
+    }
+}
+
+/// Leg `b` has answered. The 2xx for the caller waits for a transferee, the recording and the commit.
+pub(super) fn conclude(call: &mut Call, cx: &mut Cx<'_>, b: Leg, answered: Answered) {
+    let Phase::Setup(setup) = &mut call.phase else { return cx.bug("a call is answered twice") };
+    if let Some(referred) = &setup.referred {
+        cx.env.transfers.push_back(Step::Answered { by: referred.by, call: call.key });
+        call.facts.answered_ms = Some(cx.unix_ms());
+        setup.hold(b, answered, Awaited::Transferee);
+    } else if call.recordings.live().is_some() {
+        // The recording begins first, and then commits the answer.
+        setup.hold(b, answered, Awaited::Recorder);
+    } else {
+        call.commit(cx, b, answered);
     }
 }
 
@@ -223,17 +245,7 @@ impl Call {
         let plan = self.with_recording(|recording, call| recording.settle(cx, call, &winner.leg));
         plan.apply_to(&mut self.media);
         let answered = Responder::of(self).ok_or(LOST)?.answer(cx, &mut winner, message)?;
-        let Phase::Setup(setup) = &mut self.phase else { return Err(LOST) };
-        if let Some(referred) = &setup.referred {
-            cx.env.transfers.push_back(Step::Answered { by: referred.by, call: self.key });
-            self.facts.answered_ms = Some(cx.unix_ms());
-            setup.hold(winner.leg, answered, Awaited::Transferee);
-        } else if self.recordings.live().is_some() {
-            // The recording begins first, and then commits the answer.
-            setup.hold(winner.leg, answered, Awaited::Recorder);
-        } else {
-            self.commit(cx, winner.leg, answered);
-        }
+        conclude(self, cx, winner.leg, answered);
         Ok(())
     }
 

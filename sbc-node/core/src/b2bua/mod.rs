@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `dispatch.rs` | finds the call that an event belongs to |
 //! | `follow_up.rs` | the steps after each event: features catch up, and the call carries out their orders |
+//! | `pickup.rs` | connects a phone to a call that rings elsewhere |
 //! | `dialling.rs` | passes events to the set-up, and carries out its results |
 //! | `summary.rs` | snapshots of calls for operators |
 //! | `outside` | requests that belong to no call, subscriptions, and forwarded registrations |
@@ -46,6 +47,7 @@ mod media_services;
 mod message;
 mod offer_answer;
 mod outside;
+mod pickup;
 mod recording;
 mod replica;
 mod restore;

@@ -62,6 +62,11 @@ pub struct RingingCall {
 }
 
 impl Replaced {
+    /// Whether the dialog is an early one with a target of the call, so that only the caller's is known.
+    pub(crate) fn is_pickup(&self) -> bool {
+        self.near.is_none()
+    }
+
     /// Finds a dialog in the record of an answered call.
     pub fn in_record(record: &ReplicatedCall, name: &DialogName) -> Option<Replaced> {
         let is = |leg: &ReplicatedLeg| {

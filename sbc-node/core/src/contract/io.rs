@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::{
-    AudioEvent, Cdr, Config, DialogName, MediaReport, RecordedFile, RecordingEvent, RecordingFault,
-    RefusedRequest, Replaced, ReplicatedCall, ReplicatedSubscription,
+    AudioEvent, Cdr, Config, DialogName, MediaReport, PickupMessage, RecordedFile, RecordingEvent,
+    RecordingFault, RefusedRequest, Replaced, ReplicatedCall, ReplicatedSubscription, ShardAddress,
 };
 use crate::call_id::CallId;
 use crate::consult::{Question, Reply};
@@ -111,6 +111,8 @@ pub enum Input {
     /// A transfer on another shard of this node replaces a call of this one that still rings. The
     /// name is that of the dialog with its caller.
     Withdraw(Box<DialogName>),
+    /// A message of a call pickup, from a shard of any node.
+    Pickup(Box<PickupMessage>),
     /// Another shard of this node needs a connection to the peer of a trunk; its own has closed.
     FindPeer { from: u32, interface: InterfaceId, host: IpAddr },
     /// The answer to [`Input::FindPeer`]: a connection that another shard has from the peer.
@@ -237,6 +239,12 @@ pub enum Output {
     Shard {
         shard: u32,
         input: Box<Input>,
+    },
+    /// Give a message of a call pickup to a shard of another node, or without `to` to all shards of all
+    /// other nodes. It may be lost.
+    Pickup {
+        to: Option<ShardAddress>,
+        message: Box<PickupMessage>,
     },
     /// Look up a user in an external system; always answered by [`Input::UserFound`] within a
     /// bounded time.

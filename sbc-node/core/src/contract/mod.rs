@@ -12,6 +12,7 @@
 //! | `refused_request.rs` | a refused request that leaves no CDR |
 //! | `media_report.rs` | DTMF, playback and quality of a call |
 //! | `dialog_name.rs` | the identifiers by which messages name a dialog of another call |
+//! | `pickup.rs` | the messages between shards by which a phone picks up a call |
 
 mod cdr;
 mod census;
@@ -19,6 +20,7 @@ mod config;
 mod dialog_name;
 mod io;
 mod media_report;
+mod pickup;
 mod policy;
 mod recording;
 mod refused_request;
@@ -32,6 +34,7 @@ pub use config::*;
 pub use dialog_name::*;
 pub use io::*;
 pub use media_report::*;
+pub use pickup::*;
 pub use policy::*;
 pub use recording::*;
 pub use refused_request::*;

@@ -96,6 +96,8 @@ pub(crate) enum ResponsePath {
     Transaction(ServerId, Flow),
     /// The transaction was lost with the node that had the call before us.
     Direct(Destination),
+    /// The transaction is on another shard, which sends the response the first time.
+    Apart(Destination),
     /// The transaction was restored from the record of that node.
     Adopted(ServerId, Flow),
 }

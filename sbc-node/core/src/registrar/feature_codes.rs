@@ -5,6 +5,7 @@
 //! *21*NUMBER#      forward all calls        #21#  turns it off
 //! *61*NUMBER*15#   … not answered in 15 s   #61#
 //! *26#             do not disturb           #26#
+//! *8               pick up any call         **10  pick up the call of user 10
 //! ```
 
 use std::time::Duration;
@@ -19,6 +20,18 @@ pub struct FeatureCodes {
     pub no_answer: Option<Box<str>>,
     pub offline: Option<Box<str>>,
     pub do_not_disturb: Option<Box<str>>,
+    /// The whole text that picks up any call, with its `*`.
+    pub pickup: Option<Box<str>>,
+    /// The text before the name of the user whose call is picked up.
+    pub directed_pickup: Option<Box<str>>,
+}
+
+/// The call that a dialled code picks up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PickupCode<'a> {
+    Any,
+    /// That of the user with this name or alias.
+    Of(&'a str),
 }
 
 /// The change that a dialled code asks for.
@@ -37,6 +50,21 @@ pub enum Wish {
 }
 
 impl FeatureCodes {
+    pub fn has_pickup(&self) -> bool {
+        self.pickup.is_some() || self.directed_pickup.is_some()
+    }
+
+    /// The pickup that a dialled text asks for; `None` if it is not such a code.
+    pub fn read_pickup<'a>(&self, dialled: &'a str) -> Option<PickupCode<'a>> {
+        let dialled = dialled.strip_suffix('#').unwrap_or(dialled);
+        if self.pickup.as_deref() == Some(dialled) {
+            return Some(PickupCode::Any);
+        }
+        let name = dialled.strip_prefix(self.directed_pickup.as_deref()?)?;
+        // `**21*NUMBER#` is a forwarding.
+        (!name.is_empty() && !name.contains(['*', '#', '@'])).then_some(PickupCode::Of(name))
+    }
+
     /// The change that a dialled text asks for; `None` if it is not a code.
     pub fn read(&self, dialled: &str) -> Option<Wish> {
         let (is_on, rest) = match dialled.as_bytes().first()? {
@@ -125,6 +153,8 @@ mod tests {
             no_answer: code("61"),
             offline: None,
             do_not_disturb: code("26"),
+            pickup: code("*8"),
+            directed_pickup: code("**"),
         }
     }
 
@@ -160,6 +190,24 @@ mod tests {
             assert_eq!(codes().read(dialled), wish, "{dialled}");
         }
         assert_eq!(FeatureCodes::default().read("*21*100#"), None, "off by default");
+    }
+
+    #[test]
+    fn pickup_codes_take_nothing_else() {
+        for (dialled, code) in [
+            ("*8", Some(PickupCode::Any)),
+            ("*8#", Some(PickupCode::Any)),
+            ("**10", Some(PickupCode::Of("10"))),
+            ("**+4930123#", Some(PickupCode::Of("+4930123"))),
+            ("**21*030123#", None),
+            ("**10@b.example", None),
+            ("**", None),
+            ("*80", None),
+            ("8", None),
+        ] {
+            assert_eq!(codes().read_pickup(dialled), code, "{dialled}");
+            assert_eq!(FeatureCodes::default().read_pickup(dialled), None, "off by default");
+        }
     }
 
     #[test]

@@ -265,6 +265,7 @@ impl Core {
                     crate::b2bua::dialog_lookup::found(&mut cx, id, found.map(|found| *found));
                 resume(&mut cx, &mut self.calls, waited);
             }
+            Input::Pickup(message) => self.calls.pickup_message(&mut cx, *message),
             Input::Withdraw(caller) => self.calls.withdraw(&mut cx, caller),
             Input::FindPeer { from, interface, host } => {
                 crate::b2bua::answer_find_peer(&mut cx, from, (interface, host));
@@ -369,14 +370,14 @@ impl Core {
         let trunks = self.registrant.as_ref().and_then(Registrant::deadline);
         let calls = self.env.timers.deadline();
         let txn = self.env.txn.deadline();
-        let dialogs = self.env.waiters.dialogs.deadline();
+        let waiters = self.env.waiters.deadline();
         let cache = self.env.cache.deadline();
         let stun = self.stun.deadline();
         let script = self.env.script.as_ref().and_then(|script| script.deadline());
         let presence = self.env.presence.as_ref().and_then(|p| p.deadline());
         let served = self.env.served.deadline();
         let all =
-            [calls, txn, probes, trunks, users, dialogs, cache, stun, script, presence, served];
+            [calls, txn, probes, trunks, users, waiters, cache, stun, script, presence, served];
         all.into_iter().flatten().min()
     }
 
@@ -577,6 +578,7 @@ impl Core {
                 dispatch(&mut cx, &mut self.calls, event);
             }
         }
+        self.calls.resume_pickups(&mut cx);
         super::users::flush(&mut cx, &mut self.stun);
         served::flush(&mut cx);
         let empty = self.calls.len() == 0;

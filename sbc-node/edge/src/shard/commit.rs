@@ -6,7 +6,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use sbc_core::contract::{Cdr, DialogName, MessageOwner, Record, Replaced, ResolveId, StoreId};
+use sbc_core::contract::{
+    Cdr, DialogName, MessageOwner, PickupMessage, Record, Replaced, ResolveId, ShardAddress,
+    StoreId,
+};
 use sbc_core::net::Flow;
 use sbc_core::routing::UserLimitKey;
 
@@ -28,6 +31,9 @@ pub trait Store: Send + Sync {
     fn find_dialog(&self, _: &DialogName) -> Option<Replaced> {
         None
     }
+
+    /// See [`NodeHandle::send_pickup`](super::run::NodeHandle::send_pickup).
+    fn send_pickup(&self, _to: Option<ShardAddress>, _: &PickupMessage) {}
 
     /// See [`NodeHandle::send_on_remote_flow`](super::run::NodeHandle::send_on_remote_flow).
     fn send_on_remote_flow(&self, _: &Flow, _: &Bytes) -> bool {

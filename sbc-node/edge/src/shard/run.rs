@@ -16,8 +16,8 @@ use bytes::Bytes;
 use media_sockets::{Events, Messages, Poller, Ready};
 use sbc_core::consult::Question;
 use sbc_core::contract::{
-    Destination, DialogName, Event, Input, MessageOwner, Output, Record, Replaced, ResolveId,
-    StoreId,
+    Destination, DialogName, Event, Input, MessageOwner, Output, PickupMessage, Record, Replaced,
+    ResolveId, ShardAddress, StoreId,
 };
 use sbc_core::media::Anchor;
 use sbc_core::net::{Flow, Interface, Transmit};
@@ -85,6 +85,10 @@ pub trait NodeHandle: Send {
     fn find_dialog(&mut self, name: &DialogName) -> Option<Replaced> {
         let _ = name;
         None
+    }
+    /// Sends a message of a call pickup to a shard of another node, or to all of all other nodes.
+    fn send_pickup(&mut self, to: Option<ShardAddress>, message: &PickupMessage) {
+        let _ = (to, message);
     }
     /// Sends on a flow of another node; false if that is not possible.
     fn send_on_remote_flow(&mut self, flow: &Flow, data: &Bytes) -> bool {
@@ -553,6 +557,7 @@ impl<M: Machine> Shard<M> {
                     }
                 }
                 Output::Shard { shard, input } => self.hand_over(shard, *input, now),
+                Output::Pickup { to, message } => self.node.send_pickup(to, &message),
                 Output::Event(event) => self.node.event(event),
             }
         }

@@ -197,6 +197,8 @@ pub(crate) struct Offer {
     pub(crate) lines: SmallVec<[Offered; 1]>,
     /// The offer begins a session of plain RTP with DTMF at 8 kHz, and its maker gets the answer.
     pub(crate) is_plain: bool,
+    /// We have added declined streams for the reader, which the maker of the offer does not know.
+    pub(crate) is_padded: bool,
 }
 
 /// One `m=` line of an offer, as it was sent on.

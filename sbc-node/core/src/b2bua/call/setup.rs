@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::leg::Leg;
 use super::redirections::Search;
 use super::transfer::Referred;
-use crate::contract::{EndCause, EndedBy, Replaced, StoreId};
+use crate::contract::{Destination, EndCause, EndedBy, Replaced, ResolveId, ShardAddress, StoreId};
 use crate::invite_dialog::{InviteDialog, Retries};
 use crate::net::{Flow, Target};
 use crate::registrar::{LocatedContact, Unreached};
@@ -478,10 +478,24 @@ pub(crate) struct Answered {
     pub(crate) status: u16,
     /// Empty for a transfer target, because nobody gets its 2xx.
     pub(crate) ok: Bytes,
-    /// CSeq of our INVITE on leg B.
+    /// CSeq of our INVITE on leg B; 0 if we have sent none.
     pub(crate) client_seq: u32,
     /// [`Fork::settled`] of the fork that won.
     pub(crate) settled: bool,
     /// The 2xx carries an offer, so the ACK carries the answer.
     pub(crate) offer_in_ok: bool,
+    /// Set if B has picked up the call.
+    pub(crate) picker: Option<Box<PickerAnswer>>,
+}
+
+/// The 2xx for a phone that has picked up a call. It is held back as long as that for the caller.
+#[derive(Debug)]
+pub(crate) struct PickerAnswer {
+    /// The shard that has the transaction of the picker's INVITE, and its id of the pickup.
+    pub(crate) shard: ShardAddress,
+    pub(crate) id: ResolveId,
+    /// CSeq of that INVITE.
+    pub(crate) seq: u32,
+    pub(crate) ok: Bytes,
+    pub(crate) dest: Destination,
 }

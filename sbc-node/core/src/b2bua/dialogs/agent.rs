@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::b2bua::call::{CallKey, Leg, PendingRequest, Recipient, Traced};
+use crate::b2bua::call::{CallKey, Leg, PendingRequest, PickerAnswer, Recipient, Traced};
 use crate::b2bua::env::{Cx, Purpose, Sent};
 use crate::b2bua::message::{auth, body, wire};
 use crate::dialog::Dialog;
@@ -227,6 +227,16 @@ impl<'a> UserAgent<'a> {
         self.leg.dialog.ok_sent(invite, ok, cx.now, &cx.env.txn.config().timers);
     }
 
+    /// Like [`UserAgent::accept`], for the INVITE of a phone that has picked up the call.
+    pub(crate) fn accept_picker(&mut self, cx: &mut Cx<'_>, answer: PickerAnswer) {
+        cx.answer_picker(self.recipient(), &answer);
+        let invite = AcceptedInvite { seq: answer.seq, is_initial: true, is_offerless: false };
+        let ok =
+            InviteResponse { status: 200, data: answer.ok, path: ResponsePath::Apart(answer.dest) };
+        self.leg.dialog.ok_sent(invite, ok, cx.now, &cx.env.txn.config().timers);
+        self.follow(cx);
+    }
+
     /// Sends a provisional response to the INVITE; `out` has its headers so far. With `reliable_in`,
     /// our tag in its early dialog, it is sent reliably (RFC 3262), and the result is its RSeq.
     pub(crate) fn progress(
@@ -262,7 +272,9 @@ impl<'a> UserAgent<'a> {
             ResponsePath::Transaction(server, flow) | ResponsePath::Adopted(server, flow) => {
                 cx.respond(self.recipient(), &flow, server, status, data);
             }
-            ResponsePath::Direct(dest) => cx.transmit(self.recipient(), dest, data),
+            ResponsePath::Direct(dest) | ResponsePath::Apart(dest) => {
+                cx.transmit(self.recipient(), dest, data)
+            }
         }
     }
 

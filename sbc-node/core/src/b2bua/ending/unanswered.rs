@@ -79,11 +79,14 @@ impl Call {
         let seq = committing.answered.client_seq;
         let offer_in_ok = committing.answered.offer_in_ok;
         let is_stored = committing.store().is_some();
-        if let Some(mut b) = self.agent(Side::B, 0) {
-            let answer = if offer_in_ok { b.leg.sdp.answer_unchanged() } else { None };
-            b.acknowledge(cx, seq, answer);
+        // A picker has no dialog yet. Its INVITE fails with the set-up.
+        if committing.answered.picker.is_none() {
+            if let Some(mut b) = self.agent(Side::B, 0) {
+                let answer = if offer_in_ok { b.leg.sdp.answer_unchanged() } else { None };
+                b.acknowledge(cx, seq, answer);
+            }
+            self.send_bye(cx, Side::B, headers);
         }
-        self.send_bye(cx, Side::B, headers);
         if is_stored {
             cx.store(self.key, Record::CallEnded(self.key.id), None);
         }

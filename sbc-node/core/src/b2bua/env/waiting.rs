@@ -1,12 +1,15 @@
 //! Requests and calls that wait for an answer from outside the shard. The operations that ask are in
 //! `setup/` and `waiting/`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use hashbrown::HashMap;
 
 use super::dialog_lookups::{DialogLookups, PendingLookup};
 use super::incoming::{InboundRequest, Sender};
+use super::pickups::{Pickup, PickupStage};
 use super::{Cx, ResolveFor};
 use crate::b2bua::call::{CallKey, PendingRequest};
 use crate::call_id::CallId;
@@ -50,6 +53,8 @@ pub(crate) struct Candidate {
     pub(crate) controlled_route: Option<Arc<str>>,
     /// The call has waited for the cluster to check a limit.
     pub(crate) has_waited: bool,
+    /// Set if the INVITE picks up a call.
+    pub(crate) pickup: Option<Box<Pickup>>,
 }
 
 /// A call that needs capacity in a limit.
@@ -80,6 +85,8 @@ pub(crate) enum Waiter {
     Forwarder(CallKey, Box<AskUser>),
     /// Names a dialog of another shard or node.
     Dialog(Box<PendingLookup>),
+    /// A pickup waits for the shards that may have its call.
+    Pickup(Box<Candidate>),
     /// Waits for the shard that serves its user.
     Served(Box<(PendingRequest, Arc<Trunk>)>),
 }
@@ -92,6 +99,7 @@ pub(crate) enum WaitsFor {
     Admission,
     User,
     Dialog,
+    Pickup,
     Served,
 }
 
@@ -105,17 +113,24 @@ impl Waiter {
             Waiter::Admission(..) => WaitsFor::Admission,
             Waiter::User(_) | Waiter::Forwarder(..) => WaitsFor::User,
             Waiter::Dialog(_) => WaitsFor::Dialog,
+            Waiter::Pickup(_) => WaitsFor::Pickup,
             Waiter::Served(_) => WaitsFor::Served,
         }
     }
 
-    /// The waiting request, if no call has been made of it yet.
+    /// The waiting request, if no call has been made of it yet, or is being made.
     pub(crate) fn request(&self) -> Option<&InboundRequest> {
         match self {
             Waiter::Candidate { candidate, .. }
             | Waiter::Admission(PendingAdmission::Invite(candidate), _) => Some(&candidate.request),
             Waiter::User(lookup) => Some(&lookup.0),
             Waiter::Dialog(lookup) => Some(&lookup.request),
+            Waiter::Pickup(candidate) => match candidate.pickup.as_ref()?.stage {
+                PickupStage::Claimed => None,
+                PickupStage::Searching(_) | PickupStage::Found(..) | PickupStage::ToCaller(_) => {
+                    Some(&candidate.request)
+                }
+            },
             Waiter::Address(_)
             | Waiter::Contact { .. }
             | Waiter::Failure { .. }
@@ -133,6 +148,8 @@ pub(crate) struct Waiters {
     /// By [`WaitsFor`].
     counts: [usize; WaitsFor::Served as usize + 1],
     pub(crate) dialogs: DialogLookups,
+    /// The deadlines of pickups, each with the number of its id. Those that wait no more are skipped.
+    pub(crate) pickups_due: BTreeSet<(Instant, u64)>,
     /// The limit for which the call now being decided has waited, as long as the call still counts
     /// as waiting.
     pub(crate) admitted_for: Option<UserLimitKey>,
@@ -146,6 +163,17 @@ impl Waiters {
     /// Whether no request waits. The resolution of an address may outlive its call.
     pub(crate) fn is_idle(&self) -> bool {
         self.all.len() == self.count(WaitsFor::Address)
+    }
+
+    /// The time at which the next request has waited long enough for other shards.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let pickup = self.pickups_due.first().map(|(at, _)| *at);
+        self.dialogs.deadline().into_iter().chain(pickup).min()
+    }
+
+    pub(crate) fn pickup_mut(&mut self, id: ResolveId) -> Option<&mut Pickup> {
+        let Waiter::Pickup(candidate) = self.all.get_mut(&id)? else { return None };
+        candidate.pickup.as_deref_mut()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Waiter> {

@@ -60,8 +60,8 @@ impl Call {
 
     /// Sends the 2xx to the caller and drops the state of the set-up.
     pub(crate) fn relay_ok(&mut self, cx: &mut Cx<'_>, mut b: Leg, answered: Answered) {
-        let Answered { status, ok, client_seq, settled, offer_in_ok } = answered;
-        // The call of a feature code has no INVITE on leg B.
+        let Answered { status, ok, client_seq, settled, offer_in_ok, picker } = answered;
+        // Neither a feature code nor a pickup has an INVITE of ours on leg B.
         if client_seq != 0 {
             b.dialog.owe_ack(OwedAck { seq: client_seq, needs_answer: offer_in_ok });
         }
@@ -75,7 +75,10 @@ impl Call {
             a.accept(cx, invite, InviteResponse { status, data: ok, path });
             a.follow(cx);
         }
-        if !settled && let Some(mut b) = self.agent(Side::B, 0) {
+        let Some(mut b) = self.agent(Side::B, 0) else { return };
+        if let Some(picker) = picker {
+            b.accept_picker(cx, *picker);
+        } else if !settled {
             b.follow(cx);
         }
     }
@@ -101,7 +104,10 @@ impl Call {
         let Some(held) = held else { return };
         self.has_answered(cx, held.b, held.answered.status);
         if let Some(mut b) = self.agent(Side::B, 0) {
-            b.acknowledge(cx, held.answered.client_seq, None);
+            match held.answered.picker {
+                Some(picker) => b.accept_picker(cx, *picker),
+                None => b.acknowledge(cx, held.answered.client_seq, None),
+            }
         }
         self.media.settle();
         self.media.free_spares(cx);

@@ -8,6 +8,7 @@ use super::refused;
 use crate::b2bua::call::{Recipient, Traced};
 use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, new_call_id, users_trunk};
 use crate::b2bua::message::{secure, wire};
+use crate::call_id::CallId;
 use crate::contract::{
     Billing, Cdr, CdrLeg, Destination, Direction, EndCause, EndedBy, Event, Refused, Written,
 };
@@ -62,17 +63,33 @@ pub(crate) fn record_refused(
             cx.trace(whom, Direction::Sent, &way, answer, Names::new());
         }
     }
-    let text = |uri: Option<&str>| redact::uri(uri.unwrap_or("")).into_owned();
     let user = why.sender.as_ref().and_then(|sender| sender.owner(message));
     let user = user.as_ref().map(Into::into);
-    let mut reason = match &*why.reason {
-        "" => crate::sip::reason_phrase(why.status).to_owned(),
-        reason => reason.to_owned(),
+    let mut cdr = Cdr {
+        billing: Billing { user, fields: why.fields.clone(), ..Billing::default() },
+        refused: why.cause.map(|cause| Refused { cause, about: why.about.clone() }),
+        ..cdr_without_call(cx, call, trunk, flow, message, why.status)
     };
-    if why.silent {
-        reason.push_str(" (not sent)");
+    if !why.reason.is_empty() {
+        cdr.reason.clone_from(&why.reason);
     }
-    let cdr = Cdr {
+    if why.silent {
+        cdr.reason.push_str(" (not sent)");
+    }
+    cx.event(Event::Cdr(Box::new(cdr)));
+}
+
+/// The CDR of an INVITE from `trunk` that has got its final response without becoming a call.
+pub(crate) fn cdr_without_call(
+    cx: &Cx<'_>,
+    call: CallId,
+    trunk: Arc<str>,
+    flow: &Flow,
+    message: &Message,
+    status: u16,
+) -> Cdr {
+    let text = |uri: Option<&str>| redact::uri(uri.unwrap_or("")).into_owned();
+    Cdr {
         call,
         started_ms: cx.unix_ms(),
         ringing_ms: None,
@@ -92,9 +109,9 @@ pub(crate) fn record_refused(
         },
         b: None,
         attempts: Vec::new(),
-        status: why.status,
-        reason,
-        ended_by: match why.status {
+        status,
+        reason: crate::sip::reason_phrase(status).to_owned(),
+        ended_by: match status {
             // The caller cancelled before the call was routed.
             487 => EndedBy::Caller,
             _ => EndedBy::Sbc(EndCause::Refused),
@@ -105,10 +122,9 @@ pub(crate) fn record_refused(
         recordings: Vec::new(),
         replicated: false,
         written: Written::Never,
-        billing: Billing { user, fields: why.fields.clone(), ..Billing::default() },
-        refused: why.cause.map(|cause| Refused { cause, about: why.about.clone() }),
-    };
-    cx.event(Event::Cdr(Box::new(cdr)));
+        billing: Billing::default(),
+        refused: None,
+    }
 }
 
 /// Refuses a request that belongs to no call.

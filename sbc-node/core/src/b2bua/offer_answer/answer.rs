@@ -204,7 +204,7 @@ impl Media {
     ) -> Result<(), Refusal> {
         if let Some(offer) = offer {
             offer.keep_declined(sdp);
-            if offer.fits(sdp) {
+            if offer.fits(sdp) && !offer.is_padded {
                 return Ok(());
             }
         }

@@ -5,6 +5,7 @@
 //! | `offer.rs`, `answer.rs` | an SDP on its way to the other side |
 //! | `in_dialog.rs`, `align.rs` | offers inside a dialog; answers that change what the other leg must know |
 //! | `transfer.rs`, `payload_types.rs` | the SDP of a transfer; payload types keep their meaning on a leg |
+//! | `pickup.rs` | the answers to the caller and to a phone that picks up its call |
 //! | `passing.rs` | the rewritten SDP for the other side, or its refusal |
 //! | `encryption.rs`, `ice.rs` | SRTP keys and connectivity checks of each leg |
 //! | `amend.rs` | our own changes to the SDP of a leg |
@@ -30,6 +31,7 @@ pub(super) mod orders;
 mod own_answer;
 pub(super) mod passing;
 pub(super) mod payload_types;
+mod pickup;
 pub(super) mod processing;
 mod rollback;
 pub(super) mod streams;

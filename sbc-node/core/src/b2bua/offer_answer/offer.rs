@@ -10,7 +10,7 @@ use super::passing::{
 use super::payload_types;
 use super::streams::{remote_of, side_spec};
 use super::{demand, dtmf, fax, formats, hold_music, ice, processing, transcode};
-use crate::b2bua::call::{FormerSecurity, Media, Offer, Offered, StreamState};
+use crate::b2bua::call::{FormerSecurity, Leg, Media, Offer, Offered, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{Local, MAX_STREAMS, MediaError, Remote};
 use crate::sdp::{Sdp, StreamAnchor};
@@ -34,6 +34,22 @@ impl Offer {
         };
         self.lines.len() == answer.media().len() && self.lines.iter().zip(answer.media()).all(fits)
     }
+}
+
+/// Adds the declined streams that only the reader's session has, because an offer may not have fewer
+/// than the last one (RFC 3264 §8). After a pickup, each leg has the streams of its own first offer.
+fn pad(offer: &mut Sdp<'_>, reader: &Leg) -> bool {
+    let Some(Ok(known)) = reader.sdp.local().map(|text| Sdp::parse(text)) else { return false };
+    let further = known.media().get(offer.media().len()..).unwrap_or_default();
+    if further.is_empty() || further.iter().any(|media| media.port() != 0) {
+        return false;
+    }
+    let mut all = known.clone();
+    for (place, media) in all.media_mut().iter_mut().zip(offer.media()) {
+        place.clone_from(media);
+    }
+    offer.fit(&all);
+    true
 }
 
 /// The protection of an offer, by `m=` line. Both lists are empty if there is nothing but plain RTP.
@@ -63,6 +79,7 @@ impl Media {
         sdp: &mut Sdp<'_>,
         p: &mut Passing<'_>,
     ) -> Result<Rewrite, Refusal> {
+        let is_padded = self.is_renegotiating() && pad(sdp, p.reader);
         let asked: SmallVec<[bool; 8]> = sdp.media().iter().map(|m| m.port() != 0).collect();
         if asked.iter().skip(MAX_STREAMS).any(|on| *on) {
             return Err(not_acceptable("Too Many Streams"));
@@ -129,7 +146,7 @@ impl Media {
             self.ordered.get_or_insert_default();
         }
         let is_plain = is_usual && is_first && p.role == Role::Offer;
-        self.round.set_offer(Box::new(Offer { from: p.from, lines, is_plain }));
+        self.round.set_offer(Box::new(Offer { from: p.from, lines, is_plain, is_padded }));
         if self.is_renegotiating() {
             hold_music::offer(sdp, p.reader);
         }

@@ -12,7 +12,7 @@ use crate::b2bua::call::{FormerSecurity, Leg, Media, StreamState};
 use crate::b2bua::env::Cx;
 use crate::media::{Local, MAX_STREAMS, Side, StreamKind};
 use crate::routing::Hold;
-use crate::sdp::{Direction, Sdp, Security, StreamAnchor};
+use crate::sdp::{Direction, Sdp, Security, Stream, StreamAnchor};
 
 impl Media {
     /// Answers the first audio stream of the caller's offer and declines the others. Offers that were
@@ -23,66 +23,106 @@ impl Media {
         a: &mut Leg,
         offer: &Bytes,
     ) -> Result<Bytes, Refusal> {
-        let mut asked = Sdp::parse(offer).map_err(|_| not_acceptable(""))?;
-        apply_codecs(&mut asked, &a.trunk.config.codecs);
-        let (mut sdp, index) = audio_answer(&asked, a).ok_or(not_acceptable(""))?;
+        let mut answer = OwnAnswer::without_formats(offer, a, |stream, media| {
+            stream.direction.receives() && !media.audio_codecs().is_empty()
+        })?;
+        let OwnAnswer { asked, sdp, index, .. } = &mut answer;
+        if let Some((media, offered)) =
+            sdp.media_mut().get_mut(*index).zip(asked.media().get(*index))
+        {
+            transcode::answer_with_own(media, offered, false);
+            transcode::answer_events(media, offered, a.trunk.config.audio.dtmf);
+        }
+        self.put_in_force(cx, Side::A, a, answer)
+    }
+
+    /// Gives an answer its addresses and its protection, and the relay the leg's side of the stream.
+    pub(super) fn put_in_force(
+        &mut self,
+        cx: &mut Cx<'_>,
+        side: Side,
+        leg: &mut Leg,
+        OwnAnswer { offer, asked, mut sdp, index }: OwnAnswer<'_>,
+    ) -> Result<Bytes, Refusal> {
         let (Some(stream), Some(offered)) = (asked.stream(index), asked.security(index)) else {
             return Err(not_acceptable(""));
         };
-        a.sdp.set_ipv6(asked.is_ipv6());
-        encryption::check_offered(a, &offered)?;
+        leg.sdp.set_ipv6(asked.is_ipv6());
+        encryption::check_offered(leg, &offered)?;
         // SRTP keys that were passed through from a target must not be reused as our own.
-        let former = LegSdp::new(&a.sdp).local(index);
-        let former = former.map(|former| Security { keys: Default::default(), ..former });
+        let former = LegSdp::new(&leg.sdp).local(index);
+        // A transferee keeps its key, which is ours already.
+        let former = match former {
+            Some(former) if !leg.sdp.is_stand_in() => {
+                Some(Security { keys: Default::default(), ..former })
+            }
+            former => former,
+        };
         let before = FormerSecurity::default();
-        let ours = encryption::answered_by_us(cx, &offered, former.as_ref(), a, before)?;
+        let ours = encryption::answered_by_us(cx, &offered, former.as_ref(), leg, before)?;
         let protection = encryption::protection(&ours, Some(&offered));
 
         self.open_session(cx)?;
         if let Some(state) = self.stream(index, StreamKind::Audio) {
             state.kind = StreamKind::Audio;
         }
-        let Local { rtp, rtcp } = self.bind(cx, index, StreamKind::Audio, Side::A, side_spec(a))?;
+        let Local { rtp, rtcp } = self.bind(cx, index, StreamKind::Audio, side, side_spec(leg))?;
         let by_checks = protection.ice.is_some();
-        self.protect(cx, index, Side::A, protection)?;
-        self.set_remote(cx, index, Side::A, remote_of(&stream, a, by_checks), false)?;
-        self.settle_mux(cx, index, Side::A, ours.rtcp_mux)?;
+        self.protect(cx, index, side, protection)?;
+        self.set_remote(cx, index, side, remote_of(&stream, leg, by_checks), false)?;
+        self.settle_mux(cx, index, side, ours.rtcp_mux)?;
 
         let mut rewrite = Rewrite::default();
         rewrite.anchors.resize(index, StreamAnchor::Off);
         rewrite.anchors.push(StreamAnchor::Relay { rtp, rtcp });
         rewrite.securities.resize(index, None);
         rewrite.securities.push(Some(Box::new(ours)));
-        if let Some(state) = self.indication.filter(|_| a.peer.record_aware) {
+        if let Some(state) = self.indication.filter(|_| leg.peer.record_aware) {
             sdp.set_attribute("record", state.as_str());
         }
-        let body = write(&mut sdp, &rewrite, Hold::Pass, &a.sdp);
-        a.sdp.receive_offer(offer.clone());
-        a.sdp.send_answer(body.clone());
+        let body = write(&mut sdp, &rewrite, Hold::Pass, &leg.sdp);
+        leg.sdp.receive_offer(offer.clone());
+        leg.sdp.send_answer(body.clone());
         Ok(body)
     }
 }
 
-/// An answer with one codec in one stream, and the index of that stream. It lacks our addresses.
-fn audio_answer<'a>(asked: &Sdp<'a>, leg: &Leg) -> Option<(Sdp<'a>, usize)> {
-    let mut streams = asked.streams().zip(asked.media()).take(MAX_STREAMS).enumerate();
-    let (index, (stream, offered)) = streams.find(|(_, (stream, media))| {
-        let listens = stream.active && stream.direction.receives();
-        listens && stream.kind == StreamKind::Audio && !media.audio_codecs().is_empty()
-    })?;
-    let mut sdp = asked.clone();
-    sdp.remove_session_attributes();
-    for (at, media) in sdp.media_mut().iter_mut().enumerate() {
-        let port = media.port();
-        media.reject();
-        if at == index {
-            media.set_port(port);
-            transcode::answer_with_own(media, offered, false);
-            transcode::answer_events(media, offered, leg.trunk.config.audio.dtmf);
-            media.set_direction(stream.direction.reversed());
+/// An answer that accepts one audio stream. It lacks our addresses.
+pub(super) struct OwnAnswer<'s> {
+    offer: &'s Bytes,
+    /// The offer with the codecs that its trunk allows.
+    pub(super) asked: Sdp<'s>,
+    pub(super) sdp: Sdp<'s>,
+    /// The place of the accepted stream.
+    pub(super) index: usize,
+}
+
+impl<'s> OwnAnswer<'s> {
+    /// Accepts the first audio stream that `is_usable`. The caller chooses its formats.
+    pub(super) fn without_formats(
+        offer: &'s Bytes,
+        leg: &Leg,
+        is_usable: impl Fn(&Stream<'_>, &crate::sdp::Media<'_>) -> bool,
+    ) -> Result<Self, Refusal> {
+        let mut asked = Sdp::parse(offer).map_err(|_| not_acceptable(""))?;
+        apply_codecs(&mut asked, &leg.trunk.config.codecs);
+        let index =
+            asked.streams().zip(asked.media()).take(MAX_STREAMS).position(|(stream, media)| {
+                stream.active && stream.kind == StreamKind::Audio && is_usable(&stream, media)
+            });
+        let index = index.ok_or(not_acceptable(""))?;
+        let mut sdp = asked.clone();
+        sdp.remove_session_attributes();
+        for (at, (media, stream)) in sdp.media_mut().iter_mut().zip(asked.streams()).enumerate() {
+            let port = media.port();
+            media.reject();
+            if at == index {
+                media.set_port(port);
+                media.set_direction(stream.direction.reversed());
+            }
         }
+        Ok(OwnAnswer { offer, asked, sdp, index })
     }
-    Some((sdp, index))
 }
 
 impl Media {

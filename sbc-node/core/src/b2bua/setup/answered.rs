@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use super::progress::{Responder, keep_tag};
 use crate::b2bua::call::{
-    Answered, Attempt, DialogRef, FORK_OVER, Fork, Leg, OfferAnswer, OwedPrack, Setup,
+    Answered, Attempt, ConnectedIdentity, DialogRef, FORK_OVER, Fork, Leg, OfferAnswer, OwedPrack,
+    PickerAnswer, Setup,
 };
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::{body, wire};
@@ -99,19 +100,66 @@ impl Responder<'_> {
             client_seq: message.cseq().map_or(1, |c| c.number),
             settled: winner.settled,
             offer_in_ok: false,
+            picker: None,
         };
         if self.setup.referred.is_some() {
             return Ok(answered);
         }
         let b = &winner.leg;
-        let mut out = self.begin_response(cx, answered.status, &self.a.dialog.local_tag, b);
-        write_supported(&mut out, b);
-        self.a.dialog.write_session_response(&mut out, self.a.peer.timer);
+        let mut out = self.begin_ok(cx, answered.status, b);
         self.cross(cx, &mut out, message, b).ok_or(LOST)?;
         answered.ok = body::finish(out, sdp.as_deref());
         // Without an offer in the INVITE, the first reliable response carries it (RFC 3261 §13.2.1).
         answered.offer_in_ok = !self.setup.offered && !winner.offer_answer.acknowledged;
         Ok(answered)
+    }
+
+    /// Ends all attempts, because the phone on leg `b` has picked up the call. Returns the PRACK that A
+    /// still owes.
+    pub(crate) fn settle_on_picker(&mut self, cx: &mut Cx<'_>, b: &Leg) -> Option<OwedPrack> {
+        let mut trying = self.setup.take_trying()?;
+        // An early dialog has only one answer (RFC 3261 §13.2.1), and counts its own CSeq.
+        let first = self.setup.a_tag.clone();
+        let a_seq = trying.forks().find(|fork| fork.a_tag == first).and_then(|fork| fork.a_seq);
+        let (tag, a_seq) = if self.setup.a_tag_spent {
+            (cx.ids().tag(self.hint).as_str().into(), None)
+        } else {
+            (first, a_seq)
+        };
+        trying.cancel(cx, self.facts, |_, _| Lines::reason(ELSEWHERE));
+        let awaited = self.a.dialog.end_provisionals();
+        self.take_tag(cx, tag, a_seq.or(Some(self.setup.seq)));
+        *self.callee = ConnectedIdentity::default();
+        self.facts.billing.number = b.user.as_ref().map_or("", |user| user.name()).into();
+        self.facts.attempts.push(CdrAttempt {
+            trunk: b.trunk.config.name.clone(),
+            peer: Some(b.hop.target.addr),
+            status: 200,
+            cause: None,
+            said: None,
+        });
+        let Setup { seq, offered, .. } = *self.setup;
+        awaited.map(|rseq| OwedPrack { a: (rseq, seq), b: None, offered })
+    }
+
+    /// Writes the 2xx for A of a call that is picked up.
+    pub(crate) fn answer_by_picker(
+        &mut self,
+        cx: &Cx<'_>,
+        b: &Leg,
+        sdp: &[u8],
+        picker: PickerAnswer,
+    ) -> Answered {
+        self.a.refreshed_by_peer(self.setup.invite(), cx.now);
+        let ok = body::finish(self.begin_ok(cx, 200, b), Some(sdp));
+        Answered { picker: Some(Box::new(picker)), ..Answered::own(ok, !self.setup.offered) }
+    }
+
+    fn begin_ok(&self, cx: &Cx<'_>, status: u16, b: &Leg) -> Builder {
+        let mut out = self.begin_response(cx, status, &self.a.dialog.local_tag, b);
+        write_supported(&mut out, b);
+        self.a.dialog.write_session_response(&mut out, self.a.peer.timer);
+        out
     }
 
     /// The SDP of the 2xx, rewritten for A; `None` if A needs none in its 2xx.
@@ -161,8 +209,15 @@ impl Responder<'_> {
     }
 }
 
+impl Answered {
+    /// A 200 that does not pass on the response to an INVITE of ours.
+    pub(super) fn own(ok: Bytes, offer_in_ok: bool) -> Answered {
+        Answered { status: 200, ok, client_seq: 0, settled: true, offer_in_ok, picker: None }
+    }
+}
+
 /// Writes Supported: our own extensions, and those that the other leg supports.
-fn write_supported(out: &mut Builder, other: &Leg) {
+pub(crate) fn write_supported(out: &mut Builder, other: &Leg) {
     let mut tags: smallvec::SmallVec<[&str; 4]> = smallvec::SmallVec::new();
     tags.extend(["timer", "from-change"]);
     if other.peer.rel100 {

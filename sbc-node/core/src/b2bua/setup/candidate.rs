@@ -9,9 +9,10 @@
 
 use super::announce::announcement;
 use super::invite::{self, Accepted, CallService, NewCall, NotYet};
-use super::{codes, users, verstat};
+use super::{codes, pickup, users, verstat};
+use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{
-    Candidate, Cx, InboundRequest, PendingAdmission, Refuse, Waiter, new_call_id,
+    Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, new_call_id,
 };
 use crate::b2bua::inbound::originator::Originator;
 use crate::b2bua::inbound::refusal;
@@ -31,7 +32,7 @@ impl Candidate {
     pub(crate) fn received(
         cx: &mut Cx<'_>,
         mut request: InboundRequest,
-        calls: usize,
+        calls: &Calls,
     ) -> Option<NewCall> {
         let sender = match users::sender(cx, &request.incoming()) {
             Ok(sender) => sender,
@@ -67,26 +68,35 @@ impl Candidate {
             fields: Vars::new(),
             controlled_route: None,
             has_waited: false,
+            pickup: None,
         });
-        if let Some(wish) = codes::dialled(cx, &candidate) {
-            return codes::change_settings(cx, candidate, &wish, calls);
+        if let Some(query) = pickup::query(cx, calls, &candidate) {
+            return pickup::begin(cx, calls, candidate, query);
         }
-        let screened = cx.env.config.consulting.screens(candidate.sender.trunk.name());
+        if let Some(wish) = codes::dialled(cx, &candidate) {
+            return codes::change_settings(cx, candidate, &wish, calls.len());
+        }
+        candidate.screen(cx, calls.len())
+    }
+
+    /// Passes the INVITE to the services and the script, if there are any.
+    pub(super) fn screen(self: Box<Self>, cx: &mut Cx<'_>, calls: usize) -> Option<NewCall> {
+        let screened = cx.env.config.consulting.screens(self.sender.trunk.name());
         let scripted = cx.env.script.as_ref().is_some_and(|script| script.has(Hook::Request));
         if !screened && !scripted {
-            return candidate.admit(cx, calls);
+            return self.admit(cx, calls);
         }
         // Services are not asked about a call that is refused anyway.
-        let incoming = candidate.request.incoming();
-        let trunk = &candidate.sender.trunk;
+        let incoming = self.request.incoming();
+        let trunk = &self.sender.trunk;
         if let Err(refuse) = invite::check(cx, &incoming, trunk, calls) {
-            return candidate.refused(cx, refuse);
+            return self.refused(cx, refuse);
         }
-        if !screened || candidate.emergency || is_emergency(cx, trunk, &candidate.request.message) {
-            return candidate.run_script(cx, calls);
+        if !screened || self.emergency || is_emergency(cx, trunk, &self.request.message) {
+            return self.run_script(cx, calls);
         }
-        let question = Question::Screen(candidate.subject());
-        candidate.wait(cx, question, None)?.run_script(cx, calls)
+        let question = Question::Screen(self.subject());
+        self.wait(cx, question, None)?.run_script(cx, calls)
     }
 
     /// Takes the answer of a service, or with `ticket` that to a look-up of the script.
@@ -165,6 +175,12 @@ impl Candidate {
     pub(crate) fn admit(mut self: Box<Self>, cx: &mut Cx<'_>, calls: usize) -> Option<NewCall> {
         loop {
             match invite::accept(cx, &self, calls) {
+                Ok(accepted) if self.is_pickup() => {
+                    // The call that is picked up counts the picker from now on.
+                    accepted.drop_it(cx);
+                    pickup::claim(cx, self);
+                    return None;
+                }
                 Ok(accepted) => {
                     return Some(NewCall { candidate: self, accepted, service: CallService::Dial });
                 }
@@ -252,6 +268,11 @@ fn is_emergency(cx: &Cx<'_>, from: &Trunk, message: &Message) -> bool {
 }
 
 impl Candidate {
+    /// Whether the INVITE joins a call that rings, instead of becoming one.
+    fn is_pickup(&self) -> bool {
+        self.pickup.as_ref().is_some_and(|pickup| matches!(pickup.stage, PickupStage::Found(..)))
+    }
+
     pub(super) fn originator(&self) -> Originator {
         Originator::of_sender(&self.sender, &self.named, self.asserted.clone())
     }

@@ -139,6 +139,21 @@ pub(super) fn check_forwarding(
     }
 }
 
+/// The status of the route that bars the target of a REFER for the user that sends it. Nothing else
+/// applies to a REFER that is passed on, because the SBC does not make that call.
+pub(crate) fn barring(
+    cx: &mut Cx<'_>,
+    by: &Originator,
+    refer: &Message,
+    target: UriRef<'_>,
+) -> Option<u16> {
+    by.user()?;
+    let invite = readdressed(cx, by, refer, target.as_str().split('?').next()?).ok()?;
+    let query = by.query(cx, &invite).ok()?;
+    let refuse = by.route(cx, &query, &Decision::None).err()?;
+    (refuse.cause == Some(RejectCause::Blocked)).then_some(refuse.status)
+}
+
 /// Runs `on_request` for a call that `user` causes.
 fn run_script(
     cx: &mut Cx<'_>,
@@ -235,7 +250,7 @@ fn plan(
 }
 
 /// An INVITE with another Request-URI, which is read as if `by` had dialled it.
-fn readdressed(
+pub(super) fn readdressed(
     cx: &Cx<'_>,
     by: &Originator,
     invite: &Message,

@@ -81,7 +81,7 @@ impl Setup {
             ..Dialog::clone(&a.dialog)
         };
         let b = Leg { dialog: nobody.into(), user: None, ..a.clone() };
-        (b, Answered { status: 200, ok, client_seq: 0, settled: true, offer_in_ok: !self.offered })
+        (b, Answered::own(ok, !self.offered))
     }
 }
 

@@ -9,7 +9,7 @@ use crate::b2bua::call::{
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::secure;
-use crate::contract::{AttemptCause, CdrAttempt, CdrLeg};
+use crate::contract::{AttemptCause, CdrAttempt, CdrLeg, PickupStep};
 use crate::sip::{HeaderName, Lines, Message};
 
 impl Fork {
@@ -119,6 +119,9 @@ impl Phase {
             Stage::Answered(committing) => {
                 if let Some(store) = committing.store() {
                     cx.env.stores.remove(&store);
+                }
+                if let Some(picker) = &committing.answered.picker {
+                    cx.send_pickup(picker.shard, picker.id, PickupStep::Refusal(PickupStep::GONE));
                 }
                 b = Some(committing.b);
             }

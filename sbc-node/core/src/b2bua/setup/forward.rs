@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use super::targets::Dialer;
-use crate::b2bua::call::{Facts, Failure, Search, Trying};
+use crate::b2bua::call::{CalledUser, Facts, Failure, Search, Setup, Trying};
 use crate::b2bua::env::{Cx, users_trunk_on};
-use crate::contract::AttemptCause;
+use crate::contract::{AttemptCause, Replaced};
 use crate::registrar::{LocatedContact, Unreached, UserSettings};
 use crate::routing::Trunk;
 
@@ -63,9 +63,11 @@ impl Dialer<'_> {
         contacts: &[LocatedContact],
     ) -> bool {
         let is_click_to_dial = self.setup.is_click_to_dial();
+        let is_pickup = self.setup.replaced.as_ref().is_some_and(Replaced::is_pickup);
         let Some(trying) = self.setup.trying_mut() else { return false };
-        // Click-to-dial: the user itself has asked for the call, so its settings do not apply.
-        if is_click_to_dial {
+        // The user itself has asked for this call, or for the one that it replaces, so its settings do
+        // not apply.
+        if is_click_to_dial || is_pickup {
             trying.users.clear();
             return false;
         }
@@ -94,6 +96,23 @@ impl Dialer<'_> {
             return true;
         }
         false
+    }
+}
+
+impl Setup {
+    /// After a takeover, the settings of the user whose phones ring apply again.
+    pub(crate) fn restore_called_users(&mut self, cx: &Cx<'_>) {
+        let Some(Trying { attempts, users, ring, .. }) = self.trying_mut() else { return };
+        for attempt in attempts {
+            let Some(leg) = &attempt.leg else { continue };
+            let Some(user) = leg.user.clone() else { continue };
+            if users.iter().all(|called| called.user != user) {
+                users.push(CalledUser { user, attempt: attempt.number, trunk: leg.trunk.clone() });
+            }
+        }
+        if let [called] = &**users {
+            *ring = settings_of(cx, called.user.aor()).and_then(|settings| settings.ring());
+        }
     }
 }
 

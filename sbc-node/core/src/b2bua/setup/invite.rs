@@ -2,6 +2,7 @@
 //!
 //! Choosing the next target and sending our INVITE to it is in `targets.rs` and `attempt.rs`.
 
+use super::pickup;
 use crate::b2bua::call::{
     Call, CallKey, DialogRef, Facts, FinalRefusal, FraudEntry, Leg, Negotiation, Peer, Phase,
     Setup, slot,
@@ -101,6 +102,7 @@ pub(crate) fn accept(
     {
         return Err(NotYet::Control { application, route: plan.route.clone() });
     }
+    let replaced = pickup::lead_to_caller(cx, candidate, &query, &mut plan);
     bodies(message, trunk, &mut plan)?;
     let user = sender.account(&candidate.named, &incoming.flow);
     let user = user.as_deref();
@@ -113,7 +115,7 @@ pub(crate) fn accept(
     let mut permit = cx.env.routing.admit(cx.now, trunk, plan.emergency)?;
     permit.join(caller(cx, user, &plan)?);
     let fraud_entry = check_fraud(cx, user, trunk, &plan)?;
-    Ok(Accepted { originator, plan, permit, fraud_entry, replaced: None })
+    Ok(Accepted { originator, plan, permit, fraud_entry, replaced })
 }
 
 /// Checks that do not depend on where the call goes.

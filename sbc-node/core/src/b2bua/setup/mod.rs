@@ -2,7 +2,7 @@
 //!
 //! | type | job | files |
 //! |---|---|---|
-//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `invite.rs`, `codes.rs` |
+//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `invite.rs`, `codes.rs`, `pickup.rs` |
 //! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `clearance.rs`, `script.rs` |
 //! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs` |
 //! | `Responder` | responses for the caller | `progress.rs`, `answered.rs` |
@@ -14,7 +14,7 @@ mod announce;
 pub(crate) mod answered;
 pub(crate) mod attempt;
 pub(crate) mod candidate;
-mod clearance;
+pub(crate) mod clearance;
 pub(crate) mod codes;
 pub(crate) mod dial;
 mod end;
@@ -25,6 +25,7 @@ mod loops;
 pub(crate) mod outgoing;
 pub(crate) mod parts;
 mod phones;
+pub(crate) mod pickup;
 pub(crate) mod prack;
 pub(crate) mod progress;
 pub(crate) mod redirect;

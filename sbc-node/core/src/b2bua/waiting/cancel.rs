@@ -21,6 +21,7 @@ pub(crate) fn cancel_waiting(cx: &mut Cx<'_>, server: ServerId) -> Vec<InboundRe
         Waiter::Address(_)
         | Waiter::Contact { .. }
         | Waiter::Failure { .. }
+        | Waiter::Pickup(_)
         | Waiter::User(_)
         | Waiter::Forwarder(..)
         | Waiter::Served(_) => {}

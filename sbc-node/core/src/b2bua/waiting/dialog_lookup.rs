@@ -16,6 +16,7 @@ use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, InboundRequest, PendingLookup, Waiter, WaitsFor};
 use crate::b2bua::message::refer_to::named;
 use crate::contract::{DialogName, Input, Output, Replaced, ResolveId};
+use crate::ids::ShardHint;
 
 /// The time for which a request waits for an answer.
 const WAIT: Duration = Duration::from_secs(1);
@@ -43,7 +44,9 @@ pub(crate) fn wait(
     // A request in a dialog of another node is passed to that node, which asks from there.
     let strange = message.to_tag().is_some_and(|tag| !cx.env.tags.contains_key(tag));
     let (own, shards) = cx.env.place;
-    let owner = cx.ids().hints().of_call_id(name.call_id.as_bytes()).shard(shards);
+    // The Call-ID of a phone that has picked up a call does not lead to that call, but our tag does.
+    let hint = ShardHint::of_tag(name.to_tag.as_bytes());
+    let owner = hint.unwrap_or(cx.ids().hints().of_call_id(name.call_id.as_bytes())).shard(shards);
     let standalone = owner == own && cx.env.config.node.is_none();
     let now = cx.now;
     let dialogs = &cx.env.waiters.dialogs;

@@ -4,4 +4,5 @@ pub(crate) mod admission;
 pub(crate) mod cancel;
 pub(crate) mod dialog_lookup;
 mod replaces;
+pub(crate) mod ringing;
 pub(crate) mod user_lookup;

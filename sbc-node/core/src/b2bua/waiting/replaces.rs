@@ -11,7 +11,7 @@ use crate::user_id::UserId;
 
 /// The dialog with a leg's peer as that peer names it. `to-tag` is the tag of the peer, which
 /// receives the INVITE with Replaces.
-fn named_for_peer(leg: &Leg, early_only: bool) -> DialogName {
+pub(super) fn named_for_peer(leg: &Leg, early_only: bool) -> DialogName {
     DialogName {
         call_id: leg.dialog.call_id.to_string(),
         to_tag: leg.dialog.remote_tag.to_string(),
@@ -43,7 +43,8 @@ impl Calls {
             ..named_for_peer(&call.a, name.early_only)
         };
         let far = Some((call.a.trunk.config.name.clone(), caller));
-        let users = call.a.user.iter().chain(&fork.leg.user).cloned().collect();
+        // A call that rings at a phone belongs to that phone's tenant alone.
+        let users = fork.leg.user.iter().chain(&call.a.user).take(1).cloned().collect();
         Some(Replaced { near: None, far, partner: None, users, ringing: None })
     }
 

@@ -57,6 +57,22 @@ pub(super) fn hoster() -> Settings {
     settings
 }
 
+/// Adds the pickup codes `*8` and `**`.
+pub(super) fn with_pickup(mut settings: Settings) -> Settings {
+    let codes = &mut Arc::make_mut(&mut settings.registrar.as_mut().unwrap().policy).codes;
+    codes.pickup = Some("*8".into());
+    codes.directed_pickup = Some("**".into());
+    settings
+}
+
+/// Gives a single shard the messages that it has sent to itself.
+pub(super) fn pass_on(w: &mut World) {
+    while !w.shards.is_empty() {
+        let (_, input) = w.shards.remove(0);
+        w.input(input);
+    }
+}
+
 pub(super) fn route(matches: RouteMatch, target: RouteTarget) -> RouteConfig {
     RouteConfig {
         name: "route".into(),
@@ -117,7 +133,7 @@ impl Phone {
             w.says(self.who(), &text);
         };
         send(w, 1, "");
-        let reply = received(w, self.who()).pop().unwrap();
+        let Some(reply) = received(w, self.who()).pop() else { return };
         let (challenge, header) = match reply.status() {
             Some(401) => (HeaderName::WwwAuthenticate, "Authorization"),
             Some(407) => (HeaderName::ProxyAuthenticate, "Proxy-Authorization"),

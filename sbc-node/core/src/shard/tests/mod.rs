@@ -43,6 +43,7 @@ mod operator;
 mod outside_routes;
 mod phones;
 mod phones_pbx;
+mod pickup;
 mod platforms;
 mod presence;
 mod presence_limits;

@@ -250,6 +250,32 @@ fn rfc3891_the_calls_of_another_tenant_cannot_be_replaced_or_picked_up() {
 }
 
 #[test]
+fn no_pickup_gets_the_call_of_another_tenant() {
+    let codes = ["*8", "**101", "**300", "**+4940222101", "**101%40b.example"];
+    for (variant, settings) in variants() {
+        for host in ["a.example", "b.example", "203.0.113.9", "a.example;rd=b.example"] {
+            for user in codes.into_iter().chain(["+4989555"]) {
+                let mut h = Hoster::begin(with_pickup(settings()));
+                // The caller is a colleague of the picker.
+                A101.calls(&mut h.w, "tel:+4940222101");
+                let invite = B101.got(&h.w).unwrap();
+                h.w.answer(Who::C, &invite, 180, "phone", "");
+                let named = format!("Replaces: {}\n", replaces(&invite));
+                let rest =
+                    format!("{}{}", if codes.contains(&user) { "" } else { &named }, sdp(SDP_A));
+                A100.sends(&mut h.w, "INVITE", &format!("sip:{user}@{host}"), &rest);
+                pass_on(&mut h.w);
+                let what = format!("{variant} {user}@{host}\n{}", h.w.ladder);
+                assert!(matches!(A100.status(&h.w), Some(404 | 480 | 481)), "{what}");
+                B100.calls(&mut h.w, "sip:**300@b.example");
+                pass_on(&mut h.w);
+                assert_eq!(B100.status(&h.w), Some(200), "{what}");
+            }
+        }
+    }
+}
+
+#[test]
 fn a_transfer_cannot_name_the_call_of_another_tenant() {
     let mut h = Hoster::begin(hoster());
     let theirs =

@@ -125,6 +125,9 @@ pub(super) struct World {
     pub(super) questions: VecDeque<(ResolveId, crate::consult::Question)>,
     /// Messages to other shards.
     pub(super) shards: Vec<(u32, Input)>,
+    /// Messages of pickups to other nodes.
+    pub(super) pickups:
+        Vec<(Option<crate::contract::ShardAddress>, crate::contract::PickupMessage)>,
     /// Messages that may belong to another node.
     pub(super) elsewhere: Vec<(crate::contract::MessageOwner, crate::net::Flow, Bytes)>,
     pub(super) traces: Vec<String>,
@@ -388,6 +391,7 @@ impl World {
             rows: Vec::new(),
             questions: VecDeque::new(),
             shards: Vec::new(),
+            pickups: Vec::new(),
             stun: VecDeque::new(),
             sent_by: Vec::new(),
             sent_to: None,
@@ -500,6 +504,7 @@ impl World {
                     Event::Registration(_) | Event::Peer { .. } | Event::TrunkRegistration { .. },
                 ) => {}
                 Output::Shard { shard, input } => self.shards.push((shard, *input)),
+                Output::Pickup { to, message } => self.pickups.push((to, *message)),
                 Output::FindUser { id, ask } => self.asked.push((id, *ask)),
                 Output::RequestCapacity { id, place } => self.rooms.push((id, place)),
                 Output::Ask { id, question } => self.questions.push_back((id, *question)),

@@ -1,0 +1,156 @@
+//! The SDP of a pickup. Caller and picker have both made an offer, so the SBC answers both: with one
+//! audio stream and one codec. It terminates the SRTP of both sides.
+//!
+//! Each side is answered with the payload types of the other (RFC 3264 §5.1), so the packets pass
+//! unchanged. A caller without an offer gets one from us.
+
+use bytes::Bytes;
+
+use super::own_answer::OwnAnswer;
+use super::passing::{Passing, Refusal, Role, not_acceptable};
+use super::streams::remote_of;
+use super::{encryption, payload_types, transcode};
+use crate::b2bua::call::{FormerSecurity, Leg, Media};
+use crate::b2bua::env::Cx;
+use crate::media::{Remote, Side};
+use crate::sdp::{self, Direction, Sdp};
+
+/// The answers for the caller and the picker, before they are in force.
+pub(crate) struct Answers<'s> {
+    caller: OwnAnswer<'s>,
+    picker: OwnAnswer<'s>,
+}
+
+impl Media {
+    /// Finds the session that a caller and a picker can share. It changes nothing, so after a refusal
+    /// the call rings on.
+    pub(crate) fn match_offers<'s>(
+        &self,
+        cx: &mut Cx<'_>,
+        (a, of_caller): (&Leg, &'s Bytes),
+        (b, of_picker): (&Leg, &'s Bytes),
+    ) -> Result<Answers<'s>, Refusal> {
+        let mut caller = OwnAnswer::without_formats(of_caller, a, |_, _| true)?;
+        let mut picker = OwnAnswer::without_formats(of_picker, b, |_, _| true)?;
+        // The relay joins the streams that have the same place in both SDPs.
+        if !cx.env.config.calls.anchor_media || caller.index != picker.index {
+            return Err(not_acceptable(""));
+        }
+        let (Some(stream), Some(offered)) =
+            (picker.asked.stream(picker.index), picker.asked.security(picker.index))
+        else {
+            return Err(not_acceptable(""));
+        };
+        encryption::check_offered(b, &offered)?;
+        let ours = encryption::answered_by_us(cx, &offered, None, b, FormerSecurity::default())?;
+        if self.open {
+            let by_checks = encryption::protection(&ours, Some(&offered)).ice.is_some();
+            cx.anchor.check(self.id, &remote_of(&stream, b, by_checks))?;
+        }
+        let transcodes = transcode::may_transcode(a, b) && cx.anchor.can_transcode();
+        let offers = [caller.asked.clone(), picker.asked.clone()];
+        fill(&mut caller, a, &offers, &offers[1], transcodes).ok_or(not_acceptable(""))?;
+        fill(&mut picker, b, &offers, &offers[0], transcodes).ok_or(not_acceptable(""))?;
+        Ok(Answers { caller, picker })
+    }
+
+    /// Puts the answers into force. Returns the SDPs for the caller and for the picker. Unless the
+    /// caller has `offered`, its SDP is an offer.
+    pub(crate) fn join_picker(
+        &mut self,
+        cx: &mut Cx<'_>,
+        (a, b): (&mut Leg, &mut Leg),
+        Answers { caller, picker }: Answers<'_>,
+        offered: bool,
+    ) -> Result<[Bytes; 2], Refusal> {
+        let index = picker.index;
+        for other in (0..self.streams.len()).filter(|other| *other != index) {
+            self.drop_stream(cx, other);
+        }
+        let for_caller = if offered {
+            self.put_in_force(cx, Side::A, a, caller)?
+        } else {
+            self.offer_to_caller(cx, (&mut *a, &*b), caller)?
+        };
+        let for_picker = self.put_in_force(cx, Side::B, b, picker)?;
+        self.protect_all(cx, a, b)?;
+        self.codecs = None;
+        self.settle();
+        self.free_spares(cx);
+        Ok([for_caller, for_picker])
+    }
+
+    /// Offers the caller the formats that the picker is answered with. The ACK has the answer.
+    fn offer_to_caller(
+        &mut self,
+        cx: &mut Cx<'_>,
+        (a, b): (&mut Leg, &Leg),
+        OwnAnswer { mut sdp, index, .. }: OwnAnswer<'_>,
+    ) -> Result<Bytes, Refusal> {
+        // As in `our_offer`: without ICE, the unspecified address would mean hold.
+        sdp.media_mut().iter_mut().for_each(|media| media.push_attribute("ice-ufrag", "none"));
+        let sdp = sdp.to_bytes();
+        let writer = &mut b.clone();
+        let passing = Passing { from: Side::B, role: Role::OurOffer, sdp: &sdp, writer, reader: a };
+        let offer = self.pass(cx, passing)?;
+        // The answer to our own offer changes only streams that have both of their sides.
+        if self.streams.get(index).is_some_and(|stream| stream.a.remote.is_none()) {
+            let latch = a.trunk.config.latch;
+            let unknown = Remote {
+                rtp: None,
+                rtcp: None,
+                rtcp_mux: false,
+                sends: true,
+                receives: true,
+                latch,
+            };
+            self.set_remote(cx, index, Side::A, unknown, false)?;
+        }
+        Ok(offer)
+    }
+}
+
+/// Gives the answer for a leg its formats and its direction. `offers` are those of caller and picker,
+/// and `other` is the one of the other leg. `None` if they have no codec for each other.
+fn fill(
+    answer: &mut OwnAnswer<'_>,
+    leg: &Leg,
+    offers: &[Sdp<'_>; 2],
+    other: &Sdp<'_>,
+    transcodes: bool,
+) -> Option<()> {
+    let index = answer.index;
+    let own = answer.asked.media().get(index)?;
+    let theirs = other.media().get(index)?;
+    let media = answer.sdp.media_mut().get_mut(index)?;
+    match shared_codec(offers, index) {
+        Some(shared) => {
+            let codecs = theirs.media_codecs();
+            let codec = codecs.iter().find(|codec| codec.is_same(&shared))?;
+            media.remove_formats();
+            media.add_as(codec.payload, &theirs.format(codec));
+        }
+        None if transcodes && transcode::answer_with_own(media, own, false) => {}
+        None => return None,
+    }
+    for event in theirs.events() {
+        let is_offered = own.events().iter().any(|own| own.clock_hz == event.clock_hz);
+        if is_offered && !media.has_format(event.payload_type) {
+            media.add_events(event);
+        }
+    }
+    transcode::answer_events(media, own, leg.trunk.config.audio.dtmf);
+    payload_types::keep_meanings(&leg.sdp, index, media, false);
+    let own = answer.asked.stream(index)?.direction;
+    let theirs = other.stream(index)?.direction;
+    let sends = own.receives() && theirs.sends();
+    media.set_direction(Direction::new(sends, own.sends() && theirs.receives()));
+    Some(())
+}
+
+/// The caller's first codec that the picker has too.
+fn shared_codec<'m>([caller, picker]: &'m [Sdp<'_>; 2], index: usize) -> Option<sdp::Codec<'m>> {
+    let known = picker.media().get(index)?.media_codecs();
+    let mut offered = caller.media().get(index)?.media_codecs().into_iter();
+    offered.find(|codec| known.iter().any(|known| known.is_same(codec)))
+}

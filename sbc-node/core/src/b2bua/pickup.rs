@@ -1,0 +1,211 @@
+//! Call pickup on the shard of the call that rings: the picker's dialog becomes leg B.
+//!
+//! ```text
+//! caller ── INVITE ──▶ SBC ── INVITE ──▶ the phones of a user
+//!        ◀─── 180 ────     ◀─── 180 ────
+//!                          ◀── INVITE ── the picker, by any shard or node (`setup/pickup.rs`)
+//!        ◀─── 200 ────     ─── CANCEL ─▶ the phones
+//!                          ──── 200 ───▶ the picker
+//! ```
+//!
+//! From here on it is an ordinary call. Our tag leads the picker's requests to this shard, and the
+//! record of the call leads them to this node.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::call::{Call, DialogRef, Leg, Negotiation, PeerPath, Phase, PickerAnswer};
+use super::calls::Calls;
+use super::dialling::conclude;
+use super::env::{Cx, GroupState};
+use super::message::uas::uas_dialog;
+use super::message::{body, identity, wire};
+use super::offer_answer::early_offer::our_offer;
+use super::setup::answered::write_supported;
+use super::setup::pickup;
+use super::setup::progress::Responder;
+use super::waiting::ringing::{longest_ringing, ringing_fork};
+use crate::contract::{
+    EndCause, EndedBy, PickupClaim, PickupMessage, PickupStep, ResolveId, ShardAddress,
+};
+use crate::media::Side;
+use crate::net::Flow;
+use crate::routing::Caller;
+use crate::sip::value::FromValue;
+use crate::sip::{self, HeaderName, Message, NameAddr};
+use crate::transaction::reply_route;
+
+impl Calls {
+    /// A message of a pickup, from the picker's shard or for it.
+    pub(crate) fn pickup_message(&mut self, cx: &mut Cx<'_>, message: PickupMessage) {
+        let PickupMessage { from, id, step } = message;
+        match step {
+            PickupStep::Search(query) => {
+                if let Some(found) = longest_ringing(cx, self, &query) {
+                    cx.send_pickup(from, id, PickupStep::Found(found));
+                }
+            }
+            PickupStep::Found(call) => pickup::found(cx, id, from, call),
+            PickupStep::Claim(claim) => {
+                let mut result = Err(PickupStep::GONE);
+                if let Some(key) = self.key_of(claim.call) {
+                    self.with(cx, key, |call, cx| result = connect(call, cx, (from, id), &claim));
+                }
+                if let Err(status) = result {
+                    cx.send_pickup(from, id, PickupStep::Refusal(status));
+                }
+            }
+            PickupStep::Answer(ok) => pickup::answered(cx, id, ok),
+            PickupStep::Refusal(status) => {
+                if let Some(new) = pickup::refused(cx, self, id, status) {
+                    self.begin(cx, new);
+                }
+            }
+        }
+    }
+
+    /// Goes on with the pickups that have waited long enough for other shards.
+    pub(crate) fn resume_pickups(&mut self, cx: &mut Cx<'_>) {
+        while let Some(candidate) = pickup::overdue(cx) {
+            if let Some(new) = pickup::searched(cx, self, candidate) {
+                self.begin(cx, new);
+            }
+        }
+    }
+}
+
+/// The phone that picks up a call.
+struct Picker {
+    /// Its INVITE as it came, and after the rules of its trunk.
+    received: Message,
+    invite: Message,
+    leg: Leg,
+}
+
+/// Answers a call by the picker.
+///
+/// # Errors
+/// The status for the picker. The call rings on, unless the relay fails after its phones were
+/// cancelled.
+fn connect(
+    call: &mut Call,
+    cx: &mut Cx<'_>,
+    reply_to: (ShardAddress, ResolveId),
+    claim: &PickupClaim,
+) -> Result<(), u16> {
+    let ringing = ringing_fork(cx, call, &claim.query).ok_or(PickupStep::GONE)?;
+    let caller = ringing.leg.dialog.local.clone();
+    let mut picker = Picker::new(cx, call, claim, caller).ok_or(503u16)?;
+    let plan = call.with_recording(|recording, call| recording.plan(cx, call, &picker.leg));
+    plan.check(cx).map_err(|failure| failure.status)?;
+    let Phase::Setup(setup) = &call.phase else { return Err(PickupStep::GONE) };
+    let offered = setup.offered;
+    let codecs = [&call.a.trunk.config.codecs, &picker.leg.trunk.config.codecs];
+    let of_caller = body::sdp(setup.invite()).unwrap_or_else(|| our_offer(codecs).into());
+    let of_picker = body::sdp(&picker.invite).ok_or(488u16)?;
+    let answers = call.media.match_offers(cx, (&call.a, &of_caller), (&picker.leg, &of_picker));
+    let answers = answers.map_err(|refusal| refusal.status)?;
+
+    call.refuse_pending(cx, |_| true);
+    let mut responder = Responder::of(call).ok_or(PickupStep::GONE)?;
+    responder.stop_ringback();
+    call.owed_prack = responder.settle_on_picker(cx, &picker.leg);
+    let plan = call.with_recording(|recording, call| recording.settle(cx, call, &picker.leg));
+    plan.apply_to(&mut call.media);
+    let joined = call.media.join_picker(cx, (&mut call.a, &mut picker.leg), answers, offered);
+    let [for_caller, for_picker] = joined.map_err(|refusal| {
+        call.fail(cx, refusal.status, refusal.reason, None, None, EndedBy::Sbc(EndCause::Media));
+        refusal.status
+    })?;
+    let answer = picker.answer(cx, &call.a, reply_to, claim, &for_picker);
+    let mut responder = Responder::of(call).ok_or(PickupStep::GONE)?;
+    let answered = responder.answer_by_picker(cx, &picker.leg, &for_caller, answer);
+
+    let b = picker.leg;
+    cx.env
+        .tags
+        .insert(b.dialog.local_tag.clone(), DialogRef { call: call.key, side: Side::B, fork: 0 });
+    // The picker's shard has admitted it, so no limit refuses it here.
+    let user = claim.query.picker.aor().to_ascii_lowercase();
+    call.permits.extend(cx.env.routing.carry_on(cx.now, &b.trunk));
+    call.permits.extend(cx.env.routing.admit_caller(cx.now, &Caller::of(Some(&user)), "", true));
+    conclude(call, cx, b, answered);
+    Ok(())
+}
+
+impl Picker {
+    /// `caller` is the caller's name as the phones that ring have got it. `None` if this node cannot
+    /// serve the picker.
+    fn new(cx: &mut Cx<'_>, call: &Call, claim: &PickupClaim, caller: Arc<str>) -> Option<Picker> {
+        let trunk = cx.env.routing.table().trunk_by_name(&claim.trunk)?.clone();
+        let received = sip::parse(claim.invite.clone(), &cx.env.config.limits).ok()?;
+        let mut invite = received.clone();
+        cx.apply_inbound_rules(&trunk, &mut invite);
+        let hop = path_to(cx, &claim.flow, &received);
+        let listener_group = cx.listener(&hop)?.group;
+        let tag = cx.ids().tag(call.hint).as_str().into();
+        let mut leg = Leg {
+            user: Some(claim.query.picker.clone()),
+            sdp: Negotiation::new(cx.sdp_session()),
+            group: if call.a.group == 0 { listener_group } else { call.a.group },
+            ..Leg::new(trunk, uas_dialog(&received, &tag, &claim.flow), hop)
+        };
+        wire::read_peer(&received, &mut leg.peer);
+        // The picker has dialled a code, but talks to the caller. BLF, transfers and the node that takes
+        // the call over read the caller's name and its privacy here. Tags identify the dialog, not names
+        // (RFC 4916 §4.4).
+        leg.dialog.set_local(caller);
+        let interface = cx.env.config.interfaces.get(usize::from(hop.interface.0))?;
+        let has_media = interface.has_media_for(leg.group)
+            && cx.env.groups.state(call.a.group) != GroupState::Absent;
+        has_media.then_some(Picker { received, invite, leg })
+    }
+
+    /// The 2xx to the picker's INVITE. `a` is the caller's leg.
+    fn answer(
+        &mut self,
+        cx: &Cx<'_>,
+        a: &Leg,
+        (shard, id): (ShardAddress, ResolveId),
+        claim: &PickupClaim,
+        sdp: &Bytes,
+    ) -> PickerAnswer {
+        let Picker { received, invite, leg } = self;
+        leg.refreshed_by_peer(invite, cx.now);
+        let mut out = cx.response(received, &claim.flow, 200, "", Some(&leg.dialog.local_tag));
+        wire::write_dialog(cx, &mut out, invite, &leg.hop, leg.dialog.secure);
+        out.header(HeaderName::Allow, wire::Allow { to: &leg.trunk.config, other: &a.peer });
+        write_supported(&mut out, a);
+        leg.dialog.write_session_response(&mut out, leg.peer.timer);
+        // Phones show this name in place of the code that was dialled.
+        if NameAddr::from_value(&leg.dialog.local).is_ok_and(|name| !identity::is_nobody(&name)) {
+            out.header(HeaderName::PAssertedIdentity, &*leg.dialog.local);
+        }
+        let by_via = received.via().map(|via| reply_route(&claim.flow, &via).dest);
+        PickerAnswer {
+            shard,
+            id,
+            seq: received.cseq().map_or(0, |cseq| cseq.number),
+            ok: body::finish(out, Some(&sdp[..])),
+            dest: by_via.unwrap_or_else(|_| wire::destination(&leg.hop)),
+        }
+    }
+}
+
+/// The path of our requests to a picker. Datagrams go by the picker's own node only if they have to, so
+/// that the leg outlives that node.
+fn path_to(cx: &Cx<'_>, flow: &Flow, invite: &Message) -> PeerPath {
+    let hop = wire::hop_of_flow(flow);
+    let is_relayed_datagram = !flow.transport.is_reliable() && flow.conn.is_some();
+    if !is_relayed_datagram {
+        return hop;
+    }
+    // Whichever node holds a floating address sends from it.
+    if cx.listener(&hop).is_some_and(|own| own.group != 0 && own.local == flow.local) {
+        return wire::hop_of_flow(&Flow { conn: None, ..*flow });
+    }
+    let contact = wire::contact(invite).and_then(|contact| contact.uri().ok()?.ip());
+    let is_behind_nat = contact != Some(flow.remote.ip());
+    if is_behind_nat { hop } else { PeerPath { flow: None, ..hop } }
+}

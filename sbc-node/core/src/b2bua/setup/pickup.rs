@@ -1,0 +1,297 @@
+//! The INVITE of a phone that picks up a call: by a feature code, or with Replaces from BLF.
+//!
+//! ```text
+//! search ─▶ the steps of a call to the user whose phone rings (`candidate.rs`) ─▶ claim ─▶ 200
+//! ```
+//!
+//! So a user gets the calls of those colleagues whom its routes, script, application and limits let
+//! it call. The INVITE does not become a call: `b2bua/pickup.rs` makes its dialog leg B of the call
+//! that rings.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::clearance::readdressed;
+use super::invite::{self, NewCall};
+use crate::b2bua::call::Recipient;
+use crate::b2bua::calls::Calls;
+use crate::b2bua::env::{Candidate, Cx, Pickup, PickupStage, Refuse, Waiter, WaitsFor};
+use crate::b2bua::inbound::refusal::cdr_without_call;
+use crate::b2bua::inbound::tenancy;
+use crate::b2bua::message::refer_to::named;
+use crate::b2bua::waiting::ringing::longest_ringing;
+use crate::consult::Decision;
+use crate::contract::{
+    CallerDialog, Cdr, DialogName, EndCause, EndedBy, Event, FoundCall, PickupClaim, PickupQuery,
+    PickupStep, PickupTarget, Replaced, ResolveId, ShardAddress,
+};
+use crate::ids::ShardHint;
+use crate::presence::uri_of;
+use crate::registrar::PickupCode;
+use crate::routing::{Plan, RouteQuery};
+use crate::user_id::UserId;
+
+/// The time after which a search has found nothing. Shards without such a call do not reply.
+const SEARCH_TIME: Duration = Duration::from_secs(1);
+/// The time for which a search goes on after its first result, for a call that has rung longer.
+const COMPARE_TIME: Duration = Duration::from_millis(50);
+/// The time for the shard of the call to start its recording and commit its answer.
+const CLAIM_TIME: Duration = Duration::from_secs(10);
+/// Searches for one INVITE.
+const SEARCHES_MAX: u8 = 3;
+/// Pickups of one shard that may wait; further ones get 503.
+const WAITING_MAX: usize = 256;
+
+/// The calls that an INVITE asks to pick up; `None` if it is not a pickup.
+pub(super) fn query(cx: &Cx<'_>, calls: &Calls, candidate: &Candidate) -> Option<PickupQuery> {
+    if !candidate.sender.trunk.config.users || candidate.emergency {
+        return None;
+    }
+    let registrar = cx.env.registrar.as_ref()?;
+    let policy = registrar.policy();
+    let replaces = named(cx, &candidate.request.message).ok()?;
+    if replaces.is_none() && !policy.codes.has_pickup() {
+        return None;
+    }
+    let picker = candidate.sender.owner(&candidate.named)?;
+    // The calls of phones behind a core registrar are picked up by that core.
+    if policy.upstream_of(picker.domain()).is_some() {
+        return None;
+    }
+    if let Some(name) = replaces {
+        if !may_ring(cx, calls, candidate, &name) {
+            return None;
+        }
+        let domain = policy.tenant_of(Some(&picker)).map(Into::into);
+        return Some(PickupQuery { picker, domain, target: PickupTarget::Dialog(name) });
+    }
+    let dialled = candidate.named.request_uri().ok()?.user_decoded();
+    let target = match policy.codes.read_pickup(&dialled)? {
+        PickupCode::Any => PickupTarget::Any,
+        PickupCode::Of(name) => {
+            let users = &cx.env.config.registrar.as_ref()?.users;
+            let aor = registrar.aor(name, picker.domain());
+            PickupTarget::User(UserId::new(users.main_address(users.resolve(&aor))))
+        }
+    };
+    Some(PickupQuery { domain: Some(picker.domain().into()), picker, target })
+}
+
+/// Whether the dialog in Replaces may be an early one with a phone that we have called.
+fn may_ring(cx: &Cx<'_>, calls: &Calls, candidate: &Candidate, name: &DialogName) -> bool {
+    match calls.find_anywhere(cx, candidate.request.server, name) {
+        Some(replaced) => replaced.is_pickup(),
+        // The look-up has not seen the unanswered calls of other nodes.
+        None => {
+            let is_ours = |tag: &str| ShardHint::of_tag(tag.as_bytes()).is_some();
+            cx.env.config.node.is_some() && (is_ours(&name.to_tag) || is_ours(&name.from_tag))
+        }
+    }
+}
+
+/// Like the steps of a [`Candidate`], these return `None` if it was refused or waits.
+pub(super) fn begin(
+    cx: &mut Cx<'_>,
+    calls: &Calls,
+    mut candidate: Box<Candidate>,
+    query: PickupQuery,
+) -> Option<NewCall> {
+    let incoming = candidate.request.incoming();
+    if let Err(refuse) = invite::check(cx, &incoming, &candidate.sender.trunk, calls.len()) {
+        return candidate.refused(cx, refuse);
+    }
+    let stage = PickupStage::Searching(None);
+    candidate.pickup = Some(Box::new(Pickup { query, searches: 0, stage }));
+    search(cx, calls, candidate)
+}
+
+fn search(cx: &mut Cx<'_>, calls: &Calls, mut candidate: Box<Candidate>) -> Option<NewCall> {
+    let pickup = candidate.pickup.as_mut()?;
+    let own = longest_ringing(cx, calls, &pickup.query);
+    let is_only_shard = cx.env.place.1 == 1 && cx.env.config.node.is_none();
+    let is_settled = is_only_shard || (own.is_some() && pickup.names_dialog());
+    let time = if own.is_some() { COMPARE_TIME } else { SEARCH_TIME };
+    pickup.searches += 1;
+    pickup.stage = PickupStage::Searching(own.map(|found| (cx.shard_address(), found)));
+    if is_settled {
+        return searched(cx, calls, candidate);
+    }
+    let query = pickup.query.clone();
+    let id = wait(cx, candidate, time)?;
+    cx.search_shards(id, &query);
+    None
+}
+
+/// Lets a pickup wait for other shards, or refuses it if too many wait.
+fn wait(cx: &mut Cx<'_>, candidate: Box<Candidate>, time: Duration) -> Option<ResolveId> {
+    if cx.env.waiters.count(WaitsFor::Pickup) >= WAITING_MAX {
+        candidate.refuse(cx, Refuse::new(503, "Too Many Pickups"));
+        return None;
+    }
+    let id = cx.wait(Waiter::Pickup(candidate));
+    cx.env.waiters.pickups_due.insert((cx.now + time, id.0));
+    Some(id)
+}
+
+/// Takes the result of another shard.
+pub(crate) fn found(cx: &mut Cx<'_>, id: ResolveId, shard: ShardAddress, call: FoundCall) {
+    let Some(pickup) = cx.env.waiters.pickup_mut(id) else { return };
+    let time = if pickup.names_dialog() { Duration::ZERO } else { COMPARE_TIME };
+    let PickupStage::Searching(best) = &mut pickup.stage else { return };
+    if best.as_ref().is_none_or(|(_, best)| call.started_ms < best.started_ms) {
+        *best = Some((shard, call));
+    }
+    cx.env.waiters.pickups_due.insert((cx.now + time, id.0));
+}
+
+/// The next pickup whose time to wait is over.
+pub(crate) fn overdue(cx: &mut Cx<'_>) -> Option<Box<Candidate>> {
+    while cx.env.waiters.pickups_due.first()?.0 <= cx.now {
+        let (_, id) = cx.env.waiters.pickups_due.pop_first()?;
+        if let Some(candidate) = take(cx, ResolveId(id)) {
+            return Some(candidate);
+        }
+    }
+    None
+}
+
+fn take(cx: &mut Cx<'_>, id: ResolveId) -> Option<Box<Candidate>> {
+    let Waiter::Pickup(candidate) = cx.env.waiters.take(id, WaitsFor::Pickup)? else { return None };
+    Some(candidate)
+}
+
+/// Goes on with a pickup that waits no longer.
+pub(crate) fn searched(
+    cx: &mut Cx<'_>,
+    calls: &Calls,
+    mut candidate: Box<Candidate>,
+) -> Option<NewCall> {
+    let mut pickup = candidate.pickup.take()?;
+    let PickupStage::Searching(best) = pickup.stage else {
+        return candidate.refused(cx, Refuse::new(504, ""));
+    };
+    let Some((shard, mut call)) = best else {
+        if matches!(pickup.query.target, PickupTarget::Dialog(_)) {
+            // The dialog may be one of a PBX.
+            return candidate.screen(cx, calls.len());
+        }
+        return candidate.refused(cx, no_call());
+    };
+    let caller = call.caller.take().filter(|caller| is_left_to(cx, caller, &pickup.query));
+    let called = match &caller {
+        Some(CallerDialog { user: Some(user), .. }) => Some(user),
+        // The picker has dialled the caller's number.
+        Some(CallerDialog { is_anonymous: false, .. }) => None,
+        Some(_) | None => Some(&call.user),
+    };
+    if let Some(user) = called {
+        let by = candidate.originator();
+        match readdressed(cx, &by, &candidate.request.message, &uri_of(user.aor())) {
+            Ok(invite) => candidate.request.message = invite,
+            Err(refuse) => return candidate.refused(cx, refuse),
+        }
+    }
+    pickup.stage = match caller {
+        Some(caller) => PickupStage::ToCaller(caller),
+        None => PickupStage::Found(shard, call),
+    };
+    candidate.pickup = Some(pickup);
+    candidate.screen(cx, calls.len())
+}
+
+fn no_call() -> Refuse {
+    Refuse::new(404, "No Call To Pick Up")
+}
+
+/// Whether the caller replaces its own call (RFC 5359 §2.16). With a pickup code in the configuration
+/// the SBC does it, if it anchors the media.
+fn is_left_to(cx: &Cx<'_>, caller: &CallerDialog, query: &PickupQuery) -> bool {
+    let has_code = cx.env.registrar.as_ref().is_some_and(|r| r.policy().codes.has_pickup());
+    let is_ours = has_code && cx.env.config.calls.anchor_media;
+    !is_ours && !tenancy::are_apart(cx, caller.user.as_ref(), Some(&query.picker))
+}
+
+/// Makes the plan of a pickup that is left to the caller lead to the caller's trunk, because only
+/// that one knows the dialog. Returns the dialog for Replaces; `None` for all other INVITEs.
+pub(super) fn lead_to_caller(
+    cx: &mut Cx<'_>,
+    candidate: &Candidate,
+    query: &RouteQuery<'_>,
+    plan: &mut Plan,
+) -> Option<Replaced> {
+    let PickupStage::ToCaller(caller) = &candidate.pickup.as_ref()?.stage else { return None };
+    let trunk = cx.env.routing.table().trunk_by_name(&caller.trunk)?.clone();
+    if caller.user.is_none() {
+        plan.targets.retain(|hop| hop.trunk.id == trunk.id && !caller.is_anonymous);
+    }
+    if plan.targets.is_empty() {
+        let number = if caller.is_anonymous { "anonymous" } else { query.ruri_user };
+        let source = &candidate.sender.trunk;
+        *plan = cx.env.routing.route_to(cx.now, source, query, &trunk, 0, number.to_owned());
+        plan.targets.iter_mut().for_each(|hop| hop.show_caller_id());
+    }
+    let far = Some((caller.trunk.clone(), caller.dialog.clone()));
+    Some(Replaced { far, ..Replaced::default() })
+}
+
+/// Asks the shard of the call for it, because the picker's rules allow the pickup.
+pub(super) fn claim(cx: &mut Cx<'_>, mut candidate: Box<Candidate>) {
+    let Some(pickup) = &mut candidate.pickup else { return };
+    let stage = std::mem::replace(&mut pickup.stage, PickupStage::Claimed);
+    let PickupStage::Found(shard, found) = stage else { return cx.bug("a claim without a call") };
+    let claim = PickupClaim {
+        call: found.call,
+        query: pickup.query.clone(),
+        trunk: candidate.sender.trunk.name().clone(),
+        flow: candidate.request.flow,
+        invite: candidate.received.as_bytes().clone(),
+    };
+    if let Some(id) = wait(cx, candidate, CLAIM_TIME) {
+        cx.send_pickup(shard, id, PickupStep::Claim(Box::new(claim)));
+    }
+}
+
+/// The picker is connected: sends the first 2xx, and ends the attempt with a CDR.
+pub(crate) fn answered(cx: &mut Cx<'_>, id: ResolveId, ok: Bytes) {
+    let Some(candidate) = take(cx, id) else { return };
+    let request = &candidate.request;
+    cx.respond(Recipient::none(), &request.flow, request.server, 200, ok);
+    let trunk = candidate.sender.trunk.name().clone();
+    let mut cdr = Cdr {
+        answered_ms: Some(cx.unix_ms()),
+        ended_by: EndedBy::Sbc(EndCause::FeatureCode),
+        ..cdr_without_call(cx, candidate.id, trunk, &request.flow, &candidate.received, 200)
+    };
+    cdr.billing.user = candidate.pickup.as_ref().map(|pickup| (&pickup.query.picker).into());
+    cdr.billing.fields = candidate.fields;
+    cx.event(Event::Cdr(Box::new(cdr)));
+}
+
+/// The shard of the call has refused the claim.
+pub(crate) fn refused(
+    cx: &mut Cx<'_>,
+    calls: &Calls,
+    id: ResolveId,
+    status: u16,
+) -> Option<NewCall> {
+    let mut candidate = take(cx, id)?;
+    let pickup = candidate.pickup.as_ref()?;
+    if status != PickupStep::GONE || pickup.names_dialog() {
+        return candidate.refused(cx, Refuse::new(status, ""));
+    }
+    if pickup.searches >= SEARCHES_MAX {
+        return candidate.refused(cx, no_call());
+    }
+    // The next call may ring for another user, so the script and the application decide again.
+    candidate.decision = Decision::None;
+    candidate.controlled_route = None;
+    search(cx, calls, candidate)
+}
+
+impl Pickup {
+    /// Whether the query fits one call at most.
+    fn names_dialog(&self) -> bool {
+        matches!(self.query.target, PickupTarget::Dialog(_))
+    }
+}

@@ -1,0 +1,92 @@
+//! Finds the calls of this shard that a user may pick up.
+//!
+//! Calls that ring have no index and need no record in the cluster. A pickup is rare, so it reads
+//! through the calls, and all other calls pay nothing for it.
+
+use super::replaces::named_for_peer;
+use crate::b2bua::call::{Call, Fork, Phase, Setup};
+use crate::b2bua::calls::Calls;
+use crate::b2bua::env::Cx;
+use crate::b2bua::message::identity;
+use crate::contract::{CallerDialog, DialogName, FoundCall, PickupQuery, PickupTarget};
+use crate::sip::value::FromValue;
+use crate::sip::{HeaderName, NameAddr};
+use crate::user_id::UserId;
+
+/// The call that has rung longest of those that a query asks for.
+pub(crate) fn longest_ringing(
+    cx: &Cx<'_>,
+    calls: &Calls,
+    query: &PickupQuery,
+) -> Option<FoundCall> {
+    let ringing = calls.iter().filter_map(|call| Some((call, ringing_fork(cx, call, query)?)));
+    let (call, fork) = ringing.min_by_key(|(call, _)| call.facts.started_ms)?;
+    let Phase::Setup(setup) = &call.phase else { return None };
+    let caller = match &query.target {
+        PickupTarget::Dialog(name) if may_take_replaces(cx, call, setup) => {
+            Some(caller_dialog(call, fork, name.early_only))
+        }
+        PickupTarget::Dialog(_) | PickupTarget::User(_) | PickupTarget::Any => None,
+    };
+    let user = fork.leg.user.clone()?;
+    Some(FoundCall { call: call.key.id, started_ms: call.facts.started_ms, user, caller })
+}
+
+/// The early dialog with the phone by which a call fits a query. This is the gate between tenants for
+/// every form of pickup: the shard of the call asks it for the search, and again for the claim.
+pub(crate) fn ringing_fork<'c>(
+    cx: &Cx<'_>,
+    call: &'c Call,
+    query: &PickupQuery,
+) -> Option<&'c Fork> {
+    let Phase::Setup(setup) = &call.phase else { return None };
+    // The phone that answers a click-to-dial makes a call at its user's cost.
+    if setup.is_click_to_dial() || setup.is_emergency() {
+        return None;
+    }
+    // In a transfer, leg A is that of the transferee.
+    let is_own_call = call.a.user.as_ref() == Some(&query.picker);
+    setup.forks().find(|fork| {
+        let Some(user) = &fork.leg.user else { return false };
+        let is_visible = query.domain.as_deref().is_none_or(|domain| domain == user.domain());
+        let is_named = match &query.target {
+            PickupTarget::Any => !is_own_call,
+            PickupTarget::User(wanted) => !is_own_call && main_address(cx, user) == wanted.aor(),
+            PickupTarget::Dialog(name) => is_dialog(fork, name),
+        };
+        is_visible && is_named
+    })
+}
+
+fn main_address<'a>(cx: &'a Cx<'_>, user: &'a UserId) -> &'a str {
+    let users = cx.env.config.registrar.as_ref().map(|config| &config.users);
+    users.map_or(user.aor(), |users| users.main_address(users.resolve(user.aor())))
+}
+
+/// Phones differ in the order of the tags that they take from BLF.
+fn is_dialog(fork: &Fork, name: &DialogName) -> bool {
+    let dialog = &fork.leg.dialog;
+    let is =
+        |ours: &str, theirs: &str| *dialog.local_tag == *ours && dialog.is(&name.call_id, theirs);
+    is(&name.to_tag, &name.from_tag) || is(&name.from_tag, &name.to_tag)
+}
+
+/// Whether the caller may be asked to replace its own call. A caller that lists its extensions without
+/// `replaces` would refuse that (RFC 3891 §6.2), and a transferee does not know the call.
+fn may_take_replaces(cx: &Cx<'_>, call: &Call, setup: &Setup) -> bool {
+    let may_support = call.a.peer.replaces || !setup.received.has(HeaderName::Supported);
+    setup.referred.is_none() && (may_support || !cx.env.config.calls.anchor_media)
+}
+
+fn caller_dialog(call: &Call, fork: &Fork, early_only: bool) -> CallerDialog {
+    let shown = NameAddr::from_value(&fork.leg.dialog.local);
+    CallerDialog {
+        trunk: call.a.trunk.config.name.clone(),
+        dialog: DialogName {
+            from_tag: fork.a_tag.to_string(),
+            ..named_for_peer(&call.a, early_only)
+        },
+        user: call.a.user.clone(),
+        is_anonymous: shown.is_ok_and(|name| identity::is_nobody(&name)),
+    }
+}
