@@ -86,7 +86,7 @@ impl Call {
             request.header(HeaderName::Privacy, "id");
         }
         target.unannounced = sip::parse(request.finish(), &Limits::NONE).ok();
-        let is_hidden = is_nameless || (target.private && !to.trusted);
+        let is_hidden = is_nameless || target.private;
         let known = NameAddr::from_value(&self.a.dialog.local).ok();
         if is_hidden {
             target.shown = withhold(&mut self.a);
@@ -207,10 +207,9 @@ fn withhold(leg: &mut Leg) -> Option<Box<str>> {
 }
 
 /// Changes our From towards a leg to another name, or to an anonymous one if the person is
-/// `private` and the leg's trunk is not trusted. Peers that do not accept
-/// another URI (RFC 4916 §4.4) get the name as the display name of the old one. `own_host` is our
-/// host towards the leg, for a caller that was anonymous before; `user` is the translated user part.
-/// Returns the new name in full.
+/// `private`. Peers that do not accept another URI (RFC 4916 §4.4) get the name as the display name of
+/// the old one. `own_host` is our host towards the leg, for a caller that was anonymous before; `user`
+/// is the translated user part. Returns the new name in full.
 fn rename(
     leg: &mut Leg,
     own_host: Option<Host>,
@@ -218,7 +217,7 @@ fn rename(
     name: &NameAddr<'_>,
     user: Option<String>,
 ) -> Option<Box<str>> {
-    if private && !leg.trunk.config.trusted {
+    if private {
         return withhold(leg);
     }
     let known = NameAddr::from_value(&leg.dialog.local).ok()?;

@@ -13,6 +13,7 @@ use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::identity::is_nobody;
 use crate::b2bua::message::refer_to;
 use crate::b2bua::message::refer_to::{escape, named, referred_by};
+use crate::b2bua::setup::clearance::barring;
 use crate::b2bua::setup::redirect::is_ours;
 use crate::contract::{DialogName, Replaced};
 use crate::media::Side;
@@ -142,6 +143,12 @@ impl Call {
         // Otherwise the other side would try to replace a dialog that does not exist.
         if matches!(referral, Referral::Unknown) {
             return self.answer(cx, side, &pending, 481, &[]);
+        }
+        // The other side would make the call, and a carrier would charge it to the user's company.
+        if matches!(referral, Referral::Blind)
+            && let Some(status) = barring(cx, &referrer, &pending.request, uri)
+        {
+            return self.answer(cx, side, &pending, status, &[]);
         }
         let Some(listener) = cx.listener(&to.hop) else {
             return self.answer(cx, side, &pending, 481, &[]);

@@ -24,7 +24,7 @@ use super::failure::keep_best;
 use super::targets::{Dialer, Next};
 use super::{invite, loops, users};
 use crate::b2bua::call::{
-    CallAccount, CallKey, CalledUser, Clearance, Contact, Diverted, Facts, Failure, Forwarder,
+    CallAccount, CallKey, CalledUser, Clearance, Contact, Diverted, Facts, Failure, Forwarder, Leg,
     Redirection, Redirections, Rest, Search,
 };
 use crate::b2bua::env::{Cx, PendingAdmission, Refuse};
@@ -60,6 +60,26 @@ impl Redirections {
         };
         Redirections {
             left: vec![Redirection::Contact(Box::new(contact))],
+            ..Redirections::default()
+        }
+    }
+
+    /// The redirections of a call that rang on another node, with the caller on leg `a`. If another user
+    /// than the caller pays for it, that user has forwarded it.
+    pub(crate) fn restored(cx: &Cx<'_>, billing: &Billing, a: &Leg) -> Redirections {
+        let payer = billing.user.as_deref().map(UserId::new);
+        let (Some(user), Some(trunk)) = (payer, users::first_trunk(cx)) else {
+            return Redirections::default();
+        };
+        if a.user.as_ref() == Some(&user) || billing.called_user.is_none() {
+            return Redirections::default();
+        }
+        let number = public_number_of(cx, &user);
+        let uri = target_uri(&user, number.as_deref().unwrap_or(user.name())).into();
+        Redirections {
+            followed: 1,
+            diverted: SmallVec::from_buf([Diverted { uri, reason: "unknown".into() }]),
+            forwarder: Some(Forwarder { trunk: trunk.clone(), user: Some(user) }),
             ..Redirections::default()
         }
     }

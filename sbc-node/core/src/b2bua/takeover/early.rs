@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::hand_over::end_without_address;
 use crate::b2bua::call::{
     Attempt, Call, CallAccount, CallKey, CallTimer, DialogRef, ExchangeKind, Facts, Fork, Leg,
-    OfferAnswer, Phase, ReliableMap, Setup, Stage, Trying,
+    OfferAnswer, Phase, Redirections, ReliableMap, Setup, Stage, Trying,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, Purpose};
@@ -349,20 +349,28 @@ impl Calls {
                 request: found.received.clone(),
                 provisional: early.provisional.clone(),
             };
-            let caller = Originator::of_leg(cx, &found.a);
-            let query = caller.query(cx, &found.invite).ok()?;
+            let redirections = Redirections::restored(cx, &record.billing, &found.a);
+            let forwarder = redirections.forwarder.as_ref();
+            let by = Originator::of_call(cx, &found.a, &redirections, forwarder);
+            let query = by.query(cx, &found.invite).ok()?;
             let dialled = found.received.request_uri().ok()?.user().unwrap_or("");
             let emergency = query.emergency || cx.env.routing.table().is_emergency(dialled);
             let query = RouteQuery { emergency, ..query };
             let tried: SmallVec<[&str; 4]> = early.failed.iter().map(|f| &*f.trunk).collect();
-            let source = &found.a.trunk;
             let target = &found.places.first()?.leg.trunk;
-            let plan = cx.env.routing.route_on(cx.now, source, &query, target, &tried);
+            let mut plan = cx.env.routing.route_on(cx.now, by.trunk(), &query, target, &tried);
+            // The record does not say which of several trunks of phones has the forwarder's routes.
+            let trunks = cx.env.config.registrar.as_ref().map_or(0, |config| config.trunks.len());
+            if forwarder.is_some() && trunks > 1 {
+                plan.targets.truncate(1);
+            }
             // `None` if a retransmission of the INVITE came first and has become a new call.
             let server = cx.env.txn.adopt_server(cx.now, server)?;
             let ways: Vec<_> = found.places.iter().map(|p| (p.branch, p.by_tcp)).collect();
             let key = self.insert(cx, record.id, |cx, key| {
-                let setup = restored_setup(cx, key, record, early, (server, plan), &found);
+                let mut setup = restored_setup(cx, key, record, early, (server, plan), &found);
+                setup.search.redirections = redirections;
+                setup.restore_called_users(cx);
                 restored_call(cx, key, record, early, setup, found)
             })?;
             cx.own_server(server, Purpose::Invite { call: key, attempt: 0 });
@@ -518,6 +526,7 @@ impl Dialer<'_> {
         let CallAccount { key, ref facts, .. } = self.account;
         let ring_default = cx.env.config.calls.ring_timeout;
         let started_ms = facts.ringing_ms.unwrap_or(facts.started_ms);
+        let ring_of_user = self.setup.trying().and_then(|trying| trying.ring);
         let Some(attempt) = self.setup.attempt_mut(number) else { return };
         let Some(leg) = &attempt.leg else { return };
         let dest = match wire::destination(&leg.hop) {
@@ -528,7 +537,7 @@ impl Dialer<'_> {
             dest => dest,
         };
         let left = if record.proceeding {
-            let all = leg.trunk.config.ring_timeout.unwrap_or(ring_default);
+            let all = ring_of_user.or(leg.trunk.config.ring_timeout).unwrap_or(ring_default);
             let rung = Duration::from_millis(cx.unix_ms().saturating_sub(started_ms));
             Some(all.saturating_sub(rung))
         } else {

@@ -84,6 +84,7 @@ fn rfc3323_a_target_that_withholds_its_name_is_known_only_to_trusted_peers() {
     assert_eq!(from(&again).1, "anonymous");
     assert!(!String::from_utf8_lossy(again.as_bytes()).contains("4940777"));
     let (_, again) = transfer(&mut world(true), FROM_CHANGE, "Privacy: id\n");
+    assert_eq!(from(&again).1, "anonymous");
     assert_eq!(again.header(HeaderName::Privacy), Some("id"));
     assert_eq!(again.header(HeaderName::PAssertedIdentity), Some("<sip:+4940777@203.0.113.9>"));
 }

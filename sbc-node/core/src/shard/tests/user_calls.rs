@@ -6,12 +6,12 @@ use super::scripts::{Verdict, script};
 use super::world::*;
 use crate::b2bua::Dial;
 use crate::consult::{Decision, Question, Reply};
-use crate::contract::{Command, Input};
+use crate::contract::{AdoptMode, Command, Input};
 use crate::registrar::UserSettings;
-use crate::routing::{RouteMatch, RouteTarget, UserMatch};
+use crate::routing::{RouteMatch, RouteTarget, Transfers, UserMatch};
 use crate::rules::{Name, Part};
 use crate::script::Hook;
-use crate::sip::HeaderName;
+use crate::sip::{HeaderName, Message};
 
 const PREMIUM: &str = "sip:+1900555@b.example";
 
@@ -49,6 +49,20 @@ fn a_code_cannot_forward_to_a_barred_number() {
     B100.calls(&mut h.w, "sip:*21*+1900555%23@b.example");
     assert_eq!(B100.status(&h.w), Some(403));
     assert!(h.w.settings.is_empty());
+}
+
+#[test]
+fn a_refer_to_a_barred_number_is_not_passed_to_the_carrier() {
+    for (phone, is_barred) in [(B100, true), (B101, false)] {
+        let mut settings = hoster();
+        settings.one.transfers = Transfers::Pass;
+        let matches = RouteMatch { users: vec![B100.0.into()], ..prefixes(&["+1900"]) };
+        settings.routes.insert(0, route(matches, RouteTarget::Reject(403)));
+        let mut h = Hoster::begin(settings);
+        h.causes(phone, Cause::Transfer, PREMIUM);
+        let is_passed = received(&h.w, Who::A).iter().any(|m| m.has(HeaderName::ReferTo));
+        assert_eq!((is_passed, phone.status(&h.w)), (!is_barred, is_barred.then_some(403)));
+    }
 }
 
 fn prepaid() -> Hoster {
@@ -236,4 +250,59 @@ fn a_code_cannot_forward_to_a_number_that_only_other_phones_have_a_route_to() {
     assert_eq!(B100.status(&h.w), Some(404));
     B100.calls(&mut h.w, "sip:*21*101%23@b.example");
     assert_eq!(B100.status(&h.w), Some(200));
+}
+
+/// A node that has taken over a call of the carrier to user 100 of `b.example`, while it rang.
+fn taken_over(settings: [fn() -> Settings; 2], wanted: UserSettings) -> (Hoster, Message) {
+    let [mut first, mut heir] = [0u8, 1].map(|number| {
+        let own = settings[usize::from(number)]();
+        let mut settings = Settings { seed: number + 1, node: Some(number.into()), ..own };
+        settings.calls.early_records = true;
+        let h = Hoster::begin(settings);
+        h.set(B100, wanted.clone());
+        h
+    });
+    first.carrier_calls(B100, "");
+    let (who, invite) = match B100.got(&first.w) {
+        Some(invite) => (Who::C, invite),
+        None => (Who::A, first.carrier_got().unwrap()),
+    };
+    first.w.answer(who, &invite, 180, "callee", "");
+    let record = Box::new(first.w.records.pop().unwrap());
+    heir.w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    (heir, invite)
+}
+
+#[test]
+fn a_forwarded_call_keeps_its_user_at_a_takeover() {
+    let with_backup = || {
+        let mut settings = hoster();
+        settings.two.enabled = true;
+        settings.two.trusted = true;
+        settings.two.interface = INSIDE;
+        settings.two.peers = vec![peer("192.0.2.1")];
+        let own = RouteMatch { users: vec![B100.0.into()], ..prefixes(&["+4915"]) };
+        settings.routes.insert(0, route(own, to("two")));
+        settings
+    };
+    // The first node has another route, so the heir has a further target for this user only.
+    let always = UserSettings { always: Some("+4915112345".into()), ..Default::default() };
+    let (mut h, invite) = taken_over([hoster, with_backup], always);
+    h.w.answer(Who::A, &invite, 503, "callee", "");
+    let next = received(&h.w, Who::B).pop().unwrap_or_else(|| panic!("{}", h.w.ladder));
+    for header in [HeaderName::PAssertedIdentity, HeaderName::Diversion] {
+        assert!(next.header(header).unwrap().contains("+4940222100"), "{header}");
+    }
+    h.w.answer(Who::B, &next, 603, "backup", "");
+    assert_eq!(h.w.cdrs[0].billing.user.as_deref(), Some(B100.0));
+}
+
+#[test]
+fn a_call_that_rings_at_a_takeover_is_forwarded_after_the_ring_time_of_its_user() {
+    let no_answer = UserSettings { no_answer: Some("+4915112345".into()), ..Default::default() };
+    let (mut h, _) = taken_over([hoster; 2], no_answer);
+    h.w.ms(19_000);
+    assert!(h.carrier_got().is_none());
+    h.w.ms(2_000);
+    assert!(h.carrier_got().unwrap().request_uri_str().contains("+4915112345"));
 }
