@@ -80,6 +80,16 @@ fn addresses(context: &Context, user: &str) -> Vec<String> {
     domains.map(|domain| format!("{user}@{domain}")).collect()
 }
 
+/// Completes a name with its tenant. Which of several users is registered now must not decide whom a
+/// command changes.
+fn with_tenant(context: &Context, user: &str) -> Result<String, Status> {
+    let running = context.running.load();
+    let Some(registrar) = &running.config.registrar else { return Ok(user.to_owned()) };
+    let user = user.strip_prefix("sips:").or(user.strip_prefix("sip:")).unwrap_or(user);
+    let named = registrar.policy.qualify(&registrar.users, user);
+    named.map_err(|ambiguous| Status::invalid_argument(ambiguous.to_string()))
+}
+
 /// The registration that `user` names.
 async fn find(context: &Context, user: &str) -> Result<(usize, Registration), Status> {
     let aors: Arc<[String]> = addresses(context, user).into();
@@ -201,7 +211,7 @@ async fn remove(
     request: pb::RemoveRegistrationRequest,
 ) -> Result<pb::RemoveRegistrationReply, Status> {
     let pb::RemoveRegistrationRequest { aor, contact } = request;
-    let registered = find(&context, &aor).await?.1.aor;
+    let registered = find(&context, &with_tenant(&context, &aor)?).await?.1.aor;
     let answers = context
         .shards
         .ask(move |core, now, _| {

@@ -153,7 +153,10 @@ pub(super) async fn set(
     request: pb::SetUserRequest,
 ) -> Result<pb::UserSettings, Status> {
     let (aor, before) = context.settings_of(&request.user).map_err(|e| status(&e))?;
-    let after = changed(before.clone(), &request)?;
+    let mut after = changed(before.clone(), &request)?;
+    if request.ring_s.is_none() {
+        after.end_ring_with_forwarding(&before, &context.configured_settings(&aor));
+    }
     if after != before {
         context.change_settings(&aor, after.clone()).await.map_err(|e| status(&e))?;
         tracing::info!(user = %aor, "settings of a user were changed through the API");

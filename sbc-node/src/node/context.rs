@@ -15,6 +15,7 @@ use sbc_proto::admin::v1::AlarmEntry;
 use tokio::sync::Mutex;
 
 use super::alarms;
+use super::owners::Absences;
 use super::recordings::Recordings;
 use super::reload::{Reloads, Running};
 use super::replication::Replication;
@@ -99,6 +100,7 @@ pub struct Context {
     pub started_ms: u64,
     pub(crate) reloading: Mutex<()>,
     pub(crate) reloads: Arc<Reloads>,
+    pub(super) absences: Absences,
     pub(super) open_alarms: std::sync::Mutex<Vec<AlarmEntry>>,
     /// The certificates of management, API and console, each with the name of its listener.
     pub(super) listener_certificates: std::sync::Mutex<Vec<(&'static str, Arc<OwnCertificate>)>>,
@@ -123,6 +125,7 @@ impl Context {
             started_ms,
             reloading: Mutex::new(()),
             reloads: components.metrics.with(Arc::default()),
+            absences: Absences::default(),
             open_alarms: std::sync::Mutex::default(),
             listener_certificates: std::sync::Mutex::default(),
             state: AtomicU8::new(0),

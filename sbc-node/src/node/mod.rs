@@ -11,6 +11,7 @@ mod certificates;
 mod context;
 mod interfaces;
 pub(crate) mod media;
+mod owners;
 mod peers;
 pub(crate) mod recordings;
 mod reload;

@@ -138,7 +138,7 @@ impl Context {
             Ok(Err(problems)) => return ReloadResult { problems, ..ReloadResult::default() },
             Err(error) => return ReloadResult::refused(error.to_string()),
         };
-        // Refuse the reload if the users file has vanished: all its users would count as removed.
+        // Refuse the reload if the users file has vanished: all its users would be locked out.
         if let (Some(before), Some(after)) = (&running.config.users, &new.users)
             && after.is_file_new
             && !before.is_file_new
@@ -204,8 +204,8 @@ impl Context {
         if let Some(cluster) = &self.cluster {
             cluster.configured(&core);
         }
+        self.change_owners(&running.config, &new).await;
         self.give(&core, opened).await;
-        self.forget_removed(&running.config, &new).await;
         let retiring = retiring(&core.interfaces, &running);
         self.running.store(Arc::new(Running {
             path: running.path.clone(),

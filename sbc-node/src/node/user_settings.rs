@@ -10,9 +10,9 @@ use sbc_files::users::Edit;
 use tokio::sync::mpsc;
 
 use super::context::Context;
+use super::owners::record_owner;
 use super::replication::Replication;
 use super::users::UsersError;
-use crate::config::Config;
 use crate::store::items::{ItemChange, ItemError};
 use crate::store::users as stored;
 
@@ -44,6 +44,13 @@ impl Context {
         ))
     }
 
+    /// The settings in the entry of a user.
+    pub fn configured_settings(&self, aor: &str) -> Arc<UserSettings> {
+        let running = self.running.load();
+        let user = running.config.registrar.as_ref().and_then(|r| r.users.owner(aor));
+        user.and_then(|user| user.settings.clone()).unwrap_or_default()
+    }
+
     /// Changes the call settings of a user, and stores them.
     ///
     /// # Errors
@@ -68,6 +75,7 @@ impl Context {
             return Err(UsersError::NoRegistrar);
         };
         if let Some(cluster) = &self.cluster {
+            record_owner(cluster, config, aor);
             let key = stored::settings_key(aor);
             let command = Command::put_item(&key, None, stored::settings_out(&settings));
             match cluster.items.write(command).await {
@@ -88,14 +96,6 @@ impl Context {
         // From now on the settings in the file apply, which an operator may edit.
         registrar.settings.set(aor, None)?;
         Ok(())
-    }
-
-    /// Deletes the settings of the users that `before` had and `after` has not.
-    pub(super) async fn forget_removed(&self, before: &Config, after: &Config) {
-        let (Some(before), Some(after)) = (&before.registrar, &after.registrar) else { return };
-        for user in after.removed_since(before) {
-            self.forget_settings(after, user.aor()).await;
-        }
     }
 
     /// Deletes the settings that a user has changed, on all nodes.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use sbc_core::registrar::{AmbiguousUser, SettingsFull};
+use sbc_core::user_id::UserId;
 use sbc_files::tables::Text;
 use sbc_files::users::{self as file, Edit, EditError, Row, change};
 use tokio::sync::Notify;
@@ -56,6 +57,24 @@ impl Context {
     /// # Errors
     /// If neither the stored users nor those in force have changed.
     pub async fn edit_users(&self, edit: Edit) -> Result<(), UsersError> {
+        let Edit::Remove(name) = &edit else { return self.write_edit(edit).await };
+        let name = name.clone();
+        let before = self.running.load_full();
+        self.write_edit(edit).await?;
+        // Only the named user is removed on purpose. Others may be missing from a damaged file.
+        let after = self.running.load_full();
+        let (Some(old), Some(new)) = (&before.config.registrar, &after.config.registrar) else {
+            return Ok(());
+        };
+        let bare = name.split('@').next().unwrap_or_default();
+        let user = old.users.get(&name).or_else(|| old.users.get(bare));
+        let mut aors = user.map(|user| user.aors.clone()).unwrap_or_default();
+        aors.retain(|aor| !new.users.has(aor) && new.needs_entry(&UserId::new(&**aor)));
+        self.forget_users(new, aors).await;
+        Ok(())
+    }
+
+    async fn write_edit(&self, edit: Edit) -> Result<(), UsersError> {
         if let Some(cluster) = &self.cluster {
             match self.edit_shared(cluster, &edit).await {
                 // A node that is not updated yet reads only its file.
@@ -110,9 +129,6 @@ impl Context {
         if let Some(row) = &row {
             row.check().and_then(|()| source.accepts(row)).map_err(EditError::Bad)?;
         }
-        if let Edit::Add(_) = edit {
-            self.forget_former_owner(&source, &name, &realm).await;
-        }
         let key = stored::user_key(&name, &realm);
         let value = stored::user_out(&SharedUser { name, realm, row });
         cluster.items.write(Command::put_item(&key, None, value)).await?;
@@ -134,7 +150,7 @@ impl Context {
             return Ok(0);
         }
         if let Some(cluster) = &self.cluster {
-            match self.import_shared(cluster, &source, &new).await {
+            match self.import_shared(cluster, &new).await {
                 // A node that is not updated yet reads only its file.
                 Err(ItemError::NotYet) => {}
                 result => return Ok(result.map(|()| new.len())?),
@@ -143,16 +159,10 @@ impl Context {
         self.import_to_file(new).await
     }
 
-    async fn import_shared(
-        &self,
-        cluster: &Replication,
-        source: &Source,
-        rows: &[Row],
-    ) -> Result<(), ItemError> {
+    async fn import_shared(&self, cluster: &Replication, rows: &[Row]) -> Result<(), ItemError> {
         for window in rows.chunks(IMPORT_WINDOW) {
             let mut writes = Vec::with_capacity(window.len());
             for row in window {
-                self.forget_former_owner(source, &row.name, &row.realm).await;
                 let key = stored::user_key(&row.name, &row.realm);
                 let user = SharedUser {
                     name: row.name.clone(),
@@ -185,24 +195,6 @@ impl Context {
         Ok(added)
     }
 
-    /// Deletes settings that a former user of this name has left in the cluster. They remain if an
-    /// earlier release removed the user, or if the user was removed from the configuration while
-    /// all nodes were stopped.
-    async fn forget_former_owner(&self, source: &Source, name: &str, realm: &str) {
-        let running = self.running.load_full();
-        let Some(registrar) = running.config.registrar.as_ref().filter(|r| r.knows_all_users())
-        else {
-            return;
-        };
-        for domain in source.domains.iter().filter(|domain| !source.tenants || ***domain == *realm)
-        {
-            let aor = format!("{name}@{domain}");
-            if !registrar.users.has(&aor) {
-                self.forget_settings(registrar, &aor).await;
-            }
-        }
-    }
-
     /// Follows the users and settings of the cluster.
     pub(crate) fn follow_users(self: Arc<Self>) {
         let Some(cluster) = self.cluster.clone() else { return };
@@ -210,6 +202,7 @@ impl Context {
         let notify = Arc::clone(&changed);
         cluster.items.on_change(stored::USERS, move |_: ItemChange| notify.notify_one());
         self.follow_shared_settings(&cluster);
+        tokio::spawn(Arc::clone(&self).follow_owners(Arc::clone(&cluster)));
         tokio::spawn(async move {
             loop {
                 changed.notified().await;
@@ -222,7 +215,7 @@ impl Context {
     }
 
     /// Gives the shards the users of the cluster as they are now.
-    async fn take_shared(&self, cluster: &Replication) {
+    pub(super) async fn take_shared(&self, cluster: &Replication) {
         let _one_at_a_time = self.reloading.lock().await;
         let Some(mut source) = self.running.load().config.users.clone() else { return };
         let shared = shared_users(cluster);
@@ -251,8 +244,8 @@ impl Context {
         let mut core = (*running.core).clone();
         core.registrar = Some(running.keys.add_to(registrar.clone()));
         let core = Arc::new(core);
+        self.change_owners(&running.config, &config).await;
         self.give(&core, Vec::new()).await;
-        self.forget_removed(&running.config, &config).await;
         self.running.store(Arc::new(Running { config, core, ..(*running).clone() }));
     }
 }

@@ -17,6 +17,42 @@ use sbc_proto::record::v1 as wire;
 pub const USERS: &[u8] = b"user/all/";
 /// The names of settings begin with this, and go on with the address of record.
 pub const SETTINGS: &[u8] = b"set/all/";
+/// The names of the records of owners begin with this, and go on with the address of record.
+pub const OWNERS: &[u8] = b"own/all/";
+/// The names of stored messages and of MWI begin with this (`user_rows.rs`).
+pub const MESSAGES: &[u8] = b"msg/";
+
+/// The user to whom the settings and stored messages of an address belong.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Owner {
+    /// A hash of the user's HA1; `None` for a `[[user]]`, and if the user is not known.
+    pub credentials: Option<u64>,
+    /// The time at which a node missed the user, in Unix milliseconds.
+    pub absent_since_ms: Option<u64>,
+}
+
+/// The name of the item with the owner of an address.
+pub fn owner_key(aor: &str) -> Vec<u8> {
+    [OWNERS, aor.as_bytes()].concat()
+}
+
+pub fn owner_out(Owner { credentials, absent_since_ms }: Owner) -> Bytes {
+    wire::StoredOwner { credentials, absent_since_ms }.encode_to_vec().into()
+}
+
+pub fn owner_in(value: &[u8]) -> Option<Owner> {
+    let wire::StoredOwner { credentials, absent_since_ms } =
+        wire::StoredOwner::decode(value).ok()?;
+    Some(Owner { credentials, absent_since_ms })
+}
+
+/// The address of record that an item below `OWNERS`, `SETTINGS` or `MESSAGES` is about.
+pub fn address_of(name: &[u8], value: &[u8]) -> Option<Box<str>> {
+    match name.strip_prefix(OWNERS).or(name.strip_prefix(SETTINGS)) {
+        Some(aor) => Some(String::from_utf8_lossy(aor).into()),
+        None => Some(wire::UserRow::decode(value).ok()?.aor.into()),
+    }
+}
 
 /// The name of a user's item.
 pub fn user_key(name: &str, realm: &str) -> Vec<u8> {

@@ -14,6 +14,7 @@ mod history;
 mod mistakes;
 mod node;
 mod operate;
+mod owners;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;
 mod postgres;

@@ -195,6 +195,7 @@ fn commands_do_not_guess_the_tenant_and_a_removed_user_leaves_nothing() {
     for (words, why) in [
         ("users set 100 --forward 101", choices),
         ("users remove 100", choices),
+        ("registrations remove 100", choices),
         ("calls start 100 101", choices),
         ("users add 101@example.com --alias +4930111100", "another tenant has the number"),
     ] {

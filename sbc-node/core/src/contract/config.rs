@@ -78,8 +78,8 @@ pub struct RegistrarConfig {
 impl RegistrarConfig {
     /// The settings for calls to a user: those that it has changed, or else the configured ones.
     pub fn settings_of(&self, aor: &str) -> Option<Arc<UserSettings>> {
-        // Stored settings can outlast their user, if it was removed while the cluster was stopped.
-        if self.knows_all_users() && !self.users.has(aor) {
+        // The settings of a missing user stay stored, because the user may come back.
+        if !self.users.has(aor) && (self.knows_all_users() || self.settings.is_absent(aor)) {
             return None;
         }
         let changed = self.settings.get(self.users.main_address(aor));
@@ -101,17 +101,21 @@ impl RegistrarConfig {
             && self.policy.upstream_of(user.domain()).is_none()
     }
 
-    /// The addresses of record that `before` had and this configuration lacks. Without
-    /// authentication, or with a user directory or a core registrar, a user needs no entry and so
-    /// is not reported as removed.
+    /// Whether a user is gone when it loses its entry. Without authentication, or with a user
+    /// directory or a core registrar, a user needs none.
+    pub fn needs_entry(&self, user: &UserId) -> bool {
+        self.policy.auth.as_ref().is_some_and(|auth| auth.remote.is_none())
+            && self.policy.upstream_of(user.domain()).is_none()
+    }
+
+    /// The addresses of record that `before` had and this configuration lacks, if they need an entry.
     pub fn removed_since(&self, before: &RegistrarConfig) -> HashSet<UserId> {
-        let needs_entry = self.policy.auth.as_ref().is_some_and(|auth| auth.remote.is_none());
-        if !needs_entry || Arc::ptr_eq(&self.users, &before.users) {
+        if Arc::ptr_eq(&self.users, &before.users) {
             return HashSet::new();
         }
         let aors = before.users.iter().flat_map(|(_, user)| &user.aors);
         let gone = aors.filter(|aor| !self.users.has(aor)).map(|aor| UserId::new(&**aor));
-        gone.filter(|user| self.policy.upstream_of(user.domain()).is_none()).collect()
+        gone.filter(|user| self.needs_entry(user)).collect()
     }
 }
 

@@ -194,6 +194,8 @@ pub enum PresenceUpdate {
     Followed { package: Package, member: Box<str>, document: Bytes },
     /// The MWI state of the user's mailbox has been reported.
     Mwi(Mwi),
+    /// The user is removed for good: its stored messages and MWI are deleted.
+    Forget,
     /// Another node has written a row.
     Written(Box<Written>),
     /// The row of the subscription with this tag was not written.
@@ -330,6 +332,7 @@ impl Presence {
                 self.followed(now, aor, package, &member, &document);
             }
             PresenceUpdate::Mwi(waiting) => self.mailbox_reported(now, aor, waiting),
+            PresenceUpdate::Forget => self.forget_user(now, aor),
             PresenceUpdate::Written(written) => self.written(now, *written),
             PresenceUpdate::Unstored { tag } => self.watcher_unstored(&tag),
             PresenceUpdate::Seek => self.due.push_back(Due::FindPhones { aor: aor.into() }),
@@ -341,18 +344,27 @@ impl Presence {
         }
     }
 
-    /// Deletes the stored messages, publications and MWI of a removed user, and ends the subscriptions to it.
-    pub fn forget_user(&mut self, now: Instant, aor: &str) {
+    /// Deletes the publications of a user who has left the configuration, and ends the subscriptions
+    /// to it.
+    pub fn user_left(&mut self, now: Instant, aor: &str) {
         let Some(resource) = self.resources.get(aor) else { return };
         let watchers = resource.watchers.clone();
         let aor = self.name_of(aor);
-        self.drop_messages(&aor);
         self.drop_publications(&aor);
         for index in watchers {
             self.revoke(now, index, EndReason::NoResource);
         }
-        self.drop_mailbox(&aor);
         self.tidy(&aor);
+    }
+
+    fn forget_user(&mut self, now: Instant, aor: &str) {
+        self.user_left(now, aor);
+        if self.resources.contains_key(aor) {
+            let aor = self.name_of(aor);
+            self.drop_messages(&aor);
+            self.drop_mailbox(&aor);
+            self.tidy(&aor);
+        }
     }
 
     /// A phone of the user has registered, or the last one has left.

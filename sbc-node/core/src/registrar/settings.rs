@@ -5,10 +5,10 @@
 //! lock.
 
 use std::hash::BuildHasher;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
-use hashbrown::{DefaultHashBuilder, HashMap};
+use hashbrown::{DefaultHashBuilder, HashMap, HashSet};
 
 /// Longest number or address that calls are forwarded to.
 const TARGET_MAX: usize = 128;
@@ -57,6 +57,14 @@ impl UserSettings {
         self.ring.or_else(|| self.no_answer.as_ref().map(|_| RING))
     }
 
+    /// Resets the ring timeout if forwarding on no answer was turned off since `before`. A timeout
+    /// that the operator configured without such forwarding is restored.
+    pub fn end_ring_with_forwarding(&mut self, before: &UserSettings, configured: &UserSettings) {
+        if before.no_answer.is_some() && self.no_answer.is_none() {
+            self.ring = if configured.no_answer.is_none() { configured.ring } else { None };
+        }
+    }
+
     /// Whether calls can be forwarded to a text: a number, a user, or a user with its domain.
     pub fn is_target(text: &str) -> bool {
         let is_plain = |c: char| c.is_alphanumeric() || "+*#._-@".contains(c);
@@ -81,6 +89,8 @@ pub struct ChangedSettings {
     hasher: DefaultHashBuilder,
     /// Maximum number of users in one stripe.
     max: usize,
+    /// Addresses whose user is missing. Their settings are kept for its return, but not applied.
+    absent: RwLock<HashSet<Box<str>>>,
 }
 
 impl ChangedSettings {
@@ -91,7 +101,22 @@ impl ChangedSettings {
             stripes,
             hasher: DefaultHashBuilder::default(),
             max: max.div_ceil(STRIPES),
+            absent: RwLock::default(),
         }
+    }
+
+    /// Notes that the user of an address is missing, or that its absence has ended.
+    pub fn set_absent(&self, aor: &str, is_absent: bool) {
+        let mut absent = self.absent.write().unwrap_or_else(PoisonError::into_inner);
+        if is_absent {
+            absent.insert(aor.into());
+        } else {
+            absent.remove(aor);
+        }
+    }
+
+    pub fn is_absent(&self, aor: &str) -> bool {
+        self.absent.read().unwrap_or_else(PoisonError::into_inner).contains(aor)
     }
 
     fn with<R: Default>(

@@ -1,5 +1,6 @@
-//! Ends everything that a shard holds for users who were removed, so that their phones lose access and
-//! the next owner of a name inherits nothing. Calls that are up go on.
+//! Ends the registrations, subscriptions and publications of users who have left the configuration, so
+//! that their phones lose access. Calls that are up go on. Stored messages and MWI stay until
+//! `PresenceUpdate::Forget`, because the user may only be missing from a damaged file.
 
 use crate::b2bua::{Calls, Cx};
 use crate::contract::RegistrarConfig;
@@ -21,7 +22,7 @@ pub(super) fn forget(cx: &mut Cx<'_>, calls: &mut Calls, before: &RegistrarConfi
             registrar.remove(cx.now, user.aor(), "");
         }
         if let Some(presence) = &mut cx.env.presence {
-            presence.forget_user(cx.now, user.aor());
+            presence.user_left(cx.now, user.aor());
         }
     }
     // Subscriptions that an earlier release has written name their subscriber only in From.

@@ -75,6 +75,30 @@ impl Registering {
         let answer = self.send(user, expires, &format!("Authorization: {value}\r\n"));
         answer.split(' ').nth(1).unwrap().to_owned()
     }
+
+    /// Sends a MESSAGE with an answer to the challenge; returns the final status.
+    pub(crate) fn message(&mut self, user: &str, password: &str, to: &str) -> String {
+        let uri = format!("sip:{to}@example.com");
+        let mut send = |more: &str| {
+            self.cseq += 1;
+            let (own, n) = (self.phone.address, self.cseq);
+            let message = format!(
+                "MESSAGE {uri} SIP/2.0\r\nVia: SIP/2.0/UDP {own};branch=z9hG4bKm{n}\r\n\
+                 Max-Forwards: 70\r\nFrom: <sip:{user}@example.com>;tag=m\r\nTo: <{uri}>\r\n\
+                 Call-ID: m{n}@{own}\r\nCSeq: {n} MESSAGE\r\n{more}\
+                 Content-Type: text/plain\r\nContent-Length: 2\r\n\r\nhi"
+            );
+            self.phone.send(self.sbc, &message);
+            self.phone.receive("SIP/2.0 ")
+        };
+        let challenge = send("");
+        let offers = challenge.lines().filter_map(|l| l.strip_prefix("Proxy-Authenticate: "));
+        let account = Account { username: user.into(), realm: None, password: password.into() };
+        let mut answerer = Answerer::choose(offers, &account).expect(&challenge);
+        let value = answerer.authorize("MESSAGE", &uri, b"", "cn");
+        let answer = send(&format!("Proxy-Authorization: {value}\r\n"));
+        answer.split(' ').nth(1).unwrap().to_owned()
+    }
 }
 
 /// A phone at an address that belongs to no trunk.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::hoster::*;
 use super::world::*;
 use crate::contract::Input;
-use crate::presence::Policy;
+use crate::presence::{Policy, PresenceUpdate};
 use crate::registrar::{UserSettings, Users};
 use crate::sip::{HeaderName, Message};
 
@@ -65,19 +65,25 @@ fn a_relayed_subscription_of_a_removed_user_ends() {
 }
 
 #[test]
-fn the_next_owner_of_a_name_gets_neither_the_old_phone_nor_its_messages() {
-    let mut h = Hoster::begin(with_presence());
-    let absent = Phone("102@b.example");
-    B100.sends(&mut h.w, "MESSAGE", "sip:102@b.example", "Content-Type: text/plain\n\nprivate");
-    assert_eq!(B100.status(&h.w), Some(202));
-    for removed in [Some(absent), Some(B101), None] {
-        configure(&mut h, with_presence(), removed);
+fn a_missing_user_loses_its_phones_and_keeps_its_messages_until_it_is_forgotten() {
+    for is_forgotten in [false, true] {
+        let mut h = Hoster::begin(with_presence());
+        let absent = Phone("102@b.example");
+        B100.sends(&mut h.w, "MESSAGE", "sip:102@b.example", "Content-Type: text/plain\n\nprivate");
+        assert_eq!(B100.status(&h.w), Some(202));
+        for removed in [Some(absent), Some(B101), None] {
+            configure(&mut h, with_presence(), removed);
+        }
+        if is_forgotten {
+            let update = Box::new(PresenceUpdate::Forget);
+            h.w.input(Input::PresenceUpdate { aor: absent.0.into(), update });
+        }
+        absent.sends(&mut h.w, "REGISTER", "sip:b.example", "");
+        h.w.ms(1_000);
+        assert_eq!(absent.got(&h.w).is_none(), is_forgotten);
+        B100.calls(&mut h.w, "sip:101@b.example");
+        assert_eq!(B100.status(&h.w), Some(480));
     }
-    absent.sends(&mut h.w, "REGISTER", "sip:b.example", "");
-    h.w.ms(1_000);
-    assert!(absent.got(&h.w).is_none());
-    B100.calls(&mut h.w, "sip:101@b.example");
-    assert_eq!(B100.status(&h.w), Some(480));
 }
 
 #[test]
