@@ -1,5 +1,7 @@
 //! Files of calls that go as expected, that do not, and that cannot be read.
 
+mod manual;
+
 use std::path::PathBuf;
 
 use super::*;
