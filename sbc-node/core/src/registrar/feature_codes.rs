@@ -128,12 +128,7 @@ impl UserSettings {
                 };
                 target.clone_from(to);
                 settings.ring = ring.or(settings.ring);
-                // Turning off forwarding on no answer also resets the ring timeout. A timeout that
-                // the operator configured without such forwarding is restored.
-                if self.no_answer.is_some() && settings.no_answer.is_none() {
-                    settings.ring =
-                        if configured.no_answer.is_none() { configured.ring } else { None };
-                }
+                settings.end_ring_with_forwarding(self, configured);
             }
             Wish::Incomplete => {}
         }
