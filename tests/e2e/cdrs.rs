@@ -52,6 +52,7 @@ fn no_cdr_is_lost_when_both_disks_that_had_it_are_lost_in_turn() {
         let number = (1..=3).find(has_cdrs).expect("a node with CDRs");
         lost.push(number);
         let dir = three.node(number).dir.clone();
+        let id = three.id(number);
         three.kill(number);
         std::fs::remove_dir_all(dir).expect("lose the disk");
         wait_for("an export that names the lost node", LONG, || {
@@ -59,6 +60,12 @@ fn no_cdr_is_lost_when_both_disks_that_had_it_are_lost_in_turn() {
             (exported == calls && complaint?.contains("may be incomplete")).then_some(())
         });
         three.restart(number);
+        // The next loss would cost the majority while the former self still counts.
+        wait_for("the former self to be removed", LONG, || {
+            let status = three.any().try_ctl("cluster status")?;
+            status["nodes"].as_array()?.iter().all(|node| node["id"] != id).then_some(())
+        });
+        three.wait_up(3);
     }
     for node in three.nodes.iter().flatten() {
         wait_for("a complete export", LONG, || {
