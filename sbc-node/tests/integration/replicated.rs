@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::common::{NoMedia, eventually};
 use sbc_cluster::{Cluster, Config, Handle, Limits};
@@ -18,6 +18,7 @@ use sbc_edge::telemetry::cdr::{CdrWriter, Settings};
 use sbc_node::config::{self, FailoverMode, Keys};
 use sbc_node::node::{Made, core_config};
 use sbc_node::store::bans::ClusterBans;
+use sbc_node::store::binding::aor_key;
 use sbc_node::store::cluster::{ClusterStore, Parts};
 use sbc_node::store::delivery::Delivery;
 use sbc_node::store::ended::{self, Settler};
@@ -110,8 +111,9 @@ async fn a_contact_deleted_while_changes_were_missed_is_no_longer_called() {
 async fn a_user_who_logs_off_during_a_burst_is_deleted_after_it() {
     let dir = tempfile::tempdir().unwrap();
     let handle = cluster(dir.path(), 4);
+    let (shard, mailbox) = mailbox().unwrap();
     let cdrs = CdrWriter::start(Settings::default(), "n1").unwrap();
-    let delivery = Arc::new(Delivery::new(vec![]));
+    let delivery = Arc::new(Delivery::new(vec![shard]));
     let parts = ended::Parts {
         handle: handle.clone(),
         name: "n1",
@@ -134,12 +136,31 @@ async fn a_user_who_logs_off_during_a_burst_is_deleted_after_it() {
         ended: Settler::new(parts).unwrap().0,
         stats: Arc::default(),
     });
+    let key = aor_key("alice@example.com");
+    let rows = || handle.read(|tables| tables.bindings(key).count());
+    for contact in 0..8 {
+        let hour = Duration::from_secs(3_600);
+        let put = sbc_cluster::Command::put_binding(key, contact, hour, false, "contact".into());
+        // A stall may cost the lease, without which no binding is written.
+        eventually("a contact", || {
+            let (done, result) = std::sync::mpsc::channel();
+            handle.submit(put.clone(), hour, move |committed| done.send(committed).unwrap());
+            result.recv().unwrap().ok()
+        });
+    }
+    assert_eq!(rows(), 8);
+    let write = |aor, gone| {
+        let record = AorRecord { aor, bindings: Vec::new(), gone };
+        store.write(0, StoreId(1), None, Record::Aor(Box::new(record)));
+    };
+    // Only four proposals fit. The others fail, as all do without a lease.
     let gone = (0..8).map(|contact| Gone { contact, own_only: false }).collect();
-    let record = AorRecord { aor: "alice@example.com".into(), bindings: Vec::new(), gone };
-    store.write(0, StoreId(1), None, Record::Aor(Box::new(record)));
-    let read =
-        |counter: &std::sync::atomic::AtomicU64| counter.load(std::sync::atomic::Ordering::Relaxed);
-    eventually("all deletes", || (read(&store.stats.bindings) == 8).then_some(()));
-    assert_eq!(read(&store.stats.bindings_failed), 0);
+    write("alice@example.com".into(), gone);
+    eventually("all deletes", || {
+        if let Some(Command::Input(Input::RewriteBindings { aor, gone })) = mailbox.next_command() {
+            write(aor, gone);
+        }
+        (rows() == 0).then_some(())
+    });
     handle.stop();
 }
