@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use sbc_cluster::{
     Cluster, Command, Config, Handle as ClusterHandle, JoinKey, NodeId, NodeState, Origin,
-    ProposeError,
+    ProposeError, StartError, StoreError,
 };
 use sbc_core::contract::{Duties, Input};
 use sbc_core::digest::NonceKey;
@@ -161,7 +161,7 @@ pub(crate) fn start(
     let made = emulated(made);
     forget_removed(config)?;
     let _inside = runtime.enter();
-    let handle = Cluster::start(made).context("cluster")?;
+    let handle = start_or_rejoin(made, config)?;
     let takeover = |handle, delivery| start_takeover(handle, delivery, config);
     let (replication, settler) =
         assemble((name, handle), config, shards, sink, nas, runtime, takeover)?;
@@ -299,6 +299,21 @@ fn start_takeover(
         let _ = ended.send(());
     })?;
     Ok((taken, end))
+}
+
+/// Starts the cluster node. With a join key, a node whose directory was found to be an earlier state
+/// gives up its id, as if it had been removed.
+fn start_or_rejoin(made: Config, config: &ClusterConfig) -> anyhow::Result<ClusterHandle> {
+    match Cluster::start(made.clone()) {
+        Err(StartError::Store(StoreError::Outdated)) if made.key.is_some() => {
+            tracing::warn!("the data directory is an earlier state of this node");
+            let mark = config.data.join(REMOVED);
+            std::fs::write(&mark, "outdated\n").with_context(|| mark.display().to_string())?;
+            forget_removed(config)?;
+            Cluster::start(made).context("cluster")
+        }
+        started => started.context("cluster"),
+    }
 }
 
 /// Empties the data directory of a node that was removed from its cluster, so that
@@ -591,7 +606,7 @@ impl Source for Replication {
             counter "sbc_cluster_keys_lost" = taken.keyless;
             /// Contacts of users written to the log, or deleted there.
             counter "sbc_cluster_bindings_written" = &written.bindings;
-            /// Contacts not committed in time; the next refresh writes them.
+            /// Contacts not committed in time; they are written again.
             counter "sbc_cluster_bindings_failed" = &written.bindings_failed;
             /// Subscriptions of phones written to the log, or deleted there.
             counter "sbc_cluster_subscriptions_written" = &written.subscriptions;
