@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::error::StartError;
 use crate::join_key::JoinKey;
+use crate::raft_node::DEFAULT_HANDOVER;
 
 /// Configuration of one node.
 #[derive(Clone, Debug)]
@@ -78,7 +79,7 @@ pub struct Etcd {
     pub user: Option<(String, PathBuf)>,
 }
 
-/// Time limits of the cluster. All nodes should have the same ones.
+/// Time limits of the cluster. Nodes may differ in `lease` and `handover`.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     /// The time for which a node may use its floating addresses after a majority confirmed it.
@@ -99,7 +100,7 @@ impl Timing {
     /// (`floating` in `sbc-node` asserts it). `lease` ends well before.
     pub const DEFAULT: Timing = Timing {
         lease: Duration::from_millis(1_050),
-        handover: Duration::from_millis(1_280),
+        handover: DEFAULT_HANDOVER,
         heartbeat: Duration::from_millis(100),
         election: Duration::from_millis(400),
         propose: Duration::from_millis(500),

@@ -11,9 +11,11 @@ use sbc_proto::cluster::v1::command::Op;
 
 use super::RaftNode;
 use super::leadership::PROPOSE_AGAIN;
-use crate::config::Timing;
 use crate::state::{Node, Tables};
 use crate::types::NodeId;
+
+/// The default delay, which no node records. All releases in a cluster must agree on it.
+pub(crate) const DEFAULT_HANDOVER: Duration = Duration::from_millis(1_280);
 
 /// The setting has the node's name, so that a node that replaces it leaves no row behind.
 fn setting_key(node: &Node) -> String {
@@ -24,7 +26,7 @@ fn setting_key(node: &Node) -> String {
 fn recorded(tables: &Tables, id: NodeId) -> Duration {
     let value = tables.node(id).and_then(|node| tables.setting(&setting_key(node)));
     let nanos = value.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes);
-    nanos.map_or(Timing::DEFAULT.handover, Duration::from_nanos)
+    nanos.map_or(DEFAULT_HANDOVER, Duration::from_nanos)
 }
 
 impl RaftNode {

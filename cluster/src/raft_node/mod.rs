@@ -48,6 +48,7 @@ use crate::event::Event;
 use crate::state::{Frozen, Position, Tables, UnsupportedVersion};
 use crate::types::{CommandResult, NodeId};
 
+pub(crate) use handover::DEFAULT_HANDOVER;
 pub(crate) use leadership::REMOVAL_NOTICE;
 pub(crate) use lease::LeaseCell;
 pub(crate) use session::ReplyId;
