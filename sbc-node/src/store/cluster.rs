@@ -8,9 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use sbc_cluster::{
-    Command, CommandResult, Dialog, DialogKey, Handle, NodeId, ProposeError, Tables,
-};
+use sbc_cluster::{Command, CommandResult, Dialog, DialogKey, Handle, NodeId, Tables};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
     AdoptMode, Cdr, DialogName, Input, MessageOwner, PickupMessage, Record, Replaced,
