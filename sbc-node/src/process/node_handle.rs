@@ -105,6 +105,7 @@ impl NodeHandle for ShardNodeHandle {
                 if let Some(tap) = &self.tap {
                     tap.ended(&cdr);
                 }
+                self.store.ending(&cdr);
                 if let Some(cdr) = self.pending.take(cdr, Instant::now()) {
                     self.store.ended(cdr, &self.cdrs);
                 }

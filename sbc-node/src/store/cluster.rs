@@ -410,6 +410,10 @@ impl Store for ClusterStore {
         }
     }
 
+    fn ending(&self, cdr: &Cdr) {
+        self.ended.ending(cdr.call, cdr.written);
+    }
+
     fn ended(&self, cdr: Box<Cdr>, sink: &CdrSink) {
         self.ended.ended(cdr, sink);
     }

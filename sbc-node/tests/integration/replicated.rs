@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use crate::common::{NoMedia, eventually};
 use sbc_cluster::{Cluster, Config, Handle, Limits};
 use sbc_core::b2bua::WallClock;
-use sbc_core::contract::{Input, Record, StoreId};
+use sbc_core::call_id::CallId;
+use sbc_core::contract::{Input, Record, StoreId, Written};
 use sbc_core::net::{InterfaceId, Transport};
 use sbc_core::registrar::{AorRecord, AorState, BindingRecord, Gone, ReplicatedBinding};
 use sbc_core::shard::Core;
@@ -162,5 +163,28 @@ async fn a_user_who_logs_off_during_a_burst_is_deleted_after_it() {
         }
         (rows() == 0).then_some(())
     });
+    handle.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replicated_call_counts_as_ended_while_its_cdr_waits_for_the_relay() {
+    let dir = tempfile::tempdir().unwrap();
+    let handle = cluster(dir.path(), 1_000);
+    let cdrs = CdrWriter::start(Settings::default(), "n1").unwrap();
+    let delivery = Arc::new(Delivery::new(Vec::new()));
+    let (calls, _settler) = Settler::new(ended::Parts {
+        handle: handle.clone(),
+        name: "n1",
+        data: dir.path(),
+        handover: Duration::ZERO,
+        delivery: Arc::clone(&delivery),
+        sink: cdrs.sink(),
+        searches: tokio::sync::mpsc::channel(1).0,
+    })
+    .unwrap();
+    calls.ending(CallId(1), Written::Committed);
+    calls.ending(CallId(2), Written::Never);
+    assert!(delivery.has_ended(CallId(1)));
+    assert!(!delivery.has_ended(CallId(2)), "nothing would ever settle it");
     handle.stop();
 }

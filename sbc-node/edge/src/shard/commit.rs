@@ -50,6 +50,9 @@ pub trait Store: Send + Sync {
         false
     }
 
+    /// A call has ended, but its CDR may wait for the relay: [`Store::ended`] follows within seconds.
+    fn ending(&self, _: &Cdr) {}
+
     /// A call attempt has ended: writes its CDR to `sink`, unless another node does.
     fn ended(&self, cdr: Box<Cdr>, sink: &CdrSink) {
         sink.push(&cdr);

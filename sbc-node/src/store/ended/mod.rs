@@ -119,6 +119,14 @@ impl EndedCalls {
         self.media_timeout_ms.store(timeout.map_or(0, millis), Ordering::Relaxed);
     }
 
+    /// Marks a call as ended before its CDR is complete. The takeover's audit would otherwise delete
+    /// its dialog as one that no shard continues, and the CDR would be left to a node that has none.
+    pub fn ending(&self, call: CallId, written: Written) {
+        if written != Written::Never {
+            self.calls.write().unwrap_or_else(PoisonError::into_inner).insert(call);
+        }
+    }
+
     /// Has the CDR of a call written once in the whole cluster.
     pub fn ended(&self, mut cdr: Box<Cdr>, sink: &CdrSink) {
         if cdr.written == Written::Never {
@@ -148,6 +156,7 @@ impl EndedCalls {
     /// The dialog may exist, or may still be committed, so it is deleted in any case.
     fn write_at_once(&self, cdr: &Cdr, sink: &CdrSink) {
         self.handle.submit(Command::delete_dialog(dialog_key(cdr.call)), BACKGROUND, |_| {});
+        self.calls.write().unwrap_or_else(PoisonError::into_inner).remove(&cdr.call);
         sink.push(cdr);
     }
 
