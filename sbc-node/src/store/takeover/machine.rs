@@ -167,8 +167,12 @@ impl Parts {
             | Event::BanChanged { .. }
             | Event::BindingChanged { .. }
             | Event::MembersChanged
-            | Event::Removed
-            | Event::Stopped { .. } => {}
+            | Event::Removed => {}
+            // The lease ends with the cluster node, and that is no loss of the quorum to log.
+            Event::Stopped { .. } => {
+                self.quorum = Quorum::Lost;
+                step.broadcast(CoreCommand::NoMajority(true));
+            }
         }
     }
 
