@@ -8,7 +8,7 @@ use crate::types::{BindingChange, DialogKey, NodeId, Table};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// Floating addresses to add and announce, or to remove, at once. After a removal that a move
-    /// asked for, call [`Handle::addresses_dropped`](crate::Handle::addresses_dropped) with the
+    /// asked for, write [`Command::release_addresses`](crate::Command::release_addresses) with the
     /// number of that request.
     OwnedAddresses {
         add: Vec<String>,
@@ -53,7 +53,7 @@ pub enum Event {
     /// A snapshot replaced the tables, or events were missed. Read the tables again.
     Reloaded,
     /// This node must move its calls away: write what is not written yet, drop the floating
-    /// addresses, then call [`Handle::hand_over`](crate::Handle::hand_over) with `drain`, which
+    /// addresses, then write [`Command::hand_over`](crate::Command::hand_over) with `drain`, which
     /// identifies this drain.
     DrainRequested {
         drain: u64,

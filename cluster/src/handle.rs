@@ -159,14 +159,6 @@ impl Handle {
         self.shared.lease.age(clock::now())
     }
 
-    /// Whether this node holds the floating address now.
-    pub fn owns_address(&self, address: &str) -> bool {
-        let is_held = |tables: &Tables| {
-            tables.address(address).is_some_and(|row| row.is_held_by(self.shared.id))
-        };
-        self.lease_valid() && self.read(is_held)
-    }
-
     /// The floating addresses that this node holds now.
     pub fn owned_addresses(&self) -> Vec<String> {
         if !self.lease_valid() {
@@ -206,27 +198,6 @@ impl Handle {
     /// Writes a snapshot now and shortens the log.
     pub fn take_snapshot(&self) {
         self.shared.mailbox.input(Input::TakeSnapshot);
-    }
-
-    /// Reports that the edge has dropped the addresses of a group that it was asked to release.
-    /// `asked` is the latest [`Address::asked`](crate::Address::asked) among them, read when none
-    /// of those addresses was on a device any more.
-    pub async fn addresses_dropped(
-        &self,
-        group: u32,
-        asked: u64,
-    ) -> Result<Committed, ProposeError> {
-        let node = self.shared.id.0;
-        let op = Op::ReleaseAddresses(pb::ReleaseAddresses { group, node, asked });
-        self.propose(Command::new(op)).await
-    }
-
-    /// Reports that the edge is ready to hand everything over, after [`Event::DrainRequested`]: all
-    /// is written and the floating addresses are dropped. The other nodes take over now. `drain` is
-    /// the number in the event.
-    pub async fn hand_over(&self, drain: u64) -> Result<Committed, ProposeError> {
-        let id = self.shared.id.0;
-        self.propose(Command::new(Op::HandOver(pb::HandOver { id, drain }))).await
     }
 
     /// Creates a token with which one node may join until `ttl` has passed. It contains the hash of

@@ -153,7 +153,7 @@ fn a_node_that_leaves_is_informed_and_the_last_cannot_leave() {
         until(WAIT, "two voters", || a.status().core.voters.len() == 2 && b.lease_valid());
         until(WAIT, "b is up", || state_of(&b, b.id()) == Some(NodeState::Up));
         b.propose_within(Command::drain(b.id(), false), WAIT).await.expect("commit");
-        b.hand_over(1).await.expect("commit");
+        b.propose(Command::hand_over(b.id(), 1)).await.expect("commit");
         let left = b.propose_within(Command::remove_node(b.id()), Duration::from_secs(10)).await;
         assert_eq!(left.expect("answered").outcome, CommandResult::Done { changed: true });
         until(WAIT, "one voter", || a.status().core.voters.len() == 1);
@@ -161,7 +161,7 @@ fn a_node_that_leaves_is_informed_and_the_last_cannot_leave() {
         b.stop();
 
         a.propose_within(Command::drain(a.id(), false), WAIT).await.expect("commit");
-        a.hand_over(1).await.expect("commit");
+        a.propose(Command::hand_over(a.id(), 1)).await.expect("commit");
         let last = a.propose_within(Command::remove_node(a.id()), WAIT).await.expect("commit");
         assert_eq!(last.outcome, CommandResult::Rejected(Rejection::Last));
     });
@@ -235,7 +235,8 @@ fn addresses_and_calls_are_handed_over_while_all_live() {
         wait_for(&mut events, removed).await;
         assert!(b.owned_addresses().is_empty(), "not before a said so");
         let asked = a.read(|t| t.address("192.0.2.9").and_then(|row| row.is_asked_of(a.id())));
-        a.addresses_dropped(1, asked.expect("asked for")).await.expect("commit");
+        let release = Command::release_addresses(1, a.id(), asked.expect("asked for"));
+        a.propose(release).await.expect("commit");
         until(WAIT, "b holds it", || b.owned_addresses() == ["192.0.2.9"]);
         let owner = b.read(|tables| tables.dialog(&key(1)).map(|dialog| dialog.owner));
         assert_eq!(owner, Some(b.id()));
@@ -244,7 +245,7 @@ fn addresses_and_calls_are_handed_over_while_all_live() {
         let mut events = b.subscribe();
         a.propose_within(Command::drain(b.id(), false), WAIT).await.expect("commit");
         wait_for(&mut events, |event| *event == Event::DrainRequested { drain: 1 }).await;
-        b.hand_over(1).await.expect("commit");
+        b.propose(Command::hand_over(b.id(), 1)).await.expect("commit");
         until(WAIT, "a has it all", || a.owned_addresses() == ["192.0.2.9"]);
         let owner = a.read(|tables| tables.dialog(&key(1)).map(|dialog| dialog.owner));
         assert_eq!(owner, Some(a.id()));
