@@ -83,7 +83,7 @@ impl CoreStats {
             counter "sbc_call_stray_answers" {shard} = calls.stray_answers;
             /// Calls taken over.
             counter "sbc_calls_adopted" {shard} = calls.adopted;
-            /// Calls that could not be taken over: their trunk or interface is not configured here.
+            /// Calls and subscriptions that ended at a takeover: their interface or address is not here.
             counter "sbc_calls_adopt_failed" {shard} = calls.adopt_failed;
             /// Legs of calls taken over that accepted this node's addresses by re-INVITE: two per
             /// call.

@@ -72,7 +72,7 @@ pub struct Stats {
     pub credentials_withheld: u64,
     /// Calls taken over from other nodes.
     pub adopted: u64,
-    /// Records that could not be taken over: their trunk or interface is not configured here.
+    /// Calls and subscriptions that ended at a takeover: their interface or address is not here.
     pub adopt_failed: u64,
     /// Legs of adopted calls that accepted our addresses by re-INVITE, and final responses that
     /// refused them. A refused re-INVITE is repeated while the call lives.

@@ -114,7 +114,7 @@ impl Subscriptions {
         }
         let legs = (restored_leg(cx, &record.a), restored_leg(cx, &record.b));
         let (Some(mut a), Some(mut b)) = legs else {
-            // A trunk or interface is not configured here.
+            // An interface is not configured here.
             cx.env.stats.adopt_failed += 1;
             return;
         };
