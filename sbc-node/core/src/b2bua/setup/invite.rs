@@ -2,12 +2,11 @@
 //!
 //! Choosing the next target and sending our INVITE to it is in `targets.rs` and `attempt.rs`.
 
-use super::pickup;
 use crate::b2bua::call::{
     Call, CallKey, DialogRef, Facts, FinalRefusal, FraudEntry, Leg, Negotiation, Peer, Phase,
     Setup, slot,
 };
-use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, Refuse};
+use crate::b2bua::env::{Candidate, Cx, GroupState, Incoming, PickupStage, Refuse};
 use crate::b2bua::inbound::demands::{encoding, not_understood, require};
 use crate::b2bua::inbound::originator::{Originator, application_for};
 use crate::b2bua::message::uas::{remote_target, uas_dialog};
@@ -102,7 +101,7 @@ pub(crate) fn accept(
     {
         return Err(NotYet::Control { application, route: plan.route.clone() });
     }
-    let replaced = pickup::lead_to_caller(cx, candidate, &query, &mut plan);
+    let replaced = lead_to_caller(cx, candidate, &query, &mut plan);
     bodies(message, trunk, &mut plan)?;
     let user = sender.account(&candidate.named, &incoming.flow);
     let user = user.as_deref();
@@ -116,6 +115,29 @@ pub(crate) fn accept(
     permit.join(caller(cx, user, &plan)?);
     let fraud_entry = check_fraud(cx, user, trunk, &plan)?;
     Ok(Accepted { originator, plan, permit, fraud_entry, replaced })
+}
+
+/// Makes the plan of a pickup that is left to the caller lead to the caller's trunk, because only
+/// that one knows the dialog. Returns the dialog for Replaces; `None` for all other INVITEs.
+fn lead_to_caller(
+    cx: &mut Cx<'_>,
+    candidate: &Candidate,
+    query: &RouteQuery<'_>,
+    plan: &mut Plan,
+) -> Option<Replaced> {
+    let PickupStage::ToCaller(caller) = &candidate.pickup.as_ref()?.stage else { return None };
+    let trunk = cx.env.routing.table().trunk_by_name(&caller.trunk)?.clone();
+    if caller.user.is_none() {
+        plan.targets.retain(|hop| hop.trunk.id == trunk.id && !caller.is_anonymous);
+    }
+    if plan.targets.is_empty() {
+        let number = if caller.is_anonymous { "anonymous" } else { query.ruri_user };
+        let source = &candidate.sender.trunk;
+        *plan = cx.env.routing.route_to(cx.now, source, query, &trunk, 0, number.to_owned());
+        plan.targets.iter_mut().for_each(|hop| hop.show_caller_id());
+    }
+    let far = Some((caller.trunk.clone(), caller.dialog.clone()));
+    Some(Replaced { far, ..Replaced::default() })
 }
 
 /// Checks that do not depend on where the call goes.

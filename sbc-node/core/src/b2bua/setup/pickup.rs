@@ -24,12 +24,11 @@ use crate::b2bua::waiting::ringing::longest_ringing;
 use crate::consult::Decision;
 use crate::contract::{
     CallerDialog, Cdr, DialogName, EndCause, EndedBy, Event, FoundCall, PickupClaim, PickupQuery,
-    PickupStep, PickupTarget, Replaced, ResolveId, ShardAddress,
+    PickupStep, PickupTarget, ResolveId, ShardAddress,
 };
 use crate::ids::ShardHint;
 use crate::presence::uri_of;
 use crate::registrar::PickupCode;
-use crate::routing::{Plan, RouteQuery};
 use crate::user_id::UserId;
 
 /// The time after which a search has found nothing. Shards without such a call do not reply.
@@ -210,29 +209,6 @@ fn is_left_to(cx: &Cx<'_>, caller: &CallerDialog, query: &PickupQuery) -> bool {
     let has_code = cx.env.registrar.as_ref().is_some_and(|r| r.policy().codes.has_pickup());
     let is_ours = has_code && cx.env.config.calls.anchor_media;
     !is_ours && !tenancy::are_apart(cx, caller.user.as_ref(), Some(&query.picker))
-}
-
-/// Makes the plan of a pickup that is left to the caller lead to the caller's trunk, because only
-/// that one knows the dialog. Returns the dialog for Replaces; `None` for all other INVITEs.
-pub(super) fn lead_to_caller(
-    cx: &mut Cx<'_>,
-    candidate: &Candidate,
-    query: &RouteQuery<'_>,
-    plan: &mut Plan,
-) -> Option<Replaced> {
-    let PickupStage::ToCaller(caller) = &candidate.pickup.as_ref()?.stage else { return None };
-    let trunk = cx.env.routing.table().trunk_by_name(&caller.trunk)?.clone();
-    if caller.user.is_none() {
-        plan.targets.retain(|hop| hop.trunk.id == trunk.id && !caller.is_anonymous);
-    }
-    if plan.targets.is_empty() {
-        let number = if caller.is_anonymous { "anonymous" } else { query.ruri_user };
-        let source = &candidate.sender.trunk;
-        *plan = cx.env.routing.route_to(cx.now, source, query, &trunk, 0, number.to_owned());
-        plan.targets.iter_mut().for_each(|hop| hop.show_caller_id());
-    }
-    let far = Some((caller.trunk.clone(), caller.dialog.clone()));
-    Some(Replaced { far, ..Replaced::default() })
 }
 
 /// Asks the shard of the call for it, because the picker's rules allow the pickup.
