@@ -58,7 +58,6 @@ impl Config {
             rotate_bytes: Some(cdr.rotate_bytes),
             rotate_every: cdr.rotate_every,
             keep: Some(cdr.keep),
-            ..cdr::Settings::default()
         }
     }
 }

@@ -55,6 +55,9 @@ impl FileId {
     }
 }
 
+/// The files that this node has written itself.
+type OwnFiles = BTreeMap<FileId, (PathBuf, fs::Metadata)>;
+
 pub(super) struct CdrFiles {
     origin: u64,
     /// The file that the node writes.
@@ -98,7 +101,7 @@ impl CdrFiles {
 
     /// The node's own files, and the number of rotated ones. The current file comes first, so that a
     /// rotation meanwhile hides nothing.
-    fn own(&self) -> io::Result<(BTreeMap<FileId, (PathBuf, fs::Metadata)>, usize)> {
+    fn own(&self) -> io::Result<(OwnFiles, usize)> {
         let mut own = BTreeMap::new();
         if let Some(file) = open_regular(&self.current)?
             && let Some(id) = self.id_of(&file)?
