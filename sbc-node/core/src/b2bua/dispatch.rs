@@ -12,6 +12,7 @@ use super::dialogs::hang_up_stray;
 use super::env::{Cx, Purpose, ResolveFor, TIMER_LEFT, Timer};
 use super::in_dialog::commit::continue_change;
 use super::media_services::digit_in;
+use super::offer_answer::in_dialog::absorb_inherited_offer;
 use super::served;
 use super::setup::targets::Dialer;
 use super::takeover::rebind::{flow_of_device, flow_of_peer};
@@ -182,6 +183,7 @@ impl Calls {
         match known {
             Some(dialog) => {
                 self.with(cx, dialog.call, |call, cx| {
+                    absorb_inherited_offer(call, cx, dialog.side, message);
                     if let Some(mut agent) = call.agent(dialog.side, 0) {
                         agent.acknowledge_again(cx, message);
                     }

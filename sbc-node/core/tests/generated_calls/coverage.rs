@@ -107,6 +107,11 @@ impl Coverage {
         }
     }
 
+    /// The number of messages or events of one kind.
+    pub(crate) fn count(&self, kind: &str) -> usize {
+        self.traffic.get(kind).copied().unwrap_or(0)
+    }
+
     /// Each step and pairing that must happen, with its count.
     pub(crate) fn counts(&self) -> Vec<(String, usize)> {
         let mut counts = Vec::new();

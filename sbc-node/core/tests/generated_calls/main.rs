@@ -42,77 +42,84 @@ use script::{Action, Script};
 /// These scripts make about 2,000 calls, with their consultations and transfers.
 const SEEDS: u64 = 1_300;
 
-/// Rules that the SBC still breaks in some calls. They fail the test only with `CALL_SEEDS`.
-const KNOWN_FAULTS: &[&str] = &[
-    // The asserted identity of a side is not replicated, so its first refresh after a takeover is
-    // announced to the other leg. That peer's answer then lists fewer formats than its offer did.
-    "a takeover changes formats that are not in use",
-];
+/// These have about as many crashes.
+const CRASH_SEEDS: u64 = 400;
+
+type Generator = fn(u64) -> Script;
 
 fn variable(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
     Some(value.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
 }
 
-fn is_excused(rule: &str) -> bool {
-    KNOWN_FAULTS.contains(&rule) && variable("CALL_SEEDS").is_none()
-}
-
 /// The shortest script that breaks the same rule as that of a seed, with its ladder.
-fn explain(seed: u64, rule: &str) -> String {
+fn explain(generate: Generator, seed: u64, rule: &str) -> String {
     let fails = |script: &Script| play(script, false).fault.is_some_and(|(f, _)| f.rule == rule);
-    let script = Script::generate(seed).shrink(fails);
+    let script = generate(seed).shrink(fails);
     let run = play(&script, true);
     let detail = run.fault.map(|(fault, _)| fault.detail).unwrap_or_default();
     format!("CALL_SEED={seed}: {rule}: {detail}\n{script}\n{}", run.ladder)
 }
 
-fn replay(seed: u64) {
-    let script = Script::generate(seed);
+fn replay(generate: Generator, seed: u64) {
+    let script = generate(seed);
     let run = play(&script, true);
     println!("{script}\n{}", run.ladder);
     if let Some((fault, _)) = run.fault {
-        panic!("{}", explain(seed, fault.rule));
+        panic!("{}", explain(generate, seed, fault.rule));
     }
 }
 
-#[test]
-fn generated_calls_keep_the_rules_of_sip_and_sdp_and_have_audio() {
-    play::catch_panics();
-    if let Some(seed) = variable("CALL_SEED") {
-        return replay(seed);
-    }
-    let asked = variable("CALL_SEEDS");
-    let seeds = asked.unwrap_or(SEEDS);
+/// Plays the scripts of the first `seeds` seeds, none of which may break a rule.
+fn play_all(generate: Generator, seeds: u64) -> Coverage {
     let mut coverage = Coverage::default();
     let mut failures: BTreeMap<&str, BTreeMap<Action, Vec<u64>>> = BTreeMap::new();
     for seed in 0..seeds {
-        let script = Script::generate(seed);
+        let script = generate(seed);
         let run = play(&script, false);
         coverage.add(&script, &run);
         if let Some((fault, action)) = run.fault {
             failures.entry(fault.rule).or_default().entry(action).or_default().push(seed);
         }
     }
-    failures.retain(|rule, _| !is_excused(rule));
     for (rule, actions) in &failures {
         println!("\n### {rule}");
         for (action, seeds) in actions {
             println!("{} in {action:?}, seeds {:?}", seeds.len(), &seeds[..seeds.len().min(4)]);
         }
         let first = actions.values().flatten().min().expect("a seed for each rule");
-        println!("{}", explain(*first, rule));
+        println!("{}", explain(generate, *first, rule));
     }
-
-    let counts = coverage.counts();
-    if asked.is_some() {
-        counts.iter().for_each(|(pairing, count)| println!("{count:>7} {pairing}"));
+    if variable("CALL_SEEDS").is_some() {
+        coverage.counts().iter().for_each(|(pairing, count)| println!("{count:>7} {pairing}"));
     }
     assert!(failures.is_empty(), "broken rules: {:#?}", failures.keys());
+    coverage
+}
+
+#[test]
+fn generated_calls_keep_the_rules_of_sip_and_sdp_and_have_audio() {
+    play::catch_panics();
+    if let Some(seed) = variable("CALL_SEED") {
+        return replay(Script::generate, seed);
+    }
+    let seeds = variable("CALL_SEEDS").unwrap_or(SEEDS);
+    let counts = play_all(Script::generate, seeds).counts();
     if seeds >= SEEDS {
         let missing: Vec<_> = counts.iter().filter(|(_, count)| *count == 0).collect();
         assert!(missing.is_empty(), "these have never happened: {missing:#?}");
     }
+}
+
+#[test]
+fn generated_calls_survive_a_crash_within_a_transaction() {
+    play::catch_panics();
+    if let Some(seed) = variable("CALL_SEED") {
+        return replay(Script::with_crashes, seed);
+    }
+    let seeds = variable("CALL_SEEDS").unwrap_or(CRASH_SEEDS);
+    let crashes = play_all(Script::with_crashes, seeds).count("crashes");
+    assert!(u64::try_from(crashes).is_ok_and(|crashes| crashes >= seeds / 2), "{crashes} crashes");
 }
 
 #[test]

@@ -19,8 +19,10 @@ struct History {
     rseq: Option<u32>,
     /// Each new SDP, the last one last.
     sdps: Vec<SentSdp>,
-    /// Another node has taken the dialog over since the last new version.
+    /// Another node has taken the dialog over since the last jump of the version.
     is_taken_over: bool,
+    /// The number of messages in `sent` that former nodes have sent.
+    inherited: usize,
 }
 
 struct SentSdp {
@@ -43,9 +45,15 @@ impl Monitor {
     }
 
     /// The next node cannot know whether the last SDP was replicated. A version that the peer has
-    /// seen would hide a change from it, so the node may skip versions once.
+    /// seen would hide a change from it, so the node may skip versions once. Nor can it know which
+    /// transactions are complete.
     pub(crate) fn take_over(&mut self) {
-        self.dialogs.values_mut().for_each(|history| history.is_taken_over = true);
+        for history in self.dialogs.values_mut() {
+            history.is_taken_over = true;
+            history.inherited = history.sent.len();
+            history.open_invite = None;
+            history.open_offer = None;
+        }
     }
 
     pub(crate) fn peer_sends(&mut self, party: usize, message: &Message) {
@@ -112,7 +120,7 @@ impl History {
 
     fn check_response(&mut self, response: &Message) -> Checked {
         let is_final = |sent: &&Message| sent.status() >= Some(200);
-        let mut finals = self.sent.iter().filter(is_final);
+        let mut finals = self.sent[self.inherited..].iter().filter(is_final);
         let is_over = finals
             .any(|sent| sent.branch() == response.branch() && sent.method() == response.method());
         ensure!(!is_over, "a response follows the final one", "{}", response.title());
@@ -136,8 +144,9 @@ impl History {
             if !repeatable.any(|sent| sent.text == text) {
                 let step = format!("{highest} to {}", sdp.version);
                 ensure!(sdp.version > highest, "a changed SDP has an old version", "{step}");
-                let may_skip = std::mem::take(&mut self.is_taken_over);
-                ensure!(sdp.version == highest + 1 || may_skip, "the SDP version jumps", "{step}");
+                let is_next = sdp.version == highest + 1;
+                let is_allowed = is_next || std::mem::take(&mut self.is_taken_over);
+                ensure!(is_allowed, "the SDP version jumps", "{step}");
             }
         }
         self.sdps.push(SentSdp { sdp, text: text.to_owned(), request, is_refused: false });

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::Once;
 
 use sbc_core::contract::{AdoptMode, Input, MediaReport};
 use sbc_core::media::Digit;
@@ -56,7 +57,9 @@ pub(crate) struct Run {
 pub(crate) fn play(script: &Script, has_ladder: bool) -> Run {
     let mut run = play_once(script, true, has_ladder);
     let has_takeover = |played: &Played| played.action == Action::Takeover;
-    if run.fault.is_none() && run.steps.iter().any(has_takeover) {
+    // A request that a crash has interrupted is sent again, and may then have another outcome.
+    let has_crash = script.steps.iter().any(|step| step.crash.is_some());
+    if run.fault.is_none() && !has_crash && run.steps.iter().any(has_takeover) {
         let twin = play_once(script, false, has_ladder);
         if twin.fault.is_some() {
             return twin;
@@ -71,6 +74,7 @@ pub(crate) fn play(script: &Script, has_ladder: bool) -> Run {
 
 fn compare(with: &[Played], without: &[Played]) -> Option<(Fault, Action)> {
     let mut is_taken_over = false;
+    let mut has_refreshed = false;
     let mut lesser = None;
     for (with, without) in with.iter().zip(without) {
         is_taken_over |= with.action == Action::Takeover;
@@ -83,7 +87,9 @@ fn compare(with: &[Played], without: &[Played]) -> Option<(Fault, Action)> {
             let detail = format!("\n   with: {a:?}\nwithout: {b:?}");
             return Some((Fault { rule: "a takeover changes the call", detail }, with.action));
         }
-        if with.listed != without.listed {
+        // Session timers start again at a takeover, so the sides may refresh in another order.
+        has_refreshed |= is_taken_over && with.action == Action::Wait;
+        if with.listed != without.listed && !has_refreshed {
             let rule = "a takeover changes formats that are not in use";
             let detail = format!("{:?}, without it {:?}", with.listed, without.listed);
             lesser.get_or_insert((Fault { rule, detail }, with.action));
@@ -99,13 +105,16 @@ thread_local! {
 
 /// Keeps the panics of a run off the output: each is a fault, and shrinking repeats it many times.
 pub(crate) fn catch_panics() {
-    let usual = panic::take_hook();
-    panic::set_hook(Box::new(move |info| {
-        PANIC.with_borrow_mut(|text| match text {
-            Some(text) => *text = info.to_string(),
-            None => usual(info),
-        });
-    }));
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let usual = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            PANIC.with_borrow_mut(|text| match text {
+                Some(text) => *text = info.to_string(),
+                None => usual(info),
+            });
+        }));
+    });
 }
 
 fn play_once(script: &Script, takes_over: bool, has_ladder: bool) -> Run {
@@ -147,7 +156,7 @@ impl Stage {
 
     fn play(&mut self, step: &Step) -> Checked<Played> {
         self.world.note(format_args!("== {step}"));
-        self.world.begin_step(step.lost);
+        self.world.begin_step(step);
         let ending = self.act(step)?;
         let mut played = Played {
             action: step.action,

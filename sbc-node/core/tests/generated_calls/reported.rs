@@ -14,8 +14,13 @@ fn script(parties: &[(&[Codec], &[Feature])], steps: &[(Action, usize)]) -> Scri
     let mut parties: Vec<Party> = (0..RECORDER).map(party).collect();
     parties.push(Party { codecs: Codec::VOICE.to_vec(), features: vec![OneCodec] });
     let steps = [&[(Action::Call, 0)], steps, &[(Action::HangUp, 0)]].concat();
-    let steps =
-        steps.into_iter().map(|(action, side)| Step { action, side, lost: None, gap_ms: 0 });
+    let steps = steps.into_iter().map(|(action, side)| Step {
+        action,
+        side,
+        lost: None,
+        gap_ms: 0,
+        crash: None,
+    });
     Script { parties, steps: steps.collect() }
 }
 

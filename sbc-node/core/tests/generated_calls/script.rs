@@ -279,6 +279,18 @@ pub(crate) struct Step {
     pub(crate) lost: Option<u32>,
     /// The delay of the second request of a glare.
     pub(crate) gap_ms: u64,
+    pub(crate) crash: Option<Crash>,
+}
+
+/// The end of the node within a step. Another one goes on with the same addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Crash {
+    /// The number of messages and commits that reach the node first.
+    pub(crate) after: u32,
+    /// The node goes on for as long as its lease, but none of its writes is committed.
+    pub(crate) is_cut_off: bool,
+    /// The next node ends too, and none of its writes is committed.
+    pub(crate) is_repeated: bool,
 }
 
 impl Step {
@@ -289,7 +301,7 @@ impl Step {
         let lost = rng.random_ratio(1, 4).then(|| rng.random_range(0..messages));
         let is_glare = matches!(action, Action::Glare(_));
         let gap_ms = if is_glare { rng.random_range(0..4) * 8 } else { 0 };
-        Step { action, side: rng.random_range(0..2), lost, gap_ms }
+        Step { action, side: rng.random_range(0..2), lost, gap_ms, crash: None }
     }
 }
 
@@ -334,6 +346,25 @@ impl Script {
         Script { parties, steps }
     }
 
+    /// The script of a seed, with a crash in most steps that change the session.
+    pub(crate) fn with_crashes(seed: u64) -> Script {
+        let mut script = Script::generate(seed);
+        let rng = &mut StdRng::seed_from_u64(!seed);
+        for step in &mut script.steps {
+            let inputs = match step.action {
+                Action::Invite(_) | Action::Update(_) => 6,
+                Action::Glare(_) => 12,
+                _ => continue,
+            };
+            step.crash = rng.random_ratio(3, 4).then(|| Crash {
+                after: rng.random_range(0..inputs),
+                is_cut_off: rng.random_ratio(1, 3),
+                is_repeated: rng.random_ratio(1, 4),
+            });
+        }
+        script
+    }
+
     /// The smallest script that `fails`, of those that this one becomes by leaving things out.
     pub(crate) fn shrink(mut self, fails: impl Fn(&Script) -> bool) -> Script {
         loop {
@@ -368,6 +399,9 @@ impl Script {
         add(&|script| script.steps[0].action = Action::Call);
         for at in 0..self.steps.len() {
             add(&|script| script.steps[at].lost = None);
+            add(&|script| script.steps[at].crash = None);
+            add(&|script| script.steps[at].crash.iter_mut().for_each(|c| c.is_repeated = false));
+            add(&|script| script.steps[at].crash.iter_mut().for_each(|c| c.is_cut_off = false));
         }
         for at in 0..self.parties.len() {
             add(&|script| script.parties[at].features.clear());
@@ -399,6 +433,9 @@ impl fmt::Display for Step {
         write!(f, "{:?} by side {}", self.action, self.side)?;
         if self.gap_ms > 0 {
             write!(f, ", {} ms apart", self.gap_ms)?;
+        }
+        if let Some(crash) = self.crash {
+            write!(f, ", {crash:?}")?;
         }
         self.lost.map_or(Ok(()), |lost| write!(f, ", message {lost} is lost"))
     }

@@ -18,7 +18,7 @@ use crate::monitor::Monitor;
 use crate::node;
 use crate::peer::Peer;
 use crate::relay::Relay;
-use crate::script::{Party, name};
+use crate::script::{Crash, Party, Step, name};
 use crate::sdp::Sdp;
 
 const LATENCY_MS: u64 = 10;
@@ -27,6 +27,8 @@ const SILENCE_MS: u64 = 4_500;
 /// No step takes longer, or needs more messages.
 const STEP_MS_MAX: u64 = 120_000;
 const STEP_MESSAGES_MAX: u32 = 400;
+/// The time for which a node that is cut off goes on.
+const LEASE_MS: u64 = 1_050;
 
 struct Datagram {
     arrives_at: u64,
@@ -52,6 +54,10 @@ pub(crate) struct World {
     /// The number of messages in this step, and the one to lose.
     messages: u32,
     lost: Option<u32>,
+    /// The crash of this step, until it begins.
+    crash: Option<Crash>,
+    /// The times at which the node and its successor end. Until the last one, no write is committed.
+    deaths: VecDeque<u64>,
     /// The number of messages so far of each method and status, of `lost` ones, and of `calls`.
     pub(crate) traffic: BTreeMap<String, usize>,
     /// `None` unless the run is to be shown.
@@ -81,6 +87,8 @@ impl World {
             records: Vec::new(),
             messages: 0,
             lost: None,
+            crash: None,
+            deaths: VecDeque::new(),
             traffic: BTreeMap::new(),
             ladder: has_ladder.then(String::new),
         }
@@ -92,15 +100,35 @@ impl World {
         }
     }
 
-    pub(crate) fn begin_step(&mut self, lost: Option<u32>) {
+    pub(crate) fn begin_step(&mut self, step: &Step) {
         self.messages = 0;
-        self.lost = lost;
+        self.lost = step.lost;
+        self.crash = step.crash;
+    }
+
+    /// Counts an input towards the crash of the step. Returns whether the node is dead by then.
+    fn dies_before(&mut self, input: &Input) -> bool {
+        if !matches!(input, Input::Message { .. } | Input::Stored { .. }) {
+            return false;
+        }
+        let Some(crash) = self.crash.take_if(|crash| crash.after == 0) else {
+            self.crash.iter_mut().for_each(|crash| crash.after -= 1);
+            return false;
+        };
+        let first = if crash.is_cut_off { self.now + LEASE_MS } else { self.now };
+        self.deaths.push_back(first);
+        self.deaths.extend(crash.is_repeated.then_some(first + LEASE_MS));
+        self.note(format_args!("no write is committed any more"));
+        !crash.is_cut_off
     }
 
     pub(crate) fn input(&mut self, input: Input) -> Checked {
         let now = self.start + Duration::from_millis(self.now);
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
+            if self.dies_before(&input) {
+                break;
+            }
             self.core.handle(now, input, &mut self.relay);
             while let Some(output) = self.core.poll() {
                 inputs.extend(self.output(output)?);
@@ -113,6 +141,7 @@ impl World {
     fn output(&mut self, output: Output) -> Checked<Option<Input>> {
         match output {
             Output::Transmit(transmit) => self.transmit(transmit)?,
+            Output::Store { .. } if !self.deaths.is_empty() => {}
             Output::Store { id, wait, record } => {
                 if let Record::Call(call) = record {
                     self.records.retain(|known| known.id != call.id);
@@ -199,10 +228,15 @@ impl World {
             u64::try_from(micros.div_ceil(1000)).expect("a call of minutes")
         });
         let peers = self.peers.iter().filter_map(Peer::deadline).min();
-        let next = [arrival, core, peers].into_iter().flatten().min();
+        let next = [arrival, core, peers, self.deaths.front().copied()].into_iter().flatten().min();
         let Some(next) = next.filter(|next| *next <= end) else { return Ok(false) };
         self.set_clock(next);
-        if let Some(datagram) = self.wire.pop_front_if(|datagram| datagram.arrives_at <= next) {
+        if self.deaths.pop_front_if(|at| *at <= next).is_some() {
+            *self.traffic.entry("crashes".into()).or_default() += 1;
+            self.replace_node(AdoptMode::Address)?;
+        } else if let Some(datagram) =
+            self.wire.pop_front_if(|datagram| datagram.arrives_at <= next)
+        {
             if datagram.is_for_sbc {
                 let data = Bytes::from(datagram.message.to_string());
                 self.input(Input::Message { flow: node::flow(datagram.party), data })?;
@@ -241,6 +275,12 @@ impl World {
 
     /// The node dies, and another one goes on from the replicated calls.
     pub(crate) fn take_over(&mut self, mode: AdoptMode) -> Checked {
+        self.replace_node(mode)?;
+        self.settle()
+    }
+
+    fn replace_node(&mut self, mode: AdoptMode) -> Checked {
+        self.note(format_args!("another node takes over"));
         self.nodes += 1;
         self.monitor.take_over();
         self.core = new_core(&self.parties, self.start, self.now, self.nodes);
@@ -248,7 +288,7 @@ impl World {
         for record in self.records.clone() {
             self.input(Input::Adopt { record: Box::new(record), mode })?;
         }
-        self.settle()
+        Ok(())
     }
 
     /// After the last call and its timers, nothing may be left.

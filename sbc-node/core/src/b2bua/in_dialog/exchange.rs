@@ -208,9 +208,8 @@ impl Call {
             Some((kind, body)) => out.finish_with(&kind, &body),
             None => body::finish(out, sdp.as_deref()),
         };
-        let confirms_offer =
-            status < 300 && exchange.kind == ExchangeKind::Session { offered: true };
-        if confirms_offer && commit::is_needed(self, cx) {
+        let is_change = matches!(exchange.kind, ExchangeKind::Session { .. });
+        if is_change && status < 300 && commit::is_needed(self, cx) {
             commit::hold_answer(self, cx, from, pending.again(), (status, data));
         } else if let Some(mut agent) = self.agent(from, fork) {
             agent.respond(cx, pending, status, data);

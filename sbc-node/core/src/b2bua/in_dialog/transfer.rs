@@ -201,6 +201,10 @@ impl Call {
         }
         let by = transfer.by;
         let seq = transfer.seq;
+        // A NOTIFY that overtook our BYE would have it refused for its CSeq (RFC 3261 §12.2.2).
+        if self.exchanges.iter().any(|open| open.to == by && open.kind == ExchangeKind::Bye) {
+            return;
+        }
         let request = Request::own(by, Method::Notify, ExchangeKind::Plain);
         self.start_exchange(cx, request, |out| {
             let state = match status {

@@ -5,13 +5,13 @@ use bytes::Bytes;
 use super::align::{Answering, Former};
 use super::early_offer::offers_early;
 use super::encryption::LegSdp;
-use super::fax;
 use super::passing::{Passing, Refusal, Role};
-use crate::b2bua::call::{Call, Leg, Phase};
+use super::{fax, formats};
+use crate::b2bua::call::{Call, Leg, Phase, Revision};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::body;
 use crate::media::Side;
-use crate::sdp::Sdp;
+use crate::sdp::{Codec, Sdp};
 use crate::sip::Message;
 
 impl Call {
@@ -194,6 +194,40 @@ pub(crate) fn absorb_offer(
         Some(offer) => media.answer_again(cx, side, (a, b), offer).ok(),
         None => own_offer(leg),
     }
+}
+
+/// Takes the offer in the 2xx to an INVITE that the node before us has sent without SDP. The other side
+/// waits for no offer any more, so the answer for the ACK is our SDP in force, made to fit.
+pub(crate) fn absorb_inherited_offer(
+    call: &mut Call,
+    cx: &mut Cx<'_>,
+    side: Side,
+    ok: &Message,
+) -> Option<Bytes> {
+    let Call { a, phase, media, .. } = call;
+    let b = &mut phase.up_mut()?.b;
+    let leg = match side {
+        Side::A => &mut *a,
+        Side::B => &mut *b,
+    };
+    if !leg.dialog.is_inherited_offer(ok.cseq().ok()?.number) || media.is_renegotiating() {
+        return None;
+    }
+    let offer = body::sdp(ok)?;
+    let offered = Sdp::parse(&offer).ok()?;
+    let said = leg.sdp.local()?.clone();
+    let mut ours = Sdp::parse(&said).ok()?;
+    ours.fit(&offered);
+    for (media, offered) in ours.media_mut().iter_mut().zip(offered.media()) {
+        let codecs = offered.codecs();
+        let is_offered = |codec: &Codec<'_>| codecs.iter().any(|other| other.is_same(codec));
+        if media.media_codecs().iter().any(is_offered) {
+            formats::retain(media, &codecs);
+        }
+    }
+    let fitted = leg.sdp.redraft(&mut ours);
+    leg.sdp.revise(fitted, Revision::Own);
+    media.answer_again(cx, side, (a, b), &offer).ok()
 }
 
 fn is_unanswerable(leg: &Leg) -> bool {

@@ -153,6 +153,17 @@ impl CallRecording {
         self.current = Some(Box::new(recording));
     }
 
+    /// Lets our CSeq and `o=` version jump by a further `step` in the restored dialogs with recorders.
+    pub(crate) fn skip_numbers(&mut self, step: u32) {
+        let recorders = self.current.iter_mut().flat_map(|recording| &mut recording.recorders);
+        for recorder in recorders {
+            if let RecorderState::Session(session) = &mut recorder.state {
+                session.leg.dialog.inherit(step, None);
+                session.leg.sdp.skip_versions(step);
+            }
+        }
+    }
+
     /// Gives up the recording of a call that another node carries on, without a BYE.
     pub(crate) fn leave(&mut self, cx: &mut Cx<'_>) {
         let Some(mut recording) = self.current.take() else { return };

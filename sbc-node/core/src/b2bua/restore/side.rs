@@ -26,6 +26,7 @@ use crate::contract::{
 use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
 use crate::media::Side;
 use crate::net::Flow;
+use crate::sdp::{Media, Sdp};
 use crate::sip::{self, Builder, HeaderName, Limits, Method};
 use crate::transaction::AdoptedServer;
 
@@ -62,8 +63,30 @@ pub(crate) fn mark_unsettled(call: &Call, legs: [&mut ReplicatedLeg; 2]) {
     for (side, leg) in Side::BOTH.into_iter().zip(legs) {
         if call.phase.up().is_some() && is_unsettled(call, side) {
             UNANNOUNCED.clone_into(&mut leg.contact);
+            let padded = leg.sdp_local.as_ref().and_then(|ours| with_offered_streams(call, ours));
+            leg.sdp_local = padded.or(leg.sdp_local.take());
         }
     }
+}
+
+/// Our SDP with a declined `m=` line for each stream that the open offer adds, because a later offer
+/// must not have fewer (RFC 3264 §8). `None` if it adds none.
+fn with_offered_streams(call: &Call, ours: &Bytes) -> Option<Bytes> {
+    if !call.media.open {
+        return None;
+    }
+    let held = call.exchanges.held.as_ref().and_then(|held| match &held.step {
+        HeldStep::Offer { offer, .. } => offer.as_ref(),
+        HeldStep::Answer { .. } => None,
+    });
+    let received = Side::BOTH.into_iter().filter_map(|side| call.leg(side)?.sdp.remote());
+    let offers = received.chain(held).filter_map(|text| Sdp::parse(text).ok());
+    let mut longest = offers.max_by_key(|offer| offer.media().len())?;
+    longest.media_mut().iter_mut().for_each(Media::reject);
+    let declined = longest.to_bytes();
+    let known = Sdp::parse(ours).ok()?.media().len();
+    let first_new = memchr::memmem::find_iter(&declined, b"\nm=").nth(known)? + 1;
+    Some([&ours[..], declined.get(first_new..)?].concat().into())
 }
 
 /// Covers what [`side_record`] and [`mark_unsettled`] write for a call that is up.
@@ -143,10 +166,10 @@ fn unanswered_offer(call: &Call, side: Side) -> Option<u32> {
 
 /// The CSeq that a re-INVITE without SDP has on the leg of `to`, or will have at least.
 fn offerless_seq(call: &Call, to: Side) -> Option<u32> {
-    if let Some(held) = &call.exchanges.held {
-        let is_offerless =
-            held.from != to && matches!(held.step, HeldStep::Offer { offer: None, .. });
-        return call.leg(to)?.dialog.local_seq.checked_add(1).filter(|_| is_offerless);
+    if let Some(held) = &call.exchanges.held
+        && matches!(held.step, HeldStep::Offer { offer: None, .. })
+    {
+        return call.leg(to)?.dialog.local_seq.checked_add(1).filter(|_| held.from != to);
     }
     let mut sent = call.exchanges.iter().filter(|exchange| exchange.to == to);
     let open = sent.find(|exchange| exchange.kind == ExchangeKind::Session { offered: false });
@@ -159,6 +182,12 @@ fn has_hung_up(call: &Call, side: Side) -> bool {
     held.is_some_and(|bye| bye.side == side) || call.phase.has_left(side)
 }
 
+/// The further jump of our CSeq and `o=` version in each dialog of a record.
+pub(crate) fn age_step(cx: &Cx<'_>, record: &ReplicatedCall) -> u32 {
+    let age_ms = record.written_ms.map_or(0, |written_ms| cx.unix_ms().saturating_sub(written_ms));
+    u32::try_from(age_ms / SKIP_EVERY_MS).map_or(SKIP_MAX, |step| step.min(SKIP_MAX))
+}
+
 /// Restores a side of a call that is up, and completes the transactions of the other node.
 pub(crate) fn restore_side(call: &mut Call, cx: &mut Cx<'_>, whole: &ReplicatedCall, side: Side) {
     let record = &whole.sides[slot(side)];
@@ -169,8 +198,7 @@ pub(crate) fn restore_side(call: &mut Call, cx: &mut Cx<'_>, whole: &ReplicatedC
         private: record.is_private,
         ..ConnectedIdentity::default()
     };
-    let age_ms = whole.written_ms.map_or(0, |written_ms| cx.unix_ms().saturating_sub(written_ms));
-    let step = u32::try_from(age_ms / SKIP_EVERY_MS).map_or(SKIP_MAX, |step| step.min(SKIP_MAX));
+    let step = age_step(cx, whole);
     let Some(mut agent) = call.agent(side, 0) else { return };
     agent.leg.dialog.inherit(step, record.offerless_seq);
     agent.leg.sdp.skip_versions(step);

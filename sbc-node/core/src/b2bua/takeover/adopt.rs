@@ -13,7 +13,7 @@ use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::b2bua::message::wire;
-use crate::b2bua::restore::side::restore_side;
+use crate::b2bua::restore::side::{age_step, restore_side};
 use crate::b2bua::restore::{group_here, restored_leg, turn, wants_body};
 use crate::contract::{AdoptMode, Destination, EndCause, EndedBy, ReplicatedCall, Written};
 use crate::ids::ShardHint;
@@ -91,6 +91,7 @@ impl Calls {
             if let Some(recording) = &record.recording {
                 let mode = if obstacle.is_some() { AdoptMode::End } else { mode };
                 call.with_recording(|new, call| new.restore(cx, call, recording, mode));
+                call.recordings.skip_numbers(age_step(cx, record));
             }
             if let Some(obstacle) = obstacle {
                 return call.end_adopted(cx, obstacle, record.early.is_some());

@@ -1,5 +1,7 @@
 //! A node carries on the calls of another.
 
+mod in_flight;
+
 use super::basic::*;
 use super::recording::renegotiate;
 use super::session::hang_up;

@@ -179,6 +179,7 @@ fn the_target_stops_ringing_when_the_other_side_hangs_up() {
     w.answer(Who::B, &cancel, 200, "", "");
     w.answer(Who::B, &invite, 487, "caroltag", "");
     let bye = w.expect(Who::A, "BYE");
+    w.nothing(Who::A);
     w.answer(Who::A, &bye, 200, "", "");
     w.assert_clean();
 }

@@ -1,0 +1,368 @@
+//! Requests inside a call while its node fails, and changes that wait for their commit.
+
+use crate::contract::{
+    AdoptMode, Command, EndedBy, HandOverRound, Input, ReplicatedCall, SendError,
+};
+use crate::net::{ConnId, Flow, Transport};
+use crate::routing::{DtmfMode, Transfers};
+use crate::shard::tests::basic::*;
+use crate::shard::tests::dtmf_services::b_dials_and_hangs_up;
+use crate::shard::tests::session::hang_up;
+use crate::shard::tests::world::*;
+use crate::sip::{HeaderName, Message};
+
+const FLOATING: u32 = 1;
+const REFER_TO: &str = "Refer-To: <sip:+4940777@10.0.0.9>\n";
+
+fn settings(seed: u8) -> Settings {
+    let mut settings = Settings { seed, groups: [FLOATING; 2], tcp: true, ..Settings::new() };
+    settings.pbx.transfers = Transfers::CarryOut;
+    settings
+}
+
+fn call_with(settings: Settings) -> (World, UpCall) {
+    let mut w = settings.begin();
+    let call = set_up(&mut w, "", "");
+    (w, call)
+}
+
+/// The node that goes on from a record after `ms`.
+fn successor(record: &ReplicatedCall, ms: u64) -> World {
+    let mut w = settings(2).begin();
+    w.ms(record.written_ms.unwrap() - 1_000_000 + ms);
+    let record = Box::new(ReplicatedCall { answered_ms: 0, ..record.clone() });
+    w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    w
+}
+
+fn take_over(old: &World) -> World {
+    successor(old.records.last().unwrap(), 1_300)
+}
+
+fn hold_offer() -> String {
+    sdp(&SDP_A.replace("sendrecv", "sendonly").replace("2353687637", "2353687638"))
+}
+
+fn hold_answer() -> String {
+    sdp(&format!("{}a=recvonly\n", SDP_B.replace("bob 1 1", "bob 1 2")))
+}
+
+fn a_says(w: &mut World, call: &UpCall, method: &str, seq: u32, rest: &str) -> String {
+    let text = a_request(w, &call.ok, method, seq, rest);
+    w.says(Who::A, &text);
+    text
+}
+
+fn end_commit(w: &mut World, replicated: bool) {
+    let id = w.held.pop_front().unwrap();
+    w.input(Input::Stored { id, replicated });
+}
+
+fn is_hold(message: &Message) -> bool {
+    String::from_utf8_lossy(message.body()).contains("a=sendonly")
+}
+
+fn seq(message: &Message) -> u32 {
+    message.cseq().unwrap().number
+}
+
+#[test]
+fn an_offer_and_its_2xx_each_wait_for_a_commit() {
+    let (mut w, call) = call_with(settings(1));
+    w.hold_stores = true;
+    a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+    w.ms(1_000);
+    w.nothing(Who::A);
+    w.nothing(Who::B);
+    end_commit(&mut w, true);
+    let invite = w.expect(Who::B, "INVITE");
+    w.ms(200);
+    w.expect(Who::A, "100");
+    w.answer(Who::B, &invite, 200, "", &hold_answer());
+    w.nothing(Who::A);
+    let crossing = b_request(&mut w, &call.invite, "bobtag", "INVITE", 1, &sdp(SDP_B));
+    w.says(Who::B, &crossing);
+    w.expect(Who::B, "491");
+    end_commit(&mut w, true);
+    w.expect(Who::A, "200");
+    assert_eq!(w.core.stats().unreplicated, 0);
+}
+
+#[test]
+fn a_refresh_that_changes_nothing_needs_no_write() {
+    let (mut w, call) = call_with(settings(1));
+    a_says(&mut w, &call, "INVITE", 102, &sdp(SDP_A));
+    w.expect(Who::A, "200");
+    a_says(&mut w, &call, "ACK", 102, "");
+    a_says(&mut w, &call, "UPDATE", 103, "");
+    w.expect(Who::A, "200");
+    assert_eq!(w.records.len(), 1);
+}
+
+#[test]
+fn an_offer_at_a_floating_address_is_refused_if_its_commit_fails() {
+    let (mut w, call) = call_with(settings(1));
+    w.hold_stores = true;
+    a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+    end_commit(&mut w, false);
+    w.expect(Who::A, "491");
+    w.nothing(Who::B);
+    assert!(!w.records.last().unwrap().is_changing());
+}
+
+#[test]
+fn a_change_without_a_majority_is_counted_and_written_when_that_returns() {
+    let (mut w, call) = call_with(Settings::new());
+    w.hold_stores = true;
+    w.input(Input::Command(Command::NoMajority(true)));
+    a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+    end_commit(&mut w, false);
+    let invite = w.expect(Who::B, "INVITE");
+    w.answer(Who::B, &invite, 200, "", &hold_answer());
+    end_commit(&mut w, false);
+    w.expect(Who::A, "200");
+    a_says(&mut w, &call, "ACK", 102, "");
+    assert_eq!(w.core.stats().unreplicated, 1);
+    w.records.clear();
+    w.input(Input::Command(Command::NoMajority(false)));
+    let [record] = &w.records[..] else { panic!("{:?}", w.records) };
+    assert_eq!(record.b.sdp_local.as_deref(), Some(&invite.body()[..]));
+}
+
+#[test]
+fn rfc3261_15_1_2_a_bye_completes_a_request_that_waits_for_a_commit() {
+    for (is_accepted, status) in [(false, "487"), (true, "200")] {
+        let (mut w, call) = call_with(settings(1));
+        w.hold_stores = true;
+        a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+        if is_accepted {
+            end_commit(&mut w, true);
+            let invite = w.expect(Who::B, "INVITE");
+            w.answer(Who::B, &invite, 200, "", &hold_answer());
+        }
+        let bye = b_request(&mut w, &call.invite, "bobtag", "BYE", 1, "");
+        w.says(Who::B, &bye);
+        assert_eq!(seq(&w.expect(Who::A, status)), 102);
+        w.expect(Who::A, "BYE");
+        end_commit(&mut w, true);
+        w.nothing(Who::A);
+        w.assert_clean();
+    }
+}
+
+#[test]
+fn rfc3261_9_2_a_cancel_ends_an_offer_that_waits_for_its_commit() {
+    let (mut w, call) = call_with(settings(1));
+    w.hold_stores = true;
+    let invite = a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+    let (head, _) = invite.split_once("Contact").unwrap();
+    w.says(Who::A, &head.replace("INVITE", "CANCEL"));
+    let mut statuses: Vec<_> = w.all(Who::A).iter().filter_map(Message::status).collect();
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 487]);
+    end_commit(&mut w, true);
+    w.nothing(Who::B);
+}
+
+#[test]
+fn an_interrupted_offer_gets_491_and_the_other_side_its_former_session() {
+    for method in ["INVITE", "UPDATE"] {
+        let (mut old, call) = call_with(settings(1));
+        let request = a_says(&mut old, &call, method, 102, &hold_offer());
+        let lost = old.expect(Who::B, "INVITE");
+        let mut w = take_over(&old);
+        assert_eq!(seq(&w.expect(Who::A, "491")), 102);
+        w.says(Who::A, &request);
+        w.expect(Who::A, "491");
+        let again = w.expect(Who::B, "INVITE");
+        assert!(is_hold(&lost) && !is_hold(&again) && seq(&again) > seq(&lost));
+
+        w.answer(Who::B, &lost, 200, "", &hold_answer());
+        assert_eq!(seq(&w.expect(Who::B, "ACK")), seq(&lost));
+        w.answer(Who::B, &again, 200, "", &sdp(SDP_B));
+        w.expect(Who::B, "ACK");
+        w.nothing(Who::B);
+        assert!(w.cdrs.is_empty() && !w.records.last().unwrap().is_changing());
+    }
+}
+
+#[test]
+fn rfc3261_17_1_1_3_the_refusal_of_a_dead_nodes_offer_gets_its_ack() {
+    let (mut old, call) = call_with(settings(1));
+    a_says(&mut old, &call, "INVITE", 102, &hold_offer());
+    let lost = old.expect(Who::B, "INVITE");
+    let mut w = take_over(&old);
+    w.forget(Who::B);
+    w.answer(Who::B, &lost, 488, "", "");
+    let ack = w.expect(Who::B, "ACK");
+    assert_eq!((ack.branch(), seq(&ack)), (lost.branch(), seq(&lost)));
+}
+
+#[test]
+fn rfc3261_13_2_2_4_an_offer_in_the_2xx_to_a_dead_node_is_answered() {
+    let (mut old, call) = call_with(settings(1));
+    a_says(&mut old, &call, "INVITE", 102, "");
+    let lost = old.expect(Who::B, "INVITE");
+    let mut w = take_over(&old);
+    w.forget(Who::B);
+    w.answer(Who::B, &lost, 200, "", &sdp(SDP_B));
+    assert!(w.expect(Who::B, "ACK").body().starts_with(b"v=0"));
+}
+
+/// The node before may be of a release that does not write its offers.
+#[test]
+fn a_2xx_to_an_offer_that_no_record_has_is_followed_by_our_own() {
+    let (mut old, call) = call_with(settings(1));
+    a_says(&mut old, &call, "INVITE", 102, &hold_offer());
+    let lost = old.expect(Who::B, "INVITE");
+    let mut w = successor(&old.records[0], 1_300);
+    w.answer(Who::B, &lost, 200, "", &hold_answer());
+    w.expect(Who::B, "ACK");
+    assert!(!is_hold(&w.expect(Who::B, "INVITE")));
+}
+
+#[test]
+fn a_committed_2xx_is_repeated_by_the_next_node_and_stays_in_force() {
+    let (mut old, call) = call_with(settings(1));
+    a_says(&mut old, &call, "INVITE", 102, &hold_offer());
+    let invite = old.expect(Who::B, "INVITE");
+    old.answer(Who::B, &invite, 200, "", &hold_answer());
+    let ok = old.expect(Who::A, "200");
+    let mut w = take_over(&old);
+    assert_eq!(w.expect(Who::A, "200").as_bytes(), ok.as_bytes());
+    w.answer(Who::B, &invite, 200, "", &hold_answer());
+    w.expect(Who::B, "ACK");
+    assert!(!w.anchor.side(0, crate::media::Side::B).remote.unwrap().sends);
+    // The caller's ACK may have gone to the dead node, so its absence ends nothing.
+    w.ms(40_000);
+    w.nothing(Who::B);
+    assert!(w.all(Who::A).iter().all(|message| message.status() == Some(200)));
+    hang_up(&mut w, &call);
+}
+
+#[test]
+fn rfc3261_18_2_2_a_request_whose_connection_has_died_is_answered_by_a_new_one() {
+    let (mut old, call) = call_with(settings(1));
+    let remote = "192.0.2.1:40123".parse().unwrap();
+    let flow = Flow { transport: Transport::Tcp, conn: Some(ConnId(7)), remote, ..Who::B.flow() };
+    let text = b_request(&mut old, &call.invite, "bobtag", "INVITE", 1, &hold_answer());
+    let data = wire_form(&text.replace("/UDP", "/TCP")).into();
+    old.input(Input::Message { flow, data });
+    let mut w = take_over(&old);
+    w.expect(Who::B, "491");
+    assert_eq!(w.sent_by[0], (Who::B, Transport::Tcp));
+}
+
+#[test]
+fn two_nodes_that_restore_the_same_record_use_different_numbers() {
+    let (old, call) = call_with(settings(1));
+    let [first, second] = [1_300, 2_600].map(|ms| {
+        let mut w = successor(&old.records[0], ms);
+        a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+        let invite = w.expect(Who::B, "INVITE");
+        let sdp = crate::sdp::Sdp::parse(invite.body()).unwrap();
+        (seq(&invite), sdp.origin().unwrap().version.parse::<u64>().unwrap())
+    });
+    assert!(second.0 > first.0 && second.1 > first.1, "{first:?} {second:?}");
+}
+
+#[test]
+fn a_send_error_at_a_floating_address_does_not_end_a_bye() {
+    let (mut w, call) = call_with(settings(1));
+    w.send_error = Some(SendError::Unreachable);
+    a_says(&mut w, &call, "BYE", 102, "");
+    w.ms(600);
+    w.send_error = None;
+    w.ms(1_000);
+    w.expect(Who::B, "BYE");
+}
+
+#[test]
+fn a_planned_move_waits_for_a_request_and_for_our_bye() {
+    for method in ["INFO", "BYE"] {
+        let (mut w, call) = call_with(settings(1));
+        let waiting = |w: &mut World| {
+            w.core.hand_over(w.now, &mut w.anchor, &[FLOATING], HandOverRound::Patient)
+        };
+        a_says(&mut w, &call, method, 102, "");
+        let request = w.expect(Who::B, method);
+        assert_eq!(waiting(&mut w), 1);
+        w.answer(Who::B, &request, 200, "", "");
+        assert_eq!(waiting(&mut w), 0);
+    }
+}
+
+#[test]
+fn a_refer_that_was_passed_on_keeps_its_numbers_or_gets_its_answer() {
+    let mut passing = settings(1);
+    passing.pbx.transfers = Transfers::Pass;
+    let (mut old, call) = call_with(passing);
+    a_says(&mut old, &call, "REFER", 102, REFER_TO);
+    let refer = old.expect(Who::B, "REFER");
+    take_over(&old).expect(Who::A, "500");
+
+    old.answer(Who::B, &refer, 202, "", "");
+    let mut w = take_over(&old);
+    let event = format!("Event: refer;id={}\nSubscription-State: terminated\n", seq(&refer));
+    let notify = b_request(&mut w, &call.invite, "bobtag", "NOTIFY", 1, &event);
+    w.says(Who::B, &notify);
+    assert_eq!(w.expect(Who::A, "NOTIFY").header(HeaderName::Event), Some("refer;id=102"));
+}
+
+/// A transfers B. Returns the INVITE to the target.
+fn transfer(w: &mut World, call: &UpCall) -> Message {
+    a_says(w, call, "REFER", 102, REFER_TO);
+    w.expect(Who::A, "202");
+    let notify = w.expect(Who::A, "NOTIFY");
+    w.answer(Who::A, &notify, 200, "", "");
+    w.expect(Who::B, "INVITE")
+}
+
+#[test]
+fn rfc3515_2_4_4_the_next_node_reports_the_failure_of_an_interrupted_transfer() {
+    let (mut old, call) = call_with(settings(1));
+    transfer(&mut old, &call);
+    let mut w = take_over(&old);
+    let notify = w.expect(Who::A, "NOTIFY");
+    assert_eq!(notify.header(HeaderName::Event), Some("refer;id=102"));
+    assert!(notify.body().starts_with(b"SIP/2.0 503"));
+    w.answer(Who::A, &notify, 200, "", "");
+    hang_up(&mut w, &call);
+}
+
+#[test]
+fn a_transfer_is_confirmed_only_after_a_commit() {
+    for (replicated, status) in [(true, b"SIP/2.0 200"), (false, b"SIP/2.0 503")] {
+        let (mut w, call) = call_with(settings(1));
+        let invite = transfer(&mut w, &call);
+        w.hold_stores = true;
+        w.answer(Who::B, &invite, 200, "target", &sdp(SDP_B));
+        w.nothing(Who::A);
+        end_commit(&mut w, replicated);
+        assert!(w.expect(Who::A, "NOTIFY").body().starts_with(status));
+        assert_eq!(w.next(Who::A).is_some(), replicated, "the BYE");
+    }
+}
+
+#[test]
+fn a_bye_that_waits_for_a_transfer_target_is_passed_on_by_the_next_node() {
+    let (mut old, call) = call_with(settings(1));
+    transfer(&mut old, &call);
+    a_says(&mut old, &call, "BYE", 103, "");
+    let mut w = take_over(&old);
+    w.expect(Who::B, "BYE");
+    w.nothing(Who::A);
+    assert_eq!(w.cdrs[0].ended_by, EndedBy::Caller);
+}
+
+#[test]
+fn a_bye_that_waits_for_dtmf_is_passed_on_by_the_next_node() {
+    let mut translating = settings(1);
+    translating.pbx.audio.dtmf = DtmfMode::Inband;
+    translating.one.audio.dtmf = DtmfMode::Info;
+    let (mut old, call) = call_with(translating);
+    b_dials_and_hangs_up(&mut old, &call, "12345");
+    let mut w = take_over(&old);
+    w.expect(Who::A, "BYE");
+    assert_eq!(w.cdrs[0].ended_by, EndedBy::Callee);
+}
