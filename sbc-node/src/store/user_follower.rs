@@ -65,9 +65,12 @@ impl Live {
 #[derive(Default)]
 struct Rereads {
     /// A later list of a prefix replaces an earlier one.
-    names: Mutex<BTreeMap<&'static [u8], (Scope, Vec<ItemKey>)>>,
+    lists: Mutex<BTreeMap<&'static [u8], (Scope, Listed)>>,
     added: Notify,
 }
+
+/// Rows with the values that they had when they were listed.
+type Listed = Vec<(ItemKey, Arc<[u8]>)>;
 
 /// The rows that are given to the shards.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -78,17 +81,17 @@ enum Scope {
 }
 
 impl Rereads {
-    fn add(&self, prefix: &'static [u8], scope: Scope, rows: Vec<(ItemKey, Arc<[u8]>)>) {
-        let mut lists = lock(&self.names);
+    fn add(&self, prefix: &'static [u8], scope: Scope, rows: Listed) {
+        let mut lists = lock(&self.lists);
         let is_all_due = lists.get(prefix).is_some_and(|(scope, _)| *scope == Scope::All);
         let scope = if is_all_due { Scope::All } else { scope };
-        lists.insert(prefix, (scope, rows.into_iter().map(|(name, _)| name).collect()));
+        lists.insert(prefix, (scope, rows));
         self.added.notify_one();
     }
 
-    async fn next(&self) -> (Scope, Vec<ItemKey>) {
+    async fn next(&self) -> (Scope, Listed) {
         loop {
-            let first = lock(&self.names).pop_first();
+            let first = lock(&self.lists).pop_first();
             match first {
                 Some((_, list)) => return list,
                 None => self.added.notified().await,
@@ -111,7 +114,7 @@ impl UserFollower {
         for prefix in [WATCHED].into_iter().chain(KEPT) {
             let (follower, rereads) = (Arc::clone(&follower), Arc::clone(&rereads));
             follower.items.clone().on_change(prefix, move |change| match change {
-                ItemChange::Put { name, .. } => follower.give(&name, Scope::All),
+                ItemChange::Put { name, value } => follower.give(&name, &value, Scope::All),
                 ItemChange::All(rows) => rereads.add(prefix, Scope::All, rows),
                 // The end of a state was written as a row before, and the shards detect expiry
                 // themselves.
@@ -139,10 +142,10 @@ impl UserFollower {
     /// Gives the shards the rows that have to be read again, as fast as they take them. Never returns.
     async fn reread(&self, rereads: &Rereads) {
         loop {
-            let (scope, names) = rereads.next().await;
-            for batch in names.chunks(BATCH) {
-                for name in batch {
-                    self.give(name, scope);
+            let (scope, rows) = rereads.next().await;
+            for batch in rows.chunks(BATCH) {
+                for (name, listed) in batch {
+                    self.give(name, listed, scope);
                 }
                 tokio::task::yield_now().await;
                 while self.delivery.waiting() > BATCH {
@@ -162,13 +165,13 @@ impl UserFollower {
         changed
     }
 
-    /// Gives the present value of a row to the shard that owns its user.
-    fn give(&self, name: &ItemKey, scope: Scope) {
+    /// Gives the present value of a row to the shard that owns its user. `earlier` is a value that it had.
+    fn give(&self, name: &ItemKey, earlier: &[u8], scope: Scope) {
         // Two tasks call this. The lock keeps an older value of a row from passing a newer one.
         let live = lock(&self.live);
-        let Some(value) = self.items.get(&name.0) else { return };
+        let present = self.items.get(&name.0);
         let own = (self.handle.id(), self.handle.boot());
-        let decoded = match user_rows::decode(&value, &self.names) {
+        let decoded = match user_rows::decode(present.as_deref().unwrap_or(earlier), &self.names) {
             Ok(decoded) => decoded,
             Err(error) => {
                 self.stats.unreadable.fetch_add(1, Ordering::Relaxed);
@@ -185,9 +188,14 @@ impl UserFollower {
         if scope == Scope::OfGone && !gone {
             return;
         }
+        // The heir may have deleted the calls of a dead node already. The shards here still show them.
+        let are_stale_calls = gone && matches!(decoded.row.value, Value::Calls(_));
+        if present.is_none() && !are_stale_calls {
+            return;
+        }
         let aor = Arc::clone(&decoded.row.aor);
         let heir = writer == own.0 || live.heir(&aor) == Some(own.0);
-        if gone && heir && matches!(decoded.row.value, Value::Calls(_)) {
+        if are_stale_calls && heir {
             // No other node deletes this row. The shards keep its calls for a moment.
             self.items.delete(&name.0);
         }

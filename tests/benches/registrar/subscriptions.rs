@@ -26,7 +26,7 @@ use crate::{
 const EVENTS: [&str; 3] = ["dialog", "presence", "message-summary"];
 const REFRESHES_PER_S: u64 = 5_000;
 
-pub fn run() {
+pub(crate) fn run() {
     for log in env("LOG", "yes,no").split(',') {
         measure(log == "yes");
     }
