@@ -231,6 +231,8 @@ pub struct Presence {
     next_announcement: Instant,
     /// The time of the first NOTIFY of the subscription that was inherited last.
     next_orphan: Instant,
+    /// The same for inherited subscriptions whose state has changed.
+    next_changed_orphan: Instant,
     /// Number of the last NOTIFY.
     last: u32,
     /// State of the rate limit for new subscriptions: the rate is used up until this time.
@@ -262,6 +264,7 @@ impl Presence {
             announcements: Vec::new(),
             next_announcement: now,
             next_orphan: now,
+            next_changed_orphan: now,
             last: 0,
             admitted: now.checked_sub(Duration::from_secs(1)).unwrap_or(now),
             wheel: TimerWheel::with_capacity(now, policy.subscriptions_max.min(RESERVED_MAX)),

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::watchers::{EndReason, Reachability};
+use super::watchers::{EndReason, Reachability, Watcher};
 use super::{HeldWatcher, Presence, Value};
 
 /// The lifetimes of a subscription for which its row lasts.
@@ -25,6 +25,16 @@ const ORPHAN_GAP: Duration = Duration::from_micros(500);
 const STEP: u32 = 100_000;
 /// A subscription whose CSeq has jumped this far begins anew: CSeq stays below 2^31 (RFC 3261 §8.1.1.5).
 const CSEQ_MAX: u32 = 1 << 30;
+
+impl Watcher {
+    /// Whether this node has taken the subscription over since `row` was written, and keeps it. One that
+    /// it has inherited and not announced yet goes to a later heir.
+    fn outranks(&self, row: &HeldWatcher, is_heir: bool) -> bool {
+        let has_taken_over = self.here && self.version.saturating_sub(row.version) > STEP / 2;
+        let has_phone = self.stored_until_ms > 0 || self.reachability == Reachability::Moved;
+        has_taken_over && (is_heir || has_phone)
+    }
+}
 
 impl Presence {
     /// Replicates a subscription, unless another node could continue it from the present row.
@@ -101,8 +111,8 @@ impl Presence {
         orphan: bool,
     ) {
         if let Some(index) = self.watchers.with_tag(tag) {
-            let is_served_here = self.watchers.get(index).is_some_and(|watcher| watcher.here);
-            if is_served_here && orphan && held.is_some() {
+            let known = self.watchers.get(index).zip(held.as_deref());
+            if known.is_some_and(|(watcher, held)| watcher.outranks(held, orphan)) {
                 // This node has taken over already, and its own row has yet to replace this one.
                 return;
             }
@@ -139,9 +149,11 @@ impl Presence {
         }
     }
 
-    /// Lets an inherited subscription whose state has changed pass the others.
+    /// Moves an inherited subscription whose state has changed to a second queue, which is usually empty.
+    /// It is paced too: after a restart, the states of all users arrive as changes.
     pub(super) fn leave_queue(&mut self, now: Instant, index: u32) {
-        self.pause(index, now + SETTLE);
+        self.next_changed_orphan = (self.next_changed_orphan + ORPHAN_GAP).max(now + SETTLE);
+        self.pause(index, self.next_changed_orphan);
     }
 
     /// Removes a subscription on this node only.

@@ -221,6 +221,21 @@ fn the_node_at_which_the_phone_registers_takes_its_subscription_over() {
 }
 
 #[test]
+fn the_former_row_does_not_undo_a_takeover() {
+    let (mut first, mut second) = (node(1), node(2));
+    Phone::tcp(40_000).subscribes(&mut first, None, 1);
+    let rows = first.rows.clone();
+    replicate(&mut first, &mut second, false);
+    Phone::tcp(40_001).registers(&mut second, "reg", 1);
+    first.rows.clone_from(&rows);
+    replicate(&mut first, &mut second, false);
+    Phone::tcp(40_001).is_notified(&mut second);
+    first.rows = rows;
+    replicate(&mut first, &mut second, false);
+    assert_eq!(second.core.presence_stats().subscriptions, 1);
+}
+
+#[test]
 fn the_heir_finds_a_phone_that_has_registered_before_it_learned_of_the_subscription() {
     let (mut first, mut second) = (node(1), node(2));
     Phone::tcp(40_000).subscribes(&mut first, None, 1);
