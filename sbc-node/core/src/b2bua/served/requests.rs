@@ -143,6 +143,8 @@ fn allowed(
     if !sender.trunk.config.users {
         // A server behind the SBC, such as a receptionist's console, may watch if it is trusted.
         let trusted = sender.trunk.config.trusted || message.method() == Some(&Method::Message);
+        // Its subscription must not follow the phones of a user that it names in From.
+        let own = own.filter(|_| message.method() != Some(&Method::Subscribe));
         return if trusted { Ok(own) } else { Err(PresenceReply::new(403, "")) };
     }
     if is_private {
