@@ -68,25 +68,36 @@ impl Mwi {
 impl Presence {
     /// The mailbox of a user has reported its state.
     pub(super) fn mailbox_reported(&mut self, now: Instant, aor: &str, waiting: Mwi) {
-        if self.set_mailbox(now, aor, waiting) {
+        let before = self.known_mwi(aor);
+        if before.unwrap_or_default() != waiting {
             self.store(&aor.into(), Value::Mwi(waiting), None);
+        }
+        // The first report is news even without messages: phones may show those from before a restart.
+        if before != Some(waiting) {
+            self.set_mailbox(now, aor, waiting);
             self.due.push_back(Due::UnsolicitedMwi { aor: aor.into(), only: None });
         }
     }
 
     /// Another node has written the state of a mailbox. The rows of a node that is `gone` are not news.
     pub(super) fn mailbox_written(&mut self, now: Instant, aor: &str, waiting: Mwi, gone: bool) {
-        if self.set_mailbox(now, aor, waiting) && !gone {
+        if self.known_mwi(aor).unwrap_or_default() == waiting {
+            return;
+        }
+        self.set_mailbox(now, aor, waiting);
+        if !gone {
             self.due.push_back(Due::UnsolicitedMwi { aor: aor.into(), only: None });
         }
     }
 
-    /// Notifies the subscribers if the state has changed, and returns whether it has.
-    fn set_mailbox(&mut self, now: Instant, aor: &str, waiting: Mwi) -> bool {
-        let before = self.resources.get(aor).map(|resource| resource.mailbox.waiting);
-        if before.unwrap_or_default() == waiting {
-            return false;
-        }
+    /// `None` if the mailbox was never reported, or has been empty for long.
+    fn known_mwi(&self, aor: &str) -> Option<Mwi> {
+        let mailbox = &self.resources.get(aor)?.mailbox;
+        (!mailbox.is_empty()).then_some(mailbox.waiting)
+    }
+
+    /// Sets the state of a mailbox, and notifies its subscribers.
+    fn set_mailbox(&mut self, now: Instant, aor: &str, waiting: Mwi) {
         let aor = self.name_of(aor);
         let emptied_until = (waiting == Mwi::default()).then_some(now + EMPTIED_FOR);
         let mailbox = &mut self.resources.entry(aor.clone()).or_default().mailbox;
@@ -98,7 +109,6 @@ impl Presence {
             self.expires_at(until, &aor);
         }
         self.changed(now, &aor, Package::Summary);
-        true
     }
 
     /// Empties the mailbox of a removed user on all nodes, and leaves no trace of it on this one.

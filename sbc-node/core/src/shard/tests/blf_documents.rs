@@ -221,6 +221,16 @@ fn a_phone_without_a_subscription_gets_mwi_at_each_change_and_when_it_starts() {
 }
 
 #[test]
+fn an_empty_mailbox_is_reported_once_to_phones_after_a_restart() {
+    let mut w = office(Policy::default()).begin();
+    register(&mut w, Who::C);
+    messages_wait(&mut w, 0);
+    has(&notified(&mut w, Who::C).1, &["Messages-Waiting: no"]);
+    messages_wait(&mut w, 0);
+    w.nothing(Who::C);
+}
+
+#[test]
 fn the_node_of_a_phone_sends_it_the_mwi_that_another_node_has_received() {
     let (mut first, mut second) = (node(1), node(2));
     register(&mut second, Who::C);
