@@ -243,6 +243,7 @@ impl Binding {
             q: self.q,
             reach: self.reach(),
             local: self.local,
+            age_s: now_s.saturating_sub(self.refreshed_s),
             push: self.sleeps(now_s),
         }
     }
@@ -387,6 +388,8 @@ pub struct LocatedContact {
     pub reach: Reach,
     /// Our address that its REGISTER came to.
     pub local: SocketAddr,
+    /// Seconds since its last REGISTER, or since this node learned of it.
+    pub age_s: u32,
     /// The phone sleeps: this wakes it.
     pub push: Option<Box<PushTarget>>,
 }

@@ -107,6 +107,9 @@ pub(crate) struct Subscription {
     pub(crate) over: bool,
     /// The time of its creation or last renewal, in Unix milliseconds.
     pub(crate) renewed_ms: u64,
+    /// The latest time at which the path to the subscriber is known to have been right, in Unix
+    /// milliseconds.
+    pub(crate) heard_ms: u64,
     /// The expiry of its row in the replicated state, in Unix milliseconds; 0 without a row.
     pub(crate) row_until_ms: u64,
     /// The path to a peer differs from that in the row.

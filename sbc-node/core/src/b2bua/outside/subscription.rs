@@ -175,6 +175,7 @@ impl Subscriptions {
             used: cx.now,
             over: false,
             renewed_ms: cx.unix_ms(),
+            heard_ms: cx.unix_ms(),
             row_until_ms: 0,
             moved: false,
         };
@@ -358,8 +359,11 @@ impl Subscriptions {
             moved = true;
             self.follow(cx, index, side);
         }
-        if let Some(subscription) = self.get(index).filter(|_| moved) {
-            subscription.moved = true;
+        if let Some(subscription) = self.get(index) {
+            subscription.moved |= moved;
+            if side == Side::A {
+                subscription.heard_ms = cx.unix_ms();
+            }
         }
         self.pass_on(cx, index, side, pending);
         if side == Side::B {

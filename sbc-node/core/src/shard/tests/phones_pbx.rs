@@ -179,6 +179,46 @@ fn a_subscription_without_a_row_stays_in_memory() {
 }
 
 #[test]
+fn a_notify_goes_to_the_nat_port_of_the_phones_latest_register_or_subscribe() {
+    let mut w = node(1);
+    let sends = |w: &mut World, port: u16, method: &str, seq: u32, tag: &str| {
+        let text = phone_request(w, method, ("bob", method, seq), tag, WATCH);
+        let mut text = text.replace("192.0.2.1:5060", "192.168.1.5:5060");
+        if method == "REGISTER" {
+            text = text.replace("201@203.0.113.9", "example.com").replace("201@", "bob@");
+        }
+        let mut flow = Who::B.flow();
+        flow.remote.set_port(port);
+        w.input(Input::Message { flow, data: wire_form(&text).into() });
+    };
+    let accepted = |w: &mut World| {
+        let subscribe = w.expect(Who::A, "SUBSCRIBE");
+        w.answer(Who::A, &subscribe, 200, "pbxtag", "Contact: <sip:201@10.0.0.1>\nExpires: 600\n");
+        (subscribe, format!(";tag={}", w.expect(Who::B, "200").to_tag().unwrap()))
+    };
+    sends(&mut w, 40_000, "SUBSCRIBE", 1, "");
+    let (subscribe, tag) = accepted(&mut w);
+    let port_of_notify = |w: &mut World, seq: u32| {
+        notify(w, &subscribe, seq, "");
+        let notification = w.expect(Who::B, "NOTIFY");
+        let port = w.sent_to.unwrap().port();
+        w.answer(Who::B, &notification, 200, "", "Contact: <sip:bob@192.168.1.5:5060>\n");
+        w.expect(Who::A, "200");
+        port
+    };
+    sends(&mut w, 40_001, "REGISTER", 1, "");
+    w.expect(Who::B, "200");
+    assert_eq!(port_of_notify(&mut w, 1), 40_001);
+    assert_eq!(w.subscriptions.last().unwrap().a.next_hop.unwrap().port(), 40_001);
+
+    w.ms(3_000);
+    w.forget(Who::B);
+    sends(&mut w, 40_002, "SUBSCRIBE", 2, &tag);
+    accepted(&mut w);
+    assert_eq!(port_of_notify(&mut w, 2), 40_002);
+}
+
+#[test]
 fn a_phone_that_came_back_by_another_connection_gets_its_notify_there() {
     let mut w = node(1);
     let (subscribe, _) = watch(&mut w);

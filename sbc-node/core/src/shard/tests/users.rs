@@ -438,6 +438,7 @@ fn another_shard_is_asked_for_a_user_of_its_own() {
         q: 1_000,
         reach: Reach::Uri(Who::B.flow().interface),
         local: Who::B.flow().local,
+        age_s: 0,
         push: None,
     };
     w.input(Input::Located { id, found: vec![found] });

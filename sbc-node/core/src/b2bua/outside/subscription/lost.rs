@@ -1,13 +1,16 @@
 //! Phones that have lost the connection by which they subscribed, alone or together with its node.
-//! The registrar knows their new connection.
+//! The registrar knows their new connection. A new NAT port shows no failure in time, so each NOTIFY to a
+//! phone behind NAT over UDP asks the registrar first.
 
-use crate::b2bua::call::{PendingRequest, Recipient, SubKey};
+use crate::b2bua::call::{Leg, PendingRequest, Recipient, SubKey};
 use crate::b2bua::env::{Cx, ResolveFor, Seeking, Subscription, Subscriptions};
 use crate::b2bua::message::wire;
 use crate::b2bua::setup::users;
 use crate::b2bua::takeover::rebind::{flow_of_device, user_of};
 use crate::media::Side;
-use crate::registrar::LocatedContact;
+use crate::net::Flow;
+use crate::registrar::{LocatedContact, Reach};
+use crate::sip::UriRef;
 
 /// Requests of one shard that may wait for the registrar; further ones are answered at once.
 const SEEKING_MAX: usize = 4_096;
@@ -17,10 +20,38 @@ impl Subscription {
     pub(super) fn is_reachable(&self, side: Side) -> bool {
         self.leg(side).is_none_or(|leg| leg.is_reachable())
     }
+
+    /// The flow of the subscriber's registration, if it is newer than the flow of its SUBSCRIBE.
+    fn new_mapping(&self, now_ms: u64, found: &[LocatedContact]) -> Option<Flow> {
+        let target = UriRef::parse(&self.a.dialog.target).ok()?;
+        let is_target = |uri: UriRef<'_>| {
+            (uri.user(), uri.host(), uri.port()) == (target.user(), target.host(), target.port())
+        };
+        let contact = found.iter().find(|c| UriRef::parse(&c.uri).is_ok_and(is_target))?;
+        let Reach::Flow(flow) = contact.reach else { return None };
+        // The registrar counts whole seconds.
+        let is_newer = u64::from(contact.age_s) <= now_ms.saturating_sub(self.heard_ms) / 1_000 + 1;
+        let is_datagram = !flow.transport.is_reliable() && flow.conn.is_none();
+        let hop = &self.a.hop;
+        // A mapping for another of our addresses, such as that of another node, lets nothing in from this one.
+        let is_ours = flow.interface == hop.interface
+            && hop.target.local.is_none_or(|local| local == flow.local);
+        (is_newer && is_datagram && is_ours && flow.remote != hop.target.addr).then_some(flow)
+    }
+}
+
+/// Whether a leg leads to a phone by a UDP mapping of its NAT.
+fn is_behind_nat(leg: &Leg) -> bool {
+    let target = leg.hop.target;
+    let is_direct = |uri: UriRef<'_>| uri.ip() == Some(target.addr.ip());
+    leg.trunk.config.users
+        && !target.transport.is_reliable()
+        && leg.dialog.routes.is_empty()
+        && !UriRef::parse(&leg.dialog.target).is_ok_and(is_direct)
 }
 
 impl Subscriptions {
-    /// Looks for the new connection of a phone. Returns the request unless it waits for the answer.
+    /// Looks for the new connection or NAT port of a phone. Returns the request unless it waits for the answer.
     pub(super) fn seek(
         &mut self,
         cx: &mut Cx<'_>,
@@ -28,10 +59,12 @@ impl Subscriptions {
         side: Side,
         pending: PendingRequest,
     ) -> Option<PendingRequest> {
-        let leg = self.checked(key).filter(|s| !s.is_reachable(side)).and_then(|s| s.leg(side));
+        let may_have_moved =
+            |leg: &&Leg| !leg.is_reachable() || (side == Side::A && is_behind_nat(leg));
+        let leg = self.checked(key).and_then(|s| s.leg(side)).filter(may_have_moved);
         let Some(ask) = leg.and_then(|leg| user_of(cx, leg)) else { return Some(pending) };
         match users::locate(cx, ask, ResolveFor::Subscription { key, side }) {
-            Some(found) => self.take_contact(key, side, &found),
+            Some(found) => self.take_contact(cx, key, side, &found),
             None if self.seeking.len() < SEEKING_MAX => {
                 self.seeking.push(Seeking { key, pending });
                 return None;
@@ -41,8 +74,15 @@ impl Subscriptions {
         Some(pending)
     }
 
-    fn take_contact(&mut self, key: SubKey, side: Side, found: &[LocatedContact]) {
-        if let Some(leg) = self.checked(key).and_then(|s| s.leg_mut(side))
+    fn take_contact(&mut self, cx: &mut Cx<'_>, key: SubKey, side: Side, found: &[LocatedContact]) {
+        let Some(subscription) = self.checked(key) else { return };
+        if side == Side::A && is_behind_nat(&subscription.a) {
+            if let Some(flow) = subscription.new_mapping(cx.unix_ms(), found) {
+                subscription.a.hop = wire::hop_of_flow(&flow);
+                subscription.moved = true;
+                self.keep_moved(cx, key.index);
+            }
+        } else if let Some(leg) = subscription.leg_mut(side)
             && let Some(flow) = flow_of_device(leg, found)
         {
             leg.hop = wire::hop_of_flow(&flow);
@@ -57,7 +97,7 @@ impl Subscriptions {
         side: Side,
         found: &[LocatedContact],
     ) {
-        self.take_contact(key, side, found);
+        self.take_contact(cx, key, side, found);
         let waited: Vec<Seeking> = self.seeking.extract_if(.., |s| s.key == key).collect();
         let is_there = self.checked(key).is_some();
         for Seeking { pending, .. } in waited {

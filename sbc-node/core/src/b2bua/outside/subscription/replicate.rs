@@ -127,6 +127,7 @@ impl Subscriptions {
         let Some(subscription) = self.get(key.index) else { return };
         subscription.b = Some(b);
         subscription.row_until_ms = record.until_ms;
+        subscription.heard_ms = record.written_ms;
         self.tags.insert(tags.0, (key.index, Side::A));
         self.tags.entry(tags.1).or_insert((key.index, Side::B));
         let left_s = (record.until_ms - now_ms) / 1_000;
