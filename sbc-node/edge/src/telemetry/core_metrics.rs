@@ -181,7 +181,7 @@ impl CoreStats {
             counter "sbc_presence_subscriptions_refused" {shard} = presence.subscriptions_refused;
             /// Subscriptions to users that no phone renewed.
             counter "sbc_presence_subscriptions_expired" {shard} = presence.subscriptions_expired;
-            /// Subscriptions to users that ended because the phone did not take a NOTIFY.
+            /// Subscriptions to users whose phone refused a NOTIFY or could not be reached.
             counter "sbc_presence_subscriptions_lost" {shard} = presence.subscriptions_lost;
             /// Subscriptions to users taken over from other nodes.
             counter "sbc_presence_subscriptions_adopted" {shard} = presence.subscriptions_adopted;
