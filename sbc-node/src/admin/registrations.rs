@@ -80,8 +80,8 @@ fn addresses(context: &Context, user: &str) -> Vec<String> {
     domains.map(|domain| format!("{user}@{domain}")).collect()
 }
 
-/// Completes a name with its tenant. Which of several users is registered now must not decide whom a
-/// command changes.
+/// Completes a name with its tenant. The name is ambiguous even if only one of its users is
+/// registered now.
 fn with_tenant(context: &Context, user: &str) -> Result<String, Status> {
     let running = context.running.load();
     let Some(registrar) = &running.config.registrar else { return Ok(user.to_owned()) };

@@ -45,6 +45,19 @@ impl Absences {
     }
 }
 
+/// The addresses whose record is to be checked.
+#[derive(Default)]
+struct Unchecked {
+    aors: Mutex<HashSet<Box<str>>>,
+    added: Notify,
+}
+
+impl Unchecked {
+    fn lock(&self) -> MutexGuard<'_, HashSet<Box<str>>> {
+        self.aors.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// The fate of the data of a missing user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
@@ -187,22 +200,21 @@ impl Context {
             let _one_at_a_time = self.reloading.lock().await;
             self.resume_owners(&self.running.load_full().config).await;
         }
-        let changed: Arc<(Mutex<HashSet<Box<str>>>, Notify)> = Arc::default();
+        let changed = Arc::new(Unchecked::default());
         for prefix in [stored::OWNERS, stored::SETTINGS, stored::MESSAGES] {
             let changed = Arc::clone(&changed);
             let context = Arc::downgrade(&self);
             cluster.items.on_change(prefix, move |change| {
                 let Some(context) = context.upgrade() else { return };
                 let aors = context.addresses_in(change);
-                changed.0.lock().unwrap_or_else(PoisonError::into_inner).extend(aors);
-                changed.1.notify_one();
+                changed.lock().extend(aors);
+                changed.added.notify_one();
             });
         }
         loop {
-            changed.1.notified().await;
+            changed.added.notified().await;
             let _one_at_a_time = self.reloading.lock().await;
-            let aors =
-                std::mem::take(&mut *changed.0.lock().unwrap_or_else(PoisonError::into_inner));
+            let aors = std::mem::take(&mut *changed.lock());
             let running = self.running.load_full();
             for aor in aors {
                 record_owner(&cluster, &running.config, &aor);
