@@ -84,7 +84,7 @@ impl Member {
         let settings = core_config(config, id, disk.boot);
         let core = RaftNode::new(settings, recovered, lease.clone(), clock::now());
         let core = core.expect("the log is sound");
-        let (mailbox, inbox) = Mailbox::new();
+        let (mailbox, inbox) = Mailbox::with_capacity(QUEUE_MAX);
         let (events, first_subscriber) = broadcast::channel(QUEUE_MAX);
         let (relay_queue, relays) = sync_channel(QUEUE_MAX);
         let shared = Shared {
