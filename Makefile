@@ -66,7 +66,8 @@ fix: ## format, and apply what clippy can
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-sim: build-deps ## many seeds of the cluster simulation (SEED=n replays one)
+sim: build-deps ## many seeds of the simulations of calls under faults and of Raft (SEED=n replays one)
+	SEED=$(SEED) SEEDS=$(or $(SEEDS),100000) cargo test --release -p sbc-node --test simulation calls_survive -- --nocapture
 	SEED=$(SEED) SEEDS=$(or $(SEEDS),2000) cargo test --release -p sbc-cluster --lib sim::invariants -- --nocapture
 
 e2e: deps ## only the end-to-end tests

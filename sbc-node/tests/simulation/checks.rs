@@ -1,0 +1,179 @@
+//! The promises that no phone can check: holders, the path of audio, CDRs and the final state.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use sbc_cluster::{NodeState, Table};
+use serde_json::Value;
+
+use crate::call::{CALLER, Call, Protection};
+use crate::clock::{ms, now};
+use crate::network::{self, GROUPS, OUTSIDE};
+use crate::phone::Phone;
+use crate::report::{Kind, Mark, Report};
+use crate::story::tell;
+use crate::world::{SILENCE, World};
+
+/// The permitted error of a CDR's duration.
+const DURATION_WITHIN: Duration = ms(1_000);
+
+impl World {
+    /// Must be called whenever a node may have taken an address.
+    pub(crate) fn check_holders(&mut self, node: usize) {
+        for address in self.nodes[node].kernel.take_added() {
+            let holders = self.nodes.iter().filter(|other| other.kernel.has(address));
+            if holders.count() > 1 {
+                let text = format!("n{} takes {address}, which another machine has", node + 1);
+                self.report.violation(Kind::TwoHolders, None, &text);
+            }
+            let is_its = |group: &u32| network::floating(OUTSIDE, *group) == address;
+            let Some(group) = GROUPS.into_iter().find(is_its) else { continue };
+            if self.holders.insert(group, node).is_some_and(|before| before != node) {
+                let calls = self.calls.iter_mut().filter(|call| call.group == group);
+                calls.for_each(|call| call.note_takeover(&mut self.report));
+            }
+        }
+    }
+
+    pub(crate) fn check_audio(&mut self) {
+        let must_serve = self.must_serve();
+        for number in 0..self.calls.len() {
+            let call = &self.calls[number];
+            let is_own = |to: SocketAddr| call.phones.iter().any(|phone| phone.media == to);
+            if call.phones.iter().any(|phone| self.path(phone).is_ok_and(|to| !is_own(to))) {
+                self.report.violation(Kind::Crosstalk, Some(call), "audio reaches another call");
+            }
+            let audio = (must_serve && call.expects_audio()).then(|| self.audio(call));
+            let call = &mut self.calls[number];
+            match audio {
+                Some(Err(why)) if now() >= *call.silent_since.get_or_insert(now()) + SILENCE => {
+                    call.harm(Kind::Silence, &why, &mut self.report);
+                }
+                Some(Err(_)) => {}
+                Some(Ok(())) => {
+                    call.silent_since = None;
+                    if call.takeovers > std::mem::replace(&mut call.heard_after, call.takeovers) {
+                        self.report.mark(Mark::AudioAfterTakeover);
+                    }
+                }
+                None => call.silent_since = None,
+            }
+        }
+    }
+
+    /// Checks that the caller and the far end hear each other.
+    fn audio(&self, call: &Call) -> Result<(), String> {
+        let caller = &call.phones[CALLER];
+        let path = |phone: &Phone| self.path(phone).map_err(|why| format!("{}: {why}", phone.name));
+        let to = path(caller)?;
+        let mut far_ends = call.far_ends().into_iter().map(|index| &call.phones[index]);
+        let far_end = far_ends.find(|phone| phone.media == to);
+        let far_end = far_end.ok_or("the caller's audio goes to a phone that has left the call")?;
+        if path(far_end)? != caller.media {
+            return Err(format!("the audio of {} does not go to the caller", far_end.name));
+        }
+        Ok(())
+    }
+
+    /// The address at which the audio of a phone arrives.
+    fn path(&self, phone: &Phone) -> Result<SocketAddr, &'static str> {
+        let port = phone.peer_media().ok_or("it has no SDP")?;
+        let node = &self.nodes[self.holder_of(port.ip()).ok_or("no machine has the address")?];
+        let process = node.process().filter(|process| !process.is_stalled);
+        let relay = process.ok_or("the holder does not run")?.shards.relay();
+        let (from, to) = relay.forward(phone.media, port)?;
+        if !node.kernel.has(from.ip()) {
+            return Err("the holder lacks the address of the other side");
+        }
+        Ok(to)
+    }
+
+    /// The first reason why the cluster is not yet empty and whole.
+    pub(crate) fn unfinished(&self) -> Option<(Kind, String)> {
+        let mut digests = BTreeSet::new();
+        for node in &self.nodes {
+            let found = |kind, what: &str| Some((kind, format!("n{} {what}", node.id)));
+            let Some(process) = node.process() else { return found(Kind::NotWhole, "is stopped") };
+            let handle = process.handle();
+            if process.state() != NodeState::Up || !handle.lease_valid() {
+                return found(Kind::NotWhole, "is not up");
+            }
+            if process.shards.calls() > 0 {
+                return found(Kind::Leftover, "has calls");
+            }
+            if process.shards.relay().sessions() > 0 {
+                return found(Kind::Leftover, "has media sessions");
+            }
+            if handle.read(|tables| tables.len(Table::Dialogs)) > 0 {
+                return found(Kind::Leftover, "has dialogs in its tables");
+            }
+            if process.has_pending_cdrs() {
+                return found(Kind::Leftover, "has CDRs that wait");
+            }
+            digests.insert(handle.read(|tables| tables.digest()));
+        }
+        if let Some(address) = network::all_floating().find(|a| self.holder_of(*a).is_none()) {
+            return Some((Kind::NotWhole, format!("no machine has {address}")));
+        }
+        (digests.len() > 1).then(|| (Kind::NotWhole, "the nodes' tables differ".to_owned()))
+    }
+
+    pub(crate) fn check_end(&mut self) {
+        if let Some((kind, text)) = self.unfinished() {
+            self.report.violation(kind, None, &text);
+        }
+        for call in self.calls.iter_mut().filter(|call| !call.is_over()) {
+            call.harm(Kind::RequestLost, "the call never comes to rest", &mut self.report);
+        }
+        let cdrs: Vec<Value> = self.nodes.iter().flat_map(|node| node.cdrs()).collect();
+        for call in &self.calls {
+            check_cdrs(call, &cdrs, &mut self.report);
+        }
+        for node in &mut self.nodes {
+            if node.process_mut().is_some_and(|process| !process.shards.run_out()) {
+                let text = format!("a core of n{} never becomes idle", node.id);
+                self.report.violation(Kind::Leftover, None, &text);
+            }
+        }
+    }
+}
+
+/// An answered call has one CDR, and one more after a transfer. Together they have its duration.
+fn check_cdrs(call: &Call, all: &[Value], report: &mut Report) {
+    let call_id = &*call.phones[CALLER].call_id;
+    let is_its = |cdr: &&Value| cdr["a"]["call_id"] == call_id || cdr["b"]["call_id"] == call_id;
+    let mut billed = Vec::new();
+    for cdr in all.iter().filter(is_its) {
+        let fields = ["call", "node", "duration_ms", "transfer_of", "hangup"]
+            .map(|key| cdr[key].to_string());
+        tell(Some(call.number), format!("CDR {}", fields.join(" ")));
+        billed.extend(cdr["answered"].is_string().then_some(cdr));
+    }
+    let (Protection::Protected { at }, Some(answered), Some(hang_up), true) =
+        (call.protection, call.answered, call.hang_up, call.is_judged())
+    else {
+        return;
+    };
+    let continued = billed.iter().filter(|cdr| cdr["transfer_of"].is_string()).count();
+    let first = billed.len() - continued;
+    if first == 0 {
+        return report.violation(Kind::NoCdr, Some(call), "the call has no CDR");
+    }
+    if first > 1 || continued > 1 {
+        return report.violation(Kind::TwoCdrs, Some(call), "the call is billed twice");
+    }
+    if billed.iter().any(|cdr| cdr["cause"] == "media-timeout") {
+        return report.violation(Kind::ByeForgotten, Some(call), "only the media timeout ends it");
+    }
+    // The SBC may learn of the answer and of the end at any time between a message and its response.
+    let shortest = hang_up.at.saturating_sub(answered + DURATION_WITHIN);
+    let longest = hang_up.confirmed.unwrap_or(hang_up.at) - at + DURATION_WITHIN;
+    let total = ms(billed.iter().filter_map(|cdr| cdr["duration_ms"].as_u64()).sum());
+    if !(shortest..=longest).contains(&total) {
+        let text =
+            format!("billed for {total:?}, which is not within {shortest:?} and {longest:?}");
+        return report.violation(Kind::WrongDuration, Some(call), &text);
+    }
+    report.mark(Mark::TrueCdr);
+}

@@ -1,0 +1,196 @@
+//! Simulates a cluster with calls under faults, on virtual time. A seed stands for one run, which is
+//! the same each time. `docs/testing.md` says how to run it and what it checks.
+//!
+//! Raft, the tables, all of `sbc_node::store` and the SIP cores are the shipped code. These parts
+//! are stand-ins:
+//!
+//! ```text
+//! clock                      time and randomness
+//! network, world             devices, and the links to phones and between nodes
+//! shards, node               the threads of a node, and its sockets
+//! relay                      the media relay
+//! sbc_cluster::simulated     the disk of the log
+//! ```
+//!
+//! `plan` draws the faults and `faults` causes them. `call`, `phone` and `transactions` are the
+//! load. They and `checks` find violations, which `report` keeps and `story` explains.
+
+mod call;
+mod checks;
+mod clock;
+mod faults;
+#[expect(dead_code, reason = "the generated calls of the core use more of it")]
+#[path = "../../core/tests/generated_calls/message.rs"]
+mod message;
+mod network;
+mod node;
+mod phone;
+mod plan;
+mod relay;
+mod report;
+mod shards;
+mod story;
+mod transactions;
+mod world;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::channel;
+
+use clock::Dice;
+use plan::{Bug, Plan};
+use report::{Kind, Mark, Report, Subject, Violation};
+use story::Story;
+use world::World;
+
+/// The seeds of `make test`.
+const USUAL_SEEDS: u64 = 32;
+
+/// The promises that the product still breaks. `docs/testing.md` describes each fault. They are
+/// counted, and fail only the run of a single seed.
+const OPEN_FAULTS: &[(Kind, Subject)] = &[
+    (Kind::ByeForgotten, Subject::Call),
+    (Kind::ByeForgotten, Subject::Transfer),
+    (Kind::OldSdp, Subject::Call),
+    (Kind::OldSdp, Subject::Transfer),
+    (Kind::WrongDuration, Subject::Transfer),
+    (Kind::ByeNotPassed, Subject::Transfer),
+    (Kind::Dropped, Subject::Transfer),
+    (Kind::OldCseq, Subject::Transfer),
+];
+
+#[derive(PartialEq, Eq)]
+struct Run {
+    report: Report,
+    story: Story,
+}
+
+/// Plays a seed on a thread of its own.
+fn play(seed: u64, bug: Option<Bug>) -> Run {
+    let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    let directory = directory.expect("a directory");
+    let path = directory.path().to_owned();
+    let body = move || {
+        clock::start(seed);
+        story::begin();
+        let mut dice = Dice(seed);
+        let plan = Plan { bug, ..Plan::draw(&mut dice) };
+        let report = std::panic::catch_unwind(AssertUnwindSafe(|| {
+            let mut world = World::new(plan, dice, &path);
+            world.run();
+            std::mem::take(&mut world.report)
+        }));
+        let mut run =
+            Run { report: report.unwrap_or_default(), story: story::end(&path.to_string_lossy()) };
+        if let Some(panic) = &run.story.panic {
+            run.report.violation(Kind::Panic, None, panic);
+        }
+        run
+    };
+    let thread = std::thread::Builder::new().stack_size(16 << 20).spawn(body);
+    thread.expect("a thread").join().expect("panics are caught")
+}
+
+/// Plays seeds on all processors, and hands each run to `judge`.
+fn play_all(Range { start, end }: Range<u64>, mut judge: impl FnMut(u64, Run)) {
+    let next = &AtomicU64::new(start);
+    let (finished, runs) = channel();
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            let finished = finished.clone();
+            let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+            let mut seeds = seeds.take_while(move |seed| *seed < end);
+            scope.spawn(move || {
+                seeds.try_for_each(|seed| finished.send((seed, play(seed, None))).ok())
+            });
+        }
+        drop(finished);
+        runs.into_iter().for_each(|(seed, run)| judge(seed, run));
+    });
+}
+
+fn variable(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok().filter(|text| !text.is_empty())?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} is not a number")))
+}
+
+/// The violation, after the story of the cluster and of the call concerned.
+fn explain(seed: u64, story: &Story, violation: &Violation) -> String {
+    let Violation { kind, call, text, .. } = violation;
+    let story = story.text(|other| call.is_none_or(|call| call == other));
+    format!("{story}\nSEED={seed}: {kind:?}: {text}")
+}
+
+#[test]
+fn calls_survive_faults() {
+    if let Some(seed) = variable("SEED") {
+        let Run { report, story } = play(seed, None);
+        for violation in &report.violations {
+            println!("{}\n", explain(seed, &story, violation));
+        }
+        if report.violations.is_empty() {
+            println!("{}", story.text(|_| true));
+        }
+        return assert_eq!(report.violations, []);
+    }
+    let count = variable("SEEDS").unwrap_or(USUAL_SEEDS);
+    let mut marks: BTreeMap<Mark, u64> = BTreeMap::new();
+    let mut broken: BTreeMap<(Kind, Subject), Vec<u64>> = BTreeMap::new();
+    let mut first_story = None;
+    let mut fingerprint = 0;
+    let first = variable("FIRST_SEED").unwrap_or(0);
+    play_all(first..first + count, |seed, Run { report, story }| {
+        fingerprint ^= report.fingerprint;
+        report.marks.into_iter().for_each(|(mark, n)| *marks.entry(mark).or_default() += n);
+        for violation in &report.violations {
+            let class = (violation.kind, violation.subject);
+            broken.entry(class).or_default().push(seed);
+            if !OPEN_FAULTS.contains(&class) {
+                first_story.get_or_insert_with(|| explain(seed, &story, violation));
+            }
+        }
+    });
+    println!("{count} seeds, fingerprint {fingerprint:016x}: {marks:?}");
+    for (class, seeds) in &mut broken {
+        seeds.sort_unstable();
+        let note = if OPEN_FAULTS.contains(class) { "open fault" } else { "FAILED" };
+        println!(
+            "{note}: {class:?} {} times, in seeds {:?}",
+            seeds.len(),
+            &seeds[..seeds.len().min(12)]
+        );
+    }
+    assert!(first_story.is_none(), "\n{}", first_story.unwrap_or_default());
+    if count >= USUAL_SEEDS {
+        let missed: Vec<_> = Mark::ALL.iter().filter(|mark| !marks.contains_key(mark)).collect();
+        assert!(missed.is_empty(), "no run has reached {missed:?}");
+        assert!(marks[&Mark::TrueCdr] > 8 * count, "few calls were judged to their end");
+    }
+}
+
+#[test]
+fn a_seed_repeats_itself() {
+    for seed in 0..3 {
+        let [one, other] = [(); 2].map(|()| play(seed, None));
+        let [text, other_text] = [&one, &other].map(|run| run.story.text(|_| true));
+        let difference = text.lines().zip(other_text.lines()).find(|(one, other)| one != other);
+        assert_eq!(difference, None, "seed {seed}");
+        assert!(one == other, "seed {seed}: the SIP messages differ");
+        assert_ne!(one.report.fingerprint, 0, "seed {seed} has no SIP");
+    }
+}
+
+#[test]
+fn the_checks_find_planted_bugs() {
+    for (bug, kind) in [
+        (Bug::LongLifetime, Kind::TwoHolders),
+        (Bug::BlockedPorts, Kind::Silence),
+        (Bug::LosesCdrs, Kind::NoCdr),
+        (Bug::DoublesCdrs, Kind::TwoCdrs),
+    ] {
+        let mut violations = (0..20).flat_map(|seed| play(seed, Some(bug)).report.violations);
+        assert!(violations.any(|violation| violation.kind == kind), "{bug:?} is not found");
+    }
+}

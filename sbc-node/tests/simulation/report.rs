@@ -1,0 +1,128 @@
+//! The result of a run: the promises that it broke, and the situations that it reached.
+
+use std::collections::BTreeMap;
+
+use crate::call::Call;
+use crate::story;
+
+/// A broken promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    /// No audio, though a takeover has had its time.
+    Silence,
+    /// Audio reaches another call.
+    Crosstalk,
+    /// The SBC has ended a call that nobody hung up.
+    Dropped,
+    NoAck,
+    /// A re-INVITE, UPDATE or REFER got no final response.
+    RequestLost,
+    RequestRefused,
+    OldCseq,
+    OldSdp,
+    ByeUnanswered,
+    ByeNotPassed,
+    /// A call that was hung up is taken over, and lasts until its media timeout.
+    ByeForgotten,
+    /// A planned move has lost a ringing call.
+    RingingLost,
+    TwoHolders,
+    NoCdr,
+    TwoCdrs,
+    WrongDuration,
+    /// Calls, media sessions, transactions or rows are left at the end.
+    Leftover,
+    /// At the end a node is not up, an address has no holder, or the nodes' tables differ.
+    NotWhole,
+    Panic,
+}
+
+/// A situation that the runs must reach, or they prove little.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Mark {
+    ProtectedCall,
+    UnprotectedCall,
+    AudioAfterTakeover,
+    Resume,
+    Transfer,
+    Cancel,
+    CallerHangsUp,
+    CalleeHangsUp,
+    /// An address group went to another node while one of its calls was in this phase.
+    TakeoverWhileRinging,
+    TakeoverOnHold,
+    TakeoverInReinvite,
+    TakeoverInUpdate,
+    TakeoverInTransfer,
+    TakeoverInBye,
+    SecondTakeover,
+    NoMajority,
+    TrueCdr,
+}
+
+impl Mark {
+    pub(crate) const ALL: [Mark; 17] = [
+        Mark::ProtectedCall,
+        Mark::UnprotectedCall,
+        Mark::AudioAfterTakeover,
+        Mark::Resume,
+        Mark::Transfer,
+        Mark::Cancel,
+        Mark::CallerHangsUp,
+        Mark::CalleeHangsUp,
+        Mark::TakeoverWhileRinging,
+        Mark::TakeoverOnHold,
+        Mark::TakeoverInReinvite,
+        Mark::TakeoverInUpdate,
+        Mark::TakeoverInTransfer,
+        Mark::TakeoverInBye,
+        Mark::SecondTakeover,
+        Mark::NoMajority,
+        Mark::TrueCdr,
+    ];
+}
+
+/// The subject of a violation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Subject {
+    Cluster,
+    Call,
+    /// A call in which a phone has sent REFER.
+    Transfer,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Violation {
+    pub(crate) kind: Kind,
+    pub(crate) subject: Subject,
+    pub(crate) call: Option<usize>,
+    pub(crate) text: String,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Report {
+    pub(crate) violations: Vec<Violation>,
+    pub(crate) marks: BTreeMap<Mark, u64>,
+    /// A hash of all SIP messages.
+    pub(crate) fingerprint: u64,
+}
+
+impl Report {
+    pub(crate) fn mark(&mut self, mark: Mark) {
+        *self.marks.entry(mark).or_default() += 1;
+    }
+
+    pub(crate) fn violation(&mut self, kind: Kind, call: Option<&Call>, text: &str) {
+        let subject = match call {
+            None => Subject::Cluster,
+            Some(call) if call.has_transfer() => Subject::Transfer,
+            Some(_) => Subject::Call,
+        };
+        let call = call.map(|call| call.number);
+        if self.violations.iter().any(|known| known.kind == kind && known.call == call) {
+            return;
+        }
+        story::tell(call, format!("!!! {kind:?}: {text}"));
+        self.violations.push(Violation { kind, subject, call, text: text.to_owned() });
+    }
+}

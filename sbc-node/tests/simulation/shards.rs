@@ -1,0 +1,205 @@
+//! The real cores of a node, and the stand-in for their run loops and UDP sockets
+//! (`sbc_edge::shard`).
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use sbc_core::b2bua::WallClock;
+use sbc_core::contract::{Config, Destination, Event, Input, Output, SendError, Transmit};
+use sbc_core::net::{Flow, Transport};
+use sbc_core::shard::Core;
+use sbc_edge::shard::Machine;
+use sbc_edge::shard::command::Command;
+use sbc_edge::shard::commit::Store;
+use sbc_edge::shard::queue::{Mailbox, Parcel};
+use sbc_edge::shard::run::Forwarding;
+use sbc_edge::telemetry::cdr::CdrSink;
+use sbc_files::time::unix_ms;
+
+use crate::clock::{self, Dice};
+use crate::network::{self, Datagram, Kernel};
+use crate::relay::Relay;
+
+/// The parts of a node that its shards use.
+pub(crate) struct Parts {
+    pub(crate) config: Arc<Config>,
+    pub(crate) mailboxes: Vec<Mailbox<Core>>,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) cdrs: CdrSink,
+    pub(crate) kernel: Kernel,
+    pub(crate) relay: Relay,
+}
+
+pub(crate) struct Shards {
+    cores: Vec<Core>,
+    parts: Parts,
+    /// The datagrams that have left.
+    pub(crate) sent: Vec<Datagram>,
+}
+
+impl Shards {
+    pub(crate) fn new(parts: Parts, dice: &mut Dice) -> Shards {
+        let clock = WallClock { at: Instant::now(), unix_ms: unix_ms() };
+        let count = u32::try_from(parts.mailboxes.len()).expect("a few shards");
+        let core = |index| {
+            let seed = std::array::from_fn(|_| dice.next().to_le_bytes()[0]);
+            let mut core = Core::new(Arc::clone(&parts.config), seed, clock);
+            core.set_place(index, count);
+            core
+        };
+        Shards { cores: (0..count).map(core).collect(), parts, sent: Vec::new() }
+    }
+
+    pub(crate) fn relay(&self) -> &Relay {
+        &self.parts.relay
+    }
+
+    pub(crate) fn calls(&self) -> usize {
+        self.cores.iter().map(|core| core.calls().count()).sum()
+    }
+
+    pub(crate) fn due_in(&self) -> Option<Duration> {
+        let next = self.cores.iter().filter_map(Core::deadline).min();
+        next.map(|at| at.saturating_duration_since(Instant::now()))
+    }
+
+    pub(crate) fn receive(&mut self, Datagram { from, to, data }: Datagram) {
+        let interface = network::interface_of(from.ip());
+        let flow =
+            Flow { interface, transport: Transport::Udp, local: to, remote: from, conn: None };
+        let shard = self.cores[0].owner(&data, self.cores.len()).unwrap_or(0);
+        self.feed(shard, Input::Message { flow, data });
+    }
+
+    /// Empties the queues and runs the timers. True if there was anything to do.
+    pub(crate) fn run(&mut self) -> bool {
+        let mut has_worked = false;
+        for shard in 0..self.cores.len() {
+            while let Some(command) = self.parts.mailboxes[shard].next_command() {
+                has_worked = true;
+                match command {
+                    Command::Input(input) => self.feed(shard, input),
+                    Command::Job(job) => {
+                        job(&mut self.cores[shard], Instant::now(), &mut self.parts.relay);
+                        self.drain(shard);
+                    }
+                    other => panic!("the simulation does not model {other:?}"),
+                }
+            }
+            // The other parcels are about connections.
+            while let Some(parcel) = self.parts.mailboxes[shard].next_parcel() {
+                if let Parcel::Transmit { flow, data, .. } = parcel {
+                    self.send_udp(flow.local, flow.remote, data);
+                }
+            }
+            if self.cores[shard].deadline().is_some_and(|at| at <= Instant::now()) {
+                has_worked = true;
+                self.feed(shard, Input::Tick);
+            }
+        }
+        has_worked
+    }
+
+    /// Reports the media timeout of the calls that were taken over. Their CDRs show it.
+    pub(crate) fn time_media_out(&mut self) {
+        for session in self.parts.relay.continued.clone() {
+            (0..self.cores.len())
+                .for_each(|shard| self.feed(shard, Input::MediaTimeout { session }));
+        }
+    }
+
+    /// Lets the cores' timers run out, with nothing else running. True if the cores are then empty.
+    pub(crate) fn run_out(&mut self) -> bool {
+        for _ in 0..1_000 {
+            let Some(wait) = self.due_in() else { break };
+            clock::set(clock::now() + wait);
+            for core in &mut self.cores {
+                core.handle(Instant::now(), Input::Tick, &mut self.parts.relay);
+                while core.poll().is_some() {}
+            }
+        }
+        self.cores.iter().all(Core::is_idle)
+    }
+
+    fn feed(&mut self, shard: usize, input: Input) {
+        self.handle(shard, input);
+        self.drain(shard);
+    }
+
+    fn handle(&mut self, shard: usize, input: Input) {
+        self.cores[shard].handle(Instant::now(), input, &mut self.parts.relay);
+    }
+
+    fn drain(&mut self, shard: usize) {
+        let mut later = Vec::new();
+        while let Some(output) = self.cores[shard].poll() {
+            match output {
+                Output::Transmit(Transmit { dest, data, token }) => {
+                    if let (Err(error), Some(token)) = (self.transmit(dest, data), token) {
+                        later.push((shard, Input::SendFailed { token, error }));
+                    }
+                }
+                Output::Store { id, wait, record } => {
+                    if !self.parts.store.write(shard, id, wait, record) && wait.is_some() {
+                        self.handle(shard, Input::Stored { id, replicated: false });
+                    }
+                }
+                Output::FindNode { wanted, flow, data } => {
+                    if let Forwarding::Local(first) =
+                        self.parts.store.forward(&wanted, &flow, &data)
+                    {
+                        first.into_iter().for_each(|input| self.handle(shard, *input));
+                        self.handle(shard, Input::Here { flow, data });
+                    }
+                }
+                Output::Shard { shard, input } => later.push((shard as usize, *input)),
+                Output::Event(Event::Cdr(cdr)) => self.parts.store.ended(cdr, &self.parts.cdrs),
+                Output::Event(Event::Refused(refused)) => {
+                    tracing::warn!("refused: {}", refused.why)
+                }
+                Output::Event(_) => {}
+                other => panic!("the simulation does not model {other:?}"),
+            }
+        }
+        for (shard, input) in later {
+            self.feed(shard, input);
+        }
+    }
+
+    fn transmit(&mut self, dest: Destination, data: Bytes) -> Result<(), SendError> {
+        let flow = match dest {
+            Destination::Flow(flow) => flow,
+            Destination::Target { interface, target } => {
+                let listener =
+                    self.parts.config.interfaces[usize::from(interface.0)].listener_for(&target);
+                let local = listener.ok_or(SendError::Unreachable)?.local;
+                Flow {
+                    interface,
+                    transport: target.transport,
+                    local,
+                    remote: target.addr,
+                    conn: None,
+                }
+            }
+        };
+        // With UDP only, a connection id stands for a flow of another node.
+        if flow.conn.is_some() {
+            let is_sent = self.parts.store.send_on_remote_flow(&flow, &data);
+            return if is_sent { Ok(()) } else { Err(SendError::Closed) };
+        }
+        let by_holder = self.parts.store.send_by_holder(&flow, &data);
+        let is_sent = by_holder.unwrap_or_else(|| self.send_udp(flow.local, flow.remote, data));
+        if is_sent { Ok(()) } else { Err(SendError::Unreachable) }
+    }
+
+    /// Linux refuses to send from an address that is on no device.
+    fn send_udp(&mut self, from: SocketAddr, to: SocketAddr, data: Bytes) -> bool {
+        let has_address = self.parts.kernel.has(from.ip());
+        if has_address {
+            self.sent.push(Datagram { from, to, data });
+        }
+        has_address
+    }
+}
