@@ -36,6 +36,9 @@ use super::delivery::{CallSet, Delivery};
 /// The most calls that are not settled. Beyond that a CDR is written at once, at the risk that another
 /// node writes one too. It also bounds the queue of jobs.
 const UNSETTLED_MAX: usize = 262_144;
+/// The most CDRs that the cluster keeps for a file that cannot be written. More would take the room of
+/// its log, so further ones wait only in the writer's queue.
+const UNWRITTEN_MAX: u64 = 16_384;
 const TICK: Duration = Duration::from_millis(200);
 /// The timeout of a proposal: practically none, because only its result says who writes the CDR.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30 * 86_400);
@@ -107,6 +110,8 @@ pub struct EndedCalls {
     handle: Handle,
     jobs: Sender<Job>,
     calls: CallSet,
+    /// Calls that ended without a lease, until their CDRs are complete. The lease may be back by then.
+    without_lease: CallSet,
     handover_ms: u64,
     /// 0 without a media timeout.
     media_timeout_ms: Arc<AtomicU64>,
@@ -122,8 +127,12 @@ impl EndedCalls {
     /// Marks a call as ended before its CDR is complete. The takeover's audit would otherwise delete
     /// its dialog as one that no shard continues, and the CDR would be left to a node that has none.
     pub fn ending(&self, call: CallId, written: Written) {
-        if written != Written::Never {
-            self.calls.write().unwrap_or_else(PoisonError::into_inner).insert(call);
+        if written == Written::Never {
+            return;
+        }
+        self.calls.write().unwrap_or_else(PoisonError::into_inner).insert(call);
+        if !self.handle.lease_valid() {
+            self.without_lease.write().unwrap_or_else(PoisonError::into_inner).insert(call);
         }
     }
 
@@ -133,6 +142,8 @@ impl EndedCalls {
             return sink.push(&cdr);
         }
         let has_lease = self.handle.lease_valid();
+        let had_lease =
+            !self.without_lease.write().unwrap_or_else(PoisonError::into_inner).remove(&cdr.call);
         // No other node can have a call that began after the lease had ended.
         let lease_ended_ms = self.stats.lease_seen_ms.load(Ordering::Relaxed) + millis(TICK);
         if cdr.written == Written::Unsure && !has_lease && cdr.started_ms > lease_ended_ms {
@@ -140,9 +151,14 @@ impl EndedCalls {
         }
         let timeout_ms = self.media_timeout_ms.load(Ordering::Relaxed);
         cdr.ended_ms = true_end_ms(&cdr, timeout_ms, self.handover_ms);
+        let is_stuck = sink.stats.failing.load(Ordering::Relaxed)
+            && sink.stats.queued.load(Ordering::Relaxed) >= UNWRITTEN_MAX;
+        if is_stuck && had_lease && has_lease {
+            return self.write_at_once(&cdr, sink);
+        }
         let line = if sink.file().is_some() { sink.line(&cdr).into() } else { Bytes::new() };
-        let end =
-            End { call: cdr.call, line, is_final: is_final(&cdr, has_lease), doubt: doubt(&cdr) };
+        let is_final = is_final(cdr.ended_by, had_lease && has_lease);
+        let end = End { call: cdr.call, line, is_final, doubt: doubt(&cdr) };
         let mut calls = self.calls.write().unwrap_or_else(PoisonError::into_inner);
         if calls.len() < UNSETTLED_MAX && self.jobs.send(Job::Ended(end)).is_ok() {
             calls.insert(cdr.call);
@@ -194,10 +210,10 @@ fn true_end_ms(cdr: &Cdr, media_timeout_ms: u64, handover_ms: u64) -> u64 {
     if was_silent { taken_ms.saturating_sub(handover_ms).max(answered_ms) } else { cdr.ended_ms }
 }
 
-/// Without a lease, a call may have ended only from this node's point of view.
-fn is_final(cdr: &Cdr, has_lease: bool) -> bool {
-    match cdr.ended_by {
-        EndedBy::Caller | EndedBy::Callee | EndedBy::Sbc(EndCause::Operator) => true,
+/// Without a lease, the BYEs of this node may not have reached the peers.
+fn is_final(ended_by: EndedBy, has_lease: bool) -> bool {
+    match ended_by {
+        EndedBy::Caller | EndedBy::Callee => true,
         EndedBy::Sbc(EndCause::AddressMoved) => false,
         EndedBy::Sbc(_) => has_lease,
     }
@@ -287,6 +303,7 @@ impl Settler {
             handle,
             jobs: sender,
             calls: CallSet::default(),
+            without_lease: CallSet::default(),
             handover_ms: millis(handover),
             media_timeout_ms: Arc::default(),
             stats: Arc::new(stats),

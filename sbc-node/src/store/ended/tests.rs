@@ -245,6 +245,15 @@ fn an_end_that_the_peers_did_not_see_leaves_the_call_to_its_new_node() {
 }
 
 #[test]
+fn without_a_lease_only_a_peer_ends_a_call_for_all_nodes() {
+    assert!(is_final(EndedBy::Callee, false));
+    for cause in [EndCause::Operator, EndCause::MediaTimeout] {
+        let by = EndedBy::Sbc(cause);
+        assert_eq!([true, false].map(|has_lease| is_final(by, has_lease)), [true, false]);
+    }
+}
+
+#[test]
 fn a_call_whose_commit_is_unknown_has_one_cdr_whether_or_not_another_node_ended_it() {
     for (owner, wanted) in [(None, "n0"), (Some(1), "n1")] {
         let mut world = World::new();
