@@ -54,7 +54,7 @@ pub use handle::{Events, Handle, JoinTokenError, Relayed, Status};
 pub use join_key::JoinKey;
 pub use priority::{lower_priority, raise_priority};
 pub use raft_node::{Committed, Counters, ProposeError, RaftNodeStatus};
-pub use recover::{RecoverableState, inspect, recover};
+pub use recover::{RecoverableState, inspect, recover, set_aside};
 pub use seal::SealError;
 #[doc(hidden)]
 pub use state::TestTables;

@@ -10,6 +10,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
 use raft::eraftpb::EntryType;
 
 use crate::channel::pki::{Ca, Files, PkiError, Request};
@@ -155,6 +156,37 @@ pub fn recover(dir: &Path, keep_calls: bool) -> Result<PathBuf, StartError> {
     let identity = Identity { cluster_id: cluster_id.to_vec(), node: former.node };
     store::create(&new, &identity, Some((&tables, &position)))?;
     replace(dir, rename)
+}
+
+/// Moves the files of a node that was refused as [`StoreError::Outdated`] into a subdirectory, so that
+/// it can join as a new node. Nothing is deleted: if the other members are lost, these files are the
+/// last copy of the tables. Returns the subdirectory, on which [`recover`] works.
+///
+/// # Errors
+/// If the directory holds no node, or a file cannot be moved. A further call continues the move.
+pub fn set_aside(dir: &Path) -> Result<PathBuf, StartError> {
+    let _lock = store::lock_directory(dir);
+    let none = || StartError::Config(format!("{} holds no cluster node", dir.display()));
+    let Identity { cluster_id, node } = Identity::read(dir)?.ok_or_else(none)?;
+    let kept = dir.join(format!("before-rejoin-{}-{node}", HEXLOWER.encode(&cluster_id)));
+    std::fs::create_dir_all(&kept)?;
+    // The mark of a lost majority is as old as the rest: the cluster has gone on.
+    remove_if_present(&dir.join(NO_MAJORITY))?;
+    // While these two are here, the node is refused at each start, and makes no new log.
+    let last = ["identity", store::OUTDATED];
+    for entry in std::fs::read_dir(dir)?.collect::<Result<Vec<_>, _>>()? {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if !last.contains(&name.as_str()) && !name.starts_with("before-") && name != "lost+found" {
+            rename(&entry.path(), &kept.join(name))?;
+        }
+    }
+    for synced in [kept.as_path(), dir] {
+        std::fs::File::open(synced)?.sync_all()?;
+    }
+    for name in last {
+        rename(&dir.join(name), &kept.join(name))?;
+    }
+    Ok(kept)
 }
 
 /// Finishes a recovery that was interrupted while it replaced the files, and deletes what is left

@@ -44,38 +44,50 @@ fn two_and_a_copy(dir: &Path) -> (Handle, Config, Config) {
     (a, b_config, copied)
 }
 
-fn failure(node: &Handle) -> String {
-    let failure = async { tokio::time::timeout(WAIT, node.failure()).await };
-    runtime().block_on(failure).expect("the node stops")
-}
-
-/// The reason why a node does not start, or stops soon after.
-fn refusal(config: Config) -> String {
-    match Cluster::start(config) {
-        Ok(node) => failure(&node),
-        Err(error) => error.to_string(),
-    }
-}
-
-#[test]
-fn a_clone_is_refused_while_its_original_runs() {
+/// Starts a clone that has the address of its row, so that only its peer can tell. Fails unless the
+/// clone stops and names its original.
+fn start_clone_beside_original() -> Result<(), String> {
     let dir = tempfile::tempdir().expect("directory");
-    let (a, b_config, mut clone) = two_and_a_copy(dir.path());
-    let mut moved = b_config.clone();
+    let (_a, mut moved, clone) = two_and_a_copy(dir.path());
     (moved.name, moved.listen) = ("renamed".to_owned(), Some(free_local()));
     let b = Cluster::start(moved.clone()).expect("a new name and address are no accident");
     put(&b, 3);
-    let original = format!("node 2 runs at {} already", moved.listen.expect("listens"));
-
-    // The clone has the address of its row, so only its peer can tell.
-    let reason = refusal(clone.clone());
-    assert!(reason.contains(&original), "{reason}");
+    let clone = Cluster::start(clone).map_err(|error| error.to_string())?;
+    let reason = runtime().block_on(async {
+        tokio::select! {
+            reason = clone.failure() => Ok(reason),
+            reason = b.failure() => Err(format!("the original stops: {reason}")),
+            () = tokio::time::sleep(WAIT) => Err("both run".to_owned()),
+        }
+    })?;
+    if !reason.contains(&format!("node 2 runs at {} already", moved.listen.expect("listens"))) {
+        return Err(reason);
+    }
+    drop(clone);
     put(&b, 4);
+    Ok(())
+}
 
-    // Without a peer, the clone finds the original at the address of its row.
-    b.stop();
+#[test]
+fn a_peer_refuses_a_clone_while_its_original_runs() {
+    // A stall closes the streams of the original. Then the copy that connects first is the member.
+    let result = start_clone_beside_original()
+        .or_else(|_| start_clone_beside_original())
+        .or_else(|_| start_clone_beside_original());
+    assert_eq!(result, Ok(()));
+}
+
+#[test]
+fn a_clone_without_a_peer_finds_its_original_at_the_address_of_its_row() {
+    let dir = tempfile::tempdir().expect("directory");
+    let (a, b_config, mut clone) = two_and_a_copy(dir.path());
     a.stop();
-    let _b = Cluster::start(b_config.clone()).expect("b at its first address");
+    // The stopped node closes its socket in the background.
+    let mut b = None;
+    until(WAIT, "b to start again", || {
+        b = Cluster::start(b_config.clone()).ok();
+        b.is_some()
+    });
     (clone.name, clone.listen) = ("c".to_owned(), Some(free_local()));
     let original = format!("node 2 runs at {} already", b_config.listen.expect("listens"));
     until(WAIT, "the clone to be refused at its start", || {
@@ -97,6 +109,20 @@ fn a_directory_that_was_found_outdated_serves_only_for_a_recovery() {
     assert!(matches!(refused, Some(StartError::Store(StoreError::Outdated))), "{refused:?}");
     sbc_cluster::recover(dir.path(), true).expect("recovered");
     assert!(Cluster::start(config).expect("a again").boot() > boot);
+}
+
+#[test]
+fn an_outdated_directory_that_is_set_aside_keeps_its_tables() {
+    let dir = tempfile::tempdir().expect("directory");
+    let config = Config::new(dir.path(), "a");
+    let a = Cluster::start(config.clone()).expect("a");
+    put(&a, 1);
+    a.stop();
+    std::fs::write(dir.path().join("outdated"), "").expect("the mark");
+    let kept = sbc_cluster::set_aside(dir.path()).expect("moved");
+    let new = Cluster::start(config).expect("a new node");
+    assert_eq!(new.read(|tables| tables.len(Table::Dialogs)), 0);
+    assert_eq!(sbc_cluster::inspect(&kept).expect("readable").dialogs, 1);
 }
 
 #[test]

@@ -161,7 +161,7 @@ pub(crate) fn start(
     let made = emulated(made);
     forget_removed(config)?;
     let _inside = runtime.enter();
-    let handle = start_or_rejoin(made, config)?;
+    let handle = start_or_rejoin(made)?;
     let takeover = |handle, delivery| start_takeover(handle, delivery, config);
     let (replication, settler) =
         assemble((name, handle), config, shards, sink, nas, runtime, takeover)?;
@@ -302,14 +302,15 @@ fn start_takeover(
 }
 
 /// Starts the cluster node. With a join key, a node whose directory was found to be an earlier state
-/// gives up its id, as if it had been removed.
-fn start_or_rejoin(made: Config, config: &ClusterConfig) -> anyhow::Result<ClusterHandle> {
+/// sets its files aside and joins as a new node.
+fn start_or_rejoin(made: Config) -> anyhow::Result<ClusterHandle> {
     match Cluster::start(made.clone()) {
         Err(StartError::Store(StoreError::Outdated)) if made.key.is_some() => {
-            tracing::warn!("the data directory is an earlier state of this node");
-            let mark = config.data.join(REMOVED);
-            std::fs::write(&mark, "outdated\n").with_context(|| mark.display().to_string())?;
-            forget_removed(config)?;
+            let kept = sbc_cluster::set_aside(&made.dir).context("cluster")?;
+            tracing::warn!(
+                former = %kept.display(),
+                "the data directory is an earlier state of this node: joining as a new node"
+            );
             Cluster::start(made).context("cluster")
         }
         started => started.context("cluster"),
