@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sbc_tests::net::{exchange, ip};
+use sbc_tests::net::{exchange_within, ip};
 use sbc_tests::rtp::{End, Gaps, Talk};
 use sbc_tests::sipp::{Sipp, end_calls, filled};
 use sbc_tests::wait_for;
@@ -293,7 +293,7 @@ fn register(three: &Three, number: usize, to: &str) {
          Call-ID: register-{number}\r\nCSeq: 1 REGISTER\r\nMax-Forwards: 70\r\n\
          Contact: <sip:7{number}@192.168.1.5:5060>;expires=3600\r\nContent-Length: 0\r\n\r\n"
     );
-    let answer = exchange(&three.net.ns("out"), &from, to, text.as_bytes());
+    let answer = exchange_within(LONG, &three.net.ns("out"), &from, to, text.as_bytes());
     assert!(answer.starts_with(b"SIP/2.0 200 "), "{}", String::from_utf8_lossy(&answer));
     wait_for("every node to know the phone", LONG, || {
         let show = format!("registrations show 7{number}");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustls::pki_types::CertificateDer;
-use sbc_tests::net::{Net, again, exchange, socket_in};
+use sbc_tests::net::{Net, again, exchange_within, socket_in};
 use sbc_tests::node::Node;
 use sbc_tests::sipp::Sipp;
 use sbc_tests::{can_make_namespaces, wait_for};
@@ -292,7 +292,13 @@ fn a_phone_may_register_again_by_another_node() {
              Content-Length: 0\r\n\r\n"
         );
         let from = shared.net.ns("out");
-        let answer = exchange(&from, "10.1.0.10:5070", &format!("{node}:5060"), text.as_bytes());
+        let answer = exchange_within(
+            LONG,
+            &from,
+            "10.1.0.10:5070",
+            &format!("{node}:5060"),
+            text.as_bytes(),
+        );
         String::from_utf8_lossy(&answer).into_owned()
     };
     let first = register("10.1.0.11", 1, 600);

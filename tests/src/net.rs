@@ -71,8 +71,13 @@ pub fn again<T>(mut read: impl FnMut() -> std::io::Result<T>) -> std::io::Result
 /// Sends one datagram from `from` inside a namespace and returns the first answer; empty
 /// after two seconds without one.
 pub fn exchange(ns: &str, from: &str, to: &str, message: &[u8]) -> Vec<u8> {
+    exchange_within(Duration::from_secs(2), ns, from, to, message)
+}
+
+/// Like [`exchange`], for an answer that may take longer, as one that waits for a commit.
+pub fn exchange_within(limit: Duration, ns: &str, from: &str, to: &str, message: &[u8]) -> Vec<u8> {
     let socket = socket_in(ns, from);
-    socket.set_read_timeout(Some(Duration::from_secs(2))).expect("timeout");
+    socket.set_read_timeout(Some(limit)).expect("timeout");
     socket.send_to(message, to).expect("send");
     let mut answer = vec![0; 65536];
     match again(|| socket.recv_from(&mut answer)) {
