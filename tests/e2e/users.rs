@@ -29,13 +29,16 @@ fn users_and_their_settings_are_shared_and_survive_a_restart_of_all_nodes() {
         .replace("name = \"alice\"\n", &format!("name = \"alice\"\nha1-md5 = \"{ha1}\"\n"));
     let mut shared = Shared::new(&phones);
     let table = shared.dir.path().join("users.csv");
-    let first = "Name;Password;Aliases\r\ncarol;secret;+4930123\r\ndave;x;\r\n";
-    let more: String = (0..600).map(|n| format!("u{n};x;\r\n")).collect();
+    let first =
+        "Name;Password;Aliases;Forward\r\ncarol;secret;+4930123;\r\ndave;x;;\r\nerin;x;;+49555\r\n";
+    let more: String = (0..600).map(|n| format!("u{n};x;;\r\n")).collect();
     std::fs::write(&table, first.to_owned() + &more).expect("a table");
     let import = format!("users import {}", table.display());
     wait_for("a cluster that stores users", LONG, || shared.node(1).try_ctl(&import));
     everywhere(&shared, "all users at all nodes", |node| {
-        listed(node, "carol").is_some() && listed(node, "u599").is_some()
+        let erin = listed(node, "erin");
+        erin.is_some_and(|erin| erin["settings"]["forward"] == "+49555")
+            && listed(node, "u599").is_some()
     });
     shared.node(3).ctl("users remove dave");
     shared.node(2).ctl("users set carol --forward-busy +4989777");

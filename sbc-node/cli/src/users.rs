@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::{Subcommand, ValueEnum};
 use nix::sys::termios::{self, LocalFlags, SetArg};
 use sbc_core::digest::Algorithm;
+use sbc_core::registrar::UserSettings;
 use sbc_core::routing::Secret;
 use sbc_files::tables::Text;
 use sbc_files::users::{Edit, Row, change, import, rows};
@@ -297,7 +298,10 @@ fn batches(rows: Vec<Row>) -> Vec<Vec<pb::PutUserRequest>> {
     let mut bytes = 0;
     for row in rows {
         let texts = row.addresses.iter().chain(&row.aliases).chain([&row.name, &row.realm]);
+        let UserSettings { always, busy, no_answer, offline, .. } = &row.settings;
+        let targets = [always, busy, no_answer, offline].into_iter().flatten();
         bytes += FIXED_BYTES + texts.map(String::len).sum::<usize>();
+        bytes += targets.map(|target| target.len()).sum::<usize>();
         batch.push(request(row, true));
         if bytes >= BATCH_BYTES {
             batches.push(std::mem::take(&mut batch));
@@ -369,6 +373,16 @@ impl Realms {
 }
 
 fn request(row: Row, create: bool) -> pb::PutUserRequest {
+    let UserSettings { always, busy, no_answer, offline, do_not_disturb, ring } = row.settings;
+    let settings = pb::SetUserRequest {
+        user: String::new(),
+        forward: always.map(String::from),
+        forward_busy: busy.map(String::from),
+        forward_no_answer: no_answer.map(String::from),
+        forward_offline: offline.map(String::from),
+        do_not_disturb: do_not_disturb.then_some(true),
+        ring_s: ring.and_then(|ring| u32::try_from(ring.as_secs()).ok()),
+    };
     pb::PutUserRequest {
         name: row.name,
         ha1_md5: row.md5.unwrap_or_default(),
@@ -378,6 +392,7 @@ fn request(row: Row, create: bool) -> pb::PutUserRequest {
         create,
         realm: row.realm,
         caller_id: row.caller_id.unwrap_or_default(),
+        settings: Some(settings),
     }
 }
 

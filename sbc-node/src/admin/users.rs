@@ -188,7 +188,11 @@ async fn import(
     let running = context.running.load_full();
     let source = running.config.users.as_ref();
     let source = source.ok_or_else(|| status(&UsersError::NoRegistrar))?;
-    let rows: Vec<Row> = request.users.into_iter().map(|user| row_of(source, user)).collect();
+    let mut rows = Vec::with_capacity(request.users.len());
+    for mut user in request.users {
+        let settings = changed(UserSettings::default(), &user.settings.take().unwrap_or_default())?;
+        rows.push(Row { settings, ..row_of(source, user) });
+    }
     let total = rows.len();
     let added = context.import_users(rows).await.map_err(|e| status(&e))?;
     tracing::info!(added, "users were imported by an operator");

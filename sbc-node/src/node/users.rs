@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use sbc_core::registrar::{AmbiguousUser, SettingsFull};
+use sbc_core::registrar::{AmbiguousUser, SettingsFull, UserSettings};
 use sbc_core::user_id::UserId;
 use sbc_files::tables::Text;
 use sbc_files::users::{self as file, Edit, EditError, Row, change};
@@ -153,7 +153,8 @@ impl Context {
             match self.import_shared(cluster, &new).await {
                 // A node that is not updated yet reads only its file.
                 Err(ItemError::NotYet) => {}
-                result => return Ok(result.map(|()| new.len())?),
+                Err(error) => return Err(error.into()),
+                Ok(()) => return self.import_settings(&source, &new).await.map(|()| new.len()),
             }
         }
         self.import_to_file(new).await
@@ -175,6 +176,26 @@ impl Context {
             join_all(writes).await.into_iter().collect::<Result<(), _>>()?;
         }
         self.take_shared(cluster).await;
+        Ok(())
+    }
+
+    /// Stores the call settings of imported users, which the cluster keeps apart from their users.
+    async fn import_settings(&self, source: &Source, rows: &[Row]) -> Result<(), UsersError> {
+        let running = self.running.load_full();
+        let registrar = running.config.registrar.as_ref().ok_or(UsersError::NoRegistrar)?;
+        for window in rows.chunks(IMPORT_WINDOW) {
+            let mut writes = Vec::new();
+            for row in window {
+                if row.settings == UserSettings::default() {
+                    continue;
+                }
+                let user = registrar.users.get(&source.key(&row.name, &row.realm));
+                let aor = user.and_then(|user| user.aors.first());
+                let aor = aor.ok_or_else(|| UsersError::Unknown(row.name.clone()))?;
+                writes.push(self.change_settings(aor, row.settings.clone()));
+            }
+            join_all(writes).await.into_iter().collect::<Result<(), _>>()?;
+        }
         Ok(())
     }
 

@@ -145,11 +145,12 @@ fn registrations_are_watched_exported_removed_and_imported() {
 #[test]
 fn users_are_imported_from_a_table_and_exported_into_one() {
     let node = node();
-    let table = "Name;Password;Numbers\nalice;secret;+49 30 1\nbob;other;\n";
+    let table = "Name;Password;Numbers;Forward busy\nalice;secret;+49 30 1;\nbob;other;;+4989777\n";
     let (code, out) = ctl_with_input(&node, "users import -", table);
     assert!(code == 0 && out.contains("2 added, 0 were there already"), "{out}");
     assert_eq!(registering(&node).register("alice", "secret", 600), "200");
     assert_eq!(node.json("users list alice")["users"][0]["aliases"][0], "+49301@example.com");
+    assert_eq!(node.json("users list bob")["users"][0]["settings"]["forward_busy"], "+4989777");
     // A table with a wrong line adds nobody.
     let (code, out) = ctl_with_input(&node, "users import -", "name,password\ncarol,x\nd@d,x\n");
     assert!(code == 1 && out.contains("line 3: \"d@d\" is not a user name"), "{out}");

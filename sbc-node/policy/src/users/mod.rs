@@ -132,7 +132,8 @@ impl Source {
         self.fixed.get(&self.key(name, realm)).is_some()
     }
 
-    fn key(&self, name: &str, realm: &str) -> String {
+    /// The name under which the table of users has a user.
+    pub fn key(&self, name: &str, realm: &str) -> String {
         if self.tenants { format!("{name}@{realm}") } else { name.to_owned() }
     }
 
