@@ -125,7 +125,7 @@ impl Presence {
         }
     }
 
-    /// Queues the state of its mailbox for a phone that has registered anew.
+    /// Queues the state of its mailbox for a phone that has started or moved.
     pub fn greet(&mut self, arrival: &Arrival) {
         if self.resources.get(&*arrival.aor).is_some_and(|resource| !resource.mailbox.is_empty()) {
             let only = Some(Box::new(arrival.flow));

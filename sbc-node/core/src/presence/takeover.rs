@@ -23,7 +23,7 @@ const ORPHAN_GAP: Duration = Duration::from_micros(500);
 /// The jump of CSeq and version when a subscription moves to another node: beyond everything that
 /// the former node may have sent without writing it.
 const STEP: u32 = 100_000;
-/// A subscription whose CSeq has jumped this far begins anew: CSeq stays below 2^31 (RFC 3261 §8.1.1.5).
+/// A subscription whose CSeq has jumped this far begins again: CSeq stays below 2^31 (RFC 3261 §8.1.1.5).
 const CSEQ_MAX: u32 = 1 << 30;
 
 impl Watcher {

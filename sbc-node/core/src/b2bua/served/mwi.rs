@@ -19,7 +19,7 @@ pub(super) fn send_unsolicited(cx: &mut Cx<'_>, aor: &str, only: Option<&Flow>) 
         let presence = cx.env.presence.as_ref();
         let Some(waiting) = presence.and_then(|p| p.unsolicited_mwi(aor, &phone)) else { continue };
         let notify = unsolicited(cx, aor, phone, waiting);
-        // A phone that misses it gets the state at the next change, or when it registers anew.
+        // A phone that misses it gets the state at the next change, or when it starts or moves.
         let _unsent = super::notify::write_notify(cx, &notify, Purpose::Stray);
     }
 }

@@ -1,4 +1,4 @@
-//! Phones that have registered anew: their subscriptions follow them, and they get their MWI state.
+//! Phones that have started or moved: their subscriptions follow them, and they get their MWI state.
 
 use crate::b2bua::env::Cx;
 use crate::presence::Whereabouts;
