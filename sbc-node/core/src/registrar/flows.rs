@@ -16,7 +16,6 @@ use hashbrown::{DefaultHashBuilder, HashMap};
 use smallvec::SmallVec;
 
 use super::binding::contact_key;
-use crate::ids::HintKey;
 use crate::net::{ConnId, Flow, InterfaceId, Transport};
 use crate::sip::{Message, UriRef};
 
@@ -54,9 +53,9 @@ struct Name {
 pub struct FlowKey(u64);
 
 impl FlowKey {
-    /// Our own key towards a host.
-    pub(crate) fn towards(hints: &HintKey, host: IpAddr) -> FlowKey {
-        FlowKey(hints.token(&format!("flow-key {host}")))
+    /// A key from a number that nobody else can compute.
+    pub(crate) fn new(secret: u64) -> FlowKey {
+        FlowKey(secret)
     }
 
     /// The key in a request that came over a connection.

@@ -169,7 +169,8 @@ pub(crate) fn flow_key(cx: &Cx<'_>, interface: InterfaceId, target: &Target) -> 
     if !cores.any(|trunk| trunk.config.interface == interface) {
         return String::new();
     }
-    FlowKey::towards(cx.env.txn.ids_ref().hints(), target.addr.ip()).to_string()
+    let secret = cx.env.txn.ids_ref().hints().token(&format!("flow-key {}", target.addr.ip()));
+    FlowKey::new(secret).to_string()
 }
 
 /// Whether requests of this method create or refresh a remote target (RFC 3261 table 2 and the RFCs

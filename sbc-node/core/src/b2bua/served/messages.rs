@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use super::{notify, push};
-use crate::b2bua::call::PeerPath;
-use crate::b2bua::env::{Cx, Purpose, Sent};
+use super::push;
+use crate::b2bua::call::{PeerPath, Recipient};
+use crate::b2bua::env::{Cx, Purpose, Sent, users_trunk};
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::wire::{self, NextHop};
 use crate::b2bua::message::{identity, secure};
@@ -206,7 +206,9 @@ fn write(
         remote: target.addr,
         conn: None,
     };
-    notify::send(cx, &way, &hop, Sent { method, branch, dest, data, purpose, timeout: None })
+    let trunk = cx.env.routing.identify(&way).or(users_trunk(cx, &way)).cloned();
+    let whom = Recipient { trunk: trunk.as_deref(), traced: None };
+    cx.send(whom, Sent { method, branch, dest, data, purpose, timeout: None }).map(drop)
 }
 
 /// Handles the result of a delivery: the phone gets its next message, or is woken.
