@@ -61,7 +61,7 @@ impl Call {
     /// Sends the 2xx to the caller and drops the state of the set-up.
     pub(crate) fn relay_ok(&mut self, cx: &mut Cx<'_>, mut b: Leg, answered: Answered) {
         let Answered { status, ok, client_seq, settled, offer_in_ok, picker } = answered;
-        // Neither a feature code nor a pickup has an INVITE of ours on leg B.
+        // We send no INVITE on leg B for a feature code or a pickup.
         if client_seq != 0 {
             b.dialog.owe_ack(OwedAck { seq: client_seq, needs_answer: offer_in_ok });
         }

@@ -210,7 +210,7 @@ impl Responder<'_> {
 }
 
 impl Answered {
-    /// A 200 that does not pass on the response to an INVITE of ours.
+    /// A 200 that does not pass on a response to our INVITE.
     pub(super) fn own(ok: Bytes, offer_in_ok: bool) -> Answered {
         Answered { status: 200, ok, client_seq: 0, settled: true, offer_in_ok, picker: None }
     }

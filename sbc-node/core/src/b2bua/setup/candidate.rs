@@ -182,6 +182,7 @@ impl Candidate {
                     return None;
                 }
                 Ok(accepted) => {
+                    pickup::address_anonymous_caller(cx, &mut self);
                     return Some(NewCall { candidate: self, accepted, service: CallService::Dial });
                 }
                 Err(NotYet::Refused(refuse)) => return self.refuse_audibly(cx, refuse, calls),

@@ -211,6 +211,20 @@ fn is_left_to(cx: &Cx<'_>, caller: &CallerDialog, query: &PickupQuery) -> bool {
     !is_ours && !tenancy::are_apart(cx, caller.user.as_ref(), Some(&query.picker))
 }
 
+/// The pickup of an anonymous caller's call was routed as a call to the user whose phone rings. The call
+/// that it becomes must not name that user, or BLF would show it as that user's.
+pub(super) fn address_anonymous_caller(cx: &Cx<'_>, candidate: &mut Candidate) {
+    let stage = candidate.pickup.as_ref().map(|pickup| &pickup.stage);
+    let Some(PickupStage::ToCaller(CallerDialog { user: None, is_anonymous: true, .. })) = stage
+    else {
+        return;
+    };
+    let uri = "sip:anonymous@anonymous.invalid";
+    if let Ok(invite) = readdressed(cx, &candidate.originator(), &candidate.request.message, uri) {
+        candidate.request.message = invite;
+    }
+}
+
 /// Asks the shard of the call for it, because the picker's rules allow the pickup.
 pub(super) fn claim(cx: &mut Cx<'_>, mut candidate: Box<Candidate>) {
     let Some(pickup) = &mut candidate.pickup else { return };
