@@ -163,8 +163,8 @@ fn check_cdrs(call: &Call, all: &[Value], report: &mut Report) {
     if first > 1 || continued > 1 {
         return report.violation(Kind::TwoCdrs, Some(call), "the call is billed twice");
     }
-    if billed.iter().any(|cdr| cdr["cause"] == "media-timeout") {
-        return report.violation(Kind::ByeForgotten, Some(call), "only the media timeout ends it");
+    if billed.iter().any(|cdr| cdr["cause"] == "media-timeout" || cdr["cause"] == "operator") {
+        return report.violation(Kind::ByeForgotten, Some(call), "the call outlives its BYE");
     }
     // The SBC may learn of the answer and of the end at any time between a message and its response.
     let shortest = hang_up.at.saturating_sub(answered + DURATION_WITHIN);

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use sbc_core::b2bua::WallClock;
-use sbc_core::contract::{Config, Destination, Event, Input, Output, SendError, Transmit};
+use sbc_core::call_id::CallId;
+use sbc_core::contract::{self, Config, Destination, Event, Input, Output, SendError, Transmit};
 use sbc_core::net::{Flow, Transport};
 use sbc_core::shard::Core;
 use sbc_edge::shard::Machine;
@@ -102,11 +103,14 @@ impl Shards {
         has_worked
     }
 
-    /// Reports the media timeout of the calls that were taken over. Their CDRs show it.
+    /// Reports the media timeout of the calls that were taken over. A call on hold has none, so an
+    /// operator ends it. The CDRs show both causes.
     pub(crate) fn time_media_out(&mut self) {
         for session in self.parts.relay.continued.clone() {
-            (0..self.cores.len())
-                .for_each(|shard| self.feed(shard, Input::MediaTimeout { session }));
+            for shard in 0..self.cores.len() {
+                self.feed(shard, Input::MediaTimeout { session });
+                self.feed(shard, Input::Command(contract::Command::Hangup(CallId(session.0))));
+            }
         }
     }
 
