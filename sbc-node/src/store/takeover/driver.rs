@@ -22,6 +22,8 @@ use crate::store::replicated_call::{self, RecordError};
 
 /// File in the data directory of a node that was removed from its cluster.
 pub const REMOVED: &str = "removed";
+/// More than there are purposes: a few, and one for each address group. So no answer is dropped.
+const PROPOSALS_MAX: usize = 16_384;
 
 /// The view that the rest of the node has of the takeover task.
 #[derive(Debug, Default)]
@@ -99,7 +101,7 @@ pub struct Driver<D> {
     events: Events,
     propose_within: Duration,
     /// The answers to proposals. The machine has one under way for each purpose at most.
-    proposed: (mpsc::UnboundedSender<Input>, mpsc::UnboundedReceiver<Input>),
+    proposed: (mpsc::Sender<Input>, mpsc::Receiver<Input>),
     /// The shards' answers to a step of a hand-over, with its number.
     hand_over: Option<(u64, ShardAnswers<usize>)>,
     census: Option<ShardAnswers<Census>>,
@@ -119,7 +121,7 @@ impl<D: Devices> Driver<D> {
             events: handle.subscribe_from_start(),
             host: NodeHost { handle, delivery, devices, shared: Arc::default() },
             propose_within: config.timing.propose,
-            proposed: mpsc::unbounded_channel(),
+            proposed: mpsc::channel(PROPOSALS_MAX),
             hand_over: None,
             census: None,
             removed_mark: config.join.as_ref().and_then(|join| match join.token {
@@ -201,7 +203,7 @@ impl<D: Devices> Driver<D> {
                 let proposed = self.proposed.0.clone();
                 self.host.handle.submit(command, self.propose_within, move |result| {
                     // The task may have ended.
-                    let _ = proposed.send(Input::Proposed(purpose, result.map(|c| c.outcome)));
+                    let _ = proposed.try_send(Input::Proposed(purpose, result.map(|c| c.outcome)));
                 });
             }
             Output::Broadcast(command) => {
