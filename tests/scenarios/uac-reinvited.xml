@@ -100,6 +100,11 @@ a=sendrecv
   <recv request="ACK">
     <action><log message="READY [call_number]"/></action>
   </recv>
+  <!-- A 200 that was sent again is ACKed again. -->
+  <recv request="ACK" optional="true"/>
+  <recv request="ACK" optional="true"/>
+  <recv request="ACK" optional="true"/>
+  <recv request="ACK" optional="true"/>
   <recv request="MESSAGE"/>
   <send retrans="500">
     <![CDATA[
