@@ -523,24 +523,23 @@ impl Load {
         let ends =
             [end("out", "10.1.0.10:40000", caller.log()), end("in", "10.2.0.10:40000", &ports)];
         let close = usize::try_from(count).expect("a few").min(50);
-        // Audio begins with each call, or the media timeout would end calls on a slow machine.
         let talk = Talk::start(ends, close);
         if three.plan.transcoded {
             talk.first_sends_ulaw();
         }
-        wait_for("the calls to be up", LONG * 3, || {
-            talk.learn();
-            let sum: u64 =
-                (1..=3).filter(|n| three.nodes[n - 1].is_some()).map(|n| three.calls(n)).sum();
-            (sum == count).then_some(())
-        });
-        wait_for("every node to know the calls", LONG, || {
-            talk.learn();
-            let known =
-                three.nodes.iter().flatten().all(|node| {
+        // On a slow machine the nodes' answers take so long that the media timeout would end calls.
+        talk.learn_during(|| {
+            wait_for("the calls to be up", LONG * 3, || {
+                let sum: u64 =
+                    (1..=3).filter(|n| three.nodes[n - 1].is_some()).map(|n| three.calls(n)).sum();
+                (sum == count).then_some(())
+            });
+            wait_for("every node to know the calls", LONG, || {
+                let known = three.nodes.iter().flatten().all(|node| {
                     node.try_ctl("cluster status").is_some_and(|s| s["dialogs"] == count)
                 });
-            known.then_some(())
+                known.then_some(())
+            });
         });
         let load = Load { caller, callee, talk, count, close, before, bare: None };
         wait_for("every call's ports to be known", LONG, || {

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -17,6 +18,7 @@ const PACKET: Duration = Duration::from_millis(20);
 /// Calls that are not measured closely send only every 25th packet.
 const SPARSE: usize = 25;
 const PAYLOAD: usize = 160;
+const LEARN_EVERY: Duration = Duration::from_millis(100);
 
 /// One end of all calls.
 #[derive(Clone, Debug)]
@@ -108,6 +110,20 @@ impl Talk {
             targets.sort_unstable();
             *side.targets.lock().expect("lock") = targets;
         }
+    }
+
+    /// Runs `work`, while another thread starts the audio of each new call.
+    pub fn learn_during(&self, work: impl FnOnce()) {
+        std::thread::scope(|scope| {
+            // The sender is dropped when `work` returns or panics.
+            let (_working, ended) = sync_channel::<()>(0);
+            scope.spawn(move || {
+                while ended.recv_timeout(LEARN_EVERY) == Err(RecvTimeoutError::Timeout) {
+                    self.learn();
+                }
+            });
+            work();
+        });
     }
 
     /// The number of calls whose ports are known on both sides.
