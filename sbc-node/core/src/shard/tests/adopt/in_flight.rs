@@ -126,7 +126,7 @@ fn a_change_without_a_majority_is_counted_and_written_when_that_returns() {
     w.records.clear();
     w.input(Input::Command(Command::NoMajority(false)));
     let [record] = &w.records[..] else { panic!("{:?}", w.records) };
-    assert_eq!(record.b.sdp_local.as_deref(), Some(&invite.body()[..]));
+    assert_eq!(record.b.sdp_local.as_deref(), Some(invite.body()));
 }
 
 #[test]
