@@ -28,8 +28,9 @@ fn reload_with(node: &Node, users: &[(&str, &str)]) {
 /// Waits until the cluster has applied all that the node has written so far.
 fn sync(node: &Node) {
     eventually("a write", || {
-        let written = ctl_with_input(node, "users add sync", "secret\n").0 == 0;
-        written.then(|| run(node, "users remove sync"))
+        // An addition that has timed out may still be applied.
+        ctl_with_input(node, "users add sync", "secret\n");
+        (ctl_with_input(node, "users remove sync", "").0 == 0).then_some(())
     });
 }
 
@@ -37,10 +38,13 @@ fn sync(node: &Node) {
 fn office() -> Node {
     let node = Node::start();
     add_registrar(&node, "[presence]\n[cluster]\ndata = \"raft\"\n");
-    write_users(&node, &[("alice", "a"), ("bob", "b")]);
+    let users = [("alice", "a"), ("bob", "b")];
+    write_users(&node, &users);
     let node = node.restarted();
     // Until the node has announced its format, users and settings go to the file.
     eventually("shared users", || {
+        // A removal that the cluster has taken leaves the line of an earlier round in the file.
+        write_users(&node, &users);
         let is_added = ctl_with_input(&node, "users add early", "secret\n").0 == 0;
         let is_in_file = std::fs::read_to_string(node.path("users")).unwrap().contains("early");
         ctl_with_input(&node, "users remove early", "");
@@ -59,11 +63,15 @@ fn stored_messages(node: &Node) -> u64 {
 fn furnish(node: &Node) {
     run(node, &format!("users set bob --forward {TARGET}"));
     assert_eq!(registering(node).message("alice", "a", "bob"), "202");
-    assert_eq!(of_bob(node), (true, 1));
+    bob_has(node, (true, 1));
 }
 
-fn of_bob(node: &Node) -> (bool, u64) {
-    (run(node, "users set bob").contains(TARGET), stored_messages(node))
+/// Waits until bob has his forwarding or not, and this number of stored messages.
+fn bob_has(node: &Node, expected: (bool, u64)) {
+    eventually(&format!("bob's forwarding and messages to be {expected:?}"), || {
+        let found = (run(node, "users set bob").contains(TARGET), stored_messages(node));
+        (found == expected).then_some(())
+    });
 }
 
 #[test]
@@ -76,17 +84,17 @@ fn a_truncated_users_file_loses_nothing_and_the_next_owner_inherits_nothing() {
     assert_eq!(registering(&node).register("bob", "c", 600), "401");
     reload_with(&node, &[]);
     reload_with(&node, &[("alice", "a"), ("bob", "c")]);
-    assert_eq!(of_bob(&node), (true, 1));
+    bob_has(&node, (true, 1));
 
     reload_with(&node, &[("alice", "a")]);
     reload_with(&node, &[("alice", "a"), ("bob", "secret")]);
-    assert_eq!(of_bob(&node), (false, 0));
+    bob_has(&node, (false, 0));
 
     // A removal by command is final, also for the same password.
     furnish(&node);
     run(&node, "users remove bob");
     run(&node, "users add bob");
-    assert_eq!(of_bob(&node), (false, 0));
+    bob_has(&node, (false, 0));
 
     run(&node, "users set bob --forward-no-answer 11 --ring-time 7");
     let off = node.json("users set bob --forward-no-answer off");
@@ -105,7 +113,7 @@ fn a_user_who_left_while_the_node_was_stopped_comes_back_only_with_its_password(
         sync(&node);
         eventually("the stored message", || (stored_messages(&node) == 1).then_some(()));
         reload_with(&node, &[("alice", "a"), ("bob", password)]);
-        assert_eq!(of_bob(&node), expected);
+        bob_has(&node, expected);
     }
     node.stop();
 }
