@@ -30,6 +30,8 @@ use crate::store::users::{self as stored, Owner};
 const ABSENCE_MAX_MS: u64 = 30 * 24 * 3_600_000;
 /// The pause of a starting node between two attempts to write to the cluster.
 const RETRY: Duration = Duration::from_millis(200);
+/// The longest time for which a reload or an edit of users waits for the cluster after the start.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 /// The missing owners of addresses, as this node knows them.
 #[derive(Default)]
@@ -66,15 +68,20 @@ enum Fate {
     Forgotten,
 }
 
-/// `present` is the owner that the address has now.
-fn fate(absent: Owner, present: Option<Owner>, now_ms: u64) -> Fate {
+/// `present` is the owner that the address has at this node now, `record` the one in the cluster.
+fn fate(absent: Owner, present: Option<Owner>, record: Option<Owner>, now_ms: u64) -> Fate {
     let is_old = |since_ms| now_ms.saturating_sub(since_ms) > ABSENCE_MAX_MS;
+    // The owner that another node has: the data is that user's.
+    let elsewhere = record.filter(|record| record.absent_since_ms.is_none());
+    let owns_data = |hash| {
+        absent.credentials == Some(hash) || elsewhere.is_some_and(|r| r.credentials == Some(hash))
+    };
     match present {
-        Some(Owner { credentials: Some(same), .. }) if absent.credentials == Some(same) => {
-            Fate::Restored
-        }
+        Some(owner) if owner.credentials.is_some_and(owns_data) => Fate::Restored,
         Some(_) => Fate::Forgotten,
-        None if absent.absent_since_ms.is_some_and(is_old) => Fate::Forgotten,
+        None if elsewhere.is_none() && absent.absent_since_ms.is_some_and(is_old) => {
+            Fate::Forgotten
+        }
         None => Fate::Waits,
     }
 }
@@ -96,9 +103,6 @@ impl Context {
     /// shards get that configuration, with the lock `reloading`.
     pub(super) async fn change_owners(&self, before: &Config, after: &Config) {
         let (Some(old), Some(new)) = (&before.registrar, &after.registrar) else { return };
-        if !self.absences.is_resumed.load(Ordering::Relaxed) {
-            self.resume_owners(before).await;
-        }
         let mut removed: Vec<Box<str>> = Vec::new();
         let mut missing = 0_usize;
         for user in new.removed_since(old) {
@@ -133,11 +137,12 @@ impl Context {
     async fn settle_absences(&self, config: &Config) {
         let Some(registrar) = &config.registrar else { return };
         let now_ms = unix_ms();
+        let mut records = self.cluster.as_deref().map(records).unwrap_or_default();
         let mut forgotten = Vec::new();
         self.absences.lock().retain(|aor, absent| {
             // With a user directory, the user may exist without an entry.
             let fate = match registrar.needs_entry(&UserId::new(&**aor)) {
-                true => fate(*absent, owner_in(config, aor), now_ms),
+                true => fate(*absent, owner_in(config, aor), records.get(&**aor).copied(), now_ms),
                 false => Fate::Restored,
             };
             match fate {
@@ -147,12 +152,15 @@ impl Context {
             }
             fate == Fate::Waits
         });
-        let mut records = self.cluster.as_deref().map(records).unwrap_or_default();
         for aor in &forgotten {
             records.remove(aor);
         }
         self.forget_users(registrar, forgotten).await;
         let Some(cluster) = &self.cluster else { return };
+        // Until they are read, the records may be outdated, or show absences that this node has missed.
+        if !self.absences.is_resumed.load(Ordering::Relaxed) {
+            return;
+        }
         for (aor, record) in records {
             if let Some(owner) = owner_in(config, &aor).filter(|owner| *owner != record) {
                 write_record(cluster, &aor, owner);
@@ -191,15 +199,10 @@ impl Context {
     /// Notes the users who left while this node was stopped, and then keeps a record of the owner of
     /// each address that gets stored data. Runs as long as the node.
     pub(super) async fn follow_owners(self: Arc<Self>, cluster: Arc<Replication>) {
-        // The tables have the whole log once a write has passed. No item has this name.
-        while cluster.items.write(Command::delete_item(stored::OWNERS)).await.is_err() {
+        while !catch_up(&cluster).await {
             tokio::time::sleep(RETRY).await;
         }
-        self.take_shared(&cluster).await;
-        {
-            let _one_at_a_time = self.reloading.lock().await;
-            self.resume_owners(&self.running.load_full().config).await;
-        }
+        self.resume_owners(&cluster).await;
         let changed = Arc::new(Unchecked::default());
         for prefix in [stored::OWNERS, stored::SETTINGS, stored::MESSAGES] {
             let changed = Arc::clone(&changed);
@@ -258,10 +261,28 @@ impl Context {
         }
     }
 
-    /// Notes the absences that the records of the cluster show.
-    async fn resume_owners(&self, config: &Config) {
-        let (Some(cluster), Some(registrar)) = (&self.cluster, &config.registrar) else { return };
-        self.absences.is_resumed.store(true, Ordering::Relaxed);
+    /// Learns who left while this node was stopped, so that a change of users right after the start
+    /// does not give their data away. Call it without the lock `reloading`.
+    pub(super) async fn prepare_owners(&self) {
+        if let Some(cluster) = &self.cluster
+            && !self.absences.is_resumed.load(Ordering::Relaxed)
+            && tokio::time::timeout(CATCH_UP_MAX, catch_up(cluster)).await.unwrap_or(false)
+        {
+            self.resume_owners(cluster).await;
+        }
+    }
+
+    /// Notes the absences that the records of the cluster show. The tables must have the whole log:
+    /// a user of the cluster that is not read yet would count as missing.
+    async fn resume_owners(&self, cluster: &Replication) {
+        self.take_shared(cluster).await;
+        let _one_at_a_time = self.reloading.lock().await;
+        if self.absences.is_resumed.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let running = self.running.load_full();
+        let config = &running.config;
+        let Some(registrar) = &config.registrar else { return };
         let mut owners = records(cluster);
         // An earlier release has left data without a record.
         for prefix in [stored::SETTINGS, stored::MESSAGES] {
@@ -279,6 +300,12 @@ impl Context {
         }
         self.settle_absences(config).await;
     }
+}
+
+/// Waits for a write, and returns whether it has passed. Then the tables have the whole log.
+async fn catch_up(cluster: &Replication) -> bool {
+    // No item has this name.
+    cluster.items.write(Command::delete_item(stored::OWNERS)).await.is_ok()
 }
 
 /// Records the owner of an address that has stored data. This also corrects a node that alone misses
@@ -321,7 +348,18 @@ mod tests {
             (Some(1), None, 6 + ABSENCE_MAX_MS, Fate::Forgotten),
         ] {
             let absent = Owner { credentials: left_with, absent_since_ms: Some(5) };
-            assert_eq!(fate(absent, now, now_ms), expected, "{left_with:?} {now:?}");
+            assert_eq!(fate(absent, now, None, now_ms), expected, "{left_with:?} {now:?}");
         }
+    }
+
+    #[test]
+    fn a_node_that_alone_misses_a_user_deletes_nothing() {
+        let owner = |hash, absent_since_ms| Owner { credentials: Some(hash), absent_since_ms };
+        let (absent, next) = (owner(1, Some(5)), Some(owner(2, None)));
+        let late = 6 + ABSENCE_MAX_MS;
+        assert_eq!(fate(absent, None, Some(owner(1, None)), late), Fate::Waits);
+        assert_eq!(fate(absent, None, Some(absent), late), Fate::Forgotten);
+        assert_eq!(fate(absent, next, next, 5), Fate::Restored);
+        assert_eq!(fate(absent, next, Some(owner(1, None)), 5), Fate::Forgotten);
     }
 }

@@ -121,6 +121,7 @@ impl Context {
     /// Reads the file and applies it completely or not at all. No call is dropped: existing calls
     /// keep the settings they were set up with.
     pub async fn reload(&self) -> ReloadResult {
+        self.prepare_owners().await;
         let outcome = self.read_and_apply().await;
         self.reloads.count(&outcome);
         outcome

@@ -57,6 +57,7 @@ impl Context {
     /// # Errors
     /// If neither the stored users nor those in force have changed.
     pub async fn edit_users(&self, edit: Edit) -> Result<(), UsersError> {
+        self.prepare_owners().await;
         let Edit::Remove(name) = &edit else { return self.write_edit(edit).await };
         let name = name.clone();
         let before = self.running.load_full();
@@ -142,6 +143,7 @@ impl Context {
     /// # Errors
     /// If a row is invalid, no user is added. If the cluster does not answer, some may be.
     pub async fn import_users(&self, rows: Vec<Row>) -> Result<usize, UsersError> {
+        self.prepare_owners().await;
         let source = self.running.load().config.users.clone().ok_or(UsersError::NoRegistrar)?;
         let used = source.clone();
         let new = tokio::task::spawn_blocking(move || used.new_users(rows)).await;
