@@ -88,18 +88,9 @@ impl TableFollower {
         self.after_gap(&live).await;
         loop {
             tokio::select! {
-                change = changes.next() => match change {
-                    Some(Event::BanChanged { key, added }) => self.bans.applied(&key, added),
-                    Some(Event::BindingChanged { key, change, last }) => {
-                        self.binding(key, change, last.as_ref(), &live);
-                    }
-                    Some(Event::Reloaded) => {
-                        self.bans.reload();
-                        self.after_gap(&live).await;
-                    }
-                    Some(Event::Stopped { .. }) | None => return,
-                    Some(_) => {}
-                },
+                // A fixed order lets a simulation repeat itself. Many contacts must not delay the
+                // news of a dead node.
+                biased;
                 event = events.next() => match event {
                     Some(
                         Event::TableChanged(Table::Nodes | Table::Addresses) | Event::Reloaded,
@@ -112,6 +103,18 @@ impl TableFollower {
                     }
                     Some(_) => {}
                     None => return,
+                },
+                change = changes.next() => match change {
+                    Some(Event::BanChanged { key, added }) => self.bans.applied(&key, added),
+                    Some(Event::BindingChanged { key, change, last }) => {
+                        self.binding(key, change, last.as_ref(), &live);
+                    }
+                    Some(Event::Reloaded) => {
+                        self.bans.reload();
+                        self.after_gap(&live).await;
+                    }
+                    Some(Event::Stopped { .. }) | None => return,
+                    Some(_) => {}
                 },
             }
         }

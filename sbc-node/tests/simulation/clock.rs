@@ -2,7 +2,11 @@
 //!
 //! This program defines `clock_gettime` and `getrandom`, so the linker binds `std`, tokio and our
 //! crates to these and not to the C library's. The product therefore needs no seam for
-//! `Instant::now`, timers or the order of a `HashMap`. Other threads get the kernel's answers.
+//! `Instant::now` or timers. Other threads get the kernel's answers.
+//!
+//! Three sources do not follow the seed, and must not decide the order of anything: hashbrown's
+//! tables, which are seeded from addresses; a `select!` without `biased`, which is seeded from a
+//! counter of the process; and ring, which makes the system call itself.
 
 use std::cell::Cell;
 use std::ops::Range;

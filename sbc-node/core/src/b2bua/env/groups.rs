@@ -1,6 +1,7 @@
 //! The address groups that leave this node or are not on it, and the ringing calls that are on their
 //! way to another node. The operations are in `takeover/hand_over.rs`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -25,7 +26,8 @@ pub(crate) enum GroupState {
 /// The ringing calls of a group between their last write and the end of the move.
 #[derive(Debug, Default)]
 pub(crate) struct SuspendedCalls {
-    pub(crate) records: HashMap<CallId, ReplicatedCall>,
+    /// Sorted, so that the calls resume in the same order in every run of a simulation.
+    pub(crate) records: BTreeMap<CallId, ReplicatedCall>,
     /// The Call-IDs of their legs.
     call_ids: HashSet<Arc<str>>,
     /// Their messages, oldest first.
@@ -36,7 +38,7 @@ pub(crate) struct SuspendedCalls {
 #[derive(Debug, Default)]
 pub(crate) struct AddressGroups {
     states: HashMap<u32, GroupState>,
-    suspended: HashMap<u32, SuspendedCalls>,
+    suspended: BTreeMap<u32, SuspendedCalls>,
 }
 
 impl AddressGroups {
