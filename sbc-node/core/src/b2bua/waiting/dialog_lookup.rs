@@ -1,9 +1,9 @@
 //! Requests that name a dialog of another call (Replaces, RFC 3891). If this shard does not hold
-//! that call, the request waits while the shard of the Call-ID is asked, and then the replicated
+//! that call, the request waits while the shard of the dialog is asked, and then the replicated
 //! state.
 //!
 //! ```text
-//! REFER, INVITE ─▶ wait ─ FindDialog ─▶ shard of the Call-ID ─ DialogFound ─▶ the request goes on
+//! REFER, INVITE ─▶ wait ─ FindDialog ─▶ shard of the dialog ─ DialogFound ─▶ the request goes on
 //!                                             └ not there: the edge looks in the replicated state
 //! ```
 //!
@@ -16,7 +16,7 @@ use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, InboundRequest, PendingLookup, Waiter, WaitsFor};
 use crate::b2bua::message::refer_to::named;
 use crate::contract::{DialogName, Input, Output, Replaced, ResolveId};
-use crate::ids::ShardHint;
+use crate::ids::{HintKey, ShardHint};
 
 /// The time for which a request waits for an answer.
 const WAIT: Duration = Duration::from_secs(1);
@@ -44,9 +44,7 @@ pub(crate) fn wait(
     // A request in a dialog of another node is passed to that node, which asks from there.
     let strange = message.to_tag().is_some_and(|tag| !cx.env.tags.contains_key(tag));
     let (own, shards) = cx.env.place;
-    // The Call-ID of a phone that has picked up a call does not lead to that call, but our tag does.
-    let hint = ShardHint::of_tag(name.to_tag.as_bytes());
-    let owner = hint.unwrap_or(cx.ids().hints().of_call_id(name.call_id.as_bytes())).shard(shards);
+    let owner = hint_of(cx.ids().hints(), &name).shard(shards);
     let standalone = owner == own && cx.env.config.node.is_none();
     let now = cx.now;
     let dialogs = &cx.env.waiters.dialogs;
@@ -62,7 +60,7 @@ pub(crate) fn wait(
     let id = cx.wait(Waiter::Dialog(Box::new(PendingLookup { request, behind: Vec::new() })));
     let name = Box::new(name);
     let input = match owner == own {
-        // This shard owns the Call-ID, so only the replicated state is left to search.
+        // This shard would have the dialog, so only the replicated state is left to search.
         true => Input::DialogFound { id, name, found: None },
         false => Input::FindDialog { from: own, id, name },
     };
@@ -71,6 +69,18 @@ pub(crate) fn wait(
     dialogs.by_tag.extend(tag.map(|tag| (tag, id)));
     dialogs.due.push_back((now + WAIT, id));
     None
+}
+
+/// The hint of the call that has a dialog. Our tag has it, and may be either of the two. A peer's tag
+/// may have the same form, so one that agrees with the Call-ID comes first. None agrees in the dialog
+/// of a phone that has picked up a call.
+fn hint_of(hints: &HintKey, name: &DialogName) -> ShardHint {
+    let of_call_id = hints.of_call_id(name.call_id.as_bytes());
+    let of_tags = [&name.to_tag, &name.from_tag].map(|tag| ShardHint::of_tag(tag.as_bytes()));
+    if of_tags.contains(&Some(of_call_id)) {
+        return of_call_id;
+    }
+    of_tags.into_iter().flatten().next().unwrap_or(of_call_id)
 }
 
 /// Answers the question of another shard.
@@ -113,4 +123,24 @@ pub(crate) fn overdue(cx: &mut Cx<'_>) -> Option<Vec<InboundRequest>> {
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn either_tag_leads_to_the_shard_of_a_dialog() {
+        let hints = HintKey::new(7);
+        let hint = hints.of_call_id(b"first");
+        let ours = format!("{:08x}0123456789ab", hint.0);
+        let like_ours = format!("{:08x}0123456789ab", !hint.0);
+        for (call_id, theirs) in [("first", "x"), ("first", &*like_ours), ("picker", "x")] {
+            for (to, from) in [(&*ours, theirs), (theirs, &*ours)] {
+                let value = format!("{call_id};to-tag={to};from-tag={from}");
+                let name = DialogName::parse(&value).expect("a dialog");
+                assert_eq!(hint_of(&hints, &name), hint, "{value}");
+            }
+        }
+    }
 }
