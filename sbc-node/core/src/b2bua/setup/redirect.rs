@@ -319,6 +319,8 @@ impl Search {
         let Cleared { by, invite, plan, controlled_route } = cleared;
         let forwarder = contact.forwarder.as_ref().and_then(|by| by.user.as_ref());
         if let Some(user) = forwarder.filter(|_| !contact.referred) {
+            // A call that goes on to its next contact counts once.
+            self.redirections.forwarding = None;
             self.redirections.forwarding = loops::count(cx, user, &invite, &plan)?;
         }
         account.permits.iter_mut().for_each(Permit::leave_prefixes);
