@@ -194,7 +194,15 @@ impl Originator {
             query.from_names = FromNames::Nobody;
         }
         query.withheld = identity::privacy(message) == Some(true) || is_nameless;
-        query.has_withheld_from = query.withheld && !is_nameless && !self.is_behind_core(cx);
+        query.has_withheld_from =
+            query.withheld && !is_nameless && self.may_assert_from() && !self.is_behind_core(cx);
+    }
+
+    /// Whether the number in From may move to P-Asserted-Identity. An untrusted trunk could otherwise
+    /// have any number asserted by asking for privacy (RFC 3325 §5).
+    fn may_assert_from(&self) -> bool {
+        let writer = self.diverted.as_ref().map_or(&self.trunk, |call| &call.caller_trunk);
+        self.user.is_some() || writer.config.trusted || writer.config.users
     }
 
     /// Whether this is a user of a core registrar. That core knows its phones by From, and applies

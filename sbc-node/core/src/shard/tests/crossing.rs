@@ -207,14 +207,13 @@ Call-Info: <http://a/+4989555.jpg>;purpose=icon
             if withheld && !to {
                 assert!(!shown.contains("555") && !shown.contains("Alice"), "{case}");
                 assert!(invite.header(HeaderName::From).unwrap().starts_with("\"Anonymous\" <"));
-            } else if withheld {
+            } else if anonymous || (withheld && from) {
                 assert!(invite.from().unwrap().uri_str.contains("anonymous"), "{case}");
             } else {
                 assert_eq!(invite.from().unwrap().uri_str, "sip:+4989555@203.0.113.9", "{case}");
             }
             let asserted = invite.has(HeaderName::PAssertedIdentity);
-            let is_moved = to && withheld && !anonymous;
-            assert_eq!(asserted, (from && to) || (by_name && !withheld) || is_moved, "{case}");
+            assert_eq!(asserted, (from && to) || (by_name && !withheld), "{case}");
             // A side that may see the number also learns that it is withheld.
             let wanted = match (to, privacy) {
                 (true, "") if withheld => "id",
