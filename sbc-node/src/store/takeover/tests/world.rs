@@ -52,6 +52,8 @@ pub(super) struct Node {
     proposals: VecDeque<(Instant, Purpose, Command)>,
     /// The addresses that were taken, each with the time at which the kernel removes it.
     devices: BTreeMap<IpAddr, Instant>,
+    /// The addresses that a former process has left there, and that this one does not refresh.
+    left_over: Vec<IpAddr>,
     pub(super) calls: BTreeSet<CallId>,
     /// Calls whose rows wait for their deletes.
     pub(super) ended: BTreeSet<CallId>,
@@ -132,7 +134,9 @@ impl World {
         let now = self.now;
         let old = self.node(n);
         let devices = std::mem::take(&mut old.devices);
-        *old = Node { devices, confirmed_at: old.confirmed_at, ..Node::new(old.id, list, now) };
+        let left_over = devices.keys().copied().collect();
+        let confirmed_at = old.confirmed_at;
+        *old = Node { devices, left_over, confirmed_at, ..Node::new(old.id, list, now) };
     }
 
     /// Writes a command as node `n`.
@@ -289,6 +293,7 @@ impl Node {
             latency: Duration::ZERO,
             proposals: VecDeque::new(),
             devices: BTreeMap::new(),
+            left_over: Vec::new(),
             calls: BTreeSet::new(),
             ended: BTreeSet::new(),
             is_draining: false,
@@ -327,6 +332,9 @@ impl Node {
 
     fn change_device(&mut self, now: Instant, order: DeviceOrder) -> DeviceReport {
         let mut report = DeviceReport::default();
+        if let DeviceOrder::Take(placed) = &order {
+            self.left_over.retain(|address| *address != placed.address);
+        }
         match order {
             DeviceOrder::Take(placed) if self.is_broken => {
                 self.devices.entry(placed.address).or_insert(now);
@@ -339,7 +347,8 @@ impl Node {
             }
             DeviceOrder::Release(placed) => _ = self.devices.remove(&placed.address),
             DeviceOrder::Refresh => {
-                self.devices.values_mut().for_each(|end| *end = now + KERNEL_KEEPS)
+                let taken = self.devices.iter_mut().filter(|(ip, _)| !self.left_over.contains(ip));
+                taken.for_each(|(_, end)| *end = now + KERNEL_KEEPS);
             }
             DeviceOrder::Announce => {}
         }
