@@ -56,7 +56,6 @@ const OPEN_FAULTS: &[(Kind, Subject)] = &[
     (Kind::OldSdp, Subject::Call),
     (Kind::OldSdp, Subject::Transfer),
     (Kind::WrongDuration, Subject::Transfer),
-    (Kind::ByeNotPassed, Subject::Transfer),
     (Kind::Dropped, Subject::Transfer),
     (Kind::OldCseq, Subject::Transfer),
 ];

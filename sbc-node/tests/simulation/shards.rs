@@ -159,7 +159,10 @@ impl Shards {
                     }
                 }
                 Output::Shard { shard, input } => later.push((shard as usize, *input)),
-                Output::Event(Event::Cdr(cdr)) => self.parts.store.ended(cdr, &self.parts.cdrs),
+                Output::Event(Event::Cdr(cdr)) => {
+                    self.parts.store.ending(&cdr);
+                    self.parts.store.ended(cdr, &self.parts.cdrs);
+                }
                 Output::Event(Event::Refused(refused)) => {
                     tracing::warn!("refused: {}", refused.why)
                 }
