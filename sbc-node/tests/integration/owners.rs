@@ -56,7 +56,8 @@ fn office() -> Node {
 fn stored_messages(node: &Node) -> u64 {
     let metrics = crate::process::http_get(node.metrics, "/metrics");
     let lines = metrics.lines().filter(|line| line.starts_with("sbc_kept_messages"));
-    lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
+    let values = lines.filter_map(|line| line.rsplit(' ').next());
+    values.map(|value| value.trim_end_matches(".0").parse::<u64>().unwrap()).sum()
 }
 
 /// Gives bob a forwarding and a stored message.
