@@ -63,25 +63,25 @@ struct Write {
     waiter: Option<StoreId>,
     deletions: Vec<Deletion>,
     /// The number of commands without an answer, and the worst answer so far.
-    progress: Mutex<(usize, Outcome)>,
+    progress: Mutex<(usize, WriteOutcome)>,
 }
 
 /// The result of a write, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Outcome {
+enum WriteOutcome {
     Committed,
     /// Repeating it would not help, as with a full table.
     Refused,
     Failed,
 }
 
-impl Outcome {
-    fn of(result: Result<Committed, ProposeError>) -> Outcome {
+impl WriteOutcome {
+    fn of(result: Result<Committed, ProposeError>) -> WriteOutcome {
         match result.map(|committed| committed.outcome) {
-            Ok(CommandResult::Done { .. } | CommandResult::Node(_)) => Outcome::Committed,
+            Ok(CommandResult::Done { .. } | CommandResult::Node(_)) => WriteOutcome::Committed,
             // A node is fenced until it is up again.
-            Ok(CommandResult::Rejected(Rejection::Fenced)) | Err(_) => Outcome::Failed,
-            Ok(CommandResult::Rejected(_)) => Outcome::Refused,
+            Ok(CommandResult::Rejected(Rejection::Fenced)) | Err(_) => WriteOutcome::Failed,
+            Ok(CommandResult::Rejected(_)) => WriteOutcome::Refused,
         }
     }
 }
@@ -123,20 +123,20 @@ impl BindingWriter {
             waiter: wait.map(|_| id),
             deletions: record.gone.iter().map(deletion).collect(),
             aor: record.aor,
-            progress: Mutex::new((commands.len(), Outcome::Committed)),
+            progress: Mutex::new((commands.len(), WriteOutcome::Committed)),
         });
         if commands.is_empty() {
-            self.finish(&write, Outcome::Committed);
+            self.finish(&write, WriteOutcome::Committed);
         }
         for command in commands {
             // Without a majority, waiting is pointless.
             if !self.handle.lease_valid() {
-                self.answered(&write, Outcome::Failed);
+                self.answered(&write, WriteOutcome::Failed);
                 continue;
             }
             let writer = Arc::clone(self);
             let write = Arc::clone(&write);
-            let done = move |result| writer.answered(&write, Outcome::of(result));
+            let done = move |result| writer.answered(&write, WriteOutcome::of(result));
             self.handle.submit(command, wait.unwrap_or(BACKGROUND), done);
         }
     }
@@ -156,10 +156,10 @@ impl BindingWriter {
     }
 
     /// Takes the result of one command.
-    fn answered(&self, write: &Write, outcome: Outcome) {
+    fn answered(&self, write: &Write, outcome: WriteOutcome) {
         let counter = match outcome {
-            Outcome::Committed => &self.stats.bindings,
-            Outcome::Refused | Outcome::Failed => &self.stats.bindings_failed,
+            WriteOutcome::Committed => &self.stats.bindings,
+            WriteOutcome::Refused | WriteOutcome::Failed => &self.stats.bindings_failed,
         };
         counter.fetch_add(1, Ordering::Relaxed);
         let (left, worst) = {
@@ -172,17 +172,17 @@ impl BindingWriter {
         }
     }
 
-    fn finish(&self, write: &Write, outcome: Outcome) {
+    fn finish(&self, write: &Write, outcome: WriteOutcome) {
         let is_settled = match outcome {
-            Outcome::Committed => true,
-            Outcome::Refused => false,
-            Outcome::Failed => self.keep_failed(write),
+            WriteOutcome::Committed => true,
+            WriteOutcome::Refused => false,
+            WriteOutcome::Failed => self.keep_failed(write),
         };
         if !is_settled {
             self.delivery.deliver(write.shard, Input::BindingsUnstored(write.aor.clone()));
         }
         let Some(id) = write.waiter else { return };
-        let replicated = outcome == Outcome::Committed;
+        let replicated = outcome == WriteOutcome::Committed;
         let result = if replicated || self.handle.lease_valid() {
             Input::Stored { id, replicated }
         } else {
