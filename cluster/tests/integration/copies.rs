@@ -3,12 +3,9 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
-use sbc_cluster::{
-    Cluster, Command, Config, DialogKey, FORMAT_VERSION, Handle, StartError, StoreError, Table,
-};
+use sbc_cluster::{Cluster, Config, FORMAT_VERSION, Handle, StartError, StoreError, Table};
 
-use crate::nodes::{config, joins, runtime};
+use crate::nodes::{config, joins, put, runtime};
 use crate::ports::free_local;
 use crate::until::until;
 
@@ -17,15 +14,6 @@ const WAIT: Duration = Duration::from_secs(60);
 fn copy(from: &Path, to: &Path) {
     let status = std::process::Command::new("cp").arg("-a").args([from, to]).status();
     assert!(status.expect("cp").success());
-}
-
-fn put(node: &Handle, n: u8) {
-    until(WAIT, "a call to be committed", || {
-        let call = Command::put_dialog(DialogKey([n; 16]), 0, &[], Bytes::from_static(b"call"));
-        // The write is refused while the node is not up.
-        let _ = runtime().block_on(node.propose(call));
-        node.read(|tables| tables.dialog(&DialogKey([n; 16])).is_some())
-    });
 }
 
 /// Two members. The second one has stopped, and `copy` has its directory, name and address.

@@ -4,20 +4,14 @@
 
 use std::time::Duration;
 
-use crate::nodes::{config, joins, runtime};
+use crate::nodes::{config, joins, put, runtime};
 use crate::until::until;
-use bytes::Bytes;
 use sbc_cluster::{
     Cluster, Command, DialogKey, FORMAT_VERSION, Handle, Origin, StartError, Tables,
 };
 
 const WAIT: Duration = Duration::from_secs(30);
 const FORMER: u32 = FORMAT_VERSION - 1;
-
-fn put(node: &Handle, n: u8) {
-    let command = Command::put_dialog(DialogKey([n; 16]), 0, &[], Bytes::from_static(b"call"));
-    runtime().block_on(node.propose_within(command, WAIT)).expect("commit");
-}
 
 fn has(node: &Handle, n: u8) -> bool {
     node.read(|tables| tables.dialog(&DialogKey([n; 16])).is_some())
