@@ -71,6 +71,10 @@ pub(crate) fn cross_all(
 ) {
     let gate = way.gate(message, emergency);
     let mut pai_user = way.pai_user;
+    let asserts_own = pai_user.is_some()
+        && gate.asserts()
+        && !emergency
+        && !message.has(HeaderName::PAssertedIdentity);
     for header in message.headers().filter(|h| h.id != but) {
         if !gate.passes(&header) {
             continue;
@@ -84,6 +88,10 @@ pub(crate) fn cross_all(
                 }
             }
             HeaderName::Privacy if !way.to.trusted => privacy(out, header.value),
+            // RFC 3325 §9.3: only `id` makes the next network withhold the number that we assert.
+            HeaderName::Privacy if asserts_own && lacks_id(header.value) => {
+                out.header(HeaderName::Privacy, ("id;", header.value));
+            }
             // `refer.rs` writes the Referred-By of a REFER.
             HeaderName::ReferredBy if message.method() == Some(&Method::Refer) => {}
             HeaderName::ReferredBy => identities(out, header, way.host, &mut None),
@@ -142,6 +150,12 @@ fn identities(out: &mut Builder, header: Header<'_>, host: &Host, pai_user: &mut
         let shown = Hosted { uri, user, host };
         out.header(header.id, (Display(identity.display_raw), "<", shown, ">", identity.params.0));
     }
+}
+
+/// Whether a Privacy value withholds the caller without naming P-Asserted-Identity.
+fn lacks_id(privacy: &str) -> bool {
+    let has = |name| privacy.split([';', ',']).any(|value| value.trim().eq_ignore_ascii_case(name));
+    (has("user") || has("header")) && !has("id") && !has("none")
 }
 
 /// Writes Privacy for an untrusted trunk, without the values that we have applied already (RFC 3323

@@ -89,6 +89,16 @@ fn a_phone_is_asserted_by_its_password_and_not_by_its_from() {
     }
 }
 
+/// RFC 3325 §9.3.
+#[test]
+fn a_number_that_moves_from_from_to_the_asserted_identity_stays_withheld() {
+    let mut w = phones(true).begin();
+    assert!(calls(&mut w, 1, "bob", "<sip:bob@example.com>", "Privacy: user\n").is_none());
+    let invite = w.expect(Who::A, "INVITE");
+    assert_eq!(invite.header(HeaderName::PAssertedIdentity), Some("<sip:bob@10.0.0.9>"));
+    assert_eq!(invite.header(HeaderName::Privacy), Some("id;user"));
+}
+
 fn one_call_per_user() -> Vec<CallerLimit> {
     vec![CallerLimit {
         name: "users".into(),
