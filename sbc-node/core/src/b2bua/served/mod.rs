@@ -8,6 +8,7 @@
 //! ```
 
 pub(super) mod blf;
+mod due;
 mod messages;
 mod mwi;
 mod notify;
@@ -22,7 +23,8 @@ use crate::presence::PresenceUpdate;
 use crate::registrar::Device;
 use crate::sip::Method;
 
-pub(crate) use notify::{event, flush};
+pub(crate) use due::flush;
+pub(crate) use notify::event;
 pub(crate) use push::{pushed, wake, wake_for_refresh};
 pub(crate) use requests::{Relayed, answer, answered, in_dialog, relayed, takes};
 pub(crate) use roaming::phone_arrived;

@@ -1,0 +1,42 @@
+//! Carries out the requests, updates and writes that the presence service has made due.
+
+use super::notify::send_notify;
+use crate::b2bua::env::Cx;
+use crate::contract::{Output, Record, StoreId};
+use crate::presence::Due;
+
+/// Sends the requests and updates that have become due.
+pub(crate) fn flush(cx: &mut Cx<'_>) {
+    super::push::tick(cx);
+    if let Some(presence) = &mut cx.env.presence {
+        presence.handle_tick(cx.now);
+    }
+    while let Some(due) = cx.env.presence.as_mut().and_then(|presence| presence.poll()) {
+        match due {
+            Due::Notify(key, notify) => send_notify(cx, key, &notify),
+            Due::UnsolicitedMwi { aor, only } => {
+                super::mwi::send_unsolicited(cx, &aor, only.as_deref())
+            }
+            Due::FindPhones { aor } => super::roaming::announce_phones(cx, &aor, None),
+            Due::Broadcast(update) => {
+                for shard in 0..cx.env.place.1 {
+                    super::send_update_to_shard(cx, shard, "", update.clone());
+                }
+            }
+            Due::Deliver(aor) => super::messages::deliver_here(cx, &aor),
+            Due::Store(row) => {
+                let id = StoreId(cx.next_id());
+                let record = Record::User(row);
+                cx.env.out.push_back(Output::Store { id, wait: None, record });
+            }
+            Due::SendUpdate { aor, update } => {
+                let config = cx.env.config.clone();
+                let aor = config.registrar.as_ref().map_or(&*aor, |c| c.users.resolve(&aor));
+                super::send_update(cx, aor, update);
+            }
+            Due::SendUpdateToShard { shard, aor, update } => {
+                super::send_update_to_shard(cx, shard, &aor, update)
+            }
+        }
+    }
+}
