@@ -36,7 +36,7 @@ fn no_cdr_is_lost_when_both_disks_that_had_it_are_lost_in_turn() {
         return;
     }
     let mut three = Three::with(Plan { pods: true, failover: "reinvite", ..Plan::default() });
-    Load::start_own(&three, 1, 3, 10).end(&three);
+    Load::start_as(&three, "10.1.0.11", "audio", 3, 10).end(&three);
     let calls: BTreeSet<String> = three.answered_cdrs().into_keys().collect();
     // A stall of the machine may have moved the calls, so the files may be on any node.
     let size = |node: &Node| std::fs::metadata(node.dir.join("cdr.jsonl")).expect("CDRs").len();

@@ -507,7 +507,8 @@ impl Load {
         Load::start_as(three, &to, "reinvited", count, rate)
     }
 
-    fn start_as(three: &Three, to: &str, scenario: &str, count: u64, rate: u64) -> Load {
+    /// Starts calls to an address, with the SIPp scenarios of that name.
+    pub(crate) fn start_as(three: &Three, to: &str, scenario: &str, count: u64, rate: u64) -> Load {
         let before = three.answered_cdrs().len();
         let ports = three.dir.path().join("callee.ports");
         drop(std::fs::remove_file(&ports));
