@@ -22,9 +22,9 @@ use crate::history;
 use crate::node::Context;
 use crate::store::members::{self, Member};
 
-/// A shard derives the time of day from its monotonic clock in whole milliseconds, so the start of a
-/// call can read a little earlier than an event that came just before it.
-const SHARD_CLOCK_SLACK_MS: u64 = 5;
+/// A call begins at the time of its shard's batch, which on a busy node is earlier than an event that
+/// another shard had just before the call.
+const BATCH_SLACK_MS: u64 = 1_000;
 
 /// The time that a node has to answer.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
@@ -236,11 +236,16 @@ async fn explain_offline(context: Arc<Context>, reply: &mut pb::PastCallReply) {
     let Some(user) = record["called_user"].as_str() else { return };
     let request = pb::PastEventsRequest {
         filter: user.to_owned(),
-        to_ms: summary.started_ms + SHARD_CLOCK_SLACK_MS,
+        to_ms: summary.started_ms + BATCH_SLACK_MS,
         ..pb::PastEventsRequest::default()
     };
     let Ok(past) = registrations(context, request).await else { return };
-    if let Some(last) = past.changes.iter().find(|change| change.aor == user)
+    // The call found no phone, so a registration around its start came after it.
+    let is_later = |change: &pb::RegistrationChange| {
+        RegistrationEnd::named(&change.change).is_none()
+            && change.at_ms + BATCH_SLACK_MS > summary.started_ms
+    };
+    if let Some(last) = past.changes.iter().find(|change| change.aor == user && !is_later(change))
         && let Some(end) = RegistrationEnd::named(&last.change)
     {
         let before_ms = summary.started_ms.saturating_sub(last.at_ms);
