@@ -95,7 +95,7 @@ pub struct ReplicatedSide {
     pub shown: Option<Box<str>>,
     pub is_private: bool,
     pub requests: Vec<ReplicatedRequest>,
-    /// The CSeq of our open INVITE without SDP, whose 2xx has an offer.
+    /// The CSeq of our INVITE without SDP, whose 2xx with the offer may still come or be repeated.
     pub offerless_seq: Option<u32>,
     pub transfer: Option<ReplicatedTransfer>,
     /// Its REFERs that were passed on: their CSeq on this leg, and on the other.

@@ -58,11 +58,13 @@ pub(super) struct InheritedInvites {
     /// Our CSeq in that node's record, which lacks the outcome of later INVITEs.
     recorded_seq: u32,
     offerless_seq: Option<u32>,
+    /// The number of times that this INVITE may have been repeated, each time with the next CSeq.
+    repetitions_max: u8,
 }
 
 impl InheritedInvites {
     pub(super) fn after(recorded_seq: u32) -> Self {
-        InheritedInvites { recorded_seq, offerless_seq: None }
+        InheritedInvites { recorded_seq, offerless_seq: None, repetitions_max: RETRIES_MAX }
     }
 }
 
@@ -77,6 +79,18 @@ impl InviteDialog {
         }
     }
 
+    /// The other node's INVITEs had their final responses, so none was repeated after its record.
+    pub(crate) fn note_inherited_settled(&mut self) {
+        if let Some(inherited) = &mut self.inherited {
+            inherited.repetitions_max = 0;
+        }
+    }
+
+    /// The CSeq of our last INVITE, if its ACK had the SDP answer. That ACK may be lost.
+    pub(crate) fn answered_offerless_seq(&self) -> Option<u32> {
+        self.last_ack.filter(|ack| ack.has_sdp).map(|ack| ack.seq)
+    }
+
     /// The CSeq of an INVITE without SDP whose 2xx may come from before a takeover.
     pub(crate) fn inherited_offerless_seq(&self) -> Option<u32> {
         self.inherited?.offerless_seq
@@ -85,8 +99,9 @@ impl InviteDialog {
     /// Whether the 2xx to the INVITE `seq` of another node has an offer. Each repetition after a
     /// challenge has taken the next CSeq.
     pub(crate) fn is_inherited_offer(&self, seq: u32) -> bool {
-        let repetitions = self.inherited_offerless_seq().and_then(|first| seq.checked_sub(first));
-        repetitions.is_some_and(|count| count <= u32::from(RETRIES_MAX))
+        let Some(inherited) = self.inherited else { return false };
+        let repetitions = inherited.offerless_seq.and_then(|first| seq.checked_sub(first));
+        repetitions.is_some_and(|count| count <= u32::from(inherited.repetitions_max))
     }
 
     /// Whether the peer may have changed its session for the INVITE `seq` of another node.

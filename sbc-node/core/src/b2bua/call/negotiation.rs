@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::contract::{KnownFormat, ReplicatedLeg, SdpHistory};
 use crate::media::{MAX_STREAMS, StreamKind};
-use crate::sdp::{Direction, Media, Sdp};
+use crate::sdp::{Codec, Direction, Media, Sdp};
 
 /// The jump of the version in our `o=` at a takeover: beyond any version that the other node may
 /// have sent without writing it.
@@ -290,7 +290,7 @@ impl Negotiation {
     /// that session to the peer again.
     pub(crate) fn answer_aside(&mut self, offer: &[u8]) -> Option<Bytes> {
         let mut ours = Sdp::parse(&self.agreed()?.ours).ok()?;
-        ours.fit(&Sdp::parse(offer).ok()?);
+        fit_answer(&mut ours, &Sdp::parse(offer).ok()?);
         let answer = self.redraft(&mut ours);
         self.note_sent(&answer);
         Some(answer)
@@ -455,5 +455,20 @@ impl Negotiation {
 
     fn read_family(&mut self) {
         self.set_ipv6(self.remote().and_then(|text| Sdp::parse(text).ok()?.is_ipv6()));
+    }
+}
+
+/// Turns an earlier SDP into an answer: it gets the streams of the offer, and keeps only offered formats
+/// (RFC 3264 §6.1), unless a stream has none of them.
+pub(crate) fn fit_answer(ours: &mut Sdp<'_>, offer: &Sdp<'_>) {
+    ours.fit(offer);
+    for (media, offered) in ours.media_mut().iter_mut().zip(offer.media()) {
+        let codecs = offered.codecs();
+        let is_offered = |codec: &Codec<'_>| codecs.iter().any(|other| other.is_same(codec));
+        let extra = media.codecs().into_iter().filter(|codec| !is_offered(codec));
+        let extra: Vec<u8> = extra.map(|codec| codec.payload).collect();
+        if media.media_codecs().iter().any(is_offered) {
+            extra.into_iter().for_each(|payload| media.remove_format(payload));
+        }
     }
 }

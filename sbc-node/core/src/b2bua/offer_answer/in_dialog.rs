@@ -5,13 +5,13 @@ use bytes::Bytes;
 use super::align::{Answering, Former};
 use super::early_offer::offers_early;
 use super::encryption::LegSdp;
+use super::fax;
 use super::passing::{Passing, Refusal, Role};
-use super::{fax, formats};
-use crate::b2bua::call::{Call, Leg, Phase, Revision};
+use crate::b2bua::call::{Call, Leg, Phase, Revision, fit_answer};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::body;
 use crate::media::Side;
-use crate::sdp::{Codec, Sdp};
+use crate::sdp::Sdp;
 use crate::sip::Message;
 
 impl Call {
@@ -217,14 +217,7 @@ pub(crate) fn absorb_inherited_offer(
     let offered = Sdp::parse(&offer).ok()?;
     let said = leg.sdp.local()?.clone();
     let mut ours = Sdp::parse(&said).ok()?;
-    ours.fit(&offered);
-    for (media, offered) in ours.media_mut().iter_mut().zip(offered.media()) {
-        let codecs = offered.codecs();
-        let is_offered = |codec: &Codec<'_>| codecs.iter().any(|other| other.is_same(codec));
-        if media.media_codecs().iter().any(is_offered) {
-            formats::retain(media, &codecs);
-        }
-    }
+    fit_answer(&mut ours, &offered);
     let fitted = leg.sdp.redraft(&mut ours);
     leg.sdp.revise(fitted, Revision::Own);
     media.answer_again(cx, side, (a, b), &offer).ok()

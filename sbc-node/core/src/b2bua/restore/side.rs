@@ -49,7 +49,8 @@ pub(crate) fn side_record(call: &Call, cx: &Cx<'_>, side: Side) -> ReplicatedSid
     let requests = open_requests(call, side).map(|(pending, ok)| request_record(leg, pending, ok));
     record.requests = requests.collect();
     let own = offerless_seq(call, side).filter(|_| !offers_early(cx, leg));
-    record.offerless_seq = own.or(leg.dialog.inherited_offerless_seq());
+    let answered = leg.dialog.answered_offerless_seq().filter(|_| !is_unsettled(call, side));
+    record.offerless_seq = own.or(leg.dialog.inherited_offerless_seq()).or(answered);
     let transfer = up.transfer.as_ref().filter(|transfer| transfer.by == side);
     record.transfer = transfer.map(|t| ReplicatedTransfer { seq: t.seq, is_silent: t.is_silent });
     let refers = up.refers.iter().filter(|refer| refer.by == side);
@@ -201,6 +202,9 @@ pub(crate) fn restore_side(call: &mut Call, cx: &mut Cx<'_>, whole: &ReplicatedC
     let step = age_step(cx, whole);
     let Some(mut agent) = call.agent(side, 0) else { return };
     agent.leg.dialog.inherit(step, record.offerless_seq);
+    if [&whole.a, &whole.b][slot(side)].contact != UNANNOUNCED {
+        agent.leg.dialog.note_inherited_settled();
+    }
     agent.leg.sdp.skip_versions(step);
     for request in &record.requests {
         if let Some(pending) = adopt_request(cx, agent.leg, request) {
