@@ -272,6 +272,9 @@ fn renumbering(
     to: &SideState,
     insight: KernelStats,
 ) -> Result<Option<Renumbering>, UserspaceReason> {
+    if to.source.is_freshly_spliced() {
+        return Err(UserspaceReason::Renumber);
+    }
     match (to.source.renumbering(), insight) {
         (Some(renumbering), KernelStats::Packets) => Ok(Some(renumbering)),
         // nftables cannot add to a field.

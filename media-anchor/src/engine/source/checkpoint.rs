@@ -38,6 +38,7 @@ pub(super) struct Reported {
     spent_until: Option<Instant>,
     /// Whether the source was ours when its flow was planned, and its renumbering then.
     planned: (bool, Option<Renumbering>),
+    was_freshly_spliced: bool,
 }
 
 impl Source {
@@ -49,7 +50,11 @@ impl Source {
     /// Returns true once after each change that affects the kernel's flows.
     pub(in crate::engine) fn take_flow_change(&mut self) -> bool {
         let current = (self.is_ours(), self.renumbering());
-        std::mem::replace(&mut self.reported.get_or_insert_default().planned, current) != current
+        let is_fresh = self.is_freshly_spliced();
+        let reported = self.reported.get_or_insert_default();
+        let has_settled =
+            std::mem::replace(&mut reported.was_freshly_spliced, is_fresh) && !is_fresh;
+        std::mem::replace(&mut reported.planned, current) != current || has_settled
     }
 
     /// `None` unless the source is ours and has begun.

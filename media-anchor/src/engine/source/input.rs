@@ -13,6 +13,8 @@ pub(super) const MISORDER_MAX: i16 = 100;
 /// A packet further ahead than this means that its source began again (RFC 3550 §A.1).
 const DROPOUT_MAX: i16 = 3_000;
 
+/// Packets from before a splice are expected until this many have come after it.
+const LATE_PACKETS_MAX: i16 = 5;
 /// A source that returns within this time has kept its clock. Some gateways send their events under
 /// a second SSRC, between the packets of audio.
 const RETURN_WITHIN: Duration = Duration::from_secs(1);
@@ -81,6 +83,12 @@ impl Input {
     pub(super) fn renumbering(&self, to_ssrc: u32) -> Option<Renumbering> {
         let (sequence, timestamp) = self.sequence.zip(self.timestamp)?;
         Some(Renumbering { from_ssrc: self.ssrc, to_ssrc, sequence, timestamp })
+    }
+
+    /// Whether the offsets are set, but so new that packets from before them may still come.
+    pub(super) fn is_freshly_spliced(&self) -> bool {
+        let since = |splice| self.highest.wrapping_sub(splice).cast_signed();
+        self.sequence.is_some() && self.splice.is_some_and(|at| since(at) <= LATE_PACKETS_MAX)
     }
 
     /// The kernel has sent the packets up to `last`.

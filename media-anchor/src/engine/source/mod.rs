@@ -91,6 +91,15 @@ impl Source {
         self.ours.as_ref()?.input.as_ref()?.renumbering(self.ssrc()?)
     }
 
+    /// Whether a late packet may still come whose number has gone to one of our own. Only userspace
+    /// would drop it.
+    pub(super) fn is_freshly_spliced(&self) -> bool {
+        self.ours
+            .as_ref()
+            .and_then(|ours| ours.input.as_ref())
+            .is_some_and(Input::is_freshly_spliced)
+    }
+
     /// Whether the endpoint gets other numbers than the other side sends.
     pub(super) fn is_renumbered(&self) -> bool {
         let is_unchanged = self.renumbering().is_some_and(Renumbering::is_identity);
@@ -191,8 +200,14 @@ impl Source {
     pub(super) fn read_kernel(&mut self, total: FlowCounters) {
         let Certainty::InKernel { packets } = self.certainty else { return };
         let Some(relayed) = total.last.filter(|_| total.packets > packets) else { return };
+        // The only packets of a short flow may be late ones, behind the last that userspace has sent.
+        let is_short = total.packets - packets <= u64::from(MISORDER_MAX.unsigned_abs());
+        let is_late = |last: LastPacket| {
+            let ahead = relayed.sequence.wrapping_sub(last.sequence).cast_signed();
+            is_short && relayed.ssrc == last.ssrc && (-MISORDER_MAX..0).contains(&ahead)
+        };
         // Userspace gets the packets that come after the removal, before it learns of it.
-        if self.last.is_none_or(|last| last.at < relayed.at) {
+        if self.last.is_none_or(|last| last.at < relayed.at && !is_late(last)) {
             self.last = Some(relayed);
             if let Some(input) = self.ours.as_mut().and_then(|ours| ours.input.as_mut()) {
                 input.continue_after(relayed);
