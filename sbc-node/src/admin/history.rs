@@ -22,8 +22,8 @@ use crate::history;
 use crate::node::Context;
 use crate::store::members::{self, Member};
 
-/// A call begins at the time of its shard's batch, which on a busy node is earlier than an event that
-/// another shard had just before the call.
+/// A call's start time is read once for its shard's whole batch. On a busy node it can therefore be
+/// earlier than the time of an event that came before the call.
 const BATCH_SLACK_MS: u64 = 1_000;
 
 /// The time that a node has to answer.
@@ -240,7 +240,7 @@ async fn explain_offline(context: Arc<Context>, reply: &mut pb::PastCallReply) {
         ..pb::PastEventsRequest::default()
     };
     let Ok(past) = registrations(context, request).await else { return };
-    // The call found no phone, so a registration around its start came after it.
+    // The call found no phone, so a phone that registered near its start did so after the call.
     let is_later = |change: &pb::RegistrationChange| {
         RegistrationEnd::named(&change.change).is_none()
             && change.at_ms + BATCH_SLACK_MS > summary.started_ms

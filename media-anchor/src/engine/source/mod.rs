@@ -91,8 +91,8 @@ impl Source {
         self.ours.as_ref()?.input.as_ref()?.renumbering(self.ssrc()?)
     }
 
-    /// Whether a late packet may still come whose number has gone to one of our own. Only userspace
-    /// would drop it.
+    /// Whether a packet from before the last splice may still arrive. Userspace drops such a packet;
+    /// the kernel would give it a sequence number that is used already.
     pub(super) fn is_freshly_spliced(&self) -> bool {
         self.ours
             .as_ref()
@@ -200,7 +200,7 @@ impl Source {
     pub(super) fn read_kernel(&mut self, total: FlowCounters) {
         let Certainty::InKernel { packets } = self.certainty else { return };
         let Some(relayed) = total.last.filter(|_| total.packets > packets) else { return };
-        // The only packets of a short flow may be late ones, behind the last that userspace has sent.
+        // A short flow may have relayed only late packets, which must not set the numbers back.
         let is_short = total.packets - packets <= u64::from(MISORDER_MAX.unsigned_abs());
         let is_late = |last: LastPacket| {
             let ahead = relayed.sequence.wrapping_sub(last.sequence).cast_signed();
