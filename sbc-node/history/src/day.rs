@@ -1,12 +1,12 @@
 //! The file of one day (UTC): its name, its tables, and the files that belong to it.
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs, io};
 
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::{Connection, ErrorCode, OpenFlags};
 use sbc_files::time::Utc;
 
 use crate::Error;
@@ -72,7 +72,14 @@ impl Day {
 
     /// Opens the file, and makes it if there is none.
     pub(crate) fn open_to_write(self, directory: &Path) -> Result<Connection, Error> {
-        let connection = Connection::open(self.path(directory))?;
+        let path = self.path(directory);
+        // SQLite would let everybody read a new file. Its other files get the mode of this one.
+        // An existing file is not opened here: closing it would drop the locks of this process.
+        match fs::File::options().write(true).create_new(true).mode(0o640).open(&path) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error.into()),
+            made => drop(made),
+        }
+        let connection = Connection::open(path)?;
         connection.busy_timeout(LOCK_WAIT)?;
         connection.set_prepared_statement_cache_capacity(32);
         let is_new = !has_tables(&connection)?;
@@ -93,16 +100,15 @@ impl Day {
     /// Opens the file; `None` if it was just removed, or is just being made.
     pub(crate) fn open_to_read(self, directory: &Path) -> Result<Option<Connection>, Error> {
         let path = self.path(directory);
-        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let connection = match Connection::open_with_flags(&path, flags) {
-            Ok(connection) => connection,
-            Err(_) if !path.exists() => return Ok(None),
-            Err(error) => return Err(error.into()),
-        };
-        connection.busy_timeout(LOCK_WAIT)?;
-        // A container may have no directory for temporary files.
-        connection.execute_batch("PRAGMA temp_store = MEMORY")?;
-        Ok(has_tables(&connection)?.then_some(connection))
+        match reader(&path, OpenFlags::SQLITE_OPEN_READ_ONLY, "") {
+            // Readers share an index in the `-shm` file, which a full disk has no room for. A
+            // reader that locks the day for itself keeps the index in its memory.
+            Err(error) if lacks_room(&error) => {
+                let alone = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA query_only = ON;";
+                reader(&path, OpenFlags::SQLITE_OPEN_READ_WRITE, alone)
+            }
+            opened => opened,
+        }
     }
 
     /// Renames the file to `….damaged`, in the place of an earlier one. Returns that path.
@@ -124,6 +130,29 @@ impl fmt::Display for Day {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = Utc(self.start_ms()).to_string();
         f.write_str(time.split('T').next().unwrap_or_default())
+    }
+}
+
+fn reader(path: &Path, flags: OpenFlags, pragmas: &str) -> Result<Option<Connection>, Error> {
+    let flags = flags | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let connection = match Connection::open_with_flags(path, flags) {
+        Ok(connection) => connection,
+        Err(_) if !path.exists() => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    connection.busy_timeout(LOCK_WAIT)?;
+    connection.execute_batch(pragmas)?;
+    // A container may have no directory for temporary files.
+    connection.execute_batch("PRAGMA temp_store = MEMORY")?;
+    Ok(has_tables(&connection)?.then_some(connection))
+}
+
+/// Whether a file could not be made or enlarged.
+fn lacks_room(error: &Error) -> bool {
+    match error {
+        Error::Full => true,
+        Error::Database(error) => error.sqlite_error_code() == Some(ErrorCode::CannotOpen),
+        _ => false,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use rusqlite::ErrorCode;
+use rusqlite::{ErrorCode, ffi};
 
 /// A failure, as a sentence for the operator.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +28,7 @@ impl From<rusqlite::Error> for Error {
     fn from(error: rusqlite::Error) -> Error {
         match error.sqlite_error_code() {
             Some(ErrorCode::DiskFull) => Error::Full,
+            _ if is_without_room_for_index(&error) => Error::Full,
             Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
                 Error::Damaged(error.to_string())
             }
@@ -35,6 +36,11 @@ impl From<rusqlite::Error> for Error {
             _ => Error::Database(error),
         }
     }
+}
+
+/// SQLite reports it as an I/O error when it cannot enlarge a `-shm` file.
+fn is_without_room_for_index(error: &rusqlite::Error) -> bool {
+    error.sqlite_error().is_some_and(|error| error.extended_code == ffi::SQLITE_IOERR_SHMSIZE)
 }
 
 impl From<io::Error> for Error {

@@ -1,6 +1,7 @@
 //! The files: position, retention, damage and format.
 
 use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
 
 use sbc_history::Added;
 use sbc_proto::admin::v1 as pb;
@@ -71,6 +72,29 @@ fn a_damaged_file_is_set_aside_and_its_calls_can_be_read_again() {
     fs::remove_file(file.with_added_extension("damaged")).unwrap();
     node.writer.maintain(NOW).unwrap();
     assert_eq!(node.writer.problems(NOW), [""; 0]);
+}
+
+#[test]
+fn strangers_cannot_read_the_files() {
+    let mut node = Node::new("sbc1");
+    node.add(&[answered("1", NOW)]);
+    let modes: Vec<_> = fs::read_dir(&node.settings.directory)
+        .unwrap()
+        .map(|file| file.unwrap().metadata().unwrap().permissions().mode() & 0o007)
+        .collect();
+    assert_eq!(modes, [0; 3], "the database, its log and its index");
+}
+
+#[test]
+fn a_day_is_read_also_if_its_index_cannot_be_made() {
+    let mut node = Node::new("sbc1");
+    node.add(&[answered("1", NOW - 3 * DAY), answered("2", NOW)]);
+    let node = node.restart(|settings| {
+        let index = settings.directory.join("2026-12-18.sqlite-shm");
+        let _ = fs::remove_file(&index);
+        symlink("absent/index", index).unwrap();
+    });
+    assert_eq!(found(&[&node], |_| {}), ["2", "1"]);
 }
 
 /// A node whose file of today has a damaged table of calls, which a start does not notice.
