@@ -14,7 +14,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -455,6 +455,8 @@ struct CdrFile {
     since: Instant,
     /// False for a pipe or a device, which cannot be synced.
     is_regular: bool,
+    /// The permissions for a new file: those of the one before it.
+    mode: u32,
     /// The bytes that were written since the last sync.
     unsynced: Vec<u8>,
     /// The offset of these bytes, after a sync has failed.
@@ -475,6 +477,7 @@ impl CdrFile {
             bytes: 0,
             since: Instant::now(),
             is_regular: false,
+            mode: 0o640,
             unsynced: Vec::new(),
             write_again_at: None,
         };
@@ -507,7 +510,10 @@ impl CdrFile {
         let Some(path) = &self.settings.path else { return Ok(()) };
         let dir = path.parent().filter(|d| !d.as_os_str().is_empty()).unwrap_or(Path::new("."));
         fs::create_dir_all(dir)?;
-        let file = OpenOptions::new().create(true).append(true).open(path)?;
+        if let Some(former) = self.file.as_ref().and_then(|file| file.metadata().ok()) {
+            self.mode = former.mode() & 0o666;
+        }
+        let file = OpenOptions::new().create(true).append(true).mode(self.mode).open(path)?;
         // The name of a new file is durable only with its directory. Not every file system can sync one.
         if let Err(error) = File::open(dir).and_then(|dir| dir.sync_all()) {
             tracing::debug!(%error, "the directory of the CDR file was not synced");
@@ -690,6 +696,21 @@ pub(crate) mod tests {
         assert_eq!(files.len(), 4, "three full and one fresh: {files:?}");
         let all: usize = files.iter().map(|f| records(f).len()).sum();
         assert_eq!(all, 3);
+    }
+
+    #[test]
+    fn strangers_cannot_read_a_first_file_and_the_next_has_the_mode_of_the_last() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("cdr.jsonl");
+        let mode = || fs::metadata(&path).unwrap().mode() & 0o777;
+        let settings = Settings { path: Some(path.clone()), ..Settings::default() };
+        let mut file = CdrFile::open(settings).unwrap();
+        assert_eq!(mode() & 0o007, 0);
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+        fs::remove_file(&path).unwrap();
+        file.reopen().unwrap();
+        assert_eq!(mode(), 0o600);
     }
 
     #[test]
