@@ -104,10 +104,7 @@ impl Redis {
             return self.ask_cluster(command).await;
         }
         match self.ask_server(command).await {
-            // The server is a member of a Cluster, and another one has the key.
-            Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::Moved) => {
-                self.ask_cluster(command).await
-            }
+            Err(error) if is_redirection(&error) => self.ask_cluster(command).await,
             answer => answer,
         }
     }
@@ -197,6 +194,11 @@ impl Inner {
     fn idle(&self) -> MutexGuard<'_, Vec<MultiplexedConnection>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether the server is a member of a Cluster, and another one has the key or is just getting it.
+fn is_redirection(error: &RedisError) -> bool {
+    matches!(error.kind(), ErrorKind::Server(ServerErrorKind::Moved | ServerErrorKind::Ask))
 }
 
 /// The error for a connection that cannot be made, for example because the node stops.
@@ -402,6 +404,16 @@ mod tests {
         for key in ["a", "b", "c", "d", "e", "f"] {
             assert_eq!(asked(&two, &format!("GET {key}")).await.as_deref(), Some(key));
         }
+
+        // The slot of `b` is on its way to the second member, and a client knows only the first.
+        let [from, to] = [&first, &second]
+            .map(|server| client(format!("redis://127.0.0.1:{}", server.port), None, None));
+        let from_id = asked(&from, "CLUSTER MYID").await.unwrap();
+        let to_id = asked(&to, "CLUSTER MYID").await.unwrap();
+        asked(&to, &format!("CLUSTER SETSLOT 3300 IMPORTING {from_id}")).await;
+        asked(&from, &format!("CLUSTER SETSLOT 3300 MIGRATING {to_id}")).await;
+        asked(&from, &format!("MIGRATE 127.0.0.1 {} b 0 20000", second.port)).await;
+        assert_eq!(asked(&from, "GET b").await.as_deref(), Some("b"));
     }
 
     #[tokio::test]
