@@ -299,7 +299,11 @@ fn add(
         })
     };
     if !authorities.iter().any(has_signed) {
-        bail!("its signer {} is not among the authorities", parsed.issuer());
+        bail!(
+            "its signer {} is not among the authorities, as it must be for a delta list, an \
+             indirect list, or one without extensions",
+            parsed.issuer()
+        );
     }
     // An entry without an issuer has that of the entry before it (RFC 5280 §5.3.3).
     let mut issuer: Box<[u8]> = parsed.issuer().as_raw().into();
