@@ -128,7 +128,7 @@ pub struct Media<'a> {
 
 /// Maximum number of formats of one stream: as many as there are payload types. Each is looked up
 /// in all lines of the stream, so more would cost too much.
-const FORMATS_MAX: usize = 128;
+pub(super) const FORMATS_MAX: usize = 128;
 
 impl<'a> Media<'a> {
     pub(super) fn parse(value: &'a str) -> Option<Self> {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::line::Line;
-use super::media::Media;
+use super::media::{FORMATS_MAX, Media};
 use super::session::Sdp;
 use crate::lines::{Lines, any, position2};
 
@@ -27,7 +27,7 @@ pub enum SdpErrorKind {
     BadConnection,
     #[error("stream without c= line")]
     NoConnection,
-    #[error("too many streams or lines")]
+    #[error("too many lines, streams or formats")]
     TooMany,
     #[error("the answer's streams do not match the offer's")]
     AnswerMismatch,
@@ -117,7 +117,7 @@ pub(super) fn parse(body: &[u8]) -> Result<Sdp<'_>, SdpError> {
             if sdp.media.len() >= STREAMS_MAX {
                 return Err(SdpError::new(SdpErrorKind::TooMany, number));
             }
-            let media = media(&value).ok_or(SdpError::new(SdpErrorKind::BadMedia, number))?;
+            let media = media(&value).map_err(|kind| SdpError::new(kind, number))?;
             sdp.media.push(media);
         } else {
             let section = match sdp.media.last_mut() {
@@ -151,9 +151,14 @@ pub fn formats(description: &[u8]) -> Vec<Media<'_>> {
     media
 }
 
-fn media<'a>(text: &Cow<'a, str>) -> Option<Media<'a>> {
-    match text {
+fn media<'a>(text: &Cow<'a, str>) -> Result<Media<'a>, SdpErrorKind> {
+    let media = match text {
         Cow::Borrowed(text) => Media::parse(text),
         Cow::Owned(text) => Media::parse(text).map(Media::into_owned),
-    }
+    };
+    // The formats follow the kind, the port and the protocol.
+    media.ok_or_else(|| match text.split_ascii_whitespace().nth(3 + FORMATS_MAX) {
+        Some(_) => SdpErrorKind::TooMany,
+        None => SdpErrorKind::BadMedia,
+    })
 }

@@ -207,7 +207,7 @@ fn malformed_sdp_is_refused() {
         (format!("{head}m=audio 70000 RTP/AVP 0\r\n"), SdpErrorKind::BadMedia),
         (format!("{head}m=audio -1 RTP/AVP 0\r\n"), SdpErrorKind::BadMedia),
         (format!("{head}m=audio 1 RTP/AVP\r\n"), SdpErrorKind::BadMedia),
-        (format!("{head}m=audio 1 RTP/AVP{}\r\n", " 0".repeat(129)), SdpErrorKind::BadMedia),
+        (format!("{head}m=audio 1 RTP/AVP{}\r\n", " 0".repeat(129)), SdpErrorKind::TooMany),
         (format!("{head}a=x\0y\r\n"), SdpErrorKind::BadLine),
         (format!("{head}a=x\ry\r\n"), SdpErrorKind::BadLine),
         (format!("{head}nonsense\r\n"), SdpErrorKind::BadLine),

@@ -16,7 +16,7 @@ use crate::b2bua::env::Cx;
 use crate::contract::RecordingState;
 use crate::media::{Local, Remote, Side, StreamKind};
 use crate::routing::Hold;
-use crate::sdp::{Anchoring, Sdp, Security, Stream, StreamAnchor};
+use crate::sdp::{Anchoring, Sdp, SdpErrorKind, Security, Stream, StreamAnchor};
 
 /// The addresses of an answered stream. They are set last, so that no packet passes unprotected.
 struct Endpoints {
@@ -40,7 +40,10 @@ struct AnsweredStream {
 impl Media {
     /// Takes an SDP from one side and returns the text for the other.
     pub(crate) fn pass(&mut self, cx: &mut Cx<'_>, mut p: Passing<'_>) -> Result<Bytes, Refusal> {
-        let mut sdp = Sdp::parse(p.sdp).map_err(|_| not_acceptable("Bad Session Description"))?;
+        let mut sdp = Sdp::parse(p.sdp).map_err(|error| match error.kind {
+            SdpErrorKind::TooMany => not_acceptable("Session Description Too Large"),
+            _ => not_acceptable("Bad Session Description"),
+        })?;
         if !cx.env.config.calls.anchor_media {
             let body = Bytes::copy_from_slice(p.sdp);
             self.exchange(&mut p, &sdp, body.clone());

@@ -511,3 +511,12 @@ fn the_transferees_new_key_reaches_the_target_where_keys_must_pass_end_to_end() 
     assert!(body(&again).contains("BBB2") && is_in_kernel(&w));
     is_quiet(&mut w);
 }
+
+#[test]
+fn an_offer_beyond_the_limits_is_refused_with_that_cause() {
+    let mut w = World::new();
+    let text = invite_text(&mut w, &audio(Who::A, &["8"; 129].join(" "), ""));
+    w.says(Who::A, &text);
+    w.expect(Who::A, "488 Session Description Too Large");
+    w.nothing(Who::B);
+}
