@@ -148,6 +148,8 @@ ctl "$owner" calls list
 ctl "$owner" media list
 
 say "$owner carries them. It is killed (SIGKILL)."
+# The shell reports the death of its own jobs.
+disown "${node[$owner]}"
 kill -9 "${node[$owner]}"
 died=$(date +%s%N)
 unset "node[$owner]"
@@ -159,12 +161,12 @@ ctl "$survivor" cluster status
 ctl "$survivor" calls list
 
 wait "$caller" || { echo "demo: the caller failed"; cat "$dir/caller.err" 2>/dev/null; tail -n 30 "$dir"/n*/log; exit 1; }
-say "The callers hung up normally; one CDR for each call"
 answered() { grep -h '"status":200,"reason"' "$dir"/n*/cdr.jsonl; }
 all_recorded() { [ "$(answered | wc -l)" = 5 ]; }
 until_true 10 all_recorded
-answered | sed -n 1p
 until_true 10 calls_at "$survivor" 0
+say "The callers hung up, and each call has one CDR. This is the story of the first"
+ctl "$survivor" calls explain "$(answered | sed -n '1s/.*"call":"\([0-9a-f]*\)".*/\1/p')"
 say "Done: 5 calls were set up, survived the death of their node, and ended by BYE"
 
 [ -t 0 ] && [ -t 1 ] && [ -n "${DEMO_DOOR:-}" ] || exit 0
