@@ -154,7 +154,7 @@ fn identities(out: &mut Builder, header: Header<'_>, host: &Host, pai_user: &mut
 
 /// Whether a Privacy value withholds the caller without naming P-Asserted-Identity.
 fn lacks_id(privacy: &str) -> bool {
-    let has = |name| privacy.split([';', ',']).any(|value| value.trim().eq_ignore_ascii_case(name));
+    let has = |name| identity::privacy_values(privacy).any(|one| one.eq_ignore_ascii_case(name));
     (has("user") || has("header")) && !has("id") && !has("none")
 }
 
@@ -163,7 +163,7 @@ fn lacks_id(privacy: &str) -> bool {
 fn privacy(out: &mut Builder, value: &str) {
     const DONE: [&str; 6] = ["id", "user", "header", "session", "history", "critical"];
     let mut left = String::new();
-    for one in value.split([';', ',']).map(str::trim) {
+    for one in identity::privacy_values(value) {
         if !one.is_empty() && !DONE.iter().any(|done| one.eq_ignore_ascii_case(done)) {
             left.push_str(if left.is_empty() { "" } else { ";" });
             left.push_str(one);

@@ -173,12 +173,17 @@ pub(crate) fn is_nameless(message: &Message) -> bool {
     message.from().is_ok_and(|from| is_nobody(&from))
 }
 
+/// The values of a Privacy header. RFC 3323 divides them by semicolons, and some peers by commas.
+pub(super) fn privacy_values(header: &str) -> impl Iterator<Item = &str> {
+    header.split([';', ',']).map(str::trim)
+}
+
 /// Whether the sender wants its name withheld: by Privacy (RFC 3323 §4.2, RFC 3325 §9.3), by the
 /// older Remote-Party-ID, or by an anonymous From. `None` if the message does not say.
 pub(crate) fn privacy(message: &Message) -> Option<bool> {
     let mut asked = false;
-    for value in message.lines(HeaderName::Privacy).flat_map(|l| l.split([';', ','])) {
-        let is = |name: &str| value.trim().eq_ignore_ascii_case(name);
+    for value in message.lines(HeaderName::Privacy).flat_map(privacy_values) {
+        let is = |name: &str| value.eq_ignore_ascii_case(name);
         if is("none") {
             return Some(false);
         }
