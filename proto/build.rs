@@ -19,6 +19,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .type_attribute(".sbc.admin.v1", "#[derive(serde::Serialize)]")
         .field_attribute("TraceEvent.message", "#[serde(skip)]")
         .field_attribute("ReadCdrFileReply.data", "#[serde(skip)]")
+        .field_attribute("ExportChunk.data", "#[serde(skip)]")
+        .field_attribute("ReadRecordingReply.data", "#[serde(skip)]")
         // `lib.rs` implements it without the secret.
         .skip_debug(["sbc.cluster.v1.SealKey"])
         .compile_protos(&files, &[dir.to_owned()])?;

@@ -267,6 +267,26 @@ impl Presence {
         }
     }
 
+    /// The user and the id of each message that `is_wanted` selects.
+    pub fn find_messages(
+        &self,
+        is_wanted: impl Fn(&str, &StoredMessage) -> bool,
+    ) -> Vec<(Arc<str>, u64)> {
+        let mut found = Vec::new();
+        for (aor, resource) in &self.resources {
+            let wanted = resource.inbox.waiting.iter().filter(|waits| is_wanted(aor, &waits.kept));
+            found.extend(wanted.map(|waits| (aor.clone(), waits.id)));
+        }
+        found
+    }
+
+    /// Deletes one message, on all nodes.
+    pub fn drop_message(&mut self, aor: &Arc<str>, id: u64) {
+        self.stats.messages_dropped += 1;
+        self.delete(aor, id);
+        self.tidy(aor);
+    }
+
     pub(super) fn expire_messages(&mut self, now: Instant, aor: &Arc<str>) {
         self.stats.messages_dropped += self.take_out(aor, |waits| waits.until <= now);
     }

@@ -28,7 +28,7 @@ use crate::contract::{Census, Command, Config, Destination, Event, HandOverRound
 use crate::ids::{Ids, ShardHint};
 use crate::media::Anchor;
 use crate::net::{Flow, InterfaceId};
-use crate::presence::{Mwi, PresenceUpdate};
+use crate::presence::{Mwi, PresenceUpdate, StoredMessage};
 use crate::routing::{PeerProblem, Routing};
 use crate::script;
 use crate::sip::Method;
@@ -413,6 +413,27 @@ impl Core {
         let mut cx = Cx { now, env: &mut self.env, anchor };
         served::send_update(&mut cx, aor, PresenceUpdate::Mwi(waiting));
         self.settle(now, anchor);
+    }
+
+    /// The number of this shard's stored messages that `is_wanted` selects by user and content.
+    pub fn count_messages(&self, is_wanted: impl Fn(&str, &StoredMessage) -> bool) -> usize {
+        self.env.presence.as_ref().map_or(0, |presence| presence.find_messages(is_wanted).len())
+    }
+
+    /// Deletes the messages that [`Core::count_messages`] counts, and returns their number.
+    pub fn erase_messages(
+        &mut self,
+        now: Instant,
+        anchor: &mut dyn Anchor,
+        is_wanted: impl Fn(&str, &StoredMessage) -> bool,
+    ) -> usize {
+        let Some(presence) = &mut self.env.presence else { return 0 };
+        let found = presence.find_messages(is_wanted);
+        for (aor, id) in &found {
+            presence.drop_message(aor, *id);
+        }
+        self.settle(now, anchor);
+        found.len()
     }
 
     pub fn transaction_stats(&self) -> transaction::Stats {

@@ -265,6 +265,24 @@ fn a_message_waits_for_its_user_and_arrives_once() {
 }
 
 #[test]
+fn an_erased_message_never_arrives_and_the_others_do() {
+    let mut w = office(Policy::default()).begin();
+    for text in ["one", "two"] {
+        says(&mut w, Who::C, "MESSAGE", "bob", &format!("Content-Type: text/plain\n\n{text}"));
+        w.expect(Who::C, "202");
+        w.ms(5);
+    }
+    let is_first = |aor: &str, message: &crate::presence::StoredMessage| {
+        aor == "bob@example.com" && message.body == "one"
+    };
+    assert_eq!(w.core.count_messages(is_first), 1);
+    assert_eq!(w.core.erase_messages(w.now, &mut w.anchor, is_first), 1);
+    assert_eq!(w.core.presence_stats().messages, 1);
+    register(&mut w, Who::B);
+    assert_eq!(w.expect(Who::B, "MESSAGE").body(), b"two");
+}
+
+#[test]
 fn a_message_to_a_registered_phone_is_not_stored() {
     let mut w = office(Policy::default()).begin();
     register(&mut w, Who::B);
