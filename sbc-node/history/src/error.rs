@@ -40,7 +40,7 @@ impl From<rusqlite::Error> for Error {
 
 /// SQLite reports it as an I/O error when it cannot enlarge a `-shm` file.
 fn is_without_room_for_index(error: &rusqlite::Error) -> bool {
-    error.sqlite_error().is_some_and(|error| error.extended_code == ffi::SQLITE_IOERR_SHMSIZE)
+    error.sqlite_error().is_some_and(|error| error.extended_code.get() == ffi::SQLITE_IOERR_SHMSIZE)
 }
 
 impl From<io::Error> for Error {
