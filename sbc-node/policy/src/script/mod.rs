@@ -4,7 +4,10 @@
 //! the time of a hook, are bounded. A hook that looks something up is a coroutine that waits, while
 //! the shard goes on.
 
+mod budget;
 mod journal;
+mod library;
+mod pattern;
 mod replicate;
 mod request;
 mod shared;
@@ -31,8 +34,9 @@ pub use replicate::replicate;
 use request::Request;
 pub use shared::Shared;
 
-/// The number of Lua instructions between two checks of the time limit.
-const LOOK_EVERY: u32 = 10_000;
+/// The number of Lua instructions between two checks of the time limit. It is small, because
+/// a single instruction may copy or compare a long string.
+const LOOK_EVERY: u32 = 100;
 /// The size to which a state may grow before unused memory is freed, in percent of what is in use.
 const GC_PAUSE_PERCENT: i32 = 800;
 /// Hooks of one shard that may wait for a lookup.
@@ -48,7 +52,7 @@ pub struct ScriptConfig {
     /// The file's name, for error messages.
     pub name: String,
     pub text: Arc<str>,
-    /// Longest time of one hook.
+    /// Most CPU time of one hook.
     pub time: Duration,
     pub memory_bytes: usize,
     /// The status that a request gets when its hook fails; `None` lets it go on.
@@ -94,23 +98,14 @@ impl LuaSource {
         // A Lua state is small, so it may grow to several times its size between garbage
         // collections.
         lua.gc_set_mode(GcMode::Incremental(GcIncParams::default().pause(GC_PAUSE_PERCENT)));
-        let (began, limit) = (Instant::now(), self.config.time);
-        // The deadline of the running hook, in nanoseconds since `began`.
-        let until = Arc::new(AtomicU64::new(0));
-        let is_over = {
-            let until = Arc::clone(&until);
-            move || nanos(began.elapsed()) > until.load(Ordering::Relaxed)
-        };
         let journal = Arc::default();
         lua.globals().set("sbc", shared::module(&lua, &self.shared, &journal)?)?;
-        let expired = {
-            let is_over = is_over.clone();
-            lua.create_function(move |_, ()| Ok(is_over()))?
-        };
+        let expired = lua.create_function(|_, ()| Ok(budget::check().is_err()))?;
         lua.load(include_str!("prelude.lua")).set_name("=prelude").call::<()>(expired)?;
+        library::limit(&lua)?;
         let triggers = HookTriggers::new().every_nth_instruction(LOOK_EVERY);
-        lua.set_global_hook(triggers, move |_, place| {
-            if !is_over() {
+        lua.set_global_hook(triggers, |_, place| {
+            if budget::check().is_ok() {
                 return Ok(VmState::Continue);
             }
             let file = place.source().short_src.unwrap_or_default().into_owned();
@@ -125,9 +120,7 @@ impl LuaSource {
             spare: None,
             waiting: HashMap::new(),
             next_ticket: rand::random::<u64>() >> 1,
-            began,
-            until,
-            limit,
+            limit: self.config.time,
             on_error: self.config.on_error,
             timer: self.config.timer.filter(|_| shard == 0),
             timer_at: None,
@@ -175,8 +168,6 @@ struct LuaScript {
     /// Hooks that wait for a lookup, by ticket.
     waiting: HashMap<u64, SuspendedHook>,
     next_ticket: u64,
-    began: Instant,
-    until: Arc<AtomicU64>,
     limit: Duration,
     on_error: Option<u16>,
     timer: Option<Duration>,
@@ -198,8 +189,7 @@ struct SuspendedHook {
 
 impl LuaScript {
     fn begin_time(&self) {
-        let until = nanos(self.began.elapsed() + self.limit);
-        self.until.store(until, Ordering::Relaxed);
+        budget::begin(self.limit);
     }
 
     fn start(&mut self, hook: Hook, scene: Scene) -> mlua::Result<HookResult> {
@@ -356,10 +346,6 @@ impl Script for LuaScript {
 
 fn place(hook: Hook) -> usize {
     Hook::ALL.iter().position(|one| *one == hook).unwrap_or(0)
-}
-
-fn nanos(time: Duration) -> u64 {
-    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// An error with its place, without the stack.

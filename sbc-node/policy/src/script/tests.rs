@@ -240,3 +240,74 @@ fn a_script_knows_the_last_target_and_writes_fields_of_the_record() {
     assert_eq!(&*scene.fields["last"], "one 486 192.0.2.1:5060 answered 486 Busy Here");
     assert!(matches!(decision, Decision::Route(_)));
 }
+
+/// Without the limit, each of these would run for minutes or for ever.
+#[test]
+fn no_function_of_the_library_outlasts_the_time_limit() {
+    for text in [
+        "long:match('(%w+)=(%w+)')",
+        "long:find('.-.-.-=')",
+        "long:gsub('%w*=', '')",
+        "long:gsub('', (('%0'):rep(1e4)))",
+        "for _ in long:gmatch('a+=') do end",
+        "local next = ('=' .. long):gmatch('a*='); next(); next()",
+        "('('):rep(1e6):find('%b()')",
+        "short:match(('a?'):rep(60) .. short)",
+        "(long .. long .. long .. long):find(long .. long .. 'b', 1, true)",
+        "(''):rep(math.maxinteger)",
+        "table.move({}, 1, 1 << 60, 2)",
+        "table.insert(endless, 1, 'x')",
+        "table.remove(endless, 1)",
+        "table.concat(setmetatable({}, {__index = table.concat}), '', 1, 1 << 60)",
+        "local t = {} for i = 1, 2e4 do t[i] = long end table.sort(t)",
+        "while true do pcall(string.match, long, '.-=') end",
+        "while true do utf8.len(long) end",
+    ] {
+        let source = source(&format!(
+            "local endless = setmetatable({{}}, {{__len = function() return 1 << 60 end}})
+             local short = ('a'):rep(60); local long = ('a'):rep(1e3):rep(1e3)
+             function on_request(req) {text} end"
+        ));
+        let mut script = source.begin(Instant::now(), 0).unwrap();
+        assert!(matches!(script.run(Hook::Request, scene()), HookResult::Failed(_)), "{text}");
+        let errors = source.shared.errors();
+        assert!(errors[0].ends_with(": the time limit is over"), "{text}: {errors:?}");
+        assert!(errors[0].contains("policy.lua:3:"), "{text}: {errors:?}");
+    }
+}
+
+#[test]
+fn the_limited_library_gives_the_results_and_errors_of_lua() {
+    let limited = Lua::new();
+    library::limit(&limited).unwrap();
+    budget::begin(Duration::from_secs(60));
+    for text in [
+        "('a=1, b=2'):match('(%w+)=(%w+)', -3)",
+        "('a.b'):find('.', 1, true), ('a.b'):find('b', 9), string.find(12345, 34)",
+        "('abc'):gsub('%w*', '<%0>')",
+        "('abc'):gsub('.', {a = 1, b = false}, 2)",
+        "('abc'):gsub('^.', string.upper)",
+        "all(('a=1,b='):gmatch('(%w+)=(%w*)')), all(('^a^a'):gmatch('^a', 2)), all(('ab'):gmatch(''))",
+        "all(('a'):gmatch('[a'))",
+        "('a'):match('%')",
+        "string.match(nil, 'a')",
+        "('a'):gmatch()",
+        "('a'):rep(3, '-'), ('a'):rep(-1), ('%5s'):format('a'), utf8.char(228), utf8.len('ä')",
+        "('a'):rep('x')",
+        "(function(t) table.sort(t) table.insert(t, 2, 9) table.remove(t, 1) \
+           return table.concat(table.move(t, 1, 2, 3), ' ') end)({3, 1, 2})",
+        "table.sort({1, 'a'})",
+        "table.sort()",
+        "table.insert({}, 5, 1)",
+    ] {
+        let chunk = format!(
+            "local function all(next) local t = '' for a, b in next do t = t .. a .. (b or '') .. ';' end \
+               return t end
+             local results = table.pack(pcall(function() return {text} end))
+             for i = 1, results.n do results[i] = tostring(results[i]) end
+             return table.concat(results, '|')"
+        );
+        let run = |lua: &Lua| lua.load(&chunk).set_name("=test").eval::<String>().unwrap();
+        assert_eq!(run(&limited), run(&Lua::new()), "{text}");
+    }
+}
