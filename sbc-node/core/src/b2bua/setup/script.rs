@@ -92,7 +92,7 @@ impl Search {
         }
         let destinations = match decision {
             Decision::None => return Verdict::Usual,
-            Decision::Reject { status, .. } => return Verdict::Ends(status),
+            Decision::Reject { status, reason } => return Verdict::Ends { status, reason },
             Decision::Route(destinations) => destinations,
         };
         let Ok(query) = by.query(cx, &self.invite) else { return Verdict::Usual };

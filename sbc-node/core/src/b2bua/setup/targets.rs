@@ -27,14 +27,14 @@ pub(crate) enum Next {
 }
 
 /// The next step after the script has seen the failure of a target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The call goes on as usual.
     Usual,
     /// It goes on to targets that the script has chosen.
     Routed,
-    /// It ends with this status.
-    Ends(u16),
+    /// It ends with this response. An empty reason stands for the usual phrase.
+    Ends { status: u16, reason: Box<str> },
     /// The script looks something up.
     Waits,
 }
@@ -121,7 +121,9 @@ impl<'a> Dialer<'a> {
         match verdict {
             Verdict::Usual if over => self.try_next(cx),
             Verdict::Routed => self.try_next(cx),
-            Verdict::Ends(status) => self.setup.refuse(FinalRefusal::own(status, "".into())),
+            Verdict::Ends { status, reason } => {
+                self.setup.refuse(FinalRefusal::own(status, reason.into_string().into()));
+            }
             Verdict::Waits => {}
             // The next contact of a redirection is tried whatever the last one answered
             // (RFC 3261 §8.1.3.4).

@@ -162,7 +162,7 @@ fn a_script_chooses_another_trunk_after_a_failure_and_may_end_the_call() {
             to("two")
         }
         (Hook::Failure, Some(404)) => {
-            Verdict::Go(Decision::Reject { status: 604, reason: "".into() })
+            Verdict::Go(Decision::Reject { status: 604, reason: "No Mailbox".into() })
         }
         _ => GO,
     });
@@ -172,7 +172,7 @@ fn a_script_chooses_another_trunk_after_a_failure_and_may_end_the_call() {
     w.answer(Who::B, &invite, 486, "b", "");
     let invite = w.expect(Who::C, "INVITE sip:voicemail@");
     w.answer(Who::C, &invite, 404, "c", "");
-    w.expect(Who::A, "604");
+    w.expect(Who::A, "604 No Mailbox");
     w.assert_clean();
 }
 
