@@ -212,7 +212,13 @@ fn bad_framing_is_answered_and_ends_the_connection() {
     let mut garbage = connect(bench.local(Transport::Tcp));
     garbage.write_all(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc").unwrap();
     assert!(closed(&mut garbage));
-    assert_eq!(bench.total(|s| s.framing_errors.get()), 2);
+    // RFC 3261 §21.5.7: the head is enough to refuse a body that is too large.
+    let mut large = connect(bench.local(Transport::Tcp));
+    large.write_all(request.replace("nonsense", "1001").as_bytes()).unwrap();
+    let answer = read_until(&mut large, "\r\n\r\n");
+    assert!(answer.starts_with("SIP/2.0 513 "), "{answer}");
+    assert!(closed(&mut large));
+    assert_eq!(bench.total(|s| s.framing_errors.get()), 3);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use rustls::Connection as Tls;
 use rustls::pki_types::CertificateDer;
 use sbc_core::contract::{SendError, SendToken};
 use sbc_core::net::{ConnId, Flow, Transport};
-use sbc_core::sip::{self, Frame, Framer, Limits, Message};
+use sbc_core::sip::{self, Frame, Framer, Limits, Message, StreamError};
 use socket2::Socket;
 
 use super::connection_policy::ConnectionPolicy;
@@ -80,7 +80,7 @@ pub(super) enum Fault {
     #[error(transparent)]
     Web(#[from] super::ws::WsError),
     #[error(transparent)]
-    Framing(#[from] sip::StreamError),
+    Framing(#[from] StreamError),
 }
 
 /// The protocol that carries the messages.
@@ -486,8 +486,8 @@ impl Conn {
         if self.connecting.is_some() {
             return;
         }
-        if let Some(Fault::Framing(_)) = fault
-            && let Some(answer) = self.refusal()
+        if let Some(Fault::Framing(error)) = fault
+            && let Some(answer) = self.refusal(*error)
         {
             self.enqueue(answer, None);
         }
@@ -504,13 +504,16 @@ impl Conn {
 
     /// The answer before a connection is closed for bad framing: 400 or 513, if the received bytes
     /// have enough of a Via for an answer.
-    fn refusal(&mut self) -> Option<Bytes> {
+    fn refusal(&mut self, error: StreamError) -> Option<Bytes> {
         let Content::Sip(framer) = &mut self.content else { return None };
-        let rest = framer.rest();
-        let large = rest.len() > self.limits.head_bytes_max;
-        let request = sip::salvage(rest, &self.limits).filter(Message::is_request)?;
-        let (status, reason) =
-            if large { (513, "") } else { (400, "Bad Content-Length or framing") };
+        let request = sip::salvage(framer.rest(), &self.limits).filter(Message::is_request)?;
+        let (status, reason) = match error {
+            // RFC 3261 §21.5.7, however much of the message has arrived.
+            StreamError::HeadTooLarge | StreamError::BodyTooLarge => (513, ""),
+            StreamError::NoContentLength | StreamError::BadContentLength | StreamError::NotSip => {
+                (400, "Bad Content-Length or framing")
+            }
+        };
         let answer =
             sip::response(&request, status, reason, Some("framing"), Some(self.flow.remote));
         Some(answer.finish())
