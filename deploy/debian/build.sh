@@ -62,7 +62,7 @@ Version: $version
 Architecture: $arch
 Maintainer: The sbc authors <sbc@localhost>
 Installed-Size: $size
-Depends: ${depends:-libc6}, systemd (>= 250) | systemd-standalone-sysusers | adduser
+Depends: ${depends:-libc6}, tzdata, systemd (>= 250) | systemd-standalone-sysusers | adduser
 Recommends: ca-certificates, libspandsp2, nftables
 Section: comm
 Priority: optional
