@@ -221,16 +221,22 @@ impl Operator {
     fn visits_all_views_by_keyboard_on_a_phone(&mut self) {
         self.browser.screen(NARROW, "light");
         for (view, words) in VIEWS {
-            let is_there = format!("document.activeElement.textContent === {view:?}");
-            let reached = (0..20).any(|_| {
-                self.browser.press("Tab");
-                self.browser.eval(&is_there) == true
-            });
-            assert!(reached, "Tab does not reach {view}");
+            self.tabs_to("Menu");
+            self.browser.press("Enter");
+            self.tabs_to(view);
             self.browser.enter();
             self.reads("#content", words);
         }
         self.browser.screen(WIDE, "light");
+    }
+
+    fn tabs_to(&mut self, label: &str) {
+        let is_there = format!("document.activeElement.textContent === {label:?}");
+        let reached = (0..20).any(|_| {
+            self.browser.press("Tab");
+            self.browser.eval(&is_there) == true
+        });
+        assert!(reached, "Tab does not reach {label}");
     }
 
     fn changes_a_trunk_and_checks_the_configuration(&mut self) {

@@ -25,8 +25,8 @@ pub(super) struct Console {
     certificate: Option<Spanned<PathBuf>>,
     /// PEM file with its private key.
     key: Option<Spanned<PathBuf>>,
-    /// The URL of the console behind a proxy, such as `"https://sbc.example.net"`. Default: the
-    /// `Host` of each request.
+    /// The URL of the console behind a proxy, such as `"https://sbc.example.net"` or
+    /// `"https://example.net/sbc"`. Default: the `Host` of each request.
     url: Option<Spanned<UrlText>>,
     /// The file of accounts, which `sbc-node account add` writes. A change needs no reload.
     accounts: Option<PathBuf>,
@@ -72,7 +72,7 @@ pub struct ConsoleConfig {
     pub listen: SocketAddr,
     /// Certificate and key; `None` for HTTP on a loopback address.
     pub tls: Option<(PathBuf, PathBuf)>,
-    /// Scheme, host and port, without a slash at the end.
+    /// Scheme, host, port and path, without a slash at the end.
     pub url: Option<String>,
     pub accounts: Option<PathBuf>,
     pub oidc: Option<OidcConfig>,
@@ -102,7 +102,7 @@ pub(super) fn convert(cx: &mut Context<'_>, section: &Spanned<Console>) -> Conso
     ConsoleConfig {
         listen: *raw.listen.get_ref(),
         tls: control::tls(cx, "a console", &raw.listen, raw.certificate.as_ref(), raw.key.as_ref()),
-        url: raw.url.as_ref().map(|url| origin(cx, url)),
+        url: raw.url.as_ref().map(|url| public_url(cx, url)),
         accounts: raw.accounts.as_ref().map(|file| cx.path(file)),
         oidc: raw.oidc.as_ref().map(|raw| oidc(cx, raw)),
     }
@@ -115,9 +115,15 @@ fn split(url: &str) -> Option<(&str, &str)> {
     (!host.is_empty()).then_some((host, path))
 }
 
-fn origin(cx: &mut Context<'_>, url: &Spanned<UrlText>) -> String {
-    if !split(url.get_ref().expose()).is_some_and(|(_, path)| path.is_empty()) {
-        cx.problem(url.span(), "url is https://HOST or https://HOST:PORT, without a path");
+fn public_url(cx: &mut Context<'_>, url: &Spanned<UrlText>) -> String {
+    let is_plain = |segment: &str| {
+        !["", ".", ".."].contains(&segment)
+            && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
+    };
+    let path = split(url.get_ref().expose()).map(|(_, path)| path);
+    if !path.is_some_and(|path| path.split_terminator('/').all(is_plain)) {
+        let form = "url is https://HOST[:PORT][/PATH], with only letters, digits and -._~ in PATH";
+        cx.problem(url.span(), form);
     }
     url.get_ref().expose().trim_end_matches('/').to_owned()
 }

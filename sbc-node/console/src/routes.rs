@@ -8,7 +8,7 @@ use axum::middleware::{from_fn_with_state, map_response};
 use axum::routing::{get, post};
 
 use crate::access::gate::Gate;
-use crate::access::{guard, login};
+use crate::access::{guard, login, prefix};
 use crate::assets;
 use crate::pages::{
     self, alarms, call, charts, configuration, live, nodes, overview, quality, registrations,
@@ -20,6 +20,7 @@ const LOGIN_BYTES_MAX: usize = 16 * 1024;
 
 pub(crate) fn router(gate: Arc<Gate>) -> Router {
     let needs = |role| from_fn_with_state((Arc::clone(&gate), role), guard::guard);
+    let below_prefix = from_fn_with_state(gate.entrances.prefix.clone(), prefix::apply);
     let open = Router::new()
         .route("/login", get(login::show).post(login::with_password))
         .route("/login/sso", get(login::begin_sign_on))
@@ -54,5 +55,6 @@ pub(crate) fn router(gate: Arc<Gate>) -> Router {
         .route("/change/configuration", post(configuration::reload))
         .route_layer(needs(Role::Administer));
     let pages = open.merge(view).merge(operate).merge(administer).with_state(gate);
-    assets::router().merge(pages).layer(map_response(guard::harden))
+    let routes = assets::router().merge(pages);
+    Router::new().fallback_service(routes).layer(below_prefix).layer(map_response(guard::harden))
 }

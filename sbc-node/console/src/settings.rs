@@ -14,7 +14,7 @@ pub struct Settings {
     pub tls: Option<Arc<rustls::ServerConfig>>,
     /// The file of accounts. Changes apply at once.
     pub accounts: Option<PathBuf>,
-    /// The URL of the console behind a proxy, such as `https://sbc.example.net`.
+    /// The URL of the console behind a proxy, such as `https://example.net/sbc`.
     pub url: Option<String>,
     pub oidc: Option<SingleSignOn>,
 }

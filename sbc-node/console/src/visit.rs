@@ -18,7 +18,7 @@ use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
 
 /// The menu: address and name.
-const VIEWS: [(&str, &str); 10] = [
+const VIEWS: &[(&str, &str)] = &[
     ("/", "Overview"),
     ("/search", "Search"),
     ("/calls", "Live calls"),
@@ -110,7 +110,7 @@ impl Visit {
 
 /// The data that `base.html` shows around every page.
 pub(crate) struct Frame {
-    pub(crate) views: [(&'static str, &'static str); 10],
+    pub(crate) views: &'static [(&'static str, &'static str)],
     pub(crate) view: &'static str,
     pub(crate) title: String,
     pub(crate) account: String,

@@ -26,7 +26,7 @@ fn a_console_that_is_bare_or_lets_nobody_in_is_refused() {
     for (text, problem) in [
         (CONSOLE.replace("127.0.0.1", "0.0.0.0"), "needs certificate and key"),
         (CONSOLE.replace("accounts = \"accounts\"", ""), "nobody can log in"),
-        (format!("{CONSOLE}url = \"https://a.example/sbc\"\n"), "without a path"),
+        (format!("{CONSOLE}url = \"https://a.example/sbc?x\"\n"), "only letters, digits"),
         (whole.replace("https://id", "http://localhost.id"), "the issuer is an https://"),
         (whole.replace("view = \"staff\"", ""), "no group has a role"),
         ("[history]\ncopies = 0\n".to_owned(), "0 is not in 1 to 5"),

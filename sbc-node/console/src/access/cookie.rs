@@ -3,6 +3,8 @@
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 
+use super::prefix::Prefix;
+
 #[derive(Clone, Copy)]
 pub(crate) enum Cookie {
     Session,
@@ -12,14 +14,27 @@ pub(crate) enum Cookie {
     Outcome,
 }
 
-#[derive(Clone, Copy)]
+/// The cookies of one entrance.
+#[derive(Clone)]
 pub(crate) struct Cookies {
     /// Whether browsers reach the console by HTTPS.
-    pub(crate) secure: bool,
+    secure: bool,
+    /// Browsers send the cookies only to addresses below it, not to the proxy's other applications.
+    path: Prefix,
+    suffix: &'static str,
 }
 
 impl Cookies {
-    pub(crate) fn read(self, headers: &HeaderMap, cookie: Cookie) -> Option<&str> {
+    pub(super) fn new(secure: bool, path: Prefix) -> Cookies {
+        Cookies { secure, path, suffix: "" }
+    }
+
+    /// Gives the cookies of direct visits their own names, which show the entrance of a request.
+    pub(super) fn beside_proxy(self) -> Cookies {
+        Cookies { suffix: "-direct", ..self }
+    }
+
+    pub(crate) fn read<'a>(&self, headers: &'a HeaderMap, cookie: Cookie) -> Option<&'a str> {
         let name = self.name(cookie);
         let lines = headers.get_all(header::COOKIE).into_iter();
         // Another application on the same host may have set a cookie that is not ASCII.
@@ -28,7 +43,7 @@ impl Cookies {
         pairs.find(|(own, _)| *own == name).map(|(_, value)| value)
     }
 
-    pub(crate) fn set(self, response: &mut Response, cookie: Cookie, value: &str) {
+    pub(crate) fn set(&self, response: &mut Response, cookie: Cookie, value: &str) {
         let lifetime = match cookie {
             Cookie::Session => "",
             Cookie::SignOn => "; Max-Age=600",
@@ -37,29 +52,34 @@ impl Cookies {
         self.write(response, cookie, value, lifetime);
     }
 
-    pub(crate) fn clear(self, response: &mut Response, cookie: Cookie) {
+    pub(crate) fn clear(&self, response: &mut Response, cookie: Cookie) {
         self.write(response, cookie, "", "; Max-Age=0");
     }
 
-    fn write(self, response: &mut Response, cookie: Cookie, value: &str, lifetime: &str) {
+    fn write(&self, response: &mut Response, cookie: Cookie, value: &str, lifetime: &str) {
         let secure = if self.secure { "; Secure" } else { "" };
-        // With `Strict`, a link from a chat would lead to the login page.
         let name = self.name(cookie);
-        let line = format!("{name}={value}; Path=/; HttpOnly; SameSite=Lax{secure}{lifetime}");
+        let path = if self.path.as_str().is_empty() { "/" } else { self.path.as_str() };
+        // With `Strict`, a link from a chat would lead to the login page.
+        let line = format!("{name}={value}; Path={path}; HttpOnly; SameSite=Lax{secure}{lifetime}");
         match HeaderValue::try_from(line) {
             Ok(line) => drop(response.headers_mut().append(header::SET_COOKIE, line)),
             Err(error) => tracing::error!(%error, name, "a cookie cannot be written"),
         }
     }
 
-    /// The prefix `__Host-` keeps other hosts of the domain from setting the cookie.
-    fn name(self, cookie: Cookie) -> String {
-        let prefix = if self.secure { "__Host-" } else { "" };
+    /// `__Host-` keeps other hosts of the domain from setting the cookie, but needs `Path=/`.
+    fn name(&self, cookie: Cookie) -> String {
+        let prefix = match (self.secure, self.path.as_str()) {
+            (true, "") => "__Host-",
+            (true, _) => "__Secure-",
+            (false, _) => "",
+        };
         let name = match cookie {
             Cookie::Session => "sbc-session",
             Cookie::SignOn => "sbc-sign-on",
             Cookie::Outcome => "sbc-outcome",
         };
-        format!("{prefix}{name}")
+        format!("{prefix}{name}{}", self.suffix)
     }
 }

@@ -5,11 +5,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use axum::http::{HeaderMap, header};
 use tokio::sync::Semaphore;
 use tokio::time::MissedTickBehavior;
 
-use super::cookie::Cookies;
+use super::entrance::Entrances;
 use super::passwords::{Passwords, Validity};
 use super::sessions::{Session, Sessions};
 use super::throttle::Throttle;
@@ -29,24 +28,17 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 pub(crate) struct Gate {
     pub(super) cluster: Arc<dyn Cluster>,
     pub(super) sessions: Sessions,
-    pub(super) cookies: Cookies,
+    pub(crate) entrances: Entrances,
     pub(super) throttle: Mutex<Throttle>,
     pub(super) sign_on: Option<(SingleSignOn, Provider)>,
     pub(super) pages: Semaphore,
     pub(super) password_checks: Arc<Semaphore>,
     accounts: Option<PathBuf>,
     passwords: Arc<Mutex<Passwords>>,
-    /// The origin of `url`.
-    origin: Option<String>,
 }
 
 impl Gate {
     pub(crate) fn new(settings: &Settings, cluster: Arc<dyn Cluster>) -> io::Result<Gate> {
-        let origin = settings.url.as_deref().map(origin_of).transpose()?;
-        let secure = match &origin {
-            Some(origin) => origin.starts_with("https:"),
-            None => settings.tls.is_some(),
-        };
         let mut sign_on = None;
         if let Some(own) = &settings.oidc {
             let provider = Provider::new(own.provider.clone()).map_err(io::Error::other)?;
@@ -55,41 +47,14 @@ impl Gate {
         Ok(Gate {
             sessions: Sessions::new(Arc::clone(&cluster)),
             cluster,
-            cookies: Cookies { secure },
+            entrances: Entrances::new(settings)?,
             throttle: Mutex::default(),
             sign_on,
             pages: Semaphore::new(PAGES_MAX),
             password_checks: Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX)),
             accounts: settings.accounts.clone(),
             passwords: Arc::default(),
-            origin,
         })
-    }
-
-    /// Scheme, host and port under which the browser has reached the console.
-    pub(super) fn origin(&self, headers: &HeaderMap) -> String {
-        if let Some(origin) = &self.origin {
-            return origin.clone();
-        }
-        let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-        let scheme = if self.cookies.secure { "https" } else { "http" };
-        format!("{scheme}://{}", host.unwrap_or_default())
-    }
-
-    /// Checks the `Origin` header, in which browsers name the site that has sent a form.
-    ///
-    /// # Errors
-    /// A sentence for the person, if that site is not this console.
-    pub(super) fn check_origin(&self, headers: &HeaderMap) -> Result<(), String> {
-        let own = self.origin(headers);
-        match headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok()) {
-            Some(origin) if origin.eq_ignore_ascii_case(&own) => Ok(()),
-            Some(origin) => Err(format!(
-                "The form was sent from {origin}, but this console is {own}. Behind a proxy, set \
-                 `url` in `[console]`."
-            )),
-            None => Err("The browser did not say which page has sent the form.".to_owned()),
-        }
     }
 
     pub(super) async fn accounts(&self) -> Result<Vec<Account>, String> {
@@ -158,20 +123,5 @@ impl Gate {
             }
         }
         Ok(())
-    }
-}
-
-fn origin_of(url: &str) -> io::Result<String> {
-    match sbc_http::Url::parse(url) {
-        Ok(url) if matches!(url.scheme(), "http" | "https") && url.path() == "/" => {
-            Ok(url.origin().ascii_serialization())
-        }
-        _ => Err(io::Error::new(
-            io::ErrorKind::InvalidInput,
-            format!(
-                "`url` is {:?}, but has to be like \"https://sbc.example.net\", with no path",
-                sbc_core::redact::url(url)
-            ),
-        )),
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{FromRequest as _, Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form};
@@ -16,6 +16,7 @@ use sbc_files::time::unix_ms;
 use serde::Deserialize;
 
 use super::cookie::Cookie;
+use super::entrance::Entrance;
 use super::gate::{Gate, PAGES_MAX};
 use crate::ask::{Ask, Person};
 use crate::role::Role;
@@ -38,7 +39,8 @@ const HEADERS: [(&str, &str); 5] = [
     (
         "content-security-policy",
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
-         connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
+         media-src 'self'; connect-src 'self'; form-action 'self'; frame-ancestors 'none'; \
+         base-uri 'none'",
     ),
     ("x-content-type-options", "nosniff"),
     // With `no-referrer`, browsers would not name the origin of a form.
@@ -63,8 +65,9 @@ pub(crate) async fn guard(
     next: Next,
 ) -> Response {
     let (mut parts, mut body) = request.into_parts();
-    let Some(visit) = identify(&gate, &parts, remote).await else {
-        return to_login(&gate, &parts);
+    let entrance = gate.entrances.of(&parts.headers);
+    let Some(visit) = identify(&gate, &entrance, &parts, remote).await else {
+        return to_login(&gate, &entrance, &parts);
     };
     if !visit.may(needed) {
         let Person { account, role, .. } = &visit.ask.person;
@@ -77,7 +80,7 @@ pub(crate) async fn guard(
         return visit.problem(StatusCode::SERVICE_UNAVAILABLE, "Busy", note);
     };
     if !is_reading(&parts) {
-        match check_change(&gate, &visit, &parts.headers, body).await {
+        match check_change(&entrance, &visit, &parts.headers, body).await {
             Ok(form) => body = Body::from(form),
             Err(why) => return refuse(&visit, &why),
         }
@@ -86,28 +89,33 @@ pub(crate) async fn guard(
     parts.extensions.insert(Arc::new(visit));
     let mut response = next.run(Request::from_parts(parts, body)).await;
     if let Some(outcome) = response.extensions_mut().remove::<ChangeNotice>() {
-        gate.cookies.set(&mut response, Cookie::Outcome, &encode(outcome));
+        entrance.cookies.set(&mut response, Cookie::Outcome, &encode(outcome));
     } else if shows_outcome {
-        gate.cookies.clear(&mut response, Cookie::Outcome);
+        entrance.cookies.clear(&mut response, Cookie::Outcome);
     }
     response
 }
 
-async fn identify(gate: &Gate, parts: &Parts, remote: SocketAddr) -> Option<Visit> {
+async fn identify(
+    gate: &Gate,
+    entrance: &Entrance,
+    parts: &Parts,
+    remote: SocketAddr,
+) -> Option<Visit> {
     let now_ms = unix_ms();
-    let cookie = gate.cookies.read(&parts.headers, Cookie::Session)?;
+    let cookie = entrance.cookies.read(&parts.headers, Cookie::Session)?;
     let session = gate.sessions.find(now_ms, cookie)?;
     let role = gate.role_of(&session).await?;
     let mut outcome = None;
     if !parts.headers.contains_key(REFRESH) {
         gate.sessions.note_use(now_ms, cookie, &session);
-        outcome = gate.cookies.read(&parts.headers, Cookie::Outcome).and_then(decode);
+        outcome = entrance.cookies.read(&parts.headers, Cookie::Outcome).and_then(decode);
     }
     let person = Person { account: session.account, role, source: remote.ip().to_canonical() };
     Some(Visit {
         ask: Ask::new(gate.cluster.nodes(), person),
         token: secret::hash("form", cookie),
-        address: page_of(gate, parts),
+        address: page_of(gate, entrance, parts),
         outcome,
     })
 }
@@ -117,19 +125,18 @@ fn is_reading(parts: &Parts) -> bool {
 }
 
 /// The page that is asked for, or the one that has sent a form.
-fn page_of(gate: &Gate, parts: &Parts) -> String {
+fn page_of(gate: &Gate, entrance: &Entrance, parts: &Parts) -> String {
     let page = if is_reading(parts) {
-        parts.uri.path_and_query().map(|page| page.as_str())
+        parts.uri.path_and_query().map(ToString::to_string)
     } else {
-        let referrer = parts.headers.get(header::REFERER).and_then(|value| value.to_str().ok());
-        referrer.and_then(|referrer| referrer.strip_prefix(&gate.origin(&parts.headers)))
+        entrance.referrer(&parts.headers).map(|page| gate.entrances.prefix.strip(page))
     };
-    address::local(page.unwrap_or_default()).to_owned()
+    address::local(&page.unwrap_or_default()).to_owned()
 }
 
-fn to_login(gate: &Gate, parts: &Parts) -> Response {
-    let had_session = gate.cookies.read(&parts.headers, Cookie::Session).is_some();
-    let page = page_of(gate, parts);
+fn to_login(gate: &Gate, entrance: &Entrance, parts: &Parts) -> Response {
+    let had_session = entrance.cookies.read(&parts.headers, Cookie::Session).is_some();
+    let page = page_of(gate, entrance, parts);
     let next = if page == "/" { "" } else { &page };
     let ended = if had_session { "yes" } else { "" };
     Redirect::to(&address::with_query("/login", &[("next", next), ("ended", ended)]))
@@ -148,12 +155,12 @@ struct Proof {
 
 /// Returns the form if a page of this session has sent it.
 async fn check_change(
-    gate: &Gate,
+    entrance: &Entrance,
     visit: &Visit,
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Bytes, String> {
-    gate.check_origin(headers)?;
+    entrance.check_origin(headers)?;
     let form = tokio::time::timeout(FORM_WITHIN, to_bytes(body, FORM_BYTES_MAX)).await;
     let Ok(Ok(form)) = form else {
         return Err("The form is larger than 1 MiB, or did not arrive completely.".to_owned());

@@ -14,6 +14,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::cookie::Cookie;
+use super::entrance::Entrance;
 use super::gate::Gate;
 use super::guard::FORM_WITHIN;
 use super::sessions::{CheckedPassword, Session};
@@ -110,7 +111,8 @@ pub(crate) async fn with_password(
     Extension(remote): Extension<SocketAddr>,
     request: Request,
 ) -> Response {
-    if let Err(why) = gate.check_origin(request.headers()) {
+    let entrance = gate.entrances.of(request.headers());
+    if let Err(why) = entrance.check_origin(request.headers()) {
         return Refusal::forbidden(why).page(&gate, "", "").await;
     }
     let form = timeout(FORM_WITHIN, Form::from_request(request, &())).await;
@@ -121,7 +123,7 @@ pub(crate) async fn with_password(
     match check_password(&gate, name.trim(), password, remote.ip()).await {
         Ok(account) => {
             let checked = CheckedPassword { node: gate.node_name(), mark: account.password_mark() };
-            admit(&gate, account.name, account.role, Some(checked), remote, &next).await
+            admit(&gate, &entrance, account.name, account.role, Some(checked), remote, &next).await
         }
         Err(refusal) => refusal.page(&gate, &next, &name).await,
     }
@@ -180,10 +182,12 @@ pub(crate) async fn begin_sign_on(
     let Some((_, provider)) = &gate.sign_on else {
         return Refusal::forbidden(NO_SIGN_ON).page(&gate, next, "").await;
     };
-    match provider.begin(&format!("{}{CALLBACK}", gate.origin(&headers)), next).await {
+    let entrance = gate.entrances.of(&headers);
+    let callback = [entrance.origin.as_str(), gate.entrances.prefix.as_str(), CALLBACK].concat();
+    match provider.begin(&callback, next).await {
         Ok(begun) => {
             let mut response = Redirect::to(&begun.url).into_response();
-            gate.cookies.set(&mut response, Cookie::SignOn, &begun.cookie);
+            entrance.cookies.set(&mut response, Cookie::SignOn, &begun.cookie);
             response
         }
         Err(error) => {
@@ -199,14 +203,18 @@ pub(crate) async fn finish_sign_on(
     Query(callback): Query<Callback>,
     headers: HeaderMap,
 ) -> Response {
-    let mut response = match check_sign_on(&gate, &callback, &headers).await {
-        Ok((account, role, next)) => admit(&gate, account, role, None, remote, &next).await,
+    let entrance = gate.entrances.of(&headers);
+    let cookie = entrance.cookies.read(&headers, Cookie::SignOn);
+    let mut response = match check_sign_on(&gate, &callback, cookie).await {
+        Ok((account, role, next)) => {
+            admit(&gate, &entrance, account, role, None, remote, &next).await
+        }
         Err(refusal) => {
             tracing::info!(from = %remote.ip(), why = ?refusal.1, "single sign-on refused");
             refusal.page(&gate, "", "").await
         }
     };
-    gate.cookies.clear(&mut response, Cookie::SignOn);
+    entrance.cookies.clear(&mut response, Cookie::SignOn);
     response
 }
 
@@ -214,11 +222,10 @@ pub(crate) async fn finish_sign_on(
 async fn check_sign_on(
     gate: &Gate,
     callback: &Callback,
-    headers: &HeaderMap,
+    cookie: Option<&str>,
 ) -> Result<(String, Role, String), Refusal> {
     let (settings, provider) =
         gate.sign_on.as_ref().ok_or_else(|| Refusal::forbidden(NO_SIGN_ON))?;
-    let cookie = gate.cookies.read(headers, Cookie::SignOn);
     let identity = provider.finish(callback, cookie).await.map_err(Refusal::forbidden)?;
     let name = &identity.name[..identity.name.floor_char_boundary(NAME_BYTES_MAX)];
     if let Some(role) = settings.role_of(&identity.groups) {
@@ -234,6 +241,7 @@ async fn check_sign_on(
 
 async fn admit(
     gate: &Gate,
+    entrance: &Entrance,
     account: String,
     role: Role,
     password: Option<CheckedPassword>,
@@ -245,15 +253,16 @@ async fn admit(
     let session = Session { account, role, password, began_ms: now_ms, used_ms: now_ms };
     let cookie = gate.sessions.begin(session).await;
     let mut response = Redirect::to(address::local(next)).into_response();
-    gate.cookies.set(&mut response, Cookie::Session, &cookie);
+    entrance.cookies.set(&mut response, Cookie::Session, &cookie);
     response
 }
 
 pub(crate) async fn sign_out(State(gate): State<Arc<Gate>>, headers: HeaderMap) -> Response {
-    if let Some(cookie) = gate.cookies.read(&headers, Cookie::Session) {
+    let entrance = gate.entrances.of(&headers);
+    if let Some(cookie) = entrance.cookies.read(&headers, Cookie::Session) {
         gate.sessions.end(unix_ms(), cookie).await;
     }
     let mut response = Redirect::to("/login").into_response();
-    gate.cookies.clear(&mut response, Cookie::Session);
+    entrance.cookies.clear(&mut response, Cookie::Session);
     response
 }

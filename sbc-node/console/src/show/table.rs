@@ -9,7 +9,7 @@ use super::inline::Inline;
 use super::tone::Tone;
 use super::words::UNKNOWN;
 
-/// On a narrow screen each row becomes a card.
+/// On a narrow screen each row becomes two lines.
 #[derive(Template)]
 #[template(path = "parts/table.html")]
 pub(crate) struct Table {
@@ -22,6 +22,8 @@ pub(crate) struct Table {
 struct Column {
     title: &'static str,
     class: &'static str,
+    /// The class that places the column on a narrow screen.
+    line: &'static str,
 }
 
 struct Row {
@@ -38,8 +40,22 @@ impl Row {
 
 impl Table {
     pub(crate) fn new(titles: &[&'static str], empty: &'static str) -> Table {
-        let columns = titles.iter().map(|title| Column { title, class: "" }).collect();
-        Table { columns, rows: Vec::new(), empty }
+        let columns = titles.iter().map(|title| Column { title, class: "", line: "" }).collect();
+        let rest: Vec<usize> = (2..titles.len()).collect();
+        Table { columns, rows: Vec::new(), empty }.narrow(&[0, 1], &rest)
+    }
+
+    /// Chooses the columns for the two lines of a row on a narrow screen. The others are hidden
+    /// there. By default, the first line has two columns, and the second line all others.
+    pub(crate) fn narrow(mut self, first: &[usize], second: &[usize]) -> Table {
+        for (index, column) in self.columns.iter_mut().enumerate() {
+            column.line = match (first.contains(&index), second.contains(&index)) {
+                (true, _) => "first",
+                (false, true) => "second",
+                (false, false) => "spare",
+            };
+        }
+        self
     }
 
     /// Aligns these columns to the right.

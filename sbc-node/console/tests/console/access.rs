@@ -210,17 +210,6 @@ async fn over_tls_the_cookie_is_secure_and_bound_to_the_host() {
     browser.get("/").await.says(200, "Overview");
 }
 
-#[tokio::test]
-async fn behind_a_proxy_forms_come_from_the_configured_url() {
-    let site = Site::start().await;
-    let url = Some("https://sbc.example.net/".to_owned());
-    let mut browser = site.console(0, Settings { url, ..site.settings() }).await;
-    let page = browser.sign_in("view", PASSWORD).await;
-    page.says(403, "but this console is https://sbc.example.net. Behind a proxy, set url");
-    browser.origin = "https://sbc.example.net".to_owned();
-    assert!(browser.sign_in("view", PASSWORD).await.header("set-cookie").ends_with("; Secure"));
-}
-
 async fn with_provider(site: &Site, provider: &MockProvider) -> Browser {
     let groups = ["support", "noc", "admins"].map(str::to_owned);
     let roles = groups.into_iter().zip(Role::ALL).collect();

@@ -71,6 +71,7 @@ impl Site {
             client: client.build().unwrap(),
             origin: base.clone(),
             base,
+            host: None,
             cookies: BTreeMap::new(),
         }
     }
@@ -89,6 +90,8 @@ pub(crate) struct Browser {
     pub(crate) base: String,
     /// The `Origin` that forms are sent with; none if it is empty.
     pub(crate) origin: String,
+    /// The `Host` of forms, if it is not that of `base`.
+    pub(crate) host: Option<&'static str>,
     pub(crate) cookies: BTreeMap<String, String>,
 }
 
@@ -111,6 +114,9 @@ impl Browser {
         let form = Url::parse_with_params("http://localhost", fields).unwrap();
         let mut request = self.client.post(format!("{}{path}", self.base));
         request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if let Some(host) = self.host {
+            request = request.header(header::HOST, host);
+        }
         if !self.origin.is_empty() {
             request = request.header(header::ORIGIN, &self.origin);
         }

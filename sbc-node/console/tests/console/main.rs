@@ -4,5 +4,6 @@ mod access;
 mod browser;
 mod changes;
 mod fake;
+mod proxy;
 mod sample;
 mod views;
