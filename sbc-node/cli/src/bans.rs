@@ -67,7 +67,8 @@ pub(super) async fn run(channel: Channel, command: Bans, json: bool) -> Done {
     let mut client = BansClient::new(channel);
     match command {
         Bans::List { address, limit } => {
-            let request = pb::ListBansRequest { address: address.unwrap_or_default(), limit };
+            let address = address.unwrap_or_default();
+            let request = pb::ListBansRequest { address, limit, ..Default::default() };
             let reply = client.list(request).await?.into_inner();
             show(json, &reply, table)
         }

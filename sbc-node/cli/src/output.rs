@@ -187,7 +187,8 @@ pub(super) fn route(reply: &pb::ExplainRouteReply) {
         println!("refused: {} {}", reply.status, reply.reason);
     }
     for (place, target) in (1..).zip(&reply.targets) {
-        println!("{place}. {} gets {}", target.trunk, target.called);
+        let from = if target.caller.is_empty() { "" } else { " from " };
+        println!("{place}. {} gets {}{from}{}", target.trunk, target.called, target.caller);
     }
 }
 

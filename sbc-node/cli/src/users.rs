@@ -206,7 +206,8 @@ pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
     let mut client = UsersClient::new(channel.clone());
     match command {
         Users::List { filter, limit, .. } => {
-            let reply = client.list(pb::ListUsersRequest { limit, filter }).await?.into_inner();
+            let reply =
+                client.list(pb::ListUsersRequest { limit, filter, offset: 0 }).await?.into_inner();
             show(json, &reply, list)
         }
         Users::Remove { name, .. } => {
@@ -345,7 +346,7 @@ struct Realms {
 
 impl Realms {
     async fn of(client: &mut UsersClient<Channel>) -> Result<Realms, Failure> {
-        let request = pb::ListUsersRequest { limit: 1, filter: String::new() };
+        let request = pb::ListUsersRequest { limit: 1, ..Default::default() };
         let reply = client.list(request).await?.into_inner();
         match reply.realm.is_empty() {
             true => Err(refused(&"`auth` is off, so the registrar has no users to edit")),

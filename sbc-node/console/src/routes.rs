@@ -11,8 +11,8 @@ use crate::access::gate::Gate;
 use crate::access::{guard, login, prefix};
 use crate::assets;
 use crate::pages::{
-    self, alarms, call, charts, configuration, live, nodes, overview, quality, registrations,
-    search, trunks,
+    self, alarms, bans, call, charts, configuration, live, nodes, overview, quality, registrations,
+    routing, search, trunks, users,
 };
 use crate::role::Role;
 
@@ -33,6 +33,9 @@ pub(crate) fn router(gate: Arc<Gate>) -> Router {
         .route("/calls/{id}", get(call::show))
         .route("/trunks", get(trunks::list))
         .route("/trunks/{name}", get(trunks::show))
+        .route("/routes", get(routing::show))
+        .route("/users", get(users::show))
+        .route("/bans", get(bans::show))
         .route("/registrations", get(registrations::show))
         .route("/curves", get(charts::show))
         .route("/quality", get(quality::show))
@@ -47,7 +50,7 @@ pub(crate) fn router(gate: Arc<Gate>) -> Router {
         .route("/change/call", post(live::change))
         .route("/change/trunk", post(trunks::change))
         .route("/change/registration", post(registrations::remove))
-        .route("/change/ban", post(search::lift_ban))
+        .route("/change/ban", post(bans::lift))
         .route("/change/node", post(nodes::drain))
         .route_layer(needs(Role::Operate));
     let administer = Router::new()

@@ -1,10 +1,12 @@
 //! `Bans`: list, add, remove, flush.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sbc_core::cidr::Cidr;
 use sbc_files::bans;
+use sbc_files::names::Filter;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::bans_server::Bans;
 use tonic::Status;
@@ -19,6 +21,28 @@ service! {
         fn remove(pb::RemoveBansRequest) -> pb::RemoveBansReply;
         fn flush(pb::FlushBansRequest) -> pb::FlushBansReply;
     }
+}
+
+/// The rows from `offset` on in the order of `key`, at most `limit`. Only the page is sorted.
+pub(super) fn page<T, K: Ord>(
+    mut rows: Vec<T>,
+    offset: u32,
+    limit: usize,
+    key: impl Fn(&T) -> K,
+) -> Vec<T> {
+    let offset = usize::try_from(offset).unwrap_or(usize::MAX);
+    let end = offset.saturating_add(limit);
+    if end < rows.len() {
+        rows.select_nth_unstable_by_key(end, &key);
+        rows.truncate(end);
+    }
+    if offset >= rows.len() {
+        return Vec::new();
+    }
+    rows.select_nth_unstable_by_key(offset, &key);
+    rows.drain(..offset);
+    rows.sort_unstable_by_key(key);
+    rows
 }
 
 fn nets(texts: &[String]) -> Result<Vec<Cidr>, Status> {
@@ -41,11 +65,22 @@ async fn list(
         })?;
         guard.find(now, address).into_iter().collect()
     };
-    bans.sort_by_key(|ban| ban.net);
-    let total = u64::try_from(bans.len()).unwrap_or(u64::MAX);
-    if request.limit > 0 {
-        bans.truncate(usize::try_from(request.limit).unwrap_or(usize::MAX));
+    if let Ok(address) = request.filter.parse::<IpAddr>() {
+        bans.retain(|ban| ban.net.contains(address));
+    } else if !request.filter.is_empty() {
+        let filter = Filter::new(&request.filter);
+        bans.retain(|ban| {
+            filter.fits(ban.reason.as_str())
+                || filter.fits(&ban.by)
+                || filter.fits(&ban.net.to_string())
+        });
     }
+    let total = u64::try_from(bans.len()).unwrap_or(u64::MAX);
+    let limit = match usize::try_from(request.limit) {
+        Ok(0) | Err(_) => usize::MAX,
+        Ok(limit) => limit,
+    };
+    let bans = page(bans, request.offset, limit, |ban| ban.net);
     let left = |until: Instant| {
         let left = until.saturating_duration_since(now).as_millis();
         u64::try_from(left).unwrap_or(u64::MAX).max(1)
@@ -65,6 +100,7 @@ async fn list(
         kernel_reason: kernel.reason,
         kernel_bans: kernel.bans,
         kernel_dropped: kernel.dropped,
+        offset: Some(request.offset),
     })
 }
 

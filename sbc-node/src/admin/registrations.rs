@@ -5,6 +5,7 @@ use std::sync::Arc;
 use sbc_core::media::Anchor;
 use sbc_core::presence::Mwi;
 use sbc_core::registrar::{AorRecord, BindingRecord, Registration};
+use sbc_files::names::Filter;
 use sbc_files::time::{Utc, unix_ms};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::registrations_server::Registrations;
@@ -181,11 +182,12 @@ async fn list(
         Ok(0) | Err(_) => ROWS_MAX,
         Ok(limit) => limit.min(ROWS_MAX),
     };
-    let filter: Arc<str> = filter.into();
+    let filter = Arc::new(Filter::new(&filter));
     let answers = context
         .shards
         .ask(move |core, now, _| {
-            core.registrar().map(|r| r.registrations(now, &filter, limit)).unwrap_or_default()
+            let fits = |text: &str| filter.fits(text);
+            core.registrar().map(|r| r.registrations(now, fits, limit)).unwrap_or_default()
         })
         .await;
     let mut reply = pb::ListRegistrationsReply::default();

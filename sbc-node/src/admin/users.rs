@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hashbrown::HashMap;
-use sbc_core::registrar::UserSettings;
+use hashbrown::{HashMap, HashSet};
+use sbc_core::registrar::{self, User, UserSettings};
+use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
 use sbc_files::users::{Edit, EditError, RING_S, Row};
 use sbc_policy::users::Source;
@@ -12,6 +13,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::users_server::Users;
 use tonic::Status;
 
+use super::bans::page;
 use super::service::service;
 use crate::node::{Context, UsersError};
 
@@ -52,7 +54,7 @@ async fn list(
     context: Arc<Context>,
     request: pb::ListUsersRequest,
 ) -> Result<pb::ListUsersReply, Status> {
-    let pb::ListUsersRequest { limit, filter } = request;
+    let pb::ListUsersRequest { limit, filter, offset } = request;
     let limit = match usize::try_from(limit) {
         Ok(0) | Err(_) => ROWS_MAX,
         Ok(limit) => limit.min(ROWS_MAX),
@@ -62,17 +64,17 @@ async fn list(
         return Err(status(&UsersError::NoRegistrar));
     };
     let users = &registrar.users;
-    let wanted = |name: &str| name.contains(filter.as_str());
-    let mut names: Vec<&str> = users.iter().map(|(n, _)| n).filter(|n| wanted(n)).collect();
-    names.sort_unstable();
-    let total = u64::try_from(names.len()).unwrap_or(u64::MAX);
-    names.truncate(limit);
-    let mut aliases: HashMap<&str, Vec<String>> = HashMap::new();
+    let found = matching(users, &Filter::new(&filter));
+    let total = u64::try_from(found.len()).unwrap_or(u64::MAX);
+    let found = page(found, offset, limit, |(name, _)| *name);
+    let aors = found.iter().flat_map(|(_, user)| user.aors.iter());
+    let mut aliases: HashMap<&str, Vec<String>> = aors.map(|aor| (&**aor, Vec::new())).collect();
     for (alias, aor) in users.aliases() {
-        aliases.entry(aor).or_default().push(alias.to_owned());
+        if let Some(own) = aliases.get_mut(aor) {
+            own.push(alias.to_owned());
+        }
     }
-    let shown = names.into_iter().filter_map(|name| {
-        let user = users.get(name)?;
+    let shown = found.into_iter().map(|(name, user)| {
         let mut aliases: Vec<String> = user
             .aors
             .iter()
@@ -80,7 +82,7 @@ async fn list(
             .collect();
         aliases.sort_unstable();
         let has = [("MD5", user.md5.is_some()), ("SHA-256", user.sha256.is_some())];
-        Some(pb::UserEntry {
+        pb::UserEntry {
             name: name.to_owned(),
             addresses: user.aors.iter().map(|a| a.to_string()).collect(),
             aliases,
@@ -92,17 +94,30 @@ async fn list(
                 .first()
                 .and_then(|aor| registrar.settings_of(aor))
                 .map(|s| shown_settings(&s)),
-        })
+        }
     });
     Ok(pb::ListUsersReply {
         realm: source.realm.clone().unwrap_or_default(),
         total,
         users: shown.collect(),
+        offset: Some(offset),
         tenants: match source.tenants {
             true => source.domains.iter().map(|domain| domain.to_string()).collect(),
             false => Vec::new(),
         },
     })
+}
+
+/// The users whose name, address, alias or caller ID fits.
+fn matching<'a>(users: &'a registrar::Users, filter: &Filter) -> Vec<(&'a str, &'a User)> {
+    let aliases = users.aliases().filter(|(alias, _)| filter.fits(alias));
+    let by_alias: HashSet<&str> = aliases.map(|(_, aor)| aor).collect();
+    let fitting = users.iter().filter(|(name, user)| {
+        filter.fits(name)
+            || user.aors.iter().any(|aor| filter.fits(aor) || by_alias.contains(&**aor))
+            || user.caller_id.as_deref().is_some_and(|id| filter.fits(id))
+    });
+    fitting.collect()
 }
 
 fn shown_settings(settings: &UserSettings) -> pb::UserSettings {

@@ -51,9 +51,18 @@ pub(super) fn significant(query: &str) -> String {
     }
 }
 
+/// A telephone number without the spaces and signs that people write between its digits. Other text
+/// stays as it is.
+pub(super) fn dialled(typed: &str) -> String {
+    let is_number = typed.chars().all(|c| c.is_ascii_digit() || " +-/()*#".contains(c));
+    if is_number { typed.replace([' ', '-', '/', '(', ')'], "") } else { typed.trim().to_owned() }
+}
+
 pub(super) fn live_table(visit: &Visit, calls: &[(String, pb::CallSummary)]) -> Table {
     let titles = ["Began", "Caller", "Called", "Trunks", "State", "Node", "For", ""];
-    let mut table = Table::new(&titles, "No such call is in progress.").numbers(6..8);
+    let mut table = Table::new(&titles, "No such call is in progress.")
+        .numbers(6..8)
+        .narrow(&[1, 2, 4], &[0, 3, 6, 7]);
     for (node, call) in calls {
         let cells = [
             Time::short(call.started_ms).into(),
@@ -87,7 +96,7 @@ pub(super) fn hang_up(visit: &Visit, node: &str, call: &pb::CallSummary) -> Inli
 
 pub(super) fn past_table(calls: &[pb::PastCall], empty: &'static str) -> Table {
     let titles = ["Began", "Caller", "Called", "Trunks", "Outcome", "Why", "Talked", "MOS"];
-    let mut table = Table::new(&titles, empty).wide(5).numbers(6..8);
+    let mut table = Table::new(&titles, empty).wide(5).numbers(6..8).narrow(&[1, 2, 4], &[0, 5]);
     for call in calls {
         let is_answered = call.outcome == "answered";
         let cells = [

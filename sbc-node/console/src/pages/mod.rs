@@ -1,12 +1,14 @@
 //! The views, one file for each. A handler asks the nodes, and then fills its template.
 //!
-//! `calls`, `period` and `totals` hold the parts that several views share.
+//! `calls`, `listing`, `period` and `totals` hold the parts that several views share.
 
 pub(crate) mod alarms;
+pub(crate) mod bans;
 pub(crate) mod call;
 mod calls;
 pub(crate) mod charts;
 pub(crate) mod configuration;
+mod listing;
 pub(crate) mod live;
 pub(crate) mod nodes;
 pub(crate) mod overview;
@@ -14,9 +16,11 @@ mod period;
 pub(crate) mod quality;
 mod record;
 pub(crate) mod registrations;
+pub(crate) mod routing;
 pub(crate) mod search;
 mod totals;
 pub(crate) mod trunks;
+pub(crate) mod users;
 
 use axum::http::StatusCode;
 use axum::response::Response;

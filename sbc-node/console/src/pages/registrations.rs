@@ -7,6 +7,7 @@ use axum::Form;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
+use sbc_files::names;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::admin::v1::registrations_client::RegistrationsClient;
@@ -93,7 +94,10 @@ fn merge(replies: Vec<(&str, pb::ListRegistrationsReply)>) -> Phones<'_> {
 
 fn phones_table(visit: &Visit, phones: Phones<'_>) -> Table {
     let titles = ["User", "State", "Way to the phone", "Contact", "Last seen", "Expires in", ""];
-    let mut table = Table::new(&titles, "No such user is registered.").wide(3).numbers(4..7);
+    let mut table = Table::new(&titles, "No such user is registered.")
+        .wide(3)
+        .numbers(4..7)
+        .narrow(&[0, 1], &[2, 6]);
     for ((aor, uri), (node, contact)) in phones {
         let details = [
             text(format!("by {}", contact.interface)),
@@ -103,7 +107,7 @@ fn phones_table(visit: &Visit, phones: Phones<'_>) -> Table {
         let question = format!("Remove this phone of {aor}? It gets no calls until it registers.");
         let fields = [("aor", aor.as_str()), ("contact", &uri)];
         let cells = [
-            text(&aor),
+            text(names::readable(&aor)),
             match contact.missed {
                 0 => state("registered"),
                 n => badge(Tone::Warn, format!("{} missed", words::several(n.into(), "keepalive"))),
@@ -121,11 +125,12 @@ fn phones_table(visit: &Visit, phones: Phones<'_>) -> Table {
 
 fn changes(changes: &[pb::RegistrationChange]) -> Table {
     let titles = ["Time", "User", "Change", "Why", "Source", "Node"];
-    let mut table = Table::new(&titles, "The history has no change.").wide(3);
+    let mut table =
+        Table::new(&titles, "The history has no change.").wide(3).narrow(&[1, 2], &[0, 3, 4]);
     for change in changes {
         table.row([
             Time::short(change.at_ms).into(),
-            text(&change.aor),
+            text(names::readable(&change.aor)),
             state(&change.change),
             text(words::sentence(&change.reason)),
             code(&change.source).detail(change.user_agent.as_str()),

@@ -1,11 +1,10 @@
-//! The search among live and past calls. One box takes a number, a user, a trunk, an address or
+//! The search among live and past calls. One box takes a number, a name, a user, a trunk, an address or
 //! the id of a call.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use askama::Template;
-use axum::Form;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -17,6 +16,7 @@ use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
 use serde::Deserialize;
 
+use super::bans::lift_button;
 use super::{calls, trunks};
 use crate::ask::{Ask, rpc};
 use crate::show::inline::{code, prose, text};
@@ -24,7 +24,7 @@ use crate::show::table::{Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::{Frame, Visit, Visitor, back_to};
+use crate::visit::{Frame, Visit, Visitor};
 
 const PAGE_CALLS: u32 = 50;
 const LIVE_SHOWN: usize = 5;
@@ -249,7 +249,8 @@ async fn live(
 /// node only.
 async fn bans(visit: &Visit, subject: &Subject<'_>) -> Vec<Note> {
     let Subject::Address(address) = subject else { return Vec::new() };
-    let request = pb::ListBansRequest { address: address.to_string(), limit: 1 };
+    let request =
+        pb::ListBansRequest { address: address.to_string(), limit: 1, ..Default::default() };
     let replies = visit.ask.each(rpc!(BansClient.list(request))).await;
     let mut bans: Vec<_> = replies.into_iter().flat_map(|(_, reply)| reply.bans).collect();
     bans.sort_by(|one, other| one.net.cmp(&other.net));
@@ -258,8 +259,7 @@ async fn bans(visit: &Visit, subject: &Subject<'_>) -> Vec<Note> {
         let pb::BanInfo { net, reason, by, left_ms, .. } = ban;
         let left = (left_ms > 0).then(|| Duration::from_millis(left_ms));
         let finding = story::banned(&address.to_string(), &net, &reason, &by, left);
-        let question = format!("Lift the ban of {net}?");
-        let lift = visit.button("/change/ban", "Lift the ban", &[("net", &net)], &question);
+        let lift = lift_button(visit, &net);
         Note::new(Tone::Bad, prose(&finding.what)).advice(prose(&finding.advice) + " " + lift)
     };
     bans.into_iter().map(note).collect()
@@ -290,7 +290,9 @@ pub(super) async fn refused(ask: &Ask, filter: &str) -> Vec<pb::Refusal> {
 
 pub(super) fn refusals_table(mut refusals: Vec<pb::Refusal>) -> Table {
     refusals.sort_by_key(|refusal| std::cmp::Reverse(refusal.at_ms));
-    let mut table = Table::new(&["Last time", "Request", "From", "Source", "Why"], "").wide(4);
+    let mut table = Table::new(&["Last time", "Request", "From", "Source", "Why"], "")
+        .wide(4)
+        .narrow(&[0, 1, 2], &[3, 4]);
     for refusal in refusals.into_iter().take(REFUSALS_SHOWN) {
         table.row([
             Time::short(refusal.at_ms).into(),
@@ -301,24 +303,6 @@ pub(super) fn refusals_table(mut refusals: Vec<pb::Refusal>) -> Table {
         ]);
     }
     table
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Ban {
-    back: String,
-    net: String,
-}
-
-pub(crate) async fn lift_ban(visit: Visitor, Form(ban): Form<Ban>) -> Response {
-    let request = pb::RemoveBansRequest { nets: vec![ban.net.clone()] };
-    let (replies, failures) = visit.ask.change_all(rpc!(BansClient.remove(request))).await;
-    let failures = failures.join(" ");
-    let result = match replies.iter().any(|reply| reply.removed > 0) {
-        true => Ok(format!("The ban of {} is lifted. {failures}", ban.net)),
-        false => Err(format!("No ban of {} was lifted. {failures}", ban.net)),
-    };
-    back_to(&ban.back, result)
 }
 
 #[cfg(test)]

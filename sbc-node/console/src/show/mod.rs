@@ -5,6 +5,7 @@ pub(crate) mod address;
 pub(crate) mod chart;
 pub(crate) mod inline;
 pub(crate) mod ladder;
+pub(crate) mod pager;
 pub(crate) mod table;
 pub(crate) mod time;
 pub(crate) mod tone;

@@ -2,6 +2,7 @@
 
 /// Stands for a value that is not known.
 pub(crate) const UNKNOWN: &str = "–";
+const ITEMS_SHOWN: usize = 8;
 
 /// `12,345`.
 pub(crate) fn count(number: u64) -> String {
@@ -19,6 +20,15 @@ pub(crate) fn count(number: u64) -> String {
 /// `1 call`, `2 calls`.
 pub(crate) fn several(number: u64, noun: &str) -> String {
     format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
+}
+
+/// `a, b, c, d, e and 7 more`, of a list with `total` items.
+pub(crate) fn some_of(items: impl Iterator<Item = String>, total: usize) -> String {
+    let shown: Vec<String> = items.take(ITEMS_SHOWN).collect();
+    match total.saturating_sub(shown.len()) {
+        0 => shown.join(", "),
+        more => format!("{} and {} more", shown.join(", "), count(more as u64)),
+    }
 }
 
 /// `120 ms`, `7.8 s`, `2 min 2 s`, `1 h 5 min`, `3 d 4 h`.

@@ -19,6 +19,7 @@ fn hostile(text: &str) -> String {
 
 pub(crate) fn teach(node: &FakeNode) {
     teach_state(node);
+    teach_tables(node);
     teach_calls(node);
     teach_history(node);
     teach_changes(node);
@@ -90,8 +91,17 @@ fn teach_state(node: &FakeNode) {
             reason: "scanner".into(),
             ..Default::default()
         };
-        let bans = if request.address == ban.net { vec![ban] } else { Vec::new() };
-        Ok(pb::ListBansReply { bans, ..Default::default() })
+        let bans = match request.address.as_str() {
+            "" => vec![pb::BanInfo { by: hostile("list"), ..ban }],
+            address if address == ban.net => vec![ban],
+            _ => Vec::new(),
+        };
+        Ok(pb::ListBansReply {
+            bans,
+            total: 250,
+            offset: Some(request.offset),
+            ..Default::default()
+        })
     });
     let connected = node.name == "n2";
     node.on("Registrations/List", move |_: pb::ListRegistrationsRequest| {
@@ -105,6 +115,45 @@ fn teach_state(node: &FakeNode) {
     });
     node.on("Config/Show", |_: pb::ShowConfigRequest| {
         Ok(pb::ShowConfigReply { toml: hostile("[node]\n# "), ..Default::default() })
+    });
+}
+
+fn teach_tables(node: &FakeNode) {
+    node.on("Users/List", |request: pb::ListUsersRequest| {
+        let settings = pb::UserSettings { forward_busy: "4711".into(), ..Default::default() };
+        let user = pb::UserEntry {
+            name: "j%C3%BCrgen".into(),
+            addresses: vec![hostile("j@example.net")],
+            settings: Some(settings),
+            ..Default::default()
+        };
+        let offset = Some(request.offset);
+        Ok(pb::ListUsersReply { total: 1, users: vec![user], offset, ..Default::default() })
+    });
+    node.on("Routes/List", |_: pb::ListRoutesRequest| {
+        let ruri = pb::RouteCondition { key: "ruri".into(), values: vec!["+49".into()], total: 3 };
+        let route = pb::RouteInfo {
+            place: 1,
+            name: hostile("out"),
+            conditions: vec![ruri],
+            target: "alpha".into(),
+            ..Default::default()
+        };
+        Ok(pb::ListRoutesReply { total: 1, routes: vec![route] })
+    });
+    node.on("Routes/Explain", |request: pb::ExplainRouteRequest| {
+        let mut reply = pb::ExplainRouteReply { steps: vec![hostile("")], ..Default::default() };
+        if request.trunk != "alpha" {
+            return Err(Status::not_found("no such trunk"));
+        } else if request.called.starts_with("+49") {
+            let pb::ExplainRouteRequest { trunk, called, caller, .. } = request;
+            reply.route = "out".into();
+            reply.targets = vec![pb::RouteTarget { trunk, called, caller, peer: "peer".into() }];
+        } else {
+            reply.status = 404;
+            reply.reason = "Not Found".into();
+        }
+        Ok(reply)
     });
 }
 

@@ -9,7 +9,7 @@ use crate::browser::Site;
 use crate::sample::{HOSTILE, PAST_CALL};
 
 /// Each view, with words that it makes of the sample.
-const VIEWS: [(&str, &str); 16] = [
+const VIEWS: [(&str, &str); 22] = [
     ("/", "Calls now 14"),
     ("/search?q=4930123", "Trunk alpha does not allow this call."),
     ("/search?q=192.0.2.66", "192.0.2.66 is banned: it behaved like a scanner."),
@@ -19,7 +19,13 @@ const VIEWS: [(&str, &str); 16] = [
     ("/trunks", "4 0 10 60 % 80 %"),
     ("/trunks/alpha", "To the trunk 10 2 60.0 % 80.0 %"),
     ("/trunks/alpha?period=24h", "192.0.2.7 up 12 days left"),
+    ("/routes", "ruri +49 and 2 more alpha"),
+    ("/routes?source=alpha&number=%2B49%2030-1&caller=7", "1. alpha peer +49301 7"),
+    ("/routes?source=alpha&number=1", "Refused with 404 Not Found."),
+    ("/routes?source=gamma&number=1", "The test has not run. Node n1: no such trunk."),
+    ("/users", "busy → 4711"),
     ("/registrations", "connected to n2"),
+    ("/bans?node=n2&page=2", "101 to 200 of 250 Previous Next"),
     ("/curves?period=7d", "Failed 2 NER 80.0 %"),
     ("/quality?period=30d", "alpha 4.2 6 0 1.0 %"),
     ("/alarms", "Trunk gamma: all peers are down"),
@@ -45,12 +51,24 @@ async fn every_view_shows_its_data_and_hostile_text_stays_text() {
 }
 
 #[tokio::test]
+async fn a_list_says_if_its_node_has_ignored_the_page_or_has_no_users() {
+    let site = Site::start().await;
+    let mut browser = site.signed_in(Role::View).await;
+    site.node(0).on("Bans/List", |_: pb::ListBansRequest| Ok(pb::ListBansReply::default()));
+    browser.get("/bans?filter=x").await.says(200, "Node n1 runs an earlier release.");
+    site.node(0).on("Users/List", |_: pb::ListUsersRequest| {
+        Err::<pb::ListUsersReply, _>(tonic::Status::failed_precondition(""))
+    });
+    browser.get("/users").await.says(200, "This node has no [registrar]");
+}
+
+#[tokio::test]
 async fn hostile_addresses_stay_text() {
     let site = Site::start().await;
     let mut browser = site.signed_in(Role::Administer).await;
     let hostile: String = HOSTILE.bytes().map(|byte| format!("%{byte:02X}")).collect();
-    let names =
-        "q filter trunk user outcome cause status score from to page period direction node next";
+    let names = "q filter trunk user outcome cause status score from to page period direction node next \
+         source caller number at";
     let query: Vec<_> = names.split(' ').map(|name| format!("{name}={hostile}")).collect();
     let views = VIEWS.iter().filter_map(|(path, _)| path.split('?').next()).chain(["/login"]);
     let filtered = views.map(|path| format!("{path}?{}", query.join("&")));

@@ -597,10 +597,10 @@ fn operators_list_bindings_and_watchers_see_their_changes() {
     assert_eq!(b.register(CONTACT).status, 200);
     b.due();
     assert_eq!(b.seen, [(Change::Registered, 1), (Change::Registered, 2)]);
-    let (total, found) = b.registrar.registrations(b.now, "5070", 10);
+    let (total, found) = b.registrar.registrations(b.now, |text| text.contains("5070"), 10);
     assert_eq!((total, found.len(), found[0].contacts.len()), (1, 1, 2));
-    assert_eq!(b.registrar.registrations(b.now, "bob", 10), (1, Vec::new()));
-    assert_eq!(b.registrar.registrations(b.now, "", 0).1, []);
+    assert_eq!(b.registrar.registrations(b.now, |text| text.contains("bob"), 10), (1, Vec::new()));
+    assert_eq!(b.registrar.registrations(b.now, |_| true, 0).1, []);
     b.run(61);
     let alice = b.registrar.registration(b.now, "alice@example.com").unwrap();
     assert_eq!((alice.contacts.len(), alice.contacts[0].age_s), (1, 61));

@@ -64,7 +64,7 @@ impl Registrar {
     pub fn registrations(
         &self,
         now: Instant,
-        filter: &str,
+        filter: impl Fn(&str) -> bool,
         limit: usize,
     ) -> (usize, Vec<Registration>) {
         let now_s = self.bindings.seconds(now);
@@ -77,9 +77,8 @@ impl Registrar {
             }
             total += 1;
             // A filter must not reveal a push token letter by letter.
-            let fits = |uri: &str| uri.contains(filter) && redact::uri(uri).contains(filter);
-            let wanted = aor.contains(filter) || live().any(|b| fits(b.contact()));
-            if found.len() < limit && wanted {
+            let fits = |uri: &str| filter(uri) && filter(&redact::uri(uri));
+            if found.len() < limit && (filter(aor) || live().any(|b| fits(b.contact()))) {
                 let contacts = live().map(|b| contact(b, now_s)).collect();
                 found.push(Registration { aor: aor.into(), contacts });
             }

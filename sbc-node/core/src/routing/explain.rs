@@ -6,15 +6,17 @@ use std::time::Instant;
 use super::group::Strategy;
 use super::rates::Price;
 use super::table::Table;
-use super::{Numbers, RouteQuery, Trunk};
+use super::{Hop, Numbers, RouteQuery, Trunk};
 use crate::sip::bare_user;
 
 /// The routing of a call, in sentences.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Explanation {
     pub steps: Vec<String>,
-    /// The trunks that would be tried, in order, with the called number for each.
-    pub targets: Vec<(Arc<str>, String)>,
+    /// The route that leads to the targets.
+    pub route: Option<Arc<str>>,
+    /// The peers that would be tried, in order.
+    pub targets: Vec<Hop>,
     /// The answer if there are none.
     pub refusal: Option<(u16, String)>,
 }
@@ -47,10 +49,8 @@ impl Table {
         let mut rng = <rand::rngs::StdRng as rand::SeedableRng>::seed_from_u64(query.unix_s);
         match self.route(now, source, query, &mut rng) {
             Ok(plan) => {
-                let targets = plan.targets.iter();
-                explanation.targets = targets
-                    .map(|hop| (hop.trunk.name().clone(), hop.numbers.ruri.clone()))
-                    .collect();
+                explanation.route = Some(plan.route);
+                explanation.targets = plan.targets.into_iter().collect();
             }
             Err(reject) => {
                 let why = match reject.about.is_empty() {

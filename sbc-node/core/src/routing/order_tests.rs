@@ -146,7 +146,8 @@ fn a_route_is_explained_step_by_step() {
             "trunk d: price 0.020000, 100 % answered, rings after 0.0 s",
         ]
     );
-    assert_eq!(explanation.targets, [("d".into(), "+4977".to_owned())]);
+    let [target] = &explanation.targets[..] else { panic!("{:?}", explanation.targets) };
+    assert_eq!((&**target.trunk.name(), &*target.numbers.ruri), ("d", "+4977"));
     let one = get(&routing, "one");
     let explanation = routing.table().explain(Instant::now(), &one, &query("+49"));
     assert_eq!(explanation.steps, ["route out: source does not fit"]);

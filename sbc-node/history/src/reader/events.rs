@@ -4,6 +4,7 @@ use std::ops::{ControlFlow, Range};
 use std::time::Instant;
 
 use rusqlite::params;
+use sbc_files::names::Filter;
 use sbc_proto::admin::v1 as pb;
 
 use super::{Reader, period};
@@ -82,17 +83,20 @@ impl Reader {
     ) -> Result<(Vec<E>, pb::Coverage), Error> {
         let EventFilter { began, ended_from_ms, .. } = wanted;
         let limit = crate::rows(wanted.limit);
-        let words = wanted.words.to_lowercase();
+        let filter = Filter::new(wanted.words);
         let mut events = Vec::new();
         let coverage = self.each_day(began, deadline, |_, file| {
             let mut select = file.prepare(
-                "SELECT body FROM event WHERE kind = ? AND at >= ? AND at < ?
-                 AND (ended = 0 OR ended >= ?) AND instr(words, ?) ORDER BY at DESC, id DESC LIMIT ?",
+                "SELECT words, body FROM event WHERE kind = ? AND at >= ? AND at < ?
+                 AND (ended = 0 OR ended >= ?) ORDER BY at DESC, id DESC",
             )?;
-            let room = limit - events.len();
-            let values = params![E::KIND, began.start, began.end, ended_from_ms, words, room];
-            for body in select.query_map(values, |row| row.get::<_, Vec<u8>>(0))? {
-                events.push(E::decode(body?.as_slice())?);
+            let mut rows = select.query(params![E::KIND, began.start, began.end, ended_from_ms])?;
+            while events.len() < limit
+                && let Some(row) = rows.next()?
+            {
+                if filter.fits(&row.get::<_, String>(0)?) {
+                    events.push(E::decode(row.get::<_, Vec<u8>>(1)?.as_slice())?);
+                }
             }
             let is_full = events.len() == limit;
             Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })

@@ -183,8 +183,8 @@ fn operators_find_and_remove_a_contact_without_its_push_token() {
     register(&mut w, 1, PUSH);
     let now = w.now;
     let registrar = w.core.registrar().unwrap();
-    assert!(registrar.registrations(now, "pn-prid=00", 9).1.is_empty());
-    let (_, found) = registrar.registrations(now, "pn-provider=apns", 9);
+    assert!(registrar.registrations(now, |text| text.contains("pn-prid=00"), 9).1.is_empty());
+    let (_, found) = registrar.registrations(now, |text| text.contains("pn-provider=apns"), 9);
     let shown = crate::redact::uri(&found[0].contacts[0].uri);
     assert_eq!(registrar.remove(now, "bob@example.com", &shown), 1);
 }

@@ -1,0 +1,198 @@
+//! The routes of one node, and the route tester.
+
+use askama::Template;
+use axum::extract::Query;
+use axum::http::StatusCode;
+use axum::response::Response;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::routes_client::RoutesClient;
+use serde::Deserialize;
+
+use super::listing::Listing;
+use super::{calls, trunks};
+use crate::ask::{Ask, rpc};
+use crate::show::inline::{Inline, badge, code, join, link, text};
+use crate::show::pager::{PAGE_ROWS, Pager};
+use crate::show::table::{Choices, Note, Table};
+use crate::show::tone::Tone;
+use crate::show::{address, respond, words};
+use crate::visit::{Frame, Visitor};
+
+const PATH: &str = "/routes";
+/// There is a step for each route that does not fit. The decision is in the last ones.
+const STEPS_SHOWN: usize = 40;
+
+#[derive(Template)]
+#[template(path = "routes.html")]
+struct Page<'a> {
+    frame: Frame,
+    nodes: Choices,
+    trunks: Vec<String>,
+    trial: &'a Trial,
+    result: Option<TrialResult>,
+    listing: &'a Listing,
+    label: &'static str,
+    summary: String,
+    rows: Table,
+    pager: Pager,
+}
+
+/// The call that the tester routes.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Trial {
+    source: String,
+    caller: String,
+    number: String,
+    at: String,
+}
+
+struct TrialResult {
+    verdict: Note,
+    targets: Table,
+    /// The number of the first step that is shown.
+    first_step: usize,
+    steps: Vec<String>,
+}
+
+pub(crate) async fn show(
+    visit: Visitor,
+    Query(listing): Query<Listing>,
+    Query(trial): Query<Trial>,
+) -> Response {
+    let ask = &visit.ask;
+    let node = listing.node(ask);
+    let request = pb::ListRoutesRequest {
+        limit: PAGE_ROWS,
+        filter: listing.filter(),
+        offset: listing.offset(),
+    };
+    let (reply, trunks, result) = tokio::join!(
+        ask.one(node, rpc!(RoutesClient.list(request))),
+        trunks::names(ask, &trial.source),
+        trial.run(ask, node)
+    );
+    let total = reply.as_ref().map(|reply| reply.total);
+    let page = Page {
+        frame: visit.frame(PATH, "Routes").still(),
+        nodes: listing.nodes(ask, PATH),
+        trunks,
+        trial: &trial,
+        result,
+        listing: &listing,
+        label: "Route, trunk, group or prefix",
+        summary: listing.summary(ask, total, "route"),
+        rows: reply.map_or(table(&[]).unknown(), |reply| table(&reply.routes)),
+        pager: listing.pager(PATH, total.unwrap_or(0)),
+    };
+    respond(StatusCode::OK, &page)
+}
+
+impl Trial {
+    /// `None` if no number was given.
+    async fn run(&self, ask: &Ask, node: &str) -> Option<TrialResult> {
+        if self.number.trim().is_empty() {
+            return None;
+        }
+        let reply = self.explain(ask, node).await;
+        let verdict = match &reply {
+            Ok(reply) => verdict(reply),
+            Err(why) => Note::new(Tone::Warn, "The test has not run.").advice(why.as_str()),
+        };
+        let reply = reply.unwrap_or_default();
+        let hidden = reply.steps.len().saturating_sub(STEPS_SHOWN);
+        Some(TrialResult {
+            verdict,
+            targets: targets(&reply.targets),
+            first_step: hidden + 1,
+            steps: reply.steps.iter().skip(hidden).map(|step| words::sentence(step)).collect(),
+        })
+    }
+
+    async fn explain(&self, ask: &Ask, node: &str) -> Result<pb::ExplainRouteReply, String> {
+        let at_ms = match self.at.as_str() {
+            "" => 0,
+            at => address::parse_minute(at).ok_or_else(|| format!("{at:?} is not a time."))?,
+        };
+        let request = pb::ExplainRouteRequest {
+            trunk: self.source.clone(),
+            called: calls::dialled(&self.number),
+            caller: calls::dialled(&self.caller),
+            at_s: at_ms / 1_000,
+            ..Default::default()
+        };
+        ask.change(node, rpc!(RoutesClient.explain(request))).await
+    }
+}
+
+fn verdict(reply: &pb::ExplainRouteReply) -> Note {
+    let Some(first) = reply.targets.first() else {
+        return Note::new(Tone::Bad, format!("Refused with {} {}.", reply.status, reply.reason));
+    };
+    // An earlier release does not name the route.
+    let subject = format!("Route {}", reply.route);
+    let subject = if reply.route.is_empty() { "The node" } else { &subject };
+    Note::new(Tone::Good, format!("{subject} sends the call to {} first.", first.trunk))
+}
+
+fn targets(targets: &[pb::RouteTarget]) -> Table {
+    let titles = ["Order", "Trunk", "Peer", "Called number", "Caller"];
+    let mut table = Table::new(&titles, "").wide(4).narrow(&[0, 1, 3], &[2, 4]);
+    for (place, target) in (1u32..).zip(targets) {
+        table.row([
+            text(format!("{place}.")),
+            link(address::trunk(&target.trunk), &target.trunk),
+            code(&target.peer),
+            text(&target.called),
+            text(&target.caller),
+        ]);
+    }
+    table
+}
+
+fn table(routes: &[pb::RouteInfo]) -> Table {
+    let titles = ["Order", "Route", "Conditions", "Target", "Number"];
+    let table = Table::new(&titles, "There is no such route.").wide(2);
+    let mut table = table.narrow(&[0, 1, 3], &[2, 4]);
+    for route in routes {
+        let conditions = match route.conditions.as_slice() {
+            [] => text("any request"),
+            conditions => join(conditions.iter().map(condition), "; "),
+        };
+        let place = text(format!("{}.", route.place));
+        table.row([place, text(&route.name), conditions, target(route), number(route)]);
+    }
+    table
+}
+
+fn condition(condition: &pb::RouteCondition) -> Inline {
+    let total = usize::try_from(condition.total).unwrap_or(usize::MAX);
+    code(&condition.key) + " " + words::some_of(condition.values.iter().cloned(), total)
+}
+
+fn target(route: &pb::RouteInfo) -> Inline {
+    if route.reject != 0 {
+        return badge(Tone::Bad, format!("reject {}", route.reject));
+    }
+    let trunks = words::some_of(route.members.iter().cloned(), route.members.len());
+    let target = match route.target.as_str() {
+        "" => text(format!("by prefix, {} listed", words::count(route.prefixes))),
+        name if route.members.is_empty() => link(address::trunk(name), name),
+        name => text(format!("group {name}")),
+    };
+    match route.control.as_str() {
+        "" => target.detail(trunks),
+        application => target.detail(trunks).detail(format!("unless {application} decides")),
+    }
+}
+
+fn number(route: &pb::RouteInfo) -> Inline {
+    let mut changes = Vec::new();
+    if route.strip > 0 {
+        changes.push(code("strip") + format!(" {}", route.strip));
+    }
+    if !route.prepend.is_empty() {
+        changes.push(code("prepend") + format!(" {}", route.prepend));
+    }
+    join(changes, ", ")
+}
