@@ -12,21 +12,25 @@ use std::time::Instant;
 use sbc_tests::{can_make_namespaces, wait_for};
 use serde_json::json;
 
-use crate::causes::site::{Fault, PASSWORD, Site};
+use crate::causes::site::{Fault, PASSWORD, PROXY, SUB_PATH, Site};
 use crate::three::{LONG, Load};
 use balancer::Balancer;
 use chromium::Chromium;
 
+const AXE: &str = "target/axe/node_modules/axe-core/axe.min.js";
 const WIDE: (u32, u32) = (1280, 860);
 const NARROW: (u32, u32) = (390, 860);
 
 /// The menu, with words that each view has once the faults are planted and two calls are up.
-const VIEWS: [(&str, &str); 10] = [
+const VIEWS: [(&str, &str); 13] = [
     ("Overview", "3 of 3"),
     ("Search", "No route leads from trunk"),
     ("Live calls", "2 calls in progress"),
     ("Trunks", "100 %"),
+    ("Routes", "mobile"),
+    ("Users", "2 users on"),
     ("Registrations", "bob@"),
+    ("Bans", "bans on"),
     ("Charts", "NER"),
     ("Quality", "mobile"),
     ("Alarms", "Trunk misspelt"),
@@ -42,14 +46,17 @@ fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
     if Command::new("chromium").arg("--version").output().is_err() {
         return sbc_tests::skip("console", "no chromium here");
     }
+    let Ok(axe) = std::fs::read_to_string(sbc_tests::root().join(AXE)) else {
+        return sbc_tests::skip("console", "no axe-core: tests/scripts/deps.sh installs it");
+    };
     let mut site = Site::start();
     let (bans, faults): (Vec<_>, Vec<_>) =
         site.plant().into_iter().partition(|fault| fault.kind == "banned");
     let _calls = Load::start(&site.three, 2, 10);
     let holder = site.three.holder();
-    let balancer = Balancer::start(&site.three.net.ns("swc"), site.three.ns(holder));
+    let balancer = Balancer::start(&site.three.net.ns("swc"), PROXY, site.three.ns(holder));
     let browser = Chromium::start(&site.three.net.ns("swc"), site.three.dir.path());
-    let mut operator = Operator { browser, url: balancer.url.clone() };
+    let mut operator = Operator { browser, url: balancer.url.clone() + SUB_PATH, axe };
 
     operator.signs_in();
     // A ban ends by itself after five minutes, so it comes first.
@@ -58,6 +65,7 @@ fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
     operator.reads_a_ladder(&faults);
     operator.visits_all_views_by_mouse();
     operator.visits_all_views_by_keyboard_on_a_phone();
+    operator.tests_routes(&faults);
     operator.changes_a_trunk_and_checks_the_configuration();
     operator.drains_a_node(holder % 3 + 1);
     site.three.wait_up(3);
@@ -77,12 +85,18 @@ fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
     operator.inspects("overview-after-failover");
     operator.finds_the_causes(&faults[..3]);
     operator.hangs_up_a_call_that_was_taken_over();
+
+    // A tunnel leads past the proxy, to the node itself.
+    let tunnel = Balancer::start(&site.three.net.ns("swc"), "127.0.0.1:0", site.three.ns(heir));
+    operator.signs_in_directly(tunnel.url);
     assert_eq!(operator.browser.errors, [""; 0]);
 }
 
 struct Operator {
     browser: Chromium,
     url: String,
+    /// The source of axe-core.
+    axe: String,
 }
 
 impl Operator {
@@ -117,6 +131,7 @@ impl Operator {
     /// Checks the page on both screens and in both schemes.
     fn inspects(&mut self, name: &str) {
         let screens = [(NARROW, "dark", "-narrow"), (WIDE, "light", "")];
+        self.browser.eval(&self.axe);
         for (size, scheme, suffix) in screens {
             self.browser.screen(size, scheme);
             let flaws = self.browser.eval(include_str!("console/flaws.js"));
@@ -141,8 +156,35 @@ impl Operator {
         self.browser.click("[name=password]", "");
         self.browser.write(PASSWORD);
         self.browser.follow("button", "Sign in");
-        assert_eq!(self.browser.address(), "/trunks?period=15m");
+        assert_eq!(self.browser.address(), format!("{SUB_PATH}/trunks?period=15m"));
         self.browser.errors.retain(|error| !error.contains("status of 403"));
+    }
+
+    fn signs_in_directly(&mut self, url: String) {
+        self.url = url;
+        self.browser.call("Network.clearBrowserCookies", json!({}));
+        self.opens("/users", "Sign in");
+        self.browser.click("[name=name]", "");
+        self.browser.write("view");
+        self.browser.press("Tab");
+        self.browser.write(PASSWORD);
+        self.browser.enter();
+        self.reads("#list", "alice");
+    }
+
+    fn tests_routes(&mut self, faults: &[Fault]) {
+        for (name, source, verdict, picture) in [
+            ("far end forbids", "outside", "sends the call to", "route-test"),
+            ("no route", "branch", "Refused with 404", "route-test-refused"),
+        ] {
+            let fault = faults.iter().find(|fault| fault.name == name).expect("a fault");
+            self.opens(&format!("/routes?source={source}"), "Test a route");
+            self.browser.click("[name=number]", "");
+            self.browser.write(&fault.search);
+            self.browser.enter();
+            self.reads("#tester", verdict);
+            self.inspects(picture);
+        }
     }
 
     fn searches(&mut self, text: &str) {
@@ -274,6 +316,8 @@ impl Operator {
         self.reads("#finding", fault.says);
         self.reads("#finding", "Lift the ban");
         self.inspects("ban");
+        self.opens(&format!("/bans?filter={}", fault.search), "1 ban found");
+        self.inspects("bans-filtered");
         self.browser.follow("button", "Lift the ban");
         self.sees("#outcome", "is lifted.");
     }
@@ -303,7 +347,7 @@ impl Operator {
         self.opens("/calls", "2 calls in progress");
         self.browser.follow("#live a.row", "");
         self.reads("#call", "Hang up");
-        let call = self.browser.address();
+        let call = self.browser.address().replace(SUB_PATH, "");
         self.browser.follow("button", "Hang up");
         self.reads("#ladder", "BYE");
         self.opens(&call, "What happened");

@@ -23,6 +23,10 @@ use crate::three::{LONG, Plan, Three};
 /// The password of the console's accounts `view`, `operate` and `administer`.
 pub(crate) const PASSWORD: &str = "only for this test";
 
+/// The consoles expect a proxy at this address, which shows them below the path.
+pub(crate) const PROXY: &str = "127.0.0.1:8000";
+pub(crate) const SUB_PATH: &str = "/voice/sbc";
+
 /// A fault that was played.
 pub(crate) struct Fault {
     pub(crate) name: &'static str,
@@ -148,6 +152,7 @@ fn configure(dir: &Path, config: String) -> String {
         r#"{config}
 [console]
 listen = "127.0.0.1:8080"
+url = "http://{PROXY}{SUB_PATH}"
 accounts = "../accounts"
 
 [history]

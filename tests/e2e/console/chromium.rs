@@ -110,9 +110,10 @@ impl Chromium {
         }
     }
 
-    /// The value of an expression; `Null` if it throws, or while the page changes.
+    /// The value of an expression or of its promise; `Null` if it throws, or while the page changes.
     pub(super) fn eval(&mut self, expression: &str) -> Value {
-        let params = json!({ "expression": expression, "returnByValue": true });
+        let params =
+            json!({ "expression": expression, "returnByValue": true, "awaitPromise": true });
         self.try_call("Runtime.evaluate", params).unwrap_or_default()["result"]["value"].clone()
     }
 

@@ -1,6 +1,6 @@
 // The flaws of the page in the browser, as sentences: what is wider than the window, text with too
-// little contrast (WCAG 2, 1.4.3), and controls without a name.
-(() => {
+// little contrast (WCAG 2, 1.4.3), and the findings of axe-core, which must be loaded.
+(async () => {
   const flaws = [];
   const channels = (colour) => colour.match(/[\d.]+/g).map(Number);
   const luminance = (colour) => {
@@ -18,17 +18,21 @@
   for (const table of document.querySelectorAll('.table')) {
     if (innerWidth < 600 && table.scrollWidth > table.clientWidth) flaws.push('a table is wider than its card');
   }
-  for (const element of document.querySelectorAll('body *')) {
+  // axe-core does not judge the text of pictures.
+  for (const element of document.querySelectorAll('svg text')) {
     const text = [...element.childNodes].find((node) => node.nodeType === Node.TEXT_NODE && node.data.trim());
     if (!text || !element.checkVisibility()) continue;
     const style = getComputedStyle(element);
-    const colours = [element instanceof SVGElement ? style.fill : style.color, background(element)];
+    const colours = [style.fill, background(element)];
     const [darker, lighter] = colours.map(luminance).sort((one, other) => one - other);
     const contrast = (lighter + 0.05) / (darker + 0.05);
     if (contrast < 4.5) flaws.push(`"${text.data.trim()}" has a contrast of ${contrast.toFixed(1)}`);
   }
-  for (const field of document.querySelectorAll('input:not([type=hidden]), select, textarea')) {
-    if (!field.labels.length && !field.ariaLabel) flaws.push(`the field ${field.name} has no label`);
-  }
+  // A refresh must not replace the elements that axe-core is looking at.
+  const content = document.getElementById('content') ?? {};
+  content.replaceChildren = () => {};
+  const { violations } = await axe.run({ preload: false, resultTypes: ['violations'] });
+  delete content.replaceChildren;
+  for (const { id, nodes } of violations) flaws.push(`axe-core: ${id}: ${nodes[0].html}`);
   return flaws;
 })();
