@@ -18,6 +18,8 @@ use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
 use crate::visit::{Frame, Visit, Visitor, back_to};
 
+const VIEWS: [(&str, &str); 3] = [("trunk", "/trunks"), ("route", "/routes"), ("user", "/users")];
+
 #[derive(Template)]
 #[template(path = "configuration.html")]
 struct Page<'a> {
@@ -29,7 +31,44 @@ struct Page<'a> {
     draft: &'a str,
     check: Option<Check>,
     source: Inline,
-    running: Option<String>,
+    running: Option<Vec<Section>>,
+}
+
+/// Lines of the configuration that follow each other.
+#[derive(Debug, PartialEq)]
+struct Section {
+    /// The noun and the view of tables that have a view of their own. They are folded.
+    view: Option<(&'static str, &'static str)>,
+    tables: u64,
+    text: String,
+}
+
+impl Section {
+    fn split(toml: &str) -> Vec<Section> {
+        let mut sections: Vec<Section> = Vec::new();
+        let mut view = None;
+        for line in toml.split_inclusive('\n') {
+            if let Some(header) = line.strip_prefix('[') {
+                let name = header.trim_start_matches('[').split([']', '.']).next();
+                view = VIEWS.into_iter().find(|(noun, _)| name == Some(*noun));
+            }
+            let starts_table =
+                view.is_some_and(|(noun, _)| line.starts_with(&format!("[[{noun}]]")));
+            let tables = u64::from(starts_table);
+            match sections.last_mut() {
+                Some(last) if last.view == view => {
+                    last.tables += tables;
+                    last.text.push_str(line);
+                }
+                Some(_) | None => sections.push(Section { view, tables, text: line.to_owned() }),
+            }
+        }
+        sections
+    }
+
+    fn summary(&self) -> String {
+        words::several(self.tables, self.view.map_or("table", |(noun, _)| noun))
+    }
 }
 
 struct Check {
@@ -99,7 +138,7 @@ async fn page(visit: &Visit, node: &str, draft: &str, check: Option<Check>) -> R
         draft,
         check,
         source: source.unwrap_or_default(),
-        running: running.map(|running| running.toml),
+        running: running.map(|running| Section::split(&running.toml)),
     };
     respond(StatusCode::OK, &page)
 }
@@ -133,4 +172,18 @@ pub(crate) async fn reload(visit: Visitor, Form(reload): Form<Reload>) -> Respon
             Ok(format!("Node {node} has reloaded its file, with {changes}.{others}"))
         });
     back_to(&address_of(node), result)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_with_a_view_are_folded_and_no_line_is_lost() {
+        let toml = "[node]\n[[route]]\n[route.announce]\nx = 1\n[[route]]\n[users]\n[[user]]";
+        let sections = Section::split(toml);
+        let kinds: Vec<_> = sections.iter().map(|own| (own.view, own.tables)).collect();
+        assert_eq!(kinds, [(None, 0), (Some(VIEWS[1]), 2), (None, 0), (Some(VIEWS[2]), 1)]);
+        assert_eq!(sections.into_iter().map(|own| own.text).collect::<String>(), toml);
+    }
 }
