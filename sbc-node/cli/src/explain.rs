@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use sbc_files::{call_records, printable, story};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
 use sbc_proto::admin::v1::history_client::HistoryClient;
+use sbc_record::story::{self, Finding};
+use sbc_record::{CallRecord, search};
 use serde_json::Value;
 use tonic::transport::Channel;
 
@@ -14,7 +15,7 @@ use super::{Failure, history, ladder, output};
 
 /// Explains a call from a file of records, without a node.
 pub(super) fn from_file(id: &str, file: &Path, json: bool) -> Done {
-    match call_records::find_in(id, file) {
+    match search::find_in(id, file) {
         Ok(Some(record)) => show(&record, None, json),
         Ok(None) => Err(Failure::Refused(format!("{} has no call {id}", file.display()))),
         Err(error) => Err(Failure::Refused(format!("{}: {error}", file.display()))),
@@ -33,7 +34,7 @@ pub(super) async fn with_ladder(channel: Channel, id: &str, full: bool, json: bo
     let mut past = past_call(channel.clone(), id).await?;
     let record = record(channel, id, &past).await?;
     if json {
-        past.record = record.to_string();
+        past.record = record;
         let mut reply = serde_json::json!(past);
         reply["ladder"] = past.ladder.iter().map(ladder::json).collect();
         return output::json(&reply);
@@ -55,17 +56,16 @@ async fn past_call(channel: Channel, id: &str) -> Result<pb::PastCallReply, Fail
 }
 
 /// The record that the history has, or else the one in the files of CDRs.
-async fn record(channel: Channel, id: &str, past: &pb::PastCallReply) -> Result<Value, Failure> {
-    let mut text = past.record.clone();
-    if text.is_empty() {
-        let request = pb::ExplainCallRequest { id: id.to_owned() };
-        let reply = CallsClient::new(channel).explain(request).await?.into_inner();
-        if reply.record.is_empty() {
-            return Err(Failure::Refused(absent(id, &reply)));
-        }
-        text = reply.record;
+async fn record(channel: Channel, id: &str, past: &pb::PastCallReply) -> Result<String, Failure> {
+    if !past.record.is_empty() {
+        return Ok(past.record.clone());
     }
-    serde_json::from_str(&text).map_err(|e| Failure::Refused(format!("the record of {id}: {e}")))
+    let request = pb::ExplainCallRequest { id: id.to_owned() };
+    let reply = CallsClient::new(channel).explain(request).await?.into_inner();
+    if reply.record.is_empty() {
+        return Err(Failure::Refused(absent(id, &reply)));
+    }
+    Ok(reply.record)
 }
 
 /// The reason why there is no record.
@@ -79,20 +79,22 @@ fn absent(id: &str, reply: &pb::ExplainCallReply) -> String {
     format!("no record of a call {id}{nodes}")
 }
 
-fn show(record: &Value, summary: Option<&pb::PastCall>, json: bool) -> Done {
+fn show(line: &str, summary: Option<&pb::PastCall>, json: bool) -> Done {
+    let unreadable = || Failure::Refused("the record of the call is not readable".to_owned());
     if json {
-        return output::json(record);
+        return output::json(&serde_json::from_str::<Value>(line).map_err(|_| unreadable())?);
     }
-    let mut story = story::describe(record);
+    let record = CallRecord::parse(line).ok_or_else(unreadable)?;
     // The node knows more than the record, such as why a phone was not registered.
-    if let (Some(own), Some(call)) = (story::finding(record), summary)
-        && !call.finding.is_empty()
-    {
-        for (own, better) in [(&own.what, &call.finding), (&own.advice, &call.advice)] {
-            story = story.replacen(&*printable::line(own), &printable::line(better), 1);
-        }
-    }
-    for line in story.lines() {
+    let finding = match summary {
+        Some(call) if !call.finding.is_empty() => Some(Finding {
+            kind: call.cause.clone(),
+            what: call.finding.clone(),
+            advice: call.advice.clone(),
+        }),
+        Some(_) | None => story::finding(&record),
+    };
+    for line in story::describe(&record, finding.as_ref()).lines() {
         println!("{line}");
     }
     Ok(())

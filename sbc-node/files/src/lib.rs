@@ -7,7 +7,6 @@ pub mod certificate;
 pub mod names;
 pub mod printable;
 pub mod scanners;
-pub mod story;
 pub mod tables;
 pub mod time;
 pub mod tls;

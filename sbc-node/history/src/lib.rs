@@ -18,7 +18,6 @@ mod writer;
 
 pub use error::Error;
 pub use reader::Reader;
-pub use record::Disposition;
 pub use writer::{Added, Outgoing, Receipt, Settings, Writer};
 
 /// The number of rows that a request asks for, with its default and its bound.

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, join, join_all};
-use sbc_files::story::{self, Finding, RegistrationEnd};
 use sbc_files::time::Utc;
 use sbc_history::{Error, Reader, merge};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::admin::v1::history_server::History;
+use sbc_record::CallRecord;
+use sbc_record::story::{self, Finding, RegistrationEnd};
 use serde::Deserialize;
-use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::Status;
@@ -183,7 +183,7 @@ fn add_ban(context: &Context, request: &pb::SearchCallsRequest, reply: &mut pb::
             &ban.by,
             left,
         );
-        pb::Finding { kind: kind.to_owned(), what, advice }
+        pb::Finding { kind, what, advice }
     });
 }
 
@@ -232,8 +232,8 @@ async fn explain_offline(context: Arc<Context>, reply: &mut pb::PastCallReply) {
     let Some(summary) = reply.summary.as_mut().filter(|call| call.cause == "offline") else {
         return;
     };
-    let record: Value = serde_json::from_str(&reply.record).unwrap_or_default();
-    let Some(user) = record["called_user"].as_str() else { return };
+    let record = CallRecord::parse(&reply.record).unwrap_or_default();
+    let Some(user) = record.called_user.as_deref() else { return };
     let request = pb::PastEventsRequest {
         filter: user.to_owned(),
         to_ms: summary.started_ms + BATCH_SLACK_MS,

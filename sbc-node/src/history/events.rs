@@ -6,9 +6,9 @@ use sbc_core::media::Side;
 use sbc_core::registrar::{Change, Changed};
 use sbc_core::sip::{self, Limits, StartLine};
 use sbc_edge::telemetry::mask::without_digits;
-use sbc_files::story::RegistrationEnd;
 use sbc_proto::admin::v1 as pb;
-use serde_json::Value;
+use sbc_record::CallRecord;
+use sbc_record::story::RegistrationEnd;
 
 /// One message of a call's ladder.
 pub fn trace(trace: &Trace) -> pb::TraceEvent {
@@ -60,20 +60,20 @@ pub(super) fn note(at_ms: u64, call: CallId, side: Option<Side>, note: String) -
 }
 
 /// Notes about the media that each side of an answered call has sent.
-pub(super) fn media_notes(at_ms: u64, call: CallId, record: &Value) -> Vec<pb::TraceEvent> {
+pub(super) fn media_notes(at_ms: u64, call: CallId, record: &CallRecord) -> Vec<pb::TraceEvent> {
     let mut notes = Vec::new();
-    for (index, stream) in record["media"].as_array().into_iter().flatten().enumerate() {
-        let codec = record["codecs"][index].as_str().unwrap_or("unknown codec");
-        for (key, side, who) in [("a", Side::A, "the caller"), ("b", Side::B, "the called side")] {
-            let sent = &stream[key];
-            let mut text = match sent["packets"].as_u64().unwrap_or(0) {
+    for (index, stream) in record.media.iter().enumerate() {
+        let codec = record.codec(index).unwrap_or("unknown codec");
+        for (side, own) in [Side::A, Side::B].into_iter().zip(sbc_record::Side::BOTH) {
+            let who = own.words();
+            let sent = stream.sent_by(own);
+            let mut text = match sent.packets {
                 0 => format!("No media came from {who}"),
                 packets => {
-                    let lost = sent["lost"].as_u64().unwrap_or(0);
-                    format!("Media from {who}: {codec}, {packets} packets, {lost} lost")
+                    format!("Media from {who}: {codec}, {packets} packets, {} lost", sent.lost)
                 }
             };
-            if let Some(mos) = sent["mos"].as_f64() {
+            if let Some(mos) = sent.mos {
                 text.push_str(&format!(", MOS {mos:.1}"));
             }
             notes.push(note(at_ms, call, Some(side), text));

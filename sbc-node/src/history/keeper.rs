@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 
 use sbc_core::call_id::CallId;
 use sbc_edge::telemetry::tap::{Observed, Share};
-use sbc_files::story;
-use sbc_files::time::{Utc, unix_ms};
-use sbc_history::{Disposition, Settings, Writer};
+use sbc_files::time::unix_ms;
+use sbc_history::{Settings, Writer};
 use sbc_policy::accounting::Follower;
 use sbc_proto::admin::v1 as pb;
+use sbc_record::{CallRecord, Disposition, story};
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::ladders::{self, Rung};
 use super::{JOBS_MAX, Job, OBSERVED_MAX, Shared, events, lock};
@@ -191,8 +190,8 @@ impl Keeper {
         let Some(share) = self.shared.config.ladders else { return };
         let now_ms = unix_ms();
         for line in records {
-            let Ok(record) = serde_json::from_str::<Value>(line) else { continue };
-            let Some(call) = record["call"].as_str().and_then(|id| id.parse().ok()) else {
+            let Some(record) = CallRecord::parse(line) else { continue };
+            let Ok(call) = record.call.parse() else {
                 continue;
             };
             let is_kept = is_kept(call, &record, share);
@@ -201,9 +200,9 @@ impl Keeper {
                 own.close(now_ms, call);
                 continue;
             }
-            if own.is_in_progress(call) && record["answered"].is_string() {
-                for note in events::media_notes(ended_ms(&record).unwrap_or(now_ms), call, &record)
-                {
+            if own.is_in_progress(call) && record.is_answered() {
+                let ended_ms = record.ended.map_or(now_ms, |ended| ended.0);
+                for note in events::media_notes(ended_ms, call, &record) {
                     own.push(now_ms, call, Rung::Event(Box::new(note)));
                 }
             }
@@ -309,31 +308,29 @@ impl Keeper {
     }
 }
 
-fn ended_ms(record: &Value) -> Option<u64> {
-    Utc::parse(record["ended"].as_str()?).map(|at| at.0)
-}
-
 /// Whether somebody is likely to ask for the messages of this call.
-fn is_kept(call: CallId, record: &Value, share: Share) -> bool {
+fn is_kept(call: CallId, record: &CallRecord, share: Share) -> bool {
     share.holds(call)
-        || Disposition::of(record) == Disposition::Failed
-        || record["takeovers"].as_array().is_some_and(|times| !times.is_empty())
+        || record.disposition() == Disposition::Failed
+        || !record.takeovers.is_empty()
         || story::finding(record).is_some()
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
     #[test]
     fn ladders_of_failed_bad_and_moved_calls_are_kept_and_a_share_of_the_others() {
         let good = json!({
-            "answered": "2026-12-21T10:00:05.000Z", "status": 200, "ended_by": "caller",
+            "answered": "2026-12-21T10:00:05.000Z", "duration_ms": 9_000, "ended_by": "caller",
             "media": [{ "a": { "packets": 9 }, "b": { "packets": 9 } }],
         });
-        let kept = |record: &Value, share| is_kept(CallId(7), record, Share::of(share));
+        let kept = |record: &Value, share| {
+            is_kept(CallId(7), &CallRecord::deserialize(record).unwrap(), Share::of(share))
+        };
         assert!(!kept(&good, 0.0) && kept(&good, 1.0));
         let mut one_way = good.clone();
         one_way["media"][0]["b"]["packets"] = 0.into();

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sbc_core::call_id::CallId;
-use sbc_files::call_records;
 use sbc_proto::admin::v1::PastCallRequest;
 use sbc_proto::record::v1 as wire;
 use sbc_proto::record::v1::cdr_answer::Found;
@@ -34,9 +33,9 @@ async fn find_here(context: &Context, call: &str) -> Option<Found> {
     let problem = match context.cdrs.file() {
         Some(file) => {
             let id = call.to_owned();
-            let search = move || call_records::find(&id, &file).map_err(|e| e.to_string());
+            let search = move || sbc_record::search::find(&id, &file).map_err(|e| e.to_string());
             match tokio::task::spawn_blocking(search).await {
-                Ok(Ok(Some(record))) => return Some(Found::Record(record.to_string())),
+                Ok(Ok(Some(record))) => return Some(Found::Record(record)),
                 Ok(Ok(None)) => None,
                 Ok(Err(error)) => Some(error),
                 Err(error) => Some(error.to_string()),

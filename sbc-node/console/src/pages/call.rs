@@ -5,11 +5,11 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use sbc_files::names;
-use sbc_files::story;
+use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
 use sbc_proto::admin::v1::history_client::HistoryClient;
-use serde_json::Value;
+use sbc_record::{CallRecord, Disposition, Side, story};
 
 use super::calls;
 use super::record::{self, party_link, trunk_link};
@@ -40,9 +40,9 @@ pub(crate) async fn show(visit: Visitor, Path(id): Path<String>) -> Response {
         let found = ask.one(ask.here(), rpc!(CallsClient.explain(request))).await;
         past.record = found.unwrap_or_default().record;
     }
-    match serde_json::from_str::<Value>(&past.record) {
-        Ok(record) => respond(StatusCode::OK, &past_page(&visit, &record, &past)),
-        Err(_) => {
+    match CallRecord::parse(&past.record) {
+        Some(record) => respond(StatusCode::OK, &past_page(&visit, &record, &past)),
+        None => {
             let note = Note::new(Tone::Warn, text("No node has a call ") + code(id) + ".")
                 .advice(prose("It may have ended a moment ago, or be older than `history.days`."));
             visit.problem(StatusCode::NOT_FOUND, "No such call", note)
@@ -70,42 +70,42 @@ struct PastPage {
     fields: Facts,
 }
 
-fn past_page(visit: &Visit, record: &Value, past: &pb::PastCallReply) -> PastPage {
-    let outcome = past.summary.as_ref().map_or("", |call| &call.outcome);
-    let time = |at_ms: Option<u64>| at_ms.map(|ms| Time::exact(ms).into()).unwrap_or_default();
-    let title = title(record::string(record, "from"), record::string(record, "dialled"));
+fn past_page(visit: &Visit, record: &CallRecord, past: &pb::PastCallReply) -> PastPage {
+    let time = |at: Option<Utc>| at.map(|at| Time::exact(at.0).into()).unwrap_or_default();
+    let title = title(&record.from, &record.dialled);
     PastPage {
-        outcome: state(outcome),
+        outcome: state(record.disposition().as_str()),
         finding: finding(record, past.summary.as_ref()),
-        story: story::steps(record).into_iter().map(|step| (time(step.at_ms), step.text)).collect(),
+        story: story::steps(record).into_iter().map(|step| (time(step.at), step.text)).collect(),
         facts: record::facts(record),
         ladder: record::ladder(record, &past.ladder),
         media: record::media(record),
         recordings: record::recordings(record),
         linked: calls::past_table(&past.linked, ""),
-        fields: record::fields(record),
+        fields: record::fields(&past.record),
         frame: visit.frame("/search", title).still(),
     }
 }
 
-fn finding(record: &Value, summary: Option<&pb::PastCall>) -> Note {
+fn finding(record: &CallRecord, summary: Option<&pb::PastCall>) -> Note {
     // The history may know more than the record, such as why a registration ended.
     let stored = summary.filter(|call| !call.finding.is_empty());
     let found = stored.map(|call| (call.finding.clone(), call.advice.clone()));
     let found = found.or_else(|| story::finding(record).map(|own| (own.what, own.advice)));
-    let is_answered = record["answered"].is_string();
-    let is_missed = summary.is_some_and(|call| call.outcome == "missed");
+    let outcome = record.disposition();
     let Some((what, advice)) = found else {
-        let end = words::sentence(record::string(record, "hangup"));
-        return match is_answered || is_missed {
-            true => Note::new(Tone::Good, "Nothing went wrong.").advice(end),
-            false => Note::new(Tone::Plain, "No cause found.").advice(end),
+        let end = words::sentence(record.hangup.as_deref().unwrap_or_default());
+        return match outcome {
+            Disposition::Answered | Disposition::Missed => {
+                Note::new(Tone::Good, "Nothing went wrong.").advice(end)
+            }
+            Disposition::Failed => Note::new(Tone::Plain, "No cause found.").advice(end),
         };
     };
-    let tone = match (is_answered, is_missed) {
-        (true, _) => Tone::Warn,
-        (false, true) => Tone::Plain,
-        (false, false) => Tone::Bad,
+    let tone = match outcome {
+        Disposition::Answered => Tone::Warn,
+        Disposition::Missed => Tone::Plain,
+        Disposition::Failed => Tone::Bad,
     };
     Note::new(tone, prose(&words::sentence(&what))).advice(prose(&advice))
 }
@@ -156,7 +156,7 @@ fn live_page<'a>(
     let mut legs = Table::new(&["Leg", "Trunk", "Peer", "Codecs", "Call-ID"], "").wide(4);
     for leg in &reply.legs {
         legs.row([
-            text(if leg.side == "A" { "Caller" } else { "Called side" }),
+            text(Side::from_letter(&leg.side).map_or("", record::side_title)),
             trunk_link(&leg.trunk),
             code(&leg.peer),
             text(leg.codecs.join(", ")),
@@ -183,10 +183,10 @@ fn live_media(streams: &[pb::StreamInfo]) -> Table {
     let titles = ["From", "Packets", "Lost", "Jitter", "Address", "Encryption", "Relayed by"];
     let mut table = Table::new(&titles, "The SBC relays no media for this call.").numbers(1..4);
     for stream in streams {
-        for (name, side) in [("Caller", &stream.a), ("Called side", &stream.b)] {
+        for (sender, side) in Side::BOTH.into_iter().zip([&stream.a, &stream.b]) {
             let Some(side) = side else { continue };
             table.row([
-                text(name),
+                text(record::side_title(sender)),
                 text(words::count(side.packets)),
                 text(record::loss(side.packets, side.lost)),
                 text(record::jitter(side.jitter_us.into())),

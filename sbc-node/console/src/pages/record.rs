@@ -4,6 +4,7 @@
 use sbc_files::time::Utc;
 use sbc_files::{names, printable};
 use sbc_proto::admin::v1 as pb;
+use sbc_record::{CallRecord, Leg, Media, Side, story};
 use serde_json::Value;
 
 use super::totals;
@@ -18,26 +19,21 @@ use crate::show::words::{self, measure};
 /// A note without a side that is this close to a takeover is taken as the new node's note of that
 /// takeover.
 const TAKEOVER_NOTED_WITHIN_MS: u64 = 2_000;
-const SIDES: [(&str, &str); 2] = [("a", "Caller"), ("b", "Called side")];
 
-pub(super) fn string<'a>(value: &'a Value, key: &str) -> &'a str {
-    value[key].as_str().unwrap_or_default()
+/// A side as the title of a row.
+pub(super) fn side_title(side: Side) -> &'static str {
+    match side {
+        Side::Caller => "Caller",
+        Side::Callee => "Called side",
+    }
 }
 
-fn number(value: &Value, key: &str) -> u64 {
-    value[key].as_u64().unwrap_or(0)
+fn shown(field: Option<impl ToString>) -> String {
+    field.map(|value| value.to_string()).unwrap_or_default()
 }
 
-fn list<'a>(value: &'a Value, key: &str) -> &'a [Value] {
-    value[key].as_array().map_or(&[], Vec::as_slice)
-}
-
-fn time_ms(value: &Value) -> Option<u64> {
-    Some(Utc::parse(value.as_str()?)?.0)
-}
-
-fn time(value: &Value) -> Inline {
-    time_ms(value).map(|ms| Time::short(ms).into()).unwrap_or_default()
+fn time(at: Option<Utc>) -> Inline {
+    at.map(|at| Time::short(at.0).into()).unwrap_or_default()
 }
 
 pub(super) fn trunk_link(name: &str) -> Inline {
@@ -57,42 +53,40 @@ pub(super) fn caller(from: &str, name: &str) -> Inline {
     join([party_link(from), text(printable::line(name))], " ")
 }
 
-pub(super) fn facts(record: &Value) -> Facts {
-    let leg = |side: &str| {
-        let leg = &record[side];
-        join([trunk_link(string(leg, "trunk")), code(string(leg, "peer"))], " at ")
-    };
+pub(super) fn facts(record: &CallRecord) -> Facts {
+    let place = |leg: &Leg| join([trunk_link(&leg.trunk), code(shown(leg.peer))], " at ");
     let mut facts = Facts::default();
-    if let Some(ms) = time_ms(&record["started"]) {
+    if let Some(Utc(ms)) = record.started {
         let utc = Time::minute(ms).text();
         facts.add("Began", Inline::from(Time::full(ms)).detail(format!("{utc} UTC")));
     }
-    let caller = caller(string(record, "from"), string(record, "from_name"));
-    facts.add("Caller", caller.detail(leg("a")));
-    facts.add("Called", party_link(string(record, "dialled")).detail(leg("b")));
-    facts.add("Route", string(record, "route"));
-    if let Some(status) = record["status"].as_u64() {
-        facts.add("Response", format!("{status} {}", string(record, "reason")));
+    let caller = caller(&record.from, record.from_name.as_deref().unwrap_or_default());
+    facts.add("Caller", caller.detail(place(&record.a)));
+    let target = record.b.as_ref().map(place).unwrap_or_default();
+    facts.add("Called", party_link(&record.dialled).detail(target));
+    facts.add("Route", shown(record.route.as_ref()));
+    if record.status != 0 {
+        facts.add("Response", format!("{} {}", record.status, record.reason));
     }
-    if record["answered"].is_string() {
-        facts.add("Talked", words::span(number(record, "duration_ms")));
+    if record.is_answered() {
+        facts.add("Talked", words::span(record.duration_ms));
     }
-    facts.add("Node", string(record, "node"));
-    facts.add("Id", code(string(record, "call")));
-    facts.add("Call-ID in", code(string(&record["a"], "call_id")));
-    facts.add("Call-ID out", code(string(&record["b"], "call_id")));
+    facts.add("Node", record.node.as_str());
+    facts.add("Id", code(&record.call));
+    facts.add("Call-ID in", code(&record.a.call_id));
+    facts.add("Call-ID out", code(shown(record.b.as_ref().map(|leg| &leg.call_id))));
     facts
 }
 
 /// The ladder of a call: the messages of both legs, the received media, and the takeovers.
-pub(super) fn ladder(record: &Value, events: &[pb::TraceEvent]) -> Ladder {
+pub(super) fn ladder(record: &CallRecord, events: &[pb::TraceEvent]) -> Ladder {
     let trunk_at = |address: &str| {
-        let mut legs = [&record["a"], &record["b"]].into_iter().chain(list(record, "attempts"));
-        let trunk = string(legs.find(|leg| leg["peer"] == address)?, "trunk");
+        let address = address.parse().ok()?;
+        let (trunk, _) = record.ends().find(|(_, peer)| *peer == Some(address))?;
         (!trunk.is_empty()).then(|| trunk.to_owned())
     };
     // At the end the node notes what each side has sent. The record says the same, and is drawn below.
-    let ended_ms = time_ms(&record["ended"]).unwrap_or(u64::MAX);
+    let ended_ms = record.ended.map_or(u64::MAX, |ended| ended.0);
     let mut events = events.to_vec();
     events.retain(|own| own.note.is_empty() || own.side.is_empty() || own.at_ms < ended_ms);
     // Two nodes may have noted the same takeover.
@@ -100,38 +94,40 @@ pub(super) fn ladder(record: &Value, events: &[pb::TraceEvent]) -> Ladder {
         !own.note.is_empty() && own.side.is_empty() && own.note == before.note
     });
     let mut ladder = Ladder::new(&events, trunk_at);
-    for at_ms in list(record, "takeovers").iter().filter_map(time_ms) {
+    for &Utc(at_ms) in &record.takeovers {
         let mut notes = events.iter().filter(|own| !own.note.is_empty() && own.side.is_empty());
         if !notes.any(|note| note.at_ms.abs_diff(at_ms) < TAKEOVER_NOTED_WITHIN_MS) {
             ladder.note(at_ms, "Another node took the call over".to_owned());
         }
     }
-    let Some(answered_ms) = time_ms(&record["answered"]) else { return ladder };
+    let Some(Utc(answered_ms)) = record.answered else { return ladder };
     // Media is drawn after the ACKs, so that it does not interrupt the call set-up.
     let acks =
         events.iter().filter(|own| own.at_ms >= answered_ms && own.summary.starts_with("ACK"));
     let at_ms = acks.take(2).last().map_or(answered_ms, |ack| ack.at_ms);
-    for (index, stream) in list(record, "media").iter().enumerate() {
-        let codec = list(record, "codecs").get(index).and_then(Value::as_str).unwrap_or("media");
-        for (side, _) in SIDES {
-            let (label, tone) = match number(&stream[side], "packets") {
-                0 => (format!("{codec}: nothing came"), Tone::Bad),
-                packets => (
-                    match number(&stream[side], "lost") {
-                        0 => format!("{codec}, {}", words::several(packets, "packet")),
-                        lost => format!("{codec}, {} lost", loss(packets, lost)),
-                    },
-                    stream[side]["mos"].as_f64().map_or(Tone::Good, totals::mos_tone),
-                ),
+    let callee = shown(record.b.as_ref().and_then(|leg| leg.peer));
+    for (index, stream) in record.media.iter().enumerate() {
+        let codec = record.codec(index).unwrap_or("media");
+        let silent = story::silent_sides(record, stream);
+        for side in Side::BOTH {
+            let sent = stream.sent_by(side);
+            let label = match (sent.packets, sent.lost) {
+                (0, _) => format!("{codec}: nothing came"),
+                (packets, 0) => format!("{codec}, {}", words::several(packets, "packet")),
+                (packets, lost) => format!("{codec}, {} lost", loss(packets, lost)),
             };
-            let flow = Flow { at_ms, from_caller: side == "a", label, tone };
-            ladder.media(flow, string(&record["b"], "peer"));
+            let tone = match sent.packets {
+                0 if silent.contains(&side) => Tone::Bad,
+                0 => Tone::Plain,
+                _ => sent.mos.map_or(Tone::Good, totals::mos_tone),
+            };
+            ladder.media(Flow { at_ms, from_caller: side == Side::Caller, label, tone }, &callee);
         }
     }
     ladder
 }
 
-pub(super) fn media(record: &Value) -> Table {
+pub(super) fn media(record: &CallRecord) -> Table {
     let titles = [
         "From",
         "MOS",
@@ -144,29 +140,33 @@ pub(super) fn media(record: &Value) -> Table {
         "Encryption",
     ];
     let mut table = Table::new(&titles, "").numbers(3..7);
-    if !record["answered"].is_string() {
+    if !record.is_answered() {
         return table;
     }
-    for (index, stream) in list(record, "media").iter().enumerate() {
-        let codec = list(record, "codecs").get(index).and_then(Value::as_str).unwrap_or_default();
-        for (side, name) in SIDES {
-            let own = &stream[side];
-            let signalled = if index == 0 { string(&record[side], "media_address") } else { "" };
-            let round_trip = own["round_trip_ms"].as_f64();
+    for (index, stream) in record.media.iter().enumerate() {
+        for side in Side::BOTH {
+            let sent = stream.sent_by(side);
+            // The record has the address in the SDP for the first stream only.
+            let signalled = match index {
+                0 => record.leg(side).and_then(|leg| leg.media_address),
+                _ => None,
+            };
             table.row([
-                text(name),
-                mos(own),
-                text(codec).detail(string(own, "converted")),
-                text(words::count(number(own, "packets"))),
-                text(loss(number(own, "packets"), number(own, "lost"))),
-                text(jitter(number(own, "jitter_us"))),
-                round_trip.map(|ms| text(measure(Some(ms), 0, "ms"))).unwrap_or_default(),
-                match string(own, "latched") {
-                    "" => code(signalled),
-                    latched if signalled.is_empty() => code(latched),
-                    latched => code(latched).detail(format!("announced {signalled}")),
+                text(side_title(side)),
+                mos(sent),
+                text(shown(record.codec(index))).detail(shown(sent.converted.as_ref())),
+                text(words::count(sent.packets)),
+                text(loss(sent.packets, sent.lost)),
+                text(jitter(sent.jitter_us)),
+                text(shown(sent.round_trip_ms.map(|ms| measure(Some(ms as f64), 0, "ms")))),
+                match (sent.latched, signalled) {
+                    (None, signalled) => code(shown(signalled)),
+                    (Some(latched), None) => code(latched.to_string()),
+                    (Some(latched), Some(signalled)) => {
+                        code(latched.to_string()).detail(format!("announced {signalled}"))
+                    }
                 },
-                text(string(own, "encryption")),
+                text(shown(sent.encryption.as_ref())),
             ]);
         }
     }
@@ -174,14 +174,14 @@ pub(super) fn media(record: &Value) -> Table {
 }
 
 /// The mean MOS, and the worst interval if it was worse.
-fn mos(side: &Value) -> Inline {
-    let mean = side["mos"].as_f64();
-    let shown = totals::mos_badge(mean);
-    let worst = side["mos_worst"].as_f64();
+fn mos(sent: &Media) -> Inline {
+    let mean = sent.mos;
+    let badge = totals::mos_badge(mean);
+    let worst = sent.mos_worst;
     if worst.is_none() || measure(worst, 1, "") == measure(mean, 1, "") {
-        return shown;
+        return badge;
     }
-    shown.detail(join([text(measure(worst, 1, "")), time(&side["mos_worst_at"])], " at "))
+    badge.detail(join([text(measure(worst, 1, "")), time(sent.mos_worst_at)], " at "))
 }
 
 pub(super) fn loss(packets: u64, lost: u64) -> String {
@@ -193,28 +193,28 @@ pub(super) fn jitter(us: u64) -> String {
     measure(words::quotient(us, 1_000), 1, "ms")
 }
 
-pub(super) fn recordings(record: &Value) -> Table {
+pub(super) fn recordings(record: &CallRecord) -> Table {
     let mut table = Table::new(&["From", "To", "Node", "File or recorder", "State"], "").wide(3);
-    for part in list(record, "recordings") {
-        let outcome = match (string(part, "failure"), list(part, "gaps").len()) {
-            ("", 0) => badge(Tone::Good, "no gaps"),
-            ("", gaps) => badge(Tone::Warn, words::several(gaps as u64, "gap")),
-            (failure, _) => state("failed").detail(words::sentence(failure)),
+    for part in &record.recordings {
+        let outcome = match (&part.failure, part.gaps.len()) {
+            (None, 0) => badge(Tone::Good, "no gaps"),
+            (None, gaps) => badge(Tone::Warn, words::several(gaps as u64, "gap")),
+            (Some(failure), _) => state("failed").detail(words::sentence(failure)),
         };
-        let place = match string(part, "recorder") {
-            "" => code(string(part, "file")).detail(code(string(part, "digest"))),
-            recorder => text(recorder).detail(code(string(part, "call_id"))),
+        let place = match &part.recorder {
+            None => code(shown(part.file.as_ref())).detail(code(shown(part.digest.as_ref()))),
+            Some(recorder) => text(recorder).detail(code(shown(part.call_id.as_ref()))),
         };
-        let node = text(string(part, "node"));
-        table.row([time(&part["from"]), time(&part["to"]), node, place, outcome]);
+        let node = text(shown(part.node.as_ref()));
+        table.row([time(part.from), time(part.to), node, place, outcome]);
     }
     table
 }
 
 /// Every field that has a value, under its path: `attempts.0.trunk`.
-pub(super) fn fields(record: &Value) -> Facts {
+pub(super) fn fields(json: &str) -> Facts {
     let mut facts = Facts::default();
-    add_fields(&mut facts, "", record);
+    add_fields(&mut facts, "", &serde_json::from_str(json).unwrap_or_default());
     facts
 }
 

@@ -9,11 +9,11 @@ use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use sbc_files::names;
-use sbc_files::story;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::bans_client::BansClient;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
+use sbc_record::story;
 use serde::Deserialize;
 
 use super::bans::lift_button;

@@ -1,29 +1,9 @@
 //! Totals over time, and by trunk.
 
-use sbc_history::{Disposition, Error};
+use sbc_history::Error;
 use sbc_proto::admin::v1 as pb;
-use serde_json::json;
 
 use crate::node::*;
-
-#[test]
-fn a_call_is_missed_if_a_person_decided_and_failed_if_the_network_did() {
-    let attempt = |cause| json!({ "attempts": [{ "status": 480, "cause": cause, "failure": "" }] });
-    let cases = [
-        (486, json!({}), Disposition::Missed),
-        (603, json!({}), Disposition::Missed),
-        (487, json!({ "ended_by": "caller" }), Disposition::Missed),
-        (480, attempt("no-answer"), Disposition::Missed),
-        (480, attempt("offline"), Disposition::Failed),
-        (486, json!({ "cause": "refused", "attempts": [] }), Disposition::Failed),
-        (404, json!({}), Disposition::Failed),
-        (503, json!({}), Disposition::Failed),
-    ];
-    for (status, changes, outcome) in cases {
-        let record = with(refused("1", NOW, status), changes);
-        assert_eq!(Disposition::of(&record), outcome, "{record}");
-    }
-}
 
 #[test]
 fn a_trunk_that_was_passed_over_counts_one_failure_and_has_the_error() {

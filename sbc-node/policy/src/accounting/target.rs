@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use sbc_record::CallRecord;
 use serde_json::Value;
 
 use super::radius::{Accountant, Starts};
@@ -123,9 +124,8 @@ fn without_nul(record: &str) -> String {
 /// The key of a batch: records that are sent again have the same key.
 fn key(sink: &str, records: &[String]) -> String {
     let call = |record: Option<&String>| {
-        let record = record.and_then(|text| serde_json::from_str::<Value>(text).ok());
-        let id = record.as_ref().and_then(|record| record["call"].as_str());
-        id.unwrap_or_default().to_owned()
+        let record = record.and_then(|text| CallRecord::parse(text));
+        record.unwrap_or_default().call
     };
     format!("{sink}-{}-{}-{}", call(records.first()), call(records.last()), records.len())
 }

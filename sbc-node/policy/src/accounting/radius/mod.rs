@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
 use sbc_core::routing::Secret;
 use sbc_files::time::unix_ms;
-use serde_json::Value;
+use sbc_record::CallRecord;
 use tokio::time::{Instant, interval, sleep};
 
 use super::target::Fault;
@@ -104,7 +104,7 @@ impl Accountant {
     /// Reports the end of a call.
     async fn stop(&self, record: &str) -> Result<(), Unconfirmed> {
         // The follower has read it as JSON.
-        let record: Value = serde_json::from_str(record).unwrap_or_default();
+        let record = CallRecord::parse(record).unwrap_or_default();
         let Some(stop) = session::ended(&record, self.exchange.config.unanswered) else {
             return Ok(());
         };
@@ -202,7 +202,7 @@ impl Accountant {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
     use tokio::net::UdpSocket;
 
     use super::*;

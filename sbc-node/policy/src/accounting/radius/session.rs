@@ -1,11 +1,10 @@
 //! The session of a call in RADIUS, from its event, its state or its record.
 
-use std::net::{IpAddr, SocketAddr};
-
 use sbc_core::b2bua::{CallState, CallSummary};
 use sbc_core::sip::value::{FromValue as _, Reason};
-use sbc_files::time::{Utc, unix_ms};
-use serde_json::Value;
+use sbc_files::names::user_part;
+use sbc_files::time::unix_ms;
+use sbc_record::{CallRecord, EndCause, EndedBy, Side};
 
 use crate::users::radius::packet::accounting::{Report, Status};
 use sbc_edge::telemetry::events::LiveEvent;
@@ -23,8 +22,8 @@ pub(super) fn begun(event: &LiveEvent) -> Report {
         status: Status::Start,
         session: event.subject.clone(),
         user: detail("user").to_owned(),
-        caller: user_part(detail("from")),
-        called: user_part(detail("dialled")),
+        caller: user_part(detail("from")).to_owned(),
+        called: user_part(detail("dialled")).to_owned(),
         at_s: event.at_ms / 1_000,
         trunks: [detail("trunk-a").to_owned(), detail("trunk-b").to_owned()],
         times_ms: [None, Some(event.at_ms), None],
@@ -42,8 +41,8 @@ pub(super) fn ongoing(call: &CallSummary, now_ms: u64) -> Option<Report> {
         status: Status::Interim,
         session: call.id.to_string(),
         user: call.user.clone().unwrap_or_default(),
-        caller: user_part(&call.from),
-        called: user_part(&call.dialled),
+        caller: user_part(&call.from).to_owned(),
+        called: user_part(&call.dialled).to_owned(),
         at_s: now_ms / 1_000,
         seconds: since_ms / 1_000,
         nas: call.nas,
@@ -56,47 +55,42 @@ pub(super) fn ongoing(call: &CallSummary, now_ms: u64) -> Option<Report> {
 }
 
 /// The Stop of a call; `None` for one that nobody answered, unless those are wanted as well.
-pub(super) fn ended(record: &Value, unanswered: bool) -> Option<Report> {
-    let answered = record["answered"].as_str().and_then(Utc::parse).map(|utc| utc.0);
-    if answered.is_none() && !unanswered {
+pub(super) fn ended(record: &CallRecord, unanswered: bool) -> Option<Report> {
+    if !record.is_answered() && !unanswered {
         return None;
     }
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let time = |name: &str| record[name].as_str().and_then(Utc::parse).map(|utc| utc.0);
-    let media = |side: &str, what: &str| {
-        let streams = record["media"].as_array().into_iter().flatten();
-        streams.filter_map(|stream| stream[side][what].as_u64()).sum()
+    let sent_by = |side: Side| {
+        let sent = || record.media.iter().map(|stream| stream.sent_by(side));
+        (sent().map(|sent| sent.bytes).sum(), sent().map(|sent| sent.packets).sum())
     };
-    let ended_ms = time("ended").unwrap_or_else(unix_ms);
-    let status = record["status"].as_u64().and_then(|status| u16::try_from(status).ok());
-    let status = status.unwrap_or(200);
-    let peer = record["b"]["peer"].as_str().and_then(|peer| peer.parse::<SocketAddr>().ok());
+    let ended_ms = record.ended.map_or_else(unix_ms, |ended| ended.0);
     Some(Report {
         status: Status::Stop,
-        session: text(&record["call"]),
-        user: text(&record["user"]),
-        caller: user_part(&text(&record["from"])),
-        called: text(&record["dialled_number"]),
+        session: record.call.clone(),
+        user: record.user.clone().unwrap_or_default(),
+        caller: record.caller().to_owned(),
+        called: record.dialled_number.clone().unwrap_or_default(),
         at_s: ended_ms / 1_000,
-        seconds: record["duration_ms"].as_u64().unwrap_or(0).div_ceil(1_000),
-        received: (media("a", "bytes"), media("a", "packets")),
-        sent: (media("b", "bytes"), media("b", "packets")),
-        cause: match (record["ended_by"].as_str(), record["cause"].as_str()) {
-            (Some("caller" | "callee"), _) => 1,
-            (_, Some("peer-gone" | "crash")) => 2,
-            (_, Some("media-timeout")) => 4,
-            (_, Some("duration-limit" | "session-expired")) => 5,
-            (_, Some("operator")) => 6,
-            (_, Some("shutdown")) => 7,
+        seconds: record.duration_ms.div_ceil(1_000),
+        received: sent_by(Side::Caller),
+        sent: sent_by(Side::Callee),
+        // Acct-Terminate-Cause (RFC 2866 §5.10).
+        cause: match (&record.ended_by, &record.cause) {
+            (Some(EndedBy::Caller | EndedBy::Callee), _) => 1,
+            (_, Some(EndCause::PeerGone | EndCause::Crash)) => 2,
+            (_, Some(EndCause::MediaTimeout)) => 4,
+            (_, Some(EndCause::DurationLimit | EndCause::SessionExpired)) => 5,
+            (_, Some(EndCause::Operator)) => 6,
+            (_, Some(EndCause::Shutdown)) => 7,
             _ => 10,
         },
-        nas: record["nas"].as_str().and_then(|ip| ip.parse::<IpAddr>().ok()),
-        trunks: [text(&record["a"]["trunk"]), text(&record["trunk"])],
-        call_id: text(&record["a"]["call_id"]),
-        remote: peer.map(|peer| peer.ip()),
-        times_ms: [time("started"), answered, Some(ended_ms)],
-        response: Some((status, text(&record["reason"]))),
-        q850: said(record["end_reason"].as_str()).unwrap_or_else(|| q850(status)),
+        nas: record.nas,
+        trunks: [record.a.trunk.clone(), record.trunk.clone().unwrap_or_default()],
+        call_id: record.a.call_id.clone(),
+        remote: record.b.as_ref().and_then(|leg| leg.peer).map(|peer| peer.ip()),
+        times_ms: [record.started.map(|at| at.0), record.answered.map(|at| at.0), Some(ended_ms)],
+        response: Some((record.status, record.reason.clone())),
+        q850: said(record.end_reason.as_deref()).unwrap_or_else(|| q850(record.status)),
     })
 }
 
@@ -127,17 +121,15 @@ fn q850(status: u16) -> u8 {
     }
 }
 
-/// The number in a URI.
-fn user_part(uri: &str) -> String {
-    let rest = uri.split_once(':').map_or(uri, |(_, rest)| rest);
-    rest.split(['@', ';', '?']).next().unwrap_or_default().to_owned()
-}
-
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+
+    fn ended(record: &Value, unanswered: bool) -> Option<Report> {
+        super::ended(&CallRecord::parse(&record.to_string()).unwrap(), unanswered)
+    }
 
     #[test]
     fn a_call_that_nobody_answered_is_a_session_of_no_seconds_if_wanted() {

@@ -62,7 +62,7 @@ pub fn offline(user: &str, end: RegistrationEnd, reason: &str, before_ms: u64) -
         "The phone of {user} was not registered. {event} {} before the call: {reason}.",
         span(before_ms)
     );
-    Finding { kind: "offline", what, advice: advice.to_owned() }
+    Finding { kind: "offline".to_owned(), what, advice: advice.to_owned() }
 }
 
 /// The finding for an address that the ban of `net` covers. Its calls leave no records. `reason` and
@@ -80,7 +80,7 @@ pub fn banned(address: &str, net: &str, reason: &str, by: &str, left: Option<Dur
         None => "The ban does not end by itself.".to_owned(),
     };
     Finding {
-        kind: "banned",
+        kind: "banned".to_owned(),
         what: format!("{address} is banned: {why}. Its calls are dropped, and leave no record."),
         advice: format!(
             "{ends} If this is one of your systems, `sbcctl bans remove {net}` lifts it."

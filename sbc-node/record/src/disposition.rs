@@ -1,0 +1,110 @@
+//! Whether a call was answered, missed or failed.
+
+use crate::record::{Attempt, CallRecord};
+use crate::words::{AttemptCause, EndCause, EndedBy};
+
+/// The outcome of a call. ASR counts the answered calls; NER also the missed ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disposition {
+    Answered,
+    /// The called party was busy, declined or did not answer, or the caller gave up.
+    Missed,
+    Failed,
+}
+
+impl Disposition {
+    pub const ALL: [Disposition; 3] =
+        [Disposition::Answered, Disposition::Missed, Disposition::Failed];
+
+    /// The `outcome` in the admin API and in the history.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Disposition::Answered => "answered",
+            Disposition::Missed => "missed",
+            Disposition::Failed => "failed",
+        }
+    }
+
+    pub fn named(word: &str) -> Option<Disposition> {
+        Disposition::ALL.into_iter().find(|outcome| outcome.as_str() == word)
+    }
+
+    fn of_refusal(status: u16) -> Disposition {
+        match status {
+            480 | 486 | 487 | 600 | 603 | 607 | 608 => Disposition::Missed,
+            _ => Disposition::Failed,
+        }
+    }
+}
+
+impl CallRecord {
+    pub fn disposition(&self) -> Disposition {
+        if self.is_answered() {
+            return Disposition::Answered;
+        }
+        if self.cause == Some(EndCause::Refused) {
+            return Disposition::Failed;
+        }
+        if self.ended_by == Some(EndedBy::Caller) {
+            return Disposition::Missed;
+        }
+        let last = self.attempts.iter().rfind(|attempt| !attempt.was_cancelled());
+        if let Some(attempt) = last.filter(|attempt| attempt.failure.is_some()) {
+            return attempt.unanswered_disposition();
+        }
+        match &self.cause {
+            // The SBC has ended the call while it rang.
+            Some(EndCause::SetupTimeout) if self.ringing.is_some() => Disposition::Missed,
+            Some(EndCause::FeatureCode) => Disposition::Missed,
+            Some(_) => Disposition::Failed,
+            None => Disposition::of_refusal(self.status),
+        }
+    }
+}
+
+impl Attempt {
+    /// Whether another target answered, or the caller gave up.
+    pub fn was_cancelled(&self) -> bool {
+        self.cause == Some(AttemptCause::Cancelled)
+    }
+
+    /// The outcome of an attempt that did not become the call.
+    pub fn unanswered_disposition(&self) -> Disposition {
+        match &self.cause {
+            Some(
+                AttemptCause::NoAnswer
+                | AttemptCause::Cancelled
+                | AttemptCause::DoNotDisturb
+                | AttemptCause::Forwarded,
+            ) => Disposition::Missed,
+            Some(_) => Disposition::Failed,
+            None => Disposition::of_refusal(self.status),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::record::tests::read;
+
+    #[test]
+    fn a_call_is_missed_if_a_person_decided_and_failed_if_the_network_did() {
+        let attempt =
+            |cause| json!({ "attempts": [{ "status": 480, "cause": cause, "failure": "" }] });
+        for (record, outcome) in [
+            (json!({ "status": 486 }), Disposition::Missed),
+            (json!({ "status": 603 }), Disposition::Missed),
+            (json!({ "status": 487, "ended_by": "caller" }), Disposition::Missed),
+            (attempt("no-answer"), Disposition::Missed),
+            (attempt("offline"), Disposition::Failed),
+            (json!({ "status": 486, "cause": "refused" }), Disposition::Failed),
+            (json!({ "status": 404 }), Disposition::Failed),
+            (json!({ "status": 503 }), Disposition::Failed),
+        ] {
+            assert_eq!(read(&record).disposition(), outcome, "{record}");
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! The CDR for its readers: a type for the records of every release, their search in files, and the
+//! story of a call.
+//!
+//! `sbc-edge` writes the records, and `docs/call-records.md` describes their fields.
+
+mod disposition;
+mod record;
+pub mod search;
+pub mod story;
+mod words;
+
+pub use disposition::Disposition;
+pub use record::{
+    Attempt, CallRecord, Fax, Gap, Leg, Limit, Media, Recording, Side, Stream, Unknown,
+};
+pub use words::{AttemptCause, EndCause, EndedBy, Refusal, TlsFault};

@@ -1,0 +1,113 @@
+//! Findings for calls that the SBC ended, or whose caller lost patience.
+
+use super::{Finding, limit_fact};
+use crate::record::{CallRecord, Side};
+use crate::story::{side_place, span};
+use crate::words::{EndCause, EndedBy};
+
+/// Callers who wait longer than this before it rings give up.
+const RING_WITHIN_MS: u64 = 8_000;
+
+/// The SBC ended a call that was up.
+pub(super) fn ended_here(record: &CallRecord) -> Option<Finding> {
+    let cause = record.cause.as_ref()?;
+    let (mut what, advice) = explain(record, cause)?;
+    if let Some(limit) = &record.limit {
+        what = format!("{what} {}", limit_fact(limit));
+    }
+    Finding::new(cause.as_str(), what, advice)
+}
+
+/// The fault and the remedy; `None` for an end that is not a fault, or that an attempt explains.
+fn explain(record: &CallRecord, cause: &EndCause) -> Option<(String, &'static str)> {
+    let node = &record.node;
+    let lasted = span(record.duration_ms);
+    let recording = record.recordings.iter().rev().find_map(|part| part.failure.as_deref());
+    let recording = recording.or_else(|| record.attempts.last()?.failure.as_deref());
+    let recording = recording.map(|failure| format!(": {failure}")).unwrap_or_default();
+    Some(match cause {
+        EndCause::NoAck => (
+            format!(
+                "{} never confirmed the answer (no ACK), so the call ended after {lasted}.",
+                side_place(record, Side::Caller)
+            ),
+            "Either the answer or the ACK was lost. Check that the caller can reach the address in our Contact \
+             (`advertise` of the interface), and that firewalls let SIP through both ways.",
+        ),
+        EndCause::SessionExpired => (
+            format!(
+                "One side stopped refreshing the session timer, and the call ended after {lasted}."
+            ),
+            "The ladder shows whose refresh is missing. If calls always end after the same time, look for a \
+             firewall that forgets the connection.",
+        ),
+        EndCause::MediaTimeout => (
+            "No audio came from either side for so long that the call was ended.".to_owned(),
+            "Check whether the phones lost the network, or send their audio by another route. `media-timeout` \
+             sets the time.",
+        ),
+        EndCause::PeerGone => (
+            format!("After {lasted}, one side no longer knew the call or did not answer."),
+            "The ladder shows which side. Check whether its phone or PBX was restarted, or lost the network.",
+        ),
+        EndCause::MediaSecurity => (
+            "The audio could not be encrypted as the two sides had agreed.".to_owned(),
+            "Either a phone showed another certificate than its SDP, or all nodes were down and the SRTP keys \
+             were lost. The log says which.",
+        ),
+        EndCause::NotRecorded => (
+            format!("The call has to be recorded, and the recording could not begin{recording}."),
+            "`sbcctl status` shows a disk that is full or not writable, `sbcctl trunks list` a recorder that is down.",
+        ),
+        EndCause::RecordingLost => (
+            format!("The call has to be recorded, and its recording broke off{recording}."),
+            "`sbcctl status` shows a disk that is full or too slow, `sbcctl trunks list` a recorder that is down.",
+        ),
+        EndCause::DurationLimit => (
+            format!("After {lasted}, the call reached the longest time that is allowed."),
+            "`max-duration` of its trunks sets it, unless a script or an application has set another.",
+        ),
+        EndCause::Shutdown => (
+            format!("Node {node} was stopped during the call."),
+            "Drain a node before you stop it: `sbcctl node drain --wait`.",
+        ),
+        EndCause::Crash => (
+            format!("Node {node} died during the call, and no other node carried it on."),
+            "See its log. With a cluster, calls outlive their node.",
+        ),
+        EndCause::AddressMoved => (
+            format!(
+                "The floating address of the call left node {node}, and the call could not follow."
+            ),
+            "The log of that node says why it gave up the address.",
+        ),
+        EndCause::InternalError => (
+            format!("An error in the SBC ended the call, on node {node}."),
+            "The log names its place. Please report it.",
+        ),
+        EndCause::Refused
+        | EndCause::Operator
+        | EndCause::SetupTimeout
+        | EndCause::Unreachable
+        | EndCause::Media
+        | EndCause::Transferred
+        | EndCause::FeatureCode
+        | EndCause::Other(_) => return None,
+    })
+}
+
+/// The caller gave up because nothing could be heard for long.
+pub(super) fn took_too_long(record: &CallRecord) -> Option<Finding> {
+    if record.is_answered() || record.ended_by != Some(EndedBy::Caller) {
+        return None;
+    }
+    let waited = record.ringing.or(record.ended)?.0.saturating_sub(record.started?.0);
+    if waited < RING_WITHIN_MS {
+        return None;
+    }
+    Finding::new(
+        "slow",
+        format!("The caller gave up. It had heard nothing for {}.", span(waited)),
+        "The ladder shows where the time went. `probe` skips targets that do not answer.",
+    )
+}

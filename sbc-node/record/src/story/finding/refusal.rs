@@ -1,0 +1,101 @@
+//! Findings for calls that the SBC refused before it tried any target.
+
+use super::{Finding, limit_advice, limit_fact};
+use crate::record::CallRecord;
+use crate::story::{called, caller_number, legacy};
+use crate::words::Refusal;
+
+pub(super) fn refused_here(record: &CallRecord) -> Option<Finding> {
+    let refusal = record.refusal.as_ref()?;
+    let (mut what, mut advice) = explain(record, refusal)?;
+    if let Some(limit) = &record.limit {
+        what = format!("{what} {}", limit_fact(limit));
+        // A limit against fraud or floods may have done what it is for.
+        if matches!(refusal, Refusal::NoTrunk | Refusal::MaxCalls | Refusal::MaxCps) {
+            advice = limit_advice(limit);
+        }
+    }
+    Finding::new(refusal.as_str(), what, advice)
+}
+
+/// The fault and the remedy.
+fn explain(record: &CallRecord, refusal: &Refusal) -> Option<(String, String)> {
+    let trunk = &record.a.trunk;
+    let caller = caller_number(record);
+    let number = called(record);
+    let address = record.a.peer.map_or("its address".to_owned(), |peer| peer.ip().to_string());
+    let detail = legacy::refusal_detail(record).map(|detail| format!(" ({detail})"));
+    let detail = detail.unwrap_or_default();
+    let too_many =
+        "Raise the limit if this is normal traffic, or look for a caller that keeps redialling.";
+    Some(match refusal {
+        Refusal::UnknownSource => (
+            format!("The call came from {address}, which belongs to no trunk."),
+            format!("If this is one of your systems, add {address} to `sources` of its trunk."),
+        ),
+        Refusal::TrunkDisabled => (
+            format!("An operator has disabled the caller's trunk {trunk}."),
+            format!("`sbcctl trunks enable {trunk}` lets its calls in again."),
+        ),
+        Refusal::NoRoute => (
+            format!("No route leads from trunk {trunk} to the number {number}."),
+            format!("`sbcctl route explain` shows why each route does not fit {number}."),
+        ),
+        Refusal::Blocked => (
+            format!("A route or prefix forbids calls to {number}{detail}."),
+            "This is on purpose. To allow the number, put a route for it before that one.".to_owned(),
+        ),
+        Refusal::NoTrunk => (
+            format!("No trunk of the route could take the call{detail}."),
+            "`sbcctl trunks list` shows whether they are still down or disabled, and why.".to_owned(),
+        ),
+        Refusal::MaxCalls => {
+            (format!("There were too many calls at the same time{detail}."), too_many.to_owned())
+        }
+        Refusal::MaxCps => {
+            (format!("There were too many new calls per second{detail}."), too_many.to_owned())
+        }
+        Refusal::WrongPassword => (
+            format!("The phone of {caller} at {address} gave a wrong user name or password{detail}."),
+            "If this is your phone, set the password again, on the phone and by `sbcctl users passwd`."
+                .to_owned(),
+        ),
+        Refusal::NoUserDirectory => (
+            "The database or RADIUS server with the users did not answer.".to_owned(),
+            "Look at that server, and at the network between it and this node.".to_owned(),
+        ),
+        Refusal::Access => (
+            format!("An access rule blocked the call from {address}{detail}."),
+            "See `[[guard.access]]` in the configuration.".to_owned(),
+        ),
+        Refusal::RateLimit => (
+            format!("More requests came from {address} than a limit allows{detail}."),
+            "Raise the limit in `[[guard.limit]]` if this is normal traffic.".to_owned(),
+        ),
+        Refusal::Overload => (
+            format!("Node {} had more to do than it could, and refused new calls.", record.node),
+            "`sbcctl top` shows what keeps it busy. Spread the calls, or give it more processors."
+                .to_owned(),
+        ),
+        Refusal::Fraud => (
+            format!("The caller {caller} was beyond a limit against toll fraud{detail}."),
+            "Make sure that nobody misuses the caller's system before you raise the limit.".to_owned(),
+        ),
+        Refusal::Script => (
+            format!(
+                "Your script or an application refused the call with {} {}{detail}.",
+                record.status, record.reason
+            ),
+            "Look there for the reason.".to_owned(),
+        ),
+        Refusal::Identity => (
+            format!(
+                "The caller did not prove that the number {caller} is its own, and got {} {}.",
+                record.status, record.reason
+            ),
+            "Ask the caller's carrier to sign its calls, or relax `missing`, `invalid` or `verify` in `[stir]`."
+                .to_owned(),
+        ),
+        Refusal::Other(_) => return None,
+    })
+}

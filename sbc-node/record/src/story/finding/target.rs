@@ -1,0 +1,206 @@
+//! Findings for calls that their target did not take.
+
+use sbc_files::names;
+
+use super::{Finding, limit_advice, limit_fact};
+use crate::record::{Attempt, CallRecord};
+use crate::story::{called, legacy, place};
+use crate::words::{AttemptCause, TlsFault};
+
+/// The last target that was tried and failed for a reason of its own.
+fn last_failure(record: &CallRecord) -> Option<&Attempt> {
+    if record.is_answered() {
+        return None;
+    }
+    record.attempts.iter().rfind(|attempt| attempt.failure.is_some() && !attempt.was_cancelled())
+}
+
+/// The SBC could not bring the call to its target.
+pub(super) fn not_reached(record: &CallRecord) -> Option<Finding> {
+    let attempt = last_failure(record)?;
+    let cause = attempt.cause.as_ref()?;
+    let target = place(&attempt.trunk, attempt.peer);
+    let trunk = &attempt.trunk;
+    let why = attempt.failure.as_deref().unwrap_or_default();
+    let (kind, what, advice) = match cause {
+        AttemptCause::Unresolved => (
+            "dns",
+            format!("The call could not leave by {target}: {why}."),
+            "Check the name in `peers` of the trunk, and the DNS servers of this machine.".to_owned(),
+        ),
+        AttemptCause::Unreachable => (
+            "unreachable",
+            format!("Nothing accepts calls at {target}: the connection was refused, or no way leads there."),
+            "Check address, port and transport in `peers`, whether the other system runs, and firewalls."
+                .to_owned(),
+        ),
+        AttemptCause::Tls => (
+            "certificate",
+            format!("{target} was reached, but the connection could not be secured. {why}."),
+            tls_advice(legacy::tls_fault(attempt)).to_owned(),
+        ),
+        AttemptCause::Password => (
+            "credentials",
+            format!("{target} wants a password: {why}."),
+            format!("Check `credentials` of the trunk {trunk} against what the other side gave you."),
+        ),
+        AttemptCause::Silent => (
+            "firewall",
+            format!("{target} did not answer at all."),
+            "Either the other system is down, or a firewall drops the messages. Ask its operator whether it \
+             knows your address."
+                .to_owned(),
+        ),
+        AttemptCause::NoAnswer => (
+            "not-answered",
+            format!("It rang at {target}, but nobody answered in time."),
+            "Nothing is broken. `ring-timeout` of the trunk, or `ring-time` of the user, sets how long it may ring."
+                .to_owned(),
+        ),
+        AttemptCause::Full => match &attempt.limit {
+            Some(limit) => (
+                "limit",
+                format!("{target} could not take another call. {}", limit_fact(limit)),
+                limit_advice(limit),
+            ),
+            None => (
+                "limit",
+                format!("{target} could not take another call: a limit was reached."),
+                "Raise `max-calls` or `max-cps` of the trunk or its group, or add a trunk.".to_owned(),
+            ),
+        },
+        AttemptCause::Closed => (
+            "pause",
+            format!("{target} has asked for no calls for a while (503 with Retry-After)."),
+            "Ask its operator. A second trunk in the route takes over such calls.".to_owned(),
+        ),
+        AttemptCause::Insecure => (
+            "encryption",
+            format!("The caller demands encryption all the way, and {target} has none."),
+            "Give the trunk `transport = \"tls\"`, or let the caller dial `sip:` instead of `sips:`."
+                .to_owned(),
+        ),
+        AttemptCause::Codec => (
+            "codec",
+            format!("The caller and {target} have no codec in common: {why}."),
+            "Allow a codec that both have in `[trunk.codecs]`, or enable one on the phone.".to_owned(),
+        ),
+        AttemptCause::Media => (
+            "media-ports",
+            format!("There was no port or address left for the audio on the side of {target}."),
+            "Widen `ports` of the interface, and check its addresses.".to_owned(),
+        ),
+        AttemptCause::Offline => (
+            "offline",
+            format!("The phone of {} is not registered.", called(record)),
+            "`sbcctl registrations show USER` says when it was last seen, and why it was refused."
+                .to_owned(),
+        ),
+        AttemptCause::DoNotDisturb => (
+            "do-not-disturb",
+            format!("{} did not want to be disturbed.", called(record)),
+            "Nothing is broken. The user has switched do-not-disturb on.".to_owned(),
+        ),
+        AttemptCause::Cancelled
+        | AttemptCause::Forwarded
+        | AttemptCause::NotRecorded
+        | AttemptCause::Other(_) => return None,
+    };
+    Finding::new(kind, what, advice)
+}
+
+fn tls_advice(fault: Option<TlsFault>) -> &'static str {
+    match fault {
+        Some(TlsFault::Expired | TlsFault::NotYetValid) => {
+            "Check the clock of this machine. If it is right, the other side has to renew its certificate."
+        }
+        Some(TlsFault::OtherName) => {
+            "Write the name that stands in the certificate into `peers`, not an address."
+        }
+        Some(TlsFault::UnknownAuthority) => {
+            "Add the authority's certificate to `tls.ca`, if you trust it."
+        }
+        Some(TlsFault::NoTls) => {
+            "Check the port and the transport in `peers`: 5061 is usual for TLS, 5060 for the others."
+        }
+        Some(TlsFault::NotConfigured) => {
+            "Add a `tls` listener with a certificate to the interface."
+        }
+        Some(TlsFault::OurCertificate | TlsFault::Closed) => {
+            "Ask the other side which certificate it expects, and check `tls` of the interface."
+        }
+        Some(TlsFault::Certificate | TlsFault::Incompatible | TlsFault::Other(_)) | None => {
+            "Ask the other side for its certificate and its TLS versions."
+        }
+    }
+}
+
+/// The target answered, and refused the call.
+pub(super) fn refused(record: &CallRecord) -> Option<Finding> {
+    let attempt = last_failure(record)?;
+    // With a cause, the status is the SBC's own.
+    if attempt.cause.is_some() {
+        return None;
+    }
+    let status = attempt.status;
+    let target = place(&attempt.trunk, attempt.peer);
+    let said = attempt.said.as_ref().map(|said| format!(" It said: {said}.")).unwrap_or_default();
+    let number = record.called_number.as_deref().map_or_else(|| called(record), names::readable);
+    let (kind, what, advice) = match status {
+        486 | 600 => ("busy", format!("{number} was busy."), "Nothing is broken."),
+        603 | 607 | 608 => (
+            "declined",
+            format!("{target} declined the call to {number}.{said}"),
+            "Usual reasons: the called person, or a filter against unwanted calls. A signed caller number helps with filters.",
+        ),
+        404 | 410 | 484 | 485 | 604 => (
+            "number",
+            format!("{target} does not know the number {number}: it answered {status}.{said}"),
+            "Check the number, and the form in which this side wants it (`translate-out`, `prepend`).",
+        ),
+        480 => (
+            "offline",
+            format!("{number} could not be reached through {target}.{said}"),
+            "Ask there whether the called phone is switched on and registered.",
+        ),
+        401 | 403 | 407 => (
+            "forbidden",
+            format!("{target} does not allow this call: it answered {status}.{said}"),
+            "Usual reasons: it does not know your address, the caller number is not yours, or the \
+             destination is blocked. Ask its operator, with the time and the Call-ID.",
+        ),
+        402 => {
+            ("credit", format!("{target} wants money first.{said}"), "Top up the account there.")
+        }
+        415 | 488 | 606 => (
+            "codec",
+            format!(
+                "{target} cannot use the codec or encryption that was offered: it answered {status}.{said}"
+            ),
+            "Compare `[trunk.codecs]` and `media-security` of the trunk with what it supports.",
+        ),
+        420..=422 => (
+            "extension",
+            format!(
+                "{target} and the caller do not agree on an option of the call: it answered {status}.{said}"
+            ),
+            "Compare the headers Require, Unsupported and Min-SE in the ladder, or in `sbcctl calls trace`.",
+        ),
+        408 => (
+            "not-answered",
+            format!("{target} got no answer from {number} in time.{said}"),
+            "Try again. If it stays so, ask its operator.",
+        ),
+        500..=599 => (
+            "far-end-trouble",
+            format!("{target} could not handle the call: it answered {status}.{said}"),
+            "Ask its operator. A second trunk in the route takes over such calls.",
+        ),
+        _ => (
+            "refused",
+            format!("{target} refused the call with {status}.{said}"),
+            "Ask its operator, with the time and the Call-ID.",
+        ),
+    };
+    Finding::new(kind, what, advice)
+}
