@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hashbrown::HashSet;
 use sbc_cluster::Discovery;
 use sbc_core::contract::CallPolicy;
 use sbc_core::routing::{AdmissionConfig, CallLimits, Secret};
@@ -46,7 +47,7 @@ pub(super) struct Context<'a> {
     mistakes: Vec<Problem>,
     warnings: Vec<Problem>,
     /// Trunks whose `translate-in` makes numbers begin with `+`.
-    with_plus: Vec<String>,
+    with_plus: HashSet<String>,
     /// Wrong entries were taken out of the raw form, so a name that is missing may be one of
     /// theirs.
     incomplete: bool,
@@ -196,7 +197,7 @@ pub(super) fn convert(text: &str, surroundings: &Surroundings<'_>) -> Result<Con
     let reading = place::read(text, &lines, surroundings);
     let incomplete = !reading.problems.is_empty();
     let (problems, mistakes) = (reading.problems, Vec::new());
-    let (warnings, with_plus) = (Vec::new(), Vec::new());
+    let (warnings, with_plus) = (Vec::new(), HashSet::new());
     let mut cx =
         Context { surroundings, lines, problems, mistakes, warnings, with_plus, incomplete };
     let bare = reading.raw.as_ref().map(bare_addresses).unwrap_or_default();

@@ -107,8 +107,9 @@ fn files(old: &Config, new: &Config) -> Vec<Change> {
     let mut changes = Vec::new();
     let change =
         |place: String| Change { place, what: "content changed".to_owned(), restart: false };
+    let routes = by_name(&old.routing.routes, |route| &route.name);
     for route in &new.routing.routes {
-        let before = old.routing.routes.iter().find(|r| r.name == route.name);
+        let before = routes.get(&*route.name);
         if let (Some(RouteTarget::Table(a)), RouteTarget::Table(b)) =
             (before.map(|r| &r.target), &route.target)
             && a != b
@@ -144,13 +145,19 @@ fn files(old: &Config, new: &Config) -> Vec<Change> {
         };
         changes.push(Change { place, what, restart: true });
     }
+    let trunks = by_name(&old.routing.trunks, |trunk| &trunk.name);
     for trunk in &new.routing.trunks {
-        let before = old.routing.trunks.iter().find(|t| t.name == trunk.name);
+        let before = trunks.get(&*trunk.name);
         if before.is_some_and(|t| t.credentials != trunk.credentials) {
             changes.push(change(format!("credentials of trunk \"{}\"", trunk.name)));
         }
     }
     changes
+}
+
+/// The first item of each name.
+pub(super) fn by_name<T>(items: &[T], name: impl Fn(&T) -> &str) -> HashMap<&str, &T> {
+    items.iter().rev().map(|item| (name(item), item)).collect()
 }
 
 /// The document as plain values.
@@ -232,38 +239,24 @@ fn items(
     place: &str,
     changes: &mut Vec<Change>,
 ) {
-    let named = |value: Option<&Value>| -> Vec<(String, Table)> {
-        let tables = value.and_then(Value::as_array).into_iter().flatten();
-        tables
-            .filter_map(Value::as_table)
-            .enumerate()
-            .map(|(index, table)| {
-                let name = table.get("name").and_then(Value::as_str);
-                let name = name.map_or_else(|| format!("#{}", index + 1), |n| format!("\"{n}\""));
-                (name, table.clone())
-            })
-            .collect()
-    };
     let (old, new) = (named(old), named(new));
-    let find = |list: &[(String, Table)], name: &str| {
-        list.iter().find(|(n, _)| n == name).map(|(_, t)| Value::Table(t.clone()))
-    };
-    for (name, _) in &old {
-        if find(&new, name).is_none() {
-            values(find(&old, name).as_ref(), None, path, &format!("{place} {name}"), changes);
-        }
+    let olds = by_name(&old, |item| &item.0);
+    let news = by_name(&new, |item| &item.0);
+    for (name, table) in old.iter().filter(|(name, _)| !news.contains_key(name.as_str())) {
+        values(Some(*table), None, path, &format!("{place} {name}"), changes);
     }
     for (name, table) in &new {
-        let table = Value::Table(table.clone());
-        let before = find(&old, name);
-        values(before.as_ref(), Some(&table), path, &format!("{place} {name}"), changes);
+        let before = olds.get(name.as_str()).map(|item| item.1);
+        values(before, Some(*table), path, &format!("{place} {name}"), changes);
     }
-    let order = |list: &[(String, Table)], other: &[(String, Table)]| -> Vec<String> {
-        let both = list.iter().filter(|(n, _)| find(other, n).is_some());
-        both.map(|(n, _)| n.clone()).collect()
-    };
-    if path == "route" && order(&old, &new) != order(&new, &old) {
-        let what = "order changed".to_owned();
-        changes.push(Change { place: place.to_owned(), what, restart: false });
-    }
+}
+
+/// The tables of a list, each with its name or its place.
+fn named(list: Option<&Value>) -> Vec<(String, &Value)> {
+    let tables = list.and_then(Value::as_array).into_iter().flatten().enumerate();
+    let with_names = tables.map(|(index, table)| match table.get("name").and_then(Value::as_str) {
+        Some(name) => (format!("\"{name}\""), table),
+        None => (format!("#{}", index + 1), table),
+    });
+    with_names.collect()
 }

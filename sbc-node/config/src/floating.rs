@@ -8,9 +8,9 @@ use sbc_core::routing::RoutingConfig;
 use toml::Spanned;
 
 use super::convert::Context;
+use super::directory::Directory;
 use super::interface::InterfaceParts;
 use super::raw;
-use super::reach::{comes_from, leads_to};
 
 /// The address group that a listener belongs to; 0 if its address does not float. One that listens on
 /// all addresses belongs to the group of the address that it advertises, or of the first one.
@@ -66,19 +66,16 @@ pub(super) fn check_routes(
     if file.calls.anchor_media == Some(false) {
         return;
     }
+    let directory = Directory::new(routing);
     for (route, raw) in routing.routes.iter().zip(&file.route) {
         if !route.matches.takes_calls() {
             continue;
         }
-        let sources = interfaces.iter().filter(|parts| comes_from(route, routing, parts));
+        let sources = directory.sources(route);
+        let sources = interfaces.iter().filter(|parts| sources.contains(&parts.interface.id));
         let sources: BTreeSet<u32> = sources.flat_map(|p| groups_of(&p.interface)).collect();
-        let target = |parts: &&InterfaceParts| {
-            leads_to(route, routing, &|name| {
-                let trunk = routing.trunks.iter().find(|trunk| *trunk.name == *name);
-                trunk.is_some_and(|trunk| trunk.interface == parts.interface.id)
-            })
-        };
-        for parts in interfaces.iter().filter(target) {
+        let targets = directory.targets(route);
+        for parts in interfaces.iter().filter(|parts| targets.contains(&parts.interface.id)) {
             let groups = &parts.interface.media_groups;
             let lacks = |group: &&u32| !groups.contains(group) && !groups.contains(&0);
             if let Some(group) = sources.iter().find(lacks).filter(|_| !groups.is_empty()) {

@@ -17,6 +17,7 @@ use sbc_files::{bans, scanners};
 use toml::Spanned;
 
 use super::convert::Context;
+use super::directory::Directory;
 use super::interface::InterfaceParts;
 use super::raw;
 use super::{BanList, BanSetConfig};
@@ -40,8 +41,9 @@ pub(super) fn convert(
     trusted.sort();
     trusted.dedup();
     let mut lists = Lists::default();
-    by_country(cx, file, interfaces, routing, &mut lists);
-    access(cx, raw, interfaces, routing, &mut lists);
+    let directory = Directory::new(routing);
+    by_country(cx, file, interfaces, &directory, &mut lists);
+    access(cx, raw, interfaces, &directory, &mut lists);
     GuardConfig {
         pike_mode: raw.mode,
         pike: pike(cx, raw),
@@ -154,7 +156,7 @@ fn access(
     cx: &mut Context<'_>,
     raw: &raw::Guard,
     interfaces: &[InterfaceParts],
-    routing: &RoutingConfig,
+    directory: &Directory<'_>,
     lists: &mut Lists,
 ) {
     for spanned in &raw.access {
@@ -168,8 +170,7 @@ fn access(
         };
         match (&rule.interface, &rule.realm, &rule.trunk) {
             (None, None, Some(name)) => {
-                let known = routing.trunks.iter().find(|t| *t.name == **name.get_ref());
-                let Some(trunk) = known else {
+                let Some(trunk) = directory.trunk(name.get_ref()) else {
                     cx.dependent(name.span(), format!("there is no trunk \"{}\"", name.get_ref()));
                     continue;
                 };
@@ -203,7 +204,7 @@ fn by_country(
     cx: &mut Context<'_>,
     file: &raw::File,
     interfaces: &[InterfaceParts],
-    routing: &RoutingConfig,
+    directory: &Directory<'_>,
     lists: &mut Lists,
 ) {
     let refused = file.guard.unknown_country == raw::UnknownCountry::Deny;
@@ -234,7 +235,7 @@ fn by_country(
     }
     for trunk in file.trunk.iter().map(Spanned::get_ref) {
         let made = rules(cx, &trunk.allow_countries, &trunk.deny_countries);
-        let known = routing.trunks.iter().find(|t| *t.name == **trunk.name.get_ref());
+        let known = directory.trunk(trunk.name.get_ref());
         if let (Some(known), false) = (known, made.is_empty()) {
             lists.trunks.entry(known.name.clone()).or_default().rules.extend(made);
         }

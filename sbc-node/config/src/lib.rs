@@ -15,12 +15,14 @@ mod console;
 mod control;
 mod convert;
 mod diff;
+mod directory;
 mod floating;
 mod guard;
 mod history;
 mod interface;
 mod lookup;
 mod mentioned;
+mod overlap;
 mod parse;
 mod place;
 mod platform;
@@ -158,8 +160,9 @@ impl Config {
     pub fn new_mistakes(&self, running: &Config) -> Vec<Problem> {
         let known = self.mistakes.len() <= running.mistakes.len();
         let mut mistakes = if known { Vec::new() } else { self.mistakes.clone() };
+        let routes = diff::by_name(&running.routing.routes, |route| &route.name);
         for route in &self.routing.routes {
-            let before = running.routing.routes.iter().find(|r| r.name == route.name);
+            let before = routes.get(&*route.name);
             if let (RouteTarget::Table(new), Some(RouteTarget::Table(old))) =
                 (&route.target, before.map(|r| &r.target))
                 && old.has_plus()

@@ -3,17 +3,14 @@
 //! A route is compared with each single route before it. So a final `reject` for all calls is no
 //! mistake, unless one route before it already takes everything.
 
-use std::sync::Arc;
-
-use sbc_core::routing::{
-    PrefixTable, PrefixTarget, RouteConfig, RouteMatch, RouteTarget, RoutingConfig, UserMatch,
-};
-use sbc_core::sip::Method;
+use hashbrown::HashMap;
+use sbc_core::routing::{RouteTarget, RoutingConfig};
 
 use super::convert::Context;
+use super::directory::Directory;
 use super::interface::InterfaceParts;
+use super::overlap::{self, Overlap};
 use super::raw;
-use super::route::{ROUTED, WITH_EVENT};
 
 pub(super) fn check(
     cx: &mut Context<'_>,
@@ -21,146 +18,29 @@ pub(super) fn check(
     interfaces: &[InterfaceParts],
     routing: &RoutingConfig,
 ) {
-    routes(cx, file, routing);
-    media(cx, file, interfaces, routing);
-}
-
-fn routes(cx: &mut Context<'_>, file: &raw::File, routing: &RoutingConfig) {
-    for (index, (route, raw)) in routing.routes.iter().zip(&file.route).enumerate() {
-        let before = routing.routes.iter().take(index).position(|a| covers(a, route, routing));
-        let Some(before) = before else { continue };
-        let Some((earlier, place)) = routing.routes.get(before).zip(file.route.get(before)) else {
-            continue;
-        };
-        let line = cx.line(&place.span());
-        let (name, other) = (&route.name, &earlier.name);
-        let message = if covers(route, earlier, routing) {
-            format!(
-                "route \"{name}\" is never reached: \"{other}\" in line {line} has the same conditions. \
-                 To try one target after the other, make a [[group]] of them"
-            )
-        } else {
-            format!(
-                "route \"{name}\" is never reached: \"{other}\" in line {line} takes its calls. \
-                 Put the narrower route first"
-            )
-        };
-        cx.mistake(raw.span(), message);
+    let directory = Directory::new(routing);
+    for overlap in overlap::find(&routing.routes, &directory) {
+        unreached(cx, file, routing, &overlap);
     }
+    media(cx, file, interfaces, routing, &directory);
 }
 
-/// Whether `a`, which comes first, takes every call that `b` matches.
-fn covers(a: &RouteConfig, b: &RouteConfig, routing: &RoutingConfig) -> bool {
-    let (first, second) = (&a.matches, &b.matches);
-    let hosts = |wide: &[Box<str>], narrow: &[Box<str>]| {
-        let has = |host: &str| wide.iter().any(|w| w.eq_ignore_ascii_case(host));
-        wide.is_empty() || (!narrow.is_empty() && narrow.iter().all(|host| has(host)))
+fn unreached(cx: &mut Context<'_>, file: &raw::File, routing: &RoutingConfig, overlap: &Overlap) {
+    let line = cx.line(&file.route[overlap.earlier].span());
+    let name = &routing.routes[overlap.route].name;
+    let other = &routing.routes[overlap.earlier].name;
+    let message = if overlap.same {
+        format!(
+            "route \"{name}\" is never reached: \"{other}\" in line {line} has the same conditions. \
+             To try one target after the other, make a [[group]] of them"
+        )
+    } else {
+        format!(
+            "route \"{name}\" is never reached: \"{other}\" in line {line} takes its calls. \
+             Put the narrower route first"
+        )
     };
-    sources(first, second, routing)
-        && requests(first, second)
-        && first.schedule.is_none_or(|hours| second.schedule == Some(hours))
-        && users(first.ruri.as_ref(), second.ruri.as_ref())
-        && users(first.from.as_ref(), second.from.as_ref())
-        && users(first.to.as_ref(), second.to.as_ref())
-        && hosts(&first.domains, &second.domains)
-        && hosts(&first.from_domains, &second.from_domains)
-        && hosts(&first.users, &second.users)
-        && hosts(&first.tenants, &second.tenants)
-        && match &a.target {
-            RouteTarget::To(_) | RouteTarget::Reject(_) => true,
-            RouteTarget::Table(table) => knows(table, b),
-        }
-}
-
-/// Whether `wide` matches every source that `narrow` matches. Compares the names in the routes, not
-/// the trunks of today: a trunk that is added later matches every route without names.
-fn sources(wide: &RouteMatch, narrow: &RouteMatch, routing: &RoutingConfig) -> bool {
-    let realm_of =
-        |name: &Arc<str>| routing.trunks.iter().find(|t| t.name == *name).map(|t| &t.realm);
-    let of_realm =
-        |name: &Arc<str>| realm_of(name).is_some_and(|realm| wide.realms.contains(realm));
-    if wide.trunks.is_empty() && wide.realms.is_empty() {
-        return true;
-    }
-    if narrow.trunks.is_empty() {
-        let all = narrow.realms.iter().all(|realm| wide.realms.contains(realm));
-        return wide.trunks.is_empty() && !narrow.realms.is_empty() && all;
-    }
-    narrow.trunks.iter().all(|name| {
-        (wide.trunks.is_empty() || wide.trunks.contains(name))
-            && (wide.realms.is_empty() || of_realm(name))
-    })
-}
-
-/// Whether `wide` matches every method and event that `narrow` matches.
-fn requests(wide: &RouteMatch, narrow: &RouteMatch) -> bool {
-    let methods: &[Method] = match (&*narrow.methods, &*narrow.events) {
-        ([], []) => &ROUTED,
-        ([], _) => &WITH_EVENT,
-        (methods, _) => methods,
-    };
-    let has = |event: &str| wide.events.iter().any(|e| e.eq_ignore_ascii_case(event));
-    let events = !narrow.events.is_empty() && narrow.events.iter().all(|event| has(event));
-    methods.iter().all(|method| wide.takes(method)) && (wide.events.is_empty() || events)
-}
-
-/// Whether `wide` matches every user part that `narrow` matches.
-fn users(wide: Option<&UserMatch>, narrow: Option<&UserMatch>) -> bool {
-    let begins =
-        |prefixes: &[Box<str>], text: &str| prefixes.iter().any(|p| text.starts_with(&**p));
-    match (wide, narrow) {
-        (None, _) => true,
-        (Some(UserMatch::Prefix(wide)), None) => begins(wide, ""),
-        (Some(UserMatch::Regex(wide)), None) => takes_all(wide.as_str()),
-        (Some(UserMatch::Prefix(wide)), Some(UserMatch::Prefix(narrow))) => {
-            narrow.iter().all(|text| begins(wide, text))
-        }
-        (Some(UserMatch::Prefix(wide)), Some(UserMatch::Regex(narrow))) => {
-            begins(wide, &beginning(narrow.as_str()))
-        }
-        (Some(UserMatch::Regex(wide)), Some(UserMatch::Regex(narrow))) => {
-            takes_all(wide.as_str()) || wide.as_str() == narrow.as_str()
-        }
-        (Some(UserMatch::Regex(wide)), Some(UserMatch::Prefix(_))) => takes_all(wide.as_str()),
-    }
-}
-
-fn takes_all(pattern: &str) -> bool {
-    matches!(pattern, "" | "^" | "$" | ".*" | "^.*" | ".*$" | "^.*$" | "(.*)" | "^(.*)$")
-}
-
-/// The text that every match of a pattern begins with; empty where that is not obvious.
-fn beginning(pattern: &str) -> String {
-    let Some(rest) = pattern.strip_prefix('^').filter(|rest| !rest.contains('|')) else {
-        return String::new();
-    };
-    let mut text = String::new();
-    let mut chars = rest.chars().peekable();
-    while let Some(next) = chars.next() {
-        let literal = match next {
-            '\\' => chars.next().filter(char::is_ascii_punctuation),
-            '+' | '*' | '?' | '{' | '.' | '[' | '(' | ')' | '$' | '^' => None,
-            other => Some(other),
-        };
-        // An optional character may be missing, so it does not count.
-        let optional = matches!(chars.peek(), Some('*' | '?' | '{'));
-        match literal.filter(|_| !optional) {
-            Some(literal) => text.push(literal),
-            None => break,
-        }
-    }
-    text
-}
-
-/// Whether `table` takes every number that `b` matches. Other numbers go on to the next route.
-fn knows(table: &PrefixTable, b: &RouteConfig) -> bool {
-    let listed = match &b.matches.ruri {
-        Some(UserMatch::Prefix(prefixes)) => {
-            prefixes.iter().all(|prefix| table.lookup(prefix).is_some())
-        }
-        Some(UserMatch::Regex(_)) | None => false,
-    };
-    listed || matches!(&b.target, RouteTarget::Table(other) if **other == *table)
+    cx.mistake(file.route[overlap.route].span(), message);
 }
 
 /// Calls between two trunks need media ports on both of their interfaces.
@@ -169,22 +49,22 @@ fn media(
     file: &raw::File,
     interfaces: &[InterfaceParts],
     routing: &RoutingConfig,
+    directory: &Directory<'_>,
 ) {
     if file.calls.anchor_media == Some(false) {
         return;
     }
+    let mut first_routes = HashMap::new();
+    for route in &routing.routes {
+        if !route.matches.takes_calls() || matches!(route.target, RouteTarget::Reject(_)) {
+            continue;
+        }
+        for interface in directory.sources(route).into_iter().chain(directory.targets(route)) {
+            first_routes.entry(interface).or_insert(route);
+        }
+    }
     for parts in interfaces.iter().filter(|parts| !parts.interface.media) {
-        let of_door = |name: &str| {
-            let trunk = routing.trunks.iter().find(|t| *t.name == *name);
-            trunk.is_some_and(|t| t.interface == parts.interface.id)
-        };
-        let carries = |route: &&RouteConfig| {
-            let ends_here = leads_to(route, routing, &of_door)
-                || (!matches!(route.target, RouteTarget::Reject(_))
-                    && comes_from(route, routing, parts));
-            route.matches.takes_calls() && ends_here
-        };
-        let Some(route) = routing.routes.iter().find(carries) else { continue };
+        let Some(route) = first_routes.get(&parts.interface.id) else { continue };
         let name = &*parts.interface.name;
         let raw = file.interface.iter().find(|i| i.get_ref().name.get_ref() == name);
         let span = raw.map_or(0..0, |i| i.get_ref().name.span());
@@ -195,37 +75,6 @@ fn media(
             route.name
         );
         cx.mistake(span, message);
-    }
-}
-
-pub(super) fn comes_from(
-    route: &RouteConfig,
-    routing: &RoutingConfig,
-    parts: &InterfaceParts,
-) -> bool {
-    let m = &route.matches;
-    routing.trunks.iter().filter(|t| t.interface == parts.interface.id).any(|t| {
-        (m.trunks.is_empty() || m.trunks.contains(&t.name))
-            && (m.realms.is_empty() || m.realms.contains(&t.realm))
-    })
-}
-
-pub(super) fn leads_to(
-    route: &RouteConfig,
-    routing: &RoutingConfig,
-    of_door: &dyn Fn(&str) -> bool,
-) -> bool {
-    let target = |name: &str| match routing.groups.iter().find(|g| *g.name == *name) {
-        Some(group) => group.members.iter().any(|m| of_door(&m.trunk)),
-        None => of_door(name),
-    };
-    match &route.target {
-        RouteTarget::To(name) => target(name),
-        RouteTarget::Reject(_) => false,
-        RouteTarget::Table(table) => table.entries().iter().any(|entry| match &entry.target {
-            PrefixTarget::To(name) => target(name),
-            PrefixTarget::Reject => false,
-        }),
     }
 }
 

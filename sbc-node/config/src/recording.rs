@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hashbrown::HashMap;
 use sbc_core::routing::{
     MediaSecurity, RECORDERS_MAX, RecordMode, RecordPolicy, RecorderConfig, RecordingConfig,
     RoutingConfig,
@@ -218,10 +219,14 @@ pub(super) fn convert(
             );
         }
     }
+    let mut namesakes: HashMap<&str, usize> = HashMap::new();
+    for route in &routing.routes {
+        *namesakes.entry(&*route.name).or_default() += 1;
+    }
     for (raw, route) in file.route.iter().map(Spanned::get_ref).zip(&routing.routes) {
         let policy = policy(cx, file, &config, raw.record.as_ref(), &raw.record_to);
         let (Some(record), Some(policy)) = (&raw.record, policy) else { continue };
-        if routing.routes.iter().filter(|other| other.name == route.name).count() > 1 {
+        if namesakes.get(&*route.name).is_some_and(|count| *count > 1) {
             cx.problem(record.span(), "a route that records needs a name of its own");
         }
         config.routes.insert(route.name.clone(), policy);

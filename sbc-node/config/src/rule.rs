@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use hashbrown::HashSet;
 use sbc_core::redact::is_secret_header;
 use sbc_core::routing::HeaderPolicy;
 use sbc_core::rules::{self, Action, Attributes, Field, Kind, RuleDirection, Rules, Template};
@@ -96,7 +97,9 @@ struct ReplaceAttribute {
 /// The rules of every trunk.
 pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Rules {
     let mut rules = Rules::default();
-    let mut names: Vec<Arc<str>> = Vec::new();
+    let mut names: HashSet<Arc<str>> = HashSet::new();
+    let trunks: HashSet<&str> =
+        file.trunk.iter().map(|trunk| trunk.get_ref().name.get_ref().as_str()).collect();
     for (index, raw) in file.rule.iter().enumerate() {
         let (span, raw) = (raw.span(), raw.get_ref());
         if let Some(name) = &raw.name {
@@ -104,10 +107,9 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Rules {
         }
         let name = raw.name.as_ref().map(|name| name.get_ref().clone());
         let name: Arc<str> = name.unwrap_or_else(|| format!("rule-{}", index + 1)).into();
-        if names.contains(&name) {
+        if !names.insert(name.clone()) {
             cx.problem(span.clone(), format!("there are two rules \"{name}\""));
         }
-        names.push(name.clone());
         let actions = actions(cx, raw);
         if actions.is_empty() {
             cx.problem(span, "the rule changes nothing");
@@ -129,15 +131,13 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Rules {
             changed: Arc::default(),
         });
         for trunk in &raw.trunk {
-            if !file.trunk.iter().any(|known| known.get_ref().name.get_ref() == trunk.get_ref()) {
+            if !trunks.contains(trunk.get_ref().as_str()) {
                 cx.dependent(trunk.span(), format!("there is no trunk \"{}\"", trunk.get_ref()));
             }
         }
-        for trunk in &file.trunk {
-            let trunk = trunk.get_ref().name.get_ref();
-            if raw.trunk.is_empty() || raw.trunk.iter().any(|named| named.get_ref() == trunk) {
-                rules.push(&trunk.as_str().into(), raw.direction, Arc::clone(&rule));
-            }
+        let named: HashSet<&str> = raw.trunk.iter().map(|name| name.get_ref().as_str()).collect();
+        for trunk in if named.is_empty() { &trunks } else { &named } {
+            rules.push(&Arc::from(*trunk), raw.direction, Arc::clone(&rule));
         }
     }
     rules

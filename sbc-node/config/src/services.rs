@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hashbrown::HashSet;
 use sbc_core::routing::RoutingConfig;
 use serde::Deserialize;
 use toml::Spanned;
@@ -200,13 +201,13 @@ pub(super) fn trunks(
     named: &[Spanned<String>],
 ) -> Vec<Arc<str>> {
     let all = || file.trunk.iter().map(|trunk| trunk.get_ref().name.get_ref());
-    for trunk in named {
-        if !all().any(|known| known == trunk.get_ref()) {
-            cx.dependent(trunk.span(), format!("there is no trunk \"{}\"", trunk.get_ref()));
-        }
+    let known: HashSet<&String> = all().collect();
+    for trunk in named.iter().filter(|trunk| !known.contains(&trunk.get_ref())) {
+        cx.dependent(trunk.span(), format!("there is no trunk \"{}\"", trunk.get_ref()));
     }
-    let wanted = |trunk: &&String| named.is_empty() || named.iter().any(|n| n.get_ref() == *trunk);
-    all().filter(wanted).map(|trunk| trunk.as_str().into()).collect()
+    let wanted: HashSet<&String> = named.iter().map(Spanned::get_ref).collect();
+    let trunks = all().filter(|trunk| named.is_empty() || wanted.contains(trunk));
+    trunks.map(|trunk| trunk.as_str().into()).collect()
 }
 
 fn backend(cx: &mut Context<'_>, raw: &Lookup, deadline: Duration) -> Option<BackendConfig> {

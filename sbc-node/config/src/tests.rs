@@ -11,6 +11,7 @@ mod platforms;
 mod recording;
 mod rules;
 mod secrets;
+mod size;
 mod tls;
 mod users;
 

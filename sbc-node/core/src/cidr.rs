@@ -75,6 +75,29 @@ impl Cidr {
     }
 }
 
+/// Networks among which an overlap is found by binary search.
+#[derive(Clone, Debug, Default)]
+pub struct Networks {
+    /// Sorted, and without those that another one covers.
+    outermost: Vec<Cidr>,
+}
+
+impl Networks {
+    pub fn new(mut nets: Vec<Cidr>) -> Networks {
+        // A network sorts before all that it covers.
+        nets.sort_unstable();
+        nets.dedup_by(|net, before| before.covers(net));
+        Networks { outermost: nets }
+    }
+
+    /// A network that shares an address with `net`.
+    pub fn overlapping(&self, net: &Cidr) -> Option<Cidr> {
+        let (before, after) = self.outermost.split_at(self.outermost.partition_point(|n| n <= net));
+        let wider = before.last().filter(|wider| wider.covers(net));
+        wider.or(after.first().filter(|narrower| net.covers(narrower))).copied()
+    }
+}
+
 impl FromStr for Cidr {
     type Err = CidrError;
 
@@ -110,6 +133,24 @@ mod tests {
 
     fn cidr(text: &str) -> Cidr {
         text.parse().unwrap()
+    }
+
+    #[test]
+    fn an_overlap_is_found_as_by_comparing_with_each_network() {
+        let all =
+            ["10.0.0.0/8", "10.0.0.0/24", "10.0.0.7", "10.1.0.0/16", "11.0.0.1", "::/0", "::1"]
+                .map(cidr);
+        let overlap = |a: &Cidr, b: &Cidr| a.covers(b) || b.covers(a);
+        for choice in 0..1_u32 << all.len() {
+            let chosen = all.iter().enumerate().filter(|(at, _)| choice & (1 << at) != 0);
+            let chosen: Vec<Cidr> = chosen.map(|(_, net)| *net).collect();
+            let networks = Networks::new(chosen.clone());
+            for net in &all {
+                let found = networks.overlapping(net);
+                assert_eq!(found.is_some(), chosen.iter().any(|other| overlap(net, other)));
+                assert!(found.is_none_or(|other| overlap(net, &other)));
+            }
+        }
     }
 
     #[test]

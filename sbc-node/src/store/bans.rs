@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use sbc_cluster::{Ban as Row, BanKey, Command, Handle};
-use sbc_core::cidr::Cidr;
+use sbc_core::cidr::{Cidr, Networks};
 use sbc_proto::record::v1 as wire;
 
 /// The time that a ban may take to be committed. No reply is expected.
@@ -70,7 +70,7 @@ pub struct ClusterBans {
 
 #[derive(Default)]
 struct Shared {
-    trusted: RwLock<Vec<Cidr>>,
+    trusted: RwLock<Networks>,
     sinks: Mutex<Vec<Sink>>,
     stats: BanStats,
 }
@@ -83,7 +83,7 @@ impl ClusterBans {
     /// Sets the networks that are never banned: trunks and the allow list. Must be called at the
     /// start and with each new configuration.
     pub fn set_trusted(&self, nets: Vec<Cidr>) {
-        *self.shared.trusted.write().unwrap_or_else(|e| e.into_inner()) = nets;
+        *self.shared.trusted.write().unwrap_or_else(|e| e.into_inner()) = Networks::new(nets);
         self.reload();
     }
 
@@ -170,7 +170,7 @@ impl ClusterBans {
 
     fn trusted(&self, net: &Cidr) -> Option<Cidr> {
         let trusted = self.shared.trusted.read().unwrap_or_else(|e| e.into_inner());
-        trusted.iter().find(|t| t.covers(net) || net.covers(t)).copied()
+        trusted.overlapping(net)
     }
 
     /// Decodes a row; `None` if it is unreadable or would hit a trusted network.

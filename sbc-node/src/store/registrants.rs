@@ -143,13 +143,13 @@ impl Registrants {
     }
 
     /// Updates this node's routing with the accounts that other nodes have registered, and their
-    /// registrars.
+    /// registrars. `own` is sorted.
     fn follow(&self, table: &Table, own: &[Name]) {
         let now_ms = unix_ms();
         for trunk in table.trunks() {
             for (config, state) in trunk.registrations() {
-                let is_own = |(name, aor): &Name| name == trunk.name() && *aor == config.aor;
-                if own.iter().any(is_own) {
+                let name: Name = (Arc::clone(trunk.name()), Arc::clone(&config.aor));
+                if own.binary_search(&name).is_ok() {
                     continue;
                 }
                 let key = key(trunk.name(), &config.aor);

@@ -6,7 +6,7 @@
 //! as the limit comes near. A node stops using a part before it gives it back. Without a quorum,
 //! shares do not change.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
@@ -193,7 +193,7 @@ impl Shares {
             tick.tick().await;
             self.divide_rates();
             let Some(table) = self.routing.load_full() else { continue };
-            trunks.retain(|name, _| table.trunks().any(|trunk| trunk.name() == name));
+            trunks.retain(|name, _| table.trunk_by_name(name).is_some());
             for trunk in table.trunks() {
                 let limits = trunk.config.limits;
                 if limits.max_calls.is_none() && limits.max_cps.is_none() {
@@ -217,7 +217,8 @@ impl Shares {
         of: &str,
         limits: impl Iterator<Item = &'a NamedLimit> + Clone,
     ) {
-        held.retain(|name, _| limits.clone().any(|limit| limit.name == *name));
+        let names: HashSet<&Arc<str>> = limits.clone().map(|limit| &limit.name).collect();
+        held.retain(|name, _| names.contains(name));
         for limit in limits {
             let (name, used) = (&limit.name, limit.used());
             let held = held.entry(Arc::clone(name));

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::cidr::Cidr;
+use crate::cidr::{Cidr, Networks};
 
 use super::nets::Nets;
 
@@ -80,7 +80,7 @@ pub struct Bans {
     bans: Nets<Ban>,
     /// Bans with an end, soonest first.
     ends: BTreeSet<(Instant, Cidr)>,
-    allow: Nets<()>,
+    allow: Networks,
     max: usize,
     events: VecDeque<BanEvent>,
 }
@@ -93,10 +93,7 @@ impl Bans {
 
     /// Replaces the allow list, and lifts bans that overlap it.
     pub fn set_allowed(&mut self, nets: &[Cidr]) {
-        self.allow = Nets::default();
-        for net in nets {
-            self.allow.insert(*net, ());
-        }
+        self.allow = Networks::new(nets.to_vec());
         let against: Vec<Cidr> =
             self.bans.iter().map(|(net, _)| *net).filter(|n| self.allowed(n).is_some()).collect();
         for net in against {
@@ -106,7 +103,7 @@ impl Bans {
 
     /// Whether the source is on the allow list.
     pub fn is_allowed(&self, addr: IpAddr) -> bool {
-        self.allow.find(addr).is_some()
+        self.allowed(&Cidr::host(addr)).is_some()
     }
 
     /// Adds a ban. It replaces a ban of the same network, unless the new one is automatic and would
@@ -211,7 +208,7 @@ impl Bans {
 
     /// The allowed network that overlaps `net`, if any.
     fn allowed(&self, net: &Cidr) -> Option<Cidr> {
-        self.allow.iter().map(|(a, ())| *a).find(|a| a.covers(net) || net.covers(a))
+        self.allow.overlapping(net)
     }
 
     /// Events may never be read, so their number is bounded: beyond twice the table, reading the

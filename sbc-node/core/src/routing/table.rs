@@ -221,13 +221,18 @@ impl Table {
             table.add_trunk(index, trunk, previous, &mut switched, &mut errors);
         }
         let mut names = HashMap::new();
+        let old_groups = previous.iter().flat_map(|previous| &previous.groups);
+        let gates: HashMap<&str, &Arc<Gate>> =
+            old_groups.map(|group| (&*group.name, &group.gate)).collect();
         let configured = config.groups.len();
         for (index, group) in config.groups.into_iter().enumerate() {
-            table.add_group(index, group, previous, &mut names, &mut errors);
+            let gate = gates.get(&*group.name).map_or_else(Arc::default, |gate| Arc::clone(gate));
+            table.add_group(index, group, gate, &mut names, &mut errors);
         }
         let mut reached = HashSet::new();
+        let realms: HashSet<Arc<str>> = table.trunks().map(|t| t.config.realm.clone()).collect();
         for (index, route) in config.routes.into_iter().enumerate() {
-            table.add_route(index, route, &mut names, &mut reached, &mut errors);
+            table.add_route(index, route, &realms, &mut names, &mut reached, &mut errors);
         }
         for (index, group) in table.groups.iter().enumerate().take(configured) {
             if !reached.contains(&GroupId(index)) {
@@ -311,7 +316,7 @@ impl Table {
         &mut self,
         index: usize,
         config: GroupConfig,
-        previous: Option<&Table>,
+        gate: Arc<Gate>,
         names: &mut HashMap<Arc<str>, GroupId>,
         errors: &mut Errors,
     ) {
@@ -330,6 +335,7 @@ impl Table {
             errors.push(item, BuildErrorKind::NoWeight);
         }
         let mut members: Vec<(u32, TrunkId)> = Vec::with_capacity(config.members.len());
+        let mut seen = HashSet::new();
         for Member { trunk: name, weight } in config.members {
             match self.trunk_by_name(&name) {
                 None => errors.push(item, BuildErrorKind::UnknownTrunk(name)),
@@ -341,15 +347,12 @@ impl Table {
                 {
                     errors.push(item, BuildErrorKind::NoRates(name));
                 }
-                Some(trunk) if members.iter().any(|m| m.1 == trunk.id) => {
+                Some(trunk) if !seen.insert(trunk.id) => {
                     errors.push(item, BuildErrorKind::DuplicateMember(name));
                 }
                 Some(trunk) => members.push((weight, trunk.id)),
             }
         }
-        let gate = previous
-            .and_then(|p| p.groups.iter().find(|g| g.name == config.name))
-            .map_or_else(Arc::default, |g| g.gate.clone());
         self.groups.push(Group {
             name: config.name,
             strategy: config.strategy,
@@ -364,6 +367,7 @@ impl Table {
         &mut self,
         index: usize,
         config: RouteConfig,
+        realms: &HashSet<Arc<str>>,
         names: &mut HashMap<Arc<str>, GroupId>,
         reached: &mut HashSet<GroupId>,
         errors: &mut Errors,
@@ -375,7 +379,7 @@ impl Table {
             }
         }
         for realm in &config.matches.realms {
-            if !self.trunks.iter().flatten().any(|t| t.config.realm == *realm) {
+            if !realms.contains(realm) {
                 errors.push(item, BuildErrorKind::UnknownRealm(realm.clone()));
             }
         }

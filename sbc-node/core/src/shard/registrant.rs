@@ -172,18 +172,20 @@ impl Registrant {
     /// changed ones.
     pub(crate) fn configure(&mut self, cx: &mut OwnCx<'_>) {
         let table = cx.routing.table().clone();
-        let mut gone = self.configured();
+        let staying = self.entries.iter().filter(|(_, entry)| entry.leaving != Leaving::Gone);
+        let mut known: HashMap<_, usize> = staying
+            .map(|(index, entry)| ((entry.trunk.name().clone(), entry.config.aor.clone()), index))
+            .collect();
         for trunk in table.trunks() {
             for (config, shared) in trunk.registrations() {
-                match self.find(trunk.name(), &config.aor) {
-                    Some(index) => {
-                        gone.retain(|known| *known != index);
-                        self.update(cx, index, trunk, config, shared);
-                    }
+                match known.remove(&(trunk.name().clone(), config.aor.clone())) {
+                    Some(index) => self.update(cx, index, trunk, config, shared),
                     None => self.add(cx, trunk, config, shared),
                 }
             }
         }
+        let mut gone: Vec<usize> = known.into_values().collect();
+        gone.sort_unstable();
         for index in gone {
             self.leave(cx, index, Leaving::Gone);
         }
@@ -338,15 +340,6 @@ impl Registrant {
     fn configured(&self) -> Vec<usize> {
         let stays = |(_, entry): &(usize, &Entry)| entry.leaving != Leaving::Gone;
         self.entries.iter().filter(stays).map(|(index, _)| index).collect()
-    }
-
-    fn find(&self, trunk: &str, aor: &str) -> Option<usize> {
-        let is = |(_, entry): &(usize, &Entry)| {
-            **entry.trunk.name() == *trunk
-                && *entry.config.aor == *aor
-                && entry.leaving != Leaving::Gone
-        };
-        self.entries.iter().find(is).map(|(index, _)| index)
     }
 
     fn add(
