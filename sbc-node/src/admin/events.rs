@@ -14,7 +14,7 @@ use tonic::{Request, Status};
 use super::access;
 use super::service::{Api, MethodFuture, Replies};
 use crate::node::Context;
-use sbc_edge::telemetry::events::{LiveEvent, WatchItem, Watcher};
+use sbc_edge::telemetry::events::{KINDS, LiveEvent, WatchItem, Watcher};
 
 /// Maximum number of events on their way to one watcher. Further ones wait in the hub, which is
 /// bounded too.
@@ -60,11 +60,20 @@ pub(super) async fn watch(
     context: Arc<Context>,
     wanted: pb::WatchEventsRequest,
 ) -> Result<Replies<pb::NodeEvent>, Status> {
+    check_kinds(&wanted.kinds)?;
     let watcher = context.events.watch(&wanted.after);
     let watcher = watcher.ok_or_else(|| Status::resource_exhausted("too many watchers"))?;
     let (sender, receiver) = mpsc::channel(ON_THE_WAY);
     tokio::spawn(copy(context, watcher, wanted, sender));
     Ok(Box::pin(ReceiverStream::new(receiver)))
+}
+
+/// Refuses a prefix that no kind has: its watcher would wait for ever.
+fn check_kinds(prefixes: &[String]) -> Result<(), Status> {
+    let is_unknown = |prefix: &&String| !KINDS.iter().any(|kind| kind.starts_with(prefix.as_str()));
+    let Some(unknown) = prefixes.iter().find(is_unknown) else { return Ok(()) };
+    let kinds = KINDS.join(", ");
+    Err(Status::invalid_argument(format!("no kind of event begins with {unknown:?}: {kinds}")))
 }
 
 async fn copy(
@@ -151,5 +160,18 @@ fn convert(event: &LiveEvent) -> pb::NodeEvent {
         details: event.details.iter().map(|(k, v)| ((*k).to_owned(), v.clone())).collect(),
         missed: 0,
         id: event.id.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_that_no_kind_has_is_refused() {
+        assert!(check_kinds(&["call", "registration.", "peer.up"].map(String::from)).is_ok());
+        let refusal = check_kinds(&["ban", "calls"].map(String::from)).unwrap_err();
+        assert_eq!(refusal.code(), tonic::Code::InvalidArgument);
+        assert!(refusal.message().contains("\"calls\""), "{refusal}");
     }
 }

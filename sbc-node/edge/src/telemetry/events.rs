@@ -25,13 +25,61 @@ const KEPT_MAX: usize = 16_384;
 /// The time for which events are recorded after the last watcher has left.
 const KEPT_FOR: Duration = Duration::from_secs(120);
 
+/// Every kind of event that a watcher may get, sorted.
+pub const KINDS: &[&str] = &[
+    "alarm.ended",
+    "alarm.raised",
+    "ban.added",
+    "ban.over",
+    "call.answered",
+    "call.bad-payload",
+    "call.digit",
+    "call.ended",
+    "call.gathered",
+    "call.missed",
+    "call.played",
+    "call.taken",
+    "call.up",
+    "certificate.renewed",
+    "cluster.address-released",
+    "cluster.address-taken",
+    "cluster.calls-given",
+    "cluster.calls-taken",
+    "cluster.drain",
+    "cluster.leader",
+    "cluster.members",
+    "cluster.quorum-lost",
+    "cluster.quorum-regained",
+    "cluster.removed",
+    "console.action",
+    "missed",
+    "peer.down",
+    "peer.up",
+    "recording.failed",
+    "recording.finished",
+    "recording.paused",
+    "recording.resumed",
+    "recording.started",
+    "recording.stopped",
+    "registration.expired",
+    "registration.gone",
+    "registration.refused",
+    "registration.registered",
+    "registration.removed",
+    "request.refused",
+    "resync",
+    "trunk.quality-low",
+    "trunk.quality-ok",
+    "trunk.registration",
+];
+
 /// An event of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LiveEvent {
     /// The id of the event, by which a watcher can resume after it.
     pub id: String,
     pub at_ms: u64,
-    /// A stable word: `call.ended`.
+    /// One of [`KINDS`].
     pub kind: &'static str,
     pub subject: String,
     pub details: Vec<(&'static str, String)>,
@@ -172,6 +220,7 @@ impl EventHub {
         kind: &'static str,
         make: impl FnOnce() -> (String, Vec<(&'static str, String)>),
     ) {
+        debug_assert!(KINDS.contains(&kind), "{kind} is missing in KINDS");
         if !self.is_recording() {
             return;
         }
@@ -338,7 +387,7 @@ mod tests {
     #[tokio::test]
     async fn without_watchers_no_event_is_built() {
         let hub = EventHub::default();
-        hub.publish("x", || panic!("made for nobody"));
+        hub.publish("ban.added", || panic!("made for nobody"));
         let mut watcher = hub.watch("").expect("a free place for a watcher");
         hub.publish("peer.up", || ("carrier".to_owned(), vec![]));
         let Some(WatchItem::Event(seen)) = watcher.next().await else { panic!("no event") };
@@ -355,7 +404,7 @@ mod tests {
         let hub = EventHub::default();
         let mut watcher = hub.watch("").expect("a free place for a watcher");
         for n in 0..BACKLOG + 7 {
-            hub.publish("x", || (n.to_string(), vec![]));
+            hub.publish("ban.added", || (n.to_string(), vec![]));
         }
         assert_eq!(watcher.next().await, Some(WatchItem::Missed(7)));
         assert_eq!(hub.missed(), 7);
@@ -366,19 +415,19 @@ mod tests {
         let hub = EventHub::default();
         let mut watcher = hub.watch("").expect("a free place for a watcher");
         assert!(!watcher.resumed);
-        hub.publish("x", || ("1".to_owned(), vec![]));
+        hub.publish("ban.added", || ("1".to_owned(), vec![]));
         let Some(WatchItem::Event(first)) = watcher.next().await else { panic!("no event") };
         drop(watcher);
-        hub.publish("x", || ("2".to_owned(), vec![]));
+        hub.publish("ban.added", || ("2".to_owned(), vec![]));
         let mut watcher = hub.watch(&first.id).expect("a free place for a watcher");
         assert!(watcher.resumed);
-        hub.publish("x", || ("3".to_owned(), vec![]));
+        hub.publish("ban.added", || ("3".to_owned(), vec![]));
         assert_eq!(number(watcher.next().await), "2");
         assert_eq!(number(watcher.next().await), "3");
         // A watcher cannot resume on another node, or here after too many later events.
         assert!(!EventHub::default().watch(&first.id).expect("a free place for a watcher").resumed);
         for _ in 0..KEPT_MAX {
-            hub.publish("x", || (String::new(), vec![]));
+            hub.publish("ban.added", || (String::new(), vec![]));
         }
         assert!(!hub.watch(&first.id).expect("a free place for a watcher").resumed);
     }
