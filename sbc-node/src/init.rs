@@ -96,8 +96,9 @@ pub fn run(init: &Init) -> Result<(), String> {
 /// Adds platforms to a configuration that exists.
 fn extend(file: &Path, add: &[String], own: &Own) -> Result<(), String> {
     let shown = file.display();
-    let text = std::fs::read_to_string(file)
+    let bytes = std::fs::read(file)
         .map_err(|e| format!("{shown}: {e}; --template NAME makes a new configuration"))?;
+    let text = sbc_files::tables::Text::certain(bytes).map_err(|e| format!("{shown}: {e}"))?;
     let (text, examples) = with_platforms(file, text, add, own)?;
     create(file, &text, true).map_err(|e| format!("{shown}: {e}"))?;
     say!("{shown}: {} added", add.join(", "));

@@ -16,6 +16,7 @@ use sbc_core::ids::HintKey;
 use sbc_core::net::Interface;
 use sbc_core::routing::Table;
 use sbc_core::shard::Core;
+use sbc_files::tables::Text;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
@@ -351,7 +352,9 @@ fn origin(config: &ClusterConfig) -> Origin {
         JoinToken::Key(_) => return Origin::Bootstrap { begin: join.begin, seeds },
         JoinToken::Text(secret) => secret.expose().to_owned(),
         // A node that has joined before needs no token, so the file may be missing.
-        JoinToken::File(path) => std::fs::read_to_string(path).unwrap_or_default(),
+        JoinToken::File(path) => {
+            Text::certain(std::fs::read(path).unwrap_or_default()).unwrap_or_default()
+        }
     };
     Origin::Join { token: token.trim().to_owned(), seeds }
 }
