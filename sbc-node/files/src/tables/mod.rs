@@ -8,12 +8,14 @@
 //! The meaning of a column is not known here. A cell that can be read in two ways is a fault, never
 //! a guess.
 
+mod codes;
 mod date;
 mod faults;
 mod number;
 mod table;
 mod text;
 
+pub use codes::{codes, is_list_separator};
 pub use date::period;
 pub use faults::{Fault, Faults};
 pub use number::{dialled, number, unspoiled, whole};

@@ -1,6 +1,6 @@
-//! The codes in a cell of a rate deck: one, or several in one of the forms that carriers use.
+//! The codes of a rate deck: digits without `+` or an international call prefix.
 
-use sbc_files::tables::{number, trim};
+use sbc_files::tables::{self, trim};
 
 /// The prefixes that a cell names, without `+`. Whether a leading `0` belongs to an international
 /// prefix is decided for the whole deck ([`without_dialled`]).
@@ -8,42 +8,14 @@ use sbc_files::tables::{number, trim};
 /// # Errors
 /// The cell can be read in two ways, or has something else than digits.
 pub(super) fn codes(cell: &str) -> Result<Vec<String>, String> {
-    let cell = trim(cell);
-    if cell.bytes().all(|b| b.is_ascii_digit()) && !cell.is_empty() {
-        return Ok(vec![cell.to_owned()]);
-    }
-    let is_separator = |c: char| c.is_whitespace() || matches!(c, ',' | ';' | '/' | '|' | '&');
-    let parts: Vec<&str> = cell.split(is_separator).filter(|part| !part.is_empty()).collect();
-    let plain = parts.iter().all(|part| part.bytes().all(|b| b.is_ascii_digit()));
-    let several = parts.len() > 1 && (plain || cell.matches('+').count() == parts.len());
-    if !several {
-        return Ok(vec![one(cell)?]);
-    }
-    // Two numbers in `0,012` are a decimal, and in `49 30` the groups of one number.
-    let certain = cell.contains(", ") || cell.contains(';') || cell.contains('+');
-    if certain || parts.iter().all(|part| is_alike(parts[0], part)) {
-        return parts.into_iter().map(one).collect();
-    }
-    Err(format!("\"{cell}\" is one code or several: write 4930, or 49, 30"))
-}
-
-/// Whether two texts are codes of the same country, and not the groups of one number.
-fn is_alike(first: &str, other: &str) -> bool {
-    first.len() > 2 && other.len() > 2 && first.get(..2) == other.get(..2)
-}
-
-fn one(cell: &str) -> Result<String, String> {
-    let number = number(cell)?;
-    let mut groups = cell.split(|c: char| !c.is_ascii_digit()).filter(|group| !group.is_empty());
-    let first = groups.next().unwrap_or("");
-    if groups.any(|group| is_alike(first, group)) {
-        return Err(format!("\"{cell}\" has several codes: write commas between them"));
-    }
-    let digits = number.strip_prefix('+').unwrap_or(&number);
-    if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(format!("\"{cell}\" is not a code such as 4930"));
-    }
-    Ok(digits.to_owned())
+    let digits = |code: &str| {
+        let digits = code.strip_prefix('+').unwrap_or(code);
+        if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
+            return Err(format!("\"{}\" is not a code such as 4930", trim(cell)));
+        }
+        Ok(digits.to_owned())
+    };
+    tables::codes(cell)?.iter().map(|code| digits(code)).collect()
 }
 
 /// Removes the international call prefixes `00` and `011`. A deck of national numbers keeps `011`,
