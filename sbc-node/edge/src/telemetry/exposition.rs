@@ -38,7 +38,7 @@ impl Format {
             if name.trim().eq_ignore_ascii_case("version") {
                 version = Some(value);
             } else if name.trim().eq_ignore_ascii_case("q") {
-                quality = value.parse().ok()?;
+                quality = value.parse().ok().filter(|q| (0.0..=1.0).contains(q))?;
             }
         }
         let format = match (kind.as_str(), version) {
@@ -114,7 +114,25 @@ pub fn without_exemplar(sample: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn rfc9110_12_5_1_the_best_quality_wins_among_any_other_ranges(
+            others in prop::collection::vec("[a-z]{0,4}/?[ -+.-~ä]{0,12}|text/plain;q=(inf|NaN|2|-1|)", 0..4),
+            classic in 1..1_000_u32,
+            open in 1..1_000_u32,
+            blank in " ?",
+        ) {
+            let mut ranges: Vec<String> = others.into_iter().filter(|other| !other.contains('*')).collect();
+            ranges.insert(0, format!("text/plain;{blank}q=0.{classic:03}"));
+            ranges.push(format!("{blank}Application/OpenMetrics-Text{blank};Q=0.{open:03}"));
+            let wanted = if open > classic { Format::OpenMetrics } else { Format::Classic };
+            prop_assert_eq!(Format::accepted([ranges.join(",").as_str()].into_iter()), wanted);
+        }
+    }
 
     #[test]
     fn the_format_is_the_one_that_the_client_prefers() {

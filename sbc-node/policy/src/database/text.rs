@@ -124,7 +124,32 @@ fn numeric(raw: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn a_numeric_keeps_its_value(whole in 0..100_000_000_u32, places in 0..10_000_u16, negative: bool) {
+            let [high, low] = [whole / 10_000, whole % 10_000].map(|group| u16::try_from(group).unwrap());
+            let words = [3, 1, if negative { 0x4000 } else { 0 }, 4, high, low, places];
+            let raw: Vec<u8> = words.iter().flat_map(|word| word.to_be_bytes()).collect();
+            let sign = if negative { "-" } else { "" };
+            prop_assert_eq!(numeric(&raw), Some(format!("{sign}{whole}.{places:04}")));
+        }
+
+        #[test]
+        fn any_bytes_give_a_number_or_a_time_or_an_error(
+            kind in prop::sample::select(vec![Type::NUMERIC, Type::DATE, Type::TIMESTAMP, Type::INT8]),
+            words in prop::collection::vec(prop_oneof![0..4_u16, Just(0x4000), any::<u16>()], 0..8),
+        ) {
+            let raw: Vec<u8> = words.iter().flat_map(|word| word.to_be_bytes()).collect();
+            if let Ok(Shown(text)) = Shown::from_sql(&kind, &raw) {
+                let fits = |c: char| c.is_ascii_digit() || "-.:TZ".contains(c);
+                prop_assert!(text.ends_with("infinity") || text.chars().all(fits), "{text}");
+            }
+        }
+    }
 
     #[test]
     fn values_of_all_common_types_are_read_as_text() {
