@@ -61,6 +61,14 @@ pub(super) enum Command {
         #[command(flatten)]
         period: Period,
     },
+    /// The audit log of the cluster: changes and refused changes, the latest first.
+    Audit {
+        /// Only entries whose account, action or subject contains this text.
+        #[arg(default_value = "", hide_default_value = true)]
+        filter: String,
+        #[command(flatten)]
+        period: Period,
+    },
     /// Calls in progress, and past ones.
     #[command(subcommand)]
     Calls(Calls),

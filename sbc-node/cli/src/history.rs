@@ -1,4 +1,4 @@
-//! `sbcctl calls search` and `sbcctl alarms`: questions to the history of the cluster.
+//! `sbcctl calls search`, `alarms` and `audit`: questions to the history of the cluster.
 
 use clap::builder::PossibleValuesParser;
 use sbc_files::time::{Utc, unix_ms};
@@ -214,6 +214,40 @@ pub(super) async fn alarms(channel: Channel, period: Period, current: bool, json
                 &alarm.node,
                 &alarm.severity,
                 &alarm.text,
+            ]);
+        }
+        rows.print();
+        for gap in gaps(reply.coverage.as_ref()) {
+            eprintln!("{gap}");
+        }
+    })
+}
+
+pub(super) async fn audit(channel: Channel, period: Period, filter: String, json: bool) -> Done {
+    let request = pb::PastEventsRequest {
+        local: false,
+        from_ms: period.since.unwrap_or_default(),
+        to_ms: period.until.unwrap_or_default(),
+        filter,
+        limit: period.limit,
+    };
+    let reply = HistoryClient::new(channel).audit(request).await.map_err(failure)?.into_inner();
+    show(json, &reply, |reply| {
+        let mut rows = output::table(&["time (utc)", "node", "who", "from", "what", "outcome"]);
+        for entry in &reply.entries {
+            // An entry of an earlier release has only an error.
+            let outcome = match (entry.outcome.as_str(), entry.error.as_str()) {
+                (_, "") => "done".to_owned(),
+                ("", error) => format!("failed: {error}"),
+                (word, error) => format!("{word}: {error}"),
+            };
+            rows.add_row([
+                &seconds(entry.at_ms),
+                &entry.node,
+                &entry.account,
+                &format!("{} {}", entry.via, entry.source).trim().to_owned(),
+                &format!("{} {}", entry.action, entry.subject),
+                &outcome,
             ]);
         }
         rows.print();

@@ -72,6 +72,7 @@ pub(super) async fn run(args: Args) -> Done {
         Command::Alarms { current, period } => {
             history::alarms(channel, period, current, json).await
         }
+        Command::Audit { filter, period } => history::audit(channel, period, filter, json).await,
         Command::Calls(command) => calls(channel, command, json).await,
         Command::Cdr(command) => super::cdr::run(channel, command).await,
         Command::Trunks(command) => trunks(channel, command, json).await,

@@ -9,6 +9,8 @@ pub const ROLE_KEY: &str = "sbc-role";
 pub const ACCOUNT_KEY: &str = "sbc-account-bin";
 /// The gRPC metadata with the IP address of the person's browser.
 pub const SOURCE_KEY: &str = "sbc-source";
+/// The gRPC metadata of an error that the answering node has written to its audit log.
+pub const AUDITED_KEY: &str = "sbc-audited";
 
 /// A member of the cluster.
 #[derive(Clone, Debug)]

@@ -27,7 +27,7 @@ pub use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-pub use cluster::{ACCOUNT_KEY, Cluster, Node, ROLE_KEY, SOURCE_KEY};
+pub use cluster::{ACCOUNT_KEY, AUDITED_KEY, Cluster, Node, ROLE_KEY, SOURCE_KEY};
 pub use role::{Role, UnknownRole};
 pub use settings::{Settings, SingleSignOn};
 

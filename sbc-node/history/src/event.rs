@@ -65,6 +65,12 @@ impl Event for pb::AuditEntry {
         self.at_ms
     }
 
+    /// A copy on a node of an earlier release lacks `outcome` and `via`, and is the same entry.
+    fn key(&self) -> u64 {
+        let common = pb::AuditEntry { outcome: String::new(), via: String::new(), ..self.clone() };
+        hash(&common.encode_to_vec())
+    }
+
     fn words(&self) -> String {
         format!("{}\n{}\n{}", self.account, self.action, self.subject)
     }

@@ -1,19 +1,17 @@
-//! Access control of the API: the role that each method needs, and the audit log of changes made
-//! through a console.
+//! Access control of the API: the role that each method needs, and the requests that are audited.
 //!
 //! A client on the socket or on the endpoint with mutual TLS may do everything. A console names the
 //! account and its role in the metadata of each request, and the node that answers checks that role
-//! again.
+//! again. Every method that needs more than the role `view` is audited, whoever calls it.
 
-use sbc_cluster::Caller;
-use sbc_console::{ACCOUNT_KEY, ROLE_KEY, Role, SOURCE_KEY};
-use sbc_files::time::unix_ms;
-use sbc_proto::admin::v1 as pb;
+use sbc_console::{ROLE_KEY, Role};
 use serde_json::Value;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Status};
 
+use super::actor;
 use crate::node::Context;
+use crate::node::audit::{Actor, Change, Via};
 
 /// The endpoint on which a request has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +51,12 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Config", VIEW, &["show"]),
     // `check` and `diff` read any file that the request names.
     ("Config", ADMINISTER, &["check", "diff", "reload"]),
+    ("Erasure", ADMINISTER, &["erase"]),
+    ("Erasure", Needs::Node, &["find_calls", "erase_recordings", "erase_history"]),
     ("Events", VIEW, &["watch"]),
+    ("Export", VIEW, &["call", "search"]),
+    ("Export", ADMINISTER, &["recording"]),
+    ("Export", Needs::Node, &["read_recording"]),
     ("History", VIEW, &["search", "call", "curves", "trunks", "alarms", "registrations", "audit"]),
     ("History", Needs::Node, &["copy"]),
     ("Media", VIEW, &["list"]),
@@ -71,14 +74,29 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Users", ADMINISTER, &["put", "import", "remove", "set", "issue_credentials"]),
 ];
 
+/// The methods that the role `view` may use and that are audited nevertheless.
+const AUDITED_READS: &[(&str, &str)] = &[("Export", "call"), ("Export", "search")];
+
 /// The fields of requests that name the subject of an action. No other field is recorded, because
 /// it may hold a password or DTMF digits.
-const SUBJECT_FIELDS: [&str; 14] = [
-    "id", "name", "user", "aor", "nets", "node", "group", "action", "side", "from", "to", "level",
-    "undo", "cluster",
+const SUBJECT_FIELDS: &[&str] = &[
+    "id", "name", "user", "aor", "net", "nets", "node", "group", "action", "side", "from", "to",
+    "sound", "level", "path", "create", "undo", "cluster", "scope", "format", "part", "dry_run",
 ];
-/// The most characters of an account, an address or a subject that are recorded.
-const TEXT_MAX: usize = 200;
+/// The settings of a user. They are recorded also if empty or false, which turns them off.
+const SETTING_FIELDS: &[&str] = &[
+    "forward",
+    "forward_busy",
+    "forward_no_answer",
+    "forward_offline",
+    "do_not_disturb",
+    "ring_s",
+    "ring_time",
+];
+/// The lists of an import. Only their length is recorded.
+const COUNTED_FIELDS: &[&str] = &["users", "registrations"];
+/// The most items of a list that are recorded.
+const ITEMS_MAX: usize = 10;
 
 fn needs((service, method): (&str, &str)) -> Option<Needs> {
     let mut rows = METHODS.iter();
@@ -90,98 +108,104 @@ pub(super) fn is_restricted(entrance: Entrance, metadata: &MetadataMap) -> bool 
     entrance != Entrance::Operator || metadata.contains_key(ROLE_KEY)
 }
 
-/// Decides whether a request is answered. Returns the entry to [`note`] afterwards, if an account
-/// changes something.
-///
-/// # Errors
-/// The answer to a caller that may not use the method.
-pub(super) fn admit(
+/// The decision about a request.
+pub(super) struct Verdict {
+    /// The answer to a caller that may not use the method.
+    pub(super) refusal: Option<Status>,
+    /// The change to audit with its outcome; `None` if the request only reads.
+    pub(super) change: Option<Change>,
+}
+
+/// Decides whether a request is answered, and whether it is audited. `request` gives its JSON form.
+pub(super) fn judge(
     entrance: Entrance,
     context: &Context,
     method: (&str, &str),
     metadata: &MetadataMap,
     extensions: &Extensions,
-    subject: &dyn Fn() -> String,
-) -> Result<Option<pb::AuditEntry>, Status> {
-    if entrance == Entrance::Members && !is_member(context, extensions) {
-        return Err(Status::permission_denied("the caller is not a member of the cluster"));
-    }
+    request: &dyn Fn() -> Value,
+) -> Verdict {
     let needs = needs(method).unwrap_or(ADMINISTER);
+    let node = (entrance == Entrance::Members).then(|| actor::node(context, extensions));
+    let refusal = match &node {
+        Some(Actor { account: None, .. }) => {
+            Some("the caller is not a member of the cluster".to_owned())
+        }
+        Some(_) | None => missing_right(entrance, needs, metadata),
+    };
+    let refusal = refusal.map(Status::permission_denied);
+    // Nodes copy data to each other, and pass on questions that are audited where they were put.
+    let is_routine = node.is_some() && refusal.is_none() && !metadata.contains_key(ROLE_KEY);
+    if is_routine || (needs == VIEW && !AUDITED_READS.contains(&method)) {
+        return Verdict { refusal, change: None };
+    }
+    let request = request();
+    if refusal.is_none() && only_asks(method, &request) {
+        return Verdict { refusal, change: None };
+    }
+    let actor = match (node, entrance) {
+        (Some(node), _) if node.account.is_none() || !metadata.contains_key(ROLE_KEY) => node,
+        (_, Entrance::Members | Entrance::OwnConsole) => actor::account(Via::Console, metadata),
+        (_, Entrance::Operator) if metadata.contains_key(ROLE_KEY) => {
+            actor::account(actor::operator(extensions).via, metadata)
+        }
+        (_, Entrance::Operator) => actor::operator(extensions),
+    };
+    let action = format!("{}.{}", method.0.to_lowercase(), method.1.replace('_', "-"));
+    Verdict { refusal, change: Some(Change { actor, action, subject: subject(&request) }) }
+}
+
+/// The reason why a known caller may not use a method.
+fn missing_right(entrance: Entrance, needs: Needs, metadata: &MetadataMap) -> Option<String> {
     let Some(role) = metadata.get(ROLE_KEY) else {
         return match (entrance, needs) {
-            (Entrance::Operator, _) | (_, VIEW) | (Entrance::Members, Needs::Node) => Ok(None),
+            (Entrance::Operator, _) | (_, VIEW) | (Entrance::Members, Needs::Node) => None,
             (Entrance::OwnConsole | Entrance::Members, _) => {
-                Err(Status::permission_denied("the request names no role"))
+                Some("the request names no role".to_owned())
             }
         };
     };
-    let role = role.to_str().unwrap_or_default().parse::<Role>();
-    let role = role.map_err(|error| Status::permission_denied(error.to_string()))?;
-    let refusal = match needs {
-        VIEW => return Ok(None),
-        Needs::Role(needed) if role >= needed => None,
-        Needs::Role(needed) => Some(format!("this needs the role {needed}")),
-        Needs::Node => Some("only nodes may ask this".to_owned()),
-    };
-    let account = metadata.get_bin(ACCOUNT_KEY).and_then(|name| name.to_bytes().ok());
-    let source = metadata.get(SOURCE_KEY).and_then(|source| source.to_str().ok());
-    let action = pb::AuditEntry {
-        at_ms: unix_ms(),
-        node: context.node().to_string(),
-        account: one_line(&String::from_utf8_lossy(&account.unwrap_or_default())),
-        source: one_line(source.unwrap_or_default()),
-        action: format!("{}.{}", method.0.to_lowercase(), method.1.replace('_', "-")),
-        subject: subject(),
-        error: String::new(),
-    };
-    let Some(refusal) = refusal.map(Status::permission_denied) else { return Ok(Some(action)) };
-    note(context, action, Some(&refusal));
-    Err(refusal)
+    match (role.to_str().unwrap_or_default().parse::<Role>(), needs) {
+        (Err(unknown), _) => Some(unknown.to_string()),
+        (Ok(role), Needs::Role(needed)) if role >= needed => None,
+        (Ok(_), Needs::Role(needed)) => Some(format!("this needs the role {needed}")),
+        (Ok(_), Needs::Node) => Some("only nodes may ask this".to_owned()),
+    }
 }
 
-/// A connection may outlive the membership of its caller.
-fn is_member(context: &Context, extensions: &Extensions) -> bool {
-    let caller = extensions.get::<Caller>().and_then(|caller| caller.node);
-    let known = caller.zip(context.cluster.as_ref());
-    known.is_some_and(|(node, cluster)| cluster.handle.read(|tables| tables.node(node).is_some()))
+/// Two methods return the present state if their request names no new one.
+fn only_asks(method: (&str, &str), request: &Value) -> bool {
+    match method {
+        ("Node", "log_level") => request["level"] == "",
+        ("Users", "set") => SETTING_FIELDS.iter().all(|field| request[field].is_null()),
+        _ => false,
+    }
 }
 
 /// The subject of a request, from its JSON form: `id=8a3f action=hold`.
-pub(super) fn subject(request: Value) -> String {
+pub(crate) fn subject(request: &Value) -> String {
     let word = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let fields = SUBJECT_FIELDS.into_iter().filter_map(|field| match &request[field] {
+    let names = SUBJECT_FIELDS.iter().filter_map(|&field| match &request[field] {
         Value::Bool(true) => Some(field.to_owned()),
         Value::String(text) if !text.is_empty() => Some(format!("{field}={text}")),
         Value::Number(number) => Some(format!("{field}={number}")),
         Value::Array(items) => {
-            let words: Vec<String> = items.iter().take(TEXT_MAX).map(word).collect();
+            let mut words: Vec<String> = items.iter().take(ITEMS_MAX).map(word).collect();
+            if items.len() > ITEMS_MAX {
+                words.push(format!("and {} more", items.len() - ITEMS_MAX));
+            }
             Some(format!("{field}={}", words.join(",")))
         }
         // A nested message may hold secrets beside its name.
         Value::Object(inner) => inner.get("name").map(|name| format!("{field}={}", word(name))),
         Value::Null | Value::Bool(false) | Value::String(_) => None,
     });
-    one_line(&fields.collect::<Vec<_>>().join(" "))
-}
-
-/// A short text that cannot forge a line of the log.
-fn one_line(text: &str) -> String {
-    sbc_files::printable::line(text).chars().take(TEXT_MAX).collect()
-}
-
-/// Writes an audit entry to the log, the event stream and history.
-pub(super) fn note(context: &Context, mut entry: pb::AuditEntry, failure: Option<&Status>) {
-    entry.error = failure.map(|status| one_line(status.message())).unwrap_or_default();
-    let pb::AuditEntry { account, source, action, subject, error, .. } = &entry;
-    tracing::info!(%account, %source, %action, %subject, %error, "an action in the console");
-    context.events.publish("console.action", || {
-        let details =
-            [("source", source), ("action", action), ("subject", subject), ("error", error)];
-        (account.clone(), details.map(|(key, value)| (key, value.clone())).into())
-    });
-    if let Some(history) = &context.history {
-        history.add(pb::HistoryCopy { audit: vec![entry], ..pb::HistoryCopy::default() });
-    }
+    let settings = SETTING_FIELDS.iter().filter(|&&field| !request[field].is_null());
+    let settings = settings.map(|&field| format!("{field}={}", word(&request[field])));
+    let counts = COUNTED_FIELDS
+        .iter()
+        .filter_map(|&field| Some(format!("{field}={}", request[field].as_array()?.len())));
+    names.chain(settings).chain(counts).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
@@ -239,11 +263,13 @@ mod tests {
     }
 
     #[test]
-    fn a_subject_has_no_secrets_and_no_line_ends() {
+    fn a_subject_names_what_changes_and_has_no_secrets() {
         let request = json!({
-            "id": "8a\n3f", "side": "", "nets": ["192.0.2.1", "192.0.2.2"], "undo": true, "cluster": false,
+            "id": "8a3f", "side": "", "nets": ["192.0.2.1", "192.0.2.2"], "undo": true, "cluster": false,
             "user": { "name": "alice", "ha1": "secret" }, "keys": "1234", "toml": "password",
+            "forward": "", "forward_busy": null, "do_not_disturb": false, "users": [{ "ha1": "secret" }],
         });
-        assert_eq!(subject(request), "id=8a 3f user=alice nets=192.0.2.1,192.0.2.2 undo");
+        let named = "id=8a3f user=alice nets=192.0.2.1,192.0.2.2 undo";
+        assert_eq!(subject(&request), format!("{named} forward= do_not_disturb=false users=1"));
     }
 }

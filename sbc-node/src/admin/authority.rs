@@ -11,6 +11,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
+use tokio::net::unix::UCred;
 use tonic::transport::server::Connected;
 
 /// Length of the connection preface, `PRI * HTTP/2.0` and the lines after it (RFC 9113 §3.4).
@@ -85,9 +86,11 @@ impl AsyncWrite for Repaired {
 }
 
 impl Connected for Repaired {
-    type ConnectInfo = ();
+    type ConnectInfo = Option<UCred>;
 
-    fn connect_info(&self) {}
+    fn connect_info(&self) -> Option<UCred> {
+        self.stream.peer_cred().ok()
+    }
 }
 
 /// Cuts a stream into frames. Only frames with headers wait until they are whole.

@@ -8,6 +8,7 @@ use sbc_proto::admin::v1::config_server::Config;
 use tonic::Status;
 
 use super::convert;
+use super::outcome::after_a_part;
 use super::service::service;
 use crate::config::{self, Problem};
 use crate::node::Context;
@@ -87,7 +88,8 @@ async fn reload(
     let outcome = context.reload().await;
     outcome.log();
     if outcome.applied && request.cluster {
-        context.reload_others().await.map_err(Status::unavailable)?;
+        let asked = context.reload_others().await;
+        asked.map_err(|why| after_a_part(Status::unavailable(why)))?;
     }
     Ok(pb::ReloadConfigReply {
         applied: outcome.applied,

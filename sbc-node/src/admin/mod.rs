@@ -2,10 +2,11 @@
 //! for the consoles of all members.
 //!
 //! One file per service: its `service!` lists the methods, and a function of the same name handles
-//! each. `access.rs` has the role that each method needs, `server.rs` listens, and
-//! `convert.rs` builds messages that several services use.
+//! each. `access.rs` has the role that each method needs, `service.rs` audits the changes,
+//! `server.rs` listens, and `convert.rs` builds messages that several services use.
 
-mod access;
+pub(crate) mod access;
+mod actor;
 mod authority;
 mod bans;
 mod calls;
@@ -18,6 +19,7 @@ mod events;
 pub mod history;
 mod media;
 mod nodes;
+mod outcome;
 mod prompts;
 mod registrations;
 mod routes;
@@ -27,3 +29,4 @@ mod takeover;
 mod trunks;
 mod users;
 pub mod web;
+mod web_audit;

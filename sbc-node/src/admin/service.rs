@@ -4,11 +4,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use sbc_console::AUDITED_KEY;
 use serde::Serialize;
 use tokio_stream::Stream;
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
-use super::access::{self, Entrance};
+use super::access::{self, Entrance, Verdict};
+use super::outcome;
 use crate::node::Context;
 
 /// Implements every service of the API.
@@ -19,7 +22,8 @@ pub(super) struct Api {
 }
 
 impl Api {
-    /// Runs `handler` if the caller may use the method. Notes what a console's account has changed.
+    /// Runs `handler` if the caller may use the method. Every request passes here, so every change
+    /// and every refusal of one is audited.
     pub(super) fn answer<Q, R, F>(
         &self,
         method: (&'static str, &'static str),
@@ -31,30 +35,35 @@ impl Api {
         R: Send + 'static,
         F: Future<Output = Result<R, Status>> + Send + 'static,
     {
-        let subject =
-            || access::subject(serde_json::to_value(request.get_ref()).unwrap_or_default());
-        let action = match access::admit(
+        let Verdict { refusal, change } = access::judge(
             self.entrance,
             &self.context,
             method,
             request.metadata(),
             request.extensions(),
-            &subject,
-        ) {
-            Ok(action) => action,
-            Err(status) => return Box::pin(std::future::ready(Err(status))),
+            &|| serde_json::to_value(request.get_ref()).unwrap_or_default(),
+        );
+        let work: BoxFuture<'static, _> = match refusal {
+            Some(status) => Box::pin(std::future::ready(Err(status))),
+            None => Box::pin(handler(Arc::clone(&self.context), request.into_inner())),
         };
-        let work: BoxFuture<'static, _> =
-            Box::pin(handler(Arc::clone(&self.context), request.into_inner()));
-        let Some(action) = action else {
+        let Some(change) = change else {
             return Box::pin(async move { work.await.map(Response::new) });
         };
-        // Run in a separate task, so that the action is audited even if the caller disconnects.
+        // Run in a separate task, so that the change is audited even if the caller disconnects.
         let context = Arc::clone(&self.context);
         let task = tokio::spawn(async move {
-            let result = work.await;
-            access::note(&context, action, result.as_ref().err());
-            result.map(Response::new)
+            match work.await {
+                Ok(reply) => {
+                    context.audit(&change, &outcome::of_reply(&reply));
+                    Ok(Response::new(reply))
+                }
+                Err(mut status) => {
+                    context.audit(&change, &outcome::of_error(&status));
+                    status.metadata_mut().insert(AUDITED_KEY, MetadataValue::from_static("yes"));
+                    Err(status)
+                }
+            }
         });
         Box::pin(async move { task.await.map_err(|error| Status::internal(error.to_string()))? })
     }

@@ -15,7 +15,8 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::serve::ListenerExt as _;
+use axum::{Extension, Json, Router};
 use bytes::Bytes;
 use sbc_files::tls;
 use sbc_proto::admin::v1 as pb;
@@ -30,12 +31,11 @@ use tokio_rustls::server::TlsStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
-use super::{calls, events, history, registrations, server, users};
+use super::web_audit::{self, BODY_BYTES_MAX};
+use super::{calls, events, history, outcome, registrations, server, users};
 use crate::config::ControlConfig;
 use crate::node::Context;
 
-/// Largest body of a request.
-const BODY_BYTES_MAX: usize = 16 * 1024;
 /// The keep-alive interval of an idle event stream.
 const ALIVE_EVERY: Duration = Duration::from_secs(15);
 
@@ -50,7 +50,7 @@ pub fn start(
 ) -> anyhow::Result<()> {
     let bound = runtime.block_on(TcpListener::bind(config.listen));
     let listener = bound.with_context(|| format!("control on {}", config.listen))?;
-    let service = router(context);
+    let service = router(context).into_make_service_with_connect_info::<SocketAddr>();
     let Some((certificate, key)) = &config.tls else {
         runtime.spawn(async move { axum::serve(listener, service).await });
         return Ok(());
@@ -60,7 +60,9 @@ pub fn start(
     let address = listener.local_addr()?;
     let (sender, streams) = mpsc::channel(1);
     runtime.spawn(server::accept(listener, acceptor, sender));
-    runtime.spawn(async move { axum::serve(Secured { streams, address }, service).await });
+    // axum passes on the peer's address only for its own kinds of listener.
+    let listener = Secured { streams, address }.tap_io(|_| ());
+    runtime.spawn(async move { axum::serve(listener, service).await });
     Ok(())
 }
 
@@ -103,6 +105,7 @@ fn router(context: &Arc<Context>) -> Router {
         .route("/v1/users/{name}/credentials", post(credentials))
         .route("/v1/users/{name}/waiting", post(waiting))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+        .layer(from_fn_with_state(Arc::clone(context), web_audit::audited))
         .layer(from_fn_with_state(Arc::clone(context), authorize))
         .with_state(Arc::clone(context))
 }
@@ -114,10 +117,12 @@ async fn authorize(State(context): State<Arc<Context>>, request: Request, next: 
     let wanted = running.config.control.as_ref().map(|api| Sha256::digest(api.token.expose()));
     let credentials = request.headers().get(header::AUTHORIZATION);
     let given = credentials.and_then(|value| bearer_token(value.as_bytes()));
-    match given.is_some_and(|token| Some(Sha256::digest(token)) == wanted) {
-        true => next.run(request).await,
-        false => Fault(Status::unauthenticated("the token is missing or wrong")).into_response(),
+    if given.is_some_and(|token| Some(Sha256::digest(token)) == wanted) {
+        return next.run(request).await;
     }
+    let reason = "the token is missing or wrong";
+    web_audit::stranger(&context, &request, reason);
+    Fault(Status::unauthenticated(reason)).into_response()
 }
 
 /// RFC 9110 §11.1, §11.4: the scheme has no letter case, and one or more spaces follow it.
@@ -147,7 +152,8 @@ impl IntoResponse for Fault {
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        (status, Json(json!({ "error": self.0.message() }))).into_response()
+        let body = Json(json!({ "error": self.0.message() }));
+        (status, Extension(outcome::of_error(&self.0)), body).into_response()
     }
 }
 
@@ -317,8 +323,11 @@ fn read<T: Default + serde::de::DeserializeOwned>(body: &Bytes) -> Result<T, Fau
     if body.is_empty() {
         return Ok(T::default());
     }
-    let read = serde_json::from_slice(body);
-    read.map_err(|error| Status::invalid_argument(format!("the body: {error}")).into())
+    serde_json::from_slice(body).map_err(|error| {
+        let mut status = Status::invalid_argument(format!("the body: {error}"));
+        status.set_source(Arc::new(error));
+        Fault(status)
+    })
 }
 
 #[derive(Deserialize)]

@@ -15,6 +15,7 @@ use sbc_proto::admin::v1::AlarmEntry;
 use tokio::sync::Mutex;
 
 use super::alarms;
+use super::audit::AuditLog;
 use super::owners::Absences;
 use super::recordings::Recordings;
 use super::reload::{Reloads, Running};
@@ -101,6 +102,7 @@ pub struct Context {
     pub(crate) reloading: Mutex<()>,
     pub(crate) reloads: Arc<Reloads>,
     pub(super) absences: Absences,
+    pub(super) audit_log: AuditLog,
     pub(super) open_alarms: std::sync::Mutex<Vec<AlarmEntry>>,
     /// The certificates of management, API and console, each with the name of its listener.
     pub(super) listener_certificates: std::sync::Mutex<Vec<(&'static str, Arc<OwnCertificate>)>>,
@@ -126,6 +128,7 @@ impl Context {
             reloading: Mutex::new(()),
             reloads: components.metrics.with(Arc::default()),
             absences: Absences::default(),
+            audit_log: AuditLog::default(),
             open_alarms: std::sync::Mutex::default(),
             listener_certificates: std::sync::Mutex::default(),
             state: AtomicU8::new(0),

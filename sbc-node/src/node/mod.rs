@@ -6,6 +6,7 @@
 
 mod alarm_log;
 mod alarms;
+pub(crate) mod audit;
 pub mod cdr_search;
 mod certificates;
 mod context;

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_cluster::{Command, Event};
+use sbc_cluster::{Command, Event, NodeId};
 use sbc_files::time::unix_ms;
 
+use super::audit::Via;
 use super::context::Context;
 
 /// The setting that changes when all nodes are to reload: `NODE TIME`, with the node that asks.
@@ -33,17 +34,22 @@ impl Context {
     pub(crate) async fn follow_reloads(self: Arc<Self>) {
         let Some(cluster) = &self.cluster else { return };
         let mut events = cluster.handle.subscribe();
-        let own = format!("{} ", cluster.handle.id().0);
         while let Some(event) = events.next().await {
             if event != Event::SettingChanged(RELOAD.to_owned()) {
                 continue;
             }
-            let by_us = cluster.handle.read(|tables| {
-                tables.setting(RELOAD).is_none_or(|value| value.starts_with(own.as_bytes()))
+            let asker = cluster.handle.read(|tables| {
+                let value = str::from_utf8(tables.setting(RELOAD)?).ok()?;
+                let id = NodeId(value.split(' ').next()?.parse().ok()?);
+                Some((id, tables.node(id).map_or_else(|| id.to_string(), |row| row.name.clone())))
             });
-            if !by_us {
+            if let Some((id, name)) = asker
+                && id != cluster.handle.id()
+            {
                 tracing::info!("another node asks for a reload");
-                self.reload().await.log();
+                let result = self.reload().await;
+                result.log();
+                self.audit_reload(Via::Cluster, format!("node {name}"), &result);
             }
         }
     }

@@ -24,6 +24,7 @@ use tokio::sync::oneshot;
 
 use crate::config;
 use crate::history::copies;
+use crate::node::audit::Via;
 use crate::node::{Context, NodeState};
 use sbc_edge::shard::command::Command;
 use sbc_edge::telemetry::log::{self, LogControl};
@@ -209,6 +210,7 @@ async fn supervise(
                 context.cdrs.reopen();
                 let outcome = context.reload().await;
                 outcome.log();
+                context.audit_reload(Via::Signal, "SIGHUP".to_owned(), &outcome);
                 supervisor.ready();
             }
             _ = clock.tick() => set_clocks(&context),

@@ -111,7 +111,7 @@ fn an_unwanted_caller_is_screened_out() {
 }
 
 /// Sends a request to the API; returns the status and the body.
-fn ask(control: SocketAddr, token: &str, request: &str, body: &str) -> (u16, Value) {
+pub(crate) fn ask(control: SocketAddr, token: &str, request: &str, body: &str) -> (u16, Value) {
     let mut stream = TcpStream::connect(control).unwrap();
     let length = body.len();
     write!(

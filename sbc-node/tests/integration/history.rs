@@ -174,13 +174,15 @@ fn a_role_is_checked_again_and_what_it_did_is_recorded() {
         let lines = entries
             .iter()
             .map(|e| format!("{} {} {}: {}", e.account, e.action, e.subject, e.error));
-        (entries.len() == 4).then(|| lines.collect())
+        (entries.len() == 5).then(|| lines.collect())
     });
     done.sort();
     let wanted = [
         "ann config.reload : this needs the role administer",
         "ann history.copy : only nodes may ask this",
         "ann trunks.disable name=carrier: ",
+        "ann trunks.disable name=carrier: there is no role \"root\": the roles are view, operate and \
+         administer",
         "ann trunks.disable name=carrier: this needs the role operate",
     ];
     assert_eq!(done, wanted);

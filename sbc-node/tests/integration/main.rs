@@ -4,6 +4,7 @@
 mod admin;
 mod again;
 mod applications;
+mod audit;
 mod billing;
 mod certificates;
 mod common;

@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::period::Period;
 use crate::ask::{Ask, rpc};
-use crate::show::inline::{Inline, badge, code, prose, state, text};
+use crate::show::inline::{Inline, badge, code, join, prose, state, text};
 use crate::show::table::{Choices, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
@@ -115,14 +115,21 @@ fn audit(entries: &[pb::AuditEntry]) -> Table {
         table.row([
             Time::short(entry.at_ms).into(),
             text(&entry.account),
-            code(&entry.source),
+            join([text(&entry.via), code(&entry.source)], " "),
             text(&entry.node),
             text(&entry.action) + " " + code(&entry.subject),
-            match entry.error.as_str() {
-                "" => badge(Tone::Good, "done"),
-                error => state("failed").detail(error),
-            },
+            outcome(entry),
         ]);
     }
     table
+}
+
+/// An entry of an earlier release has only an error.
+fn outcome(entry: &pb::AuditEntry) -> Inline {
+    match (entry.outcome.as_str(), entry.error.as_str()) {
+        ("" | "done", "") => badge(Tone::Good, "done"),
+        ("", error) => state("failed").detail(error),
+        (word @ ("refused" | "failed"), error) => state(word).detail(error),
+        (word, error) => badge(Tone::Warn, word).detail(error),
+    }
 }
