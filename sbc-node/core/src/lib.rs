@@ -12,6 +12,7 @@ pub mod contract;
 pub mod dialog;
 pub mod elsewhere;
 pub mod fuzz;
+pub mod grounds;
 pub mod guard;
 pub mod ids;
 mod invite_dialog;

@@ -188,11 +188,13 @@ impl SendError {
 }
 
 /// The reason why a connection that we opened could not be secured. The log of the edge has the
-/// details, such as names and dates.
+/// details, such as names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TlsFault {
-    Expired,
-    NotYetValid,
+    /// With the end of the certificate's validity in Unix milliseconds, if it is known.
+    Expired(Option<u64>),
+    /// With its beginning.
+    NotYetValid(Option<u64>),
     OtherName,
     UnknownAuthority,
     /// Any other fault of the peer's certificate.
@@ -210,13 +212,29 @@ pub enum TlsFault {
 }
 
 impl TlsFault {
+    /// The fault as a stable word for CDRs.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            TlsFault::Expired(_) => "expired",
+            TlsFault::NotYetValid(_) => "not-yet-valid",
+            TlsFault::OtherName => "other-name",
+            TlsFault::UnknownAuthority => "unknown-authority",
+            TlsFault::Certificate => "certificate",
+            TlsFault::OurCertificate => "our-certificate",
+            TlsFault::Incompatible => "incompatible",
+            TlsFault::NoTls => "no-tls",
+            TlsFault::Closed => "closed",
+            TlsFault::NotConfigured => "not-configured",
+        }
+    }
+
     /// The fault as a phrase for operators.
     pub fn words(self) -> &'static str {
         match self {
-            TlsFault::Expired => {
+            TlsFault::Expired(_) => {
                 "TLS failed: the peer's certificate has expired, or the clock of this machine is wrong"
             }
-            TlsFault::NotYetValid => {
+            TlsFault::NotYetValid(_) => {
                 "TLS failed: the peer's certificate is not valid yet, or the clock of this machine is wrong"
             }
             TlsFault::OtherName => "TLS failed: the peer's certificate is for another name",

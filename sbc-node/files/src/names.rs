@@ -7,15 +7,32 @@ use unicode_normalization::char::is_combining_mark;
 
 use crate::printable;
 
-/// The user part of a URI as it is written, the number of a `tel:` URI, or else the host.
-pub fn user_part(uri: &str) -> &str {
-    let rest = match uri.split_once(':') {
-        Some((scheme, rest)) if scheme.bytes().all(|byte| byte.is_ascii_alphabetic()) => rest,
-        Some(_) | None => uri,
+/// The user part of a URI as it is written, or the number of a `tel:` URI: `+4930` of
+/// `sip:+4930;npdi@example.com` and of `tel:+4930;npdi`. `None` if the URI has neither.
+pub fn number(uri: &str) -> Option<&str> {
+    let (scheme, rest) = split_scheme(uri);
+    let user = match rest.split_once('@') {
+        Some((user, _)) => user,
+        None if scheme.eq_ignore_ascii_case("tel") => rest,
+        None => return None,
     };
-    // RFC 3261 §19.1.1: a password may follow the user.
-    let ends: &[char] = if rest.contains('@') { &['@', ';', ':'] } else { &[';'] };
-    rest.split(ends).next().unwrap_or(rest)
+    // RFC 3261 §19.1.1: parameters and a password may follow the user.
+    user.split([';', ':']).next()
+}
+
+/// The [`number`] of a URI, or else its host. A bare name stays as it is.
+pub fn user_part(uri: &str) -> &str {
+    let (_, rest) = split_scheme(uri);
+    number(uri).or_else(|| rest.split([';', '?']).next()).unwrap_or(rest)
+}
+
+fn split_scheme(uri: &str) -> (&str, &str) {
+    match uri.split_once(':') {
+        Some((scheme, rest)) if scheme.bytes().all(|byte| byte.is_ascii_alphabetic()) => {
+            (scheme, rest)
+        }
+        Some(_) | None => ("", uri),
+    }
 }
 
 /// The user part of a URI for people: `jürgen` for `sip:j%C3%BCrgen@example.net`.

@@ -217,6 +217,7 @@ pub struct Attempt {
     pub said: Option<String>,
     pub limit: Option<Limit>,
     pub tls_fault: Option<TlsFault>,
+    pub certificate_time: Option<Utc>,
     #[serde(flatten)]
     pub unknown: Unknown,
 }
@@ -229,6 +230,8 @@ pub struct Limit {
     pub setting: String,
     /// The value of the key, as the configuration spells it.
     pub value: String,
+    /// The part of the value that the node could use, if the cluster had given it less than all.
+    pub share: Option<String>,
     /// The owner of the key, such as `trunk carrier`.
     pub of: String,
     #[serde(flatten)]

@@ -249,7 +249,7 @@ async fn explain_offline(context: Arc<Context>, reply: &mut pb::PastCallReply) {
         && let Some(end) = RegistrationEnd::named(&last.change)
     {
         let before_ms = summary.started_ms.saturating_sub(last.at_ms);
-        let finding = story::offline(user, end, &last.reason, before_ms);
+        let finding = story::offline(user, end, &last.reason, &last.source, before_ms);
         summary.finding = finding.what;
         summary.advice = finding.advice;
     }

@@ -96,6 +96,8 @@ pub(super) fn registration(at_ms: u64, node: &str, changed: &Changed) -> pb::Reg
         aor: changed.aor.to_string(),
         change: end.map_or("registered", RegistrationEnd::as_str).to_owned(),
         reason: end.map_or("", RegistrationEnd::words).to_owned(),
+        source: changed.by.as_ref().map(|by| by.address.to_string()).unwrap_or_default(),
+        user_agent: changed.by.as_ref().map(|by| by.user_agent.to_string()).unwrap_or_default(),
         ..pb::RegistrationChange::default()
     }
 }
@@ -113,6 +115,7 @@ pub(super) fn refused_registration(
         change: RegistrationEnd::Refused.as_str().to_owned(),
         reason: refused.why.to_string(),
         source: refused.source.to_string(),
+        user_agent: refused.user_agent.to_string(),
         ..pb::RegistrationChange::default()
     }
 }

@@ -19,6 +19,7 @@ use sbc_core::script::Source;
 use sbc_core::shard::Core;
 use sbc_core::sip::{self, HeaderName, Limits, Message, Method};
 
+use sbc_files::names::user_part;
 use serde_json::Value;
 
 use super::Call;
@@ -135,7 +136,7 @@ impl<'c> Stage<'c> {
             let mut users = (*registrar.users).clone();
             for name in call.registered.iter().chain([&call.caller]) {
                 let domain = domain_of(config, name);
-                let name = user_of(name);
+                let name = user_part(name);
                 let (key, realm) = match registrar.policy.tenants {
                     true => (format!("{name}@{domain}"), &domain),
                     false => (name.to_owned(), &auth.realm),
@@ -231,9 +232,9 @@ impl<'c> Stage<'c> {
             outcome.why = self.refused;
         }
         if let Some(request) = &self.last_request {
-            user_of(request.request_uri_str()).clone_into(&mut outcome.called);
+            user_part(request.request_uri_str()).clone_into(&mut outcome.called);
             let from = request.from().map_or("", |from| from.uri_str);
-            user_of(from).clone_into(&mut outcome.caller);
+            user_part(from).clone_into(&mut outcome.caller);
         }
         outcome.request = self.last_request;
         Ok(outcome)
@@ -262,7 +263,7 @@ impl<'c> Stage<'c> {
         let interface = trunk.config.interface;
         let address = self.address_of(&format!("phone {user}"), self.is_v4(interface));
         let flow = self.flow(interface, None, SocketAddr::new(address, 5060))?;
-        let (domain, user) = (domain_of(self.config, user), user_of(user));
+        let (domain, user) = (domain_of(self.config, user), user_part(user));
         let register = Request {
             method: Method::Register,
             uri: format!("sip:{domain}"),
@@ -301,7 +302,7 @@ impl<'c> Stage<'c> {
                 Some(407) => (HeaderName::ProxyAuthenticate, HeaderName::ProxyAuthorization),
                 _ => return Ok(Some((request.cseq, reply))),
             };
-            let username = user_of(user).to_owned();
+            let username = user_part(user).to_owned();
             let account = Account { username, password: PASSWORD.to_owned(), realm: None };
             let Ok(mut answerer) = Answerer::choose(reply.lines(challenge), &account) else {
                 return Ok(Some((request.cseq, reply)));
@@ -596,13 +597,6 @@ fn domain_of(config: &Config, user: &str) -> String {
         .or(policy.domains.first().map(|first| &**first))
         .unwrap_or("localhost")
         .to_ascii_lowercase()
-}
-
-/// The user part of a URI, or of a bare name.
-fn user_of(text: &str) -> &str {
-    let schemes = ["sip:", "sips:", "tel:"];
-    let rest = schemes.iter().find_map(|scheme| text.strip_prefix(scheme)).unwrap_or(text);
-    rest.split(['@', ';']).next().unwrap_or(rest)
 }
 
 /// The offer of a caller whose trunk protects its media in this way.

@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use super::call::{Call, Leg, Phase, Trying};
 use super::env::WallClock;
+use super::offer_answer::answer::codecs_of;
 use super::offer_answer::encryption::note_encryptions;
+use super::offer_answer::formats;
 use super::offer_answer::processing::note_transcodings;
 use crate::call_id::CallId;
 use crate::contract::{CdrLeg, RecordingState};
@@ -29,7 +31,8 @@ pub enum CallState {
 pub struct LegSummary {
     /// As the CDR will have it if the call ends now.
     pub leg: CdrLeg,
-    /// Name of the codec or format of each live stream in our last SDP.
+    /// Name of the codec or format in use in each live stream; before the answer, the first of
+    /// our offer.
     pub codecs: Vec<String>,
 }
 
@@ -77,6 +80,7 @@ impl CallSummary {
             Phase::Up(_) => (CallState::Up, None),
             Phase::Ending(_) => (CallState::Ending, None),
         };
+        let answered = call.media.codecs(call.a.sdp.local());
         CallSummary {
             id: call.key.id,
             state,
@@ -88,8 +92,8 @@ impl CallSummary {
             nas: call.facts.billing.nas,
             started_ms: call.facts.started_ms,
             answered_ms: call.facts.answered_ms,
-            a: leg(&call.a),
-            b: call.phase.b().or(trying).map(leg),
+            a: leg(&call.a, &answered),
+            b: call.phase.b().or(trying).map(|b| leg(b, &answered)),
             media: call.media.open.then_some(call.media.id),
             replicated: call.facts.replicated,
             recording: call.recordings.state(),
@@ -105,9 +109,10 @@ impl CallSummary {
     }
 }
 
-fn leg(leg: &Leg) -> LegSummary {
-    LegSummary {
-        leg: CdrLeg::of(leg),
-        codecs: super::offer_answer::answer::codecs_of(leg.sdp.local()),
+fn leg(leg: &Leg, answered: &[String]) -> LegSummary {
+    let mut codecs = formats::in_use(&leg.sdp, answered);
+    if codecs.is_empty() {
+        codecs = codecs_of(leg.sdp.local());
     }
+    LegSummary { leg: CdrLeg::of(leg), codecs }
 }

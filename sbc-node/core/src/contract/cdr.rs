@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::recording::{RecordingFailure, RecordingPart};
 use crate::call_id::CallId;
+use crate::grounds::{Grounds, LimitReached};
 use crate::media::{Side, StreamStats};
 use crate::net::{SendError, TlsFault};
 use crate::routing::RejectCause;
@@ -207,7 +208,7 @@ pub fn billable_s(duration_ms: u64) -> u64 {
 pub struct Refused {
     pub cause: RejectCause,
     /// The trunks, route or limit concerned; may be empty.
-    pub about: Box<str>,
+    pub about: Box<Grounds>,
 }
 
 /// One leg as a CDR shows it.
@@ -244,7 +245,7 @@ pub enum AttemptCause {
     /// Another target answered, or the caller gave up.
     Cancelled,
     /// The trunk or its group is at its limit.
-    Full,
+    Full(Option<Box<LimitReached>>),
     /// All servers of the target have asked for no calls for a while (503 with Retry-After).
     Closed,
     /// The call is for a `sips:` URI, and the target is not reached over TLS.
@@ -278,6 +279,10 @@ impl CdrAttempt {
 }
 
 impl AttemptCause {
+    pub(crate) fn full(grounds: Grounds) -> AttemptCause {
+        AttemptCause::Full(grounds.limit.map(Box::new))
+    }
+
     fn words(&self) -> String {
         let words = match self {
             AttemptCause::Unresolved(host) => return format!("the name {host} does not resolve"),
@@ -288,7 +293,7 @@ impl AttemptCause {
             AttemptCause::NoAnswer => "it rang for too long",
             AttemptCause::Cancelled => "cancelled: the caller gave up or another target answered",
             AttemptCause::Closed => "its servers have asked for a pause (503 with Retry-After)",
-            AttemptCause::Full => "a limit of the trunk or group is reached",
+            AttemptCause::Full(_) => "a limit of the trunk or group is reached",
             AttemptCause::Insecure => "the trunk has no TLS for a sips call",
             AttemptCause::Codec(why) => why,
             AttemptCause::Media => "no media port or address for the trunk",
@@ -310,7 +315,7 @@ impl AttemptCause {
             AttemptCause::Silent => "silent",
             AttemptCause::NoAnswer => "no-answer",
             AttemptCause::Cancelled => "cancelled",
-            AttemptCause::Full => "full",
+            AttemptCause::Full(_) => "full",
             AttemptCause::Closed => "closed",
             AttemptCause::Insecure => "insecure",
             AttemptCause::Codec(_) => "codec",

@@ -15,6 +15,8 @@ pub struct RefusedRequest {
     pub from: Box<str>,
     pub source: SocketAddr,
     pub transport: Transport,
+    /// The beginning of User-Agent; empty if there is none.
+    pub user_agent: Box<str>,
     /// The answer; 0 if there was none.
     pub status: u16,
     /// The reason, as a phrase for operators.

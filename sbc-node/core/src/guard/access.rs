@@ -92,12 +92,13 @@ impl AccessList {
 
     /// The decision for a request.
     pub fn decide(&self, origin: &Origin<'_>, method: &str) -> Access {
-        for rule in &self.rules {
-            if rule.fits(origin) && rule.names(method) {
-                return rule.access;
-            }
-        }
-        self.otherwise
+        let rule = self.rule_for(origin, method).and_then(|index| self.rules.get(index));
+        rule.map_or(self.otherwise, |rule| rule.access)
+    }
+
+    /// The index of the rule that decides on a request.
+    pub(super) fn rule_for(&self, origin: &Origin<'_>, method: &str) -> Option<usize> {
+        self.rules.iter().position(|rule| rule.fits(origin) && rule.names(method))
     }
 }
 

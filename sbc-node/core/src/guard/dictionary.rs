@@ -83,6 +83,11 @@ impl Dictionary {
         }
     }
 
+    /// The failed authentications of a source in its period so far.
+    pub fn failures(&self, source: IpAddr) -> u16 {
+        self.sources.get(&source.to_canonical()).map_or(0, |record| record.failures)
+    }
+
     pub fn len(&self) -> usize {
         self.sources.len()
     }

@@ -82,6 +82,8 @@ pub struct Finding {
     pub kind: FraudKind,
     pub severity: Severity,
     pub value: u32,
+    /// The critical threshold of this kind.
+    pub critical: Option<u32>,
     /// The call is to be refused.
     pub block: bool,
     /// The user was below this threshold before, so the finding is logged.
@@ -167,7 +169,8 @@ impl Fraud {
                 let before = worst.as_ref().map(|(f, ..)| (f.severity, f.block, f.rising));
                 if Some((severity, block, rising)) > before {
                     let profile = profile.name.clone();
-                    let found = Finding { profile, kind, severity, value, block, rising };
+                    let critical = threshold.critical;
+                    let found = Finding { profile, kind, severity, value, critical, block, rising };
                     worst = Some((found, (index, user), at));
                 }
             }

@@ -14,6 +14,7 @@ mod bans;
 mod country;
 mod counts;
 mod dictionary;
+mod explain;
 mod fraud;
 mod nets;
 mod overload;
@@ -35,6 +36,7 @@ use serde::Deserialize;
 use crate::cidr::Cidr;
 use crate::net::Flow;
 
+use explain::Guessed;
 use stripe::Stripe;
 
 pub use crate::zone::{NoZone, Zone};
@@ -43,6 +45,7 @@ pub use bans::{Ban, BanError, BanEvent, BanReason, Bans};
 pub use country::{Countries, Country, CountryFileError, NoCountry};
 pub use counts::Counts;
 pub use dictionary::{Dictionary, DictionaryConfig};
+pub use explain::{DICTIONARY_AUTHOR, RefusingRule};
 pub use fraud::{Finding, Fraud, FraudKind, FraudProfile, Severity, Threshold};
 pub use overload::{Overload, OverloadConfig, Work};
 pub use pike::{Hit, Pike, PikeConfig};
@@ -129,6 +132,7 @@ pub enum Verdict {
         status: u16,
         retry_after_s: Option<u32>,
         reason: Reason,
+        rule: RefusingRule,
     },
 }
 
@@ -394,11 +398,19 @@ impl Guard {
         // A trunk's own list applies to all of its sources, trusted or not.
         let of_trunk = Origin { trusted: false, ..origin };
         let trunk = facts.trunk.and_then(|(_, name)| front.config.trunk_access.get(name));
-        for (list, origin) in [(interface, &origin), (trunk, &of_trunk)] {
-            match list.map(|l| l.decide(origin, facts.method)) {
-                Some(Access::Drop) => return Verdict::Drop(Reason::Access),
-                Some(Access::Reject) => return reject(403, None, Reason::Access),
-                Some(Access::Allow) | None => {}
+        let lists: [(_, _, fn(_) -> _); 2] = [
+            (interface, &origin, RefusingRule::InterfaceAccess),
+            (trunk, &of_trunk, RefusingRule::TrunkAccess),
+        ];
+        for (list, origin, place) in lists {
+            let Some(list) = list else { continue };
+            match list.decide(origin, facts.method) {
+                Access::Drop => return Verdict::Drop(Reason::Access),
+                Access::Reject => {
+                    let rule = place(list.rule_for(origin, facts.method));
+                    return reject(403, None, Reason::Access, rule);
+                }
+                Access::Allow => {}
             }
         }
         let pike = front.config.pike_mode == PikeMode::Requests && facts.trunk.is_none();
@@ -439,7 +451,8 @@ impl Guard {
     pub fn auth_failed(&self, now: Instant, source: IpAddr) {
         let counted = self.counted_addr(source);
         if !self.is_trusted(source) && self.stripe(source).dictionary.auth_failed(now, counted) {
-            self.ban_source(now, source, BanReason::Dictionary, "dictionary");
+            let by = self.dictionary_author(Guessed::Passwords);
+            self.ban_source(now, source, BanReason::Dictionary, &by);
         }
     }
 
@@ -454,7 +467,8 @@ impl Guard {
         if !self.is_trusted(source)
             && self.stripe(source).dictionary.unknown_user(now, counted, user)
         {
-            self.ban_source(now, source, BanReason::Dictionary, "dictionary");
+            let by = self.dictionary_author(Guessed::Users);
+            self.ban_source(now, source, BanReason::Dictionary, &by);
         }
     }
 
@@ -727,16 +741,17 @@ fn handshakes(config: &GuardConfig, now: Instant) -> Rates {
     Rates::new(limits.into_iter().flatten().collect(), config.max_buckets, now)
 }
 
-fn reject(status: u16, retry_after_s: Option<u32>, reason: Reason) -> Verdict {
-    Verdict::Reject { status, retry_after_s, reason }
+fn reject(status: u16, retry_after_s: Option<u32>, reason: Reason, rule: RefusingRule) -> Verdict {
+    Verdict::Reject { status, retry_after_s, reason, rule }
 }
 
 fn limited(over: &Exceeded) -> Verdict {
     let seconds = u32::try_from(over.wait.as_secs()).unwrap_or(u32::MAX).saturating_add(1);
+    let rule = RefusingRule::RateLimit(over.limit);
     match over.over {
         OverLimit::Silence => Verdict::Drop(Reason::RateLimit),
-        OverLimit::Unavailable => reject(503, Some(seconds), Reason::RateLimit),
-        OverLimit::Forbidden => reject(403, None, Reason::RateLimit),
+        OverLimit::Unavailable => reject(503, Some(seconds), Reason::RateLimit, rule),
+        OverLimit::Forbidden => reject(403, None, Reason::RateLimit, rule),
     }
 }
 

@@ -107,6 +107,8 @@ fn scanners_and_guessers_are_banned() {
         guard.unknown_user(t0, guesser.remote.ip(), &user.to_string());
     }
     assert_eq!(guard.datagram(t0, &guesser), Verdict::Drop(Reason::Banned(BanReason::Dictionary)));
+    let by = guard.find(t0, guesser.remote.ip()).unwrap().by;
+    assert_eq!(&*by, "dictionary: 8 unknown users within 300 s");
     assert!(guard.lift(&"192.0.2.2".parse().unwrap()));
     assert_eq!(guard.datagram(t0, &guesser), Verdict::Pass);
 }
@@ -147,14 +149,19 @@ fn access_lists_and_rate_limits_answer_by_policy() {
     let good = flow("198.51.100.7:5060");
     assert_eq!(guard.datagram(t0, &good), Verdict::Pass);
     let ask = |method: &str| guard.request(t0, &facts(&good, method, ""));
-    let reject = |status, retry_after_s, reason| Verdict::Reject { status, retry_after_s, reason };
-    assert_eq!(ask("MESSAGE"), reject(403, None, Reason::Access));
+    let rule = RefusingRule::InterfaceAccess(Some(0));
+    assert_eq!(ask("MESSAGE"), reject(403, None, Reason::Access, rule));
+    let grounds = guard.grounds(rule, &good, "").to_string();
+    assert_eq!(grounds, "rule 1 of the interface, source 198.51.100.0/24, methods MESSAGE");
     for method in ["INVITE", "OPTIONS", "REGISTER"] {
         assert_eq!(ask(method), Verdict::Pass);
     }
-    assert_eq!(ask("INVITE"), reject(503, Some(11), Reason::RateLimit));
+    let rule = RefusingRule::RateLimit(0);
+    assert_eq!(ask("INVITE"), reject(503, Some(11), Reason::RateLimit, rule));
+    let limit = guard.grounds(rule, &good, "").limit.unwrap();
+    assert_eq!([limit.setting, &limit.value, &limit.of], ["per-second", "0.1", "guard.limit 1"]);
     assert_eq!(ask("OPTIONS"), Verdict::Drop(Reason::RateLimit));
-    assert_eq!(ask("REGISTER"), reject(403, None, Reason::RateLimit));
+    assert_eq!(ask("REGISTER"), reject(403, None, Reason::RateLimit, RefusingRule::RateLimit(2)));
     let in_dialog = RequestFacts { in_dialog: true, ..facts(&good, "INVITE", "") };
     assert_eq!(guard.request(t0, &in_dialog), Verdict::Pass);
 }
@@ -175,7 +182,7 @@ fn a_trunk_has_its_rate_though_its_sources_are_trusted() {
     let flow = flow("198.51.100.7:5060");
     let of = |trunk| RequestFacts { trunk, ..facts(&flow, "INVITE", "") };
     assert_eq!(guard.request(t0, &of(Some((1, "carrier")))), Verdict::Pass);
-    let over = Verdict::Reject { status: 403, retry_after_s: None, reason: Reason::RateLimit };
+    let over = reject(403, None, Reason::RateLimit, RefusingRule::RateLimit(1));
     assert_eq!(guard.request(t0, &of(Some((1, "carrier")))), over);
     assert!((0..9).all(|_| guard.request(t0, &of(None)) == Verdict::Pass));
 }

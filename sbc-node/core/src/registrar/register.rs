@@ -184,7 +184,7 @@ fn carry_out(
     let full =
         |_| RegistrarReply::new(503, "Too Many Registrations").with(HeaderName::RetryAfter, 60);
     let arrival = Arrival::of(&aor, flow, table.of(&aor), &new);
-    table.replace(now, &aor, new).map_err(full)?;
+    table.replace_for(Some((flow, message)), now, &aor, new).map_err(full)?;
     Ok(Done { aor, leaves, arrival })
 }
 

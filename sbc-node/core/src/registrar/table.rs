@@ -11,6 +11,7 @@ mod wakes;
 mod writes;
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use hashbrown::{DefaultHashBuilder, HashMap};
@@ -27,7 +28,7 @@ use super::policy::{Keepalive, KeepaliveKind};
 use super::push::PushTarget;
 use super::upstream::Upstream;
 use crate::net::{ConnId, Flow};
-use crate::sip::Message;
+use crate::sip::{HeaderName, Message};
 use crate::timer::{TimerKey, TimerWheel};
 use pings::ping_id;
 
@@ -111,12 +112,31 @@ pub struct Changed {
     pub how: Change,
     /// Contacts after the change.
     pub contacts: usize,
+    /// `None` if no REGISTER caused the change.
+    pub by: Option<Box<RegisterSource>>,
+}
+
+/// The sender of a REGISTER.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RegisterSource {
+    pub address: SocketAddr,
+    /// The beginning of User-Agent; empty if there is none.
+    pub user_agent: Box<str>,
+}
+
+/// The most bytes of User-Agent that are reported.
+const USER_AGENT_BYTES_MAX: usize = 120;
+
+/// The beginning of a request's User-Agent, for operators.
+pub(crate) fn user_agent(request: &Message) -> Box<str> {
+    let name = request.header(HeaderName::UserAgent).unwrap_or("");
+    name.split_at(name.floor_char_boundary(USER_AGENT_BYTES_MAX)).0.into()
 }
 
 /// The reason why a set of contacts changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A new contact registered.
+    /// A new contact registered, or a known one from another IP address.
     Registered,
     /// The device or an operator removed a contact.
     Removed,
@@ -370,6 +390,17 @@ impl Bindings {
         &mut self,
         now: Instant,
         aor: &str,
+        new: Vec<Binding>,
+    ) -> Result<(), Full> {
+        self.replace_for(None, now, aor, new)
+    }
+
+    /// As [`Bindings::replace`]. The report of a change names the sender of the REGISTER.
+    pub(super) fn replace_for(
+        &mut self,
+        register: Option<(&Flow, &Message)>,
+        now: Instant,
+        aor: &str,
         mut new: Vec<Binding>,
     ) -> Result<(), Full> {
         let now_s = self.seconds(now);
@@ -380,7 +411,10 @@ impl Bindings {
                 b.stored_s = 0;
             }
         }
-        let is_new = |b: &Binding| old.iter().all(|o| o.contact() != b.contact());
+        // Whoever has a user's password can also copy its Contact, so a new address is a change too.
+        let is_new = |b: &Binding| {
+            !old.iter().any(|o| o.contact() == b.contact() && o.remote.ip() == b.remote.ip())
+        };
         let how = match new.iter().any(is_new) {
             true => Some(Change::Registered),
             false => (new.len() < old.len()).then_some(Change::Removed),
@@ -403,7 +437,7 @@ impl Bindings {
         let Some(index) = self.swap(now_s, aor, new)? else { return Ok(()) };
         flows.into_iter().for_each(|(flow, expires_s)| self.keep_open(flow, expires_s));
         self.withdraw(index, ended);
-        self.report(index, how);
+        self.report(index, how, register);
         if !self.store(index, now_s, gone) {
             self.stats.coalesced += 1;
         }
@@ -538,7 +572,7 @@ impl Bindings {
                 self.link_conns(index);
             }
             self.withdraw(index, ended);
-            self.report(index, (lost > 0).then_some(Change::Expired));
+            self.report(index, (lost > 0).then_some(Change::Expired), None);
             self.store(index, now_s, gone);
             self.ping(index, now_s);
             self.wake(index, now_s);
@@ -577,15 +611,18 @@ impl Bindings {
     fn dropped(&mut self, index: u32, lost: Vec<Gone>, now_s: u32) {
         self.stats.bindings -= lost.len();
         self.stats.gone += u64::try_from(lost.len()).unwrap_or(0);
-        self.report(index, (!lost.is_empty()).then_some(Change::Gone));
+        self.report(index, (!lost.is_empty()).then_some(Change::Gone), None);
         self.store(index, now_s, lost);
         self.settle(index, now_s);
     }
 
-    fn report(&mut self, index: u32, how: Option<Change>) {
+    fn report(&mut self, index: u32, how: Option<Change>, register: Option<(&Flow, &Message)>) {
         let (Some(how), Some(entry)) = (how, self.aors.get(index as usize)) else { return };
-        let changed =
-            Changed { aor: entry.name.as_str().into(), how, contacts: entry.bindings.len() };
+        let by = register.map(|(flow, request)| {
+            Box::new(RegisterSource { address: flow.remote, user_agent: user_agent(request) })
+        });
+        let contacts = entry.bindings.len();
+        let changed = Changed { aor: entry.name.as_str().into(), how, contacts, by };
         self.due.push_back(Due::Changed(changed));
     }
 

@@ -612,6 +612,23 @@ fn operators_list_bindings_and_watchers_see_their_changes() {
 }
 
 #[test]
+fn a_change_names_the_address_and_the_phone_and_a_new_address_is_a_change() {
+    let mut b = Bench::new(policy());
+    let mut register_from = |address: &str| {
+        b.flow = flow(Transport::Udp, address);
+        assert_eq!(b.register(&format!("{CONTACT}User-Agent: Deskphone 7\r\n")).status, 200);
+        let due: Vec<Due> = std::iter::from_fn(|| b.registrar.bindings().poll()).collect();
+        due.into_iter().find_map(|due| {
+            let Due::Changed(changed) = due else { return None };
+            changed.by.map(|by| format!("{} {}", by.address, by.user_agent))
+        })
+    };
+    assert_eq!(register_from("198.51.100.7:5060").unwrap(), "198.51.100.7:5060 Deskphone 7");
+    assert_eq!(register_from("198.51.100.7:5062"), None, "a NAT changes ports all the time");
+    assert_eq!(register_from("203.0.113.9:5060").unwrap(), "203.0.113.9:5060 Deskphone 7");
+}
+
+#[test]
 fn an_import_keeps_existing_bindings() {
     let (mut here, mut there) = (Bench::new(policy()), Bench::new(policy()));
     here.register(CONTACT);

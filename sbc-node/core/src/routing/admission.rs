@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 
 use super::trunk::TrunkState;
 use super::{Reject, RejectCause};
+use crate::grounds::{Grounds, LimitReached};
 
 /// Limits of one gate; `None` for no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -21,6 +22,16 @@ pub struct CallLimits {
     pub max_calls: Option<u32>,
     /// New calls per second, by a token bucket that holds the calls of one second.
     pub max_cps: Option<f64>,
+}
+
+impl CallLimits {
+    /// The limit behind a refusal.
+    pub(super) fn describe(&self, cause: RejectCause, owner: String) -> Option<LimitReached> {
+        match cause {
+            RejectCause::MaxCps => Some(LimitReached::new("max-cps", self.max_cps?, owner)),
+            _ => Some(LimitReached::new("max-calls", self.max_calls?, owner)),
+        }
+    }
 }
 
 /// Counts calls and limits their rate. The rate limit is a GCRA, a token bucket stored as one
@@ -100,11 +111,31 @@ impl Gate {
 
     /// Whether a call would be admitted now.
     pub(super) fn is_open(&self, limits: &CallLimits, now_ns: u64) -> bool {
+        self.obstacle(limits, now_ns).is_none()
+    }
+
+    /// The limit that would refuse a call now.
+    pub(super) fn obstacle(&self, limits: &CallLimits, now_ns: u64) -> Option<RejectCause> {
         let limits = self.shared(limits);
-        limits.max_calls.is_none_or(|max| self.calls() < max)
-            && limits.max_cps.is_none_or(|cps| {
-                next_full_at(self.full_at_ns.load(Ordering::Relaxed), cps, now_ns).is_some()
-            })
+        if limits.max_calls.is_some_and(|max| self.calls() >= max) {
+            return Some(RejectCause::MaxCalls);
+        }
+        let cps = limits.max_cps?;
+        let next = next_full_at(self.full_at_ns.load(Ordering::Relaxed), cps, now_ns);
+        next.is_none().then_some(RejectCause::MaxCps)
+    }
+
+    /// The limit behind a refusal, with this node's share of it.
+    pub(super) fn describe(
+        &self,
+        limits: &CallLimits,
+        cause: RejectCause,
+        owner: String,
+    ) -> Option<LimitReached> {
+        let mut limit = limits.describe(cause, owner)?;
+        let share = self.shared(limits).describe(cause, String::new())?.value;
+        limit.share = (share != limit.value).then_some(share);
+        Some(limit)
     }
 
     /// As [`Gate::is_open`], but counts a refused call as demand. Does not count an admitted one.
@@ -175,6 +206,16 @@ pub(super) enum Counted {
 }
 
 impl Counted {
+    fn kind(&self) -> &'static str {
+        match self {
+            Counted::Trunk(_) => "trunk",
+            Counted::Group(_) => "group",
+            Counted::Node(_) => "node",
+            Counted::User(_) => "user",
+            Counted::Prefix(_) => "prefix",
+        }
+    }
+
     fn gate(&self) -> &Gate {
         match self {
             Counted::Trunk(state) => &state.gate,
@@ -194,17 +235,22 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Enters both gates or neither. `names` are the owners of their limits, for the refusal.
+    /// Enters both gates or neither. `owner` names the owner of a gate, for the refusal.
     pub(super) fn acquire(
         gates: [(Counted, CallLimits); 2],
-        names: [&str; 2],
+        owner: impl Fn(&Counted) -> String,
         now_ns: u64,
         force: bool,
     ) -> Result<Permit, Reject> {
         let mut permit = Permit::none();
-        for (gate, name) in gates.into_iter().zip(names) {
-            // An early return drops `permit`, which removes the call from the gates entered so far.
-            permit.enter(gate, now_ns, force).map_err(|cause| Reject::limit(cause, name))?;
+        for (counted, limits) in gates {
+            let gate = counted.gate();
+            if let Err(cause) = gate.enter(&limits, now_ns, force) {
+                // The return drops `permit`, which removes the call from the gates entered so far.
+                let limit = gate.describe(&limits, cause, owner(&counted));
+                return Err(Reject::limit(cause, counted.kind(), limit));
+            }
+            permit.held.push(counted);
         }
         Ok(permit)
     }
@@ -252,7 +298,7 @@ impl Drop for Permit {
 }
 
 impl Reject {
-    fn limit(cause: RejectCause, of: &str) -> Reject {
+    fn limit(cause: RejectCause, of: &str, limit: Option<LimitReached>) -> Reject {
         Reject {
             status: 503,
             reason: if cause == RejectCause::MaxCps {
@@ -265,7 +311,7 @@ impl Reject {
             retry_after_s: (cause == RejectCause::MaxCps).then_some(1),
             silent: false,
             cause,
-            about: format!("limit of the {of}").into(),
+            about: Grounds::of_limit(format!("limit of the {of}"), limit),
         }
     }
 }
@@ -276,7 +322,12 @@ mod tests {
 
     fn permit(gate: &Arc<Gate>, limits: CallLimits, now_ns: u64) -> Result<Permit, Reject> {
         let other = (Counted::Node(Arc::default()), CallLimits::default());
-        Permit::acquire([(Counted::Group(gate.clone()), limits), other], ["", ""], now_ns, false)
+        Permit::acquire(
+            [(Counted::Group(gate.clone()), limits), other],
+            |_| String::new(),
+            now_ns,
+            false,
+        )
     }
 
     #[test]
@@ -287,6 +338,11 @@ mod tests {
         let _b = permit(&gate, limits, 0).unwrap();
         let full = permit(&gate, limits, 0).unwrap_err();
         assert_eq!((full.status, full.cause), (503, RejectCause::MaxCalls));
+        assert_eq!(full.about.limit, Some(LimitReached::new("max-calls", 2, String::new())));
+        gate.set_share(Share { calls: 1, mcps: u32::MAX });
+        let limit = permit(&gate, limits, 0).unwrap_err().about.limit.unwrap();
+        assert_eq!((limit.value.as_str(), limit.share.as_deref()), ("2", Some("1")));
+        gate.set_share(Share { calls: u32::MAX, mcps: u32::MAX });
         drop(a);
         assert_eq!(gate.calls(), 1);
         let _c = permit(&gate, limits, 0).unwrap();
@@ -341,7 +397,7 @@ mod tests {
                 (Counted::Group(first.clone()), CallLimits::default()),
                 (Counted::Node(second.clone()), none),
             ];
-            Permit::acquire(gates, ["", ""], 0, force)
+            Permit::acquire(gates, |_| String::new(), 0, force)
         };
         assert_eq!(gates(false).unwrap_err().cause, RejectCause::MaxCalls);
         assert_eq!((first.calls(), second.calls()), (0, 0));

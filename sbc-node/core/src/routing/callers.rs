@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use smallvec::SmallVec;
 
+use crate::grounds::Grounds;
 use crate::guard::OverLimit;
 
 use super::admission::{CallLimits, Counted, Gate, Permit, Share, Use};
@@ -250,7 +251,8 @@ impl CallerLimit {
             OverLimit::Forbidden | OverLimit::Silence => (403, "Forbidden", None),
         };
         let silent = self.over == OverLimit::Silence;
-        let about = format!("limit {}", self.name).into();
+        let owner = format!("limit {}", self.name);
+        let about = Grounds::of_limit(owner.clone(), self.limits.describe(cause, owner));
         Reject { status, reason, retry_after_s, silent, cause, about }
     }
 }

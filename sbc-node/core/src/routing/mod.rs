@@ -40,6 +40,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use smallvec::SmallVec;
 
+use crate::grounds::Grounds;
 use crate::net::{Flow, Target};
 use crate::servers::Servers;
 use crate::sip::Method;
@@ -250,7 +251,7 @@ pub struct Reject {
     pub silent: bool,
     pub cause: RejectCause,
     /// The trunks, route or limit concerned, for operators; may be empty.
-    pub about: Box<str>,
+    pub about: Box<Grounds>,
 }
 
 /// The reason why a call was refused before any target was tried.

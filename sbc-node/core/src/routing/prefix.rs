@@ -82,6 +82,14 @@ impl PrefixTable {
         self.trie.lookup(number)
     }
 
+    /// A prefix that gives `number` its entry. Of nested prefixes with that entry, it is the shortest.
+    pub(super) fn prefix_of<'n>(&self, number: &'n str) -> Option<&'n str> {
+        let entry = self.lookup(number)?;
+        let starts = (0..=number.len()).rev().filter_map(|end| number.get(..end));
+        let prefix = starts.take_while(|start| self.lookup(start) == Some(entry)).last()?;
+        (!prefix.is_empty()).then_some(prefix)
+    }
+
     /// Whether any prefix begins with `+`.
     pub fn has_plus(&self) -> bool {
         self.trie.has_plus()
@@ -191,6 +199,7 @@ mod tests {
         assert_eq!(found(&table, "+4930123"), Some(&berlin));
         assert_eq!(found(&table, "+49-30.123"), Some(&berlin));
         assert_eq!(found(&table, "+49900123").unwrap().target, PrefixTarget::Reject);
+        assert_eq!(["+49900123", "+1"].map(|n| table.prefix_of(n)), [Some("+49900"), None]);
         assert_eq!(found(&table, "0033"), Some(&to("intl")));
         assert_eq!(found(&table, "%2391"), Some(&to("hash")));
         assert_eq!(found(&table, "+4"), None);

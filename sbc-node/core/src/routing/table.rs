@@ -17,6 +17,7 @@ use serde::Deserialize;
 use smallvec::SmallVec;
 
 use crate::cidr::Cidr;
+use crate::grounds::Grounds;
 use crate::net::{self, Flow, InterfaceId};
 use crate::servers::Servers;
 use crate::sip::reason_phrase;
@@ -540,7 +541,7 @@ impl Table {
             (Target::Reject(status), _) => {
                 let reason = reason_phrase(*status);
                 return Some(Err(Reject {
-                    about: format!("route {}", route.config.name).into(),
+                    about: Grounds::of_route(&route.config.name),
                     ..Reject::new(*status, reason, RejectCause::Blocked)
                 }));
             }
@@ -548,10 +549,12 @@ impl Table {
                 let at = table.lookup(&numbers.ruri)?;
                 let entry = table.entries().get(at)?;
                 let Some(id) = ids.get(at).copied().flatten() else {
-                    return Some(Err(Reject {
-                        about: format!("route {}", route.config.name).into(),
-                        ..Reject::new(403, "Forbidden", RejectCause::Blocked)
-                    }));
+                    let mut about = Grounds::of_route(&route.config.name);
+                    about
+                        .notes
+                        .extend(table.prefix_of(&numbers.ruri).map(|at| format!("prefix {at}")));
+                    let reject = Reject::new(403, "Forbidden", RejectCause::Blocked);
+                    return Some(Err(Reject { about, ..reject }));
                 };
                 numbers.strip_and_prefix(usize::from(entry.strip), &entry.prefix);
                 id
@@ -611,8 +614,19 @@ impl Table {
         }
         let trunk = (Counted::Trunk(source.state.clone()), source.config.limits);
         let node = (Counted::Node(self.node.clone()), self.limits);
-        let names = ["trunk", "node"];
-        Permit::acquire([trunk, node], names, self.ns(now), emergency)
+        Permit::acquire([trunk, node], |gate| self.owner(gate, source), self.ns(now), emergency)
+    }
+
+    /// The section of the configuration that has the limits of a gate, for a call at `trunk`.
+    fn owner(&self, counted: &Counted, trunk: &Trunk) -> String {
+        match counted {
+            Counted::Trunk(_) => format!("trunk {}", trunk.config.name),
+            Counted::Group(gate) => {
+                let group = self.groups.iter().find(|group| Arc::ptr_eq(&group.gate, gate));
+                group.map_or("the group".to_owned(), |group| format!("group {}", group.name))
+            }
+            Counted::Node(_) | Counted::User(_) | Counted::Prefix(_) => "`[admission]`".to_owned(),
+        }
     }
 
     pub(super) fn admit_caller(
@@ -667,8 +681,13 @@ impl Table {
     pub(super) fn carry_on(&self, now: Instant, trunk: &Trunk) -> Option<Permit> {
         let counted = (Counted::Trunk(trunk.state.clone()), trunk.config.limits);
         let (gate, limits) = self.group_gate(trunk);
-        Permit::acquire([counted, (Counted::Group(gate), limits)], ["", ""], self.ns(now), true)
-            .ok()
+        Permit::acquire(
+            [counted, (Counted::Group(gate), limits)],
+            |_| String::new(),
+            self.ns(now),
+            true,
+        )
+        .ok()
     }
 
     /// The gate and limits of the first group with limits that has the trunk.
@@ -690,7 +709,12 @@ impl Table {
         let state = hop.trunk.state.clone();
         let trunk = (Counted::Trunk(state), hop.trunk.config.limits);
         let group = (Counted::Group(plan.gate.clone()), plan.group_limits);
-        Permit::acquire([trunk, group], ["trunk", "group"], self.ns(now), plan.emergency)
+        Permit::acquire(
+            [trunk, group],
+            |gate| self.owner(gate, &hop.trunk),
+            self.ns(now),
+            plan.emergency,
+        )
     }
 
     /// Whether a number, in any spelling, or a service URN is an emergency call that no limit

@@ -261,12 +261,20 @@ fn peers_that_are_down_disabled_held_or_full_are_skipped() {
     routing.servers().close(now, Server::new(one.config.interface, &server), until);
     let none = routing.route(now, &pbx, &query("1")).unwrap_err();
     assert_eq!((none.status, none.cause), (503, RejectCause::NoTrunk));
-    assert!(none.about.ends_with(", trunk one is down, trunk two is full"), "{}", none.about);
+    assert!(
+        none.about.to_string().ends_with(", trunk one is down, trunk two is full"),
+        "{}",
+        none.about
+    );
     drop(permit);
     assert_eq!(hosts(&routing.route(now, &pbx, &query("1")).unwrap()), ["198.51.100.1"]);
     two.set_enabled(false);
     let none = routing.route(now, &pbx, &query("1")).unwrap_err();
-    assert!(none.about.ends_with(", trunk one is down, trunk two is disabled"), "{}", none.about);
+    assert!(
+        none.about.to_string().ends_with(", trunk one is down, trunk two is disabled"),
+        "{}",
+        none.about
+    );
     let later = now + Duration::from_secs(3);
     assert_eq!(hosts(&routing.route(later, &pbx, &query("1")).unwrap()), ["192.0.2.2"]);
 }

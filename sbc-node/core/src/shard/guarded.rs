@@ -5,7 +5,6 @@
 //! have registered.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 use std::time::Instant;
 
 use super::received::answer_alone;
@@ -58,18 +57,18 @@ pub(super) fn admits(cx: &mut Cx<'_>, flow: &Flow, message: &Message, key: Reque
         return false;
     }
     let emergency = guard.is_some() && work(cx, named.is_some(), message) == Work::Emergency;
-    let check = |g: Arc<Guard>| {
-        verdict_for(cx.now, &g, flow, named, Passes { in_dialog, emergency }, message)
-    };
-    match guard.map_or(Verdict::Pass, check) {
+    let Some(guard) = guard else { return true };
+    match verdict_for(cx.now, &guard, flow, named, Passes { in_dialog, emergency }, message) {
         Verdict::Pass => true,
         Verdict::Drop(_) => false,
-        Verdict::Reject { status, retry_after_s, reason } => {
+        Verdict::Reject { status, retry_after_s, reason, rule } => {
             let cause = match reason {
                 Reason::Access => RejectCause::Access,
                 _ => RejectCause::RateLimit,
             };
-            answer_alone(cx, flow, message, &refusal(status, retry_after_s, cause));
+            let about = guard.grounds(rule, flow, named.map_or("", |(_, name)| name));
+            let refuse = Refuse { about, ..refusal(status, retry_after_s, cause) };
+            answer_alone(cx, flow, message, &refuse);
             false
         }
     }

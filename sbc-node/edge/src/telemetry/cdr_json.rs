@@ -10,10 +10,14 @@ use std::io::Write;
 use std::net::SocketAddr;
 
 use sbc_core::contract::{
-    Cdr, CdrAttempt, CdrLeg, EndedBy, Gap, RecordingFailure, RecordingPart, RecordingTarget,
+    AttemptCause, Cdr, CdrAttempt, CdrLeg, EndedBy, Gap, RecordingFailure, RecordingPart,
+    RecordingTarget,
 };
+use sbc_core::grounds::LimitReached;
 use sbc_core::media::{FaxReport, Mos, SideStats, StreamStats};
+use sbc_core::net::TlsFault;
 use sbc_core::text::Dotted;
+use sbc_files::names;
 use sbc_files::time::Utc;
 
 /// Appends a record, without a line end.
@@ -73,6 +77,13 @@ use sbc_files::time::Utc;
 ///   own response.
 /// - `said`: The target's explanation of its refusal: its own phrase, and its `Reason` and
 ///   `Warning` headers. `null` if it said no more than the status.
+/// - `limit`: With the cause `full`, the limit that was reached, as for a refused call. Otherwise
+///   absent.
+/// - `tls_fault`: With the cause `tls`: `expired`, `not-yet-valid`, `other-name`,
+///   `unknown-authority`, `certificate`, `our-certificate`, `incompatible`, `no-tls`, `closed` or
+///   `not-configured`. Otherwise absent.
+/// - `certificate_time`: The time at which the target's certificate expired, or becomes valid.
+///   Otherwise absent.
 ///
 /// ## End of the call
 ///
@@ -84,6 +95,11 @@ use sbc_files::time::Utc;
 /// - `cause`: The reason as [one word](#values-of-cause), if the SBC ended the call.
 /// - `refusal`: With the cause `refused`, [one word](#values-of-refusal) for why no target was
 ///   tried.
+/// - `refusal_detail`: The route, trunks or rule behind `refusal`, as a phrase: `route out, trunk
+///   alpha is full`. Absent if there is no more to say.
+/// - `limit`: The limit behind `refusal`: its key (`setting`), its `value` at that time, its owner
+///   (`of`), and this node's `share` if the cluster had given it less than the value. Absent if no
+///   limit was reached.
 /// - `end_reason`: The `Reason` header of the BYE or CANCEL.
 ///
 /// ## Media
@@ -183,7 +199,7 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str, objects: Option<&str>) {
     json.raw(",\"protected\":");
     json.raw(if cdr.replicated { "true" } else { "false" });
     json.raw(",\"dialled_number\":");
-    json.text(user_part(&cdr.dialled));
+    json.text(names::number(&cdr.dialled).unwrap_or(""));
     json.raw(",\"called_number\":");
     json.maybe(known(&cdr.billing.number), Json::text);
     json.raw(",\"route\":");
@@ -218,7 +234,13 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str, objects: Option<&str>) {
         json.raw(":");
         json.text(value);
     }
-    json.raw("}}");
+    json.raw("}");
+    if let Some(refused) = cdr.refused.as_ref().filter(|refused| !refused.about.is_empty()) {
+        json.raw(",\"refusal_detail\":");
+        json.text(&refused.about.to_string());
+        json.limit(refused.about.limit.as_ref());
+    }
+    json.raw("}");
 }
 
 fn known(text: &str) -> Option<&str> {
@@ -228,15 +250,6 @@ fn known(text: &str) -> Option<&str> {
 /// A digest as `sha256sum` shows it.
 pub(super) fn hex(digest: &[u8; 32]) -> String {
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// The number in a Request-URI: `+4930` of `sip:+4930;npdi@example.com` and of `tel:+4930;npdi`.
-fn user_part(uri: &str) -> &str {
-    let rest = uri.split_once(':').map_or(uri, |(_, rest)| rest);
-    let user = rest
-        .split_once('@')
-        .map_or_else(|| if uri.starts_with("tel:") { rest } else { "" }, |(user, _)| user);
-    user.split([';', ':']).next().unwrap_or("")
 }
 
 /// Appends JSON values.
@@ -338,7 +351,36 @@ impl Json<'_> {
         self.maybe(attempt.failure().as_deref(), Json::text);
         self.raw(",\"said\":");
         self.maybe(attempt.said.as_deref(), Json::text);
+        match &attempt.cause {
+            Some(AttemptCause::Full(limit)) => self.limit(limit.as_deref()),
+            Some(AttemptCause::Tls(fault)) => self.tls_fault(*fault),
+            Some(_) | None => {}
+        }
         self.raw("}");
+    }
+
+    /// Adds the field `limit` to an open object, if there is one.
+    fn limit(&mut self, limit: Option<&LimitReached>) {
+        let Some(limit) = limit else { return };
+        self.raw(",\"limit\":{\"setting\":");
+        self.text(limit.setting);
+        self.raw(",\"value\":");
+        self.text(&limit.value);
+        self.raw(",\"share\":");
+        self.maybe(limit.share.as_deref(), Json::text);
+        self.raw(",\"of\":");
+        self.text(&limit.of);
+        self.raw("}");
+    }
+
+    /// Adds the fields of a fault to an open object.
+    fn tls_fault(&mut self, fault: TlsFault) {
+        self.raw(",\"tls_fault\":");
+        self.text(fault.as_str());
+        if let TlsFault::Expired(Some(at_ms)) | TlsFault::NotYetValid(Some(at_ms)) = fault {
+            self.raw(",\"certificate_time\":");
+            self.time(at_ms);
+        }
     }
 
     fn recording(&mut self, part: &RecordingPart, objects: Option<&str>) {
@@ -448,7 +490,6 @@ impl Json<'_> {
 mod tests {
     use std::sync::Arc;
 
-    use sbc_core::contract::AttemptCause;
     use sbc_core::media::{Encryption, Suite};
 
     use serde_json::{Value, json};

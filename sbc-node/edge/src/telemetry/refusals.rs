@@ -59,6 +59,7 @@ mod tests {
         let refusals = Refusals::default();
         let add = |from: usize| {
             refusals.add(&RefusedRequest {
+                user_agent: Box::default(),
                 method: "REGISTER".into(),
                 from: format!("{from}@example.com").into(),
                 source: "192.0.2.1:5060".parse().unwrap(),

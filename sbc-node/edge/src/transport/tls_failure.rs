@@ -29,20 +29,22 @@ pub(super) fn explain(error: &Error, accepted: bool) -> (TlsFault, String) {
 }
 
 fn certificate(bad: &Bad) -> (TlsFault, String) {
-    let utc = |time: &UnixTime| Utc(time.as_secs().saturating_mul(1_000)).to_string();
+    let utc = |time: &UnixTime| Utc(time.as_secs().saturating_mul(1_000));
     match bad {
         Bad::ExpiredContext { time, not_after } => {
             let (end, now) = (utc(not_after), utc(time));
             let text = format!("its certificate expired at {end}; the clock here says {now}");
-            (TlsFault::Expired, text)
+            (TlsFault::Expired(Some(end.0)), text)
         }
-        Bad::Expired => (TlsFault::Expired, "its certificate has expired".to_owned()),
+        Bad::Expired => (TlsFault::Expired(None), "its certificate has expired".to_owned()),
         Bad::NotValidYetContext { time, not_before } => {
             let (begin, now) = (utc(not_before), utc(time));
             let text = format!("its certificate is valid from {begin}; the clock here says {now}");
-            (TlsFault::NotYetValid, text)
+            (TlsFault::NotYetValid(Some(begin.0)), text)
         }
-        Bad::NotValidYet => (TlsFault::NotYetValid, "its certificate is not valid yet".to_owned()),
+        Bad::NotValidYet => {
+            (TlsFault::NotYetValid(None), "its certificate is not valid yet".to_owned())
+        }
         Bad::NotValidForNameContext { expected, presented } => {
             let presented = match presented.as_slice() {
                 [] => "no name".to_owned(),
@@ -121,7 +123,7 @@ mod tests {
                     not_after: at(0),
                 }),
                 false,
-                TlsFault::Expired,
+                TlsFault::Expired(Some(0)),
                 "expired at 1970-01-01T00:00:00.000Z; the clock here says 1970-01-02",
             ),
             (
@@ -130,7 +132,7 @@ mod tests {
                     not_before: at(86_400),
                 }),
                 false,
-                TlsFault::NotYetValid,
+                TlsFault::NotYetValid(Some(86_400_000)),
                 "valid from 1970-01-02",
             ),
             (

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use sbc_core::guard::DICTIONARY_AUTHOR;
+
 use super::{Finding, span};
 
 /// The reason why a phone is not registered.
@@ -43,7 +45,14 @@ impl RegistrationEnd {
 }
 
 /// The finding for a call to `user`, whose registration had ended `before_ms` earlier for this reason.
-pub fn offline(user: &str, end: RegistrationEnd, reason: &str, before_ms: u64) -> Finding {
+/// `source` is the address of the REGISTER that ended it; empty if there was none.
+pub fn offline(
+    user: &str,
+    end: RegistrationEnd,
+    reason: &str,
+    source: &str,
+    before_ms: u64,
+) -> Finding {
     let event = match end {
         RegistrationEnd::Refused => "Its last attempt to register was refused",
         RegistrationEnd::Removed | RegistrationEnd::Expired | RegistrationEnd::Gone => {
@@ -54,12 +63,15 @@ pub fn offline(user: &str, end: RegistrationEnd, reason: &str, before_ms: u64) -
         RegistrationEnd::Removed => "Switch the phone or its app on, or sign in again.",
         RegistrationEnd::Expired => "Check the power and the network of the phone.",
         RegistrationEnd::Gone => {
-            "Check the network of the phone. If this happens often, its router forgets idle connections."
+            "Check the network of the phone. If this happens often, look for a router that forgets idle connections."
         }
-        RegistrationEnd::Refused => "Check the user name and the password on the phone.",
+        RegistrationEnd::Refused => {
+            "Check the account on the phone against the reason for the refusal."
+        }
     };
+    let from = if source.is_empty() { String::new() } else { format!(", from {source}") };
     let what = format!(
-        "The phone of {user} was not registered. {event} {} before the call: {reason}.",
+        "The phone of {user} was not registered. {event} {} before the call{from}: {reason}.",
         span(before_ms)
     );
     Finding { kind: "offline".to_owned(), what, advice: advice.to_owned() }
@@ -71,7 +83,11 @@ pub fn banned(address: &str, net: &str, reason: &str, by: &str, left: Option<Dur
     let why = match reason {
         "flood" => "it sent too many messages".to_owned(),
         "scanner" => "it behaved like a scanner".to_owned(),
-        "dictionary" => "it tried too many wrong passwords".to_owned(),
+        "dictionary" => match by.strip_prefix(DICTIONARY_AUTHOR) {
+            Some(tried) => format!("it tried {tried}"),
+            // A ban of an earlier release.
+            None => "it tried too many wrong passwords or unknown users".to_owned(),
+        },
         "fraud" => "its calls looked like toll fraud".to_owned(),
         _ => format!("{by} has banned {net}"),
     };
@@ -96,7 +112,7 @@ mod tests {
     fn an_offline_phone_is_explained_by_the_end_of_its_registration() {
         let end = RegistrationEnd::named("expired").unwrap();
         assert_eq!(
-            offline("12@example.com", end, end.words(), 125_000).what,
+            offline("12@example.com", end, end.words(), "", 125_000).what,
             "The phone of 12@example.com was not registered. Its registration ended 2 min 5 s before \
              the call: the phone did not renew it in time."
         );
@@ -109,10 +125,14 @@ mod tests {
             "192.0.2.7",
             "192.0.2.0/24",
             "dictionary",
-            "guard",
+            "dictionary: 20 wrong passwords within 300 s",
             Some(Duration::from_secs(60)),
         );
-        assert!(found.what.starts_with("192.0.2.7 is banned: it tried too many wrong passwords."));
+        assert!(
+            found
+                .what
+                .starts_with("192.0.2.7 is banned: it tried 20 wrong passwords within 300 s.")
+        );
         assert!(
             found.advice.contains("ends in 1 min 0 s")
                 && found.advice.contains("remove 192.0.2.0/24")

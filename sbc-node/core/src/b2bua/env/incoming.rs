@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use crate::call_id::CallId;
+use crate::grounds::Grounds;
 use crate::net::Flow;
 use crate::routing::{RejectCause, Trunk};
 use crate::script::Vars;
@@ -65,7 +66,7 @@ pub(crate) struct Refuse {
     /// The cause of the refusal, if the status does not say it.
     pub(crate) cause: Option<RejectCause>,
     /// The trunks, route or limit concerned, for the CDR.
-    pub(crate) about: Box<str>,
+    pub(crate) about: Box<Grounds>,
     /// The id of the call, if services know it already.
     pub(crate) call: Option<CallId>,
     /// Fields of the script in the CDR.

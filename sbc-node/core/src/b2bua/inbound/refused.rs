@@ -43,6 +43,7 @@ pub(crate) fn report(
         source: flow.remote,
         transport: flow.transport,
         status: answer.status,
+        user_agent: crate::registrar::user_agent(message),
         why: why(cx).into(),
         left_out,
     };
@@ -106,7 +107,12 @@ pub(crate) fn registration(
     data: &Bytes,
 ) {
     let why = cx.env.registrar.as_ref().and_then(|r| r.why_refused(message, answer));
-    if let Some(why) = why {
-        report(cx, flow, message, &Answered { status: answer.status, data: Some(data) }, |_| why);
-    }
+    let Some(why) = why else { return };
+    report(cx, flow, message, &Answered { status: answer.status, data: Some(data) }, |cx| {
+        let guard = cx.env.guard.as_ref().filter(|_| answer.wrong_password);
+        match guard.and_then(|guard| guard.wrong_passwords(flow.remote.ip())) {
+            Some(count) => format!("{why} ({count})"),
+            None => why,
+        }
+    });
 }

@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 
 use super::dtmf::Stream;
 use super::encryption::LegSdp;
+use crate::b2bua::call::Negotiation;
 use crate::media::{AudioCodec, StreamKind};
 use crate::routing::DtmfMode;
 use crate::sdp::{Codec, CodecFilter, Media, Sdp};
@@ -38,6 +39,25 @@ fn agreed<'m>((ours, theirs): Stream<'m, '_>) -> SmallVec<[Agreed<'m>; 4]> {
 /// preferred one first.
 pub(crate) fn arriving<'m>(stream: Stream<'m, '_>) -> SmallVec<[Codec<'m>; 4]> {
     agreed(stream).iter().map(|agreed| agreed.ours).collect()
+}
+
+/// The codec or format in use in each live stream of a leg; empty before its first answer.
+///
+/// `answered` are the codecs of the call's last answer. A leg has another one if the call is
+/// transcoded, or if they were read from an offer.
+pub(crate) fn in_use(leg: &Negotiation, answered: &[String]) -> Vec<String> {
+    let sdp = LegSdp::of(leg.in_force());
+    let (Some(ours), Some(theirs)) = (sdp.ours(), sdp.theirs()) else { return Vec::new() };
+    let streams = ours.media().iter().zip(theirs.media());
+    let live = streams.filter(|(ours, theirs)| ours.port() != 0 && theirs.port() != 0);
+    let names = live.filter_map(|(ours, theirs)| {
+        let codecs = arriving((ours, theirs));
+        let is_answered =
+            |codec: &&Codec<'_>| answered.iter().any(|name| name.eq_ignore_ascii_case(codec.name));
+        let codec = codecs.iter().find(is_answered).or(codecs.first());
+        codec.map(|codec| codec.name).or_else(|| ours.formats().next()).map(str::to_owned)
+    });
+    names.collect()
 }
 
 /// Removes the other codecs from a stream, unless it has none of these.

@@ -4,6 +4,7 @@ use crate::b2bua::call::{Call, Phase};
 use crate::b2bua::env::Cx;
 use crate::b2bua::media_services::raise;
 use crate::b2bua::offer_answer::answer::codecs_of;
+use crate::b2bua::offer_answer::formats;
 use crate::contract::{
     AudioEventKind, DtmfDigits, GatherEnd, ReplicatedLeg, ReplicatedServices,
     ReplicatedSideServices,
@@ -61,7 +62,9 @@ impl Call {
                 self.media.fork = described.map_or(0, |fork| fork.number);
             }
             Phase::Up(_) | Phase::Ending(_) => {
-                self.media.codecs = Some(codecs_of(self.a.sdp.local()).join("\n").into());
+                // Our last SDP to the caller may have been an offer.
+                let codecs = formats::in_use(&self.a.sdp, &codecs_of(self.a.sdp.local()));
+                self.media.codecs = Some(codecs.join("\n").into());
             }
         }
     }

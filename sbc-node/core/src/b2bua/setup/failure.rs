@@ -37,7 +37,7 @@ impl Failure {
 
     /// The table of transactions is full.
     pub(super) fn overload() -> Failure {
-        Failure { retry: true, ..Failure::own(503, AttemptCause::Full) }
+        Failure { retry: true, ..Failure::own(503, AttemptCause::Full(None)) }
     }
 
     /// Whether the target's next address may do better (RFC 3263 §4.3): this one was unreachable,
@@ -75,7 +75,7 @@ impl Failure {
             Some(AttemptCause::Codec(_) | AttemptCause::Media) => EndCause::Media,
             Some(AttemptCause::NotRecorded(_)) => EndCause::NotRecorded,
             Some(
-                AttemptCause::Full
+                AttemptCause::Full(_)
                 | AttemptCause::Closed
                 | AttemptCause::Insecure
                 | AttemptCause::Offline
@@ -113,7 +113,7 @@ pub(super) fn problem_of(cause: &AttemptCause) -> Option<PeerProblem> {
         | AttemptCause::NoAnswer
         | AttemptCause::Cancelled
         | AttemptCause::Closed
-        | AttemptCause::Full
+        | AttemptCause::Full(_)
         | AttemptCause::Insecure
         | AttemptCause::Codec(_)
         | AttemptCause::Media

@@ -14,6 +14,7 @@ use crate::b2bua::message::{body, gate, wire};
 
 use crate::contract::{Billing, DialogName, Refused, Replaced};
 use crate::contract::{Destination, Direction};
+use crate::grounds::{Grounds, LimitReached};
 use crate::invite_dialog::interval_too_small;
 use crate::media::Side;
 use crate::routing::{Caller, Permit, Plan, RejectCause, RouteQuery, Trunk, UserLimitKey};
@@ -178,7 +179,8 @@ pub(crate) fn check(
     if calls >= policy.max_calls {
         let refuse = Refuse::with(503, "Too Many Calls", HeaderName::RetryAfter, retry());
         let cause = Some(RejectCause::MaxCalls);
-        return Err(Refuse { cause, about: "limit of the node".into(), ..refuse });
+        let note = format!("limit of the node: {} calls for each shard", policy.max_calls);
+        return Err(Refuse { cause, about: Grounds::of_note(note), ..refuse });
     }
     Ok(())
 }
@@ -237,7 +239,9 @@ pub(crate) fn check_fraud(
     let found = guard.call_started(cx.now, cx.unix_ms(), user, number);
     if let Some(found) = found.filter(|found| found.block && !plan.emergency) {
         guard.call_ended(cx.now, user, number, Duration::ZERO);
-        let about = format!("fraud profile {}", found.profile).into();
+        let owner = format!("fraud profile {}", found.profile);
+        let limit = |value| LimitReached::new(found.kind.as_str(), value, owner.clone());
+        let about = Grounds::of_limit(owner.clone(), found.critical.map(limit));
         return Err(Refuse { cause: Some(RejectCause::Fraud), about, ..Refuse::new(403, "") });
     }
     Ok(Some(FraudEntry { user: user.into(), number: number.into() }))
@@ -333,6 +337,5 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Call {
 
 /// The name of the route that has refused a call; empty if none has.
 pub(super) fn route_of(refuse: &Refuse) -> &str {
-    let rest = refuse.about.strip_prefix("route ").unwrap_or("");
-    rest.split(',').next().unwrap_or("")
+    refuse.about.route.as_deref().unwrap_or("")
 }

@@ -302,7 +302,8 @@ impl Search {
             };
             let Err(refuse) = entered else { return Next::Taken };
             refused = true;
-            keep_best(&mut self.failure, Failure::own(refuse.status, AttemptCause::Full));
+            let cause = AttemptCause::full(*refuse.about);
+            keep_best(&mut self.failure, Failure::own(refuse.status, cause));
         }
         Next::None
     }

@@ -194,7 +194,7 @@ impl Search {
             Err((480, AttemptCause::Insecure))
         } else {
             let admitted = cx.env.routing.admit_hop(cx.now, &self.plan, hop);
-            admitted.map_err(|reject| (reject.status, AttemptCause::Full))
+            admitted.map_err(|reject| (reject.status, AttemptCause::full(*reject.about)))
         };
         let permit = match admitted {
             Ok(permit) => permit,

@@ -17,6 +17,7 @@ use crate::b2bua::message::secure;
 use crate::b2bua::message::wire::{self, NextHop};
 use crate::contract::{Input, Locate, Output};
 use crate::dialog::Dialog;
+use crate::grounds::Grounds;
 use crate::net::{Target, Transport};
 use crate::registrar::{
     Device, FlowKey, LocatedContact, NotReachable, Reach, Registrar, RegistrarReply,
@@ -67,10 +68,13 @@ pub(crate) fn sender(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Result<Sender,
             Ok(Sender { trunk, user, own_name, caller_id })
         }
         Err(answer) => {
-            if let Some(guard) = cx.env.guard.as_ref().filter(|_| answer.wrong_password) {
-                guard.auth_failed(cx.now, incoming.flow.remote.ip());
-            }
-            Err(answer.into())
+            let Some(guard) = cx.env.guard.as_ref().filter(|_| answer.wrong_password) else {
+                return Err(answer.into());
+            };
+            let source = incoming.flow.remote.ip();
+            guard.auth_failed(cx.now, source);
+            let about = Grounds::of_note(guard.wrong_passwords(source).unwrap_or_default());
+            Err(Refuse { about, ..answer.into() })
         }
     }
 }

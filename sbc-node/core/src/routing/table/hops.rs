@@ -7,6 +7,7 @@ use rand::Rng;
 use smallvec::SmallVec;
 
 use super::{CHOSEN, Group, MAX_HOPS, Route, Table, Target};
+use crate::grounds::Grounds;
 use crate::routing::destination::Destination;
 use crate::routing::group::{Choice, Strategy, order};
 use crate::routing::{Hop, Numbers, Plan, Reject, RejectCause, RouteQuery, Trunk};
@@ -74,7 +75,7 @@ impl Table {
             plan.targets.extend(hops);
         }
         if plan.targets.is_empty() {
-            let about = unknown.into();
+            let about = Grounds::of_note(unknown);
             let reject = Reject::new(500, "Server Internal Error", RejectCause::NoTrunk);
             return Err(Reject { about, ..reject });
         }
@@ -116,28 +117,34 @@ impl Table {
     /// sending calls to all others as well (RFC 3261 §21.5.4).
     pub(super) fn no_trunk(&self, now: Instant, route: &Route, group: &Group) -> Reject {
         let now_ns = self.ns(now);
-        let is_full =
-            |t: &Arc<Trunk>| t.is_enabled() && !t.state.gate.is_open(&t.config.limits, now_ns);
-        let group_full = !group.gate.is_open(&group.limits, now_ns);
-        let trunks = || group.members.iter().filter_map(|m| self.trunk(m.1));
-        let (status, reason) = match group_full || trunks().any(is_full) {
-            true => (503, "Service Unavailable"),
-            false => (500, "Server Internal Error"),
-        };
-        let mut about = format!("route {}", route.config.name);
-        if group_full {
-            about.push_str(", the limit of its group is reached");
+        let mut about = Grounds::of_route(&route.config.name);
+        if let Some(cause) = group.gate.obstacle(&group.limits, now_ns) {
+            about.notes.push("the limit of its group is reached".to_owned());
+            about.limit =
+                group.gate.describe(&group.limits, cause, format!("group {}", group.name));
         }
-        for trunk in trunks() {
-            let state = match trunk {
-                t if !t.is_enabled() => "disabled",
-                t if is_full(t) => "full",
-                t if !self.peers(now, t).is_empty() => continue,
-                _ => "down",
+        for trunk in group.members.iter().filter_map(|member| self.trunk(member.1)) {
+            let owner = format!("trunk {}", trunk.config.name);
+            let gate = &trunk.state.gate;
+            let state = if !trunk.is_enabled() {
+                "disabled"
+            } else if let Some(cause) = gate.obstacle(&trunk.config.limits, now_ns) {
+                if about.limit.is_none() {
+                    about.limit = gate.describe(&trunk.config.limits, cause, owner.clone());
+                }
+                "full"
+            } else if self.peers(now, trunk).is_empty() {
+                "down"
+            } else {
+                continue;
             };
-            about.push_str(&format!(", trunk {} is {state}", trunk.config.name));
+            about.notes.push(format!("{owner} is {state}"));
         }
-        Reject { about: about.into(), ..Reject::new(status, reason, RejectCause::NoTrunk) }
+        let (status, reason) = match about.limit {
+            Some(_) => (503, "Service Unavailable"),
+            None => (500, "Server Internal Error"),
+        };
+        Reject { about, ..Reject::new(status, reason, RejectCause::NoTrunk) }
     }
 
     /// The hops of a group that can take the call, in the order in which they are tried.

@@ -88,7 +88,9 @@ fn a_refused_registration_is_reported_with_its_cause() {
         log_in(&mut w, password, change);
         w.expect(Who::B, answer);
         let refused = w.refused.pop().unwrap_or_else(|| panic!("no report: {why}"));
-        assert_eq!((&*refused.why, refused.status), (why, status));
+        let counted = refused.why.strip_suffix(" (wrong password 1 of 20 from this address)");
+        assert_eq!((counted.unwrap_or(&refused.why), refused.status), (why, status));
+        assert!(counted.is_some() || password != "wrong", "{}", refused.why);
         assert_eq!((&*refused.method, &*refused.from), ("REGISTER", "bob@example.com"));
         assert_eq!(refused.source, Who::B.addr());
         assert!(w.refused.is_empty(), "the first challenge is not a refusal");
@@ -165,18 +167,21 @@ fn a_tls_failure_is_named_in_the_record_and_at_the_peer() {
     let mut settings = Settings::new();
     settings.two.enabled = false;
     let mut w = settings.begin();
-    w.send_error = Some(SendError::Tls(TlsFault::Expired));
+    w.send_error = Some(SendError::Tls(TlsFault::Expired(Some(7))));
     let invite = invite_text(&mut w, &sdp(SDP_A));
     w.says(Who::A, &invite);
     let cdr = w.cdrs.pop().unwrap();
-    assert_eq!(cdr.attempts[0].cause, Some(AttemptCause::Tls(TlsFault::Expired)));
+    assert_eq!(cdr.attempts[0].cause, Some(AttemptCause::Tls(TlsFault::Expired(Some(7)))));
     assert_eq!(cdr.ended_by, EndedBy::Sbc(EndCause::Unreachable));
     assert!(cdr.hangup().contains("certificate has expired"), "{}", cdr.hangup());
     let health = |w: &mut World| {
         let table = w.core.routing().table().clone();
         table.trunk_by_name("one").unwrap().peer_health(0).unwrap().problem()
     };
-    assert_eq!(health(&mut w), Some(PeerProblem::Unsent(SendError::Tls(TlsFault::Expired))));
+    assert_eq!(
+        health(&mut w),
+        Some(PeerProblem::Unsent(SendError::Tls(TlsFault::Expired(Some(7)))))
+    );
     w.send_error = None;
     w.forget(Who::A);
     let invite = invite_text(&mut w, &sdp(SDP_A)).replace("inside-call-1", "inside-call-2");

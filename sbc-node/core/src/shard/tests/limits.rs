@@ -77,6 +77,30 @@ fn status(result: Result<Message, Message>) -> u16 {
     result.map_or_else(|m| m.status().unwrap(), |_| 0)
 }
 
+/// The limit in the latest CDR.
+fn limit_reached(w: &World) -> String {
+    let refused = w.cdrs.last().unwrap().refused.as_ref().unwrap();
+    let limit = refused.about.limit.as_ref().unwrap();
+    format!("{} of {}: {}", limit.setting, limit.of, limit.value)
+}
+
+#[test]
+fn the_cdr_of_a_refused_call_names_the_limit_and_its_value() {
+    let mut settings = Settings::new();
+    settings.pbx.limits.max_cps = Some(0.5);
+    let mut w = settings.begin();
+    assert_eq!(status(call(&mut w, 1, "+4930", "")), 0);
+    assert_eq!(status(call(&mut w, 2, "+4930", "")), 503);
+    assert_eq!(limit_reached(&w), "max-cps of trunk pbx: 0.5");
+
+    let mut settings = Settings::new();
+    settings.one.limits.max_calls = Some(0);
+    settings.two.limits.max_calls = Some(0);
+    let mut w = settings.begin();
+    assert_eq!(status(call(&mut w, 1, "+4930", "")), 503);
+    assert_eq!(limit_reached(&w), "max-calls of trunk one: 0");
+}
+
 #[test]
 fn fraud_calls_per_minute_and_emergency_calls_pass() {
     let per_minute = FraudProfile { calls_per_minute: critical(3), ..profile("minute") };
@@ -85,6 +109,7 @@ fn fraud_calls_per_minute_and_emergency_calls_pass() {
     assert!(call(&mut w, 2, "+4940999", "").is_ok());
     assert_eq!(status(call(&mut w, 3, "+4950777", "")), 403);
     assert!(w.cdrs[0].hangup().ends_with("toll fraud (fraud profile minute)"));
+    assert_eq!(limit_reached(&w), "calls-per-minute of fraud profile minute: 3");
     assert!(call(&mut w, 4, EMERGENCY, "").is_ok());
     assert!(call(&mut w, 5, "+4950777", "Resource-Priority: esnet.0\n").is_ok());
     // Two minutes later the count is below the threshold again.
@@ -196,7 +221,11 @@ fn access_lists_and_rates_of_a_trunk() {
     assert_eq!(status(call(&mut w, 1, "+4930", "")), 0);
     let over = call(&mut w, 2, "+4930", "").unwrap_err();
     assert_eq!((over.status(), over.header(HeaderName::RetryAfter)), (Some(503), Some("11")));
-    assert_eq!(w.cdrs[0].hangup(), "refused here: a rate limit of the guard is reached");
+    assert_eq!(
+        w.cdrs[0].hangup(),
+        "refused here: a rate limit of the guard is reached (guard.limit 1)"
+    );
+    assert_eq!(limit_reached(&w), "per-second of guard.limit 1: 0.1");
     assert_eq!(status(call(&mut w, 3, EMERGENCY, "")), 0);
     assert_eq!(status(call(&mut w, 4, "+4930", "Resource-Priority: esnet.1\n")), 0);
 }

@@ -184,6 +184,21 @@ fn a_reload_keeps_calls_and_changes_new_ones() {
 }
 
 #[test]
+fn rfc3264_both_legs_show_the_codec_of_the_answer() {
+    // The offer has PCMA before PCMU.
+    for formats in ["0", "0 8"] {
+        let mut w = World::new();
+        let text = invite_text(&mut w, &sdp(SDP_A));
+        w.says(Who::A, &text);
+        let invite = w.expect(Who::B, "INVITE");
+        let answer = SDP_B.replace("RTP/AVP 8", &format!("RTP/AVP {formats}"));
+        w.answer(Who::B, &invite, 200, "bobtag", &sdp(&answer));
+        let call = w.core.calls().next().unwrap();
+        assert_eq!([call.a.codecs, call.b.unwrap().codecs], [["PCMU"], ["PCMU"]], "{formats}");
+    }
+}
+
+#[test]
 fn summaries_of_a_call_in_each_state() {
     let mut w = World::new();
     let state = |w: &World| w.core.calls().next().map(|c| c.state);

@@ -199,7 +199,8 @@ fn a_call_that_is_refused_for_its_user_leaves_a_record() {
         let (id, _) = w.asked.remove(0);
         w.input(Input::UserFound { id, found });
         w.expect(Who::B, status);
-        assert_eq!(w.cdrs[0].hangup(), format!("refused here: {why}"));
+        let hangup = w.cdrs[0].hangup();
+        assert!(hangup.starts_with(&format!("refused here: {why}")), "{hangup}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Findings for calls that the SBC ended, or whose caller lost patience.
 
-use super::{Finding, limit_fact};
+use super::Finding;
 use crate::record::{CallRecord, Side};
 use crate::story::{side_place, span};
 use crate::words::{EndCause, EndedBy};
@@ -11,10 +11,7 @@ const RING_WITHIN_MS: u64 = 8_000;
 /// The SBC ended a call that was up.
 pub(super) fn ended_here(record: &CallRecord) -> Option<Finding> {
     let cause = record.cause.as_ref()?;
-    let (mut what, advice) = explain(record, cause)?;
-    if let Some(limit) = &record.limit {
-        what = format!("{what} {}", limit_fact(limit));
-    }
+    let (what, advice) = explain(record, cause)?;
     Finding::new(cause.as_str(), what, advice)
 }
 

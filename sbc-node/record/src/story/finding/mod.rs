@@ -51,7 +51,8 @@ pub fn finding(record: &CallRecord) -> Option<Finding> {
 
 /// The value of a limit at the time of the call.
 fn limit_fact(limit: &Limit) -> String {
-    format!("`{}` of {} was {}.", limit.setting, limit.of, limit.value)
+    let share = limit.share.as_ref().map(|share| format!(", of which this node had {share}"));
+    format!("`{}` of {} was {}{}.", limit.setting, limit.of, limit.value, share.unwrap_or_default())
 }
 
 fn limit_advice(limit: &Limit) -> String {
@@ -124,6 +125,7 @@ mod tests {
                 json!({ "codecs": ["G729"], "media": [{ "a": { "packets": 90, "mos": 4.3 }, "b": b }] }),
             )
         };
+        let dated = json!({ "cause": "tls", "tls_fault": "expired", "certificate_time": "2026-11-30T23:59:59.000Z" });
         let dropped = json!([{ "a": { "packets": 90 }, "b": { "dropped": 88 } }]);
         let dip =
             json!({ "mos": 4.1, "mos_worst": 2.2, "mos_worst_at": "2026-12-21T10:00:25.000Z" });
@@ -136,6 +138,7 @@ mod tests {
                 "do-not-disturb",
                 "disturbed",
             ),
+            (failed(dated), "certificate", "expired on 2026-11-30 at 23:59:59 UTC."),
             (audio(dip), "quality", "fell to 2.2 of 5 20.0 s after the answer"),
             (audio(json!({ "mos": 3.1, "round_trip_ms": 900 })), "delay", "900 ms"),
             (refused("unknown-source"), "unknown-source", "add 198.51.100.7 to `sources`"),

@@ -4,7 +4,7 @@ use sbc_files::names;
 
 use super::{Finding, limit_advice, limit_fact};
 use crate::record::{Attempt, CallRecord};
-use crate::story::{called, legacy, place};
+use crate::story::{called, date_and_time, legacy, place};
 use crate::words::{AttemptCause, TlsFault};
 
 /// The last target that was tried and failed for a reason of its own.
@@ -36,7 +36,7 @@ pub(super) fn not_reached(record: &CallRecord) -> Option<Finding> {
         ),
         AttemptCause::Tls => (
             "certificate",
-            format!("{target} was reached, but the connection could not be secured. {why}."),
+            format!("{target} was reached, but the connection could not be secured. {}.", tls_fact(attempt)),
             tls_advice(legacy::tls_fault(attempt)).to_owned(),
         ),
         AttemptCause::Password => (
@@ -107,6 +107,21 @@ pub(super) fn not_reached(record: &CallRecord) -> Option<Finding> {
         | AttemptCause::Other(_) => return None,
     };
     Finding::new(kind, what, advice)
+}
+
+/// The failure, with the date of the certificate if that is its cause.
+fn tls_fact(attempt: &Attempt) -> String {
+    let (date, time) = date_and_time(attempt.certificate_time);
+    let (time, _) = time.split_once('.').unwrap_or_default();
+    match (&attempt.tls_fault, attempt.certificate_time) {
+        (Some(TlsFault::Expired), Some(_)) => {
+            format!("Its certificate expired on {date} at {time} UTC")
+        }
+        (Some(TlsFault::NotYetValid), Some(_)) => {
+            format!("Its certificate is not valid before {date} at {time} UTC")
+        }
+        _ => attempt.failure.clone().unwrap_or_default(),
+    }
 }
 
 fn tls_advice(fault: Option<TlsFault>) -> &'static str {
