@@ -17,7 +17,6 @@
 //! simulated/ a node without threads or I/O, for simulations of whole nodes
 //! ```
 
-mod accept;
 mod channel;
 mod clock;
 mod cluster;
@@ -43,7 +42,6 @@ mod state;
 mod store;
 mod types;
 
-pub use accept::accept;
 pub use channel::{Caller, Connection, PeerStatus, RelayError};
 pub use cluster::Cluster;
 pub use command::Command;

@@ -12,7 +12,7 @@ const LINES_MAX: usize = 800;
 
 fn files(ext: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for dir in ["proto", "cluster", "media-anchor", "sbc-node", "tests"] {
+    for dir in ["proto", "listen", "cluster", "media-anchor", "sbc-node", "tests"] {
         walk(&sbc_tests::root().join(dir), ext, &mut found);
     }
     found.sort();

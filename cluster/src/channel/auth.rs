@@ -20,6 +20,7 @@ use rustls::{
     ServerConfig, SignatureScheme,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use sbc_listen::{Client, Guarded, Slot};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -235,23 +236,24 @@ pub struct Caller {
 
 /// An accepted connection. tonic puts its [`Caller`] into the extensions of each request.
 pub struct Connection {
-    io: TlsStream<TcpStream>,
+    io: Guarded<TlsStream<TcpStream>>,
     caller: Caller,
 }
 
 impl Connection {
-    pub(super) fn new(io: TlsStream<TcpStream>, key: Option<&Proof>) -> Self {
+    pub(super) fn new(io: TlsStream<TcpStream>, slot: Slot, key: Option<&Proof>) -> Self {
         let certificates = io.get_ref().1.peer_certificates();
         let certificate = certificates.and_then(|list| list.first());
         let by_key = certificate.is_some_and(|c| key.is_some_and(|key| key.is_of(c)));
         // A certificate of the join key is self-signed, so a node name in it is not trusted.
         let node = if by_key { None } else { certificate.and_then(pki::node_of) };
-        Connection { io, caller: Caller { node, by_key } }
+        let client = if node.is_some() { Client::Known } else { Client::Stranger };
+        Connection { io: Guarded::grpc(io, slot, client), caller: Caller { node, by_key } }
     }
 
     /// Whether the caller wants the services of the edge instead of Raft.
     pub(super) fn is_for_services(&self) -> bool {
-        self.io.get_ref().1.alpn_protocol() == Some(tls::SERVICES)
+        self.io.get_ref().get_ref().1.alpn_protocol() == Some(tls::SERVICES)
     }
 }
 

@@ -2,22 +2,22 @@
 //! snapshots, joining nodes and renewals of certificates. A caller that is not a member is refused
 //! before anything it sent is read.
 
-use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use rustls::ServerConfig;
+use sbc_listen::{Limits, Slots};
 use sbc_proto::cluster::v1 as pb;
 use sbc_proto::cluster::v1::command::Op;
 use sbc_proto::cluster::v1::membership_server::{Membership, MembershipServer};
 use sbc_proto::cluster::v1::peer_frame::Body;
 use sbc_proto::cluster::v1::replication_server::{Replication, ReplicationServer};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{Sender, channel};
-use tokio::task::AbortHandle;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_stream::wrappers::ReceiverStream;
@@ -37,12 +37,11 @@ use crate::raft_node::Input;
 use crate::seal::{BadKeys, Keys};
 use crate::types::{CommandResult, NodeId, Rejection};
 
-const HANDSHAKE_WITHIN: Duration = Duration::from_secs(5);
 /// The lifetime of a token made for a holder of the join key: the time that it has to come up.
 const KEY_TOKEN_MS: u64 = 60_000;
-/// The most concurrent handshakes. A further connection aborts the oldest handshake. A member needs
-/// only milliseconds for its own, so idle connections cannot lock members out.
-pub(super) const HANDSHAKES_MAX: usize = 64;
+/// A member has a few connections, and needs only milliseconds for a handshake.
+const LIMITS: Limits =
+    Limits { server: "peers", connections_max: 256, wait_max: Duration::from_secs(5) };
 
 /// Serves until `closed` is notified.
 pub(super) async fn serve(
@@ -92,35 +91,22 @@ pub(super) async fn accept(
     key: Option<Arc<Proof>>,
     accepted: Sender<std::io::Result<Connection>>,
 ) {
-    let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
+    let mut slots = Slots::new(LIMITS);
+    // The handshakes end with this task.
+    let mut handshakes = JoinSet::new();
     loop {
-        let (tcp, _) = crate::accept(&listener, "peers").await;
-        handshakes.retain(|handshake| !handshake.is_finished());
-        if handshakes.len() >= HANDSHAKES_MAX
-            && let Some(oldest) = handshakes.pop_front()
-        {
-            oldest.abort();
-        }
+        let (tcp, _, slot) = slots.accept(&listener).await;
+        while handshakes.try_join_next().is_some() {}
         let (acceptor, key, accepted) = (acceptor.clone(), key.clone(), accepted.clone());
-        let handshake = tokio::spawn(async move {
-            match timeout(HANDSHAKE_WITHIN, handshake(acceptor, key, tcp)).await {
+        handshakes.spawn(async move {
+            let secured = slot.handshake(acceptor.accept(tcp)).await;
+            match secured.map(|stream| Connection::new(stream, slot, key.as_deref())) {
                 // The server may have ended meanwhile.
-                Ok(Ok(connection)) => drop(accepted.send(Ok(connection)).await),
-                Ok(Err(e)) => tracing::debug!(error = %e, "peer refused in handshake"),
-                Err(_) => tracing::debug!("peer too slow in handshake"),
+                Ok(connection) => drop(accepted.send(Ok(connection)).await),
+                Err(e) => tracing::debug!(error = %e, "peer refused in handshake"),
             }
         });
-        handshakes.push_back(handshake.abort_handle());
     }
-}
-
-async fn handshake(
-    acceptor: TlsAcceptor,
-    key: Option<Arc<Proof>>,
-    tcp: TcpStream,
-) -> std::io::Result<Connection> {
-    tcp.set_nodelay(true)?;
-    Ok(Connection::new(acceptor.accept(tcp).await?, key.as_deref()))
 }
 
 #[derive(Clone)]

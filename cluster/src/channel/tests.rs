@@ -205,7 +205,7 @@ fn connections_that_say_nothing_keep_no_member_out() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     runtime.expect("runtime").block_on(async {
         let mut silent = Vec::new();
-        for _ in 0..super::server::HANDSHAKES_MAX {
+        for _ in 0..64 {
             let to = a_config.listen.expect("listens");
             silent.push(tokio::net::TcpStream::connect(to).await.expect("connected"));
         }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use hyper_util::rt::TokioIo;
 use sbc_files::tls;
+use sbc_listen::{Client, Guarded, Limits, Slots};
 use sbc_proto::admin::v1::bans_server::BansServer;
 use sbc_proto::admin::v1::calls_server::CallsServer;
 use sbc_proto::admin::v1::cdrs_server::CdrsServer;
@@ -27,11 +28,11 @@ use sbc_proto::admin::v1::trunks_server::TrunksServer;
 use sbc_proto::admin::v1::users_server::UsersServer;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::runtime::Runtime;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::StreamExt as _;
-use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Router;
 use tonic::transport::{Channel, Endpoint, Server};
 
@@ -41,12 +42,17 @@ use super::service::Api;
 use crate::config::AdminConfig;
 use crate::node::Context;
 
-/// Maximum number of TLS handshakes at once.
-const HANDSHAKES_MAX: usize = 16;
-/// Longest time for a TLS handshake.
-const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
-/// The interval of HTTP/2 pings on a member's connection.
+/// The limits of the socket, and of the TCP port.
+const LIMITS: Limits =
+    Limits { server: "management", connections_max: 256, wait_max: Duration::from_secs(10) };
+/// The interval of HTTP/2 pings, which find the connections of dead clients.
 const PING_EVERY: Duration = Duration::from_secs(10);
+/// The time that a member has to answer a ping.
+const MEMBER_PONG_TIME: Duration = Duration::from_secs(20);
+/// The time for an operator is longer: `sbcctl` does not answer while it waits for a pager or a password.
+const OPERATOR_PONG_TIME: Duration = Duration::from_secs(3_600);
+/// The largest configuration that may be sent for a check.
+const CONFIG_BYTES_MAX: usize = 64 << 20;
 /// The buffer of each direction between the console and its own node.
 const PIPE_BYTES: usize = 64 * 1024;
 /// The largest batch of history that another node may send.
@@ -64,9 +70,10 @@ pub fn start(
     let path = &config.socket;
     let listener = private_socket(path).with_context(|| format!("socket {}", path.display()))?;
     let router = router(context, Entrance::Operator)?;
-    let incoming = UnixListenerStream::new(listener).map(|accepted| accepted.map(Repaired::new));
+    let (sender, incoming) = mpsc::channel(1);
+    runtime.spawn(accept_local(listener, sender));
     runtime.spawn(async move {
-        if let Err(error) = router.serve_with_incoming(incoming).await {
+        if let Err(error) = router.serve_with_incoming(ReceiverStream::new(incoming)).await {
             tracing::error!(%error, "the management socket failed");
         }
     });
@@ -129,10 +136,13 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
     // Health only says that the API answers. `Node.Status` and /readyz say whether calls are taken.
     let (_, health) = tonic_health::server::health_reporter();
     let api = Api { context: Arc::clone(context), entrance };
-    // Ping members, because a dead one does not close its connection.
-    let ping = (entrance == Entrance::Members).then_some(PING_EVERY);
+    let pong_time = match entrance {
+        Entrance::Members => MEMBER_PONG_TIME,
+        _ => OPERATOR_PONG_TIME,
+    };
     Ok(Server::builder()
-        .http2_keepalive_interval(ping)
+        .http2_keepalive_interval(Some(PING_EVERY))
+        .http2_keepalive_timeout(Some(pong_time))
         .add_service(health)
         .add_service(reflection)
         .add_service(NodeServer::new(api.clone()))
@@ -149,7 +159,7 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
         .add_service(RegistrationsServer::new(api.clone()))
         .add_service(UsersServer::new(api.clone()))
         .add_service(MediaServer::new(api.clone()))
-        .add_service(ConfigServer::new(api.clone())))
+        .add_service(ConfigServer::new(api.clone()).max_decoding_message_size(CONFIG_BYTES_MAX)))
 }
 
 /// Binds a socket with mode 0600. Replaces a socket file that nobody listens on any more.
@@ -177,26 +187,33 @@ fn private_socket(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
+async fn accept_local(listener: UnixListener, sender: mpsc::Sender<io::Result<Guarded<Repaired>>>) {
+    let mut slots = Slots::new(LIMITS);
+    loop {
+        let (stream, slot) = slots.accept_local(&listener).await;
+        let stream = Guarded::grpc(Repaired::new(stream), slot, Client::Known);
+        if sender.send(Ok(stream)).await.is_err() {
+            return;
+        }
+    }
+}
+
 /// Accepts connections and passes on those whose handshake succeeds.
-pub(super) async fn accept(
+async fn accept(
     listener: TcpListener,
     acceptor: TlsAcceptor,
-    sender: mpsc::Sender<io::Result<TlsStream<TcpStream>>>,
+    sender: mpsc::Sender<io::Result<Guarded<TlsStream<TcpStream>>>>,
 ) {
-    let permits = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+    let mut slots = Slots::new(LIMITS);
     loop {
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
-        let (stream, remote) = sbc_cluster::accept(&listener, "management").await;
+        let (stream, remote, slot) = slots.accept(&listener).await;
         let (acceptor, sender) = (acceptor.clone(), sender.clone());
         tokio::spawn(async move {
-            let _permit = permit;
-            match tokio::time::timeout(HANDSHAKE_TIME, acceptor.accept(stream)).await {
-                Ok(Ok(stream)) => {
-                    // This fails only when the server has ended.
-                    let _ = sender.send(Ok(stream)).await;
-                }
-                Ok(Err(error)) => tracing::info!(%remote, %error, "management handshake refused"),
-                Err(_) => tracing::info!(%remote, "management handshake timed out"),
+            let secured = slot.handshake(acceptor.accept(stream)).await;
+            match secured.map(|stream| Guarded::grpc(stream, slot, Client::Known)) {
+                // This fails only when the server has ended.
+                Ok(stream) => drop(sender.send(Ok(stream)).await),
+                Err(error) => tracing::info!(%remote, %error, "management handshake refused"),
             }
         });
     }

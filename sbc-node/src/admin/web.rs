@@ -4,7 +4,6 @@
 //! It only translates: the handlers of the gRPC services do the work.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,27 +14,29 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::serve::ListenerExt as _;
 use axum::{Extension, Json, Router};
 use bytes::Bytes;
 use sbc_files::tls;
+use sbc_listen::Limits;
+use sbc_listen::http::Server;
 use sbc_proto::admin::v1 as pb;
 use serde::Deserialize;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
-use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
 use super::web_audit::{self, BODY_BYTES_MAX};
-use super::{calls, events, history, outcome, registrations, server, users};
+use super::{calls, events, history, outcome, registrations, users};
 use crate::config::ControlConfig;
 use crate::node::Context;
 
+const LIMITS: Limits =
+    Limits { server: "control", connections_max: 512, wait_max: Duration::from_secs(30) };
+const HEAD_BYTES_MAX: usize = 64 * 1024;
 /// The keep-alive interval of an idle event stream.
 const ALIVE_EVERY: Duration = Duration::from_secs(15);
 
@@ -50,48 +51,18 @@ pub fn start(
 ) -> anyhow::Result<()> {
     let bound = runtime.block_on(TcpListener::bind(config.listen));
     let listener = bound.with_context(|| format!("control on {}", config.listen))?;
-    let service = router(context).into_make_service_with_connect_info::<SocketAddr>();
-    let Some((certificate, key)) = &config.tls else {
-        runtime.spawn(async move { axum::serve(listener, service).await });
-        return Ok(());
-    };
-    let certificate = context.open_certificate("control", certificate, key)?;
-    let acceptor = TlsAcceptor::from(tls::web_server(certificate)?);
-    let address = listener.local_addr()?;
-    let (sender, streams) = mpsc::channel(1);
-    runtime.spawn(server::accept(listener, acceptor, sender));
-    // axum passes on the peer's address only for its own kinds of listener.
-    let listener = Secured { streams, address }.tap_io(|_| ());
-    runtime.spawn(async move { axum::serve(listener, service).await });
-    Ok(())
-}
-
-/// Connections whose TLS handshake has succeeded.
-struct Secured {
-    streams: mpsc::Receiver<std::io::Result<TlsStream<TcpStream>>>,
-    address: SocketAddr,
-}
-
-impl axum::serve::Listener for Secured {
-    type Io = TlsStream<TcpStream>;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Self::Io, SocketAddr) {
-        loop {
-            match self.streams.recv().await {
-                Some(Ok(stream)) => {
-                    let remote = stream.get_ref().0.peer_addr().unwrap_or(self.address);
-                    return (stream, remote);
-                }
-                Some(Err(_)) => {}
-                None => std::future::pending().await,
-            }
+    let tls = match &config.tls {
+        Some((certificate, key)) => {
+            let certificate = context.open_certificate("control", certificate, key)?;
+            Some(TlsAcceptor::from(tls::web_server(certificate)?))
         }
-    }
-
-    fn local_addr(&self) -> std::io::Result<SocketAddr> {
-        Ok(self.address)
-    }
+        None => None,
+    };
+    let router = router(context);
+    let server =
+        Server { limits: LIMITS, head_bytes_max: HEAD_BYTES_MAX, keep_alive: true, tls, router };
+    runtime.spawn(sbc_listen::http::serve(listener, server));
+    Ok(())
 }
 
 fn router(context: &Arc<Context>) -> Router {

@@ -10,20 +10,16 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures_util::future::BoxFuture;
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use sbc_listen::Limits;
+use sbc_listen::http::Server;
+use tokio::net::TcpListener;
 
 use super::exposition::Format;
 
 /// Longest head of a request; hyper takes no smaller limit.
 const HEAD_BYTES_MAX: usize = 8_192;
-const HEADERS_MAX: usize = 64;
-/// The time limit of a whole connection, which carries one request.
-const TIME_MAX: Duration = Duration::from_secs(5);
-const CONNECTIONS_MAX: usize = 32;
+const LIMITS: Limits =
+    Limits { server: "metrics", connections_max: 32, wait_max: Duration::from_secs(5) };
 
 /// The content of the endpoint's pages.
 ///
@@ -39,36 +35,21 @@ pub trait Pages: Send + Sync + 'static {
     fn stuck(self: Arc<Self>) -> BoxFuture<'static, Option<String>>;
 }
 
-/// Serves until the listener fails for good.
+/// Serves until the runtime ends. A connection carries one request.
 pub async fn serve<P: Pages>(listener: TcpListener, pages: Arc<P>) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let service = Router::new()
+    let router = Router::new()
         .route("/metrics", get(metrics::<P>))
         .route("/healthz", get(live::<P>))
         .route("/readyz", get(ready::<P>))
         .with_state(pages);
-    loop {
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
-        let (stream, _) = sbc_cluster::accept(&listener, "metrics").await;
-        let service = service.clone();
-        tokio::spawn(async move {
-            let _permit = permit;
-            answer(stream, service).await;
-        });
-    }
-}
-
-/// Answers one request. `axum::serve` has no limits on time and size, so this uses hyper directly.
-async fn answer(stream: TcpStream, service: Router) {
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(TIME_MAX)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .max_headers(HEADERS_MAX)
-        .keep_alive(false)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
-    // An error only concerns this client, which left early, was too slow or sent no HTTP.
-    let _ = tokio::time::timeout(TIME_MAX, connection).await;
+    let server = Server {
+        limits: LIMITS,
+        head_bytes_max: HEAD_BYTES_MAX,
+        keep_alive: false,
+        tls: None,
+        router,
+    };
+    sbc_listen::http::serve(listener, server).await;
 }
 
 async fn metrics<P: Pages>(State(pages): State<Arc<P>>, headers: HeaderMap) -> Response {
@@ -98,6 +79,7 @@ fn verdict(trouble: Option<String>) -> Response {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
 
     use super::*;
 
@@ -167,7 +149,7 @@ mod tests {
     async fn bad_requests_are_refused() {
         let address = server().await;
         let long = format!("GET /healthz HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(HEAD_BYTES_MAX));
-        let many = format!("GET /healthz HTTP/1.1\r\n{}\r\n", "X: y\r\n".repeat(HEADERS_MAX + 1));
+        let many = format!("GET /healthz HTTP/1.1\r\n{}\r\n", "X: y\r\n".repeat(101));
         for request in [long.as_str(), &many, "INVITE sip:a@b SIP/2.0\r\n\r\n", "\0\0\0\0\r\n\r\n"]
         {
             let answer = exchange(address, request.as_bytes()).await;
@@ -177,12 +159,12 @@ mod tests {
         assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
     }
 
-    /// Idle clients block Prometheus only until their connections time out.
+    /// Idle clients do not lock Prometheus out.
     #[tokio::test]
     async fn silent_clients_make_room_again() {
         let address = server().await;
         let mut silent = Vec::new();
-        for _ in 0..CONNECTIONS_MAX {
+        for _ in 0..LIMITS.connections_max {
             silent.push(TcpStream::connect(address).await.expect("connect"));
         }
         let answer = exchange(address, b"GET /healthz HTTP/1.1\r\nHost: node\r\n\r\n").await;
