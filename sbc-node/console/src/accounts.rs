@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
+use sbc_files::tables::Text;
 
 use crate::role::Role;
 use crate::secret;
@@ -135,7 +136,7 @@ fn without(text: &str, name: &str) -> String {
 }
 
 fn read(path: &Path) -> Result<String, Error> {
-    match fs::read_to_string(path) {
+    match fs::read(path).and_then(|bytes| Text::certain(bytes).map_err(io::Error::other)) {
         Ok(text) => Ok(text),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
         Err(error) => Err(Error::File { path: path.to_owned(), error }),
@@ -157,7 +158,7 @@ fn write_draft(draft: &Path, path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(draft)?;
     // If root changes the file, the user of the node must still be able to read it.
     if let Ok(old) = fs::metadata(path) {
-        fchown(&file, Some(old.uid()), Some(old.gid()))?;
+        sbc_files::owner::inherit(&file, &old)?;
         file.set_permissions(old.permissions())?;
     } else if let Some(Ok(folder)) = path.parent().map(fs::metadata) {
         // Only root may give a file away; any other user keeps it.

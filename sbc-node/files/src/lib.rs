@@ -5,7 +5,10 @@ pub mod bans;
 pub mod call_records;
 pub mod certificate;
 pub mod names;
+pub mod owner;
 pub mod printable;
+#[cfg(test)]
+mod properties;
 pub mod scanners;
 pub mod tables;
 pub mod time;

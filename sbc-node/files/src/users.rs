@@ -11,7 +11,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -441,12 +441,16 @@ fn rewrite(
     replace(path, &edit(&text)?).map_err(io)
 }
 
-/// Locks the file, so that concurrent changes do not overwrite each other.
+/// Locks the file's directory, so that concurrent changes do not overwrite each other. A lock file
+/// of one user would shut out the others.
 fn alone(path: &Path) -> io::Result<nix::fcntl::Flock<File>> {
-    let lock = beside(path, ".lock");
-    let file = OpenOptions::new().create(true).append(true).mode(MODE).open(lock)?;
+    let file = File::open(directory(path))?;
     nix::fcntl::Flock::lock(file, nix::fcntl::FlockArg::LockExclusive)
         .map_err(|(_, error)| error.into())
+}
+
+fn directory(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn beside(path: &Path, suffix: &str) -> PathBuf {
@@ -469,16 +473,12 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(&fresh)?;
     file.set_permissions(std::fs::Permissions::from_mode(MODE))?;
     if let Ok(old) = std::fs::metadata(&path) {
-        let made = file.metadata()?;
-        if (old.uid(), old.gid()) != (made.uid(), made.gid()) {
-            std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
-        }
+        crate::owner::inherit(&file, &old)?;
     }
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     std::fs::rename(&fresh, &path)?;
-    let folder = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder)?.sync_all()
+    File::open(directory(&path))?.sync_all()
 }
 
 #[cfg(test)]
