@@ -1,8 +1,10 @@
 //! Prefix files: `prefix,target[,strip[,prepend]]`, as spreadsheets save them.
 
+use std::borrow::Cow;
+
 use hashbrown::HashSet;
 use sbc_core::routing::{MAX_PREFIX_LEN, PrefixEntry, PrefixTable, PrefixTarget};
-use sbc_files::tables::{Faults, Form, Row, Text, number, read_rows};
+use sbc_files::tables::{Faults, Form, Row, Text, codes, is_list_separator, number, read_rows};
 
 const FORM: Form =
     Form { columns: &[&["prefix"], &["target"], &["strip"], &["prepend"]], is_entry, needs: 1 };
@@ -14,14 +16,15 @@ const SHORT_MAX: usize = 3;
 #[derive(Default)]
 pub(super) struct Prefixes {
     pub(super) table: PrefixTable,
-    /// Numbers that seem to have lost the `+` that others have.
-    pub(super) bare: Faults,
+    /// Numbers that seem to have lost the `+` that others have, and cells that may be several numbers.
+    pub(super) doubts: Faults,
     /// Whether all numbers consist of digits, as after a spreadsheet removed each `+`.
     pub(super) all_bare: bool,
 }
 
 pub(super) fn read(text: &Text) -> Result<Prefixes, Faults> {
     let mut numbers = Vec::new();
+    let mut doubts = Faults::default();
     // Most lines repeat the entry of the line before.
     let mut last: Option<([String; 3], PrefixEntry)> = None;
     let mut faults = read_rows(text, &FORM, |row| {
@@ -35,12 +38,14 @@ pub(super) fn read(text: &Text) -> Result<Prefixes, Faults> {
                 last = Some(([1, 2, 3].map(|c| row.get(c).to_owned()), entry.clone()));
             }),
         };
-        numbers.push((row.line, number(row.get(0))?.into_owned(), entry?));
+        let prefixes = prefixes(row, &mut doubts)?;
+        let entry = entry?;
+        numbers.extend(prefixes.into_iter().map(|p| (row.line, p.into_owned(), entry.clone())));
         Ok(())
     });
-    let (bare, all_bare) = bare(&numbers);
+    let all_bare = bare(&numbers, &mut doubts);
     match PrefixTable::from_lines(numbers) {
-        Ok(table) => faults.or(Prefixes { table, bare, all_bare }),
+        Ok(table) => faults.or(Prefixes { table, doubts, all_bare }),
         Err(errors) => {
             for error in errors {
                 faults.add(error.line, error.reason.to_string());
@@ -50,9 +55,28 @@ pub(super) fn read(text: &Text) -> Result<Prefixes, Faults> {
     }
 }
 
+/// The prefixes of a row. A cell that may be one number or several counts as one and is a doubt,
+/// so that a node still starts with a file that an earlier release accepted.
+fn prefixes<'r>(row: &'r Row<'_>, doubts: &mut Faults) -> Result<Vec<Cow<'r, str>>, String> {
+    let cell = row.get(0);
+    let doubt = match codes(cell) {
+        Ok(codes) => return Ok(codes),
+        Err(doubt) => doubt,
+    };
+    let whole = number(cell).ok().filter(|whole| !whole.contains(is_list_separator));
+    let Some(whole) = whole else { return Err(doubt) };
+    // In `030 1234`, the second group cannot be another national prefix.
+    let mut later_groups = cell.split(|c: char| !c.is_ascii_digit()).skip(1);
+    if !cell.starts_with('0') || later_groups.any(|group| group.starts_with('0')) {
+        doubts.add(row.line, doubt);
+    }
+    Ok(vec![whole])
+}
+
 /// Whether a cell holds a number, valid or damaged. `# Germany` is a comment, `#9` is a number.
 fn is_entry(cell: &str) -> bool {
-    let symbol = |c: char| c.is_ascii_hexdigit() || matches!(c, '+' | '*' | '#');
+    let symbol =
+        |c: char| c.is_ascii_hexdigit() || matches!(c, '+' | '*' | '#') || is_list_separator(c);
     match number(cell) {
         Err(_) => true,
         Ok(number) => {
@@ -90,10 +114,9 @@ fn entry(row: &Row<'_>) -> Result<PrefixEntry, String> {
     Ok(PrefixEntry { target, strip, prefix: number(row.get(3))?.into() })
 }
 
-/// Reports numbers without a `+` among others that have it; the flag says that none has it. A file
+/// Reports numbers without a `+` among others that have it, and says whether none has it. A file
 /// that lists one number in both forms does so on purpose, and nothing is reported.
-fn bare(numbers: &[(usize, String, PrefixEntry)]) -> (Faults, bool) {
-    let mut faults = Faults::default();
+fn bare(numbers: &[(usize, String, PrefixEntry)], faults: &mut Faults) -> bool {
     // No international number begins with 10 or 11: these are services, such as 116117.
     let is_service = |number: &str| number.starts_with("10") || number.starts_with("11");
     let is_bare = |number: &str| {
@@ -104,10 +127,10 @@ fn bare(numbers: &[(usize, String, PrefixEntry)]) -> (Faults, bool) {
     let bare = || numbers.iter().filter(|n| is_bare(&n.1));
     if with_plus.is_empty() {
         let fits = |number: &str| is_bare(number) || is_service(number);
-        return (faults, bare().next().is_some() && numbers.iter().all(|n| fits(&n.1)));
+        return bare().next().is_some() && numbers.iter().all(|n| fits(&n.1));
     }
     if bare().any(|n| with_plus.contains(n.1.as_str())) {
-        return (faults, false);
+        return false;
     }
     for (line, number, _) in bare().filter(|n| n.1.len() > SHORT_MAX) {
         if (1..number.len()).any(|end| with_plus.contains(&number[..end])) {
@@ -119,16 +142,18 @@ fn bare(numbers: &[(usize, String, PrefixEntry)]) -> (Faults, bool) {
             );
         }
     }
-    (faults, false)
+    false
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn problems_in(text: &str) -> Vec<String> {
         let text = Text::of(text.as_bytes().to_vec()).unwrap();
-        read(&text).map_or_else(|f| f.lines().collect(), |p| p.bare.lines().collect())
+        read(&text).map_or_else(|f| f.lines().collect(), |p| p.doubts.lines().collect())
     }
 
     #[test]
@@ -172,6 +197,50 @@ mod tests {
             problems_in(&many).last().map(String::as_str),
             Some("1990 more lines are wrong")
         );
+    }
+
+    #[test]
+    fn a_cell_with_several_codes_is_understood_or_named() {
+        let table = |text: &str| read(&Text::of(text.into()).unwrap()).unwrap().table;
+        for cell in ["+4930 +4940", "+4930/+4940", "\"+4930, +4940\"", "\"+4930;+4940\""] {
+            assert_eq!(table(&format!("{cell},de\n")), table("+4930,de\n+4940,de\n"), "{cell}");
+        }
+        assert_eq!(table("4930 4940,de\n030 1234,de\n"), table("4930,de\n4940,de\n0301234,de\n"));
+        assert!(problems_in("030 1234,de\n0049 30,de\n").is_empty());
+        for cell in ["49 43", "49/43", "030 040", "+4930 4940", "\"+49, 43\"", "\"49,43\""] {
+            let problems = problems_in(&format!("prefix,target\n{cell},de\n"));
+            assert!(problems.len() == 1 && problems[0].contains("several"), "{cell}: {problems:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn every_prefix_of_a_table_leads_to_its_target(
+            rows in prop::collection::btree_map("\\+[1-9][0-9]{0,8}", ("t[a-z]{1,5}", 0..9_u8), 1..8),
+            separator in "[,;\t]",
+            quote in "\"?",
+            header: bool,
+        ) {
+            let line = |cells: [&str; 3]| cells.map(|c| format!("{quote}{c}{quote}")).join(&separator) + "\r\n";
+            let mut text = if header { line(["Prefix", "Target", "Strip"]) } else { String::new() };
+            for (prefix, (target, strip)) in &rows {
+                text.push_str(&line([prefix, target, &strip.to_string()]));
+            }
+            let table = read(&Text::of(text.into()).unwrap()).unwrap().table;
+            prop_assert_eq!(table.len(), rows.len());
+            for (prefix, (target, strip)) in rows {
+                let entry = &table.entries()[table.lookup(&prefix).unwrap()];
+                prop_assert_eq!((&entry.target, entry.strip), (&PrefixTarget::To(target.into()), strip));
+            }
+        }
+
+        #[test]
+        fn any_text_is_read_or_has_a_named_fault(text in "(prefix|target|de|49|[0-9+*#,;\t\n\n \"./(Eä-]){0,30}") {
+            match read(&Text::of(text.clone().into()).unwrap()) {
+                Ok(read) => prop_assert!(read.table.len() <= text.len()),
+                Err(faults) => prop_assert!(faults.lines().next().is_some()),
+            }
+        }
     }
 
     #[test]

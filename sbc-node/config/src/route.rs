@@ -252,7 +252,7 @@ fn prefix_table(cx: &mut Context<'_>, raw: &raw::Route, path: &Spanned<PathBuf>)
     if read.table.is_empty() {
         cx.problem(path.span(), format!("{shown} holds no prefix"));
     }
-    for line in read.bare.lines() {
+    for line in read.doubts.lines() {
         cx.mistake(path.span(), format!("{shown}: {line}"));
     }
     if read.all_bare {

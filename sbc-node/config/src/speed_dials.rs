@@ -45,6 +45,8 @@ fn is_entry(cell: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn read_text(text: &str) -> Result<SpeedDials, String> {
@@ -58,6 +60,30 @@ mod tests {
         assert_eq!(clean.number("alice@example.com", "7"), Some("+4930123"));
         let saved = "\u{feff}Number;User;Dialled\r\n\"+49 30 123\";Alice;7\r\n+4930999;*;9\r\n";
         assert_eq!(read_text(saved).as_ref(), Ok(&clean));
+    }
+
+    proptest! {
+        #[test]
+        fn every_short_number_leads_to_its_number(
+            rows in prop::collection::btree_map(("u[a-z]{4,6}", "\\*?[0-9]{1,3}"), "\\+[1-9][0-9]{3,9}", 1..8),
+            separator in "[,;\t]",
+            quote in "\"?",
+        ) {
+            let line = |cells: [&str; 3]| cells.map(|c| format!("{quote}{c}{quote}")).join(&separator) + "\r\n";
+            let mut text = line(["Number", "User", "Dialled"]);
+            for ((user, short), number) in &rows {
+                text.push_str(&line([number, user, short]));
+            }
+            let dials = read_text(&text).unwrap();
+            for ((user, short), number) in &rows {
+                prop_assert_eq!(dials.number(&format!("{user}@example.com"), short), Some(number.as_str()));
+            }
+        }
+
+        #[test]
+        fn any_text_is_read_or_has_a_named_fault(text in "(user|dialled|number|[a0-9+*#,;\t\n\n \"./(Eä-]){0,30}") {
+            prop_assert_ne!(read_text(&text).err(), Some(String::new()));
+        }
     }
 
     #[test]
