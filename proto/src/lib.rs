@@ -34,5 +34,9 @@ pub mod cluster {
     }
 }
 
+/// The `limit` of `Calls.List` and `Media.List` that asks for all rows, however large the reply is.
+/// With any other limit, a reply has 10,000 rows at most.
+pub const WHOLE_TABLE: u32 = u32::MAX;
+
 /// Descriptors of all services, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

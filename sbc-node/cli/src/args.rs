@@ -160,7 +160,7 @@ pub(super) enum Calls {
         /// Only calls whose id, users or trunks contain this.
         #[arg(default_value = "")]
         filter: String,
-        /// Maximum number of rows.
+        /// Maximum number of rows; 0 for all.
         #[arg(long, default_value_t = 1_000)]
         limit: u32,
     },
@@ -276,6 +276,7 @@ pub(super) enum Route {
 #[derive(Subcommand)]
 pub(super) enum Media {
     List {
+        /// Maximum number of sessions; 0 for all.
         #[arg(long, default_value_t = 1_000)]
         limit: u32,
     },

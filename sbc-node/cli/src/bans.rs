@@ -19,6 +19,7 @@ pub(super) enum Bans {
     /// Bans in force, or the one that an address is under.
     List {
         address: Option<String>,
+        /// Maximum number of bans; 0 for all.
         #[arg(long, default_value_t = 1_000)]
         limit: u32,
     },
@@ -64,7 +65,7 @@ fn span(text: &str) -> Result<std::time::Duration, String> {
 }
 
 pub(super) async fn run(channel: Channel, command: Bans, json: bool) -> Done {
-    let mut client = BansClient::new(channel);
+    let mut client = client!(BansClient, channel);
     match command {
         Bans::List { address, limit } => {
             let address = address.unwrap_or_default();

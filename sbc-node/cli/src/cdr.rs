@@ -78,7 +78,8 @@ pub(super) async fn run(channel: Channel, Cdr::Export { since, until, format }: 
     // 0 would leave the end of the period open.
     let until_ms = until.map_or(0, |until| until.max(1));
     let request = pb::ExportCdrsRequest { since_ms: since.unwrap_or(0), until_ms };
-    let mut replies = CdrsClient::new(channel).export(request).await.map_err(failure)?.into_inner();
+    let mut replies =
+        client!(CdrsClient, channel).export(request).await.map_err(failure)?.into_inner();
     if format == CdrFormat::Csv {
         terminal::document(&csv([COLUMNS.map(str::to_owned)])?);
     }

@@ -21,7 +21,7 @@ pub(super) enum Certificates {
 pub(super) async fn run(channel: Channel, command: Certificates, json: bool) -> Done {
     let Certificates::List = command;
     let request = pb::ListCertificatesRequest::default();
-    let reply = CertificatesClient::new(channel).list(request).await?.into_inner();
+    let reply = client!(CertificatesClient, channel).list(request).await?.into_inner();
     show(json, &reply, table)
 }
 

@@ -19,6 +19,16 @@ use super::{Args, Failure};
 
 const CONNECT_TIME: Duration = Duration::from_secs(5);
 
+/// The largest reply. gRPC's usual 4 MB are too few for the trunks, bans or metrics of a large node.
+pub(super) const REPLY_BYTES_MAX: usize = 1 << 30;
+
+/// The client of a service, such as `client!(BansClient, channel)`.
+macro_rules! client {
+    ($service:ident, $channel:expr) => {
+        $service::new($channel).max_decoding_message_size($crate::client::REPLY_BYTES_MAX)
+    };
+}
+
 /// A channel to the node that the arguments name.
 pub(super) async fn connect(args: &Args) -> Result<Channel, Failure> {
     match (&args.endpoint, &args.ca, &args.cert, &args.key) {
@@ -35,7 +45,7 @@ pub(super) async fn file_of(
     section: &str,
     key: &str,
 ) -> Result<Option<PathBuf>, Failure> {
-    let reply = ConfigClient::new(channel).show(pb::ShowConfigRequest {}).await?.into_inner();
+    let reply = client!(ConfigClient, channel).show(pb::ShowConfigRequest {}).await?.into_inner();
     let bad = |e: toml::de::Error| Failure::Refused(format!("the node's configuration: {e}"));
     let config: toml::Table = reply.toml.parse().map_err(bad)?;
     let file = config.get(section).and_then(|s| s.get(key)).and_then(toml::Value::as_str);

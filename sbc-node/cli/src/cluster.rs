@@ -211,7 +211,7 @@ fn recover(data: &Path, sure: bool, calls: Option<Calls>, json: bool) -> Done {
 }
 
 pub(super) async fn run(channel: Channel, command: Cluster, json: bool) -> Done {
-    let mut client = ClusterClient::new(channel.clone());
+    let mut client = client!(ClusterClient, channel.clone());
     let done = |what: String| move |_: &pb::ClusterDone| println!("{what}");
     match command {
         Cluster::Status => {

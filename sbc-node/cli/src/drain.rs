@@ -42,8 +42,8 @@ impl Order {
 /// Drains the node and waits; fails if calls are left at the end.
 pub(super) async fn run(channel: Channel, order: Order) -> Done {
     let until = Instant::now() + order.wait;
-    let mut node = NodeClient::new(channel.clone());
-    let mut cluster = ClusterClient::new(channel);
+    let mut node = client!(NodeClient, channel.clone());
+    let mut cluster = client!(ClusterClient, channel);
     let clustered = begin(&mut node, &mut cluster, true, until).await?;
     loop {
         let calls = node.status(pb::StatusRequest {}).await?.into_inner().calls;

@@ -52,7 +52,7 @@ pub(super) async fn with_ladder(channel: Channel, id: &str, full: bool, json: bo
 
 async fn past_call(channel: Channel, id: &str) -> Result<pb::PastCallReply, Failure> {
     let request = pb::PastCallRequest { id: id.to_owned(), local: false };
-    Ok(HistoryClient::new(channel).call(request).await.map_err(history::failure)?.into_inner())
+    Ok(client!(HistoryClient, channel).call(request).await.map_err(history::failure)?.into_inner())
 }
 
 /// The record that the history has, or else the one in the files of CDRs.
@@ -61,7 +61,7 @@ async fn record(channel: Channel, id: &str, past: &pb::PastCallReply) -> Result<
         return Ok(past.record.clone());
     }
     let request = pb::ExplainCallRequest { id: id.to_owned() };
-    let reply = CallsClient::new(channel).explain(request).await?.into_inner();
+    let reply = client!(CallsClient, channel).explain(request).await?.into_inner();
     if reply.record.is_empty() {
         return Err(Failure::Refused(absent(id, &reply)));
     }

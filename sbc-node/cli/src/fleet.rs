@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use sbc_files::tables::Text;
 use sbc_proto::admin::v1 as pb;
-use sbc_proto::admin::v1::calls_client::CallsClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
-use sbc_proto::admin::v1::registrations_client::RegistrationsClient;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -243,7 +241,7 @@ fn answered<T>(answers: &[(String, T)]) -> BTreeSet<String> {
 async fn status(places: Vec<CellAccess>, json: bool) -> Done {
     let cells = names(&places);
     let (answers, silent) = ask(places, true, |channel| async move {
-        Ok(NodeClient::new(channel).status(pb::StatusRequest {}).await?.into_inner())
+        Ok(client!(NodeClient, channel).status(pb::StatusRequest {}).await?.into_inner())
     })
     .await;
     let there = answered(&answers);
@@ -267,8 +265,8 @@ async fn status(places: Vec<CellAccess>, json: bool) -> Done {
 async fn calls(places: Vec<CellAccess>, filter: String, limit: u32, json: bool) -> Done {
     let cells = names(&places);
     let (answers, silent) = ask(places, true, move |channel| {
-        let request = pb::ListCallsRequest { limit, filter: filter.clone() };
-        async move { Ok(CallsClient::new(channel).list(request).await?.into_inner()) }
+        let filter = filter.clone();
+        async move { Ok(super::lists::calls(channel, filter, limit).await?) }
     })
     .await;
     let there = answered(&answers);
@@ -278,7 +276,7 @@ async fn calls(places: Vec<CellAccess>, filter: String, limit: u32, json: bool) 
     });
     let mut calls: Vec<CellReply<pb::CallSummary>> = all.collect();
     calls.sort_by_key(|call| call.reply.started_ms);
-    calls.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
+    calls.truncate(super::lists::rows(limit));
     let merged = Merged { total, rows: CallRows { calls }, silent };
     show(json, &merged, |merged| {
         let mut rows = output::call_table(&["cell"]);
@@ -327,8 +325,8 @@ async fn past_calls(places: Vec<CellAccess>, request: pb::SearchCallsRequest, js
 async fn registrations(places: Vec<CellAccess>, filter: String, limit: u32, json: bool) -> Done {
     let cells = names(&places);
     let (answers, silent) = ask(places, false, move |channel| {
-        let request = pb::ListRegistrationsRequest { limit, filter: filter.clone() };
-        async move { Ok(RegistrationsClient::new(channel).list(request).await?.into_inner()) }
+        let filter = filter.clone();
+        async move { Ok(super::lists::registrations(channel, filter, limit).await?) }
     })
     .await;
     let there = answered(&answers);
@@ -338,7 +336,7 @@ async fn registrations(places: Vec<CellAccess>, filter: String, limit: u32, json
     });
     let mut registrations: Vec<CellReply<pb::Registration>> = all.collect();
     registrations.sort_by(|a, b| a.reply.aor.cmp(&b.reply.aor));
-    registrations.truncate(usize::try_from(limit).unwrap_or(usize::MAX));
+    registrations.truncate(super::lists::rows(limit));
     let merged = Merged { total, rows: Users { registrations }, silent };
     show(json, &merged, |merged| {
         let mut rows = output::table(&["cell", "user", "contact", "from", "expires"]);

@@ -112,7 +112,7 @@ pub(super) async fn ask(
     channel: Channel,
     request: pb::SearchCallsRequest,
 ) -> Result<pb::SearchCallsReply, Failure> {
-    Ok(HistoryClient::new(channel).search(request).await.map_err(failure)?.into_inner())
+    Ok(client!(HistoryClient, channel).search(request).await.map_err(failure)?.into_inner())
 }
 
 pub(super) async fn search(channel: Channel, search: Search, json: bool) -> Done {
@@ -202,7 +202,8 @@ pub(super) async fn alarms(channel: Channel, period: Period, current: bool, json
         current,
         limit: period.limit,
     };
-    let reply = HistoryClient::new(channel).alarms(request).await.map_err(failure)?.into_inner();
+    let reply =
+        client!(HistoryClient, channel).alarms(request).await.map_err(failure)?.into_inner();
     show(json, &reply, |reply| {
         let mut rows = output::table(&["began (utc)", "ended", "node", "severity", "alarm"]);
         for alarm in &reply.alarms {
@@ -231,7 +232,7 @@ pub(super) async fn audit(channel: Channel, period: Period, filter: String, json
         filter,
         limit: period.limit,
     };
-    let reply = HistoryClient::new(channel).audit(request).await.map_err(failure)?.into_inner();
+    let reply = client!(HistoryClient, channel).audit(request).await.map_err(failure)?.into_inner();
     show(json, &reply, |reply| {
         let mut rows = output::table(&["time (utc)", "node", "who", "from", "what", "outcome"]);
         for entry in &reply.entries {

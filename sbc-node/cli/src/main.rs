@@ -4,16 +4,17 @@
 //! and `ladder.rs` print the results. Exit codes: 0 done, 1 refused or not found, 2 bad usage, 3
 //! node not reachable.
 
-// First, so that the other modules get its macros.
+// First, so that the other modules get their macros.
 #[macro_use]
 mod terminal;
+#[macro_use]
+mod client;
 
 mod args;
 mod bans;
 mod call;
 mod cdr;
 mod certificates;
-mod client;
 mod cluster;
 mod drain;
 mod explain;
@@ -21,6 +22,7 @@ mod fleet;
 mod history;
 mod kube;
 mod ladder;
+mod lists;
 mod output;
 mod prompts;
 mod recording;

@@ -88,7 +88,7 @@ pub(super) async fn run(channel: Channel, command: Prompts, json: bool) -> Resul
             return gather(channel, request, json).await;
         }
     };
-    CallsClient::new(channel).change(request).await?;
+    client!(CallsClient, channel).change(request).await?;
     Ok(())
 }
 
@@ -97,7 +97,7 @@ async fn gather(
     request: pb::ChangeCallRequest,
     json: bool,
 ) -> Result<(), Failure> {
-    let mut calls = CallsClient::new(channel.clone());
+    let mut calls = client!(CallsClient, channel.clone());
     // The result of an earlier collection must not pass for this one.
     calls.change(pb::ChangeCallRequest { action: "stop".to_owned(), ..request.clone() }).await?;
     let watch = pb::WatchEventsRequest {
@@ -105,7 +105,7 @@ async fn gather(
         subject: request.id.clone(),
         ..Default::default()
     };
-    let mut events = EventsClient::new(channel).watch(watch).await?.into_inner();
+    let mut events = client!(EventsClient, channel).watch(watch).await?.into_inner();
     let side = request.side.clone();
     calls.change(request).await?;
     while let Some(event) = events.message().await? {

@@ -35,6 +35,6 @@ pub(super) async fn run(channel: Channel, record: Record) -> Result<(), Failure>
         Action::Stop => "record-stop",
     };
     let request = pb::ChangeCallRequest { id, action: action.to_owned(), by, ..Default::default() };
-    CallsClient::new(channel).change(request).await?;
+    client!(CallsClient, channel).change(request).await?;
     Ok(())
 }

@@ -23,7 +23,7 @@ pub(super) enum Registrations {
         /// Only users and contacts that contain this.
         #[arg(default_value = "")]
         filter: String,
-        /// Maximum number of users.
+        /// Maximum number of users; 0 for all.
         #[arg(long, default_value_t = 1_000)]
         limit: u32,
     },
@@ -61,12 +61,10 @@ pub(super) enum Registrations {
 }
 
 pub(super) async fn run(channel: Channel, command: Registrations, json: bool) -> Done {
-    let mut client = RegistrationsClient::new(channel.clone());
+    let mut client = client!(RegistrationsClient, channel.clone());
     match command {
         Registrations::List { filter, limit } => {
-            let request = pb::ListRegistrationsRequest { limit, filter };
-            let reply = client.list(request).await?.into_inner();
-            show(json, &reply, list)
+            show(json, &super::lists::registrations(channel, filter, limit).await?, list)
         }
         Registrations::Show { user } => {
             let request = pb::ShowRegistrationRequest { aor: user };

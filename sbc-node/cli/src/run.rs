@@ -9,7 +9,6 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
 use sbc_proto::admin::v1::config_client::ConfigClient;
 use sbc_proto::admin::v1::events_client::EventsClient;
-use sbc_proto::admin::v1::media_client::MediaClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
 use sbc_proto::admin::v1::routes_client::RoutesClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
@@ -61,12 +60,13 @@ pub(super) async fn run(args: Args) -> Done {
     let channel = client::connect(&args).await?;
     match args.command {
         Command::Status => {
-            let reply = NodeClient::new(channel).status(pb::StatusRequest {}).await?.into_inner();
+            let reply =
+                client!(NodeClient, channel).status(pb::StatusRequest {}).await?.into_inner();
             show(json, &reply, output::status)
         }
         Command::Refusals { filter } => {
             let request = pb::RefusalsRequest { filter };
-            let reply = NodeClient::new(channel).refusals(request).await?.into_inner();
+            let reply = client!(NodeClient, channel).refusals(request).await?.into_inner();
             show(json, &reply, output::refusals)
         }
         Command::Alarms { current, period } => {
@@ -85,13 +85,11 @@ pub(super) async fn run(args: Args) -> Done {
                 method: method.to_ascii_uppercase(),
                 event,
             };
-            let reply = RoutesClient::new(channel).explain(request).await?.into_inner();
+            let reply = client!(RoutesClient, channel).explain(request).await?.into_inner();
             show(json, &reply, output::route)
         }
         Command::Media(Media::List { limit }) => {
-            let request = pb::ListMediaRequest { limit };
-            let reply = MediaClient::new(channel).list(request).await?.into_inner();
-            show(json, &reply, output::media)
+            show(json, &super::lists::media(channel, limit).await?, output::media)
         }
         Command::Bans(command) => bans::run(channel, command, json).await,
         Command::Registrations(command) => registrations::run(channel, command, json).await,
@@ -100,12 +98,12 @@ pub(super) async fn run(args: Args) -> Done {
         Command::Certificates(command) => super::certificates::run(channel, command, json).await,
         Command::Log(Log::Level { level }) => {
             let request = pb::LogLevelRequest { level: level.unwrap_or_default() };
-            let reply = NodeClient::new(channel).log_level(request).await?.into_inner();
+            let reply = client!(NodeClient, channel).log_level(request).await?.into_inner();
             show(json, &reply, |reply| println!("{}", reply.level))
         }
         Command::Stats { filter } => {
             let request = pb::StatsRequest { filter };
-            let reply = NodeClient::new(channel).stats(request).await?.into_inner();
+            let reply = client!(NodeClient, channel).stats(request).await?.into_inner();
             show(json, &reply, output::stats)
         }
         Command::Events { kinds, count, after } => {
@@ -121,7 +119,7 @@ pub(super) async fn run(args: Args) -> Done {
         }
         Command::Node(Node::Drain { undo, .. }) => {
             let request = pb::DrainRequest { undo };
-            let reply = NodeClient::new(channel).drain(request).await?.into_inner();
+            let reply = client!(NodeClient, channel).drain(request).await?.into_inner();
             show(json, &reply, |r| println!("{}, {} calls in progress", r.state, r.calls))
         }
         Command::Completions { .. } | Command::Man { .. } | Command::Call(_) => Ok(()),
@@ -137,7 +135,7 @@ pub(super) fn show<T: serde::Serialize>(json: bool, reply: &T, table: impl Fn(&T
 }
 
 async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
-    let mut client = CallsClient::new(channel.clone());
+    let mut client = client!(CallsClient, channel.clone());
     match command {
         Calls::Record(record) => super::recording::run(channel, record).await,
         Calls::Prompts(command) => super::prompts::run(channel, command, json).await,
@@ -147,9 +145,7 @@ async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
         }
         Calls::Explain { id, .. } => explain::run(channel, &id, json).await,
         Calls::List { filter, limit } => {
-            let request = pb::ListCallsRequest { limit, filter };
-            let reply = client.list(request).await?.into_inner();
-            show(json, &reply, output::calls)
+            show(json, &super::lists::calls(channel, filter, limit).await?, output::calls)
         }
         Calls::Show { id } => {
             let reply = client.show(pb::ShowCallRequest { id }).await?.into_inner();
@@ -213,7 +209,7 @@ pub(super) struct EventFilter {
 pub(super) async fn events(channel: Channel, wanted: EventFilter, json: bool) -> Done {
     let EventFilter { kinds, subject, after, .. } = wanted;
     let request = pb::WatchEventsRequest { kinds, subject, after, calls: false };
-    let mut events = EventsClient::new(channel).watch(request).await?.into_inner();
+    let mut events = client!(EventsClient, channel).watch(request).await?.into_inner();
     let mut shown = 0;
     while wanted.count.is_none_or(|count| shown < count)
         && let Some(event) = events.message().await?
@@ -229,7 +225,7 @@ pub(super) async fn events(channel: Channel, wanted: EventFilter, json: bool) ->
 }
 
 async fn trunks(channel: Channel, command: Trunks, json: bool) -> Done {
-    let mut client = TrunksClient::new(channel);
+    let mut client = client!(TrunksClient, channel);
     let reply = match command {
         Trunks::List => {
             let reply = client.list(pb::ListTrunksRequest {}).await?.into_inner();
@@ -245,7 +241,7 @@ async fn trunks(channel: Channel, command: Trunks, json: bool) -> Done {
 }
 
 async fn config(channel: Channel, command: Config, json: bool) -> Done {
-    let mut client = ConfigClient::new(channel);
+    let mut client = client!(ConfigClient, channel);
     match command {
         Config::Show => {
             let reply = client.show(pb::ShowConfigRequest {}).await?.into_inner();
@@ -318,7 +314,7 @@ async fn top(channel: Channel, interval: f64, count: Option<u64>, json: bool) ->
         .map_err(|_| Failure::Refused("bad interval".to_owned()))?;
     let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX);
     let request = pb::TopRequest { interval_ms };
-    let mut samples = NodeClient::new(channel).top(request).await?.into_inner();
+    let mut samples = client!(NodeClient, channel).top(request).await?.into_inner();
     let mut shown = 0;
     while count.is_none_or(|count| shown < count)
         && let Some(sample) = samples.message().await?

@@ -61,7 +61,7 @@ pub(super) enum Users {
         /// Only names that contain this.
         #[arg(default_value = "")]
         filter: String,
-        /// Maximum number of users.
+        /// Maximum number of users; 0 for all.
         #[arg(long, default_value_t = 1_000)]
         limit: u32,
         #[command(flatten)]
@@ -203,12 +203,10 @@ pub(super) fn local(command: &Users, json: bool) -> Option<Done> {
 }
 
 pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
-    let mut client = UsersClient::new(channel.clone());
+    let mut client = client!(UsersClient, channel.clone());
     match command {
         Users::List { filter, limit, .. } => {
-            let reply =
-                client.list(pb::ListUsersRequest { limit, filter, offset: 0 }).await?.into_inner();
-            show(json, &reply, list)
+            show(json, &super::lists::users(channel, filter, limit).await?, list)
         }
         Users::Remove { name, .. } => {
             let reply = client.remove(pb::RemoveUserRequest { name }).await?.into_inner();
@@ -527,7 +525,7 @@ fn list_file(file: &PathBuf, filter: &str, limit: u32, json: bool) -> Done {
     for (_, row) in rows.into_iter().filter(|(_, row)| row.name.contains(filter)) {
         reply.total += 1;
         reply.realm = row.realm;
-        if reply.users.len() < usize::try_from(limit).unwrap_or(usize::MAX) {
+        if reply.users.len() < super::lists::rows(limit) {
             let has = [("MD5", row.md5.is_some()), ("SHA-256", row.sha256.is_some())];
             reply.users.push(pb::UserEntry {
                 name: row.name,

@@ -22,7 +22,7 @@ use crate::node::{Context, cdr_search};
 use crate::store::cdr_search::CdrSearchResult;
 use sbc_edge::telemetry::trace::Watched;
 
-/// Maximum number of rows of a list.
+/// Maximum number of rows of a list, unless the whole table is asked for.
 const ROWS_MAX: usize = 10_000;
 /// Maximum number of messages of a ladder that wait for one watcher's connection.
 const RUNGS_MAX: usize = 1_024;
@@ -107,6 +107,7 @@ pub(super) async fn list(
 ) -> Result<pb::ListCallsReply, Status> {
     let pb::ListCallsRequest { limit, filter } = request;
     let limit = match usize::try_from(limit) {
+        _ if limit == sbc_proto::WHOLE_TABLE => usize::MAX,
         Ok(0) | Err(_) => ROWS_MAX,
         Ok(limit) => limit.min(ROWS_MAX),
     };

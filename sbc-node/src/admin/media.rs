@@ -11,7 +11,7 @@ use super::convert;
 use super::service::service;
 use crate::node::Context;
 
-/// Maximum number of sessions of a list.
+/// Maximum number of sessions of a list, unless the whole table is asked for.
 const ROWS_MAX: usize = 10_000;
 
 service! {
@@ -25,6 +25,7 @@ async fn list(
     request: pb::ListMediaRequest,
 ) -> Result<pb::ListMediaReply, Status> {
     let limit = match usize::try_from(request.limit) {
+        _ if request.limit == sbc_proto::WHOLE_TABLE => usize::MAX,
         Ok(0) | Err(_) => ROWS_MAX,
         Ok(limit) => limit.min(ROWS_MAX),
     };

@@ -214,3 +214,34 @@ fn commands_do_not_guess_the_tenant_and_a_removed_user_leaves_nothing() {
     assert!(run("config reload").1.contains("the users file does not exist"));
     node.stop();
 }
+
+/// Each table has more rows than a node puts into a reply, or more than gRPC's usual 4 MB.
+#[test]
+fn lists_have_the_size_of_their_tables() {
+    const ROWS: usize = 10_050;
+    let node = node();
+    assert_eq!(ctl_with_input(&node, "users add alice", "secret\n").0, 0);
+    assert_eq!(registering(&node).register("alice", "secret", 600), "200");
+    let alice = node.ctl("registrations export").1;
+    let md5 = "a".repeat(32);
+    let users: Vec<String> = (0..ROWS).map(|n| format!("u{n} example.com md5={md5}\n")).collect();
+    std::fs::write(node.path("users"), users.concat()).unwrap();
+    assert_eq!(node.ctl("config reload").0, 0);
+    let phones: String = (0..ROWS).map(|n| alice.replace("alice", &format!("u{n}"))).collect();
+    let (code, out) = ctl_with_input(&node, "registrations import -", &phones);
+    assert_eq!(code, 0, "{out}");
+    // Each ban names its file.
+    let file = node.path(&"b".repeat(250));
+    let bans: Vec<String> = (0..2 * ROWS).map(|n| format!("2001:db8:{n:x}::/48\n")).collect();
+    std::fs::write(&file, bans.concat()).unwrap();
+    assert_eq!(node.ctl(&format!("bans import {}", file.display())).0, 0);
+
+    for (command, table, rows) in [
+        ("users list --limit 0", "users", ROWS),
+        ("registrations list u --limit 0", "registrations", ROWS),
+        ("bans list --limit 0", "bans", 2 * ROWS),
+    ] {
+        assert_eq!(node.json(command)[table].as_array().unwrap().len(), rows, "{command}");
+    }
+    node.stop();
+}

@@ -79,8 +79,8 @@ async fn look(cluster: &mut ClusterClient<Channel>) -> Option<View> {
 pub(super) async fn run(channel: Channel, stop: Stop) -> Done {
     let begun = Instant::now();
     let until = begun + stop.wait;
-    let mut node = NodeClient::new(channel.clone());
-    let mut cluster = ClusterClient::new(channel);
+    let mut node = client!(NodeClient, channel.clone());
+    let mut cluster = client!(ClusterClient, channel);
     let keeps = matches!(stop.fate, Fate::Keeps { .. });
     let movable = begin(&mut node, &mut cluster, !keeps, until).await?;
     match stop.fate {

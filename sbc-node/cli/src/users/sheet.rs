@@ -126,6 +126,8 @@ fn written(rows: &[(usize, Row)]) -> Result<String, Box<dyn std::error::Error>> 
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     fn read(text: &str) -> Result<Vec<Row>, Vec<String>> {
@@ -153,6 +155,29 @@ mod tests {
         let sheet = written(&all).unwrap();
         let again = read(&sheet).ok().unwrap();
         assert!(again.iter().eq(all.iter().map(|(_, row)| row)), "{sheet}");
+    }
+
+    proptest! {
+        #[test]
+        fn any_export_is_imported_as_it_was(
+            name in "[a-zäü0-9][a-zü_-]{0,8}",
+            md5 in "[0-9a-f]{32}",
+            aliases in prop::collection::vec("\\+?[0-9]{3,12}|[a-z]{1,5}", 0..4),
+            caller_id in prop::option::of("\\+[1-9][0-9]{2,8}"),
+        ) {
+            let realm = "example.com".to_owned();
+            let row = Row { name, realm, md5: Some(md5), aliases, caller_id, ..Row::default() };
+            let sheet = written(&[(1, row.clone())]).unwrap();
+            prop_assert!(read(&sheet).ok() == Some(vec![row]), "{sheet}");
+        }
+
+        #[test]
+        fn any_table_gives_valid_users_or_named_faults(body in "[ab0-9+#,,;\t\n \".@Eä-]{0,30}") {
+            match read(&format!("name,password,numbers\n{body}")) {
+                Ok(rows) => prop_assert!(!rows.is_empty() && rows.iter().all(|row| row.check().is_ok())),
+                Err(faults) => prop_assert!(!faults.is_empty()),
+            }
+        }
     }
 
     #[test]
