@@ -24,9 +24,9 @@ pub(super) struct Period {
 
 #[derive(clap::Args)]
 pub(super) struct Search {
-    /// The number of either party, or its last digits.
+    /// The number of either party or its last digits, or the caller's name or a word of it.
     number: Option<String>,
-    /// The caller's number, or its last digits.
+    /// The caller's number or its last digits, or the caller's name or a word of it.
     #[arg(long)]
     caller: Option<String>,
     /// The called number, or its last digits.

@@ -20,7 +20,7 @@ const BATCH: usize = 1_000;
 pub(super) enum Registrations {
     /// Users with a contact.
     List {
-        /// Only users and contacts that contain this.
+        /// Only users and contacts that contain this, in any letter case.
         #[arg(default_value = "")]
         filter: String,
         /// Maximum number of users; 0 for all.

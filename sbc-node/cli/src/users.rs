@@ -58,7 +58,7 @@ pub(super) enum Users {
     },
     /// The users that the node knows, or those of a file.
     List {
-        /// Only names that contain this.
+        /// Only users whose name, address, alias or caller ID contains this, in any letter case.
         #[arg(default_value = "")]
         filter: String,
         /// Maximum number of users; 0 for all.

@@ -74,6 +74,10 @@ impl Filter {
         if self.0.iter().any(|form| text.contains(form.as_str())) {
             return true;
         }
+        // A shard filters all of its registrations at once, and most texts are in their only form.
+        if text.bytes().all(|c| c.is_ascii_graphic() && !c.is_ascii_uppercase() && c != b'%') {
+            return false;
+        }
         let forms = search_forms(&readable(text));
         forms.iter().any(|text| self.0.iter().any(|form| text.contains(form.as_str())))
     }

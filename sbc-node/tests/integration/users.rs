@@ -61,6 +61,22 @@ fn users_are_added_changed_and_removed_while_the_node_runs() {
 }
 
 #[test]
+fn lists_find_a_user_in_any_letter_case_and_by_its_number() {
+    let node = node();
+    for words in ["users add alice --alias +4930", "users add bob"] {
+        assert_eq!(ctl_with_input(&node, words, "secret\n").0, 0);
+    }
+    assert_eq!(registering(&node).register("alice", "secret", 600), "200");
+    for filter in ["ALI", "Alicé", "%2B4930"] {
+        let list = node.json(&format!("users list {filter}"));
+        assert!(list["total"] == 1 && list["users"][0]["name"] == "alice", "{filter}: {list}");
+    }
+    let list = node.json("registrations list Alice");
+    assert_eq!(list["registrations"][0]["aor"], "alice@example.com");
+    node.stop();
+}
+
+#[test]
 fn a_password_is_asked_for_without_echo() {
     let node = node();
     let pty = nix::pty::openpty(None, None).unwrap();
