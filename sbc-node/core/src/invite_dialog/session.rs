@@ -114,6 +114,19 @@ impl InviteDialog {
         self.session.timer.is_some_and(|timer| timer.we_refresh && timer.due() <= now)
     }
 
+    /// Corrects the timer of a restored dialog that is `age` old. A refresh is not written, so ours may
+    /// be due at once. The peer waits at least a sixth of the interval longer (§10), and the
+    /// refreshes of many calls are spread over an eighth.
+    pub(crate) fn inherit_session(&mut self, age: Duration, now: Instant) {
+        let Some(timer) = self.session.timer.filter(|timer| timer.we_refresh) else { return };
+        let interval = Duration::from_secs(timer.expires_s.into());
+        let spread_ms = age.as_millis().checked_rem((interval / 8).as_millis()).unwrap_or(0);
+        let spread = Duration::from_millis(u64::try_from(spread_ms).unwrap_or(0));
+        let elapsed = age.min(interval / 2 - spread);
+        let since = now.checked_sub(elapsed).unwrap_or(now);
+        self.session.start(Some(SessionTimer { since, ..timer }));
+    }
+
     /// The timer as another node needs it.
     pub(crate) fn session_record(&self) -> Option<ReplicatedSessionTimer> {
         let SessionTimer { expires_s, we_refresh, .. } = self.session.timer?;

@@ -9,6 +9,7 @@
 //! | a transfer | reports its failure |
 
 use std::hash::{Hash, Hasher};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -202,6 +203,8 @@ pub(crate) fn restore_side(call: &mut Call, cx: &mut Cx<'_>, whole: &ReplicatedC
     let step = age_step(cx, whole);
     let Some(mut agent) = call.agent(side, 0) else { return };
     agent.leg.dialog.inherit(step, record.offerless_seq);
+    let age = Duration::from_millis(cx.unix_ms().saturating_sub(whole.answered_ms));
+    agent.leg.dialog.inherit_session(age, cx.now);
     if [&whole.a, &whole.b][slot(side)].contact != UNANNOUNCED {
         agent.leg.dialog.note_inherited_settled();
     }

@@ -257,8 +257,6 @@ fn what_is_sent_after_a_takeover_goes_on_where_the_other_node_stopped() {
         (count("pbx"), count("one"))
     };
     assert_eq!(counted(&mut w), (1, 1));
-    w.ms(299_000);
-    w.nothing(Who::B);
     w.until(Who::B);
     let refresh = w.expect(Who::B, "INVITE sip:desk@192.0.2.1:5099;x=1 SIP/2.0");
     assert_eq!(refresh.values(HeaderName::Route).collect::<Vec<_>>(), routes);
@@ -609,4 +607,22 @@ fn the_duration_limit_outlasts_a_takeover() {
     assert!(w.cdrs.is_empty());
     w.ms(5_000);
     assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::DurationLimit));
+}
+
+/// The last refresh may be half an interval ago, and the peer hangs up 32 s before the end of it.
+#[test]
+fn rfc4028_10_our_refresh_after_a_takeover_comes_before_the_peer_gives_up() {
+    for (age_s, due_s) in [(100, 200..=201), (299, 0..=75), (590, 0..=75), (899, 0..=75)] {
+        let (mut record, _) = lost_call();
+        record.answered_ms = 1_000_000 - age_s * 1_000;
+        record.a.session_timer = None;
+        record.b.session_timer =
+            Some(crate::contract::ReplicatedSessionTimer { expires_s: 600, we_refresh: true });
+        let mut w = survivor();
+        let adopted_at = w.now;
+        w.input(Input::Adopt { record: Box::new(record), mode: AdoptMode::Address });
+        w.until(Who::B);
+        let waited_s = (w.now - adopted_at).as_secs();
+        assert!(due_s.contains(&waited_s), "{waited_s} s in a call of {age_s} s");
+    }
 }
