@@ -235,6 +235,10 @@ impl NodeHandle for ShardNodeHandle {
         self.store.send_by_holder(flow, data)
     }
 
+    fn has_lease(&self) -> bool {
+        self.store.has_lease()
+    }
+
     fn next_input(&mut self) -> Option<Input> {
         loop {
             let event = self.media.next_event()?;

@@ -410,6 +410,10 @@ impl Store for ClusterStore {
         }
     }
 
+    fn has_lease(&self) -> bool {
+        self.handle.lease_valid()
+    }
+
     fn ending(&self, cdr: &Cdr) {
         self.ended.ending(cdr.call, cdr.written);
     }

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::queue::{Handle, Parcel};
+use sbc_edge::transport::tcp::AddressLoss;
 
 /// Slots of a shard's table of users that are read at a time.
 const PAGE: usize = 2_000;
@@ -131,9 +132,10 @@ impl Delivery {
 
     /// Makes every shard close its connections at these addresses. Each shard drops its clone of
     /// `done` when it has finished.
-    pub fn disconnect(&self, addresses: &Arc<[IpAddr]>, done: &Sender<usize>) {
+    pub fn disconnect(&self, addresses: &Arc<[IpAddr]>, loss: AddressLoss, done: &Sender<usize>) {
         for handle in &self.shards {
-            let parcel = Parcel::Disconnect { addresses: addresses.clone(), done: done.clone() };
+            let parcel =
+                Parcel::Disconnect { addresses: addresses.clone(), loss, done: done.clone() };
             // If the queue is full, the connections stay open until they time out, but are not used
             // for sending.
             let _ = handle.parcel(parcel);

@@ -161,7 +161,10 @@ impl Link {
             Body::Received(message) => {
                 let flow = message.flow.ok_or(RecordError::Missing("a flow"))?;
                 let mut flow = flow_in(&flow, &self.names)?;
-                flow.conn = Some(remote(from, flow.conn));
+                // If the connection has ended, this node opens a new one for the response.
+                if flow.conn.is_some() || !flow.transport.is_reliable() {
+                    flow.conn = Some(remote(from, flow.conn));
+                }
                 let shard = self.delivery.shard_of(self.hints.of_message(&message.data).0);
                 let is_ready = match moved_call::owner(&self.handle, &self.delivery, &message.data)
                 {

@@ -1,11 +1,17 @@
 //! Tests floating addresses on a real device, in a separate network namespace.
 
-use std::net::IpAddr;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{IpAddr, SocketAddr};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use sbc_cluster::Timing;
+use sbc_core::net::Transport;
 use sbc_edge::floating::{Floating, FloatingError, Lifetime, Placed};
+use sbc_edge::shard::queue::Parcel;
+use sbc_edge::transport::tcp::AddressLoss;
+
+use crate::common::{Bench, PATIENCE, eventually};
 
 fn ip(words: &str) -> String {
     let out = Command::new("ip").args(words.split_whitespace()).output().expect("ip");
@@ -176,5 +182,32 @@ fn an_address_that_failed_is_taken_once_its_device_is_there() {
             assert!(is_there("192.0.2.20"));
             ip("link del f8");
         }
+    });
+}
+
+#[test]
+fn a_peer_learns_that_its_connection_has_ended_although_the_address_is_gone() {
+    in_namespace(async || {
+        ip("link set lo up");
+        ip("addr add 192.0.2.9/32 dev f0");
+        let bench =
+            Bench { listen: vec![(Transport::Tcp, "192.0.2.9")], ..Bench::default() }.start();
+        let local = bench.local(Transport::Tcp);
+        let socket = tokio::net::TcpSocket::new_v4().expect("socket");
+        socket.bind(SocketAddr::from(([192, 0, 2, 1], 0))).expect("bind");
+        let mut peer = socket.connect(local).await.expect("connect").into_std().expect("stream");
+        peer.set_nonblocking(false).expect("blocking");
+        peer.set_read_timeout(Some(PATIENCE)).expect("timeout");
+        // A message without its end gets no response.
+        peer.write_all(b"BYE sip:x SIP/2.0\r\n").expect("write");
+        eventually("the connection", || (bench.total(|s| s.accepted.get()) == 1).then_some(()));
+
+        ip("addr del 192.0.2.9/32 dev f0");
+        let (done, _) = std::sync::mpsc::channel();
+        let addresses = [local.ip()].into();
+        let parcel = Parcel::Disconnect { addresses, loss: AddressLoss::Certain, done };
+        bench.handles[0].parcel(parcel).expect("queued");
+        bench.handles[0].wake();
+        assert_eq!(peer.read(&mut [0]).map_err(|e| e.kind()), Err(ErrorKind::ConnectionReset));
     });
 }

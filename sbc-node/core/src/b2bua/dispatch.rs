@@ -10,7 +10,7 @@ use super::call::{
 };
 use super::dialogs::hang_up_stray;
 use super::env::{Cx, Purpose, ResolveFor, TIMER_LEFT, Timer};
-use super::in_dialog::commit::continue_change;
+use super::in_dialog::commit::{continue_change, retry_withheld_changes};
 use super::media_services::digit_in;
 use super::offer_answer::in_dialog::absorb_inherited_offer;
 use super::served;
@@ -402,6 +402,7 @@ impl Calls {
             Command::Forget(id) => self.forget_call(cx, *id),
             Command::Group { group, change } => {
                 self.group_changed(cx, *group, change);
+                retry_withheld_changes(self, cx);
                 self.write_unconfirmed(cx);
             }
             Command::TakeOver => cx.env.taking_over_until = Some(cx.now + TAKE_OVER),

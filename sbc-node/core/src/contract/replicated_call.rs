@@ -65,12 +65,17 @@ impl ReplicatedCall {
     }
 
     /// Whether a message of this call belongs to the node that owns the record, whichever node
-    /// began its transaction. The owner has the transactions of an unanswered call, and
-    /// acknowledges the final response to any INVITE in its dialogs (RFC 3261 §13.2.2.4).
+    /// began its transaction. The owner has the transactions of an unanswered call, answers the
+    /// requests in its dialogs, and acknowledges the final response to any INVITE in them (RFC 3261
+    /// §13.2.2.4).
     pub fn expects(&self, message: &Message) -> bool {
         if let Some(early) = &self.early {
             let mut tags = early.attempts.iter().map(|attempt| &*attempt.leg.dialog.local_tag);
             return message.is_request() || tags.any(|tag| tag == message.from_tag());
+        }
+        if message.is_request() {
+            let is_called = |leg: &&ReplicatedLeg| Some(&*leg.dialog.local_tag) == message.to_tag();
+            return [&self.a, &self.b].iter().any(is_called);
         }
         let is_final = message.status() >= Some(200);
         let is_of_invite = message.cseq().is_ok_and(|cseq| cseq.method == "INVITE");

@@ -251,7 +251,7 @@ impl<O: Copy> TransactionLayer<O> {
     }
 
     /// Treats the next `count` send errors of a request over UDP as lost datagrams, so that its
-    /// retransmissions go on.
+    /// retransmissions go on. A BYE whose connection ends is sent again by a new one.
     pub fn tolerate_send_errors(&mut self, id: ClientId, count: u8) {
         if let Some(index) = self.clients.check(id.index, id.generation)
             && let Some((_, client)) = self.clients.get(index)
@@ -341,6 +341,16 @@ impl<O: Copy> TransactionLayer<O> {
         if client.tolerated_errors > 0 && !went_on && !is_reliable(&client.dest) {
             client.tolerated_errors -= 1;
             return;
+        }
+        // A second copy of any other request might be carried out twice.
+        let may_reconnect = client.method == Method::Bye
+            && error == SendError::Closed
+            && !for_size
+            && client.udp.is_none()
+            && matches!(client.dest, Destination::Target { .. });
+        if client.tolerated_errors > 0 && may_reconnect {
+            client.tolerated_errors -= 1;
+            return self.perform_client(now, index, &[nict::Action::SendRequest], None, None);
         }
         let server = by_tcp(&client.dest);
         if self.go_by_udp(now, index) || went_on {

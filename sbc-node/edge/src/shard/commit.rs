@@ -50,6 +50,11 @@ pub trait Store: Send + Sync {
         false
     }
 
+    /// See [`NodeHandle::has_lease`](super::run::NodeHandle::has_lease).
+    fn has_lease(&self) -> bool {
+        true
+    }
+
     /// A call has ended, but its CDR may wait for the relay: [`Store::ended`] follows within seconds.
     fn ending(&self, _: &Cdr) {}
 

@@ -17,6 +17,7 @@ use sbc_core::contract::SendToken;
 use sbc_core::net::{ConnId, Flow};
 
 use super::command::Command;
+use crate::transport::tcp::AddressLoss;
 use crate::transport::udp::Unreached;
 
 /// Messages that may wait for a shard.
@@ -42,7 +43,7 @@ pub enum Parcel {
     Unreached(Unreached),
     /// These floating addresses leave the node, so their connections end. This comes after the last
     /// messages that other shards send on them. The shard drops `done` afterwards.
-    Disconnect { addresses: Arc<[IpAddr]>, done: Sender<usize> },
+    Disconnect { addresses: Arc<[IpAddr]>, loss: AddressLoss, done: Sender<usize> },
 }
 
 #[derive(Debug)]

@@ -51,6 +51,9 @@ const BATCHES_MAX: usize = 8;
 const QUEUE_BUDGET: usize = 512;
 /// The time that a stopping shard may take to send what is queued.
 const STOP_GRACE: Duration = Duration::from_millis(500);
+/// The time for which messages over connections wait after the node's lease has ended. A process that
+/// wakes up from a stall finds them in its sockets before the machine learns which addresses are gone.
+const LEASE_NOTICE: Duration = Duration::from_millis(50);
 
 /// A shard's connection to the rest of the node. The methods run on the shard's thread and must not
 /// block.
@@ -100,6 +103,10 @@ pub trait NodeHandle: Send {
     fn send_by_holder(&mut self, flow: &Flow, data: &Bytes) -> Option<bool> {
         let _ = (flow, data);
         None
+    }
+    /// Whether a majority of the cluster confirms this node. A standalone node needs none.
+    fn has_lease(&self) -> bool {
+        true
     }
     /// The next input from other threads, such as a media event. They wake the shard for it.
     fn next_input(&mut self) -> Option<Input>;
@@ -177,6 +184,9 @@ pub struct Shard<M: Machine> {
     left_over: bool,
     /// The time since which every turn has left items unread.
     waiting_since: Option<Instant>,
+    had_lease: bool,
+    /// See [`LEASE_NOTICE`].
+    streams_wait_until: Option<Instant>,
     pub(super) stopping: Option<Instant>,
 }
 
@@ -217,6 +227,8 @@ impl<M: Machine> Shard<M> {
             to_wake: 0,
             left_over: false,
             waiting_since: None,
+            had_lease: false,
+            streams_wait_until: None,
             stopping: None,
         };
         shard.listen(parts.interfaces)?;
@@ -240,6 +252,7 @@ impl<M: Machine> Shard<M> {
             self.poller.wait(&mut events, timeout)?;
             self.stats.turns.add(1);
             let now = Instant::now();
+            self.follow_lease(now);
             self.take(&events, now);
             self.pace.took(now, std::mem::take(&mut self.taken));
             self.settle(now);
@@ -253,6 +266,15 @@ impl<M: Machine> Shard<M> {
                 return Ok(());
             }
         }
+    }
+
+    fn follow_lease(&mut self, now: Instant) {
+        self.streams_wait_until.take_if(|until| *until <= now);
+        let has_lease = self.node.has_lease();
+        if self.had_lease && !has_lease {
+            self.streams_wait_until = Some(now + LEASE_NOTICE);
+        }
+        self.had_lease = has_lease;
     }
 
     /// Measures the queue delay. Unread items arrived after the sockets were last found empty, so
@@ -273,6 +295,7 @@ impl<M: Machine> Shard<M> {
         let next = [self.machine.deadline(), self.tcp.deadline(), self.node.deadline(), stop]
             .into_iter()
             .flatten()
+            .chain(self.streams_wait_until)
             .min();
         next.map(|at| at.saturating_duration_since(now))
     }
@@ -379,6 +402,9 @@ impl<M: Machine> Shard<M> {
     }
 
     fn take_tcp(&mut self, now: Instant) {
+        if self.streams_wait_until.is_some() {
+            return;
+        }
         while let Some(event) = self.tcp.next_event() {
             match event {
                 TcpEvent::Message { flow, data } => {
@@ -436,8 +462,8 @@ impl<M: Machine> Shard<M> {
                 }
                 Parcel::KeepOpen { conn, until } => self.tcp.keep_open(conn, until),
                 Parcel::Unreached(error) => self.unreached(&error),
-                Parcel::Disconnect { addresses, done } => {
-                    self.disconnect(&addresses, now);
+                Parcel::Disconnect { addresses, loss, done } => {
+                    self.disconnect(&addresses, loss, now);
                     drop(done);
                 }
             }

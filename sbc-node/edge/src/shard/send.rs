@@ -14,7 +14,7 @@ use super::listen::{StreamListener, same, watch_udp};
 use super::queue::Parcel;
 use super::run::Shard;
 use crate::transport::remote_flow;
-use crate::transport::tcp::{self, Opening};
+use crate::transport::tcp::{self, AddressLoss, Opening};
 use crate::transport::udp::{UdpListener, Unreached};
 
 impl<M: Machine> Shard<M> {
@@ -27,6 +27,8 @@ impl<M: Machine> Shard<M> {
     ) {
         let result = match dest {
             Destination::Flow(flow) => match flow.conn {
+                // The connection has ended with the move of its address.
+                None if flow.transport.is_reliable() => Err(SendError::Closed),
                 None => self.send_datagram(flow, data, token),
                 Some(conn) if remote_flow::split(conn).is_some() => {
                     match self.node.send_on_remote_flow(&flow, &data) {
@@ -150,9 +152,9 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Sends all that is queued, and closes the connections at these local addresses.
-    pub(super) fn disconnect(&mut self, addresses: &[IpAddr], now: Instant) {
+    pub(super) fn disconnect(&mut self, addresses: &[IpAddr], loss: AddressLoss, now: Instant) {
         self.flush(now);
-        self.tcp.close_at(addresses, now, &self.stats);
+        self.tcp.close_at(addresses, loss, now, &self.stats);
     }
 
     /// The address from which an interface sends to `target`: that of the listener which the

@@ -1,10 +1,11 @@
 //! The connections of one shard (TCP, TLS, WS, WSS): reuse, limits and timeouts. Listeners are in
-//! `tcp/listen.rs`.
+//! `tcp/listen.rs`, and the end of connections at floating addresses in `tcp/floating.rs`.
 //!
 //! A connection belongs to the shard that accepted or opened it, which its id names. Messages
 //! are queued and leave with one `writev` at the end of a wake-up. The layers between a socket
 //! and SIP are in `conn.rs`.
 
+mod floating;
 mod index;
 mod listen;
 
@@ -20,6 +21,7 @@ use media_sockets::{Interest, Poller};
 use sbc_core::contract::{SendError, SendToken};
 use sbc_core::net::{ConnId, Flow, Interface, InterfaceId, Target, TlsFault, Transport};
 
+pub use floating::AddressLoss;
 use index::{ConnIndex, Opener};
 use listen::Listener;
 
@@ -675,21 +677,16 @@ impl Tcp {
         }
     }
 
-    /// Closes the connections at addresses that leave this node. Their last messages are read first,
-    /// because a peer repeats nothing that it has sent by a connection.
-    pub fn close_at(&mut self, addresses: &[IpAddr], now: Instant, stats: &ShardStats) {
-        let leaving = self.conns.iter().filter(|(_, conn)| addresses.contains(&conn.local_ip()));
-        for id in leaving.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.read(id, now, stats);
-            if let Some(conn) = self.conns.get_mut(&id) {
-                conn.farewell(None, stats);
-            }
-            self.close(id, SendError::Closed, stats);
+    fn close(&mut self, id: ConnId, error: SendError, stats: &ShardStats) {
+        if let Some(conn) = self.remove(id, error, stats) {
+            // The descriptor closes with the socket; an error only means that the peer is gone.
+            let _ = conn.socket.shutdown(Shutdown::Both);
         }
     }
 
-    fn close(&mut self, id: ConnId, error: SendError, stats: &ShardStats) {
-        let Some(mut conn) = self.conns.remove(&id) else { return };
+    /// Takes a connection out of the tables, and reports its end.
+    fn remove(&mut self, id: ConnId, error: SendError, stats: &ShardStats) -> Option<Conn> {
+        let mut conn = self.conns.remove(&id)?;
         let (flow, users) = (conn.flow, conn.users);
         self.by_remote.remove(id, &flow);
         if conn.shared {
@@ -704,10 +701,9 @@ impl Tcp {
         }
         let lost = conn.unsent().map(|token| TcpEvent::SendFailed { token, error });
         self.events.extend(lost);
-        // The descriptor closes with the socket; an error only means that the peer is gone.
-        let _ = conn.socket.shutdown(Shutdown::Both);
         self.events.push_back(TcpEvent::Closed { flow, users });
         stats.connections.set(u64::try_from(self.conns.len()).unwrap_or(u64::MAX));
+        Some(conn)
     }
 
     fn count(&self, source: IpAddr) -> bool {

@@ -14,6 +14,7 @@ use sbc_core::contract::{
 use crate::config::{ClusterConfig, FailoverMode, FloatingConfig, OnQuorumLoss};
 use crate::store::replicated_call::RecordError;
 use sbc_edge::floating::Placed;
+use sbc_edge::transport::tcp::AddressLoss;
 
 /// The part of the configuration that the machine uses.
 #[derive(Clone, Debug)]
@@ -92,7 +93,7 @@ pub enum Output {
     /// Run [`Core::hand_over`](sbc_core::shard::Core::hand_over) on every shard.
     HandOver { step: u64, groups: Vec<u32>, round: HandOverRound },
     /// Close the connections at these addresses. Answered only if it is a step of a hand-over.
-    Disconnect { step: Option<u64>, addresses: Arc<[IpAddr]> },
+    Disconnect { step: Option<u64>, addresses: Arc<[IpAddr]>, loss: AddressLoss },
     /// Run [`Core::census`](sbc_core::shard::Core::census) on every shard.
     Census,
 }

@@ -218,9 +218,9 @@ impl<D: Devices> Driver<D> {
                 delivery.hand_over(&groups, round, &done);
                 self.hand_over = Some((step, ShardAnswers::new(answers)));
             }
-            Output::Disconnect { step, addresses } => {
+            Output::Disconnect { step, addresses, loss } => {
                 let (done, answers) = channel();
-                delivery.disconnect(&addresses, &done);
+                delivery.disconnect(&addresses, loss, &done);
                 if let Some(step) = step {
                     self.hand_over = Some((step, ShardAnswers::new(answers)));
                 }

@@ -21,6 +21,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 const STEP_WITHIN: Duration = Duration::from_secs(1);
 /// The time that the next holder gets to adopt the calls, before their parked messages go to it.
 const SETTLE: Duration = Duration::from_millis(100);
+/// The time without a holder after which another node may have the group without our knowing.
+const OVERDUE: Duration = Duration::from_millis(500);
 
 /// This node's right to an address group, by the tables and the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +40,13 @@ enum Place {
     Here,
     Leaving,
     Released,
-    Vacant,
-    Moving { until: Instant },
+    /// `overdue_at` is `None` once that time has passed.
+    Vacant {
+        overdue_at: Option<Instant>,
+    },
+    Moving {
+        until: Instant,
+    },
     Elsewhere,
 }
 
@@ -49,6 +56,8 @@ pub(super) enum Order {
     Held(u32),
     Lost(u32),
     Moved(u32),
+    /// The group has not come back, so the peers that wait at its connections must be told.
+    Overdue(u32),
     /// Answered with the number of calls that need another round.
     HandOver(Vec<u32>, HandOverRound),
     /// Close the connections of these groups. Answered with any number.
@@ -116,14 +125,19 @@ impl GroupMoves {
     fn follow(&mut self, now: Instant, group: u32, tenure: Tenure) {
         let before = self.places.get(&group).copied();
         let (place, order) = match (tenure, before) {
+            (Tenure::Vacant, Some(Place::Vacant { overdue_at: Some(at) })) if now >= at => {
+                (Place::Vacant { overdue_at: None }, Some(Order::Overdue(group)))
+            }
             (Tenure::Held, Some(Place::Here))
             | (Tenure::Asked, Some(Place::Leaving | Place::Released))
-            | (Tenure::Vacant, Some(Place::Vacant))
+            | (Tenure::Vacant, Some(Place::Vacant { .. }))
             | (Tenure::Elsewhere, Some(Place::Elsewhere)) => return,
             (Tenure::Held, _) => (Place::Here, Some(Order::Held(group))),
             (Tenure::Asked, _) if self.step.is_some() => return,
             (Tenure::Asked, _) => (Place::Leaving, None),
-            (Tenure::Vacant, _) => (Place::Vacant, Some(Order::Lost(group))),
+            (Tenure::Vacant, _) => {
+                (Place::Vacant { overdue_at: Some(now + OVERDUE) }, Some(Order::Lost(group)))
+            }
             (Tenure::Elsewhere, Some(Place::Moving { until })) if now < until => return,
             (Tenure::Elsewhere, Some(Place::Moving { .. })) => {
                 (Place::Elsewhere, Some(Order::Moved(group)))
@@ -235,6 +249,17 @@ mod tests {
             assert!(!b.moves.may_release(2));
         }
         assert_eq!(b.see([Asked, Asked], None), [Order::HandOver(vec![2], Patient)]);
+    }
+
+    #[test]
+    fn a_group_that_stays_away_is_overdue_once() {
+        let mut b = Bench::new();
+        b.see([Vacant, Vacant], None);
+        assert_eq!(b.see([Vacant, Held], None), [Order::Held(2)]);
+        b.now += OVERDUE;
+        assert_eq!(b.see([Vacant, Held], None), [Order::Overdue(1)]);
+        b.now += OVERDUE;
+        assert_eq!(b.see([Vacant, Held], None), []);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command, GroupChange};
+use sbc_edge::transport::tcp::AddressLoss;
 
 use super::contract::{Host, Output, Settings};
 use super::drain::Holding;
@@ -72,7 +73,10 @@ impl Groups {
                 step.broadcast(Command::Group { group, change });
                 // Close connections that were opened at the last moment, or whose address left
                 // without a move.
-                step.push(Output::Disconnect { step: None, addresses: self.addresses(&[group]) });
+                step.push(self.disconnect(None, &[group], AddressLoss::Certain));
+            }
+            Order::Overdue(group) => {
+                step.push(self.disconnect(None, &[group], AddressLoss::Suspected));
             }
             Order::HandOver(groups, round) => {
                 let number = self.begin_step(step.now);
@@ -80,7 +84,7 @@ impl Groups {
             }
             Order::Disconnect(groups) => {
                 let number = Some(self.begin_step(step.now));
-                step.push(Output::Disconnect { step: number, addresses: self.addresses(&groups) });
+                step.push(self.disconnect(number, &groups, AddressLoss::Planned));
             }
         }
     }
@@ -108,8 +112,9 @@ impl Groups {
         self.groups.keys().all(|group| self.moves.may_release(*group))
     }
 
-    fn addresses(&self, groups: &[u32]) -> Arc<[IpAddr]> {
-        groups.iter().filter_map(|group| self.groups.get(group)).flatten().copied().collect()
+    fn disconnect(&self, step: Option<u64>, groups: &[u32], loss: AddressLoss) -> Output {
+        let addresses = groups.iter().filter_map(|group| self.groups.get(group)).flatten();
+        Output::Disconnect { step, addresses: addresses.copied().collect(), loss }
     }
 }
 

@@ -62,7 +62,8 @@ impl Leg {
         // This datagram came through another node and is answered there. Its sender may still be
         // reachable from here.
         let is_forwarded = !flow.transport.is_reliable() && flow.conn.is_some();
-        if is_forwarded || !secure::may_go_by(&self.dialog, flow) {
+        let is_closed = flow.transport.is_reliable() && flow.conn.is_none();
+        if is_forwarded || is_closed || !secure::may_go_by(&self.dialog, flow) {
             return;
         }
         if self.hop.lost.is_some() && flow.conn.is_some() {

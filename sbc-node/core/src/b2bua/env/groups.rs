@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use hashbrown::{HashMap, HashSet};
@@ -34,11 +35,22 @@ pub(crate) struct SuspendedCalls {
     pub(crate) parked: Vec<(Flow, Bytes)>,
 }
 
+/// A request that came over a connection at an address in transit.
+#[derive(Debug)]
+pub(crate) struct StrandedRequest {
+    pub(crate) flow: Flow,
+    pub(crate) data: Bytes,
+    /// Later it is dropped.
+    pub(crate) until: Instant,
+}
+
 /// One shard's view of the address groups. A group without an entry is here.
 #[derive(Debug, Default)]
 pub(crate) struct AddressGroups {
     states: HashMap<u32, GroupState>,
     suspended: BTreeMap<u32, SuspendedCalls>,
+    /// The absent groups whose next holder is not known yet, each with its requests, oldest first.
+    in_transit: BTreeMap<u32, Vec<StrandedRequest>>,
 }
 
 impl AddressGroups {
@@ -48,6 +60,31 @@ impl AddressGroups {
 
     pub(crate) fn set(&mut self, group: u32, state: GroupState) {
         self.states.insert(group, state);
+    }
+
+    /// The addresses of a group are gone, and may yet come back.
+    pub(crate) fn begin_transit(&mut self, group: u32) {
+        self.set(group, GroupState::Absent);
+        self.in_transit.entry(group).or_default();
+    }
+
+    pub(crate) fn is_in_transit(&self, group: u32) -> bool {
+        self.in_transit.contains_key(&group)
+    }
+
+    /// Keeps a request until the end of its group's transit.
+    pub(crate) fn strand(&mut self, group: u32, request: StrandedRequest) {
+        if let Some(requests) = self.in_transit.get_mut(&group)
+            && requests.len() < PARKED_MAX
+        {
+            requests.push(request);
+        }
+    }
+
+    /// The group has a holder again. Returns the requests that have waited.
+    pub(crate) fn end_transit(&mut self, group: u32, state: GroupState) -> Vec<StrandedRequest> {
+        self.set(group, state);
+        self.in_transit.remove(&group).unwrap_or_default()
     }
 
     pub(crate) fn suspend(&mut self, record: ReplicatedCall) {
@@ -72,7 +109,8 @@ impl AddressGroups {
 
     /// The number of suspended calls, including those that only wait to pass their messages on.
     pub(crate) fn suspended_calls(&self) -> usize {
-        self.suspended.values().map(|suspended| suspended.records.len().max(1)).sum()
+        let ringing = self.suspended.values().map(|suspended| suspended.records.len().max(1));
+        ringing.chain(self.in_transit.values().map(|requests| requests.len().min(1))).sum()
     }
 
     /// The groups that have suspended calls.

@@ -450,13 +450,18 @@ impl Cx<'_> {
 
     /// The state of the address group at whose address a message arrived.
     pub(crate) fn group_state(&self, flow: &Flow) -> GroupState {
-        let interface = self.env.config.interfaces.get(usize::from(flow.interface.0));
-        let listener = interface.and_then(|i| i.listeners.iter().find(|l| l.local == flow.local));
-        match listener.map_or(GroupState::Here, |listener| self.env.groups.state(listener.group)) {
+        match self.env.groups.state(self.group_of_flow(flow)) {
             // A wildcard listener also receives at the addresses that this node still has.
             GroupState::Absent if flow.local.ip().is_unspecified() => GroupState::Here,
             state => state,
         }
+    }
+
+    /// The address group of a flow's listener; 0 if its address does not float.
+    pub(crate) fn group_of_flow(&self, flow: &Flow) -> u32 {
+        let interface = self.env.config.interfaces.get(usize::from(flow.interface.0));
+        let listener = interface.and_then(|i| i.listeners.iter().find(|l| l.local == flow.local));
+        listener.map_or(0, |listener| listener.group)
     }
 
     /// Our Via and Contact at the listener that [`Cx::listener`] returned for this hop.

@@ -11,6 +11,9 @@
 //! If a commit fails, the change goes on unprotected, as the first 2xx does. The exception is a change
 //! that has not begun, in a call at floating addresses: this node is probably cut off and about to
 //! lose the call, so it refuses the change.
+//!
+//! A commit may succeed while the call's addresses are in transit. The change then stays in the record
+//! for the next node, or is committed again when the addresses are back.
 
 use std::time::Duration;
 
@@ -19,8 +22,10 @@ use bytes::Bytes;
 use crate::b2bua::call::{
     Call, DialogRef, HeldChange, HeldStep, PendingRequest, Step, TransferTarget,
 };
+use crate::b2bua::calls::Calls;
 use crate::b2bua::env::Cx;
 use crate::b2bua::replica;
+use crate::b2bua::takeover::hand_over::is_in_transit;
 use crate::contract::{StoreId, Written};
 use crate::media::Side;
 use crate::sip::Method;
@@ -91,8 +96,37 @@ pub(super) fn hold_hand_over(call: &mut Call, cx: &mut Cx<'_>) {
     }
 }
 
+/// Commits again the changes that a transit has held up.
+pub(crate) fn retry_withheld_changes(calls: &mut Calls, cx: &mut Cx<'_>) {
+    let is_over = |cx: &Cx<'_>, store: Option<StoreId>| {
+        store.is_some_and(|store| !cx.env.stores.contains_key(&store))
+    };
+    let has_change =
+        |call: &&Call| call.exchanges.held.is_some() || hand_over_write(call).is_some();
+    let due = calls.iter().filter(has_change).filter(|call| !is_in_transit(cx, call));
+    for key in due.map(|call| call.key).collect::<Vec<_>>() {
+        calls.with(cx, key, |call, cx| {
+            if let Some(held) = call.exchanges.held.take_if(|held| is_over(cx, held.store)) {
+                hold(call, cx, *held, true);
+            }
+            if is_over(cx, hand_over_write(call)) {
+                hold_hand_over(call, cx);
+            }
+        });
+    }
+}
+
+/// The write that the hand-over of a transfer waits for.
+fn hand_over_write(call: &Call) -> Option<StoreId> {
+    let transfer = call.phase.up()?.transfer.as_ref()?;
+    transfer.commit.filter(|_| matches!(transfer.target, TransferTarget::Answered(_)))
+}
+
 /// Takes the result of a write, and goes on with the change that has waited for it.
 pub(crate) fn continue_change(call: &mut Call, cx: &mut Cx<'_>, store: StoreId, replicated: bool) {
+    if replicated && is_in_transit(cx, call) {
+        return;
+    }
     let is_refused = !replicated && floats(call);
     if let Some(held) = call.exchanges.held.take_if(|held| held.store == Some(store)) {
         call.replica.is_unconfirmed = !replicated;

@@ -130,18 +130,16 @@ impl Call {
         if let Some(held) = self.exchanges.held.take() {
             cx.env.txn.forget(held.pending.server);
         }
-        // A node of an earlier release would not answer an offer. After 491 its sender tries again.
-        for mut exchange in self.exchanges.take_all() {
+        for exchange in self.exchanges.take_all() {
+            // A retransmission would follow the other node's higher CSeq (RFC 3261 §12.2.2).
+            cx.env.txn.leave(exchange.request.client());
+            let Some(pending) = &exchange.pending else { continue };
+            // A node of an earlier release would not answer. After 491 an offer is sent again.
             let is_offer = matches!(exchange.kind, ExchangeKind::Session { .. });
-            if let Some(pending) = exchange.pending.take_if(|_| is_offer) {
-                self.answer(cx, exchange.to.other(), &pending, 491, &[]);
-            }
-            self.exchanges.push(exchange);
+            self.answer(cx, exchange.to.other(), pending, if is_offer { 491 } else { 487 }, &[]);
         }
-        self.refuse_pending(cx, |_| true);
         self.phase.end_established(cx);
         self.release(cx);
-        // Our re-INVITE may keep the call here for a while.
         self.forget(cx);
     }
 

@@ -9,21 +9,30 @@
 //! A suspended call is only its record, so nothing can change it after its last write. Its messages
 //! wait, and then go to the node that has the call. A call that cannot move ends while its address is
 //! still here.
+//!
+//! From the last round or the loss of the lease until one of these two changes, the group is *in
+//! transit*. Requests over its connections wait then, because no peer repeats them.
 
 use std::time::Duration;
+
+use bytes::Bytes;
 
 use crate::b2bua::call::{
     Attempt, Awaited, Call, CallKey, Committing, ExchangeKind, Leg, Phase, Setup, Stage,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::dialogs::hang_up_stray;
-use crate::b2bua::env::{Cx, GroupState, Waiter};
+use crate::b2bua::env::{Cx, GroupState, StrandedRequest, Waiter};
 use crate::call_id::CallId;
 use crate::contract::{
     EndCause, EndedBy, GroupChange, HandOverRound, Input, Output, Record, StoreId, Written,
 };
 use crate::net::{Flow, Transport};
 use crate::sip::{Message, Method};
+
+/// The longest wait of a request other than BYE for the end of a transit. By then its connection was
+/// reset, and its sender may have given up: a 2xx would get no ACK.
+const STRANDED_WAIT: Duration = Duration::from_secs(2);
 
 /// The next step of a call while an address group leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +66,7 @@ impl Calls {
         let waiting = keys.into_iter().filter(|key| !self.hand_over_call(cx, *key, round)).count();
         if round == HandOverRound::Last {
             for group in groups {
-                cx.env.groups.set(*group, GroupState::Absent);
+                cx.env.groups.begin_transit(*group);
             }
             return 0;
         }
@@ -89,16 +98,16 @@ impl Calls {
     pub(crate) fn group_changed(&mut self, cx: &mut Cx<'_>, group: u32, change: &GroupChange) {
         match change {
             GroupChange::Held => {
-                cx.env.groups.set(group, GroupState::Here);
+                end_transit(cx, group, GroupState::Here);
                 self.resume(cx, group, &[]);
                 let withheld = self.iter().filter(|call| withheld(cx, call).is_some());
                 for key in withheld.map(|call| call.key).collect::<Vec<_>>() {
                     self.with(cx, key, commit_withheld);
                 }
             }
-            GroupChange::Lost => cx.env.groups.set(group, GroupState::Absent),
+            GroupChange::Lost => cx.env.groups.begin_transit(group),
             GroupChange::Moved { calls } => {
-                cx.env.groups.set(group, GroupState::Absent);
+                end_transit(cx, group, GroupState::Absent);
                 self.resume(cx, group, calls);
                 self.end_left_behind(cx, group, calls);
             }
@@ -117,8 +126,7 @@ impl Calls {
             }
         }
         for (flow, data) in suspended.parked {
-            let input = Box::new(Input::Message { flow, data });
-            cx.env.out.push_back(Output::Shard { shard: cx.env.place.0, input });
+            receive_again(cx, flow, data);
         }
     }
 
@@ -184,6 +192,47 @@ impl Calls {
     }
 }
 
+fn end_transit(cx: &mut Cx<'_>, group: u32, state: GroupState) {
+    for StrandedRequest { flow, data, until } in cx.env.groups.end_transit(group, state) {
+        if cx.now < until {
+            receive_again(cx, flow, data);
+        }
+    }
+}
+
+/// Handles a message that has waited. If its address has moved, its connection is gone, and the
+/// response needs a new one (RFC 3261 §18.2.2).
+fn receive_again(cx: &mut Cx<'_>, mut flow: Flow, data: Bytes) {
+    if cx.group_state(&flow) == GroupState::Absent {
+        flow.conn = None;
+    }
+    let input = Box::new(Input::Message { flow, data });
+    cx.env.out.push_back(Output::Shard { shard: cx.env.place.0, input });
+}
+
+/// Whether it is open which node carries a call on.
+pub(crate) fn is_in_transit(cx: &Cx<'_>, call: &Call) -> bool {
+    cx.env.groups.is_in_transit(group_of(call))
+}
+
+/// Keeps a request in a dialog that no response from this node would reach, and that its sender does
+/// not retransmit (RFC 3261 §17.1.2.2). Returns true if it did.
+fn strands(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
+    if !flow.transport.is_reliable() || cx.env.here || cx.group_state(flow) != GroupState::Absent {
+        return false;
+    }
+    let group = cx.group_of_flow(flow);
+    let is_in_dialog = message.is_request() && message.to_tag().is_some();
+    if !is_in_dialog || !cx.env.groups.is_in_transit(group) {
+        return false;
+    }
+    let is_bye = message.method() == Some(&Method::Bye);
+    let wait = if is_bye { cx.env.txn.config().timers.f } else { STRANDED_WAIT };
+    let data = message.as_bytes().clone();
+    cx.env.groups.strand(group, StrandedRequest { flow: *flow, data, until: cx.now + wait });
+    true
+}
+
 /// Parks or drops a message while its address group moves. Returns true if it did.
 pub(crate) fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> bool {
     if cx.env.groups.has_suspended() {
@@ -193,6 +242,9 @@ pub(crate) fn holds_back(cx: &mut Cx<'_>, flow: &Flow, message: &Message) -> boo
         if cx.env.groups.park(call_id, Flow { conn, ..*flow }, message.as_bytes()) {
             return true;
         }
+    }
+    if strands(cx, flow, message) {
+        return true;
     }
     // A caller retransmits an INVITE over UDP (RFC 3261 §17.1.1.2), and then reaches the next
     // holder of the address.

@@ -1,6 +1,7 @@
 //! A node carries on the calls of another.
 
 mod in_flight;
+mod in_transit;
 
 use super::basic::*;
 use super::recording::renegotiate;

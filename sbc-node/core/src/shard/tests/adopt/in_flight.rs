@@ -11,16 +11,16 @@ use crate::shard::tests::session::hang_up;
 use crate::shard::tests::world::*;
 use crate::sip::{HeaderName, Message};
 
-const FLOATING: u32 = 1;
+pub(super) const FLOATING: u32 = 1;
 const REFER_TO: &str = "Refer-To: <sip:+4940777@10.0.0.9>\n";
 
-fn settings(seed: u8) -> Settings {
+pub(super) fn settings(seed: u8) -> Settings {
     let mut settings = Settings { seed, groups: [FLOATING; 2], tcp: true, ..Settings::new() };
     settings.pbx.transfers = Transfers::CarryOut;
     settings
 }
 
-fn call_with(settings: Settings) -> (World, UpCall) {
+pub(super) fn call_with(settings: Settings) -> (World, UpCall) {
     let mut w = settings.begin();
     let call = set_up(&mut w, "", "");
     (w, call)
@@ -35,25 +35,25 @@ fn successor(record: &ReplicatedCall, ms: u64) -> World {
     w
 }
 
-fn take_over(old: &World) -> World {
+pub(super) fn take_over(old: &World) -> World {
     successor(old.records.last().unwrap(), 1_300)
 }
 
-fn hold_offer() -> String {
+pub(super) fn hold_offer() -> String {
     sdp(&SDP_A.replace("sendrecv", "sendonly").replace("2353687637", "2353687638"))
 }
 
-fn hold_answer() -> String {
+pub(super) fn hold_answer() -> String {
     sdp(&format!("{}a=recvonly\n", SDP_B.replace("bob 1 1", "bob 1 2")))
 }
 
-fn a_says(w: &mut World, call: &UpCall, method: &str, seq: u32, rest: &str) -> String {
+pub(super) fn a_says(w: &mut World, call: &UpCall, method: &str, seq: u32, rest: &str) -> String {
     let text = a_request(w, &call.ok, method, seq, rest);
     w.says(Who::A, &text);
     text
 }
 
-fn end_commit(w: &mut World, replicated: bool) {
+pub(super) fn end_commit(w: &mut World, replicated: bool) {
     let id = w.held.pop_front().unwrap();
     w.input(Input::Stored { id, replicated });
 }
@@ -310,7 +310,7 @@ fn a_refer_that_was_passed_on_keeps_its_numbers_or_gets_its_answer() {
 }
 
 /// A transfers B. Returns the INVITE to the target.
-fn transfer(w: &mut World, call: &UpCall) -> Message {
+pub(super) fn transfer(w: &mut World, call: &UpCall) -> Message {
     a_says(w, call, "REFER", 102, REFER_TO);
     w.expect(Who::A, "202");
     let notify = w.expect(Who::A, "NOTIFY");

@@ -1,0 +1,127 @@
+//! Requests inside a call on a node that is losing the call's address.
+
+use std::sync::Arc;
+
+use super::in_flight::*;
+use crate::contract::{Command, GroupChange, HandOverRound, Input, SendError};
+use crate::net::{ConnId, Flow, Transport};
+use crate::shard::tests::basic::*;
+use crate::shard::tests::world::*;
+use crate::sip::parse;
+
+/// Reports a change of the group, and returns the waiting messages to the shard as the edge does.
+fn group_is(w: &mut World, change: GroupChange) {
+    w.input(Input::Command(Command::Group { group: FLOATING, change }));
+    for (_, input) in std::mem::take(&mut w.shards) {
+        w.input(input);
+    }
+}
+
+fn lose_call(w: &mut World) {
+    let id = w.records[0].id;
+    w.input(Input::Command(Command::Forget(id)));
+    group_is(w, GroupChange::Moved { calls: Arc::from([id]) });
+}
+
+fn call_in_cluster() -> (World, UpCall) {
+    call_with(Settings { node: Some(1), ..settings(1) })
+}
+
+fn b_says_over_tcp(w: &mut World, call: &UpCall, method: &str, rest: &str) {
+    let flow = Flow { transport: Transport::Tcp, conn: Some(ConnId(7)), ..Who::B.flow() };
+    let text = b_request(w, &call.invite, "bobtag", method, 1, rest);
+    w.input(Input::Message { flow, data: wire_form(&text.replace("/UDP", "/TCP")).into() });
+}
+
+#[test]
+fn a_request_over_a_connection_follows_its_call_to_the_next_node() {
+    for is_planned in [true, false] {
+        for (method, rest) in [("INVITE", hold_answer()), ("BYE", String::new())] {
+            let (mut old, call) = call_in_cluster();
+            if is_planned {
+                old.core.hand_over(old.now, &mut old.anchor, &[FLOATING], HandOverRound::Last);
+            } else {
+                group_is(&mut old, GroupChange::Lost);
+            }
+            b_says_over_tcp(&mut old, &call, method, &rest);
+            lose_call(&mut old);
+            old.nothing(Who::A);
+            old.nothing(Who::B);
+            let (_, flow, data) = old.elsewhere.pop().unwrap();
+            assert_eq!(flow.conn, None, "the response needs a new connection");
+            assert!(old.records[0].expects(&parse(data.clone(), &Default::default()).unwrap()));
+            let mut new = take_over(&old);
+            new.input(Input::Here { flow, data });
+            new.expect(Who::A, method);
+            old.assert_clean();
+            assert!(old.cdrs.is_empty());
+        }
+    }
+}
+
+#[test]
+fn only_a_bye_waits_for_long_until_its_address_is_back() {
+    for (method, away_ms, is_passed_on) in
+        [("INFO", 1_000, true), ("INFO", 5_000, false), ("BYE", 5_000, true)]
+    {
+        let (mut w, call) = call_in_cluster();
+        group_is(&mut w, GroupChange::Lost);
+        b_says_over_tcp(&mut w, &call, method, "");
+        w.ms(away_ms);
+        w.nothing(Who::A);
+        group_is(&mut w, GroupChange::Held);
+        assert_eq!(w.next(Who::A).is_some(), is_passed_on, "{method} after {away_ms} ms");
+    }
+}
+
+#[test]
+fn an_offer_that_is_committed_in_transit_goes_on_when_the_address_is_back() {
+    let (mut w, call) = call_in_cluster();
+    w.hold_stores = true;
+    a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+    group_is(&mut w, GroupChange::Lost);
+    end_commit(&mut w, true);
+    w.nothing(Who::B);
+    take_over(&w).expect(Who::A, "491");
+    group_is(&mut w, GroupChange::Held);
+    end_commit(&mut w, true);
+    w.expect(Who::B, "INVITE");
+}
+
+#[test]
+fn the_target_of_a_transfer_gets_its_ack_when_the_address_is_back() {
+    let (mut w, call) = call_in_cluster();
+    let invite = transfer(&mut w, &call);
+    w.hold_stores = true;
+    w.answer(Who::B, &invite, 200, "target", &sdp(SDP_B));
+    group_is(&mut w, GroupChange::Lost);
+    end_commit(&mut w, true);
+    w.nothing(Who::B);
+    group_is(&mut w, GroupChange::Held);
+    end_commit(&mut w, true);
+    w.expect(Who::B, "ACK");
+}
+
+#[test]
+fn rfc3261_12_2_2_a_node_that_has_lost_a_call_retransmits_none_of_its_requests() {
+    let (mut w, call) = call_in_cluster();
+    a_says(&mut w, &call, "INVITE", 102, &hold_offer());
+    w.expect(Who::B, "INVITE");
+    lose_call(&mut w);
+    w.assert_clean();
+    w.nothing(Who::B);
+}
+
+#[test]
+fn our_bye_is_sent_again_if_its_connection_ends_without_a_response() {
+    let mut w = settings(1).begin();
+    let call = set_up(&mut w, "", "Contact: <sip:peer@192.0.2.1:5060;transport=tcp>\n");
+    a_says(&mut w, &call, "BYE", 102, "");
+    let first = w.expect(Who::B, "BYE");
+    let flow = Flow { transport: Transport::Tcp, conn: Some(ConnId(7)), ..Who::B.flow() };
+    w.input(Input::ConnClosed { flow });
+    assert_eq!(w.expect(Who::B, "BYE").as_bytes(), first.as_bytes());
+    w.send_error = Some(SendError::Closed);
+    w.input(Input::ConnClosed { flow });
+    w.assert_clean();
+}
