@@ -167,6 +167,24 @@ fn a_pod_without_its_disk_comes_back_into_the_cluster() {
     }
 }
 
+/// The node leaves this mark when it finds that its disk was set back.
+#[test]
+fn a_pod_whose_disk_is_an_earlier_state_keeps_its_files_and_joins_as_a_new_node() {
+    if !can_make_namespaces("outdated disk") {
+        return;
+    }
+    let mut three = pods();
+    let id = three.id(3);
+    let data = three.node(3).dir.join("raft");
+    three.kill(3);
+    std::fs::write(data.join("outdated"), "").expect("the mark");
+    three.restart(3);
+    assert_ne!(three.id(3), id);
+    everyone(&three);
+    let mut names = std::fs::read_dir(data).expect("the directory").flatten();
+    assert!(names.any(|entry| entry.file_name().to_string_lossy().starts_with("before-rejoin-")));
+}
+
 /// The set is scaled down and up again. The last pod leaves the cluster before it stops, so
 /// that the remaining two lose nothing. A later pod with its name becomes a member again, with
 /// or without the old volume.
