@@ -9,6 +9,7 @@ mod error;
 mod event;
 mod key;
 pub mod merge;
+mod number;
 mod pack;
 mod reader;
 mod record;
@@ -17,8 +18,9 @@ mod totals;
 mod writer;
 
 pub use error::Error;
-pub use reader::Reader;
-pub use writer::{Added, Outgoing, Receipt, Settings, Writer};
+pub use number::{NotANumber, PersonalNumber};
+pub use reader::{PersonalCalls, Reader};
+pub use writer::{Added, Erasure, Outgoing, Receipt, Settings, Writer};
 
 /// The number of rows that a request asks for, with its default and its bound.
 fn rows(limit: u32) -> usize {

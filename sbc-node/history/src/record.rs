@@ -54,6 +54,10 @@ impl<'a> Record<'a> {
         Some(Record { json, key, cdr, outcome, finding })
     }
 
+    pub(crate) fn id(&self) -> &str {
+        &self.cdr.call
+    }
+
     pub(crate) fn ended_ms(&self) -> u64 {
         self.cdr.ended.map_or(self.key.started_ms, |ended| ended.0)
     }

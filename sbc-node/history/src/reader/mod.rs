@@ -2,6 +2,7 @@
 
 mod call;
 mod events;
+mod person;
 mod search;
 mod totals;
 
@@ -18,6 +19,7 @@ use crate::Error;
 use crate::day::{self, Day, END_OF_TIME_MS};
 use crate::pack::Unpacker;
 use crate::record::Record;
+pub use person::PersonalCalls;
 
 /// SQLite looks at the clock after this many of its instructions.
 const INSTRUCTIONS_PER_CHECK: i32 = 10_000;

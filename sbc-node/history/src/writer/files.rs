@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::fs;
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+use std::{fs, io};
 
 use rusqlite::Connection;
 
@@ -12,6 +13,11 @@ use crate::day::{self, Day};
 
 /// Today, yesterday for the calls that last over midnight, and one for a late copy.
 const OPEN_MAX: usize = 3;
+/// The attempts to empty a write-ahead log. Each one waits a second for the readers.
+const CHECKPOINTS_MAX: usize = 30;
+
+/// SQLite has one directory for the temporary files of the whole process.
+static TEMPORARY_DIRECTORY: Mutex<()> = Mutex::new(());
 
 pub(super) struct Files {
     directory: PathBuf,
@@ -76,6 +82,30 @@ impl Files {
             self.failure = None;
         }
         Ok(value)
+    }
+
+    /// Writes the file of a day again and empties its write-ahead log, so that neither has the bytes
+    /// of deleted rows. It needs room for two copies of the file.
+    pub(super) fn rewrite(&mut self, day: Day) -> Result<(), Error> {
+        self.open.remove(&day);
+        let file = day.open_to_write(&self.directory)?;
+        {
+            let _alone = TEMPORARY_DIRECTORY.lock().unwrap_or_else(PoisonError::into_inner);
+            // A day may not fit into memory, and a container may have no other directory.
+            file.pragma_update(None, "temp_store", "FILE")?;
+            file.pragma_update(None, "temp_store_directory", self.directory.to_string_lossy())?;
+            let rewritten = file.execute_batch("VACUUM");
+            file.pragma_update(None, "temp_store_directory", "")?;
+            rewritten?;
+        }
+        for _ in 0..CHECKPOINTS_MAX {
+            let sql = "PRAGMA wal_checkpoint(TRUNCATE)";
+            let is_busy: bool = file.query_row(sql, [], |row| row.get(0))?;
+            if !is_busy {
+                return Ok(());
+            }
+        }
+        Err(io::Error::other("a search keeps the former content in use").into())
     }
 
     pub(super) fn set_aside(&mut self, day: Day, why: &Error) -> Result<(), Error> {

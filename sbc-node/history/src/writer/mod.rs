@@ -1,6 +1,8 @@
 //! Fills the history, keeps it within its limits, and hands out copies for another node.
 
 mod batch;
+mod erased;
+mod erasure;
 mod files;
 mod outbox;
 
@@ -20,6 +22,8 @@ use crate::record::Record;
 use crate::totals::STEPS_MS;
 use crate::{Error, Reader};
 use batch::{Batch, Tally};
+use erased::ErasedCalls;
+pub use erasure::Erasure;
 use files::Files;
 
 /// CDRs are written roughly in the order of their end times. A larger step back resets [`Pace`].
@@ -46,10 +50,20 @@ pub struct Added {
     pub stored: u64,
     /// Only counted, because of the rate or the size.
     pub omitted: u64,
-    /// Known already.
+    /// Known already, or erased.
     pub repeated: u64,
     /// Not a record, or not of the days that are kept.
     pub skipped: u64,
+}
+
+/// The treatment of a CDR that is new to its day. Each one is counted in the totals.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    Stored,
+    /// Not stored, because of the rate or the size.
+    Omitted,
+    /// Not stored, because an operator has erased the call.
+    Erased,
 }
 
 /// Rows for another node.
@@ -102,6 +116,7 @@ impl Pace {
 pub struct Writer {
     settings: Settings,
     files: Files,
+    erased: ErasedCalls,
     packer: Packer,
     reader: Reader,
     position: Option<Position>,
@@ -120,6 +135,7 @@ impl Writer {
         DirBuilder::new().recursive(true).mode(0o750).create(&settings.directory)?;
         let mut writer = Writer {
             files: Files::new(settings.directory.clone()),
+            erased: ErasedCalls::open(&settings.directory)?,
             packer: Packer::new()?,
             reader: Reader::new(settings.directory.clone()),
             position: None,
@@ -195,7 +211,7 @@ impl Writer {
         position: &[u8],
     ) -> Result<Added, Error> {
         let mut added = Added::default();
-        let mut by_day: BTreeMap<Day, Vec<(Record<'_>, bool)>> = BTreeMap::new();
+        let mut by_day: BTreeMap<Day, Vec<(Record<'_>, Fate)>> = BTreeMap::new();
         let mut pace = self.pace;
         for line in lines {
             if let Some(record) = Record::parse(line.as_ref())
@@ -203,7 +219,14 @@ impl Writer {
             {
                 let is_wanted =
                     pace.admits(record.ended_ms(), self.settings.rate) || record.had_trouble();
-                by_day.entry(day).or_default().push((record, is_wanted && !self.is_too_large()));
+                let fate = if self.erased.has(record.id()) {
+                    Fate::Erased
+                } else if is_wanted && !self.is_too_large() {
+                    Fate::Stored
+                } else {
+                    Fate::Omitted
+                };
+                by_day.entry(day).or_default().push((record, fate));
             } else {
                 added.skipped += 1;
             }
@@ -243,8 +266,9 @@ impl Writer {
         let has_room = !self.is_too_large();
         if has_room {
             let records = copy.records.iter().filter_map(|json| Record::parse(json.as_bytes()));
-            let records = records.map(|record| (record.key.started_ms, record));
-            self.put_each(now_ms, records, false, |batch, record| {
+            let records = records.filter(|record| !self.erased.has(record.id()));
+            let records: Vec<_> = records.map(|record| (record.key.started_ms, record)).collect();
+            self.put_each(now_ms, records.into_iter(), false, |batch, record| {
                 if batch.knows(record)? { Ok(()) } else { batch.put_call(record) }
             })?;
         }
@@ -270,7 +294,9 @@ impl Writer {
             return Ok(());
         }
         self.put_events(now_ms, &rows.registrations, is_copied)?;
-        let ladders = rows.ladders.iter();
+        let mut ladders: Vec<&pb::StoredLadder> = rows.ladders.iter().collect();
+        ladders.retain(|ladder| !self.erased.has(&ladder.call));
+        let ladders = ladders.into_iter();
         let ladders = ladders.filter_map(|ladder| Some((ladder.events.first()?.at_ms, ladder)));
         self.put_each(now_ms, ladders, is_copied, |batch, ladder| batch.put_ladder(ladder))
     }
@@ -427,23 +453,30 @@ fn put_position(file: &Connection, serial: u64, value: &[u8]) -> Result<(), Erro
 fn put_records(
     batch: &mut Batch<'_>,
     node: &str,
-    records: &[(Record<'_>, bool)],
+    records: &[(Record<'_>, Fate)],
     mut added: Added,
 ) -> Result<Added, Error> {
     let mut tally = Tally::default();
-    for (record, is_wanted) in records {
+    for (record, fate) in records {
         if batch.knows(record)? {
             added.repeated += 1;
             continue;
         }
-        if *is_wanted {
-            batch.put_call(record)?;
-            added.stored += 1;
-        } else {
-            batch.omit(record)?;
-            added.omitted += 1;
+        match fate {
+            Fate::Stored => {
+                batch.put_call(record)?;
+                added.stored += 1;
+            }
+            Fate::Omitted => {
+                batch.omit(record)?;
+                added.omitted += 1;
+            }
+            Fate::Erased => {
+                batch.omit(record)?;
+                added.repeated += 1;
+            }
         }
-        tally.count(record, !is_wanted);
+        tally.count(record, *fate == Fate::Omitted);
     }
     batch.add_totals(node, tally)?;
     Ok(added)

@@ -102,6 +102,17 @@ fn append(
     Ok(body.len())
 }
 
+/// Removes the entries whose rows were deleted.
+pub(super) fn remove_deleted(file: &Connection) -> Result<(), Error> {
+    for (kind, table) in [(Table::Call, "call"), (Table::Ladder, "ladder"), (Table::Event, "event")]
+    {
+        let sql =
+            format!("DELETE FROM outbox WHERE kind = ? AND id NOT IN (SELECT id FROM {table})");
+        file.execute(&sql, [kind as u8])?;
+    }
+    Ok(())
+}
+
 pub(super) fn remove_until(file: &Connection, serial: u64) -> Result<(), Error> {
     file.prepare_cached("DELETE FROM outbox WHERE serial <= ?")?.execute([serial])?;
     Ok(())

@@ -1,6 +1,7 @@
 //! The history through its public interface, with real files.
 
 mod copies;
+mod erasure;
 mod events;
 mod files;
 mod node;

@@ -1,0 +1,184 @@
+//! Erases the calls and events of a person from the files, one day at a time. The totals stay.
+
+use prost::Message;
+use rusqlite::{Connection, params};
+use sbc_proto::admin::v1 as pb;
+use sbc_record::CallRecord;
+
+use super::{Writer, outbox};
+use crate::day::{self, Day};
+use crate::event::Event;
+use crate::pack::Unpacker;
+use crate::{Error, PersonalNumber, term};
+
+/// Takes the place of the subject of an audit entry.
+const ERASED: &str = "(erased)";
+
+/// An erasure under way. Give it to [`Writer::erase`] until it [is done](Erasure::is_done).
+pub struct Erasure {
+    number: PersonalNumber,
+    calls: Vec<String>,
+    is_dry_run: bool,
+    /// The days that are left; `None` before the first step.
+    days: Option<Vec<Day>>,
+    /// The rows so far, and the files that may still have some.
+    pub report: pb::NodeErasure,
+}
+
+impl Erasure {
+    /// Erases the `calls` with these ids, and the events that have the `number`.
+    pub fn new(number: PersonalNumber, calls: Vec<String>, is_dry_run: bool) -> Erasure {
+        Erasure { number, calls, is_dry_run, days: None, report: pb::NodeErasure::default() }
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.days.as_ref().is_some_and(Vec::is_empty)
+    }
+}
+
+/// The ids of the rows that one day has about a person.
+#[derive(Default)]
+struct Rows {
+    calls: Vec<u64>,
+    ladders: Vec<u64>,
+    events: Vec<u64>,
+    /// Audit entries stay, without their subject: an erasure must not hide who has done something.
+    audit: Vec<(u64, pb::AuditEntry)>,
+    /// An earlier erasure has deleted rows, but has not finished rewriting the file.
+    has_remnants: bool,
+}
+
+impl Writer {
+    /// Does the next step of an erasure, which may rewrite the file of one day.
+    ///
+    /// # Errors
+    /// The directory cannot be read or written. The failure of one day is in the report instead.
+    pub fn erase(&mut self, erasure: &mut Erasure) -> Result<(), Error> {
+        let Some(days) = &mut erasure.days else {
+            if !erasure.is_dry_run {
+                self.erased.add(&erasure.calls)?;
+            }
+            erasure.days = Some(day::days(&self.settings.directory)?.into_iter().collect());
+            return Ok(());
+        };
+        if let Some(day) = days.pop()
+            && let Err(error) = self.erase_day(day, erasure)
+        {
+            let path = day.path(&self.settings.directory);
+            erasure.report.problems.push(format!("{}: {error}", path.display()));
+        }
+        Ok(())
+    }
+
+    fn erase_day(&mut self, day: Day, erasure: &mut Erasure) -> Result<(), Error> {
+        // Opening a file of a later release for writing would set it aside.
+        let rows = match day.open_to_read(&self.settings.directory)? {
+            Some(file) => Rows::find(&file, erasure)?,
+            None => return Ok(()),
+        };
+        let events = rows.events.len() + rows.audit.len();
+        erasure.report.calls += rows.calls.len() as u64;
+        erasure.report.ladders += rows.ladders.len() as u64;
+        erasure.report.events += events as u64;
+        let is_clean = rows.calls.len() + rows.ladders.len() + events == 0 && !rows.has_remnants;
+        if erasure.is_dry_run || is_clean {
+            return Ok(());
+        }
+        self.files.write(day, |file| rows.delete(file))?;
+        self.files.rewrite(day)?;
+        let sql = "DELETE FROM state WHERE name = 'remnants'";
+        self.files.write(day, |file| Ok(file.execute_batch(sql)?))
+    }
+}
+
+impl Rows {
+    fn find(file: &Connection, erasure: &Erasure) -> Result<Rows, Error> {
+        let has_remnants =
+            file.prepare("SELECT 1 FROM state WHERE name = 'remnants'")?.exists([])?;
+        let mut rows = Rows { has_remnants, ..Rows::default() };
+        let mut unpacker = Unpacker::new()?;
+        let mut calls = file.prepare(
+            "SELECT id, record FROM call
+             WHERE id IN (SELECT call FROM term WHERE term = ? AND shape = 0)",
+        )?;
+        let mut ladders = file.prepare("SELECT id FROM ladder WHERE call = ?")?;
+        for call in &erasure.calls {
+            let candidates = calls.query_map([term::id(call)], |row| row.try_into())?;
+            for candidate in candidates {
+                let (id, packed): (u64, Vec<u8>) = candidate?;
+                if CallRecord::parse(unpacker.text(&packed)?).is_some_and(|r| r.call == *call) {
+                    rows.calls.push(id);
+                }
+            }
+            for id in ladders.query_map([call], |row| row.get(0))? {
+                rows.ladders.push(id?);
+            }
+        }
+        let mut events = file.prepare("SELECT id, kind, body FROM event")?;
+        for event in events.query_map([], |row| row.try_into())? {
+            let (id, kind, body): (u64, u8, Vec<u8>) = event?;
+            rows.check_event(&erasure.number, id, kind, &body)?;
+        }
+        Ok(rows)
+    }
+
+    fn check_event(
+        &mut self,
+        number: &PersonalNumber,
+        id: u64,
+        kind: u8,
+        body: &[u8],
+    ) -> Result<(), Error> {
+        match kind {
+            pb::RegistrationChange::KIND => {
+                let change = pb::RegistrationChange::decode(body)?;
+                if number.is(&change.aor) || number.is_in_uris(&change.contact) {
+                    self.events.push(id);
+                }
+            }
+            pb::AlarmEntry::KIND => {
+                let alarm = pb::AlarmEntry::decode(body)?;
+                if number.is_in_text(&alarm.subject) || number.is_in_text(&alarm.text) {
+                    self.events.push(id);
+                }
+            }
+            pb::AuditEntry::KIND => {
+                let entry = pb::AuditEntry::decode(body)?;
+                // A subject is like `from=201 to=0301234567`.
+                let words = entry.subject.split(' ');
+                let mut values = words.filter_map(|word| word.split_once('='));
+                let is_named = values.any(|(_, value)| number.is(value));
+                if is_named || number.is_in_text(&entry.subject) || number.is_in_text(&entry.error)
+                {
+                    let error = if entry.error.is_empty() { "" } else { ERASED }.to_owned();
+                    self.audit
+                        .push((id, pb::AuditEntry { subject: ERASED.into(), error, ..entry }));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn delete(&self, file: &Connection) -> Result<(), Error> {
+        for (sql, ids) in [
+            // The calls stay in the totals, and must not be counted again.
+            ("INSERT OR IGNORE INTO omitted SELECT value FROM json_each(?)", &self.calls),
+            ("DELETE FROM call WHERE id IN (SELECT value FROM json_each(?))", &self.calls),
+            ("DELETE FROM term WHERE call IN (SELECT value FROM json_each(?))", &self.calls),
+            ("DELETE FROM ladder WHERE id IN (SELECT value FROM json_each(?))", &self.ladders),
+            ("DELETE FROM event WHERE id IN (SELECT value FROM json_each(?))", &self.events),
+        ] {
+            file.execute(sql, [serde_json::json!(ids).to_string()])?;
+        }
+        for (id, entry) in &self.audit {
+            file.execute(
+                "UPDATE OR REPLACE event SET key = ?, words = ?, body = ? WHERE id = ?",
+                params![entry.key(), entry.words().to_lowercase(), entry.encode_to_vec(), id],
+            )?;
+        }
+        outbox::remove_deleted(file)?;
+        file.execute("INSERT OR REPLACE INTO state VALUES ('remnants', 0, x'')", [])?;
+        Ok(())
+    }
+}
