@@ -107,6 +107,10 @@ impl Client {
         self.pool.head(url)
     }
 
+    pub fn delete(&self, url: Url) -> RequestBuilder {
+        self.pool.delete(url)
+    }
+
     /// Sends a request, and reads the whole response.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Stores one file as an object of S3-compatible storage.
+//! Stores, reads and deletes single objects of S3-compatible storage.
 //!
 //! The endpoint and the credentials come from the configuration alone. Nothing is read from the
 //! environment or from the metadata service of a cloud, and no redirection is followed.
@@ -20,6 +20,7 @@ use sbc_http::{Body, Client, HttpResponse};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::config::S3Config;
+use crate::store::{PIECE_BYTES_MAX, Piece};
 
 /// The metadata of an object that holds the digest of the CDR.
 const SHA256_HEADER: &str = "x-amz-meta-sha256";
@@ -32,9 +33,9 @@ const REQUEST_TIME: Duration = Duration::from_secs(30);
 const BYTES_PER_S_MIN: u64 = 64 << 10;
 
 const CHUNK_BYTES: usize = 256 << 10;
-const RESPONSE_BYTES_MAX: usize = 16 << 10;
+const RESPONSE_BYTES_MAX: usize = PIECE_BYTES_MAX as usize;
 
-/// The reason why a bucket cannot be used, or why an object is not stored.
+/// The reason why a bucket cannot be used, or why a request has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BucketError {
     #[error("the URL and the bucket make no address: {0}")]
@@ -48,6 +49,8 @@ pub enum BucketError {
     Refused { status: u16, code: String },
     #[error("the server accepts the file, but does not confirm its checksum")]
     Unconfirmed,
+    #[error("the server does not answer with the requested range")]
+    WrongRange,
 }
 
 /// The checksums of a file.
@@ -134,6 +137,47 @@ impl Bucket {
         };
         let limit = REQUEST_TIME + Duration::from_secs(bytes / BYTES_PER_S_MIN);
         tokio::time::timeout(limit, storing).await.map_err(|_| BucketError::Timeout)?
+    }
+
+    /// Reads a part of an object; `None` if there is no such object.
+    pub(crate) async fn read(
+        &self,
+        name: &str,
+        offset: u64,
+        length: u32,
+    ) -> Result<Option<Piece>, BucketError> {
+        let key = format!("{}{name}", self.prefix);
+        let url = self.bucket.get_object(Some(&self.credentials), &key).sign(SIGNED_FOR);
+        let last = offset.saturating_add(u64::from(length) - 1);
+        let request = self.client.get(url).header("range", format!("bytes={offset}-{last}"));
+        let response = tokio::time::timeout(REQUEST_TIME, self.client.send(request)).await;
+        let response = response.map_err(|_| BucketError::Timeout)??;
+        if response.status == 404 {
+            return Ok(None);
+        }
+        let response = accepted(response)?;
+        // RFC 9110 §14.4: `bytes FIRST-LAST/SIZE`.
+        let range = response.header("content-range").unwrap_or_default();
+        let rest = range.strip_prefix(&format!("bytes {offset}-"));
+        let size = rest.and_then(|rest| rest.split_once('/')?.1.parse().ok());
+        match size {
+            Some(file_bytes) if response.body.len() <= length as usize => {
+                Ok(Some(Piece { data: response.body.into(), file_bytes }))
+            }
+            Some(_) | None => Err(BucketError::WrongRange),
+        }
+    }
+
+    /// Deletes an object. It is no error if there is none.
+    pub(crate) async fn delete(&self, name: &str) -> Result<(), BucketError> {
+        let key = format!("{}{name}", self.prefix);
+        let url = self.bucket.delete_object(Some(&self.credentials), &key).sign(SIGNED_FOR);
+        let deleting = self.client.deliver(self.client.delete(url));
+        let response = tokio::time::timeout(REQUEST_TIME, deleting).await;
+        match accepted(response.map_err(|_| BucketError::Timeout)??) {
+            Err(BucketError::Refused { status: 404, code }) if code == "NoSuchKey" => Ok(()),
+            result => result.map(drop),
+        }
     }
 
     async fn put(

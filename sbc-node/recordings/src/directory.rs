@@ -3,7 +3,7 @@
 //! Operators keep other files there too. So a recording is a regular file that has both such a name
 //! and the header that the relay writes, and no symbolic link is followed below the directory.
 
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, HashSet};
 use std::fs::{self, DirEntry, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -101,6 +101,21 @@ impl Directory {
         Ok(names.into_sorted_vec())
     }
 
+    /// The names of all files of these calls, also of unfinished ones.
+    pub(crate) fn files_of_calls(&self, calls: &HashSet<String>) -> Result<Vec<String>, PathError> {
+        let mut names = Vec::new();
+        for day in self.days()? {
+            self.list(&day, |entry, name| {
+                let is_of_call = is_named_like_recording(name.trim_end_matches(".part"))
+                    && name.split('-').nth(1).is_some_and(|call| calls.contains(call));
+                if is_of_call && entry.file_type().is_ok_and(|kind| kind.is_file()) {
+                    names.push(join(&day, name));
+                }
+            })?;
+        }
+        Ok(names)
+    }
+
     /// Opens a file. Returns `None` if it is gone, or is not a recording.
     pub(crate) fn open(&self, name: &str) -> Result<Option<FinishedRecording>, PathError> {
         let path = self.0.join(name);
@@ -185,6 +200,14 @@ fn join(folder: &str, name: &str) -> String {
 
 fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Whether a text is `YYYY/MM/DD/HHMMSS-CALL-N.wav`.
+pub(crate) fn is_whole_name(text: &str) -> bool {
+    let mut parts = text.splitn(FOLDER_DIGITS.len() + 1, '/');
+    let is_folder =
+        |digits| parts.next().is_some_and(|name| name.len() == digits && is_number(name));
+    FOLDER_DIGITS.into_iter().all(is_folder) && parts.next().is_some_and(is_named_like_recording)
 }
 
 /// Whether a name is `HHMMSS-CALL-N.wav`.

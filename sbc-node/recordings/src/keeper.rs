@@ -12,6 +12,7 @@ use crate::bucket::{Bucket, BucketError};
 use crate::config::{Disposal, Limits, RecordingsConfig};
 use crate::directory::Directory;
 use crate::retention::{Amount, DiskSpace, Retention, Round};
+use crate::store::Store;
 use crate::upload::{Step, Uploader};
 
 /// The time between two rounds of retention.
@@ -43,6 +44,7 @@ struct Status {
 /// A configuration that has its client, so that applying it cannot fail.
 pub struct Prepared {
     config: RecordingsConfig,
+    store: Store,
     uploader: Option<tokio::sync::Mutex<Uploader>>,
 }
 
@@ -50,14 +52,13 @@ impl Prepared {
     /// # Errors
     /// The bucket cannot be used.
     pub fn new(config: &RecordingsConfig) -> Result<Prepared, BucketError> {
-        let uploader = match &config.disposal {
+        let directory = Directory(config.directory.clone());
+        let bucket = match &config.disposal {
             Disposal::Keep(_) => None,
-            Disposal::Move(s3) => {
-                let directory = Directory(config.directory.clone());
-                Some(Uploader::new(directory, Bucket::new(s3)?).into())
-            }
+            Disposal::Move(s3) => Some(Arc::new(Bucket::new(s3)?)),
         };
-        Ok(Prepared { config: config.clone(), uploader })
+        let uploader = bucket.clone().map(|bucket| Uploader::new(directory.clone(), bucket).into());
+        Ok(Prepared { config: config.clone(), store: Store { directory, bucket }, uploader })
     }
 }
 
@@ -109,6 +110,11 @@ impl Keeper {
         let mut uploader = uploader.lock().await;
         uploader.rewind();
         while self.step(&mut uploader).await.is_zero() {}
+    }
+
+    /// `None` on a node without a directory.
+    pub fn store(&self) -> Option<Store> {
+        self.prepared.borrow().as_ref().map(|prepared| prepared.store.clone())
     }
 
     pub fn totals(&self) -> Totals {

@@ -6,7 +6,8 @@
 //! | `config` | the settings |
 //! | `directory` | finds the finished recordings, and nothing else |
 //! | `retention` | measures the directory, and deletes the oldest files |
-//! | `bucket` | stores one file as an object |
+//! | `bucket` | stores, reads and deletes one object |
+//! | `store` | reads and erases single recordings for operators |
 //! | `upload` | moves the files in turn, and tries failed ones again |
 //! | `keeper` | runs all this, with alarms and totals |
 //!
@@ -18,6 +19,7 @@ mod config;
 mod directory;
 mod keeper;
 mod retention;
+mod store;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -26,3 +28,4 @@ pub use bucket::{Bucket, BucketError};
 pub use config::{Disposal, Limits, RecordingsConfig, S3Config};
 pub use keeper::{Keeper, Prepared, Totals};
 pub use retention::{Amount, DiskSpace};
+pub use store::{Erased, NotARecording, PIECE_BYTES_MAX, Piece, RecordingName, Store, StoreError};

@@ -54,10 +54,10 @@ pub(crate) struct Uploader {
 }
 
 impl Uploader {
-    pub(crate) fn new(directory: Directory, bucket: Bucket) -> Uploader {
+    pub(crate) fn new(directory: Directory, bucket: Arc<Bucket>) -> Uploader {
         Uploader {
             directory,
-            bucket: Arc::new(bucket),
+            bucket,
             after: String::new(),
             has_sweep_failed: false,
             problem: None,

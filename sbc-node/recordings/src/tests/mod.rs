@@ -1,6 +1,7 @@
 //! Tests with real files. The real storage server is in the end-to-end tests.
 
 mod retention;
+mod store;
 mod upload;
 
 use std::fs::{self, File};

@@ -16,7 +16,7 @@ use crate::upload::{PARALLEL, Uploader};
 use crate::{Amount, Bucket, Disposal, Keeper, Prepared, RecordingsConfig, S3Config};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Behaviour {
+pub(super) enum Behaviour {
     #[default]
     Good,
     /// The ETag is not the MD5, as with a managed key.
@@ -30,10 +30,10 @@ enum Behaviour {
 }
 
 #[derive(Default)]
-struct Storage {
-    behaviour: Behaviour,
+pub(super) struct Storage {
+    pub(super) behaviour: Behaviour,
     /// The content and the digest by path.
-    objects: BTreeMap<String, (Bytes, String)>,
+    pub(super) objects: BTreeMap<String, (Bytes, String)>,
     requests: usize,
 }
 
@@ -61,6 +61,21 @@ async fn answer(
         Behaviour::Good | Behaviour::DeniesOld => HEXLOWER.encode(&Md5::digest(&body)),
         Behaviour::Encrypts => "0".repeat(32),
     };
+    if method == Method::DELETE {
+        storage.objects.remove(uri.path());
+        return StatusCode::NO_CONTENT.into_response();
+    }
+    if method == Method::GET {
+        let Some((content, _)) = storage.objects.get(uri.path()) else {
+            return StatusCode::NOT_FOUND.into_response();
+        };
+        let range = headers["range"].to_str().unwrap().trim_start_matches("bytes=");
+        let (first, last) = range.split_once('-').unwrap();
+        let first: usize = first.parse().unwrap();
+        let last = last.parse::<usize>().unwrap().min(content.len() - 1);
+        let range = [("content-range", format!("bytes {first}-{last}/{}", content.len()))];
+        return (StatusCode::PARTIAL_CONTENT, range, content.slice(first..=last)).into_response();
+    }
     if method == Method::HEAD {
         let (content, sha256) = storage.objects[uri.path()].clone();
         return ([("x-amz-meta-sha256", sha256)], content).into_response();
@@ -72,7 +87,7 @@ async fn answer(
     [("etag", format!("\"{tag}\""))].into_response()
 }
 
-async fn serve(behaviour: Behaviour) -> (Shared, S3Config) {
+pub(super) async fn serve(behaviour: Behaviour) -> (Shared, S3Config) {
     let storage = Arc::new(Mutex::new(Storage { behaviour, ..Storage::default() }));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let config = S3Config {
@@ -90,8 +105,8 @@ async fn serve(behaviour: Behaviour) -> (Shared, S3Config) {
     (storage, config)
 }
 
-fn uploader(disk: &Disk, config: &S3Config) -> Uploader {
-    Uploader::new(disk.directory(), Bucket::new(config).unwrap())
+pub(super) fn uploader(disk: &Disk, config: &S3Config) -> Uploader {
+    Uploader::new(disk.directory(), Arc::new(Bucket::new(config).unwrap()))
 }
 
 #[tokio::test]
