@@ -1,6 +1,7 @@
 //! Calls that are recorded to files and to a recorder: the right tones arrive in the right place, also
 //! after the death of a node.
 
+mod evidence;
 mod recorder;
 mod storage;
 mod tones;
@@ -209,7 +210,8 @@ fn file_and_recorder_follow_a_call_through_hold_pause_and_transfer() {
 
 /// Kills the node of a recorded call. With `reinvite`, its addresses die with it.
 fn survive(failover: &'static str) {
-    let edit = |_: &Path, config: String| recorded(&config, "always");
+    let edit =
+        |_: &Path, config: String| recorded(&config, "always") + "[history]\nladders = 1.0\n";
     let mut three = Three::with(Plan { failover, edit, ..Plan::default() });
     let floats = failover == "address";
     let owner = if floats { three.holder() } else { 1 };
@@ -246,6 +248,8 @@ fn survive(failover: &'static str) {
     let files = parts(&cdr, "file");
     assert_eq!(tones_in(&three.node(next).dir, files[1]), [[CALLER_HZ], [CALLEE_HZ]]);
     if floats {
+        let third = *others.iter().find(|number| **number != next).expect("the third node");
+        evidence::erasure_fails_without(three.node(third), &format!("n{owner}"));
         three.restart(owner);
         let left = three
             .node(owner)
@@ -253,6 +257,7 @@ fn survive(failover: &'static str) {
             .join("recordings")
             .join(files[0]["file"].as_str().expect("a file"));
         wait_for("the node to finish the file that it left", LONG, || left.exists().then_some(()));
+        evidence::export_and_erase(three.node(third), &cdr, &left);
     }
 }
 

@@ -53,7 +53,8 @@ impl Node {
         node
     }
 
-    fn run_ctl(&self, words: &str) -> std::process::Output {
+    /// Runs `sbcctl` with JSON output, whatever its exit code.
+    pub fn run_ctl(&self, words: &str) -> std::process::Output {
         Command::new("ip")
             .args(["netns", "exec", &self.ns])
             .arg(binary("sbcctl"))

@@ -75,6 +75,8 @@ pub(super) enum Command {
     /// Call detail records.
     #[command(subcommand, alias = "cdrs")]
     Cdr(Cdr),
+    /// Erase a person's number from the history, the recordings and the stored messages of all nodes.
+    Erase(super::erase::Erase),
     /// Trunks: the peers that calls come from and go to.
     #[command(subcommand)]
     Trunks(Trunks),
@@ -182,6 +184,8 @@ pub(super) enum Calls {
         #[arg(long, short, requires = "ladder")]
         full: bool,
     },
+    /// Save a call as pcap or text, or its recording as WAV files, and print their paths.
+    Export(super::export::Export),
     /// Call the phones of a user, and then another party for it.
     Start {
         /// The user: a name, a number or an address of record.

@@ -1,13 +1,14 @@
 //! `sbcctl cdr export`: the CDRs of the cluster as JSON lines or CSV.
 
 use clap::{Subcommand, ValueEnum};
-use sbc_files::printable;
+use sbc_export::sheet::{self, Cell};
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cdrs_client::CdrsClient;
 use serde_json::Value;
 use tonic::transport::Channel;
 
+use super::export::check_gaps;
 use super::history::time;
 use super::run::Done;
 use super::{Failure, terminal};
@@ -81,27 +82,24 @@ pub(super) async fn run(channel: Channel, Cdr::Export { since, until, format }: 
     let mut replies =
         client!(CdrsClient, channel).export(request).await.map_err(failure)?.into_inner();
     if format == CdrFormat::Csv {
-        terminal::document(&csv([COLUMNS.map(str::to_owned)])?);
+        terminal::document(&sheet::lines([COLUMNS.map(Cell::text)]));
     }
     let mut gaps = Vec::new();
     let incomplete = |_: &Failure| eprintln!("sbcctl: the export is incomplete");
     while let Some(reply) =
         replies.message().await.map_err(Failure::from).inspect_err(incomplete)?
     {
-        gaps.extend(reply.gaps.iter().map(|gap| format!("\n  {}", printable::line(gap))));
+        gaps.extend(reply.gaps);
         match format {
             CdrFormat::Json if reply.records.is_empty() => {}
             CdrFormat::Json => terminal::json(&reply.records.join("\n")),
             CdrFormat::Csv => {
                 let rows: Result<Vec<_>, _> = reply.records.iter().map(|line| row(line)).collect();
-                terminal::document(&csv(rows?)?);
+                terminal::document(&sheet::lines(rows?));
             }
         }
     }
-    if gaps.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::Refused(format!("the export may be incomplete:{}", gaps.concat())))
+    check_gaps(&gaps)
 }
 
 /// A node of an earlier release answers without a reason.
@@ -112,36 +110,19 @@ fn failure(status: tonic::Status) -> Failure {
     status.into()
 }
 
-fn row(line: &str) -> Result<[String; COLUMNS.len()], Failure> {
+fn row(line: &str) -> Result<[Cell; COLUMNS.len()], Failure> {
     let record: Value = serde_json::from_str(line).map_err(refused)?;
     Ok(COLUMNS.map(|column| cell(column.split('.').fold(&record, |value, key| &value[key]))))
 }
 
-/// A spreadsheet runs a cell that begins with `=`, `+`, `-` or `@`, so such a text gets an apostrophe.
-/// That also keeps the `+` of a number.
-fn cell(value: &Value) -> String {
-    let text = match value {
-        Value::Null => return String::new(),
-        Value::String(text) => printable::line(text).into_owned(),
+fn cell(value: &Value) -> Cell {
+    match value {
+        Value::Null => Cell::default(),
+        Value::String(text) => Cell::text(text),
         Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
-            return printable::json(&value.to_string()).replace(';', "\\u003b");
+            Cell::json(&value.to_string())
         }
-    };
-    // Spreadsheets in many languages split at semicolons, whatever the quotes say.
-    let parts = text.split(';').map(|part| {
-        let start = part.trim_start_matches(|letter: char| letter.is_whitespace() || letter == '"');
-        let is_formula = start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
-        if is_formula { format!("'{part}") } else { part.to_owned() }
-    });
-    parts.collect::<Vec<_>>().join(";")
-}
-
-fn csv(rows: impl IntoIterator<Item = [String; COLUMNS.len()]>) -> Result<String, Failure> {
-    let mut sheet = csv::Writer::from_writer(Vec::new());
-    for row in rows {
-        sheet.write_record(row).map_err(refused)?;
     }
-    String::from_utf8(sheet.into_inner().map_err(refused)?).map_err(refused)
 }
 
 fn refused(error: impl std::fmt::Display) -> Failure {
@@ -155,23 +136,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_text_of_a_peer_becomes_a_formula_or_a_line() {
-        for (text, shown) in [
-            ("=1+1", "'=1+1"),
-            ("+4930", "'+4930"),
-            ("\t@SUM(A1)", "' @SUM(A1)"),
-            ("a\r\n-1\u{1b}[2J", "a  -1.[2J"),
-            ("sip:a@b;user=phone;\"=1", "sip:a@b;user=phone;'\"=1"),
-        ] {
-            assert_eq!(cell(&json!(text)), shown);
-        }
-        assert_eq!(cell(&json!({"k": "a;=1"})), r#"{"k":"a\u003b=1"}"#);
-    }
-
-    #[test]
     fn a_row_has_the_fields_of_its_columns() {
         let record = json!({"call": "c1", "node": "a,\"b\"", "a": {"trunk": "pbx"}, "b": null});
-        let line = csv([row(&record.to_string()).unwrap()]).unwrap();
+        let line = sheet::lines([row(&record.to_string()).unwrap()]);
         let wanted = format!("c1,\"a,\"\"b\"\"\"{}pbx{}\n", ",".repeat(18), ",".repeat(13));
         assert_eq!(line, wanted);
     }

@@ -69,7 +69,7 @@ async fn record(channel: Channel, id: &str, past: &pb::PastCallReply) -> Result<
 }
 
 /// The reason why there is no record.
-fn absent(id: &str, reply: &pb::ExplainCallReply) -> String {
+pub(super) fn absent(id: &str, reply: &pb::ExplainCallReply) -> String {
     if !reply.up_on.is_empty() {
         return format!("the call is not over yet: sbcctl calls show {id} on node {}", reply.up_on);
     }

@@ -110,6 +110,9 @@ pub(super) async fn run(file: &Path, command: Command, json: bool) -> Done {
     match command {
         Command::Status => status(places, json).await,
         Command::Calls(Calls::List { filter, limit }) => calls(places, filter, limit, json).await,
+        Command::Calls(Calls::Search(search)) if search.csv => {
+            Err(Failure::Refused("--csv exports one cluster: leave out --fleet".to_owned()))
+        }
         Command::Calls(Calls::Search(search)) => past_calls(places, (*search).into(), json).await,
         Command::Registrations(Registrations::List { filter, limit }) => {
             registrations(places, filter, limit, json).await

@@ -58,6 +58,9 @@ pub(super) struct Search {
     /// Go on where an earlier search has stopped.
     #[arg(long)]
     page: Option<String>,
+    /// Print all pages as CSV for a spreadsheet. The exit code is 1 if calls may be missing.
+    #[arg(long, conflicts_with = "limit")]
+    pub(super) csv: bool,
 }
 
 impl From<Search> for pb::SearchCallsRequest {
@@ -116,6 +119,9 @@ pub(super) async fn ask(
 }
 
 pub(super) async fn search(channel: Channel, search: Search, json: bool) -> Done {
+    if search.csv {
+        return super::export::search(channel, search.into()).await;
+    }
     let reply = ask(channel, search.into()).await?;
     show(json, &reply, |reply| {
         let mut rows = call_table(&[]);

@@ -75,6 +75,7 @@ pub(super) async fn run(args: Args) -> Done {
         Command::Audit { filter, period } => history::audit(channel, period, filter, json).await,
         Command::Calls(command) => calls(channel, command, json).await,
         Command::Cdr(command) => super::cdr::run(channel, command).await,
+        Command::Erase(erase) => super::erase::run(channel, erase, json).await,
         Command::Trunks(command) => trunks(channel, command, json).await,
         Command::Route(Route::Explain { number, from, caller, at, method, event }) => {
             let request = pb::ExplainRouteRequest {
@@ -139,6 +140,7 @@ async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
     match command {
         Calls::Record(record) => super::recording::run(channel, record).await,
         Calls::Prompts(command) => super::prompts::run(channel, command, json).await,
+        Calls::Export(export) => super::export::call(channel, export).await,
         Calls::Search(search) => history::search(channel, *search, json).await,
         Calls::Explain { id, ladder: true, full, .. } => {
             explain::with_ladder(channel, &id, full, json).await

@@ -187,7 +187,7 @@ fn add_ban(context: &Context, request: &pb::SearchCallsRequest, reply: &mut pb::
     });
 }
 
-async fn call(
+pub(super) async fn call(
     context: Arc<Context>,
     request: pb::PastCallRequest,
 ) -> Result<pb::PastCallReply, Status> {

@@ -67,6 +67,11 @@ pub(super) fn of_reply(reply: &dyn Any) -> Outcome {
     if let Some(pb::ImportUsersReply { added, existing: existing @ 1.. }) = reply.downcast_ref() {
         return incomplete(u64::from(*added), format!("{existing} exist already"));
     }
+    if let Some(pb::EraseReply { nodes, .. }) = reply.downcast_ref()
+        && let Some(node) = nodes.iter().find(|node| !node.problems.is_empty())
+    {
+        return Outcome::Partly(format!("{}: {}", node.node, node.problems.join("; ")));
+    }
     Outcome::Done
 }
 

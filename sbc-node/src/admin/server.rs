@@ -17,7 +17,9 @@ use sbc_proto::admin::v1::cdrs_server::CdrsServer;
 use sbc_proto::admin::v1::certificates_server::CertificatesServer;
 use sbc_proto::admin::v1::cluster_server::ClusterServer;
 use sbc_proto::admin::v1::config_server::ConfigServer;
+use sbc_proto::admin::v1::erasure_server::ErasureServer;
 use sbc_proto::admin::v1::events_server::EventsServer;
+use sbc_proto::admin::v1::export_server::ExportServer;
 use sbc_proto::admin::v1::history_server::HistoryServer;
 use sbc_proto::admin::v1::media_server::MediaServer;
 use sbc_proto::admin::v1::node_server::NodeServer;
@@ -38,6 +40,7 @@ use tonic::transport::{Channel, Endpoint, Server};
 
 use super::access::Entrance;
 use super::authority::Repaired;
+use super::erasure::MESSAGE_BYTES_MAX;
 use super::service::Api;
 use crate::config::AdminConfig;
 use crate::node::Context;
@@ -55,6 +58,10 @@ const OPERATOR_PONG_TIME: Duration = Duration::from_secs(3_600);
 const CONFIG_BYTES_MAX: usize = 64 << 20;
 /// The buffer of each direction between the console and its own node.
 const PIPE_BYTES: usize = 64 * 1024;
+/// The HTTP/2 windows of that pipe. A browser that pauses a download fills the window of its stream,
+/// and all of them together must not fill that of the connection, which the pages share.
+const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
+const PIPE_WINDOW_BYTES: u32 = 1 << 30;
 /// The largest batch of history that another node may send.
 const COPY_BYTES_MAX: usize = 16 << 20;
 
@@ -126,7 +133,10 @@ pub fn own_channel(context: &Arc<Context>, runtime: &Runtime) -> anyhow::Result<
         }
     });
     let _inside = runtime.enter();
-    Ok(Endpoint::from_static("http://node").connect_with_connector_lazy(connector))
+    let endpoint = Endpoint::from_static("http://node")
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(PIPE_WINDOW_BYTES);
+    Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
 fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> {
@@ -151,7 +161,9 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
         .add_service(CdrsServer::new(api.clone()))
         .add_service(CertificatesServer::new(api.clone()))
         .add_service(ClusterServer::new(api.clone()))
+        .add_service(ErasureServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
         .add_service(EventsServer::new(api.clone()))
+        .add_service(ExportServer::new(api.clone()))
         .add_service(HistoryServer::new(api.clone()).max_decoding_message_size(COPY_BYTES_MAX))
         .add_service(TakeoverServer::new(api.clone()).max_decoding_message_size(COPY_BYTES_MAX))
         .add_service(RoutesServer::new(api.clone()))

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
@@ -30,7 +31,7 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
 use super::web_audit::{self, BODY_BYTES_MAX};
-use super::{calls, events, history, outcome, registrations, users};
+use super::{calls, events, export, history, outcome, registrations, users};
 use crate::config::ControlConfig;
 use crate::node::Context;
 
@@ -72,6 +73,8 @@ fn router(context: &Arc<Context>) -> Router {
         .route("/v1/calls/{id}/{action}", post(change))
         .route("/v1/users/{name}", get(user).post(set_user))
         .route("/v1/history", get(search_history))
+        .route("/v1/export/calls/{id}/{format}", get(export_call))
+        .route("/v1/export/search", get(export_search))
         .route("/v1/events", get(events))
         .route("/v1/users/{name}/credentials", post(credentials))
         .route("/v1/users/{name}/waiting", post(waiting))
@@ -147,6 +150,24 @@ async fn search_history(
     Query(query): Query<history::Query>,
 ) -> Result<Json<pb::SearchCallsReply>, Fault> {
     Ok(Json(history::search(context, query.try_into()?).await?))
+}
+
+async fn export_call(
+    State(context): State<Arc<Context>>,
+    Path((id, format)): Path<(String, String)>,
+) -> Result<impl IntoResponse, Fault> {
+    let file = export::call(context, pb::ExportCallRequest { id, format }).await?;
+    let disposition = format!("attachment; filename=\"{}\"", file.name);
+    Ok(([(header::CONTENT_DISPOSITION, disposition)], file.data))
+}
+
+async fn export_search(
+    State(context): State<Arc<Context>>,
+    Query(query): Query<history::Query>,
+) -> Result<impl IntoResponse, Fault> {
+    let chunks = export::search(context, query.try_into()?).await?;
+    let body = Body::from_stream(chunks.map(|chunk| chunk.map(|chunk| chunk.data)));
+    Ok(([(header::CONTENT_TYPE, "text/csv; charset=utf-8")], body))
 }
 
 /// A call to start.

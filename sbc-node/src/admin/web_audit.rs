@@ -1,4 +1,4 @@
-//! The layer around the HTTP API that audits every request except those that only read.
+//! The layer around the HTTP API that audits every request that changes or exports something.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(super) async fn audited(
     request: Request,
     next: Next,
 ) -> Response {
-    if request.method().is_safe() {
+    if request.method().is_safe() && !request.uri().path().starts_with("/v1/export/") {
         return next.run(request).await;
     }
     // The task goes on if the client disconnects, so that the change gets its entry.

@@ -80,6 +80,33 @@ impl Archive {
         self.on_disk(move |files| files.read(&request)).await
     }
 
+    /// Calls `visit` with each CDR of the node's files and copies. Blocks.
+    ///
+    /// # Errors
+    /// A file cannot be read, or `visit` has failed.
+    pub fn each_record(
+        &self,
+        mut visit: impl FnMut(&str) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        for file in self.files.list()?.files {
+            let filter = Some(pb::CdrFilter::default());
+            let mut request = pb::ReadCdrFileRequest { id: file.id, offset: 0, filter };
+            while request.offset < file.bytes {
+                let piece = match self.files.read(&request) {
+                    Ok(piece) if piece.next > request.offset => piece,
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                        return Err(error.into());
+                    }
+                    // The file was cut or deleted meanwhile.
+                    Ok(_) | Err(_) => break,
+                };
+                String::from_utf8_lossy(&piece.data).lines().try_for_each(&mut visit)?;
+                request.offset = piece.next;
+            }
+        }
+        Ok(())
+    }
+
     pub fn alarms(&self) -> Vec<String> {
         self.copying.alarms.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

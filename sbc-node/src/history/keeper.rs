@@ -135,9 +135,9 @@ impl Keeper {
         writer.add_records(now_ms, &batch.records, &follower.position_after_batch()?)?;
         follower.done()?;
         self.shared.calls.fetch_add(batch.records.len() as u64, Ordering::Relaxed);
-        let last = batch.records.last().and_then(|line| serde_json::from_str(line).ok());
-        if let Some(ended_ms) = last.as_ref().and_then(ended_ms) {
-            self.shared.complete_until_ms.store(ended_ms, Ordering::Relaxed);
+        let last = batch.records.last().and_then(|line| CallRecord::parse(line));
+        if let Some(ended) = last.and_then(|record| record.ended) {
+            self.shared.complete_until_ms.store(ended.0, Ordering::Relaxed);
         }
         Ok(batch.records)
     }
@@ -263,6 +263,10 @@ impl Keeper {
             }
             Job::Confirm(receipt, reply) => {
                 drop(reply.send(self.write(|writer| writer.confirm(receipt))))
+            }
+            Job::Erase(mut erasure, reply) => {
+                let result = self.write(|writer| writer.erase(&mut erasure));
+                drop(reply.send(result.map(|()| erasure)));
             }
             Job::Flush(reply) => {
                 while !reply.is_closed() && (self.turn() || self.store_ladders(END_OF_TIME_MS)) {}

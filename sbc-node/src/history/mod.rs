@@ -25,7 +25,7 @@ use sbc_core::call_id::CallId;
 use sbc_edge::telemetry::metrics::{Sample, Source, samples};
 use sbc_edge::telemetry::tap::HistoryFeed;
 use sbc_files::time::unix_ms;
-use sbc_history::{Outgoing, Reader, Receipt};
+use sbc_history::{Erasure, Outgoing, Reader, Receipt};
 use sbc_proto::admin::v1 as pb;
 use tokio::sync::oneshot;
 
@@ -92,6 +92,8 @@ enum Job {
     /// The next entries that these holders do not have yet.
     Outgoing(String, Reply<Option<Outgoing>>),
     Confirm(Receipt, Reply<()>),
+    /// One step of an erasure.
+    Erase(Box<Erasure>, Reply<Box<Erasure>>),
     /// Store everything at once, because the node stops.
     Flush(Reply<()>),
 }
@@ -165,6 +167,18 @@ impl History {
     /// The reason why it is not stored.
     pub async fn add_copy(&self, copy: pb::HistoryCopy) -> Result<(), String> {
         self.ask(|reply| Job::AddCopy(Box::new(copy), reply)).await
+    }
+
+    /// Erases a person's rows. Between two days, the thread does its other work.
+    ///
+    /// # Errors
+    /// The reason why the erasure has stopped.
+    pub async fn erase(&self, erasure: Erasure) -> Result<pb::NodeErasure, String> {
+        let mut erasure = Box::new(erasure);
+        while !erasure.is_done() {
+            erasure = self.ask(|reply| Job::Erase(erasure, reply)).await?;
+        }
+        Ok(erasure.report)
     }
 
     async fn ask<T>(&self, job: impl FnOnce(Reply<T>) -> Job) -> Result<T, String> {

@@ -168,6 +168,8 @@ fn a_standalone_node_exports_the_cdrs_of_a_period() {
     assert_eq!(node.ctl("cdr export --until 2020-01-01"), (0, String::new()));
     let (code, sheet) = node.ctl("cdr export --format csv");
     let calls: Vec<_> = sheet.lines().filter_map(|row| row.split(',').next()).collect();
+    // An id that looks like a number has an apostrophe.
+    let calls: Vec<_> = calls.iter().map(|call| call.trim_start_matches('\'')).collect();
     assert_eq!((code, calls), (0, vec!["call", written["call"].as_str().unwrap()]));
     assert_eq!(node.ctl("cdr export --since 1h --until 2h").0, 1);
     node.stop();

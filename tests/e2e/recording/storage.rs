@@ -26,7 +26,7 @@ access-key = "sbc"
 secret-key = "wrong-secret"
 "#;
 
-const IDENTITIES: &str = r#"{"identities": [{"name": "sbc", "actions": ["Write:calls"],
+const IDENTITIES: &str = r#"{"identities": [{"name": "sbc", "actions": ["Read:calls", "Write:calls"],
     "credentials": [{"accessKey": "sbc", "secretKey": "right-secret"}]}]}"#;
 
 /// The port at which the server shows its buckets as folders, without authentication.
@@ -115,6 +115,13 @@ fn a_file_waits_through_faults_and_a_crash_and_becomes_the_object_of_its_cdr() {
     assert!(head.contains(&format!("x-amz-meta-sha256: {digest}")), "{head}");
     assert!(!path.exists());
     assert!(!node.ctl("status")["alarms"].to_string().contains("recording-upload"));
+
+    let call = cdr["call"].as_str().expect("an id");
+    node.order(&format!("calls export {call} --format wav --to {}", dir.display()));
+    assert!(std::fs::read(dir.join(format!("call-{call}-1.wav"))).expect("the export") == content);
+    assert_eq!(node.ctl("erase 1234")["nodes"][0]["objects"], 1);
+    let (head, _) = filer(&ns, &format!("GET /buckets/calls/west%201/{name}"));
+    assert!(head.starts_with("http/1.0 404"), "{head}");
     assert!(!node.proc.output().contains("-secret"));
     bed.finish();
 }
