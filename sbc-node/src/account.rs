@@ -5,7 +5,7 @@ use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use sbc_console::{Role, accounts};
+use sbc_console::{Rights, Role, accounts};
 
 /// A subcommand of `sbc-node account`.
 #[derive(Subcommand)]
@@ -19,6 +19,9 @@ pub enum Account {
         /// view, operate or administer.
         #[arg(long)]
         role: Role,
+        /// May also play and download recordings, which no role includes.
+        #[arg(long)]
+        recordings: bool,
         /// Print a random password instead of reading one.
         #[arg(long)]
         random: bool,
@@ -48,21 +51,24 @@ pub enum Account {
 pub fn run(command: &Account) -> anyhow::Result<()> {
     let mut out = std::io::stdout();
     match command {
-        Account::Add { name, role, random, file } if *random || std::io::stdin().is_terminal() => {
+        Account::Add { name, role, recordings, random, file }
+            if *random || std::io::stdin().is_terminal() =>
+        {
             let password = accounts::random_password();
-            accounts::add(file, name, *role, &password)?;
+            accounts::add(file, name, Rights { role: *role, recordings: *recordings }, &password)?;
             writeln!(out, "{password}")?;
         }
-        Account::Add { name, role, file, .. } => {
+        Account::Add { name, role, recordings, file, .. } => {
             let password = std::io::stdin().lock().lines().next().transpose()?;
-            accounts::add(file, name, *role, &password.unwrap_or_default())?;
+            let rights = Rights { role: *role, recordings: *recordings };
+            accounts::add(file, name, rights, &password.unwrap_or_default())?;
         }
         Account::Remove { name, file } => {
             anyhow::ensure!(accounts::remove(file, name)?, "there is no account {name:?}");
         }
         Account::List { file } => {
             for account in accounts::list(file)? {
-                writeln!(out, "{}\t{}", account.name, account.role)?;
+                writeln!(out, "{}\t{}", account.name, account.rights)?;
             }
         }
     }

@@ -75,6 +75,7 @@ fn single_sign_on(config: &OidcConfig) -> SingleSignOn {
         },
         label: config.label.clone(),
         roles: roles.collect(),
+        recordings: config.recordings.clone(),
     }
 }
 

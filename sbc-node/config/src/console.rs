@@ -61,9 +61,12 @@ struct Oidc {
     /// Groups that may also change calls, trunks, registrations and bans, and drain nodes.
     #[serde(default)]
     operate: Vec<String>,
-    /// Groups that may also check and reload the configuration.
+    /// Groups that may also check and reload the configuration, and erase numbers.
     #[serde(default)]
     administer: Vec<String>,
+    /// Groups that may play and download recordings. No role includes this, and it gives no role.
+    #[serde(default)]
+    recordings: Vec<String>,
 }
 
 /// `[console]`; values only.
@@ -92,6 +95,8 @@ pub struct OidcConfig {
     pub view: Vec<String>,
     pub operate: Vec<String>,
     pub administer: Vec<String>,
+    /// The groups that may hear recordings.
+    pub recordings: Vec<String>,
 }
 
 pub(super) fn convert(cx: &mut Context<'_>, section: &Spanned<Console>) -> ConsoleConfig {
@@ -151,6 +156,7 @@ fn oidc(cx: &mut Context<'_>, section: &Spanned<Oidc>) -> OidcConfig {
         view: raw.view.clone(),
         operate: raw.operate.clone(),
         administer: raw.administer.clone(),
+        recordings: raw.recordings.clone(),
     }
 }
 

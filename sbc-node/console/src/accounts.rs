@@ -1,4 +1,5 @@
 //! The file of accounts: one line `NAME:ROLE:HASH` for each, with an Argon2id hash of the password.
+//! `ROLE+recordings` adds that right.
 //!
 //! Empty lines and lines that begin with `#` are ignored, and kept when the file is changed.
 
@@ -12,7 +13,7 @@ use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
 use sbc_files::tables::Text;
 
-use crate::role::Role;
+use crate::role::Rights;
 use crate::secret;
 
 const PASSWORD_CHARS_MIN: usize = 10;
@@ -35,14 +36,14 @@ pub enum Error {
 #[derive(Clone)]
 pub struct Account {
     pub name: String,
-    pub role: Role,
+    pub rights: Rights,
     hash: PasswordHash,
 }
 
 impl std::fmt::Debug for Account {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut out = f.debug_struct("Account");
-        out.field("name", &self.name).field("role", &self.role).finish_non_exhaustive()
+        out.field("name", &self.name).field("rights", &self.rights).finish_non_exhaustive()
     }
 }
 
@@ -65,9 +66,9 @@ impl Account {
         };
         check_name(name).map_err(|error| error.to_string())?;
         // The text may be a misplaced password, so the error does not repeat it.
-        let role = role.parse().map_err(|_| "the role is not view, operate or administer")?;
+        let rights = role.parse().map_err(|_| "the role is not view, operate or administer")?;
         let hash = PasswordHash::new(hash).map_err(|_| "the hash is not an Argon2 hash")?;
-        Ok(Account { name: name.to_owned(), role, hash })
+        Ok(Account { name: name.to_owned(), rights, hash })
     }
 }
 
@@ -92,7 +93,12 @@ pub fn list(path: &Path) -> Result<Vec<Account>, Error> {
 ///
 /// # Errors
 /// The name or the password is not allowed, or the file cannot be written.
-pub fn add(path: &Path, name: &str, role: Role, password: &str) -> Result<(), Error> {
+pub fn add(
+    path: &Path,
+    name: &str,
+    rights: impl Into<Rights>,
+    password: &str,
+) -> Result<(), Error> {
     check_name(name)?;
     if password.chars().count() < PASSWORD_CHARS_MIN {
         return Err(Error::ShortPassword);
@@ -100,7 +106,7 @@ pub fn add(path: &Path, name: &str, role: Role, password: &str) -> Result<(), Er
     let hash = Argon2::default().hash_password(password.as_bytes());
     let hash = hash.map_err(|error| Error::Hash(error.to_string()))?;
     let others = without(&read(path)?, name);
-    write(path, &format!("{others}{name}:{role}:{hash}\n"))
+    write(path, &format!("{others}{name}:{}:{hash}\n", rights.into()))
 }
 
 /// Removes an account, and says whether there was one.
@@ -173,6 +179,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::role::Role;
 
     #[test]
     fn accounts_are_added_replaced_and_removed_in_a_private_file() {
@@ -184,7 +191,7 @@ mod tests {
         add(&path, "ada", Role::Administer, "second password").unwrap();
 
         let accounts = list(&path).unwrap();
-        let names: Vec<_> = accounts.iter().map(|a| (a.name.as_str(), a.role)).collect();
+        let names: Vec<_> = accounts.iter().map(|a| (a.name.as_str(), a.rights.role)).collect();
         assert_eq!(names, [("adam", Role::Operate), ("ada", Role::Administer)]);
         assert!(accounts[1].has_password("second password"));
         assert!(!accounts[1].has_password("first password"));

@@ -12,7 +12,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::cluster::{ACCOUNT_KEY, Node, ROLE_KEY, SOURCE_KEY};
+use crate::cluster::{ACCOUNT_KEY, Node, RECORDINGS_KEY, ROLE_KEY, SOURCE_KEY};
 use crate::role::Role;
 
 /// The timeout for data that a node has in memory.
@@ -62,6 +62,8 @@ where
 pub(crate) struct Person {
     pub(crate) account: String,
     pub(crate) role: Role,
+    /// Whether the person may hear recordings.
+    pub(crate) recordings: bool,
     pub(crate) source: IpAddr,
 }
 
@@ -69,6 +71,9 @@ impl Interceptor for Person {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let metadata = request.metadata_mut();
         metadata.insert(ROLE_KEY, MetadataValue::from_static(self.role.as_str()));
+        if self.recordings {
+            metadata.insert(RECORDINGS_KEY, MetadataValue::from_static("yes"));
+        }
         metadata.insert_bin(ACCOUNT_KEY, MetadataValue::from_bytes(self.account.as_bytes()));
         if let Ok(source) = self.source.to_string().parse() {
             metadata.insert(SOURCE_KEY, source);
@@ -172,6 +177,19 @@ impl Ask {
             }
         }
         (replies, failures)
+    }
+
+    /// Asks this node for something that takes up to `limit`.
+    ///
+    /// # Errors
+    /// The node's code, with its reason in words.
+    pub(crate) async fn patiently<T>(
+        &self,
+        question: impl Question<T>,
+        limit: Duration,
+    ) -> Result<T, Status> {
+        let result = self.send(self.here(), &question, limit).await;
+        result.map_err(|status| Status::new(status.code(), words(&status)))
     }
 
     pub(crate) fn gaps(&self) -> Vec<Gap> {

@@ -5,6 +5,8 @@ use tonic::transport::Channel;
 
 /// The gRPC metadata with the role of the person who asks. The node that answers checks it again.
 pub const ROLE_KEY: &str = "sbc-role";
+/// The gRPC metadata that is present if the person who asks has the right `recordings`.
+pub const RECORDINGS_KEY: &str = "sbc-recordings";
 /// The binary gRPC metadata with the name of the person who asks, in UTF-8.
 pub const ACCOUNT_KEY: &str = "sbc-account-bin";
 /// The gRPC metadata with the IP address of the person's browser.

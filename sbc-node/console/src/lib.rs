@@ -27,8 +27,8 @@ pub use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-pub use cluster::{ACCOUNT_KEY, AUDITED_KEY, Cluster, Node, ROLE_KEY, SOURCE_KEY};
-pub use role::{Role, UnknownRole};
+pub use cluster::{ACCOUNT_KEY, AUDITED_KEY, Cluster, Node, RECORDINGS_KEY, ROLE_KEY, SOURCE_KEY};
+pub use role::{Rights, Role, UnknownRole};
 pub use settings::{Settings, SingleSignOn};
 
 /// Serves the console on the current runtime, and returns the address that it listens on.

@@ -1,4 +1,4 @@
-//! The roles of accounts.
+//! The roles of accounts, and the right to hear recordings, which no role includes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,7 +13,7 @@ pub enum Role {
     View,
     /// Changes calls, trunks, registrations and bans, and drains nodes.
     Operate,
-    /// Checks and reloads the configuration.
+    /// Checks and reloads the configuration, and erases numbers.
     Administer,
 }
 
@@ -32,6 +32,47 @@ impl Role {
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
+    }
+}
+
+/// All that a person may do. As text it is `view` or `view+recordings`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rights {
+    pub role: Role,
+    /// Whether the person may play and download recordings. Sessions of earlier releases lack it.
+    #[serde(default)]
+    pub recordings: bool,
+}
+
+const WITH_RECORDINGS: &str = "+recordings";
+
+impl Rights {
+    /// The rights that both have.
+    pub(crate) fn common(self, other: Rights) -> Rights {
+        Rights { role: self.role.min(other.role), recordings: self.recordings && other.recordings }
+    }
+}
+
+impl From<Role> for Rights {
+    fn from(role: Role) -> Rights {
+        Rights { role, recordings: false }
+    }
+}
+
+impl fmt::Display for Rights {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.role, if self.recordings { WITH_RECORDINGS } else { "" })
+    }
+}
+
+impl FromStr for Rights {
+    type Err = UnknownRole;
+
+    fn from_str(text: &str) -> Result<Rights, UnknownRole> {
+        match text.strip_suffix(WITH_RECORDINGS) {
+            Some(role) => Ok(Rights { role: role.parse()?, recordings: true }),
+            None => Ok(Rights { role: text.parse()?, recordings: false }),
+        }
     }
 }
 

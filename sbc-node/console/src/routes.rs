@@ -11,8 +11,8 @@ use crate::access::gate::Gate;
 use crate::access::{guard, login, prefix};
 use crate::assets;
 use crate::pages::{
-    self, alarms, bans, call, charts, configuration, live, nodes, overview, quality, registrations,
-    routing, search, trunks, users,
+    self, alarms, bans, call, charts, configuration, erase, export, live, nodes, overview, quality,
+    registrations, routing, search, trunks, users,
 };
 use crate::role::Role;
 
@@ -43,6 +43,10 @@ pub(crate) fn router(gate: Arc<Gate>) -> Router {
         .route("/nodes", get(nodes::list))
         .route("/nodes/{name}", get(nodes::show))
         .route("/configuration", get(configuration::show))
+        .route("/export/calls/{id}/{format}", get(export::call))
+        .route("/export/search", get(export::search))
+        // The node checks the right `recordings`, and audits a refusal too.
+        .route("/export/recordings/{id}/{part}", get(export::recording))
         .route("/logout", post(login::sign_out))
         .route("/{*unknown}", get(pages::not_found))
         .route_layer(needs(Role::View));
@@ -56,6 +60,7 @@ pub(crate) fn router(gate: Arc<Gate>) -> Router {
     let administer = Router::new()
         .route("/configuration/check", post(configuration::check))
         .route("/change/configuration", post(configuration::reload))
+        .route("/erase", get(erase::show).post(erase::erase))
         .route_layer(needs(Role::Administer));
     let pages = open.merge(view).merge(operate).merge(administer).with_state(gate);
     let routes = assets::router().merge(pages);

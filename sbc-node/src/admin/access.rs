@@ -4,7 +4,7 @@
 //! account and its role in the metadata of each request, and the node that answers checks that role
 //! again. Every method that needs more than the role `view` is audited, whoever calls it.
 
-use sbc_console::{ROLE_KEY, Role};
+use sbc_console::{RECORDINGS_KEY, ROLE_KEY, Role};
 use serde_json::Value;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Status};
@@ -28,6 +28,8 @@ pub(super) enum Entrance {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Needs {
     Role(Role),
+    /// The right to hear recordings, which no role includes.
+    Recordings,
     /// Only another node may call the method, on its own behalf and not for an account.
     Node,
 }
@@ -55,7 +57,7 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Erasure", Needs::Node, &["find_calls", "erase_recordings", "erase_history"]),
     ("Events", VIEW, &["watch"]),
     ("Export", VIEW, &["call", "search"]),
-    ("Export", ADMINISTER, &["recording"]),
+    ("Export", Needs::Recordings, &["recording"]),
     ("Export", Needs::Node, &["read_recording"]),
     ("History", VIEW, &["search", "call", "curves", "trunks", "alarms", "registrations", "audit"]),
     ("History", Needs::Node, &["copy"]),
@@ -169,6 +171,8 @@ fn missing_right(entrance: Entrance, needs: Needs, metadata: &MetadataMap) -> Op
         (Err(unknown), _) => Some(unknown.to_string()),
         (Ok(role), Needs::Role(needed)) if role >= needed => None,
         (Ok(_), Needs::Role(needed)) => Some(format!("this needs the role {needed}")),
+        (Ok(_), Needs::Recordings) if metadata.contains_key(RECORDINGS_KEY) => None,
+        (Ok(_), Needs::Recordings) => Some("this needs the right recordings".to_owned()),
         (Ok(_), Needs::Node) => Some("only nodes may ask this".to_owned()),
     }
 }
@@ -211,6 +215,7 @@ pub(crate) fn subject(request: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use prost::Message;
+    use sbc_proto::admin::v1 as pb;
     use serde_json::json;
 
     use super::*;
@@ -260,6 +265,29 @@ mod tests {
                 assert_eq!(count, 1, "{}.{} in METHODS", service.name, method.name);
             }
         }
+    }
+
+    #[test]
+    fn no_role_and_no_other_node_gets_a_recording_without_its_right() {
+        let refusal = |entrance, keys: &[(&'static str, &'static str)]| {
+            let mut metadata = MetadataMap::new();
+            for (key, value) in keys {
+                metadata.insert(*key, value.parse().unwrap());
+            }
+            missing_right(entrance, needs(("Export", "recording")).unwrap(), &metadata)
+        };
+        for entrance in [Entrance::OwnConsole, Entrance::Members] {
+            assert!(refusal(entrance, &[]).is_some());
+            assert!(refusal(entrance, &[(ROLE_KEY, "administer")]).is_some());
+            assert_eq!(refusal(entrance, &[(ROLE_KEY, "view"), (RECORDINGS_KEY, "yes")]), None);
+        }
+        assert_eq!(refusal(Entrance::Operator, &[]), None);
+    }
+
+    #[test]
+    fn the_subject_of_an_erasure_has_no_number() {
+        let request = pb::EraseRequest { number: "+49301234567".to_owned(), dry_run: true };
+        assert_eq!(subject(&json!(request)), "dry_run");
     }
 
     #[test]

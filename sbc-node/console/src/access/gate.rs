@@ -15,7 +15,7 @@ use super::throttle::Throttle;
 use crate::accounts::{self, Account};
 use crate::cluster::Cluster;
 use crate::oidc::Provider;
-use crate::role::Role;
+use crate::role::Rights;
 use crate::settings::{Settings, SingleSignOn};
 
 /// Pages that are being made at once. Each one may search the history.
@@ -80,14 +80,14 @@ impl Gate {
         read.await.ok()?
     }
 
-    /// The current role of a session; `None` if its account is gone or has a new password.
-    pub(super) async fn role_of(&self, session: &Session) -> Option<Role> {
+    /// The current rights of a session; `None` if its account is gone or has a new password.
+    pub(super) async fn rights_of(&self, session: &Session) -> Option<Rights> {
         let Some(password) = &session.password else {
-            return self.sign_on.as_ref().map(|_| session.role);
+            return self.sign_on.as_ref().map(|_| session.rights);
         };
         match self.passwords().await?.validity(session, password, &self.node_name()) {
             // An account of this name may have more rights here than where its password was checked.
-            Validity::Valid(role) => Some(role.min(session.role)),
+            Validity::Valid(rights) => Some(rights.common(session.rights)),
             Validity::Unknown | Validity::Revoked => None,
         }
     }

@@ -19,7 +19,7 @@ use super::cookie::Cookie;
 use super::entrance::Entrance;
 use super::gate::{Gate, PAGES_MAX};
 use crate::ask::{Ask, Person};
-use crate::role::Role;
+use crate::role::{Rights, Role};
 use crate::secret;
 use crate::show::address;
 use crate::show::inline::prose;
@@ -105,13 +105,14 @@ async fn identify(
     let now_ms = unix_ms();
     let cookie = entrance.cookies.read(&parts.headers, Cookie::Session)?;
     let session = gate.sessions.find(now_ms, cookie)?;
-    let role = gate.role_of(&session).await?;
+    let Rights { role, recordings } = gate.rights_of(&session).await?;
     let mut outcome = None;
     if !parts.headers.contains_key(REFRESH) {
         gate.sessions.note_use(now_ms, cookie, &session);
         outcome = entrance.cookies.read(&parts.headers, Cookie::Outcome).and_then(decode);
     }
-    let person = Person { account: session.account, role, source: remote.ip().to_canonical() };
+    let person =
+        Person { account: session.account, role, recordings, source: remote.ip().to_canonical() };
     Some(Visit {
         ask: Ask::new(gate.cluster.nodes(), person),
         token: secret::hash("form", cookie),

@@ -20,7 +20,7 @@ use super::guard::FORM_WITHIN;
 use super::sessions::{CheckedPassword, Session};
 use crate::accounts::{Account, NAME_BYTES_MAX};
 use crate::oidc::Callback;
-use crate::role::Role;
+use crate::role::Rights;
 use crate::show::inline::prose;
 use crate::show::table::Note;
 use crate::show::tone::Tone;
@@ -123,7 +123,8 @@ pub(crate) async fn with_password(
     match check_password(&gate, name.trim(), password, remote.ip()).await {
         Ok(account) => {
             let checked = CheckedPassword { node: gate.node_name(), mark: account.password_mark() };
-            admit(&gate, &entrance, account.name, account.role, Some(checked), remote, &next).await
+            admit(&gate, &entrance, account.name, account.rights, Some(checked), remote, &next)
+                .await
         }
         Err(refusal) => refusal.page(&gate, &next, &name).await,
     }
@@ -206,8 +207,8 @@ pub(crate) async fn finish_sign_on(
     let entrance = gate.entrances.of(&headers);
     let cookie = entrance.cookies.read(&headers, Cookie::SignOn);
     let mut response = match check_sign_on(&gate, &callback, cookie).await {
-        Ok((account, role, next)) => {
-            admit(&gate, &entrance, account, role, None, remote, &next).await
+        Ok((account, rights, next)) => {
+            admit(&gate, &entrance, account, rights, None, remote, &next).await
         }
         Err(refusal) => {
             tracing::info!(from = %remote.ip(), why = ?refusal.1, "single sign-on refused");
@@ -218,18 +219,18 @@ pub(crate) async fn finish_sign_on(
     response
 }
 
-/// Returns the person's name and role, and the page that was asked for.
+/// Returns the person's name and rights, and the page that was asked for.
 async fn check_sign_on(
     gate: &Gate,
     callback: &Callback,
     cookie: Option<&str>,
-) -> Result<(String, Role, String), Refusal> {
+) -> Result<(String, Rights, String), Refusal> {
     let (settings, provider) =
         gate.sign_on.as_ref().ok_or_else(|| Refusal::forbidden(NO_SIGN_ON))?;
     let identity = provider.finish(callback, cookie).await.map_err(Refusal::forbidden)?;
     let name = &identity.name[..identity.name.floor_char_boundary(NAME_BYTES_MAX)];
-    if let Some(role) = settings.role_of(&identity.groups) {
-        return Ok((name.to_owned(), role, identity.return_to));
+    if let Some(rights) = settings.rights_of(&identity.groups) {
+        return Ok((name.to_owned(), rights, identity.return_to));
     }
     let claim = &settings.provider.groups_claim;
     let why = match identity.groups.join(", ").as_str() {
@@ -243,14 +244,14 @@ async fn admit(
     gate: &Gate,
     entrance: &Entrance,
     account: String,
-    role: Role,
+    rights: Rights,
     password: Option<CheckedPassword>,
     remote: SocketAddr,
     next: &str,
 ) -> Response {
-    tracing::info!(account, %role, from = %remote.ip(), "signed in at the console");
+    tracing::info!(account, role = %rights, from = %remote.ip(), "signed in at the console");
     let now_ms = unix_ms();
-    let session = Session { account, role, password, began_ms: now_ms, used_ms: now_ms };
+    let session = Session { account, rights, password, began_ms: now_ms, used_ms: now_ms };
     let cookie = gate.sessions.begin(session).await;
     let mut response = Redirect::to(address::local(next)).into_response();
     entrance.cookies.set(&mut response, Cookie::Session, &cookie);

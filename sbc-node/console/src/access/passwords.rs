@@ -12,7 +12,7 @@ use sbc_files::time::unix_ms;
 
 use super::sessions::{CheckedPassword, LIFETIME_MS, Session};
 use crate::accounts::{self, Account};
-use crate::role::Role;
+use crate::role::Rights;
 
 /// The times of files lag behind the clock by one tick of the kernel at most.
 const FILE_CLOCK_LAG_MS: u64 = 10;
@@ -20,7 +20,7 @@ const FILE_CLOCK_LAG_MS: u64 = 10;
 /// The validity of a session by this node's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Validity {
-    Valid(Role),
+    Valid(Rights),
     /// This node does not have the account. Other nodes may.
     Unknown,
     /// The account is removed or has a new password: the session ends on all nodes.
@@ -30,8 +30,8 @@ pub(super) enum Validity {
 /// The latest state of an account.
 #[derive(Clone)]
 struct Entry {
-    /// The mark of its password, and its role; `None` once it is removed.
-    account: Option<(String, Role)>,
+    /// The mark of its password, and its rights; `None` once it is removed.
+    account: Option<(String, Rights)>,
     /// The time since which it has had this password, or has been removed.
     since_ms: u64,
 }
@@ -60,7 +60,7 @@ impl Passwords {
                 Some(_) | None => changed_ms,
             };
             // Of two lines with one name, the first one counts, as at the login.
-            let entry = Entry { account: Some((mark, account.role)), since_ms };
+            let entry = Entry { account: Some((mark, account.rights)), since_ms };
             self.0.entry(account.name.clone()).or_insert(entry);
         }
         for (name, entry) in before {
@@ -79,9 +79,9 @@ impl Passwords {
         let entry = self.0.get(&session.account);
         let has_changed = entry.is_some_and(|entry| entry.since_ms >= session.began_ms);
         match entry.and_then(|entry| entry.account.as_ref()) {
-            Some((mark, role)) if *mark == password.mark => Validity::Valid(*role),
+            Some((mark, rights)) if *mark == password.mark => Validity::Valid(*rights),
             _ if password.node == here || has_changed => Validity::Revoked,
-            Some((_, role)) => Validity::Valid(*role),
+            Some((_, rights)) => Validity::Valid(*rights),
             None => Validity::Unknown,
         }
     }

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
-use crate::role::Role;
+use crate::role::Rights;
 use crate::secret;
 
 pub(super) const LIFETIME_MS: u64 = 12 * 3_600_000;
@@ -27,7 +27,8 @@ const LOCAL_MAX: usize = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Session {
     pub(crate) account: String,
-    pub(crate) role: Role,
+    #[serde(flatten)]
+    pub(crate) rights: Rights,
     /// `None` after single sign-on.
     pub(crate) password: Option<CheckedPassword>,
     pub(crate) began_ms: u64,

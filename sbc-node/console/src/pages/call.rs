@@ -20,7 +20,7 @@ use crate::show::ladder::Ladder;
 use crate::show::table::{Facts, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
-use crate::show::{respond, words};
+use crate::show::{address, respond, words};
 use crate::visit::{Frame, Visit, Visitor};
 
 pub(crate) async fn show(visit: Visitor, Path(id): Path<String>) -> Response {
@@ -65,7 +65,12 @@ struct PastPage {
     facts: Facts,
     ladder: Ladder,
     media: Table,
+    /// The address below which the call is downloaded.
+    export: String,
     recordings: Table,
+    /// The address of each file of the recording.
+    files: Vec<String>,
+    may_listen: bool,
     linked: Table,
     fields: Facts,
 }
@@ -73,6 +78,7 @@ struct PastPage {
 fn past_page(visit: &Visit, record: &CallRecord, past: &pb::PastCallReply) -> PastPage {
     let time = |at: Option<Utc>| at.map(|at| Time::exact(at.0).into()).unwrap_or_default();
     let title = title(&record.from, &record.dialled);
+    let files = (1..).zip(&record.recordings).filter(|(_, part)| part.file.is_some());
     PastPage {
         outcome: state(record.disposition().as_str()),
         finding: finding(record, past.summary.as_ref()),
@@ -80,7 +86,10 @@ fn past_page(visit: &Visit, record: &CallRecord, past: &pb::PastCallReply) -> Pa
         facts: record::facts(record),
         ladder: record::ladder(record, &past.ladder),
         media: record::media(record),
+        export: address::call_export(&record.call),
         recordings: record::recordings(record),
+        files: files.map(|(part, _)| address::recording(&record.call, part)).collect(),
+        may_listen: visit.ask.person.recordings,
         linked: calls::past_table(&past.linked, ""),
         fields: record::fields(&past.record),
         frame: visit.frame("/search", title).still(),

@@ -8,6 +8,8 @@ pub(crate) mod call;
 mod calls;
 pub(crate) mod charts;
 pub(crate) mod configuration;
+pub(crate) mod erase;
+pub(crate) mod export;
 mod listing;
 pub(crate) mod live;
 pub(crate) mod nodes;

@@ -19,6 +19,7 @@ use serde::Deserialize;
 use super::bans::lift_button;
 use super::{calls, trunks};
 use crate::ask::{Ask, rpc};
+use crate::role::Role;
 use crate::show::inline::{code, prose, text};
 use crate::show::table::{Note, Table};
 use crate::show::time::Time;
@@ -48,6 +49,9 @@ struct Page<'a> {
     /// The address of the next page; empty if this is the last one.
     older: String,
     refusals: Table,
+    /// The address of all pages as CSV.
+    sheet: String,
+    may_erase: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -119,6 +123,13 @@ impl Filters {
         Ok(request)
     }
 
+    /// The request for all pages of the search.
+    pub(super) async fn whole_request(&self, ask: &Ask) -> Result<pb::SearchCallsRequest, String> {
+        let trunks = trunks::names(ask, &self.trunk).await;
+        let request = self.request(&Subject::of(self.q.trim(), &trunks))?;
+        Ok(pb::SearchCallsRequest { page: String::new(), ..request })
+    }
+
     /// Whether a filter is set that only ended calls can fit.
     fn is_about_the_past(&self) -> bool {
         let Filters { user, outcome, cause, status, score, to, page, .. } = self;
@@ -131,19 +142,22 @@ impl Filters {
         [user, cause, status, score, from, to].iter().any(|filter| !filter.is_empty())
     }
 
-    fn address_of_page(&self, page: &str) -> String {
-        address::search(&[
-            ("q", &self.q),
-            ("trunk", &self.trunk),
-            ("user", &self.user),
-            ("outcome", &self.outcome),
-            ("cause", &self.cause),
-            ("status", &self.status),
-            ("score", &self.score),
-            ("from", &self.from),
-            ("to", &self.to),
-            ("page", page),
-        ])
+    fn address(&self, path: &str, page: &str) -> String {
+        address::with_query(
+            path,
+            &[
+                ("q", &self.q),
+                ("trunk", &self.trunk),
+                ("user", &self.user),
+                ("outcome", &self.outcome),
+                ("cause", &self.cause),
+                ("status", &self.status),
+                ("score", &self.score),
+                ("from", &self.from),
+                ("to", &self.to),
+                ("page", page),
+            ],
+        )
     }
 }
 
@@ -188,7 +202,7 @@ pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Resp
     if let Some(past) = past {
         table = calls::past_table(&past.calls, "No call in the history fits.");
         if !past.next_page.is_empty() {
-            older = filters.address_of_page(&past.next_page);
+            older = filters.address("/search", &past.next_page);
         }
         if let Some(finding) = past.finding.filter(|_| notes.is_empty()) {
             notes.push(Note::new(Tone::Bad, prose(&finding.what)).advice(prose(&finding.advice)));
@@ -207,8 +221,19 @@ pub(crate) async fn show(visit: Visitor, Query(filters): Query<Filters>) -> Resp
     // A search may be expensive, and its rows should not move while somebody reads them.
     let frame = visit.frame("/search", "Search").still();
     let filters = &filters;
-    let page =
-        Page { frame, filters, trunks, notes, live, more_live, past: table, older, refusals };
+    let page = Page {
+        frame,
+        filters,
+        trunks,
+        notes,
+        live,
+        more_live,
+        past: table,
+        older,
+        refusals,
+        sheet: filters.address("/export/search", ""),
+        may_erase: visit.may(Role::Administer),
+    };
     respond(status, &page)
 }
 

@@ -8,6 +8,16 @@ pub(crate) fn call(id: &str) -> String {
     format!("/calls/{}", encode(id))
 }
 
+/// The address below which a call is downloaded as `/pcap` or `/text`.
+pub(crate) fn call_export(id: &str) -> String {
+    format!("/export/calls/{}", encode(id))
+}
+
+/// `part` is the position in `recordings` of the CDR, from 1.
+pub(crate) fn recording(id: &str, part: usize) -> String {
+    format!("/export/recordings/{}/{part}", encode(id))
+}
+
 pub(crate) fn trunk(name: &str) -> String {
     format!("/trunks/{}", encode(name))
 }

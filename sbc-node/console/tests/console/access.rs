@@ -213,8 +213,12 @@ async fn over_tls_the_cookie_is_secure_and_bound_to_the_host() {
 async fn with_provider(site: &Site, provider: &MockProvider) -> Browser {
     let groups = ["support", "noc", "admins"].map(str::to_owned);
     let roles = groups.into_iter().zip(Role::ALL).collect();
-    let oidc =
-        Some(SingleSignOn { provider: provider.settings(), label: "Acme".to_owned(), roles });
+    let oidc = Some(SingleSignOn {
+        provider: provider.settings(),
+        label: "Acme".to_owned(),
+        roles,
+        recordings: Vec::new(),
+    });
     site.console(0, Settings { oidc, ..site.settings() }).await
 }
 

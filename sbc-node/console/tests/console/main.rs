@@ -3,6 +3,7 @@
 mod access;
 mod browser;
 mod changes;
+mod exports;
 mod fake;
 mod proxy;
 mod sample;

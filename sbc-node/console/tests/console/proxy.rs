@@ -75,7 +75,12 @@ async fn single_sign_on_returns_to_the_sub_path() {
     let provider = MockProvider::start().await.unwrap();
     provider.sign_in_as("ada", &["noc"]);
     let roles = vec![("noc".to_owned(), Role::View)];
-    let oidc = SingleSignOn { provider: provider.settings(), label: String::new(), roles };
+    let oidc = SingleSignOn {
+        provider: provider.settings(),
+        label: String::new(),
+        roles,
+        recordings: Vec::new(),
+    };
     let mut browser = through_proxy(&site, "/sbc", Some(oidc)).await;
     let page = browser.get("/sbc/login/sso?next=%2Ftrunks").await;
     let back = provider.authorize(page.header("location")).await;
