@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use sbc_console::{ACCOUNT_KEY, ROLE_KEY};
+use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
 use sbc_proto::admin::v1::config_client::ConfigClient;
@@ -10,6 +11,7 @@ use sbc_proto::admin::v1::events_client::EventsClient;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::admin::v1::takeover_client::TakeoverClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
+use sbc_record::story::NO_MEDIA_AFTER_MS;
 use tokio::runtime::Runtime;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
@@ -125,6 +127,10 @@ fn calls_and_their_ladders_outlast_a_restart_without_a_file_of_call_records() {
     let mut takeover = TakeoverClient::new(asked.channel.clone());
     let preview = asked.runtime.block_on(takeover.preview_drain(pb::PreviewDrainRequest {}));
     assert_eq!(preview.unwrap().into_inner().staying_calls, 1);
+    let up_ms = unix_ms();
+    eventually("a call that is long enough to expect audio", || {
+        (unix_ms() > up_ms + NO_MEDIA_AFTER_MS + 500).then_some(())
+    });
     caller.send(node.inside, &caller.in_dialog("BYE", &call.invite, &call.answered, 3));
     callee.answer(&callee.receive("BYE "), 200, "OK", false);
     // A call that is refused at once.

@@ -487,6 +487,9 @@ impl Json<'_> {
 }
 
 #[cfg(test)]
+mod read_back;
+
+#[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
