@@ -14,8 +14,8 @@ pub(super) struct Balancer {
 }
 
 impl Balancer {
-    pub(super) fn start(ns: &str, address: &str, target: String) -> Balancer {
-        let listener = inside(ns, || TcpListener::bind(address).expect("a port"));
+    pub(super) fn start(ns: &str, address: &'static str, target: String) -> Balancer {
+        let listener = inside(ns, move || TcpListener::bind(address).expect("a port"));
         let url = format!("http://{}", listener.local_addr().expect("its address"));
         let target = Arc::new(Mutex::new(target));
         let current = Arc::clone(&target);
