@@ -67,7 +67,7 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Registrations", VIEW, &["list", "show"]),
     ("Registrations", OPERATE, &["remove", "set_waiting"]),
     ("Registrations", ADMINISTER, &["import", "export"]),
-    ("Routes", VIEW, &["explain"]),
+    ("Routes", VIEW, &["list", "explain"]),
     ("Takeover", VIEW, &["preview_drain"]),
     ("Takeover", Needs::Node, &["hold_ladders"]),
     ("Trunks", VIEW, &["list"]),

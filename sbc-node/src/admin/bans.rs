@@ -11,6 +11,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::bans_server::Bans;
 use tonic::Status;
 
+use super::paging::page;
 use super::service::service;
 use crate::node::Context;
 
@@ -21,28 +22,6 @@ service! {
         fn remove(pb::RemoveBansRequest) -> pb::RemoveBansReply;
         fn flush(pb::FlushBansRequest) -> pb::FlushBansReply;
     }
-}
-
-/// The rows from `offset` on in the order of `key`, at most `limit`. Only the page is sorted.
-pub(super) fn page<T, K: Ord>(
-    mut rows: Vec<T>,
-    offset: u32,
-    limit: usize,
-    key: impl Fn(&T) -> K,
-) -> Vec<T> {
-    let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-    let end = offset.saturating_add(limit);
-    if end < rows.len() {
-        rows.select_nth_unstable_by_key(end, &key);
-        rows.truncate(end);
-    }
-    if offset >= rows.len() {
-        return Vec::new();
-    }
-    rows.select_nth_unstable_by_key(offset, &key);
-    rows.drain(..offset);
-    rows.sort_unstable_by_key(key);
-    rows
 }
 
 fn nets(texts: &[String]) -> Result<Vec<Cidr>, Status> {

@@ -22,6 +22,7 @@ pub mod history;
 mod media;
 mod nodes;
 mod outcome;
+mod paging;
 mod prompts;
 mod registrations;
 mod routes;

@@ -13,7 +13,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::users_server::Users;
 use tonic::Status;
 
-use super::bans::page;
+use super::paging::page;
 use super::service::service;
 use crate::node::{Context, UsersError};
 
