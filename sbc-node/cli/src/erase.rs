@@ -45,7 +45,10 @@ fn print(reply: &pb::EraseReply, dry_run: bool) {
     if dry_run {
         println!("This is a dry run: nothing was changed.");
     }
-    println!("Calls: {}. Recordings in their CDRs: {}.", reply.calls, reply.recordings);
+    println!(
+        "Calls in the history and the CDR files: {}. Their recordings: {}.",
+        reply.calls, reply.recordings
+    );
     if !reply.spellings.is_empty() {
         println!("Found as: {}", reply.spellings.join(", "));
     }

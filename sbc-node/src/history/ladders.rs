@@ -19,8 +19,8 @@ use super::events;
 
 /// The most messages kept per call. Beyond that, messages are dropped from the middle.
 const RUNGS_MAX: usize = 100;
-/// A longer message is cut.
-const MESSAGE_BYTES_MAX: usize = 16 * 1024;
+/// A longer message is cut. Every datagram stays whole, and with it its `Content-Length` in a capture.
+const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 /// The memory that a rung or a ladder takes besides the text of messages.
 const OVERHEAD_BYTES: usize = 192;
 /// A call's CDR is written at its BYE or rejection. The last responses arrive within this time.

@@ -11,7 +11,7 @@ use crate::event::Event;
 use crate::pack::Unpacker;
 use crate::{Error, PersonalNumber, term};
 
-/// Takes the place of the subject of an audit entry.
+/// Takes the place of the parts of an audit entry that may have the number.
 const ERASED: &str = "(erased)";
 
 /// An erasure under way. Give it to [`Writer::erase`] until it [is done](Erasure::is_done).
@@ -144,16 +144,7 @@ impl Rows {
             }
             pb::AuditEntry::KIND => {
                 let entry = pb::AuditEntry::decode(body)?;
-                // A subject is like `from=201 to=0301234567`.
-                let words = entry.subject.split(' ');
-                let mut values = words.filter_map(|word| word.split_once('='));
-                let is_named = values.any(|(_, value)| number.is(value));
-                if is_named || number.is_in_text(&entry.subject) || number.is_in_text(&entry.error)
-                {
-                    let error = if entry.error.is_empty() { "" } else { ERASED }.to_owned();
-                    self.audit
-                        .push((id, pb::AuditEntry { subject: ERASED.into(), error, ..entry }));
-                }
+                self.audit.extend(without_number(number, entry).map(|entry| (id, entry)));
             }
             _ => {}
         }
@@ -181,4 +172,21 @@ impl Rows {
         file.execute("INSERT OR REPLACE INTO state VALUES ('remnants', 0, x'')", [])?;
         Ok(())
     }
+}
+
+/// An audit entry without the number; `None` if it does not have it.
+fn without_number(number: &PersonalNumber, entry: pb::AuditEntry) -> Option<pb::AuditEntry> {
+    // A subject is like `from=201 to=0301234567`, and an action may be `POST /v1/users/201`.
+    let mut values = entry.subject.split(' ').filter_map(|word| word.split_once('='));
+    let is_named = values.any(|(_, value)| number.is(value))
+        || entry.action.split('/').skip(1).any(|segment| number.is(segment))
+        || number.is_in_text(&entry.subject)
+        || number.is_in_text(&entry.error);
+    if !is_named {
+        return None;
+    }
+    let segments = entry.action.split('/').map(|part| if number.is(part) { ERASED } else { part });
+    let action = segments.collect::<Vec<_>>().join("/");
+    let error = if entry.error.is_empty() { String::new() } else { ERASED.to_owned() };
+    Some(pb::AuditEntry { action, subject: ERASED.to_owned(), error, ..entry })
 }

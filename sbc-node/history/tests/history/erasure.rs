@@ -50,6 +50,7 @@ fn filled(name: &str) -> Node {
     let entry = pb::AuditEntry {
         at_ms: NOW,
         account: "ada".into(),
+        action: "POST /v1/users/%2B49897654321".into(),
         subject: "from=201 to=0897654321".into(),
         ..Default::default()
     };
