@@ -24,6 +24,7 @@ mod radius;
 mod remote;
 mod replicated;
 mod resolve;
+mod secrets;
 mod secure;
 mod setup;
 mod tcp;

@@ -268,6 +268,12 @@ target = "pbx"
         self.child.id()
     }
 
+    /// Reads the log on a thread, which returns it when the process has ended.
+    pub(crate) fn follow_log(&mut self) -> std::thread::JoinHandle<String> {
+        let log = self.child.stderr.take().unwrap();
+        std::thread::spawn(move || std::io::read_to_string(log).unwrap())
+    }
+
     /// Reads the error output until the process ends.
     pub(crate) fn errors(&mut self) -> String {
         let mut errors = String::new();

@@ -46,7 +46,7 @@ pub(crate) fn ctl_with_input(node: &Node, words: &str, input: &str) -> (i32, Str
 }
 
 pub(crate) struct Registering {
-    phone: Phone,
+    pub(crate) phone: Phone,
     sbc: SocketAddr,
     cseq: u32,
 }
