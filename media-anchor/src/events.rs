@@ -34,6 +34,9 @@ pub enum Event {
     /// The endpoint of `side` has ended a DTMF digit, or the digit's end was lost. Reported if the
     /// side's `dtmf_use` asks for it, or the other side takes its DTMF by signalling.
     Digit { session: SessionId, stream: usize, side: Side, digit: Digit },
+    /// The endpoint of `side` has sent a DTMF digit: as an event of RFC 4733, or as a tone if the relay
+    /// listens for tones. In eBPF it is noticed with the next reading, and in nftables never.
+    DtmfSeen { session: SessionId, side: Side },
     /// A prompt that does not repeat is over. Also reported for one that the other side's audio has
     /// ended, and at once for one that is unknown or for which the endpoint has no format.
     Played { session: SessionId, stream: usize, side: Side, began_ms: u64 },

@@ -146,6 +146,8 @@ pub struct FlowCounters {
     /// Gaps in the sequence numbers of audio. 0 unless the relay has [`Offload::copies`], like the
     /// jitter.
     pub lost: u64,
+    /// DTMF digits (RFC 4733), if the relay looks into packets.
+    pub digits: u64,
     /// The jitter now, if the clock is 8 kHz for static payload types and 48 kHz for dynamic ones.
     pub jitter_us: u32,
     /// The last packet of audio as it left, if the relay looks into packets.

@@ -25,6 +25,7 @@ pub(super) struct FlowState {
     before: FlowCounters,
     /// Counters of the current installation.
     since: FlowCounters,
+    taken_digits: u64,
     /// The counters of the former stream, if the flow was leaving the kernel when its stream was
     /// replaced.
     owner: Option<Arc<StreamCell>>,
@@ -73,12 +74,19 @@ impl FlowState {
             packets: self.before.packets + self.since.packets,
             bytes: self.before.bytes + self.since.bytes,
             lost: self.before.lost + self.since.lost,
+            digits: self.before.digits + self.since.digits,
             jitter_us: match self.since.packets {
                 0 => self.before.jitter_us,
                 _ => self.since.jitter_us,
             },
             last: self.since.last.or(self.before.last),
         }
+    }
+
+    /// The DTMF digits that were counted since the last call.
+    pub(super) fn take_new_digits(&mut self) -> u64 {
+        let total = self.total().digits;
+        total.saturating_sub(std::mem::replace(&mut self.taken_digits, total))
     }
 
     fn finish(&mut self, last: FlowCounters) {

@@ -13,10 +13,14 @@ use super::session::{SideState, Stream};
 use super::work::Work;
 use super::{Engine, KernelStats, NO_SHARD, Output};
 use crate::config::OffloadConfig;
+use crate::events::Event;
 use crate::ids::{Component, SessionId, rtcp_of};
 use crate::offload::{
     Flow, FlowChange, FlowCounters, FlowId, FlowOutcome, Path, Tuple, UserspaceReason,
 };
+
+/// The most DTMF digits that are reported for one reading of a flow.
+const READING_DIGITS_MAX: u64 = 32;
 
 const DIRECTIONS: [(Side, Component); 4] = [
     (Side::A, Component::Rtp),
@@ -145,6 +149,7 @@ impl Engine {
             session.active_at = now;
             self.resume_work(now, flow_id.session, flow_id.stream);
         }
+        self.report_digits(flow_id);
         match outcome {
             FlowOutcome::Installed(_) => {}
             FlowOutcome::Refused(..) | FlowOutcome::Evicted(..) => {
@@ -198,6 +203,19 @@ impl Engine {
             stream.read_kernel(now, unix_ms, id.from, before, insight);
         }
         session.active_at = now;
+        self.report_digits(id);
+    }
+
+    /// Reports the DTMF digits that the kernel has counted since the last reading of a flow.
+    fn report_digits(&mut self, id: FlowId) {
+        let Some(session) = self.session_mut(id.session) else { return };
+        let shard = session.shard;
+        let Some(stream) = session.stream_mut(id.stream) else { return };
+        let digits = stream.side_mut(id.from).flow_mut(id.component).take_new_digits();
+        for _ in 0..digits.min(READING_DIGITS_MAX) {
+            let event = Event::DtmfSeen { session: id.session, side: id.from };
+            self.outputs.push_back(Output::Event { shard, event });
+        }
     }
 }
 

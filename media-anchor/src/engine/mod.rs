@@ -24,6 +24,7 @@
 mod call_tests;
 mod checks;
 mod dtmf;
+mod event_counter;
 mod fax;
 mod feedback;
 mod flow_state;

@@ -92,6 +92,7 @@ impl Engine {
             // Packets that are dropped on hold leave no gap in a source that is ours.
             stream.side_mut(at.side.other()).source.interrupt();
         }
+        let is_new_digit = is_new_digit(stream, now, at, buffer.get(..len).unwrap_or_default());
         let processed = stream.takes_packets();
         let is_reviewed = stream.side(at.side.other()).source.needs_review();
         let verdict =
@@ -100,6 +101,10 @@ impl Engine {
             stream.side_mut(at.side.other()).unprompted = false;
         }
         session.active_at = now;
+        if is_new_digit {
+            let event = Event::DtmfSeen { session: session.id, side: at.side };
+            self.outputs.push_back(Output::Event { shard: session.shard, event });
+        }
         if newly {
             self.latched(now, at, src);
         }
@@ -174,6 +179,13 @@ fn content(stream: &Stream, at: At, data: &[u8]) -> Option<Content> {
         | (Packet::Rtp(_), Component::Rtcp)
         | (Packet::Other, Component::Rtp | Component::Rtcp) => None,
     }
+}
+
+/// Whether a packet shows that the endpoint has begun another DTMF digit.
+fn is_new_digit(stream: &mut Stream, now: Instant, at: At, packet: &[u8]) -> bool {
+    let Some((header, true)) = rtp::glance(packet) else { return false };
+    stream.kind == StreamKind::Audio
+        && stream.side_mut(at.side).dtmf.is_new_digit(now, header.timestamp)
 }
 
 /// Relays media from the endpoint if the direction is on.

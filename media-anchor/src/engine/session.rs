@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use media_crypto::ice::Agent;
 use media_types::{Remote, Side, StreamKind};
 
+use super::event_counter::EventCounter;
 use super::flow_state::FlowState;
 use super::inherited::InheritedFlow;
 use super::secure::Secure;
@@ -72,6 +73,7 @@ pub(super) struct SideState {
     /// The learnt RTCP source, always on the host of the endpoint.
     pub(super) rtcp_learnt: Option<SocketAddr>,
     pub(super) reception: Reception,
+    pub(super) dtmf: EventCounter,
     /// The payload type of the endpoint's last packet in userspace.
     pub(super) payload_type: Option<u8>,
     /// `None` until the other side sends a sender report.

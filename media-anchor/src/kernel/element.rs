@@ -143,8 +143,9 @@ pub(crate) const TTL: u8 = 64;
 pub(crate) struct Counters {
     pub(crate) packets: u64,
     pub(crate) bytes: u64,
-    /// Lost packets. Only eBPF measures loss and jitter, and only for audio; otherwise both are 0.
+    /// Lost packets. Only eBPF measures loss, DTMF and jitter, and only for audio; otherwise they are 0.
     pub(crate) lost: u64,
+    pub(crate) digits: u64,
     pub(crate) jitter_us: u32,
     pub(crate) last: Option<LastPacket>,
 }
@@ -156,6 +157,7 @@ impl Counters {
             packets: self.packets.saturating_add(other.packets),
             bytes: self.bytes.saturating_add(other.bytes),
             lost: self.lost.saturating_add(other.lost),
+            digits: self.digits.saturating_add(other.digits),
             jitter_us: if other.packets > 0 { other.jitter_us } else { self.jitter_us },
             last: other.last.or(self.last),
         }

@@ -56,6 +56,7 @@ impl Installed {
             packets: total.packets,
             bytes: total.payload_bytes(self.element.key.is_v6()),
             lost: total.lost,
+            digits: total.digits,
             jitter_us: total.jitter_us,
             last: total.last,
         }

@@ -71,6 +71,25 @@ fn ebpf_renumbers_one_source_and_leaves_others_and_rtcp_to_userspace() {
     }
 }
 
+#[test]
+fn ebpf_counts_each_digit_once_and_no_short_audio() {
+    if !available("DTMF in eBPF") {
+        return;
+    }
+    let net = Net::new();
+    let Some((mut offload, _)) = net.sbc.run(|| opened(KernelMode::Ebpf, "DTMF in eBPF")) else {
+        return;
+    };
+    let call = Call::v4(&net, 1);
+    let changes = call.flows().map(FlowChange::Install);
+    net.sbc.run(|| apply(offload.as_mut(), &changes));
+    for (sequence, timestamp) in (1..).zip([160, 320, 480, 480, 480, 960, 960, 1_120]) {
+        call.a_to_b(&packet(7, sequence, timestamp)[..16]);
+    }
+    let counters = net.sbc.run(|| call.remove(offload.as_mut()));
+    assert_eq!(counters.map(|counters| counters.digits), [2, 0]);
+}
+
 impl Bench {
     /// Sends the next packet from a side, and returns it as the other one gets it.
     fn say(&mut self, from: Side) -> Vec<u8> {

@@ -27,7 +27,7 @@ mod taps;
 use std::time::Instant;
 
 use media_dsp::DtmfEvent;
-use media_types::{AudioFormat, Digit, DtmfUse, Processing, Side};
+use media_types::{AudioFormat, Digit, DtmfForm, DtmfUse, Processing, Side};
 
 use crate::events::Event;
 use crate::ids::slot;
@@ -255,7 +255,7 @@ impl Work {
                     self.deliver(context, side, pieces);
                 }
                 Some(Screened::Digit(digit)) => {
-                    context.services.counts.digits.add(1);
+                    count_digit(context, side, processing);
                     context.report(|session, stream| Event::Digit { session, stream, side, digit });
                 }
                 None => {
@@ -362,7 +362,7 @@ impl Work {
             to.outlet.follow(context, key);
         }
         let DtmfEvent::Up(digit) = key else { return };
-        context.services.counts.digits.add(1);
+        count_digit(context, side, &from.processing);
         if rule.reports {
             context.report(|session, stream| Event::Digit { session, stream, side, digit });
         }
@@ -375,5 +375,13 @@ impl Work {
             Side::A => (a, b),
             Side::B => (b, a),
         }
+    }
+}
+
+/// Counts a digit that was read from the media. `packet.rs` has reported it already if it is an event.
+fn count_digit(context: &mut StreamContext, side: Side, processing: &Processing) {
+    context.services.counts.digits.add(1);
+    if processing.dtmf_form == DtmfForm::Inband {
+        context.report(|session, _| Event::DtmfSeen { session, side });
     }
 }

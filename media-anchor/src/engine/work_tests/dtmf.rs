@@ -332,3 +332,22 @@ fn digits_are_collected_from_a_caller_without_another_side() {
     call.press_event(Side::A, EVENTS, 0);
     assert_eq!(call.reported(), [(Side::A, '5')]);
 }
+
+#[test]
+fn a_digit_is_noticed_once_for_the_ladder_whether_it_passes_or_is_converted() {
+    use DtmfForm::{Events, Inband, Signalled};
+    for (from, to) in [(Events, Events), (Events, Signalled), (Events, Inband), (Inband, Events)] {
+        let mut call = Call::talking(passing(from), passing(to));
+        call.run(100);
+        match from {
+            Inband => call.press_tones(Side::A),
+            Events | Signalled => call.press_event(Side::A, EVENTS, 0),
+        }
+        call.run(500);
+        let seen = call.events(|event| match event {
+            Event::DtmfSeen { side, .. } => Some(*side),
+            _ => None,
+        });
+        assert_eq!(seen, [Side::A], "{from:?} to {to:?}");
+    }
+}

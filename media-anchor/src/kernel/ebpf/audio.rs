@@ -7,7 +7,7 @@ use super::clock::KernelClock;
 use crate::offload::LastPacket;
 
 /// The size of the structure.
-pub(super) const AUDIO: usize = 48;
+pub(super) const AUDIO: usize = 56;
 
 /// The offsets of its fields.
 const TIMESTAMP_NS: usize = 0;
@@ -22,6 +22,7 @@ const FROM_SSRC: usize = 32;
 const TO_SSRC: usize = 36;
 const TIMESTAMP_OFFSET: usize = 40;
 const SEQUENCE_OFFSET: usize = 44;
+const DIGITS: usize = 52;
 
 /// The bits of `orders`.
 const RENUMBER: u8 = 1;
@@ -48,7 +49,8 @@ pub(super) fn encode(action: &Action) -> [u8; AUDIO] {
 pub(super) fn counters(audio: &[u8; AUDIO]) -> Counters {
     let lost = u32::from_ne_bytes(field(audio, LOST)).into();
     let jitter_us = u32::from(u16::from_ne_bytes(field(audio, JITTER))) * 125 / 16;
-    Counters { lost, jitter_us, last: last(audio), ..Counters::default() }
+    let digits = u32::from_ne_bytes(field(audio, DIGITS)).into();
+    Counters { lost, digits, jitter_us, last: last(audio), ..Counters::default() }
 }
 
 fn last(audio: &[u8; AUDIO]) -> Option<LastPacket> {

@@ -4,8 +4,9 @@
 // with new ones, through the device and the neighbour in the map. All other packets pass unchanged to
 // the network stack. build.rs compiles this file with `clang -target bpf`; map.rs fills the maps.
 //
-// Of audio it also measures loss and jitter, changes SSRC, sequence number and timestamp where the SBC
-// has written to the receiver, and copies the packets of recorded flows into a ring buffer (ring.rs).
+// Of audio it also measures loss and jitter, counts DTMF digits, changes SSRC, sequence number and
+// timestamp where the SBC has written to the receiver, and copies the packets of recorded flows into a
+// ring buffer (ring.rs).
 //
 // Helpers and maps are declared here, so that the build needs only the kernel's headers.
 
@@ -88,7 +89,10 @@ struct audio {
 	__u32 to_ssrc;
 	__u32 timestamp_offset;
 	__u16 sequence_offset;
-	__u8 pad[2];
+	/* For DTMF: */
+	__u16 event_packets; /* with `event_timestamp`, up to 2 */
+	__u32 event_timestamp;
+	__u32 digits;
 };
 
 /* The bits of `orders`. */
@@ -224,6 +228,19 @@ INLINE void measure(struct audio *audio, const struct rtphdr *rtp, __u32 len, __
 		audio->jitter += delay - ((audio->jitter + 8) >> 4);
 }
 
+/* Takes a packet with a payload of four bytes. A DTMF event repeats its timestamp in each packet
+ * (RFC 4733, 2.5.1.2), and audio never repeats one. */
+INLINE void count_digit(struct audio *audio, const struct rtphdr *rtp)
+{
+	if (!audio->event_packets || rtp->timestamp != audio->event_timestamp) {
+		audio->event_timestamp = rtp->timestamp;
+		audio->event_packets = 1;
+	} else if (audio->event_packets == 1) {
+		audio->event_packets = 2;
+		audio->digits++;
+	}
+}
+
 /* Copies a packet of at most `room` bytes into the ring. Its reader comes by itself, so nobody is
  * woken. */
 INLINE void copy(struct __sk_buff *skb, struct audio *audio, __u32 at, __u64 len, __u64 now_ns,
@@ -291,6 +308,8 @@ INLINE void inspect(struct __sk_buff *skb, struct audio *audio, const struct rtp
 	__u64 now_ns = ktime_get_ns();
 
 	measure(audio, rtp, len, now_ns);
+	if (len == sizeof(*rtp) + 4)
+		count_digit(audio, rtp);
 	if (!audio->tap)
 		return;
 	/* The size of a record must be a constant. The smallest one takes 20 ms of G.711. */
