@@ -26,6 +26,8 @@ pub enum MediaEvent {
     /// The final counters of a session that was closed while some of its
     /// streams were in the kernel.
     Final(MediaId, Vec<StreamStats>),
+    /// A side has sent a DTMF digit. This is only for the ladder.
+    Dtmf(MediaId, Side),
     /// A file is finished. Its call may have ended.
     Recorded(MediaId, Box<RecordedFile>),
 }
@@ -62,6 +64,7 @@ impl MediaEvents {
             relay::Event::Digit { session, side, digit, .. } => {
                 report(session, MediaReport::Digit { side, digit })
             }
+            relay::Event::DtmfSeen { session, side } => MediaEvent::Dtmf(MediaId(session.0), side),
             relay::Event::Played { session, side, began_ms, .. } => {
                 report(session, MediaReport::Played { side, began_ms })
             }

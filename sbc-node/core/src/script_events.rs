@@ -41,6 +41,7 @@ impl dyn Script {
             | Event::Audio(_)
             | Event::Quality { .. }
             | Event::Trace(_)
+            | Event::TakenOver(_)
             | Event::Refused(_)
             | Event::UserSettings { .. }
             | Event::Recording(_)

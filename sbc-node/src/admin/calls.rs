@@ -18,6 +18,7 @@ use tonic::Status;
 
 use super::convert;
 use super::service::{Replies, service};
+use crate::history::events;
 use crate::node::{Context, cdr_search};
 use crate::store::cdr_search::CdrSearchResult;
 use sbc_edge::telemetry::trace::Watched;
@@ -309,12 +310,15 @@ async fn watch(
         };
         let message = match event {
             Ok(Watched::Message(trace)) if wanted(trace.call) => convert::trace(&trace),
+            Ok(Watched::Note(id, own)) if wanted(id) => {
+                events::note(unix_ms(), id, own.side(), own.text().to_owned())
+            }
             Ok(Watched::Ended(id)) if call == Some(id) => {
                 until = Some(tokio::time::Instant::now() + LAST_RUNGS);
                 continue;
             }
             Ok(Watched::Ended(id)) if wanted(id) => note(Some(id), "ended".to_owned()),
-            Ok(Watched::Message(_) | Watched::Ended(_)) => continue,
+            Ok(Watched::Message(_) | Watched::Note(..) | Watched::Ended(_)) => continue,
             Err(broadcast::error::RecvError::Lagged(missed)) => {
                 note(call, format!("{missed} messages missed"))
             }

@@ -1,7 +1,7 @@
 //! Turns what the node observes into the entries that history stores and the API shows.
 
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Direction, RefusedRequest, Trace};
+use sbc_core::contract::{Direction, RefusedRequest, Trace, TraceSide};
 use sbc_core::media::Side;
 use sbc_core::registrar::{Change, Changed};
 use sbc_core::sip::{self, Limits, StartLine};
@@ -15,7 +15,7 @@ pub fn trace(trace: &Trace) -> pb::TraceEvent {
     pb::TraceEvent {
         at_ms: trace.at_ms,
         call: trace.call.to_string(),
-        side: letter(trace.side).to_owned(),
+        side: trace.side.letter().to_owned(),
         inbound: trace.direction == Direction::Received,
         local: trace.local.map(|a| a.to_string()).unwrap_or_default(),
         remote: trace.remote.to_string(),
@@ -46,16 +46,9 @@ fn summary(trace: &Trace) -> String {
     }
 }
 
-fn letter(side: Side) -> &'static str {
-    match side {
-        Side::A => "A",
-        Side::B => "B",
-    }
-}
-
 /// A line of a ladder that is not a message. It concerns one side, or the whole call.
-pub(super) fn note(at_ms: u64, call: CallId, side: Option<Side>, note: String) -> pb::TraceEvent {
-    let side = side.map_or("", letter).to_owned();
+pub(crate) fn note(at_ms: u64, call: CallId, side: Option<Side>, note: String) -> pb::TraceEvent {
+    let side = side.map_or("", |side| TraceSide::from(side).letter()).to_owned();
     pb::TraceEvent { at_ms, call: call.to_string(), side, note, ..pb::TraceEvent::default() }
 }
 

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use sbc_core::call_id::CallId;
 use sbc_core::consult::Question;
 use sbc_core::contract::{
-    DialogName, Event, Input, MediaReport, MessageOwner, PickupMessage, Record, RecordingEvent,
-    RefusedRequest, Replaced, ResolveId, ShardAddress, StoreId,
+    DialogName, Event, Input, MessageOwner, PickupMessage, Record, RecordingEvent, RefusedRequest,
+    Replaced, ResolveId, ShardAddress, StoreId,
 };
 use sbc_core::net::Flow;
 use sbc_core::registrar::AskUser;
@@ -29,7 +29,7 @@ use sbc_edge::telemetry::events::EventHub;
 use sbc_edge::telemetry::metrics::CallMetrics;
 use sbc_edge::telemetry::refusals::Refusals;
 use sbc_edge::telemetry::tap::Tap;
-use sbc_edge::telemetry::trace::{TraceHub, Watched};
+use sbc_edge::telemetry::trace::{Note, TraceHub, Watched};
 use sbc_files::time::unix_ms;
 use sbc_policy::services::PendingQuestion;
 use sbc_policy::users::lookup;
@@ -59,17 +59,23 @@ pub(super) struct ShardNodeHandle {
 }
 
 impl ShardNodeHandle {
+    /// Adds a note to all ladders of a call.
+    fn note(&self, call: CallId, note: Note) {
+        if let Some(tap) = &self.tap {
+            tap.note(call, note);
+        }
+        if self.traces.watched() {
+            self.traces.publish(Watched::Note(call, note));
+        }
+    }
+
     /// Completes a waiting CDR by an event of the relay, or returns the input for the core.
     fn media_event(&mut self, event: MediaEvent) -> Option<Input> {
         let complete = match event {
-            MediaEvent::Input(input) => {
-                if let Some(tap) = &self.tap
-                    && let Input::MediaReport { session, report } = &input
-                    && let MediaReport::Digit { side, .. } = report
-                {
-                    tap.digit(CallId(session.0), *side);
-                }
-                return Some(input);
+            MediaEvent::Input(input) => return Some(input),
+            MediaEvent::Dtmf(session, side) => {
+                self.note(CallId(session.0), Note::Digit(side));
+                return None;
             }
             MediaEvent::Final(session, streams) => {
                 self.pending.complete(CallId(session.0), &streams)
@@ -119,6 +125,7 @@ impl NodeHandle for ShardNodeHandle {
                     self.traces.publish(Watched::Message(trace));
                 }
             }
+            Event::TakenOver(call) => self.note(call, Note::TakenOver),
             Event::Registration(changed) => {
                 if let Some(tap) = &self.tap {
                     tap.registration(&changed);

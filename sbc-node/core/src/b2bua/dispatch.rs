@@ -66,7 +66,7 @@ impl Calls {
         let refers = pending.request.method() == Some(&Method::Refer);
         let referral = refers.then(|| self.referral(cx, server, &pending.request));
         self.with(cx, dialog.call, |call, cx| {
-            call.receive(cx, dialog.side, Some(&flow), &mut pending.request);
+            call.receive(cx, dialog.side, &mut pending.request);
             let again = pending.again();
             call.dialog_request(cx, dialog, pending, referral);
             call.check_answered(cx, dialog.side, &again);
@@ -87,7 +87,7 @@ impl Calls {
         };
         self.with(cx, dialog.call, |call, cx| {
             let mut message = message.clone();
-            call.receive(cx, dialog.side, Some(flow), &mut message);
+            call.receive(cx, dialog.side, &mut message);
             call.ack(cx, dialog.side, &message);
         });
     }
@@ -127,7 +127,7 @@ impl Calls {
     ) {
         let found = self.with(cx, key, |call, cx| {
             let mut message = message.clone();
-            call.receive(cx, Side::B, None, &mut message);
+            call.receive(cx, Side::B, &mut message);
             call.on_reply(cx, &mut message);
             call.invite_response(cx, attempt, &message);
         });
@@ -152,7 +152,7 @@ impl Calls {
             let is_of_a = message.call_id().is_ok_and(|id| *call.a.dialog.call_id == *id);
             let side = exchange.as_ref().map_or(if is_of_a { Side::A } else { Side::B }, |e| e.to);
             let mut message = message.clone();
-            call.receive(cx, side, None, &mut message);
+            call.receive(cx, side, &mut message);
             if let Some(exchange) = exchange {
                 let pending = exchange.pending.as_ref().map(PendingRequest::again);
                 call.exchange_response(cx, exchange, &message);
@@ -424,14 +424,7 @@ impl Calls {
                 self.write_unconfirmed(cx);
             }
             Command::Drain(on) => cx.env.draining = *on,
-            Command::Trace { call: None, on } => cx.env.trace_all = *on,
-            Command::Trace { call: Some(id), on } => {
-                if let Some(call) =
-                    self.key_of(*id).and_then(|k| self.slots.get_mut(k.index as usize))
-                {
-                    call.trace = *on;
-                }
-            }
+            Command::Trace { call, on } => cx.env.wiretap.watch(*call, *on),
         }
     }
 }

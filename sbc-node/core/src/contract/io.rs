@@ -329,7 +329,7 @@ pub enum Command {
     TakeOver,
     /// While set, new calls and probes are answered 503; established calls go on.
     Drain(bool),
-    /// Emit [`Event::Trace`] for each message of this call, or of every new call if `None`.
+    /// Emit [`Event::Trace`] for each message of this call, or of every call if `None`.
     Trace { call: Option<CallId>, on: bool },
 }
 
@@ -361,11 +361,39 @@ pub enum Direction {
     Sent,
 }
 
-/// One message of a traced call.
+/// The party at the other end of a traced message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum TraceSide {
+    A,
+    B,
+    /// A SIPREC recorder.
+    Recorder,
+}
+
+impl TraceSide {
+    pub fn letter(self) -> &'static str {
+        match self {
+            TraceSide::A => "A",
+            TraceSide::B => "B",
+            TraceSide::Recorder => "R",
+        }
+    }
+}
+
+impl From<Side> for TraceSide {
+    fn from(side: Side) -> TraceSide {
+        match side {
+            Side::A => TraceSide::A,
+            Side::B => TraceSide::B,
+        }
+    }
+}
+
+/// One message of a traced call, as it was on the wire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trace {
     pub call: CallId,
-    pub side: Side,
+    pub side: TraceSide,
     pub direction: Direction,
     /// Our address; `None` where the edge chooses the socket.
     pub local: Option<SocketAddr>,
@@ -373,9 +401,11 @@ pub struct Trace {
     pub transport: Transport,
     /// Unix milliseconds.
     pub at_ms: u64,
+    /// It came before its call was known, and is reported later than `at_ms`.
+    pub was_held: bool,
     /// The message without its secrets; see [`crate::redact::message`].
     pub data: Bytes,
-    /// The rules that have changed the message. A received message is shown after these changes.
+    /// The rules that have changed the message: before it was sent, or after it was received.
     pub rules: crate::rules::Names,
 }
 
@@ -389,6 +419,8 @@ pub enum Event {
     Cdr(Box<Cdr>),
     /// A message of a traced call was sent or received.
     Trace(Box<Trace>),
+    /// A traced call of another node goes on here.
+    TakenOver(CallId),
     /// A request was refused that leaves no CDR.
     Refused(Box<RefusedRequest>),
     /// A DTMF digit came, playback has ended, or audio cannot be decoded.

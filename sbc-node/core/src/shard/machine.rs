@@ -24,14 +24,16 @@ use crate::b2bua::{
 };
 use crate::call_id::CallId;
 use crate::consult::Reply;
-use crate::contract::{Census, Command, Config, Destination, Event, HandOverRound, Input, Output};
+use crate::contract::{
+    Census, Command, Config, Destination, Direction, Event, HandOverRound, Input, Output,
+};
 use crate::ids::{Ids, ShardHint};
 use crate::media::Anchor;
 use crate::net::{Flow, InterfaceId};
 use crate::presence::{Mwi, PresenceUpdate, StoredMessage};
 use crate::routing::{PeerProblem, Routing};
 use crate::script;
-use crate::sip::Method;
+use crate::sip::{self, Limits, Message, Method};
 use crate::stun;
 use crate::timer::TimerWheel;
 use crate::transaction::{self, TransactionLayer};
@@ -76,8 +78,8 @@ impl Core {
             txn,
             timers: TimerWheel::new(now),
             out: VecDeque::new(),
-            tags: HashMap::new(),
-            recorders: HashMap::new(),
+            tags: Default::default(),
+            recorders: Default::default(),
             recorder_byes: HashMap::new(),
             conns: HashMap::new(),
             peers: Default::default(),
@@ -92,8 +94,7 @@ impl Core {
             here: false,
             taking_over_until: None,
             next_move: None,
-            trace_all: false,
-            trace_below: 0,
+            wiretap: Default::default(),
             stats: Stats::default(),
             bugs: Bugs::default(),
             cache: Cache::default(),
@@ -130,10 +131,10 @@ impl Core {
         self.registrant.as_ref().map_or(0, Registrant::leaving)
     }
 
-    /// Traces a share of the new calls: emits [`Event::Trace`] for each message of calls whose id
+    /// Traces a share of the calls: emits [`Event::Trace`] for each message of calls whose id
     /// is below this number. 0 traces none, the largest number all.
     pub fn sample(&mut self, below: u64) {
-        self.env.trace_below = below;
+        self.env.wiretap.sample_below = below;
     }
 
     /// Sets this shard's index and the number of shards. The default is a single shard.
@@ -333,10 +334,10 @@ impl Core {
         received.extend(messages.map(|(flow, data)| (flow, Received::read(data, limits))));
         let mut cx = Cx { now, env: &mut self.env, anchor };
         for (flow, message) in received.drain(..) {
-            if cx.env.trace_all
-                && let Received::Valid(message) = &message
+            if cx.env.wiretap.is_on()
+                && let Received::Valid(message) | Received::Invalid(message, _) = &message
             {
-                outside_ladder::received(cx.env, now, &Destination::Flow(flow), message);
+                tap(cx.env, now, Direction::Received, Destination::Flow(flow), message);
             }
             message.dispatch(&mut cx, &mut self.stun, &mut self.registers, flow);
         }
@@ -350,11 +351,19 @@ impl Core {
         // Checked one by one, because an `Output` is large and would otherwise be moved several
         // times.
         if self.env.txn.has_output() {
-            let sent = self.env.txn.poll_output();
-            if let Some(sent) = sent.as_ref().filter(|_| self.env.trace_all) {
-                outside_ladder::sent(&mut self.env, self.now, &sent.dest, &sent.data);
+            let sent = self.env.txn.poll_output()?;
+            if self.env.wiretap.is_on()
+                && let Ok(message) = sip::parse(sent.data.clone(), &Limits::NONE)
+            {
+                tap(&mut self.env, self.now, Direction::Sent, sent.dest, &message);
             }
-            return sent.map(Output::Transmit);
+            return Some(Output::Transmit(sent));
+        }
+        // The history expects the messages of a call before its CDR.
+        if self.env.wiretap.is_on()
+            && let Some(trace) = self.env.poll_wiretap(self.now)
+        {
+            return Some(trace);
         }
         if !self.env.out.is_empty() {
             return self.env.out.pop_front();
@@ -602,11 +611,20 @@ impl Core {
         self.calls.resume_pickups(&mut cx);
         super::users::flush(&mut cx, &mut self.stun);
         served::flush(&mut cx);
+        cx.env.update_wiretap(now);
         let empty = self.calls.len() == 0;
         if cx.env.draining && empty && !self.drained {
             cx.event(Event::Drained);
         }
         self.drained = cx.env.draining && empty;
+    }
+}
+
+/// Reports a message that enters or leaves the shard, in the ladder of its call or in one of its own.
+fn tap(env: &mut Env, now: Instant, direction: Direction, way: Destination, message: &Message) {
+    env.tap(now, direction, way, message);
+    if env.wiretap.watches_all {
+        outside_ladder::report(env, now, direction, way, message);
     }
 }
 

@@ -5,36 +5,27 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Instant;
 
-use bytes::Bytes;
-
-use crate::b2bua::{Env, Purpose, Traced};
+use crate::b2bua::{Env, Purpose, Sighting};
 use crate::call_id::CallId;
 use crate::contract::{Destination, Direction};
-use crate::media::Side;
-use crate::rules::Names;
-use crate::sip::{Limits, Message, parse};
+use crate::sip::Message;
 
-/// Reports a message that has arrived.
-pub(super) fn received(env: &mut Env, now: Instant, way: &Destination, message: &Message) {
-    report(env, now, Direction::Received, way, message);
-}
-
-/// Reports a message that leaves.
-pub(super) fn sent(env: &mut Env, now: Instant, way: &Destination, data: &Bytes) {
-    if let Ok(message) = parse(data.clone(), &Limits::NONE) {
-        report(env, now, Direction::Sent, way, &message);
-    }
-}
-
-fn report(env: &mut Env, now: Instant, direction: Direction, way: &Destination, message: &Message) {
-    if !is_shown(env, way, message) {
+/// Reports a message if it is one of these.
+pub(super) fn report(
+    env: &mut Env,
+    now: Instant,
+    direction: Direction,
+    way: Destination,
+    message: &Message,
+) {
+    if !is_shown(env, &way, message) {
         return;
     }
     // All messages with one Call-ID form one ladder.
     let mut hasher = DefaultHasher::new();
     message.call_id().unwrap_or("").hash(&mut hasher);
-    let whom = Traced { call: CallId(hasher.finish()), side: Side::A };
-    env.trace(now, whom, direction, way, message.as_bytes(), Names::new());
+    let sighting = Sighting::new(now, direction, way, message.as_bytes().clone());
+    env.trace_outside(CallId(hasher.finish()), sighting);
 }
 
 fn is_shown(env: &Env, way: &Destination, message: &Message) -> bool {
@@ -44,9 +35,9 @@ fn is_shown(env: &Env, way: &Destination, message: &Message) -> bool {
         None => {}
     }
     let is_options = message.cseq().is_ok_and(|cseq| cseq.method == "OPTIONS");
-    // A request inside a call appears in the ladder of that call instead.
+    // A request inside a dialog appears in the ladder of its call instead.
     let tags = [Some(message.from_tag()), message.to_tag()];
-    let in_call = tags.into_iter().flatten().any(|tag| env.tags.contains_key(tag));
+    let in_call = tags.into_iter().flatten().any(|tag| env.has_dialog(tag));
     let Destination::Flow(flow) = way else { return false };
     is_options && !in_call && env.routing.identify(flow).is_some_and(|trunk| !trunk.config.users)
 }

@@ -70,7 +70,7 @@ impl Received {
 
 fn valid(cx: &mut Cx<'_>, registers: &mut Vec<StatelessRegister>, flow: Flow, message: Message) {
     if holds_back(cx, &flow, &message) {
-        return;
+        return cx.env.wiretap.take_back(&message);
     }
     if let Some(node) = node_of_branch(cx, &message) {
         return cx.find_node(MessageOwner::Node(node), flow, &message);

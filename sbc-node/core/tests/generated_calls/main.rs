@@ -8,6 +8,7 @@
 //! | `peer.rs`, `dialog.rs`, `transactions.rs`, `session_timer.rs`, `session.rs` | a model peer |
 //! | `message.rs`, `sdp.rs` | the peers' own readers and writers |
 //! | `monitor.rs` | the order of the SBC's messages: CSeq, RSeq, `o=` |
+//! | `ladders.rs` | the ladders that the core reports are the messages on the wire |
 //! | `relay.rs`, `media.rs` | the orders for the relay, and the packets that follow from them |
 //! | `reported.rs` | fixed scripts of faults from the field |
 //! | `coverage.rs` | the pairings of steps and features that must happen |
@@ -18,6 +19,7 @@
 mod coverage;
 mod dialog;
 mod fault;
+mod ladders;
 mod media;
 mod message;
 mod monitor;

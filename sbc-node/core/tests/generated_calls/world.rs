@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use sbc_core::b2bua::WallClock;
 use sbc_core::contract::{
-    AdoptMode, Destination, Event, Input, Output, Record, ReplicatedCall, Transmit,
+    AdoptMode, Destination, Direction, Event, Input, Output, Record, ReplicatedCall, Transmit,
 };
 use sbc_core::shard::Core;
 
 use crate::fault::{Checked, ensure, fail};
+use crate::ladders::Ladders;
 use crate::message::Message;
 use crate::monitor::Monitor;
 use crate::node;
@@ -47,6 +48,7 @@ pub(crate) struct World {
     pub(crate) relay: Relay,
     pub(crate) peers: Vec<Peer>,
     monitor: Monitor,
+    ladders: Ladders,
     wire: VecDeque<Datagram>,
     last_sent_at: u64,
     /// The replicated calls, from which another node goes on.
@@ -67,7 +69,9 @@ pub(crate) struct World {
 fn new_core(parties: &[Party], start: Instant, now: u64, node: u8) -> Core {
     let at = start + Duration::from_millis(now);
     let clock = WallClock { at, unix_ms: 1_800_000_000_000 + now };
-    Core::new(Arc::new(node::config(parties, at)), [node; 32], clock)
+    let mut core = Core::new(Arc::new(node::config(parties, at)), [node; 32], clock);
+    core.sample(u64::MAX);
+    core
 }
 
 impl World {
@@ -82,6 +86,7 @@ impl World {
             relay: Relay::default(),
             peers: parties.iter().cloned().enumerate().map(|(at, p)| Peer::new(at, p)).collect(),
             monitor: Monitor::default(),
+            ladders: Ladders::default(),
             wire: VecDeque::new(),
             last_sent_at: 0,
             records: Vec::new(),
@@ -129,12 +134,15 @@ impl World {
             if self.dies_before(&input) {
                 break;
             }
+            if let Input::Message { flow, data } = &input {
+                self.ladders.on_wire(Direction::Received, flow.remote, data);
+            }
             self.core.handle(now, input, &mut self.relay);
             while let Some(output) = self.core.poll() {
                 inputs.extend(self.output(output)?);
             }
         }
-        Ok(())
+        self.ladders.check()
     }
 
     /// Does the edge's part. Returns its answer to the core.
@@ -154,6 +162,7 @@ impl World {
             Output::Shard { input, .. } => return Ok(Some(*input)),
             Output::FindNode { flow, data, .. } => return Ok(Some(Input::Here { flow, data })),
             Output::Event(Event::Cdr(_)) => *self.traffic.entry("calls".into()).or_default() += 1,
+            Output::Event(Event::Trace(trace)) => self.ladders.reported(&trace)?,
             Output::Event(_) => {}
             other => fail!("the core asks for a service that is not configured", "{other:?}"),
         }
@@ -165,6 +174,7 @@ impl World {
             Destination::Flow(flow) => flow.remote,
             Destination::Target { target, .. } => target.addr,
         };
+        self.ladders.on_wire(Direction::Sent, address, &data);
         let Some(party) = (0..self.peers.len()).find(|at| node::peer_address(*at) == address)
         else {
             fail!("a message goes to no peer", "{address}");
@@ -283,6 +293,7 @@ impl World {
         self.note(format_args!("another node takes over"));
         self.nodes += 1;
         self.monitor.take_over();
+        self.ladders.take_over();
         self.core = new_core(&self.parties, self.start, self.now, self.nodes);
         self.relay = Relay { next_port: self.relay.next_port, ..Relay::default() };
         for record in self.records.clone() {

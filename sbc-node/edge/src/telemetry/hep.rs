@@ -6,16 +6,17 @@
 //! ```
 //!
 //! The correlation id (chunk 0x0011) is the Call-ID of the other leg, by which Homer shows both
-//! legs as one call.
+//! legs as one call. DTMF and takeovers go as lines of the call's log.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
-use sbc_core::contract::{Direction, Trace};
+use sbc_core::call_id::CallId;
+use sbc_core::contract::{Direction, Trace, TraceSide};
 use sbc_core::net::Transport;
 use sbc_core::sip::Message;
 use serde::Deserialize;
@@ -23,6 +24,7 @@ use tokio::sync::mpsc;
 
 use super::hep_legs::Legs;
 use super::tap::{Share, TapStats, unspecified};
+use super::trace::Note;
 use super::{hep_datagram, hep_stream};
 
 /// The transport of HEP packets.
@@ -48,6 +50,8 @@ pub struct HepConfig {
 /// Longest packet: neither a datagram nor the packet's length field allows much more.
 const PACKET_BYTES_MAX: usize = 65_000;
 const SIP: u8 = 1;
+/// The protocol type of a line of a log.
+const LOG: u8 = 100;
 
 /// The sender to a collector.
 pub struct Hep {
@@ -102,6 +106,38 @@ impl Hep {
         let own = message.and_then(|message| message.call_id().ok()).unwrap_or_default();
         let other = self.legs.other(trace.call, trace.side, own);
         let packet = encode(at, trace, other, self.capture_id, self.key.as_deref(), &self.node);
+        self.offer(packet);
+        if let Some((at, note)) = self.legs.take_deferred(trace.call) {
+            self.send_note(at, trace.call, note);
+        }
+    }
+
+    /// Sends a note as a line of the call's log. It needs the Call-ID of a leg, so a takeover is sent
+    /// after the first message that this node sees.
+    pub fn send_note(&mut self, at: SystemTime, call: CallId, note: Note) {
+        if !self.share.holds(call) {
+            return;
+        }
+        let Some(correlation) = self.legs.any(call) else {
+            return self.legs.defer(call, at, note);
+        };
+        let text = match note.side() {
+            Some(side) => format!("{} from leg {}", note.text(), TraceSide::from(side).letter()),
+            None => format!("{}: {}", note.text(), self.node),
+        };
+        let nowhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+        let content = Content {
+            source: nowhere,
+            destination: nowhere,
+            transport: Transport::Udp,
+            protocol: LOG,
+            payload: text.as_bytes(),
+        };
+        let key = self.key.as_deref();
+        self.offer(encode_content(at, &content, correlation, self.capture_id, key, &self.node));
+    }
+
+    fn offer(&self, packet: Option<Vec<u8>>) {
         let taken = packet.is_some_and(|packet| match &self.sink {
             Sink::Datagrams(socket) => {
                 socket.load().as_ref().is_some_and(|socket| socket.send(&packet).is_ok())
@@ -131,16 +167,39 @@ pub fn encode(
         Direction::Received => (trace.remote, ours),
         Direction::Sent => (ours, trace.remote),
     };
+    let transport = trace.transport;
+    let content = Content { source, destination, transport, protocol: SIP, payload: &trace.data };
+    encode_content(at, &content, correlation, capture_id, key, node)
+}
+
+/// A captured message, or a line of a log.
+struct Content<'a> {
+    source: SocketAddr,
+    destination: SocketAddr,
+    transport: Transport,
+    protocol: u8,
+    payload: &'a [u8],
+}
+
+fn encode_content(
+    at: SystemTime,
+    content: &Content<'_>,
+    correlation: &str,
+    capture_id: u32,
+    key: Option<&str>,
+    node: &str,
+) -> Option<Vec<u8>> {
+    let Content { source, destination, transport, protocol, payload } = *content;
     let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut out = Chunks(b"HEP3\0\0".to_vec());
-    out.chunk(0x0001, &[if trace.remote.is_ipv4() { 2 } else { 10 }]);
-    out.chunk(0x0002, &[if trace.transport == Transport::Udp { 17 } else { 6 }]);
+    out.chunk(0x0001, &[if source.is_ipv4() { 2 } else { 10 }]);
+    out.chunk(0x0002, &[if transport == Transport::Udp { 17 } else { 6 }]);
     out.address(source, 0x0003, 0x0005, 0x0007);
     out.address(destination, 0x0004, 0x0006, 0x0008);
     let seconds = u32::try_from(since.as_secs()).unwrap_or(u32::MAX);
     out.chunk(0x0009, &seconds.to_be_bytes());
     out.chunk(0x000a, &since.subsec_micros().to_be_bytes());
-    out.chunk(0x000b, &[SIP]);
+    out.chunk(0x000b, &[protocol]);
     out.chunk(0x000c, &capture_id.to_be_bytes());
     // Some collectors read only two bytes of chunk 0x000c, so the capture id is sent twice.
     out.chunk(0x003e, &capture_id.to_be_bytes());
@@ -151,10 +210,10 @@ pub fn encode(
         out.chunk(0x0011, correlation.as_bytes());
     }
     out.chunk(0x0013, node.as_bytes());
-    if out.0.len() + 6 + trace.data.len() > PACKET_BYTES_MAX {
+    if out.0.len() + 6 + payload.len() > PACKET_BYTES_MAX {
         return None;
     }
-    out.chunk(0x000f, &trace.data);
+    out.chunk(0x000f, payload);
     out.finish()
 }
 
@@ -190,15 +249,14 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use sbc_core::call_id::CallId;
-    use sbc_core::media::Side;
 
     use super::*;
 
     fn message(direction: Direction) -> Trace {
         Trace {
             call: CallId(0xabc),
-            side: Side::A,
+            side: TraceSide::A,
+            was_held: false,
             direction,
             local: "192.0.2.1:5060".parse().ok(),
             remote: "198.51.100.2:5062".parse().expect("address"),

@@ -8,7 +8,8 @@
 //!      ├─ INVITE B (client)      sent ─▶ final response received; one for each target
 //!      ├─ commit                 2xx received on B ─▶ 2xx sent on A: the dialog goes into the log
 //!      ├─ media                  answered ─▶ ended
-//!      └─ BYE, UPDATE, PRACK …   both legs
+//!      ├─ DTMF, takeover         without duration
+//!      └─ BYE, UPDATE, PRACK …   both legs, and recorders (R)
 //! ```
 //!
 //! The trace's id follows from the call's, so that the spans of a node that takes a call over
@@ -24,7 +25,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use opentelemetry::KeyValue;
 use opentelemetry::trace::Status;
 use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig};
@@ -32,14 +33,14 @@ use opentelemetry_otlp::{WithExportConfig as _, WithTonicConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SpanExporter as _;
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Cdr, Direction, EndedBy, Trace};
-use sbc_core::media::Side;
+use sbc_core::contract::{Cdr, Direction, EndedBy, Trace, TraceSide};
 use sbc_core::sip::{Message, Method};
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 use super::span_source::{Kind, Source, SpanQueue};
 use super::tap::{Share, TapStats};
+use super::trace::Note;
 
 /// `[trace]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +56,8 @@ pub struct TraceConfig {
 const CALLS_MAX: usize = 65_536;
 /// Maximum number of spans of one call; later ones are left out.
 const SPANS_MAX: usize = 256;
+/// Retransmissions after the end of a call stop within this time (64·T1).
+const RETRANSMISSIONS: Duration = Duration::from_secs(40);
 const BATCH: usize = 512;
 /// The time for which answers to a BYE are awaited after the call's end.
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
@@ -67,7 +70,7 @@ const EXPORT_EVERY: Duration = Duration::from_millis(200);
 /// One transaction in a ladder.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Txn {
-    side: Side,
+    side: TraceSide,
     /// The direction of the request.
     direction: Direction,
     number: u32,
@@ -81,7 +84,10 @@ struct Live {
     root: Span,
     first: SystemTime,
     last: SystemTime,
-    open: HashMap<Txn, Span>,
+    /// The span of each transaction without a final response, and the retransmissions of its request.
+    open: HashMap<Txn, (Span, i64)>,
+    /// The transactions whose span has ended.
+    answered: HashSet<Txn>,
     /// Number of spans of the call's parts.
     made: usize,
     routed: bool,
@@ -94,6 +100,9 @@ pub struct Spans {
     share: Share,
     calls: HashMap<CallId, Live>,
     ending: VecDeque<(SystemTime, Box<Cdr>)>,
+    /// The calls whose spans have ended lately. Their retransmissions begin no second trace.
+    finished: HashSet<CallId>,
+    finished_order: VecDeque<(SystemTime, CallId)>,
     source: Source,
     stats: Arc<TapStats>,
 }
@@ -134,6 +143,8 @@ impl Spans {
             share: config.share,
             calls: HashMap::new(),
             ending: VecDeque::new(),
+            finished: HashSet::new(),
+            finished_order: VecDeque::new(),
             source,
             stats,
         })
@@ -146,21 +157,35 @@ impl Spans {
     }
 
     pub(super) fn message(&mut self, at: SystemTime, trace: &Trace, message: &Message) {
-        if !self.share.holds(trace.call) {
-            return;
+        if let Some((live, source)) = self.live(at, trace.call) {
+            live.message(at, trace, message, source);
         }
-        let full = self.calls.len() >= CALLS_MAX;
-        let live = match self.calls.entry(trace.call) {
-            hashbrown::hash_map::Entry::Occupied(live) => live.into_mut(),
-            hashbrown::hash_map::Entry::Vacant(_) if full => {
-                self.stats.spans_lost.fetch_add(1, Ordering::Relaxed);
-                return;
-            }
-            hashbrown::hash_map::Entry::Vacant(place) => {
-                place.insert(Live::new(self.source.call(trace.call, at), at))
-            }
+    }
+
+    pub(super) fn note(&mut self, at: SystemTime, call: CallId, note: Note) {
+        let name = match note {
+            Note::Digit(side) => format!("DTMF {}", TraceSide::from(side).letter()),
+            Note::TakenOver => "takeover".to_owned(),
         };
-        live.message(at, trace, message, &self.source);
+        let Some((live, source)) = self.live(at, call) else { return };
+        live.last = at;
+        if let Some(span) = live.child(&name, Kind::Internal, at, source) {
+            source.end(span, at);
+        }
+    }
+
+    /// The spans of a call, which begin with its first message; `None` if it is not traced.
+    fn live(&mut self, at: SystemTime, call: CallId) -> Option<(&mut Live, &Source)> {
+        if !self.share.holds(call) || self.finished.contains(&call) {
+            return None;
+        }
+        if self.calls.len() >= CALLS_MAX && !self.calls.contains_key(&call) {
+            self.stats.spans_lost.fetch_add(1, Ordering::Relaxed);
+            return None;
+        }
+        let source = &self.source;
+        let live = self.calls.entry(call).or_insert_with(|| Live::new(source.call(call, at), at));
+        Some((live, source))
     }
 
     /// Ends the spans of calls that are over.
@@ -171,6 +196,15 @@ impl Spans {
             let Some((_, cdr)) = self.ending.pop_front() else { break };
             let Some(live) = self.calls.remove(&cdr.call) else { continue };
             live.finish(&cdr, &self.source);
+            self.finished.insert(cdr.call);
+            self.finished_order.push_back((now, cdr.call));
+        }
+        while let Some(&(at, call)) = self.finished_order.front()
+            && (now.duration_since(at).unwrap_or_default() >= RETRANSMISSIONS
+                || self.finished_order.len() > CALLS_MAX)
+        {
+            self.finished_order.pop_front();
+            self.finished.remove(&call);
         }
         if self.calls.len() >= CALLS_MAX {
             let silence = |live: &Live| now.duration_since(live.last).unwrap_or_default();
@@ -221,6 +255,7 @@ impl Live {
             first: at,
             last: at,
             open: HashMap::new(),
+            answered: HashSet::new(),
             made: 0,
             routed: false,
             answered_b: None,
@@ -247,7 +282,7 @@ impl Live {
     }
 
     fn request(&mut self, at: SystemTime, txn: Txn, peer: SocketAddr, source: &Source) {
-        let out_b = txn.side == Side::B && txn.direction == Direction::Sent;
+        let out_b = txn.side == TraceSide::B && txn.direction == Direction::Sent;
         if out_b && txn.method == Method::Invite.as_str() && !self.routed {
             self.routed = true;
             if let Some(span) = self.child("routing", Kind::Internal, self.first, source) {
@@ -255,29 +290,33 @@ impl Live {
             }
         }
         // A retransmission does not start a second span.
-        if self.open.contains_key(&txn) {
+        if let Some((_, retransmissions)) = self.open.get_mut(&txn) {
+            *retransmissions += 1;
+            return;
+        }
+        if self.answered.contains(&txn) {
             return;
         }
         let kind = match txn.direction {
             Direction::Received => Kind::Server,
             Direction::Sent => Kind::Client,
         };
-        let name = format!("{} {}", txn.method, leg(txn.side));
+        let name = format!("{} {}", txn.method, txn.side.letter());
         let Some(span) = self.child(&name, kind, at, source) else { return };
         span.set_attribute("sip.method", txn.method.clone());
-        span.set_attribute("sip.leg", leg(txn.side));
+        span.set_attribute("sip.leg", txn.side.letter());
         span.set_attribute("network.peer.address", peer.ip().to_string());
         span.set_attribute("network.peer.port", i64::from(peer.port()));
-        self.open.insert(txn, span);
+        self.open.insert(txn, (span, 0));
     }
 
     fn response(&mut self, at: SystemTime, mut txn: Txn, status: u16, source: &Source) {
         let answer = txn.method == Method::Invite.as_str() && (200..300).contains(&status);
         match (txn.side, txn.direction) {
-            (Side::B, Direction::Received) if answer => {
+            (TraceSide::B, Direction::Received) if answer => {
                 self.answered_b.get_or_insert(at);
             }
-            (Side::A, Direction::Sent) if answer && self.answered_a.is_none() => {
+            (TraceSide::A, Direction::Sent) if answer && self.answered_a.is_none() => {
                 self.answered_a = Some(at);
                 if let Some(from) = self.answered_b
                     && let Some(span) = self.child("commit", Kind::Internal, from, source)
@@ -285,7 +324,7 @@ impl Live {
                     source.end(span, at);
                 }
             }
-            (Side::A | Side::B, Direction::Received | Direction::Sent) => {}
+            (_, Direction::Received | Direction::Sent) => {}
         }
         if status < 200 {
             return;
@@ -294,7 +333,9 @@ impl Live {
             Direction::Received => Direction::Sent,
             Direction::Sent => Direction::Received,
         };
-        let Some(span) = self.open.remove(&txn) else { return };
+        let Some((span, retransmissions)) = self.open.remove(&txn) else { return };
+        self.answered.insert(txn);
+        span.set_attribute("sip.retransmissions", retransmissions);
         span.set_attribute("sip.status_code", i64::from(status));
         if status >= 300 {
             span.set_status(Status::error(status.to_string()));
@@ -318,7 +359,8 @@ impl Live {
     /// Ends every span of the call, its own last.
     fn finish(mut self, cdr: &Cdr, source: &Source) {
         let ended = at_ms(cdr.ended_ms).max(self.last);
-        for (_, span) in self.open.drain() {
+        for (_, (span, retransmissions)) in self.open.drain() {
+            span.set_attribute("sip.retransmissions", retransmissions);
             source.end(span, ended);
         }
         if let Some(answered) = self.answered_a
@@ -343,13 +385,6 @@ impl Live {
             root.set_status(Status::error(cdr.status.to_string()));
         }
         source.end(root, ended);
-    }
-}
-
-fn leg(side: Side) -> &'static str {
-    match side {
-        Side::A => "A",
-        Side::B => "B",
     }
 }
 

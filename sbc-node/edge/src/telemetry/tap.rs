@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Cdr, RefusedRequest, Trace};
@@ -25,18 +25,20 @@ use super::mask::without_digits;
 use super::metrics::{Sample, Source, samples};
 use super::span_source::trace_id;
 use super::spans::{Spans, TraceConfig};
+use super::trace::Note;
 
 /// Maximum number of messages that wait: about a second of 2,000 calls/s.
 const QUEUE: usize = 32_768;
 /// Maximum number of messages that are taken at once.
 const BATCH: usize = 256;
 /// Waiting spans are checked at least this often.
-const TURN: std::time::Duration = std::time::Duration::from_millis(200);
+const TURN: Duration = Duration::from_millis(200);
 
-/// A message or the end of a call, with the time at which the shard reported it.
+/// A message, a note or the end of a call, with its time.
 #[derive(Debug)]
 pub enum Tapped {
     Message(SystemTime, Arc<Trace>),
+    Note(SystemTime, CallId, Note),
     Ended(SystemTime, Box<Cdr>),
 }
 
@@ -185,17 +187,29 @@ impl Tap {
 
     pub fn message(&self, trace: &Arc<Trace>) {
         if self.share.holds(trace.call) {
-            self.offer(Tapped::Message(SystemTime::now(), Arc::clone(trace)));
+            // The shard's clock has only milliseconds, and stands still during a batch.
+            let at = match trace.was_held {
+                true => UNIX_EPOCH + Duration::from_millis(trace.at_ms),
+                false => SystemTime::now(),
+            };
+            self.offer(Tapped::Message(at, Arc::clone(trace)));
         }
         if self.has_ladders() {
             self.observe(|| Observed::Message(Arc::clone(trace)));
         }
     }
 
-    /// Notes in the ladder of a call that a side sent a DTMF digit.
-    pub fn digit(&self, call: CallId, side: Side) {
-        if self.has_ladders() {
-            self.observe(|| Observed::Digit { at_ms: unix_ms(), call, side });
+    /// Adds a note to the ladder of a call.
+    pub fn note(&self, call: CallId, note: Note) {
+        if self.share.holds(call) {
+            self.offer(Tapped::Note(SystemTime::now(), call, note));
+        }
+        match note {
+            Note::Digit(side) if self.has_ladders() => {
+                self.observe(|| Observed::Digit { at_ms: unix_ms(), call, side });
+            }
+            // The history learns of a takeover from the cluster, with the names of both nodes.
+            Note::Digit(_) | Note::TakenOver => {}
         }
     }
 
@@ -264,6 +278,14 @@ async fn watch(
                         spans.message(at, &trace, message);
                     }
                 }
+                (Tapped::Note(at, call, note), spans) => {
+                    if let Some(hep) = &mut hep {
+                        hep.send_note(at, call, note);
+                    }
+                    if let Some(spans) = spans {
+                        spans.note(at, call, note);
+                    }
+                }
                 (Tapped::Ended(at, cdr), Some(spans)) => spans.ended(at, cdr),
                 (Tapped::Ended(..), None) => {}
             }
@@ -297,7 +319,6 @@ pub fn unspecified(like: SocketAddr) -> SocketAddr {
 mod tests {
     use std::net::UdpSocket;
     use std::sync::mpsc as std_mpsc;
-    use std::time::UNIX_EPOCH;
 
     use bytes::Bytes;
     use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
@@ -306,7 +327,7 @@ mod tests {
     use opentelemetry_proto::tonic::collector::trace::v1::{
         ExportTraceServiceRequest, ExportTraceServiceResponse,
     };
-    use sbc_core::contract::Direction;
+    use sbc_core::contract::{Direction, TraceSide};
     use sbc_core::net::Transport;
     use tokio::sync::Semaphore;
     use tokio_stream::wrappers::TcpListenerStream;
@@ -335,12 +356,13 @@ mod tests {
                     Call-ID: a\r\nCSeq: 1 OPTIONS\r\nContent-Length: 0\r\n\r\n";
         Arc::new(Trace {
             call: CallId(call),
-            side: Side::A,
+            side: TraceSide::A,
             direction: Direction::Received,
             local: None,
             remote: "192.0.2.1:5060".parse().unwrap(),
             transport: Transport::Udp,
             at_ms: 0,
+            was_held: false,
             data: Bytes::from_static(text.as_bytes()),
             rules: Default::default(),
         })

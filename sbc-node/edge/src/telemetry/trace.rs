@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use hashbrown::HashMap;
 use sbc_core::call_id::CallId;
 use sbc_core::contract::Trace;
+use sbc_core::media::Side;
 use tokio::sync::broadcast;
 
 use super::metrics::{Sample, Source, samples};
@@ -17,10 +18,36 @@ const BACKLOG: usize = 4_096;
 /// Maximum number of watchers at once.
 const WATCHERS_MAX: usize = 64;
 
+/// A line of a ladder that is not a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Note {
+    /// A side has sent a DTMF digit in its media. The digit is not shown: it may be part of a PIN.
+    Digit(Side),
+    TakenOver,
+}
+
+impl Note {
+    pub fn text(self) -> &'static str {
+        match self {
+            Note::Digit(_) => "DTMF key x",
+            Note::TakenOver => "This node took the call over",
+        }
+    }
+
+    /// The side that it concerns; `None` for the whole call.
+    pub fn side(self) -> Option<Side> {
+        match self {
+            Note::Digit(side) => Some(side),
+            Note::TakenOver => None,
+        }
+    }
+}
+
 /// An event for the watchers of a call.
 #[derive(Clone, Debug)]
 pub enum Watched {
     Message(Arc<Trace>),
+    Note(CallId, Note),
     Ended(CallId),
 }
 

@@ -15,8 +15,8 @@ use crate::{Error, merge, term};
 const ALL_ROWS: Range<u64> = 0..i64::MAX.cast_unsigned();
 /// The most calls of a day that are read for one id.
 const CALLS_MAX: usize = 20;
-/// A call has one ladder from each node that has carried it.
-const LADDERS_MAX: usize = 4;
+/// A call has one or two parts of its ladder from each node that has carried it.
+const LADDERS_MAX: usize = 16;
 
 impl Reader {
     /// Of several calls with the same Call-ID, it finds the last one.

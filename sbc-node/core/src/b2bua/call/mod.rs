@@ -74,7 +74,6 @@ pub(crate) struct Call {
     pub(crate) facts: Box<Facts>,
     /// The connection that the INVITE came by.
     pub(crate) conn: Option<ConnId>,
-    pub(crate) trace: bool,
     pub(crate) revision: u32,
     pub(crate) replica: Replica,
     /// Variables of the script.
@@ -97,14 +96,7 @@ pub(crate) struct Replica {
 
 impl Call {
     /// A call as it begins, here or after a takeover: without exchanges, timers and permits.
-    pub(crate) fn new(
-        key: CallKey,
-        hint: ShardHint,
-        phase: Phase,
-        a: Leg,
-        facts: Facts,
-        trace: bool,
-    ) -> Call {
+    pub(crate) fn new(key: CallKey, hint: ShardHint, phase: Phase, a: Leg, facts: Facts) -> Call {
         Call {
             key,
             hint,
@@ -121,7 +113,6 @@ impl Call {
             fraud_entries: SmallVec::new(),
             facts: Box::new(facts),
             conn: None,
-            trace,
             revision: 0,
             replica: Replica::default(),
             vars: Vars::new(),
@@ -174,14 +165,9 @@ impl Call {
         }
     }
 
-    /// The trace that messages of a side belong to, if the call is traced.
-    pub(crate) fn traced(&self, side: Side) -> Option<Traced> {
-        self.trace.then_some(Traced { call: self.key.id, side })
-    }
-
     /// The receiver of a message that we send on a leg.
     pub(crate) fn recipient(&self, side: Side) -> Recipient<'_> {
-        Recipient { trunk: self.trunk(side), traced: self.traced(side) }
+        Recipient { trunk: self.trunk(side) }
     }
 
     /// The trunk of a leg; for leg B during set-up, that of the current target.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::b2bua::call::{CallKey, Leg, PendingRequest, PickerAnswer, Recipient, Traced};
+use crate::b2bua::call::{CallKey, Leg, PendingRequest, PickerAnswer, Recipient};
 use crate::b2bua::env::{Cx, Purpose, Sent};
 use crate::b2bua::message::{auth, body, wire};
 use crate::dialog::Dialog;
@@ -27,7 +27,6 @@ pub(crate) struct UserAgent<'a> {
     hint: ShardHint,
     /// The call and the side of the leg; `None` for a recorder.
     pub(super) place: Option<(CallKey, Side)>,
-    traced: Option<Traced>,
 }
 
 /// A request whose first headers are written.
@@ -39,22 +38,17 @@ pub(crate) struct UnsentRequest {
 
 impl<'a> UserAgent<'a> {
     /// The user agent on the leg of a side of a call.
-    pub(crate) fn of_call(
-        leg: &'a mut Leg,
-        hint: ShardHint,
-        place: (CallKey, Side),
-        traced: Option<Traced>,
-    ) -> Self {
-        UserAgent { leg, hint, place: Some(place), traced }
+    pub(crate) fn of_call(leg: &'a mut Leg, hint: ShardHint, place: (CallKey, Side)) -> Self {
+        UserAgent { leg, hint, place: Some(place) }
     }
 
     /// The user agent in a dialog with a recorder.
     pub(crate) fn of_recorder(leg: &'a mut Leg, hint: ShardHint) -> Self {
-        UserAgent { leg, hint, place: None, traced: None }
+        UserAgent { leg, hint, place: None }
     }
 
     fn recipient(&self) -> Recipient<'_> {
-        Recipient { trunk: Some(&self.leg.trunk), traced: self.traced }
+        Recipient::trunk(&self.leg.trunk)
     }
 
     /// Begins a request with the next CSeq. `early_tag` is our tag in one of several early dialogs.

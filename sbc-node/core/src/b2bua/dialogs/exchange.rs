@@ -12,10 +12,8 @@ use crate::b2bua::message::body::Body;
 use crate::b2bua::message::hide::{self, Crossing};
 use crate::b2bua::message::local::on_local;
 use crate::b2bua::message::{numbers, wire};
-use crate::contract::{Destination, Direction};
 use crate::invite_dialog::OpenOffer;
 use crate::media::Side;
-use crate::net::Flow;
 use crate::sip::{Builder, HeaderName, Lines, MAX_FORWARDS, Message, Method};
 
 /// The value of Supported in requests and responses inside a dialog.
@@ -24,28 +22,15 @@ pub(crate) const SUPPORTED: &str = "timer, from-change";
 impl Call {
     /// The user agent on the leg of a side; see [`Call::leg_at`].
     pub(crate) fn agent(&mut self, side: Side, fork: u8) -> Option<UserAgent<'_>> {
-        let traced = self.traced(side);
         let place = (self.key, side);
         let hint = self.hint;
-        Some(UserAgent::of_call(self.leg_at_mut(side, fork)?, hint, place, traced))
+        Some(UserAgent::of_call(self.leg_at_mut(side, fork)?, hint, place))
     }
 
-    /// Applies the rules of a side's trunk to its message, and traces it. A response has no `flow`,
-    /// and is shown as coming from the leg's next hop.
-    pub(crate) fn receive(
-        &self,
-        cx: &mut Cx<'_>,
-        side: Side,
-        flow: Option<&Flow>,
-        message: &mut Message,
-    ) {
-        let rules = self.trunk(side).map(|trunk| cx.apply_inbound_rules(trunk, message));
-        let Some(whom) = self.traced(side) else { return };
-        let leg = self.leg(side).or_else(|| self.phase.attempt_leg(message.call_id().ok()?));
-        let source = flow.map(|flow| Destination::Flow(*flow));
-        if let Some(source) = source.or(leg.map(|leg| wire::destination(&leg.hop))) {
-            let rules = rules.unwrap_or_default();
-            cx.trace(whom, Direction::Received, &source, message.as_bytes(), rules);
+    /// Applies the rules of a side's trunk to its message.
+    pub(crate) fn receive(&self, cx: &mut Cx<'_>, side: Side, message: &mut Message) {
+        if let Some(trunk) = self.trunk(side) {
+            cx.apply_inbound_rules(trunk, message);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::b2bua::call::{PeerPath, Recipient, RecorderId};
+use crate::b2bua::call::{PeerPath, Recipient};
 use crate::b2bua::env::{Cx, Purpose, Sent};
 use crate::b2bua::message::{secure, wire};
 use crate::contract::Destination;
@@ -49,10 +49,7 @@ pub(crate) fn acknowledge_inherited_failure(
     if cx.env.txn.knows_branch(branch) {
         return None;
     }
-    let tag = response.from_tag();
-    let is_of_recorder =
-        RecorderId::of_tag(tag).is_some_and(|id| cx.env.recorders.contains_key(&id));
-    if !is_of_recorder && !cx.env.tags.contains_key(tag) {
+    if !cx.env.has_dialog(response.from_tag()) {
         return None;
     }
     let mut out = Builder::request(&Method::Ack, response.to().ok()?.uri_str);

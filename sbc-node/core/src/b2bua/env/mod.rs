@@ -4,6 +4,7 @@
 mod bugs;
 mod client_result;
 mod dialog_lookups;
+mod dialog_table;
 mod groups;
 mod held_registers;
 mod incoming;
@@ -15,6 +16,7 @@ mod relays;
 mod served;
 mod stats;
 mod waiting;
+mod wiretap;
 
 pub(crate) use bugs::*;
 pub(crate) use client_result::ClientResult;
@@ -30,6 +32,7 @@ pub(crate) use relays::*;
 pub(crate) use served::*;
 pub use stats::Stats;
 pub(crate) use waiting::*;
+pub(crate) use wiretap::{Sighting, Traced};
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -41,16 +44,18 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 
+use dialog_table::DialogTable;
 use names::{Names, OurNames};
+use wiretap::{Known, Wiretap};
 
 use super::call::{
     CallKey, CallTimer, DialogRef, PeerPath, PendingRequest, Recipient, RecorderBye, RecorderId,
-    Step, SubKey, Traced,
+    Step, SubKey,
 };
 use crate::call_id::CallId;
 use crate::contract::{
     Config, Destination, Direction, Event, MessageOwner, Output, Record, ResolveId, ResolveQuery,
-    StoreId, Trace,
+    StoreId, Trace, TraceSide,
 };
 use crate::guard::{Guard, Overload};
 use crate::ids::{Branch, Ids};
@@ -186,9 +191,9 @@ pub(crate) struct Env {
     pub(crate) timers: TimerWheel<Timer>,
     pub(crate) out: VecDeque<Output>,
     /// Our tag → dialog. Every in-dialog request of a peer has one of these as its To tag.
-    pub(crate) tags: HashMap<Arc<str>, DialogRef>,
+    pub(crate) tags: DialogTable<Arc<str>, DialogRef>,
     /// The call of each dialog with a recorder.
-    pub(crate) recorders: HashMap<RecorderId, CallKey>,
+    pub(crate) recorders: DialogTable<RecorderId, CallKey>,
     /// Our BYEs that a recorder may challenge. Each has a client transaction, which bounds them.
     pub(crate) recorder_byes: HashMap<RecorderId, Box<RecorderBye>>,
     /// Calls whose INVITE came by a connection.
@@ -211,11 +216,7 @@ pub(crate) struct Env {
     pub(crate) taking_over_until: Option<Instant>,
     /// The time at which the next call that moved here may send its re-INVITEs.
     pub(crate) next_move: Option<Instant>,
-    /// Trace every new call.
-    pub(crate) trace_all: bool,
-    /// Trace new calls whose id is below this value, which samples a share of all calls. The
-    /// maximum value traces all of them.
-    pub(crate) trace_below: u64,
+    pub(crate) wiretap: Wiretap,
     pub(crate) stats: Stats,
     pub(crate) bugs: Bugs,
     /// REGISTERs under way to core registrars.
@@ -231,34 +232,77 @@ impl Env {
         interface.listener_for(to).map(|l| l.local)
     }
 
-    /// Reports one message.
-    pub(crate) fn trace(
+    /// Shows the wiretap a message that enters or leaves the shard.
+    pub(crate) fn tap(
         &mut self,
         now: Instant,
-        whom: Traced,
         direction: Direction,
-        dest: &Destination,
-        data: &Bytes,
-        rules: rules::Names,
+        way: Destination,
+        message: &Message,
     ) {
-        let (local, remote, transport) = match *dest {
+        let sighting = Sighting::new(now, direction, way, message.as_bytes().clone());
+        let Env { wiretap, tags, recorders, .. } = self;
+        wiretap.observe(message, sighting, |tag| match tags.get(tag) {
+            Some(dialog) => Some(Traced { call: dialog.call.id, side: dialog.side.into() }),
+            None => {
+                let call = recorders.get(&RecorderId::of_tag(tag)?)?.id;
+                Some(Traced { call, side: TraceSide::Recorder })
+            }
+        });
+    }
+
+    /// Whether a leg or a recorder of a call has this tag of ours.
+    pub(crate) fn has_dialog(&self, tag: &str) -> bool {
+        self.tags.contains_key(tag)
+            || RecorderId::of_tag(tag).is_some_and(|id| self.recorders.contains_key(&id))
+    }
+
+    /// Hands the dialogs that have ended to the wiretap. Call it after each input.
+    pub(crate) fn update_wiretap(&mut self, now: Instant) {
+        for (tag, dialog) in self.tags.take_removed() {
+            let traced = Traced { call: dialog.call.id, side: dialog.side.into() };
+            self.wiretap.dialog_ended(now, &Known::Tag(&tag), traced);
+        }
+        for (id, call) in self.recorders.take_removed() {
+            let traced = Traced { call: call.id, side: TraceSide::Recorder };
+            self.wiretap.dialog_ended(now, &Known::Recorder(id), traced);
+        }
+        self.wiretap.expire(now);
+    }
+
+    /// The next message that the wiretap has found the call of.
+    pub(crate) fn poll_wiretap(&mut self, now: Instant) -> Option<Output> {
+        let (traced, sighting) = self.wiretap.poll()?;
+        Some(self.trace_event(now, traced, sighting))
+    }
+
+    /// Reports a message that belongs to no call, under an id of its own.
+    pub(crate) fn trace_outside(&mut self, id: CallId, sighting: Sighting) {
+        let event =
+            self.trace_event(sighting.at, Traced { call: id, side: TraceSide::A }, sighting);
+        self.out.push_back(event);
+    }
+
+    fn trace_event(&self, now: Instant, traced: Traced, sighting: Sighting) -> Output {
+        let (local, remote, transport) = match sighting.way {
             Destination::Flow(flow) => (Some(flow.local), flow.remote, flow.transport),
             Destination::Target { interface, target } => {
                 (self.local_of(interface, &target), target.addr, target.transport)
             }
         };
         let trace = Trace {
-            call: whom.call,
-            side: whom.side,
-            direction,
+            call: traced.call,
+            side: traced.side,
+            direction: sighting.direction,
             local,
             remote,
             transport,
-            at_ms: self.clock.unix_ms(now),
-            data: redact::message(data),
-            rules,
+            at_ms: self.clock.unix_ms(sighting.at),
+            was_held: sighting.at < now,
+            data: redact::message(&sighting.data),
+            rules: sighting.rules,
         };
-        self.out.push_back(Output::Event(Event::Trace(Box::new(trace))));
+        Output::Event(Event::Trace(Box::new(trace)))
     }
 }
 
@@ -291,7 +335,7 @@ pub(crate) fn users_trunk_on<'a>(cx: &'a Cx<'_>, interface: InterfaceId) -> Opti
 impl Cx<'_> {
     /// Starts a client transaction. `None` when the table is full (counted by the layer).
     pub(crate) fn send(&mut self, whom: Recipient<'_>, mut sent: Sent) -> Option<ClientId> {
-        self.finish(whom, &sent.dest, &mut sent.data);
+        self.finish(whom, &mut sent.data);
         let large = self.large(&sent.dest, &sent.data);
         let request = ClientRequest {
             owner: sent.purpose,
@@ -336,12 +380,12 @@ impl Cx<'_> {
     pub(crate) fn respond(
         &mut self,
         whom: Recipient<'_>,
-        flow: &Flow,
+        _flow: &Flow,
         server: ServerId,
         mut status: u16,
         mut data: Bytes,
     ) {
-        if let Some(changed) = self.finish(whom, &Destination::Flow(*flow), &mut data) {
+        if let Some(changed) = self.finish(whom, &mut data) {
             status = changed;
         }
         if self.env.txn.respond(self.now, server, status, data).is_err() {
@@ -366,42 +410,29 @@ impl Cx<'_> {
 
     /// Sends outside any transaction: the ACK of a 2xx.
     pub(crate) fn transmit(&mut self, whom: Recipient<'_>, dest: Destination, mut data: Bytes) {
-        self.finish(whom, &dest, &mut data);
+        self.finish(whom, &mut data);
         self.env.txn.transmit(dest, data);
     }
 
-    /// Applies the receiver's rules to a message that is about to leave, and traces it. Returns the
-    /// status of a response that was changed.
-    fn finish(&mut self, whom: Recipient<'_>, dest: &Destination, data: &mut Bytes) -> Option<u16> {
-        let rules =
-            whom.trunk.map_or(&[][..], |t| self.env.config.rules.of(t.name(), RuleDirection::Out));
-        let changed = match rules.is_empty() {
-            true => None,
-            false => parse(data.clone(), &Limits::NONE).ok().and_then(|m| rules::apply(rules, &m)),
-        };
-        let mut status = None;
-        let mut by = rules::Names::new();
-        if let Some(changed) = changed {
-            status = changed.message.status();
-            *data = changed.message.as_bytes().clone();
-            by = changed.by;
+    /// Applies the receiver's rules to a message that is about to leave. Returns the status of a
+    /// response that was changed.
+    fn finish(&mut self, whom: Recipient<'_>, data: &mut Bytes) -> Option<u16> {
+        let rules = self.env.config.rules.of(whom.trunk?.name(), RuleDirection::Out);
+        if rules.is_empty() {
+            return None;
         }
-        if let Some(traced) = whom.traced {
-            self.trace(traced, Direction::Sent, dest, data, by);
-        }
-        status
+        let changed = rules::apply(rules, &parse(data.clone(), &Limits::NONE).ok()?)?;
+        *data = changed.message.as_bytes().clone();
+        self.env.wiretap.note_outbound_rules(&changed.message, changed.by);
+        changed.message.status()
     }
 
-    /// Applies the rules of a trunk to a message that has come from it. Returns the names of the rules
-    /// that changed it.
-    pub(crate) fn apply_inbound_rules(&self, trunk: &Trunk, message: &mut Message) -> rules::Names {
+    /// Applies the rules of a trunk to a message that has come from it.
+    pub(crate) fn apply_inbound_rules(&mut self, trunk: &Trunk, message: &mut Message) {
         let rules = self.env.config.rules.of(trunk.name(), RuleDirection::In);
-        match rules::apply(rules, message) {
-            Some(changed) => {
-                *message = changed.message;
-                changed.by
-            }
-            None => rules::Names::new(),
+        if let Some(changed) = rules::apply(rules, message) {
+            self.env.wiretap.note_inbound_rules(message, changed.by);
+            *message = changed.message;
         }
     }
 
@@ -515,6 +546,7 @@ impl Cx<'_> {
     }
 
     pub(crate) fn find_node(&mut self, wanted: MessageOwner, flow: Flow, message: &Message) {
+        self.env.wiretap.take_back(message);
         let data = message.as_bytes().clone();
         self.env.out.push_back(Output::FindNode { wanted, flow, data });
     }
@@ -524,24 +556,6 @@ impl Cx<'_> {
             script.observe(&event);
         }
         self.env.out.push_back(Output::Event(event));
-    }
-
-    /// Whether a new call with this id is traced.
-    pub(crate) fn is_traced(&self, call: CallId) -> bool {
-        let below = self.env.trace_below;
-        self.env.trace_all || call.0 < below || below == u64::MAX
-    }
-
-    /// Reports one message of a traced call.
-    pub(crate) fn trace(
-        &mut self,
-        whom: Traced,
-        direction: Direction,
-        dest: &Destination,
-        data: &Bytes,
-        rules: rules::Names,
-    ) {
-        self.env.trace(self.now, whom, direction, dest, data, rules);
     }
 
     pub(crate) fn next_id(&mut self) -> u64 {

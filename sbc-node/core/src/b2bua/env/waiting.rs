@@ -17,7 +17,6 @@ use crate::consult::{Decision, Findings, Question};
 use crate::contract::{Output, ResolveId};
 use crate::registrar::AskUser;
 use crate::routing::{Trunk, UserLimitKey};
-use crate::rules::Names;
 use crate::script::Vars;
 use crate::sip::Message;
 use crate::transaction::ServerId;
@@ -42,8 +41,6 @@ pub(crate) struct Candidate {
     pub(crate) asserted: Option<String>,
     /// The number was that of an emergency service before it was translated.
     pub(crate) emergency: bool,
-    /// Names of the rules that changed the message.
-    pub(crate) rules: Names,
     pub(crate) findings: Findings,
     pub(crate) decision: Decision,
     pub(crate) vars: Vars,

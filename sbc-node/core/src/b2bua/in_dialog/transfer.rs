@@ -474,8 +474,7 @@ fn target_call(cx: &mut Cx<'_>, key: CallKey, begin: Begin) -> Call {
     } else {
         setup.replaced = replaced;
     }
-    let mut call =
-        Call::new(key, hint, Phase::Setup(Box::new(setup)), a, facts, cx.is_traced(key.id));
+    let mut call = Call::new(key, hint, Phase::Setup(Box::new(setup)), a, facts);
     call.identities[slot(Side::A)].learn(&named);
     call
 }

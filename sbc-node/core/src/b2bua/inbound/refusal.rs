@@ -5,19 +5,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::refused;
-use crate::b2bua::call::{Recipient, Traced};
+use crate::b2bua::call::Recipient;
 use crate::b2bua::env::{Cx, Incoming, Refuse, Sender, new_call_id, users_trunk};
 use crate::b2bua::message::{secure, wire};
 use crate::call_id::CallId;
 use crate::contract::{
-    Billing, Cdr, CdrLeg, Destination, Direction, EndCause, EndedBy, Event, Refused, Written,
+    Billing, Cdr, CdrLeg, Destination, EndCause, EndedBy, Event, Refused, Written,
 };
 use crate::guard::Guard;
-use crate::media::Side;
 use crate::net::Flow;
 use crate::redact;
 use crate::routing::RejectCause;
-use crate::rules::Names;
 use crate::sip::{HeaderName, Message, Method};
 
 /// Answers an INVITE that did not become a call, and records the attempt.
@@ -55,14 +53,7 @@ pub(crate) fn record_refused(
         return;
     }
     let call = why.call.unwrap_or_else(|| new_call_id(cx));
-    if cx.is_traced(call) {
-        let whom = Traced { call, side: Side::A };
-        let way = Destination::Flow(*flow);
-        cx.trace(whom, Direction::Received, &way, message.as_bytes(), Names::new());
-        if let Some(answer) = answer {
-            cx.trace(whom, Direction::Sent, &way, answer, Names::new());
-        }
-    }
+    cx.env.wiretap.begin(cx.now, call, Destination::Flow(*flow), message);
     let user = why.sender.as_ref().and_then(|sender| sender.owner(message));
     let user = user.as_ref().map(Into::into);
     let mut cdr = Cdr {
@@ -195,7 +186,7 @@ impl Cx<'_> {
             let rules = &self.env.config.rules;
             let trunk = || self.env.routing.identify(flow).or(users_trunk(self, flow)).cloned();
             let trunk = if rules.is_empty() { None } else { trunk() };
-            let towards = Recipient { trunk: trunk.as_deref(), traced: None };
+            let towards = Recipient { trunk: trunk.as_deref() };
             return self.respond(towards, flow, incoming.server, status, data);
         }
         self.env.txn.answer_once(incoming.server, data);

@@ -5,14 +5,11 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 
-use crate::b2bua::call::Traced;
-use crate::b2bua::env::{Cx, Refuse, new_call_id, users_trunk};
+use crate::b2bua::env::{Cx, Refuse, Sighting, new_call_id, users_trunk};
 use crate::contract::{Destination, Direction, Event, RefusedRequest};
-use crate::media::Side;
 use crate::net::Flow;
 use crate::registrar::RegistrarReply;
 use crate::routing::RejectCause;
-use crate::rules::Names;
 use crate::sip::{HeaderName, Message, Method};
 
 /// The answer to a refused request, if one was sent.
@@ -49,12 +46,14 @@ pub(crate) fn report(
     };
     cx.event(Event::Refused(Box::new(refused)));
     // A refused call has its ladder already.
-    if cx.env.trace_all && (message.method() != Some(&Method::Invite) || answer.status == 407) {
-        let whom = Traced { call: new_call_id(cx), side: Side::A };
-        let way = Destination::Flow(*flow);
-        cx.trace(whom, Direction::Received, &way, message.as_bytes(), Names::new());
-        if let Some(data) = answer.data {
-            cx.trace(whom, Direction::Sent, &way, data, Names::new());
+    let has_ladder = message.method() == Some(&Method::Invite) && answer.status != 407;
+    if cx.env.wiretap.watches_all && !has_ladder {
+        let id = new_call_id(cx);
+        let sent = answer.data.map(|data| (Direction::Sent, data));
+        for (direction, data) in [(Direction::Received, message.as_bytes())].into_iter().chain(sent)
+        {
+            let sighting = Sighting::new(cx.now, direction, Destination::Flow(*flow), data.clone());
+            cx.env.trace_outside(id, sighting);
         }
     }
 }

@@ -207,7 +207,7 @@ fn write(
         conn: None,
     };
     let trunk = cx.env.routing.identify(&way).or(users_trunk(cx, &way)).cloned();
-    let whom = Recipient { trunk: trunk.as_deref(), traced: None };
+    let whom = Recipient { trunk: trunk.as_deref() };
     cx.send(whom, Sent { method, branch, dest, data, purpose, timeout: None }).map(drop)
 }
 

@@ -49,7 +49,7 @@ pub(super) fn write_notify(cx: &mut Cx<'_>, notify: &Notify, purpose: Purpose) -
 pub(super) fn send(cx: &mut Cx<'_>, flow: &Flow, hop: &PeerPath, sent: Sent) -> Option<()> {
     debug_assert_eq!(flow.interface, hop.interface);
     let trunk = cx.env.routing.identify(flow).or(users_trunk(cx, flow)).cloned();
-    let whom = Recipient { trunk: trunk.as_deref(), traced: None };
+    let whom = Recipient { trunk: trunk.as_deref() };
     cx.send(whom, sent).map(drop)
 }
 

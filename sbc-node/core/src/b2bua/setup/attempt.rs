@@ -209,7 +209,7 @@ impl Dialer<'_> {
         cx.env.tags.insert(leg.dialog.local_tag.clone(), by_tag);
         attempt.leg = Some(leg);
         attempt.began.get_or_insert(cx.now);
-        attempt.client = cx.send(Recipient { trunk: Some(&hop.trunk), traced: self.traced }, sent);
+        attempt.client = cx.send(Recipient::trunk(&hop.trunk), sent);
         if attempt.client.is_none() {
             self.end_attempt(cx, number, Failure::overload());
         }

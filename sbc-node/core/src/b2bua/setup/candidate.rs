@@ -43,7 +43,7 @@ impl Candidate {
         };
         let received = request.message.clone();
         verstat::distrust(cx, &sender.trunk, &mut request.message);
-        let rules = cx.apply_inbound_rules(&sender.trunk, &mut request.message);
+        cx.apply_inbound_rules(&sender.trunk, &mut request.message);
         if let Some(user) = &sender.user {
             expand(cx, user, &mut request.message);
         }
@@ -61,7 +61,6 @@ impl Candidate {
             sender,
             asserted,
             emergency,
-            rules,
             findings: Findings::default(),
             decision: Decision::None,
             vars: Vars::new(),

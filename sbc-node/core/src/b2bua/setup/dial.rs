@@ -149,7 +149,7 @@ impl First {
             ..Setup::new(ServerId::NONE, invite.clone(), true, flow, a_tag, plan)
         };
         let phase = Phase::Setup(Box::new(setup));
-        let mut call = Call::new(key, hint, phase, a, facts, cx.is_traced(key.id));
+        let mut call = Call::new(key, hint, phase, a, facts);
         call.identities[slot(Side::A)].learn(&invite);
         call
     }

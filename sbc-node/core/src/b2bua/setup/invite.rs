@@ -12,8 +12,8 @@ use crate::b2bua::inbound::originator::{Originator, application_for};
 use crate::b2bua::message::uas::{remote_target, uas_dialog};
 use crate::b2bua::message::{body, gate, wire};
 
+use crate::contract::Destination;
 use crate::contract::{Billing, DialogName, Refused, Replaced};
-use crate::contract::{Destination, Direction};
 use crate::grounds::{Grounds, LimitReached};
 use crate::invite_dialog::interval_too_small;
 use crate::media::Side;
@@ -318,16 +318,12 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Call {
         cx.env.conns.entry(conn).or_default().push(key);
     }
     cx.env.stats.attempts += 1;
-    let mut call =
-        Call::new(key, hint, Phase::Setup(Box::new(setup)), a, facts, cx.is_traced(key.id));
+    let mut call = Call::new(key, hint, Phase::Setup(Box::new(setup)), a, facts);
     call.permits.push(accepted.permit);
     call.fraud_entries.extend(accepted.fraud_entry);
     call.conn = flow.conn;
     call.vars = candidate.vars;
-    if let Some(whom) = call.traced(Side::A) {
-        let source = Destination::Flow(flow);
-        cx.trace(whom, Direction::Received, &source, received.as_bytes(), candidate.rules);
-    }
+    cx.env.wiretap.begin(cx.now, key.id, Destination::Flow(flow), received);
     let identity = &mut call.identities[slot(Side::A)];
     identity.learn(&candidate.request.message);
     // Later requests are compared with what the caller has written.

@@ -23,8 +23,8 @@ use crate::b2bua::message::refer_to::named;
 use crate::b2bua::waiting::ringing::longest_ringing;
 use crate::consult::Decision;
 use crate::contract::{
-    CallerDialog, Cdr, DialogName, EndCause, EndedBy, Event, FoundCall, PickupClaim, PickupQuery,
-    PickupStep, PickupTarget, ResolveId, ShardAddress,
+    CallerDialog, Cdr, Destination, DialogName, EndCause, EndedBy, Event, FoundCall, PickupClaim,
+    PickupQuery, PickupStep, PickupTarget, ResolveId, ShardAddress,
 };
 use crate::ids::ShardHint;
 use crate::presence::uri_of;
@@ -246,6 +246,12 @@ pub(super) fn claim(cx: &mut Cx<'_>, mut candidate: Box<Candidate>) {
 pub(crate) fn answered(cx: &mut Cx<'_>, id: ResolveId, ok: Bytes) {
     let Some(candidate) = take(cx, id) else { return };
     let request = &candidate.request;
+    cx.env.wiretap.begin(
+        cx.now,
+        candidate.id,
+        Destination::Flow(request.flow),
+        &candidate.received,
+    );
     cx.respond(Recipient::none(), &request.flow, request.server, 200, ok);
     let trunk = candidate.sender.trunk.name().clone();
     let mut cdr = Cdr {

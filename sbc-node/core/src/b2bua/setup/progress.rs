@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use crate::b2bua::call::{
     Call, CallKey, CallTimer, ConnectedIdentity, DialogRef, Facts, Fork, Leg, Media, OfferAnswer,
-    Phase, Referred, ReliableMap, Setup, Step, Traced, slot,
+    Phase, Referred, ReliableMap, Setup, Step, slot,
 };
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
@@ -29,7 +29,6 @@ const EARLY_TAGS_MAX: usize = 32;
 pub(crate) struct Responder<'a> {
     pub(super) key: CallKey,
     pub(super) hint: ShardHint,
-    traced: Option<Traced>,
     pub(super) setup: &'a mut Setup,
     pub(super) a: &'a mut Leg,
     pub(super) media: &'a mut Media,
@@ -56,21 +55,10 @@ pub(crate) struct Provisional {
 impl<'a> Responder<'a> {
     /// `None` if the caller has its final response.
     pub(crate) fn of(call: &'a mut Call) -> Option<Self> {
-        let traced = call.traced(Side::A);
         let Call { key, hint, phase, a, media, facts, identities, early_tags, .. } = call;
         let Phase::Setup(setup) = phase else { return None };
         let callee = &mut identities[slot(Side::B)];
-        Some(Responder {
-            key: *key,
-            hint: *hint,
-            traced,
-            setup,
-            a,
-            media,
-            facts,
-            callee,
-            early_tags,
-        })
+        Some(Responder { key: *key, hint: *hint, setup, a, media, facts, callee, early_tags })
     }
 
     /// Takes a provisional response to the INVITE of attempt n. `None` if it is not for the caller.
@@ -233,7 +221,7 @@ impl<'a> Responder<'a> {
         reliable_in: Option<&Arc<str>>,
     ) -> Option<u32> {
         let path = ResponsePath::Transaction(self.setup.server, self.setup.flow);
-        let mut agent = UserAgent::of_call(self.a, self.hint, (self.key, Side::A), self.traced);
+        let mut agent = UserAgent::of_call(self.a, self.hint, (self.key, Side::A));
         agent.progress(cx, (status, path), out, sdp, reliable_in)
     }
 

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use super::failure::keep_best;
 use crate::b2bua::call::{
     Attempt, Call, CallAccount, CallKey, Facts, Failure, FinalRefusal, Phase, Search, Setup, Stage,
-    Traced, Trying,
+    Trying,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{Cx, NO_ATTEMPT};
@@ -14,7 +14,6 @@ use crate::b2bua::message::secure;
 use crate::b2bua::message::wire::NextHop;
 use crate::contract::{AttemptCause, CdrAttempt};
 use crate::ids::ShardHint;
-use crate::media::Side;
 use crate::routing::TrunkConfig;
 
 /// The result of looking for the next redirection.
@@ -43,7 +42,6 @@ pub(super) enum Verdict {
 /// nor the phase: new legs wait for [`Dialer::next_leg`], and a refusal in [`Stage::Refused`].
 pub(crate) struct Dialer<'a> {
     pub(super) hint: ShardHint,
-    pub(super) traced: Option<Traced>,
     pub(crate) setup: &'a mut Setup,
     pub(crate) account: CallAccount<'a>,
 }
@@ -51,11 +49,10 @@ pub(crate) struct Dialer<'a> {
 impl<'a> Dialer<'a> {
     /// `None` if the caller has its final response.
     pub(crate) fn of(call: &'a mut Call) -> Option<Self> {
-        let traced = call.traced(Side::B);
         let Call { key, hint, phase, a, facts, vars, permits, fraud_entries, .. } = call;
         let Phase::Setup(setup) = phase else { return None };
         let account = CallAccount { key: *key, a, facts, vars, permits, fraud_entries };
-        Some(Dialer { hint: *hint, traced, setup, account })
+        Some(Dialer { hint: *hint, setup, account })
     }
 
     /// Starts with the next target of the plan, and with those that ring together with it. Without one,

@@ -15,7 +15,7 @@ use crate::b2bua::inbound::tenancy::user_in_record;
 use crate::b2bua::message::wire;
 use crate::b2bua::restore::side::{age_step, restore_side};
 use crate::b2bua::restore::{group_here, restored_leg, turn, wants_body};
-use crate::contract::{AdoptMode, Destination, EndCause, EndedBy, ReplicatedCall, Written};
+use crate::contract::{AdoptMode, Destination, EndCause, EndedBy, Event, ReplicatedCall, Written};
 use crate::ids::ShardHint;
 use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
 use crate::media::Side;
@@ -35,6 +35,9 @@ impl Calls {
         let is_here = self.find(record.id).is_some() || cx.env.groups.is_suspended(record.id);
         if is_here || self.has_ended(record.id) {
             return;
+        }
+        if cx.env.wiretap.traces(record.id) {
+            cx.event(Event::TakenOver(record.id));
         }
         let LocalRecord { record, is_cut_off } = LocalRecord::of(cx, record);
         let obstacle = match (&record.early, mode) {
@@ -159,8 +162,7 @@ fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg,
         up.duration = Some(cx.arm(cx.now + left, key, CallTimer::Duration));
     }
     let phase = Phase::Up(Box::new(up));
-    let mut call =
-        Call::new(key, ShardHint(record.shard_hash), phase, a, facts, cx.is_traced(key.id));
+    let mut call = Call::new(key, ShardHint(record.shard_hash), phase, a, facts);
     call.permits.extend(source.into_iter().chain(target).chain(caller));
     call.revision = record.revision;
     call

@@ -500,8 +500,7 @@ fn restored_call(
     });
     found.a.dialog.resume_provisionals(early.rseq, awaited, cx.now, &cx.env.txn.config().timers);
     let phase = Phase::Setup(Box::new(setup));
-    let mut call =
-        Call::new(key, ShardHint(record.shard_hash), phase, found.a, facts, cx.is_traced(key.id));
+    let mut call = Call::new(key, ShardHint(record.shard_hash), phase, found.a, facts);
     call.permits.extend(source.into_iter().chain(caller));
     call.revision = record.revision;
     let forks = early.attempts.iter().flat_map(|attempt| &attempt.forks);

@@ -31,6 +31,7 @@ mod forwarding;
 mod hoster;
 mod ice;
 mod interfaces;
+mod ladders;
 mod limits;
 mod listeners;
 mod media_security;

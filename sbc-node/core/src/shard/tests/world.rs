@@ -496,6 +496,7 @@ impl World {
                     self.mos_reports.push((trunk, mos))
                 }
                 Output::Event(Event::Recording(event)) => self.recording.push(*event),
+                Output::Event(Event::TakenOver(_)) => self.traces.push("taken over".to_owned()),
                 Output::Event(Event::Drained) => self.drained = true,
                 Output::Event(Event::UserSettings { aor, settings }) => {
                     self.settings.push((aor, *settings));
