@@ -6,6 +6,8 @@
     reason = "generated code"
 )]
 
+pub mod words;
+
 /// The management API of a node (`proto/admin.proto`).
 pub mod admin {
     pub mod v1 {

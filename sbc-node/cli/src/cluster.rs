@@ -8,6 +8,7 @@ use clap::{Subcommand, ValueEnum};
 use sbc_cluster::Origin;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_client::ClusterClient;
+use sbc_proto::words::MemberState;
 use tonic::transport::Channel;
 
 use super::drain::{self, Order};
@@ -224,7 +225,7 @@ pub(super) async fn run(channel: Channel, command: Cluster, json: bool) -> Done 
         }
         Cluster::Leave { timeout } => {
             let status = client.status(pb::ClusterStatusRequest {}).await?.into_inner();
-            if !status.nodes.iter().any(|node| node.id != status.id && node.state == "up") {
+            if !status.nodes.iter().any(|node| node.id != status.id && node.is(MemberState::Up)) {
                 let why = "no other node is up: nobody would be left to hold the log";
                 return Err(Failure::Refused(why.to_owned()));
             }

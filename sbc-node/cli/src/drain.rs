@@ -6,6 +6,7 @@ use std::time::Duration;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_client::ClusterClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
+use sbc_proto::words::{MemberRole, MemberState};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
@@ -47,7 +48,7 @@ pub(super) async fn run(channel: Channel, order: Order) -> Done {
     let clustered = begin(&mut node, &mut cluster, true, until).await?;
     loop {
         let calls = node.status(pb::StatusRequest {}).await?.into_inner().calls;
-        let drained = !clustered || own_state(&mut cluster).await.as_deref() == Some("drained");
+        let drained = !clustered || own_state(&mut cluster).await == Some(MemberState::Drained);
         if calls == 0 && drained {
             if order.leave && !clustered && has_others(&mut cluster).await {
                 return Err(Failure::Refused(NO_MAJORITY.to_owned()));
@@ -131,10 +132,12 @@ async fn hand_leadership_on(cluster: &mut ClusterClient<Channel>, until: Instant
         if status.leader != status.id {
             return;
         }
-        let heir = status
-            .nodes
-            .iter()
-            .find(|n| n.id != status.id && n.state == "up" && n.role == "voter" && n.connected);
+        let heir = status.nodes.iter().find(|n| {
+            n.id != status.id
+                && n.is(MemberState::Up)
+                && n.has_role(MemberRole::Voter)
+                && n.connected
+        });
         let Some(heir) = heir else { return };
         if !requested {
             let request = pb::TransferLeaderRequest { node: heir.id };
@@ -151,7 +154,7 @@ async fn hand_leadership_on(cluster: &mut ClusterClient<Channel>, until: Instant
 async fn can_move(cluster: &mut ClusterClient<Channel>) -> bool {
     let Ok(status) = cluster.status(pb::ClusterStatusRequest {}).await else { return false };
     let status = status.into_inner();
-    status.quorum && status.nodes.iter().any(|n| n.id != status.id && n.state == "up")
+    status.quorum && status.nodes.iter().any(|n| n.id != status.id && n.is(MemberState::Up))
 }
 
 /// Whether the cluster has other members, dead or alive.
@@ -160,8 +163,8 @@ async fn has_others(cluster: &mut ClusterClient<Channel>) -> bool {
     status.is_ok_and(|status| status.into_inner().nodes.len() > 1)
 }
 
-async fn own_state(cluster: &mut ClusterClient<Channel>) -> Option<String> {
+async fn own_state(cluster: &mut ClusterClient<Channel>) -> Option<MemberState> {
     let status = cluster.status(pb::ClusterStatusRequest {}).await.ok()?.into_inner();
     let own = status.nodes.iter().find(|n| n.id == status.id);
-    own.map(|n| n.state.clone())
+    MemberState::named(&own?.state)
 }

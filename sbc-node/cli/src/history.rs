@@ -4,6 +4,7 @@ use clap::builder::PossibleValuesParser;
 use sbc_files::time::{Utc, unix_ms};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::history_client::HistoryClient;
+use sbc_record::Disposition;
 use tonic::transport::Channel;
 
 use super::run::{Done, show};
@@ -145,7 +146,7 @@ pub(super) fn call_table(before: &[&str]) -> crate::terminal::Table {
 }
 
 pub(super) fn call_row(call: &pb::PastCall) -> [String; 9] {
-    let is_answered = call.outcome == "answered";
+    let is_answered = Disposition::named(&call.outcome) == Some(Disposition::Answered);
     let cause = match (call.finding.as_str(), is_answered) {
         ("", true) => String::new(),
         ("", false) => call.hangup.clone(),

@@ -4,6 +4,7 @@ use clap::Subcommand;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
 use sbc_proto::admin::v1::events_client::EventsClient;
+use sbc_proto::words::CallAction;
 use tonic::transport::Channel;
 
 use super::args::Party;
@@ -62,28 +63,28 @@ pub(super) struct CallSide {
 }
 
 impl CallSide {
-    fn request(self, action: &str) -> pb::ChangeCallRequest {
+    fn request(self, action: CallAction) -> pb::ChangeCallRequest {
         let side = self.side.word().to_owned();
-        pb::ChangeCallRequest { id: self.id, action: action.to_owned(), side, ..Default::default() }
+        pb::ChangeCallRequest { id: self.id, action: action.into(), side, ..Default::default() }
     }
 }
 
 pub(super) async fn run(channel: Channel, command: Prompts, json: bool) -> Result<(), Failure> {
     let request = match command {
         Prompts::Play { call_side, sound, repeat } => {
-            pb::ChangeCallRequest { sound, repeat, ..call_side.request("play") }
+            pb::ChangeCallRequest { sound, repeat, ..call_side.request(CallAction::Play) }
         }
         Prompts::Keys { call_side, keys } => {
-            pb::ChangeCallRequest { keys, ..call_side.request("keys") }
+            pb::ChangeCallRequest { keys, ..call_side.request(CallAction::SendDtmf) }
         }
-        Prompts::Stop { call_side } => call_side.request("stop"),
+        Prompts::Stop { call_side } => call_side.request(CallAction::Stop),
         Prompts::Gather { call_side, sound, count, end_key, timeout } => {
             let request = pb::ChangeCallRequest {
                 sound: sound.unwrap_or_default(),
                 count,
                 end_key,
                 timeout_ms: timeout.saturating_mul(1_000),
-                ..call_side.request("gather")
+                ..call_side.request(CallAction::Gather)
             };
             return gather(channel, request, json).await;
         }
@@ -99,7 +100,9 @@ async fn gather(
 ) -> Result<(), Failure> {
     let mut calls = client!(CallsClient, channel.clone());
     // The result of an earlier collection must not pass for this one.
-    calls.change(pb::ChangeCallRequest { action: "stop".to_owned(), ..request.clone() }).await?;
+    calls
+        .change(pb::ChangeCallRequest { action: CallAction::Stop.into(), ..request.clone() })
+        .await?;
     let watch = pb::WatchEventsRequest {
         kinds: vec!["call.gathered".to_owned()],
         subject: request.id.clone(),

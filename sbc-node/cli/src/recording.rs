@@ -3,6 +3,7 @@
 use clap::ValueEnum;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
+use sbc_proto::words::CallAction;
 use tonic::transport::Channel;
 
 use super::Failure;
@@ -29,12 +30,12 @@ enum Action {
 pub(super) async fn run(channel: Channel, record: Record) -> Result<(), Failure> {
     let Record { id, action, by } = record;
     let action = match action {
-        Action::Start => "record",
-        Action::Pause => "record-pause",
-        Action::Resume => "record-resume",
-        Action::Stop => "record-stop",
+        Action::Start => CallAction::Record,
+        Action::Pause => CallAction::RecordPause,
+        Action::Resume => CallAction::RecordResume,
+        Action::Stop => CallAction::RecordStop,
     };
-    let request = pb::ChangeCallRequest { id, action: action.to_owned(), by, ..Default::default() };
+    let request = pb::ChangeCallRequest { id, action: action.into(), by, ..Default::default() };
     client!(CallsClient, channel).change(request).await?;
     Ok(())
 }

@@ -12,6 +12,7 @@ use sbc_proto::admin::v1::events_client::EventsClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
 use sbc_proto::admin::v1::routes_client::RoutesClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
+use sbc_proto::words::CallAction;
 use tonic::transport::Channel;
 
 use super::args::{Args, Calls, Command, Config, Format, Log, Media, Node, Party, Route, Trunks};
@@ -167,9 +168,11 @@ async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
             }
             Ok(())
         }
-        Calls::Hold { id } => change(client, id, "hold", None).await,
-        Calls::Resume { id } => change(client, id, "resume", None).await,
-        Calls::Transfer { id, to, side } => change(client, id, "transfer", Some((side, to))).await,
+        Calls::Hold { id } => change(client, id, CallAction::Hold, None).await,
+        Calls::Resume { id } => change(client, id, CallAction::Resume, None).await,
+        Calls::Transfer { id, to, side } => {
+            change(client, id, CallAction::Transfer, Some((side, to))).await
+        }
         Calls::Trace { id, full } => {
             let request = pb::TraceRequest { id: id.unwrap_or_default() };
             let mut events = client.trace(request).await?.into_inner();
@@ -188,11 +191,11 @@ async fn calls(channel: Channel, command: Calls, json: bool) -> Done {
 async fn change(
     mut client: CallsClient<Channel>,
     id: String,
-    action: &str,
+    action: CallAction,
     party: Option<(Party, String)>,
 ) -> Done {
     let (side, to) = party.map_or(("", String::new()), |(side, to)| (side.word(), to));
-    let (action, side) = (action.to_owned(), side.to_owned());
+    let (action, side) = (String::from(action), side.to_owned());
     client.change(pb::ChangeCallRequest { id, action, side, to, ..Default::default() }).await?;
     Ok(())
 }

@@ -3,21 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_core::b2bua::{CallState, Control, Dial, NotDialled, Obstacle};
+use sbc_core::b2bua::{CallState, Control, Dial, NotDialled, Obstacle, Prompt};
 use sbc_core::call_id::CallId;
-use sbc_core::contract::{Command as CoreCommand, Input, RecordingAction};
+use sbc_core::contract::{Command as CoreCommand, DtmfDigits, Input, RecordingAction};
 use sbc_core::media::Side;
 use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_server::Calls;
 use sbc_proto::record::v1::cdr_answer::Found;
+use sbc_proto::words::CallAction;
 use tokio::sync::{broadcast, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::convert;
 use super::service::{Replies, service};
+use super::{convert, prompts};
 use crate::history::events;
 use crate::node::{Context, cdr_search};
 use crate::store::cdr_search::CdrSearchResult;
@@ -58,22 +59,30 @@ fn control(context: &Context, request: &pb::ChangeCallRequest) -> Result<Control
         _ => None,
     };
     let side = side.ok_or_else(|| Status::invalid_argument("side is \"caller\" or \"callee\""));
+    let Some(action) = CallAction::named(&request.action) else {
+        return Err(Status::invalid_argument(format!("there is no action {:?}", request.action)));
+    };
     let running = context.running.load();
-    if let Some(prompt) = super::prompts::prompt(request, &running.config.media.sounds)? {
-        return Ok(Control::Prompt(side?, prompt));
-    }
+    let sounds = &running.config.media.sounds;
     let to = request.to.as_str().into();
-    match request.action.as_str() {
-        "hold" => Ok(Control::Hold),
-        "resume" => Ok(Control::Resume),
-        "transfer" => Ok(Control::Connect { stays: side?, to }),
-        "replace" => Ok(Control::Connect { stays: side?.other(), to }),
-        "record" => record(RecordingAction::Start, &request.by),
-        "record-pause" => record(RecordingAction::Pause, &request.by),
-        "record-resume" => record(RecordingAction::Resume, &request.by),
-        "record-stop" => record(RecordingAction::Stop, &request.by),
-        other => Err(Status::invalid_argument(format!("there is no action {other:?}"))),
-    }
+    let prompt = match action {
+        CallAction::Hold => return Ok(Control::Hold),
+        CallAction::Resume => return Ok(Control::Resume),
+        CallAction::Transfer => return Ok(Control::Connect { stays: side?, to }),
+        CallAction::Replace => return Ok(Control::Connect { stays: side?.other(), to }),
+        CallAction::Record => return record(RecordingAction::Start, &request.by),
+        CallAction::RecordPause => return record(RecordingAction::Pause, &request.by),
+        CallAction::RecordResume => return record(RecordingAction::Resume, &request.by),
+        CallAction::RecordStop => return record(RecordingAction::Stop, &request.by),
+        CallAction::Play => {
+            Prompt::Play { sound: prompts::sound(&request.sound, sounds)?, repeat: request.repeat }
+        }
+        CallAction::Gather => prompts::gather(request, sounds)?,
+        CallAction::Listen => Prompt::Listen,
+        CallAction::SendDtmf => Prompt::Send(DtmfDigits(request.keys.clone())),
+        CallAction::Stop => Prompt::Stop,
+    };
+    Ok(Control::Prompt(side?, prompt))
 }
 
 fn record(action: RecordingAction, by: &str) -> Result<Control, Status> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use sbc_cluster::{Command, CommandResult, Handle, NodeId, ProposeError, Rejection, Table};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_server::Cluster;
+use sbc_proto::words::MemberRole;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -71,9 +72,9 @@ async fn status(
     let status = handle.status();
     let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
     let role = |id: NodeId| match () {
-        () if status.core.leader == Some(id) => "leader",
-        () if status.core.voters.contains(&id) => "voter",
-        () => "learner",
+        () if status.core.leader == Some(id) => MemberRole::Leader,
+        () if status.core.voters.contains(&id) => MemberRole::Voter,
+        () => MemberRole::Learner,
     };
     let nodes = status.nodes.iter().map(|(id, node)| {
         let peer = status.peers.iter().find(|p| p.node == *id);
@@ -82,7 +83,7 @@ async fn status(
             name: node.name.clone(),
             address: node.address.clone(),
             state: node.state.as_str().to_owned(),
-            role: role(*id).to_owned(),
+            role: role(*id).into(),
             epoch: node.epoch,
             software: node.software.clone(),
             dialogs: handle.read(|tables| count(tables.dialogs_of(*id).count())),
@@ -98,7 +99,7 @@ async fn status(
             id: id.0,
             address: peer.map_or_else(String::new, |p| p.address.clone()),
             state: "leaving".to_owned(),
-            role: role(*id).to_owned(),
+            role: role(*id).into(),
             connected: peer.map_or(*id == handle.id(), |p| p.connected),
             ..pb::ClusterNode::default()
         }

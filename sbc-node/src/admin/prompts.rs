@@ -1,11 +1,10 @@
-//! The actions of `Calls.Change` that play announcements and collect or send DTMF.
+//! The parameters of the actions of `Calls.Change` that play announcements and collect DTMF.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use media_anchor::config::Sounds;
 use sbc_core::b2bua::{DIGITS_MAX, Prompt};
-use sbc_core::contract::DtmfDigits;
 use sbc_core::media::Digit;
 use sbc_proto::admin::v1 as pb;
 use tonic::Status;
@@ -14,28 +13,12 @@ use tonic::Status;
 const USUAL_TIMEOUT_MS: u32 = 5_000;
 const TIMEOUT_MAX_MS: u32 = 300_000;
 
-/// The prompt that a request asks for; `None` if its action concerns neither announcements nor
-/// DTMF.
-pub(super) fn prompt(
-    request: &pb::ChangeCallRequest,
-    sounds: &Sounds,
-) -> Result<Option<Prompt>, Status> {
-    Ok(Some(match request.action.as_str() {
-        "play" => Prompt::Play { sound: sound(&request.sound, sounds)?, repeat: request.repeat },
-        "gather" => gather(request, sounds)?,
-        "listen" => Prompt::Listen,
-        "keys" => Prompt::Send(DtmfDigits(request.keys.clone())),
-        "stop" => Prompt::Stop,
-        _ => return Ok(None),
-    }))
-}
-
-fn sound(name: &str, sounds: &Sounds) -> Result<Arc<str>, Status> {
+pub(super) fn sound(name: &str, sounds: &Sounds) -> Result<Arc<str>, Status> {
     let known = sounds.get_key_value(name).map(|(name, _)| name.clone());
     known.ok_or_else(|| Status::invalid_argument(format!("there is no [[sound]] {name:?}")))
 }
 
-fn gather(request: &pb::ChangeCallRequest, sounds: &Sounds) -> Result<Prompt, Status> {
+pub(super) fn gather(request: &pb::ChangeCallRequest, sounds: &Sounds) -> Result<Prompt, Status> {
     let count = match usize::try_from(request.count) {
         Ok(0) => DIGITS_MAX,
         Ok(count) if count <= DIGITS_MAX => count,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_client::ClusterClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
+use sbc_proto::words::MemberState;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
@@ -31,7 +32,7 @@ pub(super) struct Stop {
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct View {
-    own: Option<String>,
+    own: Option<MemberState>,
     /// Other members, whatever their state.
     others: usize,
     /// Other members that are up and do not drain.
@@ -48,18 +49,24 @@ impl View {
     fn of(status: &pb::ClusterStatusReply) -> View {
         let others = || status.nodes.iter().filter(|node| node.id != status.id);
         View {
-            own: status.nodes.iter().find(|n| n.id == status.id).map(|n| n.state.clone()),
+            own: status
+                .nodes
+                .iter()
+                .find(|n| n.id == status.id)
+                .and_then(|n| MemberState::named(&n.state)),
             others: others().count(),
-            others_up: others().filter(|node| node.state == "up").count(),
-            others_busy: others().filter(|n| n.state != "drained" && n.state != "down").count(),
-            others_down: others().filter(|n| n.state == "down").map(|n| n.id).collect(),
+            others_up: others().filter(|node| node.is(MemberState::Up)).count(),
+            others_busy: others()
+                .filter(|n| !n.is(MemberState::Drained) && !n.is(MemberState::Down))
+                .count(),
+            others_down: others().filter(|n| n.is(MemberState::Down)).map(|n| n.id).collect(),
             dialogs: status.dialogs,
             quorum: status.quorum,
         }
     }
 
     fn is_drained(&self) -> bool {
-        self.own.as_deref() == Some("drained")
+        self.own == Some(MemberState::Drained)
     }
 
     /// Whether the others' calls still need this node: without its vote there is no majority, and

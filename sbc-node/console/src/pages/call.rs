@@ -9,6 +9,7 @@ use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
 use sbc_proto::admin::v1::history_client::HistoryClient;
+use sbc_proto::words::CallAction;
 use sbc_record::{CallRecord, Disposition, Side, story};
 
 use super::calls;
@@ -141,17 +142,17 @@ fn live_page<'a>(
 ) -> LivePage<'a> {
     let call = reply.summary.clone().unwrap_or_default();
     let is_up = call.answered_ms > 0;
-    let button = |label, action| {
+    let button = |label, action: CallAction| {
         visit.button(
             "/change/call",
             label,
-            &[("node", node), ("id", &call.id), ("action", action)],
+            &[("node", node), ("id", &call.id), ("action", action.as_str())],
             "",
         )
     };
     let mut buttons = calls::hang_up(visit, node, &call);
     if is_up {
-        buttons = button("Hold", "hold") + button("Resume", "resume") + buttons;
+        buttons = button("Hold", CallAction::Hold) + button("Resume", CallAction::Resume) + buttons;
     }
     let mut facts = Facts::default();
     facts.add("State", state(&call.state) + format!(" for {}", words::span(calls::live_ms(&call))));

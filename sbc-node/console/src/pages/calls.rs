@@ -4,6 +4,7 @@ use sbc_files::time::unix_ms;
 use sbc_files::{names, printable};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
+use sbc_record::Disposition;
 
 use super::totals;
 use crate::ask::{Ask, rpc};
@@ -98,7 +99,7 @@ pub(super) fn past_table(calls: &[pb::PastCall], empty: &'static str) -> Table {
     let titles = ["Began", "Caller", "Called", "Trunks", "Outcome", "Why", "Talked", "MOS"];
     let mut table = Table::new(&titles, empty).wide(5).numbers(6..8).narrow(&[1, 2, 4], &[0, 5]);
     for call in calls {
-        let is_answered = call.outcome == "answered";
+        let is_answered = Disposition::named(&call.outcome) == Some(Disposition::Answered);
         let cells = [
             Time::short(call.started_ms).into(),
             caller(&call.caller, &call.caller_name),

@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::calls_client::CallsClient;
+use sbc_proto::words::CallAction;
 use serde::Deserialize;
 
 use super::calls;
@@ -66,10 +67,10 @@ async fn carry_out(ask: &Ask, change: &Change) -> Result<String, String> {
             false => Err(format!("Node {node} no longer has this call.")),
         };
     }
-    let done = match action.as_str() {
-        "hold" => "The call is being put on hold.".to_owned(),
-        "resume" => "The call is being resumed.".to_owned(),
-        "transfer" => format!("The {side} is being transferred to {to}."),
+    let done = match CallAction::named(action) {
+        Some(CallAction::Hold) => "The call is being put on hold.".to_owned(),
+        Some(CallAction::Resume) => "The call is being resumed.".to_owned(),
+        Some(CallAction::Transfer) => format!("The {side} is being transferred to {to}."),
         _ => return Err(format!("There is no action {action:?} for a call.")),
     };
     let request = pb::ChangeCallRequest {
