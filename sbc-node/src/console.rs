@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use futures_util::future::BoxFuture;
 use sbc_cluster::Command;
-use sbc_console::{Role, Settings, SingleSignOn, oidc};
+use sbc_console::{Role, Settings, Shortfall, SingleSignOn, UnauditedChange, oidc};
 use sbc_files::time::unix_ms;
 use sbc_files::tls;
 use tokio::runtime::Runtime;
@@ -16,6 +16,7 @@ use tonic::transport::Channel;
 use crate::admin;
 use crate::config::{ConsoleConfig, OidcConfig};
 use crate::node::Context;
+use crate::node::audit::{Actor, Change, Outcome, Via};
 use crate::store::items::ClusterItems;
 use crate::store::members;
 
@@ -108,6 +109,18 @@ impl sbc_console::Cluster for Host {
         }
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
         nodes
+    }
+
+    fn audit(&self, change: UnauditedChange) {
+        let UnauditedChange { account, source, action, form, shortfall } = change;
+        let actor = Actor { via: Via::Console, account, source: source.to_string() };
+        let subject = admin::access::subject(&serde_json::json!(form));
+        let outcome = match shortfall {
+            Shortfall::Refused(reason) => Outcome::Refused(reason),
+            Shortfall::Failed(reason) => Outcome::Failed(reason),
+            Shortfall::Unconfirmed(reason) => Outcome::Unconfirmed(reason),
+        };
+        self.context.audit(&Change { actor, action, subject }, &outcome);
     }
 
     fn session(&self, key: &str) -> Option<String> {

@@ -12,7 +12,9 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::cluster::{ACCOUNT_KEY, Node, RECORDINGS_KEY, ROLE_KEY, SOURCE_KEY};
+use crate::cluster::{
+    ACCOUNT_KEY, AUDITED_KEY, Node, RECORDINGS_KEY, ROLE_KEY, SOURCE_KEY, Shortfall,
+};
 use crate::role::Role;
 
 /// The timeout for data that a node has in memory.
@@ -107,12 +109,14 @@ pub(crate) struct Ask {
     nodes: Vec<Node>,
     pub(crate) person: Person,
     gaps: Mutex<Vec<Gap>>,
+    /// `None` until a change is sent.
+    unaudited: Mutex<Option<Vec<Shortfall>>>,
 }
 
 impl Ask {
     pub(crate) fn new(mut nodes: Vec<Node>, person: Person) -> Ask {
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
-        Ask { nodes, person, gaps: Mutex::default() }
+        Ask { nodes, person, gaps: Mutex::default(), unaudited: Mutex::default() }
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -163,7 +167,8 @@ impl Ask {
         change: impl Question<T>,
     ) -> Result<T, String> {
         let result = self.send(name, &change, CHANGE_WITHIN).await;
-        result.map_err(|status| format!("Node {name}: {}.", words(&status)))
+        self.note_change(name, &result);
+        result.map_err(|status| failure(name, &status))
     }
 
     /// Sends a change to all nodes. Returns the replies, and a sentence for each node that failed.
@@ -171,9 +176,10 @@ impl Ask {
         let mut replies = Vec::new();
         let mut failures = Vec::new();
         for (name, result) in self.send_to_all(&change, CHANGE_WITHIN).await {
+            self.note_change(name, &result);
             match result {
                 Ok(reply) => replies.push(reply),
-                Err(status) => failures.push(format!("Node {name}: {}.", words(&status))),
+                Err(status) => failures.push(failure(name, &status)),
             }
         }
         (replies, failures)
@@ -189,7 +195,28 @@ impl Ask {
         limit: Duration,
     ) -> Result<T, Status> {
         let result = self.send(self.here(), &question, limit).await;
+        self.note_change(self.here(), &result);
         result.map_err(|status| Status::new(status.code(), words(&status)))
+    }
+
+    /// Notes the result of a change for the audit log.
+    fn note_change<T>(&self, name: &str, result: &Result<T, Status>) {
+        let mut unaudited = self.unaudited.lock().unwrap_or_else(PoisonError::into_inner);
+        let unaudited = unaudited.get_or_insert_default();
+        let Err(status) = result else { return };
+        if status.metadata().contains_key(AUDITED_KEY) {
+            return;
+        }
+        let may_have_arrived = is_of_transport(status) || status.code() == Code::DeadlineExceeded;
+        unaudited.push(match may_have_arrived {
+            true => Shortfall::Unconfirmed(failure(name, status)),
+            false => Shortfall::Failed(failure(name, status)),
+        });
+    }
+
+    /// The failures of changes that their node has not audited; `None` if no change was sent.
+    pub(crate) fn unaudited_changes(&self) -> Option<Vec<Shortfall>> {
+        self.unaudited.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn gaps(&self) -> Vec<Gap> {
@@ -275,12 +302,14 @@ impl Ask {
     }
 }
 
+fn failure(node: &str, status: &Status) -> String {
+    format!("Node {node}: {}.", words(status))
+}
+
 fn words(status: &Status) -> String {
-    // Only errors of the transport have a source; their own text is "transport error".
-    let is_transport = std::error::Error::source(status).is_some();
     match status.code() {
         Code::Unimplemented => "does not answer this question yet (an earlier release)".to_owned(),
-        _ if is_transport => "cannot be reached".to_owned(),
+        _ if is_of_transport(status) => "cannot be reached".to_owned(),
         code if status.message().is_empty() => code.description().to_owned(),
         _ => status.message().trim_end_matches('.').to_owned(),
     }
@@ -302,3 +331,8 @@ macro_rules! covered {
 }
 covered!(SearchCallsReply, PastCallReply, CurvesReply, TrunkSumsReply, AlarmsReply);
 covered!(RegistrationChangesReply, AuditReply);
+
+/// Only errors of the transport have a source; their own text is "transport error".
+fn is_of_transport(status: &Status) -> bool {
+    std::error::Error::source(status).is_some()
+}

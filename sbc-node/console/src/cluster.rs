@@ -1,5 +1,8 @@
 //! The console's interface to the node that serves it.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 use futures_util::future::BoxFuture;
 use tonic::transport::Channel;
 
@@ -24,13 +27,36 @@ pub struct Node {
     pub channel: Result<Channel, String>,
 }
 
-/// The members of the cluster, and its table of sessions.
+/// A change that no node has audited, because it has reached none, or got no answer.
+pub struct UnauditedChange {
+    /// `None` without a session.
+    pub account: Option<String>,
+    pub source: IpAddr,
+    /// The method and the path of the request.
+    pub action: String,
+    /// All fields of the form, secrets included.
+    pub form: BTreeMap<String, String>,
+    pub shortfall: Shortfall,
+}
+
+/// The reason why a change was not made, or is not known to be made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Shortfall {
+    Refused(String),
+    Failed(String),
+    Unconfirmed(String),
+}
+
+/// The members of the cluster, its table of sessions, and this node's audit log.
 ///
 /// The key of a session is the hash of its cookie in 64 hexadecimal digits. Its value is text of
 /// less than 1 KiB.
 pub trait Cluster: Send + Sync + 'static {
     /// All members, this node included. It is called for each page and must not wait.
     fn nodes(&self) -> Vec<Node>;
+
+    /// Writes a change to the audit log. It must not wait.
+    fn audit(&self, change: UnauditedChange);
 
     /// Reads a session from this node's copy of the table.
     fn session(&self, key: &str) -> Option<String>;

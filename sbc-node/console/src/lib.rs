@@ -27,7 +27,10 @@ pub use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-pub use cluster::{ACCOUNT_KEY, AUDITED_KEY, Cluster, Node, RECORDINGS_KEY, ROLE_KEY, SOURCE_KEY};
+pub use cluster::{
+    ACCOUNT_KEY, AUDITED_KEY, Cluster, Node, RECORDINGS_KEY, ROLE_KEY, SOURCE_KEY, Shortfall,
+    UnauditedChange,
+};
 pub use role::{Rights, Role, UnknownRole};
 pub use settings::{Settings, SingleSignOn};
 

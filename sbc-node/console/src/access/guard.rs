@@ -1,5 +1,6 @@
 //! The checks before each page, and the headers after it.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +14,8 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form};
 use data_encoding::BASE64URL_NOPAD;
 use sbc_files::time::unix_ms;
-use serde::Deserialize;
 
+use super::audit::Attempt;
 use super::cookie::Cookie;
 use super::entrance::Entrance;
 use super::gate::{Gate, PAGES_MAX};
@@ -66,28 +67,37 @@ pub(crate) async fn guard(
 ) -> Response {
     let (mut parts, mut body) = request.into_parts();
     let entrance = gate.entrances.of(&parts.headers);
+    let is_change = needed > Role::View && !is_reading(&parts);
+    let log = is_change.then_some(&*gate.cluster);
+    let mut attempt = Attempt::new(log, &parts, remote.ip().to_canonical());
     let Some(visit) = identify(&gate, &entrance, &parts, remote).await else {
+        attempt.refused("There is no session.");
         return to_login(&gate, &entrance, &parts);
     };
-    if !visit.may(needed) {
-        let Person { account, role, .. } = &visit.ask.person;
-        tracing::info!(account, %role, path = parts.uri.path(), "the console refused a change");
-        return refuse(&visit, &format!("This needs the role {needed}, and yours is {role}."));
-    }
+    attempt.account = Some(visit.ask.person.account.clone());
     let Ok(_permit) = gate.pages.try_acquire() else {
         let what = format!("This node is making {PAGES_MAX} pages at once, which is its limit.");
+        attempt.refused(&what);
         let note = Note::new(Tone::Warn, what).advice("Try again, or use another node.");
         return visit.problem(StatusCode::SERVICE_UNAVAILABLE, "Busy", note);
     };
+    let mut checked = check_role(&visit, needed);
     if !is_reading(&parts) {
-        match check_change(&entrance, &visit, &parts.headers, body).await {
-            Ok(form) => body = Body::from(form),
-            Err(why) => return refuse(&visit, &why),
-        }
+        let form = read_form(&parts.headers, body).await;
+        checked = checked.and(check_form(&entrance, &visit, &parts.headers, form.as_ref()));
+        let (bytes, fields) = form.unwrap_or_default();
+        body = Body::from(bytes);
+        attempt.form = fields;
+    }
+    if let Err(why) = checked {
+        attempt.refused(&why);
+        return refuse(&visit, &why);
     }
     let shows_outcome = visit.outcome.is_some();
-    parts.extensions.insert(Arc::new(visit));
+    let visit = Arc::new(visit);
+    parts.extensions.insert(Arc::clone(&visit));
     let mut response = next.run(Request::from_parts(parts, body)).await;
+    attempt.handled(&visit.ask, &response);
     if let Some(outcome) = response.extensions_mut().remove::<ChangeNotice>() {
         entrance.cookies.set(&mut response, Cookie::Outcome, &encode(outcome));
     } else if shows_outcome {
@@ -149,29 +159,41 @@ fn refuse(visit: &Visit, why: &str) -> Response {
     visit.problem(StatusCode::FORBIDDEN, "Not allowed", note)
 }
 
-#[derive(Deserialize)]
-struct Proof {
-    token: String,
+fn check_role(visit: &Visit, needed: Role) -> Result<(), String> {
+    match visit.may(needed) {
+        true => Ok(()),
+        false => {
+            Err(format!("This needs the role {needed}, and yours is {}.", visit.ask.person.role))
+        }
+    }
 }
 
-/// Returns the form if a page of this session has sent it.
-async fn check_change(
-    entrance: &Entrance,
-    visit: &Visit,
-    headers: &HeaderMap,
-    body: Body,
-) -> Result<Bytes, String> {
-    entrance.check_origin(headers)?;
-    let form = tokio::time::timeout(FORM_WITHIN, to_bytes(body, FORM_BYTES_MAX)).await;
-    let Ok(Ok(form)) = form else {
-        return Err("The form is larger than 1 MiB, or did not arrive completely.".to_owned());
-    };
+/// A form as it has arrived, and its fields.
+type SentForm = (Bytes, BTreeMap<String, String>);
+
+/// `None` if the form is too large or incomplete. A body of another type has no fields.
+async fn read_form(headers: &HeaderMap, body: Body) -> Option<SentForm> {
+    let form =
+        tokio::time::timeout(FORM_WITHIN, to_bytes(body, FORM_BYTES_MAX)).await.ok()?.ok()?;
     let mut copy = Request::new(Body::from(form.clone()));
     *copy.method_mut() = Method::POST;
     *copy.headers_mut() = headers.clone();
-    match Form::<Proof>::from_request(copy, &()).await {
-        Ok(Form(proof)) if secret::same(&proof.token, &visit.token) => Ok(form),
-        _ => Err("The form belongs to another session. Load its page again.".to_owned()),
+    let fields = Form::<BTreeMap<String, String>>::from_request(copy, &()).await;
+    Some((form, fields.map(|Form(fields)| fields).unwrap_or_default()))
+}
+
+/// Checks that a page of this session has sent the form.
+fn check_form(
+    entrance: &Entrance,
+    visit: &Visit,
+    headers: &HeaderMap,
+    form: Option<&SentForm>,
+) -> Result<(), String> {
+    entrance.check_origin(headers)?;
+    let (_, fields) = form.ok_or("The form is larger than 1 MiB, or did not arrive completely.")?;
+    match fields.get("token").is_some_and(|token| secret::same(token, &visit.token)) {
+        true => Ok(()),
+        false => Err("The form belongs to another session. Load its page again.".to_owned()),
     }
 }
 

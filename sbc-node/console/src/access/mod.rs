@@ -1,5 +1,6 @@
 //! Access to the console: signing in, sessions, and the checks before each page.
 
+mod audit;
 pub(crate) mod cookie;
 mod entrance;
 pub(crate) mod gate;

@@ -1,6 +1,6 @@
 //! Changes: the roles that may make them, the nodes that get them, and the notice on the next page.
 
-use sbc_console::Role;
+use sbc_console::{AUDITED_KEY, Role, UnauditedChange};
 use sbc_proto::admin::v1 as pb;
 use tonic::Status;
 
@@ -146,4 +146,48 @@ async fn a_refused_change_is_explained_once_on_the_page_it_came_from() {
     assert!(!browser.get("/trunks/alpha").await.html.contains("Node n2: no trunk"));
     let asked = site.node(0).requests("Trunks/Disable");
     assert_eq!(asked, [r#"by operate as operate: TrunkRequest { name: "alpha" }"#]);
+}
+
+#[tokio::test]
+async fn the_console_audits_each_change_that_no_node_has_audited() {
+    let site = Site::start().await;
+    let take = || -> Vec<String> {
+        let changes = std::mem::take(&mut *site.cluster.audited.lock().unwrap());
+        let line = |change: UnauditedChange| {
+            let (account, action) = (change.account.unwrap_or_default(), change.form.get("action"));
+            format!("{account}|{}|{action:?}|{:?}", change.action, change.shortfall)
+        };
+        changes.into_iter().map(line).collect()
+    };
+    let mut viewer = site.signed_in(Role::View).await;
+    let mut stranger = viewer.clone();
+    stranger.cookies.clear();
+    let mut administrator = site.signed_in(Role::Administer).await;
+    for Change { path, fields, .. } in CHANGES {
+        viewer.submit(path, fields).await;
+        stranger.post(path, fields).await;
+        administrator.post(path, fields).await;
+        administrator.submit(path, fields).await;
+        let lines = take();
+        assert_eq!(lines.len(), 3, "{lines:?}");
+        for (line, account) in lines.iter().zip(["view", "", "administer"]) {
+            let is_refused = line.contains("|Refused(");
+            assert!(is_refused && line.starts_with(&format!("{account}|POST {path}|")), "{line}");
+        }
+    }
+
+    let trunk = |action| [("name", "alpha"), ("action", action)];
+    administrator.submit("/change/trunk", &trunk("melt")).await;
+    site.node(0).on("Trunks/Disable", |_: pb::TrunkRequest| {
+        let mut status = Status::not_found("no trunk alpha");
+        status.metadata_mut().insert(AUDITED_KEY, "yes".parse().unwrap());
+        Err::<pb::TrunkReply, _>(status)
+    });
+    *site.node(1).channel.lock().unwrap() = Err("is down".to_owned());
+    administrator.submit("/change/trunk", &trunk("disable")).await;
+    let expected = [
+        r#"Some("melt")|Refused("There is no action \"melt\" for a trunk.")"#,
+        r#"Some("disable")|Failed("Node n2: is down.")"#,
+    ];
+    assert_eq!(take(), expected.map(|rest| format!("administer|POST /change/trunk|{rest}")));
 }

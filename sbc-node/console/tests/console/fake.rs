@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use axum::http;
-use sbc_console::{ACCOUNT_KEY, BoxFuture, Cluster, Node, ROLE_KEY};
+use sbc_console::{ACCOUNT_KEY, BoxFuture, Cluster, Node, ROLE_KEY, UnauditedChange};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::body::Body;
@@ -114,6 +114,7 @@ pub(crate) struct FakeCluster {
     pub(crate) nodes: Vec<FakeNode>,
     pub(crate) sessions: Mutex<HashMap<String, String>>,
     pub(crate) lacks_majority: AtomicBool,
+    pub(crate) audited: Mutex<Vec<UnauditedChange>>,
 }
 
 /// The cluster as its node with this index sees it.
@@ -140,6 +141,10 @@ impl Cluster for Member {
             channel: node.channel.lock().unwrap().clone(),
         };
         self.0.nodes.iter().enumerate().map(node).collect()
+    }
+
+    fn audit(&self, change: UnauditedChange) {
+        self.0.audited.lock().unwrap().push(change);
     }
 
     fn session(&self, key: &str) -> Option<String> {
