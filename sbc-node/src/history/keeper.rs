@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use sbc_core::call_id::CallId;
 use sbc_edge::telemetry::tap::{Observed, Share};
+use sbc_edge::telemetry::trace::Note;
 use sbc_files::time::unix_ms;
 use sbc_history::{Settings, Writer};
 use sbc_policy::accounting::Follower;
@@ -169,7 +170,8 @@ impl Keeper {
                     lock(&self.shared.own).push(now_ms, trace.call, Rung::message(trace));
                 }
                 Observed::Digit { at_ms, call, side } => {
-                    let note = events::note(at_ms, call, Some(side), "DTMF digit".to_owned());
+                    let note =
+                        events::note(at_ms, call, Some(side), Note::Digit(side).text().to_owned());
                     lock(&self.shared.own).push(now_ms, call, Rung::Event(Box::new(note)));
                 }
                 Observed::Registration { at_ms, changed } => {
@@ -224,7 +226,7 @@ impl Keeper {
             }
             let now_ms = unix_ms();
             let mut table = lock(table);
-            due.iter().for_each(|(call, _)| table.close(now_ms, *call));
+            due.iter().for_each(|(call, _)| table.note_stored(now_ms, *call));
             table.forget_closed(now_ms);
             more |= due.len() == LADDERS_MAX;
         }
@@ -265,6 +267,10 @@ impl Keeper {
                 drop(reply.send(self.write(|writer| writer.confirm(receipt))))
             }
             Job::Erase(mut erasure, reply) => {
+                // Both parts of a ladder in memory would otherwise be stored after the erasure.
+                for _part in 0..2 {
+                    while self.store_ladders(END_OF_TIME_MS) {}
+                }
                 let result = self.write(|writer| writer.erase(&mut erasure));
                 drop(reply.send(result.map(|()| erasure)));
             }

@@ -2,7 +2,8 @@
 //! its ladder is worth storing.
 //!
 //! Call [`Ladders::push`] for each message and [`Ladders::end`] for each CDR, then store what
-//! [`Ladders::due`] returns and confirm it by [`Ladders::close`]. Times are Unix milliseconds.
+//! [`Ladders::due`] returns and confirm it by [`Ladders::note_stored`].
+//! Times are Unix milliseconds.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 const OVERHEAD_BYTES: usize = 192;
 /// A call's CDR is written at its BYE or rejection. The last responses arrive within this time.
 const LAST_ANSWERS_MS: u64 = 1_000;
-/// The time for which retransmissions start no new ladder after one was closed: a little more than
+/// The last retransmissions come within this time after a ladder was closed: a little more than
 /// 64·T1.
 const RETRANSMISSIONS_MS: u64 = 40_000;
 /// Another node gets the messages of a call once they are this old. Most failed calls are over by then.
@@ -51,7 +52,10 @@ impl Rung {
         match self {
             Rung::Message(trace) => {
                 let mut event = events::trace(trace);
-                event.message.truncate(MESSAGE_BYTES_MAX);
+                if event.message.len() > MESSAGE_BYTES_MAX {
+                    event.message.truncate(MESSAGE_BYTES_MAX);
+                    event.summary.push_str(", cut");
+                }
                 event
             }
             Rung::Event(event) => (**event).clone(),
@@ -84,7 +88,10 @@ enum State {
     InProgress,
     /// To be stored once the last answers have come.
     Ended,
-    /// Stored or dropped. The ladder is empty and takes no more messages.
+    /// Its rungs so far are stored. Later ones, such as the retransmissions of a BYE that gets no
+    /// answer, are stored as a second part.
+    Stored,
+    /// Complete or dropped. The ladder is empty and takes no more messages.
     Closed,
 }
 
@@ -108,8 +115,9 @@ pub(super) struct Ladders {
     by_age: BTreeSet<(u64, CallId)>,
     /// The calls with unshared rungs, by the time of the first one.
     unshared: VecDeque<(u64, CallId)>,
-    /// The ended and the closed calls, ordered by the time at which they entered that state.
+    /// The ended, the stored and the closed calls, ordered by the time at which they entered that state.
     ended: VecDeque<(u64, CallId)>,
+    stored: VecDeque<(u64, CallId)>,
     closed: VecDeque<(u64, CallId)>,
     bytes: usize,
     bytes_max: usize,
@@ -124,6 +132,7 @@ impl Ladders {
             by_age: BTreeSet::new(),
             unshared: VecDeque::new(),
             ended: VecDeque::new(),
+            stored: VecDeque::new(),
             closed: VecDeque::new(),
             bytes: 0,
             bytes_max,
@@ -170,7 +179,7 @@ impl Ladders {
             && let Some((_, oldest)) = self.by_age.first().copied()
         {
             let dropped = self.remove(oldest);
-            self.evicted += u64::from(dropped.is_some_and(|ladder| ladder.state != State::Closed));
+            self.evicted += u64::from(dropped.is_some_and(|ladder| !ladder.rungs.is_empty()));
         }
     }
 
@@ -209,7 +218,24 @@ impl Ladders {
         }
     }
 
-    /// The ladder is stored, or not wanted.
+    /// The rungs that [`Ladders::due`] has returned are stored.
+    pub(super) fn note_stored(&mut self, now_ms: u64, call: CallId) {
+        let Some(ladder) = self.ladders.get_mut(&call) else { return };
+        match ladder.state {
+            State::Ended => {
+                ladder.state = State::Stored;
+                ladder.left_out = 0;
+                let rungs = std::mem::take(&mut ladder.rungs);
+                self.bytes -= rungs.iter().map(Rung::bytes).sum::<usize>();
+                self.stored.push_back((now_ms, call));
+            }
+            State::Stored => self.close(now_ms, call),
+            // It has come back from another node in the meantime.
+            State::InProgress | State::Closed => {}
+        }
+    }
+
+    /// The ladder is complete, or not wanted.
     pub(super) fn close(&mut self, now_ms: u64, call: CallId) {
         if let Some(ladder) = self.ladders.get_mut(&call)
             && ladder.state != State::Closed
@@ -238,7 +264,8 @@ impl Ladders {
         }
     }
 
-    /// At most `max` ladders of ended calls whose last answers have come by `now_ms`.
+    /// At most `max` ladders of ended calls whose last answers have come by `now_ms`, or their
+    /// second parts.
     pub(super) fn due(&mut self, now_ms: u64, max: usize) -> Vec<(CallId, Vec<Rung>)> {
         let mut due = Vec::new();
         while due.len() < max
@@ -247,6 +274,16 @@ impl Ladders {
         {
             if self.ladders.get(&call).is_some_and(|ladder| ladder.state == State::Ended) {
                 due.push((call, self.rungs(call)));
+            }
+        }
+        while due.len() < max
+            && let Some((stored_ms, call)) =
+                self.stored.pop_front_if(|(at_ms, _)| *at_ms + RETRANSMISSIONS_MS <= now_ms)
+        {
+            match self.ladders.get(&call).filter(|ladder| ladder.state == State::Stored) {
+                Some(ladder) if ladder.rungs.is_empty() => self.close(stored_ms, call),
+                Some(_) => due.push((call, self.rungs(call))),
+                None => {}
             }
         }
         due
@@ -308,18 +345,35 @@ mod tests {
     }
 
     #[test]
-    fn a_ladder_waits_for_the_last_answer_and_ignores_later_retransmissions() {
+    fn a_ladder_waits_for_the_last_answer_and_later_retransmissions_are_a_second_part() {
         let mut ladders = Ladders::new(1 << 20);
         ladders.push(0, CALL, rung("BYE"));
         ladders.end(10, CALL);
         ladders.push(20, CALL, rung("200"));
         assert!(ladders.due(LAST_ANSWERS_MS, 9).is_empty());
         assert_eq!(texts(&ladders.due(10 + LAST_ANSWERS_MS, 9)), ["BYE", "200"]);
-        ladders.close(2_000, CALL);
-        ladders.push(3_000, CALL, rung("BYE"));
-        assert!(!ladders.is_in_progress(CALL) && ladders.rungs(CALL).is_empty());
-        ladders.forget_closed(2_000 + RETRANSMISSIONS_MS);
+        ladders.note_stored(2_000, CALL);
+        ladders.push(3_000, CALL, rung("BYE again"));
+        assert!(!ladders.is_in_progress(CALL) && ladders.due(9_000, 9).is_empty());
+        let later_ms = 2_000 + RETRANSMISSIONS_MS;
+        assert_eq!(texts(&ladders.due(later_ms, 9)), ["BYE again"]);
+        ladders.note_stored(later_ms, CALL);
+        ladders.push(later_ms, CALL, rung("too late"));
+        assert!(ladders.rungs(CALL).is_empty());
+        ladders.forget_closed(later_ms + RETRANSMISSIONS_MS);
         assert_eq!((ladders.figures(), ladders.by_age.len()), ((0, 0), 0));
+    }
+
+    #[test]
+    fn a_ladder_without_later_messages_has_no_second_part() {
+        let mut ladders = Ladders::new(1 << 20);
+        ladders.push(0, CALL, rung("BYE"));
+        ladders.end(0, CALL);
+        assert_eq!(ladders.due(LAST_ANSWERS_MS, 9).len(), 1);
+        ladders.note_stored(0, CALL);
+        assert!(ladders.due(RETRANSMISSIONS_MS, 9).is_empty());
+        ladders.forget_closed(RETRANSMISSIONS_MS);
+        assert_eq!(ladders.figures(), (0, 0));
     }
 
     #[test]
