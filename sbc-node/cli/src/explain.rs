@@ -44,9 +44,7 @@ pub(super) async fn with_ladder(channel: Channel, id: &str, full: bool, json: bo
     if past.ladder.is_empty() {
         println!("The messages of this call were not kept: see `ladders` in `[history]`.");
     }
-    for event in &past.ladder {
-        ladder::print(event, full);
-    }
+    ladder::print_all(&past.ladder, full);
     Ok(())
 }
 

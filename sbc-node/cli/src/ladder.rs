@@ -1,10 +1,12 @@
-//! The ladder of a call: caller on the left, the SBC in the middle, callee on the right.
+//! The ladder of a call: caller on the left, the SBC in the middle, callee (B) and recorders (R) on
+//! the right.
 //!
 //! ```text
 //! 12:00:00.123  A 192.0.2.1:5060      ── INVITE (SDP) ──────────▶ SBC
 //! 12:00:00.125                                                    SBC ── INVITE (SDP) ──▶ B 10.0.0.2:5060
 //! ```
 
+use sbc_export::rungs::{self, Rung};
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 
@@ -13,25 +15,39 @@ const ARROW: usize = 34;
 /// Width of a peer's address.
 const PEER: usize = 24;
 
-/// Prints one event; `full` adds the message below it.
+/// Prints a whole ladder, with its retransmissions folded.
+pub(super) fn print_all(events: &[pb::TraceEvent], full: bool) {
+    if rungs::lacks_beginning(events) {
+        println!("{}.", rungs::BEGINNING_MISSING);
+    }
+    rungs::fold(events).iter().for_each(|rung| print_rung(rung, full));
+}
+
+/// Prints one event of a live trace; `full` adds the message below it.
 pub(super) fn print(event: &pb::TraceEvent, full: bool) {
-    println!("{}", line(event));
+    print_rung(&Rung::new(event), full);
+}
+
+fn print_rung(rung: &Rung<'_>, full: bool) {
+    println!("{}", line(rung));
     if full {
-        for row in String::from_utf8_lossy(&event.message).lines() {
+        for row in String::from_utf8_lossy(&rung.event.message).lines() {
             println!("    {row}");
         }
     }
 }
 
-fn line(event: &pb::TraceEvent) -> String {
+fn line(rung: &Rung<'_>) -> String {
+    let event = rung.event;
     let clock = Utc(event.at_ms).to_string();
     let clock = clock.get(11..23).unwrap_or(&clock).to_owned();
     if !event.note.is_empty() {
-        return format!("{clock}  {} -- {}", event.call, event.note);
+        let side = if event.side.is_empty() { String::new() } else { format!("{}: ", event.side) };
+        return format!("{clock}  {} -- {side}{}", event.call, event.note);
     }
     // On the left side an inbound message goes right, on the right side it goes left.
     let rightwards = (event.side == "A") == event.inbound;
-    let arrow = arrow(&event.summary, rightwards);
+    let arrow = arrow(&rung.label(), rightwards);
     let peer = format!("{} {}", event.side, event.remote);
     let mut text = if event.side == "A" {
         format!("{clock}  {peer:<PEER$} {arrow} SBC")
@@ -40,6 +56,9 @@ fn line(event: &pb::TraceEvent) -> String {
     };
     if !event.rules.is_empty() {
         text.push_str(&format!("  [changed by {}]", event.rules.join(", ")));
+    }
+    if let Some(retransmissions) = rung.retransmissions() {
+        text.push_str(&format!("  [{retransmissions}]"));
     }
     text
 }
@@ -79,10 +98,10 @@ mod tests {
     #[test]
     fn arrows_point_the_way_the_message_went_and_columns_line_up() {
         let lines = [
-            line(&event("A", true, "INVITE (SDP)")),
-            line(&event("B", false, "INVITE (SDP)")),
-            line(&event("B", true, "180 Ringing (INVITE)")),
-            line(&event("A", false, "180 Ringing (INVITE)")),
+            line(&Rung::new(&event("A", true, "INVITE (SDP)"))),
+            line(&Rung::new(&event("B", false, "INVITE (SDP)"))),
+            line(&Rung::new(&event("B", true, "180 Ringing (INVITE)"))),
+            line(&Rung::new(&event("A", false, "180 Ringing (INVITE)"))),
         ];
         let expected = [
             "12:00:00.123  A 192.0.2.1:5060         ── INVITE (SDP) ─────────────────▶ SBC",

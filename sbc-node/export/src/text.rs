@@ -4,17 +4,24 @@ use sbc_files::printable;
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 
+use crate::rungs::{self, Rung};
+
 /// `gaps` are the reasons why messages may be missing.
 pub fn transcript(story: &str, gaps: &[String], ladder: &[pb::TraceEvent]) -> String {
     let mut paragraphs = vec![story.trim_end().to_owned()];
     paragraphs.extend(gaps.iter().map(|gap| format!("INCOMPLETE: {}", printable::line(gap))));
-    paragraphs.extend(ladder.iter().map(paragraph));
+    if rungs::lacks_beginning(ladder) {
+        paragraphs.push(format!("INCOMPLETE: {}", rungs::BEGINNING_MISSING));
+    }
+    paragraphs.extend(rungs::fold(ladder).iter().map(paragraph));
     paragraphs.retain(|paragraph| !paragraph.is_empty());
     printable::document(&format!("{}\n", paragraphs.join("\n\n")))
 }
 
-fn paragraph(event: &pb::TraceEvent) -> String {
+fn paragraph(rung: &Rung<'_>) -> String {
+    let event = rung.event;
     let mut lines = vec![printable::line(&heading(event)).into_owned()];
+    lines.extend(rung.retransmissions().map(|times| format!("Also {times}")));
     if !event.rules.is_empty() {
         lines.push(format!("Changed by {}", event.rules.join(", ")));
     }
@@ -27,7 +34,11 @@ fn paragraph(event: &pb::TraceEvent) -> String {
 
 fn heading(event: &pb::TraceEvent) -> String {
     let time = Utc(event.at_ms);
-    let leg = if event.side.is_empty() { String::new() } else { format!("  leg {}", event.side) };
+    let leg = match event.side.as_str() {
+        "" => String::new(),
+        "R" => "  recorder".to_owned(),
+        side => format!("  leg {side}"),
+    };
     if event.message.is_empty() {
         return format!("{time}{leg}  {}", event.note);
     }

@@ -88,7 +88,7 @@ pub(super) fn ladder(record: &CallRecord, events: &[pb::TraceEvent]) -> Ladder {
     // At the end the node notes what each side has sent. The record says the same, and is drawn below.
     let ended_ms = record.ended.map_or(u64::MAX, |ended| ended.0);
     let mut events = events.to_vec();
-    events.retain(|own| own.note.is_empty() || own.side.is_empty() || own.at_ms < ended_ms);
+    events.retain(|own| own.note.is_empty() || own.side.is_empty() || own.at_ms != ended_ms);
     // Two nodes may have noted the same takeover.
     events.dedup_by(|own, before| {
         !own.note.is_empty() && own.side.is_empty() && own.note == before.note

@@ -1,8 +1,9 @@
 //! The messages of a call as one picture: the caller on the left, then the SBC, then each target
-//! that was tried.
+//! that was tried, and each recorder.
 
 use askama::Template;
 use askama::filters::HtmlSafe;
+use sbc_export::rungs::{self, Rung};
 use sbc_proto::admin::v1 as pb;
 
 use super::inline::Inline;
@@ -65,17 +66,19 @@ impl Ladder {
         let lane = |name: &str| Lane { name: name.to_owned(), address: String::new() };
         let mut ladder = Ladder { lanes: vec![lane("Caller"), lane("SBC")], rows: Vec::new() };
         let mut latest_target = SBC;
-        for (index, event) in events.iter().enumerate() {
-            if !event.note.is_empty() {
-                ladder.rows.push(note(event, latest_target));
+        if let Some(first) = events.first().filter(|_| rungs::lacks_beginning(events)) {
+            ladder.note(first.at_ms, rungs::BEGINNING_MISSING.to_owned());
+        }
+        for rung in rungs::fold(events) {
+            if !rung.event.note.is_empty() {
+                ladder.rows.push(note(rung.event, latest_target));
                 continue;
             }
-            let peer = ladder.lane_of(event, &name_of);
-            if peer != CALLER {
+            let peer = ladder.lane_of(rung.event, &name_of);
+            if rung.event.side == "B" {
                 latest_target = peer;
             }
-            let is_repeated = events.iter().take(index).any(|earlier| repeats(event, earlier));
-            ladder.rows.push(message(event, peer, is_repeated));
+            ladder.rows.push(message(&rung, peer));
         }
         ladder
     }
@@ -119,8 +122,14 @@ impl Ladder {
         if let Some(lane) = known.filter(|lane| *lane > SBC) {
             return lane;
         }
+        // A peer may send from another port than the one at which it listens.
+        let of_host = self.lanes.iter().rposition(|lane| host(&lane.address) == host(&address));
+        if let Some(lane) = of_host.filter(|lane| *lane > SBC && event.inbound) {
+            return lane;
+        }
         if self.lanes.len() < LANES_MAX {
-            let name = name_of(&address).unwrap_or_else(|| "Target".to_owned());
+            let role = if event.side == "R" { "Recorder" } else { "Target" };
+            let name = name_of(&address).unwrap_or_else(|| role.to_owned());
             self.lanes.push(Lane { name, address });
         } else if let Some(last) = self.lanes.last_mut() {
             *last = Lane { name: "Other targets".to_owned(), address: String::new() };
@@ -152,8 +161,8 @@ impl Row {
 
 impl HtmlSafe for Ladder {}
 
-fn repeats(event: &pb::TraceEvent, earlier: &pb::TraceEvent) -> bool {
-    !event.message.is_empty() && event.message == earlier.message && event.remote == earlier.remote
+fn host(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 /// A note about one side, such as a DTMF digit, is drawn like its media.
@@ -166,10 +175,10 @@ fn note(event: &pb::TraceEvent, target: usize) -> Row {
     Row { at_ms: event.at_ms, label: event.note.clone(), tone: Tone::Info, content }
 }
 
-fn message(event: &pb::TraceEvent, peer: usize, is_repeated: bool) -> Row {
+fn message(rung: &Rung<'_>, peer: usize) -> Row {
+    let event = rung.event;
     let status = event.summary.split(' ').next().and_then(|word| word.parse::<u16>().ok());
     let tone = match status {
-        _ if is_repeated => Tone::Plain,
         None => Tone::Info,
         Some(200..300) => Tone::Good,
         // Challenges and the answer to a CANCEL are part of a healthy call.
@@ -184,8 +193,11 @@ fn message(event: &pb::TraceEvent, peer: usize, is_repeated: bool) -> Row {
     if !event.rules.is_empty() {
         way.push_str(&format!(", changed by {}", event.rules.join(", ")));
     }
+    if let Some(retransmissions) = rung.retransmissions() {
+        way.push_str(&format!(", {retransmissions}"));
+    }
     let text = String::from_utf8_lossy(&event.message).replace("\r\n", "\n");
-    let label = format!("{}{}", event.summary, if is_repeated { ", again" } else { "" });
+    let label = rung.label();
     Row { at_ms: event.at_ms, label, tone, content: Content::Message { from, to, way, text } }
 }
 
@@ -231,8 +243,7 @@ mod tests {
         ladder.media(Flow { at_ms: 950, from_caller: false, label, tone: Tone::Good }, "beta");
         let expected = [
             "pbx > SBC: INVITE",
-            "SBC > alpha: INVITE",
-            "SBC > alpha: INVITE, again",
+            "SBC > alpha: INVITE ×2",
             "SBC > beta: INVITE",
             "beta > SBC: 200 OK",
             "beta > SBC: PCMA",
@@ -240,6 +251,24 @@ mod tests {
             "pbx > SBC: BYE",
         ];
         assert_eq!(lines(&ladder), expected);
+    }
+
+    #[test]
+    fn a_recorder_has_a_lane_and_a_missing_beginning_is_named() {
+        let events = [
+            event(0, "B", "b:5060", false, "BYE"),
+            event(1, "R", "r:5060", false, "BYE"),
+            event(2, "B", "b:40000", true, "200 OK"),
+        ];
+        let expected = [
+            rungs::BEGINNING_MISSING,
+            "SBC > Target: BYE",
+            "SBC > Recorder: BYE",
+            "Target > SBC: 200 OK",
+        ];
+        let ladder = Ladder::new(&events, |_| None);
+        assert_eq!(lines(&ladder), expected);
+        assert_eq!(ladder.lanes.len(), 4);
     }
 
     #[test]
