@@ -312,7 +312,7 @@ impl Replication for Service {
     ) -> Result<Response<AckStream>, Status> {
         let from = self.member(&request)?;
         let mut frames = request.into_inner();
-        let first = timeout(HANDSHAKE_WITHIN, frames.message()).await;
+        let first = timeout(LIMITS.wait_max, frames.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no hello"))??;
         let process = self.receive_hello(from, first).await?;
         let (acks, stream) = channel(64);

@@ -24,21 +24,6 @@ fn saved(text: &str, form: u8) -> Text {
 const SOUP: &str = "(192\\.0\\.2\\.[0-9]{1,3}|/24|::1|from|user-agent|name|realm|md5|a{32}|\
                     [,;\t\n\n \"#=/(ä€-]){0,30}";
 
-fn user() -> impl Strategy<Value = Row> {
-    let aliases = prop::collection::vec("\\+[1-9][0-9]{2,8}", 0..3);
-    let caller_id = prop::option::of("\\+[1-9][0-9]{2,8}");
-    ("[a-zäü][a-z0-9._-]{0,8}", "[0-9a-f]{32}", aliases, caller_id).prop_map(
-        |(name, md5, aliases, caller_id)| Row {
-            name,
-            realm: "example.com".to_owned(),
-            md5: Some(md5),
-            aliases,
-            caller_id,
-            ..Row::default()
-        },
-    )
-}
-
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
@@ -70,7 +55,15 @@ proptest! {
     }
 
     #[test]
-    fn an_added_user_is_read_as_it_was_given(user in user(), form: u8) {
+    fn an_added_user_is_read_as_it_was_given(
+        name in "[a-zäü][a-z0-9._-]{0,8}",
+        md5 in "[0-9a-f]{32}",
+        aliases in prop::collection::vec("\\+[1-9][0-9]{2,8}", 0..3),
+        caller_id in prop::option::of("\\+[1-9][0-9]{2,8}"),
+        form: u8,
+    ) {
+        let realm = "example.com".to_owned();
+        let user = Row { name, realm, md5: Some(md5), aliases, caller_id, ..Row::default() };
         let before = saved(&format!("# ours\n0 example.com md5={}\n", "a".repeat(32)), form);
         let after = users::edited(&before, &Edit::Add(user.clone())).unwrap();
         let (rows, faults) = users::rows(&saved(&after, form));
