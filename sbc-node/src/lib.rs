@@ -9,6 +9,7 @@ pub mod anchor;
 pub mod cdrs;
 mod console;
 pub mod guard;
+mod health;
 pub mod history;
 pub mod init;
 pub mod node;

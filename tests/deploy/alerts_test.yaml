@@ -34,6 +34,10 @@ tests:
       # It has an alert of its own.
       - {series: 'sbc_alarms{instance="n1", kind="trunk"}', values: '1x180'}
       - {series: 'sbc_alarms{instance="n1", kind="recording-disk"}', values: '1x180'}
+      - {series: 'sbc_named_alarms{instance="n1", kind="calls", name="carrier"}', values: '1x180'}
+      - {series: 'sbc_named_alarms{instance="n1", kind="asr", name="carrier"}', values: '1x180'}
+      - {series: 'sbc_named_alarms{instance="n1", kind="mos", name="carrier"}', values: '1x180'}
+      - {series: 'sbc_named_alarms{instance="n1", kind="node", name="n2"}', values: '1x180'}
       - {series: 'process_open_fds{instance="n1"}', values: '81x180'}
       - {series: 'process_max_fds{instance="n1"}', values: '100x180'}
     promql_expr_test:
@@ -46,6 +50,10 @@ tests:
           - {labels: '{alertname="SbcRecordsUnreadable"}', value: 1}
           - {labels: '{alertname="SbcFloatingAddressFailing"}', value: 1}
           - {labels: '{alertname="SbcTrunkDown"}', value: 1}
+          - {labels: '{alertname="SbcNodeDown"}', value: 1}
+          - {labels: '{alertname="SbcCallsFailing"}', value: 1}
+          - {labels: '{alertname="SbcAsrFallen"}', value: 1}
+          - {labels: '{alertname="SbcBadAudio"}', value: 1}
           - {labels: '{alertname="SbcRegistrationLost"}', value: 1}
           - {labels: '{alertname="SbcCertificateExpires"}', value: 1}
           - {labels: '{alertname="SbcRecordingDiskFilling"}', value: 1}

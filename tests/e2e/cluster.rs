@@ -200,7 +200,17 @@ fn a_power_cut_loses_no_answered_call() {
     let survivor = three.survivor(owner);
     three.wait_carried(&[survivor], CALLS);
     went("power of the owner cut", &load, Duration::ZERO);
+    let wait_alarm = |three: &Three, has_ended: bool| {
+        wait_for("the alarm about the owner", LONG, || {
+            let reply = three.node(survivor).try_ctl("alarms")?;
+            let mut alarms = reply["alarms"].as_array()?.iter();
+            let alarm = alarms.find(|alarm| alarm["id"] == format!("node/node n{owner}"))?;
+            ((alarm["ended_ms"] != 0) == has_ended).then_some(())
+        });
+    };
+    wait_alarm(&three, false);
     three.restart(owner);
+    wait_alarm(&three, true);
     wait_for("the tables to be the same again", LONG, || {
         let digest = |n: usize| {
             let status = three.node(n).try_ctl("cluster status")?;

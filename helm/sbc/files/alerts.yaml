@@ -19,6 +19,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: not answering"
           runbook_url: docs/runbook.md#sbcnodegone
+      - alert: SbcNodeDown
+        expr: max by (name) (sbc_named_alarms{kind="node"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "node {{ $labels.name }} is down for the other nodes"
+          runbook_url: docs/runbook.md#sbcnodedown
       - alert: SbcCallsUnprotected
         expr: sum by (instance) (rate(sbc_calls_unprotected_total[1m])) > 0 and on (instance) sbc_cluster_quorum
         for: 1m
@@ -45,6 +52,27 @@ groups:
         annotations:
           summary: "trunk {{ $labels.trunk }} takes no calls on any node"
           runbook_url: docs/runbook.md#sbctrunkdown
+      - alert: SbcCallsFailing
+        expr: max by (name) (sbc_named_alarms{kind="calls"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "trunk {{ $labels.name }}: most calls to or from it fail"
+          runbook_url: docs/runbook.md#sbccallsfailing
+      - alert: SbcAsrFallen
+        expr: max by (name) (sbc_named_alarms{kind="asr"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "trunk {{ $labels.name }}: the ASR is below half of its usual value"
+          runbook_url: docs/runbook.md#sbcasrfallen
+      - alert: SbcBadAudio
+        expr: max by (name) (sbc_named_alarms{kind="mos"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "trunk {{ $labels.name }}: most calls have bad audio from it"
+          runbook_url: docs/runbook.md#sbcbadaudio
       - alert: SbcRegistrationLost
         expr: max by (instance, trunk) (sbc_trunk_registrations_lost) > 0
         for: 1m
@@ -131,7 +159,7 @@ groups:
           runbook_url: docs/runbook.md#sbcrecordingdiskfilling
       # All alarms of `sbcctl status` that no other rule looks at.
       - alert: SbcAlarm
-        expr: sbc_alarms{kind!~"records|quorum|registration|trunk|certificate|recording-disk"} > 0
+        expr: sbc_alarms{kind!~"records|quorum|registration|trunk|calls|asr|mos|node|certificate|recording-disk"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -46,6 +46,9 @@ pub(super) fn status(status: &pb::StatusReply) {
     println!("{} (sbc-node {}): {}", status.node, status.version, status.state);
     println!("  up            {}", duration(status.uptime_ms));
     println!("  calls         {}", status.calls);
+    if let Some(load) = &status.load {
+        print_load(load);
+    }
     println!("  transactions  {}", status.transactions);
     println!("  media         {} sessions", status.media_sessions);
     println!(
@@ -71,6 +74,23 @@ pub(super) fn status(status: &pb::StatusReply) {
         rows.add_row([&l.interface, &l.realm, &l.transport, &l.local, &l.advertise, retired]);
     }
     rows.print();
+}
+
+fn print_load(load: &pb::NodeLoad) {
+    println!("  new calls     {:.1} a second", load.calls_per_second);
+    println!("  cpu           {:.2} of {} cores", load.cpu, load.cores);
+    println!(
+        "  memory        {} of {} MiB",
+        load.memory_bytes >> 20,
+        load.memory_limit_bytes >> 20
+    );
+    for disk in &load.disks {
+        let (free, all) = (disk.free_bytes >> 20, disk.bytes >> 20);
+        println!("  disk          {free} of {all} MiB free for {}", disk.contents.join(", "));
+    }
+    for pb::MediaPortUse { interface, address, pairs, used_pairs } in &load.media_ports {
+        println!("  port pairs    {used_pairs} of {pairs} in use on {interface} ({address})");
+    }
 }
 
 /// A table of calls, with other columns before theirs.

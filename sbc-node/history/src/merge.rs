@@ -110,7 +110,7 @@ fn newest(
         let sums = part.sums.unwrap_or_default();
         let known =
             newest.entry(((part.at_ms, part.trunk, part.direction), part.node)).or_default();
-        if sums.attempts > known.attempts {
+        if totals::is_newer(&sums, known) {
             *known = sums;
         }
     }
@@ -122,7 +122,11 @@ pub fn curves(_: &pb::CurvesRequest, mut replies: Vec<pb::CurvesReply>) -> pb::C
     let parts = replies.into_iter().flat_map(|reply| reply.parts);
     let mut totals: BTreeMap<(u64, String), pb::CallSums> = BTreeMap::new();
     for ((at_ms, trunk, _), sums) in newest(parts, &coverage) {
-        totals::add(totals.entry((at_ms, trunk)).or_default(), &sums);
+        let total = totals.entry((at_ms, trunk)).or_default();
+        totals::add(total, &sums);
+        if let Some(load) = &sums.load {
+            totals::add_load(total, load, u64::saturating_add);
+        }
     }
     let points = totals.into_iter();
     let points =

@@ -12,11 +12,12 @@ pub(crate) const STEPS_MS: [u64; 3] = [MINUTE_MS, HOUR_MS, DAY_MS];
 pub(crate) const INBOUND: &str = "in";
 pub(crate) const OUTBOUND: &str = "out";
 
+/// Adds the counts of ended calls. The load has [`add_load`].
 pub(crate) fn add(total: &mut pb::CallSums, more: &pb::CallSums) {
     macro_rules! each {
         ($($field:ident),*) => {
             // The pattern does not compile if a field is missing.
-            let pb::CallSums { $($field),* } = *more;
+            let pb::CallSums { $($field,)* load: _ } = *more;
             $(total.$field = total.$field.saturating_add($field);)*
         };
     }
@@ -25,6 +26,23 @@ pub(crate) fn add(total: &mut pb::CallSums, more: &pb::CallSums) {
         delays, duration_ms, score_hundredths, scores, bad_scores, packets, lost, jitter_us,
         jitters, omitted
     }
+}
+
+/// Adds the load of another time or node. `peak` makes one peak of two.
+pub(crate) fn add_load(total: &mut pb::CallSums, more: &pb::LoadSums, peak: fn(u64, u64) -> u64) {
+    let load = total.load.get_or_insert_default();
+    *load = pb::LoadSums {
+        samples: load.samples.saturating_add(more.samples),
+        call_ms: load.call_ms.saturating_add(more.call_ms),
+        peak_calls: peak(load.peak_calls, more.peak_calls),
+        peak_calls_per_second: peak(load.peak_calls_per_second, more.peak_calls_per_second),
+    };
+}
+
+/// Whether `one` is a later state of the same totals than `other`.
+pub(crate) fn is_newer(one: &pb::CallSums, other: &pb::CallSums) -> bool {
+    let age = |sums: &pb::CallSums| (sums.attempts, sums.load.map(|load| load.samples));
+    age(one) > age(other)
 }
 
 /// The columns that [`part`] reads.

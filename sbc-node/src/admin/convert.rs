@@ -111,6 +111,7 @@ pub fn trunk(trunk: &Trunk, interface: String, realm: String) -> pb::TrunkStatus
         max_calls_per_second: 0.0,
         peers: peers.collect(),
         registrations: trunk.registrations().map(|(c, r)| registration(&c.aor, r)).collect(),
+        ..pb::TrunkStatus::default()
     }
 }
 

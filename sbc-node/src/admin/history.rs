@@ -54,6 +54,8 @@ struct Question<Q, R> {
     request: Q,
     /// Whether only this node's history is asked for.
     is_local: bool,
+    /// False if `complete` alone makes an answer, on a node without history.
+    needs_history: bool,
     read: fn(&Reader, &Q, Instant) -> Result<R, Error>,
     /// Adds what this node has in memory only. It may block.
     complete: fn(&Context, &Q, &mut R),
@@ -68,6 +70,7 @@ macro_rules! question {
     ($method:ident, $request:ident) => {
         Question {
             is_local: $request.local,
+            needs_history: true,
             request: $request,
             read: |reader, request, deadline| reader.$method(request, deadline),
             complete: |_, _, _| {},
@@ -113,6 +116,11 @@ impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> Question<Q, 
     }
 
     async fn answer_here(&self, context: &Arc<Context>) -> Result<R, Status> {
+        if context.history.is_none() && !self.needs_history {
+            let mut reply = R::default();
+            (self.complete)(context, &self.request, &mut reply);
+            return Ok(reply);
+        }
         let history = kept(context)?;
         let permit = READERS.try_acquire();
         let permit = permit.map_err(|_| Status::unavailable("has too many searches at once"))?;
@@ -273,18 +281,20 @@ async fn alarms(
     context: Arc<Context>,
     request: pb::AlarmsRequest,
 ) -> Result<pb::AlarmsReply, Status> {
-    Question { complete: add_open_alarms, ..question!(alarms, request) }.answer(&context).await
+    let question = question!(alarms, request);
+    Question { complete: add_own_alarms, needs_history: false, ..question }.answer(&context).await
 }
 
-/// Active alarms get their current text, and are shown even if history cannot be written.
-fn add_open_alarms(context: &Context, request: &pb::AlarmsRequest, reply: &mut pb::AlarmsReply) {
-    let mut open = context.open_alarms();
-    open.retain(|alarm| request.to_ms == 0 || alarm.began_ms < request.to_ms);
+/// The alarms in memory have their current text, and are shown even if no history is written.
+fn add_own_alarms(context: &Context, request: &pb::AlarmsRequest, reply: &mut pb::AlarmsReply) {
+    let mut own = context.monitor.entries();
+    own.retain(|alarm| request.to_ms == 0 || alarm.began_ms < request.to_ms);
     let same = |a: &pb::AlarmEntry, b: &pb::AlarmEntry| {
         (&a.node, &a.id, a.began_ms) == (&b.node, &b.id, b.began_ms)
     };
-    reply.alarms.retain(|stored| !open.iter().any(|alarm| same(alarm, stored)));
-    reply.alarms.splice(..0, open);
+    reply.alarms.retain(|stored| !own.iter().any(|alarm| same(alarm, stored)));
+    own.retain(|alarm| alarm.ended_ms == 0 || alarm.ended_ms >= request.from_ms);
+    reply.alarms.splice(..0, own);
 }
 
 async fn registrations(

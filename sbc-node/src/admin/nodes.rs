@@ -64,7 +64,7 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
         })
     });
     let kernel = context.kernel.status();
-    let alarms = context.alarms(answers.len()).into_iter().map(|alarm| alarm.text);
+    let alarms = context.alarms(answers.len()).into_iter().map(|alarm| alarm.text());
     Ok(pb::StatusReply {
         node: context.node().to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -85,6 +85,7 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
         kernel_standby_flows: kernel.standby,
         kernel_devices: kernel.devices,
         own_media_sockets: context.anchor.own_sockets().unwrap_or_default().to_owned(),
+        load: Some(context.load()),
     })
 }
 

@@ -37,6 +37,7 @@ fn status(context: &Context, trunk: &sbc_core::routing::Trunk) -> pb::TrunkStatu
         }
     }
     status.max_calls_per_second = trunk.config.limits.max_cps.unwrap_or(0.0);
+    context.monitor.describe(&mut status);
     status
 }
 

@@ -154,7 +154,12 @@ impl Keeper {
             copies: config.copies > 1,
         };
         let mut writer = Writer::open(settings, now_ms)?;
-        writer.end_open_alarms(now_ms)?;
+        let Shared { node, lasting, .. } = &*self.shared;
+        writer.end_open_alarms(now_ms, |stored| {
+            let is_same =
+                |own: &pb::AlarmEntry| own.id == stored.id && own.began_ms == stored.began_ms;
+            stored.node == *node && !lasting.iter().any(is_same)
+        })?;
         *lock(&self.shared.reader) = writer.reader();
         let follower = Follower::resume(&self.records, writer.position());
         Ok(Files { writer, follower })
@@ -256,6 +261,10 @@ impl Keeper {
     fn work(&mut self, job: Job) {
         match job {
             Job::Add(entries) => _ = self.add(&entries),
+            Job::AddLoad(at_ms, trunks) => _ = self.write(|writer| writer.add_load(at_ms, &trunks)),
+            Job::EndAlarms(node) => {
+                _ = self.write(|writer| writer.end_open_alarms(unix_ms(), |own| own.node == node));
+            }
             Job::AddCopy(copy, reply) => {
                 self.release_held(&copy);
                 drop(reply.send(self.write(|writer| writer.add_copy(unix_ms(), &copy))));

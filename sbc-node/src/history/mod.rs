@@ -56,6 +56,8 @@ pub struct History {
 struct Shared {
     config: HistoryConfig,
     node: String,
+    /// The alarms of the previous process that this one carries on.
+    lasting: Vec<pb::AlarmEntry>,
     reader: Mutex<Reader>,
     /// The ladders of this node's calls that are not stored yet. The thread may be kept waiting while it
     /// holds this lock or the next, so no task of the runtime takes them.
@@ -87,6 +89,10 @@ type Reply<T> = oneshot::Sender<Result<T, String>>;
 enum Job {
     /// Entries of this node.
     Add(Box<pb::HistoryCopy>),
+    /// The load of this node and its trunks at a time.
+    AddLoad(u64, Vec<(Arc<str>, pb::LoadSums)>),
+    /// End the alarms of a node that has left the cluster.
+    EndAlarms(String),
     /// Entries of another node.
     AddCopy(Box<pb::HistoryCopy>, Reply<()>),
     /// The next entries that these holders do not have yet.
@@ -104,7 +110,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl History {
     /// Starts the thread, which follows the CDRs in `records`. A directory that cannot be used
-    /// raises an alarm, and is tried again.
+    /// raises an alarm, and is tried again. This node's stored alarms end unless they are `lasting`.
     ///
     /// # Errors
     /// If the system has no thread left.
@@ -113,6 +119,7 @@ impl History {
         node: &str,
         records: &Path,
         in_cluster: bool,
+        lasting: Vec<pb::AlarmEntry>,
     ) -> io::Result<(History, HistoryFeed)> {
         let mut config = config.clone();
         if !in_cluster {
@@ -122,6 +129,7 @@ impl History {
         let feed = HistoryFeed { queue, ladders: config.ladders.is_some() };
         let shared = Arc::new(Shared {
             node: node.to_owned(),
+            lasting,
             reader: Mutex::new(Reader::new(config.directory.clone())),
             config,
             own: Mutex::new(Ladders::new(OWN_LADDER_BYTES)),
@@ -155,7 +163,21 @@ impl History {
 
     /// Stores alarms, registrations or actions of operators, soon. A full queue loses them.
     pub fn add(&self, entries: pb::HistoryCopy) {
-        if self.jobs.try_send(Job::Add(Box::new(entries))).is_err() {
+        self.offer(Job::Add(Box::new(entries)));
+    }
+
+    /// Stores the load of each trunk at a time, and under `""` that of the node.
+    pub fn add_load(&self, at_ms: u64, trunks: Vec<(Arc<str>, pb::LoadSums)>) {
+        self.offer(Job::AddLoad(at_ms, trunks));
+    }
+
+    /// Ends the open alarms in the copies from a node.
+    pub fn end_alarms_of(&self, node: &str) {
+        self.offer(Job::EndAlarms(node.to_owned()));
+    }
+
+    fn offer(&self, job: Job) {
+        if self.jobs.try_send(job).is_err() {
             self.shared.errors.fetch_add(1, Ordering::Relaxed);
             tracing::warn!("history is too busy: an entry is lost");
         }

@@ -1,93 +1,34 @@
-//! Alarms: current problems that need an operator. `sbcctl status` shows their texts, and the
-//! metric `sbc_alarms` counts them for the alerts in `helm/sbc/files/alerts.yaml`.
+//! Collects the alarms that the components of a node report, and knows for each kind when the
+//! absence of a report means that the cause has ended.
 
-use sbc_core::routing::{PeerHealth, RegistrationState, TrunkStatus};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use sbc_cluster::NodeState;
+use sbc_core::routing::{PeerHealth, RegistrationState, Trunk, TrunkStatus};
 
 use super::Context;
+use crate::health::alarm::{Alarm, AlarmKind};
+use crate::health::log::LoggedAlarm;
 use crate::history::History;
 use sbc_edge::telemetry::metrics::{Sample, samples};
 
-/// Declares the kinds of alarms: the name in the metric, and the alert that fires for it.
-macro_rules! kinds {
-    ($($(#[doc = $doc:literal])+ $kind:ident = $name:literal, $alert:literal;)+) => {
-        /// The subject of an alarm.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum AlarmKind {
-            $($(#[doc = $doc])+ $kind,)+
-        }
-
-        impl AlarmKind {
-            const ALL: &[AlarmKind] = &[$(AlarmKind::$kind),+];
-
-            pub(super) fn name(self) -> &'static str {
-                match self {
-                    $(AlarmKind::$kind => $name,)+
-                }
-            }
-
-            #[cfg(test)]
-            fn alert(self) -> &'static str {
-                match self {
-                    $(AlarmKind::$kind => $alert,)+
-                }
-            }
-        }
-    };
-}
-
-// Kinds without an alert of their own have `SbcAlarm`, which fires for all others.
-kinds! {
-    /// The file of CDRs.
-    Records = "records", "SbcCdrsFailing";
-    /// CDRs are on one disk only, or wait for the cluster.
-    CdrCopies = "cdr-copies", "SbcAlarm";
-    /// A billing system that gets CDRs.
-    Billing = "billing", "SbcAlarm";
-    /// No majority confirms the node.
-    Quorum = "quorum", "SbcNoQuorum";
-    /// A device of floating addresses.
-    Link = "link", "SbcAlarm";
-    /// A floating address that the node cannot serve.
-    Address = "address", "SbcAlarm";
-    /// Lookups and applications.
-    Service = "service", "SbcAlarm";
-    /// A rate deck that could not be loaded.
-    Rates = "rates", "SbcAlarm";
-    /// A registration with a trunk.
-    Registration = "registration", "SbcRegistrationLost";
-    /// The host name of a peer.
-    Name = "name", "SbcAlarm";
-    /// All peers of a trunk are down.
-    Trunk = "trunk", "SbcTrunkDown";
-    /// A certificate that expires.
-    Certificate = "certificate", "SbcCertificateExpires";
-    /// A renewed certificate that is not in use yet.
-    Renewal = "renewal", "SbcAlarm";
-    /// A revocation list, or the OCSP response for a certificate of the node.
-    Revocation = "revocation", "SbcAlarm";
-    /// History cannot be written or copied, or is behind.
-    History = "history", "SbcAlarm";
-    /// The files of recordings.
-    Recording = "recording", "SbcAlarm";
-    /// The disk of the recordings will soon be full.
-    RecordingDisk = "recording-disk", "SbcRecordingDiskFilling";
-    /// A shard that does not answer.
-    Shard = "shard", "SbcAlarm";
-}
-
-/// Something that an operator should know about.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Alarm {
-    pub kind: AlarmKind,
-    pub text: String,
-}
+/// The time after a start in which the components make their first attempts, and fail again if a
+/// fault remains.
+const FIRST_ATTEMPTS: Duration = Duration::from_secs(45);
+/// The same for copies of CDRs, whose alarms come after five minutes.
+const FIRST_COPIES: Duration = Duration::from_secs(360);
 
 impl Context {
-    /// All alarms. `answering` is the number of shards that answered just now.
-    pub fn alarms(&self, answering: usize) -> Vec<Alarm> {
-        let mut alarms = Vec::new();
+    /// `answering` is the number of shards that answered just now.
+    pub(super) fn reported_alarms(&self, answering: usize) -> Vec<Alarm> {
+        let mut alarms = self.member_alarms();
+        for trunk in self.running.load().core.routing.trunks() {
+            alarms.extend(self.trunk_alarms(trunk));
+        }
         let mut add = |kind, texts: Vec<String>| {
-            alarms.extend(texts.into_iter().map(|text| Alarm { kind, text }));
+            alarms.extend(texts.into_iter().map(|text| Alarm::new(kind, text)));
         };
         add(AlarmKind::Records, self.cdrs.alarm().map(str::to_owned).into_iter().collect());
         add(
@@ -110,31 +51,6 @@ impl Context {
         add(AlarmKind::Service, self.services.alarms());
         add(AlarmKind::Rates, sbc_policy::decks::alarms());
         add(AlarmKind::Revocation, sbc_edge::transport::revocation::alarms());
-        let running = self.running.load();
-        for trunk in running.core.routing.trunks() {
-            let lost = trunk.registrations().filter(|(_, registration)| {
-                registration.status().state == RegistrationState::Failed
-            });
-            let texts = lost
-                .map(|(config, registration)| {
-                    let why = match &*registration.status().problem {
-                        "" => String::new(),
-                        problem => format!(": {problem}"),
-                    };
-                    format!("trunk {}: {} not registered{why}", trunk.name(), config.aor)
-                })
-                .collect();
-            add(AlarmKind::Registration, texts);
-            if trunk.config.users {
-                continue;
-            }
-            let unresolved = trunk.config.peers.iter().filter_map(|peer| {
-                let why = self.unresolved.why(&peer.host)?;
-                Some(format!("trunk {}: the name {} {why}", trunk.name(), peer.host))
-            });
-            add(AlarmKind::Name, unresolved.collect());
-            add(AlarmKind::Trunk, down(&trunk.status()).into_iter().collect());
-        }
         if answering < self.shards.len() {
             add(AlarmKind::Shard, vec!["shard-not-answering".to_owned()]);
         }
@@ -143,16 +59,118 @@ impl Context {
         add(AlarmKind::Certificate, self.expiry_alarms());
         alarms
     }
+
+    fn trunk_alarms(&self, trunk: &Trunk) -> Vec<Alarm> {
+        let mut alarms = Vec::new();
+        for (config, registration) in trunk.registrations() {
+            let status = registration.status();
+            if status.state == RegistrationState::Failed {
+                let colon = if status.problem.is_empty() { "" } else { ": " };
+                let what = format!("{} not registered{colon}{}", config.aor, status.problem);
+                let alarm = Alarm::of_trunk(AlarmKind::Registration, trunk.name(), &what);
+                alarms.push(alarm.part(&config.aor));
+            }
+        }
+        if trunk.config.users {
+            return alarms;
+        }
+        for peer in &trunk.config.peers {
+            if let Some(why) = self.unresolved.why(&peer.host) {
+                let what = format!("the name {} {why}", peer.host);
+                alarms.push(Alarm::of_trunk(AlarmKind::Name, trunk.name(), &what).part(&peer.host));
+            }
+        }
+        alarms.extend(down(&trunk.status()));
+        alarms
+    }
+
+    /// Without a majority nobody is declared down, so this node's own connections decide.
+    fn member_alarms(&self) -> Vec<Alarm> {
+        let Some(cluster) = &self.cluster else { return Vec::new() };
+        let handle = &cluster.handle;
+        let others: Vec<_> = handle.read(|tables| {
+            let others = tables.nodes().filter(|(id, _)| *id != handle.id());
+            others.map(|(id, row)| (id, row.name.clone(), row.state)).collect()
+        });
+        let has_lease = handle.lease_valid();
+        let is_settled = self.monitor.started.elapsed() >= FIRST_ATTEMPTS;
+        let alarms = others.into_iter().filter_map(|(id, name, state)| match state {
+            NodeState::Down if has_lease => Some(Alarm::of_node(&name, "is down")),
+            _ if !has_lease && is_settled && handle.service_channel(id).is_err() => {
+                Some(Alarm::of_node(&name, "cannot be reached"))
+            }
+            _ => None,
+        });
+        alarms.collect()
+    }
+
+    /// Whether the cause of an open alarm may remain, although it is not reported now.
+    pub(super) fn is_undecided(&self, open: &LoggedAlarm) -> bool {
+        let LoggedAlarm { alarm, is_confirmed, .. } = open;
+        let running = self.running.load();
+        let trunk = alarm.about.as_ref().and_then(|name| running.core.routing.trunk_by_name(name));
+        let is_within = |time| !is_confirmed && self.monitor.started.elapsed() < time;
+        match alarm.kind {
+            AlarmKind::Trunk => trunk.is_some_and(|trunk| {
+                trunk.config.probe.is_some() && awaits_probes(&trunk.status())
+            }),
+            AlarmKind::Registration => {
+                let aor = alarm.part.as_deref().unwrap_or_default();
+                match trunk.and_then(|trunk| trunk.registration(aor)).map(|own| own.status().state)
+                {
+                    Some(RegistrationState::Trying) => true,
+                    Some(RegistrationState::Standby) => is_within(FIRST_ATTEMPTS),
+                    Some(_) | None => false,
+                }
+            }
+            AlarmKind::Node => self.cluster.as_ref().is_some_and(|own| !own.handle.lease_valid()),
+            AlarmKind::Service => self.services.is_unproven(alarm.subject()),
+            AlarmKind::Records => {
+                let has_written = self.cdrs.stats.written.load(Ordering::Relaxed) > 0;
+                !is_confirmed && !has_written && self.cdrs.file().is_some()
+            }
+            AlarmKind::CdrCopies => is_within(FIRST_COPIES),
+            AlarmKind::Billing
+            | AlarmKind::Link
+            | AlarmKind::Address
+            | AlarmKind::Name
+            | AlarmKind::History
+            | AlarmKind::Recording
+            | AlarmKind::RecordingDisk => is_within(FIRST_ATTEMPTS),
+            // The judgement of calls is saved, and the other causes are checked for each report.
+            AlarmKind::Calls
+            | AlarmKind::Asr
+            | AlarmKind::Mos
+            | AlarmKind::Quorum
+            | AlarmKind::Rates
+            | AlarmKind::Certificate
+            | AlarmKind::Renewal
+            | AlarmKind::Revocation
+            | AlarmKind::Shard => false,
+        }
+    }
 }
 
 /// Adds the number of alarms of each kind, and the expiry times of the node's certificates.
 pub(super) fn samples(context: &Context, answering: usize, out: &mut Vec<Sample>) {
     let alarms = context.alarms(answering);
     for kind in AlarmKind::ALL {
-        let count = alarms.iter().filter(|alarm| alarm.kind == *kind).count();
+        let count = alarms.iter().filter(|open| open.alarm.kind == *kind).count();
         samples! { out;
             /// Alarms of `sbcctl status` by kind.
             gauge "sbc_alarms" {kind: kind.name()} = count;
+        }
+    }
+    let mut by_subject = BTreeMap::<_, u64>::new();
+    for LoggedAlarm { alarm, .. } in &alarms {
+        if let Some(name) = &alarm.about {
+            *by_subject.entry((alarm.kind.name(), name)).or_default() += 1;
+        }
+    }
+    for ((kind, name), count) in by_subject {
+        samples! { out;
+            /// Alarms about a trunk or another node, by its name; only while there are any.
+            gauge "sbc_named_alarms" {kind, name} = count;
         }
     }
     for (file, details) in context.certificates_by_file() {
@@ -166,41 +184,24 @@ pub(super) fn samples(context: &Context, answering: usize, out: &mut Vec<Sample>
 }
 
 /// A trunk that is disabled is down on purpose, and one without peers only sends requests.
-fn down(trunk: &TrunkStatus) -> Option<String> {
+fn down(trunk: &TrunkStatus) -> Option<Alarm> {
     let peers = &trunk.peers;
     let down = !peers.is_empty() && peers.iter().all(|(_, health)| *health == PeerHealth::Down);
-    (trunk.enabled && down).then(|| format!("trunk {}: all peers are down", trunk.name))
+    (trunk.enabled && down)
+        .then(|| Alarm::of_trunk(AlarmKind::Trunk, &trunk.name, "all peers are down"))
+}
+
+/// Whether no peer has answered since the start, or since the peers were changed.
+fn awaits_probes(trunk: &TrunkStatus) -> bool {
+    let peers = &trunk.peers;
+    trunk.enabled && !peers.is_empty() && peers.iter().all(|(_, health)| *health != PeerHealth::Up)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use sbc_core::routing::Peer;
 
     use super::*;
-
-    /// An alarm that no alert fires for is seen only by those who look.
-    #[test]
-    fn each_alarm_has_an_alert_and_stands_in_the_manual() {
-        let read = |file| std::fs::read_to_string(Path::new("..").join(file)).unwrap();
-        let alerts = read("helm/sbc/files/alerts.yaml");
-        let manual = read("docs/metrics.md");
-        let others = alerts.lines().find(|line| line.contains("expr: sbc_alarms{kind!~")).unwrap();
-        let own: Vec<_> = others.split('"').nth(1).unwrap().split('|').collect();
-        for kind in AlarmKind::ALL {
-            let (name, alert) = (kind.name(), kind.alert());
-            assert!(alerts.contains(&format!("- alert: {alert}\n")), "{name}: {alert}");
-            assert_eq!(
-                own.contains(&name),
-                alert != "SbcAlarm",
-                "{name}: SbcAlarm leaves out {own:?}"
-            );
-            let row = format!("| `{name}` | [{alert}](runbook.md#{}) |", alert.to_lowercase());
-            assert!(manual.contains(&row), "docs/metrics.md lacks {row}");
-        }
-        assert!(own.iter().all(|name| AlarmKind::ALL.iter().any(|kind| kind.name() == *name)));
-    }
 
     #[test]
     fn a_trunk_is_down_when_all_its_peers_are() {
@@ -218,7 +219,9 @@ mod tests {
         };
         let (down_, up) = (PeerHealth::Down, PeerHealth::Unknown);
         let alarm = down(&trunk(true, &[down_, down_]));
-        assert_eq!(alarm.as_deref(), Some("trunk carrier: all peers are down"));
+        assert_eq!(alarm.unwrap().text, "trunk carrier: all peers are down");
+        assert!(awaits_probes(&trunk(true, &[down_, up])));
+        assert!(!awaits_probes(&trunk(true, &[down_, PeerHealth::Up])));
         for quiet in [trunk(true, &[down_, up]), trunk(false, &[down_]), trunk(true, &[])] {
             assert_eq!(down(&quiet), None);
         }

@@ -11,11 +11,11 @@ use media_anchor::MediaAnchor;
 use media_anchor::kernel::Report;
 use sbc_files::certificate::OwnCertificate;
 use sbc_files::time::unix_ms;
-use sbc_proto::admin::v1::AlarmEntry;
 use tokio::sync::Mutex;
 
 use super::alarms;
 use super::audit::AuditLog;
+use super::monitor::Monitor;
 use super::owners::Absences;
 use super::recordings::Recordings;
 use super::reload::{Reloads, Running};
@@ -92,6 +92,7 @@ pub struct Components {
     /// The guard of this node, with its lists and bans.
     pub border: Arc<Border>,
     pub(crate) metrics: Metrics,
+    pub(crate) monitor: Monitor,
 }
 
 /// A running node: its components, its configuration and its state.
@@ -103,7 +104,6 @@ pub struct Context {
     pub(crate) reloads: Arc<Reloads>,
     pub(super) absences: Absences,
     pub(super) audit_log: AuditLog,
-    pub(super) open_alarms: std::sync::Mutex<Vec<AlarmEntry>>,
     /// The certificates of management, API and console, each with the name of its listener.
     pub(super) listener_certificates: std::sync::Mutex<Vec<(&'static str, Arc<OwnCertificate>)>>,
     state: AtomicU8,
@@ -129,7 +129,6 @@ impl Context {
             reloads: components.metrics.with(Arc::default()),
             absences: Absences::default(),
             audit_log: AuditLog::default(),
-            open_alarms: std::sync::Mutex::default(),
             listener_certificates: std::sync::Mutex::default(),
             state: AtomicU8::new(0),
             fetched: components.metrics.with(Fetched::default()),

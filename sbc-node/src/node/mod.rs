@@ -4,7 +4,6 @@
 //! `interfaces.rs` opens and closes listeners for it. `replication.rs` is the node's part in a
 //! cluster. No SIP passes through here.
 
-mod alarm_log;
 mod alarms;
 pub(crate) mod audit;
 pub mod cdr_search;
@@ -12,12 +11,14 @@ mod certificates;
 mod context;
 mod interfaces;
 pub(crate) mod media;
+mod monitor;
 mod owners;
 mod peers;
 pub(crate) mod recordings;
 mod reload;
 mod reload_cluster;
 pub mod replication;
+mod resources;
 pub(crate) mod room;
 pub(crate) mod standby;
 mod user_settings;
@@ -25,6 +26,7 @@ pub(crate) mod users;
 
 pub(crate) use context::Components;
 pub use context::{Context, NodeState};
+pub(crate) use monitor::Monitor;
 pub use reload::{Made, Running, core_config};
 pub use user_settings::ChangedByUser;
 pub use users::UsersError;

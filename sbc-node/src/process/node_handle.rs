@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 
 use super::pending_cdrs::PendingCdrs;
 use crate::anchor::{MediaEvent, MediaEvents};
+use crate::health::observation::Observer;
 use crate::node::ChangedByUser;
 use sbc_edge::resolve::Request;
 use sbc_edge::shard::commit::Store;
@@ -43,6 +44,7 @@ pub(super) struct ShardNodeHandle {
     pub(super) cdrs: CdrSink,
     pub(super) traces: TraceHub,
     pub(super) calls: Arc<CallMetrics>,
+    pub(super) observer: Observer,
     pub(super) resolver: mpsc::Sender<Request>,
     /// `None` without an external system for users.
     pub(super) users: Option<mpsc::Sender<lookup::Question>>,
@@ -101,9 +103,13 @@ impl NodeHandle for ShardNodeHandle {
                 self.events.answered(&cdr);
                 self.cdrs.answered(&cdr);
             }
+            Event::Connected { from, to, others } => {
+                self.observer.connected(from.as_ref(), &to, &others);
+            }
             Event::Cdr(cdr) => {
                 let trace_id = self.tap.as_ref().and_then(|tap| tap.trace_id(cdr.call));
                 self.calls.ended(&cdr, trace_id);
+                self.observer.ended(&cdr);
                 if self.traces.watched() {
                     self.traces.publish(Watched::Ended(cdr.call));
                 }

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use super::node_handle::ShardNodeHandle;
 use super::pending_cdrs::PendingCdrs;
 use crate::anchor::ShardAnchor;
+use crate::health::observation::Observer;
 use crate::node::ChangedByUser;
 use crate::store::registrants::PROBING_SHARD;
 use sbc_edge::resolve::Request;
@@ -49,6 +50,7 @@ pub(super) struct ShardParts {
     pub(super) store: Arc<dyn Store>,
     pub(super) cdrs: CdrSink,
     pub(super) calls: Arc<CallMetrics>,
+    pub(super) observer: Observer,
     pub(super) traces: TraceHub,
     pub(super) events: EventHub,
     pub(super) refusals: Refusals,
@@ -80,6 +82,7 @@ impl ShardParts {
                 cdrs: self.cdrs.clone(),
                 traces: self.traces.clone(),
                 calls: Arc::clone(&self.calls),
+                observer: self.observer.clone(),
                 resolver: self.resolver.clone(),
                 users: self.users.clone(),
                 services: Some(self.services.clone()),

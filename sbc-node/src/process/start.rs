@@ -18,11 +18,13 @@ use super::archive;
 use super::shards::{self, ShardEnd, ShardParts};
 use crate::config::{Config, Keys};
 use crate::guard::{Border, load};
+use crate::health::observation::Observer;
 use crate::history::{History, copies};
 use crate::node::recordings::{Recordings, RecordingsChange};
 use crate::node::users::add_shared;
 use crate::node::{
-    Components, Context, Made, Running, cdr_search, core_config, media, replication, room, standby,
+    Components, Context, Made, Monitor, Running, cdr_search, core_config, media, replication, room,
+    standby,
 };
 use sbc_edge::resolve;
 use sbc_policy::decks;
@@ -87,8 +89,12 @@ pub(super) fn start(
     let sinks = metrics.with(Arc::new(sinks));
     let kernel = media::open_kernel(&config)?;
     metrics.register(Arc::clone(&kernel.report));
+    let monitor = Monitor::new(&config);
+    let (observer, observed) = Observer::new();
     let history = config.history.as_ref().zip(cdrs.sink().file()).map(|(history, records)| {
-        History::start(history, name, &records, config.cluster.is_some()).context("history")
+        let lasting = monitor.entries().into_iter().filter(|alarm| alarm.ended_ms == 0).collect();
+        History::start(history, name, &records, config.cluster.is_some(), lasting)
+            .context("history")
     });
     let (history, feed) = history.transpose()?.unzip();
     let history = history.map(|history| metrics.with(history));
@@ -174,6 +180,7 @@ pub(super) fn start(
         store,
         cdrs: cdrs.sink(),
         calls,
+        observer,
         traces: traces.clone(),
         events: events.clone(),
         refusals: refusals.clone(),
@@ -211,6 +218,7 @@ pub(super) fn start(
         cluster,
         border: Arc::clone(&border),
         metrics,
+        monitor,
     };
     let (path, loaded_ms) = (path.to_owned(), unix_ms());
     let running = Running { path, loaded_ms, config, core, keys, retiring: Vec::new() };
@@ -230,9 +238,7 @@ pub(super) fn start(
     runtime.spawn(Arc::clone(&context).follow_reloads());
     runtime.spawn(cdr_search::serve(Arc::clone(&context)));
     let (threads, ends) = shards::spawn(built)?;
-    if let Some(history) = &context.history {
-        runtime.spawn(Arc::clone(&context).log_alarms(history.clone()));
-    }
+    context.start_monitor(observed);
     tracing::info!(
         node = %context.node(),
         shards = threads.len(),

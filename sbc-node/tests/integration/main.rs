@@ -11,6 +11,7 @@ mod common;
 mod database;
 mod floating;
 mod fuzz;
+mod health;
 mod history;
 mod mistakes;
 mod node;

@@ -13,8 +13,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::{
-    AudioEvent, Cdr, Config, DialogName, MediaReport, PickupMessage, RecordedFile, RecordingEvent,
-    RecordingFault, RefusedRequest, Replaced, ReplicatedCall, ReplicatedSubscription, ShardAddress,
+    AudioEvent, Cdr, CdrAttempt, Config, DialogName, MediaReport, PickupMessage, RecordedFile,
+    RecordingEvent, RecordingFault, RefusedRequest, Replaced, ReplicatedCall,
+    ReplicatedSubscription, ShardAddress,
 };
 use crate::call_id::CallId;
 use crate::consult::{Question, Reply};
@@ -415,6 +416,14 @@ pub enum Event {
     /// A call was answered on a standalone node. The record is kept in case the process ends before
     /// the call does.
     Answered(Box<Cdr>),
+    /// A call was answered, on any kind of node.
+    Connected {
+        /// The caller's trunk; `None` for a transfer, which is not a new call from it.
+        from: Option<Arc<str>>,
+        to: Arc<str>,
+        /// The attempts at other trunks than `to`.
+        others: Vec<CdrAttempt>,
+    },
     /// A call attempt has ended.
     Cdr(Box<Cdr>),
     /// A message of a traced call was sent or received.

@@ -371,9 +371,10 @@ impl Trunk {
         self.health.get(peer).map(Arc::as_ref)
     }
 
-    /// Whether the trunk is enabled and at least one peer is not down.
+    /// Whether the trunk is enabled and not all of its peers are down. One without peers only
+    /// sends calls, or leads to registered phones.
     pub fn is_up(&self) -> bool {
-        self.is_enabled() && self.health.iter().any(|h| h.state() != PeerHealth::Down)
+        self.is_enabled() && (self.health.is_empty() || self.health.iter().any(|h| h.is_usable()))
     }
 
     pub fn status(&self) -> TrunkStatus {

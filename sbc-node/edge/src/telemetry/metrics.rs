@@ -405,19 +405,28 @@ impl ProcessUse {
         })
     }
 
+    /// It is not read from `statm`, which counts pages, because their size differs between kernels.
+    pub fn resident_bytes() -> u64 {
+        proc_bytes("/proc/self/status", "VmRSS:").unwrap_or(0)
+    }
+
     /// The use up to now, as the kernel counts it.
     pub fn now() -> ProcessUse {
         let cpu_seconds = ProcessUse::cpu_seconds();
-        let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-        let pages: u64 =
-            statm.split_whitespace().nth(1).and_then(|n| n.parse().ok()).unwrap_or_default();
         let open_fds = std::fs::read_dir("/proc/self/fd").map_or(0, |dir| dir.count());
         ProcessUse {
             cpu_seconds,
-            resident_bytes: pages * 4_096,
+            resident_bytes: ProcessUse::resident_bytes(),
             open_fds: u64::try_from(open_fds).unwrap_or(0),
         }
     }
+}
+
+/// A size in a file of `/proc` that has lines such as `VmRSS:  1234 kB`.
+pub fn proc_bytes(file: &str, key: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(file).ok()?;
+    let size = text.lines().find_map(|line| line.strip_prefix(key))?;
+    size.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1_024)
 }
 
 impl Source for ProcessSource {

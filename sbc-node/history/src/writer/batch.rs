@@ -118,12 +118,27 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
+    /// Adds to the load of this node or, unless `trunk` is empty, of one of its trunks.
+    pub(super) fn add_load(
+        &self,
+        node: &str,
+        at_ms: u64,
+        trunk: &str,
+        load: &pb::LoadSums,
+    ) -> Result<(), Error> {
+        for step_ms in STEPS_MS {
+            let key = (step_ms, at_ms - at_ms % step_ms, trunk, "", node);
+            self.change_totals(key, |sums| totals::add_load(sums, load, u64::max))?;
+        }
+        Ok(())
+    }
+
     /// Stores the totals of another node, unless newer ones are here.
     pub(super) fn put_totals(&self, part: &pb::SumsPart) -> Result<(), Error> {
         let copied = part.sums.unwrap_or_default();
         let key = (part.step_ms, part.at_ms, &*part.trunk, &*part.direction, &*part.node);
         self.change_totals(key, |sums| {
-            if copied.attempts > sums.attempts {
+            if totals::is_newer(&copied, sums) {
                 *sums = copied;
             }
         })

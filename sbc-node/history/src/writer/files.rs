@@ -34,12 +34,17 @@ pub(super) struct Files {
 
 impl Files {
     pub(super) fn new(directory: PathBuf) -> Files {
+        // The alarm about a damaged file lasts until the file is deleted, also across a restart.
+        let files = day::files(&directory).unwrap_or_default().into_iter();
+        let damaged =
+            files.filter(|file| file.path.extension().is_some_and(|end| end == "damaged"));
+        let set_aside = damaged.map(|file| (file.day, (file.path, "it is damaged".to_owned())));
         Files {
             directory,
             open: BTreeMap::new(),
             bytes: 0,
             failure: None,
-            set_aside: BTreeMap::new(),
+            set_aside: set_aside.collect(),
             generation: 0,
         }
     }

@@ -258,6 +258,23 @@ impl Writer {
         self.put_rows(now_ms, rows, self.settings.copies)
     }
 
+    /// Adds the load that this node had at a time: that of each trunk, and under `""` its own.
+    /// Unlike the other methods, it counts twice if it is called twice.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    pub fn add_load(
+        &mut self,
+        at_ms: u64,
+        trunks: &[(impl AsRef<str>, pb::LoadSums)],
+    ) -> Result<(), Error> {
+        let node = self.settings.node.clone();
+        let rows = trunks.iter().map(|row| (at_ms, row));
+        self.put_each(at_ms, rows, self.settings.copies, |batch, row| {
+            batch.add_load(&node, at_ms, row.0.as_ref(), &row.1)
+        })
+    }
+
     /// Stores what another node has sent. It is not counted again, and not passed on.
     ///
     /// # Errors
@@ -344,17 +361,21 @@ impl Writer {
         self.files.write(day, |file| work(&mut Batch::new(file, day, packer, is_copied)))
     }
 
-    /// Ends the alarms that an earlier process of this node has left open.
+    /// Ends the open alarms that no process is going to end: those that `is_orphan` chooses.
     ///
     /// # Errors
     /// A file cannot be written.
-    pub fn end_open_alarms(&mut self, now_ms: u64) -> Result<(), Error> {
+    pub fn end_open_alarms(
+        &mut self,
+        now_ms: u64,
+        is_orphan: impl Fn(&pb::AlarmEntry) -> bool,
+    ) -> Result<(), Error> {
         let mut alarms = Vec::new();
         for day in day::days(&self.settings.directory)? {
             // Searches report the files that cannot be read.
             alarms.extend(self.open_alarms(day).unwrap_or_default());
         }
-        alarms.retain(|alarm| alarm.node == self.settings.node);
+        alarms.retain(is_orphan);
         for alarm in &mut alarms {
             alarm.ended_ms = now_ms;
         }

@@ -38,13 +38,13 @@ fn an_alarm_shows_once_in_each_period_that_it_lasted_into() {
 }
 
 #[test]
-fn a_start_ends_the_open_alarms_of_this_node_only() {
+fn only_the_chosen_open_alarms_are_ended() {
     let [mut one, mut two] = ["sbc1", "sbc2"].map(Node::new);
     alarm(&mut one, "own", NOW - DAY, 0);
     alarm(&mut two, "other", NOW - DAY, 0);
     two.copy_to(&mut one);
     let mut one = one.restart(|_| {});
-    one.writer.end_open_alarms(NOW).unwrap();
+    one.writer.end_open_alarms(NOW, |alarm| alarm.node == "sbc1").unwrap();
     one.copy_to(&mut two);
     let expected = [("other".to_owned(), 0), ("own".to_owned(), NOW)];
     assert_eq!(ends(&[&one], Default::default()), expected);

@@ -69,6 +69,8 @@ fn a_damaged_file_is_set_aside_and_its_calls_can_be_read_again() {
     node.add(&records);
     assert_eq!(total(&[&node]).attempts, 2);
 
+    let mut node = node.restart(|_| {});
+    assert!(node.writer.problems(NOW)[0].contains("2026-12-21.sqlite.damaged"));
     fs::remove_file(file.with_added_extension("damaged")).unwrap();
     node.writer.maintain(NOW).unwrap();
     assert_eq!(node.writer.problems(NOW), [""; 0]);

@@ -102,3 +102,33 @@ fn above_the_rate_failures_stay_and_all_calls_count_once() {
     let total = total(&[&node]);
     assert_eq!((total.attempts, total.answered, total.omitted), (12, 11, 7));
 }
+
+#[test]
+fn peaks_of_load_are_added_over_nodes_but_not_over_time_and_copies_count_once() {
+    let [mut one, mut two] = ["sbc1", "sbc2"].map(Node::new);
+    let load = |samples, call_ms, peak_calls| pb::LoadSums {
+        samples,
+        call_ms,
+        peak_calls,
+        peak_calls_per_second: peak_calls,
+    };
+    let add = |node: &mut Node, at_ms, load| {
+        node.writer.add_load(at_ms, &[("", load), ("carrier", load)]).unwrap();
+    };
+    one.add(&[answered("1", NOW)]);
+    add(&mut one, NOW, load(10, 40_000, 5));
+    one.copy_to(&mut two);
+    add(&mut one, NOW + MINUTE, load(10, 20_000, 3));
+    add(&mut two, NOW, load(10, 10_000, 1));
+    let hour = |nodes: &[&Node], trunk: &str| {
+        let request = pb::CurvesRequest { trunk: trunk.into(), ..Default::default() };
+        let sums = curves(nodes, &request).points[0].sums.unwrap();
+        (sums.attempts, sums.load)
+    };
+    for trunk in ["", "carrier"] {
+        assert_eq!(hour(&[&two, &one], trunk), (1, Some(load(30, 70_000, 6))));
+        assert_eq!(hour(&[&two], trunk), (1, Some(load(20, 50_000, 6))));
+    }
+    let total = total(&[&one, &two]);
+    assert_eq!((total.attempts, total.load), (1, None));
+}

@@ -176,6 +176,10 @@ impl Application {
         }
     }
 
+    pub(super) fn has_answered(&self) -> bool {
+        self.answered.load(Ordering::Relaxed) > 0
+    }
+
     /// The alarm to raise, if any.
     pub fn alarm(&self) -> Option<String> {
         let failures = self.failures.load(Ordering::Relaxed);

@@ -165,6 +165,14 @@ impl Lookup {
         }
     }
 
+    /// Whether it has given an answer, and the latest one was usable.
+    pub(super) fn is_working(&self) -> bool {
+        let LookupStats { found, nothing, failures, useless, .. } = &self.stats;
+        let [found, nothing, failures, useless] =
+            [found, nothing, failures, useless].map(|count| count.load(Ordering::Relaxed));
+        found + nothing > 0 && failures + useless == 0
+    }
+
     /// The alarm to raise, if any.
     pub fn alarm(&self) -> Option<String> {
         let failures = self.stats.failures.load(Ordering::Relaxed);

@@ -218,6 +218,19 @@ impl Services {
         }
     }
 
+    /// Whether the service with this subject of an alarm has yet to show that it works. A restart
+    /// and a change of its configuration clear its counters, but not its fault.
+    pub fn is_unproven(&self, subject: &str) -> bool {
+        let set = self.set.load();
+        match subject.split_once(' ') {
+            Some(("lookup", name)) => set.lookups.get(name).is_some_and(|own| !own.is_working()),
+            Some(("application", name)) => {
+                set.applications.get(name).is_some_and(|own| !own.has_answered())
+            }
+            _ => false,
+        }
+    }
+
     /// Problems that an operator should know about.
     pub fn alarms(&self) -> Vec<String> {
         let set = self.set.load();

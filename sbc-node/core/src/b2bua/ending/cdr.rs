@@ -1,5 +1,7 @@
 //! The CDR of a call.
 
+use std::sync::Arc;
+
 use crate::b2bua::call::{Call, Leg};
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::wire;
@@ -8,6 +10,14 @@ use crate::media::StreamStats;
 use crate::redact;
 
 impl Cx<'_> {
+    /// Reports the trunks of a call that the trunk `to` has just answered.
+    pub(crate) fn report_connected(&mut self, call: &Call, to: Arc<str>) {
+        let facts = &*call.facts;
+        let from = facts.billing.transfer_of.is_none().then(|| call.a.trunk.name().clone());
+        let others = facts.attempts.iter().filter(|tried| tried.trunk != to).cloned().collect();
+        self.event(Event::Connected { from, to, others });
+    }
+
     /// Reports a call that was just answered, with the CDR to be written if this process dies.
     pub(crate) fn report_answered(&mut self, call: &Call) {
         let attempts = call.facts.attempts.to_vec();

@@ -85,12 +85,14 @@ impl Call {
 
     /// Ends the set-up. Returns its state.
     fn has_answered(&mut self, cx: &mut Cx<'_>, b: Leg, status: u16) -> Option<Box<Setup>> {
+        let to = b.trunk.name().clone();
         let up = Phase::Up(Box::new(Established::new(b)));
         let Phase::Setup(setup) = std::mem::replace(&mut self.phase, up) else { return None };
         self.facts.status = status;
         self.facts.reason = crate::sip::reason_phrase(status).into();
         cx.env.stats.answered += 1;
         cx.env.stats.calls_up += 1;
+        cx.report_connected(self, to);
         cx.script_answered(self);
         if let Phase::Up(up) = &mut self.phase {
             up.limit_duration(cx, self.key, &self.a, &mut self.facts);

@@ -497,6 +497,7 @@ impl World {
                 }
                 Output::Event(Event::Recording(event)) => self.recording.push(*event),
                 Output::Event(Event::TakenOver(_)) => self.traces.push("taken over".to_owned()),
+                Output::Event(Event::Connected { .. }) => {}
                 Output::Event(Event::Drained) => self.drained = true,
                 Output::Event(Event::UserSettings { aor, settings }) => {
                     self.settings.push((aor, *settings));

@@ -1,0 +1,159 @@
+//! Alarms: current problems that need an operator. `sbcctl status` shows their texts, and the
+//! metric `sbc_alarms` counts them for the alerts in `helm/sbc/files/alerts.yaml`.
+
+use serde::{Deserialize, Serialize};
+
+/// Declares the kinds of alarms: the name in the metric, and the alert that fires for it.
+macro_rules! kinds {
+    ($($(#[doc = $doc:literal])+ $kind:ident = $name:literal, $alert:literal;)+) => {
+        /// The subject of an alarm.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        pub(crate) enum AlarmKind {
+            $($(#[doc = $doc])+ #[serde(rename = $name)] $kind,)+
+        }
+
+        impl AlarmKind {
+            pub(crate) const ALL: &[AlarmKind] = &[$(AlarmKind::$kind),+];
+
+            pub(crate) fn name(self) -> &'static str {
+                match self {
+                    $(AlarmKind::$kind => $name,)+
+                }
+            }
+
+            #[cfg(test)]
+            fn alert(self) -> &'static str {
+                match self {
+                    $(AlarmKind::$kind => $alert,)+
+                }
+            }
+        }
+    };
+}
+
+// Kinds without an alert of their own have `SbcAlarm`, which fires for all others.
+kinds! {
+    /// The file of CDRs.
+    Records = "records", "SbcCdrsFailing";
+    /// CDRs are on one disk only, or wait for the cluster.
+    CdrCopies = "cdr-copies", "SbcAlarm";
+    /// A billing system that gets CDRs.
+    Billing = "billing", "SbcAlarm";
+    /// No majority confirms the node.
+    Quorum = "quorum", "SbcNoQuorum";
+    /// A device of floating addresses.
+    Link = "link", "SbcAlarm";
+    /// A floating address that the node cannot serve.
+    Address = "address", "SbcAlarm";
+    /// Lookups and applications.
+    Service = "service", "SbcAlarm";
+    /// A rate deck that could not be loaded.
+    Rates = "rates", "SbcAlarm";
+    /// A registration with a trunk.
+    Registration = "registration", "SbcRegistrationLost";
+    /// The host name of a peer.
+    Name = "name", "SbcAlarm";
+    /// All peers of a trunk are down.
+    Trunk = "trunk", "SbcTrunkDown";
+    /// Most calls to a trunk fail, or the node refuses most calls from it.
+    Calls = "calls", "SbcCallsFailing";
+    /// The ASR of a trunk is far below its usual value.
+    Asr = "asr", "SbcAsrFallen";
+    /// Most calls have bad audio from a trunk.
+    Mos = "mos", "SbcBadAudio";
+    /// Another node of the cluster is down.
+    Node = "node", "SbcNodeDown";
+    /// A certificate that expires.
+    Certificate = "certificate", "SbcCertificateExpires";
+    /// A renewed certificate that is not in use yet.
+    Renewal = "renewal", "SbcAlarm";
+    /// A revocation list, or the OCSP response for a certificate of the node.
+    Revocation = "revocation", "SbcAlarm";
+    /// History cannot be written or copied, or is behind.
+    History = "history", "SbcAlarm";
+    /// The files of recordings.
+    Recording = "recording", "SbcAlarm";
+    /// The disk of the recordings will soon be full.
+    RecordingDisk = "recording-disk", "SbcRecordingDiskFilling";
+    /// A shard that does not answer.
+    Shard = "shard", "SbcAlarm";
+}
+
+impl AlarmKind {
+    /// `critical` if calls fail or go unbilled now, or a node is lost; otherwise `warning`.
+    pub(crate) fn severity(self) -> &'static str {
+        if self.is_critical() { "critical" } else { "warning" }
+    }
+
+    pub(crate) fn is_critical(self) -> bool {
+        use AlarmKind::{Calls, Link, Node, Quorum, Records, Registration, Shard, Trunk};
+        matches!(self, Records | Quorum | Link | Registration | Trunk | Calls | Node | Shard)
+    }
+}
+
+/// Something that an operator should know about.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Alarm {
+    pub(crate) kind: AlarmKind,
+    /// The subject stands before the first colon; the rest may change while the alarm lasts.
+    pub(crate) text: String,
+    /// The name of the trunk or node that it is about.
+    pub(crate) about: Option<String>,
+    /// Distinguishes the alarms of one kind about one trunk: an AOR, a host or a direction.
+    pub(crate) part: Option<String>,
+}
+
+impl Alarm {
+    pub(crate) fn new(kind: AlarmKind, text: impl Into<String>) -> Alarm {
+        Alarm { kind, text: text.into(), about: None, part: None }
+    }
+
+    pub(crate) fn of_trunk(kind: AlarmKind, trunk: &str, what: &str) -> Alarm {
+        Alarm {
+            about: Some(trunk.to_owned()),
+            ..Alarm::new(kind, format!("trunk {trunk}: {what}"))
+        }
+    }
+
+    pub(crate) fn of_node(node: &str, what: &str) -> Alarm {
+        let alarm = Alarm::new(AlarmKind::Node, format!("node {node}: {what}"));
+        Alarm { about: Some(node.to_owned()), ..alarm }
+    }
+
+    pub(crate) fn part(self, part: &str) -> Alarm {
+        Alarm { part: Some(part.to_owned()), ..self }
+    }
+
+    pub(crate) fn subject(&self) -> &str {
+        self.text.split_once(": ").map_or(self.kind.name(), |(subject, _)| subject)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    /// An alarm that no alert fires for is seen only by those who look.
+    #[test]
+    fn each_alarm_has_an_alert_and_stands_in_the_manual() {
+        let read = |file| std::fs::read_to_string(Path::new("..").join(file)).unwrap();
+        let alerts = read("helm/sbc/files/alerts.yaml");
+        let manual = read("docs/metrics.md");
+        let others = alerts.lines().find(|line| line.contains("expr: sbc_alarms{kind!~")).unwrap();
+        let own: Vec<_> = others.split('"').nth(1).unwrap().split('|').collect();
+        for kind in AlarmKind::ALL {
+            let (name, alert) = (kind.name(), kind.alert());
+            assert!(alerts.contains(&format!("- alert: {alert}\n")), "{name}: {alert}");
+            assert_eq!(
+                own.contains(&name),
+                alert != "SbcAlarm",
+                "{name}: SbcAlarm leaves out {own:?}"
+            );
+            let row = format!("| `{name}` | [{alert}](runbook.md#{}) |", alert.to_lowercase());
+            assert!(manual.contains(&row), "docs/metrics.md lacks {row}");
+        }
+        assert!(own.iter().all(|name| AlarmKind::ALL.iter().any(|kind| kind.name() == *name)));
+    }
+}

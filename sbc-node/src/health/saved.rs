@@ -1,0 +1,77 @@
+//! The file in which a node's alarms and its judgement of trunks outlast a restart.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::log::AlarmLog;
+use super::traffic::Traffic;
+use crate::config::Config;
+
+/// Fields are only added, with a default.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SavedHealth {
+    pub(crate) node: String,
+    pub(crate) log: AlarmLog,
+    pub(crate) traffic: Traffic,
+}
+
+/// `None` on a node that stores nothing.
+pub(crate) fn path(config: &Config) -> Option<PathBuf> {
+    let directory = (config.history.as_ref().map(|history| history.directory.as_path()))
+        .or_else(|| Some(config.cluster.as_ref()?.data.as_path()))
+        .or_else(|| config.cdr.as_ref()?.file.parent())?;
+    Some(directory.join("alarms.json"))
+}
+
+impl SavedHealth {
+    /// A file that is missing, unreadable or of another node counts as empty.
+    pub(crate) fn read(path: Option<&Path>, node: &str) -> SavedHealth {
+        let empty = SavedHealth { node: node.to_owned(), ..SavedHealth::default() };
+        let Some(bytes) = path.and_then(|path| fs::read(path).ok()) else { return empty };
+        match serde_json::from_slice::<SavedHealth>(&bytes) {
+            Ok(saved) if saved.node == node => saved,
+            Ok(_) => empty,
+            Err(error) => {
+                tracing::warn!(%error, "the alarms from before the start cannot be read");
+                empty
+            }
+        }
+    }
+
+    /// Replaces the file as a whole. Blocks.
+    pub(crate) fn write(&self, path: &Path) -> io::Result<()> {
+        let new = path.with_added_extension("new");
+        let mut options = fs::OpenOptions::new();
+        let mut file = options.write(true).create(true).truncate(true).mode(0o640).open(&new)?;
+        file.write_all(&serde_json::to_vec(self)?)?;
+        file.sync_data()?;
+        fs::rename(new, path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::alarm::Alarm;
+    use super::*;
+
+    #[test]
+    fn only_an_intact_file_of_this_node_brings_alarms_back() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("alarms.json");
+        let open = |node| SavedHealth::read(Some(&path), node).log.open().len();
+        let mut saved = SavedHealth::read(Some(&path), "n1");
+        saved.log.update(1, vec![Alarm::of_node("n3", "down")], |_| false);
+        saved.write(&path).unwrap();
+        assert_eq!((open("n1"), open("n2")), (1, 0));
+        let whole = fs::read(&path).unwrap();
+        for length in 0..whole.len() {
+            fs::write(&path, &whole[..length]).unwrap();
+            assert_eq!(open("n1"), 0);
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Alarms about calls, and the load, on a node without history.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::process::{Node, Phone, eventually, http_get};
+
+const FAILING: &str = "calls/trunk pbx/calls-from";
+
+fn alarm(node: &Node) -> Option<Value> {
+    let reply = node.json("alarms");
+    reply["alarms"].as_array()?.iter().find(|alarm| alarm["id"] == FAILING).cloned()
+}
+
+fn state_of_pbx(node: &Node) -> Value {
+    let reply = node.json("trunks list");
+    let pbx = reply["trunks"].as_array().unwrap().iter().find(|trunk| trunk["name"] == "pbx");
+    pbx.unwrap()["state"].clone()
+}
+
+#[test]
+fn failing_calls_are_an_alarm_that_outlasts_the_process() {
+    let node = Node::start();
+    node.json("trunks disable carrier");
+    let caller = Phone::at(node.pbx);
+    for call in 0..10 {
+        caller.send(node.inside, &caller.invite(node.inside, &call.to_string()));
+        node.cdrs(call + 1);
+    }
+    // The alarm takes 10 s, which is too long for the patience and the busy loop of `eventually`.
+    let raised = (0..400).find_map(|_| {
+        std::thread::sleep(Duration::from_millis(250));
+        alarm(&node)
+    });
+    let raised = raised.expect("the alarm");
+    let text = raised["text"].as_str().unwrap();
+    assert!(text.starts_with("trunk pbx: calls from it fail: 10 of the last 10"), "{text}");
+    assert_eq!(node.json("status")["alarms"][0], text);
+    assert_eq!(state_of_pbx(&node), "failing");
+    let metrics = http_get(node.metrics, "/metrics");
+    assert!(metrics.contains("sbc_named_alarms{kind=\"calls\",name=\"pbx\"} 1"), "{metrics}");
+
+    eventually("the saved alarm", || {
+        std::fs::read_to_string(node.path("alarms.json")).ok()?.contains(FAILING).then_some(())
+    });
+    let node = node.crashed_and_restarted();
+    let carried = alarm(&node).unwrap();
+    assert_eq!((&carried["began_ms"], &carried["ended_ms"]), (&raised["began_ms"], &0.into()));
+
+    node.json("trunks disable pbx");
+    let ended = eventually("its end", || alarm(&node).filter(|alarm| alarm["ended_ms"] != 0));
+    assert_eq!(ended["began_ms"], raised["began_ms"]);
+}
+
+#[test]
+fn the_status_has_the_memory_disk_and_media_ports_of_the_node() {
+    let node = Node::start();
+    let load = eventually("the disks", || {
+        Some(node.json("status")["load"].clone()).filter(|load| load["disks"][0].is_object())
+    });
+    assert_eq!(load["disks"][0]["contents"][0], "CDRs");
+    for size in [&load["memory_bytes"], &load["cores"], &load["media_ports"][0]["pairs"]] {
+        assert!(size.as_u64() > Some(0), "{load}");
+    }
+}
