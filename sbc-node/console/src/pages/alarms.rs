@@ -8,9 +8,8 @@ use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
-use serde::Deserialize;
 
-use super::period::Period;
+use super::period::{Period, PeriodQuery, RangeFields};
 use crate::ask::{Ask, rpc};
 use crate::show::inline::{Inline, badge, code, join, prose, state, text};
 use crate::show::table::{Choices, Table};
@@ -26,22 +25,18 @@ const ROWS_MAX: u32 = 200;
 struct Page {
     frame: Frame,
     periods: Choices,
+    range: RangeFields,
     current: Table,
     past: Table,
     changes: Table,
 }
 
-#[derive(Deserialize)]
-pub(crate) struct Filter {
-    period: Option<String>,
-}
-
-pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Response {
+pub(crate) async fn show(visit: Visitor, Query(query): Query<PeriodQuery>) -> Response {
     let ask = &visit.ask;
-    let period = Period::new(filter.period.as_deref().unwrap_or("24h"));
-    let from_ms = period.from_ms;
-    let past = pb::AlarmsRequest { from_ms, limit: ROWS_MAX, ..Default::default() };
-    let changes = pb::PastEventsRequest { from_ms, limit: ROWS_MAX, ..Default::default() };
+    let period = Period::of(&query, "24h");
+    let Period { from_ms, to_ms, .. } = period;
+    let past = pb::AlarmsRequest { from_ms, to_ms, limit: ROWS_MAX, ..Default::default() };
+    let changes = pb::PastEventsRequest { from_ms, to_ms, limit: ROWS_MAX, ..Default::default() };
     let (current, past, changes) = tokio::join!(
         current(ask),
         ask.history(rpc!(HistoryClient.alarms(past))),
@@ -54,9 +49,11 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         }
         None => table([], "").unknown(),
     };
+    let none = if ask.gaps().is_empty() { "No node has an alarm." } else { "No alarm is known." };
     let page = Page {
+        range: period.fields(),
         periods: period.choices("/alarms", &[]),
-        current: table(&current, "No node has an alarm."),
+        current: table(&current, none),
         past,
         changes: changes.map_or(audit(&[]).unknown(), |changes| audit(&changes.entries)),
         frame: visit.frame("/alarms", "Alarms"),
@@ -64,7 +61,8 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
     respond(StatusCode::OK, &page)
 }
 
-/// The active alarms. A node whose history does not answer still names them in its status.
+/// The active alarms, the worst first. A node whose history does not answer still names them
+/// in its status.
 pub(super) async fn current(ask: &Ask) -> Vec<pb::AlarmEntry> {
     let request = pb::AlarmsRequest { current: true, limit: ROWS_MAX, ..Default::default() };
     let (stored, statuses) = tokio::join!(
@@ -83,6 +81,7 @@ pub(super) async fn current(ask: &Ask) -> Vec<pb::AlarmEntry> {
             ..Default::default()
         }));
     }
+    alarms.sort_by_key(|alarm| Tone::of_state(&alarm.severity));
     alarms
 }
 

@@ -1,4 +1,4 @@
-//! Calls, ratios, delay and response classes over time.
+//! Calls, load, ratios, delay and response classes over time.
 
 use askama::Template;
 use axum::extract::Query;
@@ -7,7 +7,7 @@ use axum::response::Response;
 use sbc_proto::admin::v1 as pb;
 use serde::Deserialize;
 
-use super::period::Period;
+use super::period::{Period, PeriodQuery, RangeFields};
 use super::totals::{self, counts, series};
 use super::trunks;
 use crate::show::chart::Chart;
@@ -24,6 +24,7 @@ struct Page<'a> {
     filter: &'a Filter,
     trunks: Vec<String>,
     periods: Choices,
+    range: RangeFields,
     figures: Figures,
     charts: Vec<Chart>,
 }
@@ -31,19 +32,21 @@ struct Page<'a> {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Filter {
-    period: String,
+    #[serde(flatten)]
+    period: PeriodQuery,
     trunk: String,
     direction: String,
 }
 
 pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Response {
     let ask = &visit.ask;
-    let period = Period::new(&filter.period);
+    let period = Period::of(&filter.period, "1h");
     let Filter { trunk, direction, .. } = &filter;
+    // All calls together have no direction.
+    let direction = if trunk.is_empty() { "" } else { direction };
     let request = pb::CurvesRequest {
         trunk: trunk.clone(),
-        // All calls together have no direction.
-        direction: if trunk.is_empty() { String::new() } else { direction.clone() },
+        direction: direction.to_owned(),
         ..Default::default()
     };
     let (points, trunks) = tokio::join!(period.points(ask, request), trunks::names(ask, trunk));
@@ -56,8 +59,9 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         filter: &filter,
         trunks,
         periods: period.choices("/curves", &[("trunk", trunk), ("direction", direction)]),
+        range: period.fields(),
         figures,
-        charts: charts(&period, trunk, &curve),
+        charts: charts(&period, trunk, direction, &curve),
         frame: visit.frame("/curves", "Charts"),
     };
     respond(StatusCode::OK, &page)
@@ -81,7 +85,7 @@ fn figures(period: &Period, trunk: &str, total: &pb::CallSums) -> Figures {
     ])
 }
 
-fn charts(period: &Period, trunk: &str, curve: &[pb::CallSums]) -> Vec<Chart> {
+fn charts(period: &Period, trunk: &str, direction: &str, curve: &[pb::CallSums]) -> Vec<Chart> {
     let steps = |outcome| period.steps(&[("trunk", trunk), ("outcome", outcome)]);
     let classes = vec![
         counts("3xx", Tone::Info, curve, |sums| sums.status_3xx),
@@ -90,10 +94,15 @@ fn charts(period: &Period, trunk: &str, curve: &[pb::CallSums]) -> Vec<Chart> {
         counts("6xx", Tone::Plain, curve, |sums| sums.status_6xx),
     ];
     let delay = vec![series("mean", Tone::Info, curve, totals::delay_ms)];
-    vec![
+    let mut charts = vec![
         totals::calls_chart(period.step_name(), steps(""), curve),
         totals::ratios_chart(steps(""), curve),
         Chart::bars("Unanswered calls by response".to_owned(), steps("unanswered"), classes),
         Chart::lines("Post-dial delay", "ms", 100.0, steps(""), delay),
-    ]
+    ];
+    // The load of a trunk is measured for both directions together.
+    if direction.is_empty() {
+        charts.splice(2..2, totals::load_charts(|| steps(""), &period.elapsed_ms(), curve));
+    }
+    charts
 }

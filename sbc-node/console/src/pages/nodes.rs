@@ -1,4 +1,4 @@
-//! The nodes and their floating addresses, and the drain of a node.
+//! The nodes with their load and their floating addresses, and the drain of a node.
 
 use askama::Template;
 use axum::Form;
@@ -12,12 +12,16 @@ use sbc_proto::admin::v1::takeover_client::TakeoverClient;
 use serde::Deserialize;
 
 use crate::ask::{Ask, rpc};
-use crate::show::inline::{Inline, code, join, link, prose, state, text};
+use crate::show::inline::{Inline, badge, code, join, link, prose, state, text};
 use crate::show::table::{Facts, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
-use crate::show::{address, respond, words};
+use crate::show::words::{self, measure};
+use crate::show::{address, respond};
 use crate::visit::{Frame, Visitor, back_to};
+
+/// From this share of a resource on, its figure is marked.
+const SCARCE_SHARE: f64 = 0.9;
 
 /// The state of the nodes, as the cluster and the nodes themselves report it.
 pub(super) struct Members<'a> {
@@ -69,7 +73,8 @@ impl Members<'_> {
 
     pub(super) fn table(&self) -> Table {
         let titles = ["Node", "State", "Role", "Floating addresses", "Calls", "Up for", "Release"];
-        let mut table = Table::new(&titles, "").wide(3).numbers(4..7);
+        let mut table =
+            Table::new(&titles, "").wide(3).numbers(4..7).narrow(&[0, 1, 2], &[3, 4, 5]);
         for name in &self.names {
             let status = self.status(name);
             let said =
@@ -87,6 +92,88 @@ impl Members<'_> {
         }
         table
     }
+
+    /// The new calls of all nodes that answer; `None` unless each of them measures its load.
+    pub(super) fn calls_per_second(&self) -> Option<f64> {
+        let rates = self.statuses.iter().map(|(_, own)| Some(own.load.as_ref()?.calls_per_second));
+        rates.reduce(|sum, rate| Some(sum? + rate?))?
+    }
+
+    /// Each node with its fullest disk and its fullest range of media ports.
+    pub(super) fn load_table(&self) -> Table {
+        let titles = ["Node", "Calls a second", "CPU", "Memory", "Disk", "Media ports"];
+        let mut table = Table::new(&titles, "");
+        for name in &self.names {
+            let mut cells = vec![text(*name)];
+            match self.status(name).and_then(|status| status.load.as_ref()) {
+                Some(load) => cells.extend([
+                    text(measure(Some(load.calls_per_second), 1, "")),
+                    Usage::cpu(load).show(),
+                    Usage::memory(load).show(),
+                    Usage::fullest(load.disks.iter().map(Usage::disk)),
+                    Usage::fullest(load.media_ports.iter().map(Usage::ports)),
+                ]),
+                None => cells.resize(titles.len(), text(words::UNKNOWN)),
+            }
+            table.linked_row(address::node(name), cells);
+        }
+        table
+    }
+}
+
+/// The use of one resource of a node.
+pub(super) struct Usage {
+    /// `None` if the size of the resource is not known.
+    share: Option<f64>,
+    detail: String,
+}
+
+impl Usage {
+    fn cpu(load: &pb::NodeLoad) -> Usage {
+        let share = (load.cores > 0).then(|| load.cpu / f64::from(load.cores));
+        Usage { share, detail: format!("of {}", words::several(load.cores.into(), "core")) }
+    }
+
+    fn memory(load: &pb::NodeLoad) -> Usage {
+        let (used, limit) = (load.memory_bytes, load.memory_limit_bytes);
+        let detail = format!("{} of {}", bytes(used), bytes(limit));
+        Usage { share: words::quotient(used, limit), detail }
+    }
+
+    fn disk(disk: &pb::DiskUse) -> Usage {
+        let share = words::quotient(disk.bytes.saturating_sub(disk.free_bytes), disk.bytes);
+        Usage { share, detail: format!("{} of {} free", bytes(disk.free_bytes), bytes(disk.bytes)) }
+    }
+
+    pub(super) fn ports(ports: &pb::MediaPortUse) -> Usage {
+        let (used, all) = (ports.used_pairs, ports.pairs);
+        let detail = format!("{} of {}", words::count(used), words::several(all, "pair"));
+        Usage { share: words::quotient(used, all), detail }
+    }
+
+    pub(super) fn is_scarce(&self) -> bool {
+        self.share >= Some(SCARCE_SHARE)
+    }
+
+    fn show(&self) -> Inline {
+        let share = measure(self.share.map(|share| share * 100.0), 0, "%");
+        let figure =
+            if self.is_scarce() { badge(Tone::Warn, share + ", high") } else { text(share) };
+        figure.detail(self.detail.as_str())
+    }
+
+    fn fullest(all: impl Iterator<Item = Usage>) -> Inline {
+        let fullest = all.reduce(|one, other| if other.share > one.share { other } else { one });
+        fullest.map(|usage| usage.show()).unwrap_or_default()
+    }
+}
+
+/// `120 MiB`, `7.8 GiB`.
+fn bytes(bytes: u64) -> String {
+    match bytes >> 20 {
+        mebibytes @ 0..1_024 => format!("{mebibytes} MiB"),
+        mebibytes => measure(words::quotient(mebibytes, 1_024), 1, "GiB"),
+    }
 }
 
 #[derive(Template)]
@@ -94,6 +181,7 @@ impl Members<'_> {
 struct ListPage {
     frame: Frame,
     nodes: Table,
+    load: Table,
     addresses: Table,
     cluster: Option<Facts>,
 }
@@ -117,7 +205,8 @@ pub(crate) async fn list(visit: Visitor) -> Response {
         facts
     });
     let frame = visit.frame("/nodes", "Nodes");
-    respond(StatusCode::OK, &ListPage { frame, nodes: members.table(), addresses, cluster })
+    let (nodes, load) = (members.table(), members.load_table());
+    respond(StatusCode::OK, &ListPage { frame, nodes, load, addresses, cluster })
 }
 
 #[derive(Template)]
@@ -125,6 +214,7 @@ pub(crate) async fn list(visit: Visitor) -> Response {
 struct NodePage {
     frame: Frame,
     facts: Facts,
+    resources: Table,
     listeners: Table,
     drain: Vec<Note>,
     button: Inline,
@@ -155,6 +245,7 @@ pub(crate) async fn show(visit: Visitor, Path(name): Path<String>) -> Response {
     };
     let page = NodePage {
         facts: facts(&members, &name),
+        resources: resources(members.status(&name)),
         listeners: listeners(members.status(&name)),
         drain,
         button,
@@ -185,6 +276,9 @@ fn facts(members: &Members<'_>, name: &str) -> Facts {
     facts.add("Release", status.version.as_str());
     facts.add("Up for", words::span(status.uptime_ms));
     facts.add("Calls", words::count(status.calls));
+    if let Some(load) = &status.load {
+        facts.add("Calls a second", measure(Some(load.calls_per_second), 1, ""));
+    }
     facts.add("Media sessions", words::count(status.media_sessions));
     facts.add("Connections", words::count(status.connections));
     facts.add("Kernel relay", text(&status.kernel_way).detail(prose(&status.kernel_reason)));
@@ -195,6 +289,24 @@ fn facts(members: &Members<'_>, name: &str) -> Facts {
         facts.add("Alarm", prose(alarm));
     }
     facts
+}
+
+fn resources(status: Option<&pb::StatusReply>) -> Table {
+    let old = "The node runs an earlier release, which does not report its load.";
+    let mut table = Table::new(&["Resource", "In use", "For"], old).wide(2);
+    let Some(status) = status else { return table.unknown() };
+    let Some(load) = &status.load else { return table };
+    table.row([text("CPU"), Usage::cpu(load).show(), Inline::default()]);
+    table.row([text("Memory"), Usage::memory(load).show(), Inline::default()]);
+    for disk in &load.disks {
+        let purpose = text(disk.contents.join(", ")).detail(code(&disk.path));
+        table.row([text("Disk"), Usage::disk(disk).show(), purpose]);
+    }
+    for ports in &load.media_ports {
+        let purpose = text(&ports.interface).detail(code(&ports.address));
+        table.row([text("Media ports"), Usage::ports(ports).show(), purpose]);
+    }
+    table
 }
 
 fn listeners(status: Option<&pb::StatusReply>) -> Table {

@@ -5,15 +5,14 @@ use std::collections::BTreeMap;
 use askama::Template;
 use axum::http::StatusCode;
 use axum::response::Response;
-use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 
-use super::nodes::Members;
-use super::period::{MINUTE_MS, Period};
+use super::nodes::{Members, Usage};
+use super::period::Period;
 use super::trunks::{self, Trunk};
 use super::{alarms, totals};
-use crate::ask::rpc;
+use crate::ask::{Ask, rpc};
 use crate::show::chart::Chart;
 use crate::show::inline::{link, prose, text};
 use crate::show::table::{Figure, Figures, Note, Table};
@@ -34,12 +33,13 @@ struct Page {
     frame: Frame,
     troubles: Vec<Note>,
     figures: Figures,
-    chart: Chart,
+    charts: [Chart; 3],
     causes: Table,
     /// A phrase for the calls among which the causes were counted.
     counted: String,
     failed_calls: String,
     nodes: Table,
+    load: Table,
 }
 
 pub(crate) async fn show(visit: Visitor) -> Response {
@@ -68,48 +68,46 @@ pub(crate) async fn show(visit: Visitor) -> Response {
         figures.forget(1..4);
     }
     let page = Page {
-        troubles: troubles(&members, &alarms, &trunks),
+        troubles: troubles(ask, &period, &members, &alarms, &trunks),
         figures,
-        chart: chart(&period, &points),
+        charts: charts(&period, &points),
         causes: failed.map_or(causes(&period, &[]).unknown(), |own| causes(&period, &own.calls)),
         counted,
         failed_calls: period.search(&[("outcome", "failed")]),
         nodes: members.table(),
+        load: members.load_table(),
         frame: visit.frame("/", "Overview"),
     };
     respond(StatusCode::OK, &page)
 }
 
 /// The last hour, or only its last quarter if that has all the calls, as on a new cluster.
-fn chart(hour: &Period, points: &[pb::CurvePoint]) -> Chart {
+fn charts(hour: &Period, points: &[pb::CurvePoint]) -> [Chart; 3] {
     let quarter = Period::new("15m");
     let is_young = points.iter().all(|point| point.at_ms >= quarter.from_ms);
     let period = if is_young { &quarter } else { hour };
-    totals::calls_chart(period.step_name(), period.steps(&[]), &period.curve(points, ""))
+    let curve = period.curve(points, "");
+    let [concurrent, rate] =
+        totals::load_charts(|| period.steps(&[]), &period.elapsed_ms(), &curve);
+    [totals::calls_chart(period.step_name(), period.steps(&[]), &curve), concurrent, rate]
 }
 
 /// The worst first.
 fn troubles(
+    ask: &Ask,
+    period: &Period,
     members: &Members<'_>,
     alarms: &[pb::AlarmEntry],
     trunks: &BTreeMap<String, Trunk<'_>>,
 ) -> Vec<Note> {
     let mut notes = cluster_troubles(members);
-    // Several nodes raise the same alarm about a trunk.
-    let mut by_text = BTreeMap::<_, Vec<_>>::new();
-    for alarm in alarms {
-        by_text.entry(&alarm.text).or_default().push(alarm);
+    // Several nodes raise the same alarm about a trunk, each with the figures of its own calls.
+    let mut alike = BTreeMap::<_, Vec<_>>::new();
+    for alarm in alarms.iter().filter(|alarm| !repeats_down_node(members, alarm)) {
+        let key = if alarm.id.is_empty() { &alarm.text } else { &alarm.id };
+        alike.entry(key).or_default().push(alarm);
     }
-    for (what, alarms) in by_text {
-        let tone = alarms.iter().map(|alarm| Tone::of_state(&alarm.severity)).min();
-        let mut nodes: Vec<_> = alarms.iter().map(|alarm| alarm.node.as_str()).collect();
-        nodes.sort_unstable();
-        let began_ms = alarms.iter().map(|alarm| alarm.began_ms).filter(|ms| *ms > 0).min();
-        let since = began_ms.map(|ms| text(" since ") + Time::short(ms)).unwrap_or_default();
-        let advice = link("/alarms", "Alarm") + format!(" on {}", nodes.join(", ")) + since + ".";
-        let what = prose(&words::sentence(what));
-        notes.push(Note::new(tone.unwrap_or(Tone::Warn), what).advice(advice));
-    }
+    notes.extend(alike.values().filter_map(|alarms| alarm_note(period, alarms, trunks)));
     for (name, trunk) in trunks {
         let nodes = trunk.disabled_on();
         if !nodes.is_empty() {
@@ -125,10 +123,54 @@ fn troubles(
         notes.push(Note::new(Tone::Plain, format!("And {more} more.")).advice(see + "."));
     }
     if notes.is_empty() {
-        let advice = "All nodes are up, and none has an alarm.";
-        notes.push(Note::new(Tone::Good, "Nothing needs a hand.").advice(advice));
+        notes.push(all_clear(ask, members));
     }
     notes
+}
+
+/// The state of a node that is down has a note of its own.
+fn repeats_down_node(members: &Members<'_>, alarm: &pb::AlarmEntry) -> bool {
+    alarm.subject.strip_prefix("node ").is_some_and(|name| members.state(name) == "down")
+}
+
+/// One alarm of one or more nodes, in the words of the node that raised it first.
+fn alarm_note(
+    period: &Period,
+    alarms: &[&pb::AlarmEntry],
+    trunks: &BTreeMap<String, Trunk<'_>>,
+) -> Option<Note> {
+    let first = alarms.iter().min_by_key(|alarm| alarm.began_ms)?;
+    let tone = alarms.iter().map(|alarm| Tone::of_state(&alarm.severity)).min()?;
+    let mut nodes: Vec<_> = alarms.iter().map(|alarm| alarm.node.as_str()).collect();
+    nodes.sort_unstable();
+    let mut advice = link("/alarms", "Alarm") + format!(" on {}", nodes.join(", "));
+    if first.began_ms > 0 {
+        advice = advice + " since " + Time::short(first.began_ms);
+    }
+    if let Some(name) =
+        first.subject.strip_prefix("trunk ").filter(|name| trunks.contains_key(*name))
+    {
+        let calls = link(period.search(&[("trunk", name)]), "its calls");
+        advice = advice + ". See " + link(address::trunk(name), "the trunk") + " and " + calls;
+    }
+    Some(Note::new(tone, prose(&words::sentence(&first.text))).advice(advice + "."))
+}
+
+/// The note for a page without troubles. It is green only if none can have been missed.
+fn all_clear(ask: &Ask, members: &Members<'_>) -> Note {
+    let unsure = Note::new(Tone::Warn, "The state of the cluster is not fully known.");
+    if members.statuses.is_empty() || !ask.gaps().is_empty() {
+        return unsure.advice("No alarm was reported, but this page lacks the data named above.");
+    }
+    // The release that began to report its load also began to judge calls.
+    let old = members.statuses.iter().filter(|(_, status)| status.load.is_none());
+    let old: Vec<_> = old.map(|(name, _)| *name).collect();
+    if !old.is_empty() {
+        let nodes = old.join(", ");
+        return unsure.advice(format!("The release on {nodes} raises no alarm when calls fail."));
+    }
+    Note::new(Tone::Good, "Nothing needs a hand.")
+        .advice("All nodes are up, and none has an alarm.")
 }
 
 fn cluster_troubles(members: &Members<'_>) -> Vec<Note> {
@@ -155,6 +197,14 @@ fn cluster_troubles(members: &Members<'_>) -> Vec<Note> {
         let what = text("Node ") + link(address::node(name), *name) + format!(" {what}.");
         notes.push(Note::new(tone, what).advice(advice));
     }
+    for (name, status) in &members.statuses {
+        let ports = status.load.iter().flat_map(|load| &load.media_ports);
+        for ports in ports.filter(|ports| Usage::ports(ports).is_scarce()) {
+            let what = format!(" has few media ports left on {}.", ports.interface);
+            let what = text("Node ") + link(address::node(name), *name) + what;
+            notes.push(Note::new(Tone::Warn, what).advice("Without free ports, calls get 503."));
+        }
+    }
     notes
 }
 
@@ -162,9 +212,6 @@ fn figures(period: &Period, members: &Members<'_>, curve: &[pb::CallSums]) -> Fi
     let total = totals::total(curve);
     let calls = members.statuses.iter().map(|(_, status)| status.calls).sum();
     let up = members.names.iter().filter(|name| members.state(name) == "up").count();
-    // The running minute and the whole one before it.
-    let lately = totals::total(curve.iter().rev().take(2)).attempts;
-    let rate = words::quotient(lately * 1_000, MINUTE_MS + unix_ms() % MINUTE_MS);
     let figure = |name, value, detail, address: &str| Figure {
         name,
         value,
@@ -175,7 +222,7 @@ fn figures(period: &Period, members: &Members<'_>, curve: &[pb::CallSums]) -> Fi
         figure(
             "Calls now",
             words::count(calls),
-            format!("{} a second lately", measure(rate, 1, "")),
+            format!("{} new calls a second", measure(members.calls_per_second(), 1, "")),
             "/calls",
         ),
         figure(
@@ -223,7 +270,10 @@ fn causes(period: &Period, calls: &[pb::PastCall]) -> Table {
     }
     causes.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let titles = ["Cause", "Latest example", "At", "Calls"];
-    let mut table = Table::new(&titles, "No call failed in the last hour.").wide(1).numbers(2..4);
+    let mut table = Table::new(&titles, "No call failed in the last hour.")
+        .wide(1)
+        .numbers(2..4)
+        .narrow(&[0, 2, 3], &[1]);
     for (latest, count) in causes.into_iter().take(CAUSES_SHOWN) {
         let (cause, example) = match latest.cause.as_str() {
             "" => ("other", text(words::sentence(&latest.hangup))),

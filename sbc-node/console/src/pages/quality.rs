@@ -8,16 +8,16 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::history_client::HistoryClient;
 use serde::Deserialize;
 
-use super::period::Period;
+use super::period::{Period, PeriodQuery, RangeFields};
 use super::totals::{self, BAD_MOS, series};
 use super::{calls, trunks};
 use crate::ask::rpc;
 use crate::show::chart::{Chart, Strip};
 use crate::show::inline::text;
+use crate::show::respond;
 use crate::show::table::{Choices, Table};
 use crate::show::tone::Tone;
 use crate::show::words::{self, measure};
-use crate::show::{address, respond};
 use crate::visit::{Frame, Visitor};
 
 const BAD_CALLS_SHOWN: u32 = 10;
@@ -30,6 +30,7 @@ struct Page<'a> {
     filter: &'a Filter,
     trunks: Vec<String>,
     periods: Choices,
+    range: RangeFields,
     charts: [Chart; 3],
     by_trunk: Table,
     bad_calls: Table,
@@ -39,16 +40,18 @@ struct Page<'a> {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Filter {
-    period: String,
+    #[serde(flatten)]
+    period: PeriodQuery,
     trunk: String,
 }
 
 pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Response {
     let ask = &visit.ask;
-    let period = Period::new(&filter.period);
+    let period = Period::of(&filter.period, "1h");
     let trunk = &filter.trunk;
     let bad = pb::SearchCallsRequest {
         from_ms: period.from_ms,
+        to_ms: period.to_ms,
         trunk: trunk.clone(),
         score_below: BAD_MOS,
         limit: BAD_CALLS_SHOWN,
@@ -74,6 +77,7 @@ pub(crate) async fn show(visit: Visitor, Query(filter): Query<Filter>) -> Respon
         filter: &filter,
         trunks,
         periods: period.choices("/quality", &[("trunk", trunk)]),
+        range: period.fields(),
         charts: [
             chart("MOS", "", BEST_MOS, Tone::Good, totals::mos),
             chart("Loss", "%", 2.0, Tone::Bad, totals::loss),
@@ -104,7 +108,9 @@ fn by_trunk(period: &Period, points: &[pb::CurvePoint]) -> Table {
         total.score_hundredths.checked_div(total.scores).unwrap_or(u64::MAX)
     });
     let titles = ["Trunk", "MOS", "Over time", "Measured calls", "Bad calls", "Loss", "Jitter"];
-    let mut table = Table::new(&titles, "No call had media in this period.").numbers(3..7);
+    let mut table = Table::new(&titles, "No call had media in this period.")
+        .numbers(3..7)
+        .narrow(&[0, 1, 2], &[4, 5, 6]);
     for (name, total, curve) in trunks {
         let bar = |step| totals::mos(step).map(|own| (own / BEST_MOS, totals::mos_tone(own)));
         let cells = [
@@ -116,7 +122,7 @@ fn by_trunk(period: &Period, points: &[pb::CurvePoint]) -> Table {
             text(measure(totals::loss(&total), 1, "%")),
             text(measure(totals::jitter_ms(&total), 1, "ms")),
         ];
-        let page = address::with_query("/quality", &[("trunk", name), ("period", period.key())]);
+        let page = period.link("/quality", &[("trunk", name)]);
         table.linked_row(page, cells);
     }
     table

@@ -1,6 +1,6 @@
 //! Ratios and means of call totals, and the charts that show them.
 
-use sbc_proto::admin::v1::CallSums;
+use sbc_proto::admin::v1::{CallSums, LoadSums};
 
 use crate::show::chart::{Chart, Series, Step};
 use crate::show::inline::{Inline, badge};
@@ -11,6 +11,7 @@ use crate::show::words::{measure, quotient};
 pub(super) const BAD_MOS: f64 = 3.5;
 const GOOD_MOS: f64 = 4.0;
 
+/// The totals of several steps of time.
 pub(super) fn total<'a>(all: impl IntoIterator<Item = &'a CallSums>) -> CallSums {
     let mut total = CallSums::default();
     for sums in all {
@@ -20,6 +21,12 @@ pub(super) fn total<'a>(all: impl IntoIterator<Item = &'a CallSums>) -> CallSums
         add!(attempts, answered, effective, status_3xx, status_4xx, status_5xx, status_6xx);
         add!(delay_ms, delays, duration_ms, score_hundredths, scores, bad_scores);
         add!(packets, lost, jitter_us, jitters, omitted);
+        if let Some(more) = sums.load {
+            let load = total.load.get_or_insert_default();
+            load.call_ms = load.call_ms.saturating_add(more.call_ms);
+            load.peak_calls = load.peak_calls.max(more.peak_calls);
+            load.peak_calls_per_second = load.peak_calls_per_second.max(more.peak_calls_per_second);
+        }
     }
     total
 }
@@ -106,4 +113,37 @@ pub(super) fn ratios_chart(steps: Vec<Step>, curve: &[CallSums]) -> Chart {
         series("answered (ASR)", Tone::Good, curve, asr),
     ];
     Chart::lines("Ratios", "%", 100.0, steps, series)
+}
+
+/// The charts of concurrent calls and of new calls a second. `elapsed_ms` has the time of each step.
+pub(super) fn load_charts(
+    steps: impl Fn() -> Vec<Step>,
+    elapsed_ms: &[u64],
+    curve: &[CallSums],
+) -> [Chart; 2] {
+    // The lines begin with the first call, because the history may be younger than the period.
+    let first = curve.iter().position(|sums| sums.attempts > 0 || sums.load.is_some());
+    let line = |name, tone, value: fn(&CallSums, u64) -> Option<f64>| {
+        let values = curve.iter().zip(elapsed_ms).enumerate().map(|(index, (sums, ms))| {
+            value(sums, *ms).filter(|_| *ms > 0 && first.is_some_and(|first| index >= first))
+        });
+        Series { name, tone, values: values.collect() }
+    };
+    let concurrent = vec![
+        line("peak", Tone::Plain, |sums, _| Some(load(sums)?.peak_calls as f64)),
+        line("mean", Tone::Info, |sums, ms| quotient(load(sums)?.call_ms, ms)),
+    ];
+    let rate = vec![
+        line("peak", Tone::Plain, |sums, _| Some(load(sums)?.peak_calls_per_second as f64)),
+        line("mean", Tone::Info, |sums, ms| quotient(sums.attempts.saturating_mul(1_000), ms)),
+    ];
+    [
+        Chart::lines("Concurrent calls", "", 2.0, steps(), concurrent),
+        Chart::lines("Calls a second", "", 2.0, steps(), rate),
+    ]
+}
+
+/// `None` for calls that an earlier release has counted without their load.
+fn load(sums: &CallSums) -> Option<LoadSums> {
+    sums.load.or_else(|| (sums.attempts == 0).then(LoadSums::default))
 }

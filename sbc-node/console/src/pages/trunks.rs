@@ -13,7 +13,7 @@ use sbc_proto::admin::v1::node_client::NodeClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
 use serde::Deserialize;
 
-use super::period::Period;
+use super::period::{Period, PeriodQuery, RangeFields};
 use super::totals;
 use crate::ask::{Ask, rpc};
 use crate::show::chart::{Chart, Strip};
@@ -46,6 +46,24 @@ impl Trunk<'_> {
         self.views.iter().filter(|(_, trunk)| !trunk.enabled).map(|(node, _)| *node).collect()
     }
 
+    /// Empty if no node measures it, and unknown if only some do.
+    fn calls_per_second(&self) -> String {
+        let rates = || self.views.iter().map(|(_, trunk)| trunk.calls_per_second);
+        if rates().any(|rate| rate.is_some()) {
+            measure(rates().sum(), 1, "")
+        } else {
+            String::new()
+        }
+    }
+
+    /// Each node learns it from its own calls.
+    fn usual_asr(&self) -> String {
+        let known = self.views.iter().filter_map(|(node, trunk)| Some((node, trunk.usual_asr?)));
+        let each =
+            known.map(|(node, asr)| format!("{} on {node}", measure(Some(asr * 100.0), 0, "%")));
+        each.collect::<Vec<_>>().join(", ")
+    }
+
     fn calls(&self) -> String {
         let calls = words::count(self.views.iter().map(|(_, trunk)| trunk.calls).sum());
         match self.views.iter().map(|(_, trunk)| trunk.max_calls).max() {
@@ -56,10 +74,15 @@ impl Trunk<'_> {
 }
 
 fn state_word(trunk: &pb::TrunkStatus) -> &str {
-    if trunk.enabled { probed(&trunk.state) } else { "disabled" }
+    match trunk.state.as_str() {
+        _ if !trunk.enabled => "disabled",
+        // An earlier release reports every trunk without peers as down.
+        "down" if trunk.peers.is_empty() => "not probed",
+        state => probed(state),
+    }
 }
 
-/// Without probes, a node cannot know whether a peer is there.
+/// Without probes or recent calls, a node cannot know whether a peer is there.
 fn probed(state: &str) -> &str {
     if state == "unknown" { "not probed" } else { state }
 }
@@ -99,32 +122,41 @@ pub(super) async fn names(ask: &Ask, chosen: &str) -> Vec<String> {
     names
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Filter {
-    period: String,
-}
-
 #[derive(Template)]
 #[template(path = "trunks.html")]
 struct ListPage {
     frame: Frame,
     periods: Choices,
+    range: RangeFields,
     trunks: Table,
 }
 
-pub(crate) async fn list(visit: Visitor, Query(filter): Query<Filter>) -> Response {
+pub(crate) async fn list(visit: Visitor, Query(query): Query<PeriodQuery>) -> Response {
     let ask = &visit.ask;
-    let period = Period::new(&filter.period);
+    let period = Period::of(&query, "1h");
     let each_trunk = pb::CurvesRequest { each_trunk: true, ..Default::default() };
     let (trunks, past, points) =
         tokio::join!(all(ask), period.trunk_sums(ask, ""), period.points(ask, each_trunk));
     let is_known = past.is_some();
     let count = |calls| if is_known { text(words::count(calls)) } else { text(words::UNKNOWN) };
     let past = past.unwrap_or_default().trunks;
-    let titles =
-        ["Trunk", "State", "Traffic", "Now", "In", "Out", "ASR", "NER", "Delay", "Last error"];
-    let mut table = Table::new(&titles, "No trunk is configured.").numbers(3..9).wide(9);
+    let titles = [
+        "Trunk",
+        "State",
+        "Traffic",
+        "Now",
+        "CPS",
+        "In",
+        "Out",
+        "ASR",
+        "NER",
+        "Delay",
+        "Last error",
+    ];
+    let mut table = Table::new(&titles, "No trunk is configured.")
+        .numbers(3..10)
+        .wide(10)
+        .narrow(&[0, 1, 2], &[3, 4, 7, 8]);
     for (name, trunk) in &trunks {
         let own = past.iter().find(|sums| sums.trunk == *name).cloned().unwrap_or_default();
         let inbound = own.inbound.unwrap_or_default();
@@ -135,6 +167,7 @@ pub(crate) async fn list(visit: Visitor, Query(filter): Query<Filter>) -> Respon
             trunk.state(),
             traffic(&period.curve(&points, name)).into(),
             text(trunk.calls()),
+            text(trunk.calls_per_second()),
             count(inbound.attempts),
             count(outbound.attempts),
             text(measure(totals::asr(&both), 0, "%")),
@@ -142,12 +175,11 @@ pub(crate) async fn list(visit: Visitor, Query(filter): Query<Filter>) -> Respon
             text(measure(totals::delay_ms(&both), 0, "ms")),
             own.errors.first().map(|error| text(words::sentence(&error.text))).unwrap_or_default(),
         ];
-        let page = address::with_query(&address::trunk(name), &[("period", &filter.period)]);
-        table.linked_row(page, cells);
+        table.linked_row(period.link(&address::trunk(name), &[]), cells);
     }
     let periods = period.choices("/trunks", &[]);
     let frame = visit.frame("/trunks", "Trunks");
-    respond(StatusCode::OK, &ListPage { frame, periods, trunks: table })
+    respond(StatusCode::OK, &ListPage { frame, periods, range: period.fields(), trunks: table })
 }
 
 fn traffic(curve: &[pb::CallSums]) -> Strip {
@@ -168,12 +200,13 @@ fn traffic(curve: &[pb::CallSums]) -> Strip {
 struct TrunkPage {
     frame: Frame,
     periods: Choices,
+    range: RangeFields,
     buttons: Inline,
     facts: Facts,
     peers: Table,
     registrations: Table,
     ratios: Table,
-    charts: [Chart; 2],
+    charts: [Chart; 4],
     errors: Table,
     failed_calls: String,
     curves: String,
@@ -182,10 +215,10 @@ struct TrunkPage {
 pub(crate) async fn show(
     visit: Visitor,
     Path(name): Path<String>,
-    Query(filter): Query<Filter>,
+    Query(query): Query<PeriodQuery>,
 ) -> Response {
     let ask = &visit.ask;
-    let period = Period::new(&filter.period);
+    let period = Period::of(&query, "1h");
     let own = pb::CurvesRequest { trunk: name.clone(), ..Default::default() };
     let expiries = pb::StatsRequest { filter: CERTIFICATE_METRIC.to_owned() };
     let (trunks, past, points, expiries) = tokio::join!(
@@ -204,7 +237,10 @@ pub(crate) async fn show(
     let errors = errors(&past.errors);
     let curve = period.curve(&points, "");
     let by_trunk = [("trunk", name.as_str())];
+    let [concurrent, rate] =
+        totals::load_charts(|| period.steps(&by_trunk), &period.elapsed_ms(), &curve);
     let page = TrunkPage {
+        range: period.fields(),
         periods: period.choices(&address::trunk(&name), &[]),
         buttons: buttons(&visit, &name, trunk),
         facts: facts(trunk),
@@ -214,10 +250,12 @@ pub(crate) async fn show(
         charts: [
             totals::calls_chart(period.step_name(), period.steps(&by_trunk), &curve),
             totals::ratios_chart(period.steps(&by_trunk), &curve),
+            concurrent,
+            rate,
         ],
         errors: if is_known { errors } else { errors.unknown() },
         failed_calls: period.search(&[("trunk", &name), ("outcome", "failed")]),
-        curves: address::with_query("/curves", &[("trunk", &name), ("period", period.key())]),
+        curves: period.link("/curves", &by_trunk),
         frame: visit.frame("/trunks", format!("Trunk {name}")),
     };
     respond(StatusCode::OK, &page)
@@ -243,6 +281,8 @@ fn facts(trunk: &Trunk<'_>) -> Facts {
     let mut facts = Facts::default();
     facts.add("State", trunk.state());
     facts.add("Calls now", trunk.calls());
+    facts.add("Calls a second", trunk.calls_per_second());
+    facts.add("Usual ASR", trunk.usual_asr());
     if let Some((_, status)) = trunk.views.first() {
         if status.max_calls_per_second > 0.0 {
             facts.add("New calls", format!("at most {} a second", status.max_calls_per_second));

@@ -25,7 +25,7 @@ impl Tone {
     pub(crate) fn of_state(state: &str) -> Tone {
         match state {
             "up" | "running" | "registered" | "answered" | "added" => Tone::Good,
-            "down" | "failed" | "critical" | "refused" | "missing" => Tone::Bad,
+            "down" | "failing" | "failed" | "critical" | "refused" | "missing" => Tone::Bad,
             "warning" | "draining" | "drained" | "stopping" | "leaving" | "disabled" => Tone::Warn,
             "calling" | "ringing" | "committing" | "joining" | "trying" => Tone::Info,
             _ => Tone::Plain,

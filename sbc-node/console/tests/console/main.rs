@@ -5,6 +5,7 @@ mod browser;
 mod changes;
 mod exports;
 mod fake;
+mod health;
 mod proxy;
 mod sample;
 mod views;

@@ -25,12 +25,31 @@ pub(crate) fn teach(node: &FakeNode) {
     teach_changes(node);
 }
 
+fn load() -> pb::NodeLoad {
+    let disk = pb::DiskUse {
+        path: hostile("/var/lib/sbc"),
+        contents: vec!["history".into()],
+        bytes: 20 << 30,
+        free_bytes: 1 << 30,
+    };
+    pb::NodeLoad {
+        calls_per_second: 1.5,
+        cpu: 1.0,
+        cores: 4,
+        memory_bytes: 512 << 20,
+        memory_limit_bytes: 1 << 30,
+        disks: vec![disk],
+        media_ports: vec![pb::MediaPortUse { pairs: 100, used_pairs: 14, ..Default::default() }],
+    }
+}
+
 fn teach_state(node: &FakeNode) {
     node.on("Node/Status", |_: pb::StatusRequest| {
         Ok(pb::StatusReply {
             state: "running".into(),
             calls: 7,
             version: hostile("1.0"),
+            load: Some(load()),
             ..Default::default()
         })
     });
