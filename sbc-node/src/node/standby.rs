@@ -173,6 +173,7 @@ impl DialogFollower {
         let call = SessionId(call_of(key).0);
         match seen {
             CallStatus::Theirs(row) => match replicated_call::read(&self.handle, row.value()) {
+                Ok(record) if record.end().is_some() => self.dismiss(key, call)?,
                 Ok(record) => {
                     let (plain, changed) = streams(config, &record, self.standby.can_renumber());
                     self.standby.put(call, &plain)?;

@@ -12,8 +12,9 @@ use sbc_cluster::{Command, CommandResult, Dialog, DialogKey, Handle, NodeId, Tab
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
     AdoptMode, Cdr, DialogName, Input, MessageOwner, PickupMessage, Record, Replaced,
-    ReplicatedCall, ResolveId, ShardAddress, StoreId,
+    ReplicatedCall, ReplicatedEnd, ResolveId, ShardAddress, StoreId, Written,
 };
+use sbc_core::media::Side;
 use sbc_core::net::Flow;
 use sbc_core::presence::{PresenceUpdate, Row, Value};
 use sbc_core::routing::UserLimitKey;
@@ -28,7 +29,7 @@ use super::items::ClusterItems;
 use super::link::{self, LinkStats};
 use super::moved_call::{self, CallOwner};
 use super::registrants;
-use super::replicated_call;
+use super::replicated_call::{self, RecordError};
 use super::subscriptions;
 use super::user_limits::ReservationRequest;
 use super::user_rows;
@@ -239,7 +240,10 @@ pub(super) fn put(handle: &Handle, call: &ReplicatedCall) -> (Command, usize) {
     let value = replicated_call::write(handle, call);
     let bytes = value.len();
     let tried = call.early.iter().flat_map(|early| &early.attempts).skip(1).map(|a| &a.leg);
-    let legs: Vec<_> = [&call.a, &call.b].into_iter().chain(tried).collect();
+    // A leg that is handed over is found in its new call.
+    let own = [(Side::A, &call.a), (Side::B, &call.b)].into_iter();
+    let own = own.filter(|(side, _)| !call.has_handed_over(*side)).map(|(_, leg)| leg);
+    let legs: Vec<_> = own.chain(tried).collect();
     let attempts = call.early.iter().flat_map(|early| &early.attempts);
     let forks = attempts.flat_map(|attempt| &attempt.forks).map(|fork| &*fork.a_tag);
     let names = legs.iter().map(|leg| &*leg.dialog.call_id);
@@ -256,8 +260,30 @@ pub(super) fn put(handle: &Handle, call: &ReplicatedCall) -> (Command, usize) {
     (Command::put_dialog(dialog_key(call.id), call.group(), &lookups, value), bytes)
 }
 
+/// Reads the record of a call that this node is to continue.
+///
+/// A transfer writes the new call, and then the last record of the old one. If a node fails between
+/// the two, the old call has ended all the same: the transferee's tag finds the new one.
+pub(super) fn read_to_adopt(handle: &Handle, row: &[u8]) -> Result<ReplicatedCall, RecordError> {
+    let mut call = replicated_call::read(handle, row)?;
+    let Some(transferor) = call.sides.iter().position(|side| side.transfer.is_some()) else {
+        return Ok(call);
+    };
+    let transferee = 1 - transferor;
+    let tag = lookup(&[&call.a, &call.b][transferee].dialog.local_tag);
+    let found = handle.read(|tables| tables.find_dialog(tag).map(|(key, _)| call_of(key)));
+    if call.end().is_none() && found.is_some_and(|found| found != call.id) {
+        let at_ms = call.written_ms.unwrap_or(call.answered_ms);
+        call.sides[transferee].end = Some(ReplicatedEnd { at_ms, is_handed_over: true });
+        // It has gone to the new call too.
+        call.recording = None;
+    }
+    Ok(call)
+}
+
 impl Store for ClusterStore {
     fn write(&self, shard: usize, id: StoreId, wait: Option<Duration>, record: Record) -> bool {
+        let is_last = matches!(&record, Record::Call(call) if call.end().is_some());
         let command = match record {
             Record::Call(mut call) => {
                 if call.early.is_none() && call.billing.nas.is_none() {
@@ -269,7 +295,10 @@ impl Store for ClusterStore {
                 command
             }
             // `ended` deletes the row: the node whose delete finds it writes the CDR.
-            Record::CallEnded(_) => return true,
+            Record::CallEnded(call) => {
+                self.ended.release(call);
+                return true;
+            }
             Record::Subscription(subscription) => {
                 let delivery = Arc::clone(&self.delivery);
                 let tag = (*subscription.a.dialog.local_tag).into();
@@ -303,6 +332,7 @@ impl Store for ClusterStore {
             false => wait.map(|wait| wait.min(NO_QUORUM)),
         };
         let handle = self.handle.clone();
+        let ended = is_last.then(|| self.ended.clone());
         self.handle.submit(command, patience.unwrap_or(BACKGROUND), move |result| {
             let replicated = match result.map(|committed| committed.outcome) {
                 Ok(CommandResult::Done { .. } | CommandResult::Node(_)) => {
@@ -320,6 +350,9 @@ impl Store for ClusterStore {
                     false
                 }
             };
+            if !replicated && let Some(ended) = ended {
+                ended.note_uncommitted();
+            }
             if wait.is_none() {
                 return;
             }
@@ -349,7 +382,7 @@ impl Store for ClusterStore {
                         FailoverMode::Address => AdoptMode::Address,
                         FailoverMode::None | FailoverMode::Reinvite => AdoptMode::Reinvite,
                     };
-                    let record = replicated_call::read(&self.handle, row.value()).ok();
+                    let record = read_to_adopt(&self.handle, row.value()).ok();
                     let adopt = |record| Input::Adopt { record: Box::new(record), mode };
                     Forwarding::Local(record.map(adopt).map(Box::new))
                 }
@@ -416,6 +449,9 @@ impl Store for ClusterStore {
 
     fn ending(&self, cdr: &Cdr) {
         self.ended.ending(cdr.call, cdr.written);
+        if cdr.answered_ms.is_some() && cdr.written != Written::Never {
+            self.ended.keep(cdr.call);
+        }
     }
 
     fn ended(&self, cdr: Box<Cdr>, sink: &CdrSink) {

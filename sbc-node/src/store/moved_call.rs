@@ -9,9 +9,8 @@ use sbc_cluster::{Dialog, DialogKey, Handle, NodeId, Tables};
 use sbc_core::contract::{AdoptMode, Input};
 use sbc_core::sip::{self, Limits, Message};
 
-use super::cluster::{call_of, lookup};
+use super::cluster::{call_of, lookup, read_to_adopt};
 use super::delivery::Delivery;
-use super::replicated_call;
 
 /// The owner of a call.
 pub(super) enum CallOwner {
@@ -28,7 +27,7 @@ pub(super) fn owner(handle: &Handle, delivery: &Delivery, data: &Bytes) -> Optio
         let is_live = tables.node(row.owner).is_some_and(|node| node.state.is_live());
         (is_live && !delivery.has_ended(call_of(key))).then(|| row.clone())
     })?;
-    let record = replicated_call::read(handle, row.value()).ok()?;
+    let record = read_to_adopt(handle, row.value()).ok()?;
     // A ringing call can move only with its address.
     if !record.expects(&message) || (row.group == 0 && record.early.is_some()) {
         return None;

@@ -148,10 +148,6 @@ impl Call {
         };
     }
 
-    pub(crate) fn has_transfer(&self) -> bool {
-        self.transfer != Transfer::None
-    }
-
     /// The phones of which one must be connected with the caller. There are several while the result
     /// of a transfer is open.
     pub(crate) fn far_ends(&self) -> Vec<usize> {

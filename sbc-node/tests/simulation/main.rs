@@ -41,24 +41,12 @@ use std::sync::mpsc::channel;
 
 use clock::Dice;
 use plan::{Bug, Plan};
-use report::{Kind, Mark, Report, Subject, Violation};
+use report::{Kind, Mark, Report, Violation};
 use story::Story;
 use world::World;
 
 /// The seeds of `make test`.
-const USUAL_SEEDS: u64 = 32;
-
-/// The promises that the product still breaks. `docs/testing.md` describes each fault. They are
-/// counted, and fail only the run of a single seed.
-const OPEN_FAULTS: &[(Kind, Subject)] = &[
-    (Kind::ByeForgotten, Subject::Call),
-    (Kind::ByeForgotten, Subject::Transfer),
-    (Kind::OldSdp, Subject::Call),
-    (Kind::OldSdp, Subject::Transfer),
-    (Kind::WrongDuration, Subject::Transfer),
-    (Kind::Dropped, Subject::Transfer),
-    (Kind::OldCseq, Subject::Transfer),
-];
+const USUAL_SEEDS: u64 = 200;
 
 #[derive(PartialEq, Eq)]
 struct Run {
@@ -136,7 +124,7 @@ fn calls_survive_faults() {
     }
     let count = variable("SEEDS").unwrap_or(USUAL_SEEDS);
     let mut marks: BTreeMap<Mark, u64> = BTreeMap::new();
-    let mut broken: BTreeMap<(Kind, Subject), Vec<u64>> = BTreeMap::new();
+    let mut broken: BTreeMap<Kind, u64> = BTreeMap::new();
     let mut first_story = None;
     let mut fingerprint = 0;
     let first = variable("FIRST_SEED").unwrap_or(0);
@@ -144,24 +132,13 @@ fn calls_survive_faults() {
         fingerprint ^= report.fingerprint;
         report.marks.into_iter().for_each(|(mark, n)| *marks.entry(mark).or_default() += n);
         for violation in &report.violations {
-            let class = (violation.kind, violation.subject);
-            broken.entry(class).or_default().push(seed);
-            if !OPEN_FAULTS.contains(&class) {
-                first_story.get_or_insert_with(|| explain(seed, &story, violation));
-            }
+            println!("SEED={seed}: {:?}: {}", violation.kind, violation.text);
+            *broken.entry(violation.kind).or_default() += 1;
+            first_story.get_or_insert_with(|| explain(seed, &story, violation));
         }
     });
     println!("{count} seeds, fingerprint {fingerprint:016x}: {marks:?}");
-    for (class, seeds) in &mut broken {
-        seeds.sort_unstable();
-        let note = if OPEN_FAULTS.contains(class) { "open fault" } else { "FAILED" };
-        println!(
-            "{note}: {class:?} {} times, in seeds {:?}",
-            seeds.len(),
-            &seeds[..seeds.len().min(12)]
-        );
-    }
-    assert!(first_story.is_none(), "\n{}", first_story.unwrap_or_default());
+    assert!(broken.is_empty(), "{broken:?}\n{}", first_story.unwrap_or_default());
     if count >= USUAL_SEEDS {
         let missed: Vec<_> = Mark::ALL.iter().filter(|mark| !marks.contains_key(mark)).collect();
         assert!(missed.is_empty(), "no run has reached {missed:?}");

@@ -172,6 +172,7 @@ impl Node {
             runtime,
             moving_away: None,
             is_syncing: false,
+            is_busy: false,
             tasks_at: now(),
             cdrs_at: now(),
         });
@@ -235,6 +236,8 @@ pub(crate) struct Process {
     /// The task that SIGTERM has started.
     moving_away: Option<JoinHandle<bool>>,
     is_syncing: bool,
+    /// Whether the last round may have left work.
+    is_busy: bool,
     tasks_at: Duration,
     cdrs_at: Duration,
 }
@@ -268,6 +271,10 @@ impl Process {
 
     /// Runs each part once. True if one may have left work for another.
     fn round(&mut self, packets: &mut Vec<(NodeId, Packet)>) -> bool {
+        let is_busy = self.is_busy;
+        if is_busy {
+            self.settler.step();
+        }
         let runs_tasks = self.member.run(packets) || self.tasks_at <= now();
         if runs_tasks {
             self.tasks_at = now() + TASKS_EVERY;
@@ -276,9 +283,9 @@ impl Process {
                 yield_now().await;
                 yield_now().await;
             });
-            self.settler.step();
         }
-        self.shards.run() || runs_tasks
+        self.is_busy = self.shards.run(runs_tasks || is_busy) || runs_tasks;
+        self.is_busy
     }
 
     pub(crate) fn handle(&self) -> &Handle {

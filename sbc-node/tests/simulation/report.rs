@@ -82,19 +82,9 @@ impl Mark {
     ];
 }
 
-/// The subject of a violation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Subject {
-    Cluster,
-    Call,
-    /// A call in which a phone has sent REFER.
-    Transfer,
-}
-
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Violation {
     pub(crate) kind: Kind,
-    pub(crate) subject: Subject,
     pub(crate) call: Option<usize>,
     pub(crate) text: String,
 }
@@ -113,16 +103,11 @@ impl Report {
     }
 
     pub(crate) fn violation(&mut self, kind: Kind, call: Option<&Call>, text: &str) {
-        let subject = match call {
-            None => Subject::Cluster,
-            Some(call) if call.has_transfer() => Subject::Transfer,
-            Some(_) => Subject::Call,
-        };
         let call = call.map(|call| call.number);
         if self.violations.iter().any(|known| known.kind == kind && known.call == call) {
             return;
         }
         story::tell(call, format!("!!! {kind:?}: {text}"));
-        self.violations.push(Violation { kind, subject, call, text: text.to_owned() });
+        self.violations.push(Violation { kind, call, text: text.to_owned() });
     }
 }

@@ -36,6 +36,10 @@ pub(crate) struct Parts {
 pub(crate) struct Shards {
     cores: Vec<Core>,
     parts: Parts,
+    /// The next timer of any core.
+    deadline: Option<Instant>,
+    /// Whether a core has had an input since `deadline` was read. Most turns are only about Raft.
+    has_had_input: bool,
     /// The datagrams that have left.
     pub(crate) sent: Vec<Datagram>,
 }
@@ -50,7 +54,8 @@ impl Shards {
             core.set_place(index, count);
             core
         };
-        Shards { cores: (0..count).map(core).collect(), parts, sent: Vec::new() }
+        let cores = (0..count).map(core).collect();
+        Shards { cores, parts, deadline: None, has_had_input: true, sent: Vec::new() }
     }
 
     pub(crate) fn relay(&self) -> &Relay {
@@ -62,8 +67,11 @@ impl Shards {
     }
 
     pub(crate) fn due_in(&self) -> Option<Duration> {
-        let next = self.cores.iter().filter_map(Core::deadline).min();
-        next.map(|at| at.saturating_duration_since(Instant::now()))
+        self.deadline.map(|at| at.saturating_duration_since(Instant::now()))
+    }
+
+    fn read_deadline(&mut self) {
+        self.deadline = self.cores.iter().filter_map(Core::deadline).min();
     }
 
     pub(crate) fn receive(&mut self, Datagram { from, to, data }: Datagram) {
@@ -74,12 +82,16 @@ impl Shards {
         self.feed(shard, Input::Message { flow, data });
     }
 
-    /// Empties the queues and runs the timers. True if there was anything to do.
-    pub(crate) fn run(&mut self) -> bool {
-        let mut has_worked = false;
+    /// Empties the queues and runs the timers. True if the cores have done anything since the last
+    /// call. `may_have_mail`: a part that writes to their queues has run.
+    pub(crate) fn run(&mut self, may_have_mail: bool) -> bool {
+        let is_due = self.due_in() == Some(Duration::ZERO);
+        if !may_have_mail && !self.has_had_input && !is_due {
+            return false;
+        }
         for shard in 0..self.cores.len() {
             while let Some(command) = self.parts.mailboxes[shard].next_command() {
-                has_worked = true;
+                self.has_had_input = true;
                 match command {
                     Command::Input(input) => self.feed(shard, input),
                     Command::Job(job) => {
@@ -95,12 +107,14 @@ impl Shards {
                     self.send_udp(flow.local, flow.remote, data);
                 }
             }
-            if self.cores[shard].deadline().is_some_and(|at| at <= Instant::now()) {
-                has_worked = true;
+            if is_due && self.cores[shard].deadline().is_some_and(|at| at <= Instant::now()) {
                 self.feed(shard, Input::Tick);
             }
         }
-        has_worked
+        if self.has_had_input {
+            self.read_deadline();
+        }
+        std::mem::take(&mut self.has_had_input)
     }
 
     /// Reports the media timeout of the calls that were taken over. A call on hold has none, so an
@@ -117,6 +131,7 @@ impl Shards {
     /// Lets the cores' timers run out, with nothing else running. True if the cores are then empty.
     pub(crate) fn run_out(&mut self) -> bool {
         for _ in 0..1_000 {
+            self.read_deadline();
             let Some(wait) = self.due_in() else { break };
             clock::set(clock::now() + wait);
             for core in &mut self.cores {
@@ -133,6 +148,7 @@ impl Shards {
     }
 
     fn handle(&mut self, shard: usize, input: Input) {
+        self.has_had_input = true;
         self.cores[shard].handle(Instant::now(), input, &mut self.parts.relay);
     }
 

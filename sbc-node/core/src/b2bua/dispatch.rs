@@ -11,6 +11,7 @@ use super::call::{
 use super::dialogs::hang_up_stray;
 use super::env::{Cx, Purpose, ResolveFor, TIMER_LEFT, Timer};
 use super::in_dialog::commit::{continue_change, retry_withheld_changes};
+use super::in_dialog::{bye, transfer};
 use super::media_services::digit_in;
 use super::offer_answer::in_dialog::absorb_inherited_offer;
 use super::served;
@@ -322,6 +323,11 @@ impl Calls {
             self.with(cx, key, |call, cx| {
                 call.stored(cx, id, replicated);
                 continue_change(call, cx, id, replicated);
+                bye::answer_stored(call, cx, id);
+                if call.phase.unconfirmed_transfer().is_some_and(|t| t.commit == Some(id)) {
+                    cx.env.stats.unreplicated += u64::from(!replicated);
+                    transfer::confirm(call, cx);
+                }
             });
         }
     }
@@ -472,9 +478,11 @@ impl Call {
                         services.holds_bye(cx, call, side, &pending.request)
                     }) =>
             {
-                self.answer(cx, side, &pending, 200, &[]);
+                bye::accept(self, cx, (side, &pending), |_, _| {});
             }
-            Method::Bye => self.bye(cx, dialog, &pending),
+            Method::Bye => {
+                bye::accept(self, cx, (side, &pending), |call, cx| call.bye(cx, dialog, &pending));
+            }
             Method::Prack => self.prack(cx, dialog, pending),
             Method::Options if !gone => self.answer_options(cx, side, &pending),
             _ if gone => self.answer(cx, side, &pending, 481, &[]),

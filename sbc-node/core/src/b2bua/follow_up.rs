@@ -7,6 +7,7 @@ use hashbrown::DefaultHashBuilder;
 
 use super::call::{Awaited, Call, CallKey, ExchangeKind, Phase, Request};
 use super::calls::Calls;
+use super::ending::last_record;
 use super::env::Cx;
 use super::message::dtmf_relay;
 use super::message::reason::EndHeaders;
@@ -73,6 +74,7 @@ impl Call {
         self.hand_over_if_free(cx);
         self.update_dialogs(cx);
         blf::update(cx, self.view(), hasher);
+        last_record::release_if_done(self, cx);
 
         if replica::needs_write(self, cx, hasher) {
             match &self.phase {

@@ -80,10 +80,13 @@ pub(crate) fn groups(call: CallView<'_>) -> impl Iterator<Item = u32> {
     [Some(call.caller()), call.callee()].into_iter().flatten().map(|leg| leg.group)
 }
 
-/// A call whose address is away may have ended on another node, and a write would bring it back.
 fn needs_rewrite(call: &Call, cx: &Cx<'_>) -> bool {
-    call.replica.is_unconfirmed
-        && !cx.env.no_majority
+    call.replica.is_unconfirmed && is_writable(call, cx)
+}
+
+/// A call whose address is away may have ended on another node, and a write would bring it back.
+pub(crate) fn is_writable(call: &Call, cx: &Cx<'_>) -> bool {
+    !cx.env.no_majority
         && groups(call.view()).all(|group| cx.env.groups.state(group) != GroupState::Absent)
 }
 

@@ -185,6 +185,8 @@ impl<'a> CallView<'a> {
             Phase::Setup(_) | Phase::Up(_) => false,
             Phase::Ending(ending) => {
                 self.0.exchanges.is_empty()
+                    && self.0.exchanges.bye_answer.is_none()
+                    && self.0.phase.unconfirmed_transfer().is_none()
                     && !self.0.a.is_busy()
                     && !ending.b.as_ref().is_some_and(Leg::is_busy)
             }

@@ -16,7 +16,7 @@ use super::recording::{Gap, Participant, RecordingFault, RecordingPart, Recordin
 use super::sdp_history::SdpHistory;
 use crate::call_id::CallId;
 use crate::dialog::Dialog;
-use crate::media::{Play, Remote, SourceCheckpoint, SrtpKeys, StreamKind, Tally};
+use crate::media::{Play, Remote, Side, SourceCheckpoint, SrtpKeys, StreamKind, Tally};
 use crate::net::Transport;
 use crate::routing::RecordPolicy;
 use crate::sip::Message;
@@ -83,9 +83,22 @@ impl ReplicatedCall {
         is_final && is_of_invite && [&self.a, &self.b].iter().any(sent)
     }
 
-    /// Whether a request or a transfer is under way in a call that was answered before.
+    /// Whether a request, a transfer or the end is under way in a call that was answered before.
     pub fn is_changing(&self) -> bool {
-        self.sides.iter().any(|side| !side.requests.is_empty() || side.transfer.is_some())
+        let is_changing = |side: &ReplicatedSide| {
+            !side.requests.is_empty() || side.transfer.is_some() || side.has_hung_up
+        };
+        self.end().is_some() || self.sides.iter().any(is_changing)
+    }
+
+    /// The end of the call, and the side that needs no BYE. Only its last record has one.
+    pub fn end(&self) -> Option<(Side, ReplicatedEnd)> {
+        Side::BOTH.into_iter().zip(&self.sides).find_map(|(side, of)| Some((side, of.end?)))
+    }
+
+    /// Whether the leg of a side belongs to another call now.
+    pub fn has_handed_over(&self, side: Side) -> bool {
+        self.end().is_some_and(|(gone, end)| gone == side && end.is_handed_over)
     }
 }
 
@@ -107,6 +120,17 @@ pub struct ReplicatedSide {
     pub refers: Vec<(u32, u32)>,
     /// Its BYE is answered, and the other side has none yet.
     pub has_hung_up: bool,
+    /// The call is over for this side. The other one may still lack its BYE.
+    pub end: Option<ReplicatedEnd>,
+}
+
+/// The end of a call, in its last record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicatedEnd {
+    /// Unix milliseconds.
+    pub at_ms: u64,
+    /// The side has not hung up: a transfer has moved its leg to another call.
+    pub is_handed_over: bool,
 }
 
 /// A re-INVITE, UPDATE or REFER whose sender may lack its final response.

@@ -5,6 +5,7 @@
 //! reach it by [`EndedCalls`].
 
 mod held;
+mod kept;
 mod ledger;
 mod notes;
 #[cfg(test)]
@@ -28,6 +29,7 @@ use sbc_files::time::unix_ms;
 use tokio::sync::mpsc;
 
 pub use self::held::HeldCdr;
+use self::kept::KeptCalls;
 use self::ledger::{DialogOwner, Doubt, End, Ledger, Output, Proposal, Replica};
 use self::notes::Notes;
 use super::cluster::{dialog_key, lookup};
@@ -65,6 +67,10 @@ pub struct EndStats {
 }
 
 enum Job {
+    Keep(CallId),
+    Release(CallId),
+    /// The last record of a call was not committed.
+    Uncommitted,
     Ended(End),
     Answered(CallId, Result<CommandResult, ProposeError>),
     Searched(Vec<CallId>),
@@ -134,6 +140,25 @@ impl EndedCalls {
         if !self.handle.lease_valid() {
             self.without_lease.write().unwrap_or_else(PoisonError::into_inner).insert(call);
         }
+    }
+
+    /// Keeps the dialog of an ended call until [`EndedCalls::release`], for a few seconds at most.
+    pub fn keep(&self, call: CallId) {
+        self.send(Job::Keep(call));
+    }
+
+    pub fn release(&self, call: CallId) {
+        self.send(Job::Release(call));
+    }
+
+    /// The last record of a call was not committed, so its end is known only here and goes to the disk.
+    pub fn note_uncommitted(&self) {
+        self.send(Job::Uncommitted);
+    }
+
+    fn send(&self, job: Job) {
+        // The node may have stopped.
+        let _ = self.jobs.send(job);
     }
 
     /// Has the CDR of a call written once in the whole cluster.
@@ -214,7 +239,8 @@ fn true_end_ms(cdr: &Cdr, media_timeout_ms: u64, handover_ms: u64) -> u64 {
 fn is_final(ended_by: EndedBy, has_lease: bool) -> bool {
     match ended_by {
         EndedBy::Caller | EndedBy::Callee => true,
-        EndedBy::Sbc(EndCause::AddressMoved) => false,
+        // Only the records say whether a transfer has taken place.
+        EndedBy::Sbc(EndCause::AddressMoved | EndCause::Transferred) => false,
         EndedBy::Sbc(_) => has_lease,
     }
 }
@@ -270,6 +296,7 @@ impl Replica for Handle {
 pub struct Settler {
     ended: EndedCalls,
     jobs: Receiver<Job>,
+    kept: KeptCalls,
     ledger: Ledger,
     notes: Notes,
     delivery: Arc<Delivery>,
@@ -313,6 +340,7 @@ impl Settler {
         let mut settler = Settler {
             ended: ended.clone(),
             jobs,
+            kept: KeptCalls::default(),
             ledger: Ledger::new(lookup(name)),
             notes,
             delivery,
@@ -359,18 +387,41 @@ impl Settler {
         let now = Instant::now();
         let replica = &self.ended.handle;
         match job {
-            Job::Ended(end) => self.ledger.ended(now, replica, end),
+            Job::Keep(call) if replica.lease_valid() => self.kept.keep(now, call),
+            Job::Keep(_) => {}
+            Job::Release(call) => {
+                let end = self.kept.release(call);
+                self.enter(now, end);
+            }
+            Job::Uncommitted => self.note_all(now),
+            Job::Ended(end) => {
+                let end = self.kept.pass(end);
+                self.enter(now, end);
+            }
             Job::Answered(call, result) => self.ledger.answered(now, replica, call, result),
             Job::Searched(found) => self.ledger.searched(replica, &found),
             Job::Flush(done) => {
-                self.ledger.note_ended_until(now);
-                self.carry_out();
-                self.flush_notes();
+                self.note_all(now);
                 // The caller may no longer wait.
                 let _ = done.try_send(());
             }
         }
         self.carry_out();
+    }
+
+    fn enter(&mut self, now: Instant, ends: impl IntoIterator<Item = End>) {
+        for end in ends {
+            self.ledger.ended(now, &self.ended.handle, end);
+        }
+    }
+
+    /// Puts the CDRs that are only in memory on the disk.
+    fn note_all(&mut self, now: Instant) {
+        let ends = self.kept.release_all();
+        self.enter(now, ends);
+        self.ledger.note_ended_until(now);
+        self.carry_out();
+        self.flush_notes();
     }
 
     fn tick_if_due(&mut self) {
@@ -379,9 +430,13 @@ impl Settler {
             return;
         }
         let stats = Arc::clone(&self.ended.stats);
-        if self.ended.handle.lease_valid() {
+        let ends = if self.ended.handle.lease_valid() {
             stats.lease_seen_ms.store(unix_ms(), Ordering::Relaxed);
-        }
+            self.kept.release_overdue(now)
+        } else {
+            self.kept.release_all()
+        };
+        self.enter(now, ends);
         let synced_mark = self.sink.stats.synced_mark.load(Ordering::Relaxed);
         let safe_mark = synced_mark.min(stats.copied_mark.load(Ordering::Relaxed));
         self.ledger.tick(now, &self.ended.handle, safe_mark);

@@ -1,6 +1,6 @@
 //! The identity of a side of a call, and its transactions that are under way, in the call's record.
 
-use sbc_core::contract::{ReplicatedRequest, ReplicatedSide, ReplicatedTransfer};
+use sbc_core::contract::{ReplicatedEnd, ReplicatedRequest, ReplicatedSide, ReplicatedTransfer};
 use sbc_proto::record::v1 as wire;
 
 use super::{RecordError, address_in, address_out, transport_in, transport_out};
@@ -21,6 +21,8 @@ pub(super) fn to_wire(side: &ReplicatedSide) -> Option<wire::CallSide> {
         transfer: side.transfer.map(|t| wire::Transfer { seq: t.seq, silent: t.is_silent }),
         refers: refers.collect(),
         hung_up: side.has_hung_up,
+        ended_ms: side.end.map(|end| end.at_ms),
+        handed_over: side.end.is_some_and(|end| end.is_handed_over),
     })
 }
 
@@ -36,6 +38,7 @@ pub(super) fn from_wire(side: Option<wire::CallSide>) -> Result<ReplicatedSide, 
         transfer: side.transfer.map(|t| ReplicatedTransfer { seq: t.seq, is_silent: t.silent }),
         refers: side.refers.iter().map(|refer| (refer.theirs, refer.ours)).collect(),
         has_hung_up: side.hung_up,
+        end: side.ended_ms.map(|at_ms| ReplicatedEnd { at_ms, is_handed_over: side.handed_over }),
     })
 }
 
@@ -84,6 +87,7 @@ pub(super) mod tests {
             transfer: Some(ReplicatedTransfer { seq: 8, is_silent: true }),
             refers: vec![(9, 10)],
             has_hung_up: true,
+            end: Some(ReplicatedEnd { at_ms: 11, is_handed_over: true }),
         }
     }
 

@@ -17,8 +17,9 @@ use super::contract::{Host, Input, Output, Settings, Status};
 use super::devices::Devices;
 use super::machine::Takeover;
 use crate::config::{ClusterConfig, JoinToken};
+use crate::store::cluster::read_to_adopt;
 use crate::store::delivery::Delivery;
-use crate::store::replicated_call::{self, RecordError};
+use crate::store::replicated_call::RecordError;
 
 /// File in the data directory of a node that was removed from its cluster.
 pub const REMOVED: &str = "removed";
@@ -74,7 +75,7 @@ impl<D: Devices> Host for NodeHost<D> {
     }
 
     fn read_call(&self, value: &[u8]) -> Result<ReplicatedCall, RecordError> {
-        replicated_call::read(&self.handle, value)
+        read_to_adopt(&self.handle, value)
     }
 
     fn has_ended(&self, call: CallId) -> bool {

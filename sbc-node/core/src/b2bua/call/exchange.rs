@@ -1,6 +1,6 @@
 //! Requests inside a call that wait for their final response.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -52,6 +52,16 @@ pub(crate) enum HeldStep {
     Answer { status: u16, data: Bytes },
 }
 
+/// The 200 to a BYE, which waits for a commit: see `in_dialog/bye.rs`.
+#[derive(Debug)]
+pub(crate) struct ByeAnswer {
+    pub(crate) to: Side,
+    pub(crate) pending: PendingRequest,
+    pub(crate) wait: Duration,
+    /// `None` until the call is written.
+    pub(crate) store: Option<StoreId>,
+}
+
 /// The exchanges of a call.
 #[derive(Debug, Default)]
 pub(crate) struct Exchanges {
@@ -59,6 +69,7 @@ pub(crate) struct Exchanges {
     next: u16,
     /// A call has one open offer at most.
     pub(crate) held: Option<Box<HeldChange>>,
+    pub(crate) bye_answer: Option<Box<ByeAnswer>>,
 }
 
 impl Exchanges {
@@ -78,6 +89,7 @@ impl Exchanges {
     pub(crate) fn serves(&self, server: ServerId) -> bool {
         self.iter().any(|exchange| exchange.serves(server))
             || self.held.as_ref().is_some_and(|held| held.pending.server == server)
+            || self.bye_answer.as_ref().is_some_and(|answer| answer.pending.server == server)
     }
 
     /// The number for a new exchange.

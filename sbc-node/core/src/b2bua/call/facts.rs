@@ -13,7 +13,7 @@ pub(crate) struct Facts {
     pub(crate) ringing_ms: Option<u64>,
     pub(crate) answered_ms: Option<u64>,
     pub(crate) ends_by_ms: Option<u64>,
-    /// The time of a BYE that had to wait before it ended the call.
+    /// The time of the end, if a BYE had to wait or a record has it.
     pub(crate) hung_up_ms: Option<u64>,
     pub(crate) dialled: Box<str>,
     pub(crate) attempts: SmallVec<[CdrAttempt; 1]>,

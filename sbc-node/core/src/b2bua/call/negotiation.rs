@@ -98,6 +98,12 @@ impl Negotiation {
         self.version = self.version.saturating_add(step.into());
     }
 
+    /// The peer may have got an SDP from another node that no record has. So our next one needs a new
+    /// version, even if it is the one in force (RFC 3264 §8).
+    pub(crate) fn doubt_sent(&mut self) {
+        self.sent = Some(Bytes::new());
+    }
+
     /// Adds the SDPs that the record of an unanswered call has only in its messages.
     pub(crate) fn complete(&mut self, received: Option<&Bytes>, sent: Option<&Bytes>) {
         let ours = self.local().or(sent).cloned();

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::key::DialogRef;
 use super::leg::Leg;
 use super::setup::{Fork, OwedPrack, Setup};
-use super::transfer::{RelayedRefer, Transfer};
+use super::transfer::{RelayedRefer, Transfer, TransferTarget};
 use crate::contract::EndCause;
 use crate::invite_dialog::{DialogState, OpenOffer, OwedAck};
 use crate::media::Side;
@@ -198,6 +198,11 @@ impl Phase {
             Phase::Up(up) => up.transfer.as_deref(),
             Phase::Ending(ending) => ending.transfer.as_deref(),
         }
+    }
+
+    /// The transfer that has ended the call, while the transferor does not know it.
+    pub(crate) fn unconfirmed_transfer(&self) -> Option<&Transfer> {
+        self.transfer().filter(|transfer| transfer.target == TransferTarget::Unconfirmed)
     }
 
     pub(crate) fn transfer_mut(&mut self) -> Option<&mut Transfer> {

@@ -28,7 +28,7 @@ pub(crate) struct Transfer {
     pub(crate) is_silent: bool,
     /// The transferor has hung up. The transferee waits for the target.
     pub(crate) has_left: bool,
-    /// The write that the hand-over of the transferee's leg waits for.
+    /// The write that the hand-over of the transferee's leg waits for, and then its confirmation.
     pub(crate) commit: Option<StoreId>,
 }
 
@@ -42,6 +42,8 @@ pub(crate) enum TransferTarget {
     Answered(CallKey),
     /// The leg is free, and moves to that call.
     Connecting,
+    /// The leg has moved. The transferor learns it once the records of both calls are committed.
+    Unconfirmed,
 }
 
 /// The origin of a call to a transfer target. Nobody waits for its responses.
@@ -79,6 +81,10 @@ pub(crate) enum Step {
     HandOver {
         by: CallKey,
         call: CallKey,
+    },
+    /// The records have the hand-over, or will have it.
+    Confirmed {
+        by: CallKey,
     },
     /// The call with the REFER has ended.
     Abandoned {

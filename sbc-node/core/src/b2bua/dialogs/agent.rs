@@ -163,6 +163,7 @@ impl<'a> UserAgent<'a> {
         let is_planned = self.leg.moved && !self.leg.dialog.is_backing_off();
         if self.leg.dialog.is_outcome_unknown(seq) && !is_planned {
             self.leg.moved = true;
+            self.leg.sdp.doubt_sent();
             self.leg.dialog.refresh_at(cx.now);
         }
         true

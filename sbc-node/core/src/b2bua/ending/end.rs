@@ -1,5 +1,6 @@
 //! The end of a call: BYE on both legs, and cleaning up.
 
+use super::last_record;
 use crate::b2bua::call::{
     Call, CallKey, Ending, ExchangeKind, Facts, Phase, PutOff, Request, Step, Transfer,
     TransferTarget,
@@ -134,14 +135,17 @@ impl Call {
             }
             agent.acknowledge_alone(cx);
         }
+        if let Some(side) = gone.filter(|side| by == EndedBy::side(*side)) {
+            last_record::write_hang_up(self, cx, side);
+        }
         for side in [Side::A, Side::B] {
-            if gone != Some(side) {
+            if gone != Some(side) && self.phase.unconfirmed_transfer().is_none() {
                 self.send_bye(cx, side, headers);
             }
         }
         self.phase.end_established(cx);
         self.close(cx, by);
-        if cx.env.config.calls.commit_wait.is_some() {
+        if cx.env.config.calls.commit_wait.is_some() && !self.replica.has_end {
             cx.store(self.key, Record::CallEnded(self.key.id), None);
         }
     }
@@ -168,7 +172,7 @@ impl Call {
     }
 
     /// Sends a BYE, or keeps it until its peer can be reached again.
-    pub(super) fn send_bye(&mut self, cx: &mut Cx<'_>, side: Side, headers: EndHeaders<'_>) {
+    pub(crate) fn send_bye(&mut self, cx: &mut Cx<'_>, side: Side, headers: EndHeaders<'_>) {
         if let Some(leg) = self.leg_mut(side).filter(|leg| !leg.is_reachable()) {
             return leg.recovery.hold_bye(cx.now);
         }

@@ -1,19 +1,73 @@
 //! BYE from a peer (RFC 3261 §15.1.2).
+//!
+//! The call ends at once, but over UDP at a floating address the 200 waits for a commit. So the next
+//! node either finds the end in the record, or gets the retransmission of the BYE.
 
+use std::time::Duration;
+
+use super::commit;
 use crate::b2bua::call::{
-    Call, DialogRef, ExchangeKind, FORK_OVER, PendingRequest, Phase, Request,
+    ByeAnswer, Call, DialogRef, ExchangeKind, FORK_OVER, PendingRequest, Phase, Request,
 };
 use crate::b2bua::env::Cx;
+use crate::b2bua::replica;
 use crate::b2bua::setup::targets::Dialer;
+use crate::contract::{StoreId, Written};
 use crate::media::Side;
 use crate::sip::Method;
 
+/// Answers a BYE, and lets `act` draw its consequences.
+pub(crate) fn accept(
+    call: &mut Call,
+    cx: &mut Cx<'_>,
+    (side, pending): (Side, &PendingRequest),
+    act: impl FnOnce(&mut Call, &mut Cx<'_>),
+) {
+    let Some(wait) = commit_wait(call, cx, pending) else {
+        call.answer(cx, side, pending, 200, &[]);
+        return act(call, cx);
+    };
+    let answer = ByeAnswer { to: side, pending: pending.again(), wait, store: None };
+    call.exchanges.bye_answer = Some(Box::new(answer));
+    act(call, cx);
+    let Some(mut answer) = call.exchanges.bye_answer.take() else { return };
+    // A call that stays up for DTMF or for a transfer has no last record yet.
+    answer.store = answer.store.or_else(|| replica::write(call, cx, Some(wait)));
+    match answer.store {
+        Some(_) => call.exchanges.bye_answer = Some(answer),
+        None => call.answer(cx, side, pending, 200, &[]),
+    }
+}
+
+/// The longest wait of the 200 to a BYE; `None` if no other node would get a retransmission.
+fn commit_wait(call: &Call, cx: &Cx<'_>, pending: &PendingRequest) -> Option<Duration> {
+    let waits = commit::is_needed(call, cx)
+        && commit::has_floating_address(call)
+        && replica::is_writable(call, cx)
+        && !pending.flow.transport.is_reliable()
+        && call.exchanges.bye_answer.is_none();
+    if !waits {
+        return None;
+    }
+    // Without the record of a transferred call, the next node continues the call before it.
+    if call.facts.billing.transfer_of.is_some() && call.facts.written != Written::Committed {
+        return commit::patient_wait(call, cx);
+    }
+    cx.env.config.calls.commit_wait
+}
+
+/// Sends the 200 that has waited for a write. If that has failed, the CDR on this node's disk ends the
+/// call when the node has a majority again.
+pub(crate) fn answer_stored(call: &mut Call, cx: &mut Cx<'_>, store: StoreId) {
+    if let Some(answer) = call.exchanges.bye_answer.take_if(|answer| answer.store == Some(store)) {
+        call.answer(cx, answer.to, &answer.pending, 200, &[]);
+    }
+}
+
 impl Call {
-    /// A side hangs up. It gets its 200 at once, and the other side gets a BYE with the
-    /// same reason.
+    /// A side hangs up. The other side gets a BYE with the same reason.
     pub(crate) fn bye(&mut self, cx: &mut Cx<'_>, dialog: DialogRef, pending: &PendingRequest) {
         let DialogRef { side, fork, .. } = dialog;
-        self.answer(cx, side, pending, 200, &[]);
         if self.leaves_transfer(cx, side) {
             return;
         }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! re-INVITE ─▶ commit ─▶ passed on ─▶ its 2xx ─▶ commit ─▶ our 2xx      (UPDATE alike)
-//! the target of a transfer answers ─▶ commit ─▶ NOTIFY, BYE, re-INVITE
+//! the target of a transfer answers ─▶ commit ─▶ ACK, re-INVITE ─▶ commit ─▶ NOTIFY, BYE
 //! ```
 //!
 //! The sender gets no 100 before the first commit. So the next node either has the request in its
@@ -41,7 +41,17 @@ pub(super) fn is_needed(call: &Call, cx: &Cx<'_>) -> bool {
 
 /// Whether another node gets the call, with its addresses, if this one is cut off.
 fn floats(call: &Call) -> bool {
-    call.facts.written == Written::Committed && replica::groups(call.view()).any(|group| group != 0)
+    call.facts.written == Written::Committed && has_floating_address(call)
+}
+
+pub(super) fn has_floating_address(call: &Call) -> bool {
+    replica::groups(call.view()).any(|group| group != 0)
+}
+
+/// The wait for a commit that leaves no peer waiting if this node loses its addresses meanwhile.
+pub(super) fn patient_wait(call: &Call, cx: &Cx<'_>) -> Option<Duration> {
+    let usual = cx.env.config.calls.commit_wait?;
+    Some(if has_floating_address(call) { usual.max(FLOATING_WAIT) } else { usual })
 }
 
 /// Writes the call. `may_outlast_lease`: no peer is left waiting if this node loses its addresses

@@ -15,6 +15,10 @@
 //! While an INVITE is open on the leg of Y, in either direction, the target has to wait: the new call
 //! could not know it and would send its own too early (RFC 3261 §14.1).
 //!
+//! In a cluster the new call is written first, and then the last record of the old one. The transferor
+//! gets its NOTIFY and BYE after both. A node that finds only the first write knows that it has ended
+//! the old call, because both have the leg of Y (`read_to_adopt` in `store/cluster.rs`).
+//!
 //! Two calls take part. The one that was there has a [`Transfer`], the new one a [`Referred`]. Neither
 //! can reach the other while it handles an event, so they leave a [`Step`] for the table of calls.
 
@@ -29,10 +33,11 @@ use crate::b2bua::call::{
     Referred, Request, Setup, Stage, Step, Transfer, TransferTarget, slot,
 };
 use crate::b2bua::calls::Calls;
+use crate::b2bua::ending::last_record;
 use crate::b2bua::env::{Cx, new_call_id};
 use crate::b2bua::message::reason::{EndHeaders, cause};
 use crate::b2bua::message::{body, hide, numbers, wire};
-use crate::b2bua::restore::leg_record;
+use crate::b2bua::replica;
 use crate::b2bua::setup::answered::ELSEWHERE;
 use crate::b2bua::setup::targets::Dialer;
 use crate::contract::{
@@ -68,6 +73,27 @@ struct Moving {
     identity: ConnectedIdentity,
     media: MovingMedia,
     recording: Option<Box<Recording>>,
+}
+
+/// Reports the success of a transfer that has waited for its commit, and releases the transferor.
+pub(crate) fn confirm(call: &mut Call, cx: &mut Cx<'_>) {
+    let Some(by) = call.phase.unconfirmed_transfer().map(|transfer| transfer.by) else { return };
+    call.notify_progress(cx, 200);
+    // The response to the NOTIFY does not keep the call.
+    call.refuse_pending(cx, |exchange| exchange.kind == ExchangeKind::Plain);
+    call.send_bye(cx, by, EndHeaders::default());
+    if let Some(transfer) = call.phase.transfer_mut() {
+        transfer.target = TransferTarget::None;
+    }
+}
+
+/// Writes the last record of a call that has handed a leg over.
+fn write_hand_over(call: &mut Call, cx: &mut Cx<'_>, record: Record) {
+    let wait = commit::patient_wait(call, cx);
+    let store = cx.store(call.key, record, wait);
+    if let Some(transfer) = call.phase.transfer_mut() {
+        transfer.commit = Some(store);
+    }
 }
 
 impl Call {
@@ -281,12 +307,11 @@ impl Call {
     }
 
     /// Ends the transferor's leg, and with it this call. Returns the transferee's leg, whose peer
-    /// is sent nothing.
-    fn hand_over(&mut self, cx: &mut Cx<'_>) -> Option<Moving> {
+    /// is sent nothing, and the last record of this call if it needs one.
+    fn hand_over(&mut self, cx: &mut Cx<'_>) -> Option<(Moving, Option<Record>)> {
         if !matches!(self.phase, Phase::Up(_)) {
             return None;
         }
-        self.notify_progress(cx, 200);
         let transferee = self.phase.transfer()?.by.other();
         let leg = self.leg(transferee)?.clone();
         let media = self.give_media(cx, transferee);
@@ -294,18 +319,27 @@ impl Call {
         identity.private = self.is_private(transferee);
         let moving =
             Moving { leg, identity, media, recording: self.recordings.hand_over(cx, transferee) };
+        let record = if commit::is_needed(self, cx) {
+            self.phase.transfer_mut()?.target = TransferTarget::Unconfirmed;
+            last_record::make(self, cx, transferee, true)
+        } else {
+            self.notify_progress(cx, 200);
+            None
+        };
         self.hang_up(
             cx,
             EndedBy::Sbc(EndCause::Transferred),
             Some(transferee),
             EndHeaders::default(),
         );
-        Some(moving)
+        Some((moving, record))
     }
 
     /// Connects the leg that another call has handed over with the target that has answered.
     fn connect(&mut self, cx: &mut Cx<'_>, moving: Moving) {
         let Moving { leg, identity, media, recording } = moving;
+        // The CDR of the other call has the time until now.
+        self.facts.answered_ms = Some(cx.unix_ms());
         cx.env.tags.remove(&self.a.dialog.local_tag);
         self.take_transferee(cx, leg, media);
         let dialog = DialogRef { call: self.key, side: Side::A, fork: 0 };
@@ -320,11 +354,9 @@ impl Call {
         self.introduce_callee(cx);
         self.with_recording(|recordings, call| recordings.take_over(cx, call, recording));
         self.refresh(cx, Side::A, 0);
-        let Some(wait) = cx.env.config.calls.commit_wait else { return cx.report_answered(self) };
-        if let Some(b) = self.phase.b().map(|b| leg_record(cx, b)) {
-            let record = self.record(cx, b);
+        let Some(wait) = commit::patient_wait(self, cx) else { return cx.report_answered(self) };
+        if replica::write(self, cx, Some(wait)).is_some() {
             self.facts.written = Written::Unsure;
-            cx.store(self.key, Record::Call(Box::new(record)), Some(wait));
         }
     }
 }
@@ -355,13 +387,18 @@ impl Calls {
             }
             Step::HandOver { by, call } => {
                 self.with(cx, call, |call, cx| call.accept_target(cx));
-                let mut moving = None;
-                self.with(cx, by, |call, cx| moving = call.hand_over(cx));
+                let mut handed = None;
+                self.with(cx, by, |call, cx| handed = call.hand_over(cx));
+                let (moving, record) = handed.unzip();
                 self.with(cx, call, |call, cx| match moving {
                     Some(moving) => call.connect(cx, moving),
                     None => call.end(cx, EndedBy::Caller, Some(Side::A), None),
                 });
+                if let Some(record) = record.flatten() {
+                    self.with(cx, by, |call, cx| write_hand_over(call, cx, record));
+                }
             }
+            Step::Confirmed { by } => _ = self.with(cx, by, confirm),
             Step::Abandoned { call } => {
                 self.with(cx, call, |call, cx| {
                     call.end(cx, EndedBy::Caller, Some(Side::A), None);

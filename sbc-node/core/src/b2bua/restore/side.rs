@@ -6,7 +6,7 @@
 //! | a re-INVITE or UPDATE without an answer | refuses it with 491, so that it is sent again, and offers the other side the recorded session |
 //! | one with its 2xx | repeats the 2xx |
 //! | a REFER without an answer | refuses it with 500 |
-//! | a transfer | reports its failure |
+//! | a transfer | reports its failure, or its success if the other leg is handed over |
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::leg::UNANNOUNCED;
 use crate::b2bua::call::{
     Call, ConnectedIdentity, ExchangeKind, HeldStep, Leg, PendingRequest, RelayedRefer, Step,
-    Transfer, slot,
+    Transfer, TransferTarget, slot,
 };
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
@@ -157,7 +157,9 @@ fn is_unsettled(call: &Call, side: Side) -> bool {
     });
     let lacks_answer = Side::BOTH.into_iter().any(|side| unanswered_offer(call, side).is_some());
     let is_revised = call.leg(side).is_some_and(|leg| leg.sdp.revised().is_some());
-    is_held || is_passed || lacks_answer || is_revised
+    // The call to a transfer target sends its offer before its first commit.
+    let is_moving = call.phase.transfer().is_some_and(|t| t.hands_over() && t.by != side);
+    is_held || is_passed || lacks_answer || is_revised || is_moving
 }
 
 /// The CSeq of our re-INVITE whose 2xx had an offer, while the ACK waits for the answer.
@@ -213,14 +215,21 @@ pub(crate) fn restore_side(call: &mut Call, cx: &mut Cx<'_>, whole: &ReplicatedC
         if let Some(pending) = adopt_request(cx, agent.leg, request) {
             complete(&mut agent, cx, &pending, request.ok.as_ref());
         }
+        // A node without a majority may have sent a 2xx all the same.
+        if request.ok.is_none() {
+            agent.leg.sdp.doubt_sent();
+        }
     }
     let Some(up) = call.phase.up_mut() else { return };
     let refer = |&(theirs, ours)| RelayedRefer { by: side, theirs, ours, withdraws: None };
     up.refers.extend(record.refers.iter().map(refer));
-    if let Some(ReplicatedTransfer { seq, is_silent }) = record.transfer
-        && !record.has_hung_up
-    {
-        up.transfer = Some(Box::new(Transfer::new(side, seq, is_silent)));
+    let Some(ReplicatedTransfer { seq, is_silent }) = record.transfer else { return };
+    let transfer = Transfer { has_left: record.has_hung_up, ..Transfer::new(side, seq, is_silent) };
+    if whole.has_handed_over(side.other()) {
+        up.transfer = Some(Box::new(Transfer { target: TransferTarget::Unconfirmed, ..transfer }));
+        cx.env.transfers.push_back(Step::Confirmed { by: call.key });
+    } else if !record.has_hung_up {
+        up.transfer = Some(Box::new(transfer));
         cx.env.transfers.push_back(Step::Failed { by: call.key, status: 503 });
     }
 }

@@ -12,10 +12,13 @@ use crate::b2bua::calls::Calls;
 use crate::b2bua::dialogs::UserAgent;
 use crate::b2bua::env::Cx;
 use crate::b2bua::inbound::tenancy::user_in_record;
+use crate::b2bua::message::reason::EndHeaders;
 use crate::b2bua::message::wire;
 use crate::b2bua::restore::side::{age_step, restore_side};
 use crate::b2bua::restore::{group_here, restored_leg, turn, wants_body};
-use crate::contract::{AdoptMode, Destination, EndCause, EndedBy, Event, ReplicatedCall, Written};
+use crate::contract::{
+    AdoptMode, Destination, EndCause, EndedBy, Event, ReplicatedCall, ReplicatedEnd, Written,
+};
 use crate::ids::ShardHint;
 use crate::invite_dialog::{AcceptedInvite, InviteResponse, ResponsePath};
 use crate::media::Side;
@@ -96,6 +99,13 @@ impl Calls {
                 call.with_recording(|new, call| new.restore(cx, call, recording, mode));
                 call.recordings.skip_numbers(age_step(cx, record));
             }
+            if let Some((gone, end)) = record.end() {
+                // The CDR needs the media. The ports of a leg that is handed over are another call's.
+                if obstacle.is_none() && !end.is_handed_over {
+                    call.restore_media(cx, record, mode);
+                }
+                return complete_end(call, cx, gone, end);
+            }
             if let Some(obstacle) = obstacle {
                 return call.end_adopted(cx, obstacle, record.early.is_some());
             }
@@ -128,6 +138,15 @@ impl Calls {
     }
 }
 
+/// Sends the BYE and writes the CDR of a call that has ended on the other node.
+fn complete_end(call: &mut Call, cx: &mut Cx<'_>, gone: Side, end: ReplicatedEnd) {
+    call.facts.hung_up_ms = Some(end.at_ms);
+    call.replica.has_end = true;
+    let by =
+        if end.is_handed_over { EndedBy::Sbc(EndCause::Transferred) } else { EndedBy::side(gone) };
+    call.hang_up(cx, by, Some(gone), EndHeaders::default());
+}
+
 /// Whether the call had a relayed stream, and this node has found ports for none.
 fn has_lost_its_ports(call: &Call, record: &ReplicatedCall) -> bool {
     let had_ports = record.streams.iter().any(|s| s.a.local.is_some() && s.b.local.is_some());
@@ -137,7 +156,9 @@ fn has_lost_its_ports(call: &Call, record: &ReplicatedCall) -> bool {
 fn restored_call(cx: &mut Cx<'_>, key: CallKey, record: &ReplicatedCall, a: Leg, b: Leg) -> Call {
     for (leg, side) in [(&a, Side::A), (&b, Side::B)] {
         let dialog = DialogRef { call: key, side, fork: 0 };
-        cx.env.tags.insert(leg.dialog.local_tag.clone(), dialog);
+        if !record.has_handed_over(side) {
+            cx.env.tags.insert(leg.dialog.local_tag.clone(), dialog);
+        }
     }
     // The limits count the call but never refuse it: it was admitted where it began.
     let source = cx.env.routing.admit(cx.now, &a.trunk, true).ok();

@@ -122,7 +122,11 @@ impl Call {
         self.recordings.leave(cx);
         match &mut self.phase {
             Phase::Setup(_) => return self.leave_early(cx),
-            Phase::Ending(_) => return,
+            Phase::Ending(ending) => {
+                // The other node reports the outcome of a transfer.
+                ending.transfer = None;
+                return;
+            }
             Phase::Up(up) => up.b.dialog.forget_ok(),
         }
         self.a.dialog.forget_ok();
@@ -139,6 +143,9 @@ impl Call {
             self.answer(cx, exchange.to.other(), pending, if is_offer { 491 } else { 487 }, &[]);
         }
         self.phase.end_established(cx);
+        if let Some(transfer) = self.phase.transfer_mut() {
+            transfer.is_silent = true;
+        }
         self.release(cx);
         self.forget(cx);
     }

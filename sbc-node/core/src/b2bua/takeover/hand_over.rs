@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::b2bua::call::{
-    Attempt, Awaited, Call, CallKey, Committing, ExchangeKind, Leg, Phase, Setup, Stage,
+    self, Attempt, Awaited, Call, CallKey, Committing, ExchangeKind, Leg, Phase, Setup, Stage,
 };
 use crate::b2bua::calls::Calls;
 use crate::b2bua::dialogs::hang_up_stray;
@@ -27,12 +27,16 @@ use crate::call_id::CallId;
 use crate::contract::{
     EndCause, EndedBy, GroupChange, HandOverRound, Input, Output, Record, StoreId, Written,
 };
+use crate::media::Side;
 use crate::net::{Flow, Transport};
 use crate::sip::{Message, Method};
 
 /// The longest wait of a request other than BYE for the end of a transit. By then its connection was
 /// reset, and its sender may have given up: a 2xx would get no ACK.
 const STRANDED_WAIT: Duration = Duration::from_secs(2);
+
+/// The Reason with which a call ends that cannot follow its address.
+const ADDRESS_MOVED: &str = "SIP;cause=503;text=\"Address moved\"";
 
 /// The next step of a call while an address group leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,14 +108,30 @@ impl Calls {
                 for key in withheld.map(|call| call.key).collect::<Vec<_>>() {
                     self.with(cx, key, commit_withheld);
                 }
+                for (by, store) in self.unconfirmed_transfers(group) {
+                    if !cx.env.stores.contains_key(&store) {
+                        self.with(cx, by, |_, cx| {
+                            cx.env.transfers.push_back(call::Step::Confirmed { by });
+                        });
+                    }
+                }
             }
             GroupChange::Lost => cx.env.groups.begin_transit(group),
             GroupChange::Moved { calls } => {
                 end_transit(cx, group, GroupState::Absent);
                 self.resume(cx, group, calls);
                 self.end_left_behind(cx, group, calls);
+                for (by, _) in self.unconfirmed_transfers(group) {
+                    self.with(cx, by, Call::leave);
+                }
             }
         }
+    }
+
+    /// The calls of a group whose transferor waits for a write, each with that write.
+    fn unconfirmed_transfers(&self, group: u32) -> Vec<(CallKey, StoreId)> {
+        let of_group = self.iter().filter(|call| group_of(call) == group);
+        of_group.filter_map(|call| Some((call.key, confirming_write(call)?))).collect()
     }
 
     /// Restores the suspended calls of a group that are not among those that have `moved`, and handles
@@ -145,7 +165,7 @@ impl Calls {
         for key in keys {
             match moved.binary_search(&key.id) {
                 Ok(_) => self.forget_call(cx, key.id),
-                Err(_) => _ = self.with(cx, key, end_without_address),
+                Err(_) => _ = self.with(cx, key, end_without_record),
             }
         }
     }
@@ -162,7 +182,7 @@ impl Calls {
     /// Handles a failed write of a call after the node has lost its lease, and with it its floating
     /// addresses. A 2xx that has waited for this write is withheld, because the next holder of the
     /// addresses may not know the call. The call does not end either: that node may have its
-    /// record, or the lease may come back.
+    /// record, or the lease may come back. The confirmation of a transfer is withheld likewise.
     pub(crate) fn stored_without_lease(&mut self, cx: &mut Cx<'_>, id: StoreId) {
         let call = cx.env.stores.get(&id).and_then(|key| self.get(*key));
         let would_be_silent = |call: &Call| match &call.phase {
@@ -170,7 +190,8 @@ impl Calls {
                 setup.committing().and_then(Committing::store) == Some(id)
                     && legs(call).any(|leg| media_group(cx, leg) != 0)
             }
-            Phase::Up(_) | Phase::Ending(_) => false,
+            Phase::Up(_) => false,
+            Phase::Ending(_) => confirming_write(call) == Some(id) && group_of(call) != 0,
         };
         if call.is_some_and(would_be_silent) {
             cx.env.stores.remove(&id);
@@ -297,9 +318,24 @@ pub(crate) fn commit_withheld(call: &mut Call, cx: &mut Cx<'_>) {
     }
 }
 
+/// The write that the transferor of a call waits for.
+fn confirming_write(call: &Call) -> Option<StoreId> {
+    call.phase.unconfirmed_transfer()?.commit
+}
+
 pub(crate) fn end_without_address(call: &mut Call, cx: &mut Cx<'_>) {
-    let reason = "SIP;cause=503;text=\"Address moved\"";
-    call.end(cx, EndedBy::Sbc(EndCause::AddressMoved), None, Some(reason));
+    call.end(cx, EndedBy::Sbc(EndCause::AddressMoved), None, Some(ADDRESS_MOVED));
+}
+
+/// Ends a call whose address has moved without it. If a transfer has begun it, the other node
+/// continues the transferee's former call, and bills this time for that one.
+fn end_without_record(call: &mut Call, cx: &mut Cx<'_>) {
+    if call.phase.up().is_none() || call.facts.billing.transfer_of.is_none() {
+        return end_without_address(call, cx);
+    }
+    call.facts.status = 503;
+    call.facts.reason = crate::sip::reason_phrase(503).into();
+    call.end(cx, EndedBy::Sbc(EndCause::AddressMoved), Some(Side::A), Some(ADDRESS_MOVED));
 }
 
 fn next_step(cx: &Cx<'_>, call: &Call, round: HandOverRound) -> Step {
@@ -326,6 +362,8 @@ fn next_step(cx: &Cx<'_>, call: &Call, round: HandOverRound) -> Step {
 fn is_in_transaction(call: &Call) -> bool {
     let mut open = call.exchanges.iter();
     call.exchanges.held.is_some()
+        || call.exchanges.bye_answer.is_some()
+        || call.phase.unconfirmed_transfer().is_some()
         || open.any(|exchange| exchange.pending.is_some() || exchange.kind == ExchangeKind::Bye)
 }
 

@@ -162,7 +162,7 @@ fn a_call_is_set_up_carried_and_ended() {
     );
     assert_eq!(cdr.codecs, ["PCMA"]);
     assert!(cdr.replicated);
-    assert_eq!((w.records.len(), w.ended), (1, 1));
+    assert_eq!((w.records.len(), w.ended), (2, 1));
     w.assert_clean();
 }
 

@@ -644,5 +644,6 @@ fn a_bye_that_waits_for_dtmf_is_sent_before_the_address_leaves() {
     let bye = w.expect(Who::A, "BYE");
     assert_eq!(bye.header(HeaderName::Reason), Some("Q.850;cause=16"));
     w.nothing(Who::B);
+    w.answer(Who::A, &bye, 200, "", "");
     assert_eq!((w.cdrs[0].ended_by, w.ended), (EndedBy::Callee, 1));
 }

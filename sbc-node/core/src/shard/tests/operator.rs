@@ -137,7 +137,7 @@ fn a_source_latched_after_the_end_does_not_bring_the_record_back() {
     let id = w.core.calls().next().unwrap().id;
     let bye = a_request(&mut w, &call.ok, "BYE", 102, "");
     w.says(Who::A, &bye);
-    assert_eq!((w.records.len(), w.ended), (1, 1));
+    assert!(w.records.pop().unwrap().end().is_some());
     w.input(Input::MediaLatched { session: MediaId(id.0) });
     assert_eq!(w.records.len(), 1);
 }

@@ -1,5 +1,7 @@
 //! Requests inside a call while its node fails, and changes that wait for their commit.
 
+mod ends;
+
 use crate::contract::{
     AdoptMode, Command, EndedBy, HandOverRound, Input, ReplicatedCall, SendError,
 };
@@ -339,6 +341,10 @@ fn a_transfer_is_confirmed_only_after_a_commit() {
         w.answer(Who::B, &invite, 200, "target", &sdp(SDP_B));
         w.nothing(Who::A);
         end_commit(&mut w, replicated);
+        while !w.held.is_empty() {
+            w.nothing(Who::A);
+            end_commit(&mut w, true);
+        }
         assert!(w.expect(Who::A, "NOTIFY").body().starts_with(status));
         assert_eq!(w.next(Who::A).is_some(), replicated, "the BYE");
     }

@@ -1,0 +1,141 @@
+//! A call ends by a BYE or a transfer while its node fails.
+
+use super::*;
+use crate::contract::{EndCause, GroupChange};
+use crate::media::Side;
+
+fn version(message: &Message) -> u64 {
+    crate::sdp::Sdp::parse(message.body()).unwrap().origin().unwrap().version.parse().unwrap()
+}
+
+fn group_changes(w: &mut World, change: GroupChange) {
+    w.input(Input::Command(Command::Group { group: FLOATING, change }));
+}
+
+/// A has transferred B, and the target has answered. The two writes of the hand-over are open.
+fn handed_over() -> World {
+    let (mut w, call) = call_with(settings(1));
+    let invite = transfer(&mut w, &call);
+    w.hold_stores = true;
+    w.answer(Who::B, &invite, 200, "target", &sdp(SDP_B));
+    w.ms(1_500);
+    end_commit(&mut w, true);
+    w.nothing(Who::A);
+    w
+}
+
+/// Like [`handed_over`], and both writes have failed with the lease.
+fn handed_over_without_lease() -> World {
+    let mut w = handed_over();
+    group_changes(&mut w, GroupChange::Lost);
+    while let Some(id) = w.held.pop_front() {
+        w.input(Input::StoredWithoutLease(id));
+    }
+    w.nothing(Who::A);
+    w.forget(Who::B);
+    w
+}
+
+#[test]
+fn the_200_to_a_bye_waits_for_its_commit_and_the_other_side_does_not() {
+    for replicated in [true, false] {
+        let (mut w, call) = call_with(settings(1));
+        w.hold_stores = true;
+        a_says(&mut w, &call, "BYE", 102, "");
+        let bye = w.expect(Who::B, "BYE");
+        w.answer(Who::B, &bye, 200, "", "");
+        w.nothing(Who::A);
+        assert_eq!(w.records.last().unwrap().end().unwrap().0, Side::A);
+        end_commit(&mut w, replicated);
+        w.expect(Who::A, "200");
+        w.assert_clean();
+    }
+}
+
+#[test]
+fn a_bye_that_no_other_node_would_get_is_answered_at_once() {
+    let (mut w, call) = call_with(Settings::new());
+    w.hold_stores = true;
+    a_says(&mut w, &call, "BYE", 102, "");
+    w.expect(Who::A, "200");
+}
+
+#[test]
+fn the_next_node_repeats_our_bye_and_bills_until_the_first_one() {
+    let (mut old, call) = call_with(settings(1));
+    old.ms(2_000);
+    a_says(&mut old, &call, "BYE", 102, "");
+    let lost = old.expect(Who::B, "BYE");
+    assert_eq!(old.ended, 0, "the record stays");
+    let mut w = take_over(&old);
+    let bye = w.expect(Who::B, "BYE");
+    assert!(seq(&bye) > seq(&lost));
+    w.nothing(Who::A);
+    assert_eq!((w.cdrs[0].ended_by, w.cdrs[0].ended_ms), (EndedBy::Caller, old.cdrs[0].ended_ms));
+    w.answer(Who::B, &bye, 481, "", "");
+    assert_eq!((w.records.len(), w.ended), (0, 1));
+    w.assert_clean();
+}
+
+#[test]
+fn rfc3264_8_an_offer_after_one_that_no_record_has_gets_a_higher_version() {
+    let (mut old, call) = call_with(settings(1));
+    a_says(&mut old, &call, "INVITE", 102, &hold_offer());
+    let lost = old.expect(Who::B, "INVITE");
+    let mut w = successor(&old.records[0], 1_300);
+    w.answer(Who::B, &lost, 200, "", &hold_answer());
+    w.expect(Who::B, "ACK");
+    assert!(version(&w.expect(Who::B, "INVITE")) > version(&lost));
+}
+
+#[test]
+fn the_cdrs_of_a_transfer_do_not_overlap() {
+    let w = handed_over();
+    let [.., new, old] = &w.records[..] else { panic!("{:?}", w.records) };
+    assert_eq!(new.billing.transfer_of, Some(old.id));
+    assert_eq!(new.answered_ms, w.cdrs[0].ended_ms);
+}
+
+#[test]
+fn the_next_node_confirms_a_committed_transfer_and_leaves_the_transferee_alone() {
+    let old = handed_over();
+    let mut w = take_over(&old);
+    assert!(w.expect(Who::A, "NOTIFY").body().starts_with(b"SIP/2.0 200"));
+    let bye = w.expect(Who::A, "BYE");
+    w.answer(Who::A, &bye, 200, "", "");
+    w.nothing(Who::B);
+    let transferred = EndedBy::Sbc(EndCause::Transferred);
+    assert_eq!((w.cdrs[0].ended_by, w.cdrs[0].ended_ms), (transferred, old.cdrs[0].ended_ms));
+    w.assert_clean();
+}
+
+#[test]
+fn a_transfer_whose_lease_returns_is_confirmed_then() {
+    let mut w = handed_over_without_lease();
+    group_changes(&mut w, GroupChange::Held);
+    assert!(w.expect(Who::A, "NOTIFY").body().starts_with(b"SIP/2.0 200"));
+    w.expect(Who::A, "BYE");
+}
+
+#[test]
+fn a_transfer_whose_address_has_moved_without_it_ends_only_for_the_target() {
+    let mut w = handed_over_without_lease();
+    let calls = [w.cdrs[0].call].into();
+    group_changes(&mut w, GroupChange::Moved { calls });
+    w.nothing(Who::A);
+    let byes = w.all(Who::B).into_iter().filter(|sent| sent.cseq().unwrap().method == "BYE");
+    let byes: Vec<_> = byes.collect();
+    assert_eq!(byes.iter().map(Message::to_tag).collect::<Vec<_>>(), [Some("target")]);
+    assert_eq!(w.cdrs[1].answered_ms, None);
+    w.assert_clean();
+}
+
+#[test]
+fn a_node_that_has_lost_a_call_sends_no_notify() {
+    let (mut w, call) = call_with(settings(1));
+    a_says(&mut w, &call, "REFER", 102, REFER_TO);
+    w.forget(Who::A);
+    w.input(Input::Command(Command::Forget(w.records[0].id)));
+    w.assert_clean();
+    w.nothing(Who::A);
+}
