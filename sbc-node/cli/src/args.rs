@@ -212,7 +212,7 @@ pub(super) enum Calls {
     Prompts(super::prompts::Prompts),
     /// Start, pause, resume or stop the recording of a call.
     Record(super::recording::Record),
-    /// The live ladder of a call, or of all that begin from now on.
+    /// The live ladder of a call, or of all calls.
     Trace {
         id: Option<String>,
         /// Whole messages, not only their first lines.
