@@ -4,6 +4,7 @@
 //! names the faulty part; it never becomes an incomplete call.
 
 mod early;
+mod lost;
 mod recording;
 mod sdp_history;
 mod sealed;
@@ -12,6 +13,7 @@ mod side;
 mod source;
 mod tally;
 
+use std::mem::take;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Deref;
 
@@ -29,6 +31,8 @@ use sbc_core::media::{Latch, Local, Remote, SrtpKeys, StreamKind};
 use sbc_core::net::Transport;
 use sbc_core::user_id::UserId;
 use sbc_proto::record::v1 as wire;
+
+pub use lost::{LostAt, cdr_of_lost};
 
 /// Version of the record of an answered call, and of the other messages encoded in this folder.
 pub const VERSION: u32 = 1;
@@ -138,7 +142,9 @@ fn decode<T: Deref<Target = Vec<u8>>>(
     }
 }
 
-fn call_in(call: wire::Call) -> Result<ReplicatedCall, RecordError> {
+fn call_in(mut call: wire::Call) -> Result<ReplicatedCall, RecordError> {
+    let nas = address_in(&call.nas, "address for RADIUS")?.map(|nas| nas.ip());
+    let billing = Billing { nas, ..take_billing(&mut call) };
     Ok(ReplicatedCall {
         id: CallId(call.id),
         shard_hash: call.shard_hash,
@@ -153,20 +159,26 @@ fn call_in(call: wire::Call) -> Result<ReplicatedCall, RecordError> {
         answer: call.answer.map(answer_in).transpose()?,
         early: call.early.map(early::early_in).transpose()?.map(Box::new),
         recording: call.recording.map(recording::recording_in).transpose()?.map(Box::new),
-        billing: Billing {
-            route: call.route.into(),
-            number: call.number.into(),
-            user: Some(call.user).filter(|user| !user.is_empty()).map(Into::into),
-            called_user: Some(call.called_user).filter(|user| !user.is_empty()).map(Into::into),
-            transfer_of: Some(CallId(call.transfer_of)).filter(|call| call.0 != 0),
-            fields: call.fields.into_iter().map(|(name, v)| (name.into(), v.into())).collect(),
-            nas: address_in(&call.nas, "address for RADIUS")?.map(|nas| nas.ip()),
-            takeovers: call.takeovers_ms,
-        },
+        billing,
         services: services::services_in(call.services),
         sides: [side::from_wire(call.side_a)?, side::from_wire(call.side_b)?],
         written_ms: Some(call.written_ms).filter(|ms| *ms != 0),
     })
+}
+
+/// The billing data without the address for RADIUS, which may be malformed.
+fn take_billing(call: &mut wire::Call) -> Billing {
+    let name = |name: &str| (!name.is_empty()).then(|| name.into());
+    Billing {
+        route: call.route.as_str().into(),
+        number: call.number.as_str().into(),
+        user: name(&call.user),
+        called_user: name(&call.called_user),
+        transfer_of: Some(CallId(call.transfer_of)).filter(|call| call.0 != 0),
+        fields: take(&mut call.fields).into_iter().map(|(n, v)| (n.into(), v.into())).collect(),
+        nas: None,
+        takeovers: take(&mut call.takeovers_ms),
+    }
 }
 
 fn answer_in(answer: wire::Answer) -> Result<ReplicatedAnswer, RecordError> {

@@ -78,6 +78,8 @@ pub enum Input {
     StoredWithoutLease(StoreId),
     /// Carry on a call of another node that is down or drains.
     Adopt { record: Box<ReplicatedCall>, mode: AdoptMode },
+    /// A call of this node cannot be continued from its record, and ends with this CDR.
+    Lost(Box<Cdr>),
     /// Carry on a subscription, because a request has come for it and this node has only its record.
     AdoptSubscription(Box<ReplicatedSubscription>),
     /// The last [`Record::Subscription`] with this local tag was not committed.

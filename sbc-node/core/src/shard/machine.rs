@@ -236,6 +236,7 @@ impl Core {
                 }
             }
             Input::Adopt { record, mode } => self.calls.adopt(&mut cx, &record, mode),
+            Input::Lost(cdr) => cx.event(Event::Cdr(cdr)),
             Input::AdoptSubscription(record) => {
                 self.calls.relays.subscriptions.adopt(&mut cx, &record);
             }

@@ -255,7 +255,8 @@ fn doubt(cdr: &Cdr) -> Doubt {
             | EndCause::PeerGone
             | EndCause::SessionExpired
             | EndCause::DurationLimit
-            | EndCause::NoAck,
+            | EndCause::NoAck
+            | EndCause::InternalError,
         ) if was_taken_over => Doubt::Always,
         _ if cdr.written == Written::Unsure => Doubt::WithoutDialog,
         _ => Doubt::Never,

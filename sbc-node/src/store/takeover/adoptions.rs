@@ -3,16 +3,16 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use sbc_cluster::{Command, DialogKey, NodeId, SealError};
+use sbc_cluster::{DialogKey, NodeId, SealError};
 use sbc_core::contract::AdoptMode;
 
-use super::contract::{Host, Output, Purpose, Settings};
+use super::contract::{Host, Output, Settings};
 use super::outage::Outage;
 use super::rate_limit::RateLimit;
 use super::step::Step;
 use crate::config::FailoverMode;
 use crate::store::cluster::call_of;
-use crate::store::replicated_call::RecordError;
+use crate::store::replicated_call::{LostAt, RecordError, cdr_of_lost};
 
 /// Calls adopted before events and the lease are checked again.
 const BATCH: usize = 256;
@@ -29,8 +29,6 @@ pub(super) struct Adoptions {
     /// the key.
     keyless: VecDeque<(Instant, DialogKey)>,
     keyless_rate: RateLimit,
-    /// Dialogs that cannot be continued, until their rows are deleted.
-    discarded: BTreeSet<DialogKey>,
     outage: Outage,
 }
 
@@ -45,7 +43,6 @@ impl Adoptions {
             reinvite_rate: RateLimit::new(settings.reinvite_rate),
             keyless: VecDeque::new(),
             keyless_rate: RateLimit::new(settings.reinvite_rate),
-            discarded: BTreeSet::new(),
             outage: Outage::new(settings.handover),
         }
     }
@@ -126,7 +123,7 @@ impl Adoptions {
             Err(error) => {
                 step.status.unreadable += 1;
                 tracing::error!(%call, %error, "cannot take over a call: its record is unreadable");
-                return self.discard(key);
+                return give_up(step, key, LostAt::Takeover);
             }
         };
         self.outage.note_in(&mut record, step.host.unix_ms());
@@ -134,24 +131,14 @@ impl Adoptions {
         step.push(Output::Adopt { record, mode });
     }
 
-    /// Gives up a call that cannot be continued.
-    pub(super) fn discard(&mut self, key: DialogKey) {
-        self.discarded.insert(key);
-    }
-
-    /// Deletes the rows of the discarded calls, one at a time.
-    pub(super) fn delete_discarded(&mut self, step: &mut Step<'_, impl Host>) {
-        while let Some(key) = self.discarded.first().copied() {
-            if step.host.read(|tables| tables.dialog(&key).is_some_and(|row| row.owner == step.id))
-            {
-                step.propose(Purpose::Discard, Command::delete_dialog(key));
-                return;
-            }
-            self.discarded.pop_first();
-        }
-    }
-
     pub(super) fn is_idle(&self) -> bool {
-        self.queue.is_empty() && self.keyless.is_empty() && self.discarded.is_empty()
+        self.queue.is_empty() && self.keyless.is_empty()
     }
+}
+
+/// Ends a call that cannot be continued. Its peers get no BYE.
+pub(super) fn give_up(step: &mut Step<'_, impl Host>, key: DialogKey, at: LostAt) {
+    let Some(row) = step.host.read(|tables| tables.dialog(&key).cloned()) else { return };
+    let cdr = cdr_of_lost(call_of(key), row.value(), at, step.host.unix_ms());
+    step.push(Output::Lost(Box::new(cdr)));
 }

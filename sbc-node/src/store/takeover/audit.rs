@@ -15,10 +15,11 @@ use sbc_cluster::{Command, DialogKey, Tables};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Command as CoreCommand, Written};
 
-use super::adoptions::Adoptions;
+use super::adoptions::{Adoptions, give_up};
 use super::contract::{Host, Output, Purpose};
 use super::step::Step;
 use crate::store::cluster::{call_of, dialog_key};
+use crate::store::replicated_call::LostAt;
 
 /// The pause between two audits.
 pub(super) const AUDIT_EVERY: Duration = Duration::from_secs(2);
@@ -142,8 +143,8 @@ impl Audit {
         step.host.read(|tables| missing.retain(|call| is_ours(tables, *call)));
         missing.retain(|call| !step.host.has_ended(*call));
         for call in missing.intersection(&self.adopted) {
-            tracing::error!(%call, "no shard continues a call of this node: its record is deleted");
-            adoptions.discard(dialog_key(*call));
+            tracing::error!(%call, "no shard continues a call of this node: it ends without a BYE");
+            give_up(step, dialog_key(*call), LostAt::LastWrite);
         }
         self.adopted = &missing - &self.adopted;
         if self.adopted.is_empty() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use sbc_cluster::{Command, CommandResult, Event, ProposeError, Tables};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
-    AdoptMode, Census, Command as CoreCommand, HandOverRound, ReplicatedCall,
+    AdoptMode, Cdr, Census, Command as CoreCommand, HandOverRound, ReplicatedCall,
 };
 
 use crate::config::{ClusterConfig, FailoverMode, FloatingConfig, OnQuorumLoss};
@@ -90,6 +90,8 @@ pub enum Output {
     Broadcast(CoreCommand),
     /// Give a call to the shard of its hash.
     Adopt { record: Box<ReplicatedCall>, mode: AdoptMode },
+    /// End a call that cannot be continued. As for any call, its dialog is deleted with this CDR.
+    Lost(Box<Cdr>),
     /// Run [`Core::hand_over`](sbc_core::shard::Core::hand_over) on every shard.
     HandOver { step: u64, groups: Vec<u32>, round: HandOverRound },
     /// Close the connections at these addresses. Answered only if it is a step of a hand-over.
@@ -132,8 +134,6 @@ pub enum Purpose {
     Declaration,
     /// Changes nothing; its answer shows that this node's earlier proposals are applied.
     Barrier,
-    /// Deletes a call that this node cannot continue.
-    Discard,
 }
 
 /// Counters and states for status and metrics.

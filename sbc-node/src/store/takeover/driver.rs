@@ -214,6 +214,7 @@ impl<D: Devices> Driver<D> {
                 let shard = delivery.shard_of(record.shard_hash);
                 delivery.deliver(shard, CoreInput::Adopt { record, mode });
             }
+            Output::Lost(cdr) => delivery.deliver(0, CoreInput::Lost(cdr)),
             Output::HandOver { step, groups, round } => {
                 let (done, answers) = channel();
                 delivery.hand_over(&groups, round, &done);

@@ -199,11 +199,7 @@ impl Parts {
                 self.audit.note_barrier(step, &mut self.adoptions)
             }
             Purpose::Declaration => self.declarations.note_answer(step.now, is_applied),
-            Purpose::Drain
-            | Purpose::Barrier
-            | Purpose::HandOver
-            | Purpose::Release(_)
-            | Purpose::Discard => {}
+            Purpose::Drain | Purpose::Barrier | Purpose::HandOver | Purpose::Release(_) => {}
         }
     }
 
@@ -244,7 +240,6 @@ impl Parts {
         if is_tick {
             self.adoptions.adopt_paced(step, self.declarations.passing());
         }
-        self.adoptions.delete_discarded(step);
         self.audit.step(step, &self.adoptions);
         step.status.is_stranded = self.drain.is_stranded();
         step.status.address_problems =

@@ -244,14 +244,14 @@ fn a_call_that_has_ended_is_not_adopted_while_its_row_waits() {
 }
 
 #[test]
-fn rows_that_no_shard_continues_are_deleted() {
+fn calls_that_no_shard_continues_get_one_cdr() {
     let mut w = World::new(&[ONE]);
     w.node(1).drops_calls = true;
     w.answer(1, 7, 1);
     w.node(1).calls.clear();
     w.write(1, Command::put_dialog(dialog_key(CallId(8)), 1, &[], Bytes::from_static(b"?")));
-    w.run_ms(2 * REPAIR_MS);
-    assert_eq!(w.log.tables().len(Table::Dialogs), 0);
+    w.run_ms(3 * REPAIR_MS);
+    assert_eq!(w.node(1).ended, [CallId(7), CallId(8)].into());
     let status = w.node(1).machine.status();
     assert_eq!((status.adopted, status.unreadable), (1, 1));
 }

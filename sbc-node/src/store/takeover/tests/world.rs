@@ -315,6 +315,7 @@ impl Node {
                 }
                 self.commands.push(command);
             }
+            Output::Lost(cdr) => assert!(self.ended.insert(cdr.call), "a second CDR"),
             Output::Adopt { .. } if self.drops_calls => {}
             Output::Adopt { record, .. } => _ = self.calls.insert(record.id),
             Output::HandOver { step, .. } | Output::Disconnect { step: Some(step), .. } => {
