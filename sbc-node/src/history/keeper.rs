@@ -187,6 +187,7 @@ impl Keeper {
                 }
             }
         }
+        lock(&self.shared.own).note_overflow(self.shared.overflowed_ms.load(Ordering::Relaxed));
         if !registrations.is_empty() {
             self.add(&pb::HistoryCopy { registrations, ..pb::HistoryCopy::default() });
         }

@@ -122,6 +122,8 @@ pub(super) struct Ladders {
     bytes: usize,
     bytes_max: usize,
     evicted: u64,
+    /// The last time at which messages of unknown calls were lost on their way here.
+    overflowed_ms: u64,
 }
 
 impl Ladders {
@@ -137,12 +139,17 @@ impl Ladders {
             bytes: 0,
             bytes_max,
             evicted: 0,
+            overflowed_ms: 0,
         }
     }
 
     /// The memory in use, and the number of ladders that were dropped for lack of it.
     pub(super) fn figures(&self) -> (usize, u64) {
         (self.bytes, self.evicted)
+    }
+
+    pub(super) fn note_overflow(&mut self, at_ms: u64) {
+        self.overflowed_ms = at_ms;
     }
 
     pub(super) fn push(&mut self, now_ms: u64, call: CallId, rung: Rung) {
@@ -204,6 +211,10 @@ impl Ladders {
             let text = format!("{} messages are left out", ladder.left_out);
             let note = events::note(before.at_ms(), call, None, text);
             rungs.insert(RUNGS_MAX / 2, Rung::Event(Box::new(note)));
+        }
+        if rungs.first().is_some_and(|first| first.at_ms() <= self.overflowed_ms) {
+            let text = "Messages may be missing: the history was too busy".to_owned();
+            rungs.push(Rung::Event(Box::new(events::note(self.overflowed_ms, call, None, text))));
         }
         rungs
     }
@@ -383,6 +394,16 @@ mod tests {
         let texts = texts(&[(CALL, ladders.rungs(CALL))]);
         assert_eq!(texts[49..52], ["49", "30 messages are left out", "80"]);
         assert_eq!((texts.len(), texts[100].as_str()), (101, "129"));
+    }
+
+    #[test]
+    fn a_ladder_says_that_messages_were_lost_after_its_beginning() {
+        let mut ladders = Ladders::new(1 << 20);
+        ladders.push(0, CALL, rung("INVITE"));
+        for (overflowed_ms, rungs) in [(4, 1), (6, 2)] {
+            ladders.note_overflow(overflowed_ms);
+            assert_eq!(ladders.rungs(CALL).len(), rungs);
+        }
     }
 
     #[test]

@@ -73,6 +73,8 @@ struct Shared {
     complete_until_ms: AtomicU64,
     /// Other nodes have a copy of the calls that ended before this time.
     copied_until_ms: AtomicU64,
+    /// The time at which the queue from the shards was last full.
+    overflowed_ms: Arc<AtomicU64>,
     calls: AtomicU64,
     ladders: AtomicU64,
     evicted_ladders: AtomicU64,
@@ -126,7 +128,8 @@ impl History {
             config.copies = 1;
         }
         let (queue, observed) = sync_channel(OBSERVED_MAX);
-        let feed = HistoryFeed { queue, ladders: config.ladders.is_some() };
+        let ladders = config.ladders.is_some();
+        let feed = HistoryFeed { queue, ladders, overflowed_ms: Arc::default() };
         let shared = Arc::new(Shared {
             node: node.to_owned(),
             lasting,
@@ -139,6 +142,7 @@ impl History {
             no_room: AtomicBool::new(false),
             complete_until_ms: AtomicU64::new(unix_ms()),
             copied_until_ms: AtomicU64::default(),
+            overflowed_ms: Arc::clone(&feed.overflowed_ms),
             calls: AtomicU64::default(),
             ladders: AtomicU64::default(),
             evicted_ladders: AtomicU64::default(),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use crate::ports::free_local;
-use crate::process::{Node, sbcctl};
+use crate::process::{Node, eventually, sbcctl};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 
 pub(crate) struct Authority {
@@ -33,13 +33,13 @@ impl Authority {
     }
 }
 
-fn status(dir: &Path, address: SocketAddr, who: &str) -> i32 {
+fn run(dir: &Path, address: SocketAddr, who: &str, command: &[&str]) -> i32 {
     let file = |name: String| dir.join(name).display().to_string();
     let endpoint = format!("https://{address}");
     let (ca, cert, key) =
         (file("ca.pem".into()), file(format!("{who}.pem")), file(format!("{who}.key")));
     let tls = ["--endpoint", &endpoint, "--ca", &ca, "--cert", &cert, "--key", &key];
-    sbcctl(&[&tls[..], &["status"]].concat()).0
+    sbcctl(&[&tls[..], command].concat()).0
 }
 
 #[test]
@@ -56,8 +56,12 @@ fn only_an_operator_with_a_certificate_of_our_authority_is_admitted() {
         "listen = \"{address}\"\n\
          tls = {{ ca = \"{at}/ca.pem\", certificate = \"{at}/node.pem\", key = \"{at}/node.key\" }}"
     );
-    let node = Node::start_managed(&admin);
-    assert_eq!(status(dir.path(), address, "operator"), 0);
-    assert_eq!(status(dir.path(), address, "stranger"), 3);
+    let node = Node::start_managed(&format!("{admin}\n[history]"));
+    assert_eq!(run(dir.path(), address, "operator", &["trunks", "disable", "pbx"]), 0);
+    assert_eq!(run(dir.path(), address, "stranger", &["status"]), 3);
+    let entry = eventually("the audit entry", || node.json("audit")["entries"].get(0).cloned());
+    // The account is the name in the certificate.
+    assert_eq!([&entry["via"], &entry["account"]], ["grpc", "127.0.0.1"]);
+    assert!(entry["source"].as_str().unwrap().starts_with("127."), "{entry}");
     node.stop();
 }

@@ -68,6 +68,8 @@ pub struct HistoryFeed {
     pub queue: SyncSender<Observed>,
     /// Whether history wants the messages of calls.
     pub ladders: bool,
+    /// The Unix time in milliseconds at which the queue was last full; 0 if it never was.
+    pub overflowed_ms: Arc<AtomicU64>,
 }
 
 /// A share of all calls, chosen by their id: every node, HEP and the traces choose the same calls.
@@ -236,6 +238,7 @@ impl Tap {
             && history.queue.try_send(make()).is_err()
         {
             self.stats.history_lost.fetch_add(1, Ordering::Relaxed);
+            history.overflowed_ms.store(unix_ms(), Ordering::Relaxed);
         }
     }
 
@@ -410,7 +413,7 @@ mod tests {
     fn history_gets_all_calls_and_its_full_queue_is_counted() {
         let runtime = Runtime::new().unwrap();
         let (queue, observed) = std_mpsc::sync_channel(1);
-        let feed = HistoryFeed { queue, ladders: true };
+        let feed = HistoryFeed { queue, ladders: true, overflowed_ms: Arc::default() };
         let tap = Tap::start("n1", None, None, Some(feed), &runtime).unwrap().unwrap();
         assert_eq!(tap.share(), Share::of(1.0));
         tap.message(&message(u64::MAX));
