@@ -465,7 +465,46 @@ impl Store for ClusterStore {
 
 #[cfg(test)]
 mod tests {
+    use proptest::strategy::{Strategy as _, ValueTree as _};
+    use proptest::test_runner::TestRunner;
+    use sbc_cluster::{Cluster, Config};
+    use sbc_core::contract::ReplicatedTransfer;
+
     use super::*;
+
+    #[tokio::test]
+    async fn the_record_of_a_transferred_call_ends_the_call_before_it() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let handle = Cluster::start(Config::new(dir.path(), "n1")).expect("starts");
+        let generated = replicated_call::tests::call().new_tree(&mut TestRunner::deterministic());
+        let mut old = generated.expect("a call").current();
+        old.early = None;
+        old.recording = None;
+        old.sides = Default::default();
+        old.a.dialog.local_tag = "transferee".into();
+        let new = ReplicatedCall { id: CallId(!old.id.0), ..old.clone() };
+        old.sides[1].transfer = Some(ReplicatedTransfer { seq: 1, is_silent: false });
+        let mut events = handle.subscribe();
+        while !handle.lease_valid() {
+            // The first lease comes with an event, unless it came before the subscription.
+            let _ = tokio::time::timeout(Duration::from_millis(50), events.next()).await;
+        }
+        let write = async |call: &ReplicatedCall| {
+            let written = handle.propose_within(put(&handle, call).0, Duration::from_secs(60));
+            written.await.expect("written");
+        };
+        let row = replicated_call::write(&handle, &old);
+
+        write(&old).await;
+        assert_eq!(read_to_adopt(&handle, &row).expect("readable").end(), None);
+        write(&new).await;
+        let last = read_to_adopt(&handle, &row).expect("readable");
+        assert!(last.has_handed_over(Side::A));
+        write(&last).await;
+        let found = handle.read(|tables| Some(tables.find_dialog(lookup("transferee"))?.0));
+        assert_eq!(found, Some(dialog_key(new.id)));
+        handle.stop();
+    }
 
     #[test]
     fn a_call_and_its_key_name_each_other() {

@@ -123,8 +123,11 @@ impl Call {
         match &mut self.phase {
             Phase::Setup(_) => return self.leave_early(cx),
             Phase::Ending(ending) => {
-                // The other node reports the outcome of a transfer.
-                ending.transfer = None;
+                // The other node reports the outcome of a transfer. If that has failed, the call goes
+                // on, and may come back here.
+                if ending.transfer.take().is_some() {
+                    self.facts.ended_by = None;
+                }
                 return;
             }
             Phase::Up(up) => up.b.dialog.forget_ok(),

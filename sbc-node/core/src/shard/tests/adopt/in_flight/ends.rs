@@ -131,6 +131,17 @@ fn a_transfer_whose_address_has_moved_without_it_ends_only_for_the_target() {
 }
 
 #[test]
+fn a_call_whose_transfer_was_undone_can_come_back() {
+    let mut w = handed_over_without_lease();
+    let record = Box::new(w.records[0].clone());
+    w.input(Input::Command(Command::Forget(record.id)));
+    group_changes(&mut w, GroupChange::Moved { calls: [record.id].into() });
+    group_changes(&mut w, GroupChange::Held);
+    w.input(Input::Adopt { record, mode: AdoptMode::Address });
+    assert_eq!(w.core.stats().adopted, 1);
+}
+
+#[test]
 fn a_node_that_has_lost_a_call_sends_no_notify() {
     let (mut w, call) = call_with(settings(1));
     a_says(&mut w, &call, "REFER", 102, REFER_TO);
