@@ -160,7 +160,7 @@ fn way(outcome: &CallResult) -> String {
     let why = Some(&*outcome.why).filter(|why| outcome.status >= 300 && !why.is_empty());
     let why = why.map_or_else(String::new, |why| format!(": {why}"));
     // A phone is called by its Contact, whose user part says nothing.
-    let number = outcome.record["called_number"].as_str().unwrap_or(&outcome.called);
+    let number = if outcome.number.is_empty() { &outcome.called } else { &outcome.number };
     match outcome.targets.join(", then ") {
         nobody if nobody.is_empty() => format!("to no trunk, {answer}{why}"),
         targets => format!("to {targets} as {number}, {answer}{why}"),

@@ -50,6 +50,8 @@ pub(super) struct CallResult {
     pub(super) reply: Option<Message>,
     /// The CDR.
     pub(super) record: Value,
+    /// The number that the last target got, after all translations; empty if none was tried.
+    pub(super) number: String,
     /// A sentence about the end of the call.
     pub(super) why: String,
     /// Errors of the script, each with its line.
@@ -225,6 +227,7 @@ impl<'c> Stage<'c> {
             let mut record = Vec::new();
             cdr_json::write(&mut record, cdr, &self.config.node.name, None);
             outcome.record = serde_json::from_slice(&record).unwrap_or_default();
+            outcome.number = cdr.billing.number.to_string();
             outcome.targets = cdr.attempts.iter().map(|a| a.trunk.to_string()).collect();
             outcome.why = cdr.hangup();
         } else {
