@@ -60,7 +60,7 @@ impl Cx<'_> {
     /// Sends the 2xx for a picker by the shard that has the transaction of its INVITE.
     pub(crate) fn answer_picker(&mut self, whom: Recipient<'_>, answer: &PickerAnswer) {
         let mut data = answer.ok.clone();
-        self.finish(whom, &answer.dest, &mut data);
+        self.finish(whom, &mut data);
         self.send_pickup(answer.shard, answer.id, PickupStep::Answer(data));
     }
 }
