@@ -84,11 +84,11 @@ pub(super) type MethodFuture<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>
 /// inner function has no lifetime parameters, so the whole crate shares one proof.
 macro_rules! service {
     ($service:ident {
-        $(type $stream:ident = $replies:ty;)?
+        $(type $stream:ident = $replies:ty;)*
         $(fn $method:ident($request:ty) -> $reply:ty;)+
     }) => {
         impl $service for $crate::admin::service::Api {
-            $(type $stream = $replies;)?
+            $(type $stream = $replies;)*
             $(
                 fn $method<'s, 'f>(
                     &'s self,
