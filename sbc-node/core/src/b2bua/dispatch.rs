@@ -61,7 +61,7 @@ impl Calls {
             }
             cx.env.stats.unknown_dialogs += 1;
             let out = cx.response(&pending.request, &flow, 481, "", None);
-            return cx.respond(Recipient::none(), &flow, server, 481, out.finish());
+            return cx.respond(Recipient::none(), server, 481, out.finish());
         };
         cx.own_server(server, Purpose::Invite { call: dialog.call, attempt: 0 });
         let refers = pending.request.method() == Some(&Method::Refer);

@@ -36,7 +36,6 @@ pub(crate) use session::interval_too_small;
 
 use crate::contract::{Destination, ReplicatedSessionTimer};
 use crate::dialog::{Dialog, OutOfOrder};
-use crate::net::Flow;
 use crate::transaction::{ServerId, TimerConfig};
 
 /// The state of a user agent in one dialog. Its identifiers are read through [`Deref`].
@@ -93,13 +92,13 @@ pub(crate) struct InviteResponse {
 /// The path of a response to the sender of its request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ResponsePath {
-    Transaction(ServerId, Flow),
+    Transaction(ServerId),
     /// The transaction was lost with the node that had the call before us.
     Direct(Destination),
     /// The transaction is on another shard, which sends the response the first time.
     Apart(Destination),
     /// The transaction was restored from the record of that node.
-    Adopted(ServerId, Flow),
+    Adopted(ServerId),
 }
 
 /// The sender of an open offer or INVITE, from the point of view of one dialog.

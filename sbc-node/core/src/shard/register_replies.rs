@@ -49,7 +49,7 @@ fn send(cx: &mut Cx<'_>, answered: &AnsweredRegister) {
         }
         ReplyPath::Stateless(Some(server)) => {
             let data = made(cx, flow, request, reply);
-            cx.respond(Recipient::none(), flow, server, reply.status, data);
+            cx.respond(Recipient::none(), server, reply.status, data);
         }
         ReplyPath::Registrar(server) => {
             let data = made(cx, flow, request, reply);

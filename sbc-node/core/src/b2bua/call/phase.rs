@@ -127,13 +127,6 @@ impl Phase {
         setup.fork(fork).map(|fork| fork.a_tag.clone())
     }
 
-    /// The leg of the attempt whose INVITE has this Call-ID.
-    pub(crate) fn attempt_leg(&self, call_id: &str) -> Option<&Leg> {
-        let Phase::Setup(setup) = self else { return None };
-        let mut legs = setup.attempts().filter_map(|attempt| attempt.leg.as_ref());
-        legs.find(|leg| *leg.dialog.call_id == *call_id)
-    }
-
     /// The sender of the call's first INVITE or of its offer, as `side` sees it, if that keeps the
     /// side from sending another INVITE or, without `is_invite`, an UPDATE with an offer.
     pub(crate) fn open_invite(&self, side: Side, fork: u8, is_invite: bool) -> Option<OpenOffer> {

@@ -203,16 +203,16 @@ impl<'a> UserAgent<'a> {
         status: u16,
         data: Bytes,
     ) {
-        let PendingRequest { server, request, flow } = pending;
+        let PendingRequest { server, request, .. } = pending;
         if status >= 300 || request.method() != Some(&Method::Invite) {
-            return cx.respond(self.recipient(), flow, *server, status, data);
+            return cx.respond(self.recipient(), *server, status, data);
         }
         let invite = AcceptedInvite {
             seq: request.cseq().map_or(0, |cseq| cseq.number),
             is_initial: false,
             is_offerless: body::sdp(request).is_none(),
         };
-        let path = ResponsePath::Transaction(*server, *flow);
+        let path = ResponsePath::Transaction(*server);
         self.accept(cx, invite, InviteResponse { status, data, path });
     }
 
@@ -264,8 +264,8 @@ impl<'a> UserAgent<'a> {
         InviteResponse { status, data, path }: InviteResponse,
     ) {
         match path {
-            ResponsePath::Transaction(server, flow) | ResponsePath::Adopted(server, flow) => {
-                cx.respond(self.recipient(), &flow, server, status, data);
+            ResponsePath::Transaction(server) | ResponsePath::Adopted(server) => {
+                cx.respond(self.recipient(), server, status, data);
             }
             ResponsePath::Direct(dest) | ResponsePath::Apart(dest) => {
                 cx.transmit(self.recipient(), dest, data)

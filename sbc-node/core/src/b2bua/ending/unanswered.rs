@@ -28,7 +28,7 @@ impl Call {
             None => {
                 let data =
                     setup.failure_text(cx, &self.a, (status, reason), message, retry_after_s);
-                cx.respond(self.recipient(Side::A), &setup.flow, setup.server, status, data);
+                cx.respond(self.recipient(Side::A), setup.server, status, data);
             }
         }
         // A call is still reported as refused if the caller hangs up during the announcement.

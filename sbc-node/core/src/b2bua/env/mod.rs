@@ -380,7 +380,6 @@ impl Cx<'_> {
     pub(crate) fn respond(
         &mut self,
         whom: Recipient<'_>,
-        _flow: &Flow,
         server: ServerId,
         mut status: u16,
         mut data: Bytes,
@@ -405,7 +404,7 @@ impl Cx<'_> {
         for (name, value) in headers {
             out.header(*name, value);
         }
-        self.respond(whom, &pending.flow, pending.server, status, out.finish());
+        self.respond(whom, pending.server, status, out.finish());
     }
 
     /// Sends outside any transaction: the ACK of a 2xx.

@@ -71,7 +71,7 @@ impl Call {
         if let Some(mut a) = self.agent(Side::A, 0) {
             let invite =
                 AcceptedInvite { seq: setup.seq, is_initial: true, is_offerless: !setup.offered };
-            let path = ResponsePath::Transaction(setup.server, setup.flow);
+            let path = ResponsePath::Transaction(setup.server);
             a.accept(cx, invite, InviteResponse { status, data: ok, path });
             a.follow(cx);
         }

@@ -161,7 +161,7 @@ impl Call {
         if is_silent {
             out.header(HeaderName::ReferSub, "false");
         }
-        cx.respond(self.recipient(side), &pending.flow, pending.server, 202, out.finish());
+        cx.respond(self.recipient(side), pending.server, 202, out.finish());
         let seq = request.cseq().map_or(0, |c| c.number);
         self.begin_transfer(cx, begin, side, seq, is_silent);
         self.notify_progress(cx, 100);

@@ -187,7 +187,7 @@ impl Cx<'_> {
             let trunk = || self.env.routing.identify(flow).or(users_trunk(self, flow)).cloned();
             let trunk = if rules.is_empty() { None } else { trunk() };
             let towards = Recipient { trunk: trunk.as_deref() };
-            return self.respond(towards, flow, incoming.server, status, data);
+            return self.respond(towards, incoming.server, status, data);
         }
         self.env.txn.answer_once(incoming.server, data);
     }

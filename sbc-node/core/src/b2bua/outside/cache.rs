@@ -611,7 +611,7 @@ fn respond(
         out.header(*name, value.as_str());
     }
     let data = out.finish();
-    cx.respond(Recipient::none(), flow, server, answer.status, data.clone());
+    cx.respond(Recipient::none(), server, answer.status, data.clone());
     data
 }
 

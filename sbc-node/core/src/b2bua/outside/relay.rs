@@ -36,7 +36,7 @@ impl Call {
     pub(crate) fn answer_options(&self, cx: &mut Cx<'_>, side: Side, pending: &PendingRequest) {
         let mut out = cx.response(&pending.request, &pending.flow, 200, "", None);
         out.header(HeaderName::Allow, wire::ALLOW).header(HeaderName::Accept, "application/sdp");
-        cx.respond(self.recipient(side), &pending.flow, pending.server, 200, out.finish());
+        cx.respond(self.recipient(side), pending.server, 200, out.finish());
     }
 }
 
@@ -469,7 +469,7 @@ impl Relays {
             Some((kind, body)) => out.finish_with(&kind, &body),
             None => out.finish(),
         };
-        cx.respond(Recipient::trunk(&relay.from), &pending.flow, pending.server, status, data);
+        cx.respond(Recipient::trunk(&relay.from), pending.server, status, data);
     }
 }
 
@@ -593,5 +593,5 @@ fn options(cx: &mut Cx<'_>, incoming: &Incoming<'_>) {
     out.header(HeaderName::Allow, wire::ALLOW)
         .header(HeaderName::Accept, "application/sdp")
         .header(HeaderName::Supported, "100rel, timer, replaces, norefersub");
-    cx.respond(Recipient::none(), &incoming.flow, incoming.server, status, out.finish());
+    cx.respond(Recipient::none(), incoming.server, status, out.finish());
 }

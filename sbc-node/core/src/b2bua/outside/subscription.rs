@@ -579,7 +579,7 @@ impl Subscriptions {
             Some((kind, body)) => out.finish_with(&kind, &body),
             None => out.finish(),
         };
-        cx.respond(Recipient::trunk(&reader.trunk), &pending.flow, pending.server, status, data);
+        cx.respond(Recipient::trunk(&reader.trunk), pending.server, status, data);
     }
 
     /// Sets the lifetime of a subscription; [`LINGER`] is added to it.

@@ -266,6 +266,6 @@ fn complete(
     }
     let seq = pending.request.cseq().map_or(0, |cseq| cseq.number);
     let invite = AcceptedInvite { seq, is_initial: false, is_offerless: false };
-    let path = ResponsePath::Adopted(pending.server, pending.flow);
+    let path = ResponsePath::Adopted(pending.server);
     agent.accept(cx, invite, InviteResponse { status: 200, data, path });
 }

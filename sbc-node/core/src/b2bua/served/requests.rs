@@ -224,7 +224,7 @@ fn respond(cx: &mut Cx<'_>, pending: &PendingRequest, trunk: &Trunk, answer: &Pr
         out.header(*name, value.as_str());
     }
     let data = out.finish();
-    cx.respond(Recipient::trunk(trunk), &pending.flow, pending.server, answer.status, data);
+    cx.respond(Recipient::trunk(trunk), pending.server, answer.status, data);
 }
 
 /// Handles a request in the dialog of a subscription to a user. `Err` returns it if it belongs to

@@ -252,7 +252,7 @@ pub(crate) fn answered(cx: &mut Cx<'_>, id: ResolveId, ok: Bytes) {
         Destination::Flow(request.flow),
         &candidate.received,
     );
-    cx.respond(Recipient::none(), &request.flow, request.server, 200, ok);
+    cx.respond(Recipient::none(), request.server, 200, ok);
     let trunk = candidate.sender.trunk.name().clone();
     let mut cdr = Cdr {
         answered_ms: Some(cx.unix_ms()),

@@ -220,7 +220,7 @@ impl<'a> Responder<'a> {
         sdp: Option<&[u8]>,
         reliable_in: Option<&Arc<str>>,
     ) -> Option<u32> {
-        let path = ResponsePath::Transaction(self.setup.server, self.setup.flow);
+        let path = ResponsePath::Transaction(self.setup.server);
         let mut agent = UserAgent::of_call(self.a, self.hint, (self.key, Side::A));
         agent.progress(cx, (status, path), out, sdp, reliable_in)
     }

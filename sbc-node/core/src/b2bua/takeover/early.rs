@@ -505,7 +505,7 @@ fn restored_call(
         let data = early.provisional.clone();
         let parsed = sip::parse(data.clone(), &cx.env.config.limits).ok();
         let status = parsed.as_ref().and_then(|m| m.status()).unwrap_or(183);
-        let path = ResponsePath::Transaction(setup.server, setup.flow);
+        let path = ResponsePath::Transaction(setup.server);
         (InviteResponse { status, data, path }, parsed.is_some_and(|m| body::sdp(&m).is_some()))
     });
     found.a.dialog.resume_provisionals(early.rseq, awaited, cx.now, &cx.env.txn.config().timers);
