@@ -62,10 +62,12 @@ service! {
     }
 }
 
+type Pending<R> = BoxFuture<'static, Result<R, Status>>;
+
 /// One step, as this node does it and as another one is asked for it.
 struct Step<Q, R> {
-    here: fn(Arc<Context>, Q) -> BoxFuture<'static, Result<R, Status>>,
-    there: fn(ErasureClient<Channel>, Q) -> BoxFuture<'static, Result<Response<R>, Status>>,
+    here: fn(Arc<Context>, Q) -> Pending<R>,
+    there: fn(ErasureClient<Channel>, Q) -> Pending<Response<R>>,
 }
 
 macro_rules! step {
@@ -127,9 +129,7 @@ impl Nodes {
     }
 }
 
-async fn answer<R>(
-    sent: Result<BoxFuture<'static, Result<Response<R>, Status>>, String>,
-) -> Result<R, String> {
+async fn answer<R>(sent: Result<Pending<Response<R>>, String>) -> Result<R, String> {
     match timeout(ANSWER_TIME, sent?).await {
         Ok(Ok(reply)) => Ok(reply.into_inner()),
         Ok(Err(status)) => Err(members::why_unanswered(&status)),
