@@ -100,6 +100,15 @@ impl AlarmLog {
         changes
     }
 
+    /// Adds an alarm that is only known after its end.
+    pub(crate) fn add_ended(&mut self, alarm: Alarm, began_ms: u64, now_ms: u64) -> LoggedAlarm {
+        let (id, began_ms) = (self.free_id(&alarm), began_ms.min(now_ms));
+        let ended = LoggedAlarm { id, alarm, began_ms, ended_ms: Some(now_ms), is_confirmed: true };
+        self.ended.push_front(ended.clone());
+        self.ended.truncate(ENDED_MAX);
+        ended
+    }
+
     fn free_id(&self, alarm: &Alarm) -> String {
         let mut first = format!("{}/{}", alarm.kind.name(), alarm.subject());
         if let Some(part) = &alarm.part {

@@ -136,7 +136,7 @@ fn fate(attempt: &CdrAttempt, unanswered: Option<&Cdr>) -> Fate {
     let waited_ms = unanswered.map_or(0, |cdr| cdr.ended_ms.saturating_sub(cdr.started_ms));
     let Some(cause) = &attempt.cause else {
         return match attempt.status {
-            200..400 => Fate::Passed,
+            200..=399 => Fate::Passed,
             480 | 486 | 487 | 600 | 603 | 607 | 608 => Fate::Missed,
             408 if has_rung => Fate::Missed,
             404 | 410 | 484 | 485 | 604 => Fate::Doubtful(reason(attempt)),

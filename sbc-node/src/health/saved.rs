@@ -1,9 +1,12 @@
 //! The file in which a node's alarms and its judgement of trunks outlast a restart.
+//!
+//! Its modification time is the last time at which the node was known to run.
 
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +19,8 @@ use crate::config::Config;
 #[serde(default)]
 pub(crate) struct SavedHealth {
     pub(crate) node: String,
+    /// False after an orderly stop.
+    pub(crate) is_running: bool,
     pub(crate) log: AlarmLog,
     pub(crate) traffic: Traffic,
 }
@@ -25,7 +30,21 @@ pub(crate) fn path(config: &Config) -> Option<PathBuf> {
     let directory = (config.history.as_ref().map(|history| history.directory.as_path()))
         .or_else(|| Some(config.cluster.as_ref()?.data.as_path()))
         .or_else(|| config.cdr.as_ref()?.file.parent())?;
-    Some(directory.join("alarms.json"))
+    // The CDR file may be `/dev/stdout`.
+    let is_device = directory == Path::new("/dev")
+        || directory.starts_with("/dev/fd")
+        || directory.starts_with("/proc");
+    (!is_device).then(|| directory.join("alarms.json"))
+}
+
+/// Notes that the node runs. Blocks.
+pub(crate) fn touch(path: &Path) -> io::Result<()> {
+    fs::OpenOptions::new().write(true).open(path)?.set_modified(SystemTime::now())
+}
+
+pub(crate) fn touched_ms(path: &Path) -> Option<u64> {
+    let time = fs::metadata(path).ok()?.modified().ok()?;
+    time.duration_since(UNIX_EPOCH).ok()?.as_millis().try_into().ok()
 }
 
 impl SavedHealth {

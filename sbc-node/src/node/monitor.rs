@@ -2,6 +2,7 @@
 //! the alarms. Each change of an alarm goes to the log, the event stream and history.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,6 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Context, NodeState, resources};
 use crate::config::Config;
+use crate::health::alarm::Alarm;
 use crate::health::load::{CallLoad, LoadSample, Meter};
 use crate::health::log::LoggedAlarm;
 use crate::health::observation::{Observation, Observed};
@@ -35,7 +37,10 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 /// The state that the task shares with management.
 pub(crate) struct Monitor {
     health: Mutex<SavedHealth>,
-    path: Option<PathBuf>,
+    /// The file, locked while it is written. `None` on a node that stores nothing.
+    file: Option<Mutex<PathBuf>>,
+    /// The last time at which the previous process was known to run, if it did not stop in order.
+    crashed_ms: Option<u64>,
     /// Whether the alarms have changed since they were saved.
     is_unsaved: AtomicBool,
     meter: Mutex<Meter>,
@@ -51,14 +56,27 @@ impl Monitor {
     /// Begins with the alarms that the previous process of this node has left.
     pub(crate) fn new(config: &Config) -> Monitor {
         let path = saved::path(config);
+        let mut health = SavedHealth::read(path.as_deref(), &config.node.name);
+        let has_crashed = std::mem::replace(&mut health.is_running, true);
         Monitor {
-            health: Mutex::new(SavedHealth::read(path.as_deref(), &config.node.name)),
-            path,
-            is_unsaved: AtomicBool::new(false),
+            health: Mutex::new(health),
+            crashed_ms: path.as_deref().filter(|_| has_crashed).and_then(saved::touched_ms),
+            file: path.map(Mutex::new),
+            is_unsaved: AtomicBool::new(true),
             meter: Mutex::default(),
             disks: Mutex::default(),
             started: Instant::now(),
         }
+    }
+
+    /// Writes the file, or without `is_changed` only notes that the node runs. Blocks.
+    fn save(&self, is_changed: bool) -> io::Result<()> {
+        let Some(path) = self.file.as_ref().map(lock) else { return Ok(()) };
+        if !is_changed {
+            return saved::touch(&path);
+        }
+        let health = lock(&self.health).clone();
+        health.write(&path)
     }
 
     /// The open alarms as of the latest comparison, then the latest ones that have ended.
@@ -132,12 +150,27 @@ impl Context {
 
     /// Starts the tasks, which run as long as the runtime. Must be called inside it.
     pub(crate) fn start_monitor(self: &Arc<Self>, observed: Receiver<Observed>) {
+        // A node that starts again at once is never declared down, so it reports its own crash.
+        if let Some(crashed_ms) = self.monitor.crashed_ms {
+            let mut health = lock(&self.monitor.health);
+            let alarm = Alarm::of_node(&health.node, "has started again after a crash");
+            let ended = health.log.add_ended(alarm, crashed_ms, unix_ms());
+            self.report_alarms(&health.node, &[ended]);
+        }
         tokio::spawn(Arc::clone(self).watch_health(observed));
         // Disks and other nodes may hang, and must not delay an alarm.
         tokio::spawn(Arc::clone(self).save_health());
         tokio::spawn(Arc::clone(self).measure_disks());
         tokio::spawn(Arc::clone(self).end_idle_alarms());
         tokio::spawn(Arc::clone(self).end_alarms_of_removed_nodes());
+    }
+
+    /// Saves the alarms of a node that stops in order.
+    pub(crate) async fn stop_monitor(self: Arc<Self>) {
+        lock(&self.monitor.health).is_running = false;
+        // The task that saves has logged a file that cannot be written.
+        let saving = tokio::task::spawn_blocking(move || self.monitor.save(true));
+        _ = timeout(ANSWER_WITHIN, saving).await;
     }
 
     async fn watch_health(self: Arc<Self>, mut observed: Receiver<Observed>) {
@@ -204,24 +237,25 @@ impl Context {
     }
 
     async fn save_health(self: Arc<Self>) {
-        let Some(path) = &self.monitor.path else { return };
-        let mut saved = Instant::now();
+        let (mut written, mut touched) = (Instant::now(), Instant::now());
         let mut is_failing = false;
         loop {
             sleep(if is_failing { SLOW_EVERY } else { LOOK_EVERY }).await;
-            let is_due =
-                saved.elapsed() >= SAVE_EVERY && !lock(&self.monitor.health).traffic.is_empty();
-            if !(self.monitor.is_unsaved.swap(false, Ordering::Relaxed) || is_due || is_failing) {
+            let is_unsaved = self.monitor.is_unsaved.swap(false, Ordering::Relaxed);
+            let is_changed = is_unsaved || is_failing || written.elapsed() >= SAVE_EVERY;
+            if !is_changed && touched.elapsed() < SLOW_EVERY {
                 continue;
             }
-            let (health, file) = (lock(&self.monitor.health).clone(), path.clone());
-            let Ok(result) = tokio::task::spawn_blocking(move || health.write(&file)).await else {
-                return;
-            };
+            let context = Arc::clone(&self);
+            let saving = tokio::task::spawn_blocking(move || context.monitor.save(is_changed));
+            let Ok(result) = saving.await else { return };
             if let (Err(error), false) = (&result, is_failing) {
-                tracing::warn!(%error, file = %path.display(), "alarms would not outlast a restart");
+                tracing::warn!(%error, "cannot write alarms.json: a restart would end the alarms");
             }
-            (saved, is_failing) = (Instant::now(), result.is_err());
+            (touched, is_failing) = (Instant::now(), result.is_err());
+            if is_changed {
+                written = touched;
+            }
         }
     }
 

@@ -127,6 +127,9 @@ fn start_and_supervise(
     supervisor.ready();
     runtime.spawn(supervisor.clone().feed(Arc::clone(&context)));
     let code = runtime.block_on(supervise(Arc::clone(&context), ends, &supervisor, signals));
+    if code == ExitCode::SUCCESS {
+        runtime.block_on(Arc::clone(&context).stop_monitor());
+    }
     for handle in &context.shards.handles {
         // A shard that has already ended needs no command.
         let _ = handle.command(Command::Stop);

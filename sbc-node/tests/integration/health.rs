@@ -54,6 +54,16 @@ fn failing_calls_are_an_alarm_that_outlasts_the_process() {
 }
 
 #[test]
+fn a_crash_is_among_the_past_alarms_and_an_orderly_stop_is_not() {
+    let crashes = |node: &Node| node.json("alarms").to_string().matches("after a crash").count();
+    let node = Node::start();
+    eventually("the file", || node.path("alarms.json").exists().then_some(()));
+    let node = node.crashed_and_restarted();
+    eventually("the alarm", || (crashes(&node) == 1).then_some(()));
+    assert_eq!(crashes(&node.restarted()), 1);
+}
+
+#[test]
 fn the_status_has_the_memory_disk_and_media_ports_of_the_node() {
     let node = Node::start();
     let load = eventually("the disks", || {

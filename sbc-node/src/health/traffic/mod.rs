@@ -126,10 +126,6 @@ impl Traffic {
         self.0.retain(|name, _| is_kept(name));
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     pub(crate) fn alarms(&self) -> Vec<Alarm> {
         let alarms = self.0.iter().flat_map(|(name, trunk)| {
             let raised =

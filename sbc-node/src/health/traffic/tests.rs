@@ -1,8 +1,8 @@
 //! Generated traffic on virtual time. The seeds are fixed, because the rules are statistical.
 
 use proptest::prelude::*;
+use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 
