@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{files, is_test, module, read, report};
 
 /// The most methods that `Call` may have. Lower it when methods go; never raise it.
-const CALL_METHODS_MAX: usize = 115;
+const CALL_METHODS_MAX: usize = 114;
 
 /// The files with an `impl Call`. The list only shrinks: new behaviour belongs to the type that owns
 /// its state, and a feature reads a `CallView` and returns orders.

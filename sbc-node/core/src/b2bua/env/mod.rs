@@ -251,7 +251,7 @@ impl Env {
         });
     }
 
-    /// Whether a leg or a recorder of a call has this tag of ours.
+    /// Whether a leg or a recorder of a call has this local tag.
     pub(crate) fn has_dialog(&self, tag: &str) -> bool {
         self.tags.contains_key(tag)
             || RecorderId::of_tag(tag).is_some_and(|id| self.recorders.contains_key(&id))

@@ -41,7 +41,7 @@ impl Media {
     /// Takes an SDP from one side and returns the text for the other.
     pub(crate) fn pass(&mut self, cx: &mut Cx<'_>, mut p: Passing<'_>) -> Result<Bytes, Refusal> {
         let mut sdp = Sdp::parse(p.sdp).map_err(|error| match error.kind {
-            SdpErrorKind::TooMany => not_acceptable("Session Description Too Large"),
+            SdpErrorKind::TooMany => not_acceptable("SDP Too Large"),
             _ => not_acceptable("Bad Session Description"),
         })?;
         if !cx.env.config.calls.anchor_media {

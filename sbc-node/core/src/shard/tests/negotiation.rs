@@ -517,6 +517,6 @@ fn an_offer_beyond_the_limits_is_refused_with_that_cause() {
     let mut w = World::new();
     let text = invite_text(&mut w, &audio(Who::A, &["8"; 129].join(" "), ""));
     w.says(Who::A, &text);
-    w.expect(Who::A, "488 Session Description Too Large");
+    w.expect(Who::A, "488 SDP Too Large");
     w.nothing(Who::B);
 }
