@@ -345,6 +345,7 @@ impl<O: Copy> TransactionLayer<O> {
         // A second copy of any other request might be carried out twice.
         let may_reconnect = client.method == Method::Bye
             && error == SendError::Closed
+            && is_reliable(&client.dest)
             && !for_size
             && client.udp.is_none()
             && matches!(client.dest, Destination::Target { .. });
@@ -600,6 +601,8 @@ impl<O: Copy> TransactionLayer<O> {
                 client.timers.start(&mut self.wheel, now, (timer.place(), timer), after);
             }
             Do::Stop(timer) => client.timers.stop(timer.place()),
+            // It may be needed for another connection: see `client_send_failed`.
+            Do::ReleaseRequest if client.method == Method::Bye && is_reliable(&client.dest) => {}
             Do::ReleaseRequest => {
                 client.bytes = Bytes::new();
             }
