@@ -6,7 +6,7 @@
 //! 12:00:00.125                                                    SBC ── INVITE (SDP) ──▶ B 10.0.0.2:5060
 //! ```
 
-use sbc_export::rungs::{self, Rung};
+use sbc_export::rungs::{self, Peer, Rung};
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 
@@ -45,11 +45,12 @@ fn line(rung: &Rung<'_>) -> String {
         let side = if event.side.is_empty() { String::new() } else { format!("{}: ", event.side) };
         return format!("{clock}  {} -- {side}{}", event.call, event.note);
     }
+    let is_left = Peer::of(event) == Some(Peer::Caller);
     // On the left side an inbound message goes right, on the right side it goes left.
-    let rightwards = (event.side == "A") == event.inbound;
+    let rightwards = is_left == event.inbound;
     let arrow = arrow(&rung.label(), rightwards);
     let peer = format!("{} {}", event.side, event.remote);
-    let mut text = if event.side == "A" {
+    let mut text = if is_left {
         format!("{clock}  {peer:<PEER$} {arrow} SBC")
     } else {
         format!("{clock}  {:<PEER$} {:ARROW$} SBC {arrow} {peer}", "", "")

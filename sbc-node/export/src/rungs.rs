@@ -8,6 +8,26 @@ use sbc_proto::admin::v1 as pb;
 /// The note above a ladder that [lacks its beginning](lacks_beginning).
 pub const BEGINNING_MISSING: &str = "The first messages of this call were not kept";
 
+/// The party that an event of a ladder concerns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Peer {
+    Caller,
+    Callee,
+    Recorder,
+}
+
+impl Peer {
+    /// `None` for a note about the whole call.
+    pub fn of(event: &pb::TraceEvent) -> Option<Peer> {
+        match event.side.as_str() {
+            "A" => Some(Peer::Caller),
+            "B" => Some(Peer::Callee),
+            "R" => Some(Peer::Recorder),
+            _ => None,
+        }
+    }
+}
+
 /// A message with its retransmissions, or a note.
 pub struct Rung<'a> {
     pub event: &'a pb::TraceEvent,

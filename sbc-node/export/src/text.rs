@@ -4,7 +4,7 @@ use sbc_files::printable;
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 
-use crate::rungs::{self, Rung};
+use crate::rungs::{self, Peer, Rung};
 
 /// `gaps` are the reasons why messages may be missing.
 pub fn transcript(story: &str, gaps: &[String], ladder: &[pb::TraceEvent]) -> String {
@@ -34,10 +34,10 @@ fn paragraph(rung: &Rung<'_>) -> String {
 
 fn heading(event: &pb::TraceEvent) -> String {
     let time = Utc(event.at_ms);
-    let leg = match event.side.as_str() {
-        "" => String::new(),
-        "R" => "  recorder".to_owned(),
-        side => format!("  leg {side}"),
+    let leg = match Peer::of(event) {
+        None => String::new(),
+        Some(Peer::Recorder) => "  recorder".to_owned(),
+        Some(Peer::Caller | Peer::Callee) => format!("  leg {}", event.side),
     };
     if event.message.is_empty() {
         return format!("{time}{leg}  {}", event.note);

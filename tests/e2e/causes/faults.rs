@@ -98,7 +98,7 @@ pub(super) const PLAYS: [Play; 22] = [
     Play {
         name: "expired certificate",
         kind: "certificate",
-        says: "renew its certificate",
+        says: "Its certificate expired on 20",
         target: Target::Trunk(
             "secure",
             "peers = \"tls://@PEER@\"\nsources = \"@PEER@\"\nfailover = { no-answer = \"off\" }",
@@ -108,7 +108,7 @@ pub(super) const PLAYS: [Play; 22] = [
     Play {
         name: "trunk at its limit",
         kind: "no-trunk",
-        says: "trunk small is full",
+        says: "`max-calls` of trunk small was 3",
         target: Target::Trunk(
             "small",
             "peers = \"@PEER@\"\nsources = \"@PEER@\"\nmax-calls = 3\nfailover = { no-answer = \"off\" }",

@@ -9,6 +9,7 @@ use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::cluster_client::ClusterClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
 use sbc_proto::admin::v1::takeover_client::TakeoverClient;
+use sbc_proto::words::MemberState;
 use serde::Deserialize;
 
 use crate::ask::{Ask, rpc};
@@ -52,7 +53,7 @@ impl Members<'_> {
     /// reports.
     pub(super) fn state(&self, name: &str) -> &str {
         match (self.member(name), self.status(name)) {
-            (Some(member), _) if member.state != "up" => &member.state,
+            (Some(member), _) if !member.is(MemberState::Up) => &member.state,
             (_, Some(status)) if status.state == "running" => "up",
             (_, Some(status)) => &status.state,
             (_, None) => "missing",
@@ -68,7 +69,8 @@ impl Members<'_> {
     /// Whether another node can take the calls of `name`. That needs a majority.
     fn has_heir(&self, name: &str) -> bool {
         let Some(cluster) = &self.cluster else { return false };
-        cluster.quorum && cluster.nodes.iter().any(|node| node.name != name && node.state == "up")
+        cluster.quorum
+            && cluster.nodes.iter().any(|node| node.name != name && node.is(MemberState::Up))
     }
 
     pub(super) fn table(&self) -> Table {

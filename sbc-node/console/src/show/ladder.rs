@@ -3,7 +3,7 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
-use sbc_export::rungs::{self, Rung};
+use sbc_export::rungs::{self, Peer, Rung};
 use sbc_proto::admin::v1 as pb;
 
 use super::inline::Inline;
@@ -75,7 +75,7 @@ impl Ladder {
                 continue;
             }
             let peer = ladder.lane_of(rung.event, &name_of);
-            if rung.event.side == "B" {
+            if Peer::of(rung.event) == Some(Peer::Callee) {
                 latest_target = peer;
             }
             ladder.rows.push(message(&rung, peer));
@@ -111,7 +111,7 @@ impl Ladder {
         name_of: impl Fn(&str) -> Option<String>,
     ) -> usize {
         let address = event.remote.clone();
-        if event.side == "A" {
+        if Peer::of(event) == Some(Peer::Caller) {
             if let Some(caller) = self.lanes.first_mut().filter(|lane| lane.address.is_empty()) {
                 let name = name_of(&address).unwrap_or_else(|| "Caller".to_owned());
                 *caller = Lane { name, address };
@@ -128,7 +128,8 @@ impl Ladder {
             return lane;
         }
         if self.lanes.len() < LANES_MAX {
-            let role = if event.side == "R" { "Recorder" } else { "Target" };
+            let is_recorder = Peer::of(event) == Some(Peer::Recorder);
+            let role = if is_recorder { "Recorder" } else { "Target" };
             let name = name_of(&address).unwrap_or_else(|| role.to_owned());
             self.lanes.push(Lane { name, address });
         } else if let Some(last) = self.lanes.last_mut() {
@@ -167,9 +168,9 @@ fn host(address: &str) -> &str {
 
 /// A note about one side, such as a DTMF digit, is drawn like its media.
 fn note(event: &pb::TraceEvent, target: usize) -> Row {
-    let content = match event.side.as_str() {
-        "A" => Content::Media { from: CALLER, to: SBC },
-        "B" if target != SBC => Content::Media { from: target, to: SBC },
+    let content = match Peer::of(event) {
+        Some(Peer::Caller) => Content::Media { from: CALLER, to: SBC },
+        Some(Peer::Callee) if target != SBC => Content::Media { from: target, to: SBC },
         _ => Content::Note,
     };
     Row { at_ms: event.at_ms, label: event.note.clone(), tone: Tone::Info, content }
