@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 use crate::admin;
 use crate::config::{ConsoleConfig, OidcConfig};
 use crate::node::Context;
-use crate::node::audit::{Actor, Change, Outcome, Via};
+use crate::node::audit::{Actor, Change, ChangeOutcome, Via};
 use crate::store::items::ClusterItems;
 use crate::store::members;
 
@@ -116,9 +116,9 @@ impl sbc_console::Cluster for Host {
         let actor = Actor { via: Via::Console, account, source: source.to_string() };
         let subject = admin::access::subject(&serde_json::json!(form));
         let outcome = match shortfall {
-            Shortfall::Refused(reason) => Outcome::Refused(reason),
-            Shortfall::Failed(reason) => Outcome::Failed(reason),
-            Shortfall::Unconfirmed(reason) => Outcome::Unconfirmed(reason),
+            Shortfall::Refused(reason) => ChangeOutcome::Refused(reason),
+            Shortfall::Failed(reason) => ChangeOutcome::Failed(reason),
+            Shortfall::Unconfirmed(reason) => ChangeOutcome::Unconfirmed(reason),
         };
         self.context.audit(&Change { actor, action, subject }, &outcome);
     }

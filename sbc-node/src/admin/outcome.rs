@@ -6,7 +6,7 @@ use std::error::Error as _;
 use sbc_proto::admin::v1 as pb;
 use tonic::{Code, Status};
 
-use crate::node::audit::Outcome;
+use crate::node::audit::ChangeOutcome;
 
 /// The source of an error that came after a part of the change was made.
 #[derive(Debug, thiserror::Error)]
@@ -19,34 +19,34 @@ pub(super) fn after_a_part(mut status: Status) -> Status {
     status
 }
 
-pub(super) fn of_error(status: &Status) -> Outcome {
+pub(super) fn of_error(status: &Status) -> ChangeOutcome {
     let reason = match status.message() {
         "" => status.code().description().to_owned(),
         message => message.to_owned(),
     };
     match (status.source(), status.code()) {
-        (Some(source), _) if source.is::<PartlyDone>() => Outcome::Partly(reason),
+        (Some(source), _) if source.is::<PartlyDone>() => ChangeOutcome::Partly(reason),
         // The parser quotes values, and these may be DTMF digits.
         (Some(source), _) if source.is::<serde_json::Error>() => {
-            Outcome::Refused("the body is not valid".to_owned())
+            ChangeOutcome::Refused("the body is not valid".to_owned())
         }
         (_, Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled) => {
-            Outcome::Unconfirmed(reason)
+            ChangeOutcome::Unconfirmed(reason)
         }
         (_, Code::Internal | Code::Unknown | Code::DataLoss | Code::Aborted) => {
-            Outcome::Failed(reason)
+            ChangeOutcome::Failed(reason)
         }
-        (_, _) => Outcome::Refused(reason),
+        (_, _) => ChangeOutcome::Refused(reason),
     }
 }
 
 /// A reply means "done", except for those here, whose fields can say otherwise.
-pub(super) fn of_reply(reply: &dyn Any) -> Outcome {
+pub(super) fn of_reply(reply: &dyn Any) -> ChangeOutcome {
     if let Some(pb::HangupReply { found: false }) = reply.downcast_ref() {
-        return Outcome::Refused("there is no such call".to_owned());
+        return ChangeOutcome::Refused("there is no such call".to_owned());
     }
     if let Some(pb::ReloadConfigReply { applied: false, problems, .. }) = reply.downcast_ref() {
-        return Outcome::not_reloaded(problems.first().map(|first| &*first.message));
+        return ChangeOutcome::not_reloaded(problems.first().map(|first| &*first.message));
     }
     if let Some(pb::AddBansReply { added, refused, .. }) = reply.downcast_ref()
         && let Some(pb::RefusedBan { net, reason }) = refused.first()
@@ -70,16 +70,16 @@ pub(super) fn of_reply(reply: &dyn Any) -> Outcome {
     if let Some(pb::EraseReply { nodes, .. }) = reply.downcast_ref()
         && let Some(node) = nodes.iter().find(|node| !node.problems.is_empty())
     {
-        return Outcome::Partly(format!("{}: {}", node.node, node.problems.join("; ")));
+        return ChangeOutcome::Partly(format!("{}: {}", node.node, node.problems.join("; ")));
     }
-    Outcome::Done
+    ChangeOutcome::Done
 }
 
 /// The outcome of a change of several items, of which only `done` were changed.
-fn incomplete(done: u64, reason: String) -> Outcome {
+fn incomplete(done: u64, reason: String) -> ChangeOutcome {
     match done {
-        0 => Outcome::Refused(reason),
-        _ => Outcome::Partly(format!("{done} done; {reason}")),
+        0 => ChangeOutcome::Refused(reason),
+        _ => ChangeOutcome::Partly(format!("{done} done; {reason}")),
     }
 }
 
@@ -90,15 +90,18 @@ mod tests {
     #[test]
     fn a_change_of_several_items_is_done_only_if_all_are() {
         let outcome = |added, existing| of_reply(&pb::ImportUsersReply { added, existing });
-        assert_eq!(outcome(3, 0), Outcome::Done);
-        assert_eq!(outcome(2, 1), Outcome::Partly("2 done; 1 exist already".to_owned()));
-        assert_eq!(outcome(0, 3), Outcome::Refused("3 exist already".to_owned()));
+        assert_eq!(outcome(3, 0), ChangeOutcome::Done);
+        assert_eq!(outcome(2, 1), ChangeOutcome::Partly("2 done; 1 exist already".to_owned()));
+        assert_eq!(outcome(0, 3), ChangeOutcome::Refused("3 exist already".to_owned()));
     }
 
     #[test]
     fn a_change_without_a_majority_is_neither_done_nor_refused() {
         let status = || Status::unavailable("no quorum");
-        assert_eq!(of_error(&status()), Outcome::Unconfirmed("no quorum".to_owned()));
-        assert_eq!(of_error(&after_a_part(status())), Outcome::Partly("no quorum".to_owned()));
+        assert_eq!(of_error(&status()), ChangeOutcome::Unconfirmed("no quorum".to_owned()));
+        assert_eq!(
+            of_error(&after_a_part(status())),
+            ChangeOutcome::Partly("no quorum".to_owned())
+        );
     }
 }

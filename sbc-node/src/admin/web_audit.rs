@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::access;
 use crate::node::Context;
-use crate::node::audit::{Actor, Change, Outcome, Via};
+use crate::node::audit::{Actor, Change, ChangeOutcome, Via};
 
 /// Largest body of a request.
 pub(super) const BODY_BYTES_MAX: usize = 16 * 1024;
@@ -23,11 +23,11 @@ const BODY_WITHIN: Duration = Duration::from_secs(15);
 /// Audits a request that has no valid token. Its body is not read.
 pub(super) fn stranger(context: &Context, request: &Request, reason: &str) {
     if !request.method().is_safe() {
-        context.audit(&change(request, None), &Outcome::Refused(reason.to_owned()));
+        context.audit(&change(request, None), &ChangeOutcome::Refused(reason.to_owned()));
     }
 }
 
-/// Audits a request that has the token. An error's response has its [`Outcome`] as an extension.
+/// Audits a request that has the token. An error's response has its [`ChangeOutcome`] as an extension.
 pub(super) async fn audited(
     State(context): State<Arc<Context>>,
     request: Request,
@@ -49,10 +49,10 @@ pub(super) async fn audited(
                 Ok(Err(_)) => StatusCode::PAYLOAD_TOO_LARGE.into_response(),
                 Err(_) => StatusCode::REQUEST_TIMEOUT.into_response(),
             };
-        let outcome = match response.extensions_mut().remove::<Outcome>() {
+        let outcome = match response.extensions_mut().remove::<ChangeOutcome>() {
             Some(outcome) => outcome,
-            None if response.status().is_success() => Outcome::Done,
-            None => Outcome::Refused(response.status().to_string()),
+            None if response.status().is_success() => ChangeOutcome::Done,
+            None => ChangeOutcome::Refused(response.status().to_string()),
         };
         context.audit(&change, &outcome);
         response

@@ -68,7 +68,7 @@ pub(crate) struct Change {
 
 /// The result of a change, with the reason if it is not done.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum ChangeOutcome {
     Done,
     Partly(String),
     /// The right is missing, or the request does not fit. Nothing has changed.
@@ -78,21 +78,21 @@ pub(crate) enum Outcome {
     Unconfirmed(String),
 }
 
-impl Outcome {
+impl ChangeOutcome {
     fn word_and_reason(&self) -> (&'static str, &str) {
         match self {
-            Outcome::Done => ("done", ""),
-            Outcome::Partly(reason) => ("partly done", reason),
-            Outcome::Refused(reason) => ("refused", reason),
-            Outcome::Failed(reason) => ("failed", reason),
-            Outcome::Unconfirmed(reason) => ("unconfirmed", reason),
+            ChangeOutcome::Done => ("done", ""),
+            ChangeOutcome::Partly(reason) => ("partly done", reason),
+            ChangeOutcome::Refused(reason) => ("refused", reason),
+            ChangeOutcome::Failed(reason) => ("failed", reason),
+            ChangeOutcome::Unconfirmed(reason) => ("unconfirmed", reason),
         }
     }
 
     /// The outcome of a reload that the first problem of the file has prevented.
-    pub(crate) fn not_reloaded(problem: Option<&str>) -> Outcome {
+    pub(crate) fn not_reloaded(problem: Option<&str>) -> ChangeOutcome {
         let problem = problem.unwrap_or("it has mistakes");
-        Outcome::Refused(format!("the old configuration stays in force: {problem}"))
+        ChangeOutcome::Refused(format!("the old configuration stays in force: {problem}"))
     }
 }
 
@@ -133,7 +133,12 @@ impl Recent {
         Some(std::mem::take(&mut self.left_out))
     }
 
-    fn entry(&mut self, now_ms: u64, change: &Change, outcome: &Outcome) -> Option<pb::AuditEntry> {
+    fn entry(
+        &mut self,
+        now_ms: u64,
+        change: &Change,
+        outcome: &ChangeOutcome,
+    ) -> Option<pb::AuditEntry> {
         let Change { actor, action, subject } = change;
         let (word, reason) = outcome.word_and_reason();
         let mut error = one_line(reason);
@@ -164,7 +169,7 @@ fn one_line(text: &str) -> String {
 
 impl Context {
     /// Writes an entry to the log and the history. Changes in the console are also events.
-    pub(crate) fn audit(&self, change: &Change, outcome: &Outcome) {
+    pub(crate) fn audit(&self, change: &Change, outcome: &ChangeOutcome) {
         let mut recent = self.audit_log.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(mut entry) = recent.entry(unix_ms(), change, outcome) else { return };
         drop(recent);
@@ -193,8 +198,10 @@ impl Context {
         let actor = Actor { via, account: Some(account), source: String::new() };
         let change = Change { actor, action: "config.reload".to_owned(), subject: String::new() };
         let outcome = match result.applied {
-            true => Outcome::Done,
-            false => Outcome::not_reloaded(result.problems.first().map(|first| &*first.message)),
+            true => ChangeOutcome::Done,
+            false => {
+                ChangeOutcome::not_reloaded(result.problems.first().map(|first| &*first.message))
+            }
         };
         self.audit(&change, &outcome);
     }
@@ -215,7 +222,7 @@ mod tests {
     #[test]
     fn strangers_get_few_entries_and_do_not_displace_accounts() {
         let mut recent = Recent::default();
-        let refused = Outcome::Refused("no token".to_owned());
+        let refused = ChangeOutcome::Refused("no token".to_owned());
         let attempts = (0..1_000).map(|number| change(None, &(number / 2).to_string()));
         let listed = attempts.filter_map(|attempt| recent.entry(NOW_MS, &attempt, &refused));
         let sources: Vec<String> = listed.map(|entry| entry.source).collect();
@@ -231,7 +238,7 @@ mod tests {
         let mut recent = Recent::default();
         let change = change(Some("ann"), "");
         let times = [NOW_MS, NOW_MS, NOW_MS + 1, NOW_MS - 60_000]
-            .map(|now_ms| recent.entry(now_ms, &change, &Outcome::Done).unwrap().at_ms);
+            .map(|now_ms| recent.entry(now_ms, &change, &ChangeOutcome::Done).unwrap().at_ms);
         assert_eq!(times, [NOW_MS, NOW_MS + 1, NOW_MS + 2, NOW_MS - 60_000]);
     }
 

@@ -292,6 +292,10 @@ impl Wiretap {
         let is_own = |(own, _): &mut (Keys, Sighting)| {
             own.transaction == invite.transaction || own.cseq < invite.cseq
         };
+        // They came before all that this input has sent.
+        let is_sent = |(_, _, own): &(Traced, Keys, Sighting)| own.direction == Direction::Sent;
+        let first_sent = self.ready.iter().position(is_sent).unwrap_or(self.ready.len());
+        let mut later = self.ready.split_off(first_sent);
         for (keys, sighting) in held.messages.extract_if(.., is_own) {
             self.held_bytes -= sighting.data.len();
             // The ACK of a challenge may come after the next INVITE.
@@ -300,6 +304,7 @@ impl Wiretap {
             }
             self.report(Some(traced), keys, sighting);
         }
+        self.ready.append(&mut later);
         if !held.messages.is_empty() {
             self.held.insert(invite.caller, held);
         }
