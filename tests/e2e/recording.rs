@@ -249,7 +249,9 @@ fn survive(failover: &'static str) {
     assert_eq!(tones_in(&three.node(next).dir, files[1]), [[CALLER_HZ], [CALLEE_HZ]]);
     if floats {
         let third = *others.iter().find(|number| **number != next).expect("the third node");
-        evidence::erasure_fails_without(three.node(third), &format!("n{owner}"));
+        let name = files[1]["file"].as_str().expect("a file");
+        let second = three.node(next).dir.join("recordings").join(name);
+        evidence::export_and_erase_a_part(three.node(third), &cdr, &second);
         three.restart(owner);
         let left = three
             .node(owner)
@@ -257,7 +259,7 @@ fn survive(failover: &'static str) {
             .join("recordings")
             .join(files[0]["file"].as_str().expect("a file"));
         wait_for("the node to finish the file that it left", LONG, || left.exists().then_some(()));
-        evidence::export_and_erase(three.node(third), &cdr, &left);
+        evidence::export_and_erase_the_rest(three.node(third), &cdr, &left);
     }
 }
 

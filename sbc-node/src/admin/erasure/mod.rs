@@ -47,7 +47,7 @@ const LEFT: [&str; 8] = [
     "Recording servers (SIPREC) keep their recordings, and a bucket with versioning keeps the \
      former versions of its objects.",
     "A recording is not found if its call is neither in the history nor in a CDR file any more.",
-    "The cluster's log has the deleted messages and past calls until it is compacted.",
+    "The cluster's log has deleted messages and past calls until newer entries overwrite them.",
     "The lists of recent events and refused requests stay in memory until newer ones displace them.",
 ];
 
