@@ -86,6 +86,7 @@ mod tests {
         };
         early.attempts = (0..7).map(device).collect();
         call.a.group = 1;
+        call.sides = Default::default();
         call.b = early.attempts[0].leg.clone();
         call.early = Some(Box::new(early));
         let mut events = handle.subscribe();

@@ -14,18 +14,18 @@ use super::ledger::End;
 /// §17.1.2.2). It also bounds the table.
 const KEEP_MAX: Duration = Duration::from_secs(4);
 
-struct Kept {
+struct KeptCall {
     until: Instant,
     /// `None` while the CDR waits for the relay.
     end: Option<End>,
 }
 
 #[derive(Default)]
-pub(super) struct KeptCalls(BTreeMap<CallId, Kept>);
+pub(super) struct KeptCalls(BTreeMap<CallId, KeptCall>);
 
 impl KeptCalls {
     pub(super) fn keep(&mut self, now: Instant, call: CallId) {
-        self.0.entry(call).or_insert(Kept { until: now + KEEP_MAX, end: None });
+        self.0.entry(call).or_insert(KeptCall { until: now + KEEP_MAX, end: None });
     }
 
     /// Returns the end unless it has to wait.

@@ -77,9 +77,9 @@ fn rfc5589_6_a_transfer_is_a_new_call_that_takes_over_the_leg() {
   1020 A -> 200 (NOTIFY)
   1020                           <- B 200 (INVITE) sdp
   1020                           -> B ACK
+  1020                           -> B INVITE sdp
   1020 A <- NOTIFY
   1020 A <- BYE
-  1020                           -> B INVITE sdp
   1020 A -> 200 (NOTIFY)
   1020 A -> 200 (BYE)
   1020                           <- B 200 (INVITE) sdp

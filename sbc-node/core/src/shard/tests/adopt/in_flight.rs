@@ -147,6 +147,7 @@ fn rfc3261_15_1_2_a_bye_completes_a_request_that_waits_for_a_commit() {
         assert_eq!(seq(&w.expect(Who::A, status)), 102);
         w.expect(Who::A, "BYE");
         end_commit(&mut w, true);
+        end_commit(&mut w, true);
         w.nothing(Who::A);
         w.assert_clean();
     }
