@@ -97,7 +97,9 @@ fn a_bye_waits_for_the_phone_to_register_again() {
 
 #[test]
 fn a_bye_waits_as_long_for_a_phone_that_was_lost_long_ago() {
-    let (record, call) = lost_phone();
+    let (mut record, call) = lost_phone();
+    record.a.session_timer = None;
+    record.b.session_timer = None;
     let mut w = survivor(true);
     adopt(&mut w, &record, AdoptMode::Address);
     w.ms(600_000);
