@@ -102,7 +102,7 @@ fn charts(period: &Period, trunk: &str, direction: &str, curve: &[pb::CallSums])
     ];
     // The load of a trunk is measured for both directions together.
     if direction.is_empty() {
-        charts.splice(2..2, totals::load_charts(|| steps(""), &period.elapsed_ms(), curve));
+        charts.splice(2..2, totals::load_charts(|| steps(""), &period.spans(), curve));
     }
     charts
 }

@@ -104,7 +104,7 @@ impl Members<'_> {
     /// Each node with its fullest disk and its fullest range of media ports.
     pub(super) fn load_table(&self) -> Table {
         let titles = ["Node", "Calls a second", "CPU", "Memory", "Disk", "Media ports"];
-        let mut table = Table::new(&titles, "");
+        let mut table = Table::new(&titles, "").numbers(1..6);
         for name in &self.names {
             let mut cells = vec![text(*name)];
             match self.status(name).and_then(|status| status.load.as_ref()) {

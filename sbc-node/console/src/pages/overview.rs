@@ -12,7 +12,7 @@ use super::nodes::{Members, Usage};
 use super::period::Period;
 use super::trunks::{self, Trunk};
 use super::{alarms, totals};
-use crate::ask::{Ask, rpc};
+use crate::ask::{Ask, Gap, rpc};
 use crate::show::chart::Chart;
 use crate::show::inline::{link, prose, text};
 use crate::show::table::{Figure, Figures, Note, Table};
@@ -87,8 +87,7 @@ fn charts(hour: &Period, points: &[pb::CurvePoint]) -> [Chart; 3] {
     let is_young = points.iter().all(|point| point.at_ms >= quarter.from_ms);
     let period = if is_young { &quarter } else { hour };
     let curve = period.curve(points, "");
-    let [concurrent, rate] =
-        totals::load_charts(|| period.steps(&[]), &period.elapsed_ms(), &curve);
+    let [concurrent, rate] = totals::load_charts(|| period.steps(&[]), &period.spans(), &curve);
     [totals::calls_chart(period.step_name(), period.steps(&[]), &curve), concurrent, rate]
 }
 
@@ -159,7 +158,9 @@ fn alarm_note(
 /// The note for a page without troubles. It is green only if none can have been missed.
 fn all_clear(ask: &Ask, members: &Members<'_>) -> Note {
     let unsure = Note::new(Tone::Warn, "The state of the cluster is not fully known.");
-    if members.statuses.is_empty() || !ask.gaps().is_empty() {
+    // A node without history still reports its alarms.
+    let is_harmless = |gap: &Gap| matches!(gap, Gap::Node { reason, .. } if reason.starts_with("keeps no history"));
+    if members.statuses.is_empty() || !ask.gaps().iter().all(is_harmless) {
         return unsure.advice("No alarm was reported, but this page lacks the data named above.");
     }
     // The release that began to report its load also began to judge calls.

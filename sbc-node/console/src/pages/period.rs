@@ -162,15 +162,9 @@ impl Period {
     }
 
     /// The beginning and the end of each step. The last one of a range may be shorter.
-    fn spans(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(super) fn spans(&self) -> Vec<(u64, u64)> {
         let starts = (0..self.step_count()).map(|index| self.from_ms + index * self.step.ms);
-        starts.map(|at_ms| (at_ms, (at_ms + self.step.ms).min(self.to_ms)))
-    }
-
-    /// The time of each step that has passed.
-    pub(super) fn elapsed_ms(&self) -> Vec<u64> {
-        let now_ms = unix_ms();
-        self.spans().map(|(from_ms, to_ms)| to_ms.min(now_ms).saturating_sub(from_ms)).collect()
+        starts.map(|at_ms| (at_ms, (at_ms + self.step.ms).min(self.to_ms))).collect()
     }
 
     pub(super) fn label(&self) -> String {
@@ -232,7 +226,7 @@ impl Period {
                 address: address::search(&[filters, &[("from", &from), ("to", &to)]].concat()),
             }
         };
-        self.spans().map(step).collect()
+        self.spans().into_iter().map(step).collect()
     }
 
     /// Asks for the points of this period. `request` says which trunks.
@@ -288,7 +282,8 @@ mod tests {
         let ends = "from=2026-01-01T10:03&to=2026-01-01T12:00";
         assert_eq!(period.link("/curves", &[]), format!("/curves?{ends}"));
         assert_eq!(period.search(&[]), format!("/search?{ends}"));
-        assert_eq!((period.step_name(), period.elapsed_ms().pop()), ("5 minutes", Some(120_000)));
+        let last_ms = period.spans().pop().map(|(from_ms, to_ms)| to_ms - from_ms);
+        assert_eq!((period.step_name(), last_ms), ("5 minutes", Some(120_000)));
         assert_eq!(range("", "2026-01-01T12:00").ends().0, "2026-01-01T11:00");
         for (from, to) in [("yesterday", ""), ("9999-01-01T00:00", ""), ("1970-01-01T00:00", "")] {
             let period = range(from, to);
@@ -302,7 +297,7 @@ mod tests {
         fn the_columns_of_any_range_cover_it(from in 0..40_000_000_u64, bits in 0..22_u32, more in 0..99_u64) {
             let (from_ms, to_ms) = (from * MINUTE_MS, (from + (1 << bits) + more) * MINUTE_MS);
             let period = range(&address::minute(from_ms), &address::minute(to_ms));
-            let spans: Vec<_> = period.spans().collect();
+            let spans = period.spans();
             prop_assert!(period.problem.is_empty() && spans.len() as u64 <= STEPS_MAX);
             prop_assert!(spans[0].0 <= from_ms && spans[spans.len() - 1].1 >= to_ms);
             prop_assert!(spans.windows(2).all(|pair| pair[0].1 == pair[1].0));

@@ -1,5 +1,6 @@
 //! Ratios and means of call totals, and the charts that show them.
 
+use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1::{CallSums, LoadSums};
 
 use crate::show::chart::{Chart, Series, Step};
@@ -7,6 +8,9 @@ use crate::show::inline::{Inline, badge};
 use crate::show::tone::Tone;
 use crate::show::words::{measure, quotient};
 
+/// The load reaches the history in periods of this length, and this long after their end.
+const LOAD_PERIOD_MS: u64 = 10_000;
+const LOAD_DELAY_MS: u64 = 2_000;
 /// Below this MOS people complain. The history counts bad calls by the same limit.
 pub(super) const BAD_MOS: f64 = 3.5;
 const GOOD_MOS: f64 = 4.0;
@@ -115,27 +119,36 @@ pub(super) fn ratios_chart(steps: Vec<Step>, curve: &[CallSums]) -> Chart {
     Chart::lines("Ratios", "%", 100.0, steps, series)
 }
 
-/// The charts of concurrent calls and of new calls a second. `elapsed_ms` has the time of each step.
+/// The charts of concurrent calls and of new calls a second. `spans` has the beginning and the end
+/// of each step.
 pub(super) fn load_charts(
     steps: impl Fn() -> Vec<Step>,
-    elapsed_ms: &[u64],
+    spans: &[(u64, u64)],
     curve: &[CallSums],
 ) -> [Chart; 2] {
+    let now_ms = unix_ms();
+    let stored_ms = now_ms.saturating_sub(LOAD_DELAY_MS) / LOAD_PERIOD_MS * LOAD_PERIOD_MS;
     // The lines begin with the first call, because the history may be younger than the period.
     let first = curve.iter().position(|sums| sums.attempts > 0 || sums.load.is_some());
-    let line = |name, tone, value: fn(&CallSums, u64) -> Option<f64>| {
-        let values = curve.iter().zip(elapsed_ms).enumerate().map(|(index, (sums, ms))| {
-            value(sums, *ms).filter(|_| *ms > 0 && first.is_some_and(|first| index >= first))
-        });
+    let line = |name, tone, until_ms: u64, value: fn(&CallSums, u64) -> Option<f64>| {
+        let values =
+            curve.iter().zip(spans).enumerate().map(|(index, (sums, (from_ms, to_ms)))| {
+                let ms = until_ms.min(*to_ms).saturating_sub(*from_ms);
+                value(sums, ms).filter(|_| ms > 0 && first.is_some_and(|first| index >= first))
+            });
         Series { name, tone, values: values.collect() }
     };
     let concurrent = vec![
-        line("peak", Tone::Plain, |sums, _| Some(load(sums)?.peak_calls as f64)),
-        line("mean", Tone::Info, |sums, ms| quotient(load(sums)?.call_ms, ms)),
+        line("peak", Tone::Plain, stored_ms, |sums, _| Some(load(sums)?.peak_calls as f64)),
+        line("mean", Tone::Info, stored_ms, |sums, ms| quotient(load(sums)?.call_ms, ms)),
     ];
     let rate = vec![
-        line("peak", Tone::Plain, |sums, _| Some(load(sums)?.peak_calls_per_second as f64)),
-        line("mean", Tone::Info, |sums, ms| quotient(sums.attempts.saturating_mul(1_000), ms)),
+        line("peak", Tone::Plain, stored_ms, |sums, _| {
+            Some(load(sums)?.peak_calls_per_second as f64)
+        }),
+        line("mean", Tone::Info, now_ms, |sums, ms| {
+            quotient(sums.attempts.saturating_mul(1_000), ms)
+        }),
     ];
     [
         Chart::lines("Concurrent calls", "", 2.0, steps(), concurrent),

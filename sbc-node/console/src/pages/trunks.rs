@@ -28,6 +28,7 @@ use crate::visit::{Frame, Visit, Visitor, back_to};
 /// A step of a strip is red if more than this share of its calls failed, and yellow above the second.
 const FAILED_BAD: f64 = 0.5;
 const FAILED_WARN: f64 = 0.1;
+const NOT_PROBED: &str = "not probed";
 const CERTIFICATE_METRIC: &str = "sbc_trunk_certificate_expiry_seconds";
 const CERTIFICATE_WARN_DAYS: f64 = 30.0;
 
@@ -37,9 +38,12 @@ pub(super) struct Trunk<'a> {
 }
 
 impl Trunk<'_> {
-    /// Each state, and the nodes that see it if they do not agree.
+    /// Each state, and the nodes that see it if they do not agree. A node that has no calls of
+    /// the trunk does not contradict one that has.
     fn state(&self) -> Inline {
-        states(self.views.iter().map(|(node, trunk)| (*node, state_word(trunk))))
+        let seen = || self.views.iter().map(|(node, trunk)| (*node, state_word(trunk)));
+        let is_judged = seen().any(|(_, word)| matches!(word, "up" | "failing"));
+        states(seen().filter(|(_, word)| !is_judged || *word != NOT_PROBED))
     }
 
     pub(super) fn disabled_on(&self) -> Vec<&str> {
@@ -77,14 +81,14 @@ fn state_word(trunk: &pb::TrunkStatus) -> &str {
     match trunk.state.as_str() {
         _ if !trunk.enabled => "disabled",
         // An earlier release reports every trunk without peers as down.
-        "down" if trunk.peers.is_empty() => "not probed",
+        "down" if trunk.peers.is_empty() => NOT_PROBED,
         state => probed(state),
     }
 }
 
 /// Without probes or recent calls, a node cannot know whether a peer is there.
 fn probed(state: &str) -> &str {
-    if state == "unknown" { "not probed" } else { state }
+    if state == "unknown" { NOT_PROBED } else { state }
 }
 
 fn states<'a>(seen: impl Iterator<Item = (&'a str, &'a str)>) -> Inline {
@@ -238,7 +242,7 @@ pub(crate) async fn show(
     let curve = period.curve(&points, "");
     let by_trunk = [("trunk", name.as_str())];
     let [concurrent, rate] =
-        totals::load_charts(|| period.steps(&by_trunk), &period.elapsed_ms(), &curve);
+        totals::load_charts(|| period.steps(&by_trunk), &period.spans(), &curve);
     let page = TrunkPage {
         range: period.fields(),
         periods: period.choices(&address::trunk(&name), &[]),

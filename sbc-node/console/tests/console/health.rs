@@ -46,6 +46,14 @@ async fn the_overview_is_not_green_when_it_may_have_missed_something() {
     browser.get("/").await.says(200, "The state of the cluster is not fully known.");
 
     site.node(0).on("History/Alarms", |_: pb::AlarmsRequest| Ok(pb::AlarmsReply::default()));
+    site.node(0).on("History/Curves", |_: pb::CurvesRequest| {
+        let missing =
+            vec![pb::UnsearchedNode { node: "n2".into(), reason: "keeps no history".into() }];
+        let coverage = Some(pb::Coverage { missing, ..Default::default() });
+        Ok(pb::CurvesReply { coverage, ..Default::default() })
+    });
+    browser.get("/").await.says(200, "Nothing needs a hand.");
+
     site.node(1).on("Node/Status", |_: pb::StatusRequest| {
         Ok(pb::StatusReply { state: "running".into(), ..Default::default() })
     });

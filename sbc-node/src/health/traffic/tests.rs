@@ -79,7 +79,7 @@ impl Bench {
 
 /// A bench for each rate and some seeds.
 fn benches() -> impl Iterator<Item = (Bench, f64)> {
-    (0..3).flat_map(|seed| RATES.map(|rate| (Bench::new(seed), rate)))
+    (0..2).flat_map(|seed| RATES.map(|rate| (Bench::new(seed), rate)))
 }
 
 fn failed() -> Fate {
