@@ -100,10 +100,17 @@ fn gsub(frame: Frame) -> Result<(), Stop> {
 unsafe extern "C-unwind" fn gmatch(state: *mut ffi::lua_State) -> c_int {
     let frame = Frame(state);
     let start = frame.start(3, frame.text(1));
-    frame.call_original();
-    // SAFETY: Lua's iterator is on top of the stack, and its subject and pattern are at the bottom.
-    // A C function may push 20 values.
+    frame.text(2);
+    // SAFETY: a C function may push 20 values, and this one pushes five at most.
     unsafe {
+        // Lua's function consumes its arguments, so it gets copies in a frame of its own. They are
+        // checked here, where an error has the script's line.
+        ffi::luaL_optinteger(state, 3, 1);
+        ffi::lua_settop(state, 3);
+        for value in [ffi::lua_upvalueindex(1), 1, 2, 3] {
+            ffi::lua_pushvalue(state, value);
+        }
+        ffi::lua_call(state, 3, 1);
         ffi::lua_pushvalue(state, 1);
         ffi::lua_pushvalue(state, 2);
         ffi::lua_pushinteger(state, i64::try_from(start).unwrap_or(i64::MAX));
