@@ -22,18 +22,11 @@ const PASSWORD: &str = "5ec2e7a11-of-a-person";
 const SECRETS: &str = r#"
 [[route]]
 source = "phones"
-target = "cloud"
+target = "pbx"
 
 [[trunk]]
 name = "phones"
 interface = "outside"
-
-[[trunk]]
-name = "cloud"
-interface = "inside"
-peers = "CLOUD"
-credentials = { realm = "r", username = "u", password = "§" }
-headers = { set = { X-Api-Key = "§" } }
 
 [[rule]]
 direction = "out"
@@ -107,6 +100,10 @@ accounts = "accounts"
 oidc = { issuer = "https://u:§@SERVER", client-id = "sbc", client-secret = "§", view = "noc" }
 "#;
 
+/// The secrets of the trunk `pbx`.
+const TRUNK_SECRETS: &str = r#"credentials = { realm = "r", username = "u", password = "§" }
+headers = { set = { X-Api-Key = "§" } }"#;
+
 /// The most pages of the console that are read.
 const PAGES_MAX: usize = 150;
 
@@ -168,7 +165,7 @@ fn digest_of(request: &str) -> String {
 }
 
 /// Alice calls with her password, and the trunk asks for the node's. Returns both digests.
-fn authenticated_call(node: &Node, alice: &Phone, cloud: &Phone) -> [String; 2] {
+fn authenticated_call(node: &Node, alice: &Phone, pbx: &Phone) -> [String; 2] {
     let invite = alice.invite(node.outside, "1");
     let invite = invite
         .replace(&format!("From: <sip:alice@{}", alice.address), "From: <sip:alice@example.com");
@@ -185,13 +182,13 @@ fn authenticated_call(node: &Node, alice: &Phone, cloud: &Phone) -> [String; 2] 
 
     let demand =
         "Proxy Authentication Required\r\nProxy-Authenticate: Digest realm=\"r\", nonce=\"n\"";
-    cloud.answer(&cloud.receive("INVITE "), 407, demand, false);
-    let with_credentials = cloud.receive("INVITE ");
+    pbx.answer(&pbx.receive("INVITE "), 407, demand, false);
+    let with_credentials = pbx.receive("INVITE ");
     assert!(with_credentials.contains(&format!("X-Api-Key: {MARK}")), "{with_credentials}");
-    cloud.answer(&with_credentials, 200, "OK", true);
+    pbx.answer(&with_credentials, 200, "OK", true);
     let answered = alice.receive("SIP/2.0 200");
     alice.send(node.outside, &alice.in_dialog("ACK", &invite, &answered, 2));
-    cloud.receive("ACK ");
+    pbx.receive("ACK ");
     [digest_of(&invite), digest_of(&with_credentials)]
 }
 
@@ -213,13 +210,12 @@ fn follow_events(control: SocketAddr) -> std::thread::JoinHandle<String> {
 #[test]
 fn no_output_of_a_running_node_shows_a_secret() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (cloud, control, console) = (Phone::at(free_local()), free_local(), free_local());
+    let (control, console) = (free_local(), free_local());
     let ha1 =
         [Algorithm::Md5, Algorithm::Sha256].map(|own| own.ha1("alice", "example.com", PASSWORD));
     let sections = SECRETS
         .replace('§', MARK)
         .replace("SERVER", &server.local_addr().unwrap().to_string())
-        .replace("CLOUD", &cloud.address.to_string())
         .replace("CONTROL", &control.to_string())
         .replace("CONSOLE", &console.to_string())
         .replace("MD5", &ha1[0])
@@ -228,7 +224,9 @@ fn no_output_of_a_running_node_shows_a_secret() {
     let node = Node::start();
     std::fs::write(node.path("users"), "").unwrap();
     accounts::add(&node.path("accounts"), "ada", Role::Administer, PASSWORD).unwrap();
+    node.edit(|text| text.replace("max-calls = 100", &TRUNK_SECRETS.replace('§', MARK)));
     node.edit(|text| text.replace("level = \"warn\"", "level = \"debug\"") + &sections);
+    let pbx = Phone::at(node.pbx);
     let mut node = node.restarted();
     let log = node.follow_log();
     let events = follow_events(control);
@@ -245,7 +243,7 @@ fn no_output_of_a_running_node_shows_a_secret() {
     let mut phone = registering(&node);
     assert_ne!(phone.register("alice", &format!("{MARK}-wrong"), 600), "200");
     assert_eq!(phone.register("alice", PASSWORD, 600), "200");
-    let digests = authenticated_call(&node, &phone.phone, &cloud);
+    let digests = authenticated_call(&node, &phone.phone, &pbx);
     let id = node.json("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
     run(&format!("calls show {id}"));
     let mut pages = browser.all_pages(&[&format!("/calls/{id}"), "/login/sso"]);
@@ -254,11 +252,12 @@ fn no_output_of_a_running_node_shows_a_secret() {
     ask(control, &token, "POST /v1/calls/00000000000000ff/transfer", &transfer);
     run("users add bob");
     run(&format!("calls hangup {id}"));
-    for side in [&phone.phone, &cloud] {
+    for side in [&phone.phone, &pbx] {
         side.answer(&side.receive("BYE "), 200, "OK", false);
     }
     let explain = format!("calls explain {id} --ladder --full");
     eventually("the ladder", || node.ctl(&explain).1.contains("BYE").then_some(()));
+    eventually("the audit log", || node.ctl("audit").1.contains("calls.hangup").then_some(()));
     node.edit(|text| text.replace(MARK, OTHER_MARK));
     for command in [
         &explain,
