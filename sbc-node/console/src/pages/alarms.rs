@@ -87,7 +87,7 @@ pub(super) async fn current(ask: &Ask) -> Vec<pb::AlarmEntry> {
 
 fn table<'a>(alarms: impl IntoIterator<Item = &'a pb::AlarmEntry>, empty: &'static str) -> Table {
     let titles = ["Severity", "Alarm", "Node", "Began", "Ended", "For"];
-    let mut table = Table::new(&titles, empty).wide(1).numbers(5..6);
+    let mut table = Table::new(&titles, empty).wide(1).numbers(5..6).narrow(&[1], &[0, 2, 3, 5]);
     let time = |ms| if ms == 0 { Inline::default() } else { Time::short(ms).into() };
     for alarm in alarms {
         let until_ms = if alarm.ended_ms == 0 { unix_ms() } else { alarm.ended_ms };
@@ -109,7 +109,9 @@ fn table<'a>(alarms: impl IntoIterator<Item = &'a pb::AlarmEntry>, empty: &'stat
 
 fn audit(entries: &[pb::AuditEntry]) -> Table {
     let titles = ["Time", "Who", "From", "Node", "What", "Outcome"];
-    let mut table = Table::new(&titles, "Nobody has changed anything in this period.").wide(4);
+    let mut table = Table::new(&titles, "Nobody has changed anything in this period.")
+        .wide(4)
+        .narrow(&[4, 5], &[0, 1, 2, 3]);
     for entry in entries {
         table.row([
             Time::short(entry.at_ms).into(),

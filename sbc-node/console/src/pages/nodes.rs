@@ -190,7 +190,10 @@ struct ListPage {
 
 pub(crate) async fn list(visit: Visitor) -> Response {
     let members = Members::ask(&visit.ask).await;
-    let mut addresses = Table::new(&["Address", "Group", "Held by"], "").wide(2);
+    let mut addresses = Table::new(&["Address", "Group", "Held by"], "")
+        .wide(2)
+        .numbers(1..2)
+        .narrow(&[0, 2], &[1]);
     let cluster = members.cluster.as_ref().map(|cluster| {
         let node = |id| match cluster.nodes.iter().find(|node| node.id == id) {
             Some(node) => link(address::node(&node.name), &node.name),

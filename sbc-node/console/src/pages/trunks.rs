@@ -351,7 +351,7 @@ fn registrations(trunk: &Trunk<'_>) -> Table {
 
 fn ratios(past: &pb::TrunkSums) -> Table {
     let titles = ["Direction", "Calls", "Failed", "ASR", "NER", "Delay", "Mean duration", "MOS"];
-    let mut table = Table::new(&titles, "").numbers(1..8);
+    let mut table = Table::new(&titles, "").numbers(1..8).narrow(&[0, 1, 2], &[3, 4, 5, 7]);
     for (direction, own) in [("From the trunk", past.inbound), ("To the trunk", past.outbound)] {
         let own = own.unwrap_or_default();
         table.row([
@@ -370,7 +370,9 @@ fn ratios(past: &pb::TrunkSums) -> Table {
 
 fn errors(errors: &[pb::TrunkError]) -> Table {
     let none = "No call failed on its way to this trunk.";
-    let mut table = Table::new(&["Time", "Status", "Peer", "What happened"], none).wide(3);
+    let mut table = Table::new(&["Time", "Status", "Peer", "What happened"], none)
+        .wide(3)
+        .narrow(&[0, 1, 2], &[3]);
     for error in errors {
         let cells = [
             Time::short(error.at_ms).into(),
