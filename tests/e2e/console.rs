@@ -298,6 +298,13 @@ impl Operator {
         self.sees("#outcome", "Trunk alpha is enabled on 3 nodes.");
         self.opens("/alarms", "administer");
 
+        self.opens("/erase", "Count first");
+        self.browser.click("#erase [name=number]", "");
+        self.browser.write("+49897654321");
+        self.browser.follow("button", "Count first");
+        self.sees("#finding", "Nothing is erased yet");
+        self.inspects("erase");
+
         self.opens("/configuration", "[console]");
         self.browser.follow("button", "Check and compare");
         self.sees("#check", "The file is valid, and would make 0 changes.");
