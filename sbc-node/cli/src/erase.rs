@@ -17,14 +17,14 @@ pub(super) struct Erase {
 }
 
 pub(super) async fn run(channel: Channel, Erase { number, dry_run }: Erase, json: bool) -> Done {
-    let reply = match ErasureClient::new(channel).erase(pb::EraseRequest { number, dry_run }).await
-    {
-        Ok(reply) => reply.into_inner(),
-        Err(status) if status.code() == tonic::Code::Unimplemented => {
-            return Err(Failure::Refused("this release of the node cannot erase".to_owned()));
-        }
-        Err(status) => return Err(status.into()),
-    };
+    let reply =
+        match client!(ErasureClient, channel).erase(pb::EraseRequest { number, dry_run }).await {
+            Ok(reply) => reply.into_inner(),
+            Err(status) if status.code() == tonic::Code::Unimplemented => {
+                return Err(Failure::Refused("this release of the node cannot erase".to_owned()));
+            }
+            Err(status) => return Err(status.into()),
+        };
     show(json, &reply, |reply| print(reply, dry_run))?;
     let mut lines = String::new();
     for node in &reply.nodes {

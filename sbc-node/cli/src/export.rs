@@ -16,9 +16,6 @@ use tonic::transport::Channel;
 use super::run::Done;
 use super::{Failure, terminal};
 
-/// A call has the messages of up to four nodes.
-const CHUNK_BYTES_MAX: usize = 32 << 20;
-
 #[derive(clap::Args)]
 pub(super) struct Export {
     /// The call's id, or the Call-ID of one of its legs.
@@ -40,10 +37,6 @@ enum Format {
     Wav,
 }
 
-fn client(channel: Channel) -> ExportClient<Channel> {
-    ExportClient::new(channel).max_decoding_message_size(CHUNK_BYTES_MAX)
-}
-
 /// A node of an earlier release answers without a reason.
 fn failure(status: tonic::Status) -> Failure {
     if status.code() == tonic::Code::Unimplemented {
@@ -62,7 +55,8 @@ pub(super) fn check_gaps(gaps: &[String]) -> Done {
 }
 
 pub(super) async fn search(channel: Channel, request: pb::SearchCallsRequest) -> Done {
-    let mut chunks = client(channel).search(request).await.map_err(failure)?.into_inner();
+    let mut chunks =
+        client!(ExportClient, channel).search(request).await.map_err(failure)?.into_inner();
     let mut gaps = Vec::new();
     let incomplete = |_: &Failure| eprintln!("sbcctl: the export is incomplete");
     while let Some(chunk) = chunks.message().await.map_err(Failure::from).inspect_err(incomplete)? {
@@ -79,7 +73,7 @@ pub(super) async fn call(channel: Channel, Export { id, format, to }: Export) ->
         Format::Wav => return recordings(channel, id, &to).await,
     };
     let request = pb::ExportCallRequest { id, format };
-    let chunk = client(channel).call(request).await.map_err(failure)?.into_inner();
+    let chunk = client!(ExportClient, channel).call(request).await.map_err(failure)?.into_inner();
     let mut file = NewFile::create(&to, &chunk.name)?;
     file.write(&chunk.data)?;
     file.keep();
@@ -89,7 +83,7 @@ pub(super) async fn call(channel: Channel, Export { id, format, to }: Export) ->
 /// Saves the parts that can be had, and then names the others.
 async fn recordings(channel: Channel, id: String, folder: &Path) -> Done {
     let request = pb::ExplainCallRequest { id: id.clone() };
-    let reply = CallsClient::new(channel.clone()).explain(request).await?.into_inner();
+    let reply = client!(CallsClient, channel.clone()).explain(request).await?.into_inner();
     let absent = || Failure::Refused(super::explain::absent(&id, &reply));
     let record = CallRecord::parse(&reply.record).ok_or_else(absent)?;
     let parts = (1..).zip(&record.recordings).filter(|(_, part)| part.file.is_some());
@@ -108,7 +102,8 @@ async fn recordings(channel: Channel, id: String, folder: &Path) -> Done {
 }
 
 async fn recording(channel: Channel, request: pb::ExportRecordingRequest, folder: &Path) -> Done {
-    let mut chunks = client(channel).recording(request).await.map_err(failure)?.into_inner();
+    let mut chunks =
+        client!(ExportClient, channel).recording(request).await.map_err(failure)?.into_inner();
     let head = chunks.message().await?.unwrap_or_default();
     let mut file = NewFile::create(folder, &head.name)?;
     file.write(&head.data)?;
