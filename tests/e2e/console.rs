@@ -30,7 +30,7 @@ const VIEWS: [(&str, &str); 13] = [
     ("Routes", "mobile"),
     ("Users", "2 users on"),
     ("Registrations", "bob@"),
-    ("Bans", "bans on"),
+    ("Bans", " on n"),
     ("Charts", "NER"),
     ("Quality", "mobile"),
     ("Alarms", "Trunk misspelt"),
@@ -247,6 +247,8 @@ impl Operator {
             self.reads("#content", words);
             self.inspects(name);
         }
+        self.opens("/erase", "Count first");
+        self.inspects("erase");
         // A column of a chart leads to its calls. The form shows its times in the browser's zone.
         self.browser.call("Emulation.setTimezoneOverride", json!({ "timezoneId": "Asia/Tokyo" }));
         self.opens("/curves", "NER");

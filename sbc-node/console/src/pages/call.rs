@@ -191,7 +191,9 @@ fn live_page<'a>(
 
 fn live_media(streams: &[pb::StreamInfo]) -> Table {
     let titles = ["From", "Packets", "Lost", "Jitter", "Address", "Encryption", "Relayed by"];
-    let mut table = Table::new(&titles, "The SBC relays no media for this call.").numbers(1..4);
+    let mut table = Table::new(&titles, "The SBC relays no media for this call.")
+        .numbers(1..4)
+        .narrow(&[0, 4], &[1, 2, 3]);
     for stream in streams {
         for (sender, side) in Side::BOTH.into_iter().zip([&stream.a, &stream.b]) {
             let Some(side) = side else { continue };
