@@ -225,25 +225,36 @@ impl Keeper {
         true
     }
 
-    /// Adds bans together. If the kernel refuses, adds them one by one, so that a bad one does not
-    /// affect the others.
     fn ban(&mut self, bans: Vec<Ban>) {
-        if bans.is_empty() || self.set.ban(&bans).is_ok() {
+        // Prefixes have a much lower limit, which must not keep addresses out.
+        let (hosts, prefixes): (Vec<Ban>, Vec<Ban>) =
+            bans.into_iter().partition(|ban| ban.target.is_host());
+        self.ban_alike(&hosts);
+        self.ban_alike(&prefixes);
+    }
+
+    /// Adds bans of one kind together. If the kernel refuses, adds each half by itself, so that a
+    /// bad one does not affect the others.
+    fn ban_alike(&mut self, bans: &[Ban]) {
+        if bans.is_empty() {
             return;
         }
         let mut refused = 0;
         let mut why = None;
-        for ban in &bans {
-            if let Err(error) = self.set.ban(std::slice::from_ref(ban)) {
-                refused += 1;
-                let full = matches!(error, BanError::Full) && ban.target.is_host();
-                why = Some(error);
-                if full {
-                    // If there is no space for one address, there is none for the others.
-                    refused = u64::try_from(bans.len()).unwrap_or(u64::MAX);
-                    break;
-                }
+        let mut parts = vec![bans];
+        while let Some(part) = parts.pop() {
+            let Err(error) = self.set.ban(part) else { continue };
+            if part.len() > 1 {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([second, first]);
+                continue;
             }
+            refused += 1;
+            if matches!(error, BanError::Full) {
+                // If there is no space for one, there is none for the others.
+                refused += parts.drain(..).map(|part| part.len() as u64).sum::<u64>();
+            }
+            why = Some(error);
         }
         if let Some(error) = why {
             tracing::warn!(%error, refused, "bans not kept in the kernel");

@@ -159,7 +159,7 @@ pub struct BanSet {
 }
 
 const PER_MESSAGE: usize = 200;
-/// Maximum number of banned prefixes. Each is compared with all others; the guard bans few.
+/// Maximum number of banned prefixes. Each change goes through all of them; the guard bans few.
 const PREFIXES_MAX: usize = 1_024;
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
@@ -265,7 +265,8 @@ impl BanSet {
             }
         }
         let prefixes = self.bans.keys().chain(bans.iter().map(|b| &b.target));
-        if prefixes.filter(|t| !t.is_host()).count() > PREFIXES_MAX {
+        let has_prefixes = bans.iter().any(|b| !b.target.is_host());
+        if has_prefixes && prefixes.filter(|t| !t.is_host()).count() > PREFIXES_MAX {
             return Err(BanError::Full);
         }
         let mut adds = Vec::new();
@@ -278,7 +279,7 @@ impl BanSet {
         for chunk in adds.chunks(PER_MESSAGE) {
             self.put_hosts(chunk)?;
         }
-        if bans.iter().any(|b| !b.target.is_host()) {
+        if has_prefixes {
             let prolonged = bans.iter().map(|b| b.target).filter(|t| !t.is_host()).collect();
             self.sync_prefixes(now, &prolonged)?;
         }
@@ -329,15 +330,16 @@ impl BanSet {
         now: Instant,
         prolonged: &HashSet<BanTarget>,
     ) -> Result<(), BanError> {
-        let living: Vec<(BanTarget, Instant)> = self
+        let mut living: Vec<(BanTarget, Instant)> = self
             .bans
             .iter()
             .filter(|(t, end)| !t.is_host() && **end > now)
             .map(|(t, end)| (*t, *end))
             .collect();
-        let widest = |t: &BanTarget| !living.iter().any(|(w, _)| w != t && w.covers(t));
-        let wanted: HashMap<BanTarget, Instant> =
-            living.iter().copied().filter(|(t, _)| widest(t)).collect();
+        // A prefix sorts before all that it covers.
+        living.sort_unstable();
+        living.dedup_by(|(prefix, _), (before, _)| before.covers(prefix));
+        let wanted: HashMap<BanTarget, Instant> = living.into_iter().collect();
         let stays = |p: &BanTarget| wanted.contains_key(p) && !prolonged.contains(p);
         let gone: Vec<BanTarget> = self.prefixes.iter().copied().filter(|p| !stays(p)).collect();
         let new: Vec<Ban> = wanted
