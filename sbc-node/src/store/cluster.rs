@@ -191,6 +191,14 @@ impl ClusterStore {
             && moved_call::is_left_behind(&self.handle, node, data)
     }
 
+    /// Whether a datagram has come to a floating address that this node has no lease for. The kernel
+    /// keeps the addresses of a former process for a second.
+    fn must_leave_to_holder(&self, flow: &Flow) -> bool {
+        !flow.transport.is_reliable()
+            && !self.handle.lease_valid()
+            && self.holders.of(flow.local.ip()).is_some()
+    }
+
     fn pass_on(&self, to: NodeId, flow: &Flow, data: &Bytes) -> Forwarding {
         let message = link::received(flow, data, &self.names);
         self.linked.note(self.handle.relay(to, message));
@@ -376,6 +384,9 @@ impl Store for ClusterStore {
         match wanted {
             MessageOwner::Dialog(call_id) => match self.find(call_id, data) {
                 DialogLocation::There(owner) => self.pass_on(owner, flow, data),
+                // Without a lease the tables may be behind, and another node may restore the same record.
+                // The sender repeats its request to the next holder of the address.
+                DialogLocation::Ours(_) if self.must_leave_to_holder(flow) => Forwarding::Forwarded,
                 // This node owns the call but has not adopted it yet: adopt it now.
                 DialogLocation::Ours(row) => {
                     let mode = match self.mode {
@@ -393,6 +404,9 @@ impl Store for ClusterStore {
             },
             MessageOwner::Node(number) => {
                 match moved_call::owner(&self.handle, &self.delivery, data) {
+                    Some(CallOwner::Here(_)) if self.must_leave_to_holder(flow) => {
+                        return Forwarding::Forwarded;
+                    }
                     Some(CallOwner::Here(adopt)) => return Forwarding::Local(Some(adopt)),
                     Some(CallOwner::Other(owner)) => return self.pass_on(owner, flow, data),
                     None => {}

@@ -24,6 +24,7 @@ pub(crate) enum Protection {
     Unanswered,
     /// The call was answered after `commit-wait`. The product promises nothing for it.
     Unprotected,
+    /// The callee has answered `at` this time.
     Protected {
         at: Duration,
     },
@@ -71,6 +72,11 @@ pub(crate) struct Call {
     has_rung: bool,
     /// Whether the run has no fault that excuses the loss of a ringing call.
     must_be_answered: bool,
+    /// Whether a node stalls in this run, and whether the caller has then got a 5xx. A node that wakes
+    /// up may refuse an INVITE that has waited in its socket, though another node has taken its
+    /// retransmission. That node's answer finds no caller, so the call is not judged.
+    may_be_refused_late: bool,
+    is_refused_late: bool,
     has_cancelled: bool,
     /// The time of the users' next action.
     acts_at: Duration,
@@ -105,6 +111,8 @@ impl Call {
             dialled: None,
             has_rung: false,
             must_be_answered: plan.is_gentle(),
+            may_be_refused_late: plan.has_stall(),
+            is_refused_late: false,
             has_cancelled: false,
             acts_at: starts,
             rests_from: plan.last_fault() + ms(2_000),
@@ -142,8 +150,8 @@ impl Call {
     /// The SBC answers the caller. `callee` is the Call-ID of the other leg, if the call is committed.
     pub(crate) fn note_answer(&mut self, callee: Option<&str>) {
         self.callee = self.phones.iter().position(|phone| Some(&*phone.call_id) == callee);
-        self.protection = match self.callee {
-            Some(_) => Protection::Protected { at: now() },
+        self.protection = match self.callee.and_then(|callee| self.phones[callee].picked_up) {
+            Some(at) => Protection::Protected { at },
             None => Protection::Unprotected,
         };
     }
@@ -169,7 +177,9 @@ impl Call {
 
     /// Whether the promises for answered calls apply.
     pub(crate) fn is_judged(&self) -> bool {
-        matches!(self.protection, Protection::Protected { .. }) && !self.is_harmed
+        matches!(self.protection, Protection::Protected { .. })
+            && !self.is_harmed
+            && !self.is_refused_late
     }
 
     /// Whether all phones that matter are on hook, with no transaction under way.
@@ -260,7 +270,9 @@ impl Call {
                 let text = format!("{name} gets {status} after it rang, though no node has failed");
                 report.violation(Kind::RingingLost, Some(self), &text);
             }
-            Notice::Failed(_) => {}
+            Notice::Failed(status) => {
+                self.is_refused_late |= self.may_be_refused_late && status >= 500;
+            }
             Notice::GotBye if self.hang_up.is_some() => {}
             Notice::GotBye => {
                 // The SBC may release the callee before its NOTIFY arrives, and may end a transfer.

@@ -46,6 +46,8 @@ pub(crate) struct Phone {
     pub(crate) call_id: String,
     pub(crate) state: State,
     pub(crate) holds: bool,
+    /// The time at which it answered the call that rang.
+    pub(crate) picked_up: Option<Duration>,
     /// The earliest time of its next offer, after one was refused (RFC 3261 §14.1).
     pub(crate) offers_from: Duration,
     pub(crate) transactions: Transactions,
@@ -73,6 +75,7 @@ impl Phone {
             call_id: name.clone(),
             state: State::Calling,
             holds: false,
+            picked_up: None,
             offers_from: Duration::ZERO,
             transactions: Transactions::default(),
             notices: Vec::new(),
@@ -311,6 +314,9 @@ impl Phone {
 
     /// Answers an INVITE or UPDATE with 200.
     fn accept(&mut self, request: &Message) {
+        if self.state == State::Ringing {
+            self.picked_up = Some(now());
+        }
         self.state = State::Talking;
         self.take_session(request);
         // RFC 3264 §6.1. Without an offer, this is one.

@@ -112,6 +112,10 @@ impl Plan {
             && self.episodes.iter().all(|episode| PLANNED.contains(&episode.fault))
     }
 
+    pub(crate) fn has_stall(&self) -> bool {
+        self.episodes.iter().any(|episode| episode.fault == Stall)
+    }
+
     pub(crate) fn last_fault(&self) -> Duration {
         self.episodes.iter().map(|episode| episode.begins).max().unwrap_or(READY)
     }
