@@ -206,9 +206,10 @@ pub(crate) fn subject(request: &Value) -> String {
     });
     let settings = SETTING_FIELDS.iter().filter(|&&field| !request[field].is_null());
     let settings = settings.map(|&field| format!("{field}={}", word(&request[field])));
-    let counts = COUNTED_FIELDS
-        .iter()
-        .filter_map(|&field| Some(format!("{field}={}", request[field].as_array()?.len())));
+    let counts = COUNTED_FIELDS.iter().filter_map(|&field| {
+        let count = request[field].as_array()?.len();
+        (count > 0).then(|| format!("{field}={count}"))
+    });
     names.chain(settings).chain(counts).collect::<Vec<_>>().join(" ")
 }
 

@@ -26,12 +26,15 @@ fn call_id(data: &[u8]) -> String {
 
 impl Ladders {
     pub(crate) fn on_wire(&mut self, direction: Direction, peer: SocketAddr, data: &Bytes) {
-        self.unreported.push((direction, peer, redact::message(data)));
+        self.unreported.push((direction, peer, data.clone()));
     }
 
     pub(crate) fn reported(&mut self, trace: &Trace) -> Checked {
-        let message = (trace.direction, trace.remote, trace.data.clone());
-        let Some(at) = self.unreported.iter().position(|own| *own == message) else {
+        let is_same = |(direction, peer, data): &(Direction, SocketAddr, Bytes)| {
+            (*direction, *peer, data.len()) == (trace.direction, trace.remote, trace.data.len())
+                && (*data == trace.data || redact::message(data) == trace.data)
+        };
+        let Some(at) = self.unreported.iter().position(is_same) else {
             fail!("a ladder has a message that was not on the wire", "{trace:?}");
         };
         self.unreported.remove(at);

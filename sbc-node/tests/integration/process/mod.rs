@@ -246,8 +246,9 @@ target = "pbx"
         let file = self.dir.path().join("cdr.jsonl");
         eventually("CDRs", || {
             let text = std::fs::read_to_string(&file).unwrap_or_default();
-            let cdrs: Vec<Value> =
-                text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+            // The node may be writing the last line.
+            let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+            let cdrs: Vec<Value> = lines.map(|line| serde_json::from_str(line).unwrap()).collect();
             (cdrs.len() >= n).then_some(cdrs)
         })
     }
