@@ -202,7 +202,10 @@ pub fn registrations(
 
 pub fn audit(request: &pb::PastEventsRequest, mut replies: Vec<pb::AuditReply>) -> pb::AuditReply {
     let coverage = coverage(replies.iter_mut().filter_map(|reply| reply.coverage.take()));
-    let mut entries = distinct(replies.into_iter().flat_map(|reply| reply.entries));
+    let mut entries: Vec<_> = replies.into_iter().flat_map(|reply| reply.entries).collect();
+    // The last of equal entries wins, and a copy on a node of an earlier release has no outcome.
+    entries.sort_by_key(|entry| !entry.outcome.is_empty());
+    let mut entries = distinct(entries.into_iter());
     entries.truncate(crate::rows(request.limit));
     pb::AuditReply { entries, coverage: Some(coverage) }
 }

@@ -68,3 +68,19 @@ fn registrations_and_audit_entries_are_filtered_and_show_once() {
     let request = pb::PastEventsRequest { to_ms: NOW, limit: 1, ..Default::default() };
     assert_eq!(audit(&[&two], &request).entries, [rows.audit[1].clone()]);
 }
+
+#[test]
+fn an_audit_entry_and_its_copy_on_a_node_of_an_earlier_release_are_one_with_the_outcome() {
+    let copy = pb::AuditEntry { at_ms: 7, account: "ann".to_owned(), ..Default::default() };
+    let (outcome, via) = ("refused".to_owned(), "socket".to_owned());
+    let original = pb::AuditEntry { outcome, via, ..copy.clone() };
+    for entries in [[&original, &copy], [&copy, &original]] {
+        let reply = |entry: &pb::AuditEntry| pb::AuditReply {
+            entries: vec![entry.clone()],
+            ..Default::default()
+        };
+        let replies = entries.map(reply).into();
+        let merged = sbc_history::merge::audit(&pb::PastEventsRequest::default(), replies);
+        assert_eq!(merged.entries, std::slice::from_ref(&original));
+    }
+}
