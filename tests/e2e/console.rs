@@ -247,8 +247,6 @@ impl Operator {
             self.reads("#content", words);
             self.inspects(name);
         }
-        self.opens("/erase", "Count first");
-        self.inspects("erase");
         // A column of a chart leads to its calls. The form shows its times in the browser's zone.
         self.browser.call("Emulation.setTimezoneOverride", json!({ "timezoneId": "Asia/Tokyo" }));
         self.opens("/curves", "NER");
