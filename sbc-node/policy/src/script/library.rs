@@ -187,7 +187,10 @@ fn sort(frame: Frame) -> Result<(), Stop> {
 
 unsafe extern "C-unwind" fn is_less(state: *mut ffi::lua_State) -> c_int {
     let frame = Frame(state);
-    frame.enforce(budget::spend(1 + frame.text_len(1)).map_err(Stop::from));
+    if budget::spend(1 + frame.text_len(1)).is_err() {
+        // The caller is `sort`, and its caller the script.
+        frame.raise_overtime(2);
+    }
     // SAFETY: `sort` passes two values.
     unsafe { ffi::lua_pushboolean(state, ffi::lua_compare(state, 1, 2, ffi::LUA_OPLT)) };
     1
@@ -274,8 +277,18 @@ impl Frame {
     /// Raises an error if the time is over. Lua's function reports a malformed pattern itself.
     fn enforce(self, outcome: Result<(), Stop>) {
         if outcome == Err(Stop::Overtime) {
-            // SAFETY: the format has no placeholders, and no caller owns a value with a destructor.
-            unsafe { ffi::luaL_error(self.0, c"the time limit is over".as_ptr()) };
+            self.raise_overtime(1);
+        }
+    }
+
+    /// The error names the line of the caller at this level of the stack.
+    fn raise_overtime(self, level: c_int) -> ! {
+        // SAFETY: the stack has room for two values, and no caller owns a value with a destructor.
+        unsafe {
+            ffi::luaL_where(self.0, level);
+            ffi::lua_pushstring(self.0, c"the time limit is over".as_ptr());
+            ffi::lua_concat(self.0, 2);
+            ffi::lua_error(self.0)
         }
     }
 
