@@ -290,6 +290,9 @@ impl Call {
                 }
             }
             Notice::Transferred(_) if self.transfer != Transfer::Asked => {}
+            // The 202 was lost, and a next node would carry out the repeated REFER once more.
+            Notice::Transferred(false)
+                if self.phones[index].transactions.pending().any(|r| r.method() == "REFER") => {}
             Notice::Transferred(false) => self.transfer = Transfer::Failed,
             Notice::Transferred(true) => {
                 report.mark(Mark::Transfer);

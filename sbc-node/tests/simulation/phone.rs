@@ -8,6 +8,10 @@ use crate::message::Message;
 use crate::report::Kind;
 use crate::transactions::{Timeout, Transactions};
 
+/// A request that this many later ones have overtaken may be tried again. A CSeq that is further
+/// behind is a fault of its sender.
+const OVERTAKEN_MAX: u32 = 2;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     /// Its INVITE has no response yet, or none from the callee.
@@ -264,7 +268,7 @@ impl Phone {
             }
         };
         let mut response = self.response(request, status);
-        if status == 500 && request.seq() == self.remote_seq {
+        if status == 500 && self.remote_seq.saturating_sub(request.seq()) <= OVERTAKEN_MAX {
             response.add("Retry-After", 1);
         }
         // RFC 4320 §4.1: other requests get no early 100.
