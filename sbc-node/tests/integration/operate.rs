@@ -213,6 +213,8 @@ fn a_removed_file_is_created_again() {
     let file = node.path("cdr/records.jsonl");
     let lines = || std::fs::read_to_string(&file).unwrap_or_default().lines().count();
     eventually("the first record", || (lines() == 1).then_some(()));
+    // A file that appears during the removal would make it fail.
+    eventually("the saved alarms", || node.path("cdr/alarms.json").exists().then_some(()));
     std::fs::remove_dir_all(node.path("cdr")).unwrap();
     attempt(&node, &caller, &callee, "2");
     eventually("the second record", || (lines() == 1).then_some(()));
