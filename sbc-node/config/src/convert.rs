@@ -279,6 +279,7 @@ fn file_config(
         interfaces: interfaces.into_iter().map(|d| d.interface).collect(),
         calls: CallPolicy { recording, max_subscriptions, ..calls(cx, file, cluster.as_ref()) },
         routing,
+        muted_alarms: trunk::muted_alarms(file),
         rules: rule::convert(cx, file),
         script: services::script(cx, file),
         signer: stir::key(cx, file),

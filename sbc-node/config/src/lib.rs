@@ -70,6 +70,7 @@ pub use history::HistoryConfig;
 pub use mentioned::{Mentioned, warnings};
 pub use parse::Problem;
 pub use raw::{FailoverMode, LogFormat, OnQuorumLoss};
+pub use raw_trunk::CallCheck;
 pub use sbc_edge::telemetry::tap::Share;
 
 /// A whole, checked configuration.
@@ -89,6 +90,8 @@ pub struct Config {
     pub calls: sbc_core::contract::CallPolicy,
     /// Trunks, groups, routes and admission, checked: a routing table builds from them.
     pub routing: sbc_core::routing::RoutingConfig,
+    /// The checks that raise no alarm, by the name of the trunk.
+    pub muted_alarms: hashbrown::HashMap<String, Vec<CallCheck>>,
     /// Changes of the messages of trunks.
     pub rules: sbc_core::rules::Rules,
     pub script: Option<sbc_policy::script::ScriptConfig>,

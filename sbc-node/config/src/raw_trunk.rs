@@ -219,6 +219,35 @@ pub(super) struct Trunk {
     pub(super) max_duration: Option<Span>,
     /// As in `[calls]`, for this trunk. Default: `[calls]`.
     pub(super) ring_timeout: Option<Span>,
+    /// The alarms about its calls that are never raised: any of `"calls-to"`, `"calls-from"`,
+    /// `"asr"`, `"mos"` ([metrics.md](metrics.md#alarms-about-calls)). Default: none.
+    #[serde(default)]
+    pub(super) mute_alarms: Vec<CallCheck>,
+}
+
+/// One way in which a trunk is judged by its calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CallCheck {
+    CallsTo,
+    CallsFrom,
+    Asr,
+    Mos,
+}
+
+impl CallCheck {
+    pub const ALL: [CallCheck; 4] =
+        [CallCheck::CallsTo, CallCheck::CallsFrom, CallCheck::Asr, CallCheck::Mos];
+
+    /// Its name in the file, between nodes, and in the id of its alarm.
+    pub fn name(self) -> &'static str {
+        match self {
+            CallCheck::CallsTo => "calls-to",
+            CallCheck::CallsFrom => "calls-from",
+            CallCheck::Asr => "asr",
+            CallCheck::Mos => "mos",
+        }
+    }
 }
 
 /// `true` for the defaults, a table, or `false`.

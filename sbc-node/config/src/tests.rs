@@ -91,6 +91,17 @@ fn the_common_case_fits_a_screen_and_gets_the_defaults() {
 }
 
 #[test]
+fn alarms_are_muted_by_the_names_of_their_checks() {
+    assert!(good(MINIMAL).muted_alarms.is_empty());
+    let peers = "peers = \"10.0.0.20\"\n";
+    let with = |name: &str| MINIMAL.replace(peers, &format!("{peers}mute-alarms = [\"{name}\"]\n"));
+    for check in CallCheck::ALL {
+        assert_eq!(good(&with(check.name())).muted_alarms.get("pbx"), Some(&vec![check]));
+    }
+    assert!(!problems_in(&with("quorum")).is_empty());
+}
+
+#[test]
 fn full_ice_is_chosen_for_each_interface() {
     let c = good(&MINIMAL.replace("30000-39999\"", "30000-39999\", ice = \"full\""));
     let full: Vec<_> = c.interfaces.iter().map(|i| (&*i.name, i.full_ice)).collect();

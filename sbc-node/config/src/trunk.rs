@@ -15,7 +15,7 @@ use toml::Spanned;
 
 use super::convert::Context;
 use super::interface::InterfaceParts;
-use super::{captures, lookup, raw, registrar};
+use super::{CallCheck, captures, lookup, raw, registrar};
 use sbc_policy::decks::{self, DeckSource};
 
 /// All trunks of the file, in its order.
@@ -47,6 +47,12 @@ pub(super) fn convert(
         config
     };
     file.trunk.iter().map(one).collect()
+}
+
+pub(super) fn muted_alarms(file: &raw::File) -> hashbrown::HashMap<String, Vec<CallCheck>> {
+    let trunks = file.trunk.iter().map(Spanned::get_ref);
+    let muted = trunks.filter(|trunk| !trunk.mute_alarms.is_empty());
+    muted.map(|trunk| (trunk.name.get_ref().clone(), trunk.mute_alarms.clone())).collect()
 }
 
 fn one(

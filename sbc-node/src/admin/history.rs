@@ -166,6 +166,7 @@ impl<Q: Clone + Send + Sync + 'static, R: Default + Send + 'static> Question<Q, 
 pub(super) fn kept(context: &Context) -> Result<&history::History, Status> {
     let history = context.history.as_ref();
     history.ok_or_else(|| {
+        // The overview of the console recognises the first three words.
         Status::failed_precondition("keeps no history: its configuration has no [history]")
     })
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use sbc_proto::admin::v1 as pb;
 use serde::{Deserialize, Serialize};
 
-use super::alarm::Alarm;
+use super::alarm::{Alarm, AlarmKind};
 
 /// The ended alarms that are kept, for a node without history.
 const ENDED_MAX: usize = 200;
@@ -65,6 +65,16 @@ impl AlarmLog {
 
     pub(crate) fn ended(&self) -> impl Iterator<Item = &LoggedAlarm> {
         self.ended.iter()
+    }
+
+    pub(crate) fn has_open(&self, kind: AlarmKind) -> bool {
+        self.open.values().any(|open| open.alarm.kind == kind)
+    }
+
+    /// An alarm that is shown, but not logged.
+    pub(crate) fn unlogged(&self, alarm: Alarm, now_ms: u64) -> LoggedAlarm {
+        let id = self.free_id(&alarm);
+        LoggedAlarm { id, alarm, began_ms: now_ms, ended_ms: None, is_confirmed: true }
     }
 
     /// Opens the `reported` alarms, and ends the others unless they are undecided. Returns those
@@ -126,7 +136,6 @@ impl AlarmLog {
 
 #[cfg(test)]
 mod tests {
-    use super::super::alarm::AlarmKind;
     use super::*;
 
     fn lines(changes: &[LoggedAlarm]) -> Vec<String> {

@@ -104,31 +104,66 @@ impl Context {
         alarms.collect()
     }
 
+    /// Whether the node has just started, and no majority has confirmed it yet.
+    pub(super) fn awaits_first_lease(&self) -> bool {
+        let has_lease = !self.lacks_lease();
+        let had_lease = self.monitor.has_had_lease.fetch_or(has_lease, Ordering::Relaxed);
+        !has_lease && !had_lease && self.monitor.started.elapsed() < FIRST_ATTEMPTS
+    }
+
+    fn lacks_lease(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|own| !own.handle.lease_valid())
+    }
+
     /// Whether the cause of an open alarm may remain, although it is not reported now.
     pub(super) fn is_undecided(&self, open: &LoggedAlarm) -> bool {
-        let LoggedAlarm { alarm, is_confirmed, .. } = open;
+        let alarm = &open.alarm;
         let running = self.running.load();
         let trunk = alarm.about.as_ref().and_then(|name| running.core.routing.trunk_by_name(name));
-        let is_within = |time| !is_confirmed && self.monitor.started.elapsed() < time;
-        match alarm.kind {
-            AlarmKind::Trunk => trunk.is_some_and(|trunk| {
+        let aor = alarm.part.as_deref().unwrap_or_default();
+        let registration = trunk.and_then(|trunk| trunk.registration(aor));
+        let has_written = self.cdrs.stats.written.load(Ordering::Relaxed) > 0;
+        let evidence = Evidence {
+            uptime: self.monitor.started.elapsed(),
+            is_confirmed: open.is_confirmed,
+            awaits_probes: trunk.is_some_and(|trunk| {
                 trunk.config.probe.is_some() && awaits_probes(&trunk.status())
             }),
-            AlarmKind::Registration => {
-                let aor = alarm.part.as_deref().unwrap_or_default();
-                match trunk.and_then(|trunk| trunk.registration(aor)).map(|own| own.status().state)
-                {
-                    Some(RegistrationState::Trying) => true,
-                    Some(RegistrationState::Standby) => is_within(FIRST_ATTEMPTS),
-                    Some(_) | None => false,
-                }
-            }
-            AlarmKind::Node => self.cluster.as_ref().is_some_and(|own| !own.handle.lease_valid()),
-            AlarmKind::Service => self.services.is_unproven(alarm.subject()),
-            AlarmKind::Records => {
-                let has_written = self.cdrs.stats.written.load(Ordering::Relaxed) > 0;
-                !is_confirmed && !has_written && self.cdrs.file().is_some()
-            }
+            registration: registration.map(|own| own.status().state),
+            lacks_lease: self.lacks_lease(),
+            is_service_unproven: self.services.is_unproven(alarm.subject()),
+            awaits_first_cdr: !has_written && self.cdrs.file().is_some(),
+        };
+        evidence.is_undecided(alarm.kind)
+    }
+}
+
+/// The facts about the subject of an open alarm that is no longer reported.
+#[derive(Clone, Copy, Debug, Default)]
+struct Evidence {
+    uptime: Duration,
+    /// Whether this process has reported the alarm.
+    is_confirmed: bool,
+    awaits_probes: bool,
+    registration: Option<RegistrationState>,
+    lacks_lease: bool,
+    is_service_unproven: bool,
+    awaits_first_cdr: bool,
+}
+
+impl Evidence {
+    fn is_undecided(self, kind: AlarmKind) -> bool {
+        let is_within = |time: Duration| !self.is_confirmed && self.uptime < time;
+        match kind {
+            AlarmKind::Trunk => self.awaits_probes,
+            AlarmKind::Registration => match self.registration {
+                Some(RegistrationState::Trying) => true,
+                Some(RegistrationState::Standby) => is_within(FIRST_ATTEMPTS),
+                Some(_) | None => false,
+            },
+            AlarmKind::Node => self.lacks_lease,
+            AlarmKind::Service => self.is_service_unproven,
+            AlarmKind::Records => !self.is_confirmed && self.awaits_first_cdr,
             AlarmKind::CdrCopies => is_within(FIRST_COPIES),
             AlarmKind::Billing
             | AlarmKind::Link
@@ -202,6 +237,37 @@ mod tests {
     use sbc_core::routing::Peer;
 
     use super::*;
+
+    fn undecided(evidence: Evidence) -> Vec<&'static str> {
+        let kinds = AlarmKind::ALL.iter().filter(|kind| evidence.is_undecided(**kind));
+        kinds.map(|kind| kind.name()).collect()
+    }
+
+    #[test]
+    fn an_alarm_from_before_the_start_waits_for_the_first_attempts() {
+        let standby = Some(RegistrationState::Standby);
+        let start =
+            Evidence { registration: standby, awaits_first_cdr: true, ..Evidence::default() };
+        for name in ["billing", "registration", "history", "records", "cdr-copies"] {
+            assert!(undecided(start).contains(&name), "{name}");
+        }
+        let after = |uptime| undecided(Evidence { uptime, ..start });
+        assert_eq!(after(FIRST_ATTEMPTS), ["records", "cdr-copies"]);
+        assert_eq!(after(FIRST_COPIES), ["records"]);
+        assert!(undecided(Evidence { is_confirmed: true, ..start }).is_empty());
+    }
+
+    #[test]
+    fn an_alarm_lasts_at_any_time_while_its_subject_is_not_checked() {
+        let later = Evidence { uptime: FIRST_COPIES, is_confirmed: true, ..Evidence::default() };
+        assert_eq!(undecided(Evidence { awaits_probes: true, ..later }), ["trunk"]);
+        assert_eq!(undecided(Evidence { lacks_lease: true, ..later }), ["node"]);
+        assert_eq!(undecided(Evidence { is_service_unproven: true, ..later }), ["service"]);
+        let with = |state| undecided(Evidence { registration: Some(state), ..later });
+        assert_eq!(with(RegistrationState::Trying), ["registration"]);
+        assert!(with(RegistrationState::Registered).is_empty());
+        assert!(with(RegistrationState::Withdrawn).is_empty());
+    }
 
     #[test]
     fn a_trunk_is_down_when_all_its_peers_are() {

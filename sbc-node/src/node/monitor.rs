@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Context, NodeState, resources};
 use crate::config::Config;
-use crate::health::alarm::Alarm;
+use crate::health::alarm::{Alarm, AlarmKind};
 use crate::health::load::{CallLoad, LoadSample, Meter};
 use crate::health::log::LoggedAlarm;
 use crate::health::observation::{Observation, Observed};
@@ -46,6 +46,8 @@ pub(crate) struct Monitor {
     meter: Mutex<Meter>,
     disks: Mutex<Vec<pb::DiskUse>>,
     pub(super) started: Instant,
+    /// Whether a majority has confirmed this process so far.
+    pub(super) has_had_lease: AtomicBool,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -66,6 +68,7 @@ impl Monitor {
             meter: Mutex::default(),
             disks: Mutex::default(),
             started: Instant::now(),
+            has_had_lease: AtomicBool::new(false),
         }
     }
 
@@ -114,14 +117,22 @@ impl Context {
     pub(crate) fn alarms(&self, answering: usize) -> Vec<LoggedAlarm> {
         // The lock keeps the changes in order when several tasks ask at once.
         let mut health = lock(&self.monitor.health);
-        let mut reported = self.reported_alarms(answering);
+        // Every node starts without a majority: that is shown, but logged only if it lasts.
+        let is_starting = self.awaits_first_lease() && !health.log.has_open(AlarmKind::Quorum);
+        let (unlogged, mut reported): (Vec<Alarm>, Vec<Alarm>) = self
+            .reported_alarms(answering)
+            .into_iter()
+            .partition(|alarm| is_starting && alarm.kind == AlarmKind::Quorum);
         reported.extend(health.traffic.alarms());
         let changes = health.log.update(unix_ms(), reported, |open| self.is_undecided(open));
         if !changes.is_empty() {
             self.monitor.is_unsaved.store(true, Ordering::Relaxed);
             self.report_alarms(&health.node, &changes);
         }
-        health.log.open()
+        let mut open: Vec<LoggedAlarm> =
+            unlogged.into_iter().map(|alarm| health.log.unlogged(alarm, unix_ms())).collect();
+        open.extend(health.log.open());
+        open
     }
 
     pub(crate) fn load(&self) -> pb::NodeLoad {
@@ -212,7 +223,10 @@ impl Context {
             health.traffic.observe(now_ms, &name, rules(trunk), seen);
         }
         health.traffic.retain(|name| routing.trunk_by_name(name).is_some_and(|t| t.is_enabled()));
-        health.traffic.judge(now_ms);
+        let muted = &running.config.muted_alarms;
+        health.traffic.judge(now_ms, |name, check| {
+            muted.get(name).is_some_and(|checks| checks.contains(&check))
+        });
     }
 
     fn report_alarms(&self, node: &str, changes: &[LoggedAlarm]) {

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::alarm::{Alarm, AlarmKind};
 use super::observation::{Fate, Observation};
+use crate::config::CallCheck;
 use asr::Asr;
 use latch::Latch;
 use recent::RecentCalls;
@@ -25,36 +26,13 @@ const IDLE_AFTER_MS: u64 = 300_000;
 /// The time for which a good call shows that its trunk is up.
 const UP_FOR_MS: u64 = 3_600_000;
 
-/// One way in which a trunk is judged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Check {
-    CallsTo,
-    CallsFrom,
-    Asr,
-    Mos,
-}
-
-impl Check {
-    const ALL: [Check; 4] = [Check::CallsTo, Check::CallsFrom, Check::Asr, Check::Mos];
-
-    /// Its name between nodes, and in the id of its alarm.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Check::CallsTo => "calls-to",
-            Check::CallsFrom => "calls-from",
-            Check::Asr => "asr",
-            Check::Mos => "mos",
-        }
-    }
-
-    fn alarm(self, trunk: &str, facts: &str) -> Alarm {
-        let alarm = |kind, what| Alarm::of_trunk(kind, trunk, &format!("{what}: {facts}"));
-        match self {
-            Check::CallsTo => alarm(AlarmKind::Calls, "calls to it fail").part(self.name()),
-            Check::CallsFrom => alarm(AlarmKind::Calls, "calls from it fail").part(self.name()),
-            Check::Asr => alarm(AlarmKind::Asr, "its ASR has fallen"),
-            Check::Mos => alarm(AlarmKind::Mos, "calls have bad audio from it"),
-        }
+fn alarm_of(check: CallCheck, trunk: &str, facts: &str) -> Alarm {
+    let alarm = |kind, what| Alarm::of_trunk(kind, trunk, &format!("{what}: {facts}"));
+    match check {
+        CallCheck::CallsTo => alarm(AlarmKind::Calls, "calls to it fail").part(check.name()),
+        CallCheck::CallsFrom => alarm(AlarmKind::Calls, "calls from it fail").part(check.name()),
+        CallCheck::Asr => alarm(AlarmKind::Asr, "its ASR has fallen"),
+        CallCheck::Mos => alarm(AlarmKind::Mos, "calls have bad audio from it"),
     }
 }
 
@@ -85,7 +63,7 @@ struct TrunkTraffic {
     calls_from: RecentCalls,
     asr: Asr,
     audio: RecentCalls,
-    /// In the order of [`Check::ALL`].
+    /// In the order of [`CallCheck::ALL`].
     checks: [CheckState; 4],
 }
 
@@ -117,8 +95,10 @@ impl Traffic {
     }
 
     /// Raises and ends alarms. Must be called about once a second.
-    pub(crate) fn judge(&mut self, now_ms: u64) {
-        self.0.values_mut().for_each(|trunk| trunk.judge(now_ms));
+    pub(crate) fn judge(&mut self, now_ms: u64, is_muted: impl Fn(&str, CallCheck) -> bool) {
+        for (name, trunk) in &mut self.0 {
+            trunk.judge(now_ms, |check| is_muted(name.as_str(), check));
+        }
     }
 
     /// Forgets the other trunks, with their alarms and their usual ASR.
@@ -128,25 +108,26 @@ impl Traffic {
 
     pub(crate) fn alarms(&self) -> Vec<Alarm> {
         let alarms = self.0.iter().flat_map(|(name, trunk)| {
-            let raised =
-                move |check: Check| Some(check.alarm(name, trunk.check(check).latch.raised()?));
-            Check::ALL.into_iter().filter_map(raised)
+            let raised = move |check: CallCheck| {
+                Some(alarm_of(check, name, trunk.check(check).latch.raised()?))
+            };
+            CallCheck::ALL.into_iter().filter_map(raised)
         });
         alarms.collect()
     }
 
     pub(crate) fn condition(&self, now_ms: u64, trunk: &str) -> Condition {
         let Some(trunk) = self.0.get(trunk) else { return Condition::Unknown };
-        let directions = [Check::CallsTo, Check::CallsFrom];
+        let directions = [CallCheck::CallsTo, CallCheck::CallsFrom];
         if directions.iter().any(|check| trunk.check(*check).latch.raised().is_some()) {
             return Condition::Failing;
         }
         // Calls from a trunk do not show that calls to it arrive, so they count only without those.
         let is_recent = |check| trunk.check(check).has_call_within(now_ms, UP_FOR_MS);
-        let is_working = if is_recent(Check::CallsTo) {
+        let is_working = if is_recent(CallCheck::CallsTo) {
             trunk.calls_to.is_mostly_good()
         } else {
-            is_recent(Check::CallsFrom) && trunk.calls_from.is_mostly_good()
+            is_recent(CallCheck::CallsFrom) && trunk.calls_from.is_mostly_good()
         };
         if is_working { Condition::Working } else { Condition::Unknown }
     }
@@ -156,21 +137,21 @@ impl Traffic {
     }
 
     /// The checks that the trunk passes by recent calls of this node.
-    pub(crate) fn passed(&self, now_ms: u64, trunk: &str) -> Vec<Check> {
+    pub(crate) fn passed(&self, now_ms: u64, trunk: &str) -> Vec<CallCheck> {
         let Some(trunk) = self.0.get(trunk) else { return Vec::new() };
-        Check::ALL.into_iter().filter(|check| trunk.passes(now_ms, *check)).collect()
+        CallCheck::ALL.into_iter().filter(|check| trunk.passes(now_ms, *check)).collect()
     }
 
     /// Whether an alarm waits for calls that no longer come to this node.
     pub(crate) fn has_idle_alarm(&self, now_ms: u64) -> bool {
         let mut trunks = self.0.values();
-        trunks.any(|trunk| Check::ALL.iter().any(|check| trunk.has_idle_alarm(now_ms, *check)))
+        trunks.any(|trunk| CallCheck::ALL.iter().any(|check| trunk.has_idle_alarm(now_ms, *check)))
     }
 
     /// Ends the idle alarms of a trunk whose checks, given by name, it passes on another node.
     pub(crate) fn passed_elsewhere(&mut self, now_ms: u64, trunk: &str, passed: &[String]) {
         let Some(trunk) = self.0.get_mut(trunk) else { return };
-        for check in Check::ALL {
+        for check in CallCheck::ALL {
             if trunk.has_idle_alarm(now_ms, check) && passed.iter().any(|name| name == check.name())
             {
                 trunk.end(now_ms, check);
@@ -180,11 +161,11 @@ impl Traffic {
 }
 
 impl TrunkTraffic {
-    fn check(&self, check: Check) -> &CheckState {
+    fn check(&self, check: CallCheck) -> &CheckState {
         &self.checks[check as usize]
     }
 
-    fn check_mut(&mut self, check: Check) -> &mut CheckState {
+    fn check_mut(&mut self, check: CallCheck) -> &mut CheckState {
         &mut self.checks[check as usize]
     }
 
@@ -196,70 +177,75 @@ impl TrunkTraffic {
             Observation::CallFrom(Fate::Doubtful(_)) if rules.is_public => return,
             Observation::CallFrom(fate) => {
                 mark(&mut self.calls_from, fate);
-                Check::CallsFrom
+                CallCheck::CallsFrom
             }
             Observation::CallTo(fate) => {
                 if fate != Fate::Passed {
                     self.asr.add(now_ms, fate == Fate::Answered);
-                    self.check_mut(Check::Asr).last_call_ms = now_ms;
+                    self.check_mut(CallCheck::Asr).last_call_ms = now_ms;
                 }
                 mark(&mut self.calls_to, fate);
-                Check::CallsTo
+                CallCheck::CallsTo
             }
             Observation::Audio(mos) if mos < rules.min_mos => {
                 let (mos, limit) = (mos.value(), rules.min_mos.value());
                 self.audio.bad(format!("MOS {mos:.2}, below {limit:.2}"));
-                Check::Mos
+                CallCheck::Mos
             }
             Observation::Audio(_) => {
                 self.audio.good();
-                Check::Mos
+                CallCheck::Mos
             }
         };
         self.check_mut(check).last_call_ms = now_ms;
     }
 
-    fn judge(&mut self, now_ms: u64) {
-        for check in Check::ALL {
+    fn judge(&mut self, now_ms: u64, is_muted: impl Fn(CallCheck) -> bool) {
+        for check in CallCheck::ALL {
             let verdict = match check {
-                Check::CallsTo => self.calls_to.verdict(),
-                Check::CallsFrom => self.calls_from.verdict(),
-                Check::Mos => self.audio.verdict(),
-                Check::Asr => {
+                CallCheck::CallsTo => self.calls_to.verdict(),
+                CallCheck::CallsFrom => self.calls_from.verdict(),
+                CallCheck::Mos => self.audio.verdict(),
+                CallCheck::Asr => {
                     // Failing calls have an alarm of their own, and must not become usual.
-                    if self.check(Check::CallsTo).latch.is_troubled() {
+                    if self.check(CallCheck::CallsTo).latch.is_troubled() {
                         self.asr.drop_batch();
                     }
                     let is_raised = self.check(check).latch.raised().is_some();
                     self.asr.verdict(now_ms, is_raised)
                 }
             };
-            self.check_mut(check).latch.follow(now_ms, verdict);
+            let latch = &mut self.check_mut(check).latch;
+            if is_muted(check) {
+                *latch = Latch::default();
+            } else {
+                latch.follow(now_ms, verdict);
+            }
         }
     }
 
-    fn passes(&self, now_ms: u64, check: Check) -> bool {
+    fn passes(&self, now_ms: u64, check: CallCheck) -> bool {
         let is_good = match check {
-            Check::CallsTo => self.calls_to.is_good(),
-            Check::CallsFrom => self.calls_from.is_good(),
-            Check::Asr => self.asr.is_good(),
-            Check::Mos => self.audio.is_good(),
+            CallCheck::CallsTo => self.calls_to.is_good(),
+            CallCheck::CallsFrom => self.calls_from.is_good(),
+            CallCheck::Asr => self.asr.is_good(),
+            CallCheck::Mos => self.audio.is_good(),
         };
         let state = self.check(check);
         is_good && !state.latch.is_troubled() && state.has_call_within(now_ms, IDLE_AFTER_MS)
     }
 
-    fn has_idle_alarm(&self, now_ms: u64, check: Check) -> bool {
+    fn has_idle_alarm(&self, now_ms: u64, check: CallCheck) -> bool {
         let state = self.check(check);
         state.latch.raised().is_some() && !state.has_call_within(now_ms, IDLE_AFTER_MS)
     }
 
-    fn end(&mut self, now_ms: u64, check: Check) {
+    fn end(&mut self, now_ms: u64, check: CallCheck) {
         match check {
-            Check::CallsTo => self.calls_to = RecentCalls::default(),
-            Check::CallsFrom => self.calls_from = RecentCalls::default(),
-            Check::Asr => self.asr.reset(),
-            Check::Mos => self.audio = RecentCalls::default(),
+            CallCheck::CallsTo => self.calls_to = RecentCalls::default(),
+            CallCheck::CallsFrom => self.calls_from = RecentCalls::default(),
+            CallCheck::Asr => self.asr.reset(),
+            CallCheck::Mos => self.audio = RecentCalls::default(),
         }
         self.check_mut(check).latch.end(now_ms);
     }

@@ -28,12 +28,13 @@ struct Bench {
     random: StdRng,
     raised: Vec<AlarmKind>,
     open: Vec<AlarmKind>,
+    muted: Vec<CallCheck>,
 }
 
 impl Bench {
     fn new(seed: u64) -> Bench {
-        let (traffic, raised, open) = Default::default();
-        Bench { traffic, now_ms: 1 << 40, random: StdRng::seed_from_u64(seed), raised, open }
+        let (traffic, raised, open, muted) = Default::default();
+        Bench { traffic, now_ms: 1 << 40, random: StdRng::seed_from_u64(seed), raised, open, muted }
     }
 
     fn see(&mut self, calls: usize, seen: &Observation) {
@@ -56,7 +57,7 @@ impl Bench {
                 self.see(1, &Observation::CallTo(fate));
             }
             self.now_ms += 1_000;
-            self.traffic.judge(self.now_ms);
+            self.traffic.judge(self.now_ms, |_, check| self.muted.contains(&check));
             let open: Vec<_> = self.traffic.alarms().iter().map(|alarm| alarm.kind).collect();
             self.raised.extend(open.iter().filter(|kind| !self.open.contains(kind)));
             self.open = open;
@@ -129,6 +130,19 @@ fn the_usual_asr_does_not_learn_a_long_fall() {
         bench.run(HOUR, rate, usual);
         assert_eq!((&bench.open[..], &bench.raised[..]), (&[][..], &[AlarmKind::Asr][..]));
     }
+}
+
+#[test]
+fn a_trunk_whose_failing_calls_are_muted_is_judged_by_its_asr() {
+    let wholesale = Mix(30, 70, 0);
+    let mut bench = Bench::new(1);
+    bench.run(MINUTE, 2.0, BROKEN);
+    assert_eq!(bench.open, [AlarmKind::Calls]);
+    bench.muted.push(CallCheck::CallsTo);
+    bench.run(30 * MINUTE, 2.0, wholesale);
+    assert_eq!(bench.open, []);
+    bench.run(15 * MINUTE, 2.0, BROKEN);
+    assert_eq!(bench.open, [AlarmKind::Asr]);
 }
 
 #[test]
