@@ -12,8 +12,10 @@ use sbc_record::CallRecord;
 const PUBLIC_DIGITS_MIN: usize = 6;
 /// A number without `+` or `00` may begin with a country code if it has this many digits.
 const BARE_INTERNATIONAL_DIGITS_MIN: usize = 11;
-/// An international number of this length is recognized behind any prefix of a carrier.
+/// An international number of this length is recognized behind a prefix of a carrier.
 const PREFIXED_DIGITS_MIN: usize = 10;
+/// A shorter prefix may be a country code or an area code: 49 15125550123 is not +1 512 555 0123.
+const CARRIER_PREFIX_DIGITS_MIN: usize = 4;
 const TYPED_BYTES_MAX: usize = 200;
 /// The country codes of two digits (ITU-T E.164). 1 and 7 have one, and all others three.
 const TWO_DIGIT_CODES: &str = "20 27 30 31 32 33 34 36 39 40 41 43 44 45 46 47 48 49 51 52 53 54 55 \
@@ -113,9 +115,13 @@ impl Public {
         if dialled.form == Form::International {
             return false;
         }
+        // `11` is the 011 of North America without its zero.
+        let is_prefix = |prefix: &str| {
+            prefix.len() >= CARRIER_PREFIX_DIGITS_MIN || prefix == "11" || prefix.ends_with("00")
+        };
         let is_prefixed = self.form == Form::International
             && self.digits.len() >= PREFIXED_DIGITS_MIN
-            && dialled.digits.ends_with(&self.digits);
+            && dialled.digits.strip_suffix(self.digits.as_str()).is_some_and(is_prefix);
         is_prefixed || self.national() == Some(dialled.digits.as_str())
     }
 }
@@ -134,7 +140,10 @@ impl std::str::FromStr for PersonalNumber {
             return Err(NotANumber);
         }
         let (user, domain) = split(typed.trim());
-        if let Some(public) = Public::parse(&user) {
+        // Another domain may have a user with the same digits, however many they are.
+        if let Some(public) = Public::parse(&user)
+            && (domain.is_none() || public.form == Form::International)
+        {
             return Ok(PersonalNumber(Kind::Public(public)));
         }
         let is_word = user.chars().all(|c| c.is_alphanumeric() || "+-._".contains(c));
@@ -248,6 +257,9 @@ mod tests {
             assert!(!number("+49301234567").is(other), "{other}");
         }
         assert!(!number("030 1234567").is("+301234567"));
+        for other in ["4915125550123", "8615125550123", "015125550123"] {
+            assert!(!number("+1 512 555 0123").is(other), "{other}");
+        }
         assert!(
             !number("100020").is("sip:10.0.0.20") && !number("100020").is_in_text("(10.0.0.20)")
         );
@@ -259,6 +271,8 @@ mod tests {
         assert!(number("Jürgen").is("sip:j%C3%BCrgen@a.example") && !number("ali").is("alice"));
         assert!(number("201@a.example").is("sip:201@A.example:5060;transport=tcp"));
         assert!(!number("201@a.example").is("201@b.example") && !number("201@a.example").is("201"));
+        let long = number("100020@a.example");
+        assert!(long.is("sip:100020@a.example") && !long.is("sip:100020@b.example"));
         for typed in ["", " ", "+", "*", "%", "Erika Muster", "Anonymous", "@example.net"] {
             assert!(typed.parse::<PersonalNumber>().is_err(), "{typed:?}");
         }

@@ -13,6 +13,8 @@ use crate::{Error, PersonalNumber, term};
 
 /// Takes the place of the parts of an audit entry that may have the number.
 const ERASED: &str = "(erased)";
+/// The parts of an audited action that name nobody: `POST `, `v1` and `users`.
+const FIXED_SEGMENTS: usize = 3;
 
 /// An erasure under way. Give it to [`Writer::erase`] until it [is done](Erasure::is_done).
 pub struct Erasure {
@@ -178,8 +180,8 @@ impl Rows {
 fn without_number(number: &PersonalNumber, entry: pb::AuditEntry) -> Option<pb::AuditEntry> {
     // A subject is like `from=201 to=0301234567`, and an action may be `POST /v1/users/201`.
     let mut values = entry.subject.split(' ').filter_map(|word| word.split_once('='));
-    let is_named = values.any(|(_, value)| number.is(value))
-        || entry.action.split('/').skip(1).any(|segment| number.is(segment))
+    let is_named = values.any(|(field, value)| names_a_party(field) && number.is(value))
+        || entry.action.split('/').skip(FIXED_SEGMENTS).any(|segment| number.is(segment))
         || number.is_in_text(&entry.subject)
         || number.is_in_text(&entry.error);
     if !is_named {
@@ -189,4 +191,27 @@ fn without_number(number: &PersonalNumber, entry: pb::AuditEntry) -> Option<pb::
     let action = segments.collect::<Vec<_>>().join("/");
     let error = if entry.error.is_empty() { String::new() } else { ERASED.to_owned() };
     Some(pb::AuditEntry { action, subject: ERASED.to_owned(), error, ..entry })
+}
+
+/// Whether a field of an audit entry's subject may be a person. `ring_s=20` is not the extension 20.
+fn names_a_party(field: &str) -> bool {
+    matches!(field, "name" | "user" | "aor" | "from" | "to") || field.starts_with("forward")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_audit_entry_keeps_its_subject_unless_the_number_is_a_party() {
+        let is_erased = |number: &str, action: &str, subject: &str| {
+            let (action, subject) = (action.to_owned(), subject.to_owned());
+            let entry = pb::AuditEntry { action, subject, ..Default::default() };
+            without_number(&number.parse().unwrap(), entry).is_some()
+        };
+        assert!(is_erased("20", "users.set", "name=ada forward_busy=20"));
+        assert!(is_erased("20", "POST /v1/users/20", ""));
+        assert!(!is_erased("20", "users.set", "name=ada ring_s=20"));
+        assert!(!is_erased("users", "POST /v1/users/20", ""));
+    }
 }
