@@ -71,8 +71,10 @@ pub(super) enum CdrFormat {
     /// One whole CDR a line.
     #[value(alias = "jsonl")]
     Json,
-    /// The fields for billing, under a line with their names.
+    /// The fields for billing, for a spreadsheet: an apostrophe guards formulas and numbers.
     Csv,
+    /// The same fields without apostrophes, for programs. Not safe in a spreadsheet.
+    PlainCsv,
 }
 
 pub(super) async fn run(channel: Channel, Cdr::Export { since, until, format }: Cdr) -> Done {
@@ -81,7 +83,7 @@ pub(super) async fn run(channel: Channel, Cdr::Export { since, until, format }: 
     let request = pb::ExportCdrsRequest { since_ms: since.unwrap_or(0), until_ms };
     let mut replies =
         client!(CdrsClient, channel).export(request).await.map_err(failure)?.into_inner();
-    if format == CdrFormat::Csv {
+    if format != CdrFormat::Json {
         terminal::document(&sheet::lines([COLUMNS.map(Cell::text)]));
     }
     let mut gaps = Vec::new();
@@ -93,8 +95,9 @@ pub(super) async fn run(channel: Channel, Cdr::Export { since, until, format }: 
         match format {
             CdrFormat::Json if reply.records.is_empty() => {}
             CdrFormat::Json => terminal::json(&reply.records.join("\n")),
-            CdrFormat::Csv => {
-                let rows: Result<Vec<_>, _> = reply.records.iter().map(|line| row(line)).collect();
+            CdrFormat::Csv | CdrFormat::PlainCsv => {
+                let rows: Result<Vec<_>, _> =
+                    reply.records.iter().map(|line| row(line, format)).collect();
                 terminal::document(&sheet::lines(rows?));
             }
         }
@@ -110,14 +113,16 @@ fn failure(status: tonic::Status) -> Failure {
     status.into()
 }
 
-fn row(line: &str) -> Result<[Cell; COLUMNS.len()], Failure> {
+fn row(line: &str, format: CdrFormat) -> Result<[Cell; COLUMNS.len()], Failure> {
     let record: Value = serde_json::from_str(line).map_err(refused)?;
-    Ok(COLUMNS.map(|column| cell(column.split('.').fold(&record, |value, key| &value[key]))))
+    Ok(COLUMNS
+        .map(|column| cell(column.split('.').fold(&record, |value, key| &value[key]), format)))
 }
 
-fn cell(value: &Value) -> Cell {
+fn cell(value: &Value, format: CdrFormat) -> Cell {
     match value {
         Value::Null => Cell::default(),
+        Value::String(text) if format == CdrFormat::PlainCsv => Cell::plain(text),
         Value::String(text) => Cell::text(text),
         Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
             Cell::json(&value.to_string())
@@ -138,8 +143,17 @@ mod tests {
     #[test]
     fn a_row_has_the_fields_of_its_columns() {
         let record = json!({"call": "c1", "node": "a,\"b\"", "a": {"trunk": "pbx"}, "b": null});
-        let line = sheet::lines([row(&record.to_string()).unwrap()]);
+        let line = sheet::lines([row(&record.to_string(), CdrFormat::Csv).unwrap()]);
         let wanted = format!("c1,\"a,\"\"b\"\"\"{}pbx{}\n", ",".repeat(18), ",".repeat(13));
         assert_eq!(line, wanted);
+    }
+
+    #[test]
+    fn programs_get_numbers_unchanged() {
+        for number in ["+4930123", "030123", "493012345678"] {
+            let value = json!(number);
+            assert_eq!(sheet::lines([[cell(&value, CdrFormat::PlainCsv)]]), format!("{number}\n"));
+            assert_eq!(sheet::lines([[cell(&value, CdrFormat::Csv)]]), format!("'{number}\n"));
+        }
     }
 }

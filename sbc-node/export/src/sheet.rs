@@ -7,7 +7,7 @@ pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// A spreadsheet shows a longer number as `4.93012E+11`.
 const PLAIN_DIGITS_MAX: usize = 11;
 
-/// The text of a cell, which no spreadsheet runs or changes.
+/// The text of a cell. No spreadsheet runs or changes it, unless it is [plain](Cell::plain).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cell(String);
 
@@ -25,6 +25,11 @@ impl Cell {
             }
         });
         Cell(parts.collect::<Vec<_>>().join(";"))
+    }
+
+    /// A text on one line without an added apostrophe, for a file that only programs read.
+    pub fn plain(text: &str) -> Cell {
+        Cell(printable::line(text).into_owned())
     }
 
     /// A quantity, with which a spreadsheet may calculate.
