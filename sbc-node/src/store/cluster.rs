@@ -381,12 +381,14 @@ impl Store for ClusterStore {
     }
 
     fn forward(&self, wanted: &MessageOwner, flow: &Flow, data: &Bytes) -> Forwarding {
+        // The tables may be behind: another node may have the call, or its record may still come. The
+        // sender repeats its message to the next holder of the address.
+        if self.must_leave_to_holder(flow) {
+            return Forwarding::Forwarded;
+        }
         match wanted {
             MessageOwner::Dialog(call_id) => match self.find(call_id, data) {
                 DialogLocation::There(owner) => self.pass_on(owner, flow, data),
-                // Without a lease the tables may be behind, and another node may restore the same record.
-                // The sender repeats its request to the next holder of the address.
-                DialogLocation::Ours(_) if self.must_leave_to_holder(flow) => Forwarding::Forwarded,
                 // This node owns the call but has not adopted it yet: adopt it now.
                 DialogLocation::Ours(row) => {
                     let mode = match self.mode {
@@ -404,9 +406,6 @@ impl Store for ClusterStore {
             },
             MessageOwner::Node(number) => {
                 match moved_call::owner(&self.handle, &self.delivery, data) {
-                    Some(CallOwner::Here(_)) if self.must_leave_to_holder(flow) => {
-                        return Forwarding::Forwarded;
-                    }
                     Some(CallOwner::Here(adopt)) => return Forwarding::Local(Some(adopt)),
                     Some(CallOwner::Other(owner)) => return self.pass_on(owner, flow, data),
                     None => {}
