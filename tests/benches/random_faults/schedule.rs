@@ -85,7 +85,8 @@ impl<'a> Schedule<'a> {
             Fault::Sigstop => three.node(node).proc.signal(Signal::SIGSTOP),
             Fault::CutOff => three.cut(node, "to-swc"),
             Fault::Deaf => three.lose(node, "to-swc", ""),
-            Fault::Drain => three.node(node).order("node drain --wait --timeout 20"),
+            // A call that has ended stays for up to 32 s, until its BYE has a response.
+            Fault::Drain => three.node(node).order("node drain --wait --timeout 45"),
             Fault::BecomesLeader => three.lead(node),
         }
         std::thread::sleep(lasts);

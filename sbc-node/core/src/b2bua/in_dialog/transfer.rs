@@ -308,7 +308,11 @@ impl Call {
 
     /// Ends the transferor's leg, and with it this call. Returns the transferee's leg, whose peer
     /// is sent nothing, and the last record of this call if it needs one.
-    fn hand_over(&mut self, cx: &mut Cx<'_>) -> Option<(Moving, Option<Record>)> {
+    fn hand_over(
+        &mut self,
+        cx: &mut Cx<'_>,
+        target_answered_ms: Option<u64>,
+    ) -> Option<(Moving, Option<Record>)> {
         if !matches!(self.phase, Phase::Up(_)) {
             return None;
         }
@@ -319,6 +323,8 @@ impl Call {
         identity.private = self.is_private(transferee);
         let moving =
             Moving { leg, identity, media, recording: self.recordings.hand_over(cx, transferee) };
+        // The target's trunk bills from its answer, however long the hand-over has waited.
+        self.facts.hung_up_ms = target_answered_ms;
         let record = if commit::is_needed(self, cx) {
             self.phase.transfer_mut()?.target = TransferTarget::Unconfirmed;
             last_record::make(self, cx, transferee, true)
@@ -338,8 +344,6 @@ impl Call {
     /// Connects the leg that another call has handed over with the target that has answered.
     fn connect(&mut self, cx: &mut Cx<'_>, moving: Moving) {
         let Moving { leg, identity, media, recording } = moving;
-        // The CDR of the other call has the time until now.
-        self.facts.answered_ms = Some(cx.unix_ms());
         cx.env.tags.remove(&self.a.dialog.local_tag);
         self.take_transferee(cx, leg, media);
         let dialog = DialogRef { call: self.key, side: Side::A, fork: 0 };
@@ -387,8 +391,9 @@ impl Calls {
             }
             Step::HandOver { by, call } => {
                 self.with(cx, call, |call, cx| call.accept_target(cx));
+                let answered_ms = self.get(call).and_then(|call| call.facts.answered_ms);
                 let mut handed = None;
-                self.with(cx, by, |call, cx| handed = call.hand_over(cx));
+                self.with(cx, by, |call, cx| handed = call.hand_over(cx, answered_ms));
                 let (moving, record) = handed.unzip();
                 self.with(cx, call, |call, cx| match moving {
                     Some(moving) => call.connect(cx, moving),

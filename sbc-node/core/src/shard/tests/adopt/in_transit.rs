@@ -96,10 +96,14 @@ fn the_target_of_a_transfer_gets_its_ack_when_the_address_is_back() {
     w.answer(Who::B, &invite, 200, "target", &sdp(SDP_B));
     group_is(&mut w, GroupChange::Lost);
     end_commit(&mut w, true);
+    let answered_ms = w.records.last().unwrap().written_ms.unwrap();
+    w.ms(2_000);
     w.nothing(Who::B);
     group_is(&mut w, GroupChange::Held);
     end_commit(&mut w, true);
     w.expect(Who::B, "ACK");
+    assert_eq!(w.cdrs[0].ended_ms, answered_ms);
+    assert!(w.records.iter().any(|record| record.answered_ms == answered_ms));
 }
 
 #[test]
