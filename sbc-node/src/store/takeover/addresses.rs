@@ -255,6 +255,17 @@ impl Addresses {
         self.pending.is_none() && !self.is_taking()
     }
 
+    /// Whether an address is taken, or the lease's confirmation allows that in this step.
+    pub(super) fn is_ready(&self, step: &Step<'_, impl Host>, ip: IpAddr) -> bool {
+        let is_fresh = step.facts.lease_age.is_some_and(|age| age <= self.lifetime.fresh);
+        let is_round_due = match self.round {
+            Round::Unneeded => is_fresh,
+            Round::Due { since } => is_fresh || step.now >= since + LATE,
+            Round::Running { .. } => true,
+        };
+        is_round_due || self.all.iter().any(|a| a.placed.address == ip && a.is_taken())
+    }
+
     /// Whether an address is not on its device, and no order could put it there.
     pub(super) fn is_off(&self, now: Instant, ip: IpAddr) -> bool {
         let is_coming = matches!(&self.pending, Some(DeviceOrder::Take(p)) if p.address == ip);

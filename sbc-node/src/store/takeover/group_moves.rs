@@ -159,6 +159,10 @@ impl GroupMoves {
         self.step.is_some()
     }
 
+    pub(super) fn is_vacant(&self, group: u32) -> bool {
+        matches!(self.places.get(&group), Some(Place::Vacant { .. }))
+    }
+
     /// Whether no call needs the addresses of a group on this node any more.
     pub(super) fn may_release(&self, group: u32) -> bool {
         !matches!(self.places.get(&group), Some(Place::Here | Place::Leaving))

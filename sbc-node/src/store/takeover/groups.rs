@@ -10,6 +10,7 @@ use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command, GroupChange};
 use sbc_edge::transport::tcp::AddressLoss;
 
+use super::addresses::Addresses;
 use super::contract::{Host, Output, Settings};
 use super::drain::Holding;
 use super::group_moves::{GroupMoves, Order, PATIENCE, Tenure};
@@ -47,9 +48,24 @@ impl Groups {
         }
     }
 
-    pub(super) fn step(&mut self, step: &mut Step<'_, impl Host>, holding: Holding) {
-        let tenure =
-            |(group, addresses): (&u32, &Vec<_>)| (*group, tenure(step, holding, addresses));
+    pub(super) fn step(
+        &mut self,
+        step: &mut Step<'_, impl Host>,
+        holding: Holding,
+        devices: &Addresses,
+    ) {
+        let is_missing = |ip: &IpAddr| {
+            let row = step.facts.addresses.get(ip);
+            row.is_some_and(|row| row.is_held_by(step.id)) && !devices.is_ready(step, *ip)
+        };
+        let tenure = |(group, addresses): (&u32, &Vec<IpAddr>)| {
+            // The shards send what they have withheld when a group is back, and no ACK is repeated.
+            let is_returning = self.moves.is_vacant(*group) && addresses.iter().any(is_missing);
+            match tenure(step, holding, addresses) {
+                Tenure::Held if is_returning => (*group, Tenure::Vacant),
+                tenure => (*group, tenure),
+            }
+        };
         let tenures = self.groups.iter().map(tenure).collect();
         // Without a link, no exchange that is under way can end.
         let patience = if step.status.is_link_lost { Duration::ZERO } else { PATIENCE };

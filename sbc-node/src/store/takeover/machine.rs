@@ -297,7 +297,7 @@ impl Parts {
     /// Informs the shards of their address groups, and then changes the devices.
     fn follow_addresses(&mut self, step: &mut Step<'_, impl Host>) {
         let mut holding = self.drain.holding(step);
-        self.groups.step(step, holding);
+        self.groups.step(step, holding, &self.addresses);
         if holding == Holding::HandingOver && self.groups.may_release_all() {
             self.drain.release();
             holding = Holding::HandedOver;

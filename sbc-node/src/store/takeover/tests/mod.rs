@@ -9,7 +9,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use sbc_cluster::{Command, Event, NodeId, NodeState, Table};
 use sbc_core::call_id::CallId;
-use sbc_core::contract::Command as CoreCommand;
+use sbc_core::contract::{Command as CoreCommand, GroupChange};
 
 use self::world::{List, World, ip};
 use super::{AddressProblem, Input};
@@ -84,6 +84,21 @@ fn a_regained_quorum_reopens_no_node_that_drains_or_stops() {
         assert_eq!(w.node(1).is_draining, drains || is_closed);
         assert_eq!(w.holder(1), Some(1));
     }
+}
+
+#[test]
+fn the_shards_get_a_group_back_only_when_its_address_can_be_taken() {
+    let mut w = World::new(&[ONE]);
+    let held = CoreCommand::Group { group: 1, change: GroupChange::Held };
+    w.node(1).commands.clear();
+    w.node(1).confirmed_at -= Duration::from_millis(200);
+    w.give(1, Input::Event(Event::QuorumLost));
+    w.give(1, Input::Event(Event::QuorumRegained));
+    assert_eq!(w.holder(1), None);
+    assert!(!w.node(1).commands.contains(&held));
+    w.run_ms(100);
+    assert_eq!(w.holder(1), Some(1));
+    assert!(w.node(1).commands.contains(&held));
 }
 
 #[test]

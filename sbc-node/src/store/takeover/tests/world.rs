@@ -34,7 +34,7 @@ pub(super) type List = &'static [(u8, u32)];
 pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) machine: Takeover,
-    confirmed_at: Instant,
+    pub(super) confirmed_at: Instant,
     /// It gets no lease, and its proposals time out.
     pub(super) is_cut_off: bool,
     /// Its process does not run.
