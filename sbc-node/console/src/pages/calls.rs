@@ -19,6 +19,8 @@ pub(super) const LIVE_MAX: u32 = 200;
 
 #[derive(Default)]
 pub(super) struct LiveCalls {
+    /// At least one node has answered.
+    pub(super) is_known: bool,
     /// With their node, the latest first.
     pub(super) calls: Vec<(String, pb::CallSummary)>,
     /// All calls, whatever the filter.
@@ -32,6 +34,7 @@ pub(super) async fn live(ask: &Ask, filter: &str) -> LiveCalls {
     let request = pb::ListCallsRequest { limit: LIVE_MAX, filter: filter.to_owned() };
     let mut live = LiveCalls::default();
     for (node, reply) in ask.each(rpc!(CallsClient.list(request))).await {
+        live.is_known = true;
         live.total += reply.total;
         live.is_cut |= reply.calls.len() >= LIVE_MAX as usize;
         live.calls.extend(reply.calls.into_iter().map(|call| (node.to_owned(), call)));

@@ -34,11 +34,15 @@ pub(crate) struct Filter {
 pub(crate) async fn show(visit: Visitor, Query(query): Query<Filter>) -> Response {
     let filter = query.filter.trim();
     let live = calls::live(&visit.ask, &calls::significant(filter)).await;
-    let mut summary = format!("{} in progress", words::several(live.total, "call"));
+    let mut summary = match live.is_known {
+        true => format!("{} in progress", words::several(live.total, "call")),
+        false => "The calls in progress are not known".to_owned(),
+    };
     if live.is_cut {
         summary += &format!("; at most {} of each node are shown", calls::LIVE_MAX);
     }
     let calls = calls::live_table(&visit, &live.calls);
+    let calls = if live.is_known { calls } else { calls.unknown() };
     let frame = visit.frame("/calls", "Live calls");
     respond(StatusCode::OK, &Page { frame, filter, summary, calls })
 }

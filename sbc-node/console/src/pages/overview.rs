@@ -26,6 +26,8 @@ use crate::visit::{Frame, Visitor};
 const FAILED_CALLS_MAX: u32 = 200;
 const CAUSES_SHOWN: usize = 5;
 const TROUBLES_SHOWN: usize = 6;
+/// An hour is not good if this many of its calls went wrong, and they are a quarter of all.
+const POOR_CALLS_MIN: u64 = 10;
 
 #[derive(Template)]
 #[template(path = "overview.html")]
@@ -68,7 +70,7 @@ pub(crate) async fn show(visit: Visitor) -> Response {
         figures.forget(1..4);
     }
     let page = Page {
-        troubles: troubles(ask, &period, &members, &alarms, &trunks),
+        troubles: troubles(ask, (&period, &totals::total(&curve)), &members, &alarms, &trunks),
         figures,
         charts: charts(&period, &points),
         causes: failed.map_or(causes(&period, &[]).unknown(), |own| causes(&period, &own.calls)),
@@ -94,7 +96,7 @@ fn charts(hour: &Period, points: &[pb::CurvePoint]) -> [Chart; 3] {
 /// The worst first.
 fn troubles(
     ask: &Ask,
-    period: &Period,
+    (period, total): (&Period, &pb::CallSums),
     members: &Members<'_>,
     alarms: &[pb::AlarmEntry],
     trunks: &BTreeMap<String, Trunk<'_>>,
@@ -122,9 +124,27 @@ fn troubles(
         notes.push(Note::new(Tone::Plain, format!("And {more} more.")).advice(see + "."));
     }
     if notes.is_empty() {
+        notes.extend(poor_calls(period, total));
+    }
+    if notes.is_empty() {
         notes.push(all_clear(ask, members));
     }
     notes
+}
+
+/// Notes about an hour with many failed or bad calls. Alarms look at one trunk and a few minutes, so
+/// they miss trouble that is spread thinly or has just ended.
+fn poor_calls(period: &Period, total: &pb::CallSums) -> impl Iterator<Item = Note> {
+    let kinds = [
+        (totals::failed(total), total.attempts, "failed", period.search(&[("outcome", "failed")])),
+        (total.bad_scores, total.scores, "had bad audio", "/quality".to_owned()),
+    ];
+    let many = kinds.into_iter().filter(|(part, all, ..)| *part >= POOR_CALLS_MIN.max(all / 4));
+    many.map(|(part, all, what, address)| {
+        let (part, all) = (words::count(part), words::count(all));
+        Note::new(Tone::Warn, format!("{part} of {all} calls {what} in the last hour."))
+            .advice(text("No alarm is active. See ") + link(address, "these calls") + ".")
+    })
 }
 
 /// The state of a node that is down has a note of its own.

@@ -37,6 +37,29 @@ async fn the_worst_alarm_comes_first_and_once_although_its_figures_differ() {
 }
 
 #[tokio::test]
+async fn the_overview_is_not_green_after_many_poor_calls_without_an_alarm() {
+    let site = Site::start().await;
+    let mut browser = site.signed_in(Role::View).await;
+    site.node(0).on("History/Alarms", |_: pb::AlarmsRequest| Ok(pb::AlarmsReply::default()));
+    site.node(0).on("History/Curves", |request: pb::CurvesRequest| {
+        let sums = pb::CallSums {
+            attempts: 48,
+            effective: 26,
+            scores: 25,
+            bad_scores: 12,
+            ..Default::default()
+        };
+        let at_ms = request.to_ms - request.step_ms;
+        let points = vec![pb::CurvePoint { at_ms, trunk: request.trunk, sums: Some(sums) }];
+        Ok(pb::CurvesReply { points, ..Default::default() })
+    });
+    let page = browser.get("/").await;
+    page.says(200, "22 of 48 calls failed in the last hour.");
+    page.says(200, "12 of 25 calls had bad audio in the last hour.");
+    assert!(!page.text().contains("Nothing needs a hand"));
+}
+
+#[tokio::test]
 async fn the_overview_is_not_green_when_it_may_have_missed_something() {
     let site = Site::start().await;
     let mut browser = site.signed_in(Role::View).await;

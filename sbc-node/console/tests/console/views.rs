@@ -167,9 +167,13 @@ async fn no_page_is_empty_when_nothing_answers() {
     for (path, _) in VIEWS {
         let text = browser.get(path).await.text();
         assert!(text.contains("does not answer this question yet"), "{path}: {text}");
-        for claim in
-            ["Nothing needs a hand", "No call in the history", "No call failed", "Failed 0"]
-        {
+        for claim in [
+            "Nothing needs a hand",
+            "No call in the history",
+            "No call failed",
+            "Failed 0",
+            "0 calls in progress",
+        ] {
             assert!(!text.contains(claim), "{path}: {text}");
         }
     }
