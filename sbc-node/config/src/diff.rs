@@ -249,6 +249,12 @@ fn items(
         let before = olds.get(name.as_str()).map(|item| item.1);
         values(before, Some(*table), path, &format!("{place} {name}"), changes);
     }
+    let old_order = old.iter().map(|item| item.0.as_str()).filter(|n| news.contains_key(*n));
+    let new_order = new.iter().map(|item| item.0.as_str()).filter(|n| olds.contains_key(*n));
+    if path == "route" && !old_order.eq(new_order) {
+        let what = "order changed".to_owned();
+        changes.push(Change { place: place.to_owned(), what, restart: false });
+    }
 }
 
 /// The tables of a list, each with its name or its place.

@@ -496,6 +496,17 @@ fn problems_of_countries_zones_and_limits_have_their_line() {
 }
 
 #[test]
+fn another_order_of_routes_is_a_difference() {
+    let (head, _) = MINIMAL.split_once("[[route]]").unwrap();
+    let outgoing = "[[route]]\nname = \"outgoing\"\nsource = \"pbx\"\ntarget = \"carrier\"\n";
+    let incoming = "[[route]]\nname = \"incoming\"\nsource = \"carrier\"\ntarget = \"pbx\"\n";
+    let old = good(&format!("{head}{outgoing}{incoming}"));
+    let new = good(&format!("{head}{incoming}{outgoing}"));
+    let changes: Vec<String> = diff(&old, &new).iter().map(ToString::to_string).collect();
+    assert_eq!(changes, ["route: order changed"]);
+}
+
+#[test]
 fn differences_in_words() {
     let old = MINIMAL.to_owned()
         + "\n[[trunk]]\nname = \"old\"\ninterface = \"inside\"\nsources = \"10.3.0.0/16\"\n[log]\nlevel = \"info\"\n";
