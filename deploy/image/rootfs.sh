@@ -28,7 +28,7 @@ install -m 0644 "$root/LICENSE" "$out/usr/share/doc/sbc/LICENSE"
 # The zones of guard.time-zone. "posix" and "right" are copies, and "localtime" is the zone of this machine.
 [ -d /usr/share/zoneinfo ] || { echo "rootfs: tzdata is not installed" >&2; exit 1; }
 tar -C /usr/share --exclude=zoneinfo/posix --exclude=zoneinfo/right --exclude=zoneinfo/localtime -c zoneinfo |
-    tar -C "$out/usr/share" -xp
+    tar -C "$out/usr/share" --no-same-owner -xp
 printf 'root:x:0:0::/:/nonexistent\nsbc:x:10001:10001::/var/lib/sbc:/nonexistent\n' >"$out/etc/passwd"
 printf 'root:x:0:\nsbc:x:10001:\n' >"$out/etc/group"
 printf 'hosts: files dns\n' >"$out/etc/nsswitch.conf"
