@@ -68,6 +68,16 @@ struct Shared {
     stats: ItemStats,
 }
 
+/// Drops the sinks with the task that calls them. A sink may hold the items, and would keep them and
+/// itself for ever.
+struct SinkOwner<'a>(&'a ClusterItems);
+
+impl Drop for SinkOwner<'_> {
+    fn drop(&mut self) {
+        self.0.sinks().clear();
+    }
+}
+
 impl ClusterItems {
     pub fn new(handle: Handle) -> ClusterItems {
         ClusterItems { handle, shared: Arc::default() }
@@ -156,6 +166,7 @@ impl ClusterItems {
 
     /// Reports changes for as long as the runtime lives.
     pub async fn follow(self) {
+        let _sinks = SinkOwner(&self);
         let mut place = ChangePlace::default();
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
