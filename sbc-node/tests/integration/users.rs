@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
 use crate::process::eventually;
-use crate::process::register::{ctl_with_input, node, registering};
+use crate::process::register::{add_registrar, ctl_with_input, node, registering};
 use serde_json::Value;
 
 #[test]
@@ -235,7 +235,12 @@ fn commands_do_not_guess_the_tenant_and_a_removed_user_leaves_nothing() {
 #[test]
 fn lists_have_the_size_of_their_tables() {
     const ROWS: usize = 10_050;
-    let node = node();
+    // The nodes of all tests have one name, and so one table in the kernel.
+    let node = crate::process::Node::start_with("[guard]\nkernel = false");
+    add_registrar(&node, "");
+    // Nobody reads the log, and the warnings about bans could fill its pipe.
+    node.edit(|text| text.replace("level = \"warn\"", "level = \"error\""));
+    assert_eq!(node.ctl("config reload").0, 0);
     assert_eq!(ctl_with_input(&node, "users add alice", "secret\n").0, 0);
     assert_eq!(registering(&node).register("alice", "secret", 600), "200");
     let alice = node.ctl("registrations export").1;
