@@ -48,6 +48,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(30 * 86_400);
 const BACKGROUND: Duration = Duration::from_secs(5);
 /// The time by which the relay may be late in reporting a media timeout.
 const TIMEOUT_LATE_MS: u64 = 3_000;
+/// An end that is older than this comes from a last record, and perhaps from a restored copy of the
+/// tables. An ordinary takeover is quicker, and its CDR needs no search.
+const OLD_END_MS: u64 = 60_000;
 /// A call that is not settled after this time raises an alarm.
 const ALARM_AFTER: Duration = Duration::from_secs(300);
 
@@ -183,7 +186,7 @@ impl EndedCalls {
         }
         let line = if sink.file().is_some() { sink.line(&cdr).into() } else { Bytes::new() };
         let is_final = is_final(cdr.ended_by, had_lease && has_lease);
-        let end = End { call: cdr.call, line, is_final, doubt: doubt(&cdr) };
+        let end = End { call: cdr.call, line, is_final, doubt: doubt(&cdr, unix_ms()) };
         let mut calls = self.calls.write().unwrap_or_else(PoisonError::into_inner);
         if calls.len() < UNSETTLED_MAX && self.jobs.send(Job::Ended(end)).is_ok() {
             calls.insert(cdr.call);
@@ -245,7 +248,7 @@ fn is_final(ended_by: EndedBy, has_lease: bool) -> bool {
     }
 }
 
-fn doubt(cdr: &Cdr) -> Doubt {
+fn doubt(cdr: &Cdr, now_ms: u64) -> Doubt {
     let was_taken_over = !cdr.billing.takeovers.is_empty();
     match cdr.ended_by {
         // The calls in a restored copy of the tables end in these ways.
@@ -258,6 +261,7 @@ fn doubt(cdr: &Cdr) -> Doubt {
             | EndCause::NoAck
             | EndCause::InternalError,
         ) if was_taken_over => Doubt::Always,
+        _ if now_ms.saturating_sub(cdr.ended_ms) > OLD_END_MS => Doubt::Always,
         _ if cdr.written == Written::Unsure => Doubt::WithoutDialog,
         _ => Doubt::Never,
     }

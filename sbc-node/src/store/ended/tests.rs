@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use sbc_cluster::Rejection;
 
 use super::*;
+use crate::store::replicated_call::{LostAt, cdr_of_lost};
 
 const CALL: CallId = CallId(7);
 const NODES: usize = 3;
@@ -264,6 +265,16 @@ fn a_call_whose_commit_is_unknown_has_one_cdr_whether_or_not_another_node_ended_
         world.settle();
         world.nodes[0].is_cut_off = false;
         assert_eq!(world.settle(), [wanted]);
+    }
+}
+
+#[test]
+fn an_old_last_record_may_come_from_a_restored_copy() {
+    let mut cdr = cdr_of_lost(CALL, &[], LostAt::Takeover, 1_000);
+    for by in [EndedBy::Caller, EndedBy::Callee, EndedBy::Sbc(EndCause::Transferred)] {
+        cdr.ended_by = by;
+        assert_eq!(doubt(&cdr, cdr.ended_ms + 5_000), Doubt::Never);
+        assert_eq!(doubt(&cdr, cdr.ended_ms + 3_600_000), Doubt::Always);
     }
 }
 
