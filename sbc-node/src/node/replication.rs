@@ -453,6 +453,7 @@ impl Replication {
 
     /// Gives the last calls time to get their CDRs onto two disks. Others wait for the next start.
     fn wait_until_settled(&self) {
+        self.ended.release_all();
         let until = Instant::now() + SETTLE_WITHIN;
         while !self.ended.is_settled() && self.handle.lease_valid() && Instant::now() < until {
             std::thread::sleep(LOOK_EVERY);

@@ -72,6 +72,7 @@ pub struct EndStats {
 enum Job {
     Keep(CallId),
     Release(CallId),
+    ReleaseAll,
     /// The last record of a call was not committed.
     Uncommitted,
     Ended(End),
@@ -152,6 +153,11 @@ impl EndedCalls {
 
     pub fn release(&self, call: CallId) {
         self.send(Job::Release(call));
+    }
+
+    /// Must be called once the shards have stopped, because they release no call any more.
+    pub fn release_all(&self) {
+        self.send(Job::ReleaseAll);
     }
 
     /// The last record of a call was not committed, so its end is known only here and goes to the disk.
@@ -397,6 +403,10 @@ impl Settler {
             Job::Release(call) => {
                 let end = self.kept.release(call);
                 self.enter(now, end);
+            }
+            Job::ReleaseAll => {
+                let ends = self.kept.release_all();
+                self.enter(now, ends);
             }
             Job::Uncommitted => self.note_all(now),
             Job::Ended(end) => {
