@@ -207,8 +207,10 @@ pub(super) fn route(reply: &pb::ExplainRouteReply) {
         println!("refused: {} {}", reply.status, reply.reason);
     }
     for (place, target) in (1..).zip(&reply.targets) {
-        let from = if target.caller.is_empty() { "" } else { " from " };
-        println!("{place}. {} gets {}{from}{}", target.trunk, target.called, target.caller);
+        println!("{place}. {} gets {}", target.trunk, target.called);
+        if !target.caller.is_empty() {
+            println!("   caller: {}", target.caller);
+        }
     }
 }
 
