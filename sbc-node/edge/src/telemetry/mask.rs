@@ -10,22 +10,28 @@ const DTMF_TYPES: [&str; 3] = ["dtmf", "kpml-response", "telephone-event"];
 
 /// A message with `x` in place of DTMF digits: they may be a PIN.
 pub fn without_digits(message: &Bytes) -> Bytes {
-    if !message.starts_with(b"INFO ") && !message.starts_with(b"NOTIFY ") {
+    // RFC 3261 §7.5: line ends may come before the start line.
+    let request = message.trim_ascii_start();
+    if !request.starts_with(b"INFO ") && !request.starts_with(b"NOTIFY ") {
         return message.clone();
     }
     let Ok(parsed) = sip::parse(message.clone(), &Limits::NONE) else { return message.clone() };
     let kind = parsed.header(HeaderName::ContentType).unwrap_or_default().to_ascii_lowercase();
-    let body = parsed.body();
+    // A trace also has the bytes beyond `Content-Length`.
+    let start = message.len() - request.len() + body_start(request);
+    let body = message.get(start..).unwrap_or_default();
     // The parts of a multipart body name their own types.
     let parts = match kind.starts_with("multipart/") {
         true => String::from_utf8_lossy(body).to_ascii_lowercase(),
         false => String::new(),
     };
-    if body.is_empty() || !DTMF_TYPES.iter().any(|key| kind.contains(key) || parts.contains(key)) {
+    let has_dtmf_type = DTMF_TYPES.iter().any(|key| kind.contains(key) || parts.contains(key));
+    // A message is traced before the rules of its trunk, which may correct its type.
+    let has_signal = body.get(..7).is_some_and(|name| name.eq_ignore_ascii_case(b"signal="));
+    if !has_dtmf_type && !has_signal {
         return message.clone();
     }
     let mut masked = message.to_vec();
-    let start = body_start(message);
     for line in masked.get_mut(start..).unwrap_or_default().split_mut(|byte| *byte == b'\n') {
         let shown = shown_bytes(line);
         hide(line.get_mut(shown..).unwrap_or_default());
@@ -94,11 +100,22 @@ mod tests {
                 "<k digits=\"12\"/>",
                 "xxxxxxxxxxxxxxxx",
             ),
+            ("INFO", "Content-Type: text/plain", "Signal=5", "Signal=x"),
             ("INFO", "Content-Type: text/plain", "5 dtmf", "5 dtmf"),
             ("NOTIFY", "c: message/sipfrag", "SIP/2.0 200 OK", "SIP/2.0 200 OK"),
         ] {
             assert_eq!(without_digits(&request(method, kind, body)), request(method, kind, wanted));
         }
+    }
+
+    #[test]
+    fn dtmf_is_hidden_after_leading_line_ends_and_beyond_the_content_length() {
+        let framed = |before: &str, body: &str, after: &str| {
+            let message = request("INFO", "c: application/dtmf", body);
+            Bytes::from([before.as_bytes(), &message[..], after.as_bytes()].concat())
+        };
+        assert_eq!(without_digits(&framed("\r\n", "5", "")), framed("\r\n", "x", ""));
+        assert_eq!(without_digits(&framed("", "", "5")), framed("", "", "x"));
     }
 
     proptest! {
