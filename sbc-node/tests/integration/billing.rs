@@ -8,7 +8,6 @@ use std::time::Duration;
 use sbc_core::routing::Secret;
 use sbc_policy::database::{Database, DatabaseConfig};
 
-use crate::ports::free_local;
 use crate::postgres::Postgres;
 use crate::process::register::ctl_with_input;
 use crate::process::{Node, Phone, eventually};
@@ -155,7 +154,7 @@ fn delivery(stream: &mut TcpStream) -> String {
 
 #[test]
 fn a_batch_that_the_system_knows_and_a_long_answer_do_not_stop_the_next_one() {
-    let server = TcpListener::bind(free_local()).unwrap();
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let node = node(&format!("url = \"http://{}/\"\n", server.local_addr().unwrap()));
     let (caller, callee) = phones(&node);
     let accept = || server.accept().unwrap().0;

@@ -182,8 +182,7 @@ fn a_running_node_names_what_others_refuse_and_what_it_refuses() {
     let (_, out) = ctl_with_input(&node, "registrations show 101", "");
     assert!(out.contains("wrong password for the user 101"), "secret: {out}");
 
-    let free = UdpSocket::bind("127.0.0.3:0").unwrap().local_addr().unwrap();
-    let elsewhere = Phone::at(free);
+    let elsewhere = Phone::on([127, 0, 0, 3]);
     elsewhere.send(node.outside, &elsewhere.invite(node.outside, "unlisted"));
     elsewhere.receive("SIP/2.0 407");
     let (_, out) = node.ctl("refusals 127.0.0.3");

@@ -247,7 +247,7 @@ fn rfc3263_a_trunk_by_name_follows_naptr_srv_weights_failover_and_ttl() {
         "[sip]\nt1 = \"50ms\"\nt2 = \"100ms\"\n[dns]\nservers = [\"{server}\"]\ntimeout = \"500ms\""
     ));
     let caller = Phone::at(node.pbx);
-    let phones: Vec<Phone> = (0..3).map(|_| Phone::at(free_local())).collect();
+    let phones: Vec<Phone> = (0..3).map(|_| Phone::on([127, 0, 0, 1])).collect();
     let port = |n: usize| phones[n].address.port();
     let dead = free_local().port();
     let local = vec![127, 0, 0, 1];

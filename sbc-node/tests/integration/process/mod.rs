@@ -339,7 +339,14 @@ impl Phone {
     pub(crate) fn at(address: SocketAddr) -> Phone {
         let socket = UdpSocket::bind(address).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        let address = socket.local_addr().unwrap();
         Phone { socket, seen: RefCell::default(), address }
+    }
+
+    /// A phone at any port. A port that was just tried and closed may not be free: a process that
+    /// another test is starting has a copy of each socket for a moment.
+    pub(crate) fn on(ip: [u8; 4]) -> Phone {
+        Phone::at((ip, 0).into())
     }
 
     pub(crate) fn send(&self, to: SocketAddr, message: &str) {

@@ -1,7 +1,7 @@
 //! Phones that register, and a node with a registrar for them.
 
 use std::io::Write;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
 use sbc_core::digest::{Account, Answerer};
@@ -103,6 +103,5 @@ impl Registering {
 
 /// A phone at an address that belongs to no trunk.
 pub(crate) fn registering(node: &Node) -> Registering {
-    let free = UdpSocket::bind("127.0.0.2:0").unwrap().local_addr().unwrap();
-    Registering { phone: Phone::at(free), sbc: node.outside, cseq: 0 }
+    Registering { phone: Phone::on([127, 0, 0, 2]), sbc: node.outside, cseq: 0 }
 }
