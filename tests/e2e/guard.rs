@@ -212,6 +212,7 @@ fn guessers_of_passwords_and_users_are_banned() {
     });
     assert!((20..=22).contains(&tries), "silence came after {tries}");
     wait_banned(&bed, "10.1.0.65", "dictionary");
+    assert_eq!(bed.node().ctl("bans list 10.1.0.65")["bans"][0]["by"], "dictionary");
     // Unknown users, without any password.
     flood(&bed, "10.1.0.66", 8, |from, n| {
         let message = request("REGISTER", from, n, &format!("10{n}"), "");

@@ -13,6 +13,7 @@ use tonic::Status;
 
 use super::paging::page;
 use super::service::service;
+use crate::guard::keeper::origin;
 use crate::node::Context;
 
 service! {
@@ -67,7 +68,7 @@ async fn list(
     let bans = bans.iter().map(|ban| pb::BanInfo {
         net: ban.net.to_string(),
         reason: ban.reason.as_str().to_owned(),
-        by: ban.by.to_string(),
+        by: origin(ban).to_owned(),
         left_ms: ban.until.map_or(0, left),
         shared: ban.shared,
     });

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use media_anchor::kernel::{self, BanTarget, Bans};
 use sbc_core::cidr::Cidr;
-use sbc_core::guard::{Ban, BanEvent, BanReason, Guard};
+use sbc_core::guard::{Ban, BanEvent, BanReason, DICTIONARY_AUTHOR, Guard};
 
 use crate::store::bans::{BanChange, ClusterBan, ClusterBans};
 use sbc_edge::telemetry::events::EventHub;
@@ -22,6 +22,12 @@ const IDLE: Duration = Duration::from_secs(1);
 const LINES_PER_SECOND: u32 = 20;
 /// Maximum number of changes that the kernel gets at once.
 const BATCH: usize = 4_096;
+
+/// The origin of a ban for lists and events. Programs compare it, so it lacks the limit that a source
+/// has reached by guessing.
+pub fn origin(ban: &Ban) -> &str {
+    if ban.by.starts_with(DICTIONARY_AUTHOR) { "dictionary" } else { &ban.by }
+}
 
 /// The running thread.
 pub struct Keeper {
@@ -233,7 +239,7 @@ impl KeeperThread {
         }
         self.events.publish("ban.added", || {
             let details =
-                vec![("reason", ban.reason.as_str().to_owned()), ("by", ban.by.to_string())];
+                vec![("reason", ban.reason.as_str().to_owned()), ("by", origin(ban).to_owned())];
             (ban.net.to_string(), details)
         });
         if let (Some(cluster), false) = (&self.cluster, ban.shared) {
