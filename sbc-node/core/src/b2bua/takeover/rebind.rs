@@ -64,12 +64,22 @@ impl Call {
         let Some(flow) = find(leg).filter(|flow| secure::may_go_by(&leg.dialog, flow)) else {
             return;
         };
+        if is_at_another_group(cx, leg, &flow) {
+            return;
+        }
         leg.set_flow(cx, &flow);
         if is_up && leg.moved {
             leg.dialog.refresh_at(cx.now);
         }
         self.send_held_bye(cx, side);
     }
+}
+
+/// Whether a trunk's connection is at a floating address that may move without the leg. The leg would
+/// not notice its end, so it opens one from its own address if it can.
+fn is_at_another_group(cx: &Cx<'_>, leg: &Leg, flow: &Flow) -> bool {
+    let group = cx.group_of_flow(flow);
+    group != 0 && group != leg.group && !leg.trunk.config.users && leg.is_reachable()
 }
 
 /// A new connection of a trunk's peer, if a lost leg waits for that peer.

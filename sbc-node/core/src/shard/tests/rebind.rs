@@ -330,3 +330,23 @@ fn a_closed_connection_of_a_trunk_is_not_reported() {
     shards[0].input(Input::PeerFound { flow: by(8) });
     assert_eq!(shards[0].core.stats().legs_rebound, 1);
 }
+
+#[test]
+fn a_lost_leg_takes_no_connection_at_the_address_of_another_group() {
+    let (record, call) = lost_phone();
+    for (group, rebound) in [(0, 1), (2, 0)] {
+        let mut settings = Settings::new();
+        (settings.seed, settings.tcp, settings.second_group) = (2, true, true);
+        let mut w = settings.begin();
+        w.core.set_place(0, 2);
+        w.only_conn = Some(ConnId(9));
+        adopt(&mut w, &record, AdoptMode::Address);
+        a_hangs_up(&mut w, &call);
+        let mut flow = by(9);
+        if group == 2 {
+            flow.local.set_ip(next(flow.local.ip()));
+        }
+        w.input(Input::PeerFound { flow });
+        assert_eq!(w.core.stats().legs_rebound, rebound, "group {group}");
+    }
+}

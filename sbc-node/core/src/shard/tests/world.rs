@@ -158,7 +158,7 @@ pub(super) fn peer(host: &str) -> Peer {
 }
 
 /// The address that follows `ip`.
-fn next(ip: std::net::IpAddr) -> std::net::IpAddr {
+pub(super) fn next(ip: std::net::IpAddr) -> std::net::IpAddr {
     match ip {
         std::net::IpAddr::V4(v4) => std::net::Ipv4Addr::from(u32::from(v4) + 1).into(),
         std::net::IpAddr::V6(v6) => std::net::Ipv6Addr::from(u128::from(v6) + 1).into(),
