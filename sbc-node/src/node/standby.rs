@@ -124,10 +124,11 @@ impl DialogFollower {
         if self.pending.len() >= PER_TICK {
             return;
         }
-        let (place, on_standby) = (&mut self.place, &self.on_standby);
+        let place = &mut self.place;
+        let known = self.on_standby.iter().chain(&self.ours);
         let keys = self.handle.read(|tables| {
             tables.dialogs_since(place, PER_TICK).unwrap_or_else(|| {
-                let gone = on_standby.iter().filter(|key| tables.dialog(key).is_none());
+                let gone = known.filter(|key| tables.dialog(key).is_none());
                 tables.dialogs().map(|(key, _)| key).chain(gone).copied().collect()
             })
         });
