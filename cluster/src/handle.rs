@@ -115,7 +115,9 @@ impl Handle {
     /// opens it must give the same `context`. `None` while a member runs a release that cannot open
     /// it.
     pub fn seal(&self, context: &[u8], value: Vec<u8>) -> Option<Vec<u8>> {
-        let (format, now_ms) = self.read(|tables| (tables.format(), tables.clock_ms()));
+        let (format, clock_ms) = self.read(|tables| (tables.format(), tables.clock_ms()));
+        // The clock of a new cluster is 0 until its first tick. A key of that time would count as expired.
+        let now_ms = if clock_ms == 0 { clock::wall_ms() } else { clock_ms };
         (format >= SEALED).then(|| self.shared.seal_keys.seal(now_ms, context, value))
     }
 
