@@ -1,0 +1,1 @@
+//! Tells a public cloud which machine holds a floating address, and checks that it obeys.
