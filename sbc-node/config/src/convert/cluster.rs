@@ -1,0 +1,225 @@
+//! Converts `[cluster]`, with its ways to join and its floating addresses.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use sbc_cluster::Discovery;
+use sbc_core::routing::Secret;
+use sbc_edge::floating::Lifetime;
+use toml::Spanned;
+
+use super::Context;
+use crate::value::{PeerText, Span};
+use crate::{ClusterConfig, FloatingConfig, JoinConfig, JoinToken, floating, raw};
+
+/// This rate re-INVITEs 1,000 calls within 5 s of their node's death, including the hand-over of
+/// 1.3 s. Half the rate would be enough on an otherwise idle node.
+const REINVITES_PER_S: u32 = 600;
+
+const DEFAULT_CLUSTER_PORT: u16 = 7000;
+
+pub(super) fn cluster(cx: &mut Context<'_>, raw: &raw::Cluster) -> ClusterConfig {
+    let port = raw.listen.as_ref().map_or(DEFAULT_CLUSTER_PORT, |l| l.get_ref().port());
+    let advertise = raw.advertise.as_ref().map(|peer| host_port(cx, peer, port));
+    if let Some(listen) = &raw.listen
+        && listen.get_ref().ip().is_unspecified()
+        && advertise.is_none()
+    {
+        cx.problem(
+            listen.span(),
+            "the node listens on all addresses: say in advertise where the others reach it",
+        );
+    }
+    let join = raw.join.as_ref().and_then(|join| {
+        if raw.listen.is_none() {
+            cx.problem(join.span(), "a node that joins needs listen, so that the others reach it");
+        }
+        cluster_join(cx, join, port)
+    });
+    // A node that finds the others in etcd registers there too, so that they find it.
+    let register = match (&raw.register, &join) {
+        (Some(register), _) => Some(etcd(cx, register)),
+        (None, Some(JoinConfig { seeds: seeds @ Discovery::Etcd(_), .. })) => Some(seeds.clone()),
+        (None, _) => None,
+    };
+    let mut addresses = Vec::new();
+    for row in &raw.address {
+        let address = row.get_ref();
+        if addresses.iter().any(|a: &FloatingConfig| a.address == address.address) {
+            cx.problem(row.span(), format!("{} is there twice", address.address));
+        }
+        if address.group == 0 {
+            cx.problem(row.span(), "an address group is 1 or more");
+        }
+        addresses.push(FloatingConfig {
+            address: address.address,
+            device: address.device.clone(),
+            group: address.group,
+            prefer: address.prefer.as_ref().map(|name| name.get_ref().clone()),
+        });
+    }
+    floating::check_preferences(cx, &raw.address);
+    if raw.balance && addresses.is_empty() {
+        let span = raw.failover.as_ref().map_or(0..0, Spanned::span);
+        cx.problem(span, "balance needs [[cluster.address]]");
+    }
+    let failover = raw.failover.as_ref().map(|f| *f.get_ref()).unwrap_or_default();
+    if (failover == raw::FailoverMode::Address) == addresses.is_empty() {
+        let span = raw.failover.as_ref().map(Spanned::span);
+        let span = span.or(raw.address.first().map(Spanned::span)).unwrap_or(0..0);
+        cx.problem(span, "failover = \"address\" and [[cluster.address]] go together");
+    }
+    let timing = cluster_timing(cx, raw);
+    if failover == raw::FailoverMode::Address && Lifetime::within(timing.handover).is_none() {
+        let span = raw.handover.as_ref().or(raw.lease.as_ref()).map_or(0..0, Spanned::span);
+        // After a shorter delay, the kernel of a hanging node could still have the address.
+        cx.problem(span, "failover = \"address\" needs a handover delay of 1.28 s or more");
+    }
+    let early_dialogs = raw.early_dialogs.as_ref().is_some_and(|early| *early.get_ref());
+    if early_dialogs && failover != raw::FailoverMode::Address {
+        let span = raw.early_dialogs.as_ref().map_or(0..0, Spanned::span);
+        // A ringing phone answers only to the address that its INVITE came from.
+        cx.problem(span, "early-dialogs needs failover = \"address\"");
+    }
+    let reinvite_rate = raw.reinvite_rate.as_ref().map_or(REINVITES_PER_S, |rate| *rate.get_ref());
+    if !(1..=100_000).contains(&reinvite_rate) {
+        let span = raw.reinvite_rate.as_ref().map_or(0..0, Spanned::span);
+        cx.problem(span, "reinvite-rate is 1 to 100000 calls per second");
+    }
+    ClusterConfig {
+        data: cx.path(&raw.data),
+        listen: raw.listen.as_ref().map(|l| *l.get_ref()),
+        advertise,
+        join,
+        register,
+        timing,
+        on_quorum_loss: raw.on_quorum_loss,
+        failover,
+        early_dialogs,
+        reinvite_rate,
+        balance: raw.balance,
+        addresses,
+    }
+}
+
+fn cluster_timing(cx: &mut Context<'_>, raw: &raw::Cluster) -> sbc_cluster::Timing {
+    let default = sbc_cluster::Timing::default();
+    let heartbeat = cx.span(raw.heartbeat.as_ref(), default.heartbeat);
+    let lease = cx.span(raw.lease.as_ref(), default.lease);
+    let timing = sbc_cluster::Timing {
+        heartbeat,
+        lease,
+        handover: cx.span(raw.handover.as_ref(), lease + default.handover - default.lease),
+        election: cx.span(raw.election.as_ref(), default.election.max(heartbeat * 4)),
+        propose: raw.commit_wait.map_or(default.propose, |s| s.0),
+    };
+    let place = |value: &Option<Spanned<Span>>| value.as_ref().map_or(0..0, Spanned::span);
+    if lease < heartbeat * 3 {
+        let span = if raw.lease.is_some() { place(&raw.lease) } else { place(&raw.heartbeat) };
+        cx.problem(span, "the lease is shorter than three heartbeats");
+    }
+    if timing.handover <= lease {
+        cx.problem(place(&raw.handover), "the handover delay is not longer than the lease");
+    }
+    if timing.election < heartbeat * 2 {
+        cx.problem(place(&raw.election), "the election timeout is shorter than two heartbeats");
+    }
+    timing
+}
+
+fn cluster_join(cx: &mut Context<'_>, join: &Spanned<raw::Join>, port: u16) -> Option<JoinConfig> {
+    let raw = join.get_ref();
+    let token = match (&raw.token, &raw.token_file, &raw.key_file) {
+        (Some(token), None, None) => JoinToken::Text(token.secret()),
+        (None, Some(file), None) => JoinToken::File(cx.path(file)),
+        (None, None, Some(file)) => join_key(cx, file)?,
+        (_, _, _) => {
+            let message = "joining needs exactly one of token, token-file and key-file";
+            cx.problem(join.span(), message);
+            return None;
+        }
+    };
+    let begin = raw.begin.as_ref().map(|begin| cx.bounded(Some(begin), 1, 1..=63));
+    if let (Some(begin), JoinToken::Text(_) | JoinToken::File(_)) = (&raw.begin, &token) {
+        cx.problem(begin.span(), "begin goes with key-file: whoever has a token joins");
+    }
+    let default = match &token {
+        JoinToken::Key(_) => Duration::from_secs(600),
+        JoinToken::Text(_) | JoinToken::File(_) => Duration::from_secs(60),
+    };
+    let within = cx.span(raw.within.as_ref(), default);
+    let seeds: Vec<String> = raw.seeds.iter().map(|s| host_port(cx, s, port)).collect();
+    let seeds = match (seeds.is_empty(), &raw.dns, &raw.etcd) {
+        (false, None, None) => Discovery::Static(seeds),
+        (true, Some(name), None) => Discovery::Dns {
+            name: name.get_ref().host.to_string(),
+            port: name.get_ref().port.unwrap_or(port),
+        },
+        (true, None, Some(raw)) => etcd(cx, raw),
+        (_, _, _) => {
+            cx.problem(join.span(), "joining needs exactly one of seeds, dns and etcd");
+            return None;
+        }
+    };
+    Some(JoinConfig { token, seeds, begin, within })
+}
+
+fn etcd(cx: &mut Context<'_>, raw: &raw::Etcd) -> Discovery {
+    let identity = both(cx, &raw.certificate, &raw.key, "certificate and key go together");
+    let user = both(cx, &raw.user, &raw.password_file, "user and password-file go together");
+    let endpoints: Vec<String> = raw.endpoints.iter().map(|url| url.expose().to_owned()).collect();
+    let bare = endpoints.iter().any(|endpoint| endpoint.starts_with("http://"));
+    match (&raw.ca, &raw.certificate) {
+        (Some(ca), _) if bare => cx.problem(ca.span(), "with ca, the endpoints are https://"),
+        (None, Some(certificate)) => cx.problem(certificate.span(), "a certificate needs ca"),
+        (_, _) => {}
+    }
+    Discovery::Etcd(sbc_cluster::Etcd {
+        endpoints,
+        prefix: raw.prefix.clone(),
+        ca: raw.ca.as_ref().map(|ca| cx.path(ca.get_ref())),
+        identity: identity.map(|(certificate, key)| (cx.path(certificate), cx.path(key))),
+        user: user.map(|(name, password)| (name.clone(), cx.path(password))),
+    })
+}
+
+/// Two values of which neither makes sense alone.
+fn both<'r, A, B>(
+    cx: &mut Context<'_>,
+    one: &'r Option<Spanned<A>>,
+    other: &'r Option<Spanned<B>>,
+    message: &str,
+) -> Option<(&'r A, &'r B)> {
+    let alone = match (one, other) {
+        (Some(one), Some(other)) => return Some((one.get_ref(), other.get_ref())),
+        (Some(one), None) => one.span(),
+        (None, Some(other)) => other.span(),
+        (None, None) => return None,
+    };
+    cx.problem(alone, message);
+    None
+}
+
+/// The join key that all nodes share, without white space around it.
+fn join_key(cx: &mut Context<'_>, file: &Spanned<PathBuf>) -> Option<JoinToken> {
+    let text = cx.text(file)?;
+    let secret = text.trim();
+    if sbc_cluster::JoinKey::derive(secret.as_bytes()).is_none() {
+        cx.problem(file.span(), "the join key is shorter than 32 bytes: it could be guessed");
+        return None;
+    }
+    Some(JoinToken::Key(Secret::new(secret)))
+}
+
+pub(super) fn host_port(cx: &mut Context<'_>, peer: &Spanned<PeerText>, port: u16) -> String {
+    let text = peer.get_ref();
+    if text.transport.is_some() {
+        cx.problem(peer.span(), "the channel between nodes has no transport to choose");
+    }
+    let port = text.port.unwrap_or(port);
+    match text.host.parse::<IpAddr>() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) => format!("{}:{port}", text.host),
+    }
+}
