@@ -1,4 +1,4 @@
-//! `[control]`: the HTTP API for applications.
+//! `[control]`: the HTTP API for applications, portals and pipelines.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -13,17 +13,22 @@ use super::secret::SecretText;
 
 /// `[control]`
 ///
-/// The HTTP API with which applications follow and control live calls
-/// ([applications.md](applications.md)).
+/// The HTTP API with which programs follow and control live calls ([applications.md](applications.md)), add
+/// customers and change the configuration ([provisioning.md](provisioning.md)). Each of the three has a token of
+/// its own, and at least one is needed.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Control {
     /// `"ADDR:PORT"`. Any address but that of the machine itself (`127.0.0.1`, `::1`) needs
     /// `certificate` and `key`.
     listen: Spanned<SocketAddr>,
-    /// The token that applications send as `Authorization: Bearer`, at least 16 characters;
-    /// `${file:…}` keeps it out of this file.
-    token: Spanned<SecretText>,
+    /// The token for calls, users' settings, events and the history. Programs send it as
+    /// `Authorization: Bearer`. It has at least 16 characters; `${file:…}` keeps it out of this file.
+    token: Option<Spanned<SecretText>>,
+    /// The token for provisioned trunks and groups, numbers and blocked callers.
+    provision_token: Option<Spanned<SecretText>>,
+    /// The token for the versions of the configuration: apply, confirm and rollback.
+    config_token: Option<Spanned<SecretText>>,
     /// PEM file with the certificate and its chain.
     certificate: Option<Spanned<PathBuf>>,
     /// PEM file with its private key.
@@ -34,8 +39,10 @@ pub(super) struct Control {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlConfig {
     pub listen: SocketAddr,
-    /// The token that applications send as `Authorization: Bearer`.
-    pub token: Secret,
+    /// The tokens differ, and each opens its own part of the API only.
+    pub token: Option<Secret>,
+    pub provision_token: Option<Secret>,
+    pub config_token: Option<Secret>,
     /// Certificate and key; `None` for HTTP on a loopback address.
     pub tls: Option<(PathBuf, PathBuf)>,
 }
@@ -44,12 +51,24 @@ pub struct ControlConfig {
 const TOKEN_MIN: usize = 16;
 
 pub(super) fn convert(cx: &mut Context<'_>, raw: &Control) -> ControlConfig {
-    if raw.token.get_ref().expose().len() < TOKEN_MIN {
-        let message = format!("the token has fewer than {TOKEN_MIN} characters");
-        cx.problem(raw.token.span(), message);
+    let tokens = [&raw.token, &raw.provision_token, &raw.config_token];
+    let mut earlier = Vec::new();
+    for token in tokens.into_iter().flatten() {
+        let text = token.get_ref().expose();
+        if text.len() < TOKEN_MIN {
+            cx.problem(token.span(), format!("the token has fewer than {TOKEN_MIN} characters"));
+        } else if earlier.contains(&text) {
+            cx.problem(token.span(), "token, provision-token and config-token have to differ");
+        }
+        earlier.push(text);
+    }
+    if earlier.is_empty() {
+        cx.problem(raw.listen.span(), "control needs a token, provision-token or config-token");
     }
     let tls = tls(cx, "control", &raw.listen, raw.certificate.as_ref(), raw.key.as_ref());
-    ControlConfig { listen: *raw.listen.get_ref(), token: raw.token.get_ref().secret(), tls }
+    let [token, provision_token, config_token] =
+        tokens.map(|token| token.as_ref().map(|token| token.get_ref().secret()));
+    ControlConfig { listen: *raw.listen.get_ref(), token, provision_token, config_token, tls }
 }
 
 /// The certificate and key of the web server of `section`. Only one on a loopback address may have none.

@@ -88,7 +88,8 @@ fn router(context: &Arc<Context>) -> Router {
 /// about the token.
 async fn authorize(State(context): State<Arc<Context>>, request: Request, next: Next) -> Response {
     let running = context.running.load_full();
-    let wanted = running.config.control.as_ref().map(|api| Sha256::digest(api.token.expose()));
+    let wanted = running.config.control.as_ref().and_then(|api| api.token.as_ref());
+    let wanted = wanted.map(|token| Sha256::digest(token.expose()));
     let credentials = request.headers().get(header::AUTHORIZATION);
     let given = credentials.and_then(|value| bearer_token(value.as_bytes()));
     if given.is_some_and(|token| Some(Sha256::digest(token)) == wanted) {

@@ -87,6 +87,8 @@ endpoint = "http://u:§@otel.example:4317"
 [control]
 listen = "127.0.0.1:8088"
 token = "§-0123456789"
+provision-token = "§-provision-0"
+config-token = "§-configure-0"
 
 [console]
 listen = "127.0.0.1:8080"
@@ -196,12 +198,24 @@ fn a_reload_takes_a_new_secret_unless_only_a_restart_applies_it() {
         ("\"new-§\"", "registrar ephemeral-secrets: changed"),
         ("join = { token = \"§\"", "cluster join token: changed"),
         ("§-0123456789", "control token: changed"),
+        ("§-provision-0", "control provision-token: changed"),
+        ("§-configure-0", "control config-token: changed"),
         ("client-secret = \"§", "console oidc client-secret: changed (needs a restart)"),
     ] {
         let new = text.replace(&line.replace('§', MARK), &line.replace('§', OTHER_MARK));
         let changes = diff(&good(text), &good(&new));
         assert_eq!(changes.iter().map(ToString::to_string).collect::<Vec<_>>(), [expected]);
     }
+}
+
+#[test]
+fn the_http_api_needs_a_token_and_no_two_of_its_tokens_are_equal() {
+    let with = |tokens: &str| format!("{MINIMAL}[control]\nlisten = \"127.0.0.1:8088\"\n{tokens}");
+    let one = "provision-token = \"0123456789abcdef\"\n";
+    assert_eq!(good(&with(one)).control.unwrap().token, None);
+    assert!(problems_in(&with("")).concat().contains("needs a token"));
+    let twice = format!("{one}token = \"0123456789abcdef\"\n");
+    assert!(problems_in(&with(&twice)).concat().contains("have to differ"));
 }
 
 #[test]
