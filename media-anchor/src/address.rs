@@ -83,6 +83,23 @@ impl Addresses {
         self.steering.as_deref()
     }
 
+    /// Whether [`Addresses::update`] would find space for the bind addresses of `config`.
+    pub(crate) fn check(&self, config: &Config) -> Result<(), TooManyAddresses> {
+        let state = self.state.load();
+        let in_use: Vec<_> = state.addresses.iter().filter(|address| !address.is_done()).collect();
+        let mut needed = in_use.len();
+        for new in &config.interfaces {
+            for addr in [new.v4, new.v6].into_iter().flatten() {
+                let wanted = (new.id, new.group, addr, new.dscp, new.ports.clone());
+                let is_same = |old: &&Arc<BindAddress>| {
+                    (old.interface, old.group, old.addr, old.dscp, old.ports.range()) == wanted
+                };
+                needed += usize::from(!in_use.iter().any(is_same));
+            }
+        }
+        if needed > ADDRESSES_MAX { Err(TooManyAddresses) } else { Ok(()) }
+    }
+
     /// Applies a new configuration: opens new bind addresses, and closes those that were removed or
     /// changed. Ports in use stay open. Must not be called concurrently.
     ///

@@ -203,6 +203,13 @@ impl MediaAnchor {
         Handle::new(self.shared.clone(), shard)
     }
 
+    /// Whether [`MediaAnchor::update`] would accept `config`. Nothing changes.
+    ///
+    /// # Errors If too many former interfaces are still in use.
+    pub fn check(&self, config: &Config) -> Result<(), TooManyAddresses> {
+        self.shared.addresses.check(config)
+    }
+
     /// Applies new interfaces, port ranges, address policy, prompts, directory of recordings and
     /// `transcode_max`. The other fields of `config` must be the same as at the start. Sessions
     /// keep their ports.

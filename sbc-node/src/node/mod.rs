@@ -1,6 +1,6 @@
 //! One running node: its components, and how a new configuration reaches them.
 //!
-//! `context.rs` is management's view of a node, `reload.rs` applies a new configuration and
+//! `context.rs` is management's view of a node, `prepare.rs` applies a new configuration and
 //! `interfaces.rs` opens and closes listeners for it. `replication.rs` is the node's part in a
 //! cluster. No SIP passes through here.
 
@@ -14,6 +14,7 @@ pub(crate) mod media;
 mod monitor;
 mod owners;
 mod peers;
+mod prepare;
 pub(crate) mod recordings;
 mod reload;
 mod reload_cluster;
@@ -27,6 +28,7 @@ pub(crate) mod users;
 pub(crate) use context::Components;
 pub use context::{Context, NodeState};
 pub(crate) use monitor::Monitor;
-pub use reload::{Made, Running, core_config};
+pub use prepare::{Made, core_config};
+pub use reload::Running;
 pub use user_settings::ChangedByUser;
 pub use users::UsersError;

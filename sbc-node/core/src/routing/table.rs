@@ -193,6 +193,7 @@ pub struct Table {
 
 impl Table {
     /// Compiles a configuration. Counters, health and ids are taken over from `previous` by name.
+    /// `previous` does not change before [`Table::succeed`].
     pub fn build(
         config: RoutingConfig,
         previous: Option<&Table>,
@@ -217,9 +218,8 @@ impl Table {
         };
         table.callers = Callers::new(config.admission.callers, previous.map(|p| &p.callers));
         let mut errors = Errors(Vec::new());
-        let mut switched = Vec::new();
         for (index, trunk) in config.trunks.into_iter().enumerate() {
-            table.add_trunk(index, trunk, previous, &mut switched, &mut errors);
+            table.add_trunk(index, trunk, previous, &mut errors);
         }
         let mut names = HashMap::new();
         let old_groups = previous.iter().flat_map(|previous| &previous.groups);
@@ -244,11 +244,19 @@ impl Table {
         if !errors.0.is_empty() {
             return Err(errors.0);
         }
-        // The running table shares this state, so it changes only after all checks have passed.
-        for (state, enabled) in switched {
-            state.enabled.store(enabled, Ordering::Relaxed);
-        }
         Ok(table)
+    }
+
+    /// Switches the trunks whose `enabled` differs from that of `previous`; the others keep an
+    /// operator's change at run time. Both tables share this state, so call it only when this table
+    /// comes into force.
+    pub fn succeed(&self, previous: &Table) {
+        for trunk in self.trunks() {
+            let old = previous.trunk_by_name(trunk.name());
+            if old.is_some_and(|old| old.config.enabled != trunk.config.enabled) {
+                trunk.state.enabled.store(trunk.config.enabled, Ordering::Relaxed);
+            }
+        }
     }
 
     fn add_trunk(
@@ -256,7 +264,6 @@ impl Table {
         index: usize,
         config: TrunkConfig,
         previous: Option<&Table>,
-        switched: &mut Vec<(Arc<TrunkState>, bool)>,
         errors: &mut Errors,
     ) {
         let item = Item::Trunk(index);
@@ -288,13 +295,7 @@ impl Table {
                 let enabled = AtomicBool::new(config.enabled);
                 Arc::new(TrunkState { enabled, gate: Gate::default(), quality: Default::default() })
             },
-            |old| {
-                // Keep an operator's change at run time, unless the configured value has changed.
-                if old.config.enabled != config.enabled {
-                    switched.push((old.state.clone(), config.enabled));
-                }
-                old.state.clone()
-            },
+            |old| old.state.clone(),
         );
         let health = config
             .peers

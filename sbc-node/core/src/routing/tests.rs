@@ -361,6 +361,17 @@ fn all_errors_are_reported_at_once_and_the_old_table_stays() {
 }
 
 #[test]
+fn a_table_switches_running_trunks_only_when_it_comes_into_force() {
+    let running = build(config());
+    let mut next = config();
+    next.trunks[0].enabled = false;
+    let table = Table::build(next, Some(running.table()), Instant::now()).unwrap();
+    assert!(get(&running, "pbx").is_enabled());
+    table.succeed(running.table());
+    assert!(!get(&running, "pbx").is_enabled());
+}
+
+#[test]
 fn a_call_that_a_full_trunk_refuses_is_one_call_asked_for() {
     let mut c = config();
     c.trunks[1].limits.max_calls = Some(0);

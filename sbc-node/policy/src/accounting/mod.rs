@@ -186,7 +186,14 @@ pub struct Sinks {
 }
 
 /// The opened sinks, before their deliveries start.
-pub struct Ready(Vec<(Arc<Sink>, SinkConfig, Target)>);
+#[derive(Default)]
+pub struct Ready {
+    /// The sinks that are new or have changed.
+    opened: Vec<(Arc<Sink>, SinkConfig, Target)>,
+    /// The names of all configured sinks.
+    names: Vec<Arc<str>>,
+    nas: Option<IpAddr>,
+}
 
 impl Sinks {
     /// Opens the sinks of the records in `file`.
@@ -196,6 +203,7 @@ impl Sinks {
     pub fn open(file: Option<&PathBuf>, configs: &[SinkConfig]) -> anyhow::Result<(Sinks, Ready)> {
         let sinks = Sinks { file: file.cloned(), ..Sinks::default() };
         let ready = sinks.prepare(configs)?;
+        sinks.nas.store(ready.nas.map(Arc::new));
         Ok((sinks, ready))
     }
 
@@ -204,16 +212,18 @@ impl Sinks {
         Arc::clone(&self.nas)
     }
 
-    /// Opens the sinks that are new or have changed.
-    fn prepare(&self, configs: &[SinkConfig]) -> anyhow::Result<Ready> {
-        let mut ready = Vec::new();
-        let Some(file) = &self.file else { return Ok(Ready(ready)) };
+    /// Opens the sinks that are new or have changed. Those in force are not disturbed.
+    ///
+    /// # Errors
+    /// As for [`Sinks::open`].
+    pub fn prepare(&self, configs: &[SinkConfig]) -> anyhow::Result<Ready> {
+        let mut opened = Vec::new();
+        let Some(file) = &self.file else { return Ok(Ready::default()) };
         let servers = configs.iter().filter_map(|config| match &config.target {
             TargetConfig::Radius(radius) => radius.servers.first().copied(),
             TargetConfig::Http(_) | TargetConfig::Sql { .. } => None,
         });
         let nas = servers.into_iter().find_map(radius::own_address);
-        self.nas.store(nas.map(Arc::new));
         let running = lock(&self.running);
         for config in configs {
             let known = running.iter().find(|known| known.sink.name == config.name);
@@ -225,16 +235,17 @@ impl Sinks {
                 None => Arc::new(Sink::open(file, &config.name)?),
             };
             let target = Target::new(&config.target, &sink.starts, nas)?;
-            ready.push((sink, config.clone(), target));
+            opened.push((sink, config.clone(), target));
         }
-        Ok(Ready(ready))
+        let names = configs.iter().map(|config| Arc::clone(&config.name)).collect();
+        Ok(Ready { opened, names, nas })
     }
 
     /// Starts the deliveries on the current runtime.
     pub fn start(&self, ready: Ready, events: &EventHub, shards: &Arc<Shards>) {
         let (events, shards) = self.node.get_or_init(|| (events.clone(), Arc::clone(shards)));
         let mut running = lock(&self.running);
-        for (sink, config, target) in ready.0 {
+        for (sink, config, target) in ready.opened {
             // The deliveries to the former system end here. The last batch is sent again.
             running.retain(|known| known.sink.name != sink.name);
             let mut tasks = JoinSet::new();
@@ -249,15 +260,11 @@ impl Sinks {
     }
 
     /// Replaces the sinks. One whose configuration stays is not disturbed.
-    ///
-    /// # Errors
-    /// As for [`Sinks::open`]. The previous sinks stay in force.
-    pub fn configure(&self, configs: &[SinkConfig]) -> anyhow::Result<()> {
-        let ready = self.prepare(configs)?;
-        let Some((events, shards)) = self.node.get() else { return Ok(()) };
-        lock(&self.running).retain(|known| configs.iter().any(|c| c.name == known.sink.name));
+    pub fn replace(&self, ready: Ready) {
+        self.nas.store(ready.nas.map(Arc::new));
+        let Some((events, shards)) = self.node.get() else { return };
+        lock(&self.running).retain(|known| ready.names.contains(&known.sink.name));
         self.start(ready, events, shards);
-        Ok(())
     }
 
     /// Problems that an operator should know about.

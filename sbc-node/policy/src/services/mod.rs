@@ -140,6 +140,9 @@ pub struct Services {
     set: ArcSwap<Set>,
 }
 
+/// Services that are not in force yet.
+pub struct PreparedServices(Set);
+
 /// A shard's question.
 #[derive(Debug)]
 pub struct PendingQuestion {
@@ -153,15 +156,16 @@ impl Services {
     /// The configuration of a service is invalid.
     pub fn new(config: &ServicesConfig, dns: Arc<Client>) -> anyhow::Result<Services> {
         let services = Services { dns, set: ArcSwap::default() };
-        services.configure(config)?;
+        services.replace(services.prepare(config)?);
         Ok(services)
     }
 
-    /// Replaces the services.
+    /// Builds the services of a configuration. One that has not changed is shared with those in
+    /// force.
     ///
     /// # Errors
-    /// The configuration of a service is invalid. The previous services stay in force.
-    pub fn configure(&self, config: &ServicesConfig) -> anyhow::Result<()> {
+    /// The configuration of a service is invalid.
+    pub fn prepare(&self, config: &ServicesConfig) -> anyhow::Result<PreparedServices> {
         let before = self.set.load();
         let (uses, targets) = (config.uses.clone(), config.targets.clone());
         let mut set = Set { uses, targets, ..Set::default() };
@@ -195,8 +199,12 @@ impl Services {
                 None => Arc::new(Push::new(new)?),
             });
         }
-        self.set.store(Arc::new(set));
-        Ok(())
+        Ok(PreparedServices(set))
+    }
+
+    /// Puts prepared services in force.
+    pub fn replace(&self, prepared: PreparedServices) {
+        self.set.store(Arc::new(prepared.0));
     }
 
     /// Answers a question about a call.
