@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+const LENGTH: &str = "#[serde(serialize_with = \"crate::length\")]";
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dir = Path::new("proto");
     println!("cargo::rerun-if-changed=proto");
@@ -21,6 +23,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .field_attribute("ReadCdrFileReply.data", "#[serde(skip)]")
         .field_attribute("ExportChunk.data", "#[serde(skip)]")
         .field_attribute("ReadRecordingReply.data", "#[serde(skip)]")
+        // Requests are serialized only for the audit log, which has the length of an import.
+        .field_attribute("ImportNumbersRequest.numbers", LENGTH)
+        .field_attribute("ImportBlockedCallersRequest.callers", LENGTH)
         // `lib.rs` implements it without the secret.
         .skip_debug(["sbc.cluster.v1.SealKey"])
         .compile_protos(&files, &[dir.to_owned()])?;

@@ -40,5 +40,10 @@ pub mod cluster {
 /// With any other limit, a reply has 10,000 rows at most.
 pub const WHOLE_TABLE: u32 = u32::MAX;
 
+/// Serializes a list as its length.
+fn length<T, S: serde::Serializer>(list: &[T], serializer: S) -> Result<S::Ok, S::Error> {
+    serde::Serialize::serialize(&list.len(), serializer)
+}
+
 /// Descriptors of all services, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

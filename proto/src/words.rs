@@ -75,6 +75,16 @@ words! {
     }
 }
 
+words! {
+    /// `kind` of an edit of `Provisioning.Provision`.
+    Provisionable {
+        Trunk = "trunk",
+        Group = "group",
+        Number = "number",
+        BlockedCaller = "blocked-caller",
+    }
+}
+
 impl ClusterNode {
     pub fn is(&self, state: MemberState) -> bool {
         MemberState::named(&self.state) == Some(state)
