@@ -34,6 +34,8 @@ tests:
       # It has an alert of its own.
       - {series: 'sbc_alarms{instance="n1", kind="trunk"}', values: '1x180'}
       - {series: 'sbc_alarms{instance="n1", kind="recording-disk"}', values: '1x180'}
+      - {series: 'sbc_alarms{instance="n1", kind="configuration"}', values: '1x180'}
+      - {series: 'sbc_alarms{instance="n1", kind="drift"}', values: '1x180'}
       - {series: 'sbc_named_alarms{instance="n1", kind="calls", name="carrier"}', values: '1x180'}
       - {series: 'sbc_named_alarms{instance="n1", kind="asr", name="carrier"}', values: '1x180'}
       - {series: 'sbc_named_alarms{instance="n1", kind="mos", name="carrier"}', values: '1x180'}
@@ -57,6 +59,8 @@ tests:
           - {labels: '{alertname="SbcRegistrationLost"}', value: 1}
           - {labels: '{alertname="SbcCertificateExpires"}', value: 1}
           - {labels: '{alertname="SbcRecordingDiskFilling"}', value: 1}
+          - {labels: '{alertname="SbcConfigurationRefused"}', value: 1}
+          - {labels: '{alertname="SbcConfigurationsDiffer"}', value: 1}
           - {labels: '{alertname="SbcAlarm"}', value: 1}
           - {labels: '{alertname="SbcManyFailedCalls"}', value: 1}
           - {labels: '{alertname="SbcMediaPortsScarce"}', value: 1}

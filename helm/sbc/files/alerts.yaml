@@ -157,9 +157,24 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the disk of the recordings will soon be full"
           runbook_url: docs/runbook.md#sbcrecordingdiskfilling
+      - alert: SbcConfigurationRefused
+        expr: sbc_alarms{kind="configuration"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a new configuration was refused, and the old one is in force"
+          runbook_url: docs/runbook.md#sbcconfigurationrefused
+      # Nodes differ for a while during a rolling update.
+      - alert: SbcConfigurationsDiffer
+        expr: sbc_alarms{kind="drift"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: another node runs a different configuration"
+          runbook_url: docs/runbook.md#sbcconfigurationsdiffer
       # All alarms of `sbcctl status` that no other rule looks at.
       - alert: SbcAlarm
-        expr: sbc_alarms{kind!~"records|quorum|registration|trunk|calls|asr|mos|node|certificate|recording-disk"} > 0
+        expr: sbc_alarms{kind!~"records|quorum|registration|trunk|calls|asr|mos|node|certificate|recording-disk|configuration|drift"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

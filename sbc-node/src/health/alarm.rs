@@ -63,6 +63,10 @@ kinds! {
     Mos = "mos", "SbcBadAudio";
     /// Another node of the cluster is down.
     Node = "node", "SbcNodeDown";
+    /// The node has refused a new configuration, and runs an earlier one.
+    Configuration = "configuration", "SbcConfigurationRefused";
+    /// Another node runs other trunks, routes or rules than this one.
+    Drift = "drift", "SbcConfigurationsDiffer";
     /// A certificate that expires.
     Certificate = "certificate", "SbcCertificateExpires";
     /// A renewed certificate that is not in use yet.

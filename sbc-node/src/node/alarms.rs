@@ -17,6 +17,8 @@ use sbc_edge::telemetry::metrics::{Sample, samples};
 /// The time after a start in which the components make their first attempts, and fail again if a
 /// fault remains.
 const FIRST_ATTEMPTS: Duration = Duration::from_secs(45);
+/// The same for the comparison of the nodes' configurations.
+const FIRST_COMPARISONS: Duration = Duration::from_secs(10);
 /// The same for copies of CDRs, whose alarms come after five minutes.
 const FIRST_COPIES: Duration = Duration::from_secs(360);
 
@@ -165,6 +167,7 @@ impl Evidence {
             AlarmKind::Service => self.is_service_unproven,
             AlarmKind::Records => !self.is_confirmed && self.awaits_first_cdr,
             AlarmKind::CdrCopies => is_within(FIRST_COPIES),
+            AlarmKind::Drift => is_within(FIRST_COMPARISONS),
             AlarmKind::Billing
             | AlarmKind::Link
             | AlarmKind::Address
@@ -177,6 +180,7 @@ impl Evidence {
             | AlarmKind::Asr
             | AlarmKind::Mos
             | AlarmKind::Quorum
+            | AlarmKind::Configuration
             | AlarmKind::Rates
             | AlarmKind::Certificate
             | AlarmKind::Renewal
