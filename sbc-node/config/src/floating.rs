@@ -15,15 +15,42 @@ use super::raw;
 /// The address group that a listener belongs to; 0 if its address does not float. One that listens on
 /// all addresses belongs to the group of the address that it advertises, or of the first one.
 pub(super) fn group_of(file: &raw::File, local: IpAddr, advertised: Option<&Host>) -> u32 {
-    let rows = file.cluster.iter().flat_map(|cluster| &cluster.get_ref().address);
-    let mut rows = rows.map(|row| row.get_ref());
-    let group = |ip: IpAddr| rows.clone().find(|row| row.address == ip).map(|row| row.group);
-    let named = match advertised {
-        Some(Host::Ip(ip)) if local.is_unspecified() => group(*ip),
-        Some(_) | None => group(local),
+    let row = match advertised {
+        _ if !local.is_unspecified() => rows(file).find(|row| row.address == local),
+        Some(Host::Ip(ip)) => {
+            let named = rows(file).find(|row| row.address == *ip || public(row) == Some(*ip));
+            named.or_else(|| rows(file).next())
+        }
+        Some(Host::Name(_)) | None => rows(file).next(),
     };
-    let first = named.or_else(|| rows.next().filter(|_| local.is_unspecified()).map(|r| r.group));
-    first.unwrap_or(0)
+    row.map_or(0, |row| row.group)
+}
+
+fn rows(file: &raw::File) -> impl Iterator<Item = &raw::FloatingAddress> {
+    file.cluster.iter().flat_map(|cluster| &cluster.get_ref().address).map(Spanned::get_ref)
+}
+
+fn public(row: &raw::FloatingAddress) -> Option<IpAddr> {
+    row.advertise.as_ref().map(|public| *public.get_ref())
+}
+
+/// The public address of a floating one, if it has its own.
+pub(super) fn public_address(file: &raw::File, local: IpAddr) -> Option<IpAddr> {
+    rows(file).find(|row| row.address == local).and_then(public)
+}
+
+/// Reports public addresses that 1:1 NAT cannot map to their floating addresses.
+pub(super) fn check_public_addresses(cx: &mut Context<'_>, rows: &[Spanned<raw::FloatingAddress>]) {
+    for (index, row) in rows.iter().map(Spanned::get_ref).enumerate() {
+        let Some(advertise) = &row.advertise else { continue };
+        let (ip, local) = (*advertise.get_ref(), row.address);
+        if ip.is_unspecified() || ip.is_multicast() || ip.is_ipv4() != local.is_ipv4() {
+            cx.problem(advertise.span(), format!("{ip} cannot stand for {local}"));
+        }
+        if rows.iter().take(index).any(|other| public(other.get_ref()) == Some(ip)) {
+            cx.problem(advertise.span(), format!("{ip} is advertised for two floating addresses"));
+        }
+    }
 }
 
 /// Reports addresses of one group that prefer different nodes.
@@ -48,11 +75,16 @@ fn groups_of(interface: &Interface) -> BTreeSet<u32> {
 /// Reports an advertised address that stands for addresses of several groups, which may be at
 /// different nodes.
 pub(super) fn check_advertised(cx: &mut Context<'_>, interface: &Interface, raw: &raw::Interface) {
-    let address = raw.advertise.iter().find(|a| matches!(a.get_ref().host, Host::Ip(_)));
-    if let Some(address) = address.filter(|_| groups_of(interface).len() > 1) {
-        let message = "one address is advertised for several address groups, but calls to it reach one \
-                       node: make an interface for each group, or advertise a name";
-        cx.mistake(address.span(), message);
+    for address in raw.advertise.iter().filter(|a| matches!(a.get_ref().host, Host::Ip(_))) {
+        let shown =
+            interface.listeners.iter().filter(|l| l.advertise_host == address.get_ref().host);
+        let groups: BTreeSet<u32> = shown.map(|l| l.group).filter(|group| *group != 0).collect();
+        if groups.len() > 1 {
+            let message = "one address is advertised for several address groups, but calls to it reach \
+                           one node: give each floating address its own advertise, make an interface \
+                           for each group, or advertise a name";
+            cx.mistake(address.span(), message);
+        }
     }
 }
 
@@ -98,10 +130,15 @@ mod tests {
     use super::super::{Config, Surroundings, check_in};
 
     fn checked(interfaces: &str) -> Config {
+        checked_with(interfaces, ["", ""])
+    }
+
+    /// The two floating addresses have these further keys.
+    fn checked_with(interfaces: &str, [first, second]: [&str; 2]) -> Config {
         let text = format!(
             "{interfaces}\n[cluster]\ndata = \"raft\"\nfailover = \"address\"\n\
-             [[cluster.address]]\naddress = \"192.0.2.1\"\ndevice = \"eth0\"\nprefer = \"n1\"\n\
-             [[cluster.address]]\naddress = \"192.0.2.2\"\ndevice = \"eth0\"\ngroup = 2\n"
+             [[cluster.address]]\naddress = \"192.0.2.1\"\ndevice = \"eth0\"\nprefer = \"n1\"\n{first}\n\
+             [[cluster.address]]\naddress = \"192.0.2.2\"\ndevice = \"eth0\"\ngroup = 2\n{second}\n"
         );
         let base = Path::new("/");
         let around =
@@ -151,6 +188,30 @@ mod tests {
         // Calls to two nodes cannot use one address.
         let config = checked(&door("in", both, "advertise = \"203.0.113.9\"\n"));
         assert!(config.mistakes[0].message.contains("make an interface for each group"));
+    }
+
+    #[test]
+    fn each_floating_address_advertises_its_own_public_address() {
+        let public = ["advertise = \"203.0.113.1\"", "advertise = \"203.0.113.2\""];
+        let all = "\"udp://192.0.2.1:5060\", \"tcp://192.0.2.2:5060\", \"udp://192.0.2.3:5060\"";
+        let name = "sbc.example";
+        for (more, sip, own_media) in [
+            ("", ["203.0.113.1", "203.0.113.2", "192.0.2.3"], "192.0.2.3"),
+            ("203.0.113.9", ["203.0.113.1", "203.0.113.2", "203.0.113.9"], "203.0.113.9"),
+            (name, [name; 3], "192.0.2.3"),
+        ] {
+            let more =
+                if more.is_empty() { String::new() } else { format!("advertise = \"{more}\"\n") };
+            let config = checked_with(&door("in", all, &more), public);
+            let listeners = config.interfaces[0].listeners.iter();
+            assert_eq!(listeners.map(|l| l.advertise_host.to_string()).collect::<Vec<_>>(), sip);
+            let media = config.media.interfaces.iter().map(|m| m.v4.unwrap().advertise.to_string());
+            assert_eq!(media.collect::<Vec<_>>(), ["203.0.113.1", "203.0.113.2", own_media]);
+            assert!(config.mistakes.is_empty(), "{:?}", config.mistakes);
+        }
+        let everywhere = "[[interface]]\nname = \"in\"\nlisten = \"udp://0.0.0.0:5060\"\n\
+                          advertise = \"203.0.113.2\"\n";
+        assert_eq!(checked_with(everywhere, public).interfaces[0].listeners[0].group, 2);
     }
 
     #[test]

@@ -134,10 +134,17 @@ fn listener(
             );
         }
     }
+    let public = floating::public_address(file, local.ip());
+    let advertise_host = match (advertise.map(|a| &a.host), public) {
+        // A name stays, because peers compare it with the certificate.
+        (Some(host @ Host::Name(_)), _) | (Some(host), None) => host.clone(),
+        (Some(Host::Ip(_)) | None, Some(public)) => Host::Ip(public),
+        (None, None) => Host::Ip(local.ip()),
+    };
     Listener {
         transport,
         local,
-        advertise_host: advertise.map_or(Host::Ip(local.ip()), |a| a.host.clone()),
+        advertise_host,
         advertise_port: advertise.and_then(|a| a.port).unwrap_or(local.port()),
         retired: false,
         group: floating::group_of(file, local.ip(), advertise.map(|a| &a.host)),
@@ -207,10 +214,15 @@ fn media_addresses(
             Host::Name(_) => None,
         });
         let advertise = own.clone().find(|a| a.is_ipv4() == local.is_ipv4()).or(inherited);
+        let advertise = floating::public_address(file, local).or(advertise);
         addrs.push((group, MediaAddr { local, advertise: advertise.unwrap_or(local) }));
     }
     for advertise in &media.get_ref().advertise {
-        if !addrs.iter().any(|(_, a)| a.advertise == *advertise.get_ref()) {
+        let ip = *advertise.get_ref();
+        let is_replaced = |a: &MediaAddr| {
+            a.local.is_ipv4() == ip.is_ipv4() && floating::public_address(file, a.local).is_some()
+        };
+        if !addrs.iter().any(|(_, a)| a.advertise == ip || is_replaced(a)) {
             let message = format!("{} has no media address of its family", advertise.get_ref());
             cx.dependent(advertise.span(), message);
         }

@@ -9,6 +9,7 @@
 
 mod audio;
 mod captures;
+mod cloud;
 pub mod combine;
 mod conceal;
 mod console;
@@ -388,6 +389,7 @@ pub struct ClusterConfig {
     /// Whether the leader spreads the address groups over the nodes.
     pub balance: bool,
     pub addresses: Vec<FloatingConfig>,
+    pub cloud: Option<sbc_cloud::CloudConfig>,
 }
 
 /// `[cluster.join]`.

@@ -508,6 +508,8 @@ pub(super) struct Cluster {
     /// Addresses that move, with `failover = "address"`.
     #[serde(default)]
     pub(super) address: Vec<Spanned<FloatingAddress>>,
+    /// The provider that moves them in a public cloud.
+    pub(super) cloud: Option<super::cloud::Cloud>,
 }
 
 /// `[cluster.join]`
@@ -575,6 +577,13 @@ pub(super) struct FloatingAddress {
     /// Name of the node that takes the group when it is free; with `balance`, the group also returns to
     /// it. Default: any.
     pub(super) prefer: Option<Spanned<String>>,
+    /// Its public address behind 1:1 NAT. Every listener and media port on the address advertises it,
+    /// in place of an address in `advertise` of the interface; a name there stays in SIP.
+    pub(super) advertise: Option<Spanned<std::net::IpAddr>>,
+    /// With the provider `aws`: the route tables, such as `"rtb-0a1b"`, whose route to the address
+    /// leads to its holder. Without them it is a secondary address of the device.
+    #[serde(default)]
+    pub(super) route_tables: Vec<Spanned<String>>,
 }
 
 fn one() -> u32 {

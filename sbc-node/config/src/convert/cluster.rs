@@ -11,7 +11,7 @@ use toml::Spanned;
 
 use super::Context;
 use crate::value::{PeerText, Span};
-use crate::{ClusterConfig, FloatingConfig, JoinConfig, JoinToken, floating, raw};
+use crate::{ClusterConfig, FloatingConfig, JoinConfig, JoinToken, cloud, floating, raw};
 
 /// This rate re-INVITEs 1,000 calls within 5 s of their node's death, including the hand-over of
 /// 1.3 s. Half the rate would be enough on an otherwise idle node.
@@ -60,6 +60,7 @@ pub(super) fn cluster(cx: &mut Context<'_>, raw: &raw::Cluster) -> ClusterConfig
         });
     }
     floating::check_preferences(cx, &raw.address);
+    floating::check_public_addresses(cx, &raw.address);
     if raw.balance && addresses.is_empty() {
         let span = raw.failover.as_ref().map_or(0..0, Spanned::span);
         cx.problem(span, "balance needs [[cluster.address]]");
@@ -100,6 +101,7 @@ pub(super) fn cluster(cx: &mut Context<'_>, raw: &raw::Cluster) -> ClusterConfig
         reinvite_rate,
         balance: raw.balance,
         addresses,
+        cloud: cloud::convert(cx, raw),
     }
 }
 

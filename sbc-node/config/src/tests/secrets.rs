@@ -98,6 +98,8 @@ oidc = { issuer = "https://u:§@id.example", client-id = "sbc", client-secret = 
 [cluster]
 data = "/var/lib/sbc"
 listen = "10.0.0.10:7000"
+failover = "address"
+address = [{ address = "192.0.2.99", device = "eth0" }]
 join = { token = "§", etcd = { endpoints = "http://u:§@10.0.0.5:2379", prefix = "/sbc/" } }
 register = { endpoints = ["http://u:§@10.0.0.5:2379"], prefix = "/sbc/" }
 "#;
@@ -108,8 +110,16 @@ const USER_SOURCES: [&str; 2] = [
     "[registrar.radius]\nservers = [{ address = \"192.0.2.8:1812\", secret = \"§\" }]\n",
 ];
 
+const CLOUDS: [&str; 2] = [
+    "provider = \"http\"\nurl = \"https://u:§@move.example\"\nsecret = \"§\"\ntoken = \"§\"\n",
+    "provider = \"aws\"\nendpoint = \"https://§@ec2.example\"\nmetadata = \"http://§@imds.example\"\n",
+];
+
 fn marked_files() -> [String; 2] {
-    USER_SOURCES.map(|users| format!("{MINIMAL}{SECRETS}{users}").replace('§', MARK))
+    [0, 1].map(|index| {
+        let (users, cloud) = (USER_SOURCES[index], CLOUDS[index]);
+        format!("{MINIMAL}{SECRETS}{users}[cluster.cloud]\n{cloud}").replace('§', MARK)
+    })
 }
 
 fn secret_keys() -> Vec<TextKey> {
