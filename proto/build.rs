@@ -17,6 +17,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .file_descriptor_set_path(out.join("descriptors.bin"))
         // Use `Bytes` for all byte fields, so that Raft messages are not copied.
         .bytes(".")
+        // These rare commands would double the size of every write of a call.
+        .boxed(".sbc.cluster.v1.Command.op.commit_configuration")
+        .boxed(".sbc.cluster.v1.Command.op.restore_configuration")
         // `sbcctl --output json` prints the replies of the management API unchanged.
         .type_attribute(".sbc.admin.v1", "#[derive(serde::Serialize)]")
         .field_attribute("TraceEvent.message", "#[serde(skip)]")

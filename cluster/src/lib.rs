@@ -57,8 +57,10 @@ pub use seal::SealError;
 #[doc(hidden)]
 pub use state::TestTables;
 pub use state::{
-    Address, AddressList, Ban, BanKey, Binding, BindingKey, BindingRows, ChangePlace, Dialog,
-    FORMAT_VERSION, ITEMS, Item, ItemKey, Next, Node, NodeState, SnapshotError, Tables,
+    Address, AddressList, Ban, BanKey, Binding, BindingKey, BindingRows, Change, ChangePlace,
+    Content, Dialog, FILES_MAX, FORMAT_VERSION, ITEMS, Item, ItemKey, ItemRows, Manifest, Next,
+    Node, NodeState, OperatorPart, PART_BYTES, PATH_BYTES_MAX, ROWS_BYTES_MAX, ROWS_MAX, RowWrite,
+    SnapshotError, Tables, Unconfirmed, VERSION_BYTES_MAX, VERSIONS, Version, Versions,
 };
 pub use store::StoreError;
 pub use types::{AorKey, BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};

@@ -45,6 +45,7 @@ pub enum Table {
     Counts,
     Tokens,
     Items,
+    Versions,
 }
 
 /// The result of a committed command, the same on every node.
@@ -101,6 +102,9 @@ pub enum Rejection {
     /// state).
     #[error("the command conflicts with the present state")]
     Conflict,
+    /// An earlier change of the operator's part of the configuration waits for its confirmation.
+    #[error("a change of the configuration waits for its confirmation")]
+    Unconfirmed,
 }
 
 /// The kind of change to a binding.

@@ -310,6 +310,7 @@ impl RaftNode {
                     self.note_nodes();
                     self.event(Event::TableChanged(Table::Nodes));
                 }
+                Effect::Versions => self.event(Event::TableChanged(Table::Versions)),
                 Effect::Setting(key) => self.event(Event::SettingChanged(key)),
                 Effect::Ban { key, added } => self.event(Event::BanChanged { key, added }),
                 Effect::Binding { key, change, last } => {

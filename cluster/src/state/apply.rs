@@ -69,6 +69,11 @@ impl Tables {
             Op::DeleteSetting(op) => self.exec_delete_setting(op, effects),
             Op::PutItem(op) => self.exec_put_item(writer, &op),
             Op::DeleteItem(op) => self.exec_delete_item(writer, &op),
+            Op::WriteRows(op) => self.exec_write_rows(writer, &op),
+            Op::PutContent(op) => self.exec_put_content(writer, &op),
+            Op::CommitConfiguration(op) => self.exec_commit(writer, *op, effects),
+            Op::ConfirmConfiguration(op) => self.exec_confirm(writer, &op, effects),
+            Op::RestoreConfiguration(op) => self.exec_restore(writer, *op, effects),
             Op::PutToken(op) => self.exec_put_token(&op),
             Op::Clock(op) => Ok(self.exec_clock(&op, effects)),
             Op::PutAddress(op) => self.exec_put_address(op, effects),
@@ -320,6 +325,7 @@ impl Tables {
         if self.rows.tokens.values().any(|token| token.expires_ms <= now_ms) {
             Arc::make_mut(&mut self.rows.tokens).retain(|_, token| token.expires_ms > now_ms);
         }
+        self.expire_versions(now_ms, effects);
         CHANGED
     }
 

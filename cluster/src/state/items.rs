@@ -1,8 +1,12 @@
 //! Items: small records that belong to no node and are found by name. The last write wins.
 
+use std::fmt;
+
+use bytes::Bytes;
 use sbc_proto::cluster::v1 as pb;
 
 use super::changes::ChangePlace;
+use super::cow::CowMap;
 use super::record::{Item, ItemKey};
 use super::tables::Tables;
 use super::{ITEMS, Writer};
@@ -12,6 +16,75 @@ const KEY_BYTES_MAX: usize = 128;
 const VALUE_BYTES_MAX: usize = 64 * 1024;
 
 type Result = std::result::Result<CommandResult, Rejection>;
+
+/// The most rows of one command.
+pub const ROWS_MAX: usize = 1_000;
+/// The most bytes in the names and values of the rows of one command.
+pub const ROWS_BYTES_MAX: usize = 256 * 1024;
+
+/// A write of an item that stays until it is deleted.
+#[derive(Clone, PartialEq, Eq)]
+pub struct RowWrite {
+    pub name: Bytes,
+    /// `None` deletes the item.
+    pub value: Option<Bytes>,
+}
+
+impl RowWrite {
+    /// The bytes that count against [`ROWS_BYTES_MAX`].
+    pub fn size(&self) -> usize {
+        self.name.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+
+    pub(crate) fn into_pb(self) -> pb::RowWrite {
+        pb::RowWrite { key: self.name, value: self.value }
+    }
+}
+
+impl fmt::Debug for RowWrite {
+    /// Leaves out the value, which may be a secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RowWrite").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// The items as they were at one moment.
+#[derive(Clone)]
+pub struct ItemRows {
+    items: CowMap<ItemKey, Item>,
+    clock_ms: u64,
+}
+
+impl ItemRows {
+    /// The items whose names begin with `prefix`, as [`Tables::items`] finds them.
+    pub fn items<'a>(
+        &'a self,
+        prefix: &'a [u8],
+    ) -> Box<dyn Iterator<Item = (&'a [u8], &'a Item)> + 'a> {
+        with_prefix(&self.items, self.clock_ms, prefix)
+    }
+}
+
+fn with_prefix<'a>(
+    items: &'a CowMap<ItemKey, Item>,
+    now_ms: u64,
+    prefix: &'a [u8],
+) -> Box<dyn Iterator<Item = (&'a [u8], &'a Item)> + 'a> {
+    let named = move |(key, _): &(&ItemKey, &Item)| key.0.starts_with(prefix);
+    let alive = move |(key, item): (&'a ItemKey, &'a Item)| {
+        (!item.is_over(now_ms)).then_some((&*key.0, item))
+    };
+    if ItemKey::family(prefix).is_some() {
+        let adjacent = items.range_from(ItemKey(prefix.into())).take_while(named);
+        Box::new(adjacent.filter_map(alive))
+    } else {
+        Box::new(items.iter().filter(named).filter_map(alive))
+    }
+}
+
+fn is_well_formed(key: &[u8], value: &[u8]) -> bool {
+    !key.is_empty() && key.len() <= KEY_BYTES_MAX && value.len() <= VALUE_BYTES_MAX
+}
 
 impl Tables {
     /// An item that has not expired.
@@ -26,17 +99,12 @@ impl Tables {
         &'a self,
         prefix: &'a [u8],
     ) -> Box<dyn Iterator<Item = (&'a [u8], &'a Item)> + 'a> {
-        let now_ms = self.rows.clock_ms;
-        let named = move |(key, _): &(&ItemKey, &Item)| key.0.starts_with(prefix);
-        let alive = move |(key, item): (&'a ItemKey, &'a Item)| {
-            (!item.is_over(now_ms)).then_some((&*key.0, item))
-        };
-        if ItemKey::family(prefix).is_some() {
-            let adjacent = self.rows.items.range_from(ItemKey(prefix.into())).take_while(named);
-            Box::new(adjacent.filter_map(alive))
-        } else {
-            Box::new(self.rows.items.iter().filter(named).filter_map(alive))
-        }
+        with_prefix(&self.rows.items, self.rows.clock_ms, prefix)
+    }
+
+    /// All items as they are now, to be read without the lock. Costs a few thousand references.
+    pub fn freeze_items(&self) -> ItemRows {
+        ItemRows { items: self.rows.items.clone(), clock_ms: self.rows.clock_ms }
     }
 
     /// Names of items that were written, deleted or expired since `place`, oldest first and at most
@@ -49,7 +117,7 @@ impl Tables {
         if writer.version < ITEMS {
             return Err(Rejection::Unknown);
         }
-        if op.key.is_empty() || op.key.len() > KEY_BYTES_MAX || op.value.len() > VALUE_BYTES_MAX {
+        if !is_well_formed(&op.key, &op.value) {
             return Err(Rejection::Malformed);
         }
         let key = ItemKey((&*op.key).into());
@@ -71,6 +139,55 @@ impl Tables {
         }
         let changed = self.remove_item(&ItemKey((&*op.key).into()));
         Ok(CommandResult::Done { changed })
+    }
+
+    pub(super) fn exec_write_rows(&mut self, writer: Writer, op: &pb::WriteRows) -> Result {
+        self.check_members(writer)?;
+        self.check_rows(&op.rows)?;
+        if let Some(version) = op.version {
+            if version != self.rows.versions.number() {
+                return Err(Rejection::Conflict);
+            }
+            self.rows.versions.row_writes += 1;
+        }
+        self.write_rows(&op.rows);
+        Ok(CommandResult::Done { changed: true })
+    }
+
+    /// Checks that [`Tables::write_rows`] can write all of `rows`.
+    pub(super) fn check_rows(&self, rows: &[pb::RowWrite]) -> std::result::Result<(), Rejection> {
+        if rows.len() > ROWS_MAX {
+            return Err(Rejection::Malformed);
+        }
+        let (mut bytes, mut added) = (0, 0);
+        for row in rows {
+            let value = row.value.as_deref().unwrap_or_default();
+            if !is_well_formed(&row.key, value) {
+                return Err(Rejection::Malformed);
+            }
+            bytes += row.key.len() + value.len();
+            if row.value.is_some() && self.rows.items.get(&ItemKey((&*row.key).into())).is_none() {
+                added += 1;
+            }
+        }
+        if bytes > ROWS_BYTES_MAX {
+            return Err(Rejection::Malformed);
+        }
+        if self.len(Table::Items) + added > Table::Items.rows_max() {
+            return Err(Rejection::Full);
+        }
+        Ok(())
+    }
+
+    pub(super) fn write_rows(&mut self, rows: &[pb::RowWrite]) {
+        for row in rows {
+            let key = ItemKey((&*row.key).into());
+            if let Some(value) = &row.value {
+                self.put_item(key, Item { expires_ms: 0, value: (&**value).into() });
+            } else {
+                self.remove_item(&key);
+            }
+        }
     }
 
     pub(super) fn put_item(&mut self, key: ItemKey, item: Item) {

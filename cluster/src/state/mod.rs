@@ -6,6 +6,7 @@
 //! - `record.rs`: the types of the rows
 //! - `apply.rs`: commands for dialogs, bindings, bans, counts, settings and tokens
 //! - `items.rs`: commands for items, and how they are found
+//! - `versions/`: the versions of the configuration, their contents, and their commands
 //! - `ownership.rs`: nodes, addresses, and the hand-over of dialogs
 //! - `balance.rs`: the intended and the predicted placement of address groups
 //! - `address_lists.rs`: the floating addresses that each member is configured with
@@ -33,6 +34,7 @@ mod tables;
 mod test_tables;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -43,6 +45,7 @@ pub use changes::ChangePlace;
 pub(crate) use digest::Hasher;
 #[cfg(test)]
 pub(crate) use digest::spread;
+pub use items::{ItemRows, ROWS_BYTES_MAX, ROWS_MAX, RowWrite};
 pub(crate) use record::node_id;
 pub use record::{
     Address, Ban, BanKey, Binding, BindingKey, Dialog, Item, ItemKey, Next, Node, NodeState,
@@ -51,6 +54,10 @@ pub use snapshot::SnapshotError;
 pub(crate) use snapshot::{Frozen, Position};
 pub use tables::{BindingRows, Tables};
 pub use test_tables::TestTables;
+pub use versions::{
+    Change, Content, FILES_MAX, Manifest, OperatorPart, PART_BYTES, PATH_BYTES_MAX, Unconfirmed,
+    VERSION_BYTES_MAX, Version, Versions,
+};
 
 use crate::types::{BindingChange, CommandResult, DialogKey, NodeId, Rejection, Table};
 
@@ -60,7 +67,8 @@ use crate::types::{BindingChange, CommandResult, DialogKey, NodeId, Rejection, T
 /// - 3: the format of the first release ([`OLDEST_FORMAT`]).
 /// - 4: members have common keys for sealed values ([`SEALED`]).
 /// - 5: there are items ([`ITEMS`]).
-pub const FORMAT_VERSION: u32 = 5;
+/// - 6: there are versions of the configuration ([`VERSIONS`]).
+pub const FORMAT_VERSION: u32 = 6;
 
 /// The lowest version that a member or a snapshot may have. No release wrote an earlier one.
 pub(crate) const OLDEST_FORMAT: u32 = 3;
@@ -70,6 +78,9 @@ pub(crate) const SEALED: u32 = 4;
 
 /// First version with items: subscriptions, shared users and other small records.
 pub const ITEMS: u32 = 5;
+
+/// First version with versions of the configuration, and with writes of several items at once.
+pub const VERSIONS: u32 = 6;
 
 /// A change that other parts of the node may have to act upon.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,6 +95,8 @@ pub(crate) enum Effect {
     Addresses,
     /// A node was added, removed, or changed its state.
     Nodes,
+    /// Another version of the configuration is in force, or it was confirmed.
+    Versions,
     Setting(String),
     Ban {
         key: BanKey,
@@ -202,7 +215,8 @@ struct Writer {
 }
 
 impl Table {
-    /// The most rows that a table may have. Further ones are rejected as [`Full`](Rejection::Full).
+    /// The most rows that a table may have. Further ones are rejected as [`Full`](Rejection::Full),
+    /// except that a version replaces the oldest.
     /// All nodes must agree on these limits, so they are part of the format.
     pub(crate) fn rows_max(self) -> usize {
         match self {
@@ -215,6 +229,7 @@ impl Table {
             Table::Counts => 262_144,
             Table::Tokens => 1_024,
             Table::Items => 4_000_000,
+            Table::Versions => 100,
         }
     }
 }

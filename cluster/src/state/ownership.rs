@@ -21,7 +21,7 @@ use super::apply::name;
 use super::digest::spread;
 use super::record::{Address, Next, Node, NodeState, node_id};
 use super::tables::Tables;
-use super::{Effect, ITEMS, OLDEST_FORMAT, Writer};
+use super::{Effect, ITEMS, OLDEST_FORMAT, VERSIONS, Writer};
 use crate::types::{CommandResult, DialogKey, NodeId, Rejection, Table};
 
 type Result<T = CommandResult> = std::result::Result<T, Rejection>;
@@ -164,6 +164,10 @@ impl Tables {
         }
         if node.format == op.format {
             return Ok(UNCHANGED);
+        }
+        // A release without versions would run another configuration than the other members.
+        if op.format < VERSIONS && !self.versions().is_blank() {
+            return Err(Rejection::Format);
         }
         node.format = op.format;
         self.put_node(id, node);

@@ -177,7 +177,7 @@ impl ChunkKey for BanKey {
 
 impl ItemKey {
     /// The part of a name or prefix that all adjacent items share; `None` if there is no second `/`.
-    pub(super) fn family(name: &[u8]) -> Option<&[u8]> {
+    pub fn family(name: &[u8]) -> Option<&[u8]> {
         let second = name.iter().enumerate().filter(|(_, byte)| **byte == b'/').nth(1)?.0;
         name.get(..=second)
     }

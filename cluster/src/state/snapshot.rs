@@ -56,11 +56,11 @@ pub enum SnapshotError {
 
 /// The rows as they were at one index, to be written to a file while the tables go on changing.
 #[derive(Clone)]
-pub(crate) struct Frozen(Rows);
+pub(crate) struct Frozen(Box<Rows>);
 
 impl Tables {
     pub(crate) fn freeze(&self) -> Frozen {
-        Frozen(self.rows.clone())
+        Frozen(Box::new(self.rows.clone()))
     }
 
     /// Reads a snapshot of a version up to `reads`. Unknown fields are skipped. An unknown row is
@@ -89,6 +89,7 @@ impl Tables {
         tables.rows.clock_ms = header.clock_ms;
         tables.rows.next_node = header.next_node;
         tables.rows.sweep = header.sweep;
+        tables.rows.versions.row_writes = header.row_writes;
         while let Some(frame) = read_frame(input)? {
             print = print.bytes(&frame);
             let record = pb::SnapshotRecord::decode(frame)
@@ -131,6 +132,9 @@ impl Tables {
                 let item = Item { expires_ms: row.expires_ms, value: (&*row.value).into() };
                 self.put_item(ItemKey((&*row.key).into()), item);
             }
+            Record::Version(row) => self.rows.versions.load_version(row)?,
+            Record::Unconfirmed(row) => self.rows.versions.load_unconfirmed(row)?,
+            Record::Part(row) => self.rows.versions.load_part(&row)?,
             Record::Node(row) => {
                 let (id, node) = Node::from_pb(row)?;
                 self.put_node(id, node);
@@ -237,6 +241,9 @@ impl Frozen {
                 value: Bytes::copy_from_slice(&item.value),
             }))?;
         }
+        for record in rows.versions.records() {
+            out.row(record)?;
+        }
         out.raw(&0u32.to_be_bytes())?;
         out.raw(&rows.digest().to_be_bytes())?;
         let print = out.print.finish();
@@ -306,6 +313,7 @@ fn header(rows: &Rows, at: &Position) -> pb::SnapshotHeader {
         next_node: rows.next_node,
         cluster_id: Bytes::copy_from_slice(&rows.cluster_id),
         sweep: rows.sweep,
+        row_writes: rows.versions.row_writes,
     }
 }
 

@@ -11,6 +11,7 @@ use super::digest::Hasher;
 use super::record::{
     Address, Ban, BanKey, Binding, BindingKey, Count, Dialog, Item, ItemKey, Lookup, Node, Token,
 };
+use super::versions::Versions;
 use crate::types::{AorKey, DialogKey, NodeId, Table};
 
 /// Prefix of the cluster's own settings, which readers do not see.
@@ -50,6 +51,7 @@ pub(super) struct Rows {
     pub(super) counts: Arc<BTreeMap<(u64, NodeId), Count>>,
     pub(super) sessions: Arc<BTreeMap<NodeId, (u64, u64)>>,
     pub(super) tokens: Arc<BTreeMap<[u8; 32], Token>>,
+    pub(super) versions: Versions,
     pub(super) clock_ms: u64,
     pub(super) next_node: u64,
     /// The next chunk to be checked for expired bindings, bans and items.
@@ -74,6 +76,7 @@ impl Tables {
                 counts: Arc::default(),
                 sessions: Arc::default(),
                 tokens: Arc::default(),
+                versions: Versions::default(),
                 clock_ms: 0,
                 next_node: 1,
                 sweep: 0,
@@ -246,6 +249,7 @@ impl Tables {
             Table::Counts => self.rows.counts.len(),
             Table::Tokens => self.rows.tokens.len(),
             Table::Items => self.rows.items.len(),
+            Table::Versions => self.rows.versions.iter().count(),
         }
     }
 
@@ -413,6 +417,6 @@ impl Rows {
                 hasher = hasher.bytes(joiner);
             }
         }
-        self.digest.wrapping_add(hasher.finish())
+        self.digest.wrapping_add(hasher.finish()).wrapping_add(self.versions.digest())
     }
 }

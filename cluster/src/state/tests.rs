@@ -6,6 +6,7 @@
 mod balance;
 mod items;
 mod join;
+mod versions;
 
 use std::time::Duration;
 

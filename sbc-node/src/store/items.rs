@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use sbc_cluster::{ChangePlace, Command, Handle, ItemKey, ProposeError, Rejection, Tables};
+use sbc_cluster::{ChangePlace, Command, Handle, Item, ItemKey, ProposeError, Rejection, Tables};
 use tokio::time::{MissedTickBehavior, interval};
 
 /// The timeout of a write that nobody waits for.
@@ -140,7 +140,12 @@ impl ClusterItems {
 
     /// Items whose names begin with `prefix`. Cheap only for a prefix with two `/`.
     pub fn list(&self, prefix: &[u8]) -> Vec<(ItemKey, Arc<[u8]>)> {
-        self.handle.read(|tables| listed(tables, prefix))
+        if ItemKey::family(prefix).is_some() {
+            return self.handle.read(|tables| listed(tables.items(prefix)));
+        }
+        // A scan of a million numbers must not hold up the log.
+        let frozen = self.handle.read(Tables::freeze_items);
+        listed(frozen.items(prefix))
     }
 
     /// Calls `sink` with all items below `prefix`, then with every change of one, whichever node
@@ -205,8 +210,7 @@ impl ItemStats {
     }
 }
 
-fn listed(tables: &Tables, prefix: &[u8]) -> Vec<(ItemKey, Arc<[u8]>)> {
-    let items = tables.items(prefix);
+fn listed<'a>(items: impl Iterator<Item = (&'a [u8], &'a Item)>) -> Vec<(ItemKey, Arc<[u8]>)> {
     items.map(|(name, item)| (ItemKey(name.into()), Arc::clone(&item.value))).collect()
 }
 

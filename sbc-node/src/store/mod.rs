@@ -23,3 +23,4 @@ pub mod user_follower;
 pub mod user_limits;
 pub mod user_rows;
 pub mod users;
+pub mod versions;
