@@ -29,6 +29,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // Requests are serialized only for the audit log, which has the length of an import.
         .field_attribute("ImportNumbersRequest.numbers", LENGTH)
         .field_attribute("ImportBlockedCallersRequest.callers", LENGTH)
+        .field_attribute("VersionFile.data", "#[serde(skip)]")
         // `lib.rs` implements it without the secret.
         .skip_debug(["sbc.cluster.v1.SealKey"])
         .compile_protos(&files, &[dir.to_owned()])?;

@@ -45,5 +45,9 @@ fn length<T, S: serde::Serializer>(list: &[T], serializer: S) -> Result<S::Ok, S
     serde::Serialize::serialize(&list.len(), serializer)
 }
 
+/// The names of a version's documents, in an export and in messages.
+pub const SHARED_DOCUMENT: &str = "shared.toml";
+pub const PROVISIONED_DOCUMENT: &str = "provisioned.toml";
+
 /// Descriptors of all services, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -1,7 +1,7 @@
 //! Enums for the fields of the admin API whose values are words. The words are published, so the
 //! messages keep them as strings; nodes and clients convert them here.
 
-use crate::admin::v1::ClusterNode;
+use crate::admin::v1::{ClusterNode, ConfigChange, NodeVerdict};
 
 macro_rules! words {
     ($(#[$doc:meta])* $name:ident { $($variant:ident = $word:literal,)+ }) => {
@@ -82,6 +82,47 @@ words! {
         Group = "group",
         Number = "number",
         BlockedCaller = "blocked-caller",
+    }
+}
+
+words! {
+    /// `state` of a node's verdict on a change of the configuration.
+    VerdictState {
+        Prepared = "prepared",
+        Running = "running",
+        Refused = "refused",
+        Down = "down",
+        Unknown = "unknown",
+    }
+}
+
+words! {
+    /// `document` of a problem in a version of the configuration.
+    ProblemDocument {
+        Shared = "shared",
+        Provisioned = "provisioned",
+        Node = "node",
+    }
+}
+
+impl NodeVerdict {
+    pub fn is(&self, state: VerdictState) -> bool {
+        VerdictState::named(&self.state) == Some(state)
+    }
+}
+
+impl ConfigChange {
+    /// For a change that was not refused: a sentence about the living nodes that have not confirmed
+    /// that they run the version in force.
+    pub fn shortfall(&self) -> Option<String> {
+        let lacks =
+            |node: &&NodeVerdict| node.is(VerdictState::Refused) || node.is(VerdictState::Unknown);
+        let names: Vec<&str> = self.nodes.iter().filter(lacks).map(|node| &*node.node).collect();
+        if names.is_empty() || !self.refusal.is_empty() {
+            return None;
+        }
+        let (version, names) = (self.version, names.join(", "));
+        Some(format!("version {version} is in force, but not known to run on {names}"))
     }
 }
 

@@ -77,6 +77,10 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Trunks", OPERATE, &["probe", "enable", "disable"]),
     ("Users", VIEW, &["list"]),
     ("Users", ADMINISTER, &["put", "import", "remove", "set", "issue_credentials"]),
+    ("Versions", VIEW, &["list", "named_files"]),
+    // A script may hold secrets, and a plan reads any file that its document names.
+    ("Versions", ADMINISTER, &["plan", "apply", "confirm", "rollback", "diff", "export"]),
+    ("Versions", Needs::Node, &["prepare", "await_version"]),
 ];
 
 /// The methods that the role `view` may use and that are audited nevertheless.
@@ -87,6 +91,7 @@ const AUDITED_READS: &[(&str, &str)] = &[("Export", "call"), ("Export", "search"
 const SUBJECT_FIELDS: &[&str] = &[
     "id", "name", "user", "aor", "net", "nets", "node", "group", "action", "side", "from", "to",
     "sound", "level", "path", "create", "undo", "cluster", "scope", "format", "part", "dry_run",
+    "version",
 ];
 /// The settings of a user. They are recorded also if empty or false, which turns them off.
 const SETTING_FIELDS: &[&str] = &[

@@ -12,7 +12,7 @@ use tonic::{Request, Response, Status};
 
 use super::access::{self, Entrance, Verdict};
 use super::outcome;
-use crate::node::Context;
+use crate::node::{Context, audit};
 
 /// Implements every service of the API.
 #[derive(Clone)]
@@ -53,7 +53,7 @@ impl Api {
         // Run in a separate task, so that the change is audited even if the caller disconnects.
         let context = Arc::clone(&self.context);
         let task = tokio::spawn(async move {
-            match work.await {
+            match audit::on_behalf_of(&change.actor, work).await {
                 Ok(reply) => {
                     context.audit(&change, &outcome::of_reply(&reply));
                     Ok(Response::new(reply))

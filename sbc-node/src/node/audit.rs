@@ -58,6 +58,21 @@ pub(crate) struct Actor {
     pub(crate) source: String,
 }
 
+tokio::task_local! {
+    static AUTHOR: String;
+}
+
+/// Runs the handler of a request, in which [`author`] then names `actor`.
+pub(crate) async fn on_behalf_of<T>(actor: &Actor, work: impl Future<Output = T>) -> T {
+    let account = actor.account.as_deref().unwrap_or("unknown");
+    AUTHOR.scope(format!("{account} ({})", actor.via.as_str()), work).await
+}
+
+/// The author of the audited request that this task handles, such as `ann (console)`.
+pub(crate) fn author() -> String {
+    AUTHOR.try_with(String::clone).unwrap_or_else(|_| "unknown".to_owned())
+}
+
 /// A change that somebody asks for.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {

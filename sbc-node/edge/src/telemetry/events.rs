@@ -51,6 +51,7 @@ pub const KINDS: &[&str] = &[
     "cluster.quorum-lost",
     "cluster.quorum-regained",
     "cluster.removed",
+    "config.version",
     "console.action",
     "missed",
     "peer.down",
