@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
+use ring::digest::{SHA256, digest};
 use sbc_proto::cluster::v1 as pb;
 
 use super::changes::ChangePlace;
@@ -20,7 +21,7 @@ type Result = std::result::Result<CommandResult, Rejection>;
 /// The most rows of one command.
 pub const ROWS_MAX: usize = 1_000;
 /// The most bytes in the names and values of the rows of one command.
-pub const ROWS_BYTES_MAX: usize = 256 * 1024;
+pub const ROWS_BYTES_MAX: usize = 1024 * 1024;
 
 /// A write of an item that stays until it is deleted.
 #[derive(Clone, PartialEq, Eq)]
@@ -28,16 +29,29 @@ pub struct RowWrite {
     pub name: Bytes,
     /// `None` deletes the item.
     pub value: Option<Bytes>,
+    /// The digest of the value that the item must have: see [`RowWrite::in_place_of`].
+    pub expected: Option<Bytes>,
 }
 
 impl RowWrite {
+    pub fn new(name: Bytes, value: Option<Bytes>) -> RowWrite {
+        RowWrite { name, value, expected: None }
+    }
+
+    /// The whole command is rejected with [`Rejection::Conflict`] unless the item has the value `old`.
+    /// No bytes stand for no item.
+    #[must_use]
+    pub fn in_place_of(self, old: &[u8]) -> RowWrite {
+        RowWrite { expected: Some(Bytes::copy_from_slice(digest(&SHA256, old).as_ref())), ..self }
+    }
+
     /// The bytes that count against [`ROWS_BYTES_MAX`].
     pub fn size(&self) -> usize {
         self.name.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
 
     pub(crate) fn into_pb(self) -> pb::RowWrite {
-        pb::RowWrite { key: self.name, value: self.value }
+        pb::RowWrite { key: self.name, value: self.value, expected: self.expected }
     }
 }
 
@@ -166,6 +180,10 @@ impl Tables {
                 return Err(Rejection::Malformed);
             }
             bytes += row.key.len() + value.len();
+            let old = self.item(&row.key).map_or(&[][..], |item| &item.value);
+            if row.expected.as_deref().is_some_and(|sum| sum != digest(&SHA256, old).as_ref()) {
+                return Err(Rejection::Conflict);
+            }
             if row.value.is_some() && self.rows.items.get(&ItemKey((&*row.key).into())).is_none() {
                 added += 1;
             }

@@ -41,7 +41,7 @@ fn change(parent: u64, manifest: Manifest) -> Change {
 }
 
 fn row(name: &'static str, value: Option<&'static str>) -> RowWrite {
-    RowWrite { name: name.into(), value: value.map(Bytes::from) }
+    RowWrite::new(name.into(), value.map(Bytes::from))
 }
 
 impl Machine {
@@ -183,6 +183,20 @@ fn rows_and_versions_that_were_checked_against_each_other_cannot_cross() {
     let half_bad = vec![row("number/3", Some("acme")), row("", None)];
     assert_eq!(m.write(1, Command::write_rows(None, half_bad)), rejected(Rejection::Malformed));
     assert!(m.tables.item(b"number/3").is_none());
+}
+
+#[test]
+fn rows_are_written_only_if_each_has_the_expected_value() {
+    let mut m = Machine::of(VERSIONS);
+    let mut write = |old: &[u8], new| {
+        let rows = vec![row("b/2", new), row("b/1", new).in_place_of(old)];
+        m.write(1, Command::write_rows(None, rows))
+    };
+    assert_eq!(write(b"", Some("one")), DONE);
+    assert_eq!(write(b"", Some("two")), rejected(Rejection::Conflict));
+    assert_eq!(write(b"one", Some("three")), DONE);
+    assert_eq!(write(b"one", None), rejected(Rejection::Conflict));
+    assert_eq!(m.tables.item(b"b/2").map(|item| &*item.value), Some(&b"three"[..]));
 }
 
 #[test]
