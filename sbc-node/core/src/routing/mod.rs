@@ -24,6 +24,7 @@ mod quality;
 mod rates;
 mod recording;
 mod registration;
+mod removed;
 mod route;
 mod schedule;
 mod source;

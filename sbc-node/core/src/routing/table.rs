@@ -29,6 +29,7 @@ use super::callers::{Caller, CallerLimit, CallerStatus, Callers, NamedLimit};
 use super::group::{GroupConfig, Member, Strategy};
 use super::number::Emergency;
 use super::prefix::PrefixTarget;
+use super::removed::RemovedTrunks;
 use super::route::{RouteConfig, RouteTarget};
 use super::source::Sources;
 use super::trunk::{Peer, Source, Trunk, TrunkConfig, TrunkId, TrunkState};
@@ -171,6 +172,7 @@ pub struct Table {
     /// Trunks by id; the ids of removed trunks stay empty.
     trunks: Vec<Option<Arc<Trunk>>>,
     trunk_names: HashMap<Arc<str>, TrunkId>,
+    pub(crate) removed: RemovedTrunks,
     groups: Vec<Group>,
     routes: Vec<Route>,
     sources: Sources,
@@ -202,6 +204,7 @@ impl Table {
         let mut table = Table {
             trunks: previous.map_or_else(Vec::new, |p| p.trunks.iter().map(|_| None).collect()),
             trunk_names: HashMap::new(),
+            removed: RemovedTrunks::default(),
             groups: Vec::new(),
             routes: Vec::new(),
             sources: Sources::default(),
@@ -220,6 +223,10 @@ impl Table {
         let mut errors = Errors(Vec::new());
         for (index, trunk) in config.trunks.into_iter().enumerate() {
             table.add_trunk(index, trunk, previous, &mut errors);
+        }
+        if let Some(previous) = previous {
+            let is_configured = |name: &str| table.trunk_names.contains_key(name);
+            table.removed = previous.removed.next(previous.trunks(), is_configured, now);
         }
         let mut names = HashMap::new();
         let old_groups = previous.iter().flat_map(|previous| &previous.groups);
@@ -451,6 +458,11 @@ impl Table {
 
     pub fn trunk_by_name(&self, name: &str) -> Option<&Arc<Trunk>> {
         self.trunk(*self.trunk_names.get(name)?)
+    }
+
+    /// The trunk of a call that began earlier. New calls never use a removed trunk.
+    pub(crate) fn trunk_of_call(&self, name: &str) -> Option<&Arc<Trunk>> {
+        self.trunk_by_name(name).or_else(|| self.removed.get(name))
     }
 
     /// Calls of the node in progress or in set-up.

@@ -57,7 +57,7 @@ pub(crate) fn leg_record(cx: &Cx<'_>, leg: &Leg) -> ReplicatedLeg {
 /// Restores a leg from its record; `None` if its interface does not exist here.
 pub(crate) fn restored_leg(cx: &Cx<'_>, record: &ReplicatedLeg) -> Option<Leg> {
     let interface = interface_by_name(cx, &record.interface)?;
-    let trunk = match cx.env.routing.table().trunk_by_name(&record.trunk) {
+    let trunk = match cx.env.routing.table().trunk_of_call(&record.trunk) {
         Some(trunk) => trunk.clone(),
         None => Arc::new(Trunk::removed(&record.trunk, interface)),
     };

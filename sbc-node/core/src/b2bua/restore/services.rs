@@ -15,7 +15,7 @@ use crate::routing::FaxMode;
 impl Call {
     /// The services for the record of a call whose leg B is `b`.
     pub(crate) fn services_record(&self, cx: &Cx<'_>, b: &ReplicatedLeg) -> ReplicatedServices {
-        let of_b = cx.env.routing.table().trunk_by_name(&b.trunk);
+        let of_b = cx.env.routing.table().trunk_of_call(&b.trunk);
         let mut trunks = of_b.into_iter().chain([&self.a.trunk]);
         let transcodes = trunks.any(|trunk| {
             let audio = &trunk.config.audio;

@@ -111,5 +111,13 @@ fn trunk_for(cx: &Cx<'_>, leg: &ReplicatedLeg, interface: &Interface) -> Option<
     let local = leg.our_address.unwrap_or(remote);
     let flow =
         Flow { interface: interface.id, transport: leg.transport, local, remote, conn: None };
-    cx.env.routing.identify(&flow).map(|trunk| trunk.name().to_string())
+    let successor = cx.env.routing.identify(&flow)?;
+    // A trunk that merely covers the peer of a removed one belongs to somebody else, and is not billed.
+    if let Some(removed) = cx.env.routing.table().removed.get(&leg.trunk)
+        && (removed.config.peers != successor.config.peers
+            || removed.config.sources != successor.config.sources)
+    {
+        return None;
+    }
+    Some(successor.name().to_string())
 }

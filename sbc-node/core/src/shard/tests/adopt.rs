@@ -2,6 +2,7 @@
 
 mod in_flight;
 mod in_transit;
+mod removed_trunk;
 
 use super::basic::*;
 use super::recording::renegotiate;
