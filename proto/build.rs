@@ -24,6 +24,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .type_attribute(".sbc.admin.v1", "#[derive(serde::Serialize)]")
         .field_attribute("TraceEvent.message", "#[serde(skip)]")
         .field_attribute("ReadCdrFileReply.data", "#[serde(skip)]")
+        .field_attribute("BackupChunk.data", "#[serde(skip)]")
+        .field_attribute("RestoreBackupRequest.data", "#[serde(skip)]")
         .field_attribute("ExportChunk.data", "#[serde(skip)]")
         .field_attribute("ReadRecordingReply.data", "#[serde(skip)]")
         // Requests are serialized only for the audit log, which has the length of an import.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::bundle::Bundle;
 
@@ -13,11 +13,6 @@ const PROVISIONED: &str = "provisioned.toml";
 const FILES: &str = "files";
 
 impl Bundle {
-    /// The directory against which the paths in the document of an unpacked bundle are resolved.
-    pub fn base(dir: &Path) -> PathBuf {
-        dir.join(FILES)
-    }
-
     /// Writes the bundle to `dir`, readable by its owner only. The directory is whole or absent, also
     /// after a crash. If it holds this bundle already, it is left alone; other contents are replaced.
     /// Two calls for one directory must not overlap.
@@ -51,7 +46,7 @@ impl Bundle {
     /// # Errors
     /// The directory is absent or cannot be read.
     pub fn read(dir: &Path) -> io::Result<Bundle> {
-        let base = Bundle::base(dir);
+        let base = dir.join(FILES);
         let mut files = BTreeMap::new();
         let mut folders = vec![String::new()];
         while let Some(folder) = folders.pop() {
@@ -70,7 +65,7 @@ impl Bundle {
     }
 
     fn write(&self, dir: &Path) -> io::Result<()> {
-        let base = Bundle::base(dir);
+        let base = dir.join(FILES);
         let mut folders = vec![dir.to_owned(), base.clone()];
         for path in self.files.keys() {
             folders.extend(Path::new(path).ancestors().skip(1).map(|folder| base.join(folder)));

@@ -7,13 +7,18 @@
 //! pack         a bundle to its manifest and compressed contents, and back
 //! directory    a bundle on a node's disk
 //! difference   two bundles as a text for people
+//! backup       all kept versions, and items, as one file
 //! ```
 
+mod backup;
 mod bundle;
 mod difference;
 mod directory;
 mod pack;
+#[cfg(test)]
+mod tests;
 
+pub use backup::{BACKUP_BYTES_MAX, Backup, BackupError};
 pub use bundle::{Bundle, BundleError, check_path};
 pub use difference::{Difference, differences};
 pub use pack::{Packed, fetch, fingerprint};

@@ -19,7 +19,7 @@ const STAGED_LEFT_MS_MIN: u64 = 30 * 60 * 1_000;
 pub struct Packed {
     pub manifest: Manifest,
     /// The compressed bytes of the contents that no kept version has.
-    contents: BTreeMap<Content, Bytes>,
+    pub(crate) contents: BTreeMap<Content, Bytes>,
 }
 
 impl Packed {
@@ -101,13 +101,16 @@ impl Packer {
 /// # Errors
 /// A content is missing or does not match its hash, or the bundle breaks a rule of [`Bundle::check`].
 pub fn fetch(versions: &Versions, manifest: &Manifest) -> Result<Bundle, BundleError> {
-    assemble(manifest, |content| {
-        let mut packed = Vec::new();
-        for part in 0..content.parts() {
-            packed.extend_from_slice(versions.part(content, part).ok_or(BundleError::Missing)?);
-        }
-        Ok(packed.into())
-    })
+    assemble(manifest, |content| stored(versions, content))
+}
+
+/// The compressed bytes of a content.
+pub(crate) fn stored(versions: &Versions, content: &Content) -> Result<Bytes, BundleError> {
+    let mut packed = Vec::new();
+    for part in 0..content.parts() {
+        packed.extend_from_slice(versions.part(content, part).ok_or(BundleError::Missing)?);
+    }
+    Ok(packed.into())
 }
 
 /// Builds a bundle from the compressed bytes that `packed` returns for each content.
