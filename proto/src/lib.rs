@@ -40,6 +40,10 @@ pub mod cluster {
 /// With any other limit, a reply has 10,000 rows at most.
 pub const WHOLE_TABLE: u32 = u32::MAX;
 
+/// The binary metadata of the reply to a change that does not hold on all nodes, or not over a
+/// restart: sentences that say so, in UTF-8.
+pub const NOTE_KEY: &str = "sbc-note-bin";
+
 /// Serializes a list as its length.
 fn length<T, S: serde::Serializer>(list: &[T], serializer: S) -> Result<S::Ok, S::Error> {
     serde::Serialize::serialize(&list.len(), serializer)

@@ -7,6 +7,9 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use sbc_console::{Rights, Role, accounts};
 
+const ONE_FILE: &str = "This holds only on nodes that read this file. In a cluster, copy it to all \
+                        other nodes with a console.";
+
 /// A subcommand of `sbc-node account`.
 #[derive(Subcommand)]
 pub enum Account {
@@ -71,6 +74,9 @@ pub fn run(command: &Account) -> anyhow::Result<()> {
                 writeln!(out, "{}\t{}", account.name, account.rights)?;
             }
         }
+    }
+    if !matches!(command, Account::List { .. }) {
+        writeln!(std::io::stderr(), "note: {ONE_FILE}")?;
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! End-to-end tests: a real node between two networks, real peers on both sides.
 
 mod announcements;
+mod as_one;
 mod bad_disks;
 mod bad_input;
 mod bans;

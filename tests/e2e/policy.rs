@@ -1,16 +1,15 @@
-//! Policy across several nodes: signed callers between two SBCs, one reload for a whole cluster.
+//! Policy across several nodes: signed callers between two SBCs.
 
 use std::path::Path;
-use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, PKCS_ECDSA_P256_SHA256};
+use sbc_tests::can_make_namespaces;
 use sbc_tests::net::wait_listening;
 use sbc_tests::node::Node;
 use sbc_tests::proc::Proc;
-use sbc_tests::{can_make_namespaces, wait_for};
 
 use crate::bed::{Bed, V4};
-use crate::three::{LONG, Plan, Three};
+use crate::three::LONG;
 
 /// Serves the files of its folder by HTTPS.
 const WEB_SERVER: &str = "import http.server as h, ssl; \
@@ -101,27 +100,4 @@ fn a_signed_call_is_verified_by_another_sbc_and_an_unsigned_one_refused() {
     assert_eq!(second.metric("sbc_stir_verifications", "missing"), 1);
     second.stop();
     bed.finish();
-}
-
-#[test]
-fn one_command_reloads_all_nodes_of_a_cluster() {
-    if !can_make_namespaces("cluster reload") {
-        return;
-    }
-    let three = Three::with(Plan::default());
-    let has_rule = |number: usize| {
-        let shown = three.node(number).ctl("config show");
-        shown["toml"].as_str().is_some_and(|text| text.contains("everywhere"))
-    };
-    for number in 1..=3 {
-        let file = three.node(number).dir.join("sbc.toml");
-        let config = std::fs::read_to_string(&file).expect("the configuration");
-        let rule = "[[rule]]\nname = \"everywhere\"\ndirection = \"out\"\nset = { X-A = \"1\" }\n";
-        std::fs::write(&file, config + rule).expect("the configuration");
-    }
-    three.node(1).order("config reload --cluster");
-    assert!(has_rule(1));
-    for number in [2, 3] {
-        wait_for("the other nodes", Duration::from_secs(10), || has_rule(number).then_some(()));
-    }
 }

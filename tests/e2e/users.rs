@@ -42,10 +42,17 @@ fn users_and_their_settings_are_shared_and_survive_a_restart_of_all_nodes() {
     });
     shared.node(3).ctl("users remove dave");
     shared.node(2).ctl("users set carol --forward-busy +4989777");
+    wait_for("the setting in the export of another node", LONG, || {
+        let export = String::from_utf8(shared.node(1).run_ctl("users export").stdout).ok()?;
+        let carol = export.lines().find(|line| line.starts_with("carol,"))?;
+        (carol.contains("+4989777") && export.lines().count() == 603).then_some(())
+    });
+    shared.node(1).ctl("users set carol --alias +4930124");
     let has_all = |node: &Node| {
-        let carol = listed(node, "carol");
-        let busy = carol.map(|carol| carol["settings"]["forward_busy"].clone());
-        busy == Some("+4989777".into()) && listed(node, "dave").is_none()
+        let carol = listed(node, "carol").unwrap_or_default();
+        carol["settings"]["forward_busy"] == "+4989777"
+            && carol["aliases"][0] == "+4930124@example.com"
+            && listed(node, "dave").is_none()
     };
     everywhere(&shared, "the changes at all nodes", has_all);
 

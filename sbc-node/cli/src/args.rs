@@ -244,11 +244,11 @@ pub(super) enum Trunks {
     Probe {
         name: String,
     },
-    /// Allow new calls.
+    /// Allow new calls, on all nodes and over restarts.
     Enable {
         name: String,
     },
-    /// No new calls; those in progress go on.
+    /// No new calls, on all nodes and over restarts; those in progress go on.
     Disable {
         name: String,
     },
@@ -296,7 +296,7 @@ pub(super) enum Config {
     Diff { file: Option<PathBuf> },
     /// Apply the node's file. A file with mistakes changes nothing.
     Reload {
-        /// Also make the other nodes of the cluster apply their files.
+        /// Also make the other nodes of the cluster apply their files; fails unless all do.
         #[arg(long)]
         cluster: bool,
     },

@@ -6,8 +6,10 @@ use clap::Subcommand;
 use sbc_files::tables::Text;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::bans_client::BansClient;
+use tonic::Response;
 use tonic::transport::Channel;
 
+use super::change::show_change;
 use super::run::{Done, show};
 use super::{Failure, output};
 
@@ -75,21 +77,22 @@ pub(super) async fn run(channel: Channel, command: Bans, json: bool) -> Done {
         }
         Bans::Add { nets, lasts } => {
             let request = add(nets, lasts, "admin");
-            let reply = client.add(request).await?.into_inner();
-            show(json, &reply, |_| {})?;
-            refused(&reply.refused)
+            let reply = client.add(request).await?;
+            show_change(json, &reply, |_| {})?;
+            refused(&reply.get_ref().refused)
         }
         Bans::Remove { nets } => {
-            let reply = client.remove(pb::RemoveBansRequest { nets }).await?.into_inner();
-            show(json, &reply, |_| {})?;
-            if reply.unknown.is_empty() {
+            let reply = client.remove(pb::RemoveBansRequest { nets }).await?;
+            show_change(json, &reply, |_| {})?;
+            let unknown = &reply.get_ref().unknown;
+            if unknown.is_empty() {
                 return Ok(());
             }
-            Err(Failure::Refused(format!("not banned: {}", reply.unknown.join(" "))))
+            Err(Failure::Refused(format!("not banned: {}", unknown.join(" "))))
         }
         Bans::Flush => {
-            let reply = client.flush(pb::FlushBansRequest {}).await?.into_inner();
-            show(json, &reply, |reply| println!("{} bans lifted", reply.removed))
+            let reply = client.flush(pb::FlushBansRequest {}).await?;
+            show_change(json, &reply, |reply| println!("{} bans lifted", reply.removed))
         }
         Bans::Import { file, lasts } => {
             let shown = file.display();
@@ -100,15 +103,16 @@ pub(super) async fn run(channel: Channel, command: Bans, json: bool) -> Done {
                 Failure::Refused(lines.join("\n"))
             })?;
             let by = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let mut sum = pb::AddBansReply::default();
+            let mut sum = Response::new(pb::AddBansReply::default());
             for chunk in nets.chunks(CHUNK) {
                 let nets = chunk.iter().map(ToString::to_string).collect();
-                let reply = client.add(add(nets, lasts, &by)).await?.into_inner();
-                sum.added += reply.added;
-                sum.refused.extend(reply.refused);
+                let (metadata, reply, _) = client.add(add(nets, lasts, &by)).await?.into_parts();
+                sum.get_mut().added += reply.added;
+                sum.get_mut().refused.extend(reply.refused);
+                *sum.metadata_mut() = metadata;
             }
-            show(json, &sum, |sum| println!("{} bans", sum.added))?;
-            refused(&sum.refused)
+            show_change(json, &sum, |sum| println!("{} bans", sum.added))?;
+            refused(&sum.get_ref().refused)
         }
     }
 }

@@ -11,6 +11,7 @@ use sbc_proto::admin::v1::cluster_client::ClusterClient;
 use sbc_proto::words::MemberState;
 use tonic::transport::Channel;
 
+use super::change::show_change;
 use super::drain::{self, Order};
 use super::run::{Done, show};
 use super::{Failure, output};
@@ -244,8 +245,12 @@ pub(super) async fn run(channel: Channel, command: Cluster, json: bool) -> Done 
         }
         Cluster::Drain { node, undo } => {
             let request = pb::ClusterDrainRequest { node, undo };
-            let reply = client.drain(request).await?.into_inner();
-            show(json, &reply, done(if undo { "not draining" } else { "draining" }.to_owned()))
+            let reply = client.drain(request).await?;
+            show_change(
+                json,
+                &reply,
+                done(if undo { "not draining" } else { "draining" }.to_owned()),
+            )
         }
         Cluster::Move { group, node } => {
             let request = pb::MoveAddressesRequest { group, node: node.clone() };

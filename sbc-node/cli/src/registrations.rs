@@ -8,8 +8,10 @@ use sbc_files::tables::{Faults, Text};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::registrations_client::RegistrationsClient;
 use serde::Deserialize;
+use tonic::Response;
 use tonic::transport::Channel;
 
+use super::change::show_change;
 use super::run::{Done, EventFilter, events, show};
 use super::{Failure, output};
 
@@ -72,12 +74,12 @@ pub(super) async fn run(channel: Channel, command: Registrations, json: bool) ->
         }
         Registrations::Remove { user, contact } => {
             let request = pb::RemoveRegistrationRequest { aor: user, contact };
-            let reply = client.remove(request).await?.into_inner();
-            show(json, &reply, |r| println!("{} removed", r.removed))
+            let reply = client.remove(request).await?;
+            show_change(json, &reply, |r| println!("{} removed", r.removed))
         }
         Registrations::Waiting { user, new, old } => {
             let request = pb::SetWaitingRequest { aor: user, new, old };
-            show(json, &client.set_waiting(request).await?.into_inner(), |_| {})
+            show_change(json, &client.set_waiting(request).await?, |_| {})
         }
         Registrations::Export => {
             let request = pb::ExportRegistrationsRequest {};
@@ -88,15 +90,16 @@ pub(super) async fn run(channel: Channel, command: Registrations, json: bool) ->
             Ok(())
         }
         Registrations::Import { file } => {
-            let mut total = pb::ImportRegistrationsReply::default();
+            let mut total = Response::new(pb::ImportRegistrationsReply::default());
             for registrations in read(&file)?.chunks(BATCH) {
                 let registrations = registrations.to_vec();
                 let request = pb::ImportRegistrationsRequest { registrations };
-                let reply = client.import(request).await?.into_inner();
-                total.added += reply.added;
-                total.refused += reply.refused;
+                let (metadata, reply, _) = client.import(request).await?.into_parts();
+                total.get_mut().added += reply.added;
+                total.get_mut().refused += reply.refused;
+                *total.metadata_mut() = metadata;
             }
-            show(json, &total, |t| println!("{} added, {} refused", t.added, t.refused))
+            show_change(json, &total, |t| println!("{} added, {} refused", t.added, t.refused))
         }
         Registrations::Watch { filter, count } => {
             let kinds = vec!["registration.".to_owned()];

@@ -16,6 +16,7 @@ use sbc_proto::words::CallAction;
 use tonic::transport::Channel;
 
 use super::args::{Args, Calls, Command, Config, Format, Log, Media, Node, Party, Route, Trunks};
+use super::change::show_change;
 use super::drain::{self, Order};
 use super::{
     Failure, bans, call, client, cluster, explain, fleet, history, kube, ladder, output,
@@ -100,8 +101,8 @@ pub(super) async fn run(args: Args) -> Done {
         Command::Certificates(command) => super::certificates::run(channel, command, json).await,
         Command::Log(Log::Level { level }) => {
             let request = pb::LogLevelRequest { level: level.unwrap_or_default() };
-            let reply = client!(NodeClient, channel).log_level(request).await?.into_inner();
-            show(json, &reply, |reply| println!("{}", reply.level))
+            let reply = client!(NodeClient, channel).log_level(request).await?;
+            show_change(json, &reply, |reply| println!("{}", reply.level))
         }
         Command::Stats { filter } => {
             let request = pb::StatsRequest { filter };
@@ -121,8 +122,8 @@ pub(super) async fn run(args: Args) -> Done {
         }
         Command::Node(Node::Drain { undo, .. }) => {
             let request = pb::DrainRequest { undo };
-            let reply = client!(NodeClient, channel).drain(request).await?.into_inner();
-            show(json, &reply, |r| println!("{}, {} calls in progress", r.state, r.calls))
+            let reply = client!(NodeClient, channel).drain(request).await?;
+            show_change(json, &reply, |r| println!("{}, {} calls in progress", r.state, r.calls))
         }
         Command::Completions { .. } | Command::Man { .. } | Command::Call(_) => Ok(()),
     }
@@ -240,7 +241,7 @@ async fn trunks(channel: Channel, command: Trunks, json: bool) -> Done {
         Trunks::Enable { name } => client.enable(pb::TrunkRequest { name }).await?,
         Trunks::Disable { name } => client.disable(pb::TrunkRequest { name }).await?,
     };
-    show(json, &reply.into_inner(), |reply| {
+    show_change(json, &reply, |reply| {
         output::trunks(reply.trunk.as_slice());
     })
 }
@@ -274,7 +275,15 @@ async fn config(channel: Channel, command: Config, json: bool) -> Done {
         }
         Config::Reload { cluster } => {
             let reply = client.reload(pb::ReloadConfigRequest { cluster }).await?.into_inner();
+            if !reply.nodes.is_empty() {
+                return super::reload::report(json, &reply);
+            }
             verdict(json, &reply, reply.applied, &reply.problems, "")?;
+            if cluster && !json {
+                eprintln!(
+                    "note: The node runs an earlier release, which does not report the others."
+                );
+            }
             if !json {
                 output::changes(&reply.changes);
             }

@@ -4,6 +4,7 @@ mod sheet;
 
 use std::io::{BufRead, IsTerminal, Read};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use nix::sys::termios::{self, LocalFlags, SetArg};
@@ -14,8 +15,10 @@ use sbc_files::tables::Text;
 use sbc_files::users::{Edit, Row, change, import, rows};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::users_client::UsersClient;
+use tonic::Response;
 use tonic::transport::Channel;
 
+use super::change::show_change;
 use super::run::{Done, show};
 use super::{Failure, client, output};
 
@@ -37,10 +40,12 @@ pub(super) enum Users {
         #[arg(long)]
         caller_id: Option<String>,
     },
-    /// Show and change the call settings of a user: forwarding, do not disturb, ring time.
+    /// Show and change the call settings of a user, or change its addresses, aliases and caller ID.
     Set {
         /// Name, number or address of record.
         user: String,
+        #[command(flatten)]
+        details: Details,
         #[command(flatten)]
         settings: Settings,
     },
@@ -69,19 +74,64 @@ pub(super) enum Users {
     },
     /// Add the users of a table (CSV): columns `name` and `password`, or `md5` and `sha256` as in
     /// an export. Further columns are `addresses`, `aliases` and `realm`. Existing users stay
-    /// unchanged.
+    /// unchanged, unless `--replace` is given.
     Import {
         /// The table; `-` for standard input.
         table: PathBuf,
+        /// Replace existing users by their rows, in all columns: for an export that was edited.
+        #[arg(long)]
+        replace: bool,
         #[command(flatten)]
         how: How,
     },
-    /// Print the users of the node's users file as a table (CSV), with their HA1: keep it like
-    /// passwords.
+    /// Print the users of the cluster and of the users file as a table (CSV), with their HA1: keep
+    /// it like passwords.
     Export {
         #[command(flatten)]
         place: Place,
     },
+}
+
+/// The names of a user; those that are not given stay.
+#[derive(clap::Args)]
+pub(super) struct Details {
+    /// Replace the addresses of record; `off` for the name at every domain.
+    #[arg(long = "address")]
+    addresses: Vec<String>,
+    /// Replace the aliases; `off` for none.
+    #[arg(long = "alias")]
+    aliases: Vec<String>,
+    /// The number that carriers and PBXs see; `off` for none.
+    #[arg(long)]
+    caller_id: Option<String>,
+}
+
+impl Details {
+    /// `None` if no option is given.
+    fn request(self, name: &str) -> Option<pb::ChangeUserRequest> {
+        if self.addresses.is_empty() && self.aliases.is_empty() && self.caller_id.is_none() {
+            return None;
+        }
+        let list = |given: Vec<String>| {
+            let items = given.iter().filter(|item| !is_off(item)).cloned().collect();
+            (!given.is_empty()).then_some(pb::UserAddresses { items })
+        };
+        Some(pb::ChangeUserRequest {
+            name: name.to_owned(),
+            addresses: list(self.addresses),
+            aliases: list(self.aliases),
+            caller_id: self.caller_id.map(empty_if_off),
+            ..pb::ChangeUserRequest::default()
+        })
+    }
+}
+
+fn is_off(value: &str) -> bool {
+    value.eq_ignore_ascii_case("off")
+}
+
+fn empty_if_off(value: String) -> String {
+    if is_off(&value) { String::new() } else { value }
 }
 
 /// Settings of a user; those that are not given stay.
@@ -115,9 +165,7 @@ pub(super) enum Switch {
 
 impl Settings {
     fn request(self, user: String) -> pb::SetUserRequest {
-        let target = |to: Option<String>| {
-            to.map(|to| if to.eq_ignore_ascii_case("off") { String::new() } else { to })
-        };
+        let target = |to: Option<String>| to.map(empty_if_off);
         pb::SetUserRequest {
             user,
             forward: target(self.forward),
@@ -191,12 +239,18 @@ pub(super) fn local(command: &Users, json: bool) -> Option<Done> {
         Users::List { filter, limit, .. } => list_file(file, filter, *limit, json),
         Users::Set { .. } => return None,
         Users::Export { .. } => sheet::export(file),
-        Users::Import { table, how } => {
+        Users::Import { table, how, replace } => {
             let own = how.realm.clone();
             let realms = own.map(|own| Realms { own, tenants: Vec::new() });
             rows_to_import(table, how, realms.as_ref()).and_then(|rows| {
-                let added = import(file, &rows).map_err(|e| refused(&e))?;
-                Count { added, there: rows.len() - added }.show(json)
+                let write = if *replace { sbc_files::users::put } else { import };
+                let added = write(file, &rows).map_err(|e| refused(&e))?;
+                let others = rows.len() - added;
+                let count = match replace {
+                    true => Count { added, there: 0, replaced: Some(others) },
+                    false => Count { added, there: others, replaced: None },
+                };
+                show(json, &count, Count::print)
             })
         }
     })
@@ -209,8 +263,8 @@ pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
             show(json, &super::lists::users(channel, filter, limit).await?, list)
         }
         Users::Remove { name, .. } => {
-            let reply = client.remove(pb::RemoveUserRequest { name }).await?.into_inner();
-            show(json, &reply, |_| println!("removed"))
+            let reply = client.remove(pb::RemoveUserRequest { name }).await?;
+            show_change(json, &reply, |_| println!("removed"))
         }
         Users::Add { name, how, addresses, aliases, caller_id } => {
             let (name, realm) = Realms::of(&mut client).await?.named(&name)?;
@@ -221,69 +275,112 @@ pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
             let (name, realm) = Realms::of(&mut client).await?.named(&name)?;
             put(&mut client, user(&name, &how, Some(&realm))?, false, json).await
         }
-        Users::Set { user, settings } => {
-            let reply = client.set(settings.request(user)).await?.into_inner();
-            show(json, &reply, |settings| println!("{}", phrase(settings)))
+        Users::Set { user, details, settings } => {
+            let Some(change) = details.request(&user) else {
+                let reply = client.set(settings.request(user)).await?;
+                return show_change(json, &reply, |settings| println!("{}", phrase(settings)));
+            };
+            let settings = Some(settings.request(user));
+            let reply = client.change(pb::ChangeUserRequest { settings, ..change }).await;
+            let reply = reply.map_err(|status| match status.code() {
+                tonic::Code::Unimplemented => refused(&NOT_IN_PLACE),
+                _ => status.into(),
+            })?;
+            show_change(json, &reply, |_| println!("changed"))
         }
-        Users::Import { table, how } => {
+        Users::Import { table, how, replace } => {
             let realms = Realms::of(&mut client).await?;
-            let mut count = Count::default();
-            for batch in batches(rows_to_import(&table, &how, Some(&realms))?) {
-                count.import(&mut client, batch).await?;
+            let mut count = Response::new(Count::default());
+            for users in batches(rows_to_import(&table, &how, Some(&realms))?) {
+                let reply = import_batch(&mut client, pb::ImportUsersRequest { users, replace });
+                let (metadata, reply, _) = reply.await?.into_parts();
+                count.get_mut().add(&reply);
+                *count.metadata_mut() = metadata;
             }
-            count.show(json)
+            show_change(json, &count, Count::print)
         }
-        Users::Export { .. } => match client::file_of(channel, "registrar", "users-file").await? {
-            Some(file) => sheet::export(&file),
-            None => Err(refused(&"the node has no users file: its users are in the configuration")),
-        },
+        Users::Export { .. } => export(channel).await,
     }
+}
+
+const NOT_IN_PLACE: &str = "the node runs an earlier release, which changes no user in place";
+
+async fn export(channel: Channel) -> Done {
+    let reply = client!(UsersClient, channel.clone()).export(pb::ExportUsersRequest {}).await;
+    let mut users = match reply {
+        Ok(users) => users.into_inner(),
+        Err(status) if status.code() == tonic::Code::Unimplemented => {
+            let file = client::file_of(channel, "registrar", "users-file").await?;
+            let why = "the node runs an earlier release, which exports only a users file";
+            eprintln!("note: {why}");
+            return sheet::export(&file.ok_or_else(|| refused(&"the node has no users file"))?);
+        }
+        Err(status) => return Err(status.into()),
+    };
+    let mut rows = Vec::new();
+    while let Some(user) = users.message().await? {
+        rows.push(row_of(user));
+    }
+    sheet::print(&rows)
 }
 
 /// The result of an import.
-#[derive(Default)]
+#[derive(Default, serde::Serialize)]
 struct Count {
     added: usize,
     there: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replaced: Option<usize>,
 }
 
 impl Count {
-    /// Adds users at a node, and counts them.
-    async fn import(
-        &mut self,
-        client: &mut UsersClient<Channel>,
-        users: Vec<pb::PutUserRequest>,
-    ) -> Done {
-        match client.import(pb::ImportUsersRequest { users: users.clone() }).await {
-            Ok(reply) => {
-                self.added += reply.get_ref().added as usize;
-                self.there += reply.get_ref().existing as usize;
-                return Ok(());
-            }
-            // A node of an earlier release takes one user at a time.
-            Err(status) if status.code() == tonic::Code::Unimplemented => {}
-            Err(status) => return Err(status.into()),
+    fn add(&mut self, reply: &pb::ImportUsersReply) {
+        self.added += reply.added as usize;
+        self.there += reply.existing as usize;
+        if let Some(replaced) = reply.replaced {
+            *self.replaced.get_or_insert(0) += replaced as usize;
         }
-        for user in users {
-            match client.put(user).await {
-                Ok(_) => self.added += 1,
-                Err(status) if status.code() == tonic::Code::AlreadyExists => self.there += 1,
-                Err(status) => return Err(status.into()),
-            }
-        }
-        Ok(())
     }
 
-    fn show(&self, json: bool) -> Done {
-        let Count { added, there } = self;
-        match json {
-            true => crate::terminal::json(
-                &serde_json::json!({ "added": added, "there": there }).to_string(),
-            ),
-            false => println!("{added} added, {there} were there already"),
+    fn print(&self) {
+        let Count { added, there, replaced } = self;
+        match replaced {
+            Some(replaced) => println!("{added} added, {replaced} replaced, {there} unchanged"),
+            None => println!("{added} added, {there} were there already"),
         }
-        Ok(())
     }
+}
+
+async fn import_batch(
+    client: &mut UsersClient<Channel>,
+    request: pb::ImportUsersRequest,
+) -> Result<Response<pb::ImportUsersReply>, Failure> {
+    let reply = match client.import(request.clone()).await {
+        Err(status) if status.code() == tonic::Code::Unimplemented => {
+            Response::new(add_each(client, request.users).await?)
+        }
+        reply => reply?,
+    };
+    if request.replace && reply.get_ref().replaced.is_none() {
+        return Err(refused(&format!("{} added: {NOT_IN_PLACE}", reply.get_ref().added)));
+    }
+    Ok(reply)
+}
+
+/// A node of an earlier release takes one user at a time.
+async fn add_each(
+    client: &mut UsersClient<Channel>,
+    users: Vec<pb::PutUserRequest>,
+) -> Result<pb::ImportUsersReply, Failure> {
+    let mut count = pb::ImportUsersReply::default();
+    for user in users {
+        match client.put(user).await {
+            Ok(_) => count.added += 1,
+            Err(status) if status.code() == tonic::Code::AlreadyExists => count.existing += 1,
+            Err(status) => return Err(status.into()),
+        }
+    }
+    Ok(count)
 }
 
 /// Splits users into requests that a node accepts.
@@ -395,6 +492,30 @@ fn request(row: Row, create: bool) -> pb::PutUserRequest {
     }
 }
 
+fn row_of(user: pb::PutUserRequest) -> Row {
+    let given = |text: String| Some(text).filter(|text| !text.is_empty());
+    let target = |to: Option<String>| to.and_then(given).map(String::into_boxed_str);
+    let settings = user.settings.unwrap_or_default();
+    let ring_s = settings.ring_s.filter(|seconds| *seconds > 0);
+    Row {
+        name: user.name,
+        realm: user.realm,
+        md5: given(user.ha1_md5),
+        sha256: given(user.ha1_sha256),
+        addresses: user.addresses,
+        aliases: user.aliases,
+        caller_id: given(user.caller_id),
+        settings: UserSettings {
+            always: target(settings.forward),
+            busy: target(settings.forward_busy),
+            no_answer: target(settings.forward_no_answer),
+            offline: target(settings.forward_offline),
+            do_not_disturb: settings.do_not_disturb.unwrap_or(false),
+            ring: ring_s.map(|seconds| Duration::from_secs(seconds.into())),
+        },
+    }
+}
+
 /// The settings of a user in words.
 fn phrase(settings: &pb::UserSettings) -> String {
     let forwards = [
@@ -415,8 +536,8 @@ fn phrase(settings: &pb::UserSettings) -> String {
 }
 
 async fn put(client: &mut UsersClient<Channel>, row: Row, create: bool, json: bool) -> Done {
-    let reply = client.put(request(row, create)).await?.into_inner();
-    show(json, &reply, |_| println!("{}", if create { "added" } else { "changed" }))
+    let reply = client.put(request(row, create)).await?;
+    show_change(json, &reply, |_| println!("{}", if create { "added" } else { "changed" }))
 }
 
 fn refused(why: &impl ToString) -> Failure {

@@ -1,10 +1,12 @@
 //! Asks the nodes in the name of a person, and notes what a page therefore lacks.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use sbc_proto::NOTE_KEY;
 use sbc_proto::admin::v1 as pb;
 use tonic::metadata::MetadataValue;
 use tonic::service::Interceptor;
@@ -111,12 +113,20 @@ pub(crate) struct Ask {
     gaps: Mutex<Vec<Gap>>,
     /// `None` until a change is sent.
     unaudited: Mutex<Option<Vec<Shortfall>>>,
+    /// The nodes' notes about where a change does not hold.
+    notes: Mutex<BTreeSet<String>>,
 }
 
 impl Ask {
     pub(crate) fn new(mut nodes: Vec<Node>, person: Person) -> Ask {
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
-        Ask { nodes, person, gaps: Mutex::default(), unaudited: Mutex::default() }
+        Ask {
+            nodes,
+            person,
+            gaps: Mutex::default(),
+            unaudited: Mutex::default(),
+            notes: Mutex::default(),
+        }
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -219,6 +229,11 @@ impl Ask {
         self.unaudited.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// The sentences by which nodes have said where a change does not hold.
+    pub(crate) fn notes(&self) -> BTreeSet<String> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     pub(crate) fn gaps(&self) -> Vec<Gap> {
         self.gaps.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -265,12 +280,20 @@ impl Ask {
         let channel = node.channel.clone().map_err(Status::unavailable)?;
         let reply = question.send(InterceptedService::new(channel, self.person.clone()));
         match tokio::time::timeout(limit, reply).await {
-            Ok(reply) => reply.map(Response::into_inner),
+            Ok(reply) => reply.map(|reply| self.take_note(reply)),
             Err(_) => Err(Status::deadline_exceeded(format!(
                 "did not answer within {} s",
                 limit.as_secs()
             ))),
         }
+    }
+
+    fn take_note<T>(&self, reply: Response<T>) -> T {
+        if let Some(Ok(note)) = reply.metadata().get_bin(NOTE_KEY).map(MetadataValue::to_bytes) {
+            let mut notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
+            notes.insert(String::from_utf8_lossy(&note).into_owned());
+        }
+        reply.into_inner()
     }
 
     fn note_coverage(&self, coverage: &pb::Coverage) {

@@ -15,7 +15,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hashbrown::HashSet;
+use hashbrown::{HashMap, HashSet};
 use sbc_core::registrar::UserSettings;
 
 use crate::tables::{self, Faults, Form, Text, is_entry, read_rows, unspoiled, whole};
@@ -273,6 +273,9 @@ impl Row {
         if self.md5.is_none() && self.sha256.is_none() {
             return Err(format!("user \"{name}\" has neither md5 nor sha256"));
         }
+        if let Some(id) = self.caller_id.as_ref().filter(|id| !UserSettings::is_target(id)) {
+            return Err(format!("the caller ID \"{id}\" is neither a number nor a user"));
+        }
         let mut all = self.addresses.iter().chain(&self.aliases);
         if let Some(bad) = all.clone().find(|a| !plain(a) || a.contains([',', ';'])) {
             return Err(format!("\"{bad}\" is not an address"));
@@ -411,6 +414,36 @@ pub fn import(path: &Path, rows: &[Row]) -> Result<usize, EditError> {
             if names.insert((row.name.clone(), row.realm.clone())) {
                 lines.push(row.line());
                 added += 1;
+            }
+        }
+        Ok(lines.join("\n") + "\n")
+    })?;
+    Ok(added)
+}
+
+/// Puts each row in the place of the user with its name and realm, or adds it, in one change.
+/// Returns the number of users that were added.
+///
+/// # Errors
+/// As [`change`]; nothing changes then.
+pub fn put(path: &Path, rows: &[Row]) -> Result<usize, EditError> {
+    let mut added = 0;
+    rewrite(path, true, |text| {
+        let mut lines: Vec<String> = as_lines(text)?.lines().map(str::to_owned).collect();
+        let mut places = HashMap::new();
+        for (place, line) in lines.iter().enumerate() {
+            let key = key_of(line).map(|(name, realm)| (name.to_owned(), realm.to_owned()));
+            places.extend(key.map(|key| (key, place)));
+        }
+        for row in rows {
+            row.check().map_err(EditError::Bad)?;
+            let place = *places.entry((row.name.clone(), row.realm.clone())).or_insert(lines.len());
+            match lines.get_mut(place) {
+                Some(line) => *line = row.line(),
+                None => {
+                    lines.push(row.line());
+                    added += 1;
+                }
             }
         }
         Ok(lines.join("\n") + "\n")

@@ -62,6 +62,7 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("History", VIEW, &["search", "call", "curves", "trunks", "alarms", "registrations", "audit"]),
     ("History", Needs::Node, &["copy"]),
     ("Media", VIEW, &["list"]),
+    ("Member", Needs::Node, &["reload", "digests", "follow_switch"]),
     ("Node", VIEW, &["status", "stats", "top", "refusals"]),
     ("Node", OPERATE, &["drain", "log_level"]),
     ("Provisioning", VIEW, &["list_provisioned", "list_numbers", "list_blocked_callers"]),
@@ -76,7 +77,8 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Trunks", VIEW, &["list"]),
     ("Trunks", OPERATE, &["probe", "enable", "disable"]),
     ("Users", VIEW, &["list"]),
-    ("Users", ADMINISTER, &["put", "import", "remove", "set", "issue_credentials"]),
+    ("Users", ADMINISTER, &["put", "import", "export", "change", "remove", "set"]),
+    ("Users", ADMINISTER, &["issue_credentials"]),
     ("Versions", VIEW, &["list", "named_files"]),
     // A script may hold secrets, and a plan reads any file that its document names.
     ("Versions", ADMINISTER, &["plan", "apply", "confirm", "rollback", "diff", "export"]),
@@ -91,7 +93,7 @@ const AUDITED_READS: &[(&str, &str)] = &[("Export", "call"), ("Export", "search"
 const SUBJECT_FIELDS: &[&str] = &[
     "id", "name", "user", "aor", "net", "nets", "node", "group", "action", "side", "from", "to",
     "sound", "level", "path", "create", "undo", "cluster", "scope", "format", "part", "dry_run",
-    "version",
+    "replace", "version",
 ];
 /// The settings of a user. They are recorded also if empty or false, which turns them off.
 const SETTING_FIELDS: &[&str] = &[

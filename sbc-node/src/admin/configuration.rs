@@ -8,7 +8,6 @@ use sbc_proto::admin::v1::config_server::Config;
 use tonic::Status;
 
 use super::convert;
-use super::outcome::after_a_part;
 use super::service::service;
 use crate::config::{self, Problem};
 use crate::node::Context;
@@ -87,13 +86,20 @@ async fn reload(
 ) -> Result<pb::ReloadConfigReply, Status> {
     let outcome = context.reload().await;
     outcome.log();
-    if outcome.applied && request.cluster {
-        let asked = context.reload_others().await;
-        asked.map_err(|why| after_a_part(Status::unavailable(why)))?;
+    let (applied, changes) = (outcome.applied, outcome.changes);
+    let problems = convert::problems(&outcome.problems);
+    let mut nodes = Vec::new();
+    if request.cluster {
+        nodes.push(pb::NodeReload {
+            node: context.node().to_string(),
+            applied,
+            problems: problems.clone(),
+            changes: changes.clone(),
+            unanswered: String::new(),
+        });
     }
-    Ok(pb::ReloadConfigReply {
-        applied: outcome.applied,
-        problems: convert::problems(&outcome.problems),
-        changes: outcome.changes,
-    })
+    if request.cluster && applied {
+        nodes.extend(context.reload_others().await);
+    }
+    Ok(pb::ReloadConfigReply { applied, problems, changes, nodes })
 }

@@ -48,6 +48,11 @@ pub(super) fn of_reply(reply: &dyn Any) -> ChangeOutcome {
     if let Some(pb::ReloadConfigReply { applied: false, problems, .. }) = reply.downcast_ref() {
         return ChangeOutcome::not_reloaded(problems.first().map(|first| &*first.message));
     }
+    if let Some(pb::ReloadConfigReply { nodes, .. }) = reply.downcast_ref()
+        && let Some(other) = nodes.iter().find(|node| !node.applied)
+    {
+        return ChangeOutcome::Partly(format!("node {} has not reloaded", other.node));
+    }
     if let Some(pb::AddBansReply { added, refused, .. }) = reply.downcast_ref()
         && let Some(pb::RefusedBan { net, reason }) = refused.first()
     {
@@ -64,7 +69,9 @@ pub(super) fn of_reply(reply: &dyn Any) -> ChangeOutcome {
     {
         return incomplete(u64::from(*added), format!("{refused} refused"));
     }
-    if let Some(pb::ImportUsersReply { added, existing: existing @ 1.. }) = reply.downcast_ref() {
+    if let Some(pb::ImportUsersReply { added, existing: existing @ 1.., replaced: None }) =
+        reply.downcast_ref()
+    {
         return incomplete(u64::from(*added), format!("{existing} exist already"));
     }
     if let Some(pb::EraseReply { nodes, .. }) = reply.downcast_ref()
@@ -89,7 +96,8 @@ mod tests {
 
     #[test]
     fn a_change_of_several_items_is_done_only_if_all_are() {
-        let outcome = |added, existing| of_reply(&pb::ImportUsersReply { added, existing });
+        let outcome =
+            |added, existing| of_reply(&pb::ImportUsersReply { added, existing, replaced: None });
         assert_eq!(outcome(3, 0), ChangeOutcome::Done);
         assert_eq!(outcome(2, 1), ChangeOutcome::Partly("2 done; 1 exist already".to_owned()));
         assert_eq!(outcome(0, 3), ChangeOutcome::Refused("3 exist already".to_owned()));

@@ -22,6 +22,7 @@ use sbc_proto::admin::v1::events_server::EventsServer;
 use sbc_proto::admin::v1::export_server::ExportServer;
 use sbc_proto::admin::v1::history_server::HistoryServer;
 use sbc_proto::admin::v1::media_server::MediaServer;
+use sbc_proto::admin::v1::member_server::MemberServer;
 use sbc_proto::admin::v1::node_server::NodeServer;
 use sbc_proto::admin::v1::registrations_server::RegistrationsServer;
 use sbc_proto::admin::v1::routes_server::RoutesServer;
@@ -170,6 +171,7 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
         .add_service(TrunksServer::new(api.clone()))
         .add_service(RegistrationsServer::new(api.clone()))
         .add_service(UsersServer::new(api.clone()))
+        .add_service(MemberServer::new(api.clone()))
         .add_service(MediaServer::new(api.clone()))
         .add_service(ConfigServer::new(api.clone()).max_decoding_message_size(CONFIG_BYTES_MAX)))
 }

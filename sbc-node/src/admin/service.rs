@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use sbc_console::AUDITED_KEY;
+use sbc_proto::NOTE_KEY;
 use serde::Serialize;
 use tokio_stream::Stream;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 use super::access::{self, Entrance, Verdict};
-use super::outcome;
+use super::{outcome, reach};
 use crate::node::{Context, audit};
 
 /// Implements every service of the API.
@@ -31,7 +32,7 @@ impl Api {
         handler: impl FnOnce(Arc<Context>, Q) -> F,
     ) -> MethodFuture<'static, R>
     where
-        Q: Serialize,
+        Q: Serialize + 'static,
         R: Send + 'static,
         F: Future<Output = Result<R, Status>> + Send + 'static,
     {
@@ -43,6 +44,9 @@ impl Api {
             request.extensions(),
             &|| serde_json::to_value(request.get_ref()).unwrap_or_default(),
         );
+        let limit = change
+            .as_ref()
+            .and_then(|_| reach::of_request(&self.context, method, request.get_ref()));
         let work: BoxFuture<'static, _> = match refusal {
             Some(status) => Box::pin(std::future::ready(Err(status))),
             None => Box::pin(handler(Arc::clone(&self.context), request.into_inner())),
@@ -56,7 +60,7 @@ impl Api {
             match audit::on_behalf_of(&change.actor, work).await {
                 Ok(reply) => {
                     context.audit(&change, &outcome::of_reply(&reply));
-                    Ok(Response::new(reply))
+                    Ok(with_note(limit.or(reach::of_reply(&reply)), reply))
                 }
                 Err(mut status) => {
                     context.audit(&change, &outcome::of_error(&status));
@@ -67,6 +71,14 @@ impl Api {
         });
         Box::pin(async move { task.await.map_err(|error| Status::internal(error.to_string()))? })
     }
+}
+
+fn with_note<R>(note: Option<String>, reply: R) -> Response<R> {
+    let mut response = Response::new(reply);
+    if let Some(note) = note {
+        response.metadata_mut().insert_bin(NOTE_KEY, MetadataValue::from_bytes(note.as_bytes()));
+    }
+    response
 }
 
 /// The reply of a method that answers with a stream.

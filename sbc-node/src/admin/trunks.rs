@@ -7,6 +7,7 @@ use sbc_proto::admin::v1::trunks_server::Trunks;
 use tonic::Status;
 
 use super::convert;
+use super::outcome::after_a_part;
 use super::service::service;
 use crate::node::Context;
 
@@ -41,13 +42,23 @@ fn status(context: &Context, trunk: &sbc_core::routing::Trunk) -> pb::TrunkStatu
     status
 }
 
-fn switch(context: &Context, name: &str, enabled: bool) -> Result<pb::TrunkReply, Status> {
+async fn switch(
+    context: &Arc<Context>,
+    name: &str,
+    enabled: bool,
+) -> Result<pb::TrunkReply, Status> {
     let running = context.running.load_full();
     let trunk = running.core.routing.trunk_by_name(name);
     let trunk = trunk.ok_or_else(|| Status::not_found(format!("no trunk {name:?}")))?;
-    trunk.set_enabled(enabled);
     tracing::info!(trunk = name, enabled, "trunk switched by an operator");
-    Ok(pb::TrunkReply { trunk: Some(status(context, trunk)) })
+    let notes = context.switch_trunk(trunk, enabled).await.map_err(|error| {
+        let state = if enabled { "enabled" } else { "disabled" };
+        after_a_part(Status::aborted(format!(
+            "trunk {name} is {state} on this node only, until it restarts. Repeat this when the \
+             cluster can store it ({error})"
+        )))
+    })?;
+    Ok(pb::TrunkReply { trunk: Some(status(context, trunk)), notes })
 }
 
 async fn list(
@@ -67,19 +78,19 @@ async fn probe(context: Arc<Context>, request: pb::TrunkRequest) -> Result<pb::T
         return Err(Status::failed_precondition("the trunk has no probing"));
     }
     // The peer's answer comes later: `list` shows it.
-    Ok(pb::TrunkReply { trunk: Some(status(&context, trunk)) })
+    Ok(pb::TrunkReply { trunk: Some(status(&context, trunk)), notes: Vec::new() })
 }
 
 async fn enable(
     context: Arc<Context>,
     request: pb::TrunkRequest,
 ) -> Result<pb::TrunkReply, Status> {
-    switch(&context, &request.name, true)
+    switch(&context, &request.name, true).await
 }
 
 async fn disable(
     context: Arc<Context>,
     request: pb::TrunkRequest,
 ) -> Result<pb::TrunkReply, Status> {
-    switch(&context, &request.name, false)
+    switch(&context, &request.name, false).await
 }

@@ -1,4 +1,5 @@
-//! `Users`: lists the users who may register; adds, changes and removes those of the users file.
+//! `Users`: lists the users who may register; adds, changes, exports and removes those of the
+//! cluster and of the users file.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use sbc_proto::admin::v1::users_server::Users;
 use tonic::Status;
 
 use super::paging::page;
-use super::service::service;
+use super::service::{Replies, service};
 use crate::node::{Context, UsersError};
 
 /// Maximum number of users of a list.
@@ -22,9 +23,12 @@ const ROWS_MAX: usize = 10_000;
 
 service! {
     Users {
+        type ExportStream = Replies<pb::PutUserRequest>;
         fn list(pb::ListUsersRequest) -> pb::ListUsersReply;
         fn put(pb::PutUserRequest) -> pb::PutUserReply;
         fn import(pb::ImportUsersRequest) -> pb::ImportUsersReply;
+        fn export(pb::ExportUsersRequest) -> Replies<pb::PutUserRequest>;
+        fn change(pb::ChangeUserRequest) -> pb::PutUserReply;
         fn remove(pb::RemoveUserRequest) -> pb::RemoveUserReply;
         fn set(pb::SetUserRequest) -> pb::UserSettings;
         fn issue_credentials(pb::IssueCredentialsRequest) -> pb::IssueCredentialsReply;
@@ -41,7 +45,7 @@ fn status(error: &UsersError) -> Status {
         UsersError::Edit(EditError::Bad(_)) | UsersError::Ambiguous(_) => {
             Status::invalid_argument(error.to_string())
         }
-        UsersError::NoRegistrar | UsersError::NoFile => {
+        UsersError::NoRegistrar | UsersError::NoFile | UsersError::Fixed(_) => {
             Status::failed_precondition(error.to_string())
         }
         UsersError::Unknown(_) => Status::not_found(error.to_string()),
@@ -209,10 +213,74 @@ async fn import(
         rows.push(Row { settings, ..row_of(source, user) });
     }
     let total = rows.len();
-    let added = context.import_users(rows).await.map_err(|e| status(&e))?;
-    tracing::info!(added, "users were imported by an operator");
+    let (added, replaced) = if request.replace {
+        let done = context.replace_users(rows).await.map_err(|e| status(&e))?;
+        (done.added, Some(done.replaced))
+    } else {
+        (context.import_users(rows).await.map_err(|e| status(&e))?, None)
+    };
+    tracing::info!(added, replaced, "users were imported by an operator");
     let count = |users: usize| u32::try_from(users).unwrap_or(u32::MAX);
-    Ok(pb::ImportUsersReply { added: count(added), existing: count(total - added) })
+    let existing = count(total - added - replaced.unwrap_or(0));
+    Ok(pb::ImportUsersReply { added: count(added), existing, replaced: replaced.map(count) })
+}
+
+async fn export(
+    context: Arc<Context>,
+    _: pb::ExportUsersRequest,
+) -> Result<Replies<pb::PutUserRequest>, Status> {
+    let rows = context.user_rows().await.map_err(|e| status(&e))?;
+    Ok(Box::pin(tokio_stream::iter(rows.into_iter().map(exported).map(Ok))))
+}
+
+fn exported(row: Row) -> pb::PutUserRequest {
+    let shown = shown_settings(&row.settings);
+    let settings = pb::SetUserRequest {
+        user: String::new(),
+        forward: Some(shown.forward),
+        forward_busy: Some(shown.forward_busy),
+        forward_no_answer: Some(shown.forward_no_answer),
+        forward_offline: Some(shown.forward_offline),
+        do_not_disturb: Some(shown.do_not_disturb),
+        ring_s: Some(shown.ring_s),
+    };
+    pb::PutUserRequest {
+        name: row.name,
+        ha1_md5: row.md5.unwrap_or_default(),
+        ha1_sha256: row.sha256.unwrap_or_default(),
+        addresses: row.addresses,
+        aliases: row.aliases,
+        create: true,
+        realm: row.realm,
+        caller_id: row.caller_id.unwrap_or_default(),
+        settings: Some(settings),
+    }
+}
+
+async fn change(
+    context: Arc<Context>,
+    request: pb::ChangeUserRequest,
+) -> Result<pb::PutUserReply, Status> {
+    let name = qualified(&context, &request.name)?;
+    let mut row = context.user_row(&name).await.map_err(|e| status(&e))?;
+    let given = |text: String| Some(text).filter(|text| !text.is_empty());
+    if let Some(addresses) = request.addresses {
+        row.addresses = addresses.items;
+    }
+    if let Some(aliases) = request.aliases {
+        row.aliases = aliases.items;
+    }
+    if let Some(caller_id) = request.caller_id {
+        row.caller_id = given(caller_id);
+    }
+    if !request.ha1_md5.is_empty() || !request.ha1_sha256.is_empty() {
+        row.md5 = given(request.ha1_md5);
+        row.sha256 = given(request.ha1_sha256);
+    }
+    row.settings = changed(row.settings, &request.settings.unwrap_or_default())?;
+    context.replace_users(vec![row]).await.map_err(|e| status(&e))?;
+    tracing::info!(user = name, "a user was changed by an operator");
+    Ok(pb::PutUserReply {})
 }
 
 fn row_of(source: &Source, user: pb::PutUserRequest) -> Row {

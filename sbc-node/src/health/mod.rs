@@ -9,6 +9,7 @@
 //! `node/monitor.rs` drives it once a second.
 
 pub(crate) mod alarm;
+pub(crate) mod drift;
 pub(crate) mod load;
 pub(crate) mod log;
 pub(crate) mod observation;

@@ -26,6 +26,7 @@ impl Context {
     /// `answering` is the number of shards that answered just now.
     pub(super) fn reported_alarms(&self, answering: usize) -> Vec<Alarm> {
         let mut alarms = self.member_alarms();
+        alarms.extend(self.agreement.alarms());
         for trunk in self.running.load().core.routing.trunks() {
             alarms.extend(self.trunk_alarms(trunk));
         }

@@ -13,6 +13,7 @@ use sbc_files::certificate::OwnCertificate;
 use sbc_files::time::unix_ms;
 use tokio::sync::Mutex;
 
+use super::agreement::Agreement;
 use super::alarms;
 use super::audit::AuditLog;
 use super::monitor::Monitor;
@@ -20,6 +21,7 @@ use super::owners::Absences;
 use super::recordings::Recordings;
 use super::reload::{Reloads, Running};
 use super::replication::Replication;
+use super::switches::Switches;
 use crate::cdrs::Archive;
 use crate::guard::Border;
 use crate::history::History;
@@ -103,6 +105,8 @@ pub struct Context {
     pub(crate) reloading: Mutex<()>,
     pub(crate) reloads: Arc<Reloads>,
     pub(super) absences: Absences,
+    pub(super) agreement: Agreement,
+    pub(super) switches: Switches,
     pub(super) audit_log: AuditLog,
     /// The certificates of management, API and console, each with the name of its listener.
     pub(super) listener_certificates: std::sync::Mutex<Vec<(&'static str, Arc<OwnCertificate>)>>,
@@ -123,11 +127,13 @@ impl Context {
         let started_ms = unix_ms();
         components.metrics.register(ProcessSource { started_ms });
         Arc::new(Context {
+            switches: Switches::new(&running, components.cluster.as_deref()),
             running: ArcSwap::from_pointee(running),
             started_ms,
             reloading: Mutex::new(()),
             reloads: components.metrics.with(Arc::default()),
             absences: Absences::default(),
+            agreement: Agreement::default(),
             audit_log: AuditLog::default(),
             listener_certificates: std::sync::Mutex::default(),
             state: AtomicU8::new(0),

@@ -4,6 +4,7 @@
 //! `interfaces.rs` opens and closes listeners for it. `replication.rs` is the node's part in a
 //! cluster. No SIP passes through here.
 
+mod agreement;
 mod alarms;
 pub(crate) mod audit;
 pub mod cdr_search;
@@ -11,6 +12,7 @@ mod certificates;
 mod context;
 mod interfaces;
 pub(crate) mod media;
+mod member_requests;
 mod monitor;
 mod owners;
 mod peers;
@@ -22,7 +24,9 @@ pub mod replication;
 mod resources;
 pub(crate) mod room;
 pub(crate) mod standby;
+mod switches;
 mod user_settings;
+mod user_tables;
 pub(crate) mod users;
 
 pub(crate) use context::Components;

@@ -303,7 +303,7 @@ impl Context {
 }
 
 /// Waits for a write, and returns whether it has passed. Then the tables have the whole log.
-async fn catch_up(cluster: &Replication) -> bool {
+pub(super) async fn catch_up(cluster: &Replication) -> bool {
     // No item has this name.
     cluster.items.write(Command::delete_item(stored::OWNERS)).await.is_ok()
 }

@@ -155,6 +155,7 @@ impl Context {
         self.border.configure(&config);
         self.border.configure_core(&mut core);
         core.routing.succeed(&base.core.routing);
+        self.switches.configured(&core.routing);
         let core = Arc::new(core);
         if let Some(cluster) = &self.cluster {
             cluster.configured(&core);

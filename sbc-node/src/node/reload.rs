@@ -91,6 +91,7 @@ impl Context {
             Err(problems) => ReloadResult { problems, ..ReloadResult::default() },
         };
         self.reloads.count(&outcome);
+        self.agreement.note_reload(&outcome);
         outcome
     }
 

@@ -4,33 +4,44 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sbc_cluster::{Command, Event, NodeId};
-use sbc_files::time::unix_ms;
+use futures_util::future::join_all;
+use sbc_cluster::{Event, NodeId};
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::config_client::ConfigClient;
+use sbc_proto::admin::v1::member_client::MemberClient;
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
 
 use super::audit::Via;
 use super::context::Context;
+use super::member_requests::{as_administrator, ask};
+use super::reload::ReloadResult;
+use crate::store::members::{self, Member};
 
-/// The setting that changes when all nodes are to reload: `NODE TIME`, with the node that asks.
+/// The setting by which a node of an earlier release asks all others to reload: `NODE TIME`.
 const RELOAD: &str = "reload";
-const WITHIN: Duration = Duration::from_secs(5);
+/// A reload may read large files. The console waits for 30 s.
+const WITHIN: Duration = Duration::from_secs(25);
+const REPLY_BYTES_MAX: usize = 64 << 20;
 
 impl Context {
-    /// Asks the other nodes to reload.
-    ///
-    /// # Errors
-    /// If the node has no cluster, or the request was not committed.
-    pub async fn reload_others(&self) -> Result<(), String> {
-        let Some(cluster) = &self.cluster else { return Err("the node has no cluster".to_owned()) };
-        let value = format!("{} {}", cluster.handle.id().0, unix_ms());
-        let proposed =
-            cluster.handle.propose_within(Command::put_setting(RELOAD, value.into()), WITHIN);
-        proposed
-            .await
-            .map(drop)
-            .map_err(|error| format!("the other nodes cannot be asked to reload: {error}"))
+    /// Makes the other nodes reload, all at once, and returns the result of each.
+    pub(crate) async fn reload_others(&self) -> Vec<pb::NodeReload> {
+        let Some(cluster) = &self.cluster else { return Vec::new() };
+        let (asker, others) = (self.node(), members::others(&cluster.handle));
+        join_all(others.iter().map(|member| reload_member(member, &asker))).await
     }
 
-    /// Reloads whenever another node asks for it, as long as the cluster node runs.
+    /// Reloads this node because the node `asker` reloads the cluster.
+    pub(crate) async fn reload_for(self: &Arc<Self>, asker: &str) -> ReloadResult {
+        tracing::info!("another node asks for a reload");
+        let result = self.reload().await;
+        result.log();
+        self.audit_reload(Via::Cluster, format!("node {asker}"), &result);
+        result
+    }
+
+    /// Reloads whenever a node of an earlier release asks for it, as long as the cluster node runs.
     pub(crate) async fn follow_reloads(self: Arc<Self>) {
         let Some(cluster) = &self.cluster else { return };
         let mut events = cluster.handle.subscribe();
@@ -46,11 +57,34 @@ impl Context {
             if let Some((id, name)) = asker
                 && id != cluster.handle.id()
             {
-                tracing::info!("another node asks for a reload");
-                let result = self.reload().await;
-                result.log();
-                self.audit_reload(Via::Cluster, format!("node {name}"), &result);
+                self.reload_for(&name).await;
             }
         }
     }
+}
+
+async fn reload_member(member: &Member, asker: &str) -> pb::NodeReload {
+    let node = member.name.clone();
+    match ask(member, WITHIN, |channel| send_reload(channel, asker)).await {
+        Ok(pb::ReloadConfigReply { applied, problems, changes, .. }) => {
+            pb::NodeReload { node, applied, problems, changes, unanswered: String::new() }
+        }
+        Err(status) => {
+            let unanswered = members::why_unanswered(&status);
+            pb::NodeReload { node, unanswered, ..pb::NodeReload::default() }
+        }
+    }
+}
+
+async fn send_reload(
+    channel: Channel,
+    asker: &str,
+) -> Result<Response<pb::ReloadConfigReply>, Status> {
+    let mut member = MemberClient::new(channel.clone()).max_decoding_message_size(REPLY_BYTES_MAX);
+    match member.reload(pb::MemberReloadRequest { node: asker.to_owned() }).await {
+        Err(status) if status.code() == Code::Unimplemented => {}
+        reply => return reply,
+    }
+    let mut earlier = ConfigClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);
+    earlier.reload(as_administrator(asker, pb::ReloadConfigRequest::default())).await
 }

@@ -62,8 +62,14 @@ impl Context {
     ) -> Result<(), UsersError> {
         let running = self.running.load_full();
         let registrar = running.config.registrar.as_ref().ok_or(UsersError::NoRegistrar)?;
+        let before = registrar.settings.get(aor);
         registrar.settings.set(aor, Some(settings.clone()))?;
-        self.keep_settings(aor, settings).await
+        let kept = self.keep_settings(aor, settings.clone()).await;
+        // Settings that are not stored would hold on this node alone, and only until it stops.
+        if kept.is_err() && registrar.settings.get(aor).is_some_and(|now| *now == settings) {
+            registrar.settings.set(aor, before.map(Arc::unwrap_or_clone))?;
+        }
+        kept
     }
 
     /// Stores settings that are in force: in the cluster, or in the users file. Without a cluster,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use sbc_core::registrar::{AmbiguousUser, SettingsFull, UserSettings};
+use sbc_core::registrar::{AmbiguousUser, SettingsFull};
 use sbc_core::user_id::UserId;
 use sbc_files::tables::Text;
 use sbc_files::users::{self as file, Edit, EditError, Row, change};
@@ -38,6 +38,8 @@ pub enum UsersError {
     NoFile,
     #[error("there is no user \"{0}\"")]
     Unknown(String),
+    #[error("the user \"{0}\" is a [[user]] of the configuration: change it there")]
+    Fixed(String),
     #[error("{0}")]
     Ambiguous(#[from] AmbiguousUser),
     #[error("{0}")]
@@ -118,8 +120,10 @@ impl Context {
             (Edit::Add(_), Some(_)) => return Err(taken().into()),
             (Edit::Add(_), None) if source.is_fixed(&name, &realm) => return Err(taken().into()),
             (Edit::Add(new), None) => Some(new.clone()),
+            (_, None) if source.is_fixed(&name, &realm) => return Err(UsersError::Fixed(name)),
             (_, None) => return Err(EditError::Unknown(name).into()),
-            (Edit::Passwd(new), Some(old)) => {
+            (Edit::Passwd(new), Some(mut old)) => {
+                self.add_changed_settings(&source, &mut old);
                 Some(Row { md5: new.md5.clone(), sha256: new.sha256.clone(), ..old })
             }
             (Edit::Settings(_, _, settings), Some(old)) => {
@@ -131,10 +135,11 @@ impl Context {
             row.check().and_then(|()| source.accepts(row)).map_err(EditError::Bad)?;
         }
         let key = stored::user_key(&name, &realm);
-        let value = stored::user_out(&SharedUser { name, realm, row });
-        cluster.items.write(Command::put_item(&key, None, value)).await?;
+        let user = SharedUser { name, realm, row };
+        cluster.items.write(Command::put_item(&key, None, stored::user_out(&user))).await?;
         self.take_shared(cluster).await;
-        Ok(())
+        // A user who moves from the file into the cluster keeps the settings of its line.
+        self.import_settings(&source, user.row.as_slice()).await
     }
 
     /// Adds the users that do not exist yet, and returns their number. The table of users is built
@@ -162,7 +167,11 @@ impl Context {
         self.import_to_file(new).await
     }
 
-    async fn import_shared(&self, cluster: &Replication, rows: &[Row]) -> Result<(), ItemError> {
+    pub(super) async fn import_shared(
+        &self,
+        cluster: &Replication,
+        rows: &[Row],
+    ) -> Result<(), ItemError> {
         for window in rows.chunks(IMPORT_WINDOW) {
             let mut writes = Vec::with_capacity(window.len());
             for row in window {
@@ -182,17 +191,22 @@ impl Context {
     }
 
     /// Stores the call settings of imported users, which the cluster keeps apart from their users.
-    async fn import_settings(&self, source: &Source, rows: &[Row]) -> Result<(), UsersError> {
+    pub(super) async fn import_settings(
+        &self,
+        source: &Source,
+        rows: &[Row],
+    ) -> Result<(), UsersError> {
         let running = self.running.load_full();
         let registrar = running.config.registrar.as_ref().ok_or(UsersError::NoRegistrar)?;
         for window in rows.chunks(IMPORT_WINDOW) {
             let mut writes = Vec::new();
             for row in window {
-                if row.settings == UserSettings::default() {
-                    continue;
-                }
                 let user = registrar.users.get(&source.key(&row.name, &row.realm));
                 let aor = user.and_then(|user| user.aors.first());
+                let present = aor.and_then(|aor| registrar.settings_of(aor)).unwrap_or_default();
+                if row.settings == *present {
+                    continue;
+                }
                 let aor = aor.ok_or_else(|| UsersError::Unknown(row.name.clone()))?;
                 writes.push(self.change_settings(aor, row.settings.clone()));
             }
@@ -258,7 +272,7 @@ impl Context {
         }
     }
 
-    async fn take_users(&self, source: Source, loaded: Loaded) {
+    pub(super) async fn take_users(&self, source: Source, loaded: Loaded) {
         let running = self.running.load_full();
         let mut config = running.config.clone();
         config.users = Some(source);

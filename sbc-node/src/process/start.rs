@@ -236,6 +236,8 @@ pub(super) fn start(
     runtime.spawn(Arc::clone(&context).follow_settings(changed_settings));
     Arc::clone(&context).follow_users();
     runtime.spawn(Arc::clone(&context).follow_reloads());
+    runtime.spawn(Arc::clone(&context).compare_configurations());
+    context.follow_switches();
     runtime.spawn(cdr_search::serve(Arc::clone(&context)));
     let (threads, ends) = shards::spawn(built)?;
     context.start_monitor(observed);

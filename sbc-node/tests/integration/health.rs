@@ -54,6 +54,28 @@ fn failing_calls_are_an_alarm_that_outlasts_the_process() {
 }
 
 #[test]
+fn a_switched_trunk_outlasts_the_process_and_a_ban_says_that_it_does_not() {
+    let node = Node::start();
+    assert!(node.json("trunks disable pbx")["note"].is_null());
+    let note = node.json("bans add 203.0.113.7")["note"].to_string();
+    assert!(note.contains("until the node stops"), "{note}");
+    let node = node.crashed_and_restarted();
+    assert_eq!(state_of_pbx(&node), "down");
+    node.json("trunks enable pbx");
+    assert_ne!(state_of_pbx(&node.crashed_and_restarted()), "down");
+}
+
+#[test]
+fn a_refused_reload_is_an_alarm_until_a_good_one() {
+    let node = Node::start();
+    let has_alarm = || node.json("status")["alarms"].to_string().contains("reload-refused");
+    node.edit(|text| text + "[mistake]\n");
+    assert!(node.ctl("config reload").0 == 1 && has_alarm());
+    node.edit(|text| text.replace("[mistake]\n", ""));
+    assert!(node.ctl("config reload --cluster").0 == 0 && !has_alarm());
+}
+
+#[test]
 fn a_crash_is_among_the_past_alarms_and_an_orderly_stop_is_not() {
     let crashes = |node: &Node| node.json("alarms").to_string().matches("after a crash").count();
     let node = Node::start();

@@ -192,6 +192,28 @@ fn users_are_imported_from_a_table_and_exported_into_one() {
 }
 
 #[test]
+fn a_user_is_changed_in_place_by_options_and_by_an_edited_export() {
+    let node = node();
+    let table = "name,password,aliases,forward busy\nalice,secret,71,4711\nbob,other,72,\n";
+    assert_eq!(ctl_with_input(&node, "users import -", table).0, 0);
+    let alice = || node.json("users list alice")["users"][0].clone();
+    let (code, out) = ctl_with_input(&node, "users set alice --alias 72", "");
+    assert!(code == 1 && out.contains("is taken"), "{out}");
+    node.json("users set alice --alias 73 --caller-id +4930");
+    assert_eq!(alice()["aliases"], serde_json::json!(["73@example.com"]));
+    assert_eq!(alice()["caller_id"], "+4930");
+
+    let export = node.ctl("users export").1;
+    let swapped = export.replace(",73,", ",_,").replace(",72,", ",73,").replace(",_,", ",72,");
+    let (code, out) = ctl_with_input(&node, "users import - --replace", &swapped);
+    assert!(code == 0 && out.contains("0 added, 2 replaced, 0 unchanged"), "{out}");
+    assert_eq!(alice()["aliases"], serde_json::json!(["72@example.com"]));
+    assert_eq!(alice()["settings"]["forward_busy"], "4711");
+    assert_eq!(registering(&node).register("alice", "secret", 600), "200");
+    node.stop();
+}
+
+#[test]
 fn commands_do_not_guess_the_tenant_and_a_removed_user_leaves_nothing() {
     let node = crate::process::Node::start();
     crate::process::register::add_registrar(&node, "tenants = true\n");

@@ -106,15 +106,20 @@ pub(super) fn export(file: &Path) -> Done {
     if let Err(faults) = faults.or(()) {
         return Err(refused(&format!("{}: {faults}", file.display())));
     }
-    let sheet = written(&rows).map_err(|e| refused(&e))?;
+    print(&rows.into_iter().map(|(_, row)| row).collect::<Vec<_>>())
+}
+
+/// Prints users as a table that [`rows`] reads.
+pub(super) fn print(rows: &[Row]) -> Done {
+    let sheet = written(rows).map_err(|e| refused(&e))?;
     crate::terminal::document(&sheet);
     Ok(())
 }
 
-fn written(rows: &[(usize, Row)]) -> Result<String, Box<dyn std::error::Error>> {
+fn written(rows: &[Row]) -> Result<String, Box<dyn std::error::Error>> {
     let mut sheet = csv::Writer::from_writer(Vec::new());
     sheet.write_record(users::COLUMNS.iter().filter_map(|names| names.first()))?;
-    for (_, row) in rows {
+    for row in rows {
         let [md5, sha256] = [&row.md5, &row.sha256].map(|hex| hex.as_deref().unwrap_or_default());
         let [addresses, aliases] = [&row.addresses, &row.aliases].map(|list| list.join(","));
         let details = row.details();
@@ -151,10 +156,10 @@ mod tests {
             caller_id: Some("+49301".to_owned()),
             ..Row::default()
         };
-        let all = [(1, row("alice", &["+4930", "+4931"])), (2, row("bob", &[]))];
+        let all = [row("alice", &["+4930", "+4931"]), row("bob", &[])];
         let sheet = written(&all).unwrap();
         let again = read(&sheet).ok().unwrap();
-        assert!(again.iter().eq(all.iter().map(|(_, row)| row)), "{sheet}");
+        assert!(again == all, "{sheet}");
     }
 
     proptest! {
@@ -167,7 +172,7 @@ mod tests {
         ) {
             let realm = "example.com".to_owned();
             let row = Row { name, realm, md5: Some(md5), aliases, caller_id, ..Row::default() };
-            let sheet = written(&[(1, row.clone())]).unwrap();
+            let sheet = written(std::slice::from_ref(&row)).unwrap();
             prop_assert!(read(&sheet).ok() == Some(vec![row]), "{sheet}");
         }
 

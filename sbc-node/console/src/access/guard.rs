@@ -98,7 +98,10 @@ pub(crate) async fn guard(
     parts.extensions.insert(Arc::clone(&visit));
     let mut response = next.run(Request::from_parts(parts, body)).await;
     attempt.handled(&visit.ask, &response);
-    if let Some(outcome) = response.extensions_mut().remove::<ChangeNotice>() {
+    if let Some(mut outcome) = response.extensions_mut().remove::<ChangeNotice>() {
+        for note in visit.ask.notes() {
+            outcome.text = format!("{} {note}", outcome.text.trim_end());
+        }
         entrance.cookies.set(&mut response, Cookie::Outcome, &encode(outcome));
     } else if shows_outcome {
         entrance.cookies.clear(&mut response, Cookie::Outcome);

@@ -393,7 +393,8 @@ pub(crate) struct Change {
     action: String,
 }
 
-/// Each node keeps the state of a trunk for itself, so all of them get the change.
+/// All nodes get the change, so that it also reaches those without a majority, and those of an
+/// earlier release.
 pub(crate) async fn change(visit: Visitor, Form(change): Form<Change>) -> Response {
     let Change { back, name, action } = change;
     let ask = &visit.ask;
@@ -404,6 +405,9 @@ pub(crate) async fn change(visit: Visitor, Form(change): Form<Change>) -> Respon
         "probe" => ("being probed", ask.change_all(rpc!(TrunksClient.probe(request))).await),
         _ => return back_to(&back, Err(format!("There is no action {action:?} for a trunk."))),
     };
+    if replies.is_empty() {
+        return back_to(&back, Err(failures.join(" ")));
+    }
     let nodes = words::several(replies.len() as u64, "node");
     let text = format!("Trunk {name} is {done} on {nodes}. {}", failures.join(" "));
     back_to(&back, if failures.is_empty() { Ok(text) } else { Err(text) })

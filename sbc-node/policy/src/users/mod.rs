@@ -84,14 +84,29 @@ impl Source {
     /// # Errors
     /// Everything that is wrong with it; line 0 when it cannot be read.
     pub fn load(&self) -> Result<Loaded, Faults> {
-        let text = match self.existing_file() {
-            None => Text { text: String::new(), guessed: false },
-            Some(path) => {
-                let read = std::fs::read(path).map_err(|e| e.to_string()).and_then(Text::of);
-                read.map_err(|e| Faults::whole(format!("{}: {e}", path.display())))?
-            }
+        self.with(&self.text()?)
+    }
+
+    fn text(&self) -> Result<Text, Faults> {
+        let Some(path) = self.existing_file() else {
+            return Ok(Text { text: String::new(), guessed: false });
         };
-        self.with(&text)
+        let read = std::fs::read(path).map_err(|e| e.to_string()).and_then(Text::of);
+        read.map_err(|e| Faults::whole(format!("{}: {e}", path.display())))
+    }
+
+    /// The users of the file that the cluster has not replaced or removed, then those of the cluster.
+    ///
+    /// # Errors
+    /// The faults of the file.
+    pub fn rows(&self) -> Result<Vec<Row>, Faults> {
+        let (rows, faults) = file::rows(&self.text()?);
+        let shared: HashSet<(&str, &str)> =
+            self.shared.iter().map(|user| (&*user.name, &*user.realm)).collect();
+        let mut rows: Vec<Row> = rows.into_iter().map(|(_, row)| row).collect();
+        rows.retain(|row| !shared.contains(&(&*row.name, &*row.realm)));
+        rows.extend(self.shared.iter().filter_map(|user| user.row.clone()));
+        faults.or(rows)
     }
 
     /// The users file, unless it has yet to be created.
@@ -173,6 +188,26 @@ impl Source {
             new.push(row);
         }
         Ok(new)
+    }
+
+    /// Checks that all rows together can take the place of the users of their names, and returns
+    /// them without those of `[[user]]`.
+    ///
+    /// # Errors
+    /// The first fault, with the name of its user.
+    pub fn replacing(&self, rows: Vec<Row>) -> Result<Vec<Row>, String> {
+        let names: HashSet<(&str, &str)> =
+            rows.iter().map(|row| (&*row.name, &*row.realm)).collect();
+        let others =
+            self.shared.iter().filter(|user| !names.contains(&(&*user.name, &*user.realm)));
+        let removed = rows.iter().map(|row| SharedUser {
+            name: row.name.clone(),
+            realm: row.realm.clone(),
+            row: None,
+        });
+        let shared = Arc::new(others.cloned().chain(removed).collect());
+        drop(names);
+        Source { shared, ..self.clone() }.new_users(rows)
     }
 
     /// Refuses a new user with a public number of another tenant: calls to it would then reach
