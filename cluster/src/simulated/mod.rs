@@ -126,6 +126,10 @@ impl Member {
         self.core.progress().is_leader
     }
 
+    pub fn term(&self) -> u64 {
+        self.core.progress().term
+    }
+
     /// The power fails. `kept` chooses how many of the unsynced writes have reached the disk.
     pub fn crash(mut self, kept: impl FnOnce(u64) -> u64) -> Volume {
         self.disk.crash(kept);

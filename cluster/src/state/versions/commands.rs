@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sbc_proto::cluster::v1 as pb;
 
 use super::record::{Content, Manifest, Unconfirmed, VERSION_BYTES_MAX, Version};
-use super::{Kept, Versions};
+use super::{KeptVersion, Versions};
 use crate::state::{Effect, Tables, VERSIONS, Writer};
 use crate::types::{CommandResult, Rejection};
 
@@ -125,7 +125,7 @@ impl Tables {
             versions.push(version);
             effects.push(Effect::Versions);
         } else if version.number + 1 == oldest {
-            Arc::make_mut(&mut versions.kept).push_front(Kept::new(version));
+            Arc::make_mut(&mut versions.kept).push_front(KeptVersion::new(version));
         } else {
             return Err(Rejection::Conflict);
         }

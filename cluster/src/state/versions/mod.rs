@@ -6,11 +6,13 @@
 //!
 //! - `record.rs`: the types of the rows
 //! - `parts.rs`: the stored contents
-//! - `commands.rs`: the commands, and their checks
+//! - `requests.rs`: builds the commands
+//! - `commands.rs`: checks and applies them
 
 mod commands;
 mod parts;
 mod record;
+mod requests;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -38,21 +40,21 @@ const KEPT_MIN: usize = 2;
 #[derive(Clone, Default)]
 pub struct Versions {
     /// Oldest first, with consecutive numbers. The last is in force.
-    kept: Arc<VecDeque<Arc<Kept>>>,
+    kept: Arc<VecDeque<Arc<KeptVersion>>>,
     unconfirmed: Option<Unconfirmed>,
     parts: Parts,
     pub(super) row_writes: u64,
 }
 
-struct Kept {
+struct KeptVersion {
     version: Version,
     fingerprint: u128,
 }
 
-impl Kept {
-    fn new(version: Version) -> Arc<Kept> {
+impl KeptVersion {
+    fn new(version: Version) -> Arc<KeptVersion> {
         let fingerprint = Hasher::new(8).bytes(&version.to_pb().encode_to_vec()).finish();
-        Arc::new(Kept { version, fingerprint })
+        Arc::new(KeptVersion { version, fingerprint })
     }
 }
 
@@ -136,7 +138,7 @@ impl Versions {
         {
             version.manifest.operator = Arc::clone(&parent.manifest.operator);
         }
-        Arc::make_mut(&mut self.kept).push_back(Kept::new(version));
+        Arc::make_mut(&mut self.kept).push_back(KeptVersion::new(version));
     }
 
     /// Drops the oldest versions beyond the limits, and the contents that only they named.
