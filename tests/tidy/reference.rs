@@ -306,41 +306,50 @@ fn configuration() -> String {
     let raw = source("sbc-node/config/src/raw.rs");
     let (_, file) = raw.split_once("struct File {\n").expect("the whole file");
     let names = file.lines().map_while(|line| line.trim().strip_prefix("pub(super) "));
-    let mut out = restart_keys(&sections);
+    let mut out = machine_keys(&sections);
     for name in names.filter_map(|line| line.split(':').next()) {
         write_section(&sections, name, &mut out);
     }
     out
 }
 
-/// A table of the keys that a reload cannot change, by section.
-fn restart_keys(sections: &[Section]) -> String {
-    let diff = source("sbc-node/config/src/diff.rs");
-    let mut keys: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for path in strings_of(&diff, "NEEDS_RESTART") {
-        match path.rsplit_once('.') {
-            Some((section, key)) => keys.entry(section).or_default().push(format!("`{key}`")),
-            None => keys.entry(path).or_default().push("every key".to_owned()),
+/// The tables of the keys that a reload cannot change, and of those that stay with the machine.
+fn machine_keys(sections: &[Section]) -> String {
+    let table = source("sbc-node/config/src/machine.rs");
+    let rows = table.lines().filter_map(|line| line.trim().strip_prefix("(\"")?.split_once('"'));
+    let rows: Vec<(&str, bool)> = rows.map(|(key, rest)| (key, rest.contains("Restart"))).collect();
+    let mut restart: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let mut machine = restart.clone();
+    for &(path, needs_restart) in &rows {
+        let (section, key) = match path.split_once('.') {
+            Some((section, key)) => (section, format!("`{key}`")),
+            None => (path, "every key".to_owned()),
+        };
+        let whole = rows.iter().find(|(other, _)| *other == section && section != path);
+        if whole.is_none() {
+            machine.entry(section).or_default().push(key.clone());
+        }
+        if needs_restart {
+            restart.entry(section).or_default().push(key);
+        } else if whole.is_some_and(|(_, needs_restart)| *needs_restart) {
+            restart.entry(section).or_default().push(format!("except {key}"));
         }
     }
-    for path in strings_of(&diff, "RELOADED") {
-        let (section, key) = path.split_once('.').expect(path);
-        keys.get_mut(section).expect(path).push(format!("except `{key}`"));
-    }
-    let mut out = "### Keys that need a restart\n\n| section | keys |\n|---|---|\n".to_owned();
-    for (path, keys) in keys {
-        let section = sections.iter().find(|section| section.path() == path).expect(path);
-        let anchor = path.replace('.', "");
-        out += &format!("| [`{}`](#{anchor}) | {} |\n", section.heading, keys.join(", "));
-    }
-    out + "\n"
-}
-
-/// The strings in the array constant `name`.
-fn strings_of<'t>(text: &'t str, name: &str) -> Vec<&'t str> {
-    let (_, rest) = text.split_once(&format!("const {name}:")).expect(name);
-    let (array, _) = rest.split_once("];\n").expect(name);
-    array.split('"').skip(1).step_by(2).collect()
+    let write = |keys: BTreeMap<&str, Vec<String>>| {
+        let mut out = "| section | keys |\n|---|---|\n".to_owned();
+        for (path, keys) in keys {
+            let Some(section) = sections.iter().find(|s| s.path() == path) else { continue };
+            out += &format!("| [`{}`](#{path}) | {} |\n", section.heading, keys.join(", "));
+        }
+        out
+    };
+    format!(
+        "### Keys that need a restart\n\n{}\n### Keys that stay with the machine\n\n\
+         With `configuration = \"cluster\"`, a node takes these keys from its own file, and all others \
+         from the version in force.\n\n{}\n",
+        write(restart),
+        write(machine)
+    )
 }
 
 /// Writes the section at `path`, followed by the sections below it in the order of their keys.
@@ -351,6 +360,9 @@ fn write_section(sections: &[Section], path: &str, out: &mut String) {
     *out += &format!("{level} `{}`\n\n", section.heading);
     if !section.about.is_empty() {
         *out += &format!("{}\n\n", section.about.join("\n").trim());
+    }
+    if section.keys.is_empty() {
+        return;
     }
     *out += "| key | type | default | meaning |\n|---|---|---|---|\n";
     let mut below = Vec::new();
@@ -385,9 +397,13 @@ fn sections_of(path: &Path) -> Vec<Section> {
             attributes += line;
         } else {
             let is_section = |first: &String| first.starts_with("`[") && first.ends_with("]`");
-            if doc.first().is_some_and(is_section) && line.contains("struct ") {
+            if doc.first().is_some_and(is_section) {
                 let heading = doc.remove(0).trim_matches('`').to_owned();
-                let keys = keys(&mut lines, has_default(&attributes));
+                // A section that is another name for a type has the keys of that one.
+                let keys = match line.contains("struct ") {
+                    true => keys(&mut lines, has_default(&attributes)),
+                    false => Vec::new(),
+                };
                 found.push(Section { heading, about: std::mem::take(&mut doc), keys });
             }
             doc.clear();

@@ -17,15 +17,17 @@ use sbc_core::contract::CallPolicy;
 use sbc_core::routing::AdmissionConfig;
 use toml::Spanned;
 
-use super::parse::{Lines, texts};
+use super::documents::Version;
+use super::documents::join::Texts;
+use super::parse::texts;
 use super::value::swallowed_port;
 use super::{
-    AdminConfig, Config, NodeConfig, Problem, Surroundings, TlsFiles, console, control, diff,
-    floating, guard, history, interface, lookup, mentioned, place, presence, raw, reach, registrar,
-    route, rule, secure, services, stir, stun, trunk,
+    AdminConfig, Config, NodeConfig, Origin, Problem, Surroundings, TlsFiles, class, console,
+    control, diff, floating, guard, history, interface, lookup, mentioned, place, presence, raw,
+    reach, registrar, route, rule, secure, services, stir, stun, trunk,
 };
 use cluster::cluster;
-pub(super) use context::Context;
+pub(super) use context::{Context, name_fault};
 use sip::{calls, dns, sip_limits, transactions, transport};
 pub(super) use telemetry::share;
 use telemetry::{cdr, hep, log, trace};
@@ -33,15 +35,27 @@ use telemetry::{cdr, hep, log, trace};
 const MAX_SHARDS: usize = 64;
 const DEFAULT_SOCKET: &str = "/run/sbc/admin.sock";
 
-/// See [`super::check_in`].
-pub(super) fn convert(text: &str, surroundings: &Surroundings<'_>) -> Result<Config, Vec<Problem>> {
-    let lines = Lines::new(text);
-    let reading = place::read(text, &lines, surroundings);
-    let incomplete = !reading.problems.is_empty();
-    let (problems, mistakes) = (reading.problems, Vec::new());
-    let (warnings, with_plus) = (Vec::new(), HashSet::new());
-    let mut cx =
-        Context { surroundings, lines, problems, mistakes, warnings, with_plus, incomplete };
+/// See [`super::check_in`] and [`super::documents::load_in`].
+pub(super) fn convert(
+    text: &str,
+    version: Option<&Version<'_>>,
+    surroundings: &Surroundings<'_>,
+) -> Result<Config, Vec<Problem>> {
+    let sources = Texts::new(text, version);
+    let lines = sources.lines();
+    let reading = place::read(&sources, &lines, surroundings)?;
+    let mut cx = Context {
+        surroundings,
+        lines,
+        incomplete: !reading.problems.is_empty(),
+        problems: reading.problems,
+        mistakes: Vec::new(),
+        warnings: Vec::new(),
+        with_plus: HashSet::new(),
+        secret_classes: class::with_secrets(&reading.shown),
+        files: version.map(|version| version.files),
+        travelling: reading.travelling,
+    };
     let bare = reading.raw.as_ref().map(bare_addresses).unwrap_or_default();
     texts(&reading.shown, &mut |span, text| {
         if let Some(fix) = swallowed_port(text)
@@ -51,12 +65,15 @@ pub(super) fn convert(text: &str, surroundings: &Surroundings<'_>) -> Result<Con
             cx.mistake(span, message);
         }
     });
-    let written = diff::Written::new(&reading.document);
     let shown = diff::document(&reading.shown);
-    let config = reading.raw.map(|file| file_config(&mut cx, &file, shown, written));
+    let config =
+        reading.raw.map(|file| file_config(&mut cx, &file, shown, reading.written, &sources));
     cx.problems.sort();
     cx.problems.dedup();
     cx.mistakes.sort();
+    cx.mistakes.dedup();
+    sources.name_provisioned(&cx.lines, &mut cx.problems);
+    sources.name_provisioned(&cx.lines, &mut cx.mistakes);
     match config {
         Some(config) if cx.problems.is_empty() => Ok(Config { mistakes: cx.mistakes, ..config }),
         _ => {
@@ -80,16 +97,24 @@ fn file_config(
     file: &raw::File,
     document: toml::Table,
     written: diff::Written,
+    texts: &Texts,
 ) -> Config {
     let node = node(cx, &file.node);
+    if let Some(origin) = &file.node.configuration
+        && node.configuration == Origin::Cluster
+        && file.cluster.is_none()
+    {
+        cx.dependent(origin.span(), "configuration = \"cluster\" needs [cluster]");
+    }
     let interfaces = interface::convert(cx, file);
     let trunks = trunk::convert(cx, file, &interfaces);
-    let with_plus = file.trunk.iter().map(Spanned::get_ref).filter(|trunk| {
+    let with_plus = file.trunk.iter().chain(&file.class).map(Spanned::get_ref).filter(|trunk| {
         trunk.translate_in.iter().any(|rule| rule.replace.get_ref().starts_with('+'))
     });
     cx.with_plus = with_plus.map(|trunk| trunk.name.get_ref().clone()).collect();
     let mut routing = sbc_core::routing::RoutingConfig {
         trunks,
+        classes: class::convert(cx, file),
         admission: AdmissionConfig {
             node: cx.limits(file.admission.max_calls, file.admission.max_cps.as_ref()),
             emergency: file.admission.emergency.clone(),
@@ -160,6 +185,7 @@ fn file_config(
         node,
         document,
         written,
+        texts: texts.clone(),
         mistakes: Vec::new(),
         mentioned,
     };
@@ -186,6 +212,7 @@ fn node(cx: &mut Context<'_>, node: &raw::Node) -> NodeConfig {
     NodeConfig {
         name: node.name.as_deref().unwrap_or(cx.surroundings.hostname).into(),
         shards: cx.bounded(node.shards.as_ref(), cores, 1..=MAX_SHARDS),
+        configuration: node.configuration.as_ref().map_or(Origin::File, |c| *c.get_ref()),
         drain_time: node.drain_time.map_or(Duration::from_secs(30), |s| s.0),
     }
 }

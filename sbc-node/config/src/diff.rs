@@ -9,47 +9,8 @@ use std::fmt;
 use toml::de::{DeTable, DeValue};
 use toml::{Table, Value};
 
-use super::Config;
+use super::{Config, machine};
 use sbc_policy::users::lookup::LookupConfig;
-
-/// Keys that only a restart changes, with everything below them.
-const NEEDS_RESTART: [&str; 32] = [
-    "node.name",
-    "node.shards",
-    "media.relay-threads",
-    "media.codec-threads",
-    "media.max-sessions",
-    "media.kernel",
-    "media.kernel-devices",
-    "media.kernel-flows-max",
-    "media.sockets",
-    "media.coalesce",
-    "media.quarantine",
-    "media.learning-packets",
-    "media.learning-grace",
-    "media.learning-window",
-    "dns",
-    "cdr",
-    "log.format",
-    "transport",
-    "stun",
-    "sip.t1",
-    "sip.t2",
-    "sip.t4",
-    "guard.kernel",
-    "guard.devices",
-    "metrics.listen",
-    "admin",
-    "control",
-    "console",
-    "history",
-    "trace",
-    "hep",
-    "cluster",
-];
-
-/// Parts of those keys that do not stop a reload. The token for joining is of no use to a member.
-const RELOADED: [&str; 3] = ["cdr.sink", "cluster.join.token", "control.token"];
 
 /// A document with its secrets. Nothing outside this file can read it.
 #[derive(Clone)]
@@ -99,6 +60,13 @@ pub fn diff(old: &Config, new: &Config) -> Vec<Change> {
     }
     changes.extend(files(old, new));
     changes
+}
+
+/// The keys in which two documents differ.
+pub(super) fn places(old: &Table, new: &Table) -> Vec<String> {
+    let mut changes = Vec::new();
+    tables(old, new, "", "", &mut changes);
+    changes.into_iter().map(|change| change.place).collect()
 }
 
 /// Differences that the documents do not show: the contents of files, and the users of other systems.
@@ -165,7 +133,7 @@ pub(super) fn document(table: &DeTable<'_>) -> Table {
     table.iter().map(|(key, value)| (key.get_ref().to_string(), plain(value.get_ref()))).collect()
 }
 
-fn plain(value: &DeValue<'_>) -> Value {
+pub(super) fn plain(value: &DeValue<'_>) -> Value {
     match value {
         DeValue::String(s) => Value::String(s.to_string()),
         DeValue::Integer(i) => i64::from_str_radix(i.as_str(), i.radix())
@@ -180,12 +148,12 @@ fn plain(value: &DeValue<'_>) -> Value {
     }
 }
 
-/// Compares two tables. `path` is the dotted key path for `NEEDS_RESTART`, `place` the same path in
+/// Compares two tables. `path` is the dotted key path for `machine.rs`, `place` the same path in
 /// words.
 fn tables(old: &Table, new: &Table, path: &str, place: &str, changes: &mut Vec<Change>) {
     let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     for key in keys {
-        let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
+        let path = machine::below(path, key);
         let place = if place.is_empty() { key.clone() } else { format!("{place} {key}") };
         values(old.get(key), new.get(key), &path, &place, changes);
     }
@@ -211,9 +179,10 @@ fn values(
         (Some(a), Some(b)) => format!("{a} → {b}"),
         (None, None) => return,
     };
-    let is_below =
-        |p: &&str| path == *p || path.strip_prefix(*p).is_some_and(|rest| rest.starts_with('.'));
-    let restart = NEEDS_RESTART.iter().any(is_below) && !RELOADED.iter().any(is_below);
+    // A section that comes or goes may hold a key that needs a restart.
+    let mut inner = old.or(new).and_then(Value::as_table).into_iter().flat_map(Table::keys);
+    let restart = machine::needs_restart(path)
+        || inner.any(|key| machine::needs_restart(&machine::below(path, key)));
     changes.push(Change { place: place.to_owned(), what, restart });
 }
 

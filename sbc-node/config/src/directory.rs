@@ -12,6 +12,10 @@ pub(super) struct Directory<'a> {
     trunks: HashMap<&'a str, &'a TrunkConfig>,
     /// The interfaces of each group's trunks.
     groups: HashMap<&'a str, Interfaces>,
+    /// The interfaces of each class's trunks.
+    classes: HashMap<&'a str, Interfaces>,
+    /// The interfaces of the trunks that can be called.
+    callable: Interfaces,
     /// The realm of each interface that has a trunk.
     realms: HashMap<InterfaceId, &'a Arc<str>>,
 }
@@ -26,11 +30,24 @@ impl<'a> Directory<'a> {
         });
         let groups = groups.collect();
         let realms = routing.trunks.iter().map(|trunk| (trunk.interface, &trunk.realm)).collect();
-        Directory { trunks, groups, realms }
+        let mut classes: HashMap<&str, Interfaces> = HashMap::new();
+        for trunk in &routing.trunks {
+            if let Some(class) = &trunk.class {
+                classes.entry(&**class).or_default().insert(trunk.interface);
+            }
+        }
+        let with_peers = routing.trunks.iter().filter(|trunk| !trunk.peers.is_empty());
+        let callable = with_peers.map(|trunk| trunk.interface).collect();
+        Directory { trunks, groups, classes, callable, realms }
     }
 
     pub(super) fn trunk(&self, name: &str) -> Option<&'a TrunkConfig> {
         self.trunks.get(name).copied()
+    }
+
+    /// The class of a trunk.
+    pub(super) fn class_of(&self, trunk: &str) -> Option<&'a str> {
+        self.trunk(trunk)?.class.as_deref()
     }
 
     /// The interfaces at which the requests of a route arrive.
@@ -42,7 +59,9 @@ impl<'a> Directory<'a> {
             return fitting.map(|(interface, _)| *interface).collect();
         }
         let trunks = matches.trunks.iter().filter_map(|name| self.trunk(name));
-        trunks.filter(|trunk| fits(&trunk.realm)).map(|trunk| trunk.interface).collect()
+        let classes = matches.trunks.iter().filter_map(|name| self.classes.get(&**name));
+        let interfaces = trunks.map(|trunk| trunk.interface).chain(classes.flatten().copied());
+        interfaces.filter(|id| self.realms.get(id).is_some_and(|realm| fits(realm))).collect()
     }
 
     /// The interfaces by which they leave.
@@ -54,6 +73,7 @@ impl<'a> Directory<'a> {
         };
         match &route.target {
             RouteTarget::To(name) => add(name),
+            RouteTarget::Numbers => return self.callable.clone(),
             RouteTarget::Reject(_) => {}
             RouteTarget::Table(table) => {
                 for entry in table.entries() {

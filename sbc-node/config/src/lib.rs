@@ -9,6 +9,7 @@
 
 mod audio;
 mod captures;
+mod class;
 mod cloud;
 pub mod combine;
 mod conceal;
@@ -17,11 +18,13 @@ mod control;
 mod convert;
 mod diff;
 mod directory;
+pub mod documents;
 mod floating;
 mod guard;
 mod history;
 mod interface;
 mod lookup;
+mod machine;
 mod mentioned;
 mod overlap;
 mod parse;
@@ -29,6 +32,7 @@ mod place;
 mod platform;
 mod prefixes;
 mod presence;
+pub mod provisioned;
 mod push;
 mod raw;
 mod raw_guard;
@@ -69,8 +73,8 @@ pub use control::ControlConfig;
 pub use diff::{Change, diff};
 pub use history::HistoryConfig;
 pub use mentioned::{Mentioned, warnings};
-pub use parse::Problem;
-pub use raw::{FailoverMode, LogFormat, OnQuorumLoss};
+pub use parse::{Document, Problem};
+pub use raw::{FailoverMode, LogFormat, OnQuorumLoss, Origin};
 pub use raw_trunk::CallCheck;
 pub use sbc_edge::telemetry::tap::Share;
 
@@ -148,6 +152,8 @@ pub struct Config {
     pub document: toml::Table,
     /// The same with its secrets, which only [`diff`] compares.
     written: diff::Written,
+    /// The texts that it was read from.
+    texts: documents::join::Texts,
     /// Mistakes that `check` refuses although a node can run with them, such as a route that no
     /// call reaches. A node starts with such a file, because an earlier release may have accepted
     /// it.
@@ -177,10 +183,16 @@ impl Config {
                      remove it? If this is meant, give the route another name",
                     route.name
                 );
-                mistakes.push(Problem { line: 0, message });
+                mistakes.push(Problem::general(message));
             }
         }
         mistakes
+    }
+
+    /// The shared sections and the provisioned entries as they are written: with their secrets, and
+    /// with `${…}` not filled in. Nodes with the same configuration have equal ones.
+    pub fn shared_part(&self) -> toml::Table {
+        self.texts.shared_part()
     }
 
     /// The core configuration of every shard, without the guard, which all shards share. The
@@ -292,6 +304,7 @@ pub struct NodeConfig {
     pub shards: usize,
     /// The time for which calls may go on after SIGTERM.
     pub drain_time: Duration,
+    pub configuration: Origin,
 }
 
 /// `[transport]`: sockets of one shard.
@@ -443,11 +456,13 @@ pub fn load(path: &Path) -> Result<Config, Vec<Problem>> {
 
 /// Like [`load`], for a running node: interfaces with these names keep their ids.
 pub fn load_known(path: &Path, interfaces: &[Arc<str>]) -> Result<Config, Vec<Problem>> {
-    let bytes = std::fs::read(path).map_err(|e| e.to_string());
-    let text = bytes.and_then(Text::certain).map_err(|e| {
-        vec![Problem { line: 0, message: format!("cannot read {}: {e}", path.display()) }]
-    })?;
-    check_known(&text, path.parent().unwrap_or(Path::new(".")), interfaces)
+    check_known(&read(path)?, path.parent().unwrap_or(Path::new(".")), interfaces)
+}
+
+/// The text of a configuration file.
+pub fn read(path: &Path) -> Result<String, Vec<Problem>> {
+    let text = std::fs::read(path).map_err(|e| e.to_string()).and_then(Text::certain);
+    text.map_err(|e| vec![Problem::general(format!("cannot read {}: {e}", path.display()))])
 }
 
 /// Checks a text as if it were a file in `base`.
@@ -456,22 +471,28 @@ pub fn check(text: &str, base: &Path) -> Result<Config, Vec<Problem>> {
 }
 
 fn check_known(text: &str, base: &Path, interfaces: &[Arc<str>]) -> Result<Config, Vec<Problem>> {
+    on_this_machine(base, interfaces, |around| check_in(text, around))
+}
+
+/// Runs a conversion in the surroundings of this process.
+fn on_this_machine<T>(
+    base: &Path,
+    interfaces: &[Arc<str>],
+    convert: impl FnOnce(&Surroundings<'_>) -> T,
+) -> T {
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname");
-    check_in(
-        text,
-        &Surroundings {
-            base,
-            env: &|name| std::env::var(name).ok(),
-            hostname: hostname.as_deref().map_or("sbc", str::trim),
-            cores: std::thread::available_parallelism().map_or(1, usize::from),
-            interfaces,
-        },
-    )
+    convert(&Surroundings {
+        base,
+        env: &|name| std::env::var(name).ok(),
+        hostname: hostname.as_deref().map_or("sbc", str::trim),
+        cores: std::thread::available_parallelism().map_or(1, usize::from),
+        interfaces,
+    })
 }
 
 /// Checks a text in the given surroundings; it may read the files that the text names.
 pub fn check_in(text: &str, surroundings: &Surroundings<'_>) -> Result<Config, Vec<Problem>> {
-    convert::convert(text, surroundings)
+    convert::convert(text, None, surroundings)
 }
 
 #[cfg(test)]

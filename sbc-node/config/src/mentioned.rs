@@ -25,7 +25,8 @@ const NAMES_WAIT: Duration = Duration::from_secs(4);
 #[derive(Clone, Debug, Default)]
 pub struct Mentioned {
     names: Vec<PeerName>,
-    addresses: Vec<(usize, IpAddr)>,
+    /// Each with the warning if this machine does not have it.
+    addresses: Vec<(Problem, IpAddr)>,
     /// Warnings that depend on the file alone.
     pub(super) doubts: Vec<Problem>,
 }
@@ -33,7 +34,8 @@ pub struct Mentioned {
 /// A peer that is given by its name.
 #[derive(Clone, Debug)]
 struct PeerName {
-    line: usize,
+    /// Its place, without a message.
+    at: Problem,
     key: Key,
     /// The warning if the name has a public address; see [`hidden`].
     hidden: Option<String>,
@@ -66,7 +68,7 @@ fn names(
                 (Some(ip), Some(hidden)) if is_public(ip) => cx.warning(text.span(), hidden),
                 (Some(_), _) => {}
                 (None, _) => names.push(PeerName {
-                    line: cx.line(&text.span()),
+                    at: cx.at(&text.span(), ""),
                     key: Key {
                         host: peer.host.to_ascii_lowercase().into(),
                         port: peer.port,
@@ -101,7 +103,7 @@ fn is_public(ip: IpAddr) -> bool {
 }
 
 /// Addresses that sockets are bound to, without the floating ones, which come and go.
-fn addresses(cx: &Context<'_>, file: &raw::File) -> Vec<(usize, IpAddr)> {
+fn addresses(cx: &Context<'_>, file: &raw::File) -> Vec<(Problem, IpAddr)> {
     let mut found = Vec::new();
     for interface in file.interface.iter().map(Spanned::get_ref) {
         found.extend(interface.listen.iter().map(|l| (l.span(), l.get_ref().local.ip())));
@@ -116,7 +118,8 @@ fn addresses(cx: &Context<'_>, file: &raw::File) -> Vec<(usize, IpAddr)> {
     let floating =
         |ip: &IpAddr| cluster.is_some_and(|c| c.address.iter().any(|a| a.get_ref().address == *ip));
     found.retain(|(_, ip)| !ip.is_unspecified() && !ip.is_loopback() && !floating(ip));
-    found.into_iter().map(|(span, ip)| (cx.line(&span), ip)).collect()
+    let missing = |ip| format!("this machine does not have the address {ip}");
+    found.into_iter().map(|(span, ip)| (cx.at(&span, missing(ip)), ip)).collect()
 }
 
 /// Warns of names that do not resolve and addresses that this machine lacks. Blocks for up to some
@@ -143,19 +146,14 @@ fn missing_addresses(mentioned: &Mentioned) -> Vec<Problem> {
         })
         .collect();
     let missing = mentioned.addresses.iter().filter(|(_, ip)| !own.contains(ip));
-    missing
-        .map(|(line, ip)| Problem {
-            line: *line,
-            message: format!("this machine does not have the address {ip}"),
-        })
-        .collect()
+    missing.map(|(warning, _)| warning.clone()).collect()
 }
 
 async fn unresolved(config: &Config) -> Vec<Problem> {
     let Ok(client) = dns::client(&config.dns) else { return Vec::new() };
     let mut lookups = tokio::task::JoinSet::new();
     let client = std::sync::Arc::new(client);
-    for PeerName { line, key, hidden } in config.mentioned.names.clone() {
+    for PeerName { at, key, hidden } in config.mentioned.names.clone() {
         let client = std::sync::Arc::clone(&client);
         lookups.spawn(async move {
             let host = key.host.clone();
@@ -164,12 +162,12 @@ async fn unresolved(config: &Config) -> Vec<Problem> {
                 Ok(Ok(plan)) => {
                     let mut addresses = plan.candidates.iter().flat_map(|one| &one.addresses);
                     let message = hidden.filter(|_| addresses.any(|ip| is_public(*ip)))?;
-                    return Some(Problem { line, message });
+                    return Some(Problem { message, ..at });
                 }
                 Ok(Err(error)) => why(error),
                 Err(_) => why(ResolveError::Timeout),
             };
-            Some(Problem { line, message: format!("the name {host} {problem}") })
+            Some(Problem { message: format!("the name {host} {problem}"), ..at })
         });
     }
     lookups.join_all().await.into_iter().flatten().collect()

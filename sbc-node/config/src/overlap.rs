@@ -22,6 +22,9 @@ pub(super) struct Overlap {
 /// The index of a condition, and one of its values.
 type Key<'a> = (usize, &'a str);
 
+/// The index of the condition on the source.
+const SOURCE: usize = 0;
+
 pub(super) fn find(routes: &[RouteConfig], directory: &Directory<'_>) -> Vec<Overlap> {
     let routes: Vec<Route<'_>> = routes.iter().map(Route::new).collect();
     let mut uses: HashMap<Key<'_>, usize> = HashMap::new();
@@ -34,7 +37,9 @@ pub(super) fn find(routes: &[RouteConfig], directory: &Directory<'_>) -> Vec<Ove
     let mut filed: HashMap<Option<Key<'_>>, Vec<usize>> = HashMap::new();
     let mut overlaps = Vec::new();
     for (index, route) in routes.iter().enumerate() {
-        let lists = route.wider_keys().map(Some).chain([None]).filter_map(|key| filed.get(&key));
+        let class = route.config.matches.trunks.iter().filter_map(|name| directory.class_of(name));
+        let keys = route.wider_keys().chain(class.take(1).map(|class| (SOURCE, class)));
+        let lists = keys.map(Some).chain([None]).filter_map(|key| filed.get(&key));
         let covers = |earlier: &&usize| routes[**earlier].covers(route, directory);
         if let Some(&earlier) = lists.filter_map(|list| list.iter().find(covers)).min() {
             let same = route.covers(&routes[earlier], directory);
@@ -91,15 +96,27 @@ impl<'a> Route<'a> {
     /// Whether this route, if it comes first, takes every call that `other` matches.
     fn covers(&self, other: &Route<'_>, directory: &Directory<'_>) -> bool {
         let (wide, narrow) = (&self.config.matches, &other.config.matches);
-        let mut conditions = self.conditions.iter().zip(&other.conditions);
+        let mut conditions = self.conditions.iter().zip(&other.conditions).skip(SOURCE + 1);
         conditions.all(|(wide, narrow)| wide.includes(narrow))
+            && self.takes_sources(narrow, directory)
             && realms(wide, narrow, directory)
             && requests(wide, narrow)
             && wide.schedule.is_none_or(|hours| narrow.schedule == Some(hours))
             && match &self.config.target {
                 RouteTarget::To(_) | RouteTarget::Reject(_) => true,
                 RouteTarget::Table(table) => knows(table, other.config),
+                // Unknown numbers go on, and a second look finds none of them.
+                RouteTarget::Numbers => matches!(other.config.target, RouteTarget::Numbers),
             }
+    }
+
+    /// Whether each source of `narrow` is among this route's, itself or by its class.
+    fn takes_sources(&self, narrow: &RouteMatch, directory: &Directory<'_>) -> bool {
+        let Condition::Names(own) = &self.conditions[SOURCE] else { return true };
+        let has = |name: &str| {
+            own.contains(name) || directory.class_of(name).is_some_and(|class| own.contains(class))
+        };
+        !narrow.trunks.is_empty() && narrow.trunks.iter().all(|name| has(name))
     }
 }
 
@@ -127,9 +144,9 @@ impl Condition {
                 Condition::Prefixes(prefixes.iter().map(ToString::to_string).collect())
             }
             Some(UserMatch::Regex(regex)) if takes_all(regex.as_str()) => Condition::Any,
-            Some(UserMatch::Regex(regex)) => Condition::Regex {
+            Some(user @ UserMatch::Regex(regex)) => Condition::Regex {
                 pattern: regex.as_str().to_owned(),
-                beginning: beginning(regex.as_str()),
+                beginning: user.beginnings().concat(),
             },
         }
     }
@@ -211,29 +228,6 @@ fn requests(wide: &RouteMatch, narrow: &RouteMatch) -> bool {
 
 fn takes_all(pattern: &str) -> bool {
     matches!(pattern, "" | "^" | "$" | ".*" | "^.*" | ".*$" | "^.*$" | "(.*)" | "^(.*)$")
-}
-
-/// The text that every match of a pattern begins with; empty where that is not obvious.
-fn beginning(pattern: &str) -> String {
-    let Some(rest) = pattern.strip_prefix('^').filter(|rest| !rest.contains('|')) else {
-        return String::new();
-    };
-    let mut text = String::new();
-    let mut chars = rest.chars().peekable();
-    while let Some(next) = chars.next() {
-        let literal = match next {
-            '\\' => chars.next().filter(char::is_ascii_punctuation),
-            '+' | '*' | '?' | '{' | '.' | '[' | '(' | ')' | '$' | '^' => None,
-            other => Some(other),
-        };
-        // An optional character may be missing, so it does not count.
-        let optional = matches!(chars.peek(), Some('*' | '?' | '{'));
-        match literal.filter(|_| !optional) {
-            Some(literal) => text.push(literal),
-            None => break,
-        }
-    }
-    text
 }
 
 /// Whether `table` takes every number that `b` matches. Other numbers go on to the next route.

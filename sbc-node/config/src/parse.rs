@@ -2,11 +2,11 @@
 //!
 //! serde stops at the first error. So the offending entry is taken out of the parsed document and
 //! the rest is read again, until no error is left: unknown keys, wrong types and bad values of the
-//! whole file are found together. In the same way, a single value becomes a list of one wherever a
-//! list is expected. `convert.rs` interprets the keys.
+//! whole file are found together. `convert.rs` interprets the keys.
 
 mod wrong_type;
 
+use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
@@ -20,113 +20,168 @@ use super::value::no_socket_address;
 /// Maximum number of problems that are reported at once.
 const MAX_PROBLEMS: usize = 50;
 
-/// The end of serde's message about a value that should be a list.
-const LIST_WANTED: &str = "expected a sequence";
-
 /// Part of std's message about a text that is not an address with a port.
 const NO_SOCKET_ADDRESS: &str = "invalid socket address syntax";
 
-/// One problem of the file.
+/// One of the texts that a configuration is read from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Document {
+    /// The node's own file.
+    #[default]
+    File,
+    /// The operator's document in a version.
+    Shared,
+    /// The provisioned trunks and groups in a version.
+    Provisioned,
+}
+
+impl fmt::Display for Document {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Document::File => "file",
+            Document::Shared => "shared document",
+            Document::Provisioned => "provisioned",
+        })
+    }
+}
+
+/// One problem of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error("line {line}: {message}")]
 pub struct Problem {
+    pub document: Document,
     /// From 1; 0 where the problem has no line (the file itself).
     pub line: usize,
     pub message: String,
 }
 
 impl Problem {
-    /// `file:line: message`, or `file: message` for a problem without a line.
+    /// A problem without a line.
+    pub fn general(message: impl Into<String>) -> Problem {
+        Problem { document: Document::File, line: 0, message: message.into() }
+    }
+
+    /// `document:line: message`, or `document: message` for a problem without a line. `path` names
+    /// the node's own file.
     pub fn located(&self, path: &Path) -> String {
+        let document = match self.document {
+            Document::File => path.display().to_string(),
+            other => other.to_string(),
+        };
         match self.line {
-            0 => format!("{}: {}", path.display(), self.message),
-            line => format!("{}:{line}: {}", path.display(), self.message),
+            0 => format!("{document}: {}", self.message),
+            line => format!("{document}:{line}: {}", self.message),
         }
     }
 }
 
-/// Turns byte offsets into lines.
-pub(super) struct Lines(Vec<usize>);
+/// Turns byte offsets into documents and lines.
+pub(super) struct Lines(Vec<LinesOf>);
+
+struct LinesOf {
+    document: Document,
+    /// The first offset that belongs to it.
+    start: usize,
+    newlines: Vec<usize>,
+}
 
 impl Lines {
-    pub(super) fn new(text: &str) -> Lines {
-        let newlines = text.bytes().enumerate().filter(|(_, b)| *b == b'\n').map(|(i, _)| i);
-        Lines(newlines.collect())
+    pub(super) fn new(document: Document, text: &str) -> Lines {
+        let mut lines = Lines(Vec::new());
+        lines.add(document, 0, text);
+        lines
+    }
+
+    /// Adds a document whose text has only blanks before `start`.
+    pub(super) fn add(&mut self, document: Document, start: usize, text: &str) {
+        let newlines = text.match_indices('\n').map(|(at, _)| at).collect();
+        self.0.push(LinesOf { document, start, newlines });
+    }
+
+    fn of(&self, offset: usize) -> &LinesOf {
+        &self.0[self.0.partition_point(|lines| lines.start <= offset) - 1]
+    }
+
+    pub(super) fn document(&self, offset: usize) -> Document {
+        self.of(offset).document
     }
 
     pub(super) fn line(&self, offset: usize) -> usize {
-        self.0.partition_point(|&newline| newline < offset) + 1
+        self.of(offset).newlines.partition_point(|&newline| newline < offset) + 1
     }
-}
 
-/// The result of [`read`].
-pub(super) struct Reading<'a, T> {
-    /// The raw form without the wrong entries; `None` when the text is not TOML.
-    pub(super) raw: Option<T>,
-    /// The whole document with environment variables filled in.
-    pub(super) document: DeTable<'a>,
-    /// The same without secrets. Messages quote only this one.
-    pub(super) shown: DeTable<'a>,
-    pub(super) problems: Vec<Problem>,
+    pub(super) fn problem(&self, offset: usize, message: String) -> Problem {
+        Problem { document: self.document(offset), line: self.line(offset), message }
+    }
+
+    fn problem_at(&self, span: Option<Range<usize>>, message: String) -> Problem {
+        match span {
+            Some(span) => self.problem(span.start, message),
+            None => Problem::general(message),
+        }
+    }
 }
 
 /// Looks up the value for `${…}`; `None` leaves the text as it is.
 pub(super) type Fill<'a> = &'a dyn Fn(&str) -> Option<Result<String, String>>;
 
-/// Reads `text` as `T`. `fill` looks up the values for `${…}`, `complete` adds the entries that
-/// other entries imply, and `conceal` hides the secrets of a document.
-pub(super) fn read<'a, T: DeserializeOwned>(
-    text: &'a str,
-    lines: &Lines,
-    fill: Fill<'_>,
-    complete: impl FnOnce(&mut DeTable<'a>),
-    conceal: impl FnOnce(&mut DeTable<'a>),
-) -> Reading<'a, T> {
+/// An entry that must not be read, with the reason.
+pub(super) type Unfit = (Range<usize>, String);
+
+/// Parses a text, which must be TOML.
+pub(super) fn document<'a>(text: &'a str, lines: &Lines) -> Result<DeTable<'a>, Vec<Problem>> {
     let (document, errors) = DeTable::parse_recoverable(text);
-    let at = |span: Option<Range<usize>>| span.map_or(0, |s| lines.line(s.start));
-    let mut problems: Vec<Problem> = errors
-        .iter()
-        .map(|e| Problem { line: at(e.span()), message: format!("not TOML: {}", e.message()) })
-        .collect();
-    let span = document.span();
-    let mut document = document.into_inner();
-    if !problems.is_empty() {
-        return Reading { raw: None, document, shown: DeTable::new(), problems };
+    if errors.is_empty() {
+        return Ok(document.into_inner());
     }
-    let mut unset = Vec::new();
-    substitute_table(&mut document, fill, &mut |span, message| {
-        problems.push(Problem { line: lines.line(span.start), message });
-        unset.push(span);
-    });
-    complete(&mut document);
-    let mut shown = document.clone();
-    conceal(&mut shown);
-    let mut rest = document.clone();
-    for span in unset {
-        remove_from_table(&mut rest, &span);
+    let errors = errors.iter().take(MAX_PROBLEMS);
+    Err(errors.map(|e| lines.problem_at(e.span(), format!("not TOML: {}", e.message()))).collect())
+}
+
+/// Fills in `${…}` in every text; returns the texts for which that fails.
+pub(super) fn fill_in(document: &mut DeTable<'_>, fill: Fill<'_>) -> Vec<Unfit> {
+    let mut unfit = Vec::new();
+    substitute_table(document, fill, &mut |span, message| unfit.push((span, message)));
+    unfit
+}
+
+/// Takes entries out of a document; returns their problems.
+pub(super) fn remove_unfit(
+    document: &mut DeTable<'_>,
+    unfit: Vec<Unfit>,
+    lines: &Lines,
+) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (span, message) in unfit.into_iter().take(MAX_PROBLEMS) {
+        remove_from_table(document, &span);
+        problems.push(lines.problem(span.start, message));
     }
+    problems
+}
+
+/// Reads a document as `T`, without the wrong entries, which it adds to `problems`. `shown` is the
+/// whole document without secrets: messages quote only that one.
+pub(super) fn typed<T: DeserializeOwned>(
+    mut document: DeTable<'_>,
+    shown: &DeTable<'_>,
+    lines: &Lines,
+    problems: &mut Vec<Problem>,
+) -> Option<T> {
     while problems.len() < MAX_PROBLEMS {
-        let source = Spanned::new(span.clone(), rest.clone());
+        let source = Spanned::new(0..0, document.clone());
         let error = match T::deserialize(toml::de::Deserializer::from(source)) {
-            Ok(raw) => return Reading { raw: Some(raw), document, shown, problems },
+            Ok(raw) => return Some(raw),
             Err(error) => error,
         };
-        if error.message().trim_end().ends_with(LIST_WANTED)
-            && let Some(path) = error.span().and_then(|span| path_of(&rest, &span))
-            && wrap(&mut rest, &path)
-        {
-            continue;
+        if !is_consequence(&error, shown) {
+            let entry = error.span().and_then(|span| entry_at(shown, &span));
+            problems.push(lines.problem_at(error.span(), message(error.message(), entry)));
         }
-        if !is_consequence(&error, &document) {
-            let entry = error.span().and_then(|span| entry_at(&shown, &span));
-            let message = message(error.message(), entry);
-            problems.push(Problem { line: at(error.span()), message });
-        }
-        if !error.span().is_some_and(|span| remove_from_table(&mut rest, &span)) {
+        if !error.span().is_some_and(|span| remove_from_table(&mut document, &span)) {
             break;
         }
     }
-    Reading { raw: None, document, shown, problems }
+    None
 }
 
 /// The message for an error of serde. `entry` is the key and the value that it concerns, from the
@@ -226,6 +281,7 @@ fn remove_from_table(table: &mut DeTable<'_>, span: &Range<usize>) -> bool {
 
 fn remove_from_array(array: &mut DeArray<'_>, span: &Range<usize>) -> bool {
     let mut hit = None;
+    let mut is_removed = false;
     for (index, value) in array.iter_mut().enumerate() {
         let own = covers(&value.span(), span);
         let removed = match value.get_mut() {
@@ -233,12 +289,14 @@ fn remove_from_array(array: &mut DeArray<'_>, span: &Range<usize>) -> bool {
             DeValue::Array(inner) => remove_from_array(inner, span),
             _ => false,
         };
-        if removed {
-            return true;
-        }
+        // The value of a class stands in all of its trunks.
+        is_removed |= removed;
         if own {
             hit = Some(index);
         }
+    }
+    if is_removed {
+        return true;
     }
     let Some(hit) = hit else { return false };
     let mut kept = DeArray::new();
@@ -249,49 +307,6 @@ fn remove_from_array(array: &mut DeArray<'_>, span: &Range<usize>) -> bool {
     }
     *array = kept;
     true
-}
-
-/// The keys that lead to the value at `span`; places in lists are left out.
-fn path_of(table: &DeTable<'_>, span: &Range<usize>) -> Option<Vec<String>> {
-    let inside = |value: &Spanned<DeValue<'_>>| match value.get_ref() {
-        DeValue::Table(inner) => path_of(inner, span),
-        _ => None,
-    };
-    table.iter().find_map(|(key, value)| {
-        let rest = match value.get_ref() {
-            _ if value.span() == *span => Some(Vec::new()),
-            DeValue::Array(items) => items.iter().find_map(inside),
-            _ => inside(value),
-        };
-        rest.map(|rest| [vec![key.get_ref().to_string()], rest].concat())
-    })
-}
-
-/// Turns all single values at `path` into lists of one, in every table that the path leads through:
-/// the file is read again once per key, not once per value. `false` when there was none.
-fn wrap(table: &mut DeTable<'_>, path: &[String]) -> bool {
-    let Some((head, tail)) = path.split_first() else { return false };
-    let Some(value) = table.get_mut(head.as_str()) else { return false };
-    let span = value.span();
-    match (tail.is_empty(), value.get_mut()) {
-        (false, DeValue::Table(inner)) => wrap(inner, tail),
-        (false, DeValue::Array(items)) => {
-            let mut any = false;
-            for item in items.iter_mut() {
-                if let DeValue::Table(inner) = item.get_mut() {
-                    any |= wrap(inner, tail);
-                }
-            }
-            any
-        }
-        (true, DeValue::Array(_)) | (false, _) => false,
-        (true, single) => {
-            let mut list = DeArray::new();
-            list.push(Spanned::new(span, single.clone()));
-            *single = DeValue::Array(list);
-            true
-        }
-    }
 }
 
 /// The innermost value at `span`, with the key that it or its list has.
@@ -344,7 +359,7 @@ fn substitute(value: &mut Spanned<DeValue<'_>>, fill: Fill<'_>, problem: OnProbl
     }
 }
 
-fn expand(text: &str, fill: Fill<'_>) -> Result<String, String> {
+pub(super) fn expand(text: &str, fill: Fill<'_>) -> Result<String, String> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("${") {
@@ -395,7 +410,7 @@ mod tests {
     }
 
     fn problems(text: &str) -> Vec<String> {
-        let lines = Lines::new(text);
+        let lines = Lines::new(Document::File, text);
         let env = |name: &str| match name {
             "POD_IP" => Some("10.0.0.1".to_owned()),
             "EMPTY" => Some(String::new()),
@@ -404,10 +419,16 @@ mod tests {
         let base = std::path::Path::new(".");
         let around = Surroundings { base, env: &env, hostname: "node", cores: 1, interfaces: &[] };
         let fill = |name: &str| place::value(name, &around);
-        let reading = read::<File>(text, &lines, &fill, |_| (), |_| ());
-        let mut problems = reading.problems;
+        let mut document = match document(text, &lines) {
+            Ok(document) => document,
+            Err(problems) => return problems.iter().map(ToString::to_string).collect(),
+        };
+        let unfit = fill_in(&mut document, &fill);
+        let shown = document.clone();
+        let mut problems = remove_unfit(&mut document, unfit, &lines);
+        let raw = typed::<File>(document, &shown, &lines, &mut problems);
         problems.sort();
-        if let Some(file) = reading.raw {
+        if let Some(file) = raw {
             assert!(file.node.max_calls < 9 && file.item.iter().all(|i| i.id < 9));
             assert!(file.item.iter().all(|i| i.list.iter().all(|n| *n < 9)));
         }
@@ -429,14 +450,6 @@ mod tests {
                 "line 13: id is a whole number, not true",
             ]
         );
-    }
-
-    #[test]
-    fn one_value_stands_for_a_list_wherever_a_list_is_expected() {
-        let text = "[item]\nid = 1\nlist = 2\n";
-        assert!(problems(text).is_empty());
-        let text = "[[item]]\nid = 1\nlist = 2\n[[item]]\nid = 2\nlist = [3]\n[[item]]\nid = 3\nlist = \"4\"\n";
-        assert_eq!(problems(text), ["line 9: list is a whole number: write 4, not \"4\""]);
     }
 
     #[test]

@@ -15,18 +15,35 @@
 use std::cell::RefCell;
 use std::net::IpAddr;
 
+use hashbrown::HashSet;
 use sbc_files::tables::Text;
+use toml::de::DeTable;
 
 use super::conceal::conceal;
-use super::parse::{self, Lines, Reading};
-use super::{Surroundings, platform, raw};
+use super::documents::join::{Joined, Texts};
+use super::parse::{self, Lines};
+use super::schema::form::Form;
+use super::{Problem, Surroundings, class, diff, platform, raw};
 
-/// Reads the text of a configuration with the values of its surroundings.
+/// The result of [`read`].
+pub(super) struct Reading<'a> {
+    /// The raw form without the wrong entries; `None` when there are too many of them.
+    pub(super) raw: Option<raw::File>,
+    /// The whole document with variables filled in. Classes are not expanded in it.
+    pub(super) written: diff::Written,
+    /// The same without secrets.
+    pub(super) shown: DeTable<'a>,
+    /// The offsets of the paths whose files are in the version.
+    pub(super) travelling: HashSet<usize>,
+    pub(super) problems: Vec<Problem>,
+}
+
+/// Reads the texts of a configuration with the values of its surroundings.
 pub(super) fn read<'a>(
-    text: &'a str,
+    texts: &'a Texts,
     lines: &Lines,
     around: &Surroundings<'_>,
-) -> Reading<'a, raw::File> {
+) -> Result<Reading<'a>, Vec<Problem>> {
     let from_files = RefCell::new(Vec::new());
     let fill = |name: &str| {
         let value = value(name, around);
@@ -37,11 +54,42 @@ pub(super) fn read<'a>(
         }
         value
     };
-    parse::read(text, lines, &fill, platform::complete, |shown| conceal(shown, from_files.take()))
+    let Joined { mut document, unfit, travelling } = texts.join(lines, &fill)?;
+    let mut shown = document.clone();
+    platform::complete(&mut shown);
+    let written = diff::Written::new(&shown);
+    conceal(&mut shown, from_files.take());
+    let mut problems = parse::remove_unfit(&mut document, unfit, lines);
+    class::complete(&mut document);
+    platform::complete(&mut document);
+    Form::file().make_lists(&mut document);
+    let raw = parse::typed(document, &shown, lines, &mut problems);
+    Ok(Reading { raw, written, shown, travelling, problems })
+}
+
+/// Whether the text between braces has one of the forms above.
+fn is_source(name: &str) -> bool {
+    ["file:", "device:", "device6:"].iter().any(|kind| name.starts_with(kind))
+        || is_variable(name.strip_suffix("[ordinal]").unwrap_or(name))
+}
+
+/// Whether a text has a `${…}` that is filled in.
+pub(super) fn has_reference(text: &str) -> bool {
+    let refuse = |name: &str| is_source(name).then(|| Err(String::new()));
+    text.contains("${") && parse::expand(text, &refuse).is_err()
+}
+
+/// Whether a text is one such `${…}` and nothing else.
+pub(super) fn is_reference(text: &str) -> bool {
+    let name = text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+    name.is_some_and(|name| !name.contains('}') && is_source(name))
 }
 
 /// The value for the text between the braces; `None` when it has none of the forms above.
 pub(super) fn value(name: &str, around: &Surroundings<'_>) -> Option<Result<String, String>> {
+    if !is_source(name) {
+        return None;
+    }
     if let Some(path) = name.strip_prefix("file:") {
         return Some(first_line(path, around));
     }
@@ -51,10 +99,10 @@ pub(super) fn value(name: &str, around: &Surroundings<'_>) -> Option<Result<Stri
     if let Some(device) = name.strip_prefix("device6:") {
         return Some(device_address(device, true));
     }
-    if let Some(list) = name.strip_suffix("[ordinal]").filter(|list| is_variable(list)) {
+    if let Some(list) = name.strip_suffix("[ordinal]") {
         return Some(entry(list, around));
     }
-    is_variable(name).then(|| variable(name, around))
+    Some(variable(name, around))
 }
 
 fn variable(name: &str, around: &Surroundings<'_>) -> Result<String, String> {

@@ -9,32 +9,24 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
+use super::schema::form::tables_mut;
+
 const PLATFORMS: &str = include_str!("platforms.toml");
 
 /// Adds the keys of its platform to each trunk that names one. An unknown platform is reported when
 /// the trunk is read.
 pub(super) fn complete(document: &mut DeTable<'_>) {
-    let Some(trunks) = document.get_mut("trunk") else { return };
-    match trunks.get_mut() {
-        DeValue::Table(trunk) => complete_trunk(trunk),
-        DeValue::Array(trunks) => {
-            for trunk in trunks.iter_mut() {
-                if let DeValue::Table(trunk) = trunk.get_mut() {
-                    complete_trunk(trunk);
-                }
-            }
-        }
-        _ => {}
+    let (platforms, _) = DeTable::parse_recoverable(PLATFORMS);
+    for trunk in tables_mut(document, "trunk") {
+        complete_trunk(trunk, platforms.get_ref());
     }
 }
 
-fn complete_trunk(trunk: &mut DeTable<'_>) {
+fn complete_trunk<'a>(trunk: &mut DeTable<'a>, platforms: &DeTable<'a>) {
     let Some(platform) = trunk.get("platform") else { return };
     let (span, name) =
         (platform.span(), platform.get_ref().as_str().unwrap_or_default().to_owned());
-    let (platforms, _) = DeTable::parse_recoverable(PLATFORMS);
-    let Some(DeValue::Table(keys)) = platforms.get_ref().get(name.as_str()).map(Spanned::get_ref)
-    else {
+    let Some(DeValue::Table(keys)) = platforms.get(name.as_str()).map(Spanned::get_ref) else {
         return;
     };
     for (key, value) in keys {

@@ -3,7 +3,7 @@
 //! `make docs` writes the tables of `docs/configuration.md` from the doc comments here and in the
 //! other files with raw forms. The comment of a section begins with its name, that of a key ends
 //! with its default, if it has one. Where a list is expected, the file may have a single value:
-//! `parse.rs` turns it into a list.
+//! `schema/form.rs` turns it into a list.
 
 use std::path::PathBuf;
 
@@ -17,8 +17,8 @@ pub(super) use super::raw_guard::{
     UnknownCountry,
 };
 pub(super) use super::raw_trunk::{
-    Credential, Failover, Group, Headers, MediaFamily, Platform, Rates, Register, RegisterMatch,
-    Route, SessionTimer, Translate, Trunk,
+    Class, Credential, Failover, Group, Headers, MediaFamily, Platform, Rates, Register,
+    RegisterMatch, Route, SessionTimer, Translate, Trunk,
 };
 use super::secret::{SecretText, UrlText};
 use super::value::{Advertise, Listen, Net, PeerText, Ports, Span, SpanOrOff};
@@ -36,6 +36,7 @@ pub(super) struct File {
     pub(super) stun: Option<Spanned<super::stun::Stun>>,
     pub(super) dns: Dns,
     pub(super) trunk: Vec<Spanned<Trunk>>,
+    pub(super) class: Vec<Spanned<Class>>,
     pub(super) registrar: Option<Spanned<super::registrar::Registrar>>,
     pub(super) user: Vec<Spanned<super::users::UserText>>,
     pub(super) presence: Option<Spanned<super::presence::Presence>>,
@@ -74,6 +75,20 @@ pub(super) struct Node {
     pub(super) drain_time: Option<Span>,
     /// Value of the `User-Agent` and `Server` headers; `""` omits them. Default: `"sbc"`.
     pub(super) user_agent: Option<Spanned<String>>,
+    /// `"cluster"`: the cluster keeps the shared sections as versions, and this file only the
+    /// [machine's part](#keys-that-stay-with-the-machine). Needs `[cluster]`. Default: `"file"`.
+    pub(super) configuration: Option<Spanned<Origin>>,
+}
+
+/// The source of the shared sections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Origin {
+    /// The node's own file.
+    #[default]
+    File,
+    /// The version that is in force in the cluster.
+    Cluster,
 }
 
 /// `[[interface]]`

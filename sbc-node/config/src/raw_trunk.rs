@@ -25,8 +25,10 @@ use super::value::{Pattern, PeerText, SourceText, Span, SpanOrOff, Transport_, y
 pub(super) struct Trunk {
     /// Name of the trunk in routes, logs, metrics and CDRs.
     pub(super) name: Spanned<String>,
-    /// Name of the interface that faces the peer.
-    pub(super) interface: Spanned<String>,
+    /// A [`[[class]]`](#class), which gives it the keys that it does not set itself.
+    pub(super) class: Option<Spanned<String>>,
+    /// Name of the interface that faces the peer. Default: needed, here or in the class.
+    pub(super) interface: Option<Spanned<String>>,
     /// `"teams"`, `"teams-bypass"`, `"google-voice"`, `"zoom"`, `"webex"`, `"twilio"` or
     /// `"telnyx"`: sets the keys that this platform needs ([trunks.md](trunks.md#cloud-platforms)).
     pub(super) platform: Option<Spanned<Platform>>,
@@ -224,6 +226,21 @@ pub(super) struct Trunk {
     #[serde(default)]
     pub(super) mute_alarms: Vec<CallCheck>,
 }
+
+impl Trunk {
+    /// The name of its interface; empty if it has none, which `trunk.rs` reports.
+    pub(super) fn interface_name(&self) -> &str {
+        self.interface.as_ref().map_or("", |name| name.get_ref())
+    }
+}
+
+/// `[[class]]`
+///
+/// Keys for many trunks. A class has a `name`, and any other key of [`[[trunk]]`](#trunk) except
+/// `class`. A trunk's own keys win over those of its class, and those over the keys of a
+/// `platform`. Tables such as `codecs` are joined key by key; lists, `rates` and `tls-certificate`
+/// are replaced as a whole. In `source` of a route, the name stands for all trunks of the class.
+pub(super) type Class = Trunk;
 
 /// One way in which a trunk is judged by its calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -514,7 +531,7 @@ pub(super) struct Group {
 ///
 /// Routes are tried in the order of the file, and the first one whose conditions all hold decides.
 /// Without such a route a call gets 404. User parts are matched after the source trunk's
-/// `translate-in`. A route needs exactly one of `target`, `prefixes` and `reject`.
+/// `translate-in`. A route needs exactly one of `target`, `prefixes`, `numbers` and `reject`.
 ///
 /// A prefix file has lines `prefix,target[,strip[,prepend]]`; the target is a group, a trunk or
 /// `reject` (403). A prefix is 1 to 24 of `0-9 + * # a-f`. A million prefixes load in about a
@@ -525,7 +542,7 @@ pub(super) struct Group {
 pub(super) struct Route {
     /// For logs and [CDRs](call-records.md). Default: `route-N`.
     pub(super) name: Option<Spanned<String>>,
-    /// Source trunks. Default: any.
+    /// Source trunks, or their classes. Default: any.
     pub(super) source: Vec<Spanned<String>>,
     /// Realms of the source's interface. Default: any.
     pub(super) realm: Vec<Spanned<String>>,
@@ -565,6 +582,9 @@ pub(super) struct Route {
     /// A prefix file: the longest prefix of the R-URI user decides. A number that is not in it goes
     /// on to the next route.
     pub(super) prefixes: Option<Spanned<PathBuf>>,
+    /// The cluster's [table of numbers](trunks.md#numbers) decides. A number that is not in it goes
+    /// on to the next route. Default: `false`.
+    pub(super) numbers: bool,
     /// A status from 400 to 699.
     pub(super) reject: Option<Spanned<u16>>,
     /// Number of characters to remove from the front of the R-URI user. Default: `0`.

@@ -308,7 +308,7 @@ fn trunks(cx: &mut Context<'_>, file: &raw::File, raw: &Registrar, span: Range<u
             cx.problem(span, message);
             continue;
         }
-        let interface = trunk.interface.get_ref().as_str();
+        let interface = trunk.interface_name();
         match interfaces.iter().find(|(known, _)| *known == interface) {
             Some((_, other)) => {
                 let message = format!(

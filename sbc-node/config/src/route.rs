@@ -13,7 +13,7 @@ use toml::Spanned;
 
 use super::convert::Context;
 use super::value::Pattern;
-use super::{prefixes, raw};
+use super::{Document, prefixes, raw};
 
 /// The methods of requests that are routed.
 pub(super) const ROUTED: [Method; 7] = [
@@ -32,7 +32,9 @@ pub(super) const WITH_EVENT: [Method; 3] = [Method::Subscribe, Method::Publish, 
 pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> RoutingConfig {
     let groups = file.group.iter().map(|g| group(cx, g.get_ref())).collect();
     let routes = file.route.iter().enumerate().map(|(index, r)| route(cx, index, r)).collect();
-    RoutingConfig { groups, routes, ..RoutingConfig::default() }
+    let provisioned = file.group.iter().filter(|g| cx.document(&g.span()) == Document::Provisioned);
+    let spare_groups = provisioned.map(|g| g.get_ref().name.get_ref().as_str().into()).collect();
+    RoutingConfig { groups, spare_groups, routes, ..RoutingConfig::default() }
 }
 
 /// Reports what only the whole table shows: unknown names, unreachable groups, shared sources.
@@ -220,15 +222,18 @@ fn user(
 }
 
 fn target(cx: &mut Context<'_>, raw: &raw::Route, span: std::ops::Range<usize>) -> RouteTarget {
-    let given = [raw.target.is_some(), raw.prefixes.is_some(), raw.reject.is_some()];
+    let given = [raw.target.is_some(), raw.prefixes.is_some(), raw.numbers, raw.reject.is_some()];
     if given.iter().filter(|g| **g).count() != 1 {
-        cx.dependent(span, "a route needs exactly one of target, prefixes and reject");
+        cx.dependent(span, "a route needs exactly one of target, prefixes, numbers and reject");
     }
     if let Some(target) = &raw.target {
         return RouteTarget::To(target.get_ref().as_str().into());
     }
     if let Some(path) = &raw.prefixes {
         return RouteTarget::Table(Arc::new(prefix_table(cx, raw, path)));
+    }
+    if raw.numbers {
+        return RouteTarget::Numbers;
     }
     let status = raw.reject.as_ref().map_or(403, |r| *r.get_ref());
     if let Some(reject) = &raw.reject

@@ -9,20 +9,23 @@
 //! `schemars` would need an attribute with the type on each field that keeps its place in the file,
 //! because it does not know `toml::Spanned`.
 
+pub(crate) mod form;
 mod probe;
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
+use crate::provisioned::is_refused;
 use crate::secret::Secrecy;
+use form::Form;
 use probe::{Shape, Step, needed, shape};
 
 const PAGE: &str = include_str!("../../../docs/configuration.md");
 
 /// The whole schema.
 pub fn schema() -> Value {
-    let mut builder = Builder { tables: Map::new(), texts: descriptions(PAGE) };
+    let mut builder = Builder { tables: Map::new(), texts: descriptions(PAGE), is_data: false };
     let root = builder.value(&mut Vec::new());
     let mut schema = json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
@@ -31,6 +34,16 @@ pub fn schema() -> Value {
     if let (Value::Object(schema), Value::Object(root)) = (&mut schema, root) {
         schema.extend(root);
         schema.insert("$defs".to_owned(), Value::Object(builder.tables));
+    }
+    schema
+}
+
+/// The schema of one provisioned entry of a section: without the keys that are closed to the API.
+pub(crate) fn of_data(section: &'static str) -> Value {
+    let mut builder = Builder { tables: Map::new(), texts: descriptions(PAGE), is_data: true };
+    let mut schema = builder.value(&mut vec![Step::Key(section), Step::Item]);
+    if let Some(Value::Array(required)) = schema.get_mut("required") {
+        required.retain(|key| key != "name");
     }
     schema
 }
@@ -53,7 +66,7 @@ pub(crate) fn text_keys() -> Vec<TextKey> {
         let below = |step: Step| [&steps[..], &[step]].concat();
         let text = |secrecy| TextKey { path: keys_of(&steps), secrecy };
         match shape(&steps) {
-            Shape::Text => found.push(text(None)),
+            Shape::Text | Shape::Path => found.push(text(None)),
             Shape::Secret(secrecy) => found.push(text(Some(secrecy))),
             Shape::List | Shape::Fixed(_) => open.push(below(Step::Item)),
             Shape::Names => open.push(below(Step::Key(ANY_NAME))),
@@ -79,6 +92,8 @@ struct Builder {
     tables: Map<String, Value>,
     /// Descriptions by table and key.
     texts: BTreeMap<(String, String), String>,
+    /// The schema is for provisioned values, and has its tables in place.
+    is_data: bool,
 }
 
 impl Builder {
@@ -88,10 +103,11 @@ impl Builder {
             Shape::Switch => json!({ "type": "boolean" }),
             Shape::Whole(max) => json!({ "type": "integer", "minimum": 0, "maximum": max }),
             Shape::Number => json!({ "type": "number" }),
-            Shape::Text | Shape::Secret(Secrecy::Url | Secrecy::Header) => {
+            Shape::Text | Shape::Path | Shape::Secret(Secrecy::Url | Secrecy::Header) => {
                 json!({ "type": "string" })
             }
             Shape::Secret(Secrecy::Whole) => json!({ "type": "string", "writeOnly": true }),
+            Shape::Choice(words) if self.is_data => json!({ "type": "string", "enum": words }),
             // Any text may come from `${…}`.
             Shape::Choice(words) => json!({
                 "anyOf": [{ "enum": words }, { "type": "string", "pattern": "\\$\\{" }],
@@ -113,6 +129,8 @@ impl Builder {
                 let table = self.table(path, keys);
                 json!({ "anyOf": [{ "type": "boolean" }, table] })
             }
+            // The table names the files of a certificate.
+            Shape::NoneOrTable(_) if self.is_data => json!({ "type": "string", "enum": ["none"] }),
             Shape::NoneOrTable(keys) => {
                 json!({ "anyOf": [{ "enum": ["none"] }, self.table(path, keys)] })
             }
@@ -129,9 +147,19 @@ impl Builder {
 
     /// Adds a table to those of the schema; returns the reference to it.
     fn table(&mut self, path: &mut Vec<Step>, keys: &'static [&'static str]) -> Value {
-        let name = keys_of(path).join(".");
+        let mut names = keys_of(path);
+        // A class has the keys of a trunk.
+        if let Some(section @ &mut "class") = names.first_mut() {
+            *section = "trunk";
+        }
+        let name = names.join(".");
+        let form = names.iter().try_fold(Form::file(), |form, key| form.key(key));
         let mut properties = Map::new();
         for key in keys {
+            let inner = form.and_then(|form| form.key(key));
+            if self.is_data && inner.is_some_and(|inner| is_refused(key, inner)) {
+                continue;
+            }
             let mut value = self.at(path, Step::Key(key));
             let text = self.texts.get(&(name.clone(), (*key).to_owned()));
             if let (Some(text), Value::Object(value)) = (text, &mut value) {
@@ -145,7 +173,7 @@ impl Builder {
             "required": needed(path),
             "additionalProperties": false,
         });
-        if name.is_empty() {
+        if name.is_empty() || self.is_data {
             return table;
         }
         let reference = json!({ "$ref": format!("#/$defs/{name}") });
@@ -290,7 +318,7 @@ mod tests {
             ("[node]\nnam = \"x\"\n", "additionalProperties"),
             ("[node]\nshards = \"2\"\n", "type"),
             ("[log]\nformat = \"xml\"\n", "anyOf"),
-            ("[[trunk]]\nname = \"a\"\n", "anyOf"),
+            ("[[trunk]]\ninterface = \"a\"\n", "anyOf"),
             (&format!("{trunk}max-calls = -1\n"), "anyOf"),
             (&format!("{trunk}probe = {{ interval = 5 }}\n"), "anyOf"),
             ("[cluster]\nlisten = \"10.0.0.1:7000\"\n", "required"),
@@ -313,7 +341,7 @@ mod tests {
         let interval = &schema["$defs"]["trunk.probe"]["properties"]["interval"];
         let text = interval["description"].as_str().unwrap();
         assert_eq!(text, "Time between two probes of one peer.\n\nDefault: `\"10s\"`");
-        assert_eq!(schema["$defs"]["trunk"]["required"], json!(["name", "interface"]));
+        assert_eq!(schema["$defs"]["trunk"]["required"], json!(["name"]));
         assert_eq!(schema["$defs"]["cluster.address"]["required"], json!(["address", "device"]));
     }
 

@@ -136,7 +136,7 @@ pub(super) fn connection_policies(
     }
     for trunk in file.trunk.iter().map(Spanned::get_ref) {
         let of =
-            file.interface.iter().find(|i| i.get_ref().name.get_ref() == trunk.interface.get_ref());
+            file.interface.iter().find(|i| i.get_ref().name.get_ref() == trunk.interface_name());
         let has_tls = of.is_some_and(|i| i.get_ref().tls.is_some());
         if let (Some(first), false) = (trunk.tls_names.first(), has_tls) {
             cx.dependent(first.span(), "tls-names need an interface with [interface.tls]");
@@ -182,7 +182,7 @@ fn tls(cx: &mut Context<'_>, file: &raw::File, interface: &raw::Interface) -> Op
         ..Spec::default()
     };
     for trunk in file.trunk.iter().map(Spanned::get_ref) {
-        if trunk.interface.get_ref() != interface.name.get_ref() {
+        if trunk.interface_name() != interface.name.get_ref() {
             continue;
         }
         if !trunk.tls_names.is_empty() {

@@ -242,7 +242,7 @@ target = "nowhere"
         "line 40: credentials need password or password-file",
         "line 42: no route leads to group \"lost\"",
         "line 43: there is no trunk \"ghost\"",
-        "line 47: a route needs exactly one of target, prefixes and reject",
+        "line 47: a route needs exactly one of target, prefixes, numbers and reject",
         "line 47: route \"never\" is never reached: \"all\" in line 44 has the same conditions. To try one target after the other, make a [[group]] of them",
         "line 50: there is no group or trunk \"nowhere\"",
     ];

@@ -62,10 +62,13 @@ fn one(
     users: Option<String>,
 ) -> TrunkConfig {
     cx.name(&raw.name);
-    let parts = interfaces.iter().find(|d| *d.interface.name == **raw.interface.get_ref());
-    if parts.is_none() {
-        let message = format!("there is no interface \"{}\"", raw.interface.get_ref());
-        cx.dependent(raw.interface.span(), message);
+    let parts = interfaces.iter().find(|d| *d.interface.name == *raw.interface_name());
+    match &raw.interface {
+        Some(name) if parts.is_none() => {
+            cx.dependent(name.span(), format!("there is no interface \"{name}\""));
+        }
+        Some(_) => {}
+        None => cx.dependent(raw.name.span(), "missing key \"interface\""),
     }
     if raw.peers.is_empty() && raw.sources.is_empty() && users.is_none() {
         cx.dependent(raw.name.span(), "the trunk has neither peers nor sources");
@@ -83,6 +86,7 @@ fn one(
             }
             None => raw.peers.iter().map(|p| peer(cx, p, raw, parts)).collect(),
         },
+        class: raw.class.as_ref().map(|class| class.get_ref().as_str().into()),
         users: users.is_some(),
         sources: raw.sources.iter().map(|s| s.get_ref().0).collect(),
         enabled: raw.enabled,

@@ -2,11 +2,13 @@
 //!
 //! Each parses from text by itself, and its errors name the expected form.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use hashbrown::HashMap;
 use sbc_core::cidr::Cidr;
 use sbc_core::net::{Host, Transport};
 use sbc_core::routing::Source;
@@ -240,7 +242,10 @@ pub(super) struct Pattern(pub(super) regex::Regex);
 impl Pattern {
     /// The expression for user parts, which are compared without escapes: `%23` matches `#`.
     pub(super) fn of_users(&self) -> regex::Regex {
-        let escapes = regex::Regex::new("%[0-9A-Fa-f]{2}");
+        if !self.0.as_str().contains('%') {
+            return self.0.clone();
+        }
+        let escapes = compiled("%[0-9A-Fa-f]{2}");
         let plain = |found: &regex::Captures<'_>| {
             let escape = found.get(0).map_or("", |escape| escape.as_str());
             match sbc_core::sip::unescaped(escape) {
@@ -249,15 +254,34 @@ impl Pattern {
             }
         };
         let text = escapes.map(|escapes| escapes.replace_all(self.0.as_str(), plain).into_owned());
-        text.and_then(|text| regex::Regex::new(&text)).unwrap_or_else(|_| self.0.clone())
+        text.and_then(|text| compiled(&text)).unwrap_or_else(|_| self.0.clone())
     }
+}
+
+/// Compiles an expression once, although a class or a portal gives it to thousands of trunks.
+fn compiled(text: &str) -> Result<regex::Regex, regex::Error> {
+    const KEPT_MAX: usize = 64;
+    thread_local! {
+        static KEPT: RefCell<HashMap<Box<str>, regex::Regex>> = RefCell::default();
+    }
+    KEPT.with_borrow_mut(|kept| {
+        if let Some(regex) = kept.get(text) {
+            return Ok(regex.clone());
+        }
+        if kept.len() >= KEPT_MAX {
+            kept.clear();
+        }
+        let regex = regex::Regex::new(text)?;
+        kept.insert(text.into(), regex.clone());
+        Ok(regex)
+    })
 }
 
 impl FromText for Pattern {
     const WANTED: &'static str = "a regular expression";
 
     fn from_text(text: &str) -> Result<Pattern, String> {
-        regex::Regex::new(text).map(Pattern).map_err(|e| {
+        compiled(text).map(Pattern).map_err(|e| {
             let reason = e.to_string();
             let reason = reason.lines().last().unwrap_or("").trim_start_matches("error: ");
             format!("bad regular expression \"{text}\": {reason}")

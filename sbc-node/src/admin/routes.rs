@@ -80,6 +80,8 @@ fn describe(
     }
     match &route.target {
         RouteTarget::Reject(status) => info.reject = u32::from(*status),
+        // No trunk or group can have this name.
+        RouteTarget::Numbers => "(numbers)".clone_into(&mut info.target),
         RouteTarget::To(name) => {
             info.target = name.to_string();
             let members = groups.get(&**name).into_iter().flat_map(|group| &group.members);

@@ -71,7 +71,7 @@ pub(crate) struct Prepared {
 
 /// The refusal of a configuration for a cause that has no line.
 pub(super) fn refused(cause: impl Display) -> Vec<Problem> {
-    vec![Problem { line: 0, message: format!("{cause:#}") }]
+    vec![Problem::general(format!("{cause:#}"))]
 }
 
 /// The differences between two configurations, unless a running node cannot make one of them.

@@ -1,17 +1,20 @@
 //! The state of one conversion: its problems, and checks of values that many sections have.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytes::Bytes;
 use hashbrown::HashSet;
 use sbc_core::routing::CallLimits;
 use sbc_files::tables::{Faults, Text};
 use toml::Spanned;
 
+use crate::documents::files::stored_name;
 use crate::parse::Lines;
 use crate::value::Span;
-use crate::{Problem, Surroundings};
+use crate::{Document, Problem, Surroundings};
 
 /// Collects the problems of one conversion. Every converter gets it.
 pub(crate) struct Context<'a> {
@@ -22,6 +25,12 @@ pub(crate) struct Context<'a> {
     pub(super) warnings: Vec<Problem>,
     /// Trunks whose `translate-in` makes numbers begin with `+`.
     pub(super) with_plus: HashSet<String>,
+    /// Classes that give the peers of their trunks a secret.
+    pub(super) secret_classes: HashSet<String>,
+    /// The files of the version, if the configuration is one.
+    pub(super) files: Option<&'a BTreeMap<String, Bytes>>,
+    /// The offsets of the paths that name such a file.
+    pub(super) travelling: HashSet<usize>,
     /// Wrong entries were taken out of the raw form, so a name that is missing may be one of
     /// theirs.
     pub(super) incomplete: bool,
@@ -29,22 +38,19 @@ pub(crate) struct Context<'a> {
 
 impl Context<'_> {
     pub(crate) fn problem(&mut self, span: Range<usize>, message: impl Into<String>) {
-        let line = self.lines.line(span.start);
-        self.problems.push(Problem { line, message: message.into() });
+        self.problems.push(self.at(&span, message));
     }
 
     /// Reports a certain mistake that a node can still run with; see [`crate::Config::mistakes`].
     pub(crate) fn mistake(&mut self, span: Range<usize>, message: impl Into<String>) {
         if !self.incomplete {
-            let line = self.line(&span);
-            self.mistakes.push(Problem { line, message: message.into() });
+            self.mistakes.push(self.at(&span, message));
         }
     }
 
     /// Reports a possible mistake, which only `check` shows.
     pub(crate) fn warning(&mut self, span: Range<usize>, message: impl Into<String>) {
-        let line = self.line(&span);
-        self.warnings.push(Problem { line, message: message.into() });
+        self.warnings.push(self.at(&span, message));
     }
 
     pub(crate) fn take_warnings(&mut self) -> Vec<Problem> {
@@ -54,6 +60,19 @@ impl Context<'_> {
     /// Whether numbers from all of these trunks begin with `+` when they are routed.
     pub(crate) fn makes_plus(&self, sources: &[Spanned<String>]) -> bool {
         !sources.is_empty() && sources.iter().all(|s| self.with_plus.contains(s.get_ref()))
+    }
+
+    pub(crate) fn has_secrets(&self, class: &str) -> bool {
+        self.secret_classes.contains(class)
+    }
+
+    /// A problem at a place, without reporting it.
+    pub(crate) fn at(&self, span: &Range<usize>, message: impl Into<String>) -> Problem {
+        self.lines.problem(span.start, message.into())
+    }
+
+    pub(crate) fn document(&self, span: &Range<usize>) -> Document {
+        self.lines.document(span.start)
     }
 
     pub(crate) fn line(&self, span: &Range<usize>) -> usize {
@@ -73,23 +92,39 @@ impl Context<'_> {
 
     /// The file's text; a problem when it cannot be read.
     pub(crate) fn text(&mut self, path: &Spanned<PathBuf>) -> Option<String> {
-        self.read(path, Text::certain)
+        self.read(path, u64::MAX, Text::certain)
     }
 
     /// The text of a list that operators keep; a problem when it cannot be read.
     pub(crate) fn list(&mut self, path: &Spanned<PathBuf>) -> Option<Text> {
-        self.read(path, Text::of)
+        self.read(path, u64::MAX, Text::of)
     }
 
     fn read<T>(
         &mut self,
         path: &Spanned<PathBuf>,
+        max: u64,
         decode: impl FnOnce(Vec<u8>) -> Result<T, String>,
     ) -> Option<T> {
-        let full = self.path(path.get_ref());
-        let read = std::fs::read(&full).map_err(|e| e.to_string()).and_then(decode);
-        read.map_err(|e| self.problem(path.span(), format!("cannot read {}: {e}", full.display())))
-            .ok()
+        let too_large = || format!("larger than {max} bytes");
+        let (name, bytes) = if self.travelling.contains(&path.span().start) {
+            let name = stored_name(path.get_ref());
+            let bytes = match self.files.and_then(|files| files.get(&name)) {
+                Some(bytes) if bytes.len() as u64 > max => Err(too_large()),
+                Some(bytes) => Ok(bytes.to_vec()),
+                None => Err("the version does not have this file".to_owned()),
+            };
+            (name, bytes)
+        } else {
+            let full = self.path(path.get_ref());
+            let bytes = match std::fs::metadata(&full) {
+                Ok(data) if data.len() > max => Err(too_large()),
+                Ok(_) | Err(_) => std::fs::read(&full).map_err(|e| e.to_string()),
+            };
+            (full.display().to_string(), bytes)
+        };
+        let read = bytes.and_then(decode);
+        read.map_err(|e| self.problem(path.span(), format!("cannot read {name}: {e}"))).ok()
     }
 
     /// Reports the faults of a file that the configuration names.
@@ -101,15 +136,7 @@ impl Context<'_> {
 
     /// The file's bytes, `max` at most; a problem when it cannot be read or is larger.
     pub(crate) fn bytes(&mut self, path: &Spanned<PathBuf>, max: u64) -> Option<Vec<u8>> {
-        let full = self.path(path.get_ref());
-        let read = std::fs::metadata(&full).and_then(|data| {
-            if data.len() > max {
-                return Err(std::io::Error::other(format!("larger than {max} bytes")));
-            }
-            std::fs::read(&full)
-        });
-        read.map_err(|e| self.problem(path.span(), format!("cannot read {}: {e}", full.display())))
-            .ok()
+        self.read(path, max, Ok)
     }
 
     /// A number within bounds, or its default.
@@ -143,15 +170,10 @@ impl Context<'_> {
         CallLimits { max_calls, max_cps: max_cps.map(|c| *c.get_ref()) }
     }
 
-    /// Checks a name: names appear in logs, CDRs, metrics and on command lines.
+    /// Checks a name: see [`name_fault`].
     pub(crate) fn name(&mut self, name: &Spanned<String>) {
-        let text = name.get_ref();
-        let fits = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
-        if text.is_empty() || text.len() > 64 || !text.bytes().all(fits) {
-            let message = format!(
-                "the name \"{text}\" is not 1 to 64 letters, digits, \"-\", \"_\" or \".\""
-            );
-            self.problem(name.span(), message);
+        if let Some(fault) = name_fault(name.get_ref()) {
+            self.problem(name.span(), fault);
         }
     }
 
@@ -163,4 +185,13 @@ impl Context<'_> {
         }
         value.get_ref().0
     }
+}
+
+/// The fault of a name, if it has one: names appear in logs, CDRs, metrics and on command lines.
+pub(crate) fn name_fault(text: &str) -> Option<String> {
+    let fits = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
+    if !text.is_empty() && text.len() <= 64 && text.bytes().all(fits) {
+        return None;
+    }
+    Some(format!("the name \"{text}\" is not 1 to 64 letters, digits, \"-\", \"_\" or \".\""))
 }

@@ -30,6 +30,8 @@ pub(super) enum Shape {
     Whole(u64),
     Number,
     Text,
+    /// The name of a file or a directory.
+    Path,
     /// A text that holds a secret, or may.
     Secret(Secrecy),
     /// One of these words.
@@ -145,7 +147,8 @@ impl<'p> Probe<'p> {
             // Such as: a duration such as "200ms".
             other => other.split('"').nth(1).unwrap_or("x"),
         };
-        self.leaf(Shape::Text, || visitor.visit_str(sample))
+        let shape = if expected == "path string" { Shape::Path } else { Shape::Text };
+        self.leaf(shape, || visitor.visit_str(sample))
     }
 
     /// Goes on within a table with the next step, or looks at the table itself.

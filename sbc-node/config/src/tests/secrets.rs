@@ -24,6 +24,12 @@ credentials = { realm = "r", username = "u", password = "§" }
 rates = { sql = "SELECT 1", database = "host=db.example password=§" }
 headers = { set = { X-Api-Key = "§", X-Tenant = "blue" } }
 
+[[class]]
+name = "clouds"
+credentials = { realm = "r", username = "u", password = "§" }
+rates = { sql = "SELECT 1", database = "host=db.example password=§" }
+headers = { set = { X-Api-Key = "§" } }
+
 [[rule]]
 direction = "out"
 set = { X-Auth-Token = "§" }

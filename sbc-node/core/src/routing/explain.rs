@@ -6,8 +6,8 @@ use std::time::Instant;
 use super::group::Strategy;
 use super::rates::Price;
 use super::table::Table;
-use super::{Hop, Numbers, RouteQuery, Trunk};
-use crate::sip::bare_user;
+use super::{Hop, Numbers, Reject, RouteQuery, Trunk};
+use crate::sip::{Method, bare_user};
 
 /// The routing of a call, in sentences.
 #[derive(Clone, Debug, Default)]
@@ -33,8 +33,12 @@ impl Table {
                 format!("translate-in of {} makes {dialled} {}", source.name(), numbers.ruri);
             explanation.steps.push(step);
         }
-        if query.emergency || self.is_emergency(&numbers.ruri) {
+        let is_call = query.method.is_none_or(|method| *method == Method::Invite);
+        if query.emergency || self.is_emergency(&dialled) || self.is_emergency(&numbers.ruri) {
             explanation.steps.push("this is an emergency call: no limit refuses it".to_owned());
+        } else if is_call && let Err(reject) = self.screen_caller(source, query.from_user) {
+            explanation.refusal = Some(refusal(&reject));
+            return explanation;
         }
         let chosen = self.retrace(source, query, &mut numbers, &mut explanation.steps);
         for (strategy, weight, trunk) in chosen {
@@ -49,18 +53,27 @@ impl Table {
         let mut rng = <rand::rngs::StdRng as rand::SeedableRng>::seed_from_u64(query.unix_s);
         match self.route(now, source, query, &mut rng) {
             Ok(plan) => {
+                if let Some(fallback) = &plan.fallback {
+                    let when = if plan.targets.is_empty() { "so" } else { "if that fails," };
+                    explanation.steps.push(format!(
+                        "{when} the fallback {} is called, by the routes of {}",
+                        fallback.number,
+                        fallback.by.name()
+                    ));
+                }
                 explanation.route = Some(plan.route);
                 explanation.targets = plan.targets.into_iter().collect();
             }
-            Err(reject) => {
-                let why = match reject.about.is_empty() {
-                    true => reject.reason.to_owned(),
-                    false => format!("{}: {}", reject.reason, reject.about),
-                };
-                explanation.refusal = Some((reject.status, why));
-            }
+            Err(reject) => explanation.refusal = Some(refusal(&reject)),
         }
         explanation
+    }
+}
+
+fn refusal(reject: &Reject) -> (u16, String) {
+    match reject.about.is_empty() {
+        true => (reject.status, reject.reason.to_owned()),
+        false => (reject.status, format!("{}: {}", reject.reason, reject.about)),
     }
 }
 

@@ -26,9 +26,11 @@ mod recording;
 mod registration;
 mod removed;
 mod route;
+mod rows;
 mod schedule;
 mod source;
 mod table;
+mod telephone;
 mod trie;
 mod trunk;
 mod users;
@@ -71,10 +73,12 @@ pub use registration::{
     Account, RegisterConfig, Registration, RegistrationState, RegistrationStatus,
 };
 pub use route::{RouteConfig, RouteMatch, RouteTarget, UserMatch};
+pub use rows::{Assignment, BlockedCallers, NumberTable, ROWS_MAX, Rows, TableFull};
 pub use schedule::Schedule;
 pub use table::{
     AdmissionConfig, BuildError, BuildErrorKind, Item, RoutingConfig, Table, UnknownSource,
 };
+pub use telephone::{Number, NumberError, NumberPattern};
 pub use trunk::{Peer, Source, Trunk, TrunkConfig, TrunkId, TrunkStatus};
 pub use users::{Capacity, Need, UserGates, UserLimitKey};
 
@@ -165,13 +169,16 @@ pub struct Phones {
     pub pai: bool,
 }
 
-/// The destinations of a call, best first. Only [`Plan::default`] has none.
+/// The destinations of a call, best first. Only [`Plan::default`] has none, and a plan whose
+/// fallback stands in for them.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// Name of the route that matched.
     pub route: Arc<str>,
     /// Hops to try in turn; each is one peer of one trunk.
     pub targets: SmallVec<[Hop; 1]>,
+    /// The number that is called when all targets have failed.
+    pub fallback: Option<Box<Fallback>>,
     /// An emergency call, which no limit refuses.
     pub emergency: bool,
     /// The application that may choose other targets.
@@ -182,6 +189,19 @@ pub struct Plan {
     /// Counts the calls of the group, also if it has no limits.
     gate: Arc<admission::Gate>,
     group_limits: CallLimits,
+}
+
+/// The fallback of a number in the table of numbers.
+#[derive(Clone, Debug)]
+pub struct Fallback {
+    pub number: Number,
+    /// The trunk that has the called number, or the first of its group. Its routes apply to the
+    /// fallback, as if it forwarded the call.
+    pub by: Arc<Trunk>,
+    /// The called number.
+    pub called: String,
+    /// The reason why the plan has no target, if it has none.
+    pub unusable: Option<Reject>,
 }
 
 /// One destination: a peer of a trunk.
@@ -264,7 +284,7 @@ pub enum RejectCause {
     TrunkDisabled,
     /// No route fits the call.
     NoRoute,
-    /// A route refuses the number on purpose.
+    /// A route refuses the number on purpose, or the caller is a blocked one.
     Blocked,
     /// Every trunk of the target is down, disabled or full.
     NoTrunk,
@@ -341,7 +361,7 @@ impl RejectCause {
             RejectCause::UnknownSource => "no trunk has this source",
             RejectCause::TrunkDisabled => "the caller's trunk is disabled",
             RejectCause::NoRoute => "no route fits the call",
-            RejectCause::Blocked => "a route blocks it",
+            RejectCause::Blocked => "a route or the list of blocked callers blocks it",
             RejectCause::NoTrunk => "every trunk of the route is down, disabled or full",
             RejectCause::MaxCalls => "the limit of calls is reached",
             RejectCause::MaxCps => "the limit of new calls per second is reached",
@@ -475,6 +495,7 @@ impl Routing {
     ) -> Plan {
         let mut plan = self.route_on(now, source, query, trunk, &[]);
         plan.targets.truncate(1);
+        plan.fallback = None;
         if let Some(hop) = plan.targets.first_mut() {
             hop.peer = peer;
             hop.numbers.ruri = number;

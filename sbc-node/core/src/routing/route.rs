@@ -29,13 +29,45 @@ impl UserMatch {
             UserMatch::Regex(regex) => regex.is_match(user),
         }
     }
+
+    /// Every user part for which it holds begins with one of these texts, which may be empty.
+    pub fn beginnings(&self) -> Vec<String> {
+        match self {
+            UserMatch::Prefix(prefixes) => prefixes.iter().map(ToString::to_string).collect(),
+            UserMatch::Regex(regex) => vec![beginning(regex.as_str())],
+        }
+    }
+}
+
+/// The text that every match of a pattern begins with; empty where that is not obvious.
+fn beginning(pattern: &str) -> String {
+    let Some(rest) = pattern.strip_prefix('^').filter(|rest| !rest.contains('|')) else {
+        return String::new();
+    };
+    let mut text = String::new();
+    let mut chars = rest.chars().peekable();
+    while let Some(next) = chars.next() {
+        let literal = match next {
+            // `\<` and `\>` are the ends of a word.
+            '\\' => chars.next().filter(|c| c.is_ascii_punctuation() && !matches!(c, '<' | '>')),
+            '+' | '*' | '?' | '{' | '.' | '[' | '(' | ')' | '$' | '^' => None,
+            other => Some(other),
+        };
+        // An optional character may be missing, so it does not count.
+        let optional = matches!(chars.peek(), Some('*' | '?' | '{'));
+        match literal.filter(|_| !optional) {
+            Some(literal) => text.push(literal),
+            None => break,
+        }
+    }
+    text
 }
 
 /// Conditions that must all hold; an empty one always holds. User parts are compared after inbound
 /// translation.
 #[derive(Clone, Debug, Default)]
 pub struct RouteMatch {
-    /// Names of source trunks; empty for any.
+    /// Names of source trunks or of their classes; empty for any.
     pub trunks: Vec<Arc<str>>,
     /// Realms of source interfaces; empty for any.
     pub realms: Vec<Arc<str>>,
@@ -78,7 +110,11 @@ impl RouteMatch {
     ) -> Option<&'static str> {
         let user = |m: &Option<UserMatch>, user: &str| m.as_ref().is_none_or(|m| m.holds(user));
         let event = |package: &str| self.events.iter().any(|e| e.eq_ignore_ascii_case(package));
-        let trunk = self.trunks.is_empty() || self.trunks.contains(&source.config.name);
+        // The table has sorted the sources.
+        let has = |name: &Arc<str>| self.trunks.binary_search(name).is_ok();
+        let trunk = self.trunks.is_empty()
+            || has(&source.config.name)
+            || source.config.class.as_ref().is_some_and(has);
         if !trunk {
             Some("source")
         } else if !self.takes(query.method.unwrap_or(&Method::Invite)) {
@@ -157,6 +193,8 @@ pub enum RouteTarget {
     To(Arc<str>),
     /// The longest matching prefix of the R-URI user selects the target.
     Table(Arc<PrefixTable>),
+    /// The table of numbers selects the target. A number that is not in it does not match.
+    Numbers,
     /// Refuses the call with this status.
     Reject(u16),
 }

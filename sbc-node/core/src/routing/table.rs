@@ -2,9 +2,11 @@
 //!
 //! [`Table::build`] checks everything that concerns several items (names, reachability, sources)
 //! and reports all errors together. Single values are checked when the configuration is parsed.
-//! `table/hops.rs` selects the hops of a call.
+//! `table/select.rs` finds the route of a call, and `table/hops.rs` its hops.
 
 mod hops;
+mod index;
+mod select;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,15 +14,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use hashbrown::{HashMap, HashSet};
-use rand::Rng;
 use serde::Deserialize;
 use smallvec::SmallVec;
 
 use crate::cidr::Cidr;
-use crate::grounds::Grounds;
 use crate::net::{self, Flow, InterfaceId};
 use crate::servers::Servers;
-use crate::sip::reason_phrase;
 use crate::zone::Zone;
 
 use super::addresses::PeerAddresses;
@@ -31,10 +30,12 @@ use super::number::Emergency;
 use super::prefix::PrefixTarget;
 use super::removed::RemovedTrunks;
 use super::route::{RouteConfig, RouteTarget};
+use super::rows::Rows;
 use super::source::Sources;
 use super::trunk::{Peer, Source, Trunk, TrunkConfig, TrunkId, TrunkState};
 use super::users::{UserGates, UserLimitKey};
-use super::{Hop, Numbers, Plan, Reject, RejectCause, RouteQuery};
+use super::{Hop, Plan, Reject, RejectCause};
+use index::RouteIndex;
 
 /// Maximum number of hops in a plan, which bounds how long a caller waits.
 const MAX_HOPS: usize = 16;
@@ -67,13 +68,19 @@ pub struct AdmissionConfig {
 #[derive(Clone, Debug, Default)]
 pub struct RoutingConfig {
     pub trunks: Vec<TrunkConfig>,
+    /// The names of the classes of trunks, also of those that have no trunk yet.
+    pub classes: Vec<Arc<str>>,
     pub groups: Vec<GroupConfig>,
+    /// Groups that need no route to them: a program adds a group before a route can name it.
+    pub spare_groups: HashSet<Arc<str>>,
     /// In order: the first one that matches decides.
     pub routes: Vec<RouteConfig>,
     pub admission: AdmissionConfig,
     pub unknown_source: UnknownSource,
     /// The time zone for the hours of routes.
     pub zone: Zone,
+    /// The numbers and blocked callers; `None` for those of the previous table.
+    pub rows: Option<Rows>,
 }
 
 /// The item that an error is about, by its index in the configuration.
@@ -152,6 +159,23 @@ impl Group {
     }
 }
 
+/// A group of the table, or one that is made for a call to a trunk that no route names.
+enum Named<'a> {
+    Group(&'a Group),
+    Trunk(Box<Group>),
+}
+
+impl std::ops::Deref for Named<'_> {
+    type Target = Group;
+
+    fn deref(&self) -> &Group {
+        match self {
+            Named::Group(group) => group,
+            Named::Trunk(group) => group,
+        }
+    }
+}
+
 #[derive(Debug)]
 struct Route {
     config: RouteConfig,
@@ -163,6 +187,7 @@ enum Target {
     Group(GroupId),
     /// One target per entry of the prefix table; `None` refuses the call.
     Table(Vec<Option<GroupId>>),
+    Numbers,
     Reject(u16),
 }
 
@@ -174,7 +199,16 @@ pub struct Table {
     trunk_names: HashMap<Arc<str>, TrunkId>,
     pub(crate) removed: RemovedTrunks,
     groups: Vec<Group>,
+    /// Also has the trunks that routes call directly.
+    group_names: HashMap<Arc<str>, GroupId>,
+    /// The groups that have limits.
+    limited: Vec<GroupId>,
     routes: Vec<Route>,
+    index: RouteIndex,
+    /// The R-URI hosts that routes name, in lower case.
+    domains: HashSet<String>,
+    /// Kept across reloads.
+    rows: Rows,
     sources: Sources,
     /// The addresses that the peers resolved to; kept across reloads.
     addresses: Arc<PeerAddresses>,
@@ -206,7 +240,12 @@ impl Table {
             trunk_names: HashMap::new(),
             removed: RemovedTrunks::default(),
             groups: Vec::new(),
+            group_names: HashMap::new(),
+            limited: Vec::new(),
             routes: Vec::new(),
+            index: RouteIndex::default(),
+            domains: HashSet::new(),
+            rows: config.rows.or_else(|| previous.map(|p| p.rows.clone())).unwrap_or_default(),
             sources: Sources::default(),
             addresses: previous.map_or_else(Arc::default, |p| p.addresses.clone()),
             servers: previous.map_or_else(Arc::default, |p| p.servers.clone()),
@@ -228,22 +267,27 @@ impl Table {
             let is_configured = |name: &str| table.trunk_names.contains_key(name);
             table.removed = previous.removed.next(previous.trunks(), is_configured, now);
         }
-        let mut names = HashMap::new();
         let old_groups = previous.iter().flat_map(|previous| &previous.groups);
         let gates: HashMap<&str, &Arc<Gate>> =
             old_groups.map(|group| (&*group.name, &group.gate)).collect();
         let configured = config.groups.len();
         for (index, group) in config.groups.into_iter().enumerate() {
             let gate = gates.get(&*group.name).map_or_else(Arc::default, |gate| Arc::clone(gate));
-            table.add_group(index, group, gate, &mut names, &mut errors);
+            table.add_group(index, group, gate, &mut errors);
         }
         let mut reached = HashSet::new();
         let realms: HashSet<Arc<str>> = table.trunks().map(|t| t.config.realm.clone()).collect();
+        let classes: HashSet<Arc<str>> = config.classes.into_iter().collect();
         for (index, route) in config.routes.into_iter().enumerate() {
-            table.add_route(index, route, &realms, &mut names, &mut reached, &mut errors);
+            table.add_route(index, route, &realms, &classes, &mut reached, &mut errors);
         }
+        let matches: Vec<_> = table.routes.iter().map(|route| &route.config.matches).collect();
+        table.index = RouteIndex::new(&matches);
+        // A number may name any group.
+        let has_numbers = table.routes.iter().any(|route| matches!(route.target, Target::Numbers));
         for (index, group) in table.groups.iter().enumerate().take(configured) {
-            if !reached.contains(&GroupId(index)) {
+            let is_spare = has_numbers || config.spare_groups.contains(&group.name);
+            if !is_spare && !reached.contains(&GroupId(index)) {
                 let kind = BuildErrorKind::Unreachable(group.name.clone());
                 errors.push(Item::Group(index), kind);
             }
@@ -326,13 +370,12 @@ impl Table {
         index: usize,
         config: GroupConfig,
         gate: Arc<Gate>,
-        names: &mut HashMap<Arc<str>, GroupId>,
         errors: &mut Errors,
     ) {
         let item = Item::Group(index);
         let id = GroupId(self.groups.len());
         let name_taken = self.trunk_names.contains_key(&config.name)
-            || names.insert(config.name.clone(), id).is_some();
+            || self.group_names.insert(config.name.clone(), id).is_some();
         if name_taken {
             errors.push(item, BuildErrorKind::DuplicateName(config.name.clone()));
         }
@@ -362,6 +405,9 @@ impl Table {
                 Some(trunk) => members.push((weight, trunk.id)),
             }
         }
+        if config.limits != CallLimits::default() {
+            self.limited.push(id);
+        }
         self.groups.push(Group {
             name: config.name,
             strategy: config.strategy,
@@ -375,15 +421,15 @@ impl Table {
     fn add_route(
         &mut self,
         index: usize,
-        config: RouteConfig,
+        mut config: RouteConfig,
         realms: &HashSet<Arc<str>>,
-        names: &mut HashMap<Arc<str>, GroupId>,
+        classes: &HashSet<Arc<str>>,
         reached: &mut HashSet<GroupId>,
         errors: &mut Errors,
     ) {
         let item = Item::Route(index);
         for name in &config.matches.trunks {
-            if !self.trunk_names.contains_key(name) {
+            if !self.trunk_names.contains_key(name) && !classes.contains(name) {
                 errors.push(item, BuildErrorKind::UnknownTrunk(name.clone()));
             }
         }
@@ -394,14 +440,15 @@ impl Table {
         }
         let target = match &config.target {
             RouteTarget::Reject(status) => Target::Reject(*status),
-            RouteTarget::To(name) => match self.target(name, names) {
+            RouteTarget::Numbers => Target::Numbers,
+            RouteTarget::To(name) => match self.target(name) {
                 Ok(id) => Target::Group(id),
                 Err(kind) => return errors.push(item, kind),
             },
             RouteTarget::Table(table) => {
                 let ids = table.entries().iter().map(|entry| match &entry.target {
                     PrefixTarget::Reject => Ok(None),
-                    PrefixTarget::To(name) => self.target(name, names).map(Some),
+                    PrefixTarget::To(name) => self.target(name).map(Some),
                 });
                 let mut resolved = Vec::new();
                 for id in ids.collect::<Vec<_>>() {
@@ -421,18 +468,17 @@ impl Table {
                 reached.insert(*id);
             }
             Target::Table(ids) => reached.extend(ids.iter().flatten()),
-            Target::Reject(_) => {}
+            Target::Numbers | Target::Reject(_) => {}
         }
+        // A request finds its source there by bisection.
+        config.matches.trunks.sort();
+        self.domains.extend(config.matches.domains.iter().map(|host| host.to_ascii_lowercase()));
         self.routes.push(Route { config, target });
     }
 
     /// The group with this name. A trunk that is named directly becomes a group with one member.
-    fn target(
-        &mut self,
-        name: &Arc<str>,
-        names: &mut HashMap<Arc<str>, GroupId>,
-    ) -> Result<GroupId, BuildErrorKind> {
-        if let Some(id) = names.get(name) {
+    fn target(&mut self, name: &Arc<str>) -> Result<GroupId, BuildErrorKind> {
+        if let Some(id) = self.group_names.get(name) {
             return Ok(*id);
         }
         let trunk =
@@ -443,7 +489,7 @@ impl Table {
         let id = GroupId(self.groups.len());
         let group = Group::of_trunk(trunk);
         self.groups.push(group);
-        names.insert(name.clone(), id);
+        self.group_names.insert(name.clone(), id);
         Ok(id)
     }
 
@@ -463,6 +509,29 @@ impl Table {
     /// The trunk of a call that began earlier. New calls never use a removed trunk.
     pub(crate) fn trunk_of_call(&self, name: &str) -> Option<&Arc<Trunk>> {
         self.trunk_by_name(name).or_else(|| self.removed.get(name))
+    }
+
+    /// Whether a name is that of a group, or of a trunk that can be called.
+    pub fn is_target(&self, name: &str) -> bool {
+        self.group_named(name).is_some()
+    }
+
+    /// The group with this name, or a trunk with peers as a group.
+    fn group_named(&self, name: &str) -> Option<Named<'_>> {
+        if let Some(id) = self.group_names.get(name) {
+            return self.groups.get(id.0).map(Named::Group);
+        }
+        let trunk = self.trunk_by_name(name).filter(|trunk| !trunk.config.peers.is_empty())?;
+        Some(Named::Trunk(Box::new(Group::of_trunk(trunk))))
+    }
+
+    fn limited_groups(&self) -> impl Iterator<Item = &Group> {
+        self.limited.iter().filter_map(|id| self.groups.get(id.0))
+    }
+
+    /// The numbers and the blocked callers.
+    pub fn rows(&self) -> &Rows {
+        &self.rows
     }
 
     /// Calls of the node in progress or in set-up.
@@ -505,117 +574,6 @@ impl Table {
         }
     }
 
-    pub(super) fn route(
-        &self,
-        now: Instant,
-        source: &Trunk,
-        query: &RouteQuery<'_>,
-        rng: &mut impl Rng,
-    ) -> Result<Plan, Reject> {
-        let mut numbers = Numbers::of(query, &source.config);
-        let emergency = query.emergency
-            || self.is_emergency(query.ruri_user)
-            || self.is_emergency(&numbers.ruri);
-        numbers.apply_privacy(query, emergency);
-        let (route, group) = self
-            .routes
-            .iter()
-            .find_map(|route| self.try_route(route, source, query, &mut numbers))
-            .unwrap_or(Err(Reject::new(404, "Not Found", RejectCause::NoRoute)))?;
-        let targets = self.hops(now, group, (emergency, query.unix_s), numbers, rng);
-        if targets.is_empty() {
-            return Err(self.no_trunk(now, route, group));
-        }
-        Ok(Plan {
-            route: route.config.name.clone(),
-            targets,
-            emergency,
-            control: route.config.control.clone(),
-            tenant: query.target_tenant(),
-            gate: group.gate.clone(),
-            group_limits: group.limits,
-        })
-    }
-
-    /// `None` if the route does not match. Otherwise its decision; its strip and prefix are applied
-    /// to `numbers`.
-    fn try_route<'a>(
-        &'a self,
-        route: &'a Route,
-        source: &Trunk,
-        query: &RouteQuery<'_>,
-        numbers: &mut Numbers,
-    ) -> Option<Result<(&'a Route, &'a Group), Reject>> {
-        if route.config.obstacle(source, query, numbers, &self.zone).is_some() {
-            return None;
-        }
-        let group = match (&route.target, &route.config.target) {
-            (Target::Group(id), _) => *id,
-            (Target::Reject(status), _) => {
-                let reason = reason_phrase(*status);
-                return Some(Err(Reject {
-                    about: Grounds::of_route(&route.config.name),
-                    ..Reject::new(*status, reason, RejectCause::Blocked)
-                }));
-            }
-            (Target::Table(ids), RouteTarget::Table(table)) => {
-                let at = table.lookup(&numbers.ruri)?;
-                let entry = table.entries().get(at)?;
-                let Some(id) = ids.get(at).copied().flatten() else {
-                    let mut about = Grounds::of_route(&route.config.name);
-                    about
-                        .notes
-                        .extend(table.prefix_of(&numbers.ruri).map(|at| format!("prefix {at}")));
-                    let reject = Reject::new(403, "Forbidden", RejectCause::Blocked);
-                    return Some(Err(Reject { about, ..reject }));
-                };
-                numbers.strip_and_prefix(usize::from(entry.strip), &entry.prefix);
-                id
-            }
-            (Target::Table(_), RouteTarget::To(_) | RouteTarget::Reject(_)) => return None,
-        };
-        numbers.strip_and_prefix(route.config.strip, &route.config.prefix);
-        Some(Ok((route, self.groups.get(group.0)?)))
-    }
-
-    /// Evaluates the routes as for a call. Adds to `steps` why each route before the matching one
-    /// does not apply, and returns the trunks to which the matching one leads.
-    pub(super) fn retrace<'a>(
-        &'a self,
-        source: &Trunk,
-        query: &RouteQuery<'_>,
-        numbers: &mut Numbers,
-        steps: &mut Vec<String>,
-    ) -> Vec<(Strategy, u32, &'a Arc<Trunk>)> {
-        for route in &self.routes {
-            let name = &route.config.name;
-            if let Some(key) = route.config.obstacle(source, query, numbers, &self.zone) {
-                steps.push(format!("route {name}: {key} does not fit"));
-                continue;
-            }
-            match self.try_route(route, source, query, numbers) {
-                None => {
-                    steps.push(format!("route {name}: no prefix of {} is listed", numbers.ruri))
-                }
-                Some(Err(reject)) => {
-                    steps.push(format!("route {name} refuses it with {}", reject.status));
-                    return Vec::new();
-                }
-                Some(Ok((_, group))) => {
-                    steps.push(format!(
-                        "route {name} leads to {}, with {}",
-                        group.name, numbers.ruri
-                    ));
-                    let members = group.members.iter();
-                    let trunks =
-                        members.filter_map(|(w, id)| Some((group.strategy, *w, self.trunk(*id)?)));
-                    return trunks.collect();
-                }
-            }
-        }
-        Vec::new()
-    }
-
     pub(super) fn admit(
         &self,
         now: Instant,
@@ -635,7 +593,7 @@ impl Table {
         match counted {
             Counted::Trunk(_) => format!("trunk {}", trunk.config.name),
             Counted::Group(gate) => {
-                let group = self.groups.iter().find(|group| Arc::ptr_eq(&group.gate, gate));
+                let group = self.limited_groups().find(|group| Arc::ptr_eq(&group.gate, gate));
                 group.map_or("the group".to_owned(), |group| format!("group {}", group.name))
             }
             Counted::Node(_) | Counted::User(_) | Counted::Prefix(_) => "`[admission]`".to_owned(),
@@ -654,8 +612,7 @@ impl Table {
 
     /// Whether a route is for calls to this host.
     pub fn has_domain(&self, host: &str) -> bool {
-        let mut domains = self.routes.iter().flat_map(|route| &route.config.matches.domains);
-        domains.any(|domain| domain.eq_ignore_ascii_case(host))
+        self.domains.contains(&host.to_ascii_lowercase())
     }
 
     /// The limits by called prefix.
@@ -665,7 +622,7 @@ impl Table {
 
     /// The groups that have limits.
     pub fn group_limits(&self) -> impl Iterator<Item = NamedLimit> {
-        let limited = self.groups.iter().filter(|g| g.limits != CallLimits::default());
+        let limited = self.limited_groups();
         limited.map(|g| NamedLimit { name: g.name.clone(), limits: g.limits, gate: g.gate.clone() })
     }
 
@@ -705,8 +662,7 @@ impl Table {
 
     /// The gate and limits of the first group with limits that has the trunk.
     fn group_gate(&self, trunk: &Trunk) -> (Arc<Gate>, CallLimits) {
-        let mut limited = self.groups.iter().filter(|g| g.limits != CallLimits::default());
-        let group = limited.find(|group| group.has(trunk));
+        let group = self.limited_groups().find(|group| group.has(trunk));
         group.map(|group| (group.gate.clone(), group.limits)).unwrap_or_default()
     }
 

@@ -73,6 +73,8 @@ pub struct Source {
 #[derive(Clone, Debug)]
 pub struct TrunkConfig {
     pub name: Arc<str>,
+    /// A name by which routes take the calls of many trunks.
+    pub class: Option<Arc<str>>,
     pub interface: InterfaceId,
     /// OPTIONS for a user is routed like a call instead of being answered by the SBC.
     pub route_options: bool,
@@ -166,6 +168,7 @@ impl TrunkConfig {
     pub fn new(name: &str, interface: InterfaceId) -> TrunkConfig {
         TrunkConfig {
             name: name.into(),
+            class: None,
             interface,
             realm: "".into(),
             peers: Vec::new(),

@@ -29,7 +29,9 @@ impl Table {
         let holds =
             |route: &&Route| route.config.obstacle(source, query, &numbers, &self.zone).is_none();
         let is_open = |route: &Route| !matches!(route.target, Target::Reject(_));
-        if query.leaves_tenant && !self.routes.iter().find(holds).is_some_and(is_open) {
+        if query.leaves_tenant
+            && !self.candidates(source, query, &numbers).find(holds).is_some_and(is_open)
+        {
             return Err(Reject::new(404, "Not Found", RejectCause::NoRoute));
         }
         let emergency = query.emergency || self.is_emergency(&numbers.ruri);
@@ -41,19 +43,9 @@ impl Table {
         for destination in destinations {
             let mut numbers = numbers.clone();
             numbers.choose(destination);
-            let of_trunk;
-            let group = match self.groups.iter().find(|group| group.name == destination.to) {
-                Some(group) => group,
-                None => match self.trunk_by_name(&destination.to) {
-                    Some(trunk) if !trunk.config.peers.is_empty() => {
-                        of_trunk = Group::of_trunk(trunk);
-                        &of_trunk
-                    }
-                    Some(_) | None => {
-                        unknown = format!("there is no group or trunk {}", destination.to);
-                        continue;
-                    }
-                },
+            let Some(group) = self.group_named(&destination.to) else {
+                unknown = format!("there is no group or trunk {}", destination.to);
+                continue;
             };
             if plan.targets.is_empty() {
                 plan.gate = group.gate.clone();
@@ -62,7 +54,7 @@ impl Table {
             let chosen = Some(Arc::new(destination.clone()));
             let free = MAX_HOPS.saturating_sub(plan.targets.len());
             let call = (emergency, query.unix_s);
-            let hops = self.hops(now, group, call, numbers, rng).into_iter().take(free);
+            let hops = self.hops(now, &group, call, numbers, rng).into_iter().take(free);
             let mut hops = hops.map(|hop| Hop { chosen: chosen.clone(), ..hop });
             let Some(first) = hops.next() else { continue };
             let together = destination.together && !plan.targets.is_empty();

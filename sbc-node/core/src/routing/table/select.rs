@@ -1,0 +1,185 @@
+//! Finds the route of a request, and the group that it leads to.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use rand::Rng;
+
+use super::{Group, Named, Route, Table, Target};
+use crate::grounds::Grounds;
+use crate::routing::{
+    Fallback, Field, Number, NumberPattern, Numbers, Plan, Reject, RejectCause, RouteQuery,
+    RouteTarget, Strategy, Trunk, translate_number,
+};
+use crate::sip::{Method, bare_user, reason_phrase};
+
+/// The place to which a route sends a request.
+struct Lead<'a> {
+    route: &'a Route,
+    group: Named<'a>,
+    /// The row of the table of numbers that has chosen the group, and its fallback.
+    row: Option<(NumberPattern, Option<Number>)>,
+}
+
+impl Table {
+    pub(in crate::routing) fn route(
+        &self,
+        now: Instant,
+        source: &Trunk,
+        query: &RouteQuery<'_>,
+        rng: &mut impl Rng,
+    ) -> Result<Plan, Reject> {
+        let mut numbers = Numbers::of(query, &source.config);
+        let emergency = query.emergency
+            || self.is_emergency(query.ruri_user)
+            || self.is_emergency(&numbers.ruri);
+        numbers.apply_privacy(query, emergency);
+        let Lead { route, group, row } = self
+            .candidates(source, query, &numbers)
+            .find_map(|route| self.try_route(route, source, query, &mut numbers))
+            .unwrap_or_else(|| Err(Reject::new(404, "Not Found", RejectCause::NoRoute)))?;
+        let is_call = query.method.is_none_or(|method| *method == Method::Invite);
+        let mut fallback = match row {
+            Some((_, Some(number))) if is_call => self.fallback(&group, number, &numbers),
+            Some(_) | None => None,
+        };
+        let targets = self.hops(now, &group, (emergency, query.unix_s), numbers, rng);
+        if targets.is_empty() {
+            let reject = self.no_trunk(now, route, &group);
+            let Some(fallback) = &mut fallback else { return Err(reject) };
+            fallback.unusable = Some(reject);
+        }
+        Ok(Plan {
+            route: route.config.name.clone(),
+            targets,
+            fallback,
+            emergency,
+            control: route.config.control.clone(),
+            tenant: query.target_tenant(),
+            gate: group.gate.clone(),
+            group_limits: group.limits,
+        })
+    }
+
+    /// The routes that a request may match, in their order.
+    pub(super) fn candidates<'a>(
+        &'a self,
+        source: &Trunk,
+        query: &RouteQuery<'_>,
+        numbers: &Numbers,
+    ) -> impl Iterator<Item = &'a Route> + use<'a> {
+        self.index.candidates(source, query, numbers).filter_map(|at| self.routes.get(at))
+    }
+
+    fn fallback(&self, group: &Group, number: Number, numbers: &Numbers) -> Option<Box<Fallback>> {
+        let by = self.trunk(group.members.first()?.1)?.clone();
+        Some(Box::new(Fallback { number, by, called: numbers.ruri.clone(), unusable: None }))
+    }
+
+    /// `None` if the route does not match. Otherwise its decision; its strip and prefix are applied
+    /// to `numbers`.
+    fn try_route<'a>(
+        &'a self,
+        route: &'a Route,
+        source: &Trunk,
+        query: &RouteQuery<'_>,
+        numbers: &mut Numbers,
+    ) -> Option<Result<Lead<'a>, Reject>> {
+        if route.config.obstacle(source, query, numbers, &self.zone).is_some() {
+            return None;
+        }
+        let refusal = |status: u16, cause: RejectCause, note: Option<String>| {
+            let mut about = Grounds::of_route(&route.config.name);
+            about.notes.extend(note);
+            Some(Err(Reject { about, ..Reject::new(status, reason_phrase(status), cause) }))
+        };
+        let mut row = None;
+        let group = match (&route.target, &route.config.target) {
+            (Target::Group(id), _) => Named::Group(self.groups.get(id.0)?),
+            (Target::Reject(status), _) => return refusal(*status, RejectCause::Blocked, None),
+            (Target::Numbers, _) => {
+                let (pattern, assignment) = self.rows.numbers.lookup(&numbers.ruri)?;
+                // The number is ours, so the next route must not send it back to a carrier.
+                let Some(group) = self.group_named(&assignment.to) else {
+                    let note =
+                        format!("{pattern} belongs to {}, which cannot be called", assignment.to);
+                    return refusal(500, RejectCause::NoTrunk, Some(note));
+                };
+                row = Some((pattern, assignment.fallback));
+                group
+            }
+            (Target::Table(ids), RouteTarget::Table(table)) => {
+                let at = table.lookup(&numbers.ruri)?;
+                let entry = table.entries().get(at)?;
+                let Some(id) = ids.get(at).copied().flatten() else {
+                    let note = table.prefix_of(&numbers.ruri).map(|at| format!("prefix {at}"));
+                    return refusal(403, RejectCause::Blocked, note);
+                };
+                numbers.strip_and_prefix(usize::from(entry.strip), &entry.prefix);
+                Named::Group(self.groups.get(id.0)?)
+            }
+            (Target::Table(_), _) => return None,
+        };
+        numbers.strip_and_prefix(route.config.strip, &route.config.prefix);
+        Some(Ok(Lead { route, group, row }))
+    }
+
+    /// Evaluates the routes as for a call. Adds to `steps` why each route before the matching one
+    /// does not apply, and returns the trunks to which the matching one leads.
+    pub(in crate::routing) fn retrace<'a>(
+        &'a self,
+        source: &Trunk,
+        query: &RouteQuery<'_>,
+        numbers: &mut Numbers,
+        steps: &mut Vec<String>,
+    ) -> Vec<(Strategy, u32, &'a Arc<Trunk>)> {
+        for route in &self.routes {
+            let name = &route.config.name;
+            if let Some(key) = route.config.obstacle(source, query, numbers, &self.zone) {
+                steps.push(format!("route {name}: {key} does not fit"));
+                continue;
+            }
+            match self.try_route(route, source, query, numbers) {
+                None if matches!(route.target, Target::Numbers) => {
+                    steps.push(format!("route {name}: {} is not among the numbers", numbers.ruri));
+                }
+                None => {
+                    steps.push(format!("route {name}: no prefix of {} is listed", numbers.ruri))
+                }
+                Some(Err(reject)) => {
+                    steps.push(format!("route {name} refuses it with {}", reject.status));
+                    return Vec::new();
+                }
+                Some(Ok(Lead { group, row, .. })) => {
+                    if let Some((pattern, _)) = row {
+                        steps.push(format!("the number {pattern} belongs to {}", group.name));
+                    }
+                    steps.push(format!(
+                        "route {name} leads to {}, with {}",
+                        group.name, numbers.ruri
+                    ));
+                    let members = group.members.iter();
+                    let trunks =
+                        members.filter_map(|(w, id)| Some((group.strategy, *w, self.trunk(*id)?)));
+                    return trunks.collect();
+                }
+            }
+        }
+        Vec::new()
+    }
+
+    /// Refuses a caller whose user part spells a blocked number: as it is, or as the rules of its
+    /// trunk translate it.
+    pub fn screen_caller(&self, source: &Trunk, user: &str) -> Result<(), Reject> {
+        let blocked = &self.rows.blocked;
+        let translated = |field: Field| {
+            let mut number = bare_user(user, true).into_owned();
+            translate_number(&source.config.translate_in, field, &mut number);
+            blocked.find(&number)
+        };
+        let found = blocked.find(user).or_else(|| translated(Field::From));
+        let Some(number) = found.or_else(|| translated(Field::Pai)) else { return Ok(()) };
+        let about = Grounds::of_note(format!("blocked caller {number}"));
+        Err(Reject { about, ..Reject::new(403, "Forbidden", RejectCause::Blocked) })
+    }
+}
