@@ -339,6 +339,10 @@ impl Calls {
             if call.media.is_held() {
                 return;
             }
+            // The anchor reports the timeout again if no media follows the cloud's delivery.
+            if cx.was_undelivered(call, MEDIA_RETURNS_WITHIN) {
+                return;
+            }
             cx.env.stats.media_timeouts += 1;
             let reason = "SIP;cause=408;text=\"Media timeout\"";
             call.end(cx, EndedBy::Sbc(EndCause::MediaTimeout), None, Some(reason));
@@ -438,6 +442,8 @@ impl Calls {
 /// The time for which INVITEs are checked for being retransmissions after addresses have moved here
 /// from another node. It is longer than the takeover of all their calls.
 const TAKE_OVER: Duration = Duration::from_secs(5);
+/// The time in which the anchor notices the media of a call, once a cloud delivers it.
+const MEDIA_RETURNS_WITHIN: Duration = Duration::from_secs(2);
 
 impl Call {
     /// Checks the CSeq of a request inside one of the call's dialogs and passes it to

@@ -31,10 +31,11 @@ use crate::transaction::{ClientRequest, Large};
 enum State {
     Waiting,
     Resolving,
-    /// The probe went to `target`; `rest` are the servers still to probe. `problem` is the reason
-    /// why no earlier server of this round answered; `None` once one has.
+    /// The probe went to `target` from an address of `group`; `rest` are the servers still to probe.
+    /// `problem` is the reason why no earlier server of this round answered; `None` once one has.
     Sent {
         target: Target,
+        group: u32,
         rest: Vec<Target>,
         problem: Option<PeerProblem>,
     },
@@ -206,7 +207,25 @@ impl Prober {
 
     /// Handles a probe that timed out or could not be sent.
     pub(crate) fn failed(&mut self, cx: &mut OwnCx<'_>, name: u64, problem: PeerProblem) {
-        self.outcome(cx, name, Some(problem));
+        match self.index(name).and_then(|index| Some((index, self.excused(cx, index)?))) {
+            Some((index, policy)) => {
+                if let Some(probe) = self.probes.get_mut(index) {
+                    probe.state = State::Waiting;
+                }
+                self.wait(cx, index, policy.interval);
+            }
+            None => self.outcome(cx, name, Some(problem)),
+        }
+    }
+
+    /// The policy of a probe that a cloud may have dropped, so that its failure does not count.
+    fn excused(&self, cx: &OwnCx<'_>, index: usize) -> Option<ProbePolicy> {
+        let probe = self.probes.get(index)?;
+        let (State::Sent { group, .. }, Some(policy)) = (&probe.state, probe.policy) else {
+            return None;
+        };
+        let elsewhere = &cx.interfaces.first()?.elsewhere;
+        elsewhere.was_undelivered(*group, cx.now, policy.timeout).then_some(policy)
     }
 
     pub(crate) fn poll(&mut self) -> Option<Output> {
@@ -220,7 +239,7 @@ impl Prober {
     fn outcome(&mut self, cx: &mut OwnCx<'_>, name: u64, problem: Option<PeerProblem>) {
         let Some(index) = self.index(name) else { return };
         let Some(probe) = self.probes.get_mut(index) else { return };
-        let State::Sent { target, rest, problem: before } = &mut probe.state else { return };
+        let State::Sent { target, rest, problem: before, .. } = &mut probe.state else { return };
         let target = *target;
         let rest = std::mem::take(rest);
         // One server that answers is enough for the peer.
@@ -274,9 +293,9 @@ impl Prober {
     ) {
         let mut rest = targets.into_iter();
         while let Some(target) = rest.next() {
-            if self.ask(cx, index, target).is_some() {
+            if let Some(group) = self.ask(cx, index, target) {
                 if let Some(probe) = self.probes.get_mut(index) {
-                    probe.state = State::Sent { target, rest: rest.collect(), problem };
+                    probe.state = State::Sent { target, group, rest: rest.collect(), problem };
                 }
                 return;
             }
@@ -284,7 +303,8 @@ impl Prober {
         self.conclude(cx, index, problem);
     }
 
-    fn ask(&mut self, cx: &mut OwnCx<'_>, index: usize, target: Target) -> Option<()> {
+    /// Sends a probe, and returns the address group of its source.
+    fn ask(&mut self, cx: &mut OwnCx<'_>, index: usize, target: Target) -> Option<u32> {
         let (trunk, peer) = self.trunk(cx, index)?;
         let peer = trunk.config.peers.get(peer)?;
         let interface = trunk.config.interface;
@@ -324,7 +344,7 @@ impl Prober {
             timeout: Some(trunk.config.probe?.timeout),
             large: Large::Udp,
         };
-        cx.txn.send_request(cx.now, request).ok().map(|_| ())
+        cx.txn.send_request(cx.now, request).ok().map(|_| listener.group)
     }
 
     /// Updates the peer's health and schedules its next probe.

@@ -410,3 +410,18 @@ fn a_shard_probes_by_itself_once_it_is_the_prober() {
     assert_eq!(up, Some(true));
     assert!(core.probe_now(now, "one") && !core.probe_now(now, "two"));
 }
+
+#[test]
+fn failed_probes_do_not_count_while_a_cloud_does_not_deliver_their_address() {
+    let mut b = Bench::new(&["one"]);
+    b.interfaces[0].listeners[0].group = 1;
+    b.answers = vec![(target(1), 200)];
+    b.run_for(Duration::from_secs(40));
+    b.answers.clear();
+    b.interfaces[0].elsewhere.set_undelivered(b.now, vec![1]);
+    b.run_for(Duration::from_secs(60));
+    assert_eq!(b.health("one"), PeerHealth::Up);
+    b.interfaces[0].elsewhere.set_undelivered(b.now, Vec::new());
+    b.run_for(Duration::from_secs(40));
+    assert_eq!(b.health("one"), PeerHealth::Down);
+}

@@ -320,6 +320,10 @@ fn send_options(cx: &mut Cx<'_>, ping: &Ping, dest: Destination) -> Option<()> {
 }
 
 pub(super) fn ping_failed(cx: &mut Cx<'_>, id: u64) {
+    // A cloud may have dropped the keepalive. A phone that is really gone misses the next ones too.
+    if cx.env.config.elsewhere.was_any_undelivered(cx.now, PING_TIMEOUT) {
+        return;
+    }
     if let Some(registrar) = &mut cx.env.registrar {
         registrar.bindings().ping_failed(cx.now, id);
     }

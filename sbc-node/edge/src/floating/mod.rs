@@ -6,6 +6,7 @@
 //! [`Lifetime`] explains how this fits the hand-over delay.
 
 mod announce;
+mod watch;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use announce::Announcer;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, CacheInfo};
+pub use watch::Watch;
 
 /// One address on one device.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

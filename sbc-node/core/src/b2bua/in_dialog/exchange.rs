@@ -132,7 +132,16 @@ impl Call {
             let leg = &agent.leg;
             is_answered && leg.by_connection() && (status == 503 || leg.hop.lost.is_some())
         });
-        let Some(mut agent) = lost else { return self.check_alive(cx, &exchange, status) };
+        let Some(mut agent) = lost else {
+            if status != 408 || !cx.excuses_silence(self) {
+                self.check_alive(cx, &exchange, status);
+            } else if exchange.kind == ExchangeKind::Refresh
+                && let Some(leg) = self.leg_mut(to)
+            {
+                leg.dialog.refresh_failed(cx.now);
+            }
+            return;
+        };
         if status == 503 {
             // If the call is not ending, the BYE was for another early dialog.
             if exchange.kind == ExchangeKind::Bye && is_ending {

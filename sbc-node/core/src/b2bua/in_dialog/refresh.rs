@@ -48,6 +48,14 @@ impl Call {
             match due {
                 DialogDue::Send(_) => {}
                 DialogDue::NoAck if self.phase.up().is_none() || self.phase.has_left(side) => {}
+                DialogDue::NoAck if cx.excuses_silence(self) => {}
+                DialogDue::SessionExpired | DialogDue::RefreshesFailed
+                    if cx.excuses_silence(self) =>
+                {
+                    if let Some(leg) = self.leg_mut(side) {
+                        leg.dialog.postpone_session_refresh(cx.now);
+                    }
+                }
                 DialogDue::NoAck => {
                     cx.env.stats.no_ack += 1;
                     let reason = "SIP;cause=408;text=\"ACK not received\"";

@@ -441,7 +441,9 @@ fn note_server(cx: &Cx<'_>, leg: &Leg, failure: &Failure) {
         failure.cause,
         Some(AttemptCause::Silent | AttemptCause::Unreachable | AttemptCause::Tls(_))
     );
-    if silent {
+    let group = cx.listener(&leg.hop).map_or(0, |listener| listener.group);
+    let timeout = cx.env.txn.config().timers.f;
+    if silent && !cx.env.config.elsewhere.was_undelivered(group, cx.now, timeout) {
         servers.note_silence(cx.now, server);
     } else if failure.status == 503
         && let Some(wait) = retry_after(failure.message.as_ref())

@@ -2,7 +2,8 @@
 
 use super::basic::{SDP_A, SDP_B, invite_text, sdp, set_up};
 use super::world::*;
-use crate::contract::Input;
+use crate::contract::{EndCause, EndedBy, Input};
+use crate::media::MediaId;
 use crate::net::{Flow, Transport};
 
 #[test]
@@ -62,4 +63,61 @@ fn requests_without_a_call_leave_from_an_address_of_this_node() {
     settings.elsewhere.set(vec![1, 2]);
     let listener = config.interfaces[1].listener_for(&target).unwrap();
     assert_eq!(listener.local.ip().to_string(), "198.51.100.9", "the other node sends it");
+}
+
+/// A call of group 1, and a function that says whether the cloud fails to deliver that group.
+fn call_in_a_cloud(headers: &str) -> (World, impl Fn(&World, bool) + use<>) {
+    let settings = Settings { groups: [1, 1], ..Settings::new() };
+    let elsewhere = settings.elsewhere.clone();
+    let mut w = settings.begin();
+    set_up(&mut w, headers, "");
+    let set = move |w: &World, is_undelivered: bool| {
+        elsewhere.set_undelivered(w.now, is_undelivered.then_some(1).into_iter().collect());
+    };
+    (w, set)
+}
+
+#[test]
+fn no_media_timeout_ends_a_call_in_the_first_minutes_without_the_cloud() {
+    for (is_still_undelivered, later_ms) in [(false, 3_000), (true, 240_000)] {
+        let (mut w, set_undelivered) = call_in_a_cloud("");
+        let session = MediaId(w.records[0].id.0);
+        set_undelivered(&w, true);
+        w.ms(60_000);
+        w.input(Input::MediaTimeout { session });
+        set_undelivered(&w, is_still_undelivered);
+        w.input(Input::MediaTimeout { session });
+        w.nothing(Who::A);
+        w.ms(later_ms);
+        w.input(Input::MediaTimeout { session });
+        w.expect(Who::A, "BYE");
+    }
+}
+
+#[test]
+fn a_refresh_that_the_cloud_has_dropped_is_repeated() {
+    let (mut w, set_undelivered) = call_in_a_cloud("");
+    w.ms(899_000);
+    set_undelivered(&w, true);
+    w.ms(60_000);
+    set_undelivered(&w, false);
+    w.ms(20_000);
+    assert!(w.all(Who::A).iter().all(|message| message.as_bytes().starts_with(b"INVITE")));
+    w.until(Who::A);
+    w.expect(Who::A, "INVITE");
+    assert!(w.cdrs.is_empty(), "{}", w.ladder);
+}
+
+#[test]
+fn a_peer_gets_time_for_its_refresh_once_the_cloud_delivers() {
+    let (mut w, set_undelivered) =
+        call_in_a_cloud("Supported: timer\nSession-Expires: 90;refresher=uac\n");
+    w.ms(40_000);
+    set_undelivered(&w, true);
+    w.ms(60_000);
+    set_undelivered(&w, false);
+    w.ms(30_000);
+    w.nothing(Who::A);
+    w.ms(60_000);
+    assert_eq!(w.cdrs[0].ended_by, EndedBy::Sbc(EndCause::SessionExpired));
 }

@@ -178,6 +178,18 @@ fn a_phone_is_not_to_blame_for_keepalives_that_the_node_had_no_room_for() {
 }
 
 #[test]
+fn a_phone_is_not_to_blame_for_keepalives_that_a_cloud_has_dropped() {
+    let settings = settings(false);
+    let elsewhere = settings.elsewhere.clone();
+    let mut w = settings.begin();
+    register(&mut w, Who::B, 1, "Contact: <sip:bob@10.9.9.9:5062>\n");
+    elsewhere.set_undelivered(w.now, vec![1]);
+    w.ms(150_000);
+    let stats = w.core.registrar().unwrap().bindings().stats();
+    assert!(stats.pings > 3 && stats.ping_misses == 0, "{}", stats.pings);
+}
+
+#[test]
 fn rfc5626_a_phone_behind_nat_is_kept_alive_by_stun_and_dropped_when_it_is_silent() {
     let mut settings = settings(false);
     let registrar = settings.registrar.as_mut().unwrap();

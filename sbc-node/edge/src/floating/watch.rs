@@ -1,0 +1,106 @@
+//! Sees packets for a floating address, whether or not the address is on its device. In a cloud that
+//! shows at once to which machine the address is delivered.
+
+use std::io::{self, Read as _};
+use std::net::IpAddr;
+use std::os::fd::AsRawFd as _;
+
+use socket2::{Domain, SockFilter, Socket, Type};
+
+use super::{Placed, device_index};
+
+// Classic BPF, as in linux/filter.h.
+const LOAD_WORD: u16 = 0x20;
+const LOAD_BYTE: u16 = 0x30;
+/// Loads two bytes at an offset from X.
+const LOAD_HALF_AT_X: u16 = 0x48;
+const SET_X: u16 = 0x01;
+/// Sets X to the length of the IPv4 header.
+const SET_X_TO_HEADER: u16 = 0xb1;
+const JUMP_IF_EQUAL: u16 = 0x15;
+const RETURN: u16 = 0x06;
+/// The places at which the kernel shows the EtherType and the kind of a frame's destination.
+const PROTOCOL: u32 = 0xffff_f000;
+const PACKET_TYPE: u32 = 0xffff_f004;
+
+const ALL_PROTOCOLS: u16 = 3;
+const TO_THIS_HOST: u32 = 0;
+const TCP: u32 = 6;
+const UDP: u32 = 17;
+/// More packets than the smallest buffer holds.
+const READS_MAX: usize = 16;
+
+/// A packet socket for one address. It sees packets before the kernel relay takes them, and costs each
+/// packet on the device a filter, so it should exist only for the time of a move.
+///
+/// Dropping it blocks for tens of milliseconds: the kernel waits for all other processors.
+#[derive(Debug)]
+pub struct Watch {
+    socket: Socket,
+}
+
+impl Watch {
+    /// Watches for UDP and TCP, except for TCP to `ignored_port`: a load balancer sends its probes to
+    /// all machines.
+    ///
+    /// # Errors
+    /// If the device is missing, or the process lacks `CAP_NET_RAW`.
+    pub fn open(placed: &Placed, ignored_port: u16) -> io::Result<Watch> {
+        let index = device_index(&placed.device).map_err(io::Error::other)?;
+        // Without a protocol the socket gets nothing until it is bound, and by then it has its filter.
+        let socket = Socket::new(Domain::PACKET, Type::DGRAM.nonblocking(), None)?;
+        socket.attach_filter(&filter(placed.address, ignored_port))?;
+        // The kernel raises this to its minimum, and drops the packets that do not fit.
+        socket.set_recv_buffer_size(0)?;
+        // SAFETY: all zeroes is a valid sockaddr_ll.
+        let mut address: libc::sockaddr_ll = unsafe { std::mem::zeroed() };
+        address.sll_family = u16::try_from(libc::AF_PACKET).unwrap_or_default();
+        address.sll_protocol = ALL_PROTOCOLS.to_be();
+        address.sll_ifindex = i32::try_from(index).map_err(io::Error::other)?;
+        let size = u32::try_from(size_of::<libc::sockaddr_ll>()).map_err(io::Error::other)?;
+        // SAFETY: the address outlives the call, and its size is correct.
+        if unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), size) } < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        Ok(Watch { socket })
+    }
+
+    /// Whether a packet has come since the last call. It does not block.
+    pub fn has_seen(&self) -> bool {
+        (0..READS_MAX).take_while(|_| (&self.socket).read(&mut [0]).is_ok()).count() > 0
+    }
+}
+
+/// The socket's program. It reads a packet from its IP header on.
+fn filter(address: IpAddr, ignored_port: u16) -> Vec<SockFilter> {
+    let plain = |code, operand| SockFilter::new(code, 0, 0, operand);
+    let (ether_type, destination_at, octets, transport_at, header_length) = match address {
+        IpAddr::V4(ip) => (0x0800, 16_u32, ip.octets().to_vec(), 9, plain(SET_X_TO_HEADER, 0)),
+        IpAddr::V6(ip) => (0x86dd, 24, ip.octets().to_vec(), 6, plain(SET_X, 40)),
+    };
+    let (accept, reject) = (|| plain(RETURN, 1), || plain(RETURN, 0));
+    let words = octets.as_chunks::<4>().0.iter().map(|word| u32::from_be_bytes(*word));
+    let destination = (destination_at..).step_by(4).zip(words);
+    let mut program = Vec::new();
+    for (at, value) in
+        [(PACKET_TYPE, TO_THIS_HOST), (PROTOCOL, ether_type)].into_iter().chain(destination)
+    {
+        program.extend([
+            plain(LOAD_WORD, at),
+            SockFilter::new(JUMP_IF_EQUAL, 1, 0, value),
+            reject(),
+        ]);
+    }
+    // A jump counts the instructions that it skips.
+    program.extend([
+        plain(LOAD_BYTE, transport_at),
+        SockFilter::new(JUMP_IF_EQUAL, 4, 0, UDP),
+        SockFilter::new(JUMP_IF_EQUAL, 0, 4, TCP),
+        header_length,
+        plain(LOAD_HALF_AT_X, 2),
+        SockFilter::new(JUMP_IF_EQUAL, 1, 0, ignored_port.into()),
+        accept(),
+        reject(),
+    ]);
+    program
+}
