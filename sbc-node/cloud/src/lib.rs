@@ -3,6 +3,7 @@
 mod config;
 mod http;
 mod provider;
+pub mod steward;
 
 pub use config::{AwsConfig, CloudConfig, ProviderConfig};
 pub use provider::{Address, Failure, Group, IsWanted, Node, Operation, Place, Provider};

@@ -4,6 +4,7 @@
 pub mod bans;
 pub mod binding;
 pub mod cdr_search;
+pub mod cloud;
 pub mod cluster;
 pub mod delivery;
 pub mod ended;

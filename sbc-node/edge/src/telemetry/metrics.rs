@@ -242,8 +242,21 @@ macro_rules! register {
     )+};
 }
 
+/// The durations of moves in a cloud.
+#[derive(Clone, Debug)]
+pub struct CloudMetrics {
+    move_seconds: Histogram,
+}
+
+impl CloudMetrics {
+    pub fn moved(&self, took: std::time::Duration) {
+        self.move_seconds.observe(took.as_secs_f64());
+    }
+}
+
 /// All metrics of the process.
 pub struct Metrics {
+    pub cloud: CloudMetrics,
     registry: Registry,
     sources: Sources,
 }
@@ -251,7 +264,10 @@ pub struct Metrics {
 impl Metrics {
     pub fn new(calls: &CallMetrics) -> Metrics {
         let mut registry = Registry::default();
+        let move_seconds = Histogram::new([0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0]);
         register! { registry;
+            /// From this node's first request for an address group until the cloud delivers it here.
+            histogram "sbc_cluster_cloud_move_seconds" = move_seconds;
             /// Finished call attempts.
             counter "sbc_call_outcomes" {trunk_a, trunk_b, class, ended_by, cause} = calls.outcomes;
             /// Legs of answered calls that have ended, by how their first stream was encrypted:
@@ -278,7 +294,7 @@ impl Metrics {
         }
         let sources = Sources::default();
         registry.register_collector(Box::new(sources.clone()));
-        Metrics { registry, sources }
+        Metrics { cloud: CloudMetrics { move_seconds }, registry, sources }
     }
 
     /// Adds a component's metrics to every later scrape.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sbc_cloud::steward::Verdict;
 use sbc_cluster::{Command, CommandResult, Event, ProposeError, Tables};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
@@ -26,6 +27,7 @@ pub struct Settings {
     pub reinvite_rate: u32,
     /// The time for which a node is silent before the others take over.
     pub handover: Duration,
+    pub has_cloud: bool,
 }
 
 impl Settings {
@@ -36,6 +38,7 @@ impl Settings {
             on_quorum_loss: config.on_quorum_loss,
             reinvite_rate: config.reinvite_rate,
             handover: config.timing.handover,
+            has_cloud: config.cloud.is_some(),
         }
     }
 }
@@ -55,6 +58,8 @@ pub trait Host {
     fn has_carrier(&self, device: &str) -> bool;
     /// Whether an operator or the stop of the process has closed the node to new calls.
     fn is_closed(&self) -> bool;
+    /// The latest verdict of the steward. Read only on a node with a provider.
+    fn cloud(&self) -> Arc<Verdict>;
     fn unix_ms(&self) -> u64;
 }
 

@@ -1,4 +1,5 @@
-//! Follows the drains of this node, and begins one while a link of the floating addresses is lost.
+//! Follows the drains of this node, and begins one while a link of the floating addresses is lost or
+//! the cloud refuses this node.
 //!
 //! ```text
 //!           first lease          draining         calls handed over          confirmed
@@ -10,7 +11,7 @@
 use sbc_cluster::{Command, NodeState};
 
 use super::contract::{Host, Purpose};
-use super::step::Step;
+use super::step::{Facts, Step};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -46,7 +47,7 @@ pub(super) enum Holding {
 /// The drain of this node.
 pub(super) struct Drain {
     stage: Stage,
-    /// The number of the drain that this node has asked for because of a lost link.
+    /// The number of the drain that this node has asked for because of a lost link or the cloud.
     for_link: Option<u64>,
 }
 
@@ -115,6 +116,7 @@ impl Drain {
         }
         match self.stage {
             Stage::Inherited => Holding::Barred,
+            Stage::Leaving { .. } if step.facts.awaits_cloud => Holding::Serving,
             Stage::Leaving { .. } if step.facts.others_serve || !step.owns_calls() => {
                 Holding::HandingOver
             }
@@ -141,11 +143,11 @@ impl Drain {
         }
     }
 
-    /// Drains this node while a link is lost and another node can take over. It ends only that drain
-    /// afterwards, and none that an operator has asked for.
+    /// Drains this node while a link is lost or the cloud refuses it, and another node can take over.
+    /// It ends only that drain afterwards, and none that an operator has asked for.
     pub(super) fn follow_link(&mut self, step: &mut Step<'_, impl Host>) {
         let facts = step.facts;
-        if step.status.is_link_lost {
+        if step.status.is_link_lost || facts.is_refused {
             if facts.state == Some(NodeState::Up)
                 && facts.others_serve
                 && step.propose(Purpose::Drain, Command::drain(step.id, false))
@@ -165,12 +167,12 @@ impl Drain {
         }
     }
 
-    pub(super) fn refuses_calls(&self) -> bool {
+    pub(super) fn refuses_calls(&self, facts: &Facts) -> bool {
         match self.stage {
             Stage::Inherited | Stage::Serving => false,
-            Stage::Leaving { .. } | Stage::Released { .. } | Stage::Drained | Stage::Stranded => {
-                true
-            }
+            // Until the cloud has moved the addresses, their calls can reach no other node.
+            Stage::Leaving { .. } => !facts.awaits_cloud,
+            Stage::Released { .. } | Stage::Drained | Stage::Stranded => true,
         }
     }
 

@@ -7,6 +7,8 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
+use sbc_cloud::steward::Verdict;
 use sbc_cluster::{Event, Events, Handle, NodeState, Tables};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Input as CoreInput, ReplicatedCall};
@@ -33,6 +35,7 @@ pub struct TakeoverHandle {
     is_removed: AtomicBool,
     is_closed: AtomicBool,
     drain_undone: Notify,
+    cloud: ArcSwap<Verdict>,
 }
 
 impl TakeoverHandle {
@@ -49,6 +52,15 @@ impl TakeoverHandle {
     /// cluster does not reopen it then.
     pub fn set_closed(&self, is_closed: bool) {
         self.is_closed.store(is_closed, Ordering::Relaxed);
+    }
+
+    /// The latest verdict of the steward; empty without a provider.
+    pub fn cloud(&self) -> Arc<Verdict> {
+        self.cloud.load_full()
+    }
+
+    pub fn set_cloud(&self, verdict: Verdict) {
+        self.cloud.store(Arc::new(verdict));
     }
 
     /// Reports that an operator has ended the drain of this node.
@@ -88,6 +100,10 @@ impl<D: Devices> Host for NodeHost<D> {
 
     fn is_closed(&self) -> bool {
         self.shared.is_closed.load(Ordering::Relaxed)
+    }
+
+    fn cloud(&self) -> Arc<Verdict> {
+        self.shared.cloud()
     }
 
     fn unix_ms(&self) -> u64 {

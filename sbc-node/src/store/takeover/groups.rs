@@ -19,6 +19,9 @@ use crate::store::cluster::call_of;
 
 /// The shortest time between two steps of a hand-over.
 const MOVE_STEP: Duration = Duration::from_millis(5);
+/// The wait for calls once a cloud has moved their address: a commit can still end, but no message of
+/// a peer arrives.
+const CLOUD_PATIENCE: Duration = Duration::from_millis(25);
 
 /// The address groups of this node's configuration.
 pub(super) struct Groups {
@@ -67,8 +70,12 @@ impl Groups {
             }
         };
         let tenures = self.groups.iter().map(tenure).collect();
-        // Without a link, no exchange that is under way can end.
-        let patience = if step.status.is_link_lost { Duration::ZERO } else { PATIENCE };
+        let patience = match (step.status.is_link_lost, step.facts.has_cloud) {
+            // Without a link, no exchange that is under way can end.
+            (true, _) => Duration::ZERO,
+            (false, true) => CLOUD_PATIENCE,
+            (false, false) => PATIENCE,
+        };
         let answer = if step.now >= self.next_at { self.answer.take() } else { None };
         self.moves.handle(step.now, &tenures, answer, patience);
         while let Some(order) = self.moves.poll() {

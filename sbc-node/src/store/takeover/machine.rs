@@ -10,6 +10,7 @@ use sbc_core::contract::{Census, Command as CoreCommand};
 use super::addresses::{Addresses, Goal};
 use super::adoptions::Adoptions;
 use super::audit::Audit;
+use super::cloud_gate::CloudGate;
 use super::contract::{Host, Input, Output, Purpose, Settings, Status};
 use super::declarations::Declarations;
 use super::drain::{Drain, Holding};
@@ -31,6 +32,7 @@ const KEEP: Duration = Duration::from_millis(10);
 /// Call [`Takeover::handle`], then drain [`Takeover::poll`], then ask [`Takeover::deadline`].
 pub struct Takeover {
     id: NodeId,
+    gate: Option<CloudGate>,
     parts: Parts,
     outbox: Outbox,
     status: Status,
@@ -81,7 +83,14 @@ impl Takeover {
             states: BTreeMap::new(),
             tick_at: now,
         };
-        Takeover { id, parts, outbox: Outbox::default(), status: Status::default(), deadline: now }
+        Takeover {
+            id,
+            gate: CloudGate::new(settings),
+            parts,
+            outbox: Outbox::default(),
+            status: Status::default(),
+            deadline: now,
+        }
     }
 
     /// Takes an input, and then a step towards what the tables and the lease demand.
@@ -90,6 +99,9 @@ impl Takeover {
         // The lease may be back already, but a shard may wait for the end of the gap.
         if matches!(input, Input::Event(Event::QuorumLost | Event::Stopped { .. })) {
             facts.lease_age = None;
+        }
+        if let Some(gate) = &mut self.gate {
+            gate.apply(self.id, &host.cloud(), self.parts.declarations.passing(), &mut facts);
         }
         let mut step = Step {
             now,
@@ -209,7 +221,7 @@ impl Parts {
         }
         // The admin service also opens and closes the shards, and the two orders may have crossed.
         self.drain.follow(step);
-        let refuses = self.must_refuse_calls();
+        let refuses = self.must_refuse_calls(step.facts);
         if shards.unwrap_or_default().iter().any(|shard| shard.is_draining != refuses) {
             self.refuse_calls(step, refuses);
         }
@@ -227,7 +239,7 @@ impl Parts {
         self.drain.follow_link(step);
         self.follow_addresses(step);
         // This comes after the groups, so that no call at an address that is about to move is refused.
-        if self.refuses_calls != self.must_refuse_calls() {
+        if self.refuses_calls != self.must_refuse_calls(step.facts) {
             self.refuse_calls(step, !self.refuses_calls);
         }
         self.confirm_releases(step);
@@ -281,9 +293,9 @@ impl Parts {
         }
     }
 
-    fn must_refuse_calls(&self) -> bool {
+    fn must_refuse_calls(&self, facts: &Facts) -> bool {
         let rejects = self.quorum == Quorum::Lost && self.on_quorum_loss == OnQuorumLoss::Reject;
-        rejects || self.drain.refuses_calls()
+        rejects || self.drain.refuses_calls(facts)
     }
 
     fn refuse_calls(&mut self, step: &mut Step<'_, impl Host>, refuses: bool) {

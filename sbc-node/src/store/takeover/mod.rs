@@ -11,7 +11,8 @@
 //! | `step.rs` | the facts and the outputs of one step; proposals |
 //! | `addresses.rs` | the addresses on the devices |
 //! | `groups.rs`, `group_moves.rs` | the address groups in the shards, and their hand-over |
-//! | `drain.rs`, `links.rs` | drains: by an operator, or for a lost link |
+//! | `drain.rs`, `links.rs` | drains: by an operator, for a lost link, or because the cloud refuses |
+//! | `cloud_gate.rs` | planned moves and drains wait for the cloud |
 //! | `adoptions.rs`, `outage.rs`, `rate_limit.rs` | calls on their way to the shards |
 //! | `audit.rs` | the comparison of the shards' calls with the dialogs table |
 //! | `declarations.rs` | the comparison of the configured addresses with the addresses table |
@@ -20,6 +21,7 @@
 mod addresses;
 mod adoptions;
 mod audit;
+mod cloud_gate;
 mod contract;
 mod declarations;
 mod devices;

@@ -23,6 +23,12 @@ pub(super) struct Facts {
     /// Whether another node can take over calls and addresses.
     pub(super) others_serve: bool,
     pub(super) addresses: BTreeMap<IpAddr, Address>,
+    /// Whether this node has a provider. The cloud's gate sets this and the following facts.
+    pub(super) has_cloud: bool,
+    /// Whether a drain would have to go on serving, until the cloud has moved this node's groups.
+    pub(super) awaits_cloud: bool,
+    /// Whether the cloud refuses this node, so that others should serve.
+    pub(super) is_refused: bool,
 }
 
 impl Facts {
@@ -35,6 +41,9 @@ impl Facts {
             drains: tables.node(id).map_or(0, |node| node.drains),
             others_serve: tables.nodes().any(|(n, node)| n != id && node.state.is_eligible()),
             addresses: addresses(tables),
+            has_cloud: false,
+            awaits_cloud: false,
+            is_refused: false,
         })
     }
 

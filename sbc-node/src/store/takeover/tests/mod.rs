@@ -1,6 +1,7 @@
 //! Tests of the takeover machine on virtual time. Every test also checks that no address is ever on
 //! two nodes.
 
+mod cloud;
 mod world;
 
 use std::time::Duration;

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::test_runner::TestRunner;
+use sbc_cloud::steward::Verdict;
 use sbc_cluster::{Command, Event, NodeId, NodeState, ProposeError, Tables, TestTables, Timing};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Census, Command as CoreCommand, ReplicatedCall, Written};
@@ -43,6 +45,7 @@ pub(super) struct Node {
     pub(super) is_deaf: bool,
     pub(super) has_carrier: bool,
     pub(super) is_closed: bool,
+    pub(super) cloud: Verdict,
     /// Its kernel refuses every order.
     pub(super) is_broken: bool,
     /// Its shards adopt no call.
@@ -67,6 +70,7 @@ struct NodeHost<'a> {
     confirmed_at: Instant,
     has_carrier: bool,
     is_closed: bool,
+    cloud: &'a Verdict,
     ended: &'a BTreeSet<CallId>,
     record: &'a ReplicatedCall,
 }
@@ -97,6 +101,10 @@ impl Host for NodeHost<'_> {
         self.is_closed
     }
 
+    fn cloud(&self) -> Arc<Verdict> {
+        Arc::new(self.cloud.clone())
+    }
+
     fn unix_ms(&self) -> u64 {
         0
     }
@@ -108,18 +116,32 @@ pub(super) struct World {
     pub(super) log: TestTables,
     pub(super) nodes: Vec<Node>,
     record: ReplicatedCall,
+    has_cloud: bool,
 }
 
 impl World {
     /// A cluster that has settled, with a node for each list.
     pub(super) fn new(lists: &[List]) -> World {
+        World::with(lists, false)
+    }
+
+    /// The same with a provider. The test sets the verdicts.
+    pub(super) fn in_cloud(lists: &[List]) -> World {
+        World::with(lists, true)
+    }
+
+    fn with(lists: &[List], has_cloud: bool) -> World {
         let now = Instant::now();
         let record = replicated_call::tests::call().new_tree(&mut TestRunner::deterministic());
         let mut world = World {
             now,
             log: TestTables::new(u64::try_from(lists.len()).expect("few")),
-            nodes: (1..).zip(lists).map(|(n, list)| Node::new(NodeId(n), list, now)).collect(),
+            nodes: (1..)
+                .zip(lists)
+                .map(|(n, list)| Node::new(NodeId(n), list, has_cloud, now))
+                .collect(),
             record: record.expect("a call").current(),
+            has_cloud,
         };
         world.run_ms(2_000);
         world
@@ -131,12 +153,12 @@ impl World {
 
     /// Replaces the process of a node. Its addresses stay until the kernel removes them.
     pub(super) fn restart(&mut self, n: usize, list: List) {
-        let now = self.now;
+        let (now, has_cloud) = (self.now, self.has_cloud);
         let old = self.node(n);
         let devices = std::mem::take(&mut old.devices);
         let left_over = devices.keys().copied().collect();
         let confirmed_at = old.confirmed_at;
-        *old = Node { devices, left_over, confirmed_at, ..Node::new(old.id, list, now) };
+        *old = Node { devices, left_over, confirmed_at, ..Node::new(old.id, list, has_cloud, now) };
     }
 
     /// Writes a command as node `n`.
@@ -253,6 +275,7 @@ impl World {
                 confirmed_at: node.confirmed_at,
                 has_carrier: node.has_carrier,
                 is_closed: node.is_closed,
+                cloud: &node.cloud,
                 ended: &node.ended,
                 record: &self.record,
             };
@@ -265,7 +288,7 @@ impl World {
 }
 
 impl Node {
-    fn new(id: NodeId, list: List, now: Instant) -> Node {
+    fn new(id: NodeId, list: List, has_cloud: bool, now: Instant) -> Node {
         let floating = |(host, group): &(u8, u32)| FloatingConfig {
             address: ip(*host),
             device: "eth0".to_owned(),
@@ -278,6 +301,7 @@ impl Node {
             on_quorum_loss: OnQuorumLoss::Reject,
             reinvite_rate: 100,
             handover: Timing::DEFAULT.handover,
+            has_cloud,
         };
         Node {
             id,
@@ -288,6 +312,7 @@ impl Node {
             is_deaf: false,
             has_carrier: true,
             is_closed: false,
+            cloud: Verdict::default(),
             is_broken: false,
             drops_calls: false,
             latency: Duration::ZERO,

@@ -1,0 +1,112 @@
+//! A request that is made again and again: one at a time, and with a back-off after failures.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::contract::{Output, Request};
+use crate::provider::Failure;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+/// Failures that last this long raise the alarm.
+const ALARM_AFTER: Duration = Duration::from_secs(10);
+
+/// The outputs that wait for the driver, with the sources of ids and of jitter.
+pub(super) struct Outbox {
+    pub(super) outputs: VecDeque<Output>,
+    last_id: u64,
+    random: StdRng,
+}
+
+impl Outbox {
+    pub(super) fn new(seed: u64) -> Outbox {
+        Outbox { outputs: VecDeque::new(), last_id: 0, random: StdRng::seed_from_u64(seed) }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Idle,
+    Due(Instant),
+    /// The request with this id is under way.
+    Sent(u64),
+}
+
+/// An unbroken series of failures.
+#[derive(Debug)]
+struct Trouble {
+    /// The time at which the first of these requests was sent.
+    since: Instant,
+    last: Failure,
+    pause: Duration,
+}
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct Retry {
+    request: Request,
+    state: State,
+    sent_at: Instant,
+    trouble: Option<Trouble>,
+}
+
+impl Retry {
+    pub(super) fn new(request: Request, first_at: Instant) -> Retry {
+        Retry { request, state: State::Due(first_at), sent_at: first_at, trouble: None }
+    }
+
+    /// Sends the request if it is due.
+    pub(super) fn step(&mut self, now: Instant, outbox: &mut Outbox) {
+        if matches!(self.state, State::Due(at) if now >= at) {
+            outbox.last_id += 1;
+            self.state = State::Sent(outbox.last_id);
+            self.sent_at = now;
+            outbox.outputs.push_back(Output::Request { id: outbox.last_id, request: self.request });
+        }
+    }
+
+    pub(super) fn awaits(&self, id: u64) -> bool {
+        self.state == State::Sent(id)
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.state == State::Idle
+    }
+
+    /// The request has succeeded, and is next due at `next`.
+    pub(super) fn succeed(&mut self, next: Option<Instant>) {
+        if self.trouble.take().is_some() {
+            tracing::info!(request = ?self.request, "the cloud answers again");
+        }
+        self.state = next.map_or(State::Idle, State::Due);
+    }
+
+    pub(super) fn fail(&mut self, now: Instant, failure: Failure, outbox: &mut Outbox) {
+        let before = self.trouble.take();
+        if before.is_none() {
+            tracing::warn!(request = ?self.request, %failure, "a request to the cloud failed: trying again");
+        }
+        let since = before.as_ref().map_or(self.sent_at, |trouble| trouble.since);
+        let pause = before.map_or(FIRST_PAUSE, |trouble| LONGEST_PAUSE.min(trouble.pause * 2));
+        // Nodes that a rate limit has refused together must not return together.
+        self.state = State::Due(now + pause.mul_f64(outbox.random.random_range(0.8..1.0)));
+        self.trouble = Some(Trouble { since, last: failure, pause });
+    }
+
+    /// The last failure, if there have been only failures for this long.
+    pub(super) fn failing_for(&self, now: Instant, time: Duration) -> Option<&Failure> {
+        let trouble = self.trouble.as_ref()?;
+        (now >= trouble.since + time).then_some(&trouble.last)
+    }
+
+    pub(super) fn failure(&self) -> Option<&Failure> {
+        self.trouble.as_ref().map(|trouble| &trouble.last)
+    }
+
+    pub(super) fn alarm(&self, now: Instant) -> Option<&Failure> {
+        self.failing_for(now, ALARM_AFTER)
+    }
+}
