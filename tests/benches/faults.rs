@@ -9,6 +9,10 @@
 //! FAULTS=owner,leader       only rows whose name contains one of these
 //! ```
 
+#[path = "faults/cloud.rs"]
+mod cloud;
+#[path = "../e2e/fake_cloud.rs"]
+mod fake_cloud;
 #[path = "../e2e/groups.rs"]
 mod groups;
 #[path = "../e2e/ringing.rs"]
@@ -106,6 +110,7 @@ fn main() {
             }
         }
     }
+    failed += cloud::run(chosen, calls);
     if chosen("sizes") {
         for size in env("FAULTS_SIZES", "100 1000 10000").split_whitespace() {
             let size = size.parse().expect("FAULTS_SIZES are numbers");

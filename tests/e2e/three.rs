@@ -85,6 +85,13 @@ pub(crate) struct Three {
 
 impl Three {
     pub(crate) fn with(plan: Plan) -> Three {
+        let mut three = Three::without_nodes(plan);
+        three.start_nodes();
+        three
+    }
+
+    /// Makes only the networks.
+    pub(crate) fn without_nodes(plan: Plan) -> Three {
         let net = Net::new(&["out", "in", "n1", "n2", "n3", "swo", "swi", "swc"]);
         for (switch, end, middle) in [("swo", "out", 1), ("swi", "in", 2), ("swc", "", 3)] {
             let members = [(end, 10), ("n1", 11), ("n2", 12), ("n3", 13)];
@@ -98,21 +105,21 @@ impl Three {
             net.bridge(switch, &members);
         }
         let dir = tempfile::tempdir().expect("temporary directory");
-        let mut three =
-            Three { net, dir, nodes: Vec::new(), plan, hosts: [11, 12, 13], formats: [None; 3] };
-        if plan.pods {
-            three.start_pods();
-            return three;
+        Three { net, dir, nodes: Vec::new(), plan, hosts: [11, 12, 13], formats: [None; 3] }
+    }
+
+    pub(crate) fn start_nodes(&mut self) {
+        if self.plan.pods {
+            return self.start_pods();
         }
         for number in 1..=3 {
-            if plan.own_disks {
-                three.make_disk(number);
+            if self.plan.own_disks {
+                self.make_disk(number);
             }
-            let node = three.start(number);
-            three.nodes.push(Some(node));
+            let node = self.start(number);
+            self.nodes.push(Some(node));
         }
-        three.wait_up(3);
-        three
+        self.wait_up(3);
     }
 
     /// Starts all pods at once, because none is ready before all are up.

@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use super::change::show_change;
 use super::drain::{self, Order};
 use super::run::{Done, show};
-use super::{Failure, output};
+use super::{Failure, cloud, output};
 
 #[derive(Subcommand)]
 pub(super) enum Cluster {
@@ -82,6 +82,8 @@ pub(super) enum Cluster {
         /// The node's name or id.
         node: String,
     },
+    /// Let each node try its credentials for the cloud, and say what is missing. Moves nothing.
+    CheckCloud,
     /// Remove a node that is down, drained or never came.
     Remove { node: u64 },
     /// Transfer the leadership (the command must go to the leader).
@@ -148,6 +150,7 @@ pub(super) async fn offline(command: &Cluster, json: bool) -> Option<Done> {
         | Cluster::Token { .. }
         | Cluster::Drain { .. }
         | Cluster::Move { .. }
+        | Cluster::CheckCloud
         | Cluster::Remove { .. }
         | Cluster::TransferLeader { .. }
         | Cluster::Snapshot => return None,
@@ -257,6 +260,10 @@ pub(super) async fn run(channel: Channel, command: Cluster, json: bool) -> Done 
             let reply = client.move_addresses(request).await?.into_inner();
             show(json, &reply, done(format!("group {group} is at node {node}")))
         }
+        Cluster::CheckCloud => {
+            let reply = client.check_cloud(pb::CheckCloudRequest { local: false }).await?;
+            cloud::report(&reply.into_inner(), json)
+        }
         Cluster::Remove { node } => {
             let reply = client.remove(pb::RemoveNodeRequest { node }).await?.into_inner();
             show(json, &reply, done(format!("node {node} removed")))
@@ -287,10 +294,15 @@ fn status(reply: &pb::ClusterStatusReply) {
     println!();
     members(&reply.nodes).print();
     if !reply.addresses.is_empty() {
-        let mut rows = output::table(&["floating address", "group", "holder"]);
+        let in_cloud = if reply.cloud.is_empty() { 0 } else { cloud::TITLES.len() };
+        let mut titles = vec!["floating address", "group", "holder"];
+        titles.extend(cloud::TITLES.into_iter().take(in_cloud));
+        let mut rows = output::table(&titles);
         for address in &reply.addresses {
             let holder = if address.holder == 0 { "-".into() } else { address.holder.to_string() };
-            rows.add_row([address.address.clone(), address.group.to_string(), holder]);
+            let mut cells = vec![address.address.clone(), address.group.to_string(), holder];
+            cells.extend(cloud::cells(reply, address.group).into_iter().take(in_cloud));
+            rows.add_row(cells);
         }
         println!();
         rows.print();

@@ -10,8 +10,8 @@ use sbc_proto::words::{MemberRole, MemberState};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-use super::Failure;
 use super::run::Done;
+use super::{Failure, cloud};
 
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Longest time for the change of leader.
@@ -46,6 +46,7 @@ pub(super) async fn run(channel: Channel, order: Order) -> Done {
     let mut node = client!(NodeClient, channel.clone());
     let mut cluster = client!(ClusterClient, channel);
     let clustered = begin(&mut node, &mut cluster, true, until).await?;
+    let mut awaited = Vec::new();
     loop {
         let calls = node.status(pb::StatusRequest {}).await?.into_inner().calls;
         let drained = !clustered || own_state(&mut cluster).await == Some(MemberState::Drained);
@@ -58,6 +59,7 @@ pub(super) async fn run(channel: Channel, order: Order) -> Done {
             }
             break;
         }
+        say_awaited_moves(&mut cluster, &mut awaited).await;
         if Instant::now() >= until {
             let moved = if drained { "" } else { ", not handed over" };
             return Err(Failure::Refused(format!("{calls} calls left{moved}")));
@@ -69,6 +71,19 @@ pub(super) async fn run(channel: Channel, order: Order) -> Done {
         order.say("drained, left the cluster");
     }
     Ok(())
+}
+
+/// Says for which moves in the cloud the drain waits, unless that was said the last time.
+pub(super) async fn say_awaited_moves(
+    cluster: &mut ClusterClient<Channel>,
+    said: &mut Vec<String>,
+) {
+    let Ok(status) = cluster.status(pb::ClusterStatusRequest {}).await else { return };
+    let awaited = cloud::awaited_moves(&status.into_inner());
+    for line in awaited.iter().filter(|line| !said.contains(line)) {
+        eprintln!("sbcctl: {line}");
+    }
+    *said = awaited;
 }
 
 /// Makes the node refuse new calls. With `moves`, the other nodes begin to take over its calls.

@@ -16,6 +16,7 @@ mod call;
 mod cdr;
 mod certificates;
 mod change;
+mod cloud;
 mod cluster;
 mod drain;
 mod erase;

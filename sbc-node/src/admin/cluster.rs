@@ -10,6 +10,7 @@ use sbc_proto::words::MemberRole;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::cloud::{self, check_cloud};
 use super::service::service;
 use crate::node::Context;
 
@@ -27,6 +28,7 @@ service! {
         fn transfer_leader(pb::TransferLeaderRequest) -> pb::ClusterDone;
         fn snapshot(pb::SnapshotRequest) -> pb::ClusterDone;
         fn move_addresses(pb::MoveAddressesRequest) -> pb::ClusterDone;
+        fn check_cloud(pb::CheckCloudRequest) -> pb::CheckCloudReply;
     }
 }
 
@@ -49,8 +51,12 @@ async fn propose(context: &Context, command: Command) -> Result<pb::ClusterDone,
 }
 
 /// Polls until `met` returns true; false when that takes longer than [`WAIT`].
-async fn within_wait(mut met: impl FnMut() -> bool) -> bool {
-    let until = Instant::now() + WAIT;
+async fn within_wait(met: impl FnMut() -> bool) -> bool {
+    within(WAIT, met).await
+}
+
+async fn within(time: Duration, mut met: impl FnMut() -> bool) -> bool {
+    let until = Instant::now() + time;
     while !met() {
         if Instant::now() >= until {
             return false;
@@ -127,6 +133,7 @@ async fn status(
         addresses,
         snapshot: status.core.snapshot,
         format: handle.read(sbc_cluster::Tables::format),
+        cloud: handle.read(cloud::groups),
     })
 }
 
@@ -238,8 +245,21 @@ async fn move_addresses(
             group.all(|(_, address)| address.is_held_by(to))
         })
     };
-    match within_wait(arrived).await {
-        true => Ok(pb::ClusterDone {}),
-        false => Err(Status::unavailable("the holder has not released the addresses yet")),
+    let cloud_time = context.cluster.as_ref().map(|c| c.cloud_time()).unwrap_or_default();
+    let mut last_answer = None;
+    let is_over = || {
+        let groups = handle.read(cloud::groups);
+        let successor = groups.into_iter().find(|g| g.group == group).and_then(|g| g.successor);
+        let is_called_off = successor.is_none() && last_answer.is_some();
+        last_answer = successor.map(|successor| successor.answer).or(last_answer.take());
+        is_called_off || arrived()
+    };
+    within(WAIT + cloud_time, is_over).await;
+    match last_answer {
+        _ if arrived() => Ok(pb::ClusterDone {}),
+        None => Err(Status::unavailable("the holder has not released the addresses yet")),
+        Some(answer) => Err(Status::unavailable(format!(
+            "the cloud has not moved the group to node {node}; its last answer there: {answer}"
+        ))),
     }
 }

@@ -12,6 +12,7 @@ mod bans;
 mod calls;
 mod cdrs;
 mod certificates;
+mod cloud;
 mod cluster;
 mod configuration;
 pub mod convert;

@@ -17,6 +17,9 @@ use crate::node::{Context, NodeState};
 use sbc_edge::telemetry::exposition::without_exemplar;
 use sbc_edge::telemetry::metrics::{ProcessUse, number};
 
+/// The interval at which a drain looks whether the cloud has moved the addresses.
+const CLOUD_LOOK_EVERY: Duration = Duration::from_millis(100);
+
 service! {
     Node {
         type TopStream = Replies<pb::TopSample>;
@@ -146,10 +149,28 @@ async fn drain(context: Arc<Context>, request: pb::DrainRequest) -> Result<pb::D
         taken_back.map_err(|error| Status::unavailable(error.to_string()))?;
     }
     context.set_state(if undo { NodeState::Running } else { NodeState::Draining });
-    context.shards.broadcast(|| Input::Command(CoreCommand::Drain(!undo))).await;
+    if !undo && awaits_cloud(&context) {
+        tokio::spawn(close_after_cloud(Arc::clone(&context)));
+    } else {
+        context.shards.broadcast(|| Input::Command(CoreCommand::Drain(!undo))).await;
+    }
     tracing::info!(undo, "drain by an operator");
     let calls = context.shards.call_count().await;
     Ok(pb::DrainReply { state: context.state().as_str().to_owned(), calls })
+}
+
+fn awaits_cloud(context: &Context) -> bool {
+    context.cluster.as_ref().is_some_and(|cluster| cluster.awaits_cloud())
+}
+
+/// Until the cloud has moved this node's addresses, their new calls can reach no other node.
+async fn close_after_cloud(context: Arc<Context>) {
+    while awaits_cloud(&context) {
+        tokio::time::sleep(CLOUD_LOOK_EVERY).await;
+    }
+    if context.state() != NodeState::Running {
+        context.shards.broadcast(|| Input::Command(CoreCommand::Drain(true))).await;
+    }
 }
 
 /// One line of metrics text: `name{labels} value`.

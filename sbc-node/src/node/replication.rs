@@ -1,11 +1,13 @@
 //! This node's part in a cluster. It starts with the node and stops after the shards.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use arc_swap::{ArcSwap, ArcSwapOption};
+use sbc_cloud::CloudConfig;
+use sbc_cloud::steward::MOVE_WITHIN;
 use sbc_cluster::{
     Cluster, Command, Config, Handle as ClusterHandle, JoinKey, NodeId, NodeState, Origin,
     ProposeError, StartError, StoreError,
@@ -25,6 +27,7 @@ use crate::config::{ClusterConfig, JoinToken, Keys};
 use crate::store::bans::ClusterBans;
 use crate::store::binding::Names;
 use crate::store::cdr_search::CdrSearch;
+use crate::store::cloud::{self, Cloud};
 use crate::store::cluster::{ClusterStore, Parts, StoreStats};
 use crate::store::delivery::Delivery;
 use crate::store::ended::{self, EndedCalls, SearchRequest, Settler};
@@ -39,7 +42,7 @@ use crate::store::user_follower::UserFollower;
 use crate::store::user_limits::{REQUESTS_MAX, ReservationRequest, UserLimits};
 use sbc_edge::shard::queue::Handle;
 use sbc_edge::telemetry::cdr::CdrSink;
-use sbc_edge::telemetry::metrics::{Sample, Source, samples};
+use sbc_edge::telemetry::metrics::{CloudMetrics, Sample, Source, samples};
 use sbc_edge::transport::remote_flow;
 use sbc_policy::accounting::NasAddress;
 
@@ -92,6 +95,7 @@ pub struct Replication {
     pub items: ClusterItems,
     written: Arc<StoreStats>,
     taken: Arc<TakeoverHandle>,
+    cloud: OnceLock<Arc<Cloud>>,
     /// Receives the end of the thread that keeps the floating addresses.
     takeover: Mutex<Option<oneshot::Receiver<()>>>,
 }
@@ -271,6 +275,7 @@ pub fn assemble(
         items,
         written,
         taken,
+        cloud: OnceLock::new(),
         takeover: Mutex::new(Some(takeover)),
     };
     Ok((replication, settler))
@@ -360,6 +365,54 @@ fn origin(config: &ClusterConfig) -> Origin {
 }
 
 impl Replication {
+    /// Starts the provider of a cloud. Must be called inside the runtime, before [`Replication::follow`].
+    ///
+    /// # Errors
+    /// If the provider cannot be opened.
+    pub(crate) fn start_cloud(
+        &self,
+        name: &str,
+        config: &CloudConfig,
+        core: &sbc_core::contract::Config,
+        metrics: CloudMetrics,
+    ) -> anyhow::Result<()> {
+        let parts = cloud::Parts {
+            name,
+            handle: self.handle.clone(),
+            takeover: Arc::clone(&self.taken),
+            elsewhere: Arc::clone(&core.elsewhere),
+            metrics,
+        };
+        let cloud = Cloud::start(config, parts).context("[cluster.cloud]")?;
+        self.cloud.get_or_init(|| cloud);
+        Ok(())
+    }
+
+    pub(crate) fn cloud(&self) -> Option<&Cloud> {
+        self.cloud.get().map(Arc::as_ref)
+    }
+
+    /// The time that a cloud may add to a planned move.
+    pub(crate) fn cloud_time(&self) -> Duration {
+        if self.cloud().is_some() { MOVE_WITHIN } else { Duration::ZERO }
+    }
+
+    /// Whether this node drains, and still serves an address that the cloud has yet to move.
+    pub(crate) fn awaits_cloud(&self) -> bool {
+        let id = self.handle.id();
+        self.cloud().is_some()
+            && !self.taken.cloud().may_hand_over
+            && self.handle.read(|tables| {
+                tables.node(id).is_some_and(|node| node.state == NodeState::Draining)
+                    && tables.addresses().any(|(_, row)| row.holder == Some(id))
+            })
+    }
+
+    /// The alarms about the cloud.
+    pub(super) fn cloud_alarms(&self) -> Vec<String> {
+        self.taken.cloud().alarms.clone()
+    }
+
     /// Starts the tasks that need the shared keys, such as the one that gives the
     /// shards what other nodes write.
     pub fn follow(&self, core: &sbc_core::contract::Config, runtime: &Runtime) {
@@ -417,6 +470,7 @@ impl Replication {
             interfaces: Arc::clone(&self.interfaces),
             delivery: Arc::clone(&self.delivery),
             leaving: Arc::clone(&self.leaving),
+            cloud: self.cloud().map(|_| Arc::clone(&self.taken)),
         };
         runtime.spawn(registrants.run());
         // The first write of this run shows the other nodes that the previous run has ended.
@@ -477,7 +531,8 @@ impl Replication {
     }
 
     /// Moves calls and addresses to the other nodes. True when nothing is left here; false if no
-    /// other node can take them, or if it takes longer than `within`.
+    /// other node can take them, or if it takes longer than `within` and the [cloud's
+    /// time](Replication::cloud_time).
     pub async fn move_away(&self, within: Duration) -> bool {
         // A removed node was drained before or declared down: the others have its calls,
         // and accept nothing from it.
@@ -492,7 +547,8 @@ impl Replication {
             tables.nodes().find(other).map(|(other, _)| other)
         });
         let Some(heir) = heir.filter(|_| self.handle.lease_valid()) else { return false };
-        let moved = tokio::time::timeout(within, async {
+        let hurry_at = Instant::now() + self.cloud_time();
+        let moved = tokio::time::timeout(within + self.cloud_time(), async {
             self.hand_leadership_on(heir).await;
             if let Err(error) = self.handle.propose_within(Command::drain(id, false), within).await
             {
@@ -501,6 +557,10 @@ impl Replication {
             }
             let mut look = tokio::time::interval(LOOK_EVERY);
             while !drained(&self.handle) {
+                // The calls are better off silent at another node than ended here.
+                if let Some(cloud) = self.cloud().filter(|_| Instant::now() >= hurry_at) {
+                    cloud.hurry();
+                }
                 look.tick().await;
             }
             true

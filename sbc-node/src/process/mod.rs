@@ -222,7 +222,9 @@ async fn supervise(
         }
     }
     let drain = context.running.load().config.node.drain_time;
-    supervisor.stopping(drain.min(MOVE_TIME) + drain + HANGUP_TIME + WITHDRAW_TIME + END_TIME);
+    let cloud_time = context.cluster.as_ref().map(|c| c.cloud_time()).unwrap_or_default();
+    let move_time = drain.min(MOVE_TIME) + cloud_time;
+    supervisor.stopping(move_time + drain + HANGUP_TIME + WITHDRAW_TIME + END_TIME);
     tokio::select! {
         () = stop(&context) => ExitCode::SUCCESS,
         Some(end) = ends.recv() => lost_shard(&end),

@@ -4,16 +4,17 @@
 //!
 //! With floating addresses, the node that holds the address of the trunk's interface registers,
 //! because only that node is reachable there. Otherwise one of the nodes that are up does, chosen
-//! by a hash of trunk and node, so that few registrations move when a node comes or goes.
+//! by a hash of trunk and node, so that few registrations move when a node comes or goes. In a cloud
+//! the holder waits until the address is delivered to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use prost::Message as _;
-use sbc_cluster::{Command, Handle, NodeId, Tables};
+use sbc_cluster::{Address, Command, Handle, NodeId, Tables};
 use sbc_core::contract::{Duties, Duty, HeldRegistration, Input};
 use sbc_core::net::Interface;
 use sbc_core::routing::{Table, Trunk};
@@ -24,6 +25,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::cluster::lookup;
 use super::delivery::Delivery;
 use super::replicated_call::{VERSION, transport_in, transport_out};
+use super::takeover::TakeoverHandle;
 
 /// The shard of a node that probes trunks and registers with them.
 pub const PROBING_SHARD: usize = 0;
@@ -44,6 +46,8 @@ pub struct Registrants {
     pub delivery: Arc<Delivery>,
     /// Set when this node stops: the shard gets no further duties.
     pub leaving: Arc<AtomicBool>,
+    /// The source of the steward's verdict; `None` without a provider.
+    pub cloud: Option<Arc<TakeoverHandle>>,
 }
 
 /// Trunk and address of record.
@@ -54,6 +58,8 @@ type Name = (Arc<str>, Arc<str>);
 struct Map {
     /// The node that registers each name; names without a node are absent.
     heirs: BTreeMap<Name, NodeId>,
+    /// The names at an address that the cloud does not deliver to this node.
+    unreachable: BTreeSet<Name>,
 }
 
 fn key(trunk: &str, aor: &str) -> String {
@@ -128,7 +134,7 @@ impl Registrants {
                 true => map
                     .heirs
                     .iter()
-                    .filter(|(_, heir)| **heir == own)
+                    .filter(|(name, heir)| **heir == own && !map.unreachable.contains(*name))
                     .map(|(name, _)| name.clone())
                     .collect(),
             };
@@ -165,6 +171,7 @@ impl Registrants {
 
     fn map(&self, table: &Table) -> Map {
         let interfaces = self.interfaces.load();
+        let cloud = self.cloud.as_ref().map(|takeover| takeover.cloud());
         self.handle.read(|tables| {
             let up: Vec<NodeId> =
                 tables.nodes().filter(|(_, n)| n.state.is_eligible()).map(|(id, _)| id).collect();
@@ -172,9 +179,16 @@ impl Registrants {
             for trunk in table.trunks() {
                 for (config, _) in trunk.registrations() {
                     let name = (Arc::clone(trunk.name()), Arc::clone(&config.aor));
-                    let heir = match holder(tables, &interfaces, trunk) {
-                        Some(holder) => holder,
-                        None => ranked(&name, &up),
+                    let heir = match (floating(tables, &interfaces, trunk), &cloud) {
+                        (None, _) => ranked(&name, &up),
+                        (Some(row), None) => row.holder.filter(|holder| row.is_held_by(*holder)),
+                        // The holder serves for all the seconds that a planned move takes.
+                        (Some(row), Some(cloud)) => {
+                            if !cloud.delivered.contains(&row.group) {
+                                map.unreachable.insert(name.clone());
+                            }
+                            row.holder
+                        }
                     };
                     map.heirs.extend(heir.map(|heir| (name, heir)));
                 }
@@ -190,13 +204,10 @@ impl Registrants {
     }
 }
 
-/// The node that holds the floating address of a trunk's interface. `None` if the address does not
-/// float, `Some(None)` while it moves between two nodes.
-fn holder(tables: &Tables, interfaces: &[Interface], trunk: &Trunk) -> Option<Option<NodeId>> {
+/// The floating address of a trunk's interface, if it has one.
+fn floating(tables: &Tables, interfaces: &[Interface], trunk: &Trunk) -> Option<Address> {
     let interface = interfaces.iter().find(|i| i.id == trunk.config.interface)?;
-    let address =
-        interface.listeners.iter().find_map(|l| tables.address(&l.local.ip().to_string()))?;
-    Some(address.holder.filter(|holder| address.is_held_by(*holder)))
+    interface.listeners.iter().find_map(|l| tables.address(&l.local.ip().to_string())).copied()
 }
 
 /// Chooses one of the nodes; every node computes the same.

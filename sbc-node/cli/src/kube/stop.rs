@@ -11,7 +11,7 @@ use sbc_proto::words::MemberState;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-use super::super::drain::{LOOK_EVERY, begin, leave};
+use super::super::drain::{LOOK_EVERY, begin, leave, say_awaited_moves};
 use super::super::run::Done;
 use super::{Failure, Fate};
 
@@ -125,7 +125,9 @@ async fn emptied(
     movable: bool,
     until: Instant,
 ) -> Result<u64, Failure> {
+    let mut awaited = Vec::new();
     loop {
+        say_awaited_moves(cluster, &mut awaited).await;
         let calls = calls(node).await?;
         let drained = !movable || look(cluster).await.is_some_and(|view| view.is_drained());
         if (calls == 0 && drained) || Instant::now() >= until {

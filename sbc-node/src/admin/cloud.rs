@@ -1,0 +1,77 @@
+//! The part of `Cluster` that concerns the cloud: the state of the address groups, and the check.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use sbc_cloud::steward::GroupReport;
+use sbc_cluster::{Next, NodeId, Tables};
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::cluster_client::ClusterClient;
+use tonic::Status;
+
+use crate::node::Context;
+use crate::store::cloud::{CHECK_WITHIN, report_of};
+use crate::store::members::{self, Member};
+
+/// The time that a member has beyond that of its check.
+const ANSWER_LATE: Duration = Duration::from_secs(2);
+
+/// The groups whose holder or successor has a provider.
+pub(super) fn groups(tables: &Tables) -> Vec<pb::CloudGroup> {
+    let reports: BTreeMap<NodeId, _> =
+        tables.nodes().filter_map(|(id, _)| Some((id, report_of(tables, id)?))).collect();
+    let mut groups = BTreeMap::new();
+    for (_, row) in tables.addresses() {
+        let at = |node: NodeId| {
+            let report = reports.get(&node)?.groups.get(&row.group).cloned();
+            let GroupReport { delivery, answer, .. } = report.unwrap_or_default();
+            Some(pb::CloudDelivery { node: node.0, state: delivery.as_str().to_owned(), answer })
+        };
+        let holder = row.holder.and_then(at);
+        let successor = match row.next {
+            Next::Move(to) => at(to),
+            Next::Stay | Next::Delete => None,
+        };
+        if holder.is_some() || successor.is_some() {
+            groups.insert(row.group, pb::CloudGroup { group: row.group, holder, successor });
+        }
+    }
+    groups.into_values().collect()
+}
+
+pub(super) async fn check_cloud(
+    context: Arc<Context>,
+    request: pb::CheckCloudRequest,
+) -> Result<pb::CheckCloudReply, Status> {
+    let Some(cluster) = &context.cluster else {
+        return Err(Status::failed_precondition("this node has no [cluster] section"));
+    };
+    let own = async {
+        let problem = match cluster.cloud() {
+            Some(cloud) => cloud.check().await.err().map(|failure| failure.to_string()),
+            None => Some("has no [cluster.cloud] section".to_owned()),
+        };
+        let node = context.running.load().config.node.name.clone();
+        pb::CloudCheck { node, problem: problem.unwrap_or_default() }
+    };
+    let others = if request.local { Vec::new() } else { members::others(&cluster.handle) };
+    let (own, mut nodes) = tokio::join!(own, join_all(others.into_iter().map(check_member)));
+    nodes.push(own);
+    nodes.sort_by(|a, b| a.node.cmp(&b.node));
+    Ok(pb::CheckCloudReply { nodes })
+}
+
+async fn check_member(member: Member) -> pb::CloudCheck {
+    let problem = async {
+        let mut client = ClusterClient::new(member.channel?);
+        let asking = client.check_cloud(pb::CheckCloudRequest { local: true });
+        let reply = tokio::time::timeout(CHECK_WITHIN + ANSWER_LATE, asking).await;
+        let reply = reply.map_err(|_| "does not answer".to_owned())?;
+        let reply = reply.map_err(|status| members::why_unanswered(&status))?.into_inner();
+        Ok::<String, String>(reply.nodes.into_iter().map(|check| check.problem).collect())
+    };
+    let (Ok(problem) | Err(problem)) = problem.await;
+    pb::CloudCheck { node: member.name, problem }
+}
