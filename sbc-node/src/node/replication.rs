@@ -37,9 +37,12 @@ use crate::store::link::{Link, LinkStats};
 use crate::store::registrants::{PROBING_SHARD, Registrants};
 use crate::store::shares::{ShareStats, Shares};
 use crate::store::table_follower::{FollowerStats, TableFollower};
-use crate::store::takeover::{Driver, KernelDevices, REMOVED, TakeoverHandle, drained, regrouped};
+use crate::store::takeover::{
+    Driver, KernelDevices, OwnVersion, REMOVED, TakeoverHandle, drained, regrouped,
+};
 use crate::store::user_follower::UserFollower;
 use crate::store::user_limits::{REQUESTS_MAX, ReservationRequest, UserLimits};
+use crate::store::versions::ClusterVersions;
 use sbc_edge::shard::queue::Handle;
 use sbc_edge::telemetry::cdr::CdrSink;
 use sbc_edge::telemetry::metrics::{CloudMetrics, Sample, Source, samples};
@@ -93,6 +96,8 @@ pub struct Replication {
     pub bans: ClusterBans,
     /// Small records about phones, shared by all nodes.
     pub items: ClusterItems,
+    /// The versions of the configuration.
+    pub versions: ClusterVersions,
     written: Arc<StoreStats>,
     taken: Arc<TakeoverHandle>,
     cloud: OnceLock<Arc<Cloud>>,
@@ -269,6 +274,7 @@ pub fn assemble(
         interfaces: Arc::default(),
         leaving: Arc::default(),
         cdrs: Arc::new(CdrSearch::new(handle.clone())),
+        versions: ClusterVersions::new(handle.clone()),
         handle,
         store,
         bans,
@@ -591,12 +597,18 @@ impl Replication {
 
     /// The reason why this node should get no new calls; `None` if it is ready.
     pub fn unready(&self) -> Option<&'static str> {
+        if self.taken.own_version() == OwnVersion::Missing {
+            return Some("no configuration");
+        }
         if !self.handle.lease_valid() {
             return Some("no lease: no majority confirms this node");
         }
         let state = self.handle.read(|tables| tables.node(self.handle.id()).map(|row| row.state));
         match state {
             Some(NodeState::Up) if self.taken.status().is_stranded => Some("draining"),
+            Some(NodeState::Up) if self.taken.status().is_behind => {
+                Some("applying the configuration")
+            }
             Some(NodeState::Up) => None,
             Some(NodeState::Joining) | None => Some("joining the cluster"),
             Some(NodeState::Draining | NodeState::Drained) => Some("draining"),
@@ -625,6 +637,11 @@ impl Replication {
     /// calls, or opens it.
     pub fn set_closed(&self, closed: bool) {
         self.taken.set_closed(closed);
+    }
+
+    /// Must be called whenever the node has applied a configuration, or has failed at a version.
+    pub fn set_own_version(&self, own: OwnVersion) {
+        self.taken.set_own_version(own);
     }
 
     /// Undoes a drain, if there is one.

@@ -12,6 +12,7 @@ use sbc_core::contract::{
     AdoptMode, Cdr, Census, Command as CoreCommand, HandOverRound, ReplicatedCall,
 };
 
+use super::version_gate::OwnVersion;
 use crate::config::{ClusterConfig, FailoverMode, FloatingConfig, OnQuorumLoss};
 use crate::store::replicated_call::RecordError;
 use sbc_edge::floating::Placed;
@@ -60,6 +61,8 @@ pub trait Host {
     fn is_closed(&self) -> bool;
     /// The latest verdict of the steward. Read only on a node with a provider.
     fn cloud(&self) -> Arc<Verdict>;
+    /// The node's progress with the versions of the configuration.
+    fn own_version(&self) -> OwnVersion;
     fn unix_ms(&self) -> u64;
 }
 
@@ -162,6 +165,8 @@ pub struct Status {
     /// Whether no other node could take the calls of a drain: this node has them back, and accepts
     /// no new ones.
     pub is_stranded: bool,
+    /// The node has returned, and applies the version in force before it serves.
+    pub is_behind: bool,
     pub address_problems: Vec<AddressProblem>,
 }
 

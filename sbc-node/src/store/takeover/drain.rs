@@ -12,6 +12,7 @@ use sbc_cluster::{Command, NodeState};
 
 use super::contract::{Host, Purpose};
 use super::step::{Facts, Step};
+use super::version_gate::Fitness;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -143,11 +144,11 @@ impl Drain {
         }
     }
 
-    /// Drains this node while a link is lost or the cloud refuses it, and another node can take over.
-    /// It ends only that drain afterwards, and none that an operator has asked for.
+    /// Drains this node while a link is lost, the cloud refuses it or it has no configuration, and
+    /// another node can take over. It ends only that drain afterwards, and none of an operator.
     pub(super) fn follow_link(&mut self, step: &mut Step<'_, impl Host>) {
         let facts = step.facts;
-        if step.status.is_link_lost || facts.is_refused {
+        if step.status.is_link_lost || facts.is_refused || facts.fitness == Fitness::Unconfigured {
             if facts.state == Some(NodeState::Up)
                 && facts.others_serve
                 && step.propose(Purpose::Drain, Command::drain(step.id, false))

@@ -18,6 +18,7 @@ use tokio::sync::{Notify, mpsc};
 use super::contract::{Host, Input, Output, Settings, Status};
 use super::devices::Devices;
 use super::machine::Takeover;
+use super::version_gate::OwnVersion;
 use crate::config::{ClusterConfig, JoinToken};
 use crate::store::cluster::read_to_adopt;
 use crate::store::delivery::Delivery;
@@ -35,6 +36,7 @@ pub struct TakeoverHandle {
     is_removed: AtomicBool,
     is_closed: AtomicBool,
     drain_undone: Notify,
+    own_version: Mutex<OwnVersion>,
     cloud: ArcSwap<Verdict>,
 }
 
@@ -61,6 +63,14 @@ impl TakeoverHandle {
 
     pub fn set_cloud(&self, verdict: Verdict) {
         self.cloud.store(Arc::new(verdict));
+    }
+
+    pub fn own_version(&self) -> OwnVersion {
+        *self.own_version.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn set_own_version(&self, own: OwnVersion) {
+        *self.own_version.lock().unwrap_or_else(PoisonError::into_inner) = own;
     }
 
     /// Reports that an operator has ended the drain of this node.
@@ -104,6 +114,10 @@ impl<D: Devices> Host for NodeHost<D> {
 
     fn cloud(&self) -> Arc<Verdict> {
         self.shared.cloud()
+    }
+
+    fn own_version(&self) -> OwnVersion {
+        self.shared.own_version()
     }
 
     fn unix_ms(&self) -> u64 {

@@ -17,6 +17,7 @@ use super::drain::{Drain, Holding};
 use super::groups::Groups;
 use super::links::Links;
 use super::step::{Facts, Outbox, Step};
+use super::version_gate::{Fitness, VersionGate};
 use crate::config::OnQuorumLoss;
 use crate::store::cluster::call_of;
 use crate::store::members::log_changes;
@@ -33,6 +34,7 @@ const KEEP: Duration = Duration::from_millis(10);
 pub struct Takeover {
     id: NodeId,
     gate: Option<CloudGate>,
+    versions: VersionGate,
     parts: Parts,
     outbox: Outbox,
     status: Status,
@@ -86,6 +88,7 @@ impl Takeover {
         Takeover {
             id,
             gate: CloudGate::new(settings),
+            versions: VersionGate::default(),
             parts,
             outbox: Outbox::default(),
             status: Status::default(),
@@ -98,6 +101,12 @@ impl Takeover {
         let mut facts = Facts::read(self.id, host);
         // The lease may be back already, but a shard may wait for the end of the gap.
         if matches!(input, Input::Event(Event::QuorumLost | Event::Stopped { .. })) {
+            facts.lease_age = None;
+        }
+        facts.fitness =
+            self.versions.judge(now, host.own_version(), facts.has_lease(), facts.version);
+        self.status.is_behind = facts.fitness == Fitness::Behind;
+        if self.status.is_behind {
             facts.lease_age = None;
         }
         if let Some(gate) = &mut self.gate {
@@ -295,7 +304,7 @@ impl Parts {
 
     fn must_refuse_calls(&self, facts: &Facts) -> bool {
         let rejects = self.quorum == Quorum::Lost && self.on_quorum_loss == OnQuorumLoss::Reject;
-        rejects || self.drain.refuses_calls(facts)
+        rejects || facts.fitness != Fitness::Fit || self.drain.refuses_calls(facts)
     }
 
     fn refuse_calls(&mut self, step: &mut Step<'_, impl Host>, refuses: bool) {

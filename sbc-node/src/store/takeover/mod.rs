@@ -13,6 +13,7 @@
 //! | `groups.rs`, `group_moves.rs` | the address groups in the shards, and their hand-over |
 //! | `drain.rs`, `links.rs` | drains: by an operator, for a lost link, or because the cloud refuses |
 //! | `cloud_gate.rs` | planned moves and drains wait for the cloud |
+//! | `version_gate.rs` | a node that lacks the cluster's configuration does not serve |
 //! | `adoptions.rs`, `outage.rs`, `rate_limit.rs` | calls on their way to the shards |
 //! | `audit.rs` | the comparison of the shards' calls with the dialogs table |
 //! | `declarations.rs` | the comparison of the configured addresses with the addresses table |
@@ -36,9 +37,11 @@ mod rate_limit;
 mod step;
 #[cfg(test)]
 mod tests;
+mod version_gate;
 
 pub use contract::*;
 pub use declarations::regrouped;
 pub use devices::{Devices, KernelDevices};
 pub use driver::{Driver, REMOVED, TakeoverHandle, drained};
 pub use machine::Takeover;
+pub use version_gate::OwnVersion;

@@ -8,6 +8,7 @@ use sbc_cluster::{Address, Command, NodeId, NodeState, Tables};
 use sbc_core::contract::Command as CoreCommand;
 
 use super::contract::{Host, Output, Purpose, Status};
+use super::version_gate::Fitness;
 
 /// The pause before a command is proposed again.
 const PROPOSE_AGAIN: Duration = Duration::from_millis(50);
@@ -23,6 +24,10 @@ pub(super) struct Facts {
     /// Whether another node can take over calls and addresses.
     pub(super) others_serve: bool,
     pub(super) addresses: BTreeMap<IpAddr, Address>,
+    /// The number of the configuration's version in force.
+    pub(super) version: u64,
+    /// The gate of versions sets this.
+    pub(super) fitness: Fitness,
     /// Whether this node has a provider. The cloud's gate sets this and the following facts.
     pub(super) has_cloud: bool,
     /// Whether a drain would have to go on serving, until the cloud has moved this node's groups.
@@ -41,6 +46,8 @@ impl Facts {
             drains: tables.node(id).map_or(0, |node| node.drains),
             others_serve: tables.nodes().any(|(n, node)| n != id && node.state.is_eligible()),
             addresses: addresses(tables),
+            version: tables.versions().number(),
+            fitness: Fitness::Fit,
             has_cloud: false,
             awaits_cloud: false,
             is_refused: false,

@@ -211,6 +211,18 @@ fn a_node_drains_while_its_link_is_lost_even_after_it_was_down() {
 }
 
 #[test]
+fn a_node_without_a_configuration_leaves_the_calls_to_others_until_it_has_one() {
+    let mut w = World::new(&[ONE, ONE]);
+    w.node(1).own_version = super::OwnVersion::Missing;
+    w.run_ms(500);
+    assert_eq!((w.holder(1), w.state(1)), (Some(2), NodeState::Drained));
+    assert!(w.node(1).is_draining);
+    w.node(1).own_version = super::OwnVersion::Tried(1);
+    w.run_ms(500);
+    assert_eq!((w.state(1), w.node(1).is_draining), (NodeState::Up, false));
+}
+
+#[test]
 fn a_link_that_is_back_does_not_end_the_drain_of_an_operator() {
     let mut w = World::new(&[ONE, ONE]);
     // The node's own request for a drain is lost.

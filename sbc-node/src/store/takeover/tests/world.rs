@@ -17,7 +17,7 @@ use crate::config::{FailoverMode, FloatingConfig, OnQuorumLoss};
 use crate::store::cluster::dialog_key;
 use crate::store::replicated_call::{self, RecordError};
 use crate::store::takeover::{
-    DeviceOrder, DeviceReport, Host, Input, Output, Purpose, Settings, Takeover,
+    DeviceOrder, DeviceReport, Host, Input, Output, OwnVersion, Purpose, Settings, Takeover,
 };
 
 const STEP: Duration = Duration::from_millis(5);
@@ -45,6 +45,7 @@ pub(super) struct Node {
     pub(super) is_deaf: bool,
     pub(super) has_carrier: bool,
     pub(super) is_closed: bool,
+    pub(super) own_version: OwnVersion,
     pub(super) cloud: Verdict,
     /// Its kernel refuses every order.
     pub(super) is_broken: bool,
@@ -70,6 +71,7 @@ struct NodeHost<'a> {
     confirmed_at: Instant,
     has_carrier: bool,
     is_closed: bool,
+    own_version: OwnVersion,
     cloud: &'a Verdict,
     ended: &'a BTreeSet<CallId>,
     record: &'a ReplicatedCall,
@@ -103,6 +105,10 @@ impl Host for NodeHost<'_> {
 
     fn cloud(&self) -> Arc<Verdict> {
         Arc::new(self.cloud.clone())
+    }
+
+    fn own_version(&self) -> OwnVersion {
+        self.own_version
     }
 
     fn unix_ms(&self) -> u64 {
@@ -275,6 +281,7 @@ impl World {
                 confirmed_at: node.confirmed_at,
                 has_carrier: node.has_carrier,
                 is_closed: node.is_closed,
+                own_version: node.own_version,
                 cloud: &node.cloud,
                 ended: &node.ended,
                 record: &self.record,
@@ -312,6 +319,7 @@ impl Node {
             is_deaf: false,
             has_carrier: true,
             is_closed: false,
+            own_version: OwnVersion::Independent,
             cloud: Verdict::default(),
             is_broken: false,
             drops_calls: false,
