@@ -9,6 +9,9 @@ use super::certificates::Certificates;
 use super::cluster::Cluster;
 use super::history::{Period, Search};
 use super::kube::Kube;
+use super::provisioning::callers::Callers;
+use super::provisioning::entries::Entries;
+use super::provisioning::numbers::Numbers;
 use super::registrations::Registrations;
 use super::users::Users;
 use clap::{Parser, Subcommand, ValueEnum};
@@ -80,6 +83,15 @@ pub(super) enum Command {
     /// Trunks: the peers that calls come from and go to.
     #[command(subcommand)]
     Trunks(Trunks),
+    /// Provisioned groups of trunks.
+    #[command(subcommand)]
+    Groups(Entries),
+    /// The trunk or group that has each number.
+    #[command(subcommand)]
+    Numbers(Numbers),
+    /// Blocked callers.
+    #[command(subcommand)]
+    Callers(Callers),
     /// Explain how a call is routed.
     #[command(subcommand, alias = "routes")]
     Route(Route),
@@ -252,6 +264,8 @@ pub(super) enum Trunks {
     Disable {
         name: String,
     },
+    #[command(flatten)]
+    Provisioned(Entries),
 }
 
 #[derive(Subcommand)]

@@ -29,6 +29,7 @@ mod ladder;
 mod lists;
 mod output;
 mod prompts;
+mod provisioning;
 mod recording;
 mod registrations;
 mod reload;

@@ -12,12 +12,13 @@ use sbc_proto::admin::v1::events_client::EventsClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
 use sbc_proto::admin::v1::routes_client::RoutesClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
-use sbc_proto::words::CallAction;
+use sbc_proto::words::{CallAction, Provisionable};
 use tonic::transport::Channel;
 
 use super::args::{Args, Calls, Command, Config, Format, Log, Media, Node, Party, Route, Trunks};
 use super::change::show_change;
 use super::drain::{self, Order};
+use super::provisioning::{callers, entries, numbers};
 use super::{
     Failure, bans, call, client, cluster, explain, fleet, history, kube, ladder, output,
     registrations, shell, users,
@@ -79,6 +80,11 @@ pub(super) async fn run(args: Args) -> Done {
         Command::Cdr(command) => super::cdr::run(channel, command).await,
         Command::Erase(erase) => super::erase::run(channel, erase, json).await,
         Command::Trunks(command) => trunks(channel, command, json).await,
+        Command::Groups(command) => {
+            entries::run(channel, Provisionable::Group, command, json).await
+        }
+        Command::Numbers(command) => numbers::run(channel, command, json).await,
+        Command::Callers(command) => callers::run(channel, command, json).await,
         Command::Route(Route::Explain { number, from, caller, at, method, event }) => {
             let request = pb::ExplainRouteRequest {
                 trunk: from,
@@ -231,11 +237,14 @@ pub(super) async fn events(channel: Channel, wanted: EventFilter, json: bool) ->
 }
 
 async fn trunks(channel: Channel, command: Trunks, json: bool) -> Done {
-    let mut client = client!(TrunksClient, channel);
+    let mut client = client!(TrunksClient, channel.clone());
     let reply = match command {
         Trunks::List => {
             let reply = client.list(pb::ListTrunksRequest {}).await?.into_inner();
             return show(json, &reply, |reply| output::trunks(&reply.trunks));
+        }
+        Trunks::Provisioned(command) => {
+            return entries::run(channel, Provisionable::Trunk, command, json).await;
         }
         Trunks::Probe { name } => client.probe(pb::TrunkRequest { name }).await?,
         Trunks::Enable { name } => client.enable(pb::TrunkRequest { name }).await?,

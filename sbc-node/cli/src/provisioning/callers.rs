@@ -1,0 +1,98 @@
+//! `sbcctl callers`: the callers whose calls the cluster refuses.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::words::Provisionable;
+use tonic::transport::Channel;
+
+use super::request::{self, DryRun, Listing};
+use super::sheet;
+use crate::output;
+use crate::run::{Done, show};
+
+#[derive(Subcommand)]
+pub(crate) enum Callers {
+    /// Refuse the calls of these numbers, in any spelling. Longer numbers are not blocked.
+    Block {
+        #[arg(required = true, value_name = "NUMBER")]
+        numbers: Vec<String>,
+        /// A text to keep with them, such as the reason.
+        #[arg(long)]
+        note: Option<String>,
+        #[command(flatten)]
+        run: DryRun,
+    },
+    /// Take the calls of these numbers again.
+    Unblock {
+        #[arg(required = true, value_name = "NUMBER")]
+        numbers: Vec<String>,
+        #[command(flatten)]
+        run: DryRun,
+    },
+    /// The blocked callers, in order.
+    List(Listing),
+    /// Block all callers of a list, or of a table with the columns number and note.
+    Import {
+        /// A CSV file, or - for standard input.
+        file: PathBuf,
+        /// Also unblock all callers that the table lacks.
+        #[arg(long)]
+        replace: bool,
+        #[command(flatten)]
+        run: DryRun,
+    },
+    /// Print the blocked callers as a table that `import` reads.
+    Export,
+}
+
+pub(crate) async fn run(channel: Channel, command: Callers, json: bool) -> Done {
+    let mut client = request::client(channel.clone());
+    let edit = |name| pb::ProvisionEdit {
+        kind: Provisionable::BlockedCaller.into(),
+        name,
+        ..Default::default()
+    };
+    let (edits, DryRun { dry_run }) = match command {
+        Callers::Block { numbers, note, run } => {
+            let note = note.unwrap_or_default();
+            let block = |number| pb::ProvisionEdit { note: note.clone(), ..edit(number) };
+            (numbers.into_iter().map(block).collect(), run)
+        }
+        Callers::Unblock { numbers, run } => {
+            let unblock = |number| pb::ProvisionEdit { remove: true, ..edit(number) };
+            (numbers.into_iter().map(unblock).collect(), run)
+        }
+        Callers::List(listing) => {
+            let wanted = listing.request(String::new());
+            let mut reply = request::reply(client.list_blocked_callers(wanted).await)?;
+            listing.cut(&mut reply.callers, &mut reply.next, |row| &row.number);
+            return show(json, &reply, table);
+        }
+        Callers::Import { file, replace, run: DryRun { dry_run } } => {
+            let callers = sheet::load(&file, sheet::callers)?;
+            let import = pb::ImportBlockedCallersRequest { callers, replace, dry_run };
+            let reply = request::reply(client.import_blocked_callers(import).await)?;
+            return request::report(&reply, dry_run, json);
+        }
+        Callers::Export => {
+            let reply = request::reply(client.list_blocked_callers(request::whole()).await)?;
+            return show(json, &reply, |reply| {
+                crate::terminal::document(&sheet::of_callers(&reply.callers));
+            });
+        }
+    };
+    let change = pb::ProvisionRequest { edits, dry_run, ..Default::default() };
+    request::provision(channel, change, json).await
+}
+
+fn table(reply: &pb::ListBlockedCallersReply) {
+    let mut rows = output::table(&["number", "note"]);
+    for row in &reply.callers {
+        rows.add_row([&row.number, output::or_dash(&row.note)]);
+    }
+    rows.print();
+    println!();
+    println!("{} of {} blocked callers", reply.callers.len(), reply.total);
+}

@@ -1,0 +1,95 @@
+//! The requests that all provisioning commands share, and the report of a change.
+
+use clap::Args;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
+
+use crate::Failure;
+use crate::run::{Done, show};
+
+/// The most rows that a node puts on one page.
+const PAGE: u32 = 10_000;
+
+pub(super) fn client(channel: Channel) -> ProvisioningClient<Channel> {
+    client!(ProvisioningClient, channel)
+}
+
+/// The message of a response, or the cause of a refusal.
+pub(super) fn reply<T>(response: Result<Response<T>, Status>) -> Result<T, Failure> {
+    response.map(Response::into_inner).map_err(|status| match status.code() {
+        Code::Unimplemented => {
+            Failure::Refused("the node runs a release without provisioning: update it".to_owned())
+        }
+        _ => status.into(),
+    })
+}
+
+#[derive(Args)]
+pub(crate) struct DryRun {
+    /// Only check, and say what would change.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+/// The options of a list.
+#[derive(Args)]
+pub(crate) struct Listing {
+    /// Only rows that contain this.
+    #[arg(default_value = "", hide_default_value = true)]
+    filter: String,
+    /// Maximum number of rows; 0 for all.
+    #[arg(long, default_value_t = 1_000)]
+    limit: u32,
+    /// Begin after this number.
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "NUMBER")]
+    after: String,
+}
+
+impl Listing {
+    pub(super) fn request(&self, to: String) -> pb::ListRowsRequest {
+        let limit = if (1..=PAGE).contains(&self.limit) { self.limit } else { whole().limit };
+        let (filter, after) = (self.filter.clone(), self.after.clone());
+        pb::ListRowsRequest { number: String::new(), filter, to, after, limit }
+    }
+
+    /// Cuts a reply down to the limit, and says so if rows follow.
+    pub(super) fn cut<T>(&self, rows: &mut Vec<T>, next: &mut String, number: fn(&T) -> &str) {
+        let limit = crate::lists::rows(self.limit);
+        if rows.len() > limit {
+            rows.truncate(limit);
+            rows.last().map(number).unwrap_or_default().clone_into(next);
+        }
+        if !next.is_empty() {
+            eprintln!("sbcctl: the list goes on with --after '{next}'; --limit 0 shows all");
+        }
+    }
+}
+
+/// The request for all rows of a table.
+pub(super) fn whole() -> pb::ListRowsRequest {
+    pb::ListRowsRequest { limit: sbc_proto::WHOLE_TABLE, ..Default::default() }
+}
+
+/// Makes the edits as one change.
+pub(super) async fn provision(channel: Channel, request: pb::ProvisionRequest, json: bool) -> Done {
+    let dry_run = request.dry_run;
+    report(&reply(client(channel).provision(request).await)?, dry_run, json)
+}
+
+pub(super) fn report(reply: &pb::ProvisionReply, dry_run: bool, json: bool) -> Done {
+    reply.notes.iter().for_each(|note| eprintln!("sbcctl: {note}"));
+    show(json, reply, |reply| {
+        let counts = [
+            (reply.added, "added"),
+            (reply.changed, "changed"),
+            (reply.removed, "removed"),
+            (reply.unchanged, "unchanged"),
+        ];
+        let counts = counts.iter().filter(|(count, _)| *count > 0);
+        let words: Vec<String> = counts.map(|(count, word)| format!("{count} {word}")).collect();
+        let words = if words.is_empty() { "nothing to do".to_owned() } else { words.join(", ") };
+        println!("{words}{}", if dry_run { " (dry run: nothing is written)" } else { "" });
+    })
+}
