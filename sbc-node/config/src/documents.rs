@@ -49,3 +49,6 @@ pub fn load_in(
 ) -> Result<Config, Vec<Problem>> {
     convert::convert(node_text, Some(version), surroundings)
 }
+
+#[cfg(test)]
+mod tests;

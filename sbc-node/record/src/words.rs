@@ -71,6 +71,7 @@ words! {
         TrunkDisabled = "trunk-disabled",
         NoRoute = "no-route",
         Blocked = "blocked",
+        BlockedCaller = "blocked-caller",
         NoTrunk = "no-trunk",
         MaxCalls = "max-calls",
         MaxCps = "max-cps",

@@ -108,6 +108,7 @@ fn admission(cdr: &Cdr) -> Fate {
             RejectCause::UnknownSource
             | RejectCause::TrunkDisabled
             | RejectCause::Blocked
+            | RejectCause::BlockedCaller
             | RejectCause::WrongPassword
             | RejectCause::Access
             | RejectCause::RateLimit

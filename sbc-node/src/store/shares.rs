@@ -21,6 +21,9 @@ use super::cluster::lookup;
 
 /// The interval at which use and shares are compared.
 const TICK: Duration = Duration::from_millis(50);
+/// The number of idle trunks that are looked at in one tick. Thousands of them would otherwise
+/// propose shares at once whenever a node comes or goes, and calls would wait behind them.
+const IDLE_PER_TICK: usize = 64;
 /// The time that a share may take to be committed.
 const WITHIN: Duration = Duration::from_secs(2);
 /// The number of ticks over which the rate of new calls is averaged.
@@ -167,6 +170,12 @@ impl Limits {
         }
     }
 
+    /// Whether no call has come lately and no proposal is open, so that the shares can wait.
+    fn is_idle(&self, used: Use) -> bool {
+        let is_settled = self.calls.cap.is_none() && self.rate.cap.is_none();
+        is_settled && used.calls == 0 && used.attempts == self.attempts && self.mcps < 1.0
+    }
+
     /// Adjusts the shares of both limits; returns the shares to use now.
     fn tick(&mut self, shares: &Shares, limits: CallLimits, used: Use) -> Share {
         let attempts = used.attempts.saturating_sub(self.attempts);
@@ -189,20 +198,26 @@ impl Shares {
         let mut trunks: HashMap<Arc<str>, Limits> = HashMap::new();
         let mut groups: HashMap<Arc<str>, Limits> = HashMap::new();
         let mut prefixes: HashMap<Arc<str>, Limits> = HashMap::new();
+        // The place among the limited trunks from which idle ones are looked at.
+        let mut turn = 0;
         loop {
             tick.tick().await;
             self.divide_rates();
             let Some(table) = self.routing.load_full() else { continue };
             trunks.retain(|name, _| table.trunk_by_name(name).is_some());
-            for trunk in table.trunks() {
-                let limits = trunk.config.limits;
-                if limits.max_calls.is_none() && limits.max_cps.is_none() {
-                    continue;
+            let limited = table.trunks().filter(|t| t.config.limits != CallLimits::default());
+            let due = turn..turn + IDLE_PER_TICK;
+            turn = 0;
+            for (place, trunk) in limited.enumerate() {
+                if place == due.end {
+                    turn = place;
                 }
                 let (name, used) = (trunk.name(), trunk.used());
                 let held = trunks.entry(Arc::clone(name));
                 let held = held.or_insert_with(|| Limits::new("", name, used));
-                trunk.set_share(held.tick(&self, limits, used));
+                if due.contains(&place) || !held.is_idle(used) {
+                    trunk.set_share(held.tick(&self, trunk.config.limits, used));
+                }
             }
             let of_groups: Vec<NamedLimit> = table.group_limits().collect();
             self.look(&mut groups, "group ", of_groups.iter());

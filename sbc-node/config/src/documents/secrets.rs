@@ -128,7 +128,7 @@ fn walk(place: String, value: &Spanned<DeValue<'_>>, shown: &DeValue<'_>, found:
     }
 }
 
-/// What tells the items of a list apart: the name, or else all that is not secret. Items that look
+/// The identity of each item of a list: its name, or else all that is not secret. Items that look
 /// alike are counted, so that removing one of them gives its secret to no other.
 fn identities(list: &str, shown: &[Spanned<DeValue<'_>>]) -> Vec<String> {
     let look = |item: &DeValue<'_>| match text_at(item, "name") {

@@ -44,3 +44,24 @@ fn thousands_of_customers_are_checked_and_compared() {
     assert!(new.new_mistakes(&old).is_empty());
     assert_eq!(diff::diff(&old, &new).len(), CUSTOMERS);
 }
+
+#[test]
+fn a_change_of_a_class_is_one_difference_however_many_trunks_it_has() {
+    let provisioned = (0..CUSTOMERS).fold(String::new(), |mut text, n| {
+        let peer = format!("10.0.{}.{}", n / 256, n % 256);
+        write!(text, "[[trunk]]\nname = \"t{n}\"\nclass = \"c\"\npeers = \"{peer}\"\n").unwrap();
+        text
+    });
+    let [old, new] = [1, 2].map(|max_calls| {
+        let document = format!(
+            "[[class]]\nname = \"c\"\ninterface = \"inside\"\nmax-calls = {max_calls}\n\
+             translate-in = {{ match = '^0(\\d+)$', replace = \"+49$1\" }}\n\
+             [[route]]\nsource = \"c\"\nnumbers = true\n"
+        );
+        let files = &std::collections::BTreeMap::new();
+        let version = documents::Version { document: &document, provisioned: &provisioned, files };
+        documents::load(MINIMAL, Path::new("/"), &version, &[]).unwrap()
+    });
+    assert_eq!(new.routing.trunks[CUSTOMERS - 1].limits.max_calls, Some(2));
+    assert_eq!(diff::diff(&old, &new).len(), 1);
+}

@@ -284,8 +284,10 @@ pub enum RejectCause {
     TrunkDisabled,
     /// No route fits the call.
     NoRoute,
-    /// A route refuses the number on purpose, or the caller is a blocked one.
+    /// A route refuses the number on purpose.
     Blocked,
+    /// The caller's number is among the blocked callers.
+    BlockedCaller,
     /// Every trunk of the target is down, disabled or full.
     NoTrunk,
     /// A limit of calls at the same time is reached.
@@ -311,11 +313,12 @@ pub enum RejectCause {
 }
 
 impl RejectCause {
-    pub const ALL: [RejectCause; 15] = [
+    pub const ALL: [RejectCause; 16] = [
         RejectCause::UnknownSource,
         RejectCause::TrunkDisabled,
         RejectCause::NoRoute,
         RejectCause::Blocked,
+        RejectCause::BlockedCaller,
         RejectCause::NoTrunk,
         RejectCause::MaxCalls,
         RejectCause::MaxCps,
@@ -336,6 +339,7 @@ impl RejectCause {
             RejectCause::TrunkDisabled => "trunk-disabled",
             RejectCause::NoRoute => "no-route",
             RejectCause::Blocked => "blocked",
+            RejectCause::BlockedCaller => "blocked-caller",
             RejectCause::NoTrunk => "no-trunk",
             RejectCause::MaxCalls => "max-calls",
             RejectCause::MaxCps => "max-cps",
@@ -361,7 +365,8 @@ impl RejectCause {
             RejectCause::UnknownSource => "no trunk has this source",
             RejectCause::TrunkDisabled => "the caller's trunk is disabled",
             RejectCause::NoRoute => "no route fits the call",
-            RejectCause::Blocked => "a route or the list of blocked callers blocks it",
+            RejectCause::Blocked => "a route blocks it",
+            RejectCause::BlockedCaller => "the caller is blocked",
             RejectCause::NoTrunk => "every trunk of the route is down, disabled or full",
             RejectCause::MaxCalls => "the limit of calls is reached",
             RejectCause::MaxCps => "the limit of new calls per second is reached",
@@ -541,6 +546,8 @@ impl Routing {
     }
 }
 
+#[cfg(test)]
+mod index_tests;
 #[cfg(test)]
 mod order_tests;
 #[cfg(test)]

@@ -210,6 +210,8 @@ pub struct Table {
     /// Kept across reloads.
     rows: Rows,
     sources: Sources,
+    /// The trunks that are also recognised by the Contact that we register there.
+    by_contact: Vec<TrunkId>,
     /// The addresses that the peers resolved to; kept across reloads.
     addresses: Arc<PeerAddresses>,
     /// The state of the servers that requests go to; kept across reloads.
@@ -247,6 +249,7 @@ impl Table {
             domains: HashSet::new(),
             rows: config.rows.or_else(|| previous.map(|p| p.rows.clone())).unwrap_or_default(),
             sources: Sources::default(),
+            by_contact: Vec::new(),
             addresses: previous.map_or_else(Arc::default, |p| p.addresses.clone()),
             servers: previous.map_or_else(Arc::default, |p| p.servers.clone()),
             forwardings: previous.map_or_else(Arc::default, |p| p.forwardings.clone()),
@@ -330,6 +333,9 @@ impl Table {
             }
         };
         self.trunk_names.insert(config.name.clone(), id);
+        if config.register.iter().any(|r| r.match_contact) {
+            self.by_contact.push(id);
+        }
         for source in effective_sources(&config) {
             if let Err(other) = self.sources.add(config.interface, source, id) {
                 // Two accounts with one carrier: calls for the second one are recognised by its
@@ -496,6 +502,11 @@ impl Table {
     /// All trunks, in no particular order.
     pub fn trunks(&self) -> impl Iterator<Item = &Arc<Trunk>> {
         self.trunks.iter().flatten()
+    }
+
+    /// The trunks that are also recognised by the Contact that we register there.
+    pub(crate) fn trunks_by_contact(&self) -> impl Iterator<Item = &Arc<Trunk>> {
+        self.by_contact.iter().filter_map(|id| self.trunk(*id))
     }
 
     pub fn trunk(&self, id: TrunkId) -> Option<&Arc<Trunk>> {

@@ -72,6 +72,8 @@ pub(crate) struct Redirections {
     pub(crate) left: Vec<Redirection>,
     /// Redirections followed.
     pub(crate) followed: usize,
+    /// The call has gone to the fallback of a number.
+    pub(crate) has_fallen_back: bool,
     /// The URIs that the call has been sent to, so that none is tried twice (RFC 3261 §8.1.3.4).
     pub(crate) seen: Vec<Box<str>>,
     /// The parties that diverted the call to its current target, the latest last.
@@ -150,6 +152,8 @@ pub(crate) struct Contact {
     pub(crate) from: Arc<Trunk>,
     /// The contact came from a REFER.
     pub(crate) referred: bool,
+    /// The number whose fallback the contact is. It stands for a user when rounds of a loop are counted.
+    pub(crate) fallback_of: Option<UserId>,
     pub(crate) clearance: Clearance,
     pub(crate) forwarder: Option<Forwarder>,
     /// The parties that have diverted the call, including this redirection.

@@ -1,7 +1,7 @@
 //! A new INVITE on its way to become a call.
 //!
 //! ```text
-//! received ─ rules ─ numbers ─▶ services ─▶ on_request ─▶ route ─▶ application ─▶ limits ─▶ call
+//! received ─ rules ─ numbers ─ blocked callers ─▶ services ─▶ on_request ─▶ route ─▶ application ─▶ limits ─▶ call
 //! ```
 //!
 //! Services, look-ups of the script and applications answer later. Meanwhile the candidate waits here;
@@ -9,7 +9,7 @@
 
 use super::announce::announcement;
 use super::invite::{self, Accepted, CallService, NewCall, NotYet};
-use super::{codes, pickup, users, verstat};
+use super::{blocked, codes, pickup, users, verstat};
 use crate::b2bua::calls::Calls;
 use crate::b2bua::env::{
     Candidate, Cx, InboundRequest, PendingAdmission, PickupStage, Refuse, Waiter, new_call_id,
@@ -69,6 +69,12 @@ impl Candidate {
             has_waited: false,
             pickup: None,
         });
+        if let Err(refuse) = blocked::check(cx, &candidate)
+            && !emergency
+            && !is_emergency(cx, &candidate.sender.trunk, &candidate.request.message)
+        {
+            return candidate.refuse_audibly(cx, refuse, calls.len());
+        }
         if let Some(query) = pickup::query(cx, calls, &candidate) {
             return pickup::begin(cx, calls, candidate, query);
         }

@@ -2,8 +2,8 @@
 //!
 //! | type | job | files |
 //! |---|---|---|
-//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `invite.rs`, `codes.rs`, `pickup.rs` |
-//! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `clearance.rs`, `script.rs` |
+//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `invite.rs`, `codes.rs`, `pickup.rs` |
+//! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `fallback.rs`, `clearance.rs`, `script.rs` |
 //! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs` |
 //! | `Responder` | responses for the caller | `progress.rs`, `answered.rs` |
 //!
@@ -13,12 +13,14 @@
 mod announce;
 pub(crate) mod answered;
 pub(crate) mod attempt;
+mod blocked;
 pub(crate) mod candidate;
 pub(crate) mod clearance;
 pub(crate) mod codes;
 pub(crate) mod dial;
 mod end;
 pub(crate) mod failure;
+mod fallback;
 pub(crate) mod forward;
 pub(crate) mod invite;
 mod loops;

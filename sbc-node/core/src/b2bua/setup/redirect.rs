@@ -54,6 +54,7 @@ impl Redirections {
             uri,
             from: by.trunk.clone(),
             referred: true,
+            fallback_of: None,
             clearance: Clearance::New,
             forwarder: Some(by),
             diverted: SmallVec::new(),
@@ -203,7 +204,15 @@ impl Search {
             let from = trunk.clone();
             let forwarder = forwarder.clone();
             let clearance = Clearance::New;
-            let contact = Contact { uri, from, referred: false, clearance, forwarder, diverted };
+            let contact = Contact {
+                uri,
+                from,
+                referred: false,
+                fallback_of: None,
+                clearance,
+                forwarder,
+                diverted,
+            };
             contacts.push(Redirection::Contact(Box::new(contact)));
         }
         if contacts.is_empty() {
@@ -243,6 +252,7 @@ impl Search {
             uri: uri.into(),
             from: by.trunk.clone(),
             referred: false,
+            fallback_of: None,
             clearance: Clearance::New,
             forwarder: Some(Forwarder::new(config, by.trunk.clone(), Some(by.user.clone()))),
             diverted,
@@ -252,7 +262,7 @@ impl Search {
     }
 
     /// Tries these contacts next, the best first, and then what is left of the plan.
-    fn try_first(&mut self, facts: &Facts, contacts: Vec<Redirection>) {
+    pub(super) fn try_first(&mut self, facts: &Facts, contacts: Vec<Redirection>) {
         self.redirections.followed += 1;
         if self.next_hop < self.plan.targets.len() {
             let invite = self.invite.clone();
@@ -319,7 +329,8 @@ impl Search {
     ) -> Result<(), Refuse> {
         let Cleared { by, invite, plan, controlled_route } = cleared;
         let forwarder = contact.forwarder.as_ref().and_then(|by| by.user.as_ref());
-        if let Some(user) = forwarder.filter(|_| !contact.referred) {
+        if let Some(user) = contact.fallback_of.as_ref().or(forwarder).filter(|_| !contact.referred)
+        {
             // A call that goes on to its next contact counts once.
             self.redirections.forwarding = None;
             self.redirections.forwarding = loops::count(cx, user, &invite, &plan)?;
@@ -328,6 +339,8 @@ impl Search {
         let permit = invite::caller(cx, forwarder.map(UserId::aor), &plan)?;
         let user = match forwarder {
             Some(user) => Some(user.aor().to_ascii_lowercase().into()),
+            // The trunk that has the number pays for its fallback.
+            None if contact.fallback_of.is_some() => None,
             None => self.redirections.replace_fraud_entry(cx, account),
         };
         let fraud_entry = invite::check_fraud(cx, user.as_deref(), by.trunk(), &plan)?;

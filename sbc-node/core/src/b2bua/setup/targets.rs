@@ -64,6 +64,11 @@ impl<'a> Dialer<'a> {
             let search = &mut self.setup.search;
             let attempts_max = cx.env.config.calls.max_attempts;
             let is_last = search.targets >= attempts_max + search.redirections.extra_targets();
+            let is_over =
+                begun.is_empty() && (is_last || search.next_hop >= search.plan.targets.len());
+            if is_over && search.fall_back(cx, self.account.facts) {
+                return self.try_redirection(cx);
+            }
             match (begun.is_empty(), search.plan.targets.get(search.next_hop)) {
                 (true, _) if is_last => return self.give_up(cx),
                 (true, None) => return self.try_redirection(cx),

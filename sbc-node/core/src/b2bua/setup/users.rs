@@ -133,7 +133,7 @@ fn by_contact(cx: &mut Cx<'_>, incoming: &Incoming<'_>) -> Option<Arc<Trunk>> {
     let said = uri.params().get("line")?;
     let table = cx.env.routing.table().clone();
     let hints = *cx.ids().hints();
-    let trunk = table.trunks().find(|trunk| {
+    let trunk = table.trunks_by_contact().find(|trunk| {
         trunk.config.interface == incoming.flow.interface
             && trunk
                 .config

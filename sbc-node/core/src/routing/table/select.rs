@@ -179,7 +179,7 @@ impl Table {
         };
         let found = blocked.find(user).or_else(|| translated(Field::From));
         let Some(number) = found.or_else(|| translated(Field::Pai)) else { return Ok(()) };
-        let about = Grounds::of_note(format!("blocked caller {number}"));
-        Err(Reject { about, ..Reject::new(403, "Forbidden", RejectCause::Blocked) })
+        let about = Grounds::of_note(format!("number {number}"));
+        Err(Reject { about, ..Reject::new(403, "Forbidden", RejectCause::BlockedCaller) })
     }
 }

@@ -38,6 +38,7 @@ mod media_security;
 mod moves;
 mod moving_legs;
 mod negotiation;
+mod number_table;
 mod numbers;
 mod offers;
 mod operator;

@@ -45,6 +45,10 @@ fn explain(record: &CallRecord, refusal: &Refusal) -> Option<(String, String)> {
             format!("A route or prefix forbids calls to {number}{detail}."),
             "This is on purpose. To allow the number, put a route for it before that one.".to_owned(),
         ),
+        Refusal::BlockedCaller => (
+            format!("The caller {caller} is blocked{detail}."),
+            "This is on purpose. To allow its calls, remove it from the blocked callers.".to_owned(),
+        ),
         Refusal::NoTrunk => (
             format!("No trunk of the route could take the call{detail}."),
             "`sbcctl trunks list` shows whether they are still down or disabled, and why.".to_owned(),
