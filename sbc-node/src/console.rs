@@ -35,9 +35,7 @@ pub(crate) fn start(
     runtime: &Runtime,
 ) -> anyhow::Result<()> {
     let tls = match &config.tls {
-        Some((chain, key)) => {
-            Some(tls::web_server(context.open_certificate("console", chain, key)?)?)
-        }
+        Some(source) => Some(tls::web_server(context.open_certificate("console", source)?)?),
         None => None,
     };
     let settings = Settings {

@@ -1,1 +1,36 @@
 //! Certificates by ACME (RFC 8555): when to order, the steps of an order, and its challenges.
+//!
+//! ```text
+//! config                 the settings
+//! fault, record          why a step has failed; the stored state of one certificate
+//! schedule, order        when to order, and the steps of an order: no I/O
+//! keys, authority, dns   carry out the steps
+//! store, directory       the records, in the cluster's log or in files
+//! port                   answers HTTP challenges
+//! leader                 takes one step after another, on the node that leads
+//! keeper                 presents the stored certificates, on every node
+//! ```
+
+mod authority;
+mod config;
+mod directory;
+mod dns;
+mod fault;
+mod keeper;
+mod keys;
+mod leader;
+mod order;
+mod port;
+mod record;
+mod schedule;
+mod store;
+#[cfg(test)]
+mod tests;
+
+pub use config::{
+    AccountBinding, AcmeConfig, CERTIFICATES_MAX, CertificateConfig, ChallengeKind, DOMAINS_MAX,
+    DnsConfig, KeyType, TsigAlgorithm, UpdateConfig, check_directory, decode_key, is_host_name,
+};
+pub use dns::{DnsRecord, Name, RecordType, Resolver};
+pub use keeper::{CertificateStatus, Event, Host, Keeper, RenewError};
+pub use store::{PREFIX, Store};

@@ -4,11 +4,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use sbc_core::routing::Secret;
+use sbc_files::certificate::CertificateSource;
 use serde::Deserialize;
 use toml::Spanned;
 
-use super::control;
+use super::control::WebServer;
 use super::convert::Context;
+use super::raw;
 use super::secret::{SecretText, UrlText};
 
 /// `[console]`
@@ -19,12 +21,14 @@ use super::secret::{SecretText, UrlText};
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Console {
     /// `"ADDR:PORT"`. Any address but that of the machine itself (`127.0.0.1`, `::1`) needs
-    /// `certificate` and `key`.
+    /// `certificate` and `key`, or `certificate-name`.
     listen: Spanned<SocketAddr>,
     /// PEM file with the certificate and its chain.
     certificate: Option<Spanned<PathBuf>>,
     /// PEM file with its private key.
     key: Option<Spanned<PathBuf>>,
+    /// The name of a `[[certificate]]`, in place of `certificate` and `key`.
+    certificate_name: Option<Spanned<String>>,
     /// The URL of the console behind a proxy, such as `"https://sbc.example.net"` or
     /// `"https://example.net/sbc"`. Default: the `Host` of each request.
     url: Option<Spanned<UrlText>>,
@@ -73,8 +77,8 @@ struct Oidc {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsoleConfig {
     pub listen: SocketAddr,
-    /// Certificate and key; `None` for HTTP on a loopback address.
-    pub tls: Option<(PathBuf, PathBuf)>,
+    /// `None` for HTTP on a loopback address.
+    pub tls: Option<CertificateSource>,
     /// Scheme, host, port and path, without a slash at the end.
     pub url: Option<String>,
     pub accounts: Option<PathBuf>,
@@ -99,14 +103,25 @@ pub struct OidcConfig {
     pub recordings: Vec<String>,
 }
 
-pub(super) fn convert(cx: &mut Context<'_>, section: &Spanned<Console>) -> ConsoleConfig {
+pub(super) fn convert(
+    cx: &mut Context<'_>,
+    file: &raw::File,
+    section: &Spanned<Console>,
+) -> ConsoleConfig {
     let raw = section.get_ref();
     if raw.accounts.is_none() && raw.oidc.is_none() {
         cx.dependent(section.span(), "nobody can log in: set accounts, or add [console.oidc]");
     }
+    let server = WebServer {
+        what: "a console",
+        listen: &raw.listen,
+        certificate: raw.certificate.as_ref(),
+        key: raw.key.as_ref(),
+        name: raw.certificate_name.as_ref(),
+    };
     ConsoleConfig {
         listen: *raw.listen.get_ref(),
-        tls: control::tls(cx, "a console", &raw.listen, raw.certificate.as_ref(), raw.key.as_ref()),
+        tls: server.tls(cx, file),
         url: raw.url.as_ref().map(|url| public_url(cx, url)),
         accounts: raw.accounts.as_ref().map(|file| cx.path(file)),
         oidc: raw.oidc.as_ref().map(|raw| oidc(cx, raw)),

@@ -7,6 +7,7 @@
 //! Every problem of a file is reported together, with its line. A component is given only its own
 //! part of [`Config`], in its own types. Applying a configuration never happens here.
 
+mod acme;
 mod audio;
 mod captures;
 mod class;
@@ -138,6 +139,8 @@ pub struct Config {
     pub trace: Option<sbc_edge::telemetry::spans::TraceConfig>,
     pub hep: Option<sbc_edge::telemetry::hep::HepConfig>,
     pub admin: AdminConfig,
+    /// The certificates that are ordered, and their authority.
+    pub acme: Option<Arc<sbc_acme::AcmeConfig>>,
     /// The HTTP API for applications, if there is one.
     pub control: Option<ControlConfig>,
     /// The web console, if the node serves it.

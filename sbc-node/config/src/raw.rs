@@ -28,6 +28,8 @@ use super::value::{Advertise, Listen, Net, PeerText, Ports, Span, SpanOrOff};
 pub(super) struct File {
     pub(super) node: Node,
     pub(super) interface: Vec<Spanned<Interface>>,
+    pub(super) acme: Option<Spanned<super::acme::Acme>>,
+    pub(super) certificate: Vec<Spanned<super::acme::OrderedCertificate>>,
     pub(super) media: Media,
     pub(super) recording: super::recording::Recording,
     pub(super) sip: Sip,

@@ -50,8 +50,8 @@ pub(super) struct Trunk {
     /// forbids and some carriers do. Default: `false`.
     #[serde(default)]
     pub(super) tls_wildcards: bool,
-    /// `{ chain = "FILE", key = "FILE" }`, shown to its peers when they ask the SBC for a
-    /// certificate, or `"none"` to show them none. Trunks with the same peers share it.
+    /// `{ chain = "FILE", key = "FILE" }` or `{ name = "NAME" }`, shown to its peers when they ask
+    /// the SBC for a certificate; or `"none"` to show them none. Trunks with the same peers share it.
     /// Default: the interface's first.
     pub(super) tls_certificate: Option<Spanned<super::secure::CertificateOrNone>>,
     /// `sbcctl trunks enable` and `disable` change it at run time. A reload changes it only if this

@@ -2,12 +2,14 @@
 //! `proxy-protocol`, and `tls-names` of trunks.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
 use sbc_core::cidr::Cidr;
 use sbc_core::net::{InterfaceId, Transport};
+use sbc_files::certificate::CertificateSource;
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, Deserializer, MapAccess, Visitor};
@@ -15,8 +17,8 @@ use toml::Spanned;
 
 use super::convert::Context;
 use super::interface::InterfaceParts;
-use super::raw;
 use super::value::{NONE_OR_TABLE, yes};
+use super::{acme, raw};
 use sbc_edge::transport::connection_policy::ConnectionPolicy;
 use sbc_edge::transport::revocation::Policy;
 use sbc_edge::transport::tls::{ClientAuth, ClientCertificate, Demand, Profile, ServerRule, Spec};
@@ -24,16 +26,17 @@ use sbc_edge::transport::ws::Rules;
 
 /// `[interface.tls]`
 ///
-/// See [trunks.md](trunks.md#tls). Files are PEM. A renewed certificate is in use within 5 s,
+/// See [trunks.md](trunks.md#tls) and [certificates.md](certificates.md).
+/// Files are PEM. A renewed certificate is in use within 5 s,
 /// without a reload.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Tls {
-    /// `{ chain = "FILE", key = "FILE" }`. A client gets the certificate for the name that
-    /// it asks for (SNI), or else the first one. Servers that ask for a certificate get the first
-    /// one.
+    /// `{ chain = "FILE", key = "FILE" }`, or `{ name = "NAME" }` for a `[[certificate]]`. A client
+    /// gets the certificate for the name that it asks for (SNI), or else the first one. Servers that
+    /// ask for a certificate get the first one.
     #[serde(default)]
-    certificates: Vec<Certificate>,
+    certificates: Vec<Spanned<Certificate>>,
     /// Authorities of the peers' certificates. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
     /// Files with revocation lists (CRL) of these authorities, PEM or DER, read again whenever they
@@ -60,15 +63,38 @@ pub(super) struct Tls {
     min_version: MinVersion,
 }
 
-/// A chain with its key, PEM.
+/// A chain with its key, PEM; or the name of a `[[certificate]]`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Certificate {
-    chain: Spanned<PathBuf>,
-    key: Spanned<PathBuf>,
+    chain: Option<Spanned<PathBuf>>,
+    key: Option<Spanned<PathBuf>>,
+    name: Option<Spanned<String>>,
 }
 
-/// `"none"`, or a chain with its key.
+impl Certificate {
+    /// `span` is that of the whole table.
+    fn source(
+        &self,
+        cx: &mut Context<'_>,
+        file: &raw::File,
+        span: Range<usize>,
+    ) -> Option<CertificateSource> {
+        match (&self.chain, &self.key, &self.name) {
+            (None, None, Some(name)) => Some(acme::named(cx, file, name)),
+            (Some(chain), Some(key), None) => Some(CertificateSource::Files {
+                chain: cx.path(chain.get_ref()),
+                key: cx.path(key.get_ref()),
+            }),
+            (_, _, _) => {
+                cx.dependent(span, "a certificate has chain and key, or else only name");
+                None
+            }
+        }
+    }
+}
+
+/// `"none"`, or a certificate.
 #[derive(Debug)]
 pub(super) struct CertificateOrNone(Option<Certificate>);
 
@@ -86,7 +112,9 @@ impl<'de> Deserialize<'de> for CertificateOrNone {
                 if word.eq_ignore_ascii_case("none") {
                     return Ok(CertificateOrNone(None));
                 }
-                Err(E::custom("write { chain = \"FILE\", key = \"FILE\" }, or \"none\""))
+                Err(E::custom(
+                    "write { chain = \"FILE\", key = \"FILE\" }, { name = \"NAME\" } or \"none\"",
+                ))
             }
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<CertificateOrNone, A::Error> {
@@ -170,9 +198,11 @@ fn tls(cx: &mut Context<'_>, file: &raw::File, interface: &raw::Interface) -> Op
         }
         Some(_) => {}
     }
+    let sources = raw.certificates.iter().filter_map(|c| c.get_ref().source(cx, file, c.span()));
+    let certificates = sources.collect();
     let path = |p: &Spanned<PathBuf>| cx.path(p.get_ref());
     let mut spec = Spec {
-        certificates: raw.certificates.iter().map(|c| (path(&c.chain), path(&c.key))).collect(),
+        certificates,
         ca: raw.ca.as_ref().map(path),
         revocation: Policy { files: raw.crl.iter().map(path).collect(), strict: raw.crl_strict },
         clients: raw.clients,
@@ -189,7 +219,7 @@ fn tls(cx: &mut Context<'_>, file: &raw::File, interface: &raw::Interface) -> Op
             of_trunk(cx, trunk, &mut spec);
         }
         if trunk.tls_wildcards || trunk.tls_certificate.is_some() {
-            spec.servers.push(servers(cx, trunk));
+            spec.servers.push(servers(cx, file, trunk));
         }
     }
     if let Some(list) = raw.crl.first()
@@ -205,10 +235,15 @@ fn tls(cx: &mut Context<'_>, file: &raw::File, interface: &raw::Interface) -> Op
         Ok(profile) => Some(Arc::new(profile)),
         Err(problem) => {
             let of_trunks = file.trunk.iter().filter_map(|t| t.get_ref().tls_certificate.as_ref());
-            let certificates =
-                raw.certificates.iter().chain(of_trunks.filter_map(|c| c.get_ref().0.as_ref()));
-            let paths =
-                certificates.flat_map(|c| [&c.chain, &c.key]).chain(&raw.ca).chain(&raw.crl);
+            let certificates = raw
+                .certificates
+                .iter()
+                .map(Spanned::get_ref)
+                .chain(of_trunks.filter_map(|c| c.get_ref().0.as_ref()));
+            let paths = certificates
+                .flat_map(|c| c.chain.iter().chain(&c.key))
+                .chain(&raw.ca)
+                .chain(&raw.crl);
             let at = paths.into_iter().find(|p| cx.path(p.get_ref()) == problem.path);
             cx.problem(at.map_or(span, Spanned::span), problem.to_string());
             None
@@ -256,12 +291,13 @@ fn sources(trunk: &raw::Trunk) -> Vec<Cidr> {
 /// The client certificate for the servers of a trunk, and the rules for their certificates.
 /// In-dialog requests may go to other names of the carrier, so the rule also matches the trunk's
 /// addresses.
-fn servers(cx: &Context<'_>, trunk: &raw::Trunk) -> ServerRule {
-    let certificate = match trunk.tls_certificate.as_ref().map(Spanned::get_ref) {
+fn servers(cx: &mut Context<'_>, file: &raw::File, trunk: &raw::Trunk) -> ServerRule {
+    let certificate = match &trunk.tls_certificate {
         None => ClientCertificate::OfInterface,
-        Some(CertificateOrNone(None)) => ClientCertificate::None,
-        Some(CertificateOrNone(Some(files))) => {
-            ClientCertificate::Files((cx.path(files.chain.get_ref()), cx.path(files.key.get_ref())))
+        Some(choice) => {
+            let source =
+                choice.get_ref().0.as_ref().and_then(|c| c.source(cx, file, choice.span()));
+            source.map_or(ClientCertificate::None, ClientCertificate::Own)
         }
     };
     ServerRule {

@@ -5,6 +5,7 @@ use sbc_core::routing::{RouteTarget, Strategy};
 
 use super::*;
 
+mod acme;
 mod audio;
 mod console;
 mod platforms;
@@ -599,6 +600,9 @@ fn every_key_is_documented_and_every_documented_key_exists() {
         ("[interface.media]", "[[interface]]\nname=\"i\"\nlisten=[]\n[interface.media]\n~"),
         ("[interface.tls]", "[[interface]]\nname=\"i\"\nlisten=[]\n[interface.tls]\n~"),
         ("[interface.websocket]", "[[interface]]\nname=\"i\"\nlisten=[]\n[interface.websocket]\n~"),
+        ("[acme]", "[acme]\n~"),
+        ("[acme.dns]", "[acme]\n[acme.dns]\n~"),
+        ("[[certificate]]", "[[certificate]]\n~"),
         ("[media]", "[media]\n~"),
         ("[sip]", "[sip]\n~"),
         ("[calls]", "[calls]\n~"),

@@ -1,11 +1,13 @@
-//! A certificate that the node presents. It follows its files, so a renewal needs no reload.
+//! A certificate that the node presents. It follows its files, or the orders of the node, so a
+//! renewal needs no reload.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use arc_swap::ArcSwap;
+use arc_swap::ArcSwapOption;
 use data_encoding::HEXLOWER;
 use ring::digest::{SHA256, digest};
 use rustls::client::ResolvesClientCert;
@@ -67,6 +69,14 @@ impl Details {
         })
     }
 
+    /// Describes a chain that belongs to a key. Both are PEM.
+    ///
+    /// # Errors
+    /// The reason why they cannot be presented.
+    pub fn of_pair(chain: &str, key: &str) -> Result<Details, String> {
+        Ok(Pair::of_texts(chain, key)?.details)
+    }
+
     pub fn lifetime_s(&self) -> u64 {
         self.not_after_s.saturating_sub(self.not_before_s)
     }
@@ -94,6 +104,10 @@ impl Files {
         Ok(Files { chain: read_pem(chain)?, key: read_pem(key)? })
     }
 
+    fn of_texts(chain: &str, key: &str) -> Files {
+        Files { chain: chain.into(), key: key.into() }
+    }
+
     /// Identifies the content. Modification times would miss a file that is copied with its time,
     /// or written twice within one tick of the clock.
     fn version(&self) -> Vec<u8> {
@@ -115,6 +129,11 @@ struct Pair {
 }
 
 impl Pair {
+    fn of_texts(chain: &str, key: &str) -> Result<Pair, String> {
+        let pair = Pair::parse(&Files::of_texts(chain, key), Path::new("the chain"), Path::new(""));
+        pair.map_err(|error| error.reason)
+    }
+
     fn parse(files: &Files, chain_path: &Path, key_path: &Path) -> Result<Pair, FileError> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&files.chain).collect();
         let chain = chain.map_err(|error| FileError::new(chain_path, error))?;
@@ -133,24 +152,68 @@ impl Pair {
     }
 }
 
+/// The origin of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum CertificateSource {
+    /// PEM files.
+    Files { chain: PathBuf, key: PathBuf },
+    /// The name of a `[[certificate]]`, which the node orders.
+    Named(Box<str>),
+}
+
+impl CertificateSource {
+    /// The file of the chain.
+    pub fn file(&self) -> Option<&Path> {
+        match self {
+            CertificateSource::Files { chain, .. } => Some(chain),
+            CertificateSource::Named(_) => None,
+        }
+    }
+}
+
+/// The file of the chain, or the name.
+impl fmt::Display for CertificateSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            CertificateSource::Files { chain, .. } => chain.display().fmt(f),
+            CertificateSource::Named(name) => f.write_str(name),
+        }
+    }
+}
+
+/// The named certificates that a configuration or a listener holds. Each load of a configuration
+/// finds them here, so a reload leaves no moment without a certificate.
+static NAMED: Mutex<BTreeMap<Box<str>, Weak<OwnCertificate>>> = Mutex::new(BTreeMap::new());
+
 /// A certificate chain with its private key, for TLS servers and clients.
 ///
-/// Handshakes use the pair that is in use when they begin. [`OwnCertificate::refresh`] replaces
-/// chain and key together.
+/// Handshakes use the pair that is in use when they begin. [`OwnCertificate::refresh`] and
+/// [`OwnCertificate::install`] replace chain and key together.
 pub struct OwnCertificate {
-    chain: PathBuf,
-    key: PathBuf,
-    in_use: ArcSwap<Pair>,
+    source: CertificateSource,
+    /// Empty until the first order of a named certificate has succeeded.
+    in_use: ArcSwapOption<Pair>,
     problem: Mutex<Option<String>>,
 }
 
 impl fmt::Debug for OwnCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OwnCertificate").field("chain", &self.chain).finish_non_exhaustive()
+        f.debug_struct("OwnCertificate").field("source", &self.source).finish_non_exhaustive()
     }
 }
 
 impl OwnCertificate {
+    /// Opens files, or finds a named certificate.
+    ///
+    /// # Errors
+    /// Those of [`OwnCertificate::open`].
+    pub fn of(source: &CertificateSource) -> Result<Arc<OwnCertificate>, FileError> {
+        match source {
+            CertificateSource::Files { chain, key } => OwnCertificate::open(chain, key),
+            CertificateSource::Named(name) => Ok(OwnCertificate::named(name)),
+        }
+    }
+
     /// Reads both files. The dates are not checked: a node starts with an expired certificate,
     /// and raises an alarm.
     ///
@@ -159,26 +222,56 @@ impl OwnCertificate {
     pub fn open(chain: &Path, key: &Path) -> Result<Arc<OwnCertificate>, FileError> {
         let pair = Pair::parse(&Files::read(chain, key)?, chain, key)?;
         Ok(Arc::new(OwnCertificate {
-            chain: chain.to_owned(),
-            key: key.to_owned(),
-            in_use: ArcSwap::from_pointee(pair),
+            source: CertificateSource::Files { chain: chain.to_owned(), key: key.to_owned() },
+            in_use: ArcSwapOption::from_pointee(pair),
             problem: Mutex::default(),
         }))
     }
 
-    /// The file of the chain.
-    pub fn file(&self) -> &Path {
-        &self.chain
+    /// The one certificate of this name in the process.
+    pub fn named(name: &str) -> Arc<OwnCertificate> {
+        let mut all = NAMED.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = all.get(name).and_then(Weak::upgrade) {
+            return known;
+        }
+        all.retain(|_, other| other.strong_count() > 0);
+        let certificate = Arc::new(OwnCertificate {
+            source: CertificateSource::Named(name.into()),
+            in_use: ArcSwapOption::empty(),
+            problem: Mutex::default(),
+        });
+        all.insert(name.into(), Arc::downgrade(&certificate));
+        certificate
+    }
+
+    pub fn source(&self) -> &CertificateSource {
+        &self.source
     }
 
     /// The chain and key for a handshake.
-    pub fn in_use(&self) -> Arc<CertifiedKey> {
-        Arc::clone(&self.in_use.load().key)
+    pub fn in_use(&self) -> Option<Arc<CertifiedKey>> {
+        self.in_use.load().as_ref().map(|pair| Arc::clone(&pair.key))
     }
 
     /// Describes the certificate in use, which may be older than its file.
-    pub fn details(&self) -> Details {
-        self.in_use.load().details.clone()
+    pub fn details(&self) -> Option<Details> {
+        self.in_use.load().as_ref().map(|pair| pair.details.clone())
+    }
+
+    /// Uses a chain and its key, both PEM, whatever their dates. Returns whether they are new.
+    ///
+    /// # Errors
+    /// The reason why they cannot be presented. The pair in use stays.
+    pub fn install(&self, chain: &str, key: &str) -> Result<bool, String> {
+        if self.has(&Files::of_texts(chain, key)) {
+            return Ok(false);
+        }
+        self.in_use.store(Some(Arc::new(Pair::of_texts(chain, key)?)));
+        Ok(true)
+    }
+
+    fn has(&self, files: &Files) -> bool {
+        self.in_use.load().as_ref().is_some_and(|pair| pair.version == files.version())
     }
 
     /// The reason why the last refresh did not use the changed files.
@@ -192,24 +285,25 @@ impl OwnCertificate {
         let renewal = self.renewal(now_s);
         *self.lock_problem() = renewal.as_ref().err().map(FileError::to_string);
         let Ok(Some(pair)) = renewal else { return false };
-        self.in_use.store(Arc::new(pair));
+        self.in_use.store(Some(Arc::new(pair)));
         true
     }
 
     fn renewal(&self, now_s: u64) -> Result<Option<Pair>, FileError> {
-        let files = Files::read(&self.chain, &self.key)?;
-        if files.version() == self.in_use.load().version {
+        let CertificateSource::Files { chain, key } = &self.source else { return Ok(None) };
+        let files = Files::read(chain, key)?;
+        if self.has(&files) {
             return Ok(None);
         }
-        let pair = Pair::parse(&files, &self.chain, &self.key)?;
+        let pair = Pair::parse(&files, chain, key)?;
         let Details { not_before_s, not_after_s, .. } = pair.details;
         if now_s < not_before_s {
             let begin = Utc(not_before_s.saturating_mul(1_000));
-            return Err(FileError::new(&self.chain, format!("not valid before {begin}")));
+            return Err(FileError::new(chain, format!("not valid before {begin}")));
         }
         if now_s > not_after_s {
             let end = Utc(not_after_s.saturating_mul(1_000));
-            return Err(FileError::new(&self.chain, format!("expired at {end}")));
+            return Err(FileError::new(chain, format!("expired at {end}")));
         }
         Ok(Some(pair))
     }
@@ -221,13 +315,13 @@ impl OwnCertificate {
 
 impl ResolvesServerCert for OwnCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.in_use())
+        self.in_use()
     }
 }
 
 impl ResolvesClientCert for OwnCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(self.in_use())
+        self.in_use()
     }
 
     fn has_certs(&self) -> bool {
@@ -276,11 +370,11 @@ mod tests {
             write(dir.path(), chain, key);
             assert!(!certificate.refresh(NOW_S), "{} and {} bytes", chain.len(), key.len());
             assert!(certificate.problem().is_some());
-            assert_eq!(certificate.details().names, ["old.example"]);
+            assert_eq!(certificate.details().unwrap().names, ["old.example"]);
         }
         write(dir.path(), &chain, &key);
         assert!(certificate.refresh(NOW_S));
-        assert_eq!(certificate.details().names, ["new.example"]);
+        assert_eq!(certificate.details().unwrap().names, ["new.example"]);
         assert_eq!(certificate.problem(), None);
         assert!(!certificate.refresh(NOW_S), "nothing has changed since");
     }
@@ -299,9 +393,23 @@ mod tests {
             assert!(!certificate.refresh(NOW_S));
             let problem = certificate.problem().unwrap();
             assert!(problem.contains(cause), "{problem}");
-            assert_eq!(certificate.details().names, ["old.example"]);
+            assert_eq!(certificate.details().unwrap().names, ["old.example"]);
         }
         assert!(certificate.refresh(NOW_S + 400 * 86_400), "the last one has become valid");
+    }
+
+    #[test]
+    fn a_named_certificate_is_shared_while_anybody_holds_it() {
+        let first = OwnCertificate::named("shared");
+        assert!(first.in_use().is_none() && !first.refresh(NOW_S));
+        let (chain, key) = issue("a.example", 2020, 2021);
+        assert_eq!(first.install(&chain, &key), Ok(true));
+        assert_eq!(first.install(&chain, &key), Ok(false));
+        let mismatch = first.install(&issue("b.example", 2029, 2032).0, &key);
+        assert_eq!(mismatch.unwrap_err(), "the key does not match the chain");
+        assert_eq!(OwnCertificate::named("shared").details().unwrap().names, ["a.example"]);
+        drop(first);
+        assert_eq!(OwnCertificate::named("shared").details(), None);
     }
 
     /// Kubernetes and certbot replace a symbolic link, not the file.
@@ -320,6 +428,6 @@ mod tests {
         assert!(!certificate.refresh(NOW_S), "the files are missing for a moment");
         std::os::unix::fs::symlink(&new, &live).unwrap();
         assert!(certificate.refresh(NOW_S));
-        assert_eq!(certificate.details().names, ["192.0.2.1"]);
+        assert_eq!(certificate.details().unwrap().names, ["192.0.2.1"]);
     }
 }

@@ -47,6 +47,8 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Cdrs", ADMINISTER, &["export"]),
     ("Cdrs", Needs::Node, &["list_files", "read_file"]),
     ("Certificates", VIEW, &["list"]),
+    ("Certificates", ADMINISTER, &["renew"]),
+    ("Certificates", Needs::Node, &["check_challenges"]),
     ("Cluster", VIEW, &["status"]),
     ("Cluster", OPERATE, &["drain", "move_addresses"]),
     ("Cluster", ADMINISTER, &["create_token", "remove", "transfer_leader", "snapshot"]),

@@ -1,9 +1,11 @@
-//! `Certificates`: the certificates that each node of the cluster presents.
+//! `Certificates`: the certificates that each node of the cluster presents, and their renewal.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use sbc_acme::RenewError;
+use sbc_files::certificate::{CertificateSource, OwnCertificate};
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::certificates_client::CertificatesClient;
 use sbc_proto::admin::v1::certificates_server::Certificates;
@@ -19,6 +21,8 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 service! {
     Certificates {
         fn list(pb::ListCertificatesRequest) -> pb::ListCertificatesReply;
+        fn renew(pb::RenewCertificateRequest) -> pb::RenewCertificateReply;
+        fn check_challenges(pb::CheckChallengesRequest) -> pb::CheckChallengesReply;
     }
 }
 
@@ -39,8 +43,34 @@ async fn list(
             Err(reason) => reply.unanswered.push(format!("{} {reason}", member.name)),
         }
     }
-    reply.certificates.sort_by(|a, b| (&a.node, &a.file).cmp(&(&b.node, &b.file)));
+    reply
+        .certificates
+        .sort_by(|a, b| (&a.node, &a.file, &a.name).cmp(&(&b.node, &b.file, &b.name)));
     Ok(reply)
+}
+
+async fn renew(
+    context: Arc<Context>,
+    request: pb::RenewCertificateRequest,
+) -> Result<pb::RenewCertificateReply, Status> {
+    let requested = match context.acme_config() {
+        Some(config) => context.acme.renew(&config, &request.name).await,
+        None => Err(RenewError::Unknown),
+    };
+    match requested {
+        Ok(()) => Ok(pb::RenewCertificateReply {}),
+        Err(error @ RenewError::Unknown) => Err(Status::not_found(error.to_string())),
+        Err(RenewError::NotStored(reason)) => Err(Status::unavailable(reason)),
+    }
+}
+
+async fn check_challenges(
+    context: Arc<Context>,
+    request: pb::CheckChallengesRequest,
+) -> Result<pb::CheckChallengesReply, Status> {
+    let config = context.acme_config();
+    let lacks_some = config.is_some_and(|own| context.acme.lacks_challenges(&own, &request.tokens));
+    Ok(pb::CheckChallengesReply { lacks_some })
 }
 
 /// The certificates of another node, or a phrase that follows its name.
@@ -56,26 +86,55 @@ async fn ask(member: &Member) -> Result<Vec<pb::CertificateInUse>, String> {
 
 /// The certificates of this node. Listeners that present the same one share a row.
 fn local(context: &Context) -> Vec<pb::CertificateInUse> {
-    let mut rows: Vec<pb::CertificateInUse> = Vec::new();
+    let mut rows = Vec::new();
+    for (certificate, status) in context.ordered_certificates() {
+        let (last_failure_ms, last_failure) = status.last_failure.unwrap_or_default();
+        let mut row = pb::CertificateInUse {
+            next_renewal_ms: status.next_attempt_ms,
+            order: status.step.unwrap_or_default().to_owned(),
+            last_failure,
+            last_failure_ms,
+            ..row(context, &certificate.presented)
+        };
+        if row.names.is_empty() {
+            row.names = certificate.domains;
+        }
+        rows.push(row);
+    }
     for (used_by, certificate) in context.certificates() {
-        let details = certificate.details();
-        let file = certificate.file().display().to_string();
-        match rows.iter_mut().find(|row| row.file == file && row.fingerprint == details.fingerprint)
-        {
+        let new = row(context, &certificate);
+        // A name has one certificate, even if it is replaced just now.
+        let is_same = |row: &&mut pb::CertificateInUse| match certificate.source() {
+            CertificateSource::Named(_) => row.name == new.name,
+            CertificateSource::Files { .. } => {
+                row.file == new.file && row.fingerprint == new.fingerprint
+            }
+        };
+        match rows.iter_mut().find(is_same) {
             Some(row) if row.used_by.contains(&used_by) => {}
             Some(row) => row.used_by.push(used_by),
-            None => rows.push(pb::CertificateInUse {
-                node: context.node().to_string(),
-                file,
-                used_by: vec![used_by],
-                names: details.names,
-                issuer: details.issuer,
-                fingerprint: details.fingerprint,
-                not_before_ms: details.not_before_s.saturating_mul(1_000),
-                not_after_ms: details.not_after_s.saturating_mul(1_000),
-                problem: certificate.problem().unwrap_or_default(),
-            }),
+            None => rows.push(pb::CertificateInUse { used_by: vec![used_by], ..new }),
         }
     }
     rows
+}
+
+fn row(context: &Context, certificate: &OwnCertificate) -> pb::CertificateInUse {
+    let details = certificate.details().unwrap_or_default();
+    let (file, name) = match certificate.source() {
+        CertificateSource::Files { chain, .. } => (chain.display().to_string(), String::new()),
+        CertificateSource::Named(name) => (String::new(), name.to_string()),
+    };
+    pb::CertificateInUse {
+        node: context.node().to_string(),
+        file,
+        name,
+        names: details.names,
+        issuer: details.issuer,
+        fingerprint: details.fingerprint,
+        not_before_ms: details.not_before_s.saturating_mul(1_000),
+        not_after_ms: details.not_after_s.saturating_mul(1_000),
+        problem: certificate.problem().unwrap_or_default(),
+        ..pb::CertificateInUse::default()
+    }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use hyper_util::rt::TokioIo;
+use sbc_files::certificate::CertificateSource;
 use sbc_files::tls;
 use sbc_listen::{Client, Guarded, Limits, Slots};
 use sbc_proto::admin::v1::bans_server::BansServer;
@@ -86,7 +87,9 @@ pub fn start(
         }
     });
     if let Some((address, files)) = &config.remote {
-        let certificate = context.open_certificate("admin", &files.certificate, &files.key)?;
+        let (chain, key) = (files.certificate.clone(), files.key.clone());
+        let certificate =
+            context.open_certificate("admin", &CertificateSource::Files { chain, key })?;
         let tls = tls::server(&files.ca, certificate)?;
         let listener = runtime
             .block_on(TcpListener::bind(*address))

@@ -53,8 +53,8 @@ pub fn start(
     let bound = runtime.block_on(TcpListener::bind(config.listen));
     let listener = bound.with_context(|| format!("control on {}", config.listen))?;
     let tls = match &config.tls {
-        Some((certificate, key)) => {
-            let certificate = context.open_certificate("control", certificate, key)?;
+        Some(source) => {
+            let certificate = context.open_certificate("control", source)?;
             Some(TlsAcceptor::from(tls::web_server(certificate)?))
         }
         None => None,

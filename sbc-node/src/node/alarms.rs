@@ -59,6 +59,7 @@ impl Context {
         }
         add(AlarmKind::Revocation, self.staple_alarms());
         add(AlarmKind::Renewal, self.renewal_alarms());
+        add(AlarmKind::Renewal, self.acme_alarms());
         add(AlarmKind::Certificate, self.expiry_alarms());
         alarms
     }
@@ -213,12 +214,14 @@ pub(super) fn samples(context: &Context, answering: usize, out: &mut Vec<Sample>
             gauge "sbc_named_alarms" {kind, name} = count;
         }
     }
+    context.acme_samples(out);
     for (file, details) in context.certificates_by_file() {
         samples! { out;
-            /// The end of a certificate that this node presents, Unix time.
-            gauge "sbc_certificate_expiry_seconds" {file: file.display()} = details.not_after_s;
+            /// The end of a certificate that this node presents, Unix time. `file` is its file, or
+            /// the name of a `[[certificate]]`.
+            gauge "sbc_certificate_expiry_seconds" {file} = details.not_after_s;
             /// The time from its start to its end.
-            gauge "sbc_certificate_lifetime_seconds" {file: file.display()} = details.lifetime_s();
+            gauge "sbc_certificate_lifetime_seconds" {file} = details.lifetime_s();
         }
     }
 }

@@ -1,13 +1,13 @@
 //! The certificates that this node presents: their renewal from the files, and their expiry.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use sbc_edge::transport::tls::Profile;
-use sbc_files::certificate::{Details, FileError, OwnCertificate};
-use sbc_files::time::unix_ms;
+use sbc_files::certificate::{CertificateSource, Details, FileError, OwnCertificate};
+use sbc_files::time::{Utc, unix_ms};
 use sbc_files::tls;
 use toml::Table;
 
@@ -29,10 +29,9 @@ impl Context {
     pub(crate) fn open_certificate(
         &self,
         listener: &'static str,
-        chain: &Path,
-        key: &Path,
+        source: &CertificateSource,
     ) -> Result<Arc<OwnCertificate>, FileError> {
-        let certificate = OwnCertificate::open(chain, key)?;
+        let certificate = OwnCertificate::of(source)?;
         let mut all = self.listener_certificates.lock().unwrap_or_else(PoisonError::into_inner);
         all.push((listener, Arc::clone(&certificate)));
         Ok(certificate)
@@ -74,7 +73,7 @@ impl Context {
 
     fn refresh_certificates(&self) {
         for (used_by, certificate) in self.certificates() {
-            let file = certificate.file().display().to_string();
+            let file = certificate.source().to_string();
             let known_problem = certificate.problem();
             if certificate.refresh(unix_ms() / 1_000) {
                 tracing::info!(%file, %used_by, "a renewed certificate is in use");
@@ -90,17 +89,21 @@ impl Context {
         }
     }
 
-    /// The certificate in use for each file. If listeners differ, it is the one that expires first.
-    pub(super) fn certificates_by_file(&self) -> BTreeMap<PathBuf, Details> {
-        let in_use = self.certificates().into_iter();
-        let mut all: Vec<_> =
-            in_use.map(|(_, one)| (one.file().to_owned(), one.details())).collect();
+    /// The certificate in use for each file or name. If listeners differ, it is the one that expires
+    /// first.
+    pub(super) fn certificates_by_file(&self) -> BTreeMap<String, Details> {
         let running = self.running.load();
+        let ordered = running.config.acme.iter().flat_map(|acme| &acme.certificates);
+        let own = self.certificates().into_iter().map(|(_, one)| one);
+        let own = own.chain(ordered.map(|one| Arc::clone(&one.presented)));
+        let mut all: Vec<_> =
+            own.filter_map(|one| Some((one.source().to_string(), one.details()?))).collect();
         let base = running.path.parent().unwrap_or(Path::new(""));
         for file in etcd_certificates(&running.config.document) {
             let file = base.join(file);
             let chain = tls::certificates(&file).unwrap_or_default();
-            all.extend(chain.first().and_then(Details::of).map(|details| (file, details)));
+            let details = chain.first().and_then(Details::of);
+            all.extend(details.map(|details| (file.display().to_string(), details)));
         }
         // Sort the earliest expiry last, because the last entry for a file wins.
         all.sort_by_key(|(_, details)| std::cmp::Reverse(details.not_after_s));
@@ -114,7 +117,7 @@ impl Context {
         let mut alarms = Vec::new();
         for (_, certificate) in self.certificates() {
             if let Some(problem) = certificate.problem() {
-                let file = certificate.file().display();
+                let file = certificate.source();
                 alarms.push(format!("certificate {file}: changed, but not in use: {problem}"));
             }
         }
@@ -135,7 +138,7 @@ impl Context {
         let mut alarms = Vec::new();
         for (file, details) in self.certificates_by_file() {
             if let Some(expiry) = expiry(&details, unix_ms() / 1_000) {
-                alarms.push(format!("certificate {}: {expiry}", file.display()));
+                alarms.push(format!("certificate {file}: {expiry}"));
             }
         }
         alarms
@@ -155,7 +158,10 @@ fn expiry(details: &Details, now_s: u64) -> Option<String> {
         return Some("expired".to_owned());
     };
     let notice_s = NOTICE_MAX_S.min(details.lifetime_s() / 4);
-    (left_s <= notice_s).then(|| format!("expires in {} days", left_s / DAY_S))
+    (left_s <= notice_s).then(|| match left_s / DAY_S {
+        0 => format!("expires at {}", Utc(details.not_after_s.saturating_mul(1_000))),
+        days => format!("expires in {days} days"),
+    })
 }
 
 #[cfg(test)]
@@ -171,6 +177,7 @@ mod tests {
             (64, 48, Some("expires in 16 days")),
             (6, 4, None),
             (6, 5, Some("expires in 1 days")),
+            (6, 6, Some("expires at 1970-01-07T00:00:00.000Z")),
             (6, 7, Some("expired")),
         ] {
             let details = Details { not_after_s: lifetime_days * DAY_S, ..Details::default() };

@@ -93,6 +93,8 @@ pub struct Components {
     pub cluster: Option<Arc<Replication>>,
     /// The guard of this node, with its lists and bans.
     pub border: Arc<Border>,
+    /// Orders, renews and presents the certificates of `[[certificate]]`.
+    pub(crate) acme: Arc<sbc_acme::Keeper>,
     pub(crate) metrics: Metrics,
     pub(crate) monitor: Monitor,
 }

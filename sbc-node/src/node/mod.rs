@@ -4,6 +4,7 @@
 //! `interfaces.rs` opens and closes listeners for it. `replication.rs` is the node's part in a
 //! cluster. No SIP passes through here.
 
+pub(crate) mod acme;
 mod agreement;
 mod alarms;
 pub(crate) mod audit;

@@ -23,8 +23,8 @@ use crate::history::{History, copies};
 use crate::node::recordings::{Recordings, RecordingsChange};
 use crate::node::users::add_shared;
 use crate::node::{
-    Components, Context, Made, Monitor, Running, cdr_search, core_config, media, replication, room,
-    standby,
+    Components, Context, Made, Monitor, Running, acme, cdr_search, core_config, media, replication,
+    room, standby,
 };
 use sbc_edge::resolve;
 use sbc_policy::decks;
@@ -166,7 +166,7 @@ pub(super) fn start(
     let dns = resolve::client(&config.dns)?;
     let services = Services::new(&config.services, Arc::clone(&dns)).context("services")?;
     let services = metrics.with(Arc::new(services));
-    let (resolver, unresolved) = resolve::start(dns, deliver_names(handles.clone()));
+    let (resolver, unresolved) = resolve::start(Arc::clone(&dns), deliver_names(handles.clone()));
     let policies = Arc::clone(&transport.policies);
     let peer_certificates = transport.certificates.clone();
     let (settings, changed_settings) = mpsc::channel(SETTINGS_MAX);
@@ -215,6 +215,7 @@ pub(super) fn start(
         log,
         policies,
         peer_certificates,
+        acme: acme::keeper(cluster.as_deref()),
         cluster,
         border: Arc::clone(&border),
         metrics,
@@ -229,6 +230,7 @@ pub(super) fn start(
     runtime.spawn(sbc_edge::transport::revocation::watch());
     context.sinks.start(deliveries, &context.events, &context.shards);
     runtime.spawn(load::measure(border, context.shards.stats.clone()));
+    acme::start(&context, dns);
     serve(&context, runtime)?;
     standby::spawn(&context, standby);
     runtime.spawn(Arc::clone(&context).follow_certificates());

@@ -105,7 +105,13 @@ fn dns(name: &str) -> SanType {
 
 fn spec(authority: &Authority, papers: &[&CertificateFiles]) -> Spec {
     Spec {
-        certificates: papers.iter().map(|p| (p.chain.clone(), p.key.clone())).collect(),
+        certificates: papers
+            .iter()
+            .map(|p| sbc_files::certificate::CertificateSource::Files {
+                chain: p.chain.clone(),
+                key: p.key.clone(),
+            })
+            .collect(),
         ca: Some(authority.ca()),
         verify: true,
         ..Spec::default()

@@ -87,6 +87,13 @@ sink = [
 directory = "/recordings"
 s3 = { url = "https://u:§@s3.example", bucket = "calls", access-key = "§", secret-key = "§" }
 
+[acme]
+directory = "https://ca.example/directory?§"
+accept-terms = true
+account-id = "customer"
+account-secret = "§AA"
+dns = { url = "https://u:§@dns.example/", secret = "§", token = "§" }
+
 [trace]
 endpoint = "http://u:§@otel.example:4317"
 

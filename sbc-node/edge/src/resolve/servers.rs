@@ -16,7 +16,7 @@ use hickory_resolver::TokioResolver;
 use hickory_resolver::config::{LookupIpStrategy, NameServerConfig, ResolverConfig, ResolverOpts};
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
-use hickory_resolver::proto::rr::Name;
+use hickory_resolver::proto::rr::{Name, Record, RecordType};
 use hickory_resolver::system_conf::parse_resolv_conf;
 
 use super::dns::Settings;
@@ -89,6 +89,23 @@ impl Client {
             self.servers.store(Arc::new(servers));
         }
         self.servers.load_full()
+    }
+
+    /// The answer section for one question; empty if there is no such name or record.
+    ///
+    /// # Errors
+    /// The failure of the last server.
+    pub async fn records(&self, name: Name, kind: RecordType) -> Result<Vec<Record>, NetError> {
+        let servers = self.servers();
+        let answer = servers.ask(|client| {
+            let name = name.clone();
+            async move { client.lookup(name, kind).await }
+        });
+        match answer.await {
+            Ok(lookup) => Ok(lookup.answers().to_vec()),
+            Err(NetError::Dns(DnsError::NoRecordsFound(_))) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
     }
 }
 

@@ -40,6 +40,7 @@ pub const KINDS: &[&str] = &[
     "call.played",
     "call.taken",
     "call.up",
+    "certificate.failed",
     "certificate.renewed",
     "cluster.address-released",
     "cluster.address-taken",

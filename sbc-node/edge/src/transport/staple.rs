@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, bail};
-use arc_swap::ArcSwap;
+use arc_swap::ArcSwapOption;
 use rustls::sign::CertifiedKey;
 use sbc_files::certificate::OwnCertificate;
 use x509_cert::der::Decode as _;
@@ -21,8 +21,9 @@ use super::identity::Identities;
 #[derive(Debug)]
 pub(super) struct StapledCertificate {
     certificate: Arc<OwnCertificate>,
-    file: PathBuf,
-    presented: ArcSwap<Presented>,
+    /// `None` for a certificate without a file.
+    file: Option<PathBuf>,
+    presented: ArcSwapOption<Presented>,
     state: Mutex<State>,
 }
 
@@ -52,11 +53,9 @@ struct State {
 impl StapledCertificate {
     /// Staples the response beside the certificate's file, if there is one for it.
     pub(super) fn new(certificate: Arc<OwnCertificate>) -> StapledCertificate {
-        let mut file = certificate.file().as_os_str().to_owned();
-        file.push(".ocsp");
         let stapled = StapledCertificate {
-            file: PathBuf::from(file),
-            presented: ArcSwap::from_pointee(Presented::new(&certificate.in_use(), None)),
+            file: certificate.source().file().map(|chain| chain.with_added_extension("ocsp")),
+            presented: ArcSwapOption::empty(),
             certificate,
             state: Mutex::default(),
         };
@@ -64,7 +63,7 @@ impl StapledCertificate {
         stapled
     }
 
-    pub(super) fn presented(&self) -> Arc<Presented> {
+    pub(super) fn presented(&self) -> Option<Arc<Presented>> {
         self.presented.load_full()
     }
 
@@ -76,28 +75,28 @@ impl StapledCertificate {
     /// Picks up a renewed certificate and a changed file. Drops an expired OCSP response, because
     /// clients refuse it.
     pub(super) fn refresh(&self, now: SystemTime) {
-        let version = std::fs::metadata(&self.file)
-            .ok()
-            .and_then(|data| Some((data.modified().ok()?, data.len())));
-        let key = self.certificate.in_use();
-        let is_renewed = key.cert != self.presented.load().key.cert;
+        let found = self.file.as_ref().and_then(|file| Some((file, std::fs::metadata(file).ok()?)));
+        let version =
+            found.as_ref().and_then(|(_, data)| Some((data.modified().ok()?, data.len())));
+        // Two callers must not overtake each other with different certificates.
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(key) = self.certificate.in_use() else { return };
+        let is_renewed = self.presented().is_none_or(|presented| presented.key.cert != key.cert);
         if !is_renewed && version == state.version && state.end.is_none_or(|end| end > now) {
             return;
         }
-        let read = version.map(|_| read(&self.file, &key, now)).transpose();
-        let (ocsp, end, problem) = match read {
-            Ok(Some((response, end))) => (Some(response), Some(end), None),
-            Ok(None) => (None, None, None),
-            Err(error) => {
-                let file = self.file.display();
+        let response = found.map(|(file, _)| (file.display(), read(file, &key, now)));
+        let (ocsp, end, problem) = match response {
+            Some((_, Ok((response, end)))) => (Some(response), Some(end), None),
+            None => (None, None, None),
+            Some((file, Err(error))) => {
                 (None, None, Some(format!("OCSP response {file}: {error:#}; it is not shown")))
             }
         };
         if let Some(problem) = &problem {
             tracing::error!("{problem}");
         }
-        self.presented.store(Arc::new(Presented::new(&key, ocsp)));
+        self.presented.store(Some(Arc::new(Presented::new(&key, ocsp))));
         *state = State { version, end, problem };
     }
 }
@@ -160,9 +159,9 @@ mod tests {
                 None => std::fs::remove_file(&file).unwrap(),
             }
             stapled.refresh(now);
-            (stapled.presented().key.ocsp.is_some(), stapled.problem().unwrap_or_default())
+            (stapled.presented().unwrap().key.ocsp.is_some(), stapled.problem().unwrap_or_default())
         };
-        assert!(stapled.presented().key.ocsp.is_none());
+        assert!(stapled.presented().unwrap().key.ocsp.is_none());
         let now = SystemTime::now();
         assert_eq!(state(Some("good.der"), now), (true, String::new()));
         // The sample response expires in 2120.
@@ -178,7 +177,7 @@ mod tests {
         issue("b.example", 99);
         assert!(certificate.refresh(now.duration_since(UNIX_EPOCH).unwrap().as_secs()));
         stapled.refresh(now);
-        let presented = stapled.presented();
+        let presented = stapled.presented().unwrap();
         assert!(presented.names.domain("b.example") && presented.key.ocsp.is_none());
     }
 }

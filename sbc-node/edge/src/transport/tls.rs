@@ -20,7 +20,7 @@ use rustls::server::{
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use sbc_core::cidr::Cidr;
-use sbc_files::certificate::{FileError, OwnCertificate};
+use sbc_files::certificate::{CertificateSource, FileError, OwnCertificate};
 use sbc_files::tls::SYSTEM_ROOTS;
 use sbc_files::tls::provider;
 use serde::Deserialize;
@@ -46,9 +46,9 @@ pub enum ClientAuth {
 /// The settings from which the TLS of one interface is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Spec {
-    /// Chain and key files, PEM. The first is shown to clients that request no other name, and to
-    /// servers that request a client certificate.
-    pub certificates: Vec<(PathBuf, PathBuf)>,
+    /// The first is shown to clients that request no other name, and to servers that request a
+    /// client certificate.
+    pub certificates: Vec<CertificateSource>,
     /// The authorities for peers' certificates; the system's if absent.
     pub ca: Option<PathBuf>,
     /// Revocation lists for these certificates.
@@ -95,8 +95,8 @@ pub enum ClientCertificate {
     OfInterface,
     /// None: some servers request one without needing it, and refuse the one that they get.
     None,
-    /// Chain and key files.
-    Files((PathBuf, PathBuf)),
+    /// One of the trunk's own.
+    Own(CertificateSource),
 }
 
 /// The reason why a client is refused after its handshake.
@@ -121,11 +121,11 @@ pub struct Profile {
     /// the usage `serverAuth`.
     client_usage: Option<Arc<ClientVerifier>>,
     listener: Arc<BySni>,
-    /// The certificates of the interface and of its trunks, by their files.
+    /// The certificates of the interface and of its trunks.
     certificates: Certificates,
 }
 
-type Certificates = HashMap<(PathBuf, PathBuf), Arc<OwnCertificate>>;
+type Certificates = HashMap<CertificateSource, Arc<OwnCertificate>>;
 
 impl fmt::Debug for Profile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -141,8 +141,8 @@ impl Profile {
     pub fn build(spec: &Spec) -> Result<Profile, FileError> {
         let mut certificates = Certificates::new();
         let mut stapled = Vec::new();
-        for files in &spec.certificates {
-            stapled.push(StapledCertificate::new(open(&mut certificates, files)?));
+        for source in &spec.certificates {
+            stapled.push(StapledCertificate::new(open(&mut certificates, source)?));
         }
         let listener = Arc::new(BySni(stapled));
         let trust = Trust {
@@ -151,14 +151,14 @@ impl Profile {
             algorithms: provider().signature_verification_algorithms,
         };
         let verifier = client_verifier(spec, &trust)?;
-        let first = spec.certificates.first().map(|files| open(&mut certificates, files));
+        let first = spec.certificates.first().map(|source| open(&mut certificates, source));
         let first = first.transpose()?;
         let mut servers = Vec::new();
         for rule in &spec.servers {
             let certificate = match &rule.certificate {
                 ClientCertificate::OfInterface => first.clone(),
                 ClientCertificate::None => None,
-                ClientCertificate::Files(files) => Some(open(&mut certificates, files)?),
+                ClientCertificate::Own(source) => Some(open(&mut certificates, source)?),
             };
             servers.push((rule.clone(), client_config(spec, &trust, certificate, rule.wildcards)?));
         }
@@ -247,13 +247,13 @@ impl Profile {
 /// Opens each pair of files once, however many trunks name it.
 fn open(
     known: &mut Certificates,
-    files: &(PathBuf, PathBuf),
+    source: &CertificateSource,
 ) -> Result<Arc<OwnCertificate>, FileError> {
-    if let Some(certificate) = known.get(files) {
+    if let Some(certificate) = known.get(source) {
         return Ok(Arc::clone(certificate));
     }
-    let certificate = OwnCertificate::open(&files.0, &files.1)?;
-    known.insert(files.clone(), Arc::clone(&certificate));
+    let certificate = OwnCertificate::of(source)?;
+    known.insert(source.clone(), Arc::clone(&certificate));
     Ok(certificate)
 }
 
@@ -265,7 +265,8 @@ impl Spec {
 
     /// Reports an error of the library at the first certificate.
     fn error(&self, error: &Error) -> FileError {
-        FileError::new(self.certificates.first().map_or(Path::new(""), |(chain, _)| chain), error)
+        let file = self.certificates.first().and_then(CertificateSource::file);
+        FileError::new(file.unwrap_or(Path::new("")), error)
     }
 }
 
@@ -364,12 +365,13 @@ pub fn roots(ca: Option<&Path>) -> Result<RootCertStore, FileError> {
 }
 
 /// Chooses the certificate for the name that a client requests; the first for any other name.
+/// While none is issued yet, handshakes fail.
 #[derive(Debug)]
 struct BySni(Vec<StapledCertificate>);
 
 impl ResolvesServerCert for BySni {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let mut all = self.0.iter().map(StapledCertificate::presented);
+        let mut all = self.0.iter().filter_map(StapledCertificate::presented);
         let named = hello.server_name().and_then(|wanted| {
             let exact = all
                 .clone()

@@ -10,6 +10,7 @@ use rcgen::ExtendedKeyUsagePurpose::{
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{CertificateError, ClientConfig, Error};
+use sbc_files::certificate::CertificateSource;
 use tempfile::TempDir;
 
 use super::identity::Identities;
@@ -21,6 +22,10 @@ const ELSEWHERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 const CARRIER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 9));
 /// The serial number on the authority's revocation list.
 const REVOKED: u64 = 7;
+
+fn files((chain, key): (PathBuf, PathBuf)) -> CertificateSource {
+    CertificateSource::Files { chain, key }
+}
 
 /// A root authority. Its folder has its certificate in `ca` and its revocation list in `crl`.
 struct Authority {
@@ -91,7 +96,7 @@ impl Authority {
     /// Mutual TLS with this authority.
     fn spec(&self, certificate: (PathBuf, PathBuf)) -> Spec {
         Spec {
-            certificates: vec![certificate],
+            certificates: vec![files(certificate)],
             ca: Some(self.dir.path().join("ca")),
             clients: ClientAuth::Require,
             verify: true,
@@ -148,7 +153,7 @@ fn a_trunk_has_its_own_certificate_and_its_own_rule_for_wildcards() {
     let rule = ServerRule {
         names: vec!["a.carrier.example".into()],
         addresses: vec!["198.51.100.0/24".parse().unwrap()],
-        certificate: ClientCertificate::Files(issue("trunk", "trunk.example")),
+        certificate: ClientCertificate::Own(files(issue("trunk", "trunk.example"))),
         wildcards: true,
     };
     let ours = Spec { servers: vec![rule], ..authority.spec(issue("own", "own.example")) };
