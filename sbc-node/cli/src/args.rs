@@ -307,13 +307,21 @@ pub(super) enum Config {
     /// Check a local file, or the node's own, without applying it.
     Check { file: Option<PathBuf> },
     /// Show what a reload would change, with the node's own file or with a local one in its place.
-    Diff { file: Option<PathBuf> },
+    /// With two numbers, compare these versions of the cluster's configuration.
+    Diff {
+        #[arg(value_name = "FILE|VERSION")]
+        file: Option<PathBuf>,
+        #[arg(value_name = "VERSION")]
+        to: Option<u64>,
+    },
     /// Apply the node's file. A file with mistakes changes nothing.
     Reload {
         /// Also make the other nodes of the cluster apply their files; fails unless all do.
         #[arg(long)]
         cluster: bool,
     },
+    #[command(flatten)]
+    Versions(super::versions::Versions),
 }
 
 #[derive(Subcommand)]

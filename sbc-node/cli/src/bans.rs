@@ -49,7 +49,7 @@ pub(super) enum Bans {
 }
 
 /// Parses a duration such as `90s` or `2h`.
-fn span(text: &str) -> Result<std::time::Duration, String> {
+pub(super) fn span(text: &str) -> Result<std::time::Duration, String> {
     let at = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(at);
     let number: u64 = number.parse().map_err(|_| "want a number and s, m, h or d".to_owned())?;

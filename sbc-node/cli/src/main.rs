@@ -36,6 +36,7 @@ mod reload;
 mod run;
 mod shell;
 mod users;
+mod versions;
 
 use std::process::ExitCode;
 
@@ -55,6 +56,9 @@ pub(crate) enum Failure {
     Refused(String),
     #[error("cannot reach the node: {0}")]
     Unreachable(String),
+    /// The node answers, but its cluster cannot do it now.
+    #[error("{0}")]
+    Unavailable(String),
 }
 
 impl From<tonic::Status> for Failure {
@@ -85,7 +89,7 @@ fn main() -> ExitCode {
             }
             ExitCode::from(match failure {
                 Failure::Refused(_) => EXIT_REFUSED,
-                Failure::Unreachable(_) => EXIT_UNREACHABLE,
+                Failure::Unreachable(_) | Failure::Unavailable(_) => EXIT_UNREACHABLE,
             })
         }
     }

@@ -64,6 +64,9 @@ pub(super) fn status(status: &pb::StatusReply) {
     println!("  connections   {}", status.connections);
     println!("  shards        {}", status.shards);
     println!("  configuration {} of {}", status.config_path, Utc(status.config_loaded_ms));
+    if status.config_version > 0 {
+        println!("  version       {} of the cluster's configuration", status.config_version);
+    }
     for alarm in &status.alarms {
         println!("  ALARM         {alarm}");
     }

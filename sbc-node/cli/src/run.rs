@@ -256,7 +256,7 @@ async fn trunks(channel: Channel, command: Trunks, json: bool) -> Done {
 }
 
 async fn config(channel: Channel, command: Config, json: bool) -> Done {
-    let mut client = client!(ConfigClient, channel);
+    let mut client = client!(ConfigClient, channel.clone());
     match command {
         Config::Show => {
             let reply = client.show(pb::ShowConfigRequest {}).await?.into_inner();
@@ -272,7 +272,11 @@ async fn config(channel: Channel, command: Config, json: bool) -> Done {
             }
             Ok(())
         }
-        Config::Diff { file } => {
+        Config::Versions(command) => super::versions::run(channel, command, json).await,
+        Config::Diff { file: Some(from), to: Some(to) } => {
+            super::versions::diff(channel, &from, to, json).await
+        }
+        Config::Diff { file, .. } => {
             let pb::CheckConfigRequest { path, toml } = check_request(file)?;
             let name = path.clone();
             let reply = client.diff(pb::DiffConfigRequest { path, toml }).await?.into_inner();

@@ -473,7 +473,12 @@ pub fn check(text: &str, base: &Path) -> Result<Config, Vec<Problem>> {
     check_known(text, base, &[])
 }
 
-fn check_known(text: &str, base: &Path, interfaces: &[Arc<str>]) -> Result<Config, Vec<Problem>> {
+/// Like [`check`], for a running node: interfaces with these names keep their ids.
+pub fn check_known(
+    text: &str,
+    base: &Path,
+    interfaces: &[Arc<str>],
+) -> Result<Config, Vec<Problem>> {
     on_this_machine(base, interfaces, |around| check_in(text, around))
 }
 

@@ -1,6 +1,6 @@
 //! `Config`: show, check, diff, reload.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use sbc_proto::admin::v1 as pb;
@@ -22,13 +22,21 @@ service! {
 }
 
 /// Reads a configuration on a thread of its own, because prefix files may be large.
-async fn load(path: PathBuf, text: String) -> Result<Result<config::Config, Vec<Problem>>, Status> {
+/// An empty `path` stands for the node's own file, and an empty `text` for the content of `path`.
+async fn load(
+    context: &Arc<Context>,
+    path: String,
+    text: String,
+) -> Result<Result<config::Config, Vec<Problem>>, Status> {
+    let context = Arc::clone(context);
     let work = move || {
-        if text.is_empty() {
-            config::load(&path)
-        } else {
-            config::check(&text, path.parent().unwrap_or(Path::new(".")))
+        let running = context.running.load_full();
+        if path.is_empty() && text.is_empty() {
+            return Ok(context.read_file(&running, &config::read(&running.path)?)?.0);
         }
+        let path = if path.is_empty() { running.path.clone() } else { PathBuf::from(path) };
+        let text = if text.is_empty() { config::read(&path)? } else { text };
+        context.read_other_file(&path, &text)
     };
     tokio::task::spawn_blocking(work).await.map_err(|e| Status::internal(e.to_string()))
 }
@@ -50,11 +58,7 @@ async fn check(
     request: pb::CheckConfigRequest,
 ) -> Result<pb::CheckConfigReply, Status> {
     let pb::CheckConfigRequest { path, toml } = request;
-    let path = match path.is_empty() {
-        true => context.running.load().path.clone(),
-        false => PathBuf::from(path),
-    };
-    let problems = load(path, toml).await?.map_or_else(|p| p, |config| config.mistakes);
+    let problems = load(&context, path, toml).await?.map_or_else(|p| p, |config| config.mistakes);
     Ok(pb::CheckConfigReply { ok: problems.is_empty(), problems: convert::problems(&problems) })
 }
 
@@ -64,8 +68,7 @@ async fn diff(
 ) -> Result<pb::DiffConfigReply, Status> {
     let pb::DiffConfigRequest { path, toml } = request;
     let running = context.running.load_full();
-    let path = if path.is_empty() { running.path.clone() } else { PathBuf::from(path) };
-    let (problems, changes) = match load(path, toml).await? {
+    let (problems, changes) = match load(&context, path, toml).await? {
         Ok(new) => {
             let changes = config::diff(&running.config, &new);
             let changes = changes.iter().map(ToString::to_string).collect();

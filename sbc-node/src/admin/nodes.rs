@@ -89,7 +89,7 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
         kernel_devices: kernel.devices,
         own_media_sockets: context.anchor.own_sockets().unwrap_or_default().to_owned(),
         load: Some(context.load()),
-        config_version: 0,
+        config_version: running.sources.version(),
     })
 }
 

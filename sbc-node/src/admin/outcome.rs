@@ -53,6 +53,13 @@ pub(super) fn of_reply(reply: &dyn Any) -> ChangeOutcome {
     {
         return ChangeOutcome::Partly(format!("node {} has not reloaded", other.node));
     }
+    if let Some(change @ pb::ConfigChange { refusal, .. }) = reply.downcast_ref() {
+        return match change.shortfall() {
+            Some(shortfall) => ChangeOutcome::Partly(shortfall),
+            None if refusal.is_empty() => ChangeOutcome::Done,
+            None => ChangeOutcome::Refused(refusal.clone()),
+        };
+    }
     if let Some(pb::AddBansReply { added, refused, .. }) = reply.downcast_ref()
         && let Some(pb::RefusedBan { net, reason }) = refused.first()
     {

@@ -30,6 +30,7 @@ use sbc_proto::admin::v1::routes_server::RoutesServer;
 use sbc_proto::admin::v1::takeover_server::TakeoverServer;
 use sbc_proto::admin::v1::trunks_server::TrunksServer;
 use sbc_proto::admin::v1::users_server::UsersServer;
+use sbc_proto::admin::v1::versions_server::VersionsServer;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -44,6 +45,7 @@ use super::access::Entrance;
 use super::authority::Repaired;
 use super::erasure::MESSAGE_BYTES_MAX;
 use super::service::Api;
+use super::{change, versions};
 use crate::config::AdminConfig;
 use crate::node::Context;
 
@@ -76,6 +78,7 @@ pub fn start(
     config: &AdminConfig,
     runtime: &Runtime,
 ) -> anyhow::Result<()> {
+    change::start(context, runtime);
     let path = &config.socket;
     let listener = private_socket(path).with_context(|| format!("socket {}", path.display()))?;
     let router = router(context, Entrance::Operator)?;
@@ -175,6 +178,9 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
         .add_service(RegistrationsServer::new(api.clone()))
         .add_service(UsersServer::new(api.clone()))
         .add_service(MemberServer::new(api.clone()))
+        .add_service(
+            VersionsServer::new(api.clone()).max_decoding_message_size(versions::MESSAGE_BYTES_MAX),
+        )
         .add_service(MediaServer::new(api.clone()))
         .add_service(ConfigServer::new(api.clone()).max_decoding_message_size(CONFIG_BYTES_MAX)))
 }

@@ -38,6 +38,7 @@ impl Context {
             AlarmKind::CdrCopies,
             self.archive.iter().flat_map(|archive| archive.alarms()).collect(),
         );
+        add(AlarmKind::Configuration, self.version_alarms());
         add(AlarmKind::Billing, self.sinks.alarms());
         add(AlarmKind::History, self.history.iter().flat_map(History::alarms).collect());
         if let Some(cluster) = &self.cluster {

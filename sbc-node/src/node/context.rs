@@ -22,6 +22,8 @@ use super::recordings::Recordings;
 use super::reload::{Reloads, Running};
 use super::replication::Replication;
 use super::switches::Switches;
+use super::versions::Follower;
+use super::versions::queue::ChangeQueue;
 use crate::cdrs::Archive;
 use crate::guard::Border;
 use crate::history::History;
@@ -106,6 +108,8 @@ pub struct Context {
     pub started_ms: u64,
     pub(crate) reloading: Mutex<()>,
     pub(crate) reloads: Arc<Reloads>,
+    pub(crate) follower: Follower,
+    pub(crate) changes: ChangeQueue,
     pub(super) absences: Absences,
     pub(super) agreement: Agreement,
     pub(super) switches: Switches,
@@ -134,6 +138,8 @@ impl Context {
             started_ms,
             reloading: Mutex::new(()),
             reloads: components.metrics.with(Arc::default()),
+            follower: Follower::default(),
+            changes: ChangeQueue::default(),
             absences: Absences::default(),
             agreement: Agreement::default(),
             audit_log: AuditLog::default(),
@@ -178,6 +184,7 @@ impl Context {
         let mut samples = Vec::new();
         let answers = self.shards.ask(|core, _, _| CoreStats::of(core)).await;
         alarms::samples(self, answers.len(), &mut samples);
+        self.version_samples(&mut samples);
         for (shard, stats) in answers {
             stats.samples(shard, &mut samples);
         }

@@ -2,7 +2,7 @@
 //!
 //! `context.rs` is management's view of a node, `prepare.rs` applies a new configuration and
 //! `interfaces.rs` opens and closes listeners for it. `replication.rs` is the node's part in a
-//! cluster. No SIP passes through here.
+//! cluster, and `versions/` follows the configuration that a cluster keeps. No SIP passes through here.
 
 pub(crate) mod acme;
 mod agreement;
@@ -29,6 +29,7 @@ mod switches;
 mod user_settings;
 mod user_tables;
 pub(crate) mod users;
+pub(crate) mod versions;
 
 pub(crate) use context::Components;
 pub use context::{Context, NodeState};

@@ -15,6 +15,7 @@ use super::media;
 use super::recordings::RecordingsChange;
 use super::reload::Running;
 use super::users::add_shared;
+use super::versions::Sources;
 use crate::config::{self, Config, Keys, Problem};
 use sbc_edge::shard::listen::Opened;
 use sbc_policy::accounting::Ready;
@@ -57,7 +58,7 @@ pub fn core_config(
 pub(crate) struct Prepared {
     /// The configuration that it was built on. It is of no use once another one is in force.
     pub(crate) base: Arc<Running>,
-    pub(crate) config: Config,
+    pub(crate) config: Arc<Config>,
     /// The differences from `base`.
     pub(crate) changes: Vec<String>,
     core: sbc_core::contract::Config,
@@ -67,6 +68,12 @@ pub(crate) struct Prepared {
     recordings: RecordingsChange,
     services: PreparedServices,
     sinks: Ready,
+}
+
+impl Prepared {
+    pub(super) fn has_listeners(&self) -> bool {
+        self.opened.iter().any(|of_shard| !of_shard.is_empty())
+    }
 }
 
 /// The refusal of a configuration for a cause that has no line.
@@ -83,10 +90,6 @@ fn changes(old: &Config, new: &Config) -> Result<Vec<String>, Vec<Problem>> {
         && before.file.is_some()
     {
         return Err(refused("the users file does not exist"));
-    }
-    let mistakes = new.new_mistakes(old);
-    if !mistakes.is_empty() {
-        return Err(mistakes);
     }
     let changes = config::diff(old, new);
     let restart: Vec<Problem> =
@@ -131,13 +134,15 @@ impl Context {
         // A new sink notes its position in the CDRs on disk, so no other refusal may follow it.
         let sinks = config.cdr.as_ref().map_or(&[][..], |cdr| &cdr.sinks);
         let sinks = self.sinks.prepare(sinks).map_err(refused)?;
+        let config = Arc::new(config);
         Ok(Prepared { base, config, changes, core, opened, media, recordings, services, sinks })
     }
 
     /// Puts a prepared configuration in force. The caller holds the lock `reloading`, and the
     /// configuration in force is still `prepared.base`.
-    pub(super) async fn activate(&self, prepared: Prepared) {
+    pub(super) async fn activate(&self, prepared: Prepared, sources: Sources) {
         let Prepared { base, config, mut core, opened, .. } = prepared;
+        let config = Arc::unwrap_or_clone(config);
         debug_assert!(Arc::ptr_eq(&base, &self.running.load()), "prepared on another base");
         if config.log.level != base.config.log.level
             && let Err(error) = self.log.set(&config.log.level)
@@ -170,7 +175,9 @@ impl Context {
             core,
             keys: base.keys.clone(),
             retiring,
+            sources,
         }));
+        self.note_sources(&base.sources, &prepared.changes);
     }
 
     /// The script and the signer of a new configuration. An unchanged script keeps running.

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::context::Context;
 use super::interfaces::Retiring;
+use super::prepare::refused;
+use super::versions::Sources;
 use crate::config::{self, Config, Keys, Problem};
 use sbc_edge::telemetry::metrics::{Sample, Source, samples};
 
@@ -21,6 +23,7 @@ pub struct Running {
     pub keys: Keys,
     /// Interfaces with listeners that are only open for existing calls.
     pub retiring: Vec<Retiring>,
+    pub(crate) sources: Sources,
 }
 
 impl Running {
@@ -86,7 +89,9 @@ impl Context {
     /// keep the settings they were set up with.
     pub async fn reload(self: &Arc<Self>) -> ReloadResult {
         self.prepare_owners().await;
-        let outcome = match self.read_and_apply().await {
+        // A task of its own, because an activation must not end half way when the caller goes.
+        let applied = tokio::spawn(Arc::clone(self).read_and_apply()).await;
+        let outcome = match applied.unwrap_or_else(|error| Err(refused(error))) {
             Ok(changes) => ReloadResult { applied: true, problems: Vec::new(), changes },
             Err(problems) => ReloadResult { problems, ..ReloadResult::default() },
         };
@@ -95,16 +100,27 @@ impl Context {
         outcome
     }
 
-    async fn read_and_apply(self: &Arc<Self>) -> Result<Vec<String>, Vec<Problem>> {
-        let _one_at_a_time = self.reloading.lock().await;
+    async fn read_and_apply(self: Arc<Self>) -> Result<Vec<String>, Vec<Problem>> {
+        let one_at_a_time = self.reloading.lock().await;
         let prepared = self.on_own_thread(|context| {
             let running = context.running.load_full();
-            let new = config::load_known(&running.path, &running.interface_names())?;
-            context.prepare(running, new)
+            let (new, sources) = context.read_file(&running, &config::read(&running.path)?)?;
+            let mistakes = sources.new_mistakes(&new, &running.config);
+            if !mistakes.is_empty() {
+                return Err(mistakes);
+            }
+            let prepared = context.prepare(running, new)?;
+            let mut changes = prepared.changes.clone();
+            if sources.ignores_sections() {
+                changes.push("the file's shared sections are not in force".to_owned());
+            }
+            Ok((prepared, sources, changes))
         });
-        let prepared = prepared.await?;
-        let changes = prepared.changes.clone();
-        self.activate(prepared).await;
+        let (prepared, sources, changes) = prepared.await?;
+        self.activate(prepared, sources).await;
+        drop(one_at_a_time);
+        // A node that has just been turned to the cluster's configuration seeds the first version.
+        self.catch_up().await;
         Ok(changes)
     }
 }

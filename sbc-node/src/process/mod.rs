@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use crate::config;
 use crate::history::copies;
 use crate::node::audit::Via;
+use crate::node::versions::start::{Loaded, from_disk};
 use crate::node::{Context, NodeState};
 use sbc_edge::shard::command::Command;
 use sbc_edge::telemetry::log::{self, LogControl};
@@ -56,8 +57,8 @@ const CLOCK_EVERY: Duration = Duration::from_secs(60);
 
 /// `sbc-node run`: runs the node until it is asked to stop.
 pub fn run(path: &Path) -> ExitCode {
-    let config = match config::load(path) {
-        Ok(config) => config,
+    let loaded = match from_disk(path) {
+        Ok(loaded) => loaded,
         Err(problems) => {
             for problem in problems {
                 print_error(&problem.located(path));
@@ -65,6 +66,7 @@ pub fn run(path: &Path) -> ExitCode {
             return ExitCode::from(EXIT_CONFIG);
         }
     };
+    let config = &loaded.config;
     let format = match config.log.format {
         config::LogFormat::Pretty => log::Format::Pretty,
         config::LogFormat::Json => log::Format::Json,
@@ -79,7 +81,7 @@ pub fn run(path: &Path) -> ExitCode {
     for mistake in &config.mistakes {
         tracing::error!("configuration: {}", mistake.located(path));
     }
-    match start_and_supervise(path, config, log) {
+    match start_and_supervise(path, loaded, log) {
         Ok(code) => code,
         Err(error) => {
             tracing::error!(error = format!("{error:#}"), "cannot start");
@@ -100,11 +102,7 @@ fn raise_descriptor_limit() {
     }
 }
 
-fn start_and_supervise(
-    path: &Path,
-    config: config::Config,
-    log: LogControl,
-) -> anyhow::Result<ExitCode> {
+fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::Result<ExitCode> {
     raise_descriptor_limit();
     if let Err(error) = privilege::raise() {
         tracing::warn!(%error, "cannot put the permitted capabilities into effect");
@@ -120,7 +118,7 @@ fn start_and_supervise(
     };
     let (up, is_up) = oneshot::channel();
     let early = runtime.spawn(signals.leave_early(is_up));
-    let Parts { context, cdrs, threads, ends } = start::start(path, config, log, &runtime)?;
+    let Parts { context, cdrs, threads, ends } = start::start(path, loaded, log, &runtime)?;
     drop(up);
     let signals = runtime.block_on(early)?;
     let supervisor = Supervisor::of_environment();

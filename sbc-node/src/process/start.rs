@@ -22,6 +22,7 @@ use crate::health::observation::Observer;
 use crate::history::{History, copies};
 use crate::node::recordings::{Recordings, RecordingsChange};
 use crate::node::users::add_shared;
+use crate::node::versions::start::{Loaded, from_cluster};
 use crate::node::{
     Components, Context, Made, Monitor, Running, acme, cdr_search, core_config, media, replication,
     room, standby,
@@ -65,14 +66,15 @@ pub(super) struct Parts {
 /// Starts all components. When this returns, the node takes calls.
 pub(super) fn start(
     path: &Path,
-    mut config: Config,
+    mut loaded: Loaded,
     log: LogControl,
     runtime: &Runtime,
 ) -> anyhow::Result<Parts> {
+    let config = &loaded.config;
     // Finds errors in the routing before anything is started.
-    built(&config, &Keys::drawn(), Made::default())?;
+    built(config, &Keys::drawn(), Made::default())?;
     let _inside = runtime.enter();
-    let name = &config.node.name;
+    let name = &Arc::clone(&config.node.name);
     let calls = Arc::new(CallMetrics::default());
     let metrics = Metrics::new(&calls);
     let traces = metrics.with(TraceHub::default());
@@ -82,14 +84,13 @@ pub(super) fn start(
     let cdrs = CdrWriter::start(config.cdr_settings(), name).context("CDR file")?;
     metrics.register(Arc::clone(&cdrs.sink().stats));
     let recordings = metrics.with(Recordings::default());
-    RecordingsChange::new(&config)?.apply(&recordings, &cdrs.sink());
     let cdr = config.cdr.as_ref();
     let sinks = cdr.map_or(&[][..], |cdr| &cdr.sinks);
     let (sinks, deliveries) = Sinks::open(cdr.map(|cdr| &cdr.file), sinks).context("CDR sinks")?;
     let sinks = metrics.with(Arc::new(sinks));
-    let kernel = media::open_kernel(&config)?;
+    let kernel = media::open_kernel(config)?;
     metrics.register(Arc::clone(&kernel.report));
-    let monitor = Monitor::new(&config);
+    let monitor = Monitor::new(config);
     let (observer, observed) = Observer::new();
     let history = config.history.as_ref().zip(cdrs.sink().file()).map(|(history, records)| {
         let lasting = monitor.entries().into_iter().filter(|alarm| alarm.ended_ms == 0).collect();
@@ -108,8 +109,6 @@ pub(super) fn start(
     let (handles, mailboxes): (Vec<_>, Vec<_>) = queues.into_iter().unzip();
     let stats: Vec<Arc<ShardStats>> =
         metrics.with(handles.iter().map(|_| Arc::default()).collect());
-    let users = config.lookup.as_ref();
-    let users = users.map(|l| lookup::start(l, handles.clone(), &metrics)).transpose()?;
     let cluster = match &config.cluster {
         Some(cluster) => {
             let cluster = replication::start(
@@ -124,6 +123,18 @@ pub(super) fn start(
         }
         None => None,
     };
+    // Everything above depends only on the machine's part of the configuration.
+    if let Some(cluster) = &cluster {
+        loaded = from_cluster(path, loaded, cluster).map_err(|problems| {
+            let located: Vec<String> = problems.iter().map(|each| each.located(path)).collect();
+            anyhow::anyhow!(located.join("; "))
+        })?;
+        cluster.set_own_version(loaded.sources.own_version(0));
+    }
+    let Loaded { mut config, sources, problems } = loaded;
+    RecordingsChange::new(&config)?.apply(&recordings, &cdrs.sink());
+    let users = config.lookup.as_ref();
+    let users = users.map(|l| lookup::start(l, handles.clone(), &metrics)).transpose()?;
     if let Some(cluster) = &cluster {
         add_shared(&mut config, cluster);
         history.iter().for_each(|history| copies::start(history, &cluster.handle));
@@ -222,8 +233,9 @@ pub(super) fn start(
         monitor,
     };
     let (path, loaded_ms) = (path.to_owned(), unix_ms());
-    let running = Running { path, loaded_ms, config, core, keys, retiring: Vec::new() };
+    let running = Running { path, loaded_ms, config, core, keys, retiring: Vec::new(), sources };
     let context = Context::new(components, running);
+    context.follower.note_start(problems);
     runtime.spawn(Arc::clone(&context.recordings.keeper).run());
     runtime.spawn(room::watch(Arc::clone(&context)));
     runtime.spawn(decks::watch());
@@ -238,6 +250,7 @@ pub(super) fn start(
     runtime.spawn(Arc::clone(&context).follow_settings(changed_settings));
     Arc::clone(&context).follow_users();
     runtime.spawn(Arc::clone(&context).follow_reloads());
+    runtime.spawn(Arc::clone(&context).follow_versions());
     runtime.spawn(Arc::clone(&context).compare_configurations());
     context.follow_switches();
     runtime.spawn(cdr_search::serve(Arc::clone(&context)));

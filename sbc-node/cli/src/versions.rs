@@ -1,0 +1,374 @@
+//! `sbcctl config`: the commands for the versions of a cluster's configuration.
+
+use std::error::Error as _;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use sbc_files::printable;
+use sbc_files::tables::Text;
+use sbc_files::time::Utc;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::versions_client::VersionsClient;
+use sbc_proto::words::{ProblemDocument, VerdictState};
+use sbc_proto::{PROVISIONED_DOCUMENT, SHARED_DOCUMENT};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::run::{Done, show};
+use super::{Failure, bans, output, terminal};
+
+#[derive(Subcommand)]
+pub(super) enum Versions {
+    /// Show what `apply` would change, whether each node can run it, and which past calls would
+    /// go another way.
+    Plan {
+        file: PathBuf,
+        /// Exit with 0 although calls would be lost.
+        #[arg(long)]
+        accept_losses: bool,
+    },
+    /// Make the shared sections of a file the cluster's next version, on all nodes or on none.
+    Apply(Apply),
+    /// Keep the version that was applied with --confirm-within.
+    Confirm {
+        /// Only if this is the version that waits.
+        version: Option<u64>,
+    },
+    /// The kept versions, newest first.
+    Versions,
+    /// Write a version's documents and files into a folder, without their secrets.
+    Export {
+        folder: PathBuf,
+        /// Default: the version in force.
+        #[arg(long = "of", value_name = "VERSION")]
+        version: Option<u64>,
+        /// Overwrite files that exist.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Make a new version from an earlier one. Provisioned trunks and groups stay as they are.
+    Rollback {
+        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+        version: u64,
+        /// The reason, for the list of versions.
+        #[arg(long, short)]
+        message: Option<String>,
+        /// Only show what would change.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+#[derive(Args, Default)]
+pub(super) struct Apply {
+    /// A whole configuration, or its shared sections. The files that it names are sent with it.
+    pub(super) file: PathBuf,
+    /// The reason, for the list of versions.
+    #[arg(long, short)]
+    pub(super) message: Option<String>,
+    /// Take the change back unless `config confirm` follows within this time: 90s, 5m.
+    #[arg(long, value_parser = bans::span, value_name = "TIME")]
+    pub(super) confirm_within: Option<Duration>,
+    /// Apply it although emergency calls or past calls would fail.
+    #[arg(long)]
+    pub(super) accept_losses: bool,
+    /// Only if this version is in force.
+    #[arg(long, value_name = "VERSION")]
+    pub(super) parent: Option<u64>,
+}
+
+pub(super) async fn run(channel: Channel, command: Versions, json: bool) -> Done {
+    let mut client = client!(VersionsClient, channel.clone());
+    match command {
+        Versions::Plan { file, accept_losses } => {
+            let options = Apply { file, accept_losses, ..Apply::default() };
+            let request = request(&mut client, &options).await?;
+            let reply = client.plan(request).await.map_err(failure)?.into_inner();
+            report(&reply, &options.file.display().to_string(), json)
+        }
+        Versions::Apply(options) => apply(channel, options, json).await,
+        Versions::Confirm { version } => {
+            let request = pb::ConfirmVersionRequest { version: version.unwrap_or(0) };
+            let reply = client.confirm(request).await.map_err(failure)?.into_inner();
+            show(json, &reply, |reply| println!("version {} stays", reply.version))
+        }
+        Versions::Versions => {
+            let reply = client.list(pb::ListVersionsRequest {}).await.map_err(failure)?;
+            show(json, &reply.into_inner(), print_versions)
+        }
+        Versions::Export { folder, version, force } => {
+            let request = pb::ExportVersionRequest { version: version.unwrap_or(0) };
+            let reply = client.export(request).await.map_err(failure)?.into_inner();
+            write_version(&reply, &folder, force)?;
+            let document = folder.join(SHARED_DOCUMENT);
+            show(json, &reply, |reply| {
+                println!("version {}: {}", reply.version, document.display())
+            })
+        }
+        Versions::Rollback { version, message, dry_run } => {
+            let message = message.unwrap_or_default();
+            let request = pb::RollbackRequest { version, message, parent: None, dry_run };
+            let reply = client.rollback(request).await.map_err(failure)?.into_inner();
+            report(&reply, SHARED_DOCUMENT, json)
+        }
+    }
+}
+
+/// After [`Failure::Unreachable`] and [`Failure::Unavailable`], the same command may succeed later.
+pub(super) async fn apply(channel: Channel, options: Apply, json: bool) -> Done {
+    let mut client = client!(VersionsClient, channel);
+    let request = request(&mut client, &options).await?;
+    let reply = client.apply(request).await.map_err(failure)?.into_inner();
+    report(&reply, &options.file.display().to_string(), json)
+}
+
+/// `config diff FROM TO`.
+pub(super) async fn diff(channel: Channel, from: &Path, to: u64, json: bool) -> Done {
+    let from = from.to_str().and_then(|from| from.parse().ok());
+    let from = from.ok_or_else(|| Failure::Refused("give one file, or two versions".to_owned()))?;
+    let request = pb::DiffVersionsRequest { from, to };
+    let reply = client!(VersionsClient, channel).diff(request).await.map_err(failure)?;
+    show(json, &reply.into_inner(), |reply| {
+        if reply.files.is_empty() {
+            println!("no changes");
+        }
+        for file in &reply.files {
+            terminal::document(&file.text);
+        }
+    })
+}
+
+fn failure(status: Status) -> Failure {
+    match status.code() {
+        Code::Unimplemented => {
+            Failure::Refused("the node has no versions yet: it runs an earlier release".to_owned())
+        }
+        // The node has answered, but its cluster cannot take the change now.
+        Code::Unavailable if status.source().is_none() => {
+            Failure::Unavailable(printable::line(status.message()).into_owned())
+        }
+        _ => status.into(),
+    }
+}
+
+fn file_failure(path: &Path, error: impl std::fmt::Display) -> Failure {
+    Failure::Refused(format!("{}: {error}", path.display()))
+}
+
+/// Reads a document and the files that it names. The node knows which keys name such files.
+async fn request(
+    client: &mut VersionsClient<Channel>,
+    options: &Apply,
+) -> Result<pb::ApplyConfigRequest, Failure> {
+    let file = &options.file;
+    let bytes = std::fs::read(file).map_err(|error| file_failure(file, error))?;
+    let document = Text::certain(bytes).map_err(|error| file_failure(file, error))?;
+    let asked = pb::NamedFilesRequest { document: document.clone() };
+    let paths = client.named_files(asked).await.map_err(failure)?.into_inner().paths;
+    let within = options.confirm_within.unwrap_or_default();
+    Ok(pb::ApplyConfigRequest {
+        files: read_named(file, &document, paths)?,
+        document,
+        message: options.message.clone().unwrap_or_default(),
+        parent: options.parent,
+        confirm_within_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
+        accept_losses: options.accept_losses,
+    })
+}
+
+fn read_named(
+    file: &Path,
+    document: &str,
+    paths: Vec<String>,
+) -> Result<Vec<pb::VersionFile>, Failure> {
+    let folder = file.parent().unwrap_or(Path::new("."));
+    let values = toml::Value::Table(document.parse().unwrap_or_default());
+    let mut files = Vec::new();
+    for path in paths {
+        // The document decides which files leave this machine, and not the node.
+        if !has_path(&values, &path) {
+            return Err(file_failure(
+                file,
+                format!("the node asks for {path}, which is not named"),
+            ));
+        }
+        let full = folder.join(&path);
+        let data = std::fs::read(&full).map_err(|error| file_failure(&full, error))?;
+        files.push(pb::VersionFile { path, data: data.into() });
+    }
+    Ok(files)
+}
+
+fn has_path(value: &toml::Value, path: &str) -> bool {
+    match value {
+        toml::Value::Array(items) => items.iter().any(|item| has_path(item, path)),
+        toml::Value::Table(table) => table.values().any(|item| has_path(item, path)),
+        toml::Value::String(text) => {
+            let parts = Path::new(text).components().filter(|part| *part != Component::CurDir);
+            parts.eq(Path::new(path).components())
+        }
+        _ => false,
+    }
+}
+
+/// Prints the result of a change. It is a failure if it was refused, or if a living node does not
+/// run it. `document` is the name of the operator's document.
+fn report(change: &pb::ConfigChange, document: &str, json: bool) -> Done {
+    show(json, change, |change| print_change(change, document))?;
+    if !change.refusal.is_empty() {
+        return Err(Failure::Refused(change.refusal.clone()));
+    }
+    match change.shortfall() {
+        Some(shortfall) => Err(Failure::Refused(shortfall)),
+        None => Ok(()),
+    }
+}
+
+fn print_change(change: &pb::ConfigChange, document: &str) {
+    if !change.left_out.is_empty() {
+        println!("left to each node's own file: {}", change.left_out.join(", "));
+    }
+    for line in &change.changes {
+        println!("{line}");
+    }
+    if change.changed && change.changes.is_empty() && change.refusal.is_empty() {
+        println!("the text changes, but no key does");
+    }
+    for verdict in &change.nodes {
+        match VerdictState::named(&verdict.state) {
+            Some(VerdictState::Down) => {
+                println!("{}: down; it applies the version in force on its return", verdict.node);
+            }
+            Some(_) | None => println!("{}: {}", verdict.node, verdict.state),
+        }
+        for problem in &verdict.problems {
+            eprintln!("{}: {}", verdict.node, located(problem, document));
+        }
+    }
+    if !change.refusal.is_empty() {
+        return;
+    }
+    if change.applied {
+        println!("version {} is in force", change.version);
+    } else if !change.changed {
+        println!("no changes: version {} stays in force", change.version);
+    }
+    if change.confirm_by_ms > 0 {
+        let deadline = Utc(change.confirm_by_ms);
+        println!("it is taken back at {deadline} unless `sbcctl config confirm` keeps it");
+    }
+}
+
+fn located(problem: &pb::VersionProblem, document: &str) -> String {
+    let name = match ProblemDocument::named(&problem.document) {
+        Some(ProblemDocument::Shared) => document,
+        Some(ProblemDocument::Provisioned) => PROVISIONED_DOCUMENT,
+        Some(ProblemDocument::Node) if problem.line == 0 => return problem.message.clone(),
+        Some(ProblemDocument::Node) | None => "its own file",
+    };
+    match problem.line {
+        0 => format!("{name}: {}", problem.message),
+        line => format!("{name}:{line}: {}", problem.message),
+    }
+}
+
+fn print_versions(reply: &pb::ListVersionsReply) {
+    if reply.versions.is_empty() {
+        println!("no versions");
+        return;
+    }
+    let mut rows = output::table(&["version", "time", "author", "message", ""]);
+    for (index, version) in reply.versions.iter().enumerate() {
+        let state = match (version.confirm_by_ms, index) {
+            (0, 0) => "in force".to_owned(),
+            (0, _) => String::new(),
+            (deadline, _) => format!("to be confirmed by {}", Utc(deadline)),
+        };
+        let (number, at) = (version.version.to_string(), Utc(version.at_ms).to_string());
+        rows.add_row([&number, &at, &version.author, &version.message, &state]);
+    }
+    rows.print();
+    match reply.running {
+        0 => println!("this node runs its own file"),
+        running if reply.versions.first().is_some_and(|newest| newest.version != running) => {
+            println!("this node runs version {running}");
+        }
+        _ => {}
+    }
+}
+
+/// Writes nothing unless every file may be written.
+fn write_version(version: &pb::ExportVersionReply, folder: &Path, force: bool) -> Done {
+    let mut files = vec![
+        (SHARED_DOCUMENT, version.document.as_bytes()),
+        (PROVISIONED_DOCUMENT, version.provisioned.as_bytes()),
+    ];
+    files.extend(version.files.iter().map(|file| (file.path.as_str(), &file.data[..])));
+    for (index, (name, _)) in files.iter().enumerate() {
+        let mut parts = Path::new(name).components();
+        if !parts.all(|part| matches!(part, Component::Normal(_))) {
+            return Err(file_failure(Path::new(name), "this path leaves the folder"));
+        }
+        if files.iter().take(index).any(|(earlier, _)| earlier == name) {
+            return Err(file_failure(Path::new(name), "a file has the name of a document"));
+        }
+        if !force && folder.join(name).exists() {
+            return Err(file_failure(&folder.join(name), "it exists; --force overwrites it"));
+        }
+    }
+    for (name, data) in files {
+        let path = folder.join(name);
+        write_private(&path, data).map_err(|error| file_failure(&path, error))?;
+    }
+    Ok(())
+}
+
+/// A script may hold secrets that no node can recognise.
+fn write_private(path: &Path, data: &[u8]) -> std::io::Result<()> {
+    if let Some(folder) = path.parent() {
+        std::fs::create_dir_all(folder)?;
+    }
+    let mut options = std::fs::File::options();
+    options.write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all(data)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn version_with(path: &str) -> pb::ExportVersionReply {
+        let files = vec![pb::VersionFile { path: path.to_owned(), data: "text".into() }];
+        pb::ExportVersionReply { document: "# shared".to_owned(), files, ..Default::default() }
+    }
+
+    #[test]
+    fn an_export_stays_in_its_folder_and_overwrites_nothing_unasked() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = root.path().join("out");
+        for path in ["../route.lua", SHARED_DOCUMENT] {
+            assert!(write_version(&version_with(path), &folder, true).is_err(), "{path}");
+        }
+        assert!(!folder.exists());
+        let version = version_with("scripts/route.lua");
+        write_version(&version, &folder, false).unwrap();
+        assert_eq!(std::fs::read(folder.join("scripts/route.lua")).unwrap(), b"text");
+        assert!(write_version(&version, &folder, false).is_err());
+        write_version(&version, &folder, true).unwrap();
+    }
+
+    #[test]
+    fn only_files_that_the_document_names_are_sent() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["route.lua", "key.pem"] {
+            std::fs::write(folder.path().join(name), name).unwrap();
+        }
+        let file = folder.path().join("sbc.toml");
+        let document = "# key.pem\n[script]\nfile = \"./route.lua\"\n";
+        let read = |path: &str| read_named(&file, document, vec![path.to_owned()]);
+        assert_eq!(read("route.lua").unwrap()[0].data, "route.lua");
+        assert!(read("key.pem").is_err());
+    }
+}
