@@ -172,9 +172,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: another node runs a different configuration"
           runbook_url: docs/runbook.md#sbcconfigurationsdiffer
+      - alert: SbcCloudFailing
+        expr: sbc_alarms{kind="cloud"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the cloud does not deliver a floating address here, or would not"
+          runbook_url: docs/runbook.md#sbccloudfailing
       # All alarms of `sbcctl status` that no other rule looks at.
       - alert: SbcAlarm
-        expr: sbc_alarms{kind!~"records|quorum|registration|trunk|calls|asr|mos|node|certificate|recording-disk|configuration|drift"} > 0
+        expr: sbc_alarms{kind!~"cloud|records|quorum|registration|trunk|calls|asr|mos|node|certificate|recording-disk|configuration|drift"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

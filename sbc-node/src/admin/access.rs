@@ -50,7 +50,7 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Certificates", ADMINISTER, &["renew"]),
     ("Certificates", Needs::Node, &["check_challenges"]),
     ("Cluster", VIEW, &["status"]),
-    ("Cluster", OPERATE, &["drain", "move_addresses"]),
+    ("Cluster", OPERATE, &["drain", "move_addresses", "check_cloud"]),
     ("Cluster", ADMINISTER, &["create_token", "remove", "transfer_leader", "snapshot"]),
     ("Config", VIEW, &["show"]),
     // `check` and `diff` read any file that the request names.

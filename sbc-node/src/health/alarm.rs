@@ -45,6 +45,8 @@ kinds! {
     Link = "link", "SbcAlarm";
     /// A floating address that the node cannot serve.
     Address = "address", "SbcAlarm";
+    /// The cloud does not deliver a floating address to its holder, or would not.
+    Cloud = "cloud", "SbcCloudFailing";
     /// Lookups and applications.
     Service = "service", "SbcAlarm";
     /// A rate deck that could not be loaded.
@@ -90,8 +92,11 @@ impl AlarmKind {
     }
 
     pub(crate) fn is_critical(self) -> bool {
-        use AlarmKind::{Calls, Link, Node, Quorum, Records, Registration, Shard, Trunk};
-        matches!(self, Records | Quorum | Link | Registration | Trunk | Calls | Node | Shard)
+        use AlarmKind::{Calls, Cloud, Link, Node, Quorum, Records, Registration, Shard, Trunk};
+        matches!(
+            self,
+            Records | Quorum | Link | Cloud | Registration | Trunk | Calls | Node | Shard
+        )
     }
 }
 

@@ -46,6 +46,7 @@ impl Context {
             add(AlarmKind::Quorum, cluster.quorum_alarm().into_iter().collect());
             add(AlarmKind::Link, cluster.link_alarm().into_iter().collect());
             add(AlarmKind::Address, cluster.address_alarms());
+            add(AlarmKind::Cloud, cluster.cloud_alarms());
         }
         let problem = self.anchor.totals().services.recording_problem;
         let failing = problem.map(|problem| format!("recording-failing: {problem}"));
@@ -174,6 +175,7 @@ impl Evidence {
             AlarmKind::Billing
             | AlarmKind::Link
             | AlarmKind::Address
+            | AlarmKind::Cloud
             | AlarmKind::Name
             | AlarmKind::History
             | AlarmKind::Recording

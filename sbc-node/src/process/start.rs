@@ -163,6 +163,9 @@ pub(super) fn start(
     let core = Arc::new(core);
     let store: Arc<dyn Store> = match &cluster {
         Some(cluster) => {
+            if let Some(cloud) = config.cluster.as_ref().and_then(|own| own.cloud.as_ref()) {
+                cluster.start_cloud(&config.node.name, cloud, &core, metrics.cloud.clone())?;
+            }
             cluster.follow(&core, runtime);
             metrics.register(Arc::clone(cluster));
             metrics.register(Arc::clone(&cluster.ended.stats));
