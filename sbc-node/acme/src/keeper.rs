@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use sbc_files::time::Utc;
+use sbc_files::time::{Utc, unix_ms};
 use tokio::time::sleep;
 
 use crate::config::{AcmeConfig, CertificateConfig, ChallengeKind};
@@ -19,8 +19,11 @@ use crate::store::{Ledger, Records, Store};
 
 /// The interval at which the configuration, the store and the leadership are read.
 const TICK: Duration = Duration::from_millis(200);
-/// The pause after a result that could not be stored. Its step is taken again.
-const STORE_RETRY: Duration = Duration::from_secs(5);
+/// The pause after a result that could not be stored. It doubles, because the step is taken again and
+/// may place an order each time.
+const STORE_RETRY_FIRST: Duration = Duration::from_secs(2);
+const STORE_RETRY_MAX: Duration = Duration::from_secs(900);
+const PAUSE_AFTER_PANIC: Duration = Duration::from_secs(60);
 
 /// The node that keeps certificates.
 pub trait Host: Resolver {
@@ -120,7 +123,7 @@ impl Keeper {
                 && error.is_panic()
             {
                 lock(&keeper.state).store_problem = Some("an order has met a bug".to_owned());
-                sleep(STORE_RETRY * 12).await;
+                sleep(PAUSE_AFTER_PANIC).await;
             }
         });
     }
@@ -227,19 +230,25 @@ impl Keeper {
                     sleep(TICK).await;
                 }
             };
-            let problem = tokio::select! {
+            tokio::select! {
                 biased;
-                () = deposed => None,
-                result = self.order(&*host, &ledger, term) => result.err(),
-            };
-            let has_failed = problem.is_some();
-            lock(&self.state).store_problem = problem;
-            if has_failed {
-                sleep(STORE_RETRY).await;
-                if ledger.store.term().is_none() {
-                    lock(&self.state).store_problem = None;
-                }
+                () = deposed => {}
+                () = self.order_with_retries(&*host, &ledger, term) => {}
             }
+            lock(&self.state).store_problem = None;
+        }
+    }
+
+    async fn order_with_retries(&self, host: &dyn Host, ledger: &Ledger, term: u64) {
+        let mut pause = STORE_RETRY_FIRST;
+        while let Err(problem) = self.order(host, ledger, term).await {
+            // The end of the leadership is no fault.
+            if ledger.store.term() != Some(term) {
+                return;
+            }
+            let is_repeated = lock(&self.state).store_problem.replace(problem).is_some();
+            pause = if is_repeated { STORE_RETRY_MAX.min(pause * 2) } else { STORE_RETRY_FIRST };
+            sleep(pause).await;
         }
     }
 
@@ -313,9 +322,14 @@ impl Keeper {
         let obstacle = ledger.as_ref().and_then(|own| own.store.obstacle()).or(store_problem);
         alarms.extend(obstacle.map(|why| format!("acme: nothing is ordered: {why}")));
         let records = ledger.map(|own| own.records()).unwrap_or_default();
+        let is_busy = records.values().any(|own| own.value.order.is_some());
         for certificate in &config.certificates {
-            let record = records.get(&config.id_of(certificate)).map(|own| &*own.value);
-            alarms.extend(alarm(certificate, record.unwrap_or(&Record::default())));
+            let record = records.get(&config.id_of(certificate)).cloned().unwrap_or_default().value;
+            // A leader whose file lacks the certificate would let it expire in silence.
+            let is_overdue = !is_busy && unix_ms() > record.due_ms() + record.patience_ms();
+            if record.issued.is_none() || record.failure.is_some() || is_overdue {
+                alarms.push(alarm(certificate, &record));
+            }
         }
         alarms
     }
@@ -364,9 +378,8 @@ fn step(record: &Record) -> &'static str {
     }
 }
 
-fn alarm(certificate: &CertificateConfig, record: &Record) -> Option<String> {
+fn alarm(certificate: &CertificateConfig, record: &Record) -> String {
     let state = match (&record.issued, certificate.presented.details()) {
-        (Some(_), _) if record.failure.is_none() => return None,
         (Some(_), _) => "not renewed",
         (None, Some(_)) => "not issued for the changed settings, so the former one is presented",
         (None, None) => "not issued yet, so TLS handshakes are refused",
@@ -376,7 +389,7 @@ fn alarm(certificate: &CertificateConfig, record: &Record) -> Option<String> {
             format!("{}; next attempt at {}", failure.reason, Utc(failure.retry_at_ms))
         }
         (None, Some(_)) => step(record).to_owned(),
-        (None, None) => "the leader has not begun an order; its file needs it too".to_owned(),
+        (None, None) => "no order has begun; is it in the leader's file too?".to_owned(),
     };
-    Some(format!("certificate {}: {state}: {cause}", certificate.name))
+    format!("certificate {}: {state}: {cause}", certificate.name)
 }

@@ -10,7 +10,7 @@ use crate::config::{AcmeConfig, CertificateConfig, ChallengeKind};
 use crate::dns::{Change, Dns, Resolver};
 use crate::fault::{Fault, FaultKind};
 use crate::keys;
-use crate::order::{self, Action, Moment, Outcome, one_line};
+use crate::order::{self, Action, Moment, StepResult, one_line};
 use crate::port::Answers;
 use crate::record::{Challenges, Record};
 use crate::store::{Ledger, Revised, Successor};
@@ -82,7 +82,7 @@ impl Leader<'_> {
         action: Action<'_>,
         certificate: &CertificateConfig,
         record: &Record,
-    ) -> Result<Outcome, Fault> {
+    ) -> Result<StepResult, Fault> {
         match self.act(action, certificate, record).await {
             Err(Fault { kind: FaultKind::NoAccount, .. }) if action == Action::Place => {
                 let revision = self.ledger.account(&self.config.account_id()).revision;
@@ -98,14 +98,14 @@ impl Leader<'_> {
         action: Action<'_>,
         certificate: &CertificateConfig,
         record: &Record,
-    ) -> Result<Outcome, Fault> {
+    ) -> Result<StepResult, Fault> {
         let domains = &certificate.domains;
         match action {
             Action::DrawKey => {
                 let key_type = certificate.key_type;
-                self.on_own_thread(move || keys::draw(key_type)).await.map(Outcome::Key)
+                self.on_own_thread(move || keys::draw(key_type)).await.map(StepResult::Key)
             }
-            Action::Resume => Ok(Outcome::Done),
+            Action::Resume => Ok(StepResult::Done),
             Action::Place => {
                 let old_chain = record.issued.as_ref().map(|issued| issued.chain.as_str());
                 self.authority(record).await?.place(certificate, old_chain).await
@@ -148,14 +148,15 @@ impl Leader<'_> {
     }
 
     /// The authority may reach any node, so all must answer before it is asked to check.
-    async fn check_nodes(&self, challenges: &Challenges) -> Outcome {
+    async fn check_nodes(&self, challenges: &Challenges) -> StepResult {
         let tokens: Vec<String> = challenges.tokens.iter().map(|(_, own)| own.clone()).collect();
         let laggard = if tokens.iter().all(|token| self.answers.get(token).is_some()) {
             self.ledger.store.laggard(&tokens).await
         } else {
             Some("the leader lacks the challenges".to_owned())
         };
-        laggard.map_or(Outcome::Done, |reason| Outcome::NotYet { reason, retry_after_ms: None })
+        laggard
+            .map_or(StepResult::Done, |reason| StepResult::NotYet { reason, retry_after_ms: None })
     }
 
     async fn authority(&mut self, record: &Record) -> Result<Authority, Fault> {

@@ -19,7 +19,7 @@ use self::transport::{Transport, nonsense, words};
 use crate::config::{AcmeConfig, CertificateConfig, ChallengeKind, DOMAINS_MAX, decode_key};
 use crate::fault::{Fault, FaultKind};
 use crate::keys;
-use crate::order::Outcome;
+use crate::order::StepResult;
 use crate::record::{Challenges, PrivateKey, TOKEN_BYTES_MAX, URL_BYTES_MAX, Window};
 use crate::schedule::SECOND_MS;
 
@@ -89,7 +89,7 @@ impl Authority {
         &self,
         certificate: &CertificateConfig,
         old_chain: Option<&str>,
-    ) -> Result<Outcome, Fault> {
+    ) -> Result<StepResult, Fault> {
         let names: Vec<_> = certificate.domains.iter().cloned().map(Identifier::Dns).collect();
         let new = || match &certificate.profile {
             Some(profile) => NewOrder::new(&names).profile(profile),
@@ -114,7 +114,7 @@ impl Authority {
         &self,
         url: &str,
         certificate: &CertificateConfig,
-    ) -> Result<Outcome, Fault> {
+    ) -> Result<StepResult, Fault> {
         let kind = certificate.challenge;
         let mut order = self.order(url).await?;
         let mut tokens = Vec::new();
@@ -136,7 +136,7 @@ impl Authority {
             tokens.push((domain, checked_token(&challenge.token)?));
         }
         let thumbprint = self.account.key_thumbprint().to_owned();
-        Ok(Outcome::Challenges(Challenges { kind, thumbprint, tokens }))
+        Ok(StepResult::Challenges(Challenges { kind, thumbprint, tokens }))
     }
 
     /// Asks the authority to check the challenges (RFC 8555 §7.5.1).
@@ -144,7 +144,7 @@ impl Authority {
         &self,
         url: &str,
         kind: ChallengeKind,
-    ) -> Result<Outcome, Fault> {
+    ) -> Result<StepResult, Fault> {
         let mut order = self.order(url).await?;
         let mut authorizations = order.authorizations();
         while let Some(authorization) = authorizations.next().await {
@@ -165,23 +165,23 @@ impl Authority {
                 return Err(fault);
             }
         }
-        Ok(Outcome::Done)
+        Ok(StepResult::Done)
     }
 
-    pub(crate) async fn check_validation(&self, url: &str) -> Result<Outcome, Fault> {
+    pub(crate) async fn check_validation(&self, url: &str) -> Result<StepResult, Fault> {
         if self.order(url).await?.state().status == OrderStatus::Pending {
             return Ok(self.not_yet("the authority has not checked the challenges"));
         }
-        Ok(Outcome::Done)
+        Ok(StepResult::Done)
     }
 
     /// Sends the certificate signing request, unless the order has one already.
-    pub(crate) async fn finalize(&self, url: &str, request: &[u8]) -> Result<Outcome, Fault> {
+    pub(crate) async fn finalize(&self, url: &str, request: &[u8]) -> Result<StepResult, Fault> {
         let mut order = self.order(url).await?;
         if order.state().status == OrderStatus::Ready {
             order.finalize_csr(request).await?;
         }
-        Ok(Outcome::Done)
+        Ok(StepResult::Done)
     }
 
     pub(crate) async fn chain(
@@ -189,21 +189,21 @@ impl Authority {
         url: &str,
         key: &PrivateKey,
         domains: &[String],
-    ) -> Result<Outcome, Fault> {
+    ) -> Result<StepResult, Fault> {
         let mut order = self.order(url).await?;
         if order.state().status != OrderStatus::Valid {
             return Ok(self.not_yet("the authority has not issued the certificate"));
         }
         let chain = order.certificate().await?.unwrap_or_default();
         let not_after_ms = keys::check_chain(&chain, key, domains, unix_ms())?;
-        Ok(Outcome::Chain { chain, not_after_ms })
+        Ok(StepResult::Chain { chain, not_after_ms })
     }
 
-    /// The renewal window of a certificate; [`Outcome::Done`] if the authority has no such service.
-    pub(crate) async fn window(&self, chain: &str) -> Result<Outcome, Fault> {
-        let Some(identifier) = identifier(chain) else { return Ok(Outcome::Done) };
+    /// The renewal window of a certificate; [`StepResult::Done`] if the authority has no such service.
+    pub(crate) async fn window(&self, chain: &str) -> Result<StepResult, Fault> {
+        let Some(identifier) = identifier(chain) else { return Ok(StepResult::Done) };
         let (info, retry_after) = match self.account.renewal_info(&identifier).await {
-            Err(Error::Unsupported(_)) => return Ok(Outcome::Done),
+            Err(Error::Unsupported(_)) => return Ok(StepResult::Done),
             answer => answer?,
         };
         let ms = |unix_s: i64| u64::try_from(unix_s).unwrap_or(0).saturating_mul(SECOND_MS);
@@ -212,7 +212,7 @@ impl Authority {
             end_ms: ms(info.suggested_window.end.unix_timestamp()),
         };
         let retry_after_ms = retry_after.as_secs().saturating_mul(SECOND_MS);
-        Ok(Outcome::Window { window, retry_after_ms })
+        Ok(StepResult::Window { window, retry_after_ms })
     }
 
     /// Reads an order that may still succeed.
@@ -237,9 +237,9 @@ impl Authority {
         Err(Fault::refused(reason.as_deref().unwrap_or("the authority calls the order invalid")))
     }
 
-    fn not_yet(&self, reason: &str) -> Outcome {
+    fn not_yet(&self, reason: &str) -> StepResult {
         let retry_after_ms = self.transport.retry_after_ms();
-        Outcome::NotYet { reason: reason.to_owned(), retry_after_ms }
+        StepResult::NotYet { reason: reason.to_owned(), retry_after_ms }
     }
 }
 
@@ -262,9 +262,9 @@ fn identifier(chain: &str) -> Option<CertificateIdentifier<'static>> {
     Some(CertificateIdentifier::try_from(&leaf).ok()?.into_owned())
 }
 
-fn placed(order: &Order) -> Result<Outcome, Fault> {
+fn placed(order: &Order) -> Result<StepResult, Fault> {
     check_url(order.url())?;
-    Ok(Outcome::Placed { url: order.url().to_owned() })
+    Ok(StepResult::Placed { url: order.url().to_owned() })
 }
 
 fn check_url(url: &str) -> Result<(), Fault> {

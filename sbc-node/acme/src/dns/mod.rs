@@ -14,7 +14,7 @@ use sbc_http::{Endpoint, Service};
 
 use crate::config::DnsConfig;
 use crate::fault::Fault;
-use crate::order::Outcome;
+use crate::order::StepResult;
 use crate::record::Challenges;
 
 const CNAMES_MAX: usize = 8;
@@ -62,7 +62,7 @@ impl<'a> Dns<'a> {
         change: Change,
         challenges: &Challenges,
         domains: &[String],
-    ) -> Result<Outcome, Fault> {
+    ) -> Result<StepResult, Fault> {
         let records = self.records(challenges, domains).await?;
         match (self.config, self.primary) {
             (DnsConfig::Service(endpoint), _) => call_service(endpoint, change, &records).await?,
@@ -77,7 +77,7 @@ impl<'a> Dns<'a> {
             }
             (DnsConfig::Update(_), None) => debug_assert!(false, "`new` finds the primary"),
         }
-        Ok(Outcome::Done)
+        Ok(StepResult::Done)
     }
 
     /// Whether all authoritative servers have all records.
@@ -85,10 +85,10 @@ impl<'a> Dns<'a> {
         &self,
         challenges: &Challenges,
         domains: &[String],
-    ) -> Result<Outcome, Fault> {
-        let not_yet = |reason| Ok(Outcome::NotYet { reason, retry_after_ms: None });
+    ) -> Result<StepResult, Fault> {
+        let not_yet = |reason| Ok(StepResult::NotYet { reason, retry_after_ms: None });
         let mut silent = BTreeSet::new();
-        let mut outcome = Outcome::Done;
+        let mut outcome = StepResult::Done;
         for (name, value) in self.records(challenges, domains).await? {
             let mut is_confirmed = false;
             let zone = self.zone_of(&name).await?;
@@ -96,7 +96,7 @@ impl<'a> Dns<'a> {
                 match has_value(&addresses, &name, &value, &mut silent).await {
                     Some(true) => is_confirmed = true,
                     Some(false) => return not_yet(format!("{server} lacks the record {name}")),
-                    None => outcome = Outcome::Unconfirmed,
+                    None => outcome = StepResult::Unconfirmed,
                 }
             }
             if !is_confirmed {

@@ -27,23 +27,23 @@ const POLL_MAX_MS: u64 = 10 * SECOND_MS;
 /// The next thing to do for a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action<'a> {
-    /// Results in [`Outcome::Key`].
+    /// Results in [`StepResult::Key`].
     DrawKey,
     /// Continues a suspended order, and needs no I/O.
     Resume,
-    /// Results in [`Outcome::Placed`].
+    /// Results in [`StepResult::Placed`].
     Place,
-    /// Results in [`Outcome::Challenges`].
+    /// Results in [`StepResult::Challenges`].
     ReadChallenges {
         url: &'a str,
     },
     Publish(&'a Challenges),
-    /// Results in [`Outcome::NotYet`] or [`Outcome::Unconfirmed`] until all have the challenges.
+    /// Results in [`StepResult::NotYet`] or [`StepResult::Unconfirmed`] until all have the challenges.
     CheckSpread(&'a Challenges),
     ReportReady {
         url: &'a str,
     },
-    /// Results in [`Outcome::NotYet`] until all names are validated.
+    /// Results in [`StepResult::NotYet`] until all names are validated.
     CheckValidation {
         url: &'a str,
     },
@@ -51,13 +51,13 @@ pub(crate) enum Action<'a> {
         url: &'a str,
         key: &'a PrivateKey,
     },
-    /// Results in [`Outcome::NotYet`], and then in [`Outcome::Chain`].
+    /// Results in [`StepResult::NotYet`], and then in [`StepResult::Chain`].
     FetchChain {
         url: &'a str,
         key: &'a PrivateKey,
     },
     Withdraw(&'a Challenges),
-    /// Results in [`Outcome::Window`].
+    /// Results in [`StepResult::Window`].
     AskWindow {
         chain: &'a str,
     },
@@ -65,7 +65,7 @@ pub(crate) enum Action<'a> {
 
 /// The result of an action that has not failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum StepResult {
     Done,
     Key(PrivateKey),
     Placed {
@@ -153,7 +153,7 @@ impl Record {
     pub(crate) fn advance(
         &self,
         action: Action<'_>,
-        result: Result<Outcome, Fault>,
+        result: Result<StepResult, Fault>,
         moment: Moment,
     ) -> (Record, u64) {
         let mut next = Record { retries: 0, ..self.clone() };
@@ -178,42 +178,42 @@ impl Record {
         (next, pause_ms)
     }
 
-    fn take(&mut self, outcome: Outcome, moment: Moment) -> u64 {
+    fn take(&mut self, outcome: StepResult, moment: Moment) -> u64 {
         let now_ms = moment.now_ms;
         match outcome {
-            Outcome::Key(key) => self.begin(Order { key, placed: None, suspensions: 0 }, moment),
-            Outcome::Placed { url } => {
+            StepResult::Key(key) => self.begin(Order { key, placed: None, suspensions: 0 }, moment),
+            StepResult::Placed { url } => {
                 if let Some(order) = &mut self.order {
                     let stage = Stage::ReadChallenges;
                     order.placed = Some(Placed { url, stage, since_ms: now_ms });
                 }
             }
-            Outcome::Challenges(challenges) if challenges.tokens.is_empty() => {
+            StepResult::Challenges(challenges) if challenges.tokens.is_empty() => {
                 self.enter(Stage::AwaitValidation, now_ms);
             }
-            Outcome::Challenges(challenges) => {
+            StepResult::Challenges(challenges) => {
                 // The commit of this record publishes HTTP challenges.
                 let is_dns = challenges.kind == ChallengeKind::Dns;
                 self.enter(if is_dns { Stage::Publish } else { Stage::AwaitSpread }, now_ms);
                 self.challenges = Some(challenges);
             }
-            Outcome::Done => self.finish_step(moment),
+            StepResult::Done => self.finish_step(moment),
             // One dead name server must not let the certificate expire.
-            Outcome::Unconfirmed if self.waited_ms(now_ms) >= self.patience_ms() / 10 => {
+            StepResult::Unconfirmed if self.waited_ms(now_ms) >= self.patience_ms() / 10 => {
                 self.finish_step(moment);
             }
-            Outcome::Unconfirmed => return POLL_MIN_MS,
-            Outcome::NotYet { reason, retry_after_ms } => {
+            StepResult::Unconfirmed => return POLL_MIN_MS,
+            StepResult::NotYet { reason, retry_after_ms } => {
                 return self.wait(&reason, retry_after_ms, moment);
             }
-            Outcome::Chain { chain, not_after_ms } => {
+            StepResult::Chain { chain, not_after_ms } => {
                 if let Some(order) = self.end_order() {
                     self.issued = Some(Issued::new(chain, order.key, not_after_ms, now_ms));
                     self.failure = None;
                     self.request = moment.request;
                 }
             }
-            Outcome::Window { .. } => debug_assert!(false, "a window without a question"),
+            StepResult::Window { .. } => debug_assert!(false, "a window without a question"),
         }
         0
     }
@@ -313,10 +313,10 @@ impl Record {
     }
 
     /// A failed question raises no alarm: the planned time stays.
-    fn take_window(&mut self, result: Result<Outcome, Fault>, moment: Moment) {
+    fn take_window(&mut self, result: Result<StepResult, Fault>, moment: Moment) {
         let Some(issued) = &mut self.issued else { return };
         let retry_after_ms = match result {
-            Ok(Outcome::Window { window, retry_after_ms }) => {
+            Ok(StepResult::Window { window, retry_after_ms }) => {
                 issued.set_window(window, moment.random);
                 Some(retry_after_ms)
             }

@@ -104,28 +104,28 @@ impl World {
         }
     }
 
-    fn perform(&mut self, action: Action<'_>, record: &Record) -> Outcome {
+    fn perform(&mut self, action: Action<'_>, record: &Record) -> StepResult {
         let now_ms = self.now_ms;
         let is_over = |since_ms: u64| now_ms >= since_ms + DELAY_MS;
         let done_if = |is_done| match is_done {
-            true => Outcome::Done,
-            false => Outcome::NotYet { reason: "busy".to_owned(), retry_after_ms: None },
+            true => StepResult::Done,
+            false => StepResult::NotYet { reason: "busy".to_owned(), retry_after_ms: None },
         };
         match action {
             Action::DrawKey => {
                 self.keys += 1;
-                return Outcome::Key(PrivateKey(format!("key {}", self.keys)));
+                return StepResult::Key(PrivateKey(format!("key {}", self.keys)));
             }
             Action::Place => {
                 let url = format!("order {}", self.orders.len());
                 self.orders.insert(url.clone(), ModelOrder::default());
-                return Outcome::Placed { url };
+                return StepResult::Placed { url };
             }
             Action::ReadChallenges { url } => {
                 let is_valid = self.orders[url].reported_ms.is_some_and(is_over);
                 let tokens = if is_valid { Vec::new() } else { vec![(0, url.to_owned())] };
                 let thumbprint = String::new();
-                return Outcome::Challenges(Challenges { kind: self.kind, thumbprint, tokens });
+                return StepResult::Challenges(Challenges { kind: self.kind, thumbprint, tokens });
             }
             Action::Publish(challenges) => {
                 self.dns.entry(challenges.tokens[0].1.clone()).or_insert(now_ms);
@@ -151,12 +151,12 @@ impl World {
                     return done_if(false);
                 }
                 let chain = format!("for {}", key.0);
-                return Outcome::Chain { chain, not_after_ms: at_ms + self.life_ms };
+                return StepResult::Chain { chain, not_after_ms: at_ms + self.life_ms };
             }
             Action::Withdraw(challenges) => drop(self.dns.remove(&challenges.tokens[0].1)),
             Action::Resume | Action::AskWindow { .. } => {}
         }
-        Outcome::Done
+        StepResult::Done
     }
 
     fn is_spread(&self, token: &str, record: &Record) -> bool {
@@ -204,7 +204,7 @@ impl World {
     }
 
     /// Gives the next step this result.
-    fn answer(&mut self, outcome: Outcome) {
+    fn answer(&mut self, outcome: StepResult) {
         let record = self.record().clone();
         let (_, action) = choose(&[(&record, None)], self.now_ms).unwrap();
         let moment = Moment { now_ms: self.now_ms, random: 0, request: None };
@@ -312,9 +312,10 @@ fn an_authority_that_refuses_gets_few_orders_and_an_expired_certificate_stays() 
 
 #[test]
 fn a_lagging_name_server_is_awaited_for_ten_minutes_and_a_silent_one_for_one() {
-    let lagging = Outcome::NotYet { reason: "ns2 lags".to_owned(), retry_after_ms: Some(HOUR_MS) };
+    let lagging =
+        StepResult::NotYet { reason: "ns2 lags".to_owned(), retry_after_ms: Some(HOUR_MS) };
     for (outcome, minutes, reason) in
-        [(lagging, 10, Some("ns2 lags after 600 s")), (Outcome::Unconfirmed, 1, None)]
+        [(lagging, 10, Some("ns2 lags after 600 s")), (StepResult::Unconfirmed, 1, None)]
     {
         let mut world = World::new(1, ChallengeKind::Dns, DAY_MS);
         world.go_to(Stage::AwaitSpread);
