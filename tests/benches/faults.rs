@@ -9,12 +9,17 @@
 //! FAULTS=owner,leader       only rows whose name contains one of these
 //! ```
 
+#[path = "../e2e/authority.rs"]
+#[expect(dead_code, reason = "the end-to-end tests use more of it")]
+mod authority;
 #[path = "faults/cloud.rs"]
 mod cloud;
 #[path = "../e2e/fake_cloud.rs"]
 mod fake_cloud;
 #[path = "../e2e/groups.rs"]
 mod groups;
+#[path = "faults/renewals.rs"]
+mod renewals;
 #[path = "../e2e/ringing.rs"]
 mod ringing;
 #[path = "../e2e/three.rs"]
@@ -111,6 +116,9 @@ fn main() {
         }
     }
     failed += cloud::run(chosen, calls);
+    if chosen(renewals::NAME) {
+        failed += u32::from(!renewals::row());
+    }
     if chosen("sizes") {
         for size in env("FAULTS_SIZES", "100 1000 10000").split_whitespace() {
             let size = size.parse().expect("FAULTS_SIZES are numbers");

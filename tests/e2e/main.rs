@@ -1,7 +1,9 @@
 //! End-to-end tests: a real node between two networks, real peers on both sides.
 
+mod acme;
 mod announcements;
 mod as_one;
+mod authority;
 mod bad_disks;
 mod bad_input;
 mod bans;

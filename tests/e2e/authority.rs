@@ -1,0 +1,191 @@
+//! A certificate authority in a namespace: Pebble, and BIND with the zone `example.test`. Also a TLS
+//! client that trusts the certificates which it issues.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use sbc_tests::net::{inside, wait_listening};
+use sbc_tests::proc::Proc;
+use sbc_tests::{skip, wait_for};
+use serde_json::json;
+
+const PEBBLE: &str = "/usr/bin/pebble";
+const NAMED: &str = "/usr/sbin/named";
+const WITHIN: Duration = Duration::from_secs(60);
+/// The address of the authority and of the name server.
+const HOST: &str = "10.1.0.10";
+pub(crate) const TSIG_SECRET: &str = "dGhlIGtleSBmb3IgdXBkYXRlcyBvZiB0aGUgem9uZSE=";
+/// The secret of the external account `customer`.
+pub(crate) const ACCOUNT_SECRET: &str = "dGhlIGtleSBvZiB0aGUgZXh0ZXJuYWwgYWNjb3VudCEh";
+
+/// The key may change only the names of challenges, one of which is behind a CNAME.
+const NAMED_CONF: &str = r#"
+options {
+    directory "@DIR@"; pid-file none; session-keyfile none; listen-on { 10.1.0.10; };
+    listen-on-v6 { none; }; recursion no; notify no; dnssec-validation no;
+};
+controls {};
+key "sbc" { algorithm hmac-sha256; secret "@SECRET@"; };
+zone "example.test" {
+    type primary; file "zone";
+    update-policy {
+        grant sbc name _acme-challenge.voice.example.test. TXT;
+        grant sbc name delegated.example.test. TXT;
+    };
+};
+"#;
+const ZONE: &str = "$TTL 5
+@ SOA ns noc 1 60 60 600 5
+@ NS ns
+ns A 10.1.0.10
+gate A 10.1.0.10
+sbc A 10.1.0.100
+_acme-challenge.alias CNAME delegated
+";
+
+pub(crate) type TlsStream = StreamOwned<ClientConnection, TcpStream>;
+
+pub(crate) struct Authority {
+    pebble: Proc,
+    pub(crate) named: Proc,
+    ns: String,
+    /// Trusts the issued certificates.
+    client: Arc<ClientConfig>,
+}
+
+/// Whether both programs are there. If not, records the test as skipped.
+pub(crate) fn is_installed(test: &str) -> bool {
+    let is_installed = [PEBBLE, NAMED].iter().all(|program| Path::new(program).exists());
+    if !is_installed {
+        skip(test, "no pebble or no bind9 here");
+    }
+    is_installed
+}
+
+/// The start of `[acme]` for a node whose directory is inside that of the authority.
+pub(crate) fn section() -> String {
+    format!(
+        "[acme]\ndirectory = \"https://{HOST}:14000/dir\"\nca = \"../pebble-ca.pem\"\n\
+         contact = \"noc@example.test\"\naccept-terms = true\n"
+    )
+}
+
+/// Writes the certificate of Pebble's own ports, unless it is there.
+pub(crate) fn prepare(dir: &Path) {
+    if dir.join("pebble-ca.pem").exists() {
+        return;
+    }
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(DnType::CommonName, "ports of Pebble");
+    let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key"));
+    let (issuer, key) = (issuer.expect("an authority"), KeyPair::generate().expect("a key"));
+    let own = CertificateParams::new([HOST.to_owned()]).expect("a name").signed_by(&key, &issuer);
+    write(dir, "pebble.pem", &own.expect("a certificate").pem());
+    write(dir, "pebble.key", &key.serialize_pem());
+    write(dir, "pebble-ca.pem", &issuer.pem());
+}
+
+fn write(dir: &Path, name: &str, text: &str) {
+    std::fs::write(dir.join(name), text).expect(name);
+}
+
+impl Authority {
+    /// Starts both servers in a namespace that has their address.
+    pub(crate) fn start(ns: &str, dir: &Path, life: Duration, needs_binding: bool) -> Authority {
+        prepare(dir);
+        let conf = NAMED_CONF.replace("@DIR@", &dir.to_string_lossy());
+        write(dir, "named.conf", &conf.replace("@SECRET@", TSIG_SECRET));
+        write(dir, "zone", ZONE);
+        let words = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+        let args = words(&format!("-g -n 1 -c {}/named.conf", dir.display()));
+        let named = Proc::start(ns, dir, "named", Path::new(NAMED), &args);
+        let settings = json!({ "pebble": {
+            "listenAddress": format!("{HOST}:14000"),
+            "managementListenAddress": format!("{HOST}:15000"),
+            "certificate": "pebble.pem",
+            "privateKey": "pebble.key",
+            "httpPort": 80,
+            "tlsPort": 443,
+            "certificateValidityPeriod": life.as_secs(),
+            "externalAccountBindingRequired": needs_binding,
+            "externalAccountMACKeys": { "customer": ACCOUNT_SECRET },
+        }});
+        write(dir, "pebble.json", &settings.to_string());
+        let args = words(&format!(
+            "PEBBLE_VA_NOSLEEP=1 PEBBLE_AUTHZREUSE=0 {PEBBLE} -config pebble.json -dnsserver {HOST}:53"
+        ));
+        let pebble = Proc::start(ns, dir, "pebble", Path::new("env"), &args);
+        named.wait_output("all zones loaded", WITHIN);
+        for port in [53, 14_000, 15_000] {
+            wait_listening(ns, port);
+        }
+        let client = trusting(&root(ns, dir));
+        Authority { pebble, named, ns: ns.to_owned(), client }
+    }
+
+    pub(crate) fn orders(&self) -> usize {
+        self.pebble.output().matches("orders in the db").count()
+    }
+
+    pub(crate) fn certificates(&self) -> usize {
+        self.pebble.output().matches("Issued certificate serial").count()
+    }
+
+    /// Connects from the authority's namespace, and demands a valid certificate for `name`.
+    pub(crate) fn connect(&self, address: &str, name: &str) -> io::Result<TlsStream> {
+        handshake(&self.ns, &self.client, address, name)
+    }
+
+    /// The valid certificate for `name` that a listener presents.
+    pub(crate) fn presented(&self, address: &str, name: &str) -> Option<CertificateDer<'static>> {
+        self.connect(address, name).ok()?.conn.peer_certificates()?.first().cloned()
+    }
+}
+
+/// Pebble draws its root at each start.
+fn root(ns: &str, dir: &Path) -> Vec<u8> {
+    let client = trusting(&std::fs::read(dir.join("pebble-ca.pem")).expect("the file"));
+    wait_for("the root of Pebble", WITHIN, || {
+        let mut stream = handshake(ns, &client, &format!("{HOST}:15000"), HOST).ok()?;
+        stream.write_all(b"GET /roots/0 HTTP/1.0\r\n\r\n").ok()?;
+        let mut answer = Vec::new();
+        stream.read_to_end(&mut answer).ok()?;
+        Some(answer)
+    })
+}
+
+fn trusting(pem: &[u8]) -> Arc<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(pem).expect("PEM")).expect("a root");
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("versions of TLS")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    // A resumed session would report the certificate of the first handshake.
+    config.resumption = rustls::client::Resumption::disabled();
+    Arc::new(config)
+}
+
+fn handshake(ns: &str, client: &Arc<ClientConfig>, to: &str, name: &str) -> io::Result<TlsStream> {
+    let to: SocketAddr = to.parse().expect("an address");
+    let mut socket =
+        inside(ns, move || TcpStream::connect_timeout(&to, Duration::from_millis(300)))?;
+    socket.set_read_timeout(Some(Duration::from_secs(5)))?;
+    let name = ServerName::try_from(name.to_owned()).expect("a name");
+    let mut connection =
+        ClientConnection::new(Arc::clone(client), name).map_err(io::Error::other)?;
+    while connection.is_handshaking() {
+        connection.complete_io(&mut socket)?;
+    }
+    Ok(StreamOwned::new(connection, socket))
+}
