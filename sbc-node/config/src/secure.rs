@@ -26,9 +26,8 @@ use sbc_edge::transport::ws::Rules;
 
 /// `[interface.tls]`
 ///
-/// See [trunks.md](trunks.md#tls) and [certificates.md](certificates.md).
-/// Files are PEM. A renewed certificate is in use within 5 s,
-/// without a reload.
+/// See [trunks.md](trunks.md#tls) and [certificates.md](certificates.md). Files are PEM. A renewed
+/// certificate is in use within 5 s, without a reload.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Tls {
