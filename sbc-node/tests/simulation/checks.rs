@@ -116,10 +116,15 @@ impl World {
         if let Some(address) = network::all_floating().find(|a| self.holder_of(*a).is_none()) {
             return Some((Kind::NotWhole, format!("no machine has {address}")));
         }
+        if let Some(found) = self.unsettled_version() {
+            return Some(found);
+        }
         (digests.len() > 1).then(|| (Kind::NotWhole, "the nodes' tables differ".to_owned()))
     }
 
     pub(crate) fn check_end(&mut self) {
+        self.check_versions();
+        self.check_answers();
         if let Some((kind, text)) = self.unfinished() {
             self.report.violation(kind, None, &text);
         }

@@ -13,9 +13,11 @@
 //! ```
 //!
 //! `plan` draws the faults and `faults` causes them. `call`, `phone` and `transactions` are the
-//! load. They and `checks` find violations, which `report` keeps and `story` explains.
+//! load. They and `checks` find violations, which `report` keeps and `story` explains. `changes`
+//! changes the configuration meanwhile, and has the checks of its versions.
 
 mod call;
+mod changes;
 mod checks;
 mod clock;
 mod faults;
@@ -34,9 +36,8 @@ mod transactions;
 mod world;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 
 use clock::Dice;
@@ -47,6 +48,10 @@ use world::World;
 
 /// The seeds of `make test`.
 const USUAL_SEEDS: u64 = 200;
+/// From this seed on, the configuration changes too.
+const CHANGING_SEEDS: u64 = 1_000_000;
+/// One such seed is played for this many others.
+const SEEDS_PER_CHANGING: u64 = 5;
 
 #[derive(PartialEq, Eq)]
 struct Run {
@@ -63,7 +68,10 @@ fn play(seed: u64, bug: Option<Bug>) -> Run {
         clock::start(seed);
         story::begin();
         let mut dice = Dice(seed);
-        let plan = Plan { bug, ..Plan::draw(&mut dice) };
+        let mut plan = Plan { bug, ..Plan::draw(&mut dice) };
+        if seed >= CHANGING_SEEDS {
+            plan.actions = changes::draw(&plan, &mut dice);
+        }
         let report = std::panic::catch_unwind(AssertUnwindSafe(|| {
             let mut world = World::new(plan, dice, &path);
             world.run();
@@ -81,14 +89,15 @@ fn play(seed: u64, bug: Option<Bug>) -> Run {
 }
 
 /// Plays seeds on all processors, and hands each run to `judge`.
-fn play_all(Range { start, end }: Range<u64>, mut judge: impl FnMut(u64, Run)) {
-    let next = &AtomicU64::new(start);
+fn play_all(seeds: &[u64], mut judge: impl FnMut(u64, Run)) {
+    let next = &AtomicUsize::new(0);
     let (finished, runs) = channel();
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             let finished = finished.clone();
-            let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-            let mut seeds = seeds.take_while(move |seed| *seed < end);
+            let mut seeds = std::iter::from_fn(move || {
+                seeds.get(next.fetch_add(1, Ordering::Relaxed)).copied()
+            });
             scope.spawn(move || {
                 seeds.try_for_each(|seed| finished.send((seed, play(seed, None))).ok())
             });
@@ -128,7 +137,12 @@ fn calls_survive_faults() {
     let mut first_story = None;
     let mut fingerprint = 0;
     let first = variable("FIRST_SEED").unwrap_or(0);
-    play_all(first..first + count, |seed, Run { report, story }| {
+    let mut seeds = Vec::from_iter(first..first + count);
+    if first < CHANGING_SEEDS {
+        let first = CHANGING_SEEDS + first;
+        seeds.extend(first..first + count / SEEDS_PER_CHANGING);
+    }
+    play_all(&seeds, |seed, Run { report, story }| {
         fingerprint ^= report.fingerprint;
         report.marks.into_iter().for_each(|(mark, n)| *marks.entry(mark).or_default() += n);
         for violation in &report.violations {
@@ -137,7 +151,7 @@ fn calls_survive_faults() {
             first_story.get_or_insert_with(|| explain(seed, &story, violation));
         }
     });
-    println!("{count} seeds, fingerprint {fingerprint:016x}: {marks:?}");
+    println!("{} seeds, fingerprint {fingerprint:016x}: {marks:?}", seeds.len());
     assert!(broken.is_empty(), "{broken:?}\n{}", first_story.unwrap_or_default());
     if count >= USUAL_SEEDS {
         let missed: Vec<_> = Mark::ALL.iter().filter(|mark| !marks.contains_key(mark)).collect();
@@ -148,7 +162,7 @@ fn calls_survive_faults() {
 
 #[test]
 fn a_seed_repeats_itself() {
-    for seed in 0..3 {
+    for seed in [0, 1, 2, CHANGING_SEEDS] {
         let [one, other] = [(); 2].map(|()| play(seed, None));
         let [text, other_text] = [&one, &other].map(|run| run.story.text(|_| true));
         let difference = text.lines().zip(other_text.lines()).find(|(one, other)| one != other);

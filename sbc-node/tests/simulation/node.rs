@@ -8,13 +8,14 @@ use sbc_cluster::simulated::{Member, Packet, Volume};
 use sbc_cluster::{Handle, NodeId, NodeState};
 use sbc_edge::shard::queue::mailbox_with;
 use sbc_edge::telemetry::cdr::Writer;
-use sbc_node::config::{self, Config};
+use sbc_node::config::{self, Config, documents};
 use sbc_node::node::replication::{self, Replication};
 use sbc_node::node::{Made, core_config};
 use sbc_node::store::cluster::lookup;
 use sbc_node::store::ended::{SearchRequest, Settler};
 use sbc_node::store::replicated_call;
 use sbc_node::store::takeover::Driver;
+use sbc_node::store::versions::ClusterVersions;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, yield_now};
@@ -40,11 +41,18 @@ pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) kernel: Kernel,
     config: Config,
+    file: Arc<File>,
     cdr_file: PathBuf,
     bug: Option<Bug>,
     /// The disk belongs to the process while there is one.
     volume: Option<Volume>,
     process: Option<Process>,
+}
+
+/// The node's own configuration file.
+struct File {
+    text: String,
+    home: PathBuf,
 }
 
 /// The machines of a new cluster.
@@ -54,12 +62,14 @@ pub(crate) fn cluster(plan: &Plan, directory: &Path) -> Vec<Node> {
     let node = |((id, name), volume): ((u64, &String), Volume)| {
         let home = directory.join(name);
         std::fs::create_dir_all(home.join("data")).expect("a directory");
-        let config = config::check(&configuration(plan, name, &home), &home);
+        let text = configuration(plan, name, &home);
+        let config = config::check(&text, &home);
         Node {
             id: NodeId(id),
             kernel: Kernel::default(),
             config: config.unwrap_or_else(|problems| panic!("{problems:?}")),
             cdr_file: home.join("cdr.jsonl"),
+            file: Arc::new(File { text, home }),
             bug: plan.bug,
             volume: Some(volume),
             process: None,
@@ -165,6 +175,9 @@ impl Node {
             arrivals: Vec::new(),
             is_stalled: false,
             searches: replication.take_searches().expect("nobody else takes them"),
+            versions: ClusterVersions::new(member.handle().clone()),
+            running_version: 0,
+            file: Arc::clone(&self.file),
             member,
             replication: Arc::new(replication),
             settler,
@@ -228,6 +241,10 @@ pub(crate) struct Process {
     pub(crate) is_stalled: bool,
     /// Its requests to look for CDRs in the files of all nodes.
     pub(crate) searches: mpsc::Receiver<SearchRequest>,
+    pub(crate) versions: ClusterVersions,
+    /// The version that the shards have; 0 for the node's file.
+    running_version: u64,
+    file: Arc<File>,
     member: Member,
     replication: Arc<Replication>,
     settler: Settler,
@@ -278,6 +295,7 @@ impl Process {
         let runs_tasks = self.member.run(packets) || self.tasks_at <= now();
         if runs_tasks {
             self.tasks_at = now() + TASKS_EVERY;
+            self.run_version_in_force();
             // The runtime fires its timers in the first pause, and runs their tasks in the second.
             self.runtime.block_on(async {
                 yield_now().await;
@@ -286,6 +304,38 @@ impl Process {
         }
         self.is_busy = self.shards.run(runs_tasks || is_busy) || runs_tasks;
         self.is_busy
+    }
+
+    /// Stands in for the task that follows the versions, which needs the node's sockets and files.
+    fn run_version_in_force(&mut self) {
+        let versions = self.versions.read();
+        let Some(version) = versions.in_force().filter(|it| it.number != self.running_version)
+        else {
+            return;
+        };
+        let bundle = sbc_versions::fetch(&versions, &version.manifest).expect("a whole version");
+        let sbc_versions::Bundle { document, provisioned, files } = &bundle;
+        let contents = documents::Version { document, provisioned, files };
+        let config = documents::load(&self.file.text, &self.file.home, &contents, &[]);
+        let config = config.unwrap_or_else(|problems| panic!("{problems:?}"));
+        let keys = replication::keys(self.handle()).expect("the tables have the secret");
+        let core = core_config(&config, Some(self.shards.config()), &keys, Made::default());
+        let core = Arc::new(core.expect("a core"));
+        self.shards.configure(&core);
+        self.running_version = version.number;
+        tracing::info!(version = version.number, "runs a version");
+    }
+
+    pub(crate) fn running_version(&self) -> u64 {
+        self.running_version
+    }
+
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(task);
+    }
+
+    pub(crate) fn term(&self) -> u64 {
+        self.member.term()
     }
 
     pub(crate) fn handle(&self) -> &Handle {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::changes::Action;
 use crate::clock::{Dice, ms};
 use crate::network::GROUPS;
 
@@ -78,6 +79,8 @@ pub(crate) struct Plan {
     pub(crate) loss_percent: u64,
     pub(crate) calls: usize,
     pub(crate) episodes: Vec<Episode>,
+    /// The changes of the configuration, with their times.
+    pub(crate) actions: Vec<(Duration, Action)>,
 }
 
 impl Plan {
@@ -103,6 +106,7 @@ impl Plan {
             loss_percent: dice.pick(&[0, 0, 3]),
             calls: 16,
             episodes,
+            actions: Vec::new(),
         }
     }
 

@@ -34,6 +34,12 @@ pub(crate) enum Kind {
     Leftover,
     /// At the end a node is not up, an address has no holder, or the nodes' tables differ.
     NotWhole,
+    /// A version is missing, differs between nodes, is not run, or contradicts the answer to its change.
+    VersionLost,
+    /// A version is not whole, or has lost a customer.
+    VersionBroken,
+    /// A change outlasts its deadline without a confirmation.
+    NotTakenBack,
     Panic,
 }
 
@@ -58,10 +64,17 @@ pub(crate) enum Mark {
     SecondTakeover,
     NoMajority,
     TrueCdr,
+    Confirmed,
+    RolledBack,
+    TakenBack,
+    TakenBackWithNewCustomer,
+    TakenBackByNextLeader,
+    /// A change got no answer, because its node died or lost the majority.
+    ChangeInterrupted,
 }
 
 impl Mark {
-    pub(crate) const ALL: [Mark; 17] = [
+    pub(crate) const ALL: [Mark; 23] = [
         Mark::ProtectedCall,
         Mark::UnprotectedCall,
         Mark::AudioAfterTakeover,
@@ -79,6 +92,12 @@ impl Mark {
         Mark::SecondTakeover,
         Mark::NoMajority,
         Mark::TrueCdr,
+        Mark::Confirmed,
+        Mark::RolledBack,
+        Mark::TakenBack,
+        Mark::TakenBackWithNewCustomer,
+        Mark::TakenBackByNextLeader,
+        Mark::ChangeInterrupted,
     ];
 }
 

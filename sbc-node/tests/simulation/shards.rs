@@ -58,6 +58,17 @@ impl Shards {
         Shards { cores, parts, deadline: None, has_had_input: true, sent: Vec::new() }
     }
 
+    pub(crate) fn config(&self) -> &Config {
+        &self.parts.config
+    }
+
+    pub(crate) fn configure(&mut self, config: &Arc<Config>) {
+        self.parts.config = Arc::clone(config);
+        for shard in 0..self.cores.len() {
+            self.feed(shard, Input::Configure(Arc::clone(config)));
+        }
+    }
+
     pub(crate) fn relay(&self) -> &Relay {
         &self.parts.relay
     }

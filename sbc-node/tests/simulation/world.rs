@@ -9,6 +9,7 @@ use sbc_cluster::simulated::Packet;
 use sbc_core::call_id::CallId;
 
 use crate::call::{CALLER, Call, Protection};
+use crate::changes::Changes;
 use crate::clock::{self, Dice, ms, now};
 use crate::faults::Ailments;
 use crate::message::Message;
@@ -45,6 +46,8 @@ pub(crate) enum Event {
     /// An episode of the plan begins, or ends.
     Strike(usize),
     Cure(usize),
+    /// An action of the plan changes the configuration.
+    Change(usize),
     Probe,
 }
 
@@ -53,6 +56,7 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) calls: Vec<Call>,
     pub(crate) ailments: Ailments,
+    pub(crate) changes: Changes,
     /// The last node to hold each address group.
     pub(crate) holders: BTreeMap<u32, usize>,
     pub(crate) report: Report,
@@ -76,6 +80,7 @@ impl World {
             nodes: node::cluster(&plan, directory),
             calls: (0..plan.calls).map(|number| Call::new(number, &plan, dice.fork())).collect(),
             ailments: Ailments::default(),
+            changes: Changes::new(),
             holders: BTreeMap::new(),
             report: Report::default(),
             queue: BTreeMap::new(),
@@ -94,6 +99,9 @@ impl World {
             world.schedule(stirs, Event::Stir);
             world.schedule(episode.begins, Event::Strike(index));
             world.schedule(episode.ends, Event::Cure(index));
+        }
+        for (id, (at, _)) in world.plan.actions.clone().into_iter().enumerate() {
+            world.schedule(at, Event::Change(id));
         }
         world.schedule(READY, Event::Probe);
         world
@@ -168,11 +176,13 @@ impl World {
             }
             Event::Strike(episode) => self.strike(episode),
             Event::Cure(episode) => self.cure(episode),
+            Event::Change(id) => self.change(id),
             Event::Probe => {
                 self.schedule(now() + PROBE_EVERY, Event::Probe);
                 self.look_after_nodes();
                 (0..self.nodes.len()).for_each(|node| self.answer_search(node));
                 self.check_audio();
+                self.check_versions();
             }
         }
     }
