@@ -84,6 +84,11 @@ impl Provisioned {
         self.0.get(&(kind, name.to_owned()))
     }
 
+    /// The text of one entry, with its secrets.
+    pub fn text(&self, kind: Kind, name: &str) -> Option<String> {
+        self.keys(kind, name).map(|keys| text_of(kind, name, keys))
+    }
+
     /// One entry with its name, and with placeholders for its secrets.
     pub fn get(&self, kind: Kind, name: &str) -> Option<Json> {
         let shown = without_secrets(&text_of(kind, name, self.keys(kind, name)?));
@@ -116,7 +121,7 @@ impl Provisioned {
         };
         check(&text).map_err(messages)?;
         mark_missing_passwords(&mut keys);
-        let stored = self.keys(kind, name).map(|keys| text_of(kind, name, keys));
+        let stored = self.text(kind, name);
         let text = with_secrets(&text_of(kind, name, &keys), &stored.unwrap_or_default());
         let text = text.map_err(|_| {
             vec!["a password or another secret is missing, and none is stored for it".to_owned()]

@@ -95,7 +95,7 @@ const AUDITED_READS: &[(&str, &str)] = &[("Export", "call"), ("Export", "search"
 const SUBJECT_FIELDS: &[&str] = &[
     "id", "name", "user", "aor", "net", "nets", "node", "group", "action", "side", "from", "to",
     "sound", "level", "path", "create", "undo", "cluster", "scope", "format", "part", "dry_run",
-    "replace", "version",
+    "replace", "version", "numbers", "callers",
 ];
 /// The settings of a user. They are recorded also if empty or false, which turns them off.
 const SETTING_FIELDS: &[&str] = &[
@@ -222,7 +222,25 @@ pub(crate) fn subject(request: &Value) -> String {
         let count = request[field].as_array()?.len();
         (count > 0).then(|| format!("{field}={count}"))
     });
-    names.chain(settings).chain(counts).collect::<Vec<_>>().join(" ")
+    let edits = request.get("edits").map(edits);
+    edits.into_iter().chain(names).chain(settings).chain(counts).collect::<Vec<_>>().join(" ")
+}
+
+/// The edits of provisioning in words, without the keys of trunks, which may hold passwords:
+/// `set trunk acme, set number +4930 to acme`.
+pub(super) fn edits(edits: &Value) -> String {
+    let edits = edits.as_array().map_or(&[][..], Vec::as_slice);
+    let named = edits.iter().take(ITEMS_MAX).map(|edit| {
+        let verb = if edit["remove"] == true { "remove" } else { "set" };
+        let parts = [("", "kind"), ("", "name"), ("to ", "to"), ("fallback ", "fallback")];
+        let parts = parts.into_iter().filter_map(|(word, field)| {
+            let text = edit[field].as_str().filter(|text| !text.is_empty())?;
+            Some(format!(" {word}{text:.64}"))
+        });
+        format!("{verb}{}", parts.collect::<String>())
+    });
+    let more = (edits.len() > ITEMS_MAX).then(|| format!("and {} more", edits.len() - ITEMS_MAX));
+    named.chain(more).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -301,6 +319,17 @@ mod tests {
     fn the_subject_of_an_erasure_has_no_number() {
         let request = pb::EraseRequest { number: "+49301234567".to_owned(), dry_run: true };
         assert_eq!(subject(&json!(request)), "dry_run");
+    }
+
+    #[test]
+    fn the_subject_of_provisioning_has_neither_keys_nor_all_rows() {
+        let (kind, name, json) = ("trunk".into(), "acme".into(), "{\"password\": 1}".into());
+        let edits = vec![pb::ProvisionEdit { kind, name, json, ..Default::default() }];
+        let request = pb::ProvisionRequest { edits, dry_run: true, ..Default::default() };
+        assert_eq!(subject(&json!(request)), "set trunk acme dry_run");
+        let numbers = vec![pb::ProvisionedNumber::default(); 3];
+        let import = pb::ImportNumbersRequest { numbers, replace: true, dry_run: false };
+        assert_eq!(subject(&json!(import)), "replace numbers=3");
     }
 
     #[test]

@@ -33,9 +33,7 @@ pub(super) fn of_error(status: &Status) -> ChangeOutcome {
         (_, Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled) => {
             ChangeOutcome::Unconfirmed(reason)
         }
-        (_, Code::Internal | Code::Unknown | Code::DataLoss | Code::Aborted) => {
-            ChangeOutcome::Failed(reason)
-        }
+        (_, Code::Internal | Code::Unknown | Code::DataLoss) => ChangeOutcome::Failed(reason),
         (_, _) => ChangeOutcome::Refused(reason),
     }
 }
@@ -59,6 +57,11 @@ pub(super) fn of_reply(reply: &dyn Any) -> ChangeOutcome {
             None if refusal.is_empty() => ChangeOutcome::Done,
             None => ChangeOutcome::Refused(refusal.clone()),
         };
+    }
+    if let Some(pb::ProvisionReply { notes, .. }) = reply.downcast_ref()
+        && !notes.is_empty()
+    {
+        return ChangeOutcome::Partly(notes.join("; "));
     }
     if let Some(pb::AddBansReply { added, refused, .. }) = reply.downcast_ref()
         && let Some(pb::RefusedBan { net, reason }) = refused.first()

@@ -25,6 +25,7 @@ use sbc_proto::admin::v1::history_server::HistoryServer;
 use sbc_proto::admin::v1::media_server::MediaServer;
 use sbc_proto::admin::v1::member_server::MemberServer;
 use sbc_proto::admin::v1::node_server::NodeServer;
+use sbc_proto::admin::v1::provisioning_server::ProvisioningServer;
 use sbc_proto::admin::v1::registrations_server::RegistrationsServer;
 use sbc_proto::admin::v1::routes_server::RoutesServer;
 use sbc_proto::admin::v1::takeover_server::TakeoverServer;
@@ -44,6 +45,7 @@ use tonic::transport::{Channel, Endpoint, Server};
 use super::access::Entrance;
 use super::authority::Repaired;
 use super::erasure::MESSAGE_BYTES_MAX;
+use super::provisioning;
 use super::service::Api;
 use super::{change, versions};
 use crate::config::AdminConfig;
@@ -173,6 +175,10 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
         .add_service(ExportServer::new(api.clone()))
         .add_service(HistoryServer::new(api.clone()).max_decoding_message_size(COPY_BYTES_MAX))
         .add_service(TakeoverServer::new(api.clone()).max_decoding_message_size(COPY_BYTES_MAX))
+        .add_service(
+            ProvisioningServer::new(api.clone())
+                .max_decoding_message_size(provisioning::MESSAGE_BYTES_MAX),
+        )
         .add_service(RoutesServer::new(api.clone()))
         .add_service(TrunksServer::new(api.clone()))
         .add_service(RegistrationsServer::new(api.clone()))

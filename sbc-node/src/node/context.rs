@@ -27,6 +27,7 @@ use super::versions::queue::ChangeQueue;
 use crate::cdrs::Archive;
 use crate::guard::Border;
 use crate::history::History;
+use crate::store::rows::ClusterRows;
 use sbc_edge::resolve::unresolved::Unresolved;
 use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::cdr::CdrSink;
@@ -93,6 +94,8 @@ pub struct Components {
     pub(crate) peer_certificates: PeerCertificates,
     /// `None` on a node without a cluster.
     pub cluster: Option<Arc<Replication>>,
+    /// Numbers and blocked callers; `None` on a node without a cluster.
+    pub(crate) rows: Option<Arc<ClusterRows>>,
     /// The guard of this node, with its lists and bans.
     pub border: Arc<Border>,
     /// Orders, renews and presents the certificates of `[[certificate]]`.
@@ -212,7 +215,9 @@ impl Pages for Context {
 
     fn unready(&self) -> Option<&'static str> {
         match self.state() {
-            NodeState::Running => self.cluster.as_ref().and_then(|cluster| cluster.unready()),
+            NodeState::Running => self.cluster.as_ref()?.unready().or_else(|| {
+                self.rows.as_ref()?.is_loading().then_some("loading numbers and blocked callers")
+            }),
             NodeState::Draining => Some("draining"),
             NodeState::Stopping => Some("stopping"),
         }

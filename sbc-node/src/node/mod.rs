@@ -15,6 +15,7 @@ mod interfaces;
 pub(crate) mod media;
 mod member_requests;
 mod monitor;
+pub(crate) mod numbers;
 mod owners;
 mod peers;
 mod prepare;

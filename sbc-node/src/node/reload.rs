@@ -109,6 +109,9 @@ impl Context {
             if !mistakes.is_empty() {
                 return Err(mistakes);
             }
+            if !sources.follows_cluster() {
+                context.check_reload_against_numbers(&running.config, &new).map_err(refused)?;
+            }
             let prepared = context.prepare(running, new)?;
             let mut changes = prepared.changes.clone();
             if sources.ignores_sections() {

@@ -30,6 +30,7 @@ use crate::node::{
 use sbc_edge::resolve;
 use sbc_policy::decks;
 
+use crate::store::rows::ClusterRows;
 use crate::{admin, console, store};
 use sbc_edge::resolve::DnsAnswer;
 use sbc_edge::shard::command::Command;
@@ -161,6 +162,11 @@ pub(super) fn start(
     let mut core = built(&config, &keys, Made { script, signer })?;
     border.configure_core(&mut core);
     let core = Arc::new(core);
+    let rows = cluster.as_ref().map(|cluster| {
+        let rows = ClusterRows::load(cluster.handle.clone(), core.routing.rows().clone());
+        runtime.spawn(Arc::clone(&rows).follow(cluster.items.clone()));
+        metrics.with(rows)
+    });
     let store: Arc<dyn Store> = match &cluster {
         Some(cluster) => {
             if let Some(cloud) = config.cluster.as_ref().and_then(|own| own.cloud.as_ref()) {
@@ -231,6 +237,7 @@ pub(super) fn start(
         peer_certificates,
         acme: acme::keeper(cluster.as_deref()),
         cluster,
+        rows,
         border: Arc::clone(&border),
         metrics,
         monitor,

@@ -16,6 +16,7 @@ pub mod members;
 mod moved_call;
 pub mod registrants;
 pub mod replicated_call;
+pub mod rows;
 pub mod shares;
 pub mod subscriptions;
 pub mod table_follower;

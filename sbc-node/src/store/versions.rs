@@ -167,7 +167,8 @@ impl ClusterVersions {
         self.write(Command::restore_configuration(parent, version)).await.map(drop)
     }
 
-    /// Writes up to [`ROWS_MAX`](sbc_cluster::ROWS_MAX) items: all or none.
+    /// Writes up to [`ROWS_MAX`](sbc_cluster::ROWS_MAX) items: all or none. Returns the index of
+    /// their entry in the log.
     ///
     /// # Errors
     /// [`VersionError::Stale`] if `version` is given and is not in force.
@@ -175,18 +176,24 @@ impl ClusterVersions {
         &self,
         version: Option<u64>,
         rows: Vec<RowWrite>,
-    ) -> Result<(), VersionError> {
-        self.write(Command::write_rows(version, rows)).await.map(drop)
+    ) -> Result<u64, VersionError> {
+        self.propose(Command::write_rows(version, rows)).await.map(|(_, index)| index)
     }
 
     /// Returns whether the command changed something.
     async fn write(&self, command: Command) -> Result<bool, VersionError> {
+        self.propose(command).await.map(|(changed, _)| changed)
+    }
+
+    /// Returns whether the command changed something, and its index in the log.
+    async fn propose(&self, command: Command) -> Result<(bool, u64), VersionError> {
         // A member of an earlier release must not even see the command.
         self.check_format()?;
         let committed = self.handle.propose_within(command, WRITE).await;
-        match committed.map_err(VersionError::Unanswered)?.outcome {
-            CommandResult::Done { changed } => Ok(changed),
-            CommandResult::Node(_) => Ok(true),
+        let committed = committed.map_err(VersionError::Unanswered)?;
+        match committed.outcome {
+            CommandResult::Done { changed } => Ok((changed, committed.index)),
+            CommandResult::Node(_) => Ok((true, committed.index)),
             CommandResult::Rejected(Rejection::Conflict | Rejection::NotFound) => {
                 Err(VersionError::Stale)
             }

@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use self::draft::{Draft, EditedJob};
 use crate::node::Context;
+use crate::node::numbers::{NextVersion, RowCommit};
 use crate::node::replication::Replication;
 use crate::node::versions::Trial;
 use crate::node::versions::queue::{
@@ -151,11 +152,15 @@ impl Attempts<'_> {
             return Ok(self.in_force(parent, pb::ConfigChange::default()).await);
         }
         self.check_confirmation(&versions, &draft).await?;
-        let mut change = self.prepare(parent, &draft).await?;
-        if self.options.dry_run || !change.refusal.is_empty() {
+        let (mut change, trial) = self.prepare(parent, &draft).await?;
+        let Some(trial) = trial.filter(|_| change.refusal.is_empty()) else { return Ok(change) };
+        self.check_numbers(&versions, &draft, &trial).await?;
+        if self.options.dry_run {
             return Ok(change);
         }
         self.cluster.versions.stage_packed(&draft.packed).await?;
+        // Staging may take seconds, and a number that is written after this check repeats it all.
+        let RowCommit { rows, rows_seen } = self.check_numbers(&versions, &draft, &trial).await?;
         let made = || jobs.iter().filter(|edited| edited.refusal.is_none());
         let commit = Change {
             parent,
@@ -163,8 +168,8 @@ impl Attempts<'_> {
             author: joined(made().map(|edited| &*edited.job.options.author), ", "),
             message: joined(made().map(|edited| &*edited.job.options.message), "; "),
             confirm_within: self.options.confirm_within,
-            rows: Vec::new(),
-            rows_seen: None,
+            rows,
+            rows_seen,
         };
         let version = self.cluster.versions.commit(commit).await?;
         change.applied = true;
@@ -222,7 +227,7 @@ impl Attempts<'_> {
         &mut self,
         parent: u64,
         draft: &Draft,
-    ) -> Result<pb::ConfigChange, Interruption> {
+    ) -> Result<(pb::ConfigChange, Option<Trial>), Interruption> {
         let dry_run = self.options.dry_run;
         let here = self.context.try_bundle(Arc::clone(&draft.bundle), !dry_run);
         let others = members::prepare(&self.cluster.handle, draft.request(parent, dry_run));
@@ -242,7 +247,7 @@ impl Attempts<'_> {
         let mut change =
             pb::ConfigChange { version: parent, changed: true, nodes, ..Default::default() };
         change.refusal = members::refusal(&change.nodes).unwrap_or_default();
-        let Ok(trial) = here else { return Ok(change) };
+        let Ok(mut trial) = here else { return Ok((change, None)) };
         if change.refusal.is_empty() {
             change.replay = self.replay(&trial).await?;
         }
@@ -252,8 +257,30 @@ impl Attempts<'_> {
             change.refusal =
                 format!("calls would be lost (--accept-losses permits that): {losses}");
         }
-        change.changes = trial.changes;
-        Ok(change)
+        change.changes = std::mem::take(&mut trial.changes);
+        Ok((change, Some(trial)))
+    }
+
+    /// Refuses a draft that removes a target of numbers. Returns the rows of its commit.
+    async fn check_numbers(
+        &self,
+        versions: &Versions,
+        draft: &Draft,
+        trial: &Trial,
+    ) -> Result<RowCommit, ChangeError> {
+        let (context, versions) = (Arc::clone(self.context), versions.clone());
+        let (base, config) = (Arc::clone(&trial.base), Arc::clone(&trial.config));
+        let (bundle, edits) = (Arc::clone(&draft.bundle), self.options.rows.clone());
+        let check = move || {
+            context.check_numbers(&NextVersion {
+                versions: &versions,
+                parent: (base.sources.version() == versions.number()).then_some(&base.config),
+                config: &config,
+                provisioned: &bundle.provisioned,
+                edits: &edits,
+            })
+        };
+        draft::off_thread(check).await?.map_err(ChangeError::Edit)
     }
 
     async fn replay(&mut self, _trial: &Trial) -> Result<Option<pb::ReplayReport>, ChangeError> {

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
 use crate::node::context::Context;
+use crate::store::rows::plan::RowEdit;
 use crate::store::versions::VersionError;
 
 /// The most changes that wait at one node, and the most plans.
@@ -46,6 +47,9 @@ pub(crate) struct ChangeOptions {
     pub(crate) may_share: bool,
     /// The document has run before, so mistakes that a node can run with do not refuse it.
     pub(crate) is_rollback: bool,
+    /// Edits of numbers and blocked callers that are committed with the version, if one is made.
+    /// Such a change must not share its version.
+    pub(crate) rows: Vec<RowEdit>,
 }
 
 /// The reason why a change was not tried or not committed. The refusal by a node or by the replay is

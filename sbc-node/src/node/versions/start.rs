@@ -17,6 +17,7 @@ use crate::config::{self, Config, Problem};
 use crate::node::prepare::refused;
 use crate::node::recordings::RecordingsChange;
 use crate::node::replication::Replication;
+use crate::store::rows;
 
 /// The time for which a starting node looks for a majority before it goes by its own copy.
 const MAJORITY_WITHIN: Duration = Duration::from_secs(3);
@@ -70,6 +71,10 @@ pub(crate) fn from_cluster(
     cluster: &Replication,
 ) -> Result<Loaded, Vec<Problem>> {
     if !own.sources.follows_cluster() {
+        // Numbers and blocked callers may have changed while the node was away.
+        if rows::has_rows(&cluster.handle) {
+            await_lease(&cluster.handle);
+        }
         return Ok(own);
     }
     let has_lease = await_lease(&cluster.handle);

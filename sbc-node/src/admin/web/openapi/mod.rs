@@ -1,0 +1,83 @@
+//! `/v1/openapi.json`: the description of the HTTP API in OpenAPI 3.1.
+//!
+//! The keys of trunks and groups come from the schema of the configuration, and the replies from the
+//! protobuf messages, so neither can fall behind. `applications.rs` and `changes.rs` list the requests.
+
+mod applications;
+mod changes;
+mod messages;
+mod operation;
+
+use std::sync::LazyLock;
+
+use axum::http::header;
+use axum::response::IntoResponse;
+use serde_json::{Map, Value, json};
+
+use super::scope::Scope;
+use operation::Operation;
+
+static TEXT: LazyLock<String> = LazyLock::new(|| document().to_string());
+
+pub(super) async fn serve() -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, "application/json")], TEXT.as_str())
+}
+
+fn document() -> Value {
+    let mut paths = json!({});
+    let operations = applications::operations().into_iter().chain(changes::operations());
+    for Operation { method, path, fields } in operations {
+        paths[path][method.as_str().to_lowercase()] = fields;
+    }
+    let mut schemas = changes::schemas();
+    messages::add(&mut schemas, &[applications::MESSAGES, changes::MESSAGES].concat());
+    let tokens = Scope::ALL.map(|scope| {
+        let text = format!("{} in [control]", scope.key());
+        (scope.key().to_owned(), json!({ "type": "http", "scheme": "bearer", "description": text }))
+    });
+    json!({
+        "openapi": "3.1.0",
+        "info": { "title": "sbc", "version": env!("CARGO_PKG_VERSION") },
+        "tags": Scope::ALL.map(|scope| json!({ "name": operation::tag(scope) })),
+        "paths": paths,
+        "components": {
+            "schemas": schemas,
+            "responses": operation::errors(),
+            "securitySchemes": Map::from_iter(tokens),
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_description_has_each_route_under_the_token_of_its_file() {
+        let document = document();
+        for (scope, source) in [
+            (Scope::Applications, include_str!("../applications.rs")),
+            (Scope::Provisioning, include_str!("../provisioning.rs")),
+            (Scope::Configuration, include_str!("../versions.rs")),
+        ] {
+            let routes = source.split(".route(").skip(1);
+            let routed: BTreeSet<&str> = routes.filter_map(|rest| rest.split('"').nth(1)).collect();
+            let paths = document["paths"].as_object().unwrap().keys().map(String::as_str);
+            assert_eq!(routed, paths.filter(|path| Scope::of_path(path) == scope).collect());
+        }
+    }
+
+    #[test]
+    fn each_reference_leads_somewhere() {
+        let document = document();
+        let text = document.to_string();
+        let references = text.split("\"$ref\":\"#").skip(1);
+        let places: BTreeSet<&str> = references.filter_map(|rest| rest.split('"').next()).collect();
+        assert!(places.len() > 30);
+        for place in places {
+            assert!(document.pointer(place).is_some(), "{place}");
+        }
+    }
+}
