@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use super::change::show_change;
 use super::drain::{self, Order};
 use super::run::{Done, show};
-use super::{Failure, cloud, output};
+use super::{Failure, backup, cloud, output};
 
 #[derive(Subcommand)]
 pub(super) enum Cluster {
@@ -90,6 +90,20 @@ pub(super) enum Cluster {
     TransferLeader { node: u64 },
     /// Write a snapshot now and shorten the log.
     Snapshot,
+    /// Save the versions of the configuration, the customers, users and certificates. The file holds
+    /// secrets.
+    Backup {
+        /// It is replaced if it exists; - is standard output.
+        file: PathBuf,
+    },
+    /// Fill a new cluster from a backup. After an interruption, run it again.
+    Restore {
+        /// The file of `cluster backup`; - is standard input.
+        file: PathBuf,
+        /// Make all checks and show what the file holds, but restore nothing.
+        #[arg(long)]
+        dry_run: bool,
+    },
 }
 
 /// The fate of the calls in a recovered directory.
@@ -153,6 +167,8 @@ pub(super) async fn offline(command: &Cluster, json: bool) -> Option<Done> {
         | Cluster::CheckCloud
         | Cluster::Remove { .. }
         | Cluster::TransferLeader { .. }
+        | Cluster::Backup { .. }
+        | Cluster::Restore { .. }
         | Cluster::Snapshot => return None,
     };
     let made = tokio::task::spawn_blocking(move || sbc_cluster::Cluster::make(config)).await;
@@ -273,6 +289,8 @@ pub(super) async fn run(channel: Channel, command: Cluster, json: bool) -> Done 
             let reply = client.transfer_leader(request).await?.into_inner();
             show(json, &reply, done(format!("node {node} leads")))
         }
+        Cluster::Backup { file } => backup::create(channel, &file, json).await,
+        Cluster::Restore { file, dry_run } => backup::restore(channel, &file, dry_run, json).await,
         Cluster::Snapshot => {
             let reply = client.snapshot(pb::SnapshotRequest {}).await?.into_inner();
             show(json, &reply, done("snapshot written".to_owned()))

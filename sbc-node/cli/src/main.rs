@@ -11,6 +11,7 @@ mod terminal;
 mod client;
 
 mod args;
+mod backup;
 mod bans;
 mod call;
 mod cdr;

@@ -40,6 +40,7 @@ const ADMINISTER: Needs = Needs::Role(Role::Administer);
 
 /// Every method, by service. One that is missing here needs `administer`, and fails a test.
 const METHODS: &[(&str, Needs, &[&str])] = &[
+    ("Backup", ADMINISTER, &["create", "restore"]),
     ("Bans", VIEW, &["list"]),
     ("Bans", OPERATE, &["add", "remove", "flush"]),
     ("Calls", VIEW, &["list", "show", "explain"]),

@@ -8,6 +8,7 @@
 pub(crate) mod access;
 mod actor;
 mod authority;
+mod backup;
 mod bans;
 mod calls;
 mod cdrs;

@@ -12,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use sbc_files::certificate::CertificateSource;
 use sbc_files::tls;
 use sbc_listen::{Client, Guarded, Limits, Slots};
+use sbc_proto::admin::v1::backup_server::BackupServer;
 use sbc_proto::admin::v1::bans_server::BansServer;
 use sbc_proto::admin::v1::calls_server::CallsServer;
 use sbc_proto::admin::v1::cdrs_server::CdrsServer;
@@ -44,6 +45,7 @@ use tonic::transport::{Channel, Endpoint, Server};
 
 use super::access::Entrance;
 use super::authority::Repaired;
+use super::backup::REQUEST_BYTES_MAX;
 use super::erasure::MESSAGE_BYTES_MAX;
 use super::provisioning;
 use super::service::Api;
@@ -165,6 +167,7 @@ fn router(context: &Arc<Context>, entrance: Entrance) -> anyhow::Result<Router> 
         .add_service(health)
         .add_service(reflection)
         .add_service(NodeServer::new(api.clone()))
+        .add_service(BackupServer::new(api.clone()).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(BansServer::new(api.clone()))
         .add_service(CallsServer::new(api.clone()))
         .add_service(CdrsServer::new(api.clone()))

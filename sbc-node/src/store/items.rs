@@ -1,7 +1,7 @@
 //! Items of the cluster: small records about phones that outlive the node that wrote them.
 //!
-//! The owner of a kind of item chooses the prefix of its names (`sub/`, `user/`, …), writes by
-//! [`ClusterItems::put`], and may follow what all nodes write.
+//! The owner of a kind of item chooses the prefix of its names (`sub/`, `user/`, …), lists it in
+//! `item_kinds.rs`, writes by [`ClusterItems::put`], and may follow what all nodes write.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,6 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use sbc_cluster::{ChangePlace, Command, Handle, Item, ItemKey, ProposeError, Rejection, Tables};
 use tokio::time::{MissedTickBehavior, interval};
+
+use super::item_kinds;
 
 /// The timeout of a write that nobody waits for.
 const BACKGROUND: Duration = Duration::from_secs(5);
@@ -184,6 +186,12 @@ impl ClusterItems {
         }
     }
 
+    /// Whether it is decided if a backup holds an item. It holds none that expires.
+    fn has_kind(&self, name: &ItemKey) -> bool {
+        let stays = |tables: &Tables| tables.item(&name.0).is_some_and(|item| item.expires_ms == 0);
+        item_kinds::index_of(&name.0).is_some() || !self.handle.read(stays)
+    }
+
     fn report(&self, place: &mut ChangePlace, sinks: &[(&'static [u8], Sink)]) {
         let Some(names) = self.handle.read(|tables| tables.items_since(place, PER_TICK)) else {
             for (prefix, sink) in sinks {
@@ -192,6 +200,7 @@ impl ClusterItems {
             return;
         };
         for name in names {
+            debug_assert!(self.has_kind(&name), "{name:?} has no row in item_kinds.rs");
             let followers = sinks.iter().filter(|(prefix, _)| name.0.starts_with(prefix));
             for (_, sink) in followers {
                 sink(match self.get(&name.0) {
@@ -242,8 +251,8 @@ mod tests {
         let task = tokio::spawn(items.clone().follow());
         assert_eq!(next(), all, "from the first look of the follower");
         items.put(b"sub/other", None, Bytes::new());
-        items.put(b"user/bob", None, Bytes::from_static(b"2"));
-        let put = ItemChange::Put { name: name(b"user/bob"), value: value(b"2") };
+        items.put(b"user/all/bob", None, Bytes::from_static(b"2"));
+        let put = ItemChange::Put { name: name(b"user/all/bob"), value: value(b"2") };
         assert_eq!(next(), put, "another prefix is not reported");
         items.delete(b"user/alice");
         assert_eq!(next(), ItemChange::Removed { name: name(b"user/alice") });

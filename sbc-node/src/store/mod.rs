@@ -1,6 +1,7 @@
 //! Connects the core to the replicated state: writes calls, contacts and bans, shares limits, and
 //! takes over calls and addresses of other nodes.
 
+pub mod backup;
 pub mod bans;
 pub mod binding;
 pub mod cdr_search;
@@ -10,6 +11,7 @@ pub mod delivery;
 pub mod ended;
 pub mod events;
 pub mod holders;
+pub mod item_kinds;
 pub mod items;
 pub mod link;
 pub mod members;

@@ -181,7 +181,7 @@ impl ClusterVersions {
     }
 
     /// Returns whether the command changed something.
-    async fn write(&self, command: Command) -> Result<bool, VersionError> {
+    pub(super) async fn write(&self, command: Command) -> Result<bool, VersionError> {
         self.propose(command).await.map(|(changed, _)| changed)
     }
 

@@ -1,0 +1,140 @@
+//! `sbcctl cluster backup` and `restore`: the cluster's configuration and customers in one file.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use sbc_files::time::Utc;
+use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::backup_client::BackupClient;
+use tonic::transport::Channel;
+
+use super::Failure;
+use super::run::{Done, show};
+
+/// The largest file that a node accepts.
+const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// The name of standard input and output.
+const PIPE: &str = "-";
+
+/// A node of an earlier release answers without a reason.
+fn failure(status: tonic::Status) -> Failure {
+    if status.code() == tonic::Code::Unimplemented {
+        return Failure::Refused("this release of the node has no backups".to_owned());
+    }
+    status.into()
+}
+
+fn file_failure(path: &Path, error: &io::Error) -> Failure {
+    Failure::Refused(format!("{}: {error}", path.display()))
+}
+
+pub(super) async fn create(channel: Channel, path: &Path, json: bool) -> Done {
+    let is_pipe = path == Path::new(PIPE);
+    if is_pipe && io::stdout().is_terminal() {
+        return Err(Failure::Refused("a backup is not text: redirect it to a file".to_owned()));
+    }
+    let mut client = client!(BackupClient, channel);
+    let mut chunks = client.create(pb::CreateBackupRequest {}).await.map_err(failure)?.into_inner();
+    let (mut data, mut summary) = (Vec::new(), None);
+    while let Some(chunk) = chunks.message().await? {
+        data.extend_from_slice(&chunk.data);
+        summary = chunk.summary;
+    }
+    let summary =
+        summary.ok_or_else(|| Failure::Unreachable("the backup is cut off".to_owned()))?;
+    warn(&summary);
+    if is_pipe {
+        let mut out = io::stdout().lock();
+        let written = out.write_all(&data).and_then(|()| out.flush());
+        return written.map_err(|error| file_failure(Path::new("standard output"), &error));
+    }
+    replace(path, &data).map_err(|error| file_failure(path, &error))?;
+    show(json, &summary, |summary| println!("{}: {}", path.display(), contents(summary)))
+}
+
+/// Writes a file that only its owner may read. An earlier backup stays until the new one is on disk.
+fn replace(path: &Path, data: &[u8]) -> io::Result<()> {
+    if fs::symlink_metadata(path).is_ok_and(|present| !present.is_file()) {
+        return Err(io::Error::other("it exists, and is not a regular file"));
+    }
+    let partial = path.with_added_extension(format!("{:08x}.partial", rand::random::<u32>()));
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
+    let written = file.write_all(data).and_then(|()| file.sync_all());
+    if let Err(error) = written.and_then(|()| fs::rename(&partial, path)) {
+        // The first error is the one to report.
+        let _ = fs::remove_file(&partial);
+        return Err(error);
+    }
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let input: Box<dyn io::Read> =
+        if path == Path::new(PIPE) { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    let mut data = Vec::new();
+    if input.take(FILE_BYTES_MAX + 1).read_to_end(&mut data)? as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other("a backup has at most 256 MiB"));
+    }
+    Ok(data)
+}
+
+pub(super) async fn restore(channel: Channel, path: &Path, dry_run: bool, json: bool) -> Done {
+    let data = read(path).map_err(|error| file_failure(path, &error))?.into();
+    let request = pb::RestoreBackupRequest { data, dry_run };
+    let reply =
+        client!(BackupClient, channel).restore(request).await.map_err(failure)?.into_inner();
+    let summary = reply.summary.clone().unwrap_or_default();
+    let outcome = match (dry_run, reply.changed) {
+        (true, _) => "can be restored",
+        (false, true) => "is restored",
+        (false, false) => "was restored before",
+    };
+    let time = Utc(summary.time_ms).text();
+    let time = String::from_utf8_lossy(&time);
+    show(json, &reply, |_| println!("the backup of {time} {outcome}: {}", contents(&summary)))?;
+    // The data is there, but a node does not run it.
+    match summary.warnings.as_slice() {
+        [] => Ok(()),
+        warnings => Err(Failure::Refused(warnings.join("; "))),
+    }
+}
+
+fn warn(summary: &pb::BackupSummary) {
+    for warning in &summary.warnings {
+        eprintln!("sbcctl: {warning}");
+    }
+}
+
+/// Such as `version 42 (7 kept), numbers: 3, users: 2`.
+fn contents(summary: &pb::BackupSummary) -> String {
+    let versions = match summary.version {
+        0 => "no version".to_owned(),
+        version => format!("version {version} ({} kept)", summary.versions),
+    };
+    let counts = summary.counts.iter().filter(|kind| kind.count > 0);
+    counts.fold(versions, |text, kind| format!("{text}, {}: {}", kind.kind, kind.count))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_backup_replaces_only_a_regular_file_and_is_private() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("sbc.backup");
+        fs::write(&path, "earlier").unwrap();
+        replace(&path, b"later").unwrap();
+        assert_eq!(read(&path).unwrap(), b"later");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        let link = folder.path().join("link");
+        std::os::unix::fs::symlink(&path, &link).unwrap();
+        assert!(replace(&link, b"").is_err() && replace(folder.path(), b"").is_err());
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+    }
+}
