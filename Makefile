@@ -45,12 +45,10 @@ run-browser: build ## a browser calls a plain SIP phone through the SBC, visibly
 test: deps ## run every test: unit, property, simulation, end to end
 	@tests/scripts/test.sh
 
-# The network namespace keeps the API server and its made-up nodes away from any real network.
-test-kubernetes: PROFILE = dev
-test-kubernetes: build ## install, scale and upgrade the chart in a real Kubernetes API (needs micromamba)
+test-kubernetes: ## only the test of the chart in a real Kubernetes API
 	@tests/scripts/deps.sh kubernetes
-	unshare -rn sh -c 'PATH=$$PATH:/usr/sbin:/sbin; ip link set lo up && exec "$$@"' sh /usr/bin/python3 -B tests/deploy/apiserver.py \
-		$(CURDIR) $(CURDIR)/target/kubernetes/bin/helm $(CURDIR)/target/kubernetes/bin $(BIN)/sbcctl
+	cargo build --workspace --lib --bins --tests
+	cargo test --workspace --test deploy kubernetes
 
 verify: ## read-only checks: format, clippy, and the linters of scripts
 	@tests/scripts/deps.sh verify

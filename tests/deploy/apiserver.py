@@ -1,10 +1,11 @@
 """Installs the chart into a real Kubernetes API, in every network mode, and checks the result.
 
-Usage: apiserver.py ROOT HELM BINARIES SBCCTL
-ROOT is the source tree, HELM a Helm 3 binary, BINARIES a folder with kube-apiserver and
-kube-controller-manager; etcd is found by its name. No kubelet: pods are objects here, and this script
-says in a kubelet's place that they run. Prints one line per check and ends with "N checks"; exits 1 at the
-first that fails.
+Usage: apiserver.py ROOT HELM3 TOOLS BINARIES
+ROOT is the source tree, HELM3 a Helm 3 binary, TOOLS a folder with Helm 4, etcd, kube-apiserver and
+kube-controller-manager, BINARIES the one with sbc-node and sbcctl. It needs network and mount namespaces of its own.
+No kubelet: pods are objects here, and this script says in a kubelet's place that they run; only `hook.py` runs their
+programs. SEEDS sets how many sequences of random values are tried. Prints one line per check and ends with
+"N checks"; exits 1 at the first that fails.
 """
 
 import base64
@@ -13,7 +14,6 @@ import os
 import secrets
 import shutil
 import signal
-import socket
 import ssl
 import subprocess
 import sys
@@ -23,9 +23,12 @@ import urllib.error
 import urllib.request
 
 import yaml
+from hook import Hook
 from upgrades import Upgrades, released
 
-ROOT, HELM, BINARIES, SBCCTL = sys.argv[1:5]
+ROOT, HELM3, TOOLS, BINARIES = sys.argv[1:5]
+HELM = os.path.join(TOOLS, "helm")
+SBCCTL = os.path.join(BINARIES, "sbcctl")
 CHART = os.path.join(ROOT, "helm", "sbc")
 MODES = ["pod", "host", "multus", "single"]
 NS = "voice"
@@ -53,22 +56,17 @@ def wait_for(what, condition):
     check(what, False, f"waited {LONG} s")
 
 
-def free_port():
-    with socket.socket() as one:
-        one.bind(("127.0.0.1", 0))
-        return one.getsockname()[1]
-
-
 class Api:
     """etcd, the API server and the controllers of StatefulSets and accounts."""
 
     def __init__(self, place):
-        self.place, self.running, self.port = place, [], free_port()
+        self.place, self.running, self.port = place, [], 6443
         self.kubeconfig = self.at("kubeconfig")
 
     def begin(self):
-        client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
-        self.start("etcd", "etcd", "--data-dir", self.at("etcd"), "--listen-client-urls", client,
+        client, peer = "http://127.0.0.1:2379", "http://127.0.0.1:2380"
+        etcd = os.path.join(TOOLS, "etcd")
+        self.start("etcd", etcd, "--data-dir", self.at("etcd"), "--listen-client-urls", client,
                    "--advertise-client-urls", client, "--listen-peer-urls", peer,
                    "--initial-advertise-peer-urls", peer, "--initial-cluster", f"default={peer}",
                    "--unsafe-no-fsync")
@@ -76,7 +74,7 @@ class Api:
                        capture_output=True)
         with open(self.at("tokens.csv"), "w") as file:
             file.write(f'{ADMIN},admin,admin,"system:masters"\n')
-        server = os.path.join(BINARIES, "kube-apiserver")
+        server = os.path.join(TOOLS, "kube-apiserver")
         # The network namespace of the test has only the loopback address, which cannot be a Service's endpoint.
         self.start("apiserver", server, "--advertise-address", "127.0.0.1", "--endpoint-reconciler-type", "none",
                    "--etcd-servers", client, "--bind-address", "127.0.0.1",
@@ -96,11 +94,10 @@ class Api:
                 "users": [{"name": "admin", "user": {"token": ADMIN}}],
                 "contexts": [{"name": "test", "context": {"cluster": "test", "user": "admin"}}],
             }, file)
-        manager = os.path.join(BINARIES, "kube-controller-manager")
+        manager = os.path.join(TOOLS, "kube-controller-manager")
         self.start("controllers", manager, "--kubeconfig", self.kubeconfig, "--leader-elect=false",
                    "--service-account-private-key-file", self.at("accounts.key"),
-                   "--bind-address", "127.0.0.1", "--secure-port", str(free_port()),
-                   "--cert-dir", self.at("certs-of-controllers"))
+                   "--secure-port", "0", "--kube-api-qps", "200", "--kube-api-burst", "400")
 
     def at(self, name):
         return os.path.join(self.place, name)
@@ -153,9 +150,16 @@ class Api:
         return self.call("PATCH", path, body, kind="application/merge-patch+json")
 
 
-def helm(api, *words):
+def start_helm(api, *words, program=HELM):
     env = dict(os.environ, KUBECONFIG=api.kubeconfig, HOME=api.place, HELM_CACHE_HOME=api.at("helm"))
-    return subprocess.run([HELM, "-n", NS, *words], capture_output=True, text=True, env=env)
+    env.update(HELM_QPS="200", GOGC="off")  # for speed
+    return subprocess.Popen([program, "-n", NS, *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=env)
+
+
+def helm(api, *words, program=HELM):
+    running = start_helm(api, *words, program=program)
+    out, errors = running.communicate()
+    return subprocess.CompletedProcess(words, running.returncode, out, errors)
 
 
 def surroundings(api):
@@ -301,12 +305,23 @@ def life(api, mode, replicas):
 
 
 def scale(api, mode, replicas):
-    """`kubectl scale`, and what the hook of a pod that goes asks meanwhile."""
-    for wanted in (replicas + 2, replicas):
-        status, answer = api.merge(f"{set_of(api)}/scale", {"spec": {"replicas": wanted}})
-        check(f"{mode}: scaled to {wanted}", status == 200, answer)
+    """`kubectl scale`, and a `helm upgrade` after it."""
+    def has(wanted):
         names = {f"voice-sbc-{n}" for n in range(wanted)}
         wait_for(f"{mode}: {wanted} pods", lambda: (run_pods(api), pods(api).keys() == names)[1])
+
+    for wanted in (replicas + 2, replicas):
+        status, answer = api.merge(f"{set_of(api)}/scale?fieldManager=kubectl", {"spec": {"replicas": wanted}})
+        check(f"{mode}: scaled to {wanted}", status == 200, answer)
+        has(wanted)
+        done = helm(api, "upgrade", "voice", CHART, "-f", values_of(mode))
+        check(f"{mode}: helm upgrade after that", done.returncode == 0, done.stdout + done.stderr)
+        check(f"{mode}: it keeps {wanted} pods", api.get(set_of(api))["spec"]["replicas"] == wanted)
+    if mode == "pod":
+        for wanted, more in [(1, ["--force-conflicts"]), (replicas, [])]:
+            done = helm(api, "upgrade", "voice", CHART, "-f", values_of(mode), "--set", f"replicas={wanted}", *more)
+            check(f"{mode}: the values count again with {wanted} {more}", done.returncode == 0, done.stderr)
+            has(wanted)
 
 
 def scaled_by_helm(api, mode, replicas):
@@ -348,9 +363,7 @@ def upgraded(api, mode):
 def tested(api, mode):
     """`helm test`: the pod is admitted; a kubelet would run it, here the test reports its end."""
     name = "voice-sbc-test-call"
-    env = dict(os.environ, KUBECONFIG=api.kubeconfig, HOME=api.place)
-    running = subprocess.Popen([HELM, "-n", NS, "test", "voice", "--timeout", f"{LONG}s"], env=env,
-                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    running = start_helm(api, "test", "voice", "--timeout", f"{LONG}s")
     path = f"/api/v1/namespaces/{NS}/pods/{name}"
     pod = wait_for(f"{mode}: the pod of helm test", lambda: api.get(path) or running.poll() is not None)
     if pod is not True:
@@ -359,7 +372,7 @@ def tested(api, mode):
         check(f"{mode}: it calls by a Service that is there",
               api.get(f"/api/v1/namespaces/{NS}/services/{service}") is not None, args)
         api.merge(f"{path}/status", {"status": {"phase": "Succeeded"}})
-    out, _ = running.communicate(timeout=LONG)
+    out = running.communicate(timeout=LONG)
     check(f"{mode}: helm test", running.returncode == 0, out)
 
 
@@ -382,17 +395,26 @@ def left(api):
     return found
 
 
+def notes(mode, text):
+    """The notes after the installation: what to wait for, what to do next, what is missing."""
+    for command in ["rollout status statefulset/voice-sbc", "sbcctl cluster status", "helm -n voice test voice"]:
+        check(f"{mode}: the notes say {command}", command in text, text)
+    check(f"{mode}: the notes miss a trunk where there is none", ("no trunk yet" in text) is (mode == "single"), text)
+    check(f"{mode}: the notes warn of emptyDir", ("in the pods alone" in text) is (mode == "pod"), text)
+
+
 def one_mode(api, mode):
     done = helm(api, "install", "voice", CHART, "-f", values_of(mode))
     check(f"{mode}: helm install", done.returncode == 0, done.stdout + done.stderr)
     check(f"{mode}: without a warning", "warning" not in done.stderr.lower(), done.stderr)
+    notes(mode, done.stdout)
     replicas = api.get(set_of(api))["spec"]["replicas"]
     rights(api, mode)
     life(api, mode, replicas)
     if replicas > 1:
-        scale(api, mode, replicas)
         if mode != "multus":  # its list of addresses ends with its replicas
             scaled_by_helm(api, mode, replicas)
+        scale(api, mode, replicas)
     if mode != "host":
         tested(api, mode)
     upgraded(api, mode)
@@ -407,15 +429,17 @@ def one_mode(api, mode):
 
 
 def upgrades(api):
-    """The same upgrades as without a real API. No cloud gives its load balancers addresses."""
-    def services():
-        return api.get(f"/api/v1/namespaces/{NS}/services")["items"]
-
-    steps = Upgrades(api.place, CHART, lambda *words: helm(api, *words), services, check, addresses=False)
-    for commit, chart in released(ROOT, api.place).items():
-        steps.from_release(commit, chart)
-        steps.grown(commit, chart)
-    steps.between_values(8, 0)
+    """Helm 3 sends patches, which merge ports by their numbers. Helm 4 applies on the server."""
+    charts = released(ROOT, api.place)
+    for program, commits in [(HELM3, list(charts)), (HELM, ["bdf9ecc"])]:
+        steps = Upgrades(api, CHART, lambda *words, program=program: helm(api, *words, program=program), check)
+        print(helm(api, "version", "--short", program=program).stdout.strip(), flush=True)
+        for commit in commits:
+            steps.from_release(commit, charts[commit])
+            steps.grown(commit, charts[commit])
+        steps.without_address(charts["a382893"])
+        for seed in range(int(os.environ.get("SEEDS", "1"))):
+            steps.between_values(8, seed)
 
 
 def main():
@@ -428,6 +452,7 @@ def main():
         surroundings(api)
         for mode in MODES:
             one_mode(api, mode)
+        Hook(api, CHART, BINARIES, lambda *words: start_helm(api, *words), check, wait_for).run()
         upgrades(api)
         print(f"{checks} checks")
     except BaseException:

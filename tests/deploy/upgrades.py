@@ -1,18 +1,10 @@
-"""Upgrades the chart in a Kubernetes API, from each released chart and between its own values.
-
-Usage: upgrades.py ROOT HELM
-ROOT is the source tree, HELM a Helm 3 binary. `merging.py` is the API; `apiserver.py` runs
-the same upgrades in a real one. SEEDS sets how many sequences of random values are tried. Prints one line
-per check and ends with "N checks"; exits 1 at the first that fails.
-"""
+"""Upgrades the chart in the API of `apiserver.py`, from each released chart and between its own values."""
 
 import itertools
 import os
 import pathlib
 import random
 import subprocess
-import sys
-import tempfile
 
 import yaml
 
@@ -31,14 +23,23 @@ def released(root, place):
 
 
 class Upgrades:
-    """`helm(*words)` runs Helm in the namespace, `services()` gives all Services, `check` is the caller's.
-    `addresses` says whether load balancers get addresses."""
+    """`helm(*words)` runs Helm in the namespace of `api`, and `check` is the caller's."""
 
-    def __init__(self, place, chart, helm, services, check, addresses=True):
-        self.place, self.chart, self.helm, self.services, self.check = place, chart, helm, services, check
-        self.addresses = addresses
+    def __init__(self, api, chart, helm, check):
+        self.api, self.place, self.chart, self.helm, self.check = api, api.place, chart, helm, check
 
-    def to(self, what, chart, outside=None, inside=None, more=None):
+    def services(self):
+        return self.api.get("/api/v1/namespaces/voice/services")["items"]
+
+    def give_addresses(self, mixed):
+        """In the place of a cloud. `mixed` says whether it accepts a load balancer with both UDP and TCP."""
+        for service in self.services():
+            spec, name = service["spec"], service["metadata"]["name"]
+            if spec["type"] == "LoadBalancer" and (mixed or len({port["protocol"] for port in spec["ports"]}) == 1):
+                status = {"status": {"loadBalancer": {"ingress": [{"ip": "203.0.113.80"}]}}}
+                self.api.merge(f"/api/v1/namespaces/voice/services/{name}/status", status)
+
+    def to(self, what, chart, outside=None, inside=None, more=None, mixed=True):
         """Installs or upgrades to a chart, with values for the two interfaces and others."""
         values = []
         if outside or inside:
@@ -54,6 +55,7 @@ class Upgrades:
             values = ["-f", values]
         done = self.helm("upgrade", "--install", "--disable-openapi-validation", "voice", chart, *values)
         self.check(what, done.returncode == 0, done.stderr)
+        self.give_addresses(mixed)
 
     def ports(self, interface):
         """The ports of an interface's Services, by their names."""
@@ -81,7 +83,7 @@ class Upgrades:
             before = self.ports("outside")
             self.to(f"{what}: helm upgrade", self.chart, outside)
             after = self.carried(what, "outside", listen)
-            if outside is None and self.addresses:
+            if outside is None:
                 self.check(f"{what}: the load balancers keep their addresses", before == after, (before, after))
             inside = self.carried(what, "inside", ["udp:5060", "tcp:5060"])
             self.check(f"{what}: phones find the Service that they know", list(inside) == ["voice-sbc-inside"], inside)
@@ -112,11 +114,18 @@ class Upgrades:
         self.check(f"{what}: which has its default port", found == {"voice-sbc-console": {(8443, "TCP")}}, found)
         self.helm("uninstall", "voice")
 
+    def without_address(self, chart):
+        """A cloud that refuses a load balancer with both protocols has given it no address."""
+        self.to("a load balancer without an address", chart, mixed=False)
+        self.to("is replaced", self.chart, mixed=False)
+        found = self.carried("by two that have one", "outside", ["udp:5080", "tcp:5080"])
+        self.check("by two that have one", len(found) == 2, found)
+        self.helm("uninstall", "voice")
+
     def between_values(self, steps, seed):
         """Any change of listeners and Services leaves each listener reachable."""
         chance = random.Random(seed)
         self.to("installed", self.chart)
-        modes = ["pod", "hostNetwork"]
         for step in range(steps):
             kinds = ["udp:5060", "tcp:5060", "udp:5070", "tcp:5070", "ws:5070", "udp:5080", "tcp:5080"]
             listen = chance.sample(kinds, chance.randint(1, len(kinds)))
@@ -130,49 +139,3 @@ class Upgrades:
                     {"network": {"mode": chance.choice(["pod", "hostNetwork"])}})
             self.carried(what, "outside", listen)
         self.helm("uninstall", "voice")
-
-
-def main():
-    import merging
-
-    root, helm = sys.argv[1:3]
-    checks = 0
-
-    def check(what, true, shown=""):
-        nonlocal checks
-        checks += 1
-        print(f"{'ok' if true else 'FAILED'} {what}{'' if true else f': {shown}'}", flush=True)
-        if not true:
-            sys.exit(1)
-
-    with tempfile.TemporaryDirectory() as place:
-        api = merging.Api(place)
-        env = dict(os.environ, KUBECONFIG=api.kubeconfig, HOME=place)
-
-        def run(*words):
-            return subprocess.run([helm, "-n", "voice", *words], env=env, capture_output=True, text=True)
-
-        def services():
-            return [found for found in api.objects.values() if found["kind"] == "Service"]
-
-        upgrades = Upgrades(place, os.path.join(root, "helm", "sbc"), run, services, check)
-        charts = released(root, place)
-        for commit, chart in charts.items():
-            upgrades.from_release(commit, chart)
-            upgrades.grown(commit, chart)
-        # A cloud that refuses a load balancer with both protocols has given it no address.
-        api.address = lambda mixed: not mixed
-        upgrades.to("a load balancer without an address", charts["a382893"])
-        upgrades.to("is replaced", upgrades.chart)
-        found = upgrades.carried("by two that have one", "outside", ["udp:5080", "tcp:5080"])
-        check("by two that have one", len(found) == 2, found)
-        run("uninstall", "voice")
-        api.address = lambda mixed: True
-        for seed in range(int(os.environ.get("SEEDS", "3"))):
-            upgrades.between_values(8, seed)
-        api.stop()
-    print(f"{checks} checks")
-
-
-if __name__ == "__main__":
-    main()

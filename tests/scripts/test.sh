@@ -31,7 +31,14 @@ cargo build --workspace --lib --bins --tests || exit 1
 if [ "${1:-}" != e2e ]; then
     run cargo test --workspace --exclude sbc-tests --no-fail-fast
     run cargo test --workspace --test tidy --no-fail-fast
-    run "${inner[@]}" cargo test --workspace --test deploy --no-fail-fast -- --test-threads=1
+    # The container engines share the machine's networks; the chart's tests need none of them.
+    deploy=("${inner[@]}" cargo test --workspace --test deploy --no-fail-fast -- --test-threads=1)
+    apart=$(mktemp)
+    "${deploy[@]}" chart >"$apart" 2>&1 &
+    run "${deploy[@]}" --skip chart
+    wait $! || status=1
+    run cat "$apart"
+    rm -f "$apart"
 fi
 # Browsers and the soak need the whole machine, or they and the tests beside them miss their time limits.
 e2e=("${inner[@]}" cargo test --workspace --test e2e --no-fail-fast --)
