@@ -30,7 +30,8 @@ network:
 interfaces:
   - name: inside
     # The listening address: pod (the pod's address), device:NAME (the address of a network device, such as
-    # net1 of Multus), or an address. Interfaces with different addresses may have the same ports.
+    # net1 of Multus), or an address; or a list of these, such as the floating address of each group. Interfaces
+    # with different addresses may have the same ports.
     bind: pod
     # The address that peers see. from: bind (the same), pod, node, nodeExternal, nodeAnnotation (`value` is
     # its name), list (`list` has an entry for each pod) or literal (in `value`).
@@ -40,6 +41,8 @@ interfaces:
     # For tls and wss: Secrets of the type kubernetes.io/tls, as cert-manager makes them. Clients get the
     # certificate for the name that they ask for, or else the first.
     tlsSecrets: []
+    # Or names from `certificates`, which the cluster orders itself.
+    certificates: []
     # More keys of this [[interface]], as in docs/configuration.md:
     #   tls.clients = "require"
     #   websocket.origins = "https://phone.example.com"
@@ -63,9 +66,21 @@ interfaces:
       annotations: {}
       loadBalancerSourceRanges: []
 
+# Certificates that the cluster orders and renews by ACME. `challenge`, `keyType` and `profile` are optional.
+#   - {name: public, domains: [sbc.example.net]}
+certificates: []
+# Their authority. Further keys of [acme], and [acme.dns], may stand in `config`.
+acme:
+  directory: ""
+  contact: ""
+  acceptTerms: false
+  # The pods' port for HTTP challenges, which Services show as 80. 0 for 8080 in network.mode pod, and else 80.
+  port: 0
+
 # The rest of the configuration (trunks, groups, routes, guard, ...), TOML as in docs/configuration.md. The chart
 # writes [[interface]], [cluster.join], [[cluster.address]] and some keys of [node], [admin], [metrics], [log], [cdr],
-# [history], [console], [recording], [media], [trace], [hep] and [cluster]; other keys of these sections may stand here.
+# [history], [console], [control], [recording], [media], [trace], [hep], [acme] and [cluster]; other keys of these
+# sections may stand here.
 config: |
   # No trunk, no route: every call is refused until there are some.
 
@@ -73,16 +88,54 @@ config: |
 files: {}
 # A Secret whose keys are mounted as files: password-file = "/etc/sbc-secrets/NAME".
 existingSecret: ""
-# Pods are replaced one by one when the configuration changes; false: `sbcctl config reload` applies it.
+# files:   each pod reads `config` and `files` when it starts.
+# cluster: a hook applies trunks, routes and the other shared sections as a version of the cluster's configuration.
+#          No pod restarts, and the release fails if the cluster refuses the change. Provisioning needs this.
+configuration: files
+# With `configuration: cluster`: apply a change although past calls or emergency numbers would fail with it.
+acceptLosses: false
+# Pods are replaced one by one when their configuration changes; false: `sbcctl config reload` applies it.
 rollOnChange: true
+
+# With `configuration: cluster`: the endpoint of sbcctl, with mutual TLS, by which the hook reaches the pods.
+admin:
+  port: 7443
+  # A Secret with the keys ca.crt, tls.crt and tls.key. The certificate serves as server and as client, and names the
+  # Service NAME-peers in full. If empty, the chart makes one and keeps it. With tools that only render the chart
+  # (helm template, Argo CD) make one and name it here.
+  existingSecret: ""
+
+# The HTTP API for applications and portals, by HTTPS behind the Service NAME-control. Its tokens stand in `config`:
+#   [control]
+#   provision-token = "${file:/etc/sbc-secrets/provision-token}"
+control:
+  enabled: false
+  port: 8444
+  # A Secret of the type kubernetes.io/tls; or a name from `certificates`.
+  tlsSecret: ""
+  certificateName: ""
+  service: {type: ClusterIP, annotations: {}, loadBalancerSourceRanges: []}
 
 cluster:
   port: 7000
   # none, reinvite (survivors re-INVITE from their own addresses) or address (floating addresses move).
   failover: reinvite
-  # Floating addresses, with failover: address.
-  #   - {address: 192.0.2.10, device: eth0, group: 1}
+  # Floating addresses, with failover: address. `prefer` is the ordinal or the name of the pod that takes the group.
+  #   - {address: 192.0.2.10, device: eth0, group: 1, prefer: 0}
+  # In a cloud, `advertise` is its public address, and `routeTables` lists the route tables of AWS that lead to it.
   addresses: []
+  # Tells a cloud which machine holds an address (docs/cloud.md). Further keys of [cluster.cloud] may stand in `config`.
+  cloud:
+    # aws, probe or http; empty for none.
+    provider: ""
+    # aws: the machine's own if empty.
+    region: ""
+    # probe: the port at which the load balancer asks.
+    port: 7080
+    # http: the operator's service.
+    url: ""
+  # The leader spreads the groups over the pods, and returns each to the pod that it prefers.
+  balance: false
   # serve: without a majority new calls go on, counted as unprotected; reject: 503.
   onQuorumLoss: serve
   # The join key lets pods make and find their cluster. A Secret with the key `join-key` (32 bytes or
@@ -140,8 +193,9 @@ history:
 console:
   enabled: false
   port: 8443
-  # A Secret of the type kubernetes.io/tls, for the name that browsers use. Needed.
+  # A Secret of the type kubernetes.io/tls, for the name that browsers use; or a name from `certificates`.
   tlsSecret: ""
+  certificateName: ""
   # A Secret with the key `accounts`: the file that `sbc-node account add` writes. Without it, `config` needs
   # [console.oidc].
   accountsSecret: ""
@@ -231,7 +285,9 @@ networkPolicy:
   metricsFrom: []
   # The sources that may reach the console; empty: everyone.
   consoleFrom: []
-  # More rules, such as for the ports of [control] and [admin].
+  # The sources that may reach the HTTP API; empty: everyone.
+  controlFrom: []
+  # More rules, such as for sbcctl at the port of `admin`.
   extraIngress: []
 
 # `helm test`: a pod that places a call through the first interface with a Service.

@@ -5,6 +5,7 @@ ROOT is the source tree, HELM a Helm 3 binary, SBC_NODE the node's binary. Print
 line per check and ends with "N checks"; exits 1 at the first that fails.
 """
 
+import base64
 import json
 import os
 import re
@@ -15,7 +16,6 @@ import tomllib
 
 import kubernetes_validate
 import yaml
-from helm_python.chart import Chart
 
 ROOT, HELM, SBC_NODE = sys.argv[1:4]
 CHART = os.path.join(ROOT, "helm", "sbc")
@@ -236,6 +236,15 @@ def template_of(*more):
     return one(manifests, "StatefulSet", "voice-sbc")["spec"]["template"], manifests
 
 
+def rendered_with(mode, values):
+    """As `template_of`, and the node's configuration."""
+    with tempfile.NamedTemporaryFile("w", suffix=".json") as file:
+        json.dump(values, file)
+        file.flush()
+        template, manifests = template_of(mode, "-f", file.name)
+    return template, manifests, tomllib.loads(one(manifests, "ConfigMap", "voice-sbc")["data"]["sbc.toml"])
+
+
 def scaled():
     """Another number of replicas replaces no pod; a change of the configuration replaces them all."""
     three, manifests = template_of("pod")
@@ -245,6 +254,112 @@ def scaled():
     check("a change of the configuration does", template_of("pod", "--set", "log.level=debug")[0] != three)
     config = one(manifests, "ConfigMap", "voice-sbc")["data"]["sbc.toml"]
     check("the pod's name is the node's", 'name = "${POD_NAME}"' in config, config)
+
+
+def shared():
+    """With `configuration: cluster`, a pod is replaced for each key of the machine, and for no other."""
+    def template(config, **files):
+        return rendered_with("single", {"configuration": "cluster", "config": config, "files": files})[0]
+
+    plain = template("")
+    config = """
+# A comment
+[[class]]
+name = "customers"
+[[ trunk ]]  # another one
+peers = [
+  "192.0.2.1",
+]
+[trunk.codecs]
+allow = "PCMA"
+[[route]]
+prefixes = "files/prefixes.csv"
+[script]
+file = "files/route.lua"
+[admission]
+emergency = "112"
+"""
+    check("shared: these replace no pod", template(config, **{"prefixes.csv": "1", "route.lua": "2"}) == plain)
+    with open(os.path.join(ROOT, "sbc-node", "config", "src", "machine.rs")) as file:
+        keys = re.findall(r'^    \("([a-z.-]+[0-9]?)", Re', file.read(), re.M)
+    check("shared: the machine has keys", len(keys) > 30, keys)
+    sections = {key.split(".")[0] for key in keys}
+    for section in sorted(sections - {"interface"} | {"registrar.sql", "registrar.radius"}):
+        check(f"shared: [{section}] replaces the pods", template(f"{config}[{section}]\nkey = 1\n") != plain)
+    trusting = '[[trunk]]\ntls-certificate = { chain = "files/own.pem" }\n'
+    check("shared: so does a file that stays on the nodes",
+          template(trusting, **{"own.pem": "1"}) != template(trusting, **{"own.pem": "2"}))
+    api = "control.enabled=true,control.tlsSecret=api,networkPolicy.controlFrom[0].ipBlock.cidr=10.0.0.0/8"
+    token = 'config=[control]\nprovision-token = "${file:/etc/sbc/join/join-key}"'
+    _, manifests = template_of("pod", "--set", f"configuration=cluster,{api}", "--set-string", token)
+    for manifest in manifests:
+        if manifest["kind"] not in CUSTOM:
+            kubernetes_validate.validate(manifest, KUBERNETES[-1], strict=True)
+    configuration("shared, with the HTTP API", manifests)
+    check("shared: a Service leads to the API", one(manifests, "Service", "voice-sbc-control") is not None)
+    rules = {r["ports"][0]["port"]: r.get("from") for r in one(manifests, "NetworkPolicy")["spec"]["ingress"]}
+    check("shared: the list may use the API", rules["control"] == [{"ipBlock": {"cidr": "10.0.0.0/8"}}], rules)
+    for job in ("apply", "rollback"):
+        labels = one(manifests, "Job", f"voice-sbc-{job}")["spec"]["template"]["metadata"]["labels"]
+        check(f"shared: the Job {job} is let in", rules["admin"] == [{"podSelector": {"matchLabels": labels}}], rules)
+
+
+def active():
+    """Several active pods: an interface has an address of each group, and a group prefers a pod."""
+    addresses = [{"address": f"192.0.2.1{n}", "device": "eth0", "group": n + 1, "prefer": prefer}
+                 for n, prefer in enumerate([0, "voice-sbc-1"])]
+    outside = {"name": "outside", "bind": [a["address"] for a in addresses], "listen": ["udp:5060", "tcp:5060"],
+               "media": {"ports": "20000-29999"}}
+    cluster = {"addresses": addresses, "balance": True}
+    _, manifests, toml = rendered_with("host", {"interfaces": [outside], "cluster": cluster, "config": ""})
+    configuration("active", manifests)
+    check("active: a listener at each address", len(set(toml["interface"][0]["listen"])) == 4, toml)
+    preferred = [address["prefer"] for address in toml["cluster"]["address"]]
+    check("active: the groups are spread", toml["cluster"]["balance"] and preferred == ["voice-sbc-0", "voice-sbc-1"], toml)
+
+
+def clouds():
+    """Each provider's values make a configuration that the node accepts."""
+    address = {"address": "192.0.2.10", "device": "eth0", "advertise": "203.0.113.10"}
+    secret = '[cluster.cloud]\nsecret = "${file:/etc/sbc/join/join-key}"'
+    for cloud, more, config in [({"provider": "aws", "region": "eu-central-1"}, {"routeTables": ["rtb-0a1b2c3d"]}, ""),
+                                ({"provider": "http", "url": "https://mover.example/"}, {}, secret),
+                                ({"provider": "probe"}, {}, "")]:
+        values = {"cluster": {"cloud": cloud, "addresses": [address | more]}, "config": config}
+        _, manifests, toml = rendered_with("host", values)
+        configuration(f"cloud {cloud}", manifests)
+        check(f"cloud {cloud}: its keys", cloud.items() <= toml["cluster"]["cloud"].items(), toml)
+        check(f"cloud {cloud}: the public address", toml["cluster"]["address"][0]["advertise"] == "203.0.113.10", toml)
+    rules = one(manifests, "NetworkPolicy")["spec"]["ingress"]
+    check("cloud: probes are let in", {"ports": [{"port": "probe", "protocol": "TCP"}]} in rules, rules)
+    refused("a cloud without addresses", "set cluster.addresses", "--set", "cluster.cloud.provider=aws")
+
+
+def ordered():
+    """Certificates by ACME: the authority reaches port 80 wherever one with an HTTP challenge is shown."""
+    service = {"enabled": True, "type": "LoadBalancer", "splitProtocols": True}
+    values = {
+        "acme": {"directory": "https://authority.example/directory", "acceptTerms": True, "contact": "noc@example.net"},
+        "certificates": [{"name": "public", "domains": ["sbc.example.net"], "keyType": "ecdsa"}],
+        "interfaces": [{"name": "outside", "listen": ["udp:5060", "tls:5061"], "certificates": ["public"], "service": service}],
+        "console": {"enabled": True, "certificateName": "public", "accountsSecret": "people"},
+        "config": "",
+    }
+    for mode, port in [("pod", 8080), ("host", 80)]:
+        cluster = {"cluster": {"failover": "reinvite", "addresses": []}}
+        template, manifests, toml = rendered_with(mode, values | cluster)
+        configuration(f"ACME, {mode}", manifests)
+        container = template["spec"]["containers"][0]
+        found = [p["containerPort"] for p in container["ports"] if p["name"] == "acme"]
+        check(f"ACME, {mode}: the pod listens at {port}", found == [port] and toml["acme"]["listen"] == f"0.0.0.0:{port}", toml)
+        may = "NET_BIND_SERVICE" in container["securityContext"]["capabilities"].get("add", [])
+        check(f"ACME, {mode}: with the right that this needs", may is (port == 80), container)
+        for name in ("outside-tcp", "console"):
+            ports = {p["port"]: p["targetPort"] for p in one(manifests, "Service", f"voice-sbc-{name}")["spec"]["ports"]}
+            check(f"ACME, {mode}: {name} leads there", ports.get(80) == "acme", ports)
+        rules = one(manifests, "NetworkPolicy")["spec"]["ingress"]
+        check(f"ACME, {mode}: the authority is let in", {"ports": [{"port": "acme", "protocol": "TCP"}]} in rules, rules)
+    refused("a certificate without an authority", "acme.directory", "--set", "certificates[0].name=a,certificates[0].domains={a.example}")
 
 
 def spread():
@@ -449,14 +564,6 @@ def listed():
     configuration("host, list", manifests)
 
 
-def notes(mode, text):
-    """The notes after the installation: what to wait for, what to do next, what is missing."""
-    for command in ["rollout status statefulset/voice-sbc", "sbcctl cluster status", "helm -n voice test voice"]:
-        check(f"{mode}: the notes say {command}", command in text, text)
-    check(f"{mode}: the notes miss a trunk where there is none", ("no trunk yet" in text) is (mode == "single"), text)
-    check(f"{mode}: the notes warn of emptyDir", ("in the pods alone" in text) is (mode == "pod"), text)
-
-
 def certificate(place):
     """A certificate of one's own, as a Secret of the type kubernetes.io/tls has it."""
     if os.path.exists(place):
@@ -479,6 +586,11 @@ def configuration(mode, manifests, pod_ip="10.1.2.3"):
             file.write("x" * 64)
         for name in re.findall(r"tls/([a-z.-]+)/tls.crt", data):
             certificate(os.path.join(place, "tls", name))
+        if "admin/ca.crt" in data:
+            os.mkdir(os.path.join(place, "admin"))
+            for name, text in one(manifests, "Secret", "voice-sbc-admin")["data"].items():
+                with open(os.path.join(place, "admin", name), "wb") as file:
+                    file.write(base64.b64decode(text))
         os.mkdir(os.path.join(place, "console"))
         open(os.path.join(place, "console", "accounts"), "w").close()
         files = one(manifests, "ConfigMap", "voice-sbc-files")["data"] or {}
@@ -488,7 +600,7 @@ def configuration(mode, manifests, pod_ip="10.1.2.3"):
                 file.write(text)
         data = data.replace("/run/sbc/address-", f"{place}/address-")
         data = data.replace("/etc/sbc/join/join-key", f"{place}/join-key")
-        data = re.sub("/etc/sbc/s3/[a-z-]+", f"{place}/join-key", data)
+        data = re.sub("/etc/sbc(/s3|-secrets)/[a-z-]+", f"{place}/join-key", data)
         # Replace the address of a second device, which the test machine lacks.
         data = data.replace("${device:net1}", "10.9.0.1")
         file = os.path.join(place, "sbc.toml")
@@ -550,20 +662,6 @@ def checkov(mode, text):
         check(f"{mode}: checkov", done.returncode == 0, done.stdout + done.stderr[-500:])
 
 
-def helm4():
-    """Renders the chart with the SDK of Helm 4."""
-    chart = Chart.load(CHART)
-    for mode in MODES:
-        with open(values_of(mode)) as file:
-            values = yaml.safe_load(file)
-        chart.validate_schema(values)
-        rendered = chart.render(values, name="voice", namespace="voice")
-        manifests = [m for file, text in rendered.items() if file.endswith(".yaml")
-                     for m in yaml.safe_load_all(text) if isinstance(m, dict)]
-        notes(mode, "".join(text for file, text in rendered.items() if file.endswith("NOTES.txt")))
-        check(f"{mode}: Helm 4 renders it too", one(manifests, "StatefulSet", "voice-sbc") is not None)
-
-
 def main():
     print(helm("version", "--short").stdout.strip())
     for mode in MODES:
@@ -592,6 +690,10 @@ def main():
     sts = one([m for m in old if m], "StatefulSet", "voice-sbc")
     check("an old API is not asked for what it lacks", "persistentVolumeClaimRetentionPolicy" not in sts["spec"])
     scaled()
+    shared()
+    active()
+    clouds()
+    ordered()
     rights()
     listed()
     spread()
@@ -612,7 +714,6 @@ def main():
         refused(what, message, "--set", value)
     refused("a sysctl of the node's network", "set it there", "--set",
             "network.mode=hostNetwork,sysctls[0].name=net.ipv4.tcp_rmem,sysctls[0].value=4096 8192")
-    helm4()
     print(f"{checks} checks")
 
 

@@ -39,15 +39,38 @@ third of the room that the log, the history and the recordings leave, because th
 {{- end -}}
 {{- end -}}
 
+{{/* The keys of a web server's certificate, in JSON: (list SECTION VALUES). */}}
+{{- define "sbc.certificateKeys" -}}
+{{- $section := first . -}}
+{{- with last . -}}
+{{- if eq (empty .tlsSecret) (empty .certificateName) -}}
+{{- fail (printf "%[1]s: it needs one certificate: set %[1]s.tlsSecret or %[1]s.certificateName" $section) -}}
+{{- else if .certificateName -}}
+{{- list (dict "key" "certificate-name" "value" (quote .certificateName) "fixed" (printf "%s.certificateName" $section)) | toJson -}}
+{{- else -}}
+{{- $fixed := printf "%s.tlsSecret" $section -}}
+{{- list (dict "key" "certificate" "value" (printf "tls/%s/tls.crt" .tlsSecret | quote) "fixed" $fixed)
+  (dict "key" "key" "value" (printf "tls/%s/tls.key" .tlsSecret | quote) "fixed" $fixed) | toJson -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The chart's keys by section, as lines of JSON. `fixed` says which value sets what `config` may not. */}}
 {{- define "sbc.keys" -}}
-{{- $peers := printf "%s-peers.%s.svc.%s" (include "sbc.fullname" .) .Release.Namespace .Values.clusterDomain -}}
+{{- $peers := include "sbc.peers" . -}}
 {{- $podAddress := include "sbc.bracketed" (dict "family" .Values.ipFamily "address" "${POD_IP}") -}}
 {{/* In the node's network the host name is not the pod's. */}}
 {{- $node := list
   (dict "key" "name" "value" ("${POD_NAME}" | quote) "fixed" "the pod's name")
   (dict "key" "drain-time" "value" (printf "%ds" (int .Values.drain.hangupAfterSeconds) | quote) "fixed" "drain.hangupAfterSeconds") -}}
 {{- $admin := list (dict "key" "socket" "value" ("/run/sbc/admin.sock" | quote) "fixed" "the chart") -}}
+{{- with include "sbc.admin" . | fromJson -}}
+{{- $node = append $node (dict "key" "configuration" "value" (quote "cluster") "fixed" "the value configuration") -}}
+{{- $files := `{ ca = "admin/ca.crt", certificate = "admin/tls.crt", key = "admin/tls.key" }` -}}
+{{- $admin = concat $admin (list
+  (dict "key" "listen" "value" (printf "%s:%d" $podAddress (int .port) | quote) "fixed" "admin.port")
+  (dict "key" "tls" "value" $files "fixed" "admin.existingSecret")) -}}
+{{- end -}}
 {{- $scraped := list (dict "key" "listen" "value" (printf "%s:%d" $podAddress (int .Values.metrics.port) | quote) "fixed" "metrics.port") -}}
 {{- $log := list (dict "key" "level" "value" (quote .Values.log.level)) (dict "key" "format" "value" (quote .Values.log.format)) -}}
 {{- $cdr := list -}}
@@ -57,15 +80,38 @@ third of the room that the log, the history and the recordings leave, because th
 {{- end -}}
 {{- $any := ternary "[::]" "0.0.0.0" (eq .Values.ipFamily "IPv6") -}}
 {{/* `kubectl port-forward` connects to the pod's loopback address. In the other modes, further addresses may be public. */}}
-{{- $consoleAddress := ternary $podAddress $any (ne .Values.network.mode "pod") -}}
+{{- $webAddress := ternary $podAddress $any (ne .Values.network.mode "pod") -}}
 {{- $console := list -}}
 {{- with include "sbc.console" . | fromJson -}}
-{{- $console = list
-  (dict "key" "listen" "value" (printf "%s:%d" $consoleAddress (int .port) | quote) "fixed" "console.port")
-  (dict "key" "certificate" "value" (printf "tls/%s/tls.crt" .tlsSecret | quote) "fixed" "console.tlsSecret")
-  (dict "key" "key" "value" (printf "tls/%s/tls.key" .tlsSecret | quote) "fixed" "console.tlsSecret") -}}
+{{- $console = list (dict "key" "listen" "value" (printf "%s:%d" $webAddress (int .port) | quote) "fixed" "console.port") -}}
+{{- $console = concat $console (include "sbc.certificateKeys" (list "console" .) | fromJsonArray) -}}
 {{- if .accountsSecret }}{{ $console = append $console (dict "key" "accounts" "value" (quote "console/accounts") "fixed" "console.accountsSecret") }}{{ end -}}
 {{- if .url }}{{ $console = append $console (dict "key" "url" "value" (quote .url)) }}{{ end -}}
+{{- end -}}
+{{- $control := list -}}
+{{- with include "sbc.control" . | fromJson -}}
+{{- $control = list (dict "key" "listen" "value" (printf "%s:%d" $webAddress (int .port) | quote) "fixed" "control.port") -}}
+{{- $control = concat $control (include "sbc.certificateKeys" (list "control" .) | fromJsonArray) -}}
+{{- end -}}
+{{- $acme := list -}}
+{{- $authority := default dict .Values.acme -}}
+{{- if $authority.directory -}}
+{{- range $key, $value := dict "directory" $authority.directory "contact" $authority.contact "accept-terms" $authority.acceptTerms -}}
+{{- if $value }}{{ $acme = append $acme (dict "key" $key "value" (toJson $value)) }}{{ end -}}
+{{- end -}}
+{{- with include "sbc.acme" . | fromJson -}}
+{{- $acme = append $acme (dict "key" "listen" "value" (printf "%s:%d" $any (int .port) | quote) "fixed" "acme.port") -}}
+{{- end -}}
+{{- end -}}
+{{- $cloud := list -}}
+{{- $provider := default dict .Values.cluster.cloud -}}
+{{- if $provider.provider -}}
+{{- range $key, $value := pick $provider "provider" "region" "url" -}}
+{{- if $value }}{{ $cloud = append $cloud (dict "key" $key "value" (quote $value) "fixed" (printf "cluster.cloud.%s" $key)) }}{{ end -}}
+{{- end -}}
+{{- with include "sbc.probe" . | fromJson -}}
+{{- $cloud = append $cloud (dict "key" "listen" "value" (printf "%s:%d" $any (int .port) | quote) "fixed" "cluster.cloud.port") -}}
+{{- end -}}
 {{- end -}}
 {{- $history := list -}}
 {{- $kept := default dict .Values.history -}}
@@ -123,7 +169,8 @@ third of the room that the log, the history and the recordings leave, because th
   (dict "key" "advertise" "value" (printf "${POD_NAME}.%s" $peers | quote) "fixed" "the chart")
   (dict "key" "failover" "value" (quote .Values.cluster.failover) "fixed" "cluster.failover")
   (dict "key" "on-quorum-loss" "value" (quote .Values.cluster.onQuorumLoss) "fixed" "cluster.onQuorumLoss") -}}
-{{ dict "node" $node "admin" $admin "metrics" $scraped "log" $log "cdr" $cdr "history" $history "console" $console "recording" $recording "recording.s3" $s3 "media" $media "trace" $trace "hep" $hep "cluster" $cluster | toJson }}
+{{- if .Values.cluster.balance }}{{ $cluster = append $cluster (dict "key" "balance" "value" "true") }}{{ end -}}
+{{ dict "node" $node "admin" $admin "metrics" $scraped "log" $log "cdr" $cdr "history" $history "console" $console "control" $control "recording" $recording "recording.s3" $s3 "media" $media "trace" $trace "hep" $hep "acme" $acme "cluster" $cluster "cluster.cloud" $cloud | toJson }}
 {{- end -}}
 
 {{/* The chart's sections, and `config` with the chart's keys in those that both have; in JSON. */}}
@@ -131,7 +178,7 @@ third of the room that the log, the history and the recordings leave, because th
 {{- $config := .Values.config -}}
 {{- $own := list -}}
 {{- $keys := include "sbc.keys" . | fromJson -}}
-{{- range $section := list "node" "admin" "metrics" "log" "cdr" "history" "console" "recording" "recording.s3" "media" "trace" "hep" "cluster" -}}
+{{- range $section := list "node" "admin" "metrics" "log" "cdr" "history" "console" "control" "recording" "recording.s3" "media" "trace" "hep" "acme" "cluster" "cluster.cloud" -}}
 {{- $header := printf `(?m)^[ \t]*\[[ \t]*%s[ \t]*\][ \t\r]*(#.*)?$` $section -}}
 {{- $given := regexFind (printf `(?ms)^[ \t]*\[[ \t]*%s[ \t]*\].*?(^[ \t]*\[|\z)` $section) $config -}}
 {{- $lines := list (printf "[%s]" $section) -}}
@@ -157,7 +204,6 @@ third of the room that the log, the history and the recordings leave, because th
 {{ $sections.own }}
 {{- range $index, $interface := .Values.interfaces }}
 {{- $where := dict "interface" $interface "index" $index "family" $.Values.ipFamily }}
-{{- $bind := include "sbc.bind" $where }}
 {{- $advertise := include "sbc.advertise" $where }}
 
 [[interface]]
@@ -166,9 +212,11 @@ name = {{ .name | quote }}
 realm = {{ . | quote }}
 {{- end }}
 listen = [
-{{- range .listen }}
+{{- range $bind := include "sbc.binds" . | fromJsonArray }}
+{{- range $interface.listen }}
 {{- $parts := splitList ":" . }}
-  "{{ index $parts 0 }}://{{ include "sbc.bracketed" (dict "family" $.Values.ipFamily "address" $bind) }}:{{ index $parts 1 }}",
+  "{{ index $parts 0 }}://{{ include "sbc.host" (dict "family" $.Values.ipFamily "bind" $bind) }}:{{ index $parts 1 }}",
+{{- end }}
 {{- end }}
 ]
 {{- with $advertise }}
@@ -177,15 +225,25 @@ advertise = {{ . | quote }}
 {{- with .media }}
 media.ports = {{ .ports | quote }}
 {{- end }}
-{{- with .tlsSecrets }}
+{{- if or .tlsSecrets .certificates }}
 tls.certificates = [
-{{- range . }}
+{{- range .tlsSecrets }}
   { chain = "tls/{{ . }}/tls.crt", key = "tls/{{ . }}/tls.key" },
+{{- end }}
+{{- range .certificates }}
+  { name = {{ quote . }} },
 {{- end }}
 ]
 {{- end }}
 {{- with .config }}
 {{ trim . }}
+{{- end }}
+{{- end }}
+{{- range .Values.certificates }}
+
+[[certificate]]
+{{- range $key, $value := . }}
+{{ kebabcase $key }} = {{ toJson $value }}
 {{- end }}
 {{- end }}
 {{- range .Values.cluster.addresses }}
@@ -194,18 +252,21 @@ tls.certificates = [
 address = {{ .address | quote }}
 device = {{ .device | quote }}
 group = {{ int (default 1 .group) }}
+{{- range $key, $value := pick . "advertise" "routeTables" }}
+{{ kebabcase $key }} = {{ toJson $value }}
+{{- end }}
+{{- if kindIs "string" .prefer }}
+prefer = {{ .prefer | quote }}
+{{- else if hasKey . "prefer" }}
+prefer = "{{ include "sbc.fullname" $ }}-{{ int .prefer }}"
+{{- end }}
 {{- end }}
 
 [cluster.join]
 key-file = "/etc/sbc/join/join-key"
 begin = {{ int .Values.replicas }}
-dns = "{{ include "sbc.fullname" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"
+dns = {{ include "sbc.peers" . | quote }}
 
 # From the values.
 {{ $sections.config }}
-{{- end -}}
-
-{{/* The configuration without `begin`, which matters only to a new cluster: scaling must not restart pods. */}}
-{{- define "sbc.rolled" -}}
-{{- regexReplaceAll "(?m)^begin = [0-9]+$" (include "sbc.toml" .) "" -}}
 {{- end -}}

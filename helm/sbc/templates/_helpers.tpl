@@ -59,6 +59,83 @@ for it.
 {{- end -}}
 {{- end -}}
 
+{{/* The value `control` in JSON, or nothing if it is off. */}}
+{{- define "sbc.control" -}}
+{{- $given := default dict .Values.control -}}
+{{- if $given.enabled -}}
+{{- merge (deepCopy $given) (dict "port" 8444 "service" (dict "type" "ClusterIP")) | toJson -}}
+{{- else -}}
+{}
+{{- end -}}
+{{- end -}}
+
+{{/* The value `admin` in JSON, with the name of its Secret; nothing unless the hook needs the endpoint. */}}
+{{- define "sbc.admin" -}}
+{{- if eq (default "files" .Values.configuration) "cluster" -}}
+{{- $given := default dict .Values.admin -}}
+{{- $secret := default (printf "%s-admin" (include "sbc.fullname" .)) $given.existingSecret -}}
+{{- merge (deepCopy $given) (dict "port" 7443 "secret" $secret) | toJson -}}
+{{- else -}}
+{}
+{{- end -}}
+{{- end -}}
+
+{{/* The server for HTTP challenges in JSON, with the names of their `certificates`; nothing if none needs it. */}}
+{{- define "sbc.acme" -}}
+{{- $names := list -}}
+{{- range .Values.certificates }}{{ if eq (default "http" .challenge) "http" }}{{ $names = append $names .name }}{{ end }}{{ end -}}
+{{- if $names -}}
+{{- $port := default (ternary 8080 80 (eq .Values.network.mode "pod")) (default dict .Values.acme).port -}}
+{{- dict "port" $port "certificates" $names | toJson -}}
+{{- else -}}
+{}
+{{- end -}}
+{{- end -}}
+
+{{/* Whether a Service that shows these certificates needs port 80: (list . NAMES). */}}
+{{- define "sbc.challenged" -}}
+{{- $acme := include "sbc.acme" (first .) | fromJson -}}
+{{- range default list (last .) }}{{ if has . (default list $acme.certificates) }}true{{ end }}{{ end -}}
+{{- end -}}
+
+{{/* The server for the probes of a load balancer in JSON, or nothing. */}}
+{{- define "sbc.probe" -}}
+{{- $cloud := default dict .Values.cluster.cloud -}}
+{{- ternary (dict "port" (default 7080 $cloud.port)) dict (eq (default "" $cloud.provider) "probe") | toJson -}}
+{{- end -}}
+
+{{/* The optional TCP servers of a pod that are on, in JSON: `name`, `port`, and perhaps `service` and `certificate`. */}}
+{{- define "sbc.servers" -}}
+{{- $servers := list -}}
+{{- range $name := list "console" "control" "admin" "acme" "probe" -}}
+{{- with include (printf "sbc.%s" $name) $ | fromJson -}}
+{{- $servers = append $servers (dict "name" $name "port" .port "service" .service "certificate" .certificateName) -}}
+{{- end -}}
+{{- end -}}
+{{ toJson $servers }}
+{{- end -}}
+
+{{/* The name of the pods in the DNS. */}}
+{{- define "sbc.peers" -}}
+{{- printf "%s-peers.%s.svc.%s" (include "sbc.fullname" .) .Release.Namespace .Values.clusterDomain -}}
+{{- end -}}
+
+{{/*
+The number of pods. Helm 4 applies on the server, and fails to change a number that `kubectl scale` has set. So that
+number stays, until the value `replicas` changes: `begin` in the configuration has its former value.
+*/}}
+{{- define "sbc.replicas" -}}
+{{- $name := include "sbc.fullname" . -}}
+{{- $set := default dict (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) -}}
+{{- $former := dig "data" "sbc.toml" "" (default dict (lookup "v1" "ConfigMap" .Release.Namespace $name)) -}}
+{{- $replicas := int .Values.replicas -}}
+{{- $applies := semverCompare ">=4.0.0-0" (default "v3.0.0" .Capabilities.HelmVersion.Version) -}}
+{{- if and $applies (contains (printf "\nbegin = %d\n" $replicas) $former) -}}
+{{- $replicas = dig "spec" "replicas" $replicas $set -}}
+{{- end -}}
+{{- int $replicas -}}
+{{- end -}}
+
 {{/* The claim for recordings; empty if they are off or in the data volume. */}}
 {{- define "sbc.recordingsClaim" -}}
 {{- with .Values.recording }}{{ if .enabled }}{{ default "" .existingClaim }}{{ end }}{{ end -}}
@@ -83,15 +160,20 @@ for it.
 {{- if eq .family "IPv6" -}}[{{ .address }}]{{- else -}}{{ .address }}{{- end -}}
 {{- end -}}
 
-{{/* The listening address of an interface, as the configuration fills it in. */}}
-{{- define "sbc.bind" -}}
-{{- $bind := default "pod" .interface.bind -}}
-{{- if eq $bind "pod" -}}
-${POD_IP}
-{{- else if hasPrefix "device:" $bind -}}
-{{- if eq .family "IPv6" -}}${device6:{{ trimPrefix "device:" $bind }}}{{- else -}}${ {{- $bind -}} }{{- end -}}
+{{/* The value `bind` of an interface as a list, in JSON. */}}
+{{- define "sbc.binds" -}}
+{{- $bind := default "pod" .bind -}}
+{{- if kindIs "string" $bind }}{{ list $bind | toJson }}{{ else }}{{ toJson $bind }}{{ end -}}
+{{- end -}}
+
+{{/* An entry of `bind` as the host of a listener, as the configuration fills it in. */}}
+{{- define "sbc.host" -}}
+{{- if eq .bind "pod" -}}
+{{ include "sbc.bracketed" (dict "family" .family "address" "${POD_IP}") }}
+{{- else if hasPrefix "device:" .bind -}}
+{{- if eq .family "IPv6" -}}[${device6:{{ trimPrefix "device:" .bind }}}]{{- else -}}${ {{- .bind -}} }{{- end -}}
 {{- else -}}
-{{ $bind }}
+{{ ternary (printf "[%s]" .bind) .bind (contains ":" .bind) }}
 {{- end -}}
 {{- end -}}
 
@@ -139,6 +221,9 @@ seccompProfile:
 {{- end -}}
 {{- end -}}
 {{- end -}}
+{{- range include "sbc.servers" . | fromJsonArray -}}
+{{- if lt (int .port) 1024 }}{{ $given = append $given "NET_BIND_SERVICE" }}{{ end -}}
+{{- end -}}
 {{- if $given }}{{ toJson (uniq $given) }}{{ end -}}
 {{- end -}}
 
@@ -148,7 +233,7 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 */}}
 {{- define "sbc.hostPorts" -}}
 {{- $taken := list (toString (int .Values.metrics.port)) (toString (int .Values.cluster.port)) -}}
-{{- with include "sbc.console" . | fromJson }}{{ $taken = append $taken (toString (int .port)) }}{{ end -}}
+{{- range include "sbc.servers" . | fromJsonArray }}{{ $taken = append $taken (toString (int .port)) }}{{ end -}}
 {{- $ports := list -}}
 {{- if eq .Values.network.mode "hostNetwork" -}}
 {{- range .Values.interfaces -}}
@@ -178,10 +263,11 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 
 {{/* The SIP listeners of an interface, as texts such as `eth0 TCP 5060`, in JSON. */}}
 {{- define "sbc.places" -}}
-{{- $bind := default "pod" .bind -}}
 {{- $places := list -}}
-{{- range include "sbc.ports" .listen | fromJsonArray -}}
+{{- range $bind := include "sbc.binds" . | fromJsonArray -}}
+{{- range include "sbc.ports" $.listen | fromJsonArray -}}
 {{- $places = append $places (printf "%s %s %s" $bind .protocol .port) -}}
+{{- end -}}
 {{- end -}}
 {{ toJson $places }}
 {{- end -}}
@@ -204,6 +290,13 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 {{- if regexMatch `(?m)^[ \t]*\[+[ \t]*(cluster\.(join|address)|interface)[ \t]*\]` .Values.config -}}
 {{- fail "config: [[interface]], [cluster.join] and [[cluster.address]] are written by the chart; use the values interfaces, replicas and cluster" -}}
 {{- end -}}
+{{- if (default dict .Values.cluster.cloud).provider -}}
+{{- if not .Values.cluster.addresses }}{{ fail "cluster.cloud moves floating addresses: set cluster.addresses" }}{{ end -}}
+{{- if lt (int .Values.drain.seconds) 35 }}{{ fail "drain.seconds: a cloud may take 30 s to move an address: give 35 or more" }}{{ end -}}
+{{- end -}}
+{{- if and .Values.certificates (not (default dict .Values.acme).directory) -}}
+{{- fail "certificates: name their authority in acme.directory" -}}
+{{- end -}}
 {{- range .Values.sysctls -}}
 {{- if and (hasPrefix "net." .name) (eq $mode "hostNetwork") -}}
 {{- fail (printf "sysctls: %s is the node's own with network.mode hostNetwork: set it there" .name) -}}
@@ -214,20 +307,20 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 {{- $ranges := list -}}
 {{- $services := list (printf "%s-peers" (include "sbc.fullname" .)) (printf "%s-metrics" (include "sbc.fullname" .)) -}}
 {{- with include "sbc.console" . | fromJson -}}
-{{- if not .tlsSecret -}}
-{{- fail "console: it needs a certificate: name its Secret in console.tlsSecret" -}}
-{{- end -}}
 {{- if not (or .accountsSecret (regexMatch `(?m)^[ \t]*(\[[ \t]*console\.oidc[ \t]*\]|oidc[ \t]*[.=]|accounts[ \t]*=)` $.Values.config)) -}}
 {{- fail "console: nobody could sign in: set console.accountsSecret, or [console.oidc] in config" -}}
 {{- end -}}
-{{- if has (int .port) (list (int $.Values.cluster.port) (int $.Values.metrics.port)) -}}
-{{- fail "console.port is the port of the cluster or of the metrics" -}}
 {{- end -}}
-{{- $taken = append $taken (printf "pod TCP %d" (int .port)) -}}
-{{- $services = append $services (printf "%s-console" (include "sbc.fullname" $)) -}}
+{{- range include "sbc.servers" . | fromJsonArray -}}
+{{- $place := printf "pod TCP %d" (int .port) -}}
+{{- if or (has $place $taken) (has (int .port) (list (int $.Values.cluster.port) (int $.Values.metrics.port))) -}}
+{{- fail (printf "%s.port is the port of the cluster, of the metrics or of another server" .name) -}}
+{{- end -}}
+{{- $taken = append $taken $place -}}
+{{- if .service }}{{ $services = append $services (printf "%s-%s" (include "sbc.fullname" $) .name) }}{{ end -}}
 {{- end -}}
 {{- range $interface := .Values.interfaces -}}
-{{- $bind := default "pod" .bind -}}
+{{- $binds := include "sbc.binds" . | fromJsonArray -}}
 {{- if has .name $names -}}
 {{- fail (printf "interface %s: there are two of this name" .name) -}}
 {{- end -}}
@@ -235,7 +328,7 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 {{- if and .network (ne $mode "multus") -}}
 {{- fail (printf "interface %s: network needs network.mode multus" .name) -}}
 {{- end -}}
-{{- if and (hasPrefix "device:" $bind) (eq $mode "pod") -}}
+{{- if and (contains "device:" (join " " $binds)) (eq $mode "pod") -}}
 {{- fail (printf "interface %s: network.mode pod has only the pod's own device: use bind: pod" .name) -}}
 {{- end -}}
 {{- $advertise := default dict .advertise -}}
@@ -244,16 +337,19 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 {{- end -}}
 {{- range include "sbc.places" . | fromJsonArray -}}
 {{- if has . $taken -}}
-{{- fail (printf "interface %s: another one, or the console, has the same address and port (%s)" $interface.name .) -}}
+{{- fail (printf "interface %s: another one, or the console or another server, has the same address and port (%s)" $interface.name .) -}}
 {{- end -}}
 {{- if has (last (splitList " TCP " .)) (list (toString (int $.Values.cluster.port)) (toString (int $.Values.metrics.port))) -}}
 {{- fail (printf "interface %s: %s is the port of the cluster or of the metrics" $interface.name .) -}}
 {{- end -}}
 {{- end -}}
+{{- if and (include "sbc.challenged" (list $ .certificates)) (regexMatch `(^| )(tcp|tls|ws|wss):80( |$)` (join " " .listen)) -}}
+{{- fail (printf "interface %s: the challenges of its certificate need port 80" .name) -}}
+{{- end -}}
 {{- $taken = concat $taken (include "sbc.places" . | fromJsonArray) -}}
 {{- range .listen -}}
-{{- if and (regexMatch "^(tls|wss):" .) (not $interface.tlsSecrets) (not (regexMatch `(?m)^[ \t]*tls(\.certificates)?[ \t]*=` (default "" $interface.config))) -}}
-{{- fail (printf "interface %s: %s needs a certificate: name its Secret in tlsSecrets" $interface.name .) -}}
+{{- if and (regexMatch "^(tls|wss):" .) (not $interface.tlsSecrets) (not $interface.certificates) (not (regexMatch `(?m)^[ \t]*tls(\.certificates)?[ \t]*=` (default "" $interface.config))) -}}
+{{- fail (printf "interface %s: %s needs a certificate: name its Secret in tlsSecrets, or one of certificates" $interface.name .) -}}
 {{- end -}}
 {{- end -}}
 {{- with .media -}}
@@ -262,12 +358,14 @@ numbers: each number stands here once, whatever interfaces and protocols share i
 {{- if ge $first $last -}}
 {{- fail (printf "interface %s: media.ports: %s does not end after it begins" $interface.name .ports) -}}
 {{- end -}}
+{{- range $bind := $binds -}}
 {{- range $ranges -}}
 {{- if and (eq .bind $bind) (le $first (int .last)) (ge $last (int .first)) -}}
 {{- fail (printf "interface %s: its media ports are also those of interface %s, which has the same address" $interface.name .name) -}}
 {{- end -}}
 {{- end -}}
 {{- $ranges = append $ranges (dict "name" $interface.name "bind" $bind "first" $first "last" $last) -}}
+{{- end -}}
 {{- end -}}
 {{- if (default dict .service).enabled -}}
 {{- range include "sbc.services" (dict "root" $ "interface" $interface) | fromJsonArray -}}

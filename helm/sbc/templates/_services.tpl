@@ -93,7 +93,9 @@ NAME-tcp, with `false` NAME-both. An existing Service keeps its name, and so its
 {{- define "sbc.services" -}}
 {{- $name := printf "%s-%s" (include "sbc.fullname" .root) .interface.name -}}
 {{- $both := printf "%s-both" $name -}}
-{{- $ports := include "sbc.ports" .interface.listen | fromJsonArray -}}
+{{- $listen := .interface.listen -}}
+{{- if include "sbc.challenged" (list .root .interface.certificates) }}{{ $listen = append $listen "tcp:80" }}{{ end -}}
+{{- $ports := include "sbc.ports" $listen | fromJsonArray -}}
 {{- $split := default false .interface.service.splitProtocols -}}
 {{- range list $name $both -}}
 {{- $existing := include "sbc.existing" (list $.root .) | fromJson -}}

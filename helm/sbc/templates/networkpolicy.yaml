@@ -60,6 +60,31 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     {{- end }}
+    {{- if include "sbc.control" . | fromJson }}
+    - ports:
+        - {port: control, protocol: TCP}
+      {{- with .Values.networkPolicy.controlFrom }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
+    {{- /* An authority and a load balancer ask from addresses that nobody knows beforehand. */}}
+    {{- range $server := list "acme" "probe" }}
+    {{- if include (printf "sbc.%s" $server) $ | fromJson }}
+    - ports:
+        - {port: {{ $server }}, protocol: TCP}
+    {{- end }}
+    {{- end }}
+    {{- if include "sbc.admin" . | fromJson }}
+    # The hook that applies the configuration.
+    - ports:
+        - {port: admin, protocol: TCP}
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: {{ include "sbc.name" . }}-apply
+              app.kubernetes.io/instance: {{ .Release.Name }}
+    {{- end }}
     {{- with .Values.networkPolicy.extraIngress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -33,16 +33,17 @@ spec:
     {{- include "sbc.selector" . | nindent 4 }}
   ports:
     - {name: metrics, port: {{ int .Values.metrics.port }}, targetPort: metrics, protocol: TCP}
-{{- with include "sbc.console" . | fromJson }}
+{{- range include "sbc.servers" . | fromJsonArray }}
+{{- if .service }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "sbc.fullname" $ }}-console
+  name: {{ include "sbc.fullname" $ }}-{{ .name }}
   namespace: {{ $.Release.Namespace }}
   labels:
     {{- include "sbc.labels" $ | nindent 4 }}
-    app.kubernetes.io/component: console
+    app.kubernetes.io/component: {{ .name }}
   {{- with .service.annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
@@ -61,7 +62,11 @@ spec:
   selector:
     {{- include "sbc.selector" $ | nindent 4 }}
   ports:
-    - {name: https, port: {{ int .port }}, targetPort: console, protocol: TCP, appProtocol: https}
+    - {name: https, port: {{ int .port }}, targetPort: {{ .name }}, protocol: TCP, appProtocol: https}
+    {{- if include "sbc.challenged" (list $ (list .certificate)) }}
+    - {name: acme, port: 80, targetPort: acme, protocol: TCP}
+    {{- end }}
+{{- end }}
 {{- end }}
 {{- range $interface := .Values.interfaces }}
 {{- with .service }}
@@ -104,7 +109,11 @@ spec:
     {{- include "sbc.selector" $ | nindent 4 }}
   ports:
     {{- range .ports }}
+    {{- if and (eq .name "sip-tcp-80") (include "sbc.challenged" (list $ $interface.certificates)) }}
+    - {name: acme, port: 80, targetPort: acme, protocol: TCP}
+    {{- else }}
     - {name: {{ .name }}, port: {{ .port }}, targetPort: {{ .port }}, protocol: {{ .protocol }}}
+    {{- end }}
     {{- end }}
 {{- end }}
 {{- end }}

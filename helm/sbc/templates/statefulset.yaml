@@ -1,5 +1,6 @@
 {{- $name := include "sbc.fullname" . }}
 {{- $console := include "sbc.console" . | fromJson }}
+{{- $admin := include "sbc.admin" . | fromJson }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -9,7 +10,7 @@ metadata:
     {{- include "sbc.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-peers
-  replicas: {{ int .Values.replicas }}
+  replicas: {{ include "sbc.replicas" . }}
   # No pod is ready before a majority is there. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
@@ -31,7 +32,7 @@ spec:
         kubectl.kubernetes.io/default-container: sbc
         {{- if .Values.rollOnChange }}
         checksum/config: {{ include "sbc.rolled" . | sha256sum }}
-        checksum/files: {{ .Values.files | toJson | sha256sum }}
+        checksum/files: {{ include "sbc.rolledFiles" . | sha256sum }}
         {{- end }}
         {{- $networks := list }}
         {{- range .Values.interfaces }}
@@ -163,8 +164,8 @@ spec:
           ports:
             - {name: metrics, containerPort: {{ int .Values.metrics.port }}, protocol: TCP}
             - {name: cluster, containerPort: {{ int .Values.cluster.port }}, protocol: TCP}
-            {{- with $console }}
-            - {name: console, containerPort: {{ int .port }}, protocol: TCP}
+            {{- range include "sbc.servers" . | fromJsonArray }}
+            - {name: {{ .name }}, containerPort: {{ int .port }}, protocol: TCP}
             {{- end }}
             {{- range include "sbc.hostPorts" . | fromJsonArray }}
             - {name: {{ .name }}, containerPort: {{ .port }}, protocol: {{ .protocol }}}
@@ -217,6 +218,9 @@ spec:
             {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: config, mountPath: /etc/sbc, readOnly: true}
+            {{- if $admin }}
+            - {name: files, mountPath: /etc/sbc/files, readOnly: true}
+            {{- end }}
             {{- if .Values.existingSecret }}
             - {name: secrets, mountPath: /etc/sbc-secrets, readOnly: true}
             {{- end }}
@@ -233,7 +237,7 @@ spec:
               - configMap:
                   name: {{ $name }}
                   items: [{key: sbc.toml, path: sbc.toml}]
-              {{- if .Values.files }}
+              {{- if and .Values.files (not $admin) }}
               - configMap:
                   name: {{ $name }}-files
                   items:
@@ -254,7 +258,12 @@ spec:
                   name: {{ . }}
                   items: [{key: access-key, path: s3/access-key}, {key: secret-key, path: s3/secret-key}]
               {{- end }}
-              {{- $certificates := compact (list $console.tlsSecret) }}
+              {{- with $admin }}
+              - secret:
+                  name: {{ .secret }}
+                  items: [{key: ca.crt, path: admin/ca.crt}, {key: tls.crt, path: admin/tls.crt}, {key: tls.key, path: admin/tls.key}]
+              {{- end }}
+              {{- $certificates := compact (list $console.tlsSecret (include "sbc.control" . | fromJson).tlsSecret) }}
               {{- range .Values.interfaces }}
               {{- $certificates = concat $certificates (default list .tlsSecrets) }}
               {{- end }}
@@ -263,6 +272,11 @@ spec:
                   name: {{ . }}
                   items: [{key: tls.crt, path: tls/{{ . }}/tls.crt}, {key: tls.key, path: tls/{{ . }}/tls.key}]
               {{- end }}
+        {{- if $admin }}
+        # A volume of their own needs no list of the files, whose change would replace the pods.
+        - name: files
+          configMap: {name: {{ $name }}-files, defaultMode: 0440}
+        {{- end }}
         {{- with .Values.existingSecret }}
         - name: secrets
           secret: {secretName: {{ . }}, defaultMode: 0440}

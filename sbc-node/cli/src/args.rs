@@ -157,7 +157,7 @@ pub(super) enum Command {
     },
     /// Place one test call through an SBC.
     Call(Call),
-    /// For pods: addresses of the node, the hook before a stop.
+    /// For pods: addresses of the node, the hook before a stop, the hook of Helm.
     #[command(subcommand)]
     Kube(Kube),
     /// Print a completion script.

@@ -1,9 +1,10 @@
-//! `sbcctl kube`: a pod's queries to Kubernetes, and its hook before a stop.
+//! `sbcctl kube`: a pod's queries to Kubernetes, and the hooks of the chart.
 //!
 //! The pod's service account reads two objects only: its node (for an address) and its StatefulSet
 //! (whether this ordinal is still wanted). HTTP/1.0 over TLS is enough for that: the answer comes
 //! whole and ends with the connection.
 
+mod apply;
 mod stop;
 
 use std::path::{Path, PathBuf};
@@ -20,8 +21,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::transport::Channel;
 
-use super::Failure;
 use super::run::Done;
+use super::{Args, Failure};
 use stop::Stop;
 
 const ASK_WITHIN: Duration = Duration::from_secs(5);
@@ -68,6 +69,8 @@ pub(super) enum Kube {
         #[command(flatten)]
         api: Api,
     },
+    /// The hook of Helm: `config apply`, repeated while the pods are not ready for the change.
+    Apply(apply::Hook),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -104,12 +107,13 @@ enum Fate {
     Keeps { others_leave: bool },
 }
 
-/// Runs `kube address`, which needs no running SBC node; `None` for `kube pre-stop`.
-pub(super) async fn address(command: &Kube) -> Option<Done> {
+/// Runs the commands that need no node, or wait for one; `None` for `kube pre-stop`.
+pub(super) async fn without_channel(args: &Args, command: &Kube) -> Option<Done> {
     match command {
         Kube::Address { from, annotation, node, file, api } => {
             Some(write_address(*from, annotation.as_deref(), node, file, api).await)
         }
+        Kube::Apply(hook) => Some(apply::run(args, hook).await),
         Kube::PreStop { .. } => None,
     }
 }

@@ -35,7 +35,7 @@ pub(super) async fn run(args: Args) -> Done {
         return shell::manual(Args::command(), folder).map_err(Failure::Refused);
     }
     if let Command::Kube(command) = &args.command
-        && let Some(done) = kube::address(command).await
+        && let Some(done) = kube::without_channel(&args, command).await
     {
         return done;
     }

@@ -119,10 +119,17 @@ pub(super) async fn run(channel: Channel, command: Versions, json: bool) -> Done
 
 /// After [`Failure::Unreachable`] and [`Failure::Unavailable`], the same command may succeed later.
 pub(super) async fn apply(channel: Channel, options: Apply, json: bool) -> Done {
+    report(&propose(channel, &options).await?, &options.file.display().to_string(), json)
+}
+
+/// Sends a file. The reply may be a refusal.
+pub(super) async fn propose(
+    channel: Channel,
+    options: &Apply,
+) -> Result<pb::ConfigChange, Failure> {
     let mut client = client!(VersionsClient, channel);
-    let request = request(&mut client, &options).await?;
-    let reply = client.apply(request).await.map_err(failure)?.into_inner();
-    report(&reply, &options.file.display().to_string(), json)
+    let request = request(&mut client, options).await?;
+    Ok(client.apply(request).await.map_err(failure)?.into_inner())
 }
 
 /// `config diff FROM TO`.
@@ -216,7 +223,7 @@ fn has_path(value: &toml::Value, path: &str) -> bool {
 
 /// Prints the result of a change. It is a failure if it was refused, or if a living node does not
 /// run it. `document` is the name of the operator's document.
-fn report(change: &pb::ConfigChange, document: &str, json: bool) -> Done {
+pub(super) fn report(change: &pb::ConfigChange, document: &str, json: bool) -> Done {
     show(json, change, |change| print_change(change, document))?;
     if !change.refusal.is_empty() {
         return Err(Failure::Refused(change.refusal.clone()));

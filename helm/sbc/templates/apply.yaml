@@ -1,0 +1,108 @@
+{{- $name := include "sbc.fullname" . }}
+{{- with $admin := include "sbc.admin" . | fromJson }}
+{{- if not .existingSecret }}
+{{- $data := dig "data" dict (default dict (lookup "v1" "Secret" $.Release.Namespace .secret)) }}
+{{- if not $data }}
+{{- $peers := include "sbc.peers" $ }}
+{{- $authority := genCA (printf "%s-admin" $name) 36500 }}
+{{- $pair := genSignedCert "helm" nil (list $peers) 36500 $authority }}
+{{- $data = dict "ca.crt" (b64enc $authority.Cert) "tls.crt" (b64enc $pair.Cert) "tls.key" (b64enc $pair.Key) }}
+{{- end }}
+# The pods and the hook show each other this certificate. The key of its authority is not kept.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ .secret }}
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "sbc.labels" $ | nindent 4 }}
+type: kubernetes.io/tls
+data:
+  {{- toYaml $data | nindent 2 }}
+{{- end }}
+{{- range $job, $hooks := dict "apply" "post-install,post-upgrade" "rollback" "post-rollback" }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-{{ $job }}
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "sbc.labels" $ | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ $hooks }}
+    # The Job stays, because its log has the differences, or the reason for a refusal.
+    helm.sh/hook-delete-policy: before-hook-creation
+spec:
+  backoffLimit: 0
+  ttlSecondsAfterFinished: 86400
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: {{ include "sbc.name" $ }}-apply
+        app.kubernetes.io/instance: {{ $.Release.Name }}
+    spec:
+      restartPolicy: Never
+      serviceAccountName: {{ include "sbc.serviceAccount" $ }}
+      automountServiceAccountToken: {{ dig "automountToken" true $.Values.serviceAccount }}
+      enableServiceLinks: false
+      {{- with pick $.Values "imagePullSecrets" "nodeSelector" "tolerations" }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: apply
+          image: {{ include "sbc.image" $ }}
+          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          command: [/usr/bin/sbcctl]
+          args:
+            - --endpoint=https://{{ include "sbc.peers" $ }}:{{ int $admin.port }}
+            - --ca=/etc/sbc/admin/ca.crt
+            - --cert=/etc/sbc/admin/tls.crt
+            - --key=/etc/sbc/admin/tls.key
+            - kube
+            - apply
+            - /etc/sbc/sbc.toml
+            - --message=Helm release {{ $.Release.Name }}, {{ ternary "back to " "" (eq $job "rollback") }}revision {{ $.Release.Revision }}
+            - --namespace={{ $.Release.Namespace }}
+            - --statefulset={{ $name }}
+            {{- if or $.Values.acceptLosses (eq $job "rollback") }}
+            - --accept-losses
+            {{- end }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            {{- include "sbc.securityContext" $ | nindent 12 }}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {cpu: "1", memory: 256Mi}
+          volumeMounts:
+            - {name: config, mountPath: /etc/sbc, readOnly: true}
+            - {name: files, mountPath: /etc/sbc/files, readOnly: true}
+            {{- if $.Values.existingSecret }}
+            - {name: secrets, mountPath: /etc/sbc-secrets, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: config
+          projected:
+            defaultMode: 0440
+            sources:
+              - configMap:
+                  name: {{ $name }}
+                  items: [{key: sbc.toml, path: sbc.toml}]
+              - secret:
+                  name: {{ $admin.secret }}
+                  items: [{key: ca.crt, path: admin/ca.crt}, {key: tls.crt, path: admin/tls.crt}, {key: tls.key, path: admin/tls.key}]
+        - name: files
+          configMap: {name: {{ $name }}-files, defaultMode: 0440}
+        {{- with $.Values.existingSecret }}
+        - name: secrets
+          secret: {secretName: {{ . }}, defaultMode: 0440}
+        {{- end }}
+{{- end }}
+{{- end }}
