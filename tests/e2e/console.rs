@@ -4,6 +4,7 @@
 
 mod balancer;
 mod chromium;
+mod provisioning;
 
 use std::path::Path;
 use std::process::Command;
@@ -22,20 +23,23 @@ const WIDE: (u32, u32) = (1280, 860);
 const NARROW: (u32, u32) = (390, 860);
 
 /// The menu, with words that each view has once the faults are planted and two calls are up.
-const VIEWS: [(&str, &str); 13] = [
+const VIEWS: [(&str, &str); 16] = [
     ("Overview", "3 of 3"),
     ("Search", "No route leads from trunk"),
     ("Live calls", "2 calls in progress"),
     ("Trunks", "100 %"),
     ("Routes", "mobile"),
+    ("Numbers", "0 numbers"),
     ("Users", "2 users on"),
     ("Registrations", "bob@"),
     ("Bans", " on n"),
+    ("Blocked callers", "0 blocked callers"),
     ("Charts", "NER"),
     ("Quality", "mobile"),
     ("Alarms", "Trunk misspelt"),
     ("Nodes", "10.1.0.100"),
     ("Configuration", "[console]"),
+    ("Versions", "To turn them on"),
 ];
 
 #[test]
@@ -85,6 +89,7 @@ fn an_operator_explains_faults_and_outlives_a_node_in_a_browser() {
     operator.inspects("overview-after-failover");
     operator.finds_the_causes(&faults[..3]);
     operator.hangs_up_a_call_that_was_taken_over();
+    operator.provisions_a_customer_and_rolls_back(&site.three);
 
     // A tunnel leads past the proxy, to the node itself.
     let tunnel = Balancer::start(&site.three.net.ns("swc"), "127.0.0.1:0", site.three.ns(heir));

@@ -8,7 +8,7 @@ use super::output;
 use super::run::Done;
 
 #[derive(Serialize)]
-struct Noted<'a, T> {
+struct ReplyWithNote<'a, T> {
     #[serde(flatten)]
     reply: &'a T,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -24,7 +24,7 @@ pub(super) fn show_change<T: Serialize>(
     let bytes = response.metadata().get_bin(NOTE_KEY).and_then(|note| note.to_bytes().ok());
     let note = bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     if json {
-        return output::json(&Noted { reply: response.get_ref(), note });
+        return output::json(&ReplyWithNote { reply: response.get_ref(), note });
     }
     table(response.get_ref());
     if let Some(note) = note {

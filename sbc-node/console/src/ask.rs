@@ -167,6 +167,15 @@ impl Ask {
         }
     }
 
+    /// Asks this node for something that is the same on all nodes, and may take a search.
+    ///
+    /// # Errors
+    /// The node's code, with its reason in words.
+    pub(crate) async fn read<T>(&self, question: impl Question<T>) -> Result<T, Status> {
+        let result = self.send(self.here(), &question, HISTORY_WITHIN).await;
+        result.map_err(|status| Status::new(status.code(), words(&status)))
+    }
+
     /// Sends a change to one node.
     ///
     /// # Errors

@@ -10,9 +10,13 @@ use axum::routing::{get, post};
 use crate::access::gate::Gate;
 use crate::access::{guard, login, prefix};
 use crate::assets;
+use crate::pages::edit::rows::{BlockedCaller, Number};
+use crate::pages::edit::trunk::Trunk;
+use crate::pages::edit::user::User;
+use crate::pages::edit::{self, Subject};
 use crate::pages::{
-    self, alarms, bans, call, charts, configuration, erase, export, live, nodes, overview, quality,
-    registrations, routing, search, trunks, users,
+    self, alarms, bans, call, charts, configuration, erase, export, live, nodes, numbers, overview,
+    quality, registrations, routing, search, trunks, users, versions,
 };
 use crate::role::Role;
 
@@ -43,6 +47,9 @@ pub(crate) fn router(gate: Arc<Gate>) -> Router {
         .route("/nodes", get(nodes::list))
         .route("/nodes/{name}", get(nodes::show))
         .route("/configuration", get(configuration::show))
+        .route("/versions", get(versions::list))
+        .route("/numbers", get(numbers::numbers))
+        .route("/blocked-callers", get(numbers::blocked_callers))
         .route("/export/calls/{id}/{format}", get(export::call))
         .route("/export/search", get(export::search))
         // The node checks the right `recordings`, and audits a refusal too.
@@ -61,8 +68,19 @@ pub(crate) fn router(gate: Arc<Gate>) -> Router {
         .route("/configuration/check", post(configuration::check))
         .route("/change/configuration", post(configuration::reload))
         .route("/erase", get(erase::show).post(erase::erase))
+        .route("/versions/{version}", get(versions::show))
+        .route("/change/version", post(versions::change))
+        .route("/export/backup", post(export::backup))
+        .merge(form::<Trunk>())
+        .merge(form::<Number>())
+        .merge(form::<BlockedCaller>())
+        .merge(form::<User>())
         .route_layer(needs(Role::Administer));
     let pages = open.merge(view).merge(operate).merge(administer).with_state(gate);
     let routes = assets::router().merge(pages);
     Router::new().fallback_service(routes).layer(below_prefix).layer(map_response(guard::harden))
+}
+
+fn form<S: Subject>() -> Router<Arc<Gate>> {
+    Router::new().route(S::PATH, get(edit::show::<S>).post(edit::submit::<S>))
 }

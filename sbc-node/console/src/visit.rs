@@ -24,14 +24,17 @@ const VIEWS: &[(&str, &str)] = &[
     ("/calls", "Live calls"),
     ("/trunks", "Trunks"),
     ("/routes", "Routes"),
+    ("/numbers", "Numbers"),
     ("/users", "Users"),
     ("/registrations", "Registrations"),
     ("/bans", "Bans"),
+    ("/blocked-callers", "Blocked callers"),
     ("/curves", "Charts"),
     ("/quality", "Quality"),
     ("/alarms", "Alarms"),
     ("/nodes", "Nodes"),
     ("/configuration", "Configuration"),
+    ("/versions", "Versions"),
 ];
 
 /// The extractor by which a handler gets the visit.

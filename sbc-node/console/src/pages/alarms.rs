@@ -10,9 +10,10 @@ use sbc_proto::admin::v1::history_client::HistoryClient;
 use sbc_proto::admin::v1::node_client::NodeClient;
 
 use super::period::{Period, PeriodQuery, RangeFields};
+use super::versions;
 use crate::ask::{Ask, rpc};
 use crate::show::inline::{Inline, badge, code, join, prose, state, text};
-use crate::show::table::{Choices, Table};
+use crate::show::table::{Choices, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
 use crate::show::{respond, words};
@@ -26,6 +27,7 @@ struct Page {
     frame: Frame,
     periods: Choices,
     range: RangeFields,
+    unconfirmed: Option<Note>,
     current: Table,
     past: Table,
     changes: Table,
@@ -37,7 +39,8 @@ pub(crate) async fn show(visit: Visitor, Query(query): Query<PeriodQuery>) -> Re
     let Period { from_ms, to_ms, .. } = period;
     let past = pb::AlarmsRequest { from_ms, to_ms, limit: ROWS_MAX, ..Default::default() };
     let changes = pb::PastEventsRequest { from_ms, to_ms, limit: ROWS_MAX, ..Default::default() };
-    let (current, past, changes) = tokio::join!(
+    let (unconfirmed, current, past, changes) = tokio::join!(
+        versions::unconfirmed(&visit),
         current(ask),
         ask.history(rpc!(HistoryClient.alarms(past))),
         ask.history(rpc!(HistoryClient.audit(changes)))
@@ -53,6 +56,7 @@ pub(crate) async fn show(visit: Visitor, Query(query): Query<PeriodQuery>) -> Re
     let page = Page {
         range: period.fields(),
         periods: period.choices("/alarms", &[]),
+        unconfirmed,
         current: table(&current, none),
         past,
         changes: changes.map_or(audit(&[]).unknown(), |changes| audit(&changes.entries)),

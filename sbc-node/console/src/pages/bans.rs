@@ -36,6 +36,7 @@ pub(crate) async fn show(visit: Visitor, Query(listing): Query<Listing>) -> Resp
         label: "Address, network, reason or origin",
         note: is_unpaged.then(|| listing.unpaged(ask)),
         summary: listing.summary(ask, total, "ban"),
+        add: Default::default(),
         rows: reply.map_or(table(&visit, &[]).unknown(), |reply| table(&visit, &reply.bans)),
         pager: listing.pager(PATH, total.filter(|_| !is_unpaged).unwrap_or(0)),
     };

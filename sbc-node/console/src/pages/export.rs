@@ -1,5 +1,5 @@
-//! Downloads: a call, a search, a recording. The node makes each file, checks the person's right and
-//! writes the audit entry.
+//! Downloads: a call, a search, a recording, a backup. The node makes each file, checks the person's
+//! right and writes the audit entry.
 
 use std::time::Duration;
 
@@ -8,15 +8,16 @@ use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt as _, stream};
+use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
+use sbc_proto::admin::v1::backup_client::BackupClient;
 use sbc_proto::admin::v1::export_client::ExportClient;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
+use super::refusal::{explanation, http_status};
 use super::search::Filters;
 use crate::ask::{Question, rpc};
-use crate::show::table::Note;
-use crate::show::tone::Tone;
-use crate::show::words;
+use crate::show::address;
 use crate::visit::{Visit, Visitor};
 
 /// The timeout for the beginning of a file, which may come from a bucket.
@@ -74,6 +75,19 @@ pub(crate) async fn recording(
     (StatusCode::PARTIAL_CONTENT, range, file).into_response()
 }
 
+/// Answers a form, not a link, so that no other site can start the download of the secrets.
+pub(crate) async fn backup(visit: Visitor) -> Response {
+    let question = rpc!(BackupClient.create(pb::CreateBackupRequest {}));
+    match visit.ask.patiently(question, BEGIN_WITHIN).await {
+        Ok(chunks) => {
+            let body = Body::from_stream(chunks.map(|chunk| chunk.map(|chunk| chunk.data)));
+            let name = format!("sbc-{}.backup", address::minute(unix_ms()).replace(':', ""));
+            attachment(&name, "application/octet-stream", body)
+        }
+        Err(status) => refusal(&visit, &status),
+    }
+}
+
 /// The offset and the length that a `Range` header asks for, as the node takes them. RFC 9110 §14.2
 /// lets a server ignore any other form, such as several ranges.
 fn byte_range(range: &str) -> Option<(i64, u64)> {
@@ -111,14 +125,7 @@ fn attachment(name: &str, media_type: &str, body: Body) -> Response {
 }
 
 fn refusal(visit: &Visit, status: &Status) -> Response {
-    let code = match status.code() {
-        Code::InvalidArgument => StatusCode::BAD_REQUEST,
-        Code::PermissionDenied => StatusCode::FORBIDDEN,
-        Code::NotFound => StatusCode::NOT_FOUND,
-        Code::FailedPrecondition => StatusCode::CONFLICT,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    visit.problem(code, "No download", Note::new(Tone::Bad, words::sentence(status.message())))
+    visit.problem(http_status(status), "No download", explanation(status))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use askama::Template;
 use serde::Deserialize;
 
 use crate::ask::Ask;
+use crate::show::inline::Inline;
 use crate::show::pager::Pager;
 use crate::show::table::{Choice, Choices, Note, Table};
 use crate::show::tone::Tone;
@@ -20,6 +21,8 @@ pub(super) struct ListPage<'a> {
     pub(super) label: &'static str,
     pub(super) note: Option<Note>,
     pub(super) summary: String,
+    /// A link to the form that adds a row.
+    pub(super) add: Inline,
     pub(super) rows: Table,
     pub(super) pager: Pager,
 }

@@ -1,6 +1,7 @@
 //! The views, one file for each. A handler asks the nodes, and then fills its template.
 //!
-//! `calls`, `listing`, `period` and `totals` hold the parts that several views share.
+//! `calls`, `listing`, `period` and `totals` hold the parts that several views share. `edit` has
+//! the forms.
 
 pub(crate) mod alarms;
 pub(crate) mod bans;
@@ -8,21 +9,25 @@ pub(crate) mod call;
 mod calls;
 pub(crate) mod charts;
 pub(crate) mod configuration;
+pub(crate) mod edit;
 pub(crate) mod erase;
 pub(crate) mod export;
 mod listing;
 pub(crate) mod live;
 pub(crate) mod nodes;
+pub(crate) mod numbers;
 pub(crate) mod overview;
 mod period;
 pub(crate) mod quality;
 mod record;
+mod refusal;
 pub(crate) mod registrations;
 pub(crate) mod routing;
 pub(crate) mod search;
 mod totals;
 pub(crate) mod trunks;
 pub(crate) mod users;
+pub(crate) mod versions;
 
 use axum::http::StatusCode;
 use axum::response::Response;

@@ -11,7 +11,7 @@ use sbc_proto::admin::v1::history_client::HistoryClient;
 use super::nodes::{Members, Usage};
 use super::period::Period;
 use super::trunks::{self, Trunk};
-use super::{alarms, totals};
+use super::{alarms, totals, versions};
 use crate::ask::{Ask, Gap, rpc};
 use crate::show::chart::Chart;
 use crate::show::inline::{link, prose, text};
@@ -53,7 +53,8 @@ pub(crate) async fn show(visit: Visitor) -> Response {
         limit: FAILED_CALLS_MAX,
         ..Default::default()
     };
-    let (members, alarms, trunks, points, failed) = tokio::join!(
+    let (unconfirmed, members, alarms, trunks, points, failed) = tokio::join!(
+        versions::unconfirmed(&visit),
         Members::ask(ask),
         alarms::current(ask),
         trunks::all(ask),
@@ -69,8 +70,13 @@ pub(crate) async fn show(visit: Visitor) -> Response {
     if ask.lacks_history() {
         figures.forget(1..4);
     }
+    let mut troubles = troubles(ask, (&period, &totals::total(&curve)), &members, &alarms, &trunks);
+    if let Some(unconfirmed) = unconfirmed {
+        troubles.retain(|note| note.tone != Tone::Good);
+        troubles.insert(0, unconfirmed);
+    }
     let page = Page {
-        troubles: troubles(ask, (&period, &totals::total(&curve)), &members, &alarms, &trunks),
+        troubles,
         figures,
         charts: charts(&period, &points),
         causes: failed.map_or(causes(&period, &[]).unknown(), |own| causes(&period, &own.calls)),

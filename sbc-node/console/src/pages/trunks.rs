@@ -7,17 +7,20 @@ use axum::Form;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::Response;
+use sbc_files::names::Filter;
 use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::node_client::NodeClient;
 use sbc_proto::admin::v1::trunks_client::TrunksClient;
 use serde::Deserialize;
 
+use super::edit;
 use super::period::{Period, PeriodQuery, RangeFields};
 use super::totals;
 use crate::ask::{Ask, rpc};
 use crate::show::chart::{Chart, Strip};
 use crate::show::inline::{Inline, badge, code, join, state, text};
+use crate::show::pager::{PAGE_ROWS, Pager};
 use crate::show::table::{Choices, Facts, Note, Table};
 use crate::show::time::Time;
 use crate::show::tone::Tone;
@@ -44,6 +47,12 @@ impl Trunk<'_> {
         let seen = || self.views.iter().map(|(node, trunk)| (*node, state_word(trunk)));
         let is_judged = seen().any(|(_, word)| matches!(word, "up" | "failing"));
         states(seen().filter(|(_, word)| !is_judged || *word != NOT_PROBED))
+    }
+
+    /// Whether its name or a peer fits.
+    fn fits(&self, name: &str, filter: &Filter) -> bool {
+        let mut peers = self.views.iter().take(1).flat_map(|(_, trunk)| &trunk.peers);
+        filter.fits(name) || peers.any(|peer| filter.fits(&peer.address))
     }
 
     pub(super) fn disabled_on(&self) -> Vec<&str> {
@@ -132,10 +141,26 @@ struct ListPage {
     frame: Frame,
     periods: Choices,
     range: RangeFields,
+    filter: String,
+    summary: String,
+    add: Inline,
     trunks: Table,
+    pager: Pager,
 }
 
-pub(crate) async fn list(visit: Visitor, Query(query): Query<PeriodQuery>) -> Response {
+/// The part of the list that an address asks for.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Part {
+    filter: String,
+    page: String,
+}
+
+pub(crate) async fn list(
+    visit: Visitor,
+    Query(query): Query<PeriodQuery>,
+    Query(part): Query<Part>,
+) -> Response {
     let ask = &visit.ask;
     let period = Period::of(&query, "1h");
     let each_trunk = pb::CurvesRequest { each_trunk: true, ..Default::default() };
@@ -157,11 +182,13 @@ pub(crate) async fn list(visit: Visitor, Query(query): Query<PeriodQuery>) -> Re
         "Delay",
         "Last error",
     ];
-    let mut table = Table::new(&titles, "No trunk is configured.")
+    let mut table = Table::new(&titles, "There is no such trunk.")
         .numbers(3..10)
         .wide(10)
         .narrow(&[0, 1, 2], &[3, 4, 7, 8]);
-    for (name, trunk) in &trunks {
+    let (filter, offset) = (Filter::new(part.filter.trim()), Pager::offset(&part.page));
+    let found: Vec<_> = trunks.iter().filter(|(name, trunk)| trunk.fits(name, &filter)).collect();
+    for &(name, trunk) in found.iter().skip(offset as usize).take(PAGE_ROWS as usize) {
         let own = past.iter().find(|sums| sums.trunk == *name).cloned().unwrap_or_default();
         let inbound = own.inbound.unwrap_or_default();
         let outbound = own.outbound.unwrap_or_default();
@@ -181,9 +208,19 @@ pub(crate) async fn list(visit: Visitor, Query(query): Query<PeriodQuery>) -> Re
         ];
         table.linked_row(period.link(&address::trunk(name), &[]), cells);
     }
-    let periods = period.choices("/trunks", &[]);
-    let frame = visit.frame("/trunks", "Trunks");
-    respond(StatusCode::OK, &ListPage { frame, periods, range: period.fields(), trunks: table })
+    let filters = [("filter", part.filter.as_str())];
+    let total = found.len() as u64;
+    let page = ListPage {
+        frame: visit.frame("/trunks", "Trunks"),
+        periods: period.choices("/trunks", &filters),
+        range: period.fields(),
+        summary: words::several(total, "trunk"),
+        add: visit.link_to_add::<edit::trunk::Trunk>(),
+        trunks: table,
+        pager: Pager::new(&period.link("/trunks", &filters), &[], offset, total),
+        filter: part.filter,
+    };
+    respond(StatusCode::OK, &page)
 }
 
 fn traffic(curve: &[pb::CallSums]) -> Strip {
@@ -278,7 +315,7 @@ fn buttons(visit: &Visit, name: &str, trunk: &Trunk<'_>) -> Inline {
         let question = format!("Disable {name}? It then carries no new calls, in or out.");
         buttons = buttons + button("Disable", "disable", &question);
     }
-    buttons
+    buttons + visit.link_to_change::<edit::trunk::Trunk>(name)
 }
 
 fn facts(trunk: &Trunk<'_>) -> Facts {

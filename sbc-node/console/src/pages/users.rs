@@ -7,6 +7,7 @@ use sbc_files::names;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::users_client::UsersClient;
 
+use super::edit::user::User;
 use super::listing::{ListPage, Listing};
 use crate::ask::rpc;
 use crate::show::inline::{Inline, badge, join, prose, text};
@@ -14,7 +15,7 @@ use crate::show::pager::PAGE_ROWS;
 use crate::show::table::{Note, Table};
 use crate::show::tone::Tone;
 use crate::show::{address, respond, words};
-use crate::visit::Visitor;
+use crate::visit::{Visit, Visitor};
 
 const PATH: &str = "/users";
 
@@ -29,12 +30,12 @@ pub(crate) async fn show(visit: Visitor, Query(listing): Query<Listing>) -> Resp
     let total = reply.as_ref().map(|reply| reply.total);
     let is_unpaged = reply.as_ref().is_some_and(|reply| reply.offset.is_none());
     let (rows, note) = match reply {
-        Some(reply) => (table(&reply.users), is_unpaged.then(|| listing.unpaged(ask))),
+        Some(reply) => (table(&visit, &reply.users), is_unpaged.then(|| listing.unpaged(ask))),
         None if ask.gaps().is_empty() => {
             let what = prose("This node has no `[registrar]` with users of its own.");
-            (table(&[]), Some(Note::new(Tone::Info, what)))
+            (table(&visit, &[]), Some(Note::new(Tone::Info, what)))
         }
-        None => (table(&[]).unknown(), None),
+        None => (table(&visit, &[]).unknown(), None),
     };
     let page = ListPage {
         frame: visit.frame(PATH, "Users").still(),
@@ -43,16 +44,18 @@ pub(crate) async fn show(visit: Visitor, Query(listing): Query<Listing>) -> Resp
         label: "Name, address or number",
         note,
         summary: listing.summary(ask, total, "user"),
+        add: visit.link_to_add::<User>(),
         rows,
         pager: listing.pager(PATH, total.filter(|_| !is_unpaged).unwrap_or(0)),
     };
     respond(StatusCode::OK, &page)
 }
 
-fn table(users: &[pb::UserEntry]) -> Table {
+fn table(visit: &Visit, users: &[pb::UserEntry]) -> Table {
     let titles =
-        ["User", "Addresses", "Aliases", "Caller ID", "Call settings", "Digests", "Kept in"];
-    let mut table = Table::new(&titles, "There is no such user.").wide(1).narrow(&[0, 4], &[1, 2]);
+        ["User", "Addresses", "Aliases", "Caller ID", "Call settings", "Digests", "Kept in", ""];
+    let mut table =
+        Table::new(&titles, "There is no such user.").wide(1).narrow(&[0, 4, 7], &[1, 2]);
     for user in users {
         let readable = |list: &[String]| {
             text(words::some_of(list.iter().map(|address| names::readable(address)), list.len()))
@@ -65,6 +68,7 @@ fn table(users: &[pb::UserEntry]) -> Table {
             user.settings.as_ref().map(settings).unwrap_or_default(),
             text(user.algorithms.join(", ")),
             text(if user.fixed { "configuration" } else { "user list" }),
+            if user.fixed { Inline::default() } else { visit.link_to_change::<User>(&user.name) },
         ];
         let aor = user.addresses.first().unwrap_or(&user.name);
         table.linked_row(address::with_query("/registrations", &[("filter", aor)]), cells);

@@ -30,10 +30,10 @@ pub(crate) fn search(filters: &[(&str, &str)]) -> String {
     with_query("/search", filters)
 }
 
-/// Leaves out the parameters that are empty.
+/// Leaves out the parameters that are empty. `path` may have a query already.
 pub(crate) fn with_query(path: &str, parameters: &[(&str, &str)]) -> String {
     let mut address = path.to_owned();
-    let mut separator = '?';
+    let mut separator = if path.contains('?') { '&' } else { '?' };
     for (name, value) in parameters.iter().filter(|(_, value)| !value.is_empty()) {
         let _ = write!(address, "{separator}{name}={}", encode(value));
         separator = '&';

@@ -14,6 +14,8 @@ pub(crate) struct Pager {
     /// Like `101 to 200 of 12,345`; empty if the list has only one page.
     place: String,
     previous: String,
+    /// The label of `previous`.
+    back: &'static str,
     next: String,
 }
 
@@ -39,8 +41,30 @@ impl Pager {
                 _ if page > last => format!("The list ends at {all}"),
                 _ => format!("{from} to {to} of {all}"),
             },
+            back: "Previous",
             previous: if page > 1 { address(last.min(page - 1)) } else { String::new() },
             next: if page < last { address(page + 1) } else { String::new() },
+        }
+    }
+
+    /// For a list whose pages begin `after` a key. `next` is empty on the last page.
+    pub(crate) fn by_key(
+        path: &str,
+        filters: &[(&str, &str)],
+        after: &str,
+        next: &str,
+        total: u64,
+    ) -> Pager {
+        let address = |after| address::with_query(path, &[filters, &[("after", after)]].concat());
+        Pager {
+            place: match (after, next) {
+                ("", "") => String::new(),
+                ("", _) => format!("The first {PAGE_ROWS} of {}", words::count(total)),
+                (after, _) => format!("After {after}"),
+            },
+            back: "First",
+            previous: if after.is_empty() { String::new() } else { address("") },
+            next: if next.is_empty() { String::new() } else { address(next) },
         }
     }
 }

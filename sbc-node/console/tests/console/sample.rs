@@ -23,6 +23,7 @@ pub(crate) fn teach(node: &FakeNode) {
     teach_calls(node);
     teach_history(node);
     teach_changes(node);
+    teach_provisioning(node);
 }
 
 fn load() -> pb::NodeLoad {
@@ -337,4 +338,50 @@ fn teach_changes(node: &FakeNode) {
     node.on("Config/Reload", |_: pb::ReloadConfigRequest| {
         Ok(pb::ReloadConfigReply { applied: true, ..Default::default() })
     });
+}
+
+/// Version 42 is in force.
+pub(crate) fn versions(confirm_by_ms: u64) -> pb::ListVersionsReply {
+    let version = |version, confirm_by_ms| pb::ConfigVersion {
+        version,
+        at_ms: unix_ms(),
+        author: hostile("ada"),
+        message: hostile("a new carrier"),
+        confirm_by_ms,
+    };
+    pb::ListVersionsReply {
+        versions: vec![version(42, confirm_by_ms), version(41, 0)],
+        running: 42,
+    }
+}
+
+fn teach_provisioning(node: &FakeNode) {
+    node.on("Versions/List", |_: pb::ListVersionsRequest| Ok(versions(0)));
+    node.on("Versions/Diff", |_: pb::DiffVersionsRequest| {
+        let file = pb::FileDifference { name: "document".into(), text: hostile("-a = 1\n+a = 2") };
+        Ok(pb::DiffVersionsReply { from: 41, to: 42, files: vec![file] })
+    });
+    node.on("Provisioning/ListProvisioned", |request: pb::ListProvisionedRequest| {
+        let credentials = json!([{ "realm": "r", "username": "u", "password": "<secret>" }]);
+        let keys =
+            json!({ "class": hostile(""), "credentials": credentials, "domain": hostile("") });
+        let entry = pb::Provisioned { name: request.name, json: keys.to_string() };
+        Ok(pb::ListProvisionedReply { version: 42, entries: vec![entry] })
+    });
+    node.on("Provisioning/ListNumbers", |_: pb::ListRowsRequest| {
+        let (number, fallback) = ("+4930555*".to_owned(), String::new());
+        let numbers = vec![pb::ProvisionedNumber { number, to: hostile("acme"), fallback }];
+        let (next, tag) = ("+4930555*".to_owned(), "t1".to_owned());
+        Ok(pb::ListNumbersReply { total: 1_000_000, numbers, next, tag })
+    });
+    node.on("Provisioning/ListBlockedCallers", |_: pb::ListRowsRequest| {
+        let callers = vec![pb::BlockedCaller { number: "+49666".into(), note: hostile("spam") }];
+        Ok(pb::ListBlockedCallersReply {
+            total: 1,
+            callers,
+            tag: "t2".into(),
+            ..Default::default()
+        })
+    });
+    node.on("Provisioning/Provision", |_: pb::ProvisionRequest| Ok(pb::ProvisionReply::default()));
 }

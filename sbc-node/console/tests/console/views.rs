@@ -9,7 +9,7 @@ use crate::browser::Site;
 use crate::sample::{HOSTILE, PAST_CALL};
 
 /// Each view, with words that it makes of the sample.
-const VIEWS: [(&str, &str); 22] = [
+const VIEWS: [(&str, &str); 29] = [
     ("/", "Calls now 14"),
     ("/search?q=4930123", "Trunk alpha does not allow this call."),
     ("/search?q=192.0.2.66", "192.0.2.66 is banned: it behaved like a scanner."),
@@ -32,6 +32,13 @@ const VIEWS: [(&str, &str); 22] = [
     ("/nodes", "192.0.2.100 0 n2"),
     ("/nodes/n2", "If you drain it now 7 calls move to n1."),
     ("/configuration?node=n2", "In force on n2"),
+    ("/versions", "42 in force"),
+    ("/versions/41", "-a = 1 +a = 2"),
+    ("/numbers", "The first 100 of 1,000,000 Next"),
+    ("/blocked-callers", "+49666 spam"),
+    ("/edit/trunk?name=acme", "Change trunk acme"),
+    ("/edit/number?name=1", "Change number +4930555*"),
+    ("/edit/blocked-caller?name=1", "Change blocked caller +49666"),
 ];
 
 #[tokio::test]
@@ -68,7 +75,7 @@ async fn hostile_addresses_stay_text() {
     let mut browser = site.signed_in(Role::Administer).await;
     let hostile: String = HOSTILE.bytes().map(|byte| format!("%{byte:02X}")).collect();
     let names = "q filter trunk user outcome cause status score from to page period direction node next \
-         source caller number at";
+         source caller number at name after";
     let query: Vec<_> = names.split(' ').map(|name| format!("{name}={hostile}")).collect();
     let views = VIEWS.iter().filter_map(|(path, _)| path.split('?').next()).chain(["/login"]);
     let filtered = views.map(|path| format!("{path}?{}", query.join("&")));
