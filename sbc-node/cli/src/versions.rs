@@ -38,7 +38,8 @@ pub(super) enum Versions {
         version: Option<u64>,
     },
     /// The kept versions, newest first.
-    Versions,
+    #[command(name = "versions")]
+    List,
     /// Write a version's documents and files into a folder, without their secrets.
     Export {
         folder: PathBuf,
@@ -95,7 +96,7 @@ pub(super) async fn run(channel: Channel, command: Versions, json: bool) -> Done
             let reply = client.confirm(request).await.map_err(failure)?.into_inner();
             show(json, &reply, |reply| println!("version {} stays", reply.version))
         }
-        Versions::Versions => {
+        Versions::List => {
             let reply = client.list(pb::ListVersionsRequest {}).await.map_err(failure)?;
             show(json, &reply.into_inner(), print_versions)
         }

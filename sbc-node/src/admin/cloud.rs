@@ -53,7 +53,7 @@ pub(super) async fn check_cloud(
             Some(cloud) => cloud.check().await.err().map(|failure| failure.to_string()),
             None => Some("has no [cluster.cloud] section".to_owned()),
         };
-        let node = context.running.load().config.node.name.clone();
+        let node = context.running.load().config.node.name.to_string();
         pb::CloudCheck { node, problem: problem.unwrap_or_default() }
     };
     let others = if request.local { Vec::new() } else { members::others(&cluster.handle) };

@@ -161,12 +161,12 @@ impl Attempts<'_> {
         self.cluster.versions.stage_packed(&draft.packed).await?;
         // Staging may take seconds, and a number that is written after this check repeats it all.
         let RowCommit { rows, rows_seen } = self.check_numbers(&versions, &draft, &trial).await?;
-        let made = || jobs.iter().filter(|edited| edited.refusal.is_none());
+        let (author, message) = authors_and_messages(jobs);
         let commit = Change {
             parent,
             manifest: draft.packed.manifest.clone(),
-            author: joined(made().map(|edited| &*edited.job.options.author), ", "),
-            message: joined(made().map(|edited| &*edited.job.options.message), "; "),
+            author,
+            message,
             confirm_within: self.options.confirm_within,
             rows,
             rows_seen,
@@ -315,6 +315,14 @@ impl Attempts<'_> {
         let confirm_by_ms = versions.unconfirmed().map_or(0, |waiting| waiting.deadline_ms);
         pb::ConfigChange { version, nodes, confirm_by_ms, ..change }
     }
+}
+
+/// The authors and the messages of the edits that were made.
+fn authors_and_messages(jobs: &[EditedJob]) -> (String, String) {
+    let made = jobs.iter().filter(|edited| edited.refusal.is_none());
+    let options = made.map(|edited| &edited.job.options);
+    let authors = joined(options.clone().map(|each| &*each.author), ", ");
+    (authors, joined(options.map(|each| &*each.message), "; "))
 }
 
 /// The different texts as one line.

@@ -17,4 +17,4 @@ mod sources;
 pub(crate) mod start;
 
 pub(crate) use follower::{Follower, Trial};
-pub(crate) use sources::{Shared, Sources, bundle_of};
+pub(crate) use sources::{Shared, Sources};
