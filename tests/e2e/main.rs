@@ -56,4 +56,5 @@ mod three;
 mod update;
 mod upstream;
 mod users;
+mod versions;
 mod watching;

@@ -5,6 +5,7 @@
 use sbc_tests::{can_make_namespaces, wait_for};
 
 use crate::three::{LONG, Load, Plan, Three, until_new_calls};
+use crate::versions::{apply, change, file_of, read_file, trunk, turned_on, wait_all_run};
 
 const CALLS: u64 = 10;
 
@@ -48,6 +49,18 @@ fn update(three: &mut Three, load: &Load, number: usize, later: u64) {
     });
 }
 
+/// The updated cluster takes its configuration over by a reload, while the calls go on.
+fn turn_versions_on(three: &Three) {
+    for number in 1..=3 {
+        let text = turned_on(&read_file(three, number));
+        std::fs::write(file_of(three, number), text).expect("the node's file");
+        three.node(number).ctl("config reload");
+    }
+    wait_all_run(three, 1);
+    let text = read_file(three, 1) + &trunk("acme", 5001, "secret");
+    assert_eq!(change(three, &apply(three, &text))["version"], 2);
+}
+
 #[test]
 fn an_update_over_a_change_of_format_loses_no_call() {
     if !can_make_namespaces("update over a change of format") {
@@ -74,6 +87,7 @@ fn an_update_over_a_change_of_format_loses_no_call() {
         update(&mut three, &load, number, later);
     }
     wait_format(&three, later);
+    turn_versions_on(&three);
     // Records written before the change of format must be usable after it: the
     // node that has the calls dies.
     let owner = three.holder();
