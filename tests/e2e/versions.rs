@@ -95,7 +95,7 @@ fn changes_reach_all_nodes_or_none_and_are_taken_back_while_calls_are_up() {
     let third = is_refused_by_one_node(&three, &second);
     takes_an_unconfirmed_change_back(&mut three, &third, &load);
     load.end(&three);
-    starts_without_a_majority(&mut three);
+    starts_without_a_majority(&mut three, &third);
 }
 
 /// Makes version 2, with a secret and a script, and returns its text.
@@ -196,13 +196,16 @@ fn takes_an_unconfirmed_change_back(three: &mut Three, before: &str, load: &Load
     load.heard_again();
 }
 
-fn starts_without_a_majority(three: &mut Three) {
+/// `text` needs a secret. After a crash the tables may lack the last commit, so two versions need it.
+fn starts_without_a_majority(three: &mut Three, text: &str) {
     assert_eq!(change(three, "config rollback 3")["version"], 7);
+    let command = apply(three, &(text.to_owned() + &trunk("last", 5006, "x")));
+    assert_eq!(change(three, &command)["version"], 8);
     let folder = three.dir.path().join("n1");
     let copies = folder.join("raft/configuration");
-    wait_for("the copy of version 7 alone", LONG, || {
+    wait_for("the copy of version 8 alone", LONG, || {
         let count = std::fs::read_dir(&copies).ok()?.count();
-        (count == 1 && copies.join("7").exists()).then_some(())
+        (count == 1 && copies.join("8").exists()).then_some(())
     });
     let nonsense = read_file(three, 1) + "\n[[trunk]]\nname = 7\n";
     (1..=3).for_each(|number| three.kill(number));
@@ -219,8 +222,8 @@ fn starts_without_a_majority(three: &mut Three) {
 
     std::fs::write(folder.join("beta.secret"), "x").expect("the secret");
     let node = Node::start(&three.ns(1), three.dir.path(), "n1", &nonsense);
-    assert_eq!(runs(&node), Some(7));
-    assert!(has_trunk(&node, "beta"));
+    assert_eq!(runs(&node), Some(8));
+    assert!(has_trunk(&node, "last"));
     let out = node.run_ctl("config rollback 2");
     assert_eq!(out.status.code(), Some(3));
     assert!(String::from_utf8_lossy(&out.stderr).contains("no majority"));
