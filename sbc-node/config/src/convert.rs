@@ -19,6 +19,7 @@ use toml::Spanned;
 
 use super::documents::Version;
 use super::documents::join::Texts;
+use super::fingerprint::FileDigests;
 use super::parse::texts;
 use super::value::swallowed_port;
 use super::{
@@ -52,6 +53,7 @@ pub(super) fn convert(
         mistakes: Vec::new(),
         warnings: Vec::new(),
         with_plus: HashSet::new(),
+        file_digests: FileDigests::default(),
         secret_classes: class::with_secrets(&reading.shown),
         files: version.map(|version| version.files),
         travelling: reading.travelling,
@@ -75,7 +77,9 @@ pub(super) fn convert(
     sources.name_provisioned(&cx.lines, &mut cx.problems);
     sources.name_provisioned(&cx.lines, &mut cx.mistakes);
     match config {
-        Some(config) if cx.problems.is_empty() => Ok(Config { mistakes: cx.mistakes, ..config }),
+        Some(config) if cx.problems.is_empty() => {
+            Ok(Config { mistakes: cx.mistakes, file_digests: cx.file_digests, ..config })
+        }
         _ => {
             cx.problems.extend(cx.mistakes);
             cx.problems.sort();
@@ -187,6 +191,7 @@ fn file_config(
         document,
         written,
         texts: texts.clone(),
+        file_digests: FileDigests::default(),
         mistakes: Vec::new(),
         mentioned,
     };

@@ -20,6 +20,7 @@ mod convert;
 mod diff;
 mod directory;
 pub mod documents;
+mod fingerprint;
 mod floating;
 mod guard;
 mod history;
@@ -155,6 +156,7 @@ pub struct Config {
     pub document: toml::Table,
     /// The same with its secrets, which only [`diff`] compares.
     written: diff::Written,
+    file_digests: fingerprint::FileDigests,
     /// The texts that it was read from.
     texts: documents::join::Texts,
     /// Mistakes that `check` refuses although a node can run with them, such as a route that no

@@ -72,9 +72,11 @@ impl Context {
         if let Some(digests) = self.shared_digests() {
             return Some(digests);
         }
-        cluster.handle.secret("configuration digests")?;
-        let routing = Arc::downgrade(&self.running.load().core.routing);
-        let digests = Digests::new();
+        let key = cluster.handle.secret("configuration digests")?;
+        let running = self.running.load_full();
+        let routing = Arc::downgrade(&running.core.routing);
+        let digests = tokio::task::spawn_blocking(move || running.config.fingerprint(&key));
+        let digests = digests.await.ok()?;
         *lock(&self.agreement.digests) = Some((routing, digests));
         self.shared_digests()
     }

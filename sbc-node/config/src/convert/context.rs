@@ -12,6 +12,7 @@ use sbc_files::tables::{Faults, Text};
 use toml::Spanned;
 
 use crate::documents::files::stored_name;
+use crate::fingerprint::FileDigests;
 use crate::parse::Lines;
 use crate::value::Span;
 use crate::{Document, Problem, Surroundings};
@@ -31,6 +32,7 @@ pub(crate) struct Context<'a> {
     pub(super) files: Option<&'a BTreeMap<String, Bytes>>,
     /// The offsets of the paths that name such a file.
     pub(super) travelling: HashSet<usize>,
+    pub(super) file_digests: FileDigests,
     /// Wrong entries were taken out of the raw form, so a name that is missing may be one of
     /// theirs.
     pub(super) incomplete: bool,
@@ -123,6 +125,9 @@ impl Context<'_> {
             };
             (full.display().to_string(), bytes)
         };
+        if let Ok(bytes) = &bytes {
+            self.file_digests.add(path.get_ref(), bytes);
+        }
         let read = bytes.and_then(decode);
         read.map_err(|e| self.problem(path.span(), format!("cannot read {name}: {e}"))).ok()
     }

@@ -14,11 +14,14 @@ pub(super) struct Board {
     positions: Positions,
     /// The trunks whose last switch the cluster has not confirmed.
     unshared: BTreeSet<String>,
+    /// The trunks with a switch that a new configuration has removed.
+    removed: BTreeSet<String>,
 }
 
 impl Board {
     pub(super) fn new(routing: Arc<Table>, positions: Positions) -> Board {
-        let board = Board { routing, positions, unshared: BTreeSet::new() };
+        let board =
+            Board { routing, positions, unshared: BTreeSet::new(), removed: BTreeSet::new() };
         board.apply_all();
         board
     }
@@ -71,14 +74,23 @@ impl Board {
         for name in &ended {
             self.set(name, None);
         }
+        let is_removed = |name: &&String| {
+            let was_known = self.removed.contains(*name) || configured(&old, name).is_some();
+            was_known && configured(&self.routing, name).is_none()
+        };
+        self.removed = self.positions.keys().filter(is_removed).cloned().collect();
         self.apply_all();
         ended
     }
 
-    /// Whether a switch in this position would change nothing: the trunk is gone, or its
+    /// Whether a switch in this position would change nothing: the trunk was removed, or its
     /// configuration says the same.
     pub(super) fn is_needless(&self, name: &str, position: Option<bool>) -> bool {
-        configured(&self.routing, name).is_none_or(|enabled| position == Some(enabled))
+        match configured(&self.routing, name) {
+            Some(enabled) => position == Some(enabled),
+            // A trunk that this node has never had may be on its way, as during a restore.
+            None => position.is_none() || self.removed.contains(name),
+        }
     }
 
     /// Forgets the needless switches of a node without a cluster.
@@ -172,11 +184,17 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_is_needless_once_the_configuration_agrees_or_lacks_the_trunk() {
-        for (configured, is_kept) in [(Some(true), true), (Some(false), false), (None, false)] {
-            let mut board = Board::new(table(configured), [("a".to_owned(), false)].into());
+    fn a_switch_is_needless_once_the_configuration_agrees_or_removes_the_trunk() {
+        for (before, after, is_kept) in [
+            (Some(true), Some(true), true),
+            (Some(true), Some(false), false),
+            (Some(true), None, false),
+            (None, None, true),
+        ] {
+            let mut board = Board::new(table(before), [("a".to_owned(), false)].into());
+            board.configure(table(after));
             board.prune();
-            assert_eq!(board.positions().len(), usize::from(is_kept), "{configured:?}");
+            assert_eq!(board.positions().len(), usize::from(is_kept), "{before:?}, {after:?}");
         }
     }
 }
