@@ -34,6 +34,7 @@ mod provisioning;
 mod recording;
 mod registrations;
 mod reload;
+mod replay;
 mod run;
 mod shell;
 mod users;

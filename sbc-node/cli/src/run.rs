@@ -279,10 +279,16 @@ async fn config(channel: Channel, command: Config, json: bool) -> Done {
         Config::Diff { file, .. } => {
             let pb::CheckConfigRequest { path, toml } = check_request(file)?;
             let name = path.clone();
-            let reply = client.diff(pb::DiffConfigRequest { path, toml }).await?.into_inner();
+            let request = pb::DiffConfigRequest { path, toml, replay: true };
+            let reply = client.diff(request).await?.into_inner();
             verdict(json, &reply, reply.ok, &reply.problems, &name)?;
             if !json {
                 output::changes(&reply.changes);
+                if let Some(report) = &reply.replay
+                    && !(reply.changes.is_empty() && report.differences.is_empty())
+                {
+                    crate::replay::print(report);
+                }
             }
             Ok(())
         }

@@ -256,6 +256,9 @@ fn print_change(change: &pb::ConfigChange, document: &str) {
             eprintln!("{}: {}", verdict.node, located(problem, document));
         }
     }
+    if let Some(report) = &change.replay {
+        crate::replay::print(report);
+    }
     if !change.refusal.is_empty() {
         return;
     }

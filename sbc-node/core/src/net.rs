@@ -23,6 +23,20 @@ pub enum Transport {
 }
 
 impl Transport {
+    pub const ALL: [Transport; 5] =
+        [Transport::Udp, Transport::Tcp, Transport::Tls, Transport::Ws, Transport::Wss];
+
+    /// The word in the configuration, in logs and in CDRs.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Transport::Udp => "udp",
+            Transport::Tcp => "tcp",
+            Transport::Tls => "tls",
+            Transport::Ws => "ws",
+            Transport::Wss => "wss",
+        }
+    }
+
     /// Whether the transport delivers reliably, as byte streams do (timers A, E and G do not run).
     pub fn is_reliable(self) -> bool {
         !matches!(self, Transport::Udp)
@@ -67,13 +81,7 @@ impl Transport {
 
 impl fmt::Display for Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Transport::Udp => "udp",
-            Transport::Tcp => "tcp",
-            Transport::Tls => "tls",
-            Transport::Ws => "ws",
-            Transport::Wss => "wss",
-        })
+        f.write_str(self.as_str())
     }
 }
 

@@ -30,6 +30,11 @@ impl Key {
         (key.started_ms <= END_OF_TIME_MS && key.hash >> HASH_BITS == 0).then_some(key)
     }
 
+    /// The key of a row id in the file of `day`.
+    pub(crate) fn of_row(day: Day, id: u64) -> Key {
+        Key { started_ms: day.start_ms() + (id >> HASH_BITS), hash: id & ((1 << HASH_BITS) - 1) }
+    }
+
     /// The row id in the file of `day`. A key of another day is clamped to that day's range of ids.
     pub(crate) fn row(self, day: Day) -> u64 {
         match self.started_ms.checked_sub(day.start_ms()) {

@@ -13,6 +13,7 @@ mod number;
 mod pack;
 mod reader;
 mod record;
+mod sample;
 mod term;
 mod totals;
 mod writer;

@@ -65,6 +65,14 @@ pub fn search(
     pb::SearchCallsReply { calls, next_page, coverage: Some(coverage), sampled, finding }
 }
 
+pub fn sample(
+    request: &pb::SampleCallsRequest,
+    mut replies: Vec<pb::SampleCallsReply>,
+) -> pb::SampleCallsReply {
+    let coverage = Some(coverage(replies.iter_mut().filter_map(|reply| reply.coverage.take())));
+    pb::SampleCallsReply { coverage, ..crate::sample::join(crate::sample::size(request), replies) }
+}
+
 pub fn call(_: &pb::PastCallRequest, mut replies: Vec<pb::PastCallReply>) -> pb::PastCallReply {
     let coverage = coverage(replies.iter_mut().filter_map(|reply| reply.coverage.take()));
     let mut merged = pb::PastCallReply { coverage: Some(coverage), ..Default::default() };

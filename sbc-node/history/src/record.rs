@@ -9,6 +9,7 @@ use sbc_record::{Attempt, AttemptCause, CallRecord, Disposition, EndCause, Media
 
 use crate::key::Key;
 use crate::pack::UNPACKED_MAX;
+use crate::sample::Way;
 use crate::term::{self, Party};
 use crate::totals::{INBOUND, OUTBOUND};
 
@@ -127,11 +128,15 @@ impl<'a> Record<'a> {
         terms
     }
 
-    /// The terms that find this call by an id, by the call that it continues, or by a trunk at
-    /// which it failed.
+    /// The terms that find this call by an id, by the call that it continues, by a trunk at which it
+    /// failed, or by its way through the configuration.
     pub(crate) fn link_terms(&self) -> BTreeSet<String> {
         let mut terms: BTreeSet<String> = self.cdr.ids().map(term::id).collect();
-        terms.extend(self.cdr.transfer_of.as_deref().map(term::transfer_of));
+        let way = [self.cdr.a.trunk.as_str(), text(&self.cdr.route), text(&self.cdr.trunk)];
+        terms.insert(match &self.cdr.transfer_of {
+            Some(call) => term::transfer_of(call),
+            None => Way::new(self.cdr.is_answered(), way).term(),
+        });
         terms.extend(self.failed_attempts().map(|attempt| term::error_at(&attempt.trunk)));
         terms
     }

@@ -70,6 +70,8 @@ pub struct CallRecord {
     pub trunk: Option<String>,
     pub user: Option<String>,
     pub called_user: Option<String>,
+    pub source: Option<SocketAddr>,
+    pub transport: Option<String>,
     pub a: Leg,
     pub b: Option<Leg>,
     pub attempts: Vec<Attempt>,

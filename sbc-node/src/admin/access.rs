@@ -63,7 +63,7 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Export", Needs::Recordings, &["recording"]),
     ("Export", Needs::Node, &["read_recording"]),
     ("History", VIEW, &["search", "call", "curves", "trunks", "alarms", "registrations", "audit"]),
-    ("History", Needs::Node, &["copy"]),
+    ("History", Needs::Node, &["sample", "copy"]),
     ("Media", VIEW, &["list"]),
     ("Member", Needs::Node, &["reload", "digests", "follow_switch"]),
     ("Node", VIEW, &["status", "stats", "top", "refusals"]),

@@ -66,20 +66,25 @@ async fn diff(
     context: Arc<Context>,
     request: pb::DiffConfigRequest,
 ) -> Result<pb::DiffConfigReply, Status> {
-    let pb::DiffConfigRequest { path, toml } = request;
+    let pb::DiffConfigRequest { path, toml, replay } = request;
     let running = context.running.load_full();
-    let (problems, changes) = match load(&context, path, toml).await? {
+    let mut reply = pb::DiffConfigReply::default();
+    let problems = match load(&context, path, toml).await? {
         Ok(new) => {
             let changes = config::diff(&running.config, &new);
-            let changes = changes.iter().map(ToString::to_string).collect();
-            (new.new_mistakes(&running.config), changes)
+            reply.changes = changes.iter().map(ToString::to_string).collect();
+            let mistakes = new.new_mistakes(&running.config);
+            if replay && mistakes.is_empty() {
+                reply.replay = Some(super::replay::replay_file(&context, new).await);
+            }
+            mistakes
         }
-        Err(problems) => (problems, Vec::new()),
+        Err(problems) => problems,
     };
     Ok(pb::DiffConfigReply {
         ok: problems.is_empty(),
         problems: convert::problems(&problems),
-        changes,
+        ..reply
     })
 }
 

@@ -45,6 +45,7 @@ service! {
         fn alarms(pb::AlarmsRequest) -> pb::AlarmsReply;
         fn registrations(pb::PastEventsRequest) -> pb::RegistrationChangesReply;
         fn audit(pb::PastEventsRequest) -> pb::AuditReply;
+        fn sample(pb::SampleCallsRequest) -> pb::SampleCallsReply;
         fn copy(pb::HistoryCopy) -> pb::HistoryCopyReply;
     }
 }
@@ -310,6 +311,13 @@ async fn audit(
     request: pb::PastEventsRequest,
 ) -> Result<pb::AuditReply, Status> {
     question!(audit, request).answer(&context).await
+}
+
+pub(super) async fn sample(
+    context: Arc<Context>,
+    request: pb::SampleCallsRequest,
+) -> Result<pb::SampleCallsReply, Status> {
+    question!(sample, request).answer(&context).await
 }
 
 async fn copy(

@@ -31,6 +31,7 @@ mod prompts;
 mod provisioning;
 mod reach;
 mod registrations;
+pub(crate) mod replay;
 mod routes;
 pub mod server;
 mod service;

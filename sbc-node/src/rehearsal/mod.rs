@@ -2,7 +2,10 @@
 //!
 //! The file describes calls and their expected results. Each call goes through the SIP core with
 //! the real configuration and script. The peers and services answer as the file says.
+//! `replay/` does the same with past calls and two configurations.
 
+mod peers;
+pub mod replay;
 mod stage;
 
 use std::collections::BTreeMap;

@@ -8,13 +8,12 @@ use std::time::{Duration, Instant};
 use sbc_core::b2bua::WallClock;
 use sbc_core::consult::{Findings, Question, Reply};
 use sbc_core::contract::{Cdr, Destination, Event, Input, Output};
-use sbc_core::digest::{Account, Algorithm, Answerer};
+use sbc_core::digest::Algorithm;
 use sbc_core::fuzz::Ports;
 use sbc_core::guard::Guard;
-use sbc_core::media::SideSpec;
-use sbc_core::net::{ConnId, Flow, Interface, InterfaceId, ResolveQuery, Target, Transport};
+use sbc_core::net::{Flow, Interface, InterfaceId, ResolveQuery, Target, Transport};
 use sbc_core::registrar::DirectoryReply;
-use sbc_core::routing::{MediaSecurity, Trunk};
+use sbc_core::routing::Trunk;
 use sbc_core::script::Source;
 use sbc_core::shard::Core;
 use sbc_core::sip::{self, HeaderName, Limits, Message, Method};
@@ -23,6 +22,7 @@ use sbc_files::names::user_part;
 use serde_json::Value;
 
 use super::Call;
+use super::peers::{PASSWORD, Request, flow_at, offer, ports, response};
 use crate::config::{Config, Keys};
 use crate::node::{Made, core_config};
 use sbc_edge::telemetry::cdr_json;
@@ -30,12 +30,8 @@ use sbc_policy::script::{LuaSource, Shared};
 use sbc_policy::services::{Use, control};
 use sbc_policy::stir::Key;
 
-/// The password of all users in a rehearsal.
-const PASSWORD: &str = "rehearsal";
 /// The time that a call may take, on the virtual clock.
 const TIME_MAX: Duration = Duration::from_secs(600);
-/// The connection by which a peer without UDP is reached.
-const CONN: ConnId = ConnId(1);
 
 /// The result of a call.
 #[derive(Default)]
@@ -77,34 +73,6 @@ pub(super) struct Stage<'c> {
     cdr: Option<Cdr>,
     branches: u32,
     script: Arc<Shared>,
-}
-
-/// A request that the stage sends.
-#[derive(Clone)]
-struct Request {
-    method: Method,
-    uri: String,
-    from: String,
-    to: String,
-    call_id: String,
-    cseq: u32,
-    /// Further header lines, each with its line ending.
-    headers: String,
-    body: String,
-}
-
-impl Request {
-    fn text(&self, flow: &Flow, branch: u32) -> String {
-        let Request { method, uri, from, to, call_id, cseq, headers, body } = self;
-        let (transport, at) = (flow.transport.via_token(), flow.remote);
-        let kind = if body.is_empty() { "" } else { "Content-Type: application/sdp\r\n" };
-        format!(
-            "{method} {uri} SIP/2.0\r\nVia: SIP/2.0/{transport} {at};branch=z9hG4bK{branch};rport\r\n\
-             Max-Forwards: 70\r\nFrom: {from}\r\nTo: {to}\r\nCall-ID: {call_id}\r\nCSeq: {cseq} {method}\r\n\
-             Contact: <sip:peer@{at}>\r\n{headers}{kind}Content-Length: {}\r\n\r\n{body}",
-            body.len()
-        )
-    }
 }
 
 impl<'c> Stage<'c> {
@@ -193,7 +161,7 @@ impl<'c> Stage<'c> {
         let method = self.call.method.as_deref().unwrap_or("INVITE");
         let method = Method::new(&method.to_ascii_uppercase());
         let is_call = method == Method::Invite;
-        let body = is_call.then(|| offer(flow.remote.ip(), trunk.config.media_security));
+        let body = is_call.then(|| offer(flow.remote.ip(), trunk.config.media_security, ""));
         let request = Request {
             method,
             uri: to.clone(),
@@ -300,21 +268,9 @@ impl<'c> Stage<'c> {
             self.run(|stage| stage.received.iter().any(is_final));
             let reply = self.received.iter().find(|m| is_final(m)).cloned();
             let Some(reply) = reply else { return Ok(None) };
-            let (challenge, answer) = match reply.status() {
-                Some(401) => (HeaderName::WwwAuthenticate, HeaderName::Authorization),
-                Some(407) => (HeaderName::ProxyAuthenticate, HeaderName::ProxyAuthorization),
-                _ => return Ok(Some((request.cseq, reply))),
-            };
-            let username = user_part(user).to_owned();
-            let account = Account { username, password: PASSWORD.to_owned(), realm: None };
-            let Ok(mut answerer) = Answerer::choose(reply.lines(challenge), &account) else {
+            if !request.authorize(&reply, user_part(user), PASSWORD) {
                 return Ok(Some((request.cseq, reply)));
-            };
-            let method = request.method.as_str().to_owned();
-            let value =
-                answerer.authorize(&method, &request.uri, request.body.as_bytes(), "c0ffee");
-            request.headers.push_str(&format!("{answer}: {value}\r\n"));
-            request.cseq += 1;
+            }
         }
         Err("the password was not accepted".to_owned())
     }
@@ -414,32 +370,7 @@ impl<'c> Stage<'c> {
             }
             Some(_) => 200,
         };
-        let mut text = format!("SIP/2.0 {status} {}\r\n", sip::reason_phrase(status));
-        for name in [HeaderName::Via, HeaderName::RecordRoute, HeaderName::From] {
-            for value in request.lines(name) {
-                text.push_str(&format!("{name}: {value}\r\n"));
-            }
-        }
-        let to = request.header(HeaderName::To).unwrap_or_default();
-        let tag = if request.to_tag().is_none() { ";tag=callee" } else { "" };
-        let (call_id, cseq) =
-            (request.header(HeaderName::CallId), request.header(HeaderName::CSeq));
-        text.push_str(&format!(
-            "To: {to}{tag}\r\nCall-ID: {}\r\nCSeq: {}\r\nContact: <sip:peer@{}>\r\n",
-            call_id.unwrap_or_default(),
-            cseq.unwrap_or_default(),
-            flow.remote
-        ));
-        let offer = String::from_utf8_lossy(request.body());
-        let body = match request.is_sdp() && !offer.is_empty() && status < 300 {
-            true => answer_to(&offer, flow.remote.ip()),
-            false => String::new(),
-        };
-        if !body.is_empty() {
-            text.push_str("Content-Type: application/sdp\r\n");
-        }
-        text.push_str(&format!("Content-Length: {}\r\n\r\n{body}", body.len()));
-        Some(text)
+        Some(response(flow, &request, status))
     }
 
     /// Whether the file describes a request with this method.
@@ -555,28 +486,9 @@ impl<'c> Stage<'c> {
         remote: SocketAddr,
     ) -> Result<Flow, String> {
         let own = self.interface(interface).ok_or("there is no such interface")?;
-        let fits = |l: &&sbc_core::net::Listener| {
-            l.local.is_ipv4() == remote.is_ipv4() && transport.is_none_or(|t| t == l.transport)
-        };
-        let listener = own.listeners.iter().find(fits);
-        let listener = listener
-            .ok_or_else(|| format!("interface \"{}\" does not reach {remote}", own.name))?;
-        let transport = listener.transport;
-        let conn = transport.is_reliable().then_some(CONN);
-        Ok(Flow { interface, transport, local: listener.local, remote, conn })
+        flow_at(own, transport, remote)
+            .ok_or_else(|| format!("interface \"{}\" does not reach {remote}", own.name))
     }
-}
-
-/// The ports of the media relay, at the addresses that it advertises.
-fn ports(config: &Config) -> Ports {
-    let mut ports = Ports::default();
-    for interface in &config.media.interfaces {
-        for (ipv6, address) in [(false, &interface.v4), (true, &interface.v6)] {
-            let spec = SideSpec { interface: interface.id, ipv6, group: 0 };
-            ports.addresses.extend(address.as_ref().map(|address| (spec, address.advertise)));
-        }
-    }
-    ports
 }
 
 /// A URI for a number or name.
@@ -600,45 +512,4 @@ fn domain_of(config: &Config, user: &str) -> String {
         .or(policy.domains.first().map(|first| &**first))
         .unwrap_or("localhost")
         .to_ascii_lowercase()
-}
-
-/// The offer of a caller whose trunk protects its media in this way.
-fn offer(ip: IpAddr, security: Option<MediaSecurity>) -> String {
-    let family = if ip.is_ipv4() { "IP4" } else { "IP6" };
-    let (protocol, more) = match security {
-        Some(MediaSecurity::Sdes | MediaSecurity::EndToEnd) => (
-            "RTP/SAVP",
-            "a=crypto:1 AES_CM_128_HMAC_SHA1_80 inline:d0RmdmcmVCspeEc3QGZiNWpVLFJhQX1cfHAwJSoj\r\n"
-                .to_owned(),
-        ),
-        Some(MediaSecurity::Dtls) => {
-            let print = ["AB"; 32].join(":");
-            ("UDP/TLS/RTP/SAVP", format!("a=setup:actpass\r\na=fingerprint:sha-256 {print}\r\n"))
-        }
-        Some(MediaSecurity::Plain | MediaSecurity::Optional) | None => {
-            ("RTP/AVP", String::new())
-        }
-    };
-    format!(
-        "v=0\r\no=- 1 1 IN {family} {ip}\r\ns=-\r\nc=IN {family} {ip}\r\nt=0 0\r\n\
-         m=audio 40000 {protocol} 8 0 101\r\na=rtpmap:8 PCMA/8000\r\na=rtpmap:0 PCMU/8000\r\n\
-         a=rtpmap:101 telephone-event/8000\r\n{more}"
-    )
-}
-
-/// An answer that accepts all of an offer.
-fn answer_to(offer: &str, ip: IpAddr) -> String {
-    let family = if ip.is_ipv4() { "IP4" } else { "IP6" };
-    let mut answer = String::new();
-    for line in offer.lines() {
-        match line {
-            line if line.starts_with("c=") => answer.push_str(&format!("c=IN {family} {ip}")),
-            "a=setup:actpass" => answer.push_str("a=setup:active"),
-            // The peer takes part in no connectivity checks.
-            line if line.starts_with("a=candidate:") => continue,
-            line => answer.push_str(line),
-        }
-        answer.push_str("\r\n");
-    }
-    answer
 }

@@ -170,6 +170,7 @@ fn call_in(mut call: wire::Call) -> Result<ReplicatedCall, RecordError> {
 fn take_billing(call: &mut wire::Call) -> Billing {
     let name = |name: &str| (!name.is_empty()).then(|| name.into());
     Billing {
+        source: None,
         route: call.route.as_str().into(),
         number: call.number.as_str().into(),
         user: name(&call.user),
@@ -659,6 +660,7 @@ pub(super) mod tests {
                 early: early.map(Box::new),
                 recording: recording.map(Box::new),
                 billing: Billing {
+                    source: None,
                     takeovers: vec![7, 9],
                     route: billing.0.into(),
                     number: billing.1.into(),

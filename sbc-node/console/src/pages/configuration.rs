@@ -99,7 +99,7 @@ pub(crate) async fn check(visit: Visitor, Form(chosen): Form<Choosing>) -> Respo
     let node = chosen.node(&visit.ask);
     let draft = if chosen.draft.trim().is_empty() { "" } else { &chosen.draft };
     // Browsers send the lines of a text area with CRLF.
-    let request = pb::DiffConfigRequest { path: String::new(), toml: draft.replace("\r\n", "\n") };
+    let request = pb::DiffConfigRequest { toml: draft.replace("\r\n", "\n"), ..Default::default() };
     let reply = visit.ask.change(node, rpc!(ConfigClient.diff(request))).await;
     let subject = if draft.is_empty() { "The file" } else { "The text" };
     let verdict = match &reply {

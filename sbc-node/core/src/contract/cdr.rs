@@ -9,7 +9,7 @@ use super::recording::{RecordingFailure, RecordingPart};
 use crate::call_id::CallId;
 use crate::grounds::{Grounds, LimitReached};
 use crate::media::{Side, StreamStats};
-use crate::net::{SendError, TlsFault};
+use crate::net::{SendError, TlsFault, Transport};
 use crate::routing::RejectCause;
 use crate::script::Vars;
 
@@ -347,6 +347,8 @@ pub const TAKEOVERS_MAX: usize = 16;
 /// The billing data of a call besides times and addresses. It moves with the call to other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Billing {
+    /// The transport and the address that the caller's INVITE came from. Other nodes do not get them.
+    pub source: Option<(Transport, SocketAddr)>,
     /// The route that was chosen; empty if there was none.
     pub route: Arc<str>,
     /// User part of the Request-URI as the last target received it, after all translations.

@@ -29,6 +29,8 @@ pub struct Ports {
     /// The media address for each `SideSpec`. Unlisted ones get a fixed address for each side of
     /// the call.
     pub addresses: Vec<(SideSpec, IpAddr)>,
+    /// Whether it claims to have room for files of recordings.
+    pub can_record: bool,
 }
 
 impl Anchor for Ports {
@@ -78,6 +80,10 @@ impl Anchor for Ports {
 
     fn protect(&mut self, _: MediaId, _: usize, _: Side, _: &Protection) -> Result<(), MediaError> {
         Ok(())
+    }
+
+    fn can_record(&self) -> bool {
+        self.can_record
     }
 
     fn fingerprint(&self) -> Option<Fingerprint> {

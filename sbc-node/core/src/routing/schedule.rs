@@ -15,7 +15,7 @@ pub struct Schedule {
 impl Schedule {
     pub const ALL_DAYS: u8 = 0x7f;
 
-    pub(super) fn holds(&self, zone: &Zone, unix_s: u64) -> bool {
+    pub fn holds(&self, zone: &Zone, unix_s: u64) -> bool {
         let (day, minute) = zone.day_and_minute(unix_s);
         let is_on = |day: u8| self.days & (1 << day) != 0;
         if self.from < self.until {

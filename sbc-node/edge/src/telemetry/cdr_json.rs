@@ -55,6 +55,8 @@ use sbc_files::time::Utc;
 /// - `dialled`, `from`, `to`: The URIs of Request-URI, From and To as the caller sent them.
 ///   A password or push token (`pn-prid`) in them is replaced by `x`.
 /// - `from_name`: The display name in From; `null` if there is none.
+/// - `source`, `transport`: The address and port that the INVITE came from, and `udp`, `tcp`, `tls`,
+///   `ws` or `wss`. Absent after a takeover or a transfer, and for a call that the SBC began.
 /// - `a`, `b`: The leg of the caller, and the leg of the target that answered or was tried last:
 ///   `trunk`, `call_id`, `local_tag`, `remote_tag` and `peer` (address and port). `trunk` of `a` is
 ///   empty for an unknown source. `b` is `null` if no target was tried. `media_address` is the
@@ -235,6 +237,12 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str, objects: Option<&str>) {
         json.text(value);
     }
     json.raw("}");
+    if let Some((transport, address)) = cdr.billing.source {
+        json.raw(",\"source\":");
+        json.address(address);
+        json.raw(",\"transport\":");
+        json.text(transport.as_str());
+    }
     if let Some(refused) = cdr.refused.as_ref().filter(|refused| !refused.about.is_empty()) {
         json.raw(",\"refusal_detail\":");
         json.text(&refused.about.to_string());

@@ -3,6 +3,7 @@
 mod call;
 mod events;
 mod person;
+mod sample;
 mod search;
 mod totals;
 

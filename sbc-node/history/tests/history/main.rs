@@ -5,5 +5,6 @@ mod erasure;
 mod events;
 mod files;
 mod node;
+mod sample;
 mod search;
 mod totals;

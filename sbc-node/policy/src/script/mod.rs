@@ -27,7 +27,6 @@ use mlua::{
 };
 use sbc_core::consult::LookUp;
 use sbc_core::script::{Hook, HookResult, Scene, Script, Source};
-use sbc_files::time::unix_ms;
 
 use journal::{Change, Journal};
 pub use replicate::replicate;
@@ -103,6 +102,11 @@ impl LuaSource {
         let expired = lua.create_function(|_, ()| Ok(budget::check().is_err()))?;
         lua.load(include_str!("prelude.lua")).set_name("=prelude").call::<()>(expired)?;
         library::limit(&lua)?;
+        if self.shared.is_replay() {
+            let shared = Arc::clone(&self.shared);
+            let clock = lua.create_function(move |_, ()| Ok(shared.now_ms()))?;
+            lua.load(include_str!("replay.lua")).set_name("=replay").call::<()>(clock)?;
+        }
         let triggers = HookTriggers::new().every_nth_instruction(LOOK_EVERY);
         lua.set_global_hook(triggers, |_, place| {
             if budget::check().is_ok() {
@@ -259,12 +263,16 @@ impl LuaScript {
             Ok(HookResult::Waits(ticket, look_up)) => HookResult::Waits(ticket, look_up),
             Ok(outcome) => {
                 stats.runs[place(hook)].fetch_add(1, Ordering::Relaxed);
+                // In a replay every target fails, which the calls after this one must not notice.
+                if hook == Hook::Failure && self.shared.is_replay() {
+                    self.journal.undo(&self.shared, self.shared.now_ms());
+                }
                 self.journal.keep();
                 outcome
             }
             Err(error) => {
                 stats.failures[place(hook)].fetch_add(1, Ordering::Relaxed);
-                self.journal.undo(&self.shared, unix_ms());
+                self.journal.undo(&self.shared, self.shared.now_ms());
                 self.log(hook.function(), &error);
                 HookResult::Failed(self.on_error)
             }
@@ -276,7 +284,7 @@ impl LuaScript {
         match result {
             Ok(()) => self.journal.keep(),
             Err(error) => {
-                self.journal.undo(&self.shared, unix_ms());
+                self.journal.undo(&self.shared, self.shared.now_ms());
                 self.log(function, &error);
             }
         }
@@ -284,7 +292,7 @@ impl LuaScript {
 
     fn log(&mut self, function: &str, error: &mlua::Error) {
         self.shared.note(format!("{function}: {}", one_line(error)));
-        if self.logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+        if !self.shared.is_replay() && self.logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
             self.logged = Some(Instant::now());
             tracing::error!(function, error = one_line(error), "the script has failed");
         }

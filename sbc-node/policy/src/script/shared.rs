@@ -1,6 +1,7 @@
 //! The state that the scripts of all shards share: a table with expiring entries, and counters.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use hashbrown::HashMap;
@@ -25,16 +26,40 @@ pub struct Shared {
     counters: Mutex<HashMap<Box<str>, f64>>,
     /// The last errors, the latest at the end.
     errors: Mutex<VecDeque<String>>,
-}
-
-/// The expiry of an entry that lasts for so many seconds, in Unix milliseconds; 0 for ever.
-fn until(seconds: Option<f64>) -> u64 {
-    let seconds = seconds.and_then(|s| std::time::Duration::try_from_secs_f64(s).ok());
-    let ms = seconds.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-    ms.map_or(0, |ms| unix_ms().saturating_add(ms))
+    /// In a replay, the time of the call that is played.
+    replay_ms: Option<AtomicU64>,
 }
 
 impl Shared {
+    /// A state for a replay, which writes no log and has a clock of its own. It has a copy of the
+    /// entries that never expire; the others did not exist at the time of the past calls.
+    pub fn for_replay(&self) -> Shared {
+        let replay_ms = Some(AtomicU64::new(0));
+        Shared { table: self.table.lasting_copy(), replay_ms, ..Shared::default() }
+    }
+
+    /// Sets the clock of a replay.
+    pub fn set_time(&self, unix_ms: u64) {
+        if let Some(clock) = &self.replay_ms {
+            clock.store(unix_ms, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn is_replay(&self) -> bool {
+        self.replay_ms.is_some()
+    }
+
+    pub(super) fn now_ms(&self) -> u64 {
+        self.replay_ms.as_ref().map_or_else(unix_ms, |clock| clock.load(Ordering::Relaxed))
+    }
+
+    /// The expiry of an entry that lasts for so many seconds, in Unix milliseconds; 0 for ever.
+    fn until(&self, seconds: Option<f64>) -> u64 {
+        let seconds = seconds.and_then(|s| std::time::Duration::try_from_secs_f64(s).ok());
+        let ms = seconds.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        ms.map_or(0, |ms| self.now_ms().saturating_add(ms))
+    }
+
     /// Keeps an error for [`Shared::errors`].
     pub(super) fn note(&self, error: String) {
         let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
@@ -75,9 +100,13 @@ pub(super) fn module(
     let module = lua.create_table()?;
     let of = || Arc::clone(shared);
     let noted = || Arc::clone(journal);
+    let is_replay = shared.is_replay();
     module.set(
         "log",
-        lua.create_function(|lua, words: Variadic<Value>| {
+        lua.create_function(move |lua, words: Variadic<Value>| {
+            if is_replay {
+                return Ok(());
+            }
             let mut line = String::new();
             for word in words.iter() {
                 let text = lua.coerce_string(word.clone())?;
@@ -91,15 +120,20 @@ pub(super) fn module(
         })?,
     )?;
     let shared = of();
-    let get = move |_: &Lua, key: String| Ok(shared.table.get(&key, unix_ms()));
+    let get = move |_: &Lua, key: String| Ok(shared.table.get(&key, shared.now_ms()));
     module.set("get", lua.create_function(get)?)?;
     let (shared, journal) = (of(), noted());
     module.set(
         "set",
         lua.create_function(
             move |_, (key, value, seconds): (String, Option<String>, Option<f64>)| {
-                let before = shared.table.before(&key, unix_ms());
-                let done = shared.table.set(&key, value.as_deref(), until(seconds), unix_ms());
+                let before = shared.table.before(&key, shared.now_ms());
+                let done = shared.table.set(
+                    &key,
+                    value.as_deref(),
+                    shared.until(seconds),
+                    shared.now_ms(),
+                );
                 if done {
                     journal.note(Change::Written { key, value, before });
                 }
@@ -112,8 +146,8 @@ pub(super) fn module(
         "add",
         lua.create_function(move |_, (key, more, seconds): (String, Option<f64>, Option<f64>)| {
             let more = more.unwrap_or(1.0);
-            let before = shared.table.before(&key, unix_ms());
-            let sum = shared.table.add(&key, more, until(seconds), unix_ms());
+            let before = shared.table.before(&key, shared.now_ms());
+            let sum = shared.table.add(&key, more, shared.until(seconds), shared.now_ms());
             if sum.is_some() {
                 journal.note(Change::Added { key, more, before });
             }
@@ -130,7 +164,8 @@ pub(super) fn module(
             Ok(())
         })?,
     )?;
-    module.set("time", lua.create_function(|_, ()| Ok(unix_ms() / 1_000))?)?;
+    let shared = of();
+    module.set("time", lua.create_function(move |_, ()| Ok(shared.now_ms() / 1_000))?)?;
     Ok(module)
 }
 

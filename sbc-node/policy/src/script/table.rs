@@ -166,6 +166,14 @@ impl State {
 }
 
 impl SharedTable {
+    /// The entries that never expire, in a table that no cluster shares.
+    pub(super) fn lasting_copy(&self) -> SharedTable {
+        let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let lasting = state.entries.iter().filter(|(_, entry)| entry.until_ms == 0);
+        let entries = lasting.map(|(key, entry)| (key.clone(), entry.clone())).collect();
+        SharedTable(Mutex::new(State { entries, ..State::default() }))
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -283,11 +283,11 @@ impl Attempts<'_> {
         draft::off_thread(check).await?.map_err(ChangeError::Edit)
     }
 
-    async fn replay(&mut self, _trial: &Trial) -> Result<Option<pb::ReplayReport>, ChangeError> {
+    async fn replay(&mut self, trial: &Trial) -> Result<Option<pb::ReplayReport>, ChangeError> {
         if self.options.replay == ReplayUse::Skip || self.replay.is_some() {
             return Ok(self.replay.clone());
         }
-        let report = match Ok::<_, tonic::Status>(pb::ReplayReport::default()) {
+        let report = match super::replay::replay(self.context, Arc::clone(&trial.config)).await {
             Ok(report) => report,
             Err(status) => {
                 let gap = format!("no calls could be replayed: {}", status.message());

@@ -55,12 +55,12 @@ pub(crate) fn record_refused(
     let call = why.call.unwrap_or_else(|| new_call_id(cx));
     cx.env.wiretap.begin(cx.now, call, Destination::Flow(*flow), message);
     let user = why.sender.as_ref().and_then(|sender| sender.owner(message));
-    let user = user.as_ref().map(Into::into);
     let mut cdr = Cdr {
-        billing: Billing { user, fields: why.fields.clone(), ..Billing::default() },
         refused: why.cause.map(|cause| Refused { cause, about: why.about.clone() }),
         ..cdr_without_call(cx, call, trunk, flow, message, why.status)
     };
+    cdr.billing.user = user.as_ref().map(Into::into);
+    cdr.billing.fields = why.fields.clone();
     if !why.reason.is_empty() {
         cdr.reason.clone_from(&why.reason);
     }
@@ -113,7 +113,7 @@ pub(crate) fn cdr_without_call(
         recordings: Vec::new(),
         replicated: false,
         written: Written::Never,
-        billing: Billing::default(),
+        billing: Billing { source: Some((flow.transport, flow.remote)), ..Billing::default() },
         refused: None,
     }
 }

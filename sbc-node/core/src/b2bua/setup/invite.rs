@@ -285,6 +285,7 @@ pub(crate) fn make(cx: &mut Cx<'_>, new: NewCall, key: CallKey) -> Call {
         ..Leg::new(accepted.originator.trunk().clone(), uas_dialog(received, &a_tag, &flow), hop)
     };
     let billing = Billing {
+        source: Some((flow.transport, flow.remote)),
         route: accepted.plan.route.clone(),
         user: a.user.as_ref().map(Into::into),
         fields: candidate.fields.clone(),

@@ -1,0 +1,170 @@
+//! Says how the two outcomes of a call differ.
+
+use super::outcome::{End, Leg, Outcome};
+
+/// The kinds of differences, the gravest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Kind {
+    Refused,
+    Target,
+    Number,
+    Source,
+    Fallback,
+    Request,
+    Accepted,
+    Refusal,
+}
+
+impl Kind {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Kind::Refused => "refused",
+            Kind::Target => "target",
+            Kind::Number => "number",
+            Kind::Source => "source",
+            Kind::Fallback => "fallback",
+            Kind::Request => "request",
+            Kind::Accepted => "accepted",
+            Kind::Refusal => "refusal",
+        }
+    }
+}
+
+pub(super) struct Difference {
+    pub(super) kind: Kind,
+    /// It follows "calls would", and is the same for all calls with this cause.
+    pub(super) text: String,
+    /// The part that is true of this call alone; may be empty.
+    pub(super) detail: String,
+}
+
+impl Difference {
+    fn new(kind: Kind, text: String) -> Difference {
+        Difference { kind, text, detail: String::new() }
+    }
+}
+
+pub(super) fn between(before: &Outcome, after: &Outcome) -> Vec<Difference> {
+    let one = |kind, text| vec![Difference::new(kind, text)];
+    let route =
+        if after.route.is_empty() { String::new() } else { format!(" (route {})", after.route) };
+    let mut found = match (&before.end, &after.end) {
+        (End::Refused(old), End::Refused(new)) if old.status == new.status => return Vec::new(),
+        (End::Refused(old), End::Refused(new)) => {
+            let (old_status, new_status) = (status(old.status), status(new.status));
+            return one(
+                Kind::Refusal,
+                format!("get {new_status} instead of {old_status}: {}", new.why),
+            );
+        }
+        (End::Sent(_) | End::Served, End::Refused(new)) => {
+            let doubt = if new.is_doubtful { ", if its look-up finds nothing" } else { "" };
+            return one(Kind::Refused, format!("be refused: {}{doubt}", new.why));
+        }
+        (End::Refused(_), End::Sent(new)) => {
+            return one(
+                Kind::Accepted,
+                format!("leave by {} instead of being refused{route}", first(new)),
+            );
+        }
+        (End::Refused(_), End::Served) => {
+            return one(
+                Kind::Accepted,
+                "be answered by the SBC instead of being refused".to_owned(),
+            );
+        }
+        (End::Served, End::Served) => Vec::new(),
+        (End::Served, End::Sent(new)) => one(
+            Kind::Target,
+            format!("leave by {} instead of being a feature code{route}", first(new)),
+        ),
+        (End::Sent(old), End::Served) => {
+            one(Kind::Target, format!("be a feature code instead of leaving by {}", first(old)))
+        }
+        (End::Sent(old), End::Sent(new)) => between_legs(old, new, &route),
+    };
+    if before.source != after.source {
+        let text = format!("come from trunk {} instead of {}", after.source, before.source);
+        found.push(Difference::new(Kind::Source, text));
+    }
+    if before.is_emergency && !after.is_emergency {
+        found.push(Difference::new(Kind::Request, "no longer be exempt from limits".to_owned()));
+    }
+    found
+}
+
+fn status(status: u16) -> String {
+    if status == 0 { "no answer".to_owned() } else { status.to_string() }
+}
+
+fn first(legs: &[Leg]) -> &str {
+    legs.first().map_or("", |leg| &leg.trunk)
+}
+
+fn between_legs(old: &[Leg], new: &[Leg], route: &str) -> Vec<Difference> {
+    let (Some((before, old_rest)), Some((after, new_rest))) =
+        (old.split_first(), new.split_first())
+    else {
+        return Vec::new();
+    };
+    if !before.has_target_of(after) {
+        let text = match before.trunk == after.trunk {
+            true => {
+                format!("go to {} instead of {} on trunk {}", after.peer, before.peer, after.trunk)
+            }
+            false => format!("leave by {} instead of {}{route}", after.trunk, before.trunk),
+        };
+        return vec![Difference::new(Kind::Target, text)];
+    }
+    let mut found = Vec::from_iter(between_invites(before, after, "be sent to"));
+    let pairs = || old_rest.iter().zip(new_rest);
+    if old_rest.len() == new_rest.len() && pairs().all(|(old, new)| old.has_target_of(new)) {
+        // A difference at the first target usually repeats at the others.
+        if found.is_empty() {
+            found
+                .extend(pairs().filter_map(|(old, new)| between_invites(old, new, "fail over to")));
+        }
+        return found;
+    }
+    let mut lists = [old_rest, new_rest].map(|legs| targets(legs, |leg| leg.trunk.to_string()));
+    if lists[0] == lists[1] {
+        lists = [old_rest, new_rest].map(|legs| targets(legs, |leg| leg.peer.clone()));
+    }
+    let [old, new] = lists;
+    let text = format!("fail over from {} to {new} instead of {old}{route}", after.trunk);
+    found.push(Difference::new(Kind::Fallback, text));
+    found
+}
+
+fn targets(legs: &[Leg], name: fn(&Leg) -> String) -> String {
+    let mut names: Vec<String> = legs.iter().map(name).collect();
+    names.dedup();
+    if names.is_empty() { "nothing".to_owned() } else { names.join(", ") }
+}
+
+/// The gravest difference between two INVITEs to the same target.
+fn between_invites(old: &Leg, new: &Leg, verb: &str) -> Option<Difference> {
+    let trunk = &new.trunk;
+    for (party, old, new) in
+        [("called", &old.called, &new.called), ("calling", &old.caller, &new.caller)]
+    {
+        if old != new {
+            let text = format!("{verb} {trunk} with another {party} number");
+            return Some(Difference {
+                kind: Kind::Number,
+                text,
+                detail: format!("{new} instead of {old}"),
+            });
+        }
+    }
+    if old.media != new.media {
+        let text = format!("{verb} {trunk} with another offer");
+        let detail = format!("{} instead of {}", new.media, old.media);
+        return Some(Difference { kind: Kind::Request, text, detail });
+    }
+    let headers = old.other_headers(new).join(", ");
+    if headers.is_empty() {
+        return None;
+    }
+    Some(Difference::new(Kind::Request, format!("{verb} {trunk} with changes in {headers}")))
+}

@@ -1,0 +1,107 @@
+//! Plays past calls and emergency calls through two configurations, and reports the differences.
+//!
+//! ```text
+//!                 ┌─ sandbox ─▶ player ─▶ limits ─┐
+//! sample ─▶ calls ┤      old and new, alike       ├─▶ difference ─▶ report
+//!                 └─ sandbox ─▶ player ─▶ limits ─┘
+//! ```
+//!
+//! A call is compared with its own run through the old configuration, never with its CDR. So all that
+//! a CDR lacks is missing from both runs, and makes no difference.
+
+mod calls;
+mod difference;
+mod limits;
+mod outcome;
+mod player;
+mod report;
+mod sandbox;
+
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread;
+use std::time::Instant;
+
+use sbc_core::routing::Table;
+use sbc_policy::script::Shared;
+use sbc_proto::admin::v1 as pb;
+
+use crate::config::{Config, Keys};
+use calls::Call;
+use limits::Limits;
+use outcome::Outcome;
+use player::Player;
+use report::Report;
+use sandbox::{Node, Sandbox};
+
+/// The calls by which one configuration may be ahead of the other.
+const AHEAD_MAX: usize = 256;
+
+/// Two configurations, and the state of the node. A replay only reads them.
+pub struct Replay<'a> {
+    pub old: &'a Config,
+    pub new: &'a Config,
+    /// The table in force: its numbers, blocked callers, resolved peers and health.
+    pub running: &'a Arc<Table>,
+    pub keys: &'a Keys,
+    /// The state of the running scripts.
+    pub scripts: &'a Shared,
+    pub now_ms: u64,
+    /// The calls that are left at this time are a gap in the report.
+    pub deadline: Instant,
+}
+
+impl Replay<'_> {
+    /// Blocks. Its two threads have the priority of the calling one.
+    ///
+    /// # Errors
+    /// A configuration or its script does not start.
+    pub fn run(&self, sample: &pb::SampleCallsReply) -> Result<pb::ReplayReport, String> {
+        let calls = calls::all(self.old, self.new, self.running, sample, self.now_ms);
+        let mut report = Report::new(self.running, self.new);
+        thread::scope(|scope| {
+            let start = |config| {
+                let (sender, outcomes) = sync_channel(AHEAD_MAX);
+                let calls = &calls;
+                let player = thread::Builder::new().name("sbc-replay".to_owned());
+                let player = player.spawn_scoped(scope, move || self.play(config, calls, &sender));
+                player.map(|player| (player, outcomes)).map_err(|error| error.to_string())
+            };
+            let (old, before) = start(self.old)?;
+            let (new, after) = start(self.new)?;
+            for (call, (before, after)) in calls.iter().zip(before.into_iter().zip(after)) {
+                report.add(call, &before, after);
+            }
+            for player in [old, new] {
+                player.join().map_err(|_| "the replay has failed".to_owned())??;
+            }
+            Ok::<(), String>(())
+        })?;
+        let mut report = report.finish(calls.len());
+        report.gaps.extend(sandbox::unresolved_names(self.old, self.new));
+        Ok(report)
+    }
+
+    fn play(
+        &self,
+        config: &Config,
+        calls: &[Call],
+        outcomes: &SyncSender<Outcome>,
+    ) -> Result<(), String> {
+        let node =
+            Node { config: self.old, table: self.running, keys: self.keys, scripts: self.scripts };
+        let mut player = Player::new(config, Sandbox::new(config, &node, calls, self.now_ms)?);
+        let mut limits = Limits::new(&config.routing)?;
+        for call in calls.iter().take_while(|_| Instant::now() < self.deadline) {
+            let mut outcome = player.play(call);
+            limits.apply(call, &mut outcome);
+            if outcomes.send(outcome).is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;
