@@ -76,6 +76,13 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> Vec<Arc<str>> {
         if !names.insert(class.name.get_ref()) {
             cx.problem(class.name.span(), format!("there are two classes \"{}\"", class.name));
         }
+        // Otherwise only the first trunk of the class would show this, perhaps to a portal.
+        let is_known = |name: &&Spanned<String>| {
+            file.interface.iter().any(|known| known.get_ref().name.get_ref() == name.get_ref())
+        };
+        if let Some(name) = class.interface.as_ref().filter(|name| !is_known(name)) {
+            cx.dependent(name.span(), format!("there is no interface \"{name}\""));
+        }
         if let Some(outer) = &class.class {
             cx.problem(outer.span(), "a class has no class");
         }

@@ -14,7 +14,8 @@ pub(super) struct Directory<'a> {
     groups: HashMap<&'a str, Interfaces>,
     /// The interfaces of each class's trunks.
     classes: HashMap<&'a str, Interfaces>,
-    /// The interfaces of the trunks that can be called.
+    /// The interfaces of the trunks that numbers are expected to name: those with a class and peers.
+    /// Others may serve only recorders or presence, and need no media ports.
     callable: Interfaces,
     /// The realm of each interface that has a trunk.
     realms: HashMap<InterfaceId, &'a Arc<str>>,
@@ -36,7 +37,7 @@ impl<'a> Directory<'a> {
                 classes.entry(&**class).or_default().insert(trunk.interface);
             }
         }
-        let with_peers = routing.trunks.iter().filter(|trunk| !trunk.peers.is_empty());
+        let with_peers = routing.trunks.iter().filter(|t| t.class.is_some() && !t.peers.is_empty());
         let callable = with_peers.map(|trunk| trunk.interface).collect();
         Directory { trunks, groups, classes, callable, realms }
     }

@@ -261,6 +261,8 @@ fn faults_of_classes_are_reported_once() {
         let faults = faults(joined(&shared().replace(old, new), &trunks));
         assert!(faults.len() == 1 && faults[0].ends_with(fault), "{new}: {faults:?}");
     }
+    let unused = shared().replace("\"outside\"\nmax-calls", "\"inside\"\nmax-calls");
+    assert!(faults(joined(&unused, ""))[0].ends_with("there is no interface \"inside\""));
     let after_numbers = shared() + "[[route]]\nsource = \"carrier\"\nreject = 404\n";
     assert!(faults(joined(&after_numbers, &trunks)).is_empty());
 }

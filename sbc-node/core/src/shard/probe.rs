@@ -14,14 +14,18 @@
 use std::collections::VecDeque;
 use std::fmt::Write;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use hashbrown::HashSet;
+use slab::Slab;
 
 use super::own_requests::OwnCx;
 use crate::b2bua::{Purpose, begin_own_request, finish_local, our_contact};
 use crate::contract::{Destination, Event, Output, ResolveError, ResolveId};
 use crate::ids::ShardHint;
 use crate::net::Target;
-use crate::routing::{Health, HealthChange, PeerProblem, ProbePolicy, Trunk, TrunkId};
+use crate::routing::{Health, HealthChange, PeerProblem, ProbePolicy, Trunk};
 use crate::servers::Server;
 use crate::sip::{HeaderName, Method};
 use crate::timer::{TimerKey, TimerWheel};
@@ -44,8 +48,10 @@ enum State {
 /// One peer of one trunk.
 #[derive(Debug)]
 struct Probe {
-    trunk: TrunkId,
+    trunk: Arc<Trunk>,
     peer: usize,
+    /// The epoch in which it was added. Responses for an earlier holder of its index are ignored.
+    epoch: u32,
     /// `None` if the peer is only resolved.
     policy: Option<ProbePolicy>,
     /// The first probe comes after this time.
@@ -56,13 +62,26 @@ struct Probe {
     servers: Vec<(Target, Health)>,
 }
 
+impl Probe {
+    /// Whether its peer is resolved and probed in the same way in a newer form of its trunk.
+    fn fits(&self, trunk: &Trunk) -> bool {
+        let (old, new) = (&self.trunk.config, &trunk.config);
+        old.name == new.name
+            && old.peers.get(self.peer) == new.peers.get(self.peer)
+            && old.interface == new.interface
+            && old.probe == new.probe
+            && old.sources.is_empty() == new.sources.is_empty()
+            && !new.users
+    }
+}
+
 /// Watches the trunks of a node. Its outputs are [`Output::Resolve`] and [`Event::Peer`].
 #[derive(Debug)]
 pub(crate) struct Prober {
     hint: ShardHint,
-    probes: Vec<Probe>,
+    probes: Slab<Probe>,
     wheel: TimerWheel<u32>,
-    /// The generation of the configuration: responses to probes of an earlier one are ignored.
+    /// Counts the configurations.
     epoch: u32,
     outputs: VecDeque<Output>,
 }
@@ -84,7 +103,7 @@ impl Prober {
     pub(crate) fn new(now: Instant, hint: ShardHint) -> Self {
         Prober {
             hint,
-            probes: Vec::new(),
+            probes: Slab::new(),
             wheel: TimerWheel::new(now),
             epoch: 0,
             outputs: VecDeque::new(),
@@ -93,32 +112,41 @@ impl Prober {
 
     /// Starts watching the trunks of the routing table. Their names are resolved at once, because
     /// requests of trunks are recognised by these addresses. The first probes are spread over one
-    /// interval.
+    /// interval. An unchanged peer keeps its schedule and its open probe, however often other
+    /// trunks change.
     pub(crate) fn configure(&mut self, cx: &mut OwnCx<'_>) {
         self.epoch = self.epoch.wrapping_add(1) & EPOCH;
-        for timer in self.probes.drain(..).filter_map(|probe| probe.timer) {
-            self.wheel.cancel(timer);
-        }
         let table = cx.routing.table().clone();
-        for trunk in table.trunks() {
-            if trunk.config.users {
-                continue;
-            }
-            for peer in 0..trunk.config.peers.len() {
+        let mut kept = HashSet::new();
+        self.probes.retain(|_, probe| {
+            let Some(trunk) = table.trunk(probe.trunk.id).filter(|trunk| probe.fits(trunk)) else {
+                if let Some(timer) = probe.timer {
+                    self.wheel.cancel(timer);
+                }
+                return false;
+            };
+            probe.trunk = trunk.clone();
+            kept.insert((trunk.id, probe.peer))
+        });
+        let mut added = 0_u32;
+        for trunk in table.trunks().filter(|trunk| !trunk.config.users) {
+            let peers = 0..trunk.config.peers.len();
+            for peer in peers.filter(|peer| !kept.contains(&(trunk.id, *peer))) {
                 let policy = trunk.config.probe;
                 let first = policy.map_or(Duration::ZERO, |p| cx.random_below(p.interval));
-                self.probes.push(Probe {
-                    trunk: trunk.id,
+                let index = self.probes.insert(Probe {
+                    trunk: trunk.clone(),
                     peer,
+                    epoch: self.epoch,
                     policy,
                     begins: cx.now + first,
                     state: State::Waiting,
                     timer: None,
                     servers: Vec::new(),
                 });
-                let peers = u32::try_from(self.probes.len()).unwrap_or(u32::MAX);
-                let spread = cx.random_below(SPREAD.saturating_mul(peers));
-                self.wait(cx, self.probes.len() - 1, spread);
+                added = added.saturating_add(1);
+                let spread = cx.random_below(SPREAD.saturating_mul(added));
+                self.wait(cx, index, spread);
             }
         }
     }
@@ -130,23 +158,21 @@ impl Prober {
             if let Some(probe) = self.probes.get_mut(index) {
                 probe.timer = None;
             }
-            self.start(cx, index);
+            self.start(index);
         }
     }
 
     /// Probes all peers of a trunk now; `false` if the trunk is unknown or not probed.
     pub(crate) fn probe_now(&mut self, cx: &mut OwnCx<'_>, trunk: &str) -> bool {
         let Some(id) = cx.routing.table().trunk_by_name(trunk).map(|t| t.id) else { return false };
-        let all = 0..self.probes.len();
-        let is_probed = |p: &Probe| p.trunk == id && p.policy.is_some();
-        let found: Vec<usize> =
-            all.filter(|&n| self.probes.get(n).is_some_and(is_probed)).collect();
+        let probed = self.probes.iter().filter(|(_, p)| p.trunk.id == id && p.policy.is_some());
+        let found: Vec<usize> = probed.map(|(index, _)| index).collect();
         for &index in &found {
             let Some(probe) = self.probes.get_mut(index) else { continue };
             probe.begins = cx.now;
             if let Some(timer) = probe.timer.take() {
                 self.wheel.cancel(timer);
-                self.start(cx, index);
+                self.start(index);
             }
         }
         !found.is_empty()
@@ -167,7 +193,7 @@ impl Prober {
             return true;
         }
         let mut targets = result.as_deref().unwrap_or_default().to_vec();
-        let Some((trunk, peer)) = self.trunk(cx, index) else { return true };
+        let Some((trunk, peer)) = self.trunk(index) else { return true };
         if !targets.is_empty() {
             cx.routing.learn(cx.now, &trunk, peer, &targets);
         }
@@ -250,7 +276,7 @@ impl Prober {
 
     /// Updates the health of one server. Calls go to the others first while it is down.
     fn note(&mut self, cx: &OwnCx<'_>, index: usize, target: Target, alive: bool) {
-        let Some((trunk, _)) = self.trunk(cx, index) else { return };
+        let Some((trunk, _)) = self.trunk(index) else { return };
         let Some(probe) = self.probes.get_mut(index) else { return };
         let Some(policy) = probe.policy else { return };
         let at = probe.servers.iter().position(|(server, _)| *server == target);
@@ -268,8 +294,8 @@ impl Prober {
         }
     }
 
-    fn start(&mut self, cx: &mut OwnCx<'_>, index: usize) {
-        let Some((trunk, peer)) = self.trunk(cx, index) else { return };
+    fn start(&mut self, index: usize) {
+        let Some((trunk, peer)) = self.trunk(index) else { return };
         let Some(query) =
             trunk.config.peers.get(peer).map(|p| p.resolve_query(trunk.config.interface))
         else {
@@ -305,7 +331,7 @@ impl Prober {
 
     /// Sends a probe, and returns the address group of its source.
     fn ask(&mut self, cx: &mut OwnCx<'_>, index: usize, target: Target) -> Option<u32> {
-        let (trunk, peer) = self.trunk(cx, index)?;
+        let (trunk, peer) = self.trunk(index)?;
         let peer = trunk.config.peers.get(peer)?;
         let interface = trunk.config.interface;
         let listener = cx.interfaces.get(usize::from(interface.0))?.listener_for(&target)?;
@@ -349,7 +375,7 @@ impl Prober {
 
     /// Updates the peer's health and schedules its next probe.
     fn conclude(&mut self, cx: &mut OwnCx<'_>, index: usize, problem: Option<PeerProblem>) {
-        let Some((trunk, peer)) = self.trunk(cx, index) else { return };
+        let Some((trunk, peer)) = self.trunk(index) else { return };
         let Some(probe) = self.probes.get_mut(index) else { return };
         probe.state = State::Waiting;
         let Some(policy) = probe.policy else { return };
@@ -377,19 +403,20 @@ impl Prober {
         }
     }
 
-    fn trunk(&self, cx: &OwnCx<'_>, index: usize) -> Option<(std::sync::Arc<Trunk>, usize)> {
+    fn trunk(&self, index: usize) -> Option<(Arc<Trunk>, usize)> {
         let probe = self.probes.get(index)?;
-        Some((cx.routing.table().trunk(probe.trunk)?.clone(), probe.peer))
+        Some((probe.trunk.clone(), probe.peer))
     }
 
-    /// The id of a probe: its index and the epoch in one number, below 2^61.
+    /// The id of a probe: its index and its epoch in one number, below 2^61.
     fn name(&self, index: usize) -> u64 {
-        u64::from(self.epoch) << 32 | (index as u64 & u64::from(u32::MAX))
+        let epoch = self.probes.get(index).map_or(0, |probe| probe.epoch);
+        u64::from(epoch) << 32 | (index as u64 & u64::from(u32::MAX))
     }
 
     fn index(&self, name: u64) -> Option<usize> {
-        let current = name >> 32 == u64::from(self.epoch);
-        usize::try_from(name & u64::from(u32::MAX)).ok().filter(|_| current)
+        let index = usize::try_from(name & u64::from(u32::MAX)).ok()?;
+        (name >> 32 == u64::from(self.probes.get(index)?.epoch)).then_some(index)
     }
 }
 

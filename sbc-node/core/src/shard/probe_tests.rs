@@ -24,6 +24,10 @@ const POLICY: ProbePolicy = ProbePolicy {
 };
 
 fn routing(trunks: &[&str]) -> Arc<Table> {
+    routing_after(trunks, None)
+}
+
+fn routing_after(trunks: &[&str], previous: Option<&Table>) -> Arc<Table> {
     let trunks = trunks
         .iter()
         .map(|name| {
@@ -35,7 +39,7 @@ fn routing(trunks: &[&str]) -> Arc<Table> {
         })
         .collect();
     let config = RoutingConfig { trunks, ..RoutingConfig::default() };
-    Arc::new(Table::build(config, None, Instant::now()).expect("valid"))
+    Arc::new(Table::build(config, previous, Instant::now()).expect("valid"))
 }
 
 fn target(last: u8) -> Target {
@@ -278,6 +282,18 @@ fn probe_now_does_not_wait_and_does_not_double_the_schedule() {
     assert!(!b.act(|prober, cx| prober.probe_now(cx, "none")));
     b.run_for(Duration::from_secs(100));
     assert!(b.asked.len() <= before + 13, "{}", b.asked.len());
+}
+
+#[test]
+fn a_dead_peer_goes_down_although_other_trunks_change_every_second() {
+    let mut b = Bench::new(&["one"]);
+    for second in 0..30 {
+        let table = routing_after(&["one", &format!("new{second}")], Some(b.routing.table()));
+        b.routing.reload(table);
+        b.act(|prober, cx| prober.configure(cx));
+        b.run_for(Duration::from_secs(1));
+    }
+    assert_eq!(b.health("one"), PeerHealth::Down);
 }
 
 #[test]

@@ -216,7 +216,11 @@ impl FraudEntry {
 
 /// The called number after translation.
 pub(crate) fn called(plan: &Plan) -> &str {
-    plan.targets.first().map_or("", |hop| &*hop.numbers.ruri)
+    match (plan.targets.first(), &plan.fallback) {
+        (Some(hop), _) => &hop.numbers.ruri,
+        (None, Some(fallback)) => &fallback.called,
+        (None, None) => "",
+    }
 }
 
 /// Takes a permit under the limits of the caller and of the called number.
@@ -250,7 +254,8 @@ pub(crate) fn check_fraud(
 /// Keeps only the targets that may get every part of the body that must be understood; 415 if none
 /// is left. Emergency calls keep all targets.
 fn bodies(message: &Message, from: &Trunk, plan: &mut Plan) -> Result<(), Refuse> {
-    if plan.emergency || !body::has_others(message) {
+    // A plan without targets goes straight to its fallback.
+    if plan.emergency || plan.targets.is_empty() || !body::has_others(message) {
         return Ok(());
     }
     plan.targets.retain(|hop| gate::is_honoured(message, &from.config, &hop.trunk.config));
