@@ -197,9 +197,8 @@ impl Claim {
                 now >= arrival.ask_again_at(self.role)
             }
         };
-        // A request that fails keeps its back-off.
-        if must_ask && self.ask.is_idle() {
-            self.ask.succeed(Some(now));
+        if must_ask {
+            self.ask.repeat(now);
         }
     }
 

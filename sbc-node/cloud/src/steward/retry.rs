@@ -72,8 +72,11 @@ impl Retry {
         self.state == State::Sent(id)
     }
 
-    pub(super) fn is_idle(&self) -> bool {
-        self.state == State::Idle
+    /// Makes the request once more. One that is under way or fails keeps its course.
+    pub(super) fn repeat(&mut self, now: Instant) {
+        if self.state == State::Idle {
+            self.state = State::Due(now);
+        }
     }
 
     /// The request has succeeded, and is next due at `next`.
