@@ -161,6 +161,8 @@ impl Attempts<'_> {
         self.cluster.versions.stage_packed(&draft.packed).await?;
         // Staging may take seconds, and a number that is written after this check repeats it all.
         let RowCommit { rows, rows_seen } = self.check_numbers(&versions, &draft, &trial).await?;
+        // The follower would have to copy a configuration that is still shared.
+        drop(trial);
         let (author, message) = authors_and_messages(jobs);
         let commit = Change {
             parent,
