@@ -28,7 +28,7 @@ pub(super) fn schemas() -> Map<String, Value> {
     let assignment = json!({ "number": string(), "to": name(), "fallback": string() });
     let files = json!({ "type": "object", "additionalProperties": string() });
     let documents = json!({
-        "document": { "type": "string", "minLength": 1, "description": "The configuration file." },
+        "document": { "type": "string", "description": "The configuration file." },
         "files": files,
         "binary-files": {
             "type": "object",
