@@ -159,19 +159,37 @@ pub(crate) async fn reload(visit: Visitor, Form(reload): Form<Reload>) -> Respon
     let node = &reload.node;
     let cluster = reload.scope == "all";
     let request = pb::ReloadConfigRequest { cluster };
-    let result =
-        visit.ask.change(node, rpc!(ConfigClient.reload(request))).await.and_then(|reply| {
-            if !reply.applied {
-                let first = reply.problems.first().map_or("", |problem| &problem.message);
-                return Err(format!(
-                    "Node {node} has refused its file, and runs as before: {first}"
-                ));
-            }
-            let changes = words::several(reply.changes.len() as u64, "change");
-            let others = if cluster { " The other nodes now reload theirs." } else { "" };
-            Ok(format!("Node {node} has reloaded its file, with {changes}.{others}"))
-        });
-    back_to(&address_of(node), result)
+    let reply = visit.ask.change(node, rpc!(ConfigClient.reload(request))).await;
+    back_to(&address_of(node), reply.and_then(|reply| reloaded(node, cluster, &reply)))
+}
+
+/// The result of a reload in words; an error unless each node that was meant has reloaded.
+fn reloaded(node: &str, cluster: bool, reply: &pb::ReloadConfigReply) -> Result<String, String> {
+    let refused = |node: &str, problems: &[pb::ConfigProblem]| {
+        let first = problems.first().map_or("", |problem| problem.message.trim_end_matches('.'));
+        format!("Node {node} has refused its file, and runs as before: {first}.")
+    };
+    if !reply.applied {
+        return Err(refused(node, &reply.problems));
+    }
+    let changes = words::several(reply.changes.len() as u64, "change");
+    let mut done = vec![format!("Node {node} has reloaded its file, with {changes}.")];
+    if cluster && reply.nodes.is_empty() {
+        // A node of an earlier release does not wait for the others.
+        done.push("The other nodes now reload theirs.".to_owned());
+    }
+    let mut failures = Vec::new();
+    for other in reply.nodes.iter().filter(|other| other.node != node) {
+        let name = &other.node;
+        if other.applied {
+            done.push(format!("So has node {name}."));
+        } else if other.unanswered.is_empty() {
+            failures.push(refused(name, &other.problems));
+        } else {
+            failures.push(format!("Node {name} {}.", other.unanswered));
+        }
+    }
+    if failures.is_empty() { Ok(done.join(" ")) } else { Err([failures, done].concat().join(" ")) }
 }
 
 #[cfg(test)]

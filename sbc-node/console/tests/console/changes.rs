@@ -149,6 +149,28 @@ async fn a_refused_change_is_explained_once_on_the_page_it_came_from() {
 }
 
 #[tokio::test]
+async fn a_reload_of_all_nodes_names_those_that_have_not_reloaded() {
+    let site = Site::start().await;
+    let mut browser = site.signed_in(Role::Administer).await;
+    site.node(0).on("Config/Reload", |_: pb::ReloadConfigRequest| {
+        let node = |name: &str| pb::NodeReload { node: name.to_owned(), ..Default::default() };
+        let problem = pb::ConfigProblem { line: 3, message: "no trunk x".into() };
+        let nodes = vec![
+            pb::NodeReload { applied: true, ..node("n1") },
+            pb::NodeReload { problems: vec![problem], ..node("n2") },
+            pb::NodeReload { unanswered: "is down".into(), ..node("n3") },
+        ];
+        Ok(pb::ReloadConfigReply { applied: true, nodes, ..Default::default() })
+    });
+    let page = browser.submit("/change/configuration", &[("node", "n1"), ("scope", "all")]).await;
+    page.says(
+        200,
+        "Node n2 has refused its file, and runs as before: no trunk x. Node n3 is down.",
+    );
+    page.says(200, "Node n1 has reloaded its file");
+}
+
+#[tokio::test]
 async fn the_console_audits_each_change_that_no_node_has_audited() {
     let site = Site::start().await;
     let take = || -> Vec<String> {
