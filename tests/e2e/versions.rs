@@ -25,7 +25,8 @@ pub(crate) fn read_file(three: &Three, number: usize) -> String {
 pub(crate) fn trunk(name: &str, port: u16, password: &str) -> String {
     format!(
         "\n[[trunk]]\nname = \"{name}\"\ninterface = \"core\"\npeers = \"10.2.0.99:{port}\"\n\
-         sources = \"10.2.0.99:{port}\"\ncredentials = {{ user = \"sbc\", password = \"{password}\" }}\n"
+         sources = \"10.2.0.99:{port}\"\n\
+         credentials = {{ realm = \"x\", username = \"sbc\", password = \"{password}\" }}\n"
     )
 }
 

@@ -398,7 +398,7 @@ mod tests {
     fn with_password(password: &str, calls: u32) -> Bundle {
         let document = format!(
             "[[trunk]]\nname = \"carrier\"\nmax-calls = {calls}\n\
-             credentials = {{ user = \"sbc\", password = \"{password}\" }}\n\
+             credentials = {{ realm = \"x\", username = \"sbc\", password = \"{password}\" }}\n\
              [script]\nfile = \"route.lua\"\n"
         );
         let files = [("route.lua".to_owned(), Bytes::from("-- stored"))].into();
