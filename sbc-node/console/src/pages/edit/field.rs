@@ -39,6 +39,7 @@ impl Field {
 
 /// The texts of a form, by the names of their fields.
 #[derive(Clone, Debug, Default, Deserialize)]
+#[serde(transparent)]
 pub(crate) struct Values(BTreeMap<String, String>);
 
 impl Values {
