@@ -244,7 +244,7 @@ mod tests {
             (pb::ProvisionEdit { remove: true, ..set("beta") }, Code::NotFound),
             (pb::ProvisionEdit { only_new: true, ..set("acme") }, Code::Aborted),
             (pb::ProvisionEdit { only_if: vec!["*".into()], ..set("beta") }, Code::Aborted),
-            (trunk("beta", &json!({ "domain": "${env:HOME}" })), Code::InvalidArgument),
+            (trunk("beta", &json!({ "domain": "${HOME}" })), Code::InvalidArgument),
             (trunk("beta", &json!([])), Code::InvalidArgument),
         ] {
             assert_eq!(make(&mut bundle, &[set("acme"), edit]), Err(code));

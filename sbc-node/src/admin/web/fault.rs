@@ -6,9 +6,10 @@ use axum::body::to_bytes;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use bytes::Bytes;
 use sbc_proto::admin::v1 as pb;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tonic::{Code, Status};
 
 use crate::admin::outcome;
@@ -108,8 +109,27 @@ pub(super) fn read<T: Default + DeserializeOwned>(body: &[u8]) -> Result<T, Faul
     if body.is_empty() { Ok(T::default()) } else { read_object(body) }
 }
 
-/// Reads a body that has to be a JSON object.
+/// Reads a body that has to be a JSON object. JSON Schema takes `41.0` for an integer, so this does too.
 pub(super) fn read_object<T: DeserializeOwned>(body: &[u8]) -> Result<T, Fault> {
+    let mut members: Map<String, Value> = parse(body)?;
+    for value in members.values_mut().filter(|value| value.is_f64()) {
+        if let Some(whole) = value.as_f64().and_then(|float| float.to_string().parse::<u64>().ok())
+        {
+            *value = whole.into();
+        }
+    }
+    serde_json::from_value(members.into()).map_err(malformed)
+}
+
+/// Reads an object that may be large.
+pub(super) async fn read_bulk<T: DeserializeOwned + Send + 'static>(
+    body: Bytes,
+) -> Result<T, Fault> {
+    let read = tokio::task::spawn_blocking(move || parse(&body)).await;
+    read.map_err(|error| Status::internal(error.to_string()))?
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Fault> {
     // serde would also take the fields of a struct from a list.
     if !body.trim_ascii_start().starts_with(b"{") {
         return Err(Fault::new(StatusCode::BAD_REQUEST, "the body is not a JSON object"));

@@ -11,12 +11,11 @@ use bytes::Bytes;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::words::Provisionable;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::audit::Subject;
 use super::conditions::{ChangeQuery, Conditions, etag, switch};
-use super::fault::{Fault, malformed, read, read_object};
+use super::fault::{Fault, malformed, read, read_bulk, read_object};
 use crate::admin::outcome;
 use crate::admin::provisioning::{self as service, ProvisionError};
 use crate::node::Context;
@@ -253,14 +252,6 @@ struct ImportQuery {
     dry_run: bool,
     #[serde(deserialize_with = "switch")]
     replace: bool,
-}
-
-/// Reads a body that may be large.
-pub(super) async fn read_bulk<T: DeserializeOwned + Send + 'static>(
-    body: Bytes,
-) -> Result<T, Fault> {
-    let read = tokio::task::spawn_blocking(move || read_object(&body)).await;
-    read.map_err(|error| tonic::Status::internal(error.to_string()))?
 }
 
 async fn import_numbers(

@@ -18,8 +18,7 @@ use tonic::Status;
 
 use super::audit::Subject;
 use super::conditions::{ChangeQuery, Conditions, etag, switch};
-use super::fault::{Fault, read, read_object};
-use super::provisioning::read_bulk;
+use super::fault::{Fault, read, read_bulk, read_object};
 use crate::admin::{outcome, versions as service};
 use crate::node::Context;
 
@@ -87,7 +86,9 @@ async fn apply(
     let others =
         binary_files.into_iter().map(|(path, text)| match BASE64.decode(text.as_bytes()) {
             Ok(data) => Ok((path, data)),
-            Err(_) => Err(Fault::new(StatusCode::BAD_REQUEST, format!("{path:?} is not Base64"))),
+            Err(_) => {
+                Err(Fault::new(StatusCode::UNPROCESSABLE_ENTITY, format!("{path:?} is not Base64")))
+            }
         });
     let files = texts.chain(others).map(|file| {
         file.map(|(path, data): (String, Vec<u8>)| pb::VersionFile { path, data: data.into() })
