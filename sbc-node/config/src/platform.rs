@@ -16,8 +16,13 @@ const PLATFORMS: &str = include_str!("platforms.toml");
 /// Adds the keys of its platform to each trunk that names one. An unknown platform is reported when
 /// the trunk is read.
 pub(super) fn complete(document: &mut DeTable<'_>) {
+    let mut trunks = tables_mut(document, "trunk");
+    trunks.retain(|trunk| trunk.contains_key("platform"));
+    if trunks.is_empty() {
+        return;
+    }
     let (platforms, _) = DeTable::parse_recoverable(PLATFORMS);
-    for trunk in tables_mut(document, "trunk") {
+    for trunk in trunks {
         complete_trunk(trunk, platforms.get_ref());
     }
 }
