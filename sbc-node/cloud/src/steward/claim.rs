@@ -241,9 +241,10 @@ impl Claim {
         }
     }
 
-    /// The failure, if it has kept the group from its holder for long.
-    pub(super) fn refusal(&self, now: Instant) -> Option<&Failure> {
-        let is_missed = self.role == Role::Holder && !self.is_flowing();
+    /// The failure, if it has kept the group from its holder for long, and has come again `after` a time.
+    pub(super) fn refusal(&self, now: Instant, after: Instant) -> Option<&Failure> {
+        let is_missed =
+            self.role == Role::Holder && !self.is_flowing() && self.ask.has_failed_after(after);
         self.ask.failing_for(now, REFUSED_AFTER).filter(|_| is_missed)
     }
 

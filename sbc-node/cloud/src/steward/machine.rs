@@ -42,6 +42,10 @@ pub struct Steward {
     groups: BTreeMap<u32, GroupState>,
     check: Retry,
     has_checked: bool,
+    /// Whether another node has reported a failing group at the last step.
+    is_other_failing: bool,
+    /// The time since which the check of some other node has counted as passed.
+    others_pass_since: Option<Instant>,
     /// The time at which the cloud's refusal made this node drain, and that refusal.
     refused: Option<(Instant, Failure)>,
     published: Option<(Instant, Report)>,
@@ -64,6 +68,8 @@ impl Steward {
             groups: groups.iter().map(|group| (group.number, state(group))).collect(),
             check: Retry::new(Request::Check, now),
             has_checked: false,
+            is_other_failing: false,
+            others_pass_since: None,
             refused: None,
             published: None,
             outbox: Outbox::new(seed),
@@ -104,7 +110,7 @@ impl Steward {
 
     /// Takes a step towards what the facts demand.
     pub fn step(&mut self, now: Instant, facts: &Facts) {
-        self.check.step(now, &mut self.outbox);
+        self.follow_check(now, facts);
         for state in self.groups.values_mut() {
             state.follow_departure(now, self.id, facts);
             state.follow_claim(now, self.id, facts, &mut self.outbox);
@@ -127,15 +133,35 @@ impl Steward {
         self.groups.values().filter_map(|state| state.claim.as_ref())
     }
 
+    /// A node whose requests fail decides by this node's check whether to drain. It must not go by one
+    /// from before an outage of the whole API.
+    fn follow_check(&mut self, now: Instant, facts: &Facts) {
+        let others = facts.members.iter().filter(|(id, other)| **id != self.id && other.is_up);
+        let reports = others.filter_map(|(_, other)| other.report.as_ref());
+        let mut groups = reports.flat_map(|report| report.groups.values());
+        let is_failing = groups.any(|group| group.delivery == Delivery::Failing);
+        if is_failing && !self.is_other_failing {
+            self.check.hasten(now);
+        }
+        self.is_other_failing = is_failing;
+        self.check.step(now, &mut self.outbox);
+    }
+
     fn follow_refusal(&mut self, now: Instant, facts: &Facts) {
         if self.check.failure().is_none() {
             self.refused.take_if(|(since, _)| now >= *since + REFUSED_FOR);
         }
         let mut others = facts.members.iter().filter(|(id, other)| **id != self.id && other.is_up);
-        if self.refused.is_some() || !others.any(|(id, _)| has_passed(facts, *id)) {
+        if !others.any(|(id, _)| has_passed(facts, *id)) {
+            self.others_pass_since = None;
             return;
         }
-        let refusal = self.claims().find_map(|claim| claim.refusal(now)).cloned();
+        // At the end of an outage, another node's check may pass before this node has tried again.
+        let since = *self.others_pass_since.get_or_insert(now);
+        if self.refused.is_some() {
+            return;
+        }
+        let refusal = self.claims().find_map(|claim| claim.refusal(now, since)).cloned();
         if let Some(failure) = refusal {
             tracing::error!(%failure, "the cloud refuses this node: other nodes take over");
             self.refused = Some((now, failure));

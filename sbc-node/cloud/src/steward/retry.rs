@@ -38,8 +38,9 @@ enum State {
 /// An unbroken series of failures.
 #[derive(Debug)]
 struct Trouble {
-    /// The time at which the first of these requests was sent.
+    /// The time at which the first of these requests was sent, and the last.
     since: Instant,
+    until: Instant,
     last: Failure,
     pause: Duration,
 }
@@ -79,6 +80,13 @@ impl Retry {
         }
     }
 
+    /// Makes a request that is planned for later now.
+    pub(super) fn hasten(&mut self, now: Instant) {
+        if matches!(self.state, State::Due(_)) {
+            self.state = State::Due(now);
+        }
+    }
+
     /// The request has succeeded, and is next due at `next`.
     pub(super) fn succeed(&mut self, next: Option<Instant>) {
         if self.trouble.take().is_some() {
@@ -96,13 +104,18 @@ impl Retry {
         let pause = before.map_or(FIRST_PAUSE, |trouble| LONGEST_PAUSE.min(trouble.pause * 2));
         // Nodes that a rate limit has refused together must not return together.
         self.state = State::Due(now + pause.mul_f64(outbox.random.random_range(0.8..1.0)));
-        self.trouble = Some(Trouble { since, last: failure, pause });
+        self.trouble = Some(Trouble { since, until: self.sent_at, last: failure, pause });
     }
 
     /// The last failure, if there have been only failures for this long.
     pub(super) fn failing_for(&self, now: Instant, time: Duration) -> Option<&Failure> {
         let trouble = self.trouble.as_ref()?;
         (now >= trouble.since + time).then_some(&trouble.last)
+    }
+
+    /// Whether a request that was sent at this time or later has failed, and none has succeeded since.
+    pub(super) fn has_failed_after(&self, time: Instant) -> bool {
+        self.trouble.as_ref().is_some_and(|trouble| trouble.until >= time)
     }
 
     pub(super) fn failure(&self) -> Option<&Failure> {

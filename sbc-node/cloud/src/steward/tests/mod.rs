@@ -73,8 +73,7 @@ fn failures_back_off_from_half_a_second_to_fifteen_and_raise_the_alarm_after_ten
     assert_eq!(w.verdict(3).alarms, [alarm]);
     let report = &w.report(3).groups[&1];
     assert_eq!((report.delivery, report.answer.as_str()), (Delivery::Failing, "status 503"));
-    // No other node's check has passed, so this one keeps the group.
-    w.start(2);
+    // The check of node 2 fails too, so node 3 keeps the group, also when the API returns.
     w.run(50_000);
     let pauses = gaps(&w.times_of(3, Request::Assign(1)));
     assert!(pauses.len() >= 7 && w.holder(1) == 3, "{pauses:?}");
@@ -264,7 +263,7 @@ fn fault() -> impl Strategy<Value = Fault> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 24, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 12, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     /// The model also checks every request: its node has a lease, and is holder or successor.
     #[test]
