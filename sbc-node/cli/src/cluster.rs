@@ -277,7 +277,7 @@ pub(super) async fn run(channel: Channel, command: Cluster, json: bool) -> Done 
             show(json, &reply, done(format!("group {group} is at node {node}")))
         }
         Cluster::CheckCloud => {
-            let reply = client.check_cloud(pb::CheckCloudRequest { local: false }).await?;
+            let reply = client.check_cloud(pb::CheckCloudRequest {}).await?;
             cloud::report(&reply.into_inner(), json)
         }
         Cluster::Remove { node } => {

@@ -53,6 +53,7 @@ const METHODS: &[(&str, Needs, &[&str])] = &[
     ("Cluster", VIEW, &["status"]),
     ("Cluster", OPERATE, &["drain", "move_addresses", "check_cloud"]),
     ("Cluster", ADMINISTER, &["create_token", "remove", "transfer_leader", "snapshot"]),
+    ("Cluster", Needs::Node, &["check_own_cloud"]),
     ("Config", VIEW, &["show"]),
     // `check` and `diff` read any file that the request names.
     ("Config", ADMINISTER, &["check", "diff", "reload"]),

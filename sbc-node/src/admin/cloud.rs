@@ -48,29 +48,33 @@ pub(super) async fn check_cloud(
     let Some(cluster) = &context.cluster else {
         return Err(Status::failed_precondition("this node has no [cluster] section"));
     };
-    let own = async {
-        let problem = match cluster.cloud() {
-            Some(cloud) => cloud.check().await.err().map(|failure| failure.to_string()),
-            None => Some("has no [cluster.cloud] section".to_owned()),
-        };
-        let node = context.running.load().config.node.name.to_string();
-        pb::CloudCheck { node, problem: problem.unwrap_or_default() }
-    };
-    let others = if request.local { Vec::new() } else { members::others(&cluster.handle) };
-    let (own, mut nodes) = tokio::join!(own, join_all(others.into_iter().map(check_member)));
-    nodes.push(own);
+    let others = join_all(members::others(&cluster.handle).into_iter().map(check_member));
+    let (own, mut nodes) = tokio::join!(check_own_cloud(Arc::clone(&context), request), others);
+    nodes.push(own?);
     nodes.sort_by(|a, b| a.node.cmp(&b.node));
     Ok(pb::CheckCloudReply { nodes })
+}
+
+pub(super) async fn check_own_cloud(
+    context: Arc<Context>,
+    _: pb::CheckCloudRequest,
+) -> Result<pb::CloudCheck, Status> {
+    let problem = match context.cluster.as_ref().and_then(|cluster| cluster.cloud()) {
+        Some(cloud) => cloud.check().await.err().map(|failure| failure.to_string()),
+        None => Some("has no [cluster.cloud] section".to_owned()),
+    };
+    let node = context.running.load().config.node.name.to_string();
+    Ok(pb::CloudCheck { node, problem: problem.unwrap_or_default() })
 }
 
 async fn check_member(member: Member) -> pb::CloudCheck {
     let problem = async {
         let mut client = ClusterClient::new(member.channel?);
-        let asking = client.check_cloud(pb::CheckCloudRequest { local: true });
+        let asking = client.check_own_cloud(pb::CheckCloudRequest {});
         let reply = tokio::time::timeout(CHECK_WITHIN + ANSWER_LATE, asking).await;
         let reply = reply.map_err(|_| "does not answer".to_owned())?;
-        let reply = reply.map_err(|status| members::why_unanswered(&status))?.into_inner();
-        Ok::<String, String>(reply.nodes.into_iter().map(|check| check.problem).collect())
+        let reply = reply.map_err(|status| members::why_unanswered(&status))?;
+        Ok::<String, String>(reply.into_inner().problem)
     };
     let (Ok(problem) | Err(problem)) = problem.await;
     pb::CloudCheck { node: member.name, problem }

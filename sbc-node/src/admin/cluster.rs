@@ -10,7 +10,7 @@ use sbc_proto::words::MemberRole;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::cloud::{self, check_cloud};
+use super::cloud::{self, check_cloud, check_own_cloud};
 use super::service::service;
 use crate::node::Context;
 
@@ -29,6 +29,7 @@ service! {
         fn snapshot(pb::SnapshotRequest) -> pb::ClusterDone;
         fn move_addresses(pb::MoveAddressesRequest) -> pb::ClusterDone;
         fn check_cloud(pb::CheckCloudRequest) -> pb::CheckCloudReply;
+        fn check_own_cloud(pb::CheckCloudRequest) -> pb::CloudCheck;
     }
 }
 
