@@ -54,7 +54,8 @@ fn answer(node: &Node, words: &str) -> (bool, Value, String) {
         let out = node.run_ctl(words);
         let reply = serde_json::from_slice(&out.stdout).unwrap_or_default();
         let said = String::from_utf8_lossy(&out.stderr).into_owned();
-        (out.status.code() != Some(3)).then_some((out.status.success(), reply, said))
+        let is_open = out.status.code() == Some(3) || said.contains("not known to run");
+        (!is_open).then_some((out.status.success(), reply, said))
     })
 }
 
@@ -103,7 +104,10 @@ fn changes_reach_all_nodes_or_none_and_are_taken_back_while_calls_are_up() {
 fn applies_and_exports(three: &Three) -> String {
     let script = "function on_startup() end\n";
     std::fs::write(three.dir.path().join("route.lua"), script).expect("a script");
-    let added = trunk("acme", 5001, "hunter2") + "\n# Our script\n[script]\nfile = \"route.lua\"\n";
+    std::fs::write(three.dir.path().join("bans.txt"), "198.51.100.9\n").expect("a list");
+    let files =
+        "\n[guard]\nban-lists = \"bans.txt\"\n\n# Our script\n[script]\nfile = \"route.lua\"\n";
+    let added = trunk("acme", 5001, "hunter2") + files;
     let text = read_file(three, 1) + &added;
     let command = apply(three, &text);
     let plan = command.replace("apply", "plan").replace(" -m test", "");
@@ -168,7 +172,11 @@ fn is_refused_by_one_node(three: &Three, before: &str) -> String {
     assert!((1..=3).all(|number| runs(three.node(number)) == Some(2)));
 
     give(3);
+    let is_banned = || three.node(1).ctl("bans list").to_string().contains("198.51.100.9");
+    assert!(is_banned(), "the list has come with version 2");
+    three.node(1).ctl("bans remove 198.51.100.9");
     assert_eq!(change(three, &format!("{command} --confirm-within 1h"))["version"], 3);
+    assert!(!is_banned(), "a version does not bring back a ban that was lifted");
     let other = apply(three, &(text.clone() + &trunk("early", 5004, "x")));
     refused(three.any(), &other, "waits for its confirmation");
     answer(three.any(), "config confirm");

@@ -14,7 +14,7 @@ use media_anchor::kernel::{BanConfig, BanStatus, Bans};
 use sbc_core::guard::{Guard, Overload};
 use sbc_files::bans;
 
-use crate::config::Config;
+use crate::config::{BanList, Config};
 use crate::store::bans::ClusterBans;
 use keeper::Keeper;
 use sbc_edge::telemetry::events::EventHub;
@@ -54,18 +54,19 @@ impl Border {
             Keeper::start(Arc::clone(&guard), Arc::clone(&kernel), cluster.clone(), events)?;
         let overload = ArcSwap::from_pointee(Overload::new(config.overload));
         let border = Border { guard, overload, kernel, keeper, cluster };
-        border.import(config);
+        border.import(config, &[]);
         Ok(border)
     }
 
-    /// Takes a new configuration; bans and the measured load stay.
-    pub fn configure(&self, config: &Config) {
+    /// Takes a new configuration; bans and the measured load stay. The lists in `known` are not
+    /// banned again.
+    pub fn configure(&self, config: &Config, known: &[BanList]) {
         self.guard.configure(config.guard.clone(), Instant::now());
         self.overload.store(Arc::new(self.overload.load().reconfigured(config.overload)));
         if let Some(cluster) = &self.cluster {
             cluster.set_trusted(config.guard.trusted.clone());
         }
-        self.import(config);
+        self.import(config, known);
     }
 
     /// Puts the guard and overload control into the shards' configuration.
@@ -85,8 +86,8 @@ impl Border {
 
     /// Adds the bans of the configured files. They hold until they are lifted, and are not proposed
     /// to the cluster, because the other nodes have the files as well.
-    fn import(&self, config: &Config) {
-        for list in &config.ban_set.lists {
+    fn import(&self, config: &Config, known: &[BanList]) {
+        for list in config.ban_set.lists.iter().filter(|list| !known.contains(list)) {
             let outcome = bans::apply(&self.guard, &list.bans, &list.name, None, true);
             tracing::info!(list = %list.name, bans = outcome.added, refused = outcome.refused.len(),
                 "bans imported");

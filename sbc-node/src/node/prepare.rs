@@ -157,7 +157,9 @@ impl Context {
         prepared.recordings.apply(&self.recordings, &self.cdrs);
         // This also applies renewed certificates, whose files are read for every configuration.
         self.policies.replace(config.connection_policies.clone());
-        self.border.configure(&config);
+        // A version comes with every new customer, and must not bring back a ban that was lifted.
+        let is_reload = sources.is_reloaded_since(&base.sources);
+        self.border.configure(&config, if is_reload { &[] } else { &base.config.ban_set.lists });
         self.border.configure_core(&mut core);
         core.routing.succeed(&base.core.routing);
         self.switches.configured(&core.routing);

@@ -292,7 +292,8 @@ mod tests {
     #[tokio::test]
     async fn changes_within_200_ms_share_a_version_unless_they_have_a_condition() {
         let queue = ChangeQueue::default();
-        let mut jobs = queue.take_receivers().remove(0);
+        let mut receivers = queue.take_receivers();
+        let mut jobs = receivers.remove(0);
         let plain = ChangeOptions { may_share: true, ..ChangeOptions::default() };
         push(&queue, "a", &plain);
         // These arrive while the first one waits.

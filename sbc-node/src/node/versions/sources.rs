@@ -45,6 +45,11 @@ impl Sources {
         self.file.is_some()
     }
 
+    /// Whether the node's file was read again after `earlier`.
+    pub(crate) fn is_reloaded_since(&self, earlier: &Sources) -> bool {
+        !Arc::ptr_eq(&self.text, &earlier.text)
+    }
+
     /// The number of the version; 0 for none.
     pub(crate) fn version(&self) -> u64 {
         match self.shared {
