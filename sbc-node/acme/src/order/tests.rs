@@ -177,7 +177,8 @@ impl World {
 
     /// Works without faults until every certificate is issued and nothing is left to do.
     fn settle(&mut self) {
-        for _ in 0..1_000 {
+        // During the back-off of a first certificate, another one may be renewed a hundred times.
+        for _ in 0..20_000 {
             let is_sound = |(record, _): &(Record, _)| record.failure.is_none();
             if !self.step(Fate::Works) {
                 if self.records.iter().all(is_sound) {
@@ -266,7 +267,7 @@ proptest! {
         }
         world.settle();
         for (record, request) in &world.records {
-            prop_assert!(record.issued.as_ref().unwrap().not_after_ms > world.now_ms);
+            prop_assert!(record.issued.is_some() && record.due_ms() > world.now_ms);
             prop_assert!(record.challenges.is_none() && record.suspended.is_none());
             prop_assert!(!record.is_requested(*request));
         }
