@@ -56,10 +56,7 @@ def manual():
         if "kind" in example:
             kubernetes_validate.validate(example, KUBERNETES[-1], strict=True)
             continue
-        with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
-            yaml.safe_dump(example, file)
-            file.flush()
-            _, manifests = template_of("pod", "-f", file.name, "--set-string", "config=")
+        _, manifests, _ = rendered_with("pod", {"config": ""} | example)
         configuration(f"the manual's {list(example)}", manifests)
 
 
