@@ -60,7 +60,7 @@ pub(crate) struct FakeCloud {
 impl FakeCloud {
     /// Starts three nodes in a cloud without delay. When this returns, it delivers group N to node N.
     pub(crate) fn start(refuses: Option<usize>) -> (Three, FakeCloud) {
-        let mut three = Three::without_nodes(Plan { edit: configured, ..Plan::default() });
+        let three = Three::without_nodes(Plan { edit: configured, ..Plan::default() });
         SIDES.into_iter().for_each(|side| make_router(&three.net, side));
         three.net.address("swc", "br0", "10.3.0.1/24");
         let listener = inside(&three.net.ns("swc"), || TcpListener::bind(API).expect("the API"));
@@ -72,7 +72,7 @@ impl FakeCloud {
             std::thread::spawn(move || change_routes(&routers, &routing)),
         ];
         let cloud = FakeCloud { behaviour, threads };
-        three.start_nodes();
+        let three = three.with_nodes();
         for group in 1..=GROUPS {
             let order = format!("cluster move {group} n{group}");
             wait_for("the move", LONG, || three.any().try_ctl(&order));

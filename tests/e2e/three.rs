@@ -85,12 +85,9 @@ pub(crate) struct Three {
 
 impl Three {
     pub(crate) fn with(plan: Plan) -> Three {
-        let mut three = Three::without_nodes(plan);
-        three.start_nodes();
-        three
+        Three::without_nodes(plan).with_nodes()
     }
 
-    /// Makes only the networks.
     pub(crate) fn without_nodes(plan: Plan) -> Three {
         let net = Net::new(&["out", "in", "n1", "n2", "n3", "swo", "swi", "swc"]);
         for (switch, end, middle) in [("swo", "out", 1), ("swi", "in", 2), ("swc", "", 3)] {
@@ -108,18 +105,19 @@ impl Three {
         Three { net, dir, nodes: Vec::new(), plan, hosts: [11, 12, 13], formats: [None; 3] }
     }
 
-    pub(crate) fn start_nodes(&mut self) {
+    pub(crate) fn with_nodes(mut self) -> Three {
         if self.plan.pods {
-            return self.start_pods();
+            self.start_pods();
+            return self;
         }
         for number in 1..=3 {
             if self.plan.own_disks {
                 self.make_disk(number);
             }
-            let node = self.start(number);
-            self.nodes.push(Some(node));
+            self.nodes.push(Some(self.start(number)));
         }
         self.wait_up(3);
+        self
     }
 
     /// Starts all pods at once, because none is ready before all are up.
@@ -140,8 +138,7 @@ impl Three {
     pub(crate) fn name_pods(&self, there: &[usize]) {
         let mut hosts = "127.0.0.1 localhost\n".to_owned();
         for number in there {
-            let host = self.hosts[number - 1];
-            hosts.push_str(&format!("10.3.0.{host} n{number}.sbc-peers sbc-peers\n"));
+            hosts += &format!("10.3.0.{} n{number}.sbc-peers sbc-peers\n", self.host(*number));
         }
         for number in 1..=3 {
             // `ip netns exec` uses this file as /etc/hosts.
@@ -202,10 +199,8 @@ impl Three {
 
     /// Restarts a node that was killed or stopped, and waits until all three are up.
     pub(crate) fn restart(&mut self, number: usize) {
-        let node = match self.plan.pods {
-            true => self.start_with(number, JOIN_BY_KEY),
-            false => self.start(number),
-        };
+        let is_pod = self.plan.pods;
+        let node = if is_pod { self.start_with(number, JOIN_BY_KEY) } else { self.start(number) };
         self.nodes[number - 1] = Some(node);
         self.wait_up(3);
     }
@@ -297,9 +292,8 @@ impl Three {
 
     pub(crate) fn has_address(&self, number: usize, address: &str) -> bool {
         let ns = self.ns(number);
-        let out = Command::new("ip").args(["-n", &ns, "addr"]).output();
-        let text = String::from_utf8_lossy(&out.expect("ip").stdout).into_owned();
-        text.contains(&format!(" {address}/"))
+        let out = Command::new("ip").args(["-n", &ns, "addr"]).output().expect("ip");
+        String::from_utf8_lossy(&out.stdout).contains(&format!(" {address}/"))
     }
 
     /// A kubelet's view of a node: the status of `/readyz` or `/healthz`, and the reason.
