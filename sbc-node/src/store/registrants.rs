@@ -5,9 +5,10 @@
 //! With floating addresses, the node that holds the address of the trunk's interface registers,
 //! because only that node is reachable there. Otherwise one of the nodes that are up does, chosen
 //! by a hash of trunk and node, so that few registrations move when a node comes or goes. In a cloud
-//! the holder waits until the address is delivered to it.
+//! the holder waits until the address is delivered to it, and on its device.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -58,7 +59,7 @@ type Name = (Arc<str>, Arc<str>);
 struct Map {
     /// The node that registers each name; names without a node are absent.
     heirs: BTreeMap<Name, NodeId>,
-    /// The names at an address that the cloud does not deliver to this node.
+    /// The names at an address that this node cannot use yet in a cloud.
     unreachable: BTreeSet<Name>,
 }
 
@@ -171,7 +172,7 @@ impl Registrants {
 
     fn map(&self, table: &Table) -> Map {
         let interfaces = self.interfaces.load();
-        let cloud = self.cloud.as_ref().map(|takeover| takeover.cloud());
+        let cloud = self.cloud.as_ref().map(|own| (own.cloud(), own.status().placed));
         self.handle.read(|tables| {
             let up: Vec<NodeId> =
                 tables.nodes().filter(|(_, n)| n.state.is_eligible()).map(|(id, _)| id).collect();
@@ -181,10 +182,12 @@ impl Registrants {
                     let name = (Arc::clone(trunk.name()), Arc::clone(&config.aor));
                     let heir = match (floating(tables, &interfaces, trunk), &cloud) {
                         (None, _) => ranked(&name, &up),
-                        (Some(row), None) => row.holder.filter(|holder| row.is_held_by(*holder)),
+                        (Some((_, row)), None) => {
+                            row.holder.filter(|holder| row.is_held_by(*holder))
+                        }
                         // The holder serves for all the seconds that a planned move takes.
-                        (Some(row), Some(cloud)) => {
-                            if !cloud.delivered.contains(&row.group) {
+                        (Some((ip, row)), Some((cloud, placed))) => {
+                            if !cloud.delivered.contains(&row.group) || !placed.contains(&ip) {
                                 map.unreachable.insert(name.clone());
                             }
                             row.holder
@@ -204,10 +207,11 @@ impl Registrants {
     }
 }
 
-/// The floating address of a trunk's interface, if it has one.
-fn floating(tables: &Tables, interfaces: &[Interface], trunk: &Trunk) -> Option<Address> {
+/// The floating address of a trunk's interface with its row, if it has one.
+fn floating(tables: &Tables, interfaces: &[Interface], trunk: &Trunk) -> Option<(IpAddr, Address)> {
     let interface = interfaces.iter().find(|i| i.id == trunk.config.interface)?;
-    interface.listeners.iter().find_map(|l| tables.address(&l.local.ip().to_string())).copied()
+    let mut addresses = interface.listeners.iter().map(|listener| listener.local.ip());
+    addresses.find_map(|ip| Some((ip, *tables.address(&ip.to_string())?)))
 }
 
 /// Chooses one of the nodes; every node computes the same.

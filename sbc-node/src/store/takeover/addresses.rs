@@ -275,6 +275,11 @@ impl Addresses {
         }
     }
 
+    pub(super) fn placed(&self) -> impl Iterator<Item = IpAddr> {
+        let placed = self.all.iter().filter(|address| address.placement == Placement::On);
+        placed.map(|address| address.placed.address)
+    }
+
     pub(super) fn problems(&self) -> impl Iterator<Item = AddressProblem> {
         let failing = self.all.iter().filter(|address| address.placement == Placement::Failing);
         failing.map(|address| AddressProblem::Failing(address.placed.clone()))

@@ -167,6 +167,8 @@ pub struct Status {
     pub is_stranded: bool,
     /// The node has returned, and applies the version in force before it serves.
     pub is_behind: bool,
+    /// The floating addresses that are on their devices.
+    pub placed: Vec<IpAddr>,
     pub address_problems: Vec<AddressProblem>,
 }
 

@@ -263,6 +263,7 @@ impl Parts {
         }
         self.audit.step(step, &self.adoptions);
         step.status.is_stranded = self.drain.is_stranded();
+        step.status.placed = self.addresses.placed().collect();
         step.status.address_problems =
             self.addresses.problems().chain(self.declarations.problems()).collect();
     }
