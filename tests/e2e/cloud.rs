@@ -11,7 +11,7 @@ fn calls_behind_nat_survive_a_drain_and_a_kill_while_the_cloud_takes_its_time() 
     if !can_make_namespaces("cloud") {
         return;
     }
-    let (mut three, cloud) = FakeCloud::start(Some(3));
+    let (mut three, cloud) = FakeCloud::start(Some(3), true);
     let calls = GroupCalls::start(&three, GROUPS, 1);
 
     // The node goes on serving, new calls too, until the cloud has moved its group.

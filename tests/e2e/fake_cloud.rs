@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -59,8 +60,13 @@ pub(crate) struct FakeCloud {
 
 impl FakeCloud {
     /// Starts three nodes in a cloud without delay. When this returns, it delivers group N to node N.
-    pub(crate) fn start(refuses: Option<usize>) -> (Three, FakeCloud) {
-        let three = Three::without_nodes(Plan { edit: configured, ..Plan::default() });
+    /// Without `kernel_relay`, no node forwards a call's media before it has the address.
+    pub(crate) fn start(refuses: Option<usize>, kernel_relay: bool) -> (Three, FakeCloud) {
+        let edit: fn(&Path, String) -> String = match kernel_relay {
+            true => |_, config| configured(&config),
+            false => |_, config| configured(&config) + "\n[media]\nkernel = \"off\"\n",
+        };
+        let three = Three::without_nodes(Plan { edit, ..Plan::default() });
         SIDES.into_iter().for_each(|side| make_router(&three.net, side));
         three.net.address("swc", "br0", "10.3.0.1/24");
         let listener = inside(&three.net.ns("swc"), || TcpListener::bind(API).expect("the API"));
@@ -109,8 +115,8 @@ pub(crate) fn wait_state(three: &Three, group: usize, role: &str, state: &str) {
 }
 
 /// Moves the groups' addresses behind the NAT, and adds the provider.
-fn configured(_: &std::path::Path, config: String) -> String {
-    let mut config = groups::configured(&config, GROUPS);
+fn configured(config: &str) -> String {
+    let mut config = groups::configured(config, GROUPS);
     for (_, _, net) in SIDES {
         for group in 1..=GROUPS {
             let (public, private) = (public(net, group), private(net, group));

@@ -14,11 +14,16 @@ const HEARD: Duration = Duration::from_millis(500);
 /// The name, the cloud's seconds, the fault, and whether it is planned.
 type CloudRow = (&'static str, u64, fn(&mut Three), bool);
 
-const ROWS: [CloudRow; 3] = [
+const ROWS: [CloudRow; 4] = [
     ("cloud of 5 s: a holder is killed", 5, |three| three.kill(GROUPS), false),
     ("cloud of 5 s: rolling update", 5, rolling_update, true),
-    ("cloud of 10 s: planned move", 10, |three| three.any().order("cluster move 1 n3"), true),
+    ("cloud of 10 s: planned move", 10, planned_move, true),
+    ("cloud of 10 s: the same, userspace", 10, planned_move, true),
 ];
+
+fn planned_move(three: &mut Three) {
+    three.any().order("cluster move 1 n3");
+}
 
 fn rolling_update(three: &mut Three) {
     for number in 1..=3 {
@@ -40,7 +45,7 @@ pub(crate) fn run(chosen: impl Fn(&str) -> bool, calls: u64) -> u32 {
 }
 
 fn measure((name, delay_s, fault, is_planned): CloudRow, calls: u64) {
-    let (mut three, cloud) = FakeCloud::start(None);
+    let (mut three, cloud) = FakeCloud::start(None, !name.contains("userspace"));
     let calls = GroupCalls::start(&three, GROUPS, calls.div_ceil(3 * GROUPS as u64));
     cloud.behaviour().delay = Duration::from_secs(delay_s);
     calls.mark();
