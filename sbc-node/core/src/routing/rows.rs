@@ -229,10 +229,10 @@ impl BlockedCallers {
         self.0.get(number).is_some()
     }
 
-    /// The blocked number that a caller's user part spells, also if it has lost its `+`.
+    /// The blocked number that a caller's user part spells, also if either has lost its `+`.
     pub fn find(&self, user: &str) -> Option<Number> {
         let number = Dialled::read(user)?.number()?;
-        [Some(number), number.with_plus()].into_iter().flatten().find(|n| self.contains(*n))
+        [Some(number), number.twin()].into_iter().flatten().find(|n| self.contains(*n))
     }
 
     pub fn len(&self) -> usize {
@@ -287,9 +287,13 @@ mod tests {
         }
 
         #[test]
-        fn a_blocked_number_is_not_a_prefix(digits in "[1-9][0-9]{8,13}", more in "[0-9]") {
+        fn a_blocked_number_is_not_a_prefix(
+            digits in "[1-9][0-9]{8,13}",
+            more in "[0-9]",
+            plus in "\\+?",
+        ) {
             let blocked = BlockedCallers::default();
-            let number: Number = format!("+{digits}").parse().unwrap();
+            let number: Number = format!("{plus}{digits}").parse().unwrap();
             blocked.insert(number).unwrap();
             for spelling in [format!("+{digits}"), format!("00{digits}"), digits.clone()] {
                 prop_assert_eq!(blocked.find(&spelling), Some(number));

@@ -114,17 +114,18 @@ impl Number {
         (self.0.get() / unit, self.0.get() % unit)
     }
 
-    /// The international number with the same digits, if this may be one that has lost its `+`.
-    /// Shorter numbers are taken for extensions and local numbers.
-    pub(super) fn with_plus(self) -> Option<Number> {
+    /// The same digits with a `+` if this has none, and without it if it has one. Shorter numbers are
+    /// taken for extensions and local numbers, and have no such twin.
+    pub(super) fn twin(self) -> Option<Number> {
         const INTERNATIONAL_DIGITS_MIN: usize = 9;
         let unit = 10_u64.pow(self.0.ilog10());
         let (mark, digits) = self.parts();
         let begins_with_zero = digits < unit / 10;
-        if mark == 2 || begins_with_zero || self.digits() < INTERNATIONAL_DIGITS_MIN {
+        if begins_with_zero || self.digits() < INTERNATIONAL_DIGITS_MIN {
             return None;
         }
-        self.0.checked_add(unit).map(Number)
+        let other_mark = if mark == 2 { 1 } else { 2 };
+        NonZeroU64::new(other_mark * unit + digits).map(Number)
     }
 
     /// Spreads numbers evenly, also consecutive ones.
