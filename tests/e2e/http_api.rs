@@ -136,6 +136,7 @@ fn a_portal_and_a_pipeline_change_their_own_parts_by_http() {
     keeps_a_trunk(&server);
     keeps_numbers(&server);
     applies_documents(&server);
+    keeps_numbers_with_a_plain_file(&server);
     let audit = wait_for("the audit log", LONG, || {
         let audit = server.node.try_ctl("audit")?.to_string();
         audit.contains("/v1/config/rollback").then_some(audit)
@@ -216,6 +217,23 @@ fn applies_documents(server: &Server) {
     server.expect(200, "POST /v1/config/rollback", &json!({ "version": 1 }));
     server.expect(200, "GET /v1/trunks/beta", NONE);
     server.expect(200, "GET /v1/config/diff?from=1&to=2", NONE);
+}
+
+fn keeps_numbers_with_a_plain_file(server: &Server) {
+    let file = server.node.dir.join("sbc.toml");
+    let text = std::fs::read_to_string(&file).expect("the node's file");
+    std::fs::write(&file, text.replace("configuration = \"cluster\"", ""))
+        .expect("the node's file");
+    let refused = String::from_utf8(server.node.run_ctl("config reload").stdout).expect("text");
+    assert!(refused.contains("+4930555* names it"), "{refused}");
+    server.expect(422, "POST /v1/numbers?replace", &json!({ "numbers": [] }));
+    let numbers = json!({ "numbers": [{ "number": "+4960", "to": "carrier" }] });
+    server.expect(200, "POST /v1/numbers?replace", &numbers);
+    server.node.order("config reload");
+    let refused = server.expect(409, "PUT /v1/trunks/acme", &json!({ "class": "customers" }));
+    assert!(refused.body["error"].as_str().expect("a cause").contains("configuration = "));
+    server.expect(201, "PUT /v1/numbers/+4970", &json!({ "to": "carrier" }));
+    assert_eq!(server.expect(200, "GET /v1/numbers", NONE).body["total"], 2);
 }
 
 /// `SBC_TEST_EXAMPLES=100` makes a thorough run of it.

@@ -125,8 +125,7 @@ fn read<T: PartialEq>(
         Ok(())
     });
     sheet.remarks.extend(doubts.settle(&mut faults));
-    // The export of an empty table has a header. A file with nothing in it is a mistake, and
-    // `--replace` would remove all rows for it.
+    // The export of an empty table has a header. A file with nothing in it is a mistake.
     if sheet.rows.is_empty() && faults.is_empty() && !text.text.lines().any(tables::is_entry) {
         faults.add(0, "the file is empty");
     }
@@ -160,7 +159,7 @@ impl Doubts {
     fn settle(self, faults: &mut Faults) -> Option<String> {
         if !self.has_plus {
             let (_, first) = self.bare.first()?;
-            return Some(format!("no number has a +, so {first} is not taken for +{first}"));
+            return Some(format!("no number has a +: check that {first} has not lost it"));
         }
         for (line, number) in self.bare {
             let fix = format!("write +{number}, or '{number} if it has none");

@@ -221,6 +221,10 @@ async fn import(
         Ok((import, named, whole.counts))
     })
     .await?;
+    // Rows have no versions, so a file that was cut off after its header would lose them for good.
+    if expected.removed > 0 && expected.added + expected.changed + expected.unchanged == 0 {
+        return Err(Status::invalid_argument("an import without rows does not replace a table"));
+    }
     let mut writer = Writer::new(context, named)?;
     let version = writer.version().await?;
     if dry_run {
@@ -231,6 +235,7 @@ async fn import(
         let batch = |store: &ClusterRows| {
             import.batch(next, BATCH_BYTES, |table, index| store.bucket(table, index))
         };
+        let before = writer.written;
         match writer.write(batch).await {
             Ok((written, following)) => {
                 counts += written;
@@ -243,8 +248,10 @@ async fn import(
                 return Err(after_a_part(Status::new(status.code(), message)));
             }
         }
-        if next < BUCKETS && writer.written > 0 {
+        if writer.written > before {
             sleep(BATCH_PAUSE).await;
+        } else {
+            tokio::task::yield_now().await;
         }
     }
     let reply = writer.finish(counts).await;
