@@ -66,6 +66,15 @@ impl Conditions {
         Ok(conditions)
     }
 
+    /// Refuses the conditions of a request that cannot keep them.
+    pub(super) fn refuse(headers: &HeaderMap) -> Result<(), Fault> {
+        if headers.contains_key(header::IF_MATCH) || headers.contains_key(header::IF_NONE_MATCH) {
+            let cause = "this request takes neither If-Match nor If-None-Match";
+            return Err(Fault::new(StatusCode::BAD_REQUEST, cause));
+        }
+        Ok(())
+    }
+
     /// The version that must be in force for a request about the whole configuration.
     pub(super) fn parent_of(headers: &HeaderMap) -> Result<Option<u64>, Fault> {
         let Conditions { parent, only_if, only_new } = Conditions::of(headers)?;

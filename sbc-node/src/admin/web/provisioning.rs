@@ -257,6 +257,7 @@ struct ImportQuery {
 async fn import_numbers(
     State(context): Node,
     Query(ImportQuery { dry_run, replace }): Query<ImportQuery>,
+    headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Fault> {
     #[derive(Deserialize)]
@@ -264,6 +265,7 @@ async fn import_numbers(
     struct Body {
         numbers: Vec<NumberBody>,
     }
+    Conditions::refuse(&headers)?;
     let rows = read_bulk::<Body>(body).await?.numbers.into_iter();
     let rows = rows.map(|NumberBody { number, to, fallback }| pb::ProvisionedNumber {
         number,
@@ -279,6 +281,7 @@ async fn import_numbers(
 async fn import_callers(
     State(context): Node,
     Query(ImportQuery { dry_run, replace }): Query<ImportQuery>,
+    headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Fault> {
     #[derive(Deserialize)]
@@ -286,6 +289,7 @@ async fn import_callers(
     struct Body {
         callers: Vec<CallerBody>,
     }
+    Conditions::refuse(&headers)?;
     let rows = read_bulk::<Body>(body).await?.callers.into_iter();
     let rows = rows.map(|CallerBody { number, note }| pb::BlockedCaller { number, note });
     let request = pb::ImportBlockedCallersRequest { callers: rows.collect(), replace, dry_run };

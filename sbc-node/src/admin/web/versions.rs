@@ -164,8 +164,10 @@ struct NoQuery {}
 async fn confirm(
     State(context): Node,
     Query(NoQuery {}): Query<NoQuery>,
+    headers: HeaderMap,
     body: Bytes,
 ) -> Result<impl IntoResponse, Fault> {
+    Conditions::refuse(&headers)?;
     let Choice { version } = read(&body)?;
     let request = pb::ConfirmVersionRequest { version };
     let subject = Extension(Subject::of(&request));
