@@ -7,7 +7,9 @@ use std::sync::Arc;
 use sbc_core::routing::Secret;
 use sbc_http::Endpoint;
 
+use crate::aws::{self, Aws};
 use crate::http::Http;
+use crate::probe::Probe;
 use crate::provider::{Failure, Group, Node, Provider};
 
 /// `[cluster.cloud]`, with the floating addresses.
@@ -45,11 +47,12 @@ impl CloudConfig {
     /// # Errors
     /// If its authorities cannot be read, or its port is taken.
     pub fn open(&self, node: Node) -> Result<Arc<dyn Provider>, Failure> {
-        match &self.provider {
-            ProviderConfig::Http(endpoint) => Ok(Arc::new(Http::new(endpoint, node.name)?)),
-            ProviderConfig::Aws(_) | ProviderConfig::Probe(_) => {
-                Err(Failure::new("this build lacks the provider"))
+        Ok(match &self.provider {
+            ProviderConfig::Aws(config) => Arc::new(Aws::new(config, aws::from_environment())?),
+            ProviderConfig::Probe(listen) => {
+                Arc::new(Probe::open(*listen, &self.groups, node.is_wanted)?)
             }
-        }
+            ProviderConfig::Http(endpoint) => Arc::new(Http::new(endpoint, node.name)?),
+        })
     }
 }

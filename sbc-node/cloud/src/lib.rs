@@ -1,7 +1,9 @@
 //! Tells a public cloud which machine holds a floating address, and checks that it obeys.
 
+mod aws;
 mod config;
 mod http;
+mod probe;
 mod provider;
 pub mod steward;
 
