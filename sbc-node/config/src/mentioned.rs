@@ -1,9 +1,12 @@
 //! Checks the surroundings that a file expects: names that resolve, addresses that this machine
-//! has.
+//! has, a network that obeys ARP.
 //!
-//! Both may be true on another machine or in an hour, so `sbc-node check` only warns of them.
+//! Each may be true on another machine or in an hour, so `sbc-node check` only warns of them.
+
+mod dmi;
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use sbc_core::contract::ResolveError;
@@ -27,6 +30,8 @@ pub struct Mentioned {
     names: Vec<PeerName>,
     /// Each with the warning if this machine does not have it.
     addresses: Vec<(Problem, IpAddr)>,
+    /// The place of the first floating address, if no provider tells a cloud of its moves.
+    moved_by_arp: Option<Problem>,
     /// Warnings that depend on the file alone.
     pub(super) doubts: Vec<Problem>,
 }
@@ -48,7 +53,10 @@ pub(super) fn all(
     routing: &RoutingConfig,
 ) -> Mentioned {
     let names = names(cx, file, interfaces, routing);
-    Mentioned { names, addresses: addresses(cx, file), doubts: cx.take_warnings() }
+    let cluster = file.cluster.as_ref().map(Spanned::get_ref);
+    let first = cluster.filter(|cluster| cluster.cloud.is_none()).and_then(|c| c.address.first());
+    let moved_by_arp = first.map(|address| cx.at(&address.span(), String::new()));
+    Mentioned { names, addresses: addresses(cx, file), moved_by_arp, doubts: cx.take_warnings() }
 }
 
 /// The peers of trunks that are names, as calls look them up.
@@ -122,11 +130,12 @@ fn addresses(cx: &Context<'_>, file: &raw::File) -> Vec<(Problem, IpAddr)> {
     found.into_iter().map(|(span, ip)| (cx.at(&span, missing(ip)), ip)).collect()
 }
 
-/// Warns of names that do not resolve and addresses that this machine lacks. Blocks for up to some
-/// seconds, because it asks name servers.
+/// Warns of names that do not resolve, addresses that this machine lacks, and floating addresses that
+/// its cloud would not move. Blocks for up to some seconds, because it asks name servers.
 pub fn warnings(config: &Config) -> Vec<Problem> {
     let mut warnings = config.mentioned.doubts.clone();
     warnings.extend(missing_addresses(&config.mentioned));
+    warnings.extend(ignored_arp(&config.mentioned, Path::new(dmi::FOLDER)));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     if let (Ok(runtime), false) = (runtime, config.mentioned.names.is_empty()) {
         warnings.extend(runtime.block_on(unresolved(config)));
@@ -134,6 +143,16 @@ pub fn warnings(config: &Config) -> Vec<Problem> {
     warnings.sort();
     warnings.dedup();
     warnings
+}
+
+fn ignored_arp(mentioned: &Mentioned, tables: &Path) -> Option<Problem> {
+    let at = mentioned.moved_by_arp.clone()?;
+    let message = format!(
+        "this machine runs in {}, which ignores ARP: after a takeover, packets still go to the former \
+         holder. Add [cluster.cloud], unless BGP moves the address (docs/cloud.md)",
+        dmi::cloud(tables)?
+    );
+    Some(Problem { message, ..at })
 }
 
 fn missing_addresses(mentioned: &Mentioned) -> Vec<Problem> {
@@ -171,4 +190,31 @@ async fn unresolved(config: &Config) -> Vec<Problem> {
         });
     }
     lookups.join_all().await.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FLOATING: &str = "[[interface]]\nname = \"outside\"\nlisten = \"udp://10.0.1.50:5060\"\n\
+        media = { ports = \"20000-29999\" }\n[cluster]\ndata = \"raft\"\nfailover = \"address\"\n\
+        [[cluster.address]]\naddress = \"10.0.1.50\"\ndevice = \"ens5\"\n";
+
+    fn warning(text: &str, vendor: &str) -> Option<Problem> {
+        let tables = tempfile::tempdir().unwrap();
+        std::fs::write(tables.path().join("sys_vendor"), vendor).unwrap();
+        ignored_arp(&crate::check(text, tables.path()).unwrap().mentioned, tables.path())
+    }
+
+    #[test]
+    fn floating_addresses_in_a_cloud_need_a_provider() {
+        let found = warning(FLOATING, "Amazon EC2\n").unwrap();
+        assert!(found.message.starts_with("this machine runs in AWS, which ignores ARP"));
+        assert_eq!(found.line, 8);
+        for vendor in ["Dell Inc.\n", "Microsoft Corporation\n", ""] {
+            assert_eq!(warning(FLOATING, vendor), None);
+        }
+        let provider = "[cluster.cloud]\nprovider = \"probe\"\nlisten = \"127.0.0.1:8080\"\n";
+        assert_eq!(warning(&format!("{FLOATING}{provider}"), "Amazon EC2\n"), None);
+    }
 }
