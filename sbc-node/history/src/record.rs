@@ -9,7 +9,7 @@ use sbc_record::{Attempt, AttemptCause, CallRecord, Disposition, EndCause, Media
 
 use crate::key::Key;
 use crate::pack::UNPACKED_MAX;
-use crate::sample::Way;
+use crate::sample::CallPath;
 use crate::term::{self, Party};
 use crate::totals::{INBOUND, OUTBOUND};
 
@@ -135,7 +135,7 @@ impl<'a> Record<'a> {
         let way = [self.cdr.a.trunk.as_str(), text(&self.cdr.route), text(&self.cdr.trunk)];
         terms.insert(match &self.cdr.transfer_of {
             Some(call) => term::transfer_of(call),
-            None => Way::new(self.cdr.is_answered(), way).term(),
+            None => CallPath::new(self.cdr.is_answered(), way).term(),
         });
         terms.extend(self.failed_attempts().map(|attempt| term::error_at(&attempt.trunk)));
         terms

@@ -28,23 +28,23 @@ pub(crate) fn rank(key: Key) -> (u64, Key) {
 
 /// The way of a call through the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Way {
+pub(crate) struct CallPath {
     is_answered: bool,
     /// Hashes of the names of the inbound trunk, the route and the outbound trunk.
     stations: [u32; 3],
 }
 
-impl Way {
+impl CallPath {
     /// All terms of ways lie between these two.
     pub(crate) const TERMS: (&str, &str) = ("w", "x");
 
-    pub(crate) fn new(is_answered: bool, names: [&str; 3]) -> Way {
+    pub(crate) fn new(is_answered: bool, names: [&str; 3]) -> CallPath {
         let short = |name: &str| u32::try_from(hash(name.as_bytes()) >> 31).unwrap_or(0);
-        Way { is_answered, stations: names.map(short) }
+        CallPath { is_answered, stations: names.map(short) }
     }
 
-    fn of(call: &pb::SampledCall) -> Way {
-        Way::new(call.answered, [&call.trunk, &call.route, &call.target])
+    fn of(call: &pb::SampledCall) -> CallPath {
+        CallPath::new(call.answered, [&call.trunk, &call.route, &call.target])
     }
 
     pub(crate) fn term(self) -> String {
@@ -52,16 +52,16 @@ impl Way {
         format!("w{}{source:08x}{route:08x}{target:08x}{END}", u8::from(self.is_answered))
     }
 
-    pub(crate) fn parse(term: &str) -> Option<Way> {
+    pub(crate) fn parse(term: &str) -> Option<CallPath> {
         let station = |at: usize| u32::from_str_radix(term.get(at..at + 8)?, 16).ok();
         let stations = [station(2)?, station(10)?, station(18)?];
-        Some(Way { is_answered: term.starts_with("w1"), stations })
+        Some(CallPath { is_answered: term.starts_with("w1"), stations })
     }
 }
 
 /// Enough of the calls to pass every trunk and route that any of them passes. Answered calls are
 /// preferred, and then the first ones.
-pub(crate) fn covering<T>(mut calls: Vec<(Way, T)>) -> Vec<T> {
+pub(crate) fn covering<T>(mut calls: Vec<(CallPath, T)>) -> Vec<T> {
     calls.sort_by_key(|(way, _)| !way.is_answered);
     let mut passed = HashSet::new();
     calls.retain(|(way, _)| {
@@ -78,7 +78,7 @@ pub(crate) fn join(size: usize, replies: Vec<pb::SampleCallsReply>) -> pb::Sampl
     let mut ways = Vec::new();
     for reply in replies {
         even.extend(reply.even);
-        ways.extend(reply.covering.into_iter().map(|call| (Way::of(&call), call)));
+        ways.extend(reply.covering.into_iter().map(|call| (CallPath::of(&call), call)));
     }
     let mut covering = covering(ways);
     even.sort_by_cached_key(|call| rank(Key::new(call.started_ms, &call.id)));

@@ -102,7 +102,7 @@ async fn past_calls(context: &Arc<Context>, now_ms: u64) -> (pb::SampleCallsRepl
     };
     let coverage = sample.coverage.take().unwrap_or_default();
     let missing = coverage.missing.iter().map(|pb::UnsearchedNode { node, reason }| {
-        format!("calls of {node} may be missing: it {reason}")
+        format!("calls of {node} may be missing ({reason})")
     });
     let mut gaps: Vec<String> = missing.chain(coverage.problems).collect();
     if coverage.covered_from_ms > 0 {

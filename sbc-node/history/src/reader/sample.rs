@@ -11,7 +11,7 @@ use super::{Reader, period};
 use crate::day::Day;
 use crate::key::Key;
 use crate::pack::Unpacker;
-use crate::sample::{self, CYCLE_MS, Way};
+use crate::sample::{self, CYCLE_MS, CallPath};
 use crate::{Error, merge};
 
 /// The most ways through the configuration that are read from one day.
@@ -65,12 +65,12 @@ fn last_of_each_way(
     file: &Connection,
     day: Day,
     period: &Range<u64>,
-) -> Result<Vec<(Way, Key)>, Error> {
+) -> Result<Vec<(CallPath, Key)>, Error> {
     let mut previous = file.prepare(
         "SELECT term, call FROM term WHERE term >= ? AND term < ?
          ORDER BY term DESC, shape DESC, call DESC LIMIT 1",
     )?;
-    let (first, end) = Way::TERMS;
+    let (first, end) = CallPath::TERMS;
     let mut before = end.to_owned();
     let mut ways = Vec::new();
     for _ in 0..WAYS_MAX {
@@ -78,7 +78,7 @@ fn last_of_each_way(
         let Some((term, id)): Option<(String, u64)> = found else { break };
         let key = Key::of_row(day, id);
         if period.contains(&key.started_ms) {
-            ways.extend(Way::parse(&term).map(|way| (way, key)));
+            ways.extend(CallPath::parse(&term).map(|way| (way, key)));
         }
         before = term;
     }

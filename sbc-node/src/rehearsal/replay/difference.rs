@@ -1,6 +1,6 @@
 //! Says how the two outcomes of a call differ.
 
-use super::outcome::{End, Leg, Outcome};
+use super::outcome::{CallOutcome, End, Leg};
 
 /// The kinds of differences, the gravest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,7 +44,7 @@ impl Difference {
     }
 }
 
-pub(super) fn between(before: &Outcome, after: &Outcome) -> Vec<Difference> {
+pub(super) fn between(before: &CallOutcome, after: &CallOutcome) -> Vec<Difference> {
     let one = |kind, text| vec![Difference::new(kind, text)];
     let route =
         if after.route.is_empty() { String::new() } else { format!(" (route {})", after.route) };

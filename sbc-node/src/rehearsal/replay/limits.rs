@@ -12,7 +12,7 @@ use sbc_core::net::InterfaceId;
 use sbc_core::routing::{CallLimits, Permit, Routing, RoutingConfig, Table, TrunkConfig};
 
 use super::calls::Call;
-use super::outcome::{End, Outcome};
+use super::outcome::{CallOutcome, End};
 use super::sandbox::sentences;
 
 pub(super) struct Limits {
@@ -55,7 +55,7 @@ impl Limits {
 
     /// Refuses a call, or takes its first targets away, if they are full. Calls must come in the order
     /// of time.
-    pub(super) fn apply(&mut self, call: &Call, outcome: &mut Outcome) {
+    pub(super) fn apply(&mut self, call: &Call, outcome: &mut CallOutcome) {
         let (Some(past), End::Sent(legs)) = (call.past(), &mut outcome.end) else { return };
         while self.held.first_key_value().is_some_and(|(end_ms, _)| *end_ms <= call.at_ms) {
             self.held.pop_first();

@@ -29,7 +29,7 @@ use sbc_proto::admin::v1 as pb;
 use crate::config::{Config, Keys};
 use calls::Call;
 use limits::Limits;
-use outcome::Outcome;
+use outcome::CallOutcome;
 use player::Player;
 use report::Report;
 use sandbox::{Node, Sandbox};
@@ -86,7 +86,7 @@ impl Replay<'_> {
         &self,
         config: &Config,
         calls: &[Call],
-        outcomes: &SyncSender<Outcome>,
+        outcomes: &SyncSender<CallOutcome>,
     ) -> Result<(), String> {
         let node =
             Node { config: self.old, table: self.running, keys: self.keys, scripts: self.scripts };

@@ -9,7 +9,7 @@ use sbc_files::names;
 /// Headers that differ from message to message, or that follow from others.
 const UNCOMPARED: [&str; 4] = ["via", "call-id", "cseq", "content-length"];
 
-pub(super) struct Outcome {
+pub(super) struct CallOutcome {
     /// The trunk that the call was taken to come from; empty for an unknown source.
     pub(super) source: Arc<str>,
     pub(super) route: Arc<str>,

@@ -21,7 +21,7 @@ use sbc_core::user_id::UserId;
 use sbc_policy::script::Shared;
 
 use super::calls::{Call, Source};
-use super::outcome::{End, Leg, Outcome, Refusal, hash_without};
+use super::outcome::{CallOutcome, End, Leg, Refusal, hash_without};
 use super::sandbox::{Sandbox, is_made_up, made_up};
 use crate::config::Config;
 use crate::rehearsal::peers::{Request, flow_at, offer, ports, response};
@@ -72,7 +72,7 @@ impl Player {
         }
     }
 
-    pub(super) fn play(&mut self, call: &Call) -> Outcome {
+    pub(super) fn play(&mut self, call: &Call) -> CallOutcome {
         let table = Arc::clone(&self.config.routing);
         // Both configurations draw the same order of a group for the same call.
         let name = call.past().map_or(&*call.caller.trunk, |past| &past.id);
@@ -83,7 +83,7 @@ impl Player {
             Ok(arrival) => arrival,
             Err(why) => {
                 let (source, route) = Default::default();
-                return Outcome {
+                return CallOutcome {
                     source,
                     route,
                     is_emergency,
@@ -421,7 +421,7 @@ impl Run<'_> {
         DirectoryReply::Right(Arc::new(User { aors, ..User::default() }))
     }
 
-    fn outcome(&self, flow: &Flow, sender: Option<&Trunk>, is_emergency: bool) -> Outcome {
+    fn outcome(&self, flow: &Flow, sender: Option<&Trunk>, is_emergency: bool) -> CallOutcome {
         let cdr = self.cdr.as_deref();
         let source = cdr.map(|cdr| &cdr.a.trunk).or(sender.map(Trunk::name));
         let status = self.reply.as_ref().and_then(Message::status).unwrap_or(0);
@@ -431,7 +431,7 @@ impl Run<'_> {
             200..300 => End::Served,
             _ => End::Refused(self.refusal(status, flow, sender)),
         };
-        Outcome {
+        CallOutcome {
             source: source.cloned().unwrap_or_default(),
             route: cdr.map(|cdr| cdr.billing.route.clone()).unwrap_or_default(),
             is_emergency,

@@ -12,7 +12,7 @@ use sbc_proto::admin::v1 as pb;
 
 use super::calls::{Call, trunks};
 use super::difference::{self, Kind};
-use super::outcome::{End, Leg, Outcome};
+use super::outcome::{CallOutcome, End, Leg};
 use crate::config::Config;
 
 /// Further groups are shown as one.
@@ -79,7 +79,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(super) fn add(&mut self, call: &Call, before: &Outcome, mut after: Outcome) {
+    pub(super) fn add(&mut self, call: &Call, before: &CallOutcome, mut after: CallOutcome) {
         self.refuse_dead_end(before, &mut after);
         let is_lost = match (&before.end, &after.end) {
             (End::Sent(_) | End::Served, End::Refused(refusal)) => !refusal.is_doubtful,
@@ -105,7 +105,7 @@ impl<'a> Report<'a> {
 
     /// Both runs take all trunks as up, so that a passing fault hides nothing. But a call is lost if the
     /// change takes it from a working trunk, and leaves it only trunks that are down now.
-    fn refuse_dead_end(&self, before: &Outcome, after: &mut Outcome) {
+    fn refuse_dead_end(&self, before: &CallOutcome, after: &mut CallOutcome) {
         let (End::Sent(old), End::Sent(new)) = (&before.end, &after.end) else { return };
         let was_up = |leg: &Leg| self.running.trunk_by_name(&leg.trunk).is_some_and(|t| t.is_up());
         let stays_down = |leg: &Leg| {
@@ -123,7 +123,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn count(&mut self, call: &Call, before: &Outcome, after: &Outcome, is_lost: bool) {
+    fn count(&mut self, call: &Call, before: &CallOutcome, after: &CallOutcome, is_lost: bool) {
         if is_lost && (call.past().is_none() || before.is_emergency) {
             let trunks = self.lost_emergencies.entry(names::user(&call.dialled)).or_default();
             trunks.insert(before.source.clone());

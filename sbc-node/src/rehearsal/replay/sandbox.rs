@@ -19,7 +19,7 @@ use sbc_core::routing::{
 use sbc_core::script::Source as _;
 use sbc_core::stir::{Signer, Statement, Traced};
 use sbc_core::user_id::UserId;
-use sbc_policy::script::{LuaSource, Shared};
+use sbc_policy::script::{LuaSource, ScriptConfig, Shared};
 
 use super::calls::{Call, trunks};
 use crate::config::{Config, Keys};
@@ -29,6 +29,8 @@ use crate::rehearsal::peers::PASSWORD;
 const TABLE_SIZE: usize = 4_096;
 /// The failures after which the quality of a trunk sinks no further.
 const FAILURES_TO_THE_BOTTOM: usize = 1_000;
+/// A script near its time limit would fail in one run and not in the other, so it gets more.
+const SCRIPT_TIME_FACTOR: u32 = 10;
 /// The most names of peers in a sentence.
 const NAMES_MAX: usize = 5;
 
@@ -75,9 +77,10 @@ impl Sandbox {
         };
         let scripts = state();
         if let Some(script) = &config.script {
+            let script = ScriptConfig { time: script.time * SCRIPT_TIME_FACTOR, ..script.clone() };
             // The core would only log an error at the start, and go on without the script.
             LuaSource::new(script.clone(), state()).begin(now, 1)?;
-            core.script = Some(Arc::new(LuaSource::new(script.clone(), Arc::clone(&scripts))));
+            core.script = Some(Arc::new(LuaSource::new(script, Arc::clone(&scripts))));
         }
         let mut logins = HashMap::new();
         if let Some(registrar) = &mut core.registrar {

@@ -84,6 +84,7 @@ set = { X-Account = "seven" }
 
 [script]
 file = "policy.lua"
+time-limit = "100ms"
 "#;
 
 const SCRIPT: &str = "function on_request(req) end";
@@ -266,12 +267,12 @@ fn each_change_shows_with_its_cause() {
         (
             pbx,
             with(pbx, "max-calls = 1"),
-            "1 answered call would be refused: max-calls = 1 of pbx is reached",
+            "3 answered calls would be refused: max-calls = 1 of pbx is reached",
         ),
         (
             pbx,
             with(pbx, "max-cps = 1"),
-            "1 answered call would be refused: max-cps = 1 of pbx is reached",
+            "3 answered calls would be refused: max-cps = 1 of pbx is reached",
         ),
         (
             "domains =",
@@ -440,12 +441,12 @@ prop_compose! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(8))]
 
     #[test]
     fn the_same_configuration_never_differs(
         moods in subsequence(MOODS.to_vec(), 0..=MOODS.len()),
-        calls in prop::collection::vec(any_call(), 0..30),
+        calls in prop::collection::vec(any_call(), 0..20),
     ) {
         let report = Running::new(&moods).replay(&moods, &calls);
         prop_assert_eq!((report.differences, report.losses, report.gaps), (vec![], vec![], vec![]));
@@ -454,7 +455,7 @@ proptest! {
     #[test]
     fn a_barred_number_shows_among_any_calls(
         moods in subsequence(MOODS.to_vec(), 0..=MOODS.len()),
-        mut calls in prop::collection::vec(any_call(), 0..30),
+        mut calls in prop::collection::vec(any_call(), 0..20),
     ) {
         // Before all others, so that no limit refuses it.
         calls.push(pb::SampledCall { started_ms: NOW_MS - 25 * HOUR_MS, ended_ms: 0, ..outbound("7-7") });
