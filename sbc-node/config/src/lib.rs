@@ -78,6 +78,7 @@ pub use mentioned::{Mentioned, warnings};
 pub use parse::{Document, Problem};
 pub use raw::{FailoverMode, LogFormat, OnQuorumLoss, Origin};
 pub use raw_trunk::CallCheck;
+pub use registrar::changed_settings;
 pub use sbc_edge::telemetry::tap::Share;
 
 /// A whole, checked configuration.

@@ -277,12 +277,11 @@ pub(super) fn convert(
     policy.upstream = upstream(cx, file, raw, &policy);
     static REPLAYS: OnceLock<Arc<Replays>> = OnceLock::new();
     static FLOWS: OnceLock<Arc<Flows>> = OnceLock::new();
-    static SETTINGS: OnceLock<Arc<ChangedSettings>> = OnceLock::new();
     let registrar = RegistrarConfig {
         policy: Arc::new(policy),
         users: Arc::new(users),
         replays: REPLAYS.get_or_init(|| Arc::new(Replays::new(1 << 20))).clone(),
-        settings: SETTINGS.get_or_init(|| Arc::new(ChangedSettings::new(1 << 20))).clone(),
+        settings: changed_settings(),
         flows: FLOWS.get_or_init(|| Arc::new(Flows::new(1 << 20))).clone(),
         trunks: raw.trunk.iter().map(|name| name.get_ref().as_str().into()).collect(),
     };
@@ -560,4 +559,11 @@ fn open(cx: &mut Context<'_>, raw: &Registrar) -> Vec<Method> {
         }
     }
     open
+}
+
+/// The settings that users have changed. Every configuration of this process has the same table, so
+/// it can be filled before one of them has a registrar.
+pub fn changed_settings() -> Arc<ChangedSettings> {
+    static SETTINGS: OnceLock<Arc<ChangedSettings>> = OnceLock::new();
+    SETTINGS.get_or_init(|| Arc::new(ChangedSettings::new(1 << 20))).clone()
 }

@@ -126,14 +126,13 @@ impl Context {
             }
         }
     }
+}
 
-    /// Applies the settings that users change at any node of the cluster.
-    pub(super) fn follow_shared_settings(&self, cluster: &Replication) {
-        let running = self.running.load();
-        let Some(registrar) = &running.config.registrar else { return };
-        let settings = Arc::clone(&registrar.settings);
-        cluster.items.on_change(stored::SETTINGS, move |change| apply(&settings, change));
-    }
+/// Applies the settings that users change at any node of the cluster. A node without a registrar
+/// follows them too, because a later configuration may bring one.
+pub(super) fn follow_shared_settings(cluster: &Replication) {
+    let settings = crate::config::changed_settings();
+    cluster.items.on_change(stored::SETTINGS, move |change| apply(&settings, change));
 }
 
 fn apply(settings: &ChangedSettings, change: ItemChange) {

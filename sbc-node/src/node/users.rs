@@ -238,7 +238,7 @@ impl Context {
         let changed = Arc::new(Notify::new());
         let notify = Arc::clone(&changed);
         cluster.items.on_change(stored::USERS, move |_: ItemChange| notify.notify_one());
-        self.follow_shared_settings(&cluster);
+        super::user_settings::follow_shared_settings(&cluster);
         tokio::spawn(Arc::clone(&self).follow_owners(Arc::clone(&cluster)));
         tokio::spawn(async move {
             loop {
