@@ -51,7 +51,7 @@ const USUAL_SEEDS: u64 = 200;
 /// From this seed on, the configuration changes too.
 const CHANGING_SEEDS: u64 = 1_000_000;
 /// One such seed is played for this many others.
-const SEEDS_PER_CHANGING: u64 = 5;
+const SEEDS_PER_CHANGING: u64 = 10;
 
 #[derive(PartialEq, Eq)]
 struct Run {
