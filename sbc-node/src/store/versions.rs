@@ -202,3 +202,33 @@ impl ClusterVersions {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use sbc_cluster::{Cluster, Config};
+
+    use super::*;
+
+    fn store(dir: &std::path::Path, format: u32) -> ClusterVersions {
+        let config = Config { format, ..Config::new(dir, "n1") };
+        ClusterVersions::new(Cluster::start(config).expect("starts"))
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_refusal_names_the_member_of_an_earlier_release() {
+        let dir = tempfile::tempdir().expect("directory");
+        let store = store(dir.path(), VERSIONS - 1);
+        let lagging = Some(VersionError::Lagging(vec!["n1".to_owned()]));
+        assert_eq!(store.stage(&Bundle::default()).await.err(), lagging);
+        assert_eq!(store.write_rows(None, Vec::new()).await.err(), lagging);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn clones_share_the_rate_of_contents() {
+        let dir = tempfile::tempdir().expect("directory");
+        let (store, began) = (store(dir.path(), VERSIONS), Instant::now());
+        store.clone().pace(256 * 1024).await;
+        store.pace(1).await;
+        assert!(began.elapsed() >= Duration::from_millis(250));
+    }
+}
