@@ -54,8 +54,8 @@ pub(super) struct Trunk {
     /// the SBC for a certificate; or `"none"` to show them none. Trunks with the same peers share it.
     /// Default: the interface's first.
     pub(super) tls_certificate: Option<Spanned<super::secure::CertificateOrNone>>,
-    /// `sbcctl trunks enable` and `disable` change it at run time. A reload changes it only if this
-    /// key has changed. Default: `true`.
+    /// `sbcctl trunks enable` and `disable` take its place,
+    /// [on all nodes and over restarts](cluster.md#where-a-command-holds). Default: `true`.
     #[serde(default = "yes")]
     pub(super) enabled: bool,
     /// `true`, or a table: sends OPTIONS to every peer. Default: `false`.

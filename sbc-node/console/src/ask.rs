@@ -173,7 +173,15 @@ impl Ask {
     /// The node's code, with its reason in words.
     pub(crate) async fn read<T>(&self, question: impl Question<T>) -> Result<T, Status> {
         let result = self.send(self.here(), &question, HISTORY_WITHIN).await;
-        result.map_err(|status| Status::new(status.code(), words(&status)))
+        result.map_err(|status| {
+            let is_unanswered =
+                [Code::Unimplemented, Code::DeadlineExceeded].contains(&status.code());
+            let message = match is_unanswered || is_of_transport(&status) {
+                true => format!("node {} {}", self.here(), words(&status)),
+                false => words(&status),
+            };
+            Status::new(status.code(), message)
+        })
     }
 
     /// Sends a change to one node.
