@@ -5,6 +5,7 @@
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::ops::Bound;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use protobuf::Message as _;
@@ -141,7 +142,11 @@ impl RedbLog {
 
     /// Creates the file of a new node.
     pub(super) fn create(path: &Path) -> Result<Self, StoreError> {
-        RedbLog::load(builder().create(path).map_err(storage)?).map(|(log, _)| log)
+        // The log holds passwords and private keys.
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false).mode(0o600);
+        let file = options.open(path).map_err(|e| StoreError::io(path, e))?;
+        RedbLog::load(builder().create_file(file).map_err(storage)?).map(|(log, _)| log)
     }
 
     pub(super) fn load(db: Database) -> Result<(Self, LogContent), StoreError> {

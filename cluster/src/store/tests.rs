@@ -32,6 +32,14 @@ fn terms(opened: &Opened) -> Vec<(u64, u64)> {
 }
 
 #[test]
+fn only_its_owner_may_read_a_new_log() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(made(dir.path()));
+    let permissions = dir.path().join("log.redb").metadata().unwrap().permissions();
+    assert_eq!(std::os::unix::fs::PermissionsExt::mode(&permissions) & 0o777, 0o600);
+}
+
+#[test]
 fn an_empty_directory_holds_no_node() {
     let dir = tempfile::tempdir().unwrap();
     assert!(open(dir.path(), FORMAT_VERSION).unwrap().is_none());
