@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use sbc_cluster::{Change, Command, Content, NodeId, PART_BYTES, TestTables, Versions};
+use sbc_cluster::{
+    Change, Cluster, Command, Config, Content, NodeId, PART_BYTES, TestTables, Versions,
+};
 use sha2::{Digest as _, Sha256};
 
 use super::*;
@@ -155,6 +157,41 @@ fn a_backup_with_any_byte_changed_or_cut_off_is_refused() {
         assert!(Backup::decode(&damaged).is_err(), "changed at {at}");
         assert!(Backup::decode(&file[..at]).is_err(), "cut at {at}");
     }
+}
+
+/// The archive has the data directory of a killed node, and its last backup. Versions 1 to 3 are in the
+/// snapshot, with version 2 unconfirmed. The log confirms it, and has the unconfirmed version 4 and the
+/// provisioned version 5. The archive must never change.
+#[test]
+fn a_log_a_snapshot_and_a_backup_of_format_6_still_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = dir.path().join("format-6.tar.xz");
+    std::fs::write(&archive, include_bytes!("format-6.tar.xz")).unwrap();
+    let mut tar = std::process::Command::new("tar");
+    assert!(tar.arg("-xf").arg(archive).current_dir(dir.path()).status().unwrap().success());
+    let backup = Backup::decode(&std::fs::read(dir.path().join("sbc.backup")).unwrap()).unwrap();
+    let messages: Vec<&str> = backup.versions().iter().map(|version| &*version.message).collect();
+    assert_eq!(messages[..4], ["first", "second", "set trunk acme", "third"]);
+    assert_eq!(backup.bundle(&backup.versions()[0]).unwrap().files["route.lua"], "-- a script\n");
+    assert_eq!(backup.items.len(), 2, "a number and a blocked caller");
+
+    let handle = Cluster::start(Config::new(dir.path().join("raft"), "n1")).unwrap();
+    let (answer, answered) = std::sync::mpsc::channel();
+    let barrier = Command::delete_setting("absent");
+    handle.submit(barrier, Duration::from_secs(60), move |result| answer.send(result).unwrap());
+    answered.recv().unwrap().unwrap();
+    handle.read(|tables| {
+        // Today may be before or after the deadline of version 4.
+        let versions = tables.versions();
+        let all: Vec<_> = versions.iter().cloned().chain(versions.take_back()).collect();
+        assert_eq!(all, backup.versions());
+        let last = fetch(versions, &all[5].manifest).unwrap();
+        assert!(last.document.contains("# second") && last.provisioned.contains("beta"));
+        for (name, value) in &backup.items {
+            assert_eq!(tables.item(name).map(|item| &*item.value), Some(&**value));
+        }
+    });
+    handle.stop();
 }
 
 fn bundles() -> impl Strategy<Value = Bundle> {
