@@ -5,6 +5,7 @@ mod announcements;
 mod as_one;
 mod authority;
 mod aws;
+mod backup;
 mod bad_disks;
 mod bad_input;
 mod bans;

@@ -1,13 +1,16 @@
 //! `sbcctl cluster backup` and `restore`: the cluster's configuration and customers in one file.
 
+use std::error::Error as _;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use sbc_files::printable;
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::backup_client::BackupClient;
+use tonic::Code;
 use tonic::transport::Channel;
 
 use super::Failure;
@@ -18,12 +21,18 @@ const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// The name of standard input and output.
 const PIPE: &str = "-";
 
-/// A node of an earlier release answers without a reason.
 fn failure(status: tonic::Status) -> Failure {
-    if status.code() == tonic::Code::Unimplemented {
-        return Failure::Refused("this release of the node has no backups".to_owned());
+    match status.code() {
+        // A node of an earlier release answers without a reason.
+        Code::Unimplemented => {
+            Failure::Refused("this release of the node has no backups".to_owned())
+        }
+        // Only the errors of the connection have a source.
+        Code::Unavailable if status.source().is_none() => {
+            Failure::Unavailable(printable::line(status.message()).into_owned())
+        }
+        _ => status.into(),
     }
-    status.into()
 }
 
 fn file_failure(path: &Path, error: &io::Error) -> Failure {
