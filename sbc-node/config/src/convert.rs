@@ -133,6 +133,7 @@ fn file_config(
     reach::check(cx, file, &interfaces, &routing);
     floating::check_routes(cx, file, &interfaces, &routing);
     let guard = guard::convert(cx, file, &interfaces, &routing);
+    let ban_set = guard::ban_set(cx, file, &guard.trusted);
     let cluster = file.cluster.as_ref().map(|c| cluster(cx, c.get_ref()));
     let (registrar, users) = registrar::convert(cx, file, node.shards).unzip();
     super::tenants::check(cx, file, registrar.as_ref());
@@ -156,7 +157,7 @@ fn file_config(
         signer: stir::key(cx, file),
         services,
         guard,
-        ban_set: guard::ban_set(cx, &file.guard),
+        ban_set,
         overload: guard::overload(cx, &file.overload),
         transactions: transactions(cx, &file.sip),
         registrar,

@@ -1,11 +1,12 @@
 //! Converts the guard's part of the file: pike, bans, access lists, rate limits, scanners, fraud,
 //! overload.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashMap;
-use sbc_core::cidr::Cidr;
+use sbc_core::cidr::{Cidr, Networks};
 use sbc_core::guard::{
     Access, AccessList, AccessRule, Algorithm, Countries, Country, CountryRule, DictionaryConfig,
     FraudProfile, GuardConfig, OverloadConfig, PikeConfig, RateKey, RateLimit, Scanners, Threshold,
@@ -19,8 +20,7 @@ use toml::Spanned;
 use super::convert::Context;
 use super::directory::Directory;
 use super::interface::InterfaceParts;
-use super::raw;
-use super::{BanList, BanSetConfig};
+use super::{BanList, BanSetConfig, Origin, place, raw};
 
 /// A trunk's source with a shorter prefix is not trusted: it would exempt half the world.
 const EXEMPT_V4: u8 = 16;
@@ -455,17 +455,45 @@ fn algorithm(
 }
 
 /// The enforcement of bans, and the configured ban lists.
-pub(super) fn ban_set(cx: &mut Context<'_>, raw: &raw::Guard) -> BanSetConfig {
+pub(super) fn ban_set(cx: &mut Context<'_>, file: &raw::File, trusted: &[Cidr]) -> BanSetConfig {
+    let raw = &file.guard;
     let mut lists = Vec::new();
     for path in &raw.ban_lists {
         let Some(text) = cx.list(path) else { continue };
         let name = path.get_ref().file_name().unwrap_or_default().to_string_lossy().into_owned();
         match bans::parse(&text) {
-            Ok(bans) => lists.push(BanList { name, bans }),
+            Ok(bans) => {
+                if let Some((ban, own)) = cutting_off(file, &bans, trusted) {
+                    let message = format!(
+                        "{name} bans {ban}, which has this node's address {own} in the cluster: no \
+                         change could reach the node any more. Add the cluster's network to guard.trusted"
+                    );
+                    cx.problem(path.span(), message);
+                }
+                lists.push(BanList { name, bans });
+            }
             Err(faults) => cx.faults(path, &faults),
         }
     }
     BanSetConfig { kernel: raw.kernel.unwrap_or(true), devices: raw.devices.clone(), lists }
+}
+
+/// A ban of a version that would make the kernel drop the traffic between the nodes, and with it the
+/// rollback. Each node looks for its own address.
+fn cutting_off(file: &raw::File, bans: &[Cidr], trusted: &[Cidr]) -> Option<(Cidr, IpAddr)> {
+    let is_version =
+        file.node.configuration.as_ref().is_some_and(|c| *c.get_ref() == Origin::Cluster);
+    if !is_version || file.guard.kernel == Some(false) || !file.guard.devices.is_empty() {
+        return None;
+    }
+    let listen = file.cluster.as_ref()?.get_ref().listen.as_ref()?.get_ref().ip();
+    let own = if listen.is_unspecified() { place::own_addresses() } else { vec![listen] };
+    // The guard refuses a ban that overlaps a trusted network.
+    let trusted = Networks::new(trusted.to_vec());
+    bans.iter().find_map(|ban| {
+        let own = own.iter().find(|own| ban.contains(**own))?;
+        trusted.overlapping(ban).is_none().then_some((*ban, *own))
+    })
 }
 
 fn profile(cx: &mut Context<'_>, raw: &raw::FraudProfile) -> FraudProfile {

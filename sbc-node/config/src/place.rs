@@ -168,6 +168,19 @@ fn device_address(device: &str, v6: bool) -> Result<String, String> {
     }
 }
 
+/// The addresses at which other machines may reach this one.
+pub(super) fn own_addresses() -> Vec<IpAddr> {
+    let addresses = nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|device| {
+        let address = device.address?;
+        match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
+            (Some(v4), _) => Some(IpAddr::V4(v4.ip())),
+            (None, Some(v6)) if !v6.ip().is_unicast_link_local() => Some(IpAddr::V6(v6.ip())),
+            (None, _) => None,
+        }
+    });
+    addresses.filter(|address| !address.is_loopback()).collect()
+}
+
 fn is_variable(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_uppercase() || c == '_')
         && name.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_')

@@ -188,6 +188,19 @@ fn lists_travel_from_anywhere_and_secrets_stay_on_the_node() {
 }
 
 #[test]
+fn a_version_cannot_ban_the_cluster() {
+    let node = WHOLE.replace("[cluster]\n", "[cluster]\nlisten = \"10.3.0.11:7000\"\n");
+    let files = BTreeMap::from([("bogons".to_owned(), Bytes::from("10.0.0.0/8\n"))]);
+    let with = |guard: &str| {
+        let document = format!("[guard]\nban-lists = \"bogons\"\n{guard}");
+        let version = Version { document: &document, provisioned: "", files: &files };
+        faults(load_in(&node, &version, &around(Path::new("/"))))
+    };
+    assert!(with("")[0].starts_with("shared document:2: bogons bans 10.0.0.0/8"));
+    assert!(with("trusted = \"10.3.0.0/24\"").is_empty());
+}
+
+#[test]
 fn secrets_are_hidden_and_put_back_into_their_own_items() {
     let trunk = |name: &str, password: &str| {
         format!(
