@@ -66,7 +66,9 @@ impl Leader<'_> {
             Fault { reason, ..fault }
         });
 
-        let moment = Moment { now_ms: unix_ms(), random: rand::random(), request: *request };
+        let patience_ms = order::patience_ms(&candidates);
+        let moment =
+            Moment { now_ms: unix_ms(), random: rand::random(), request: *request, patience_ms };
         let (mut next, pause_ms) = record.advance(action, result, moment);
         next.name.clone_from(&certificate.name);
         if next != **record {

@@ -97,6 +97,13 @@ pub(crate) struct Moment {
     pub(crate) random: u64,
     /// The last request of an operator to renew this certificate.
     pub(crate) request: Option<u64>,
+    /// The result of [`patience_ms`].
+    pub(crate) patience_ms: u64,
+}
+
+/// The longest wait in one stage. An order holds up all others, so the shortest life counts.
+pub(crate) fn patience_ms(records: &[(&Record, Option<u64>)]) -> u64 {
+    records.iter().map(|(record, _)| record.patience_ms()).min().unwrap_or(0)
 }
 
 /// The index of the certificate to work on, and its action. Each record comes with its
@@ -199,7 +206,7 @@ impl Record {
             }
             StepResult::Done => self.finish_step(moment),
             // One dead name server must not let the certificate expire.
-            StepResult::Unconfirmed if self.waited_ms(now_ms) >= self.patience_ms() / 10 => {
+            StepResult::Unconfirmed if self.waited_ms(now_ms) >= moment.patience_ms / 10 => {
                 self.finish_step(moment);
             }
             StepResult::Unconfirmed => return POLL_MIN_MS,
@@ -258,7 +265,7 @@ impl Record {
 
     fn wait(&mut self, reason: &str, retry_after_ms: Option<u64>, moment: Moment) -> u64 {
         let waited_ms = self.waited_ms(moment.now_ms);
-        let left_ms = self.patience_ms().saturating_sub(waited_ms);
+        let left_ms = moment.patience_ms.saturating_sub(waited_ms);
         if left_ms == 0 {
             let fault = Fault::passing(format!("{reason} after {} s", waited_ms / SECOND_MS));
             self.fail(&fault, moment);

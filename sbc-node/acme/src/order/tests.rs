@@ -80,7 +80,12 @@ impl World {
             self.now_ms += 1_500;
             return true;
         }
-        let moment = Moment { now_ms: self.now_ms, random: 0, request };
+        let moment = Moment {
+            now_ms: self.now_ms,
+            random: 0,
+            request,
+            patience_ms: patience_ms(&candidates),
+        };
         let (next, pause_ms) = record.advance(action, result, moment);
         self.check(record, &next);
         self.records[index].0 =
@@ -208,7 +213,9 @@ impl World {
     fn answer(&mut self, outcome: StepResult) {
         let record = self.record().clone();
         let (_, action) = choose(&[(&record, None)], self.now_ms).unwrap();
-        let moment = Moment { now_ms: self.now_ms, random: 0, request: None };
+        let all: Vec<_> = self.records.iter().map(|(record, _)| (record, None)).collect();
+        let patience_ms = patience_ms(&all);
+        let moment = Moment { now_ms: self.now_ms, random: 0, request: None, patience_ms };
         let (next, pause_ms) = record.advance(action, Ok(outcome), moment);
         self.records[0].0 = next;
         self.now_ms += pause_ms;
@@ -327,6 +334,23 @@ fn a_lagging_name_server_is_awaited_for_ten_minutes_and_a_silent_one_for_one() {
         assert_eq!((world.now_ms - since_ms) / MINUTE_MS, minutes);
         assert_eq!(world.record().failure.as_ref().map(|own| own.reason.as_str()), reason);
     }
+}
+
+#[test]
+fn an_order_that_is_stuck_does_not_let_another_certificate_expire() {
+    let mut world = World::new(1, ChallengeKind::Dns, 5 * MINUTE_MS);
+    world.settle();
+    let issued = world.record().issued.clone().unwrap();
+    world.now_ms = issued.renew_at_ms - 2 * SECOND_MS;
+    world.records.insert(0, (Record::default(), None));
+    world.go_to(Stage::AwaitSpread);
+    while world.record().order.is_some() {
+        world.answer(StepResult::NotYet { reason: "lags".to_owned(), retry_after_ms: None });
+    }
+    while world.records[1].0.issued.as_ref() == Some(&issued) {
+        world.go_on(Fate::Works);
+    }
+    assert!(world.now_ms < issued.not_after_ms);
 }
 
 #[test]
