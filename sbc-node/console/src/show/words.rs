@@ -55,11 +55,12 @@ pub(crate) fn measure(value: Option<f64>, decimals: usize, unit: &str) -> String
     format!("{value:.decimals$} {unit}").trim_end().to_owned()
 }
 
-/// Begins with a capital letter and ends with a full stop.
+/// Begins with a capital letter and ends with a full stop, unless it is a question.
 pub(crate) fn sentence(text: &str) -> String {
     let mut letters = text.trim_end_matches('.').chars();
     let Some(first) = letters.next() else { return String::new() };
-    format!("{}{}.", first.to_uppercase(), letters.as_str())
+    let end = if text.ends_with('?') { "" } else { "." };
+    format!("{}{}{end}", first.to_uppercase(), letters.as_str())
 }
 
 #[cfg(test)]

@@ -98,8 +98,19 @@ impl Input {
     }
 }
 
-/// The field that a node's message is about: the first one whose key and value it names, or else
-/// its value, or else its key. The name comes last, because most messages have it.
+/// The way in which a message names a field, the weakest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Mention {
+    /// Its key is a word of the sentence, perhaps by chance.
+    Key,
+    /// The host of one of its addresses.
+    Host,
+    /// Its value in quotes, or its key in quotes or before a colon.
+    Exact,
+}
+
+/// The first of the fields that a node's message names most clearly. The name comes last, because
+/// most messages have it.
 pub(super) fn blame(
     noun: &str,
     fields: &[Field],
@@ -108,22 +119,39 @@ pub(super) fn blame(
 ) -> Option<&'static str> {
     let name = typed.get(NAME);
     let message = message.replace(&format!("{noun} \"{name}\": "), "");
-    let names_value = |field: &Field| match field.kind {
+    let others = fields.iter().filter(|field| field.name != NAME);
+    let named = others.filter_map(|field| Some((mention(field, typed, &message)?, field.name)));
+    let best = named.rev().max_by_key(|(mention, _)| *mention).map(|(_, field)| field);
+    best.or(has_word(&message, name).then_some(NAME))
+}
+
+fn mention(field: &Field, typed: &Values, message: &str) -> Option<Mention> {
+    let mut keys = vec![field.name.to_owned()];
+    let mut values = Vec::new();
+    match field.kind {
         Kind::Text => {
-            let mut items = typed.list(field.name).into_iter();
-            items.any(|item| has_word(&message, &item))
+            values = typed.list(field.name);
+            values.push(typed.get(field.name).to_owned());
         }
         Kind::Json => {
-            let keys = serde_json::from_str::<serde_json::Map<_, _>>(typed.get(field.name));
-            keys.iter().flat_map(|keys| keys.keys()).any(|key| has_word(&message, key))
+            let json = serde_json::from_str::<serde_json::Map<_, _>>(typed.get(field.name));
+            keys = json.into_iter().flatten().map(|(key, _)| key).collect();
         }
-        Kind::Password | Kind::Checkbox => false,
+        Kind::Password | Kind::Checkbox => {}
+    }
+    // A node adds the domain to an alias.
+    let is_quoted = |word: &String| {
+        !word.is_empty() && ['"', '@'].iter().any(|end| message.contains(&format!("\"{word}{end}")))
     };
-    let weight =
-        |field: &Field| 2 * u8::from(names_value(field)) + u8::from(has_word(&message, field.name));
-    let others = fields.iter().filter(|field| field.name != NAME && weight(field) > 0);
-    let best = others.rev().max_by_key(|field| weight(field)).map(|field| field.name);
-    best.or(has_word(&message, name).then_some(NAME))
+    let is_label = |key: &String| has_word(message, &format!("{key}:"));
+    let hosts = values.iter().flat_map(|value| value.split([':', '/']));
+    if values.iter().chain(&keys).any(is_quoted) || keys.iter().any(is_label) {
+        Some(Mention::Exact)
+    } else if hosts.filter(|host| host.contains('.')).any(|host| has_word(message, host)) {
+        Some(Mention::Host)
+    } else {
+        keys.iter().any(|key| has_word(message, key)).then_some(Mention::Key)
+    }
 }
 
 /// Whether `word` stands in the text, and is not a part of a longer word or address.
@@ -150,8 +178,8 @@ mod tests {
         for (field, value) in [
             ("name", "acme"),
             ("class", "customers"),
-            ("interface", "outside"),
-            ("peers", "192.0.2.1, 192.0.2.300"),
+            ("interface", "a"),
+            ("peers", "192.0.2.1:5060, 192.0.2.300"),
             ("max-calls", "2"),
             ("more", r#"{"trustd": true}"#),
         ] {
@@ -163,7 +191,11 @@ mod tests {
     #[test]
     fn a_message_is_about_the_field_whose_value_or_key_it_names() {
         for (message, field) in [
-            ("trunk \"acme\": \"192.0.2.300\" is not an address", Some("peers")),
+            ("trunk \"acme\": \"192.0.2.300\" is not a peer", Some("peers")),
+            ("source 192.0.2.1 belongs to another trunk on the same interface", Some("peers")),
+            ("trunk \"acme\": missing key \"interface\"", Some("interface")),
+            ("trunk \"acme\": sources: a value cannot have ${…}", Some("sources")),
+            ("trunk \"acme\": a password is missing", Some("password")),
             ("trunk \"acme\": there is no class \"customers\"", Some("class")),
             ("trunk \"acme\": unknown key \"trustd\"", Some("more")),
             ("trunk \"acme\": max-cps is at most 9", Some("max-cps")),
