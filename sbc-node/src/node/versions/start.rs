@@ -18,6 +18,7 @@ use crate::node::prepare::refused;
 use crate::node::recordings::RecordingsChange;
 use crate::node::replication::Replication;
 use crate::store::rows;
+use crate::store::takeover::REMOVED;
 
 /// The time for which a starting node looks for a majority before it goes by its own copy.
 const MAJORITY_WITHIN: Duration = Duration::from_secs(3);
@@ -52,7 +53,10 @@ pub(crate) fn from_disk(path: &Path) -> Result<Loaded, Vec<Problem>> {
         return Ok(Loaded { config, sources: Sources::plain(text.into()), problems });
     };
     let copy = OwnCopy::in_data(&cluster.data);
-    let Some(number) = copy.number() else { return own_sections(&file) };
+    // A node that was removed joins anew, perhaps another cluster: a higher number of its copy would
+    // hide that cluster's versions.
+    let number = copy.number().filter(|_| !cluster.data.join(REMOVED).exists());
+    let Some(number) = number else { return own_sections(&file) };
     let bundle = copy.read(number).map_err(|error| refused(format!("its copy: {error}")));
     match bundle.and_then(|bundle| version(&file, number, bundle)) {
         Ok(loaded) => Ok(loaded),

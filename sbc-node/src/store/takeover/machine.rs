@@ -122,7 +122,7 @@ impl Takeover {
         };
         self.parts.take(&mut step, input);
         self.parts.converge(&mut step);
-        self.deadline = self.parts.deadline(now);
+        self.deadline = self.parts.deadline(now, &facts);
     }
 
     pub fn poll(&mut self) -> Option<Output> {
@@ -253,12 +253,10 @@ impl Parts {
         }
         self.confirm_releases(step);
         self.declarations.step(step);
-        // Calls are adopted only after the addresses are taken: thousands of adoptions keep every
-        // processor busy, and no message can reach the calls without the addresses.
-        if self.addresses.is_settled() {
+        if self.may_adopt_batch(step.facts) {
             self.adoptions.adopt_batch(step, self.declarations.passing());
         }
-        if is_tick {
+        if is_tick && step.facts.fitness != Fitness::Behind {
             self.adoptions.adopt_paced(step, self.declarations.passing());
         }
         self.audit.step(step, &self.adoptions);
@@ -268,8 +266,14 @@ impl Parts {
             self.addresses.problems().chain(self.declarations.problems()).collect();
     }
 
-    fn deadline(&self, now: Instant) -> Instant {
-        if self.adoptions.has_batch() && self.addresses.is_settled() {
+    /// Calls are adopted only after the addresses are taken: thousands of adoptions keep every
+    /// processor busy, and no message can reach the calls without the addresses.
+    fn may_adopt_batch(&self, facts: &Facts) -> bool {
+        self.addresses.is_settled() && facts.fitness != Fitness::Behind
+    }
+
+    fn deadline(&self, now: Instant, facts: &Facts) -> Instant {
+        if self.adoptions.has_batch() && self.may_adopt_batch(facts) {
             return now;
         }
         let keep_at = self.addresses.is_active().then_some(now + KEEP);

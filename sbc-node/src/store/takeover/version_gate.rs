@@ -1,7 +1,8 @@
 //! Keeps addresses and calls from a node that lacks the cluster's configuration.
 //!
 //! While a change spreads, every node is behind for a moment and goes on serving. A node that has been
-//! away may be behind by days: it would refuse the calls of new trunks, and lose those that it adopts.
+//! away may be behind by days: it would refuse the calls of new trunks, and adopt them without their
+//! trunks' settings.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,8 @@ pub enum OwnVersion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fitness {
     Fit,
-    /// The node has returned and applies the version in force. Its lease does not count yet.
+    /// The node has returned and applies the version in force. Its lease does not count yet, and it
+    /// adopts no call.
     Behind,
     /// The node drains itself until it has a configuration.
     Unconfigured,

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use sbc_cluster::{Command, Event, NodeId, NodeState, Table};
+use sbc_cluster::{Change, Command, Event, NodeId, NodeState, Table};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Command as CoreCommand, GroupChange};
+use sbc_versions::{Bundle, Packed};
 
 use self::world::{List, World, ip};
 use super::{AddressProblem, Input};
@@ -220,6 +221,45 @@ fn a_node_without_a_configuration_leaves_the_calls_to_others_until_it_has_one() 
     w.node(1).own_version = super::OwnVersion::Tried(1);
     w.run_ms(500);
     assert_eq!((w.state(1), w.node(1).is_draining), (NodeState::Up, false));
+}
+
+fn commit_first_version(w: &mut World) {
+    let versions = w.log.tables().versions().clone();
+    let bundle = Bundle { document: "# first".to_owned(), ..Bundle::default() };
+    let packed = Packed::new(&bundle, &versions).unwrap();
+    for (command, _) in packed.commands(&versions, 0) {
+        w.write(1, command);
+    }
+    let change = Change {
+        parent: 0,
+        manifest: packed.manifest,
+        author: String::new(),
+        message: String::new(),
+        confirm_within: None,
+        rows: Vec::new(),
+        rows_seen: None,
+    };
+    w.write(1, Command::commit_configuration(change, 0));
+    assert_eq!(w.log.tables().versions().number(), 1);
+}
+
+#[test]
+fn a_node_that_returns_takes_no_address_and_no_call_before_it_runs_the_version_in_force() {
+    let mut w = World::new(&[ONE, ONE]);
+    let call = w.answer(1, 7, 1);
+    (w.node(2).own_version, w.node(2).is_cut_off) = (super::OwnVersion::Tried(0), true);
+    w.run_ms(2_000);
+    commit_first_version(&mut w);
+    w.node(2).is_cut_off = false;
+    w.run_ms(500);
+    w.node(1).is_stopped = true;
+    w.run_ms(3_000);
+    assert_eq!((w.holder(1), w.node(2).calls.contains(&call)), (None, false));
+    assert!(w.nodes[1].machine.deadline() > w.now, "waiting calls keep the task busy");
+    w.node(2).own_version = super::OwnVersion::Tried(1);
+    w.run_ms(500);
+    assert_eq!((w.holder(1), w.node(2).calls.contains(&call)), (Some(2), true));
+    assert!(!w.node(2).is_draining);
 }
 
 #[test]
