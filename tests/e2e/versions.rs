@@ -41,6 +41,10 @@ pub(crate) fn runs(node: &Node) -> Option<u64> {
     node.try_ctl("status")?["config_version"].as_u64()
 }
 
+fn version(reply: &Value) -> u64 {
+    reply["version"].as_u64().expect("a version")
+}
+
 pub(crate) fn wait_all_run(three: &Three, version: u64) {
     wait_for(&format!("all nodes to run version {version}"), LONG, || {
         three.nodes.iter().flatten().all(|node| runs(node) == Some(version)).then_some(())
@@ -186,35 +190,35 @@ fn is_refused_by_one_node(three: &Three, before: &str) -> String {
     text
 }
 
-/// Makes versions 4 to 6. The last has the document of version 2.
+/// Makes three versions, or more if a stall repeats a command. The last has the document of version 2.
 fn takes_an_unconfirmed_change_back(three: &mut Three, before: &str, load: &Load) {
     let command = apply(three, &(before.to_owned() + &trunk("wrong", 5005, "x")));
-    assert_eq!(change(three, &format!("{command} --confirm-within 3s"))["version"], 4);
+    let wrong = version(&change(three, &format!("{command} --confirm-within 3s")));
     let leader = three.leader(1);
     load.mark();
     three.kill(leader);
-    wait_all_run(three, 5);
+    wait_all_run(three, wrong + 1);
     assert!(!has_trunk(three.any(), "wrong") && has_trunk(three.any(), "beta"));
     refused(three.any(), "config confirm", "taken back");
     load.heard_again();
 
-    assert_eq!(change(three, "config rollback 2")["version"], 6);
+    assert_eq!(change(three, "config rollback 2")["version"], wrong + 2);
     assert!(!has_trunk(three.any(), "beta") && has_trunk(three.any(), "acme"));
     three.restart(leader);
-    wait_all_run(three, 6);
+    wait_all_run(three, wrong + 2);
     load.heard_again();
 }
 
 /// `text` needs a secret. After a crash the tables may lack the last commit, so two versions need it.
 fn starts_without_a_majority(three: &mut Three, text: &str) {
-    assert_eq!(change(three, "config rollback 3")["version"], 7);
+    let last = version(&change(three, "config rollback 3")) + 1;
     let command = apply(three, &(text.to_owned() + &trunk("last", 5006, "x")));
-    assert_eq!(change(three, &command)["version"], 8);
+    assert_eq!(change(three, &command)["version"], last);
     let folder = three.dir.path().join("n1");
     let copies = folder.join("raft/configuration");
-    wait_for("the copy of version 8 alone", LONG, || {
+    wait_for("the copy of the last version alone", LONG, || {
         let count = std::fs::read_dir(&copies).ok()?.count();
-        (count == 1 && copies.join("8").exists()).then_some(())
+        (count == 1 && copies.join(last.to_string()).exists()).then_some(())
     });
     let nonsense = read_file(three, 1) + "\n[[trunk]]\nname = 7\n";
     (1..=3).for_each(|number| three.kill(number));
@@ -231,7 +235,7 @@ fn starts_without_a_majority(three: &mut Three, text: &str) {
 
     std::fs::write(folder.join("beta.secret"), "x").expect("the secret");
     let node = Node::start(&three.ns(1), three.dir.path(), "n1", &nonsense);
-    assert_eq!(runs(&node), Some(8));
+    assert_eq!(runs(&node), Some(last));
     assert!(has_trunk(&node, "last"));
     let out = node.run_ctl("config rollback 2");
     assert_eq!(out.status.code(), Some(3));

@@ -1,4 +1,4 @@
-//! What a request needs to know about this instance: its credentials, its region and the ids of its
+//! The facts about this instance that a request needs: its credentials, its region and the ids of its
 //! network interfaces. They come from the metadata service (IMDSv2), and are kept for a takeover.
 
 use std::collections::HashMap;

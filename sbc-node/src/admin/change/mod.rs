@@ -112,7 +112,7 @@ impl From<VersionError> for Interruption {
 async fn until_no_race(context: &Arc<Context>, jobs: &mut Vec<EditedJob>) -> ChangeResult {
     let cluster = context.followed_cluster().ok_or_else(ChangeError::off)?;
     let options = jobs.first().map(|first| first.job.options.clone()).unwrap_or_default();
-    let mut attempts = Attempts { context, cluster, options, replay: None };
+    let mut attempts = Attempts { context, cluster, options, replay: None, replayed_on: 0 };
     let mut until = None;
     loop {
         match attempts.attempt(jobs).await {
@@ -136,6 +136,8 @@ struct Attempts<'a> {
     options: ChangeOptions,
     /// The replay takes so long that a repetition would lose every race against provisioning.
     replay: Option<pb::ReplayReport>,
+    /// The version that `replay` has compared with.
+    replayed_on: u64,
 }
 
 impl Attempts<'_> {
@@ -145,6 +147,11 @@ impl Attempts<'_> {
     ) -> Result<pb::ConfigChange, Interruption> {
         let versions = self.current_versions().await?;
         let parent = versions.number();
+        let document = |number| versions.get(number).map(|version| &version.manifest.operator);
+        if document(self.replayed_on) != document(parent) {
+            self.replay = None;
+        }
+        self.replayed_on = parent;
         let Some(draft) = Draft::edited(self.context, &versions, jobs).await? else {
             return Ok(pb::ConfigChange { version: parent, ..pb::ConfigChange::default() });
         };
