@@ -1,5 +1,7 @@
 //! Says how the two outcomes of a call differ.
 
+use std::collections::BTreeSet;
+
 use super::outcome::{CallOutcome, End, Leg};
 
 /// The kinds of differences, the gravest first.
@@ -126,18 +128,18 @@ fn between_legs(old: &[Leg], new: &[Leg], route: &str) -> Vec<Difference> {
         }
         return found;
     }
-    let mut lists = [old_rest, new_rest].map(|legs| targets(legs, |leg| leg.trunk.to_string()));
-    if lists[0] == lists[1] {
-        lists = [old_rest, new_rest].map(|legs| targets(legs, |leg| leg.peer.clone()));
-    }
-    let [old, new] = lists;
+    // Peers are named only where the names of the trunks would not show the difference.
+    let trunks = |legs: &[Leg]| legs.iter().map(|leg| leg.trunk.clone()).collect::<BTreeSet<_>>();
+    let by_peer = trunks(old) == trunks(new);
+    let [old, new] = [old_rest, new_rest].map(|legs| targets(legs, by_peer));
     let text = format!("fail over from {} to {new} instead of {old}{route}", after.trunk);
     found.push(Difference::new(Kind::Fallback, text));
     found
 }
 
-fn targets(legs: &[Leg], name: fn(&Leg) -> String) -> String {
-    let mut names: Vec<String> = legs.iter().map(name).collect();
+fn targets(legs: &[Leg], by_peer: bool) -> String {
+    let names = legs.iter().map(|leg| if by_peer { &*leg.peer } else { &*leg.trunk });
+    let mut names: Vec<&str> = names.collect();
     names.dedup();
     if names.is_empty() { "nothing".to_owned() } else { names.join(", ") }
 }

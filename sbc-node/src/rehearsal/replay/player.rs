@@ -95,7 +95,9 @@ impl Player {
         let sender = self.sender(&routing, &flow);
         let request = self.invite(call, &flow, sender.as_deref());
         self.scripts.set_time(call.at_ms);
-        if let (Some(registrar), Some(user)) = (&self.config.registrar, &call.caller.user) {
+        if let (Some(registrar), Some(user)) = (&self.config.registrar, &call.caller.user)
+            && registrar.policy.upstream_of(user.domain()).is_some()
+        {
             // A core registrar has accepted the phone.
             registrar.flows.insert(&flow, user.aor(), self.now + PAUSE, self.now);
         }
@@ -383,7 +385,12 @@ impl Run<'_> {
     fn phone(&mut self, ask: &Locate) -> Option<LocatedContact> {
         let registrar = self.config.registrar.as_ref()?;
         let past = self.call.past();
-        let is_reached = past.is_none_or(|past| past.called_user == ask.aor);
+        let name = ask.aor.split('@').next().unwrap_or_default();
+        let is_reached = match past {
+            Some(past) => past.called_user == ask.aor,
+            // The user directory may have a front desk, but no user is named like the number.
+            None => !self.config.routing.is_emergency(name),
+        };
         if registrar.rules_out(&UserId::new(&*ask.aor))
             || !(is_reached || registrar.users.has(&ask.aor))
         {
@@ -398,7 +405,7 @@ impl Run<'_> {
             trunk.config.interface,
             is_sips.then_some(Transport::Tls),
         )?;
-        let name = sip::escape_user(ask.aor.split('@').next().unwrap_or_default());
+        let name = sip::escape_user(name);
         Some(LocatedContact {
             uri: format!("{}:{name}@phone.invalid", if is_sips { "sips" } else { "sip" }).into(),
             path: Vec::new(),

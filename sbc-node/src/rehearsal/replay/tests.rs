@@ -303,6 +303,48 @@ fn each_change_shows_with_its_cause() {
 }
 
 #[test]
+fn a_user_that_withholds_its_number_keeps_its_routes() {
+    let from = "sip:anonymous@anonymous.invalid".to_owned();
+    let calls = [pb::SampledCall { from, ..of_alice("+491") }];
+    let barred = "name = \"barred\"\nuser = \"alice\"\nreject = 403\n[[route]]\nname = \"desk\"";
+    let report = changed(&[("name = \"desk\"", barred)], &calls);
+    assert_eq!(
+        lines(&report),
+        ["1 answered call would be refused: a route blocks it (route barred)"]
+    );
+}
+
+#[test]
+fn users_of_a_core_registrar_and_of_the_directory_are_let_in_without_a_question() {
+    let of_zoe = pb::SampledCall {
+        from: "sip:zoe@example.com".to_owned(),
+        user: "zoe@example.com".to_owned(),
+        ..of_alice("+491")
+    };
+    let core = "[[registrar.upstream]]\ntrunk = \"pbx\"\n[[user]]";
+    let directory = "[registrar.sql]\ndatabase = \"postgres://sbc@127.0.0.1:1/users\"\n[[user]]";
+    for (section, consulting) in [(core, 0), (directory, 1)] {
+        let report =
+            Running::new(&[("[[user]]", section)]).replay(&[], std::slice::from_ref(&of_zoe));
+        assert_eq!((report.answered, report.consulting), (1, consulting));
+        let refused =
+            "1 answered call would be refused: the user is unknown, or its password does not fit";
+        assert_eq!(lines(&report), [refused]);
+    }
+}
+
+#[test]
+fn an_access_list_that_blocks_a_trunk_loses_its_emergency_calls() {
+    let list = "[[guard.access]]\ninterface = \"inside\"\nsources = \"10.0.0.21\"\naccess = \"drop\"\n[script]";
+    let report = changed(&[("[script]", list)], &[outbound("+491")]);
+    assert_eq!(
+        lines(&report),
+        ["1 answered call would be refused: an access list or a ban blocks 10.0.0.21"]
+    );
+    assert_eq!(report.losses[0], "emergency calls to 112 would be refused from trunk pbx");
+}
+
+#[test]
 fn names_and_passwords_make_no_difference() {
     let edits = [("name = \"outbound\"", "name = \"out\""), ("b1726872", "00000000")];
     let report = changed(&edits, &day());
