@@ -322,7 +322,7 @@ fn users_of_a_core_registrar_and_of_the_directory_are_let_in_without_a_question(
         ..of_alice("+491")
     };
     let core = "[[registrar.upstream]]\ntrunk = \"pbx\"\n[[user]]";
-    let directory = "[registrar.sql]\ndatabase = \"postgres://sbc@127.0.0.1:1/users\"\n[[user]]";
+    let directory = "[registrar.sql]\ndatabase = \"postgres://sbc@127.0.0.1:1/users\"\nquery = \"SELECT $1\"\n[[user]]";
     for (section, consulting) in [(core, 0), (directory, 1)] {
         let report =
             Running::new(&[("[[user]]", section)]).replay(&[], std::slice::from_ref(&of_zoe));
