@@ -181,11 +181,13 @@ fn a_node_alone_gets_a_wildcard_by_dns_with_an_external_account() {
     reload(&node, |text| text.replace(WRONG_SECRET, TSIG_SECRET));
     node.order("certificates renew public");
     let first = wait_for("the certificate", LONG, || presented(5061));
-    assert_eq!(presented(8443).as_ref(), Some(&first));
+    assert_eq!(wait_for("the API's certificate", LONG, || presented(8443)), first);
     node.order("certificates renew public");
     let second = wait_for("the renewal", LONG, || presented(5061).filter(|own| *own != first));
-    wait_for("the six records to be removed", LONG, || {
-        (authority.named.output().matches("deleting an RR at").count() >= 6).then_some(())
+    // The renewal may need fewer: even with `PEBBLE_AUTHZREUSE=0`, Pebble reuses one authorization in
+    // a hundred.
+    wait_for("the three records of the first order to be removed", LONG, || {
+        (authority.named.output().matches("deleting an RR at").count() >= 3).then_some(())
     });
 
     let shown = ["status", "certificates list", "config show"].map(|words| node.ctl(words));
