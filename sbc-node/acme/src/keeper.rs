@@ -322,7 +322,7 @@ impl Keeper {
         let obstacle = ledger.as_ref().and_then(|own| own.store.obstacle()).or(store_problem);
         alarms.extend(obstacle.map(|why| format!("acme: nothing is ordered: {why}")));
         let records = ledger.map(|own| own.records()).unwrap_or_default();
-        let is_busy = records.values().any(|own| own.value.order.is_some());
+        let is_busy = records.values().any(|own| own.value.is_advancing(unix_ms()));
         for certificate in &config.certificates {
             let record = records.get(&config.id_of(certificate)).cloned().unwrap_or_default().value;
             // A leader whose file lacks the certificate would let it expire in silence.

@@ -6,7 +6,7 @@ use sbc_files::certificate::Details;
 use sbc_files::time::Utc;
 
 use crate::config::KeyType;
-use crate::fault::Fault;
+use crate::fault::{Fault, FaultKind};
 use crate::record::{CHAIN_BYTES_MAX, PrivateKey};
 use crate::schedule::{MINUTE_MS, SECOND_MS};
 
@@ -59,7 +59,9 @@ pub(crate) fn check_chain(
     let not_before_ms = details.not_before_s.saturating_mul(SECOND_MS);
     let not_after_ms = details.not_after_s.saturating_mul(SECOND_MS);
     if not_before_ms > now_ms + SKEW_MS {
-        return Err(unusable(format!("it is not valid before {}", Utc(not_before_ms))));
+        // Time cures this. If the node's clock is behind, a new order would only meet it again.
+        let fault = unusable(format!("it is not valid before {}", Utc(not_before_ms)));
+        return Err(Fault { kind: FaultKind::Passing, ..fault });
     }
     if not_after_ms <= now_ms {
         return Err(unusable(format!("it has expired at {}", Utc(not_after_ms))));
@@ -111,8 +113,9 @@ mod tests {
             (good.repeat(100), "longer than"),
             ("<html>".to_owned(), "no certificate"),
         ] {
-            let reason = check(&chain).unwrap_err().reason;
+            let Fault { kind, reason, .. } = check(&chain).unwrap_err();
             assert!(reason.contains(cause), "{reason}");
+            assert_eq!(kind == FaultKind::Passing, cause.starts_with("not valid"), "{reason}");
         }
     }
 }

@@ -252,6 +252,11 @@ impl Record {
         self.order.as_ref()?.placed.as_ref()
     }
 
+    /// Whether a leader works on the order. One that the leader's file lacks stays in its stage.
+    pub(crate) fn is_advancing(&self, now_ms: u64) -> bool {
+        self.placed().is_some() && self.waited_ms(now_ms) <= self.patience_ms()
+    }
+
     fn enter(&mut self, stage: Stage, now_ms: u64) {
         if let Some(placed) = self.order.as_mut().and_then(|order| order.placed.as_mut()) {
             placed.stage = stage;

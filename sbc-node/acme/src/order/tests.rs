@@ -354,6 +354,15 @@ fn an_order_that_is_stuck_does_not_let_another_certificate_expire() {
 }
 
 #[test]
+fn an_order_that_no_leader_continues_does_not_count_as_advancing() {
+    let mut world = World::new(1, ChallengeKind::Http, 64 * DAY_MS);
+    assert!(!world.record().is_advancing(world.now_ms));
+    world.go_to(Stage::AwaitValidation);
+    assert!(world.record().is_advancing(world.now_ms + 9 * MINUTE_MS));
+    assert!(!world.record().is_advancing(world.now_ms + 11 * MINUTE_MS));
+}
+
+#[test]
 fn the_largest_record_fits_into_an_item() {
     let key = PrivateKey("k".repeat(1_800));
     let url = "\"".repeat(URL_BYTES_MAX);
