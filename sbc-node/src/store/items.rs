@@ -8,7 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use sbc_cluster::{ChangePlace, Command, Handle, Item, ItemKey, ProposeError, Rejection, Tables};
+use sbc_cluster::{
+    ChangePlace, Command, Handle, Item, ItemKey, ProposeError, Rejection, RowWrite, Tables,
+    VERSIONS,
+};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::item_kinds;
@@ -103,6 +106,17 @@ impl ClusterItems {
 
     pub fn delete(&self, name: &[u8]) {
         self.submit(Command::delete_item(name), || {});
+    }
+
+    /// Deletes an item in the background, unless another value has replaced `value` by then. Does
+    /// nothing while a member reads only formats before [`VERSIONS`].
+    pub fn delete_if(&self, name: &[u8], value: &[u8]) {
+        if self.handle.read(Tables::format) < VERSIONS {
+            return;
+        }
+        let row = RowWrite::new(Bytes::copy_from_slice(name), None).in_place_of(value);
+        // A lost race is not counted as a failed write.
+        self.handle.submit(Command::write_rows(None, vec![row]), BACKGROUND, |_| {});
     }
 
     fn submit(&self, command: Command, failed: impl FnOnce() + Send + 'static) {
@@ -258,6 +272,12 @@ mod tests {
         assert_eq!(next(), ItemChange::Removed { name: name(b"user/alice") });
         assert_eq!(items.get(b"user/alice"), None);
         assert_eq!(items.list(b"user/").len(), 1);
+        items.delete_if(b"user/all/bob", b"1");
+        items.write(user).await.expect("written");
+        assert_eq!(next(), ItemChange::Put { name: name(b"user/alice"), value: value(b"1") });
+        assert_eq!(items.get(b"user/all/bob"), Some(value(b"2")), "it has another value");
+        items.delete_if(b"user/all/bob", b"2");
+        assert_eq!(next(), ItemChange::Removed { name: name(b"user/all/bob") });
         task.abort();
         handle.stop();
     }

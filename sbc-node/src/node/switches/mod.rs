@@ -208,13 +208,19 @@ impl Context {
         true
     }
 
-    /// Deletes the items of these trunks, if they are still needless.
+    /// Deletes the items of these trunks, if they are still needless. A switch that an operator
+    /// makes meanwhile stays.
     pub(super) fn forget_switches(&self, cluster: &Replication, trunks: &[String]) {
-        if trunks.is_empty() || !self.switches.is_caught_up.load(Ordering::Relaxed) {
+        if !self.switches.is_caught_up.load(Ordering::Relaxed) {
             return;
         }
-        for trunk in self.switches.needless().iter().filter(|trunk| trunks.contains(trunk)) {
-            cluster.items.delete(&item_name(trunk));
+        for trunk in trunks {
+            let name = item_name(trunk);
+            let Some(value) = cluster.items.get(&name) else { continue };
+            let is_needless = lock(&self.switches.board).is_needless(trunk, position_of(&value));
+            if is_needless {
+                cluster.items.delete_if(&name, &value);
+            }
         }
     }
 
