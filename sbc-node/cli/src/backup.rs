@@ -1,12 +1,10 @@
 //! `sbcctl cluster backup` and `restore`: the cluster's configuration and customers in one file.
 
-use std::error::Error as _;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use sbc_files::printable;
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::backup_client::BackupClient;
@@ -26,10 +24,6 @@ fn failure(status: tonic::Status) -> Failure {
         // A node of an earlier release answers without a reason.
         Code::Unimplemented => {
             Failure::Refused("this release of the node has no backups".to_owned())
-        }
-        // Only the errors of the connection have a source.
-        Code::Unavailable if status.source().is_none() => {
-            Failure::Unavailable(printable::line(status.message()).into_owned())
         }
         _ => status.into(),
     }

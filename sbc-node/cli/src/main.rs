@@ -69,8 +69,8 @@ impl From<tonic::Status> for Failure {
         let ours = std::error::Error::source(&status).is_some();
         let message = sbc_files::printable::line(status.message()).into_owned();
         match status.code() {
-            tonic::Code::Unavailable => Failure::Unreachable(message),
             _ if ours => Failure::Unreachable(message),
+            tonic::Code::Unavailable => Failure::Unavailable(message),
             _ => Failure::Refused(message),
         }
     }

@@ -260,7 +260,8 @@ pub(super) async fn run(channel: Channel, command: Users, json: bool) -> Done {
     let mut client = client!(UsersClient, channel.clone());
     match command {
         Users::List { filter, limit, .. } => {
-            show(json, &super::lists::users(channel, filter, limit).await?, list)
+            let reply = super::lists::users(channel, filter, limit).await?;
+            show(json, &reply, |reply| list(reply, "user list"))
         }
         Users::Remove { name, .. } => {
             let reply = client.remove(pb::RemoveUserRequest { name }).await?;
@@ -618,7 +619,8 @@ impl Drop for Hidden {
     }
 }
 
-fn list(reply: &pb::ListUsersReply) {
+/// `place` names where the users are kept that are not in the configuration.
+fn list(reply: &pb::ListUsersReply, place: &str) {
     let mut table = output::table(&["user", "addresses", "aliases", "ha1", "from", "calls"]);
     for user in &reply.users {
         table.add_row([
@@ -626,7 +628,7 @@ fn list(reply: &pb::ListUsersReply) {
             &user.addresses.join(" "),
             &user.aliases.join(" "),
             &user.algorithms.join(" "),
-            if user.fixed { "configuration" } else { "file" },
+            if user.fixed { "configuration" } else { place },
             &user.settings.as_ref().map(phrase).unwrap_or_default(),
         ]);
     }
@@ -659,7 +661,7 @@ fn list_file(file: &PathBuf, filter: &str, limit: u32, json: bool) -> Done {
             });
         }
     }
-    show(json, &reply, list)?;
+    show(json, &reply, |reply| list(reply, "file"))?;
     let lines: Vec<String> = faults.lines().map(|l| format!("{}: {l}", file.display())).collect();
     if lines.is_empty() { Ok(()) } else { Err(refused(&lines.join("\n"))) }
 }

@@ -1,13 +1,11 @@
 //! `sbcctl config`: the commands for the versions of a cluster's configuration.
 
-use std::error::Error as _;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use sbc_files::printable;
 use sbc_files::tables::Text;
 use sbc_files::time::Utc;
 use sbc_proto::admin::v1 as pb;
@@ -153,10 +151,6 @@ fn failure(status: Status) -> Failure {
     match status.code() {
         Code::Unimplemented => {
             Failure::Refused("the node has no versions yet: it runs an earlier release".to_owned())
-        }
-        // The node has answered, but its cluster cannot take the change now.
-        Code::Unavailable if status.source().is_none() => {
-            Failure::Unavailable(printable::line(status.message()).into_owned())
         }
         _ => status.into(),
     }

@@ -1,9 +1,6 @@
 //! The requests that all provisioning commands share, and the report of a change.
 
-use std::error::Error as _;
-
 use clap::Args;
-use sbc_files::printable;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::provisioning_client::ProvisioningClient;
 use tonic::transport::Channel;
@@ -24,10 +21,6 @@ pub(super) fn reply<T>(response: Result<Response<T>, Status>) -> Result<T, Failu
     response.map(Response::into_inner).map_err(|status| match status.code() {
         Code::Unimplemented => {
             Failure::Refused("the node runs a release without provisioning: update it".to_owned())
-        }
-        // The node has answered, but its cluster cannot take the change now.
-        Code::Unavailable if status.source().is_none() => {
-            Failure::Unavailable(printable::line(status.message()).into_owned())
         }
         _ => status.into(),
     })

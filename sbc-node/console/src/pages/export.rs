@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use axum::Form;
 use axum::body::Body;
 use axum::extract::{Path, Query};
 use axum::http::{HeaderMap, StatusCode, header};
@@ -12,12 +13,16 @@ use sbc_files::time::unix_ms;
 use sbc_proto::admin::v1 as pb;
 use sbc_proto::admin::v1::backup_client::BackupClient;
 use sbc_proto::admin::v1::export_client::ExportClient;
+use serde::Deserialize;
 use tonic::{Status, Streaming};
 
 use super::refusal::{explanation, http_status};
 use super::search::Filters;
 use crate::ask::{Question, rpc};
-use crate::show::address;
+use crate::show::inline::prose;
+use crate::show::table::Note;
+use crate::show::tone::Tone;
+use crate::show::{address, words};
 use crate::visit::{Visit, Visitor};
 
 /// The timeout for the beginning of a file, which may come from a bucket.
@@ -75,17 +80,40 @@ pub(crate) async fn recording(
     (StatusCode::PARTIAL_CONTENT, range, file).into_response()
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct BackupForm {
+    /// Not empty if the person has seen the warnings.
+    anyway: String,
+}
+
 /// Answers a form, not a link, so that no other site can start the download of the secrets.
-pub(crate) async fn backup(visit: Visitor) -> Response {
-    let question = rpc!(BackupClient.create(pb::CreateBackupRequest {}));
-    match visit.ask.patiently(question, BEGIN_WITHIN).await {
-        Ok(chunks) => {
-            let body = Body::from_stream(chunks.map(|chunk| chunk.map(|chunk| chunk.data)));
-            let name = format!("sbc-{}.backup", address::minute(unix_ms()).replace(':', ""));
-            attachment(&name, "application/octet-stream", body)
-        }
-        Err(status) => refusal(&visit, &status),
+pub(crate) async fn backup(visit: Visitor, Form(form): Form<BackupForm>) -> Response {
+    let chunks = match backup_chunks(&visit).await {
+        Ok(chunks) => chunks,
+        Err(status) => return refusal(&visit, &status),
+    };
+    let summary = chunks.last().and_then(|chunk| chunk.summary.as_ref());
+    let warnings = summary.map(|summary| summary.warnings.join("; ")).unwrap_or_default();
+    if !warnings.is_empty() && form.anyway.is_empty() {
+        let again = visit.button("/export/backup", "Download anyway", &[("anyway", "yes")], "");
+        let note = Note::new(Tone::Warn, prose(&words::sentence(&warnings))).advice(again);
+        return visit.problem(StatusCode::OK, "The backup has warnings", note);
     }
+    let data = stream::iter(chunks.into_iter().map(|chunk| chunk.data).map(Ok::<_, Status>));
+    let name = format!("sbc-{}.backup", address::minute(unix_ms()).replace(':', ""));
+    attachment(&name, "application/octet-stream", Body::from_stream(data))
+}
+
+/// The whole backup, because only its last chunk has the warnings.
+async fn backup_chunks(visit: &Visit) -> Result<Vec<pb::BackupChunk>, Status> {
+    let question = rpc!(BackupClient.create(pb::CreateBackupRequest {}));
+    let mut replies = visit.ask.patiently(question, BEGIN_WITHIN).await?;
+    let mut chunks = Vec::new();
+    while let Some(chunk) = replies.message().await? {
+        chunks.push(chunk);
+    }
+    Ok(chunks)
 }
 
 /// The offset and the length that a `Range` header asks for, as the node takes them. RFC 9110 §14.2

@@ -98,3 +98,16 @@ async fn the_backup_is_downloaded_only_by_the_form_of_an_administrator() {
     assert!(file.header("content-disposition").starts_with("attachment; filename=\"sbc-"));
     assert_eq!((file.html.as_str(), file.header("cache-control")), ("the backup", "no-store"));
 }
+
+#[tokio::test]
+async fn the_warnings_of_a_backup_come_before_its_download() {
+    let site = Site::start().await;
+    site.node(0).on("Backup/Create", |_: pb::CreateBackupRequest| {
+        let warnings = vec!["this node has no majority".to_owned()];
+        let summary = Some(pb::BackupSummary { warnings, ..Default::default() });
+        Ok(pb::BackupChunk { data: "the file".into(), summary })
+    });
+    let mut browser = site.signed_in(Role::Administer).await;
+    browser.submit("/export/backup", &[]).await.says(200, "This node has no majority");
+    assert_eq!(browser.submit("/export/backup", &[("anyway", "yes")]).await.html, "the file");
+}
