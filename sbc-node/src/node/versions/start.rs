@@ -53,7 +53,7 @@ pub(crate) fn from_disk(path: &Path) -> Result<Loaded, Vec<Problem>> {
         return Ok(Loaded { config, sources: Sources::plain(text.into()), problems });
     };
     let copy = OwnCopy::in_data(&cluster.data);
-    // A node that was removed joins anew, perhaps another cluster: a higher number of its copy would
+    // A node that was removed joins again, perhaps another cluster: a higher number of its copy would
     // hide that cluster's versions.
     let number = copy.number().filter(|_| !cluster.data.join(REMOVED).exists());
     let Some(number) = number else { return own_sections(&file) };
