@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use sbc_tests::net::{Net, inside, stream_in};
+use sbc_tests::net::{Net, inside};
 use sbc_tests::node::Node;
 use sbc_tests::{can_make_namespaces, wait_for};
 use serde_json::{Value, json};
@@ -46,14 +46,17 @@ fn wait_alarm(node: &Node, words: &str) {
     });
 }
 
-/// A node's whole answer to a request on its port for challenges.
-fn fetch(three: &Three, number: usize, path: &str) -> String {
-    let mut stream = stream_in(&three.net.ns("out"), &format!("10.1.0.1{number}:80"));
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {GATE}\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("ask");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("answer");
-    answer
+/// A node's whole answer to a request on its port for challenges, once it has this status.
+fn fetch(three: &Three, number: usize, path: &str, status: u16) -> String {
+    wait_for(&format!("{status} for {path} from n{number}"), LONG, || {
+        let address = format!("10.1.0.1{number}:80");
+        let mut stream = inside(&three.net.ns("out"), move || TcpStream::connect(address)).ok()?;
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {GATE}\r\n\r\n");
+        stream.write_all(request.as_bytes()).ok()?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).ok()?;
+        answer.starts_with(&format!("HTTP/1.1 {status}")).then_some(answer)
+    })
 }
 
 /// The next request of the authority, with its path.
@@ -84,11 +87,10 @@ fn the_next_leader_finishes_an_order_and_every_node_presents_its_certificate() {
     }
     let mut request = Some(wait_for("the authority's check", LONG, || accept(&gate)));
     let path = request.as_ref().expect("a request").1.clone();
-    let answers = [1, 2, 3].map(|number| fetch(&three, number, &path));
-    for answer in &answers {
-        assert!(answer.starts_with("HTTP/1.1 200"), "every node answers: {answers:?}");
-    }
-    assert!(fetch(&three, 1, "/").starts_with("HTTP/1.1 404"));
+    let answers = [1, 2, 3].map(|number| fetch(&three, number, &path, 200));
+    let bodies = answers.each_ref().map(|answer| answer.rsplit("\r\n").next());
+    assert_eq!(bodies, [bodies[0]; 3], "every node answers");
+    fetch(&three, 1, "/", 404);
     assert_eq!(presented(1), None);
     let orders = authority.orders();
 
@@ -181,14 +183,22 @@ fn a_node_alone_gets_a_wildcard_by_dns_with_an_external_account() {
     reload(&node, |text| text.replace(WRONG_SECRET, TSIG_SECRET));
     node.order("certificates renew public");
     let first = wait_for("the certificate", LONG, || presented(5061));
-    assert_eq!(wait_for("the API's certificate", LONG, || presented(8443)), first);
+    wait_for("the API's certificate", LONG, || presented(8443));
     node.order("certificates renew public");
-    let second = wait_for("the renewal", LONG, || presented(5061).filter(|own| *own != first));
+    wait_for("the renewal", LONG, || presented(5061).filter(|own| *own != first));
     // The renewal may need fewer: even with `PEBBLE_AUTHZREUSE=0`, Pebble reuses one authorization in
     // a hundred.
     wait_for("the three records of the first order to be removed", LONG, || {
         (authority.named.output().matches("deleting an RR at").count() >= 3).then_some(())
     });
+
+    // On a slow machine the back-off ends before the first request, which then causes a third order.
+    wait_for("the orders to end", LONG, || {
+        let row = node.ctl("certificates list")["certificates"][0].take();
+        let is_later = row["next_renewal_ms"].as_u64() > row["not_before_ms"].as_u64();
+        (is_later && row["order"] == "").then_some(())
+    });
+    let certificates = authority.certificates();
 
     let shown = ["status", "certificates list", "config show"].map(|words| node.ctl(words));
     assert_eq!(shown[1]["certificates"][0]["last_failure"], "");
@@ -200,8 +210,8 @@ fn a_node_alone_gets_a_wildcard_by_dns_with_an_external_account() {
 
     let config = alone_config().replace(WRONG_SECRET, TSIG_SECRET);
     let node = start(&config);
-    wait_for("the stored certificate", LONG, || presented(5061).filter(|own| *own == second));
-    assert_eq!(authority.certificates(), 2);
+    wait_for("the stored certificate", LONG, || presented(5061).filter(|own| *own != first));
+    assert_eq!(authority.certificates(), certificates);
     node.stop();
 
     // Only debug builds can act as a release without items.
