@@ -47,10 +47,10 @@ impl fmt::Display for Kind {
     }
 }
 
-/// The provisioned trunks and groups, with their secrets. `Display` writes the text for a version:
-/// equal contents give equal texts.
+/// The texts of the provisioned trunks and groups, with their secrets. `Display` joins them for a
+/// version: equal contents give equal texts.
 #[derive(Clone, Default, PartialEq)]
-pub struct Provisioned(BTreeMap<(Kind, String), Table>);
+pub struct Provisioned(BTreeMap<(Kind, String), String>);
 
 impl Provisioned {
     /// Reads the text of a version.
@@ -65,7 +65,8 @@ impl Provisioned {
                     let message = format!("a {kind} has no name");
                     return Err(vec![lines.problem(entry.span().start, message)]);
                 };
-                all.insert((kind, name), keys);
+                let written = text_of(kind, &name, &keys);
+                all.insert((kind, name), written);
             }
         }
         Ok(Provisioned(all))
@@ -77,24 +78,21 @@ impl Provisioned {
     }
 
     pub fn contains(&self, kind: Kind, name: &str) -> bool {
-        self.keys(kind, name).is_some()
-    }
-
-    fn keys(&self, kind: Kind, name: &str) -> Option<&Table> {
-        self.0.get(&(kind, name.to_owned()))
+        self.0.contains_key(&(kind, name.to_owned()))
     }
 
     /// The text of one entry, with its secrets.
     pub fn text(&self, kind: Kind, name: &str) -> Option<String> {
-        self.keys(kind, name).map(|keys| text_of(kind, name, keys))
+        self.0.get(&(kind, name.to_owned())).cloned()
     }
 
     /// One entry with its name, and with placeholders for its secrets.
     pub fn get(&self, kind: Kind, name: &str) -> Option<Json> {
-        let shown = without_secrets(&text_of(kind, name, self.keys(kind, name)?));
-        let mut keys = Provisioned::parse(&shown).ok()?.0.pop_first()?.1;
-        keys.insert("name".to_owned(), name.into());
-        serde_json::to_value(keys).ok()
+        let shown = without_secrets(&self.text(kind, name)?);
+        let lines = Lines::new(Document::Provisioned, &shown);
+        let document = parse::document(&shown, &lines).ok()?;
+        let entry = items(document.get(kind.as_str())?).first()?;
+        serde_json::to_value(diff::document(entry.get_ref().as_table()?)).ok()
     }
 
     /// Adds or replaces an entry; returns whether it is new. Credentials without a password, and
@@ -139,7 +137,7 @@ impl Provisioned {
 
 impl fmt::Display for Provisioned {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|((kind, name), keys)| f.write_str(&text_of(*kind, name, keys)))
+        self.0.values().try_for_each(|text| f.write_str(text))
     }
 }
 

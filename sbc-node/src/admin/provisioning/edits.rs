@@ -1,6 +1,7 @@
 //! Reads the edits of a request, and makes those of trunks and groups in the text of a version.
 
 use std::str::FromStr;
+use std::sync::{Mutex, PoisonError};
 
 use sbc_core::routing::{Number, NumberError, NumberPattern};
 use sbc_files::printable;
@@ -19,6 +20,10 @@ const EDITS_MAX: usize = 1_000;
 /// Each row may rewrite a bucket of its own, and all go into one entry of the log.
 const ROW_EDITS_MAX: usize = 100;
 const NOTE_CHARS_MAX: usize = 100;
+
+/// The text that the last edits have made, and its entries. The next edits mostly begin with this
+/// text, and a hundred that share a version must not each parse all trunks.
+static LAST_EDITED: Mutex<Option<(String, Provisioned)>> = Mutex::new(None);
 
 /// The edits of one request.
 #[derive(Default)]
@@ -151,7 +156,11 @@ pub(super) fn owned_by_operator(name: &str) -> String {
 
 /// Makes all edits in a bundle, or none.
 pub(super) fn apply(edits: &[EntryEdit], bundle: &mut Bundle) -> Result<Counts, Status> {
-    let mut all = provisioned(bundle)?;
+    let last = LAST_EDITED.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let mut all = match last {
+        Some((text, all)) if text == bundle.provisioned => all,
+        Some(_) | None => provisioned(bundle)?,
+    };
     let mut counts = Counts::default();
     let mut in_document = None;
     for EntryEdit { kind, name, operation, precondition } in edits {
@@ -180,6 +189,8 @@ pub(super) fn apply(edits: &[EntryEdit], bundle: &mut Bundle) -> Result<Counts, 
         counts.note(before, all.text(*kind, name));
     }
     bundle.provisioned = all.to_string();
+    let last = Some((bundle.provisioned.clone(), all));
+    *LAST_EDITED.lock().unwrap_or_else(PoisonError::into_inner) = last;
     Ok(counts)
 }
 
@@ -250,6 +261,18 @@ mod tests {
             assert_eq!(make(&mut bundle, &[set("acme"), edit]), Err(code));
             assert_eq!(bundle.provisioned, "");
         }
+    }
+
+    #[test]
+    fn neither_a_refused_edit_nor_one_of_another_bundle_reaches_the_next() {
+        let set = |name| trunk(name, &json!({ "interface": "outside" }));
+        let (mut bundle, mut dry_run) = (Bundle::default(), Bundle::default());
+        make(&mut dry_run, &[set("tried")]).unwrap();
+        make(&mut bundle, &[set("acme")]).unwrap();
+        make(&mut bundle, &[set("refused"), set("")]).unwrap_err();
+        make(&mut bundle, &[set("beta")]).unwrap();
+        let all = provisioned(&bundle).unwrap();
+        assert_eq!(Vec::from_iter(all.names(Kind::Trunk)), ["acme", "beta"]);
     }
 
     #[test]
