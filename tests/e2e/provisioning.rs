@@ -82,8 +82,9 @@ fn a_customer_and_a_blocked_caller_hold_on_all_nodes_and_when_one_dies() {
     let sheet = three.dir.path().join("numbers.csv");
     std::fs::write(&sheet, format!("DID;Trunk\r\n{rows}")).expect("a table");
     done(three.node(survivor), &format!("numbers import {}", sheet.display()));
-    done(three.node(survivor), "callers unblock +4917012345");
-    assert_eq!(call(&three, "+4917012345"), "200");
+    // A repetition is refused if the first attempt has taken effect without an answer.
+    let unblocked = answer(three.node(survivor), "callers unblock +4917012345");
+    assert_eq!(call(&three, "+4917012345"), "200", "{unblocked:?}");
     three.restart(dead);
     wait_for("the node to be ready", LONG, || {
         three.probe(dead, "/readyz").starts_with("200").then_some(())
