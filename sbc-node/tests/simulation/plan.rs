@@ -120,15 +120,6 @@ impl Plan {
         self.episodes.iter().any(|episode| episode.fault == Stall)
     }
 
-    /// The end of the stalls that go on at a time.
-    pub(crate) fn stalled_until(&self, at: Duration) -> Option<Duration> {
-        let stalls = self.episodes.iter().filter(|episode| episode.fault == Stall);
-        stalls
-            .filter(|stall| (stall.begins..stall.ends).contains(&at))
-            .map(|stall| stall.ends)
-            .max()
-    }
-
     pub(crate) fn last_fault(&self) -> Duration {
         self.episodes.iter().map(|episode| episode.begins).max().unwrap_or(READY)
     }
