@@ -2,18 +2,19 @@
 //!
 //! A restore takes many entries of the log: first the items, then the last version, which comes into
 //! force, then the older ones. The item [`RESTORE`] lets a repetition go on after an interruption.
+//! Each batch of items replaces the value that the batch before gave it, so two restores never mix.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use sbc_cluster::{Command, Handle, ItemRows, ROWS_MAX, Version, Versions};
+use sbc_cluster::{Command, Handle, Item, ItemRows, ROWS_MAX, RowWrite, Version, Versions};
 use sbc_versions::{Backup, BackupError};
 
 use super::item_kinds::{self, KINDS, RESTORE};
 use super::versions::{ClusterVersions, VersionError};
 
-/// The time within which a restore can be repeated. Later it would undo the work of days.
+/// The time within which the repetition of a complete restore succeeds, and changes nothing.
 const REPEAT_WITHIN: Duration = Duration::from_secs(24 * 3_600);
 /// The bytes of items in one entry of the log, unless a single item is larger.
 const BATCH_BYTES: usize = 128 * 1024;
@@ -58,13 +59,19 @@ impl State {
         Ok((Backup::new(time_ms, &self.versions, items.collect())?, unknown))
     }
 
-    fn customers(&self) -> Vec<&'static str> {
+    /// The kinds of customers that it has, apart from the items in `restored`.
+    fn customers(&self, restored: &[(Bytes, Bytes)]) -> Vec<&'static str> {
+        let restored: BTreeMap<&[u8], &[u8]> =
+            restored.iter().map(|(name, value)| (&**name, &**value)).collect();
         let mut found = Vec::new();
         for kind in KINDS {
             let Some(saved) = kind.saved.as_ref().filter(|saved| saved.is_customer) else {
                 continue;
             };
-            if self.items.items(kind.prefix).any(|(_, item)| (saved.count)(&item.value) > 0) {
+            let is_customer = |(name, item): (&[u8], &Item)| {
+                restored.get(name).copied() != Some(&*item.value) && (saved.count)(&item.value) > 0
+            };
+            if self.items.items(kind.prefix).any(is_customer) {
                 found.push(saved.plural);
             }
         }
@@ -100,22 +107,31 @@ struct Progress {
     /// The number that the last version of the backup has in this cluster.
     number: u64,
     is_done: bool,
+    /// The number of batches of items that the latest attempt has written.
+    batches: u64,
 }
 
 impl Progress {
     fn decode(value: &[u8]) -> Option<Progress> {
         let (backup, rest) = value.split_first_chunk()?;
         let (number, rest) = rest.split_first_chunk()?;
+        let (is_done, rest) = rest.split_first()?;
         Some(Progress {
             backup: *backup,
             number: u64::from_be_bytes(*number),
-            is_done: rest == [1],
+            is_done: *is_done == 1,
+            batches: u64::from_be_bytes(*rest.first_chunk()?),
         })
     }
 
-    fn command(self) -> Command {
-        let value = [&self.backup[..], &self.number.to_be_bytes(), &[u8::from(self.is_done)]];
-        Command::put_item(RESTORE, Some(REPEAT_WITHIN), value.concat().into())
+    fn encode(self) -> Bytes {
+        let (number, batches) = (self.number.to_be_bytes(), self.batches.to_be_bytes());
+        [&self.backup[..], &number, &[u8::from(self.is_done)], &batches].concat().into()
+    }
+
+    /// Its write, which is rejected unless the item has the value `old`.
+    fn in_place_of(self, old: &[u8]) -> RowWrite {
+        RowWrite::new(Bytes::from_static(RESTORE), Some(self.encode())).in_place_of(old)
     }
 }
 
@@ -136,6 +152,8 @@ pub struct Restore {
     pub backup: Backup,
     pub remaining: Remaining,
     progress: Progress,
+    /// The value of the item [`RESTORE`] at the time of the checks.
+    seen: Vec<u8>,
 }
 
 impl Restore {
@@ -151,11 +169,11 @@ impl Restore {
             return Err(BackupError::Later.into());
         }
         let id: [u8; 32] = Backup::id(file).try_into().map_err(|_| BackupError::NotABackup)?;
-        let earlier =
-            state.items.items(RESTORE).find_map(|(_, item)| Progress::decode(&item.value));
-        let earlier = earlier.filter(|progress| progress.backup == id);
+        let item = state.items.items(RESTORE).next();
+        let seen = item.map(|(_, item)| item.value.to_vec()).unwrap_or_default();
+        let earlier = Progress::decode(&seen).filter(|progress| progress.backup == id);
         if let Some(progress) = earlier.filter(|progress| progress.is_done) {
-            return Ok(Restore { backup, remaining: Remaining::Nothing, progress });
+            return Ok(Restore { backup, remaining: Remaining::Nothing, progress, seen });
         }
         if state.versions.unconfirmed().is_some() {
             return Err(RestoreRefusal::Unconfirmed);
@@ -164,10 +182,11 @@ impl Restore {
         if let (Some(progress), Some(last)) = (earlier, last)
             && state.versions.get(progress.number) == Some(&shifted(last, progress.number, last))
         {
-            return Ok(Restore { backup, remaining: Remaining::History, progress });
+            return Ok(Restore { backup, remaining: Remaining::History, progress, seen });
         }
-        // After an interruption, the items are those of this backup.
-        let mut customers = if earlier.is_some() { Vec::new() } else { state.customers() };
+        // Customers that were added after an interruption must not be overwritten.
+        let restored = if earlier.is_some() { backup.items.as_slice() } else { &[] };
+        let mut customers = state.customers(restored);
         if state.versions.in_force().is_some_and(|version| version.manifest.provisioned.size > 0) {
             customers.insert(0, "provisioned trunks or groups");
         }
@@ -177,8 +196,8 @@ impl Restore {
         // Numbers only rise, because nodes and clients compare them.
         let parent = state.versions.number();
         let number = last.map_or(0, |last| last.number.max(parent + 1));
-        let progress = Progress { backup: id, number, is_done: false };
-        Ok(Restore { backup, remaining: Remaining::All { parent }, progress })
+        let progress = Progress { backup: id, number, is_done: false, batches: 0 };
+        Ok(Restore { backup, remaining: Remaining::All { parent }, progress, seen })
     }
 
     /// The number of the version that it puts in force; 0 if the backup has none.
@@ -197,7 +216,8 @@ impl Restore {
             Remaining::History => {}
         }
         self.write_history(store).await?;
-        store.write(Progress { is_done: true, ..self.progress }.command()).await.map(drop)
+        let done = Progress { is_done: true, ..self.progress }.encode();
+        store.write(Command::put_item(RESTORE, Some(REPEAT_WITHIN), done)).await.map(drop)
     }
 
     async fn write_present(
@@ -212,11 +232,14 @@ impl Restore {
     }
 
     async fn write_items(&self, store: &ClusterVersions) -> Result<(), VersionError> {
-        store.write(self.progress.command()).await?;
+        let mut progress = self.progress;
+        store.write_rows(None, vec![progress.in_place_of(&self.seen)]).await?;
         let mut rows = self.backup.rows().peekable();
         while let Some(first) = rows.next() {
+            let before = progress.encode();
+            progress.batches += 1;
             let mut bytes = first.size();
-            let mut batch = vec![first];
+            let mut batch = vec![progress.in_place_of(&before), first];
             while batch.len() < ROWS_MAX
                 && let Some(row) = rows.next_if(|row| bytes + row.size() <= BATCH_BYTES)
             {
@@ -255,7 +278,7 @@ fn shifted(version: &Version, number: u64, last: &Version) -> Version {
 
 #[cfg(test)]
 mod tests {
-    use sbc_cluster::{Change, Cluster, Config, RowWrite};
+    use sbc_cluster::{Change, Cluster, Config};
     use sbc_versions::{Bundle, fetch};
 
     use super::*;
@@ -357,6 +380,20 @@ mod tests {
         assert_eq!(plan().remaining, Remaining::Nothing);
         plan().run(&new.store).await.expect("nothing to do");
         assert!(new.handle.read(|tables| tables.item(b"numbers/b/001").is_none()));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_restore_overwrites_neither_another_one_nor_later_customers() {
+        let (file, new) = (file().await, Member::with(&[]).await);
+        let mut other = Backup::decode(&file).expect("a backup");
+        other.items = vec![("numbers/b/002".into(), "+494\tbeta\n".into())];
+        let other = new.plan(&other.encode().expect("small")).expect("admitted");
+        patiently(async || new.plan(&file).expect("admitted").write_items(&new.store).await).await;
+        assert!(other.run(&new.store).await.is_err(), "it was checked before the first began");
+        assert!(new.handle.read(|tables| tables.item(b"numbers/b/002").is_none()));
+
+        new.put("numbers/b/001", Some("+491\tacme\n+492\tacme\n+495\tnew\n")).await;
+        assert_eq!(new.plan(&file).err(), Some(RestoreRefusal::HasCustomers(vec!["numbers"])));
     }
 
     #[tokio::test(flavor = "multi_thread")]
