@@ -92,7 +92,7 @@ chart_checkers() {
 
 # The versions are fixed, because a new release makes other requests.
 api_tools() {
-    local place=target/api-tools versions=(schemathesis==4.32.5 'moto[ec2,server]==5.2.7')
+    local place=target/api-tools versions=(schemathesis==4.32.5 hypothesis==6.178.0 jsonschema-rs==0.60.3 'moto[ec2,server]==5.2.7')
     [ "$(cat $place/versions 2>/dev/null)" != "${versions[*]}" ] || return 0
     echo "deps: installing ${versions[*]} into $place"
     python3 -m venv $place && $place/bin/python -m pip install -q --disable-pip-version-check "${versions[@]}" &&
