@@ -36,6 +36,7 @@ impl CloudGate {
         facts: &mut Facts,
     ) {
         let has_lease = facts.has_lease();
+        let released = self.released(id, verdict, facts);
         for (ip, row) in facts.addresses.iter_mut().filter(|(ip, _)| self.configured.contains(*ip))
         {
             if row.is_held_by(id) {
@@ -43,9 +44,7 @@ impl CloudGate {
                 continue;
             }
             let is_leaving = row.holder == Some(id) && matches!(row.next, Next::Move(_));
-            let is_released = passing.contains(&row.group)
-                || verdict.released.get(&row.group).is_some_and(|asked| *asked >= row.asked);
-            if is_leaving && !is_released && self.served.contains(ip) {
+            if is_leaving && !passing.contains(&row.group) && !released.contains(&row.group) {
                 row.next = Next::Stay;
             } else {
                 self.served.remove(ip);
@@ -56,5 +55,52 @@ impl CloudGate {
         facts.awaits_cloud = !verdict.may_hand_over
             && facts.others_serve
             && facts.addresses.values().any(|row| row.holder == Some(id));
+    }
+
+    /// The groups with a request that must be shown. Its confirmation also answers the earlier requests
+    /// for the group's other addresses, so those cannot stay hidden.
+    fn released(&self, id: NodeId, verdict: &Verdict, facts: &Facts) -> BTreeSet<u32> {
+        let shown = facts.addresses.iter().filter_map(|(ip, row)| {
+            let asked = row.is_asked_of(id)?;
+            let may_wait = matches!(row.next, Next::Move(_))
+                && self.served.contains(ip)
+                && verdict.released.get(&row.group).is_none_or(|released| *released < asked);
+            (!may_wait).then_some(row.group)
+        });
+        shown.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use sbc_cluster::Address;
+
+    use super::super::version_gate::Fitness;
+    use super::*;
+
+    #[test]
+    fn a_move_is_not_hidden_while_the_release_of_another_address_would_confirm_it() {
+        let (own, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
+        let (id, moves) = (NodeId(1), Next::Move(NodeId(2)));
+        for (next, shown) in [(Next::Stay, Next::Stay), (Next::Delete, moves), (moves, moves)] {
+            let row = |next| Address { group: 1, holder: Some(id), next, prefer: None, asked: 5 };
+            let mut facts = Facts {
+                lease_age: Some(Duration::ZERO),
+                state: None,
+                drains: 0,
+                others_serve: true,
+                addresses: [(own, row(moves)), (other, row(next))].into(),
+                version: 0,
+                fitness: Fitness::Fit,
+                has_cloud: false,
+                awaits_cloud: false,
+                is_refused: false,
+            };
+            let mut gate = CloudGate { configured: [own].into(), served: [own].into() };
+            gate.apply(id, &Verdict::default(), &BTreeSet::new(), &mut facts);
+            assert_eq!(facts.addresses[&own].next, shown, "{next:?}");
+        }
     }
 }
