@@ -476,7 +476,8 @@ impl Replication {
             interfaces: Arc::clone(&self.interfaces),
             delivery: Arc::clone(&self.delivery),
             leaving: Arc::clone(&self.leaving),
-            cloud: self.cloud().map(|_| Arc::clone(&self.taken)),
+            takeover: Arc::clone(&self.taken),
+            has_cloud: self.cloud().is_some(),
         };
         runtime.spawn(registrants.run());
         // The first write of this run shows the other nodes that the previous run has ended.

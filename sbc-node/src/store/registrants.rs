@@ -4,8 +4,8 @@
 //!
 //! With floating addresses, the node that holds the address of the trunk's interface registers,
 //! because only that node is reachable there. Otherwise one of the nodes that are up does, chosen
-//! by a hash of trunk and node, so that few registrations move when a node comes or goes. In a cloud
-//! the holder waits until the address is delivered to it, and on its device.
+//! by a hash of trunk and node, so that few registrations move when a node comes or goes. The holder
+//! waits until the address is on its device, and in a cloud until it is delivered there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -47,8 +47,9 @@ pub struct Registrants {
     pub delivery: Arc<Delivery>,
     /// Set when this node stops: the shard gets no further duties.
     pub leaving: Arc<AtomicBool>,
-    /// The source of the steward's verdict; `None` without a provider.
-    pub cloud: Option<Arc<TakeoverHandle>>,
+    /// The source of the addresses on the devices, and of the steward's verdict.
+    pub takeover: Arc<TakeoverHandle>,
+    pub has_cloud: bool,
 }
 
 /// Trunk and address of record.
@@ -59,7 +60,7 @@ type Name = (Arc<str>, Arc<str>);
 struct Map {
     /// The node that registers each name; names without a node are absent.
     heirs: BTreeMap<Name, NodeId>,
-    /// The names at an address that this node cannot use yet in a cloud.
+    /// The names at an address that this node cannot use yet.
     unreachable: BTreeSet<Name>,
 }
 
@@ -172,7 +173,8 @@ impl Registrants {
 
     fn map(&self, table: &Table) -> Map {
         let interfaces = self.interfaces.load();
-        let cloud = self.cloud.as_ref().map(|own| (own.cloud(), own.status().placed));
+        let cloud = self.has_cloud.then(|| self.takeover.cloud());
+        let placed = self.takeover.status().placed;
         self.handle.read(|tables| {
             let up: Vec<NodeId> =
                 tables.nodes().filter(|(_, n)| n.state.is_eligible()).map(|(id, _)| id).collect();
@@ -180,17 +182,16 @@ impl Registrants {
             for trunk in table.trunks() {
                 for (config, _) in trunk.registrations() {
                     let name = (Arc::clone(trunk.name()), Arc::clone(&config.aor));
-                    let heir = match (floating(tables, &interfaces, trunk), &cloud) {
-                        (None, _) => ranked(&name, &up),
-                        (Some((_, row)), None) => {
-                            row.holder.filter(|holder| row.is_held_by(*holder))
-                        }
-                        // The holder serves for all the seconds that a planned move takes.
-                        (Some((ip, row)), Some((cloud, placed))) => {
-                            if !cloud.delivered.contains(&row.group) || !placed.contains(&ip) {
+                    let heir = match floating(tables, &interfaces, trunk) {
+                        None => ranked(&name, &up),
+                        Some((ip, row)) => {
+                            let is_delivered =
+                                cloud.as_ref().is_none_or(|c| c.delivered.contains(&row.group));
+                            if !is_delivered || !placed.contains(&ip) {
                                 map.unreachable.insert(name.clone());
                             }
-                            row.holder
+                            // In a cloud the holder serves for all the seconds of a planned move.
+                            row.holder.filter(|holder| self.has_cloud || row.is_held_by(*holder))
                         }
                     };
                     map.heirs.extend(heir.map(|heir| (name, heir)));
