@@ -2,31 +2,35 @@
 
 use sbc_tests::{can_make_namespaces, wait_for};
 
-use crate::fake_cloud::{FakeCloud, GROUPS, TOKEN, wait_state};
+use crate::fake_cloud::{FakeCloud, GROUPS, TOKEN, configured, wait_state};
 use crate::groups::GroupCalls;
 use crate::three::{LONG, Three, until_new_calls};
+
+/// A stall must not cost a node its groups: the frozen cloud would not follow them.
+const PATIENT: &str = "\n[cluster]\nlease = \"10s\"\n";
 
 #[test]
 fn calls_behind_nat_survive_a_drain_and_a_kill_while_the_cloud_takes_its_time() {
     if !can_make_namespaces("cloud") {
         return;
     }
-    let (mut three, cloud) = FakeCloud::start(Some(3), true);
+    let (mut three, cloud) =
+        FakeCloud::start(Some(3), |_, text| configured(&text).replace("\n[cluster]\n", PATIENT));
     let calls = GroupCalls::start(&three, GROUPS, 1);
 
     // The node goes on serving, new calls too, until the cloud has moved its group.
     cloud.behaviour().is_frozen = true;
-    three.node(1).order("cluster drain");
+    insist(&three, "cluster drain");
     three.node(1).order("node drain");
     wait_state(&three, 1, "successor", "arriving");
     until_new_calls(&three);
     calls.heard_again();
     assert_eq!(three.holder_of(1), 1);
     cloud.behaviour().is_frozen = false;
-    three.node(1).order("node drain --wait --timeout 60");
+    insist(&three, "node drain --wait --timeout 60");
     assert_eq!(three.holder_of(1), 2, "the check of node 3 has failed");
     calls.heard_again();
-    three.node(1).order("node drain --undo");
+    insist(&three, "node drain --undo");
 
     assert_refusal_is_reported(&three);
     cloud.behaviour().refuses = None;
@@ -41,6 +45,11 @@ fn calls_behind_nat_survive_a_drain_and_a_kill_while_the_cloud_takes_its_time() 
     let holder = three.node(three.holder_of(2));
     assert!(holder.sum("sbc_cluster_cloud_move_seconds_count") >= 1.0);
     calls.end(&three);
+}
+
+/// Gives node 1 an order until it succeeds: after a stall the cluster may have no leader.
+fn insist(three: &Three, order: &str) {
+    wait_for(order, LONG, || three.node(1).run_ctl(order).status.success().then_some(()));
 }
 
 /// The cloud refuses node 3, and quotes the token.

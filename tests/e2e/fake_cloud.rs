@@ -60,12 +60,11 @@ pub(crate) struct FakeCloud {
 
 impl FakeCloud {
     /// Starts three nodes in a cloud without delay. When this returns, it delivers group N to node N.
-    /// Without `kernel_relay`, no node forwards a call's media before it has the address.
-    pub(crate) fn start(refuses: Option<usize>, kernel_relay: bool) -> (Three, FakeCloud) {
-        let edit: fn(&Path, String) -> String = match kernel_relay {
-            true => |_, config| configured(&config),
-            false => |_, config| configured(&config) + "\n[media]\nkernel = \"off\"\n",
-        };
+    /// `edit` must apply [`configured`] to the configuration of a node.
+    pub(crate) fn start(
+        refuses: Option<usize>,
+        edit: fn(&Path, String) -> String,
+    ) -> (Three, FakeCloud) {
         let three = Three::without_nodes(Plan { edit, ..Plan::default() });
         SIDES.into_iter().for_each(|side| make_router(&three.net, side));
         three.net.address("swc", "br0", "10.3.0.1/24");
@@ -115,7 +114,7 @@ pub(crate) fn wait_state(three: &Three, group: usize, role: &str, state: &str) {
 }
 
 /// Moves the groups' addresses behind the NAT, and adds the provider.
-fn configured(config: &str) -> String {
+pub(crate) fn configured(config: &str) -> String {
     let mut config = groups::configured(config, GROUPS);
     for (_, _, net) in SIDES {
         for group in 1..=GROUPS {

@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use crate::fake_cloud::{FakeCloud, GROUPS, wait_state};
+use crate::fake_cloud::{FakeCloud, GROUPS, configured, wait_state};
 use crate::groups::GroupCalls;
 use crate::three::Three;
 
@@ -45,7 +45,11 @@ pub(crate) fn run(chosen: impl Fn(&str) -> bool, calls: u64) -> u32 {
 }
 
 fn measure((name, delay_s, fault, is_planned): CloudRow, calls: u64) {
-    let (mut three, cloud) = FakeCloud::start(None, !name.contains("userspace"));
+    // Without the kernel relay, no node forwards a call's media before it has the address.
+    let (mut three, cloud) = match name.contains("userspace") {
+        true => FakeCloud::start(None, |_, text| configured(&text) + "[media]\nkernel = \"off\"\n"),
+        false => FakeCloud::start(None, |_, text| configured(&text)),
+    };
     let calls = GroupCalls::start(&three, GROUPS, calls.div_ceil(3 * GROUPS as u64));
     cloud.behaviour().delay = Duration::from_secs(delay_s);
     calls.mark();
