@@ -63,7 +63,8 @@ spec:
       {{- end }}
       # For the hook, which moves the calls and may leave the cluster; for the calls that are left; and for
       # their BYEs and CDRs.
-      terminationGracePeriodSeconds: {{ add (int .Values.drain.seconds) (int .Values.drain.hangupAfterSeconds) 40 }}
+      {{- $cloud := ternary 0 30 (empty (default dict .Values.cluster.cloud).provider) }}
+      terminationGracePeriodSeconds: {{ add (int .Values.drain.seconds) (int .Values.drain.hangupAfterSeconds) 40 $cloud }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
