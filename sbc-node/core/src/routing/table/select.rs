@@ -30,9 +30,7 @@ impl Table {
         rng: &mut impl Rng,
     ) -> Result<Plan, Reject> {
         let mut numbers = Numbers::of(query, &source.config);
-        let emergency = query.emergency
-            || self.is_emergency(query.ruri_user)
-            || self.is_emergency(&numbers.ruri);
+        let emergency = query.emergency || self.dials_emergency(query, &numbers);
         numbers.apply_privacy(query, emergency);
         let Lead { route, group, row } = self
             .candidates(source, query, &numbers)
@@ -59,6 +57,11 @@ impl Table {
             gate: group.gate.clone(),
             group_limits: group.limits,
         })
+    }
+
+    /// Whether the called number is an emergency number, as dialled or after `translate-in`.
+    fn dials_emergency(&self, query: &RouteQuery<'_>, numbers: &Numbers) -> bool {
+        self.is_emergency(query.ruri_user) || self.is_emergency(&numbers.ruri)
     }
 
     /// The routes that a request may match, in their order.
@@ -97,6 +100,8 @@ impl Table {
         let group = match (&route.target, &route.config.target) {
             (Target::Group(id), _) => Named::Group(self.groups.get(id.0)?),
             (Target::Reject(status), _) => return refusal(*status, RejectCause::Blocked, None),
+            // Rows change without a replay, so no row may divert an emergency call.
+            (Target::Numbers, _) if self.dials_emergency(query, numbers) => return None,
             (Target::Numbers, _) => {
                 let (pattern, assignment) = self.rows.numbers.lookup(&numbers.ruri)?;
                 // The number is ours, so the next route must not send it back to a carrier.

@@ -76,6 +76,20 @@ fn the_longest_block_decides_and_an_unknown_number_goes_on() {
 }
 
 #[test]
+fn no_row_takes_an_emergency_number() {
+    let mut settings = provider();
+    settings.admission.emergency = vec!["112".into()];
+    settings.routes[2] = route(from("pbx"), to("two"));
+    let mut w = settings.begin();
+    assign(&mut w, "1*", "one", None);
+    assign(&mut w, "112", "one", None);
+    call(&mut w, &[("+4930123", "112")]);
+    w.expect(Who::C, "INVITE sip:112@");
+    call(&mut w, &[("+4930123", "113")]);
+    w.expect(Who::B, "INVITE sip:113@");
+}
+
+#[test]
 fn a_failed_target_falls_back_by_its_own_routes_and_a_busy_one_does_not() {
     let mut w = provider().begin();
     assign(&mut w, "+4930*", "one", Some(MOBILE));
