@@ -61,7 +61,7 @@ fn a_customer_and_a_blocked_caller_hold_on_all_nodes_and_when_one_dies() {
         Sipp::start(&three.net.ns("in"), three.dir.path(), "acme", "uas-answer.xml", own);
     three.wait_listening(5070);
 
-    let peer = "peers=10.2.0.10:5070 sources=10.2.0.10:5070";
+    let peer = "peers=10.2.0.10:5070 sources=10.2.0.98";
     done(three.node(1), &format!("trunks set acme class=customers {peer}"));
     done(three.node(2), "numbers set 004930555* --to acme");
     assert_eq!(call(&three, "+4917012345"), "200");

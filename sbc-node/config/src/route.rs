@@ -4,9 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
+use hashbrown::HashMap;
+use sbc_core::cidr::Networks;
 use sbc_core::routing::{
     BuildErrorKind, GroupConfig, Item, Member, PrefixTable, RouteConfig, RouteMatch, RouteTarget,
-    RoutingConfig, Schedule, Strategy, Table, UserMatch,
+    RoutingConfig, Schedule, Strategy, Table, TrunkConfig, UserMatch,
 };
 use sbc_core::sip::{Method, unescaped};
 use toml::Spanned;
@@ -39,21 +41,62 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> RoutingConfig {
 
 /// Reports what only the whole table shows: unknown names, unreachable groups, shared sources.
 pub(super) fn check(cx: &mut Context<'_>, file: &raw::File, routing: &RoutingConfig) {
-    let Err(errors) = Table::build(routing.clone(), None, Instant::now()) else { return };
+    let Err(errors) = Table::build(routing.clone(), None, Instant::now()) else {
+        return check_provisioned_sources(cx, file, &routing.trunks);
+    };
     for error in errors {
         let span = match error.item {
             Item::Trunk(i) => file.trunk.get(i).map(|t| match error.kind {
                 BuildErrorKind::DuplicateName(_) => t.get_ref().name.span(),
-                _ => t.get_ref().sources.first().map_or_else(
-                    || t.get_ref().peers.first().map_or(t.span(), Spanned::span),
-                    Spanned::span,
-                ),
+                _ => sources_span(t),
             }),
             Item::Group(i) => file.group.get(i).map(|g| group_span(g, &error.kind)),
             Item::Route(i) => file.route.get(i).map(|r| route_span(r, &error.kind)),
         };
         cx.dependent(span.unwrap_or(0..0), error.to_string());
     }
+}
+
+/// Refuses provisioned trunks that share an address with a trunk of the operator. The narrower source
+/// wins, so a portal could otherwise take a carrier's calls by naming its address with a port.
+fn check_provisioned_sources(cx: &mut Context<'_>, file: &raw::File, trunks: &[TrunkConfig]) {
+    let all = file.trunk.iter().zip(trunks);
+    let (provisioned, own): (Vec<_>, Vec<_>) =
+        all.partition(|(raw, _)| cx.document(&raw.span()) == Document::Provisioned);
+    let mut owners = HashMap::new();
+    let mut nets: HashMap<_, Vec<_>> = HashMap::new();
+    for (_, trunk) in own {
+        // A trunk for all addresses is meant to get only what no other has.
+        for source in trunk.effective_sources().into_iter().filter(|s| s.net.prefix_len() > 0) {
+            owners.entry((trunk.interface, source.net)).or_insert((source, &trunk.name));
+            nets.entry(trunk.interface).or_default().push(source.net);
+        }
+    }
+    let taken: HashMap<_, _> = nets.into_iter().map(|(id, all)| (id, Networks::new(all))).collect();
+    for (raw, trunk) in provisioned {
+        let Some(taken) = taken.get(&trunk.interface) else { continue };
+        for source in trunk.effective_sources() {
+            // The table takes the very same source only from a second account, and leaves it with the
+            // first.
+            if owners.get(&(trunk.interface, source.net)).is_some_and(|(own, _)| *own == source) {
+                continue;
+            }
+            let shared = taken.overlapping(&source.net);
+            if let Some((_, owner)) = shared.and_then(|net| owners.get(&(trunk.interface, net))) {
+                let message = format!(
+                    "{} overlaps the sources of trunk \"{owner}\" of the operator's document",
+                    source.net
+                );
+                cx.dependent(sources_span(raw), message);
+            }
+        }
+    }
+}
+
+fn sources_span(trunk: &Spanned<raw::Trunk>) -> std::ops::Range<usize> {
+    let raw = trunk.get_ref();
+    let first = raw.sources.first().map(Spanned::span);
+    first.or_else(|| raw.peers.first().map(Spanned::span)).unwrap_or_else(|| trunk.span())
 }
 
 fn group_span(group: &Spanned<raw::Group>, kind: &BuildErrorKind) -> std::ops::Range<usize> {

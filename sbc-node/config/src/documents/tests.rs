@@ -314,6 +314,21 @@ fn provisioned_values_are_data() {
 }
 
 #[test]
+fn a_provisioned_trunk_takes_no_source_of_the_operator() {
+    let acme = |from: &str| with_trunk("acme", &json!({ "class": "customers", "sources": from }));
+    for from in ["198.51.100.7:5060", "udp://198.51.100.7", "198.51.100.0/24", "0.0.0.0/0"] {
+        let faults = faults(joined(&shared(), &acme(from)));
+        assert!(faults.iter().any(|fault| fault.contains("of trunk \"carrier\"")), "{faults:?}");
+    }
+    let carrier = |net: &str| shared().replace("# max-calls = 5", &format!("sources = \"{net}\""));
+    assert!(joined(&carrier("198.51.100.0/24"), &acme("198.51.100.20")).is_err());
+    assert!(joined(&carrier("0.0.0.0/0"), &acme("198.51.100.20")).is_ok());
+    let account = json!({ "interface": "outside", "peers": "198.51.100.7",
+                          "register": { "aor": "b@carrier.example", "match": "contact" } });
+    assert!(joined(&shared(), &with_trunk("second", &account)).is_ok());
+}
+
+#[test]
 fn a_provisioned_password_is_never_shown_and_kept_when_it_is_left_out() {
     let mut all = Provisioned::default();
     let mut trunk = json!({ "credentials": [{ "realm": "r", "username": "u" }] });

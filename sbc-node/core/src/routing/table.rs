@@ -32,7 +32,7 @@ use super::removed::RemovedTrunks;
 use super::route::{RouteConfig, RouteTarget};
 use super::rows::Rows;
 use super::source::Sources;
-use super::trunk::{Peer, Source, Trunk, TrunkConfig, TrunkId, TrunkState};
+use super::trunk::{Peer, Trunk, TrunkConfig, TrunkId, TrunkState};
 use super::users::{UserGates, UserLimitKey};
 use super::{Hop, Plan, Reject, RejectCause};
 use index::RouteIndex;
@@ -336,7 +336,7 @@ impl Table {
         if config.register.iter().any(|r| r.match_contact) {
             self.by_contact.push(id);
         }
-        for source in effective_sources(&config) {
+        for source in config.effective_sources() {
             if let Err(other) = self.sources.add(config.interface, source, id) {
                 // Two accounts with one carrier: calls for the second one are recognised by its
                 // Contact.
@@ -722,13 +722,4 @@ impl Errors {
     fn push(&mut self, item: Item, kind: BuildErrorKind) {
         self.0.push(BuildError { item, kind });
     }
-}
-
-/// The configured sources, or the addresses of literal peers if none are configured.
-fn effective_sources(config: &TrunkConfig) -> Vec<Source> {
-    if !config.sources.is_empty() {
-        return config.sources.clone();
-    }
-    let literal = config.peers.iter().filter_map(|p| p.ip());
-    literal.map(|ip| Source { net: Cidr::host(ip), transport: None, port: None }).collect()
 }

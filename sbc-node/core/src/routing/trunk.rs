@@ -216,6 +216,15 @@ impl TrunkConfig {
 }
 
 impl TrunkConfig {
+    /// The configured sources, or the addresses of literal peers if none are configured.
+    pub fn effective_sources(&self) -> Vec<Source> {
+        if !self.sources.is_empty() {
+            return self.sources.clone();
+        }
+        let literal = self.peers.iter().filter_map(Peer::ip);
+        literal.map(|ip| Source { net: Cidr::host(ip), transport: None, port: None }).collect()
+    }
+
     /// Whether a body of type `kind` (such as `application/isup`) may cross to or from the trunk.
     pub fn passes_body(&self, kind: &str) -> bool {
         let Some(types) = &self.bodies else { return self.trusted };
