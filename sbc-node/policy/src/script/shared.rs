@@ -45,6 +45,13 @@ impl Shared {
         }
     }
 
+    /// Removes the entries of a replay that would expire.
+    pub fn forget_expiring(&self) {
+        if self.is_replay() {
+            self.table.forget_expiring();
+        }
+    }
+
     pub(super) fn is_replay(&self) -> bool {
         self.replay_ms.is_some()
     }

@@ -174,6 +174,11 @@ impl SharedTable {
         SharedTable(Mutex::new(State { entries, ..State::default() }))
     }
 
+    /// Only for a table that no cluster shares.
+    pub(super) fn forget_expiring(&self) {
+        self.state().entries.retain(|_, entry| entry.until_ms == 0);
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -19,6 +19,8 @@ use crate::rehearsal::peers::flow_at;
 
 /// The most emergency calls, so that a replay has a bound in memory too.
 const EMERGENCY_CALLS_MAX: usize = 200_000;
+/// The most emergency calls before the past ones. With thousands of trunks, they could use all the time.
+const EMERGENCY_FIRST_MAX: usize = 10_000;
 /// The most times of the week at which emergency calls are played.
 const TIMES_MAX: usize = 12;
 const WEEK_MINUTES: u64 = 7 * 24 * 60;
@@ -86,7 +88,7 @@ impl Call {
 }
 
 /// The most important calls come first, in case the time runs out: emergency calls now, past calls
-/// in the order of time, emergency calls at other hours.
+/// in the order of time, the other emergency calls.
 pub(super) fn all(
     old: &Config,
     new: &Config,
@@ -110,7 +112,9 @@ pub(super) fn all(
         let pairs = callers.iter().flat_map(|caller| numbers.iter().map(move |n| (caller, *n)));
         calls.extend(pairs.take(room).map(|(caller, number)| emergency(caller, number, at_ms)));
         room = room.saturating_sub(callers.len() * numbers.len());
+        let mut later = calls.split_off(calls.len().min(EMERGENCY_FIRST_MAX));
         calls.append(&mut past);
+        calls.append(&mut later);
     }
     calls
 }

@@ -136,6 +136,10 @@ impl Player {
         let outcome = run.outcome(&flow, sender.as_deref(), is_emergency);
         run.clear_up();
         self.now = run.now + PAUSE;
+        if call.past().is_none() {
+            // Its entries would never expire for the next calls, which are simultaneous or earlier.
+            self.scripts.forget_expiring();
+        }
         outcome
     }
 

@@ -135,7 +135,18 @@ fn table(
 ) -> Result<Table, String> {
     let mut routing = config.routing.clone();
     routing.rows = Some(node.table.rows().clone());
-    routing.trunks.iter_mut().for_each(|trunk| trunk.limits = CallLimits::default());
+    for trunk in &mut routing.trunks {
+        trunk.limits = CallLimits::default();
+        // An operator's switch outlasts a change that leaves `enabled = false` as it is.
+        let running = node.table.trunk_by_name(&trunk.name);
+        trunk.enabled |= running.is_some_and(|now| now.is_enabled() && !now.config.enabled);
+    }
+    // The core's clock does not keep the times between calls, so only a rate of 0 can be played.
+    let admission = &mut routing.admission;
+    let of_callers = admission.callers.iter_mut().map(|limit| &mut limit.limits);
+    for limits in of_callers.chain([&mut admission.node]) {
+        limits.max_cps = limits.max_cps.filter(|cps| *cps <= 0.0);
+    }
     routing.groups.iter_mut().for_each(make_stateless);
     add_resolved_sources(&mut routing, config, node, calls, &Routing::new(Arc::clone(plain), 0));
     let table = Table::build(routing, None, Instant::now()).map_err(|errors| sentences(&errors))?;

@@ -414,6 +414,27 @@ fn a_trunk_that_is_disabled_now_hides_nothing_but_is_no_way_out() {
 }
 
 #[test]
+fn a_trunk_that_an_operator_has_enabled_carries_calls() {
+    let off = ("name = \"beta\"", "name = \"beta\"\nenabled = false");
+    let node = Running::new(&[off]);
+    node.table.trunk_by_name("beta").unwrap().set_enabled(true);
+    let only = ("trunks = [\"alpha\", \"beta\"]", "trunks = [\"beta\"]");
+    let report = node.replay(&[off, only], &[outbound("+491")]);
+    assert_eq!(lines(&report), ["1 call would leave by beta instead of alpha (route outbound)"]);
+    assert!(report.losses.is_empty(), "{report:?}");
+}
+
+#[test]
+fn new_rate_limits_that_the_calls_have_kept_make_no_difference() {
+    let script = " if req:header('From'):find('alice') then return end \
+        if sbc.get('busy') then req:reject(503) else sbc.set('busy', '1', 5) end end";
+    let limit = "[[admission.limit]]\nname = \"slow\"\nby = \"all\"\nmax-cps = 0.001\n[[trunk]]";
+    let earlier = pb::SampledCall { started_ms: NOW_MS - 2 * HOUR_MS, ..outbound("+492") };
+    let report = changed(&[(" end", script), ("[[trunk]]", limit)], &[earlier, outbound("+491")]);
+    assert_eq!((report.answered, report.differences, report.losses), (2, vec![], vec![]));
+}
+
+#[test]
 fn a_call_without_its_source_comes_from_its_trunk() {
     let by_contact =
         pb::SampledCall { transport: String::new(), ..call("beta", "172.16.0.1", "+491") };
