@@ -42,6 +42,7 @@ pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> RoutingConfig {
 /// Reports what only the whole table shows: unknown names, unreachable groups, shared sources.
 pub(super) fn check(cx: &mut Context<'_>, file: &raw::File, routing: &RoutingConfig) {
     let Err(errors) = Table::build(routing.clone(), None, Instant::now()) else {
+        check_provisioned_tls(cx, file);
         return check_provisioned_sources(cx, file, &routing.trunks);
     };
     for error in errors {
@@ -88,6 +89,36 @@ fn check_provisioned_sources(cx: &mut Context<'_>, file: &raw::File, trunks: &[T
                     source.net
                 );
                 cx.dependent(sources_span(raw), message);
+            }
+        }
+    }
+}
+
+/// Refuses provisioned trunks whose rules for TLS would apply to a peer of the operator. A server has
+/// the first rule that names it, whichever trunk calls it.
+fn check_provisioned_tls(cx: &mut Context<'_>, file: &raw::File) {
+    let rules = |trunk: &raw::Trunk| {
+        [!trunk.tls_names.is_empty(), trunk.tls_wildcards || trunk.tls_certificate.is_some()]
+    };
+    let (provisioned, own): (Vec<_>, Vec<_>) =
+        file.trunk.iter().partition(|raw| cx.document(&raw.span()) == Document::Provisioned);
+    let mut owners = HashMap::new();
+    for trunk in own.into_iter().map(Spanned::get_ref) {
+        for peer in &trunk.peers {
+            let server = (trunk.interface_name(), peer.get_ref().host.to_ascii_lowercase());
+            owners.entry(server).or_insert(trunk);
+        }
+    }
+    for trunk in provisioned.into_iter().map(Spanned::get_ref) {
+        for peer in &trunk.peers {
+            let server = (trunk.interface_name(), peer.get_ref().host.to_ascii_lowercase());
+            let Some(owner) = owners.get(&server) else { continue };
+            if rules(trunk).into_iter().zip(rules(owner)).any(|(has, first)| has && !first) {
+                let message = format!(
+                    "its keys for TLS would also apply to trunk \"{}\" of the operator's document",
+                    owner.name.get_ref()
+                );
+                cx.dependent(peer.span(), message);
             }
         }
     }

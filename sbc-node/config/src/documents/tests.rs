@@ -329,6 +329,17 @@ fn a_provisioned_trunk_takes_no_source_of_the_operator() {
 }
 
 #[test]
+fn a_provisioned_trunk_changes_no_tls_of_the_operator() {
+    let wild = |peer: &str| {
+        let keys = json!({ "class": "customers", "peers": peer, "sources": "192.0.2.9", "tls-wildcards": true });
+        joined(&shared(), &with_trunk("acme", &keys)).err().unwrap_or_default()
+    };
+    let is_refused = |peer| wild(peer).iter().any(|one| one.message.contains("keys for TLS would"));
+    assert!(is_refused("198.51.100.7"), "{:?}", wild("198.51.100.7"));
+    assert!(!is_refused("192.0.2.9"));
+}
+
+#[test]
 fn a_provisioned_password_is_never_shown_and_kept_when_it_is_left_out() {
     let mut all = Provisioned::default();
     let mut trunk = json!({ "credentials": [{ "realm": "r", "username": "u" }] });
