@@ -181,7 +181,7 @@ fn finds_the_bugs_that_were_put_in() {
         (Plant::EarlyHandover, 19, &["held by two"]),
         (Plant::SaysDroppedTooEarly, 58, &["held by two"]),
         (Plant::SameIdAfterLoss, 9, &["lost", "differs at", "earlier state"]),
-        (Plant::AssumesUpdated, 0, &["version 5"]),
+        (Plant::AssumesUpdated, 0, &["this build reads up to"]),
         (Plant::MovesBack, 0, &["back and forth"]),
     ];
     let mut missed = Vec::new();

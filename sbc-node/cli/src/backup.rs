@@ -1,7 +1,7 @@
 //! `sbcctl cluster backup` and `restore`: the cluster's configuration and customers in one file.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
@@ -11,8 +11,8 @@ use sbc_proto::admin::v1::backup_client::BackupClient;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use super::Failure;
 use super::run::{Done, show};
+use super::{Failure, terminal};
 
 /// The largest file that a node accepts.
 const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -35,7 +35,7 @@ fn file_failure(path: &Path, error: &io::Error) -> Failure {
 
 pub(super) async fn create(channel: Channel, path: &Path, json: bool) -> Done {
     let is_pipe = path == Path::new(PIPE);
-    if is_pipe && io::stdout().is_terminal() {
+    if is_pipe && terminal::is_shown() {
         return Err(Failure::Refused("a backup is not text: redirect it to a file".to_owned()));
     }
     let mut client = client!(BackupClient, channel);
@@ -49,8 +49,7 @@ pub(super) async fn create(channel: Channel, path: &Path, json: bool) -> Done {
         summary.ok_or_else(|| Failure::Unreachable("the backup is cut off".to_owned()))?;
     warn(&summary);
     if is_pipe {
-        let mut out = io::stdout().lock();
-        let written = out.write_all(&data).and_then(|()| out.flush());
+        let written = terminal::bytes(&data);
         return written.map_err(|error| file_failure(Path::new("standard output"), &error));
     }
     replace(path, &data).map_err(|error| file_failure(path, &error))?;

@@ -33,6 +33,17 @@ pub(crate) fn json(json: &str) {
     write(&format!("{}\n", printable::json(json)));
 }
 
+/// Whether standard output is a terminal, and not a pipe or a file.
+pub(crate) fn is_shown() -> bool {
+    std::io::IsTerminal::is_terminal(&std::io::stdout())
+}
+
+/// Writes data that is no text. The caller has made sure that it is not [shown](is_shown).
+pub(crate) fn bytes(data: &[u8]) -> std::io::Result<()> {
+    let mut out = std::io::stdout().lock();
+    out.write_all(data).and_then(|()| out.flush())
+}
+
 pub(crate) fn error_line(text: &str) {
     write_error(&format!("{}\n", printable::line(text)));
 }

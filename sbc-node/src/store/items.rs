@@ -250,7 +250,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("directory");
         let handle = Cluster::start(Config::new(dir.path(), "n1")).expect("starts");
         let items = ClusterItems::new(handle.clone());
-        let user = Command::put_item(b"user/alice", None, Bytes::from_static(b"1"));
+        let user = Command::put_item(b"user/all/alice", None, Bytes::from_static(b"1"));
         while items.write(user.clone()).await == Err(ItemError::NotYet) {
             // The node has not announced yet which format it reads.
             tokio::task::yield_now().await;
@@ -260,7 +260,7 @@ mod tests {
         let next = || changes.recv_timeout(Duration::from_secs(60)).expect("a change");
         let name = |name: &[u8]| ItemKey(name.into());
         let value = |value: &[u8]| Arc::<[u8]>::from(value);
-        let all = ItemChange::All(vec![(name(b"user/alice"), value(b"1"))]);
+        let all = ItemChange::All(vec![(name(b"user/all/alice"), value(b"1"))]);
         assert_eq!(next(), all, "from the registration");
         let task = tokio::spawn(items.clone().follow());
         assert_eq!(next(), all, "from the first look of the follower");
@@ -268,13 +268,13 @@ mod tests {
         items.put(b"user/all/bob", None, Bytes::from_static(b"2"));
         let put = ItemChange::Put { name: name(b"user/all/bob"), value: value(b"2") };
         assert_eq!(next(), put, "another prefix is not reported");
-        items.delete(b"user/alice");
-        assert_eq!(next(), ItemChange::Removed { name: name(b"user/alice") });
-        assert_eq!(items.get(b"user/alice"), None);
+        items.delete(b"user/all/alice");
+        assert_eq!(next(), ItemChange::Removed { name: name(b"user/all/alice") });
+        assert_eq!(items.get(b"user/all/alice"), None);
         assert_eq!(items.list(b"user/").len(), 1);
         items.delete_if(b"user/all/bob", b"1");
         items.write(user).await.expect("written");
-        assert_eq!(next(), ItemChange::Put { name: name(b"user/alice"), value: value(b"1") });
+        assert_eq!(next(), ItemChange::Put { name: name(b"user/all/alice"), value: value(b"1") });
         assert_eq!(items.get(b"user/all/bob"), Some(value(b"2")), "it has another value");
         items.delete_if(b"user/all/bob", b"2");
         assert_eq!(next(), ItemChange::Removed { name: name(b"user/all/bob") });
