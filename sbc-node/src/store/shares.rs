@@ -14,7 +14,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use sbc_cluster::{Command, Committed, Handle, ProposeError, Tables};
 use sbc_core::guard::Guard;
-use sbc_core::routing::{CallLimits, NamedLimit, Share, Table, Use};
+use sbc_core::routing::{CallLimits, NamedLimit, Share, Table, Trunk, Use};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::cluster::lookup;
@@ -195,7 +195,8 @@ impl Shares {
     pub async fn run(self) {
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut trunks: HashMap<Arc<str>, Limits> = HashMap::new();
+        // Looking thousands of trunks up by their names in each tick would take a tenth of a core.
+        let (mut trunks, mut listed) = (Vec::new(), None);
         let mut groups: HashMap<Arc<str>, Limits> = HashMap::new();
         let mut prefixes: HashMap<Arc<str>, Limits> = HashMap::new();
         // The place among the limited trunks from which idle ones are looked at.
@@ -204,17 +205,14 @@ impl Shares {
             tick.tick().await;
             self.divide_rates();
             let Some(table) = self.routing.load_full() else { continue };
-            trunks.retain(|name, _| table.trunk_by_name(name).is_some());
-            let limited = table.trunks().filter(|t| t.config.limits != CallLimits::default());
+            if listed.as_ref().is_none_or(|listed| !Arc::ptr_eq(listed, &table)) {
+                trunks = limited_trunks(&table, trunks);
+                listed = Some(Arc::clone(&table));
+            }
             let due = turn..turn + IDLE_PER_TICK;
-            turn = 0;
-            for (place, trunk) in limited.enumerate() {
-                if place == due.end {
-                    turn = place;
-                }
-                let (name, used) = (trunk.name(), trunk.used());
-                let held = trunks.entry(Arc::clone(name));
-                let held = held.or_insert_with(|| Limits::new("", name, used));
+            turn = if due.end < trunks.len() { due.end } else { 0 };
+            for (place, (trunk, held)) in trunks.iter_mut().enumerate() {
+                let used = trunk.used();
                 if due.contains(&place) || !held.is_idle(used) {
                     trunk.set_share(held.tick(&self, trunk.config.limits, used));
                 }
@@ -249,6 +247,19 @@ impl Shares {
             guard.set_nodes(self.handle.read(sharers));
         }
     }
+}
+
+/// The trunks of a table that have limits. Each keeps the state that its name has in `before`.
+fn limited_trunks(table: &Table, before: Vec<(Arc<Trunk>, Limits)>) -> Vec<(Arc<Trunk>, Limits)> {
+    let named = before.into_iter().map(|(trunk, held)| (Arc::clone(trunk.name()), held));
+    let mut before: HashMap<Arc<str>, Limits> = named.collect();
+    let limited = table.trunks().filter(|trunk| trunk.config.limits != CallLimits::default());
+    limited
+        .map(|trunk| {
+            let held = before.remove(trunk.name());
+            (Arc::clone(trunk), held.unwrap_or_else(|| Limits::new("", trunk.name(), trunk.used())))
+        })
+        .collect()
 }
 
 /// Converts the calls of one tick to thousandths of calls per second.
