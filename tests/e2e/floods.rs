@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use sbc_tests::can_make_namespaces;
 use sbc_tests::load::resident_kib;
-use sbc_tests::net::{exchange, inside, socket_in};
+use sbc_tests::net::{again, exchange, inside, socket_in};
 use sbc_tests::root;
 
 use crate::edge::Edge;
@@ -55,7 +55,7 @@ impl Bystander {
         let mut text = String::new();
         while !text.contains("\r\n\r\n") {
             let mut buffer = [0; 4_096];
-            let count = self.stream.read(&mut buffer).expect("an answer");
+            let count = again(|| self.stream.read(&mut buffer)).expect("an answer");
             assert!(count > 0, "the connection was closed");
             text.push_str(&String::from_utf8_lossy(&buffer[..count]));
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use sbc_tests::net::stream_in;
+use sbc_tests::net::{again, stream_in};
 use tempfile::TempDir;
 use tungstenite::client::IntoClientRequest;
 use tungstenite::{Message, WebSocket};
@@ -134,7 +134,11 @@ impl Phone {
         let (stream, read) = match &mut self.line {
             Line::Stream { stream, read } => (stream, read),
             Line::Web(socket) => loop {
-                match socket.read().expect("a message in time") {
+                let read = again(|| match socket.read() {
+                    Err(tungstenite::Error::Io(error)) => Err(error),
+                    other => other.map_err(std::io::Error::other),
+                });
+                match read.expect("a message in time") {
                     Message::Text(text) => return text.as_str().to_owned(),
                     Message::Binary(bytes) => return String::from_utf8_lossy(&bytes).into_owned(),
                     Message::Ping(_) | Message::Pong(_) => {}
@@ -152,7 +156,7 @@ impl Phone {
                 }
             }
             let mut part = [0; 4096];
-            let got = stream.read(&mut part).expect("a message in time");
+            let got = again(|| stream.read(&mut part)).expect("a message in time");
             assert!(got > 0, "the connection was closed after: {text}");
             read.extend_from_slice(&part[..got]);
         }

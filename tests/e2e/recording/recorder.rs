@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use sbc_tests::net::socket_in;
+use sbc_tests::net::{again, socket_in};
 use sbc_tests::wait_for;
 
 use super::tones::{Listener, Repeated};
@@ -43,7 +43,7 @@ impl Recorder {
         let kept = Arc::clone(&requests);
         let thread = Repeated::start(move || {
             let mut data = [0; 16_384];
-            let Ok((length, from)) = socket.recv_from(&mut data) else { return };
+            let Ok((length, from)) = again(|| socket.recv_from(&mut data)) else { return };
             let request = String::from_utf8_lossy(&data[..length]).into_owned();
             if request.starts_with("ACK ") {
                 return;
