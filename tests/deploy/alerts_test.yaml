@@ -36,6 +36,7 @@ tests:
       - {series: 'sbc_alarms{instance="n1", kind="recording-disk"}', values: '1x180'}
       - {series: 'sbc_alarms{instance="n1", kind="configuration"}', values: '1x180'}
       - {series: 'sbc_alarms{instance="n1", kind="drift"}', values: '1x180'}
+      - {series: 'sbc_alarms{instance="n1", kind="cloud"}', values: '1x180'}
       - {series: 'sbc_named_alarms{instance="n1", kind="calls", name="carrier"}', values: '1x180'}
       - {series: 'sbc_named_alarms{instance="n1", kind="asr", name="carrier"}', values: '1x180'}
       - {series: 'sbc_named_alarms{instance="n1", kind="mos", name="carrier"}', values: '1x180'}
@@ -61,6 +62,7 @@ tests:
           - {labels: '{alertname="SbcRecordingDiskFilling"}', value: 1}
           - {labels: '{alertname="SbcConfigurationRefused"}', value: 1}
           - {labels: '{alertname="SbcConfigurationsDiffer"}', value: 1}
+          - {labels: '{alertname="SbcCloudFailing"}', value: 1}
           - {labels: '{alertname="SbcAlarm"}', value: 1}
           - {labels: '{alertname="SbcManyFailedCalls"}', value: 1}
           - {labels: '{alertname="SbcMediaPortsScarce"}', value: 1}
