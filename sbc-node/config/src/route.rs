@@ -1,5 +1,6 @@
 //! Groups and routes, and the check that the routing table builds from them.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -105,13 +106,13 @@ fn check_provisioned_tls(cx: &mut Context<'_>, file: &raw::File) {
     let mut owners = HashMap::new();
     for trunk in own.into_iter().map(Spanned::get_ref) {
         for peer in &trunk.peers {
-            let server = (trunk.interface_name(), peer.get_ref().host.to_ascii_lowercase());
+            let server = (trunk.interface_name(), canonical_host(&peer.get_ref().host));
             owners.entry(server).or_insert(trunk);
         }
     }
     for trunk in provisioned.into_iter().map(Spanned::get_ref) {
         for peer in &trunk.peers {
-            let server = (trunk.interface_name(), peer.get_ref().host.to_ascii_lowercase());
+            let server = (trunk.interface_name(), canonical_host(&peer.get_ref().host));
             let Some(owner) = owners.get(&server) else { continue };
             if rules(trunk).into_iter().zip(rules(owner)).any(|(has, first)| has && !first) {
                 let message = format!(
@@ -121,6 +122,14 @@ fn check_provisioned_tls(cx: &mut Context<'_>, file: &raw::File) {
                 cx.dependent(peer.span(), message);
             }
         }
+    }
+}
+
+/// The same text for all spellings of an address or a name.
+fn canonical_host(host: &str) -> String {
+    match host.parse::<IpAddr>() {
+        Ok(ip) => ip.to_canonical().to_string(),
+        Err(_) => host.trim_end_matches('.').to_ascii_lowercase(),
     }
 }
 
