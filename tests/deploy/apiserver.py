@@ -409,8 +409,8 @@ def one_mode(api, mode):
     check(f"{mode}: without a warning", "warning" not in done.stderr.lower(), done.stderr)
     notes(mode, done.stdout)
     replicas = api.get(set_of(api))["spec"]["replicas"]
-    rights(api, mode)
     life(api, mode, replicas)
+    rights(api, mode)
     if replicas > 1:
         if mode != "multus":  # its list of addresses ends with its replicas
             scaled_by_helm(api, mode, replicas)
@@ -426,6 +426,7 @@ def one_mode(api, mode):
         for item in api.get(f"/api/v1/namespaces/{NS}/{kind}")["items"]:
             if "voice-sbc" in item["metadata"]["name"]:
                 api.call("DELETE", f"/api/v1/namespaces/{NS}/{kind}/{item['metadata']['name']}")
+    wait_for(f"{mode}: no volume is left", lambda: not api.get(f"/api/v1/namespaces/{NS}/persistentvolumeclaims")["items"])
 
 
 def upgrades(api):
