@@ -121,8 +121,8 @@ for it.
 {{- end -}}
 
 {{/*
-The number of pods. Helm 4 applies on the server, and fails to change a number that `kubectl scale` has set. So that
-number stays, until the value `replicas` changes: `begin` in the configuration has its former value.
+The number of pods. Helm 4 applies on the server, and fails to change a number that `kubectl scale` has set. The
+chart therefore keeps that number until the value `replicas` changes. `begin` in the live ConfigMap has the former value.
 */}}
 {{- define "sbc.replicas" -}}
 {{- $name := include "sbc.fullname" . -}}

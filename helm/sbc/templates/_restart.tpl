@@ -1,4 +1,4 @@
-{{/* What pods are replaced for: the parts of the configuration and of `files` that nothing else applies. */}}
+{{/* The inputs of the checksums whose change replaces the pods. */}}
 
 {{/* The headers of the sections that have keys of the machine, as a regular expression. */}}
 {{- define "sbc.machine" -}}

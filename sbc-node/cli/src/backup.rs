@@ -29,10 +29,6 @@ fn failure(status: tonic::Status) -> Failure {
     }
 }
 
-fn file_failure(path: &Path, error: &io::Error) -> Failure {
-    Failure::Refused(format!("{}: {error}", path.display()))
-}
-
 pub(super) async fn create(channel: Channel, path: &Path, json: bool) -> Done {
     let is_pipe = path == Path::new(PIPE);
     if is_pipe && terminal::is_shown() {
@@ -50,9 +46,9 @@ pub(super) async fn create(channel: Channel, path: &Path, json: bool) -> Done {
     warn(&summary);
     if is_pipe {
         let written = terminal::bytes(&data);
-        return written.map_err(|error| file_failure(Path::new("standard output"), &error));
+        return written.map_err(|error| Failure::of_file(Path::new("standard output"), &error));
     }
-    replace(path, &data).map_err(|error| file_failure(path, &error))?;
+    replace(path, &data).map_err(|error| Failure::of_file(path, &error))?;
     show(json, &summary, |summary| println!("{}: {}", path.display(), contents(summary)))
 }
 
@@ -84,7 +80,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 pub(super) async fn restore(channel: Channel, path: &Path, dry_run: bool, json: bool) -> Done {
-    let data = read(path).map_err(|error| file_failure(path, &error))?.into();
+    let data = read(path).map_err(|error| Failure::of_file(path, &error))?.into();
     let request = pb::RestoreBackupRequest { data, dry_run };
     let reply =
         client!(BackupClient, channel).restore(request).await.map_err(failure)?.into_inner();

@@ -63,6 +63,12 @@ pub(crate) enum Failure {
     Unavailable(String),
 }
 
+impl Failure {
+    fn of_file(path: &std::path::Path, error: impl std::fmt::Display) -> Failure {
+        Failure::Refused(format!("{}: {error}", path.display()))
+    }
+}
+
 impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Self {
         // Only client-side errors have a source: a connection was refused or cut off.

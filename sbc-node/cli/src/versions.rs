@@ -156,18 +156,14 @@ fn failure(status: Status) -> Failure {
     }
 }
 
-fn file_failure(path: &Path, error: impl std::fmt::Display) -> Failure {
-    Failure::Refused(format!("{}: {error}", path.display()))
-}
-
 /// Reads a document and the files that it names. The node knows which keys name such files.
 async fn request(
     client: &mut VersionsClient<Channel>,
     options: &Apply,
 ) -> Result<pb::ApplyConfigRequest, Failure> {
     let file = &options.file;
-    let bytes = std::fs::read(file).map_err(|error| file_failure(file, error))?;
-    let document = Text::certain(bytes).map_err(|error| file_failure(file, error))?;
+    let bytes = std::fs::read(file).map_err(|error| Failure::of_file(file, error))?;
+    let document = Text::certain(bytes).map_err(|error| Failure::of_file(file, error))?;
     let asked = pb::NamedFilesRequest { document: document.clone() };
     let paths = client.named_files(asked).await.map_err(failure)?.into_inner().paths;
     let within = options.confirm_within.unwrap_or_default();
@@ -192,13 +188,13 @@ fn read_named(
     for path in paths {
         // The document decides which files leave this machine, and not the node.
         if !has_path(&values, &path) {
-            return Err(file_failure(
+            return Err(Failure::of_file(
                 file,
                 format!("the node asks for {path}, which is not named"),
             ));
         }
         let full = folder.join(&path);
-        let data = std::fs::read(&full).map_err(|error| file_failure(&full, error))?;
+        let data = std::fs::read(&full).map_err(|error| Failure::of_file(&full, error))?;
         files.push(pb::VersionFile { path, data: data.into() });
     }
     Ok(files)
@@ -315,18 +311,18 @@ fn write_version(version: &pb::ExportVersionReply, folder: &Path, force: bool) -
     for (index, (name, _)) in files.iter().enumerate() {
         let mut parts = Path::new(name).components();
         if !parts.all(|part| matches!(part, Component::Normal(_))) {
-            return Err(file_failure(Path::new(name), "this path leaves the folder"));
+            return Err(Failure::of_file(Path::new(name), "this path leaves the folder"));
         }
         if files.iter().take(index).any(|(earlier, _)| earlier == name) {
-            return Err(file_failure(Path::new(name), "a file has the name of a document"));
+            return Err(Failure::of_file(Path::new(name), "a file has the name of a document"));
         }
         if !force && folder.join(name).exists() {
-            return Err(file_failure(&folder.join(name), "it exists; --force overwrites it"));
+            return Err(Failure::of_file(&folder.join(name), "it exists; --force overwrites it"));
         }
     }
     for (name, data) in files {
         let path = folder.join(name);
-        write_private(&path, data).map_err(|error| file_failure(&path, error))?;
+        write_private(&path, data).map_err(|error| Failure::of_file(&path, error))?;
     }
     Ok(())
 }

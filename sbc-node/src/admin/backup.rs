@@ -12,6 +12,7 @@ use tonic::Status;
 
 use super::outcome;
 use super::service::{Replies, service};
+use super::versions::off_thread;
 use crate::node::Context;
 use crate::node::replication::Replication;
 use crate::node::versions::queue::{ChangeError, ChangeOptions};
@@ -40,12 +41,6 @@ fn cluster(context: &Context) -> Result<&Arc<Replication>, Status> {
 /// nothing finds that out.
 async fn catch_up(handle: &Handle) -> bool {
     handle.propose_within(Command::delete_setting("backup"), CATCH_UP_WITHIN).await.is_ok()
-}
-
-async fn off_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Status> + Send + 'static,
-) -> Result<T, Status> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
 fn summary(backup: &sbc_versions::Backup) -> pb::BackupSummary {

@@ -195,7 +195,7 @@ impl Shares {
     pub async fn run(self) {
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // Looking thousands of trunks up by their names in each tick would take a tenth of a core.
+        // `trunks` is rebuilt only for a new table: look-ups by name in each tick are too slow.
         let (mut trunks, mut listed) = (Vec::new(), None);
         let mut groups: HashMap<Arc<str>, Limits> = HashMap::new();
         let mut prefixes: HashMap<Arc<str>, Limits> = HashMap::new();

@@ -52,7 +52,7 @@ pub(super) async fn run(args: &Args, hook: &Hook) -> Done {
     };
     let mut told = String::new();
     loop {
-        // Asked first: a refusal counts only if the pods were the final ones before it.
+        // Ask before the attempt: an old pod may refuse, and be replaced before the answer is read.
         let is_rolling = hook.is_rolling().await;
         let result = async { versions::propose(client::connect(args).await?, &options).await };
         let result = result.await;
@@ -75,7 +75,7 @@ pub(super) async fn run(args: &Args, hook: &Hook) -> Done {
 }
 
 impl Hook {
-    /// Without the right to ask, this is unknown and counts as true.
+    /// Whether pods are still being replaced. Also true if the API does not say.
     async fn is_rolling(&self) -> bool {
         let Hook { namespace, statefulset, .. } = self;
         let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{statefulset}");
@@ -91,7 +91,7 @@ fn has_its_pods(set: &Value) -> bool {
         && status["replicas"] == *wanted
 }
 
-/// The reason of a node that cannot run the change, if time may remove it.
+/// A node's reason for refusing the change, if a later attempt may succeed.
 fn passing_refusal(
     change: &pb::ConfigChange,
     is_rolling: bool,
