@@ -1,0 +1,1 @@
+//! Connections to SQL databases: PostgreSQL, MySQL and MariaDB behind one interface.
