@@ -1,0 +1,161 @@
+//! The configuration that the converters build together.
+//!
+//! The tables say where calls can go, but only the old server's script says whose calls. So each
+//! dispatcher set or group of rules becomes a [`RouteSet`], whose routes take the calls of one class
+//! of trunks, and no trunk has such a class unless the operator says so.
+
+mod keys;
+mod list;
+mod names;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use hashbrown::HashMap;
+
+pub use self::keys::{Keys, is_literal};
+pub use self::list::{List, create_private};
+use self::names::Names;
+use crate::uri::Peer;
+
+/// The trunk of the registrar's phones.
+pub const PHONES: &str = "phones";
+
+/// A trunk with one peer.
+pub struct Trunk {
+    pub name: String,
+    pub peer: Peer,
+    pub keys: Keys,
+    /// It gets OPTIONS pings.
+    pub probe: bool,
+    /// The lists that name it, such as `dispatcher-1`: `--route` selects callers by them.
+    pub roles: BTreeSet<String>,
+}
+
+/// A trunk in a group.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Member {
+    pub trunk: String,
+    pub weight: u32,
+}
+
+/// The order in which a group tries its trunks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Order {
+    Listed,
+    Weighted,
+    RoundRobin,
+    Caller,
+    LeastCalls,
+}
+
+pub struct Group {
+    pub name: String,
+    pub members: Vec<Member>,
+    pub order: Order,
+}
+
+/// Routes that the old script would have chosen with one function call.
+pub struct RouteSet {
+    pub name: String,
+    /// Further keys of the class of its callers.
+    pub class: Keys,
+    pub routes: Vec<Keys>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct SetId(usize);
+
+pub struct Plan {
+    directory: PathBuf,
+    /// Trunks, groups and classes share their names.
+    targets: Names,
+    route_names: Names,
+    files: Names,
+    pub trunks: Vec<Trunk>,
+    /// The index of the trunk with this peer and these keys.
+    same_trunks: HashMap<(Peer, String), usize>,
+    pub groups: Vec<Group>,
+    same_groups: HashMap<(Vec<Member>, Order), String>,
+    pub sets: Vec<RouteSet>,
+    /// Further sections such as `guard`, by name.
+    pub sections: Vec<(&'static str, Keys)>,
+}
+
+impl Plan {
+    pub fn new(directory: &Path) -> Plan {
+        let mut plan = Plan {
+            directory: directory.to_owned(),
+            targets: Names::default(),
+            route_names: Names::default(),
+            files: Names::default(),
+            trunks: Vec::new(),
+            same_trunks: HashMap::new(),
+            groups: Vec::new(),
+            same_groups: HashMap::new(),
+            sets: Vec::new(),
+            sections: Vec::new(),
+        };
+        // A prefix file reads `reject` as a refusal, and these words as its header.
+        for taken in [PHONES, "reject", "prefix", "target", "strip", "prepend"] {
+            plan.targets.unique(taken);
+        }
+        plan.files.unique("report");
+        plan
+    }
+
+    /// The trunk to a peer. Rows with the same peer and keys share one, which has the first name.
+    /// `keys` are any of `[[trunk]]` except `name`, `class`, `interface`, `peers`, `sources` and `probe`.
+    pub fn trunk(&mut self, wish: &str, peer: Peer, keys: Keys) -> &mut Trunk {
+        let peer = peer.normalized();
+        let index =
+            *self.same_trunks.entry((peer.clone(), keys.to_string())).or_insert_with(|| {
+                let name = self.targets.unique(wish);
+                self.trunks.push(Trunk { name, peer, keys, probe: false, roles: BTreeSet::new() });
+                self.trunks.len() - 1
+            });
+        &mut self.trunks[index]
+    }
+
+    /// The name of the group with these trunks, of which there must be one. A trunk that is there
+    /// twice keeps its first place and gets both weights. A route or a list must lead to the group.
+    pub fn group(&mut self, wish: &str, listed: &[Member], order: Order) -> String {
+        debug_assert!(!listed.is_empty(), "{wish} has no trunks");
+        let mut members: Vec<Member> = Vec::new();
+        for member in listed {
+            match members.iter_mut().find(|own| own.trunk == member.trunk) {
+                Some(own) => own.weight = own.weight.saturating_add(member.weight),
+                None => members.push(member.clone()),
+            }
+        }
+        let name = self.same_groups.entry((members.clone(), order)).or_insert_with(|| {
+            let name = self.targets.unique(wish);
+            self.groups.push(Group { name: name.clone(), members, order });
+            name
+        });
+        name.clone()
+    }
+
+    /// The set with this name, such as `dr-0`; it is made at first use. The name is of letters, digits,
+    /// `-`, `_` and `.`, and has up to 48 of them.
+    pub fn route_set(&mut self, name: &str) -> SetId {
+        if let Some(index) = self.sets.iter().position(|set| set.name == name) {
+            return SetId(index);
+        }
+        self.sets.push(RouteSet { name: name.to_owned(), class: Keys::new(), routes: Vec::new() });
+        SetId(self.sets.len() - 1)
+    }
+
+    /// Adds a route to the end of a set. `keys` are any of `[[route]]` except `name` and `source`.
+    /// `check` refuses a route whose calls an earlier one of the set takes.
+    pub fn route(&mut self, set: SetId, wish: &str, keys: Keys) {
+        let name = self.route_names.unique(wish);
+        self.sets[set.0].routes.push(Keys::new().with("name", name).and(keys));
+    }
+
+    /// Begins the file `WISH.csv`.
+    pub fn list(&mut self, wish: &str, header: &[&str]) -> io::Result<List> {
+        List::create(&self.directory, format!("{}.csv", self.files.unique(wish)), header)
+    }
+}

@@ -1,0 +1,31 @@
+//! Makes valid and unique names out of any text.
+
+use hashbrown::HashMap;
+
+/// Leaves room for a number within the 64 characters of a name.
+const STEM_MAX: usize = 52;
+
+/// The names that are taken, in lower case, each with the last number that it was given.
+#[derive(Default)]
+pub(super) struct Names(HashMap<String, u32>);
+
+impl Names {
+    /// The wish in the letters that names allow, with a number if it is taken.
+    pub(super) fn unique(&mut self, wish: &str) -> String {
+        let words = wish.split(|c: char| !c.is_ascii_alphanumeric() && c != '.' && c != '_');
+        let mut stem = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
+        stem.truncate(STEM_MAX);
+        // The readers of lists take a cell that begins otherwise for a number.
+        if !stem.starts_with(|c: char| c.is_ascii_alphabetic()) {
+            stem.insert_str(0, "gw-");
+        }
+        let mut name = stem.clone();
+        while self.0.contains_key(&name.to_ascii_lowercase()) {
+            let number = self.0.entry(stem.to_ascii_lowercase()).or_insert(1);
+            *number += 1;
+            name = format!("{stem}-{number}");
+        }
+        self.0.insert(name.to_ascii_lowercase(), 1);
+        name
+    }
+}
