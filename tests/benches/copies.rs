@@ -2,14 +2,18 @@
 //! by thread, beside that of a node without a cluster.
 //!
 //! Method: SIPp offers `RATE` calls a second (INVITE with SDP, 180, 200, ACK, hold 1 s, BYE, 200) for
-//! `BENCH_SECONDS`, in turn to a single node and to the cluster, `ROUNDS` times. One node of the
-//! cluster has the addresses, another one leads, the third only follows. The time that each thread
-//! was on a processor is read from /proc before and after. Machines differ, and this one changes its
-//! speed: compare the last row, which relates the medians to the node without a cluster.
+//! `BENCH_SECONDS`, each with a media session and a CDR. Each of `ROUNDS` rounds offers them to a single
+//! node, then to one node of the cluster, then in thirds to all three. With one active node, another
+//! one leads and the third only follows. The time that each thread was on a processor is read from
+//! /proc before and after, and divided by the calls of the whole system. Machines differ, and this one
+//! changes its speed: compare the row that relates the medians to the node without a cluster.
 
 #[path = "../e2e/bed.rs"]
 #[expect(dead_code, reason = "the end-to-end tests use more of it")]
 mod bed;
+#[path = "../e2e/groups.rs"]
+#[expect(dead_code, reason = "the end-to-end tests use more of it")]
+mod groups;
 #[path = "../e2e/three.rs"]
 #[expect(dead_code, reason = "the end-to-end tests use more of it")]
 mod three;
@@ -19,57 +23,96 @@ use std::path::Path;
 use std::time::Duration;
 
 use sbc_tests::can_make_namespaces;
-use sbc_tests::load::{median, number};
+use sbc_tests::load::{delays, median, number};
 use sbc_tests::node::Node;
-use sbc_tests::sipp::Sipp;
+use sbc_tests::sipp::{Sipp, filled};
 
 use bed::{Bed, V4};
 use three::{Plan, Three};
 
-/// The parts that nodes have in a run, as columns of the table.
-const PARTS: [&str; 4] = ["no cluster", "active", "leader", "follower"];
+/// The parts that nodes have in a round, as columns of the table.
+const PARTS: [&str; 6] =
+    ["no cluster", "active", "leader", "follower", "busiest of three active", "the next"];
+/// The time over which an idle node is measured.
+const IDLE: Duration = Duration::from_secs(3);
 
-/// The microseconds that each group of threads was on a processor.
-type Times = BTreeMap<String, f64>;
-
-/// Reads the times of a process. Threads whose names differ only in a number are one group.
-fn times(node: &Node) -> Times {
-    let mut times = Times::new();
-    let tasks = format!("/proc/{}/task", node.proc.pid());
-    for task in std::fs::read_dir(tasks).expect("the node runs").flatten() {
-        let read = |name: &str| std::fs::read_to_string(task.path().join(name));
-        // A thread may have ended meanwhile.
-        let (Ok(name), Ok(stat)) = (read("comm"), read("schedstat")) else { continue };
-        let name = name.trim().trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
-        let nanos = stat.split_whitespace().next().and_then(|n| n.parse::<f64>().ok());
-        *times.entry(name.to_owned()).or_default() += nanos.expect("schedstat") / 1_000.0;
-    }
-    times
+/// The use of processors by a process.
+#[derive(Clone, Default)]
+struct Usage {
+    /// Microseconds of each group of threads. Threads whose names differ only in a number are one group.
+    threads: BTreeMap<String, f64>,
+    /// The times that a thread was given a processor.
+    wake_ups: f64,
 }
 
-/// Offers calls to `to` and returns the CPU per call of each node.
+impl Usage {
+    fn of(node: &Node) -> Usage {
+        let mut usage = Usage::default();
+        let tasks = format!("/proc/{}/task", node.proc.pid());
+        for task in std::fs::read_dir(tasks).expect("the node runs").flatten() {
+            let read = |name: &str| std::fs::read_to_string(task.path().join(name));
+            // A thread may have ended meanwhile.
+            let (Ok(name), Ok(stat)) = (read("comm"), read("schedstat")) else { continue };
+            let name = name.trim().trim_end_matches(|c: char| c.is_ascii_digit() || c == '-');
+            let stat: Vec<f64> = stat.split_whitespace().filter_map(|n| n.parse().ok()).collect();
+            *usage.threads.entry(name.to_owned()).or_default() += stat[0] / 1_000.0;
+            usage.wake_ups += stat[2];
+        }
+        usage
+    }
+
+    /// The use since `before`, for each of `units`.
+    fn since(mut self, before: &Usage, units: f64) -> Usage {
+        for (name, time) in &mut self.threads {
+            *time = (*time - before.threads.get(name).copied().unwrap_or(0.0)) / units;
+        }
+        self.wake_ups = (self.wake_ups - before.wake_ups) / units;
+        self
+    }
+
+    fn all(&self) -> f64 {
+        self.threads.values().sum()
+    }
+}
+
+/// The result of one node in one round.
+struct Sample {
+    per_call: Usage,
+    /// Median and 99th percentile of INVITE to 200, in milliseconds.
+    delays: (f64, f64),
+}
+
+/// Offers calls in equal parts to the addresses `to`. The delays are those of the slowest address.
 fn load(
-    (from, dir, to): (&str, &Path, &str),
+    (from, dir, to): (&str, &Path, &[&str]),
     (rate, seconds): (u64, u64),
     nodes: &[&Node],
-) -> Vec<Times> {
+) -> Vec<Sample> {
+    let rate = rate / to.len() as u64;
     let calls = rate * seconds;
-    let before: Vec<Times> = nodes.iter().map(|node| times(node)).collect();
-    let args = format!(
-        "-i 10.1.0.10 -mi 10.1.0.10 -p 5060 -s 1234 -r {rate} -m {calls} -l 20000 -d 1000 \
-         -buff_size 4194304 {to}:5060"
-    );
-    let caller = Sipp::start(from, dir, "caller", "uac-load.xml", &args);
-    caller.expect_success(Duration::from_secs(seconds + 60));
-    let after = nodes.iter().map(|node| times(node));
-    let spent = |(after, before): (Times, &Times)| {
-        let used = after.into_iter().map(|(name, time)| {
-            let since = time - before.get(&name).copied().unwrap_or(0.0);
-            (name, since / calls as f64)
-        });
-        used.collect()
+    let before: Vec<Usage> = nodes.iter().map(|node| Usage::of(node)).collect();
+    // SIPp writes the delays beside its scenario, so it gets a copy.
+    let scenario = filled(dir, "uac-load.xml", "load/1.0", "copies/1.0");
+    let start = |(n, to): (usize, &&str)| {
+        let args = format!(
+            "-i 10.1.0.10 -mi 10.1.0.10 -p {} -s 1234 -r {rate} -m {calls} -l 20000 -d 1000 \
+             -buff_size 4194304 -trace_rtt -rtt_freq {rate} {to}:5060",
+            5060 + n
+        );
+        Sipp::start(from, dir, &format!("caller{n}"), &scenario, &args)
     };
-    after.zip(&before).map(spent).collect()
+    let callers: Vec<Sipp> = to.iter().enumerate().map(start).collect();
+    let traces: Vec<String> =
+        callers.iter().map(|caller| format!("uac-load_{}_rtt.csv", caller.proc.pid())).collect();
+    for caller in callers {
+        caller.expect_success(Duration::from_secs(seconds + 60));
+    }
+    let all_calls = (calls * to.len() as u64) as f64;
+    let used = nodes.iter().zip(&before).map(|(node, was)| Usage::of(node).since(was, all_calls));
+    let used: Vec<Usage> = used.collect();
+    let each = traces.iter().map(|trace| delays(&dir.join(trace)));
+    let delays = each.fold((0.0, 0.0), |a: (f64, f64), b| (a.0.max(b.0), a.1.max(b.1)));
+    used.into_iter().map(|per_call| Sample { per_call, delays }).collect()
 }
 
 fn main() {
@@ -77,49 +120,67 @@ fn main() {
         return;
     }
     let rounds = number("ROUNDS", "3");
-    let size = (number("RATE", "800"), number("BENCH_SECONDS", "10"));
+    let size = (number("RATE", "1200"), number("BENCH_SECONDS", "10"));
     let bed = Bed::new(V4, "");
-    let three = Three::with(Plan::default());
-    let active = three.holder();
-    let [leader, follower] = match active {
-        1 => [2, 3],
-        2 => [1, 3],
-        _ => [1, 2],
-    };
+    let edit = |_: &Path, config: String| groups::configured(&config, 3);
+    let three = Three::with(Plan { edit, ..Plan::default() });
+    three.spread(3);
+    three.lead(2);
+    let members = [1, 2, 3].map(|n| three.node(n));
     let _callees = [
         bed.callee("uas-answer.xml", "-buff_size 4194304"),
         three.callee("uas-answer.xml", "-buff_size 4194304"),
     ];
-    let mut runs: [Vec<Times>; 4] = Default::default();
+    print_idle(&[bed.node(), members[1], members[2]]);
+    let floating = ["10.1.0.100", "10.1.0.101", "10.1.0.102"];
+    let mut runs: [Vec<Sample>; 6] = Default::default();
     for _ in 0..rounds {
-        three.lead(leader);
+        three.lead(2);
         let outside = bed.net.ns("out");
-        let alone = load((&outside, bed.dir.path(), "203.0.113.5"), size, &[bed.node()]);
-        let members = [active, leader, follower].map(|n| three.node(n));
+        let alone = load((&outside, bed.dir.path(), &["203.0.113.5"]), size, &[bed.node()]);
         let outside = three.net.ns("out");
-        let together = load((&outside, three.dir.path(), "10.1.0.100"), size, &members);
-        assert_eq!(three.holder(), active, "the addresses moved during the run");
-        for (run, times) in runs.iter_mut().zip(alone.into_iter().chain(together)) {
-            run.push(times);
-        }
+        let one_active = load((&outside, three.dir.path(), &floating[..1]), size, &members);
+        let mut all_active = load((&outside, three.dir.path(), &floating), size, &members);
+        all_active.sort_by(|a, b| b.per_call.all().total_cmp(&a.per_call.all()));
+        assert_eq!([1, 2, 3].map(|group| three.holder_of(group)), [1, 2, 3], "addresses moved");
+        let samples = alone.into_iter().chain(one_active).chain(all_active);
+        runs.iter_mut().zip(samples).for_each(|(run, sample)| run.push(sample));
     }
     print(size.0, &runs);
 }
 
-fn print(rate: u64, runs: &[Vec<Times>; 4]) {
+fn print_idle(nodes: &[&Node; 3]) {
+    let before = nodes.map(Usage::of);
+    std::thread::sleep(IDLE);
+    let percent = |n: usize| Usage::of(nodes[n]).since(&before[n], IDLE.as_secs_f64()).all() / 1e4;
+    let [alone, leader, follower] = [0, 1, 2].map(percent);
+    println!(
+        "idle, % of a core: no cluster {alone:.1}, leader {leader:.1}, follower {follower:.1}"
+    );
+}
+
+fn print(rate: u64, runs: &[Vec<Sample>; 6]) {
     println!("CPU us per call at {rate} calls/s, medians of {} rounds", runs[0].len());
     println!("| thread | {} |", PARTS.join(" | "));
-    println!("|---|---|---|---|---|");
-    let names: BTreeSet<&String> = runs.iter().flatten().flat_map(BTreeMap::keys).collect();
+    println!("|---|{}", "---|".repeat(PARTS.len()));
+    let medians = |value: &dyn Fn(&Sample) -> f64| {
+        runs.each_ref().map(|samples| median(samples.iter().map(value)))
+    };
+    let row = |name: &str, digits: usize, values: [f64; 6]| {
+        println!("| {name} | {} |", values.map(|value| format!("{value:.digits$}")).join(" | "));
+    };
+    let samples = runs.iter().flatten();
+    let names: BTreeSet<&String> = samples.flat_map(|one| one.per_call.threads.keys()).collect();
     for name in names {
-        let part =
-            |run: &Vec<Times>| median(run.iter().map(|times| *times.get(name).unwrap_or(&0.0)));
-        let row = runs.each_ref().map(part);
-        if row.iter().any(|us| *us >= 1.0) {
-            println!("| {name} | {} |", row.map(|us| format!("{us:.0}")).join(" | "));
+        let times = medians(&|sample| *sample.per_call.threads.get(name).unwrap_or(&0.0));
+        if times.iter().any(|us| *us >= 1.0) {
+            row(name, 0, times);
         }
     }
-    let all = runs.each_ref().map(|run| median(run.iter().map(|times| times.values().sum())));
-    println!("| all | {} |", all.map(|us| format!("{us:.0}")).join(" | "));
-    println!("| ratio | {} |", all.map(|us| format!("{:.2}", us / all[0])).join(" | "));
+    let all = medians(&|sample| sample.per_call.all());
+    row("all", 0, all);
+    row("ratio", 2, all.map(|us| us / all[0]));
+    row("wake-ups", 1, medians(&|sample| sample.per_call.wake_ups));
+    row("INVITE to 200, p50 in ms", 0, medians(&|sample| sample.delays.0));
+    row("p99", 0, medians(&|sample| sample.delays.1));
 }
