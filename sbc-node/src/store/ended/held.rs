@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sbc_cluster::{Command, Tables};
+use sbc_cluster::{Command, RowWrite, Tables};
 use sbc_core::call_id::CallId;
 
 /// An item is named `cdr/held/CALL/HOLDER`. Its value is [`FINAL`] or [`TENTATIVE`], then the CDR.
@@ -54,9 +54,13 @@ impl HeldCdr {
     }
 }
 
-/// The command that removes a held CDR.
-pub(super) fn delete(call: CallId, holder: u64) -> Command {
-    Command::delete_item(name(call, holder).as_bytes())
+/// The command that removes the held CDRs of these calls and holders. Several need format 6.
+pub(super) fn delete(items: &[(CallId, u64)]) -> Command {
+    if let [(call, holder)] = items {
+        return Command::delete_item(name(*call, *holder).as_bytes());
+    }
+    let rows = items.iter().map(|(call, holder)| RowWrite::new(name(*call, *holder).into(), None));
+    Command::write_rows(None, rows.collect())
 }
 
 fn name(call: CallId, holder: u64) -> String {

@@ -20,7 +20,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use sbc_cluster::{Command, CommandResult, Handle, ProposeError};
+use sbc_cluster::{Command, CommandResult, Handle, ProposeError, ROWS_MAX, Tables, VERSIONS};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{Cdr, Command as CoreCommand, EndCause, EndedBy, Input, Written};
 use sbc_edge::telemetry::cdr::CdrSink;
@@ -42,6 +42,10 @@ const UNSETTLED_MAX: usize = 262_144;
 /// its log, so further ones wait only in the writer's queue.
 const UNWRITTEN_MAX: u64 = 16_384;
 const TICK: Duration = Duration::from_millis(200);
+/// The time for which jobs gather after the thread has done all, so that many share a wake-up.
+const GATHER: Duration = Duration::from_millis(10);
+/// The most jobs between two looks at the clock.
+const JOBS_AT_ONCE: usize = 1_024;
 /// The timeout of a proposal: practically none, because only its result says who writes the CDR.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30 * 86_400);
 /// The timeout of a delete whose result does not matter.
@@ -374,12 +378,18 @@ impl Settler {
         let run = move || {
             loop {
                 let wait = self.tick_at.saturating_duration_since(Instant::now());
-                let job = self.jobs.recv_timeout(wait).ok();
-                let is_last = matches!(job, Some(Job::Flush(_)));
-                job.into_iter().for_each(|job| self.work(job));
+                let first = self.jobs.recv_timeout(wait).ok();
+                let jobs = first.into_iter().chain(self.jobs.try_iter());
+                let jobs: Vec<Job> = jobs.take(JOBS_AT_ONCE).collect();
+                let count = jobs.len();
+                let is_last = jobs.iter().any(|job| matches!(job, Job::Flush(_)));
+                jobs.into_iter().for_each(|job| self.work(job));
                 self.tick_if_due();
                 if is_last {
                     return;
+                }
+                if (1..JOBS_AT_ONCE).contains(&count) {
+                    std::thread::sleep(GATHER);
                 }
             }
         };
@@ -474,9 +484,14 @@ impl Settler {
     }
 
     fn carry_out(&mut self) {
+        let mut released = Vec::new();
         while let Some(output) = self.ledger.poll() {
             match output {
-                Output::Propose(call, proposal) => self.propose(call, &proposal),
+                Output::Propose(call, Proposal::Hold(cdr)) => self.propose(vec![call], cdr.put()),
+                Output::Propose(call, Proposal::DeleteDialog) => {
+                    self.propose(vec![call], Command::delete_dialog(dialog_key(call)));
+                }
+                Output::Propose(call, Proposal::Release(holder)) => released.push((call, holder)),
                 Output::Ended(call) => {
                     self.ended.calls.write().unwrap_or_else(PoisonError::into_inner).insert(call);
                 }
@@ -499,6 +514,7 @@ impl Settler {
                 }
             }
         }
+        self.release(&released);
         while let Some((call, line, mark)) = self.unqueued.front()
             && self.sink.offer(*call, line.to_vec()).is_ok()
         {
@@ -507,16 +523,21 @@ impl Settler {
         }
     }
 
-    fn propose(&self, call: CallId, proposal: &Proposal) {
-        let command = match proposal {
-            Proposal::Hold(cdr) => cdr.put(),
-            Proposal::DeleteDialog => Command::delete_dialog(dialog_key(call)),
-            Proposal::Release(holder) => held::delete(call, *holder),
-        };
+    /// Deletes the items of these calls and holders, in few entries if all members read those.
+    fn release(&self, items: &[(CallId, u64)]) {
+        let is_joined = items.len() > 1 && self.ended.handle.read(Tables::format) >= VERSIONS;
+        for items in items.chunks(if is_joined { ROWS_MAX } else { 1 }) {
+            self.propose(items.iter().map(|(call, _)| *call).collect(), held::delete(items));
+        }
+    }
+
+    fn propose(&self, calls: Vec<CallId>, command: Command) {
         let jobs = self.ended.jobs.clone();
         self.ended.handle.submit(command, ANSWER_WITHIN, move |result| {
-            // The node may have stopped.
-            let _ = jobs.send(Job::Answered(call, result.map(|committed| committed.outcome)));
+            for call in calls {
+                // The node may have stopped.
+                let _ = jobs.send(Job::Answered(call, result.map(|committed| committed.outcome)));
+            }
         });
     }
 }
