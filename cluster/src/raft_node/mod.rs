@@ -6,6 +6,7 @@
 //!
 //! - `ready.rs`: processes what raft-rs hands out (a `Ready`), in one fixed order
 //! - `gather.rs`: batches proposals under load
+//! - `feed.rs`: decides when a leader's entries go to each follower
 //! - `session.rs`: this node's own proposals and their answers
 //! - `fence.rs`: calls that this node may no longer write
 //! - `lease.rs`: the lease, and the floating addresses that depend on it
@@ -21,6 +22,7 @@
 
 mod disk;
 mod earlier_leases;
+mod feed;
 mod fence;
 mod gather;
 mod handover;
@@ -56,6 +58,7 @@ pub(crate) use urgent::is_urgent;
 
 use disk::Disk;
 use earlier_leases::EarlierLeases;
+use feed::Feed;
 use fence::Fence;
 use gather::Gather;
 use leadership::{Clock, Leadership};
@@ -259,6 +262,7 @@ pub(crate) struct RaftNode {
     role: StateRole,
     session: Session,
     gather: Gather,
+    feed: Feed,
     fence: Fence,
     lease: Lease,
     disk: Disk,
@@ -329,6 +333,7 @@ impl RaftNode {
         let mut core = RaftNode {
             session: Session::new(),
             gather: Gather::default(),
+            feed: Feed::default(),
             fence: Fence::default(),
             lease: Lease::new(lease),
             disk: Disk::new(),
@@ -434,6 +439,9 @@ impl RaftNode {
         self.send_gathered();
         self.fix_election_timeout();
         self.process_ready()?;
+        for message in self.due_appends() {
+            self.transmit(&message);
+        }
         self.check_session()
     }
 
@@ -449,7 +457,8 @@ impl RaftNode {
             self.lease.expires(),
             self.lease.next_fast_renewal(self.now),
             self.leadership.check_at(),
-            self.gathered_at(),
+            self.gathers_until(),
+            self.feed.deadline(),
         ];
         soon.into_iter().flatten().fold(self.next_tick, Time::min)
     }

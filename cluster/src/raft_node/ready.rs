@@ -57,20 +57,21 @@ impl RaftNode {
         for mut message in messages {
             self.add_age_to_vote(&mut message);
             self.shorten_wait(&mut message);
-            let to = NodeId(message.to);
-            let snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
-            let index = message.get_snapshot().get_metadata().index;
-            let Ok(bytes) = message.write_to_bytes() else {
-                continue;
-            };
-            let bytes = bytes.into();
-            self.outputs.push_back(if snapshot {
-                let message = bytes;
-                Output::SendSnapshot { to, message, index }
-            } else {
-                Output::Send { to, bytes }
-            });
+            if let Some(message) = self.feed.pass(self.now, message) {
+                self.transmit(&message);
+            }
         }
+    }
+
+    pub(super) fn transmit(&mut self, message: &Message) {
+        let Ok(bytes) = message.write_to_bytes() else { return };
+        let (to, bytes) = (NodeId(message.to), bytes.into());
+        self.outputs.push_back(if message.get_msg_type() == MessageType::MsgSnapshot {
+            let index = message.get_snapshot().get_metadata().index;
+            Output::SendSnapshot { to, message: bytes, index }
+        } else {
+            Output::Send { to, bytes }
+        });
     }
 
     fn install_snapshot(&mut self, ready: &Ready) {

@@ -125,7 +125,7 @@ impl RaftNode {
         }
         let reply = Some(id);
         let due = self.now + timeout;
-        self.gather.note(self.now);
+        self.gather.note();
         let pending = Pending { reply, due, command, epoch, bytes };
         self.session.pending.insert(seq, pending);
     }
@@ -151,20 +151,14 @@ impl RaftNode {
         self.fence.covers(self.now, &key, group, |seq| pending.contains_key(&seq))
     }
 
-    /// Whether there are proposals that could be sent now.
-    pub(super) fn has_unsent(&self) -> bool {
-        let unsent = self.session.pending.range(self.session.sent + 1..).next();
-        self.leader.is_some() && self.session.in_flight < WINDOW && unsent.is_some()
-    }
-
     /// Sends `entries` of other nodes and the proposals of this one, in as few Raft messages as they
-    /// fit into. False if there was nothing to send, or not all was taken.
-    pub(super) fn send_proposals(&mut self, mut entries: Vec<Entry>) -> bool {
+    /// fit into.
+    pub(super) fn send_proposals(&mut self, mut entries: Vec<Entry>) {
         let (own, last) = self.unsent();
         let count = own.len();
         entries.extend(own);
         if entries.is_empty() || !self.step_proposals(entries) {
-            return false;
+            return;
         }
         if count > 0 {
             if self.session.in_flight == 0 {
@@ -173,7 +167,6 @@ impl RaftNode {
             self.session.sent = last;
             self.session.in_flight += count;
         }
-        true
     }
 
     /// The next proposals of this node as entries, and the sequence number of the last.
