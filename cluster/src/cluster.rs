@@ -119,7 +119,7 @@ fn create_directory(config: &Config, runtime: &Runtime) -> Result<Seeds, StartEr
 
 fn start(config: &Config) -> Result<Handle, StartError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
+        .worker_threads(1)
         .thread_name("sbc-channel")
         .on_thread_start(|| _ = raise_priority())
         .enable_all()
@@ -207,6 +207,10 @@ fn run(
         Ok(core) => core.map_err(|e| StartError::RaftNode(e.to_string()))?,
         Err(_) => return Err(StartError::RaftNode("the log contradicts itself".to_owned())),
     };
+    let streams = tokio::runtime::Builder::new_current_thread()
+        .thread_name("sbc-channel")
+        .enable_all()
+        .build()?;
     let (mailbox, inbox) = Mailbox::new();
     let (events, first_subscriber) = broadcast::channel(EVENTS_MAX);
     let (changes, _) = broadcast::channel(CHANGES_MAX);
@@ -232,6 +236,7 @@ fn run(
                 snapshots: opened.snapshots.clone(),
                 seal_keys: seal_keys.clone(),
                 runtime: runtime.handle().clone(),
+                streams: streams.handle().clone(),
             })?;
             let leaving = core.leaving();
             channel.set_peers(&tables.read().unwrap_or_else(|e| e.into_inner()), leaving);
@@ -263,8 +268,9 @@ fn run(
         next_reply: 1,
         reopen,
     };
-    let thread =
-        std::thread::Builder::new().name("sbc-raft".to_owned()).spawn(move || driver.run())?;
+    let thread = std::thread::Builder::new()
+        .name("sbc-raft".to_owned())
+        .spawn(move || driver.run(streams))?;
     Ok(Handle {
         shared: Arc::new(Shared {
             id,
@@ -293,7 +299,7 @@ const FREE_BYTES_MIN: usize = 8 * 1024 * 1024;
 /// Returns the function that reopens the directory of a node whose disk had failed, in the same
 /// process.
 fn reopener(config: Config, lease: LeaseCell, mailbox: Mailbox, boots: Arc<AtomicU64>) -> Reopen {
-    Box::new(move || {
+    Arc::new(move || {
         let probe = config.dir.join("room.tmp");
         let written = std::fs::write(&probe, vec![0; FREE_BYTES_MIN]);
         // Delete the file even if it was written only in part. It may not exist at all.

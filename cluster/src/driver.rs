@@ -1,5 +1,6 @@
-//! The thread that owns the core. It takes messages from its mailbox, gives the core the time, and
-//! hands its outputs to disk, channel and callers.
+//! The task that owns the core. It takes messages from its mailbox, gives the core the time, and
+//! hands its outputs to disk, channel and callers. It shares its thread with the streams to the
+//! peers, so that a message costs one wake-up, and must not block.
 //!
 //! A panic of raft-rs is contained here: the node stops taking part in the cluster, and reports the
 //! failure to its process. A failed or full disk suspends the node only until the disk recovers.
@@ -8,11 +9,13 @@
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
-use std::sync::mpsc::RecvTimeoutError;
+use std::sync::mpsc::TryRecvError;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use tokio::runtime::Runtime;
 use tokio::sync::broadcast;
 
 use crate::channel::Channel;
@@ -46,7 +49,7 @@ pub(crate) struct Driver {
 }
 
 /// Opens the node's directory again and makes a new core and writer from it.
-pub(crate) type Reopen = Box<dyn FnMut() -> Result<(RaftNode, Writer), StartError> + Send>;
+pub(crate) type Reopen = Arc<dyn Fn() -> Result<(RaftNode, Writer), StartError> + Send + Sync>;
 
 /// Time between two attempts to use a disk that failed.
 const DISK_RETRY: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 2_000 });
@@ -68,12 +71,19 @@ enum End {
 }
 
 impl Driver {
-    /// Runs until [`Message::Stop`], or until it cannot go on.
-    pub(crate) fn run(mut self) {
+    /// Runs on this thread, with the other tasks of `runtime`, until [`Message::Stop`] or until it
+    /// cannot go on.
+    pub(crate) fn run(self, runtime: Runtime) {
         if !raise_priority() {
             tracing::info!("no privilege to raise priorities: a busy machine may delay the lease");
         }
-        let ended = std::panic::catch_unwind(AssertUnwindSafe(|| self.serve_until_stopped()));
+        // Unlike the future of `block_on`, a task is woken by its own thread without a system call.
+        let _ = runtime.block_on(runtime.spawn(self.serve_and_report()));
+        runtime.shutdown_background();
+    }
+
+    async fn serve_and_report(mut self) {
+        let ended = catch_panic(self.serve_until_stopped()).await;
         let failure = ended.unwrap_or_else(|panic| Some(panic_text(&*panic)));
         match &failure {
             Some(reason) => tracing::error!(%reason, "the cluster node has stopped"),
@@ -94,13 +104,13 @@ impl Driver {
 
     /// Serves, also after failures of the disk. Returns the failure that stops the node, or `None`
     /// if it was asked to stop.
-    fn serve_until_stopped(&mut self) -> Option<String> {
+    async fn serve_until_stopped(&mut self) -> Option<String> {
         loop {
-            match self.serve() {
+            match self.serve().await {
                 End::Stopped => return None,
                 End::Failed(reason) => return Some(reason),
                 End::Disk(error) => {
-                    if let Some(reason) = self.wait_for_disk(&error) {
+                    if let Some(reason) = self.wait_for_disk(&error).await {
                         return Some(reason);
                     }
                 }
@@ -118,7 +128,7 @@ impl Driver {
 
     /// Waits until the disk takes writes again. Meanwhile the node has no lease and refuses
     /// proposals. Returns a reason if the node must stop instead.
-    fn wait_for_disk(&mut self, error: &StoreError) -> Option<String> {
+    async fn wait_for_disk(&mut self, error: &StoreError) -> Option<String> {
         tracing::error!(
             %error,
             "writing to the disk failed: this node takes no part in the cluster, and holds no floating \
@@ -130,19 +140,30 @@ impl Driver {
         self.writer.close();
         let mut retry_at = clock::now() + DISK_RETRY;
         loop {
-            match self.inbox.recv_timeout(retry_at.saturating_sub(clock::now())) {
+            match self.inbox.recv(retry_at.saturating_sub(clock::now()), false).await {
                 Ok(Message::Propose { reply, .. }) => reply(Err(ProposeError::Stopped)),
-                Ok(Message::Stop) | Err(RecvTimeoutError::Disconnected) => {
+                Ok(Message::Stop) | Err(TryRecvError::Disconnected) => {
                     return Some(error.to_string());
                 }
                 Ok(Message::Refused(reason)) => return Some(reason),
                 Ok(Message::Input(_) | Message::StorageFailed(_)) => {}
-                Err(RecvTimeoutError::Timeout) => {}
+                Err(TryRecvError::Empty) => {}
             }
             if clock::now() < retry_at {
                 continue;
             }
-            match (self.reopen)() {
+            let reopen = Arc::clone(&self.reopen);
+            let opened = match tokio::task::spawn_blocking(move || reopen()).await {
+                Ok(opened) => opened,
+                Err(error) => {
+                    return Some(
+                        error
+                            .try_into_panic()
+                            .map_or_else(|e| e.to_string(), |panic| panic_text(&*panic)),
+                    );
+                }
+            };
+            match opened {
                 Ok((mut core, writer)) => {
                     core.continue_from(self.core.tables());
                     (self.core, self.writer) = (core, writer);
@@ -156,7 +177,7 @@ impl Driver {
         }
     }
 
-    fn serve(&mut self) -> End {
+    async fn serve(&mut self) -> End {
         let mut published_at = Time::ZERO;
         loop {
             if let Err(e) = self.core.flush() {
@@ -169,10 +190,11 @@ impl Driver {
                 self.publish_status();
             }
             let wait = self.core.deadline().saturating_sub(now);
-            let first = match self.inbox.recv_timeout(wait) {
+            let is_gathering = self.core.gathers_until().is_some();
+            let first = match self.inbox.recv(wait, is_gathering).await {
                 Ok(message) => message,
-                Err(RecvTimeoutError::Timeout) => Message::Input(Input::Tick),
-                Err(RecvTimeoutError::Disconnected) => return End::Stopped,
+                Err(TryRecvError::Empty) => Message::Input(Input::Tick),
+                Err(TryRecvError::Disconnected) => return End::Stopped,
             };
             let mut burst = Burst::new(first);
             while let Some(message) = burst.next(&self.inbox) {
@@ -271,6 +293,17 @@ impl Driver {
     }
 }
 
+async fn catch_panic<T>(future: impl Future<Output = T>) -> std::thread::Result<T> {
+    let mut future = std::pin::pin!(future);
+    let poll = std::future::poll_fn(|cx| {
+        match std::panic::catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
+            Ok(poll) => poll.map(Ok),
+            Err(panic) => Poll::Ready(Err(panic)),
+        }
+    });
+    poll.await
+}
+
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic
         .downcast_ref::<String>()
@@ -336,9 +369,11 @@ mod tests {
             lease,
             replies: HashMap::new(),
             next_reply: 1,
-            reopen: Box::new(|| panic!("the log contradicts itself")),
+            reopen: Arc::new(|| panic!("the log contradicts itself")),
         };
-        driver.run();
+        driver.run(
+            tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime"),
+        );
         drop(mailbox);
         let stopped = std::iter::from_fn(|| received.try_recv().ok()).last();
         let reason = "consensus panicked: the log contradicts itself".to_owned();

@@ -5,14 +5,14 @@
 //! A full mailbox means that the node is overloaded. Network input is then dropped, and Raft sends
 //! it again; proposals are refused; everything else waits.
 
-use std::sync::mpsc::{
-    Receiver, RecvTimeoutError, SyncSender, TryRecvError, TrySendError, sync_channel,
-};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
 use std::time::Duration;
 
 use sbc_proto::cluster::v1 as pb;
+use tokio::sync::Notify;
 
-use crate::clock;
 use crate::raft_node::{Committed, Input, ProposeError};
 use crate::store::{Done, StoreError};
 use crate::types::NodeId;
@@ -47,45 +47,55 @@ impl Message {
     }
 }
 
+/// Wakes the driver.
+#[derive(Default)]
+struct Bell {
+    ring: Notify,
+    /// Whether the driver gathers a batch. It then looks for proposals by itself.
+    is_gathering: AtomicBool,
+}
+
 /// The sending end of the driver's queues.
 #[derive(Clone)]
 pub(crate) struct Mailbox {
-    /// `None` wakes the driver for an urgent message.
-    queue: SyncSender<Option<Message>>,
+    queue: SyncSender<Message>,
     urgent: SyncSender<Message>,
+    bell: Arc<Bell>,
 }
 
 /// The driver's end. It takes urgent messages first.
 pub(crate) struct Inbox {
-    queue: Receiver<Option<Message>>,
+    queue: Receiver<Message>,
     urgent: Receiver<Message>,
+    bell: Arc<Bell>,
 }
 
 impl Inbox {
     /// The next message, if there is one.
     pub(crate) fn try_recv(&self) -> Result<Message, TryRecvError> {
-        loop {
-            if let Ok(message) = self.urgent.try_recv() {
-                return Ok(message);
-            }
-            if let Some(message) = self.queue.try_recv()? {
-                return Ok(message);
-            }
-        }
+        self.urgent.try_recv().or_else(|_| self.queue.try_recv())
     }
 
-    /// Waits for the next message.
-    pub(crate) fn recv_timeout(&self, wait: Duration) -> Result<Message, RecvTimeoutError> {
-        let until = clock::now() + wait;
-        loop {
-            match self.try_recv() {
-                Ok(message) => return Ok(message),
-                Err(TryRecvError::Disconnected) => return Err(RecvTimeoutError::Disconnected),
-                Err(TryRecvError::Empty) => {}
+    /// Waits for the next message; `Empty` if none came within `wait`. While the driver `is_gathering`,
+    /// a proposal does not end the wait. Other tasks of the thread run first in any case.
+    pub(crate) async fn recv(
+        &mut self,
+        wait: Duration,
+        is_gathering: bool,
+    ) -> Result<Message, TryRecvError> {
+        self.bell.is_gathering.store(is_gathering, Ordering::Relaxed);
+        // Pairs with the fence in `Mailbox::propose`: either it rings, or its proposal is found here.
+        fence(Ordering::SeqCst);
+        // An earlier ring was for a message that is taken by now, or is found below.
+        std::pin::pin!(self.bell.ring.notified()).enable();
+        match self.try_recv() {
+            Err(TryRecvError::Empty) if !wait.is_zero() => {
+                let _ = tokio::time::timeout(wait, self.bell.ring.notified()).await;
+                self.try_recv()
             }
-            let message = self.queue.recv_timeout(until.saturating_sub(clock::now()))?;
-            if let Some(message) = message {
-                return Ok(message);
+            next => {
+                tokio::task::yield_now().await;
+                next
             }
         }
     }
@@ -122,17 +132,16 @@ impl Mailbox {
     pub(crate) fn with_capacity(messages_max: usize) -> (Mailbox, Inbox) {
         let (queue, queued) = sync_channel(messages_max);
         let (urgent, first) = sync_channel(URGENT_MAX);
-        (Mailbox { queue, urgent }, Inbox { queue: queued, urgent: first })
+        let bell = Arc::<Bell>::default();
+        let inbox = Inbox { queue: queued, urgent: first, bell: Arc::clone(&bell) };
+        (Mailbox { queue, urgent, bell }, inbox)
     }
 
     /// Queues an input that may be lost. False if it was dropped.
     pub(crate) fn try_input(&self, input: Input) -> bool {
-        if !input.is_urgent() {
-            return self.queue.try_send(Some(Message::Input(input))).is_ok();
-        }
-        let taken = self.urgent.try_send(Message::Input(input)).is_ok();
-        // If the queue is full, the driver is not asleep and needs no wake-up.
-        let _ = self.queue.try_send(None);
+        let queue = if input.is_urgent() { &self.urgent } else { &self.queue };
+        let taken = queue.try_send(Message::Input(input)).is_ok();
+        self.bell.ring.notify_one();
         taken
     }
 
@@ -156,12 +165,17 @@ impl Mailbox {
     /// Proposes a command. `reply` is called on this thread if the mailbox does not take it.
     pub(crate) fn propose(&self, command: pb::Command, timeout: Duration, reply: Reply) {
         let message = Message::Propose { command, timeout, reply };
-        match self.queue.try_send(Some(message)) {
-            Ok(()) => {}
-            Err(TrySendError::Full(Some(Message::Propose { reply, .. }))) => {
+        match self.queue.try_send(message) {
+            Ok(()) => {
+                fence(Ordering::SeqCst);
+                if !self.bell.is_gathering.load(Ordering::Relaxed) {
+                    self.bell.ring.notify_one();
+                }
+            }
+            Err(TrySendError::Full(Message::Propose { reply, .. })) => {
                 reply(Err(ProposeError::Overloaded));
             }
-            Err(TrySendError::Disconnected(Some(Message::Propose { reply, .. }))) => {
+            Err(TrySendError::Disconnected(Message::Propose { reply, .. })) => {
                 reply(Err(ProposeError::Stopped));
             }
             Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {}
@@ -185,7 +199,8 @@ impl Mailbox {
     /// Ends the driver because a peer refuses this process. If the queue is full, the peer's next
     /// refusal does.
     pub(crate) fn refused(&self, reason: String) {
-        let _ = self.queue.try_send(Some(Message::Refused(reason)));
+        let _ = self.queue.try_send(Message::Refused(reason));
+        self.bell.ring.notify_one();
     }
 
     /// Ends the driver.
@@ -195,7 +210,8 @@ impl Mailbox {
 
     fn send(&self, message: Message) {
         // Sending fails only if the driver has ended.
-        let _ = self.queue.send(Some(message));
+        let _ = self.queue.send(message);
+        self.bell.ring.notify_one();
     }
 }
 
@@ -264,12 +280,23 @@ mod tests {
         assert!(taken.eq(all));
     }
 
-    #[test]
-    fn an_urgent_message_wakes_a_driver_that_waits() {
-        let (mailbox, inbox) = Mailbox::new();
-        let waits = std::thread::spawn(move || inbox.recv_timeout(Duration::from_secs(60)));
-        assert!(mailbox.try_input(message(MessageType::MsgHeartbeat)));
-        let taken = waits.join().expect("no panic");
-        assert!(matches!(taken, Ok(Message::Input(Input::Message { .. }))));
+    #[tokio::test]
+    async fn a_driver_that_gathers_wakes_for_all_but_proposals() {
+        let (mailbox, mut inbox) = Mailbox::new();
+        let propose = || mailbox.propose(pb::Command::default(), Duration::ZERO, Box::new(drop));
+        let hour = Duration::from_secs(3_600);
+        for is_gathering in [false, true] {
+            let mut next = std::pin::pin!(inbox.recv(hour, is_gathering));
+            let mut poll =
+                async || std::future::poll_fn(|cx| Poll::Ready(next.as_mut().poll(cx))).await;
+            assert!(poll().await.is_pending());
+            propose();
+            assert_eq!(poll().await.is_pending(), is_gathering);
+            if is_gathering {
+                assert!(mailbox.try_input(message(MessageType::MsgHeartbeat)));
+                assert!(matches!(poll().await, Poll::Ready(Ok(Message::Input(_)))));
+            }
+        }
+        assert!(matches!(inbox.try_recv(), Ok(Message::Propose { .. })));
     }
 }

@@ -1,15 +1,15 @@
 //! Decides when to acknowledge frames. The sender uses acknowledgements only to measure lag and
-//! round-trip time, so under load one covers many frames. An isolated frame is acknowledged at
-//! once, so that the round-trip time is accurate.
+//! round-trip time, so one covers many frames. It follows the last of them at once, unless the
+//! stream falls silent, so that the round-trip time is accurate.
 
 use std::time::Duration;
 
 use crate::raft_node::Time;
 
 /// The most frames that share an acknowledgement.
-const FRAMES_MAX: u32 = 16;
+const FRAMES_MAX: u32 = 128;
 /// The shortest time between two acknowledgements, unless there are many frames.
-const EVERY: Duration = Duration::from_millis(20);
+const EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(super) struct Acks {
@@ -31,7 +31,7 @@ impl Acks {
 
     /// The time at which the pending acknowledgement is due.
     pub(super) fn due(&self) -> Option<Time> {
-        self.owed.map(|_| self.last_at + EVERY)
+        self.owed.map(|_| self.last_at + 2 * EVERY)
     }
 
     pub(super) fn take(&mut self, now: Time) -> Option<u64> {
@@ -46,15 +46,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_acknowledgement_serves_sixteen_frames_or_twenty_milliseconds() {
+    fn one_acknowledgement_serves_many_frames() {
         let at = |ms| Time::from_secs(5) + Duration::from_millis(ms);
         let mut acks = Acks::default();
         assert_eq!(acks.note(at(0), 1), Some(1), "a single frame");
         assert_eq!(acks.due(), None);
         assert_eq!([2, 3].map(|seq| acks.note(at(seq), seq)), [None; 2]);
-        assert_eq!(acks.due(), Some(at(20)));
-        assert_eq!(acks.take(at(20)), Some(3));
-        let all: Vec<u64> = (4..=40).filter_map(|seq| acks.note(at(21), seq)).collect();
-        assert_eq!(all, [19, 35]);
+        assert_eq!(acks.due(), Some(at(500)));
+        assert_eq!(acks.take(at(500)), Some(3));
+        let all: Vec<u64> = (4..=300).filter_map(|seq| acks.note(at(501), seq)).collect();
+        assert_eq!(all, [131, 259]);
+        assert_eq!(acks.note(at(751), 301), Some(301));
     }
 }

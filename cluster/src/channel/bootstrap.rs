@@ -161,7 +161,7 @@ impl EmptyNodeServer {
         let task = tokio::spawn(async move {
             // Dropping the listener with this task frees the address for the channel.
             tokio::select! {
-                () = server::accept(listener, acceptor, Some(proof), accepted) => {}
+                () = server::accept(listener, acceptor, Some(proof), accepted, tokio::runtime::Handle::current()) => {}
                 _ = serve => {}
                 () = closed.notified() => {}
             }

@@ -125,7 +125,10 @@ pub(crate) struct Setup {
     pub(crate) relayed: broadcast::Sender<(NodeId, Bytes)>,
     pub(crate) snapshots: Snapshots,
     pub(crate) seal_keys: SealKeys,
+    /// For handshakes, certificates and snapshots, which must not delay a lease.
     pub(crate) runtime: tokio::runtime::Handle,
+    /// The driver's runtime, for the streams of Raft's messages.
+    pub(crate) streams: tokio::runtime::Handle,
 }
 
 /// State that all tasks of the channel share.
@@ -147,6 +150,7 @@ struct Local {
     snapshots: Snapshots,
     seal_keys: SealKeys,
     runtime: tokio::runtime::Handle,
+    streams: tokio::runtime::Handle,
     peers: Mutex<HashMap<NodeId, Peer>>,
     /// Connections for services, until the edge takes the queue.
     service_connections: Mutex<Option<mpsc::Receiver<Connection>>>,
@@ -210,7 +214,7 @@ impl Channel {
         let key = setup.key.as_ref().map(key::Proof::new).transpose()?.map(Arc::new);
         let server = auth::server_config(&current, Arc::clone(&setup.tables), key.clone())?;
         let listener = setup
-            .runtime
+            .streams
             .block_on(TcpListener::bind(setup.listen))
             .map_err(|e| PkiError::Io(Path::new(&setup.listen.to_string()).to_owned(), e))?;
         let had_members = {
@@ -235,6 +239,7 @@ impl Channel {
             snapshots: setup.snapshots,
             seal_keys: setup.seal_keys,
             runtime: setup.runtime.clone(),
+            streams: setup.streams.clone(),
             peers: Mutex::default(),
             service_connections: Mutex::new(Some(service_connections)),
             rows: Mutex::default(),
@@ -246,7 +251,7 @@ impl Channel {
         let closed = Arc::new(tokio::sync::Notify::new());
         let serve =
             server::serve(Arc::clone(&local), listener, server, services, Arc::clone(&closed));
-        setup.runtime.spawn(serve);
+        setup.streams.spawn(serve);
         setup.runtime.spawn(upkeep(Arc::clone(&local)));
         Ok(Channel { local, closed })
     }

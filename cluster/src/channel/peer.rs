@@ -88,7 +88,7 @@ impl Lane {
             keys: local.seal_keys.subscribe(),
             local: Arc::clone(local),
         };
-        local.runtime.spawn(task.run());
+        local.streams.spawn(task.run());
         Lane { queue, reachable, metrics }
     }
 

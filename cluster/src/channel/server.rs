@@ -53,7 +53,8 @@ pub(super) async fn serve(
 ) {
     let (accepted, incoming) = channel::<std::io::Result<Connection>>(16);
     let acceptor = TlsAcceptor::from(Arc::new(config));
-    let accept = tokio::spawn(accept(listener, acceptor, local.key.clone(), accepted));
+    let key = local.key.clone();
+    let accept = tokio::spawn(accept(listener, acceptor, key, accepted, local.runtime.clone()));
     let service = Service { local };
     let sorter = service.clone();
     let incoming = ReceiverStream::new(incoming).filter_map(move |accepted| match accepted {
@@ -85,11 +86,13 @@ pub(super) async fn serve(
     accept.abort();
 }
 
+/// The handshakes run on `runtime`.
 pub(super) async fn accept(
     listener: TcpListener,
     acceptor: TlsAcceptor,
     key: Option<Arc<Proof>>,
     accepted: Sender<std::io::Result<Connection>>,
+    runtime: tokio::runtime::Handle,
 ) {
     let mut slots = Slots::new(LIMITS);
     // The handshakes end with this task.
@@ -98,14 +101,15 @@ pub(super) async fn accept(
         let (tcp, _, slot) = slots.accept(&listener).await;
         while handshakes.try_join_next().is_some() {}
         let (acceptor, key, accepted) = (acceptor.clone(), key.clone(), accepted.clone());
-        handshakes.spawn(async move {
+        let handshake = async move {
             let secured = slot.handshake(acceptor.accept(tcp)).await;
             match secured.map(|stream| Connection::new(stream, slot, key.as_deref())) {
                 // The server may have ended meanwhile.
                 Ok(connection) => drop(accepted.send(Ok(connection)).await),
                 Err(e) => tracing::debug!(error = %e, "peer refused in handshake"),
             }
-        });
+        };
+        handshakes.spawn_on(handshake, &runtime);
     }
 }
 
