@@ -5,6 +5,7 @@ PROFILE ?= release
 BIN = target/$(if $(filter dev,$(PROFILE)),debug,$(PROFILE))
 SEED ?=
 IMAGE ?=
+FEATURES =
 # rustc's allocator takes large pages where the kernel offers them: a build ends a fifth sooner.
 export MALLOC_CONF ?= thp:always
 
@@ -20,7 +21,7 @@ build-deps:
 	@tests/scripts/deps.sh build
 
 build: build-deps ## build sbc-node and sbcctl (PROFILE=pgo: as they are shipped, by a profile of calls)
-	$(if $(filter pgo,$(PROFILE)),deploy/pgo.sh,cargo build --profile $(PROFILE) -p sbc-node -p sbcctl --bins)
+	$(if $(filter pgo,$(PROFILE)),deploy/pgo.sh,cargo build --profile $(PROFILE) -p sbc-node -p sbcctl --bins $(FEATURES))
 
 image: PROFILE = pgo
 image: build ## the container image IMAGE (sbc:VERSION), by buildah or docker
@@ -32,8 +33,10 @@ package: build ## the Debian package, in target/debian
 	@tests/scripts/deps.sh package
 	deploy/debian/build.sh $(BIN)
 
-# Not optimised: that would take most of the time until the first call. The tests use the same build.
+# So that the first call comes soon: not optimised, without debug information, and without the feature `full`.
 run: PROFILE = dev
+run: FEATURES = --no-default-features
+run: export CARGO_PROFILE_DEV_DEBUG ?= false
 run: build ## carry real calls through a real SBC, visibly
 	@tests/scripts/deps.sh run
 	@tests/scripts/demo.sh $(BIN)
@@ -55,6 +58,7 @@ verify: ## read-only checks: format, clippy, and the linters of scripts
 	@tests/scripts/lint.sh
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
+	cargo clippy --workspace --exclude sbc-import --exclude sbc-snmp --exclude sbc-tests --no-default-features -- -D warnings
 	@if command -v cargo-deny >/dev/null; then cargo deny check; else echo "verify: cargo-deny is not installed: licences and advisories were not checked"; fi
 
 docs: build-deps ## write the generated parts of the reference pages under docs/
