@@ -22,7 +22,7 @@ containers=(podman runc containernetworking-plugins mmdebstrap python3-venv dock
 tests=("${phones[@]}" tshark tcpdump ethtool python3-pip kamailio kamailio-presence-modules rtpengine-daemon postgresql
     etcd-server dnsmasq-base logrotate freeradius linphone-cli prometheus pgbouncer redis-server redis-sentinel xz-utils
     python3-yaml pebble bind9 bind9-dnsutils bird2
-    mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools)
+    mariadb-server kamailio-mysql-modules slapd ldap-utils memcached snmpd snmp snmptrapd smitools erlang-snmp)
 # Another build than Debian's will do, and conflicts with its package.
 command -v npm >/dev/null || tests+=(npm)
 peers=(valgrind kamailio-extra-modules asterisk-core-sounds-en-wav python3-dev)

@@ -2,6 +2,7 @@
 
 mod dependencies;
 mod layers;
+mod mib;
 mod module;
 mod reference;
 mod words;

@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use sbc_snmp::mib::Metric;
+
 use super::{files, is_test, read, report, shipped};
 
 const BEGIN: &str = "<!-- `make docs` writes this part from the code -->\n";
@@ -243,9 +245,9 @@ fn response_codes() -> String {
     tables(&doc[begin..], "| response | causes |")
 }
 
-/// A table of the metrics that `samples!` and the like define.
-fn metrics() -> String {
-    let mut rows = Vec::new();
+/// The metrics that `samples!` and the like define, each with its labels.
+pub(super) fn metric_definitions() -> Vec<(Metric, String)> {
+    let mut found = Vec::new();
     for path in
         files("rs").iter().filter(|path| path.starts_with(sbc_tests::root().join("sbc-node")))
     {
@@ -265,10 +267,18 @@ fn metrics() -> String {
             let labels = rest.split_once(" = ").map_or("", |(labels, _)| labels);
             let labels = labels.trim().trim_matches(['{', '}']).split(", ");
             let labels: Vec<&str> = labels.filter_map(|label| label.split(':').next()).collect();
-            let name = format!("{name}{}", if kind == "counter" { "_total" } else { "" });
-            let (labels, meaning) = (labels.join(", "), cell(&meaning));
-            rows.push(format!("| `{name}` | {kind} | {labels} | {meaning} |\n"));
+            let metric = Metric { name: name.to_owned(), kind: kind.to_owned(), help: meaning };
+            found.push((metric, labels.join(", ")));
         }
+    }
+    found
+}
+
+fn metrics() -> String {
+    let mut rows = Vec::new();
+    for (Metric { name, kind, help }, labels) in metric_definitions() {
+        let name = format!("{name}{}", if kind == "counter" { "_total" } else { "" });
+        rows.push(format!("| `{name}` | {kind} | {labels} | {} |\n", cell(&help)));
     }
     rows.sort();
     assert!(rows.len() > 150, "{}", rows.len());

@@ -176,6 +176,11 @@ impl Default for CallMetrics {
 }
 
 impl CallMetrics {
+    /// The counters of one trunk, by the names of their metrics.
+    pub fn of_trunk(&self, trunk: &Arc<str>) -> [(&'static str, f64); 4] {
+        self.trunks.of(trunk)
+    }
+
     fn count_mos(&self, cdr: &Cdr) {
         let a = cdr.media.iter().find_map(|stream| stream.a.quality);
         let b = cdr.media.iter().find_map(|stream| stream.b.quality);

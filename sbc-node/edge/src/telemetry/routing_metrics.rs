@@ -29,15 +29,20 @@ pub fn samples(routing: &Table, out: &mut Vec<Sample>) {
         /// Calls that passed uncounted, because there was no room to count another user.
         counter "sbc_admission_uncounted_calls" = uncounted;
     }
-    for trunk in routing.trunks() {
-        samples! { out;
-            /// Calls of a trunk, both directions.
-            gauge "sbc_trunk_calls" {trunk: trunk.name()} = trunk.calls();
-            /// Whether a trunk takes calls.
-            gauge "sbc_trunk_up" {trunk: trunk.name()} = trunk.is_up();
-        }
-        registrations(trunk, out);
+    for each in routing.trunks() {
+        trunk(each, out);
     }
+}
+
+/// Adds the metrics of one trunk.
+pub fn trunk(trunk: &Trunk, out: &mut Vec<Sample>) {
+    samples! { out;
+        /// Calls of a trunk, both directions.
+        gauge "sbc_trunk_calls" {trunk: trunk.name()} = trunk.calls();
+        /// Whether a trunk takes calls.
+        gauge "sbc_trunk_up" {trunk: trunk.name()} = trunk.is_up();
+    }
+    registrations(trunk, out);
 }
 
 /// Adds the metrics of this node's registrations with a trunk, if there are any.

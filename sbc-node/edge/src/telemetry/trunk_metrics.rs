@@ -11,6 +11,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use sbc_core::contract::{AttemptCause, Cdr, CdrAttempt};
 
+use super::metrics::number;
+
 const DELAY_SECONDS: [f64; 9] = [0.1, 0.25, 0.5, 1.0, 2.0, 3.0, 5.0, 8.0, 15.0];
 
 /// The label of a trunk. Only the configuration names trunks, so their number is limited.
@@ -42,6 +44,21 @@ impl Default for TrunkMetrics {
 }
 
 impl TrunkMetrics {
+    /// Makes no series for a trunk that has had no calls.
+    pub(super) fn of(&self, trunk: &Arc<str>) -> [(&'static str, f64); 4] {
+        let trunk = Trunk { trunk: Arc::clone(trunk) };
+        let count = |family: &Family<Trunk, Counter>| {
+            family.get(&trunk).map_or(0.0, |counter| number(counter.get()))
+        };
+        let talked = self.talked_seconds.get(&trunk).map_or(0.0, |counter| counter.get());
+        [
+            ("sbc_trunk_attempts", count(&self.attempts)),
+            ("sbc_trunk_answered", count(&self.answered)),
+            ("sbc_trunk_effective", count(&self.effective)),
+            ("sbc_trunk_talked_seconds", talked),
+        ]
+    }
+
     pub(super) fn ended(&self, cdr: &Cdr) {
         for attempt in &cdr.attempts {
             let trunk = Trunk { trunk: Arc::clone(&attempt.trunk) };
