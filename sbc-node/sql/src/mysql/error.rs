@@ -1,0 +1,63 @@
+//! The errors of MySQL and MariaDB, by what a caller does about them.
+
+use anyhow::anyhow;
+use mysql_async::{Error, IoError};
+
+/// An answer of the server that is an error.
+#[derive(Debug, thiserror::Error)]
+#[error("{message} (error {code}, SQLSTATE {state})")]
+pub(super) struct Refusal {
+    code: u16,
+    state: String,
+    message: String,
+}
+
+impl Refusal {
+    pub(super) fn of(error: &anyhow::Error) -> Option<&Refusal> {
+        error.downcast_ref()
+    }
+
+    pub(super) fn is_duplicate(&self) -> bool {
+        matches!(self.code, 1022 | 1062 | 1586)
+    }
+
+    /// The user lacks a privilege for a table or column.
+    pub(super) fn is_denied(&self) -> bool {
+        matches!(self.code, 1142 | 1143)
+    }
+
+    /// Two texts cannot be compared, because one has characters that the other's set lacks.
+    pub(super) fn is_about_character_sets(&self) -> bool {
+        matches!(self.code, 1267 | 1270 | 1271 | 1300 | 3854 | 3988)
+    }
+
+    /// The server closes the connection, or has become read-only, so that another may be better.
+    pub(super) fn ends_connection(&self) -> bool {
+        self.state.starts_with("08") || matches!(self.code, 1290 | 1836 | 1927 | 4031)
+    }
+}
+
+pub(crate) fn is_about_data(error: &anyhow::Error) -> bool {
+    const CLASSES: [&str; 5] = ["21", "22", "23", "44", "45"];
+    Refusal::of(error).is_some_and(|refusal| match refusal.code {
+        // These have a general SQLSTATE. A row is too large, or a value does not fit its column:
+        1118 | 1265 | 1364 | 1366 | 3988
+        // a check fails, no partition takes the row, or a trigger signals:
+        | 1369 | 3819 | 1526 | 1591 | 1643 | 1644
+        // the statement has too many values, or takes too long.
+        | 1390 | 1969 | 3024 => true,
+        _ => CLASSES.iter().any(|class| refusal.state.starts_with(class)),
+    })
+}
+
+/// An error of the driver, whose own text repeats its cause at every level.
+pub(super) fn plain(error: Error) -> anyhow::Error {
+    match error {
+        Error::Server(answer) => {
+            Refusal { code: answer.code, state: answer.state, message: answer.message }.into()
+        }
+        Error::Io(IoError::Io(cause)) => anyhow!("{cause}"),
+        Error::Driver(cause) => anyhow!("{cause}"),
+        other => anyhow!("{other}"),
+    }
+}

@@ -1,0 +1,258 @@
+//! A small pool of connections to MySQL. A statement whose caller gives up is killed.
+//!
+//! The driver's pool knows one server only, and waits for the answer to an abandoned statement
+//! before it frees the connection's place.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use mysql_async::prelude::{Protocol, Queryable as _};
+use mysql_async::{Conn, Opts, OptsBuilder, QueryResult, SslOpts, Value};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+
+use super::address::{Address, Server};
+use super::error::{Refusal, plain};
+use super::row::Row;
+use crate::config::DatabaseConfig;
+
+/// Shortest time that a server gets for a login, which takes more round trips than a query.
+const LOGIN_MIN: Duration = Duration::from_secs(3);
+/// Longest time to kill a statement whose caller has given up.
+const KILL_WITHIN: Duration = Duration::from_secs(2);
+/// The idle time after which a connection is probed. Firewalls forget connections silently.
+const PROBE_AFTER: Duration = Duration::from_secs(60);
+/// Prepared statements of a connection. The server has one limit for those of all its clients.
+const PREPARED_MAX: usize = 8;
+
+/// The settings that must not depend on the server's defaults. Without the strict mode it cuts
+/// values off silently, and without `autocommit` it would discard them. The limits of 300 s end a
+/// statement that could not be killed; MariaDB reads the first comment, and MySQL the second.
+const SESSION: &str = "SET NAMES utf8mb4, time_zone = '+00:00', autocommit = 1, \
+    sql_mode = CONCAT_WS(',', NULLIF(@@sql_mode, ''), 'STRICT_ALL_TABLES'), \
+    sql_select_limit = 18446744073709551615, lock_wait_timeout = 300 \
+    /*M!100101 , max_statement_time = IF(@@max_statement_time > 0, @@max_statement_time, 300) */ \
+    /*!50708 , max_execution_time = \
+        CAST(IF(@@max_execution_time > 0, @@max_execution_time, 300000) AS UNSIGNED) */";
+
+pub(super) struct Pool {
+    servers: Vec<(Server, Opts)>,
+    must_write: bool,
+    /// The server that has answered last, and is tried first.
+    current: AtomicUsize,
+    idle: Mutex<Vec<Session>>,
+    places: Arc<Semaphore>,
+    wait: Duration,
+}
+
+pub(super) struct Session {
+    pub(super) connection: Conn,
+    /// The way to its server, for a second connection.
+    options: Opts,
+    /// A unique comment at the beginning of its statements.
+    mark: String,
+}
+
+impl Pool {
+    pub(super) fn new(config: &DatabaseConfig) -> anyhow::Result<Pool> {
+        let address = Address::parse(config.address.expose()).map_err(anyhow::Error::msg)?;
+        let mut tls = None;
+        if address.is_secure {
+            let roots = config.authorities()?.iter().map(|root| root.to_vec().into()).collect();
+            tls = Some(SslOpts::default().with_disable_built_in_roots(true).with_root_certs(roots));
+        }
+        // There is no handler for LOCAL INFILE, so a server cannot ask for a file.
+        let common = OptsBuilder::default()
+            .user(Some(&address.user))
+            .pass(Some(&address.password).filter(|password| !password.is_empty()))
+            .db_name(Some(&address.database).filter(|name| !name.is_empty()))
+            .ssl_opts(tls)
+            .prefer_socket(false)
+            .tcp_keepalive(Some(PROBE_AFTER))
+            .stmt_cache_size(PREPARED_MAX);
+        let servers = address.servers.into_iter().map(|server| {
+            let options = match &server {
+                Server::Tcp { host, port } => common.clone().ip_or_hostname(host).tcp_port(*port),
+                Server::Socket(path) => common.clone().socket(Some(path)),
+            };
+            (server, Opts::from(options))
+        });
+        Ok(Pool {
+            servers: servers.collect(),
+            must_write: address.must_write,
+            current: AtomicUsize::new(0),
+            idle: Mutex::default(),
+            places: Arc::new(Semaphore::new(config.connections)),
+            wait: config.wait,
+        })
+    }
+
+    /// An idle connection, which the server may have closed meanwhile, or else a new one.
+    pub(super) async fn lease(self: &Arc<Pool>) -> anyhow::Result<Lease> {
+        let place = timeout(self.wait, Arc::clone(&self.places).acquire_owned()).await;
+        let place = place.ok().context("no answer in time: all connections are in use")??;
+        let session = self.idle().pop();
+        let mut lease = Lease {
+            pool: Arc::clone(self),
+            is_reused: session.is_some(),
+            session,
+            place: Some(place),
+            is_running: false,
+        };
+        if lease.is_reused {
+            return Ok(lease);
+        }
+        // Connect in a task, so that the next query gets the connection if this one is cancelled.
+        let connecting = tokio::spawn(async move {
+            lease.session = Some(lease.pool.connect().await?);
+            anyhow::Ok(lease)
+        });
+        connecting.await?
+    }
+
+    /// Connects to the first server that takes the login.
+    pub(super) async fn connect(&self) -> anyhow::Result<Session> {
+        let first = self.current.load(Ordering::Relaxed);
+        let mut failures = Vec::new();
+        for at in (first..self.servers.len()).chain(0..first) {
+            let (server, options) = &self.servers[at];
+            let login = timeout(self.wait.max(LOGIN_MIN), self.log_in(options)).await;
+            match login.unwrap_or_else(|_| Err(anyhow!("no answer in time"))) {
+                Ok(session) => {
+                    self.current.store(at, Ordering::Relaxed);
+                    return Ok(session);
+                }
+                Err(error) => failures.push(format!("{server}: {error:#}")),
+            }
+        }
+        bail!("cannot connect to {}", failures.join("; "))
+    }
+
+    async fn log_in(&self, options: &Opts) -> anyhow::Result<Session> {
+        let mut connection = Conn::new(options.clone()).await.map_err(plain)?;
+        connection.query_drop(SESSION).await.map_err(plain)?;
+        if self.must_write {
+            let writable = "SELECT 1 FROM DUAL WHERE CONCAT(@@global.read_only) IN ('0', 'OFF')";
+            let row: Option<mysql_async::Row> =
+                connection.query_first(writable).await.map_err(plain)?;
+            ensure!(row.is_some(), "the server is read-only");
+        }
+        let mark = format!("/* sbc {:016x} */", RandomState::new().hash_one(connection.id()));
+        Ok(Session { connection, options: options.clone(), mark })
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<Session>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A connection in use. It goes back to the pool only if its last answer was read to the end.
+pub(super) struct Lease {
+    pool: Arc<Pool>,
+    /// `None` once the connection has failed.
+    session: Option<Session>,
+    place: Option<OwnedSemaphorePermit>,
+    is_reused: bool,
+    is_running: bool,
+}
+
+impl Lease {
+    /// Prepares and runs a statement with `?` for its values. Returns up to `max` rows.
+    pub(super) async fn run(
+        &mut self,
+        statement: &str,
+        values: Vec<Value>,
+        max: usize,
+    ) -> anyhow::Result<Vec<Row>> {
+        let (connection, marked) = self.begin(statement)?;
+        let answer = first_rows(connection.exec_iter(marked, values).await, max).await;
+        self.end(answer)
+    }
+
+    /// Runs a statement of this crate that has no values. Not all of these can be prepared.
+    pub(super) async fn run_text(&mut self, statement: &str) -> anyhow::Result<Vec<Row>> {
+        let (connection, marked) = self.begin(statement)?;
+        let answer = first_rows(connection.query_iter(marked).await, usize::MAX).await;
+        self.end(answer)
+    }
+
+    /// Whether the last statement has caused warnings.
+    pub(super) fn has_warnings(&self) -> bool {
+        self.session.as_ref().is_some_and(|session| session.connection.get_warnings() > 0)
+    }
+
+    /// Whether this was an idle connection that has failed: after `wait_timeout`, or after a restart
+    /// of the server.
+    pub(super) fn was_stale(&self) -> bool {
+        self.is_reused && self.session.is_none()
+    }
+
+    fn begin(&mut self, statement: &str) -> anyhow::Result<(&mut Conn, String)> {
+        let session = self.session.as_mut().context("the connection is closed")?;
+        self.is_running = true;
+        Ok((&mut session.connection, format!("{} {statement}", session.mark)))
+    }
+
+    fn end(&mut self, answer: mysql_async::Result<Vec<Row>>) -> anyhow::Result<Vec<Row>> {
+        self.is_running = false;
+        let answer = answer.map_err(plain);
+        if let Err(error) = &answer
+            && Refusal::of(error).is_none_or(Refusal::ends_connection)
+        {
+            self.session = None;
+            // The others are older, and lead to the same server.
+            self.pool.idle().clear();
+        }
+        answer
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let Some(session) = self.session.take() else { return };
+        if !self.is_running {
+            self.pool.idle().push(session);
+            return;
+        }
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        // The connection that kills takes the place of this one, so their number stays bounded.
+        let (Session { options, mark, .. }, place) = (session, self.place.take());
+        runtime.spawn(async move {
+            // A server that is gone has nothing to kill.
+            let _ = timeout(KILL_WITHIN, kill(options, mark)).await;
+            drop(place);
+        });
+    }
+}
+
+/// Reads the first set of rows, and all that follows it: a procedure sends several.
+async fn first_rows<P: Protocol>(
+    answer: mysql_async::Result<QueryResult<'_, 'static, P>>,
+    max: usize,
+) -> mysql_async::Result<Vec<Row>> {
+    let (mut answer, mut rows) = (answer?, Vec::new());
+    while let Some(row) = answer.next().await? {
+        if rows.len() < max {
+            rows.push(Row(row));
+        }
+    }
+    answer.drop_result().await?;
+    Ok(rows)
+}
+
+/// Ends the statement with this mark. The id of its connection would not do: after a restart, or
+/// behind a load balancer, that may belong to another client with the same user.
+async fn kill(options: Opts, mark: String) -> mysql_async::Result<()> {
+    let mut connection = Conn::new(options).await?;
+    let query = format!("SELECT id FROM information_schema.processlist WHERE info LIKE '{mark}%'");
+    let rows: Vec<mysql_async::Row> = connection.query(query).await?;
+    for row in rows {
+        if let Some(Ok(id)) = row.get_opt::<u64, _>(0) {
+            connection.query_drop(format!("KILL {id}")).await?;
+        }
+    }
+    connection.disconnect().await
+}

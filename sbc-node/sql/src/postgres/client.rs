@@ -1,0 +1,243 @@
+//! A small pool of connections to PostgreSQL. A query whose caller gives up is cancelled.
+//!
+//! Statements have no names: PgBouncer with transaction pooling gives each transaction another
+//! connection to the server, which does not know what was prepared on the one before. Values go as
+//! text, and the server reads them as the type that the query needs.
+
+use std::error::Error as StdError;
+use std::pin::pin;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::BytesMut;
+use deadpool_postgres::{Manager, ManagerConfig, Object, Pool, RecyclingMethod, Runtime};
+use futures_util::TryStreamExt as _;
+use rustls::{ClientConfig, RootCertStore};
+use tokio_postgres::Row;
+use tokio_postgres::config::{Host, SslMode};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{Format, IsNull, ToSql, Type};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::config::{DatabaseConfig, Dialect};
+use crate::placeholders;
+
+/// Longest time to cancel a query whose caller has given up.
+const CANCEL_WITHIN: Duration = Duration::from_secs(2);
+/// The idle time after which a connection is probed. Firewalls forget connections silently.
+const PROBE_AFTER: Duration = Duration::from_secs(60);
+
+/// A client of a database.
+pub(crate) struct Client {
+    pool: Pool,
+    /// `None` for connections without TLS.
+    tls: Option<MakeRustlsConnect>,
+}
+
+/// Checks a connection string. Returns whether it requires TLS (`sslmode=require`).
+///
+/// # Errors
+/// The mistake in the string, without its contents.
+pub(crate) fn check(address: &str) -> Result<bool, String> {
+    let config: tokio_postgres::Config = address.parse().map_err(|e| mistake(&e))?;
+    let secure = config.get_ssl_mode() == SslMode::Require;
+    let unix = config.get_hosts().iter().any(|host| matches!(host, Host::Unix(_)));
+    match secure && unix {
+        true => Err("sslmode=require needs a host, not a unix socket".to_owned()),
+        false => Ok(secure),
+    }
+}
+
+/// The mistake in a connection string. After a password with a space, the parser takes the rest of the
+/// password for an option and quotes it. So only the messages about real options are passed on.
+fn mistake(error: &tokio_postgres::Error) -> String {
+    let why = cause(error);
+    if why.contains("invalid value for option") || why.contains("unknown option `ssl") {
+        return why;
+    }
+    "invalid connection string: an option is unknown, or a value with spaces lacks its '…'"
+        .to_owned()
+}
+
+fn cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
+}
+
+/// A value as text. The server reads it as the type that the query needs at its place.
+#[derive(Debug)]
+struct Text<'a>(&'a str);
+
+impl ToSql for Text<'_> {
+    fn to_sql(
+        &self,
+        _: &Type,
+        out: &mut BytesMut,
+    ) -> Result<IsNull, Box<dyn StdError + Sync + Send>> {
+        out.extend_from_slice(self.0.as_bytes());
+        Ok(IsNull::No)
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
+
+    fn encode_format(&self, _: &Type) -> Format {
+        Format::Text
+    }
+
+    tokio_postgres::types::to_sql_checked!();
+}
+
+/// The values of a query with their types. The type of one that the query does not use cannot be
+/// inferred.
+fn typed<'a>(query: &str, values: &'a [Text<'a>]) -> Vec<(&'a (dyn ToSql + Sync), Type)> {
+    let used = placeholders::find(query, Dialect::Postgres);
+    let is_used = |place: usize| used.iter().any(|found| found.number == Some(place));
+    let kind = |place: usize| if is_used(place) { Type::UNKNOWN } else { Type::TEXT };
+    let typed = |(at, value): (usize, &'a Text<'a>)| (value as &(dyn ToSql + Sync), kind(at + 1));
+    values.iter().enumerate().map(typed).collect()
+}
+
+/// TLS to the database. Its certificate must chain to the authorities and name the host.
+fn tls(config: &DatabaseConfig) -> anyhow::Result<MakeRustlsConnect> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(config.authorities()?);
+    let config = ClientConfig::builder_with_provider(sbc_files::tls::provider())
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    Ok(MakeRustlsConnect::new(config))
+}
+
+pub(crate) fn is_about_data(error: &anyhow::Error) -> bool {
+    // Classes of SQLSTATE (PostgreSQL, appendix A). 57014: beyond `statement_timeout`.
+    const CLASSES: [&str; 9] = ["09", "21", "22", "23", "38", "39", "44", "54", "P0"];
+    let code = error.downcast_ref::<tokio_postgres::Error>().and_then(tokio_postgres::Error::code);
+    code.is_some_and(|code| {
+        code.code() == "57014" || CLASSES.iter().any(|class| code.code().starts_with(class))
+    })
+}
+
+pub(crate) fn is_about_argument(error: &anyhow::Error) -> bool {
+    let code = error.downcast_ref::<tokio_postgres::Error>().and_then(tokio_postgres::Error::code);
+    let codes = [SqlState::INVALID_TEXT_REPRESENTATION, SqlState::NUMERIC_VALUE_OUT_OF_RANGE];
+    code.is_some_and(|code| codes.contains(code))
+}
+
+/// The message of the server, without the values of rows; `None` for other errors.
+pub(crate) fn answer(error: &anyhow::Error) -> Option<String> {
+    let answer = error.downcast_ref::<tokio_postgres::Error>()?.as_db_error()?;
+    let mut text = format!("{} (SQLSTATE {})", answer.message(), answer.code().code());
+    if let Some(hint) = answer.hint() {
+        text.push_str(": ");
+        text.push_str(hint);
+    }
+    Some(text)
+}
+
+impl Client {
+    pub(crate) fn new(config: &DatabaseConfig) -> anyhow::Result<Client> {
+        let mut address: tokio_postgres::Config =
+            config.address.expose().parse().context("the address of the database")?;
+        address.connect_timeout(config.wait).application_name("sbc");
+        address.keepalives_idle(address.get_keepalives_idle().min(PROBE_AFTER));
+        let tls = match address.get_ssl_mode() {
+            SslMode::Require => Some(tls(config)?),
+            _ => None,
+        };
+        let recycling = ManagerConfig { recycling_method: RecyclingMethod::Fast };
+        let manager = match &tls {
+            Some(tls) => Manager::from_config(address, tls.clone(), recycling),
+            None => Manager::from_config(address, tokio_postgres::NoTls, recycling),
+        };
+        let pool = Pool::builder(manager)
+            .max_size(config.connections)
+            .runtime(Runtime::Tokio1)
+            .wait_timeout(Some(config.wait))
+            .build()?;
+        Ok(Client { pool, tls })
+    }
+
+    /// Runs a query and returns up to `max` rows.
+    pub(crate) async fn rows(
+        &self,
+        query: &str,
+        values: &[&str],
+        max: usize,
+    ) -> anyhow::Result<Vec<Row>> {
+        let client = self.busy().await?;
+        let Some(connection) = &client.client else { return Ok(Vec::new()) };
+        let values: Vec<Text<'_>> = values.iter().map(|value| Text(value)).collect();
+        let first = async {
+            let mut rows = pin!(connection.query_typed_raw(query, typed(query, &values)).await?);
+            let mut first = Vec::new();
+            // The next user of the connection would have to wait for rows that are not read.
+            while let Some(row) = rows.try_next().await? {
+                if first.len() < max {
+                    first.push(row);
+                }
+            }
+            Ok(first)
+        };
+        let first = first.await;
+        client.done(first)
+    }
+
+    pub(crate) async fn execute(&self, statement: &str, values: &[&str]) -> anyhow::Result<()> {
+        let client = self.busy().await?;
+        let Some(connection) = &client.client else { return Ok(()) };
+        let values: Vec<Text<'_>> = values.iter().map(|value| Text(value)).collect();
+        let rows = connection.execute_typed(statement, &typed(statement, &values)).await;
+        client.done(rows).map(|_| ())
+    }
+
+    pub(super) async fn connection(&self) -> anyhow::Result<Object> {
+        // Connect in a task, so that the next query gets the connection if this one is cancelled.
+        let pool = self.pool.clone();
+        Ok(tokio::spawn(async move { pool.get().await }).await??)
+    }
+
+    async fn busy(&self) -> anyhow::Result<Busy> {
+        Ok(Busy { client: Some(self.connection().await?), tls: self.tls.clone() })
+    }
+}
+
+/// A connection in use. If it is dropped before its answer came, the query is cancelled and the
+/// connection closed: otherwise its next user would have to wait for that answer. PgBouncer refuses
+/// `statement_timeout` at the start of a connection, and would pass one that is set later on to
+/// other clients.
+struct Busy {
+    client: Option<Object>,
+    tls: Option<MakeRustlsConnect>,
+}
+
+impl Busy {
+    /// The query is over, also if the server has refused it. A cancel request would then hit whatever
+    /// runs next on that connection, which behind PgBouncer is the query of another client.
+    fn done<T>(mut self, result: Result<T, tokio_postgres::Error>) -> anyhow::Result<T> {
+        let is_answered = result.as_ref().err().is_none_or(|error| error.as_db_error().is_some());
+        if is_answered {
+            self.client = None;
+        }
+        Ok(result?)
+    }
+}
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        let Some(client) = self.client.take().map(Object::take) else { return };
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let (token, tls) = (client.cancel_token(), self.tls.take());
+        runtime.spawn(async move {
+            let cancelled = async {
+                match tls {
+                    Some(tls) => token.cancel_query(tls).await,
+                    None => token.cancel_query(tokio_postgres::NoTls).await,
+                }
+            };
+            // A server that is gone has nothing to cancel.
+            let _ = tokio::time::timeout(CANCEL_WITHIN, cancelled).await;
+            drop(client);
+        });
+    }
+}

@@ -1,0 +1,10 @@
+//! The driver for PostgreSQL.
+
+mod client;
+mod reader;
+pub(crate) mod table;
+mod text;
+
+pub(crate) use client::{Client, answer, check, is_about_argument, is_about_data};
+pub(crate) use reader::Reader;
+pub(crate) use text::text_at;
