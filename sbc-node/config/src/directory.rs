@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
 use sbc_core::net::InterfaceId;
-use sbc_core::routing::{PrefixTarget, RouteConfig, RouteTarget, RoutingConfig, TrunkConfig};
+use sbc_core::routing::{RouteConfig, RouteTarget, RoutingConfig, TrunkConfig};
 
 type Interfaces = HashSet<InterfaceId>;
 
@@ -76,14 +76,7 @@ impl<'a> Directory<'a> {
             RouteTarget::To(name) => add(name),
             RouteTarget::Numbers => return self.callable.clone(),
             RouteTarget::Reject(_) => {}
-            RouteTarget::Table(table) => {
-                for entry in table.entries() {
-                    match &entry.target {
-                        PrefixTarget::To(name) => add(name),
-                        PrefixTarget::Reject => {}
-                    }
-                }
-            }
+            RouteTarget::Table(table) => table.names().iter().for_each(|name| add(name)),
         }
         interfaces
     }

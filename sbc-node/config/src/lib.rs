@@ -44,6 +44,7 @@ mod recording;
 mod registrar;
 mod route;
 mod rule;
+mod schedule;
 pub mod schema;
 mod secret;
 mod secure;

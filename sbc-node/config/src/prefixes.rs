@@ -1,13 +1,35 @@
-//! Prefix files: `prefix,target[,strip[,prepend]]`, as spreadsheets save them.
+//! Prefix files: `prefix,target[,strip[,prepend]]`, as spreadsheets save them. A header may
+//! name further columns, with the terms of each row.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
-use hashbrown::HashSet;
-use sbc_core::routing::{MAX_PREFIX_LEN, PrefixEntry, PrefixTable, PrefixTarget};
+use hashbrown::{HashMap, HashSet};
+use regex::Regex;
+use sbc_core::routing::{
+    MAX_PREFIX_LEN, PrefixEntry, PrefixTable, PrefixTarget, RowTerms, Schedule, TargetList,
+};
 use sbc_files::tables::{Faults, Form, Row, Text, codes, is_list_separator, number, read_rows};
 
-const FORM: Form =
-    Form { columns: &[&["prefix"], &["target"], &["strip"], &["prepend"]], is_entry, needs: 1 };
+use super::schedule;
+
+const FORM: Form = Form {
+    columns: &[
+        &["prefix"],
+        &["target"],
+        &["strip"],
+        &["prepend"],
+        &["if-days"],
+        &["if-hours"],
+        &["if-from"],
+        &["if-ruri"],
+        &["on-failure"],
+    ],
+    is_entry,
+    needs: 1,
+};
+/// The columns with the terms of a row.
+const TERMS: [usize; 5] = [4, 5, 6, 7, 8];
 
 /// Longest number that counts as a short one, such as 112, and not as one that has lost its `+`.
 const SHORT_MAX: usize = 3;
@@ -22,28 +44,19 @@ pub(super) struct Prefixes {
     pub(super) all_bare: bool,
 }
 
-pub(super) fn read(text: &Text) -> Result<Prefixes, Faults> {
+/// With `bare_numbers`, a number without `+` raises no doubt.
+pub(super) fn read(text: &Text, bare_numbers: bool) -> Result<Prefixes, Faults> {
     let mut numbers = Vec::new();
     let mut doubts = Faults::default();
-    // Most lines repeat the entry of the line before.
-    let mut last: Option<([String; 3], PrefixEntry)> = None;
+    let mut shared = Shared::default();
     let mut faults = read_rows(text, &FORM, |row| {
-        let same = |(cells, _): &&([String; 3], PrefixEntry)| {
-            !row.has_unnamed() && (1..).zip(cells).all(|(column, cell)| row.get(column) == cell)
-        };
-        let known = last.as_ref().filter(same).map(|(_, entry)| entry.clone());
-        let entry = match known {
-            Some(entry) => Ok(entry),
-            None => entry(row).inspect(|entry| {
-                last = Some(([1, 2, 3].map(|c| row.get(c).to_owned()), entry.clone()));
-            }),
-        };
+        let entry = entry(row, &mut shared);
         let prefixes = prefixes(row, &mut doubts)?;
         let entry = entry?;
         numbers.extend(prefixes.into_iter().map(|p| (row.line, p.into_owned(), entry.clone())));
         Ok(())
     });
-    let all_bare = bare(&numbers, &mut doubts);
+    let all_bare = !bare_numbers && bare(&numbers, &mut doubts);
     match PrefixTable::from_lines(numbers) {
         Ok(table) => faults.or(Prefixes { table, doubts, all_bare }),
         Err(errors) => {
@@ -88,13 +101,81 @@ fn is_entry(cell: &str) -> bool {
     }
 }
 
-fn entry(row: &Row<'_>) -> Result<PrefixEntry, String> {
+/// The values that many rows of a file have in common.
+#[derive(Default)]
+struct Shared {
+    names: HashSet<Arc<str>>,
+    /// By the cells that they were read from.
+    terms: HashMap<String, Arc<RowTerms>>,
+    patterns: HashMap<String, Regex>,
+}
+
+impl Shared {
+    fn name(&mut self, name: &str) -> Arc<str> {
+        self.names.get_or_insert_with(name, |name| name.into()).clone()
+    }
+
+    fn terms(&mut self, cells: [&str; 5]) -> Result<Option<Arc<RowTerms>>, String> {
+        if cells.iter().all(|cell| cell.is_empty()) {
+            return Ok(None);
+        }
+        // No cell has several lines.
+        let key = cells.join("\n");
+        if let Some(known) = self.terms.get(&key) {
+            return Ok(Some(known.clone()));
+        }
+        let [days, hours, from, ruri, on_failure] = cells;
+        let continues = on_failure.eq_ignore_ascii_case("continue");
+        if !continues && !on_failure.is_empty() {
+            return Err(format!("on-failure is \"continue\" or empty, not \"{on_failure}\""));
+        }
+        let terms = Arc::new(RowTerms {
+            schedule: times(days, hours)?,
+            from: self.pattern(from)?,
+            ruri: self.pattern(ruri)?,
+            continues,
+        });
+        self.terms.insert(key, terms.clone());
+        Ok(Some(terms))
+    }
+
+    fn pattern(&mut self, text: &str) -> Result<Option<Regex>, String> {
+        if !text.is_empty() && !self.patterns.contains_key(text) {
+            let wrong = |_| format!("\"{text}\" is not a regular expression");
+            self.patterns.insert(text.to_owned(), Regex::new(text).map_err(wrong)?);
+        }
+        Ok(self.patterns.get(text).cloned())
+    }
+}
+
+fn times(days: &str, hours: &str) -> Result<Option<Schedule>, String> {
+    if days.is_empty() && hours.is_empty() {
+        return Ok(None);
+    }
+    // `mon-fri` would pass for Monday.
+    if days.contains(|c: char| !c.is_alphabetic() && !c.is_whitespace()) {
+        return Err(format!("\"{days}\": days are written as \"mon tue wed\""));
+    }
+    let mut bits = if days.is_empty() { Schedule::ALL_DAYS } else { 0 };
+    for day in days.split_whitespace() {
+        bits |= schedule::day(day)?;
+    }
+    let (from, until) =
+        if hours.is_empty() { schedule::WHOLE_DAY } else { schedule::hours(hours)? };
+    Ok(Some(Schedule { days: bits, from, until }))
+}
+
+fn entry(row: &Row<'_>, shared: &mut Shared) -> Result<PrefixEntry, String> {
     let target = match row.get(1) {
         "" => {
             return Err("there is no target: a line is prefix,target[,strip[,prepend]]".to_owned());
         }
         reject if reject.eq_ignore_ascii_case("reject") => PrefixTarget::Reject,
-        name => PrefixTarget::To(name.into()),
+        list if TargetList::is_list(list) => {
+            let list = TargetList::parse(list, |name| shared.name(name));
+            PrefixTarget::List(list.map_err(|error| error.to_string())?)
+        }
+        name => PrefixTarget::To(shared.name(name)),
     };
     let strip = match row.get(2) {
         "" => Some(0),
@@ -105,13 +186,21 @@ fn entry(row: &Row<'_>) -> Result<PrefixEntry, String> {
             .ok()
             .filter(|strip| usize::from(*strip) <= MAX_PREFIX_LEN),
     };
-    let Some(strip) = strip.filter(|_| !row.has_unnamed()) else {
+    let terms = TERMS.map(|column| row.get(column));
+    let has_terms = terms.iter().any(|cell| !cell.is_empty());
+    let has_unnamed = row.has_unnamed() || (has_terms && !row.has_header());
+    let Some(strip) = strip.filter(|_| !has_unnamed) else {
         return Err(format!(
             "strip is not a number from 0 to {MAX_PREFIX_LEN}. Where a file has other columns, its first \
              line names them all, as prefix,target,country"
         ));
     };
-    Ok(PrefixEntry { target, strip, prefix: number(row.get(3))?.into() })
+    Ok(PrefixEntry {
+        target,
+        strip,
+        prefix: number(row.get(3))?.into(),
+        terms: shared.terms(terms)?,
+    })
 }
 
 /// Reports numbers without a `+` among others that have it, and says whether none has it. A file
@@ -153,7 +242,7 @@ mod tests {
 
     fn problems_in(text: &str) -> Vec<String> {
         let text = Text::of(text.as_bytes().to_vec()).unwrap();
-        read(&text).map_or_else(|f| f.lines().collect(), |p| p.doubts.lines().collect())
+        read(&text, false).map_or_else(|f| f.lines().collect(), |p| p.doubts.lines().collect())
     }
 
     #[test]
@@ -162,7 +251,7 @@ mod tests {
             "prefix,target,strip,prepend\n+49,de\n+4930,berlin,3,0\n#9,hash\n+1900,reject\n";
         let table = |text: &str| {
             let text = Text::of(text.as_bytes().to_vec()).unwrap();
-            read(&text).unwrap_or_else(|faults| panic!("{text:?}: {faults}")).table
+            read(&text, false).unwrap_or_else(|faults| panic!("{text:?}: {faults}")).table
         };
         let want = table(clean);
         assert_eq!((want.len(), want.entries().len()), (4, 4));
@@ -172,6 +261,37 @@ mod tests {
             "# Germany\n+49\tde\n+4930\tberlin\t3\t0\n#9\thash\n+1900\treject\n",
         ] {
             assert_eq!(table(text), want, "{text}");
+        }
+    }
+
+    #[test]
+    fn rows_have_lists_and_terms_and_then_may_share_a_prefix() {
+        let header = "prefix,target,if-days,if-hours,if-from,on-failure\n";
+        let good = "+49,a b=2/c,sat sun,22:00-06:00,,\n+49,d,,,^sip:1@,continue\n+49,e\nany,f\n";
+        let table = read(&Text::of([header, good].concat().into()).unwrap(), false).unwrap().table;
+        assert_eq!((table.len(), table.names().len()), (4, 6));
+        let weekend = Schedule { days: 0b110_0000, from: 22 * 60, until: 6 * 60 };
+        assert_eq!(table.entries()[0].terms.as_ref().unwrap().schedule, Some(weekend));
+        assert_eq!(["+491", "alice"].map(|number| table.lookup(number)), [Some(2), Some(3)]);
+        let bad = "1,a/\n2,a,mon-fri\n3,a,,8-18\n4,a,,,(\n5,a,,,,yes\n6,a b\n6,c,mon\n";
+        assert_eq!(
+            problems_in(&[header, bad].concat()),
+            [
+                "line 2: \"a/\" is not a target: a list is written as \"first second=3/third=1\"",
+                "line 3: \"mon-fri\": days are written as \"mon tue wed\"",
+                "line 4: hours are written as \"08:00-18:00\"",
+                "line 5: \"(\" is not a regular expression",
+                "line 6: on-failure is \"continue\" or empty, not \"yes\"",
+                "line 8: the prefix was given before",
+            ]
+        );
+    }
+
+    #[test]
+    fn bare_numbers_on_purpose_raise_no_doubt() {
+        for text in ["+49,de\n4930,berlin\n", "49,de\n"] {
+            let read = read(&Text::of(text.into()).unwrap(), true).unwrap();
+            assert!(!read.all_bare && read.doubts.lines().next().is_none(), "{text}");
         }
     }
 
@@ -201,7 +321,7 @@ mod tests {
 
     #[test]
     fn a_cell_with_several_codes_is_understood_or_named() {
-        let table = |text: &str| read(&Text::of(text.into()).unwrap()).unwrap().table;
+        let table = |text: &str| read(&Text::of(text.into()).unwrap(), false).unwrap().table;
         for cell in ["+4930 +4940", "+4930/+4940", "\"+4930, +4940\"", "\"+4930;+4940\""] {
             assert_eq!(table(&format!("{cell},de\n")), table("+4930,de\n+4940,de\n"), "{cell}");
         }
@@ -226,7 +346,7 @@ mod tests {
             for (prefix, (target, strip)) in &rows {
                 text.push_str(&line([prefix, target, &strip.to_string()]));
             }
-            let table = read(&Text::of(text.into()).unwrap()).unwrap().table;
+            let table = read(&Text::of(text.into()).unwrap(), false).unwrap().table;
             prop_assert_eq!(table.len(), rows.len());
             for (prefix, (target, strip)) in rows {
                 let entry = &table.entries()[table.lookup(&prefix).unwrap()];
@@ -236,7 +356,7 @@ mod tests {
 
         #[test]
         fn any_text_is_read_or_has_a_named_fault(text in "(prefix|target|de|49|[0-9+*#,;\t\n\n \"./(Eä-]){0,30}") {
-            match read(&Text::of(text.clone().into()).unwrap()) {
+            match read(&Text::of(text.clone().into()).unwrap(), false) {
                 Ok(read) => prop_assert!(read.table.len() <= text.len()),
                 Err(faults) => prop_assert!(faults.lines().next().is_some()),
             }
@@ -257,7 +377,7 @@ mod tests {
             ("49,de\n030,berlin\n", false),
         ] {
             let text = Text::of(text.as_bytes().to_vec()).unwrap();
-            assert_eq!(read(&text).unwrap().all_bare, all_bare, "{}", text.text);
+            assert_eq!(read(&text, false).unwrap().all_bare, all_bare, "{}", text.text);
         }
     }
 }

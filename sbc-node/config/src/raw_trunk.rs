@@ -380,6 +380,9 @@ pub(super) struct Translate {
     /// `replace = "112"` gives a trunk that takes only SIP URIs `sip:112@…`.
     #[serde(rename = "match")]
     pub(super) pattern: Pattern,
+    /// Further regular expressions that the user part must all match. Default: none.
+    #[serde(default)]
+    pub(super) when: Vec<Pattern>,
     /// The replacement for the match; `$1` or `${1}` is the first capture, `$$` a dollar sign.
     /// Captures that do not exist are errors.
     pub(super) replace: Spanned<Box<str>>,
@@ -521,6 +524,8 @@ pub(super) struct Group {
     /// One number per trunk: each call draws the order in proportion to the weights; weight 0 comes
     /// last.
     pub(super) weights: Option<Spanned<Vec<u32>>>,
+    /// A call tries only so many of the usable trunks. Default: all.
+    pub(super) max_trunks: Option<Spanned<usize>>,
     /// Calls that the group carries. Default: no limit.
     pub(super) max_calls: Option<u32>,
     /// New calls per second. Default: no limit.
@@ -534,9 +539,9 @@ pub(super) struct Group {
 /// `translate-in`. A route needs exactly one of `target`, `prefixes`, `numbers` and `reject`.
 ///
 /// A prefix file has lines `prefix,target[,strip[,prepend]]`; the target is a group, a trunk or
-/// `reject` (403). A prefix is 1 to 24 of `0-9 + * # a-f`. A million prefixes load in about a
-/// second and need about 20 MB. See [Lists and tables](#lists-and-tables) for the forms that are
-/// read.
+/// `reject` (403). A prefix is 1 to 24 of `0-9 + * # a-f`, or `any`. A million prefixes load in
+/// about a second and need about 20 MB. See [Lists and tables](#lists-and-tables) for the forms that
+/// are read, and [Prefix files](policy.md#prefix-files) for lists of targets and conditions.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct Route {
@@ -582,6 +587,9 @@ pub(super) struct Route {
     /// A prefix file: the longest prefix of the R-URI user decides. A number that is not in it goes
     /// on to the next route.
     pub(super) prefixes: Option<Spanned<PathBuf>>,
+    /// That file has numbers without `+` on purpose, so `check` does not suspect a spreadsheet.
+    /// Default: `false`.
+    pub(super) bare_numbers: bool,
     /// The cluster's [table of numbers](trunks.md#numbers) decides. A number that is not in it goes
     /// on to the next route. Default: `false`.
     pub(super) numbers: bool,

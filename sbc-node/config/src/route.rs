@@ -1,7 +1,8 @@
 //! Groups and routes, and the check that the routing table builds from them.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -16,7 +17,7 @@ use toml::Spanned;
 
 use super::convert::Context;
 use super::value::Pattern;
-use super::{Document, prefixes, raw};
+use super::{Document, prefixes, raw, schedule};
 
 /// The methods of requests that are routed.
 pub(super) const ROUTED: [Method; 7] = [
@@ -31,10 +32,15 @@ pub(super) const ROUTED: [Method; 7] = [
 /// The methods of requests with an Event header.
 pub(super) const WITH_EVENT: [Method; 3] = [Method::Subscribe, Method::Publish, Method::Notify];
 
+/// The prefix files that were read, by path and `bare-numbers`. Routes that name one file share it.
+type Tables<'f> = HashMap<(&'f Path, bool), (Arc<PrefixTable>, bool)>;
+
 /// Groups and routes of the file; the rest of the routing configuration stays at its default.
 pub(super) fn convert(cx: &mut Context<'_>, file: &raw::File) -> RoutingConfig {
     let groups = file.group.iter().map(|g| group(cx, g.get_ref())).collect();
-    let routes = file.route.iter().enumerate().map(|(index, r)| route(cx, index, r)).collect();
+    let mut tables = Tables::new();
+    let routes = file.route.iter().enumerate();
+    let routes = routes.map(|(index, r)| route(cx, index, r, &mut tables)).collect();
     let provisioned = file.group.iter().filter(|g| cx.document(&g.span()) == Document::Provisioned);
     let spare_groups = provisioned.map(|g| g.get_ref().name.get_ref().as_str().into()).collect();
     RoutingConfig { groups, spare_groups, routes, ..RoutingConfig::default() }
@@ -174,6 +180,9 @@ fn group(cx: &mut Context<'_>, raw: &raw::Group) -> GroupConfig {
     {
         cx.dependent(given.span(), "weights and trunks differ in number");
     }
+    if let Some(max) = raw.max_trunks.as_ref().filter(|max| *max.get_ref() == 0) {
+        cx.problem(max.span(), "max-trunks is at least 1");
+    }
     let weight = |index: usize| weights.and_then(|w| w.get(index)).copied().unwrap_or(1);
     let members = raw.trunks.iter().enumerate();
     GroupConfig {
@@ -186,6 +195,7 @@ fn group(cx: &mut Context<'_>, raw: &raw::Group) -> GroupConfig {
         members: members
             .map(|(index, t)| Member { trunk: t.get_ref().as_str().into(), weight: weight(index) })
             .collect(),
+        max_trunks: raw.max_trunks.as_ref().and_then(|max| NonZeroUsize::new(*max.get_ref())),
         limits: cx.limits(raw.max_calls, raw.max_cps.as_ref()),
     }
 }
@@ -198,7 +208,12 @@ pub(super) fn name(index: usize, raw: &raw::Route) -> Arc<str> {
     }
 }
 
-fn route(cx: &mut Context<'_>, index: usize, raw: &Spanned<raw::Route>) -> RouteConfig {
+fn route<'f>(
+    cx: &mut Context<'_>,
+    index: usize,
+    raw: &'f Spanned<raw::Route>,
+    tables: &mut Tables<'f>,
+) -> RouteConfig {
     let span = raw.span();
     let raw = raw.get_ref();
     if let Some(name) = &raw.name {
@@ -218,12 +233,12 @@ fn route(cx: &mut Context<'_>, index: usize, raw: &Spanned<raw::Route>) -> Route
         from_domains: raw.from_domain.clone(),
         users: raw.user.iter().map(|user| user.get_ref().as_str().into()).collect(),
         tenants: raw.tenant.iter().map(|domain| domain.get_ref().as_str().into()).collect(),
-        schedule: schedule(cx, raw),
+        schedule: hours_and_days(cx, raw),
     };
     RouteConfig {
         name: name(index, raw),
         matches,
-        target: target(cx, raw, span),
+        target: target(cx, raw, span, tables),
         strip: raw.strip,
         prefix: raw.prepend.clone(),
         control: raw.control.as_ref().map(|name| name.get_ref().as_str().into()),
@@ -254,31 +269,22 @@ fn methods(cx: &mut Context<'_>, raw: &raw::Route) -> Vec<Method> {
     methods
 }
 
-/// The hours and days of a route.
-fn schedule(cx: &mut Context<'_>, raw: &raw::Route) -> Option<Schedule> {
-    const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
+fn hours_and_days(cx: &mut Context<'_>, raw: &raw::Route) -> Option<Schedule> {
     if raw.hours.is_none() && raw.days.is_empty() {
         return None;
     }
     let mut days = if raw.days.is_empty() { Schedule::ALL_DAYS } else { 0 };
     for day in &raw.days {
-        let name = day.get_ref().to_ascii_lowercase();
-        match DAYS.iter().position(|known| name.get(..3) == Some(known)) {
-            Some(place) => days |= 1 << place,
-            None => cx.problem(day.span(), format!("\"{name}\" is not a day such as \"mon\"")),
+        match schedule::day(day.get_ref()) {
+            Ok(bit) => days |= bit,
+            Err(message) => cx.problem(day.span(), message),
         }
     }
-    let minute = |text: &str| {
-        let (hour, minute) = text.trim().split_once(':')?;
-        let (hour, minute) = (hour.parse::<u16>().ok()?, minute.parse::<u16>().ok()?);
-        (hour * 60 + minute <= 24 * 60 && minute < 60).then_some(hour * 60 + minute)
-    };
-    let (mut from, mut until) = (0, 24 * 60);
+    let (mut from, mut until) = schedule::WHOLE_DAY;
     if let Some(hours) = &raw.hours {
-        let given = hours.get_ref().split_once('-');
-        match given.and_then(|(from, until)| Some((minute(from)?, minute(until)?))) {
-            Some((begin, end)) if begin != end => (from, until) = (begin, end),
-            _ => cx.problem(hours.span(), "hours are written as \"08:00-18:00\""),
+        match schedule::hours(hours.get_ref()) {
+            Ok(given) => (from, until) = given,
+            Err(message) => cx.problem(hours.span(), message),
         }
     }
     Some(Schedule { days, from, until })
@@ -304,7 +310,12 @@ fn user(
     }
 }
 
-fn target(cx: &mut Context<'_>, raw: &raw::Route, span: std::ops::Range<usize>) -> RouteTarget {
+fn target<'f>(
+    cx: &mut Context<'_>,
+    raw: &'f raw::Route,
+    span: std::ops::Range<usize>,
+    tables: &mut Tables<'f>,
+) -> RouteTarget {
     let given = [raw.target.is_some(), raw.prefixes.is_some(), raw.numbers, raw.reject.is_some()];
     if given.iter().filter(|g| **g).count() != 1 {
         cx.dependent(span, "a route needs exactly one of target, prefixes, numbers and reject");
@@ -313,7 +324,7 @@ fn target(cx: &mut Context<'_>, raw: &raw::Route, span: std::ops::Range<usize>) 
         return RouteTarget::To(target.get_ref().as_str().into());
     }
     if let Some(path) = &raw.prefixes {
-        return RouteTarget::Table(Arc::new(prefix_table(cx, raw, path)));
+        return RouteTarget::Table(prefix_table(cx, raw, path, tables));
     }
     if raw.numbers {
         return RouteTarget::Numbers;
@@ -327,31 +338,44 @@ fn target(cx: &mut Context<'_>, raw: &raw::Route, span: std::ops::Range<usize>) 
     RouteTarget::Reject(status)
 }
 
-fn prefix_table(cx: &mut Context<'_>, raw: &raw::Route, path: &Spanned<PathBuf>) -> PrefixTable {
-    let Some(text) = cx.list(path) else { return PrefixTable::default() };
-    let shown = path.get_ref().display();
-    let read = match prefixes::read(&text) {
-        Ok(read) => read,
-        Err(faults) => {
-            cx.faults(path, &faults);
-            return PrefixTable::default();
-        }
-    };
-    if read.table.is_empty() {
-        cx.problem(path.span(), format!("{shown} holds no prefix"));
-    }
-    for line in read.doubts.lines() {
-        cx.mistake(path.span(), format!("{shown}: {line}"));
-    }
-    if read.all_bare {
+fn prefix_table<'f>(
+    cx: &mut Context<'_>,
+    raw: &raw::Route,
+    path: &'f Spanned<PathBuf>,
+    tables: &mut Tables<'f>,
+) -> Arc<PrefixTable> {
+    let key = (path.get_ref().as_path(), raw.bare_numbers);
+    let (table, all_bare) = tables.entry(key).or_insert_with(|| {
+        let read = read_prefixes(cx, path, raw.bare_numbers).unwrap_or_default();
+        (Arc::new(read.table), read.all_bare)
+    });
+    if *all_bare {
         let message = format!(
-            "{shown}: no number begins with +. Numbers that come with it do not match: did a spreadsheet \
-             remove it?"
+            "{}: no number begins with +. Numbers that come with it do not match: did a spreadsheet \
+             remove it?",
+            path.get_ref().display()
         );
         match cx.makes_plus(&raw.source) {
             true => cx.mistake(path.span(), message),
             false => cx.warning(path.span(), message),
         }
     }
-    read.table
+    table.clone()
+}
+
+fn read_prefixes(
+    cx: &mut Context<'_>,
+    path: &Spanned<PathBuf>,
+    bare_numbers: bool,
+) -> Option<prefixes::Prefixes> {
+    let text = cx.list(path)?;
+    let shown = path.get_ref().display();
+    let read = prefixes::read(&text, bare_numbers).inspect_err(|f| cx.faults(path, f)).ok()?;
+    if read.table.is_empty() {
+        cx.problem(path.span(), format!("{shown} holds no prefix"));
+    }
+    for line in read.doubts.lines() {
+        cx.mistake(path.span(), format!("{shown}: {line}"));
+    }
+    Some(read)
 }

@@ -247,7 +247,13 @@ fn probe(cx: &mut Context<'_>, raw: &raw::Trunk) -> Option<ProbePolicy> {
 fn translation(cx: &mut Context<'_>, raw: &raw::Translate) -> Translation {
     let pattern = raw.pattern.of_users();
     captures::check(cx, &pattern, &raw.replace);
-    Translation { fields: raw.fields.clone(), pattern, replace: raw.replace.get_ref().clone() }
+    let when = raw.when.iter().map(|condition| condition.of_users()).collect();
+    Translation {
+        fields: raw.fields.clone(),
+        pattern,
+        when,
+        replace: raw.replace.get_ref().clone(),
+    }
 }
 
 fn headers(cx: &mut Context<'_>, raw: &raw::Headers) -> HeaderPolicy {

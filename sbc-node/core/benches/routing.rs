@@ -77,6 +77,7 @@ fn main() {
         target: PrefixTarget::To(format!("carrier-{n}").into()),
         strip: 0,
         prefix: "".into(),
+        terms: None,
     });
     let start = cpu_time();
     let pairs = prefixes.iter().zip(entries.iter().cycle()).map(|(p, e)| (p.as_str(), e.clone()));

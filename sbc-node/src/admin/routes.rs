@@ -89,10 +89,9 @@ fn describe(
         }
         RouteTarget::Table(table) => {
             info.prefixes = u64::try_from(table.len()).unwrap_or(u64::MAX);
-            let targets = table.entries().iter().map(|entry| match &entry.target {
-                PrefixTarget::To(name) => &**name,
-                PrefixTarget::Reject => "reject",
-            });
+            let rejects = table.entries().iter().any(|entry| entry.target == PrefixTarget::Reject);
+            let names = table.names().iter().map(|name| &**name);
+            let targets = names.chain(rejects.then_some("reject"));
             info.members = texts(targets.collect::<BTreeSet<_>>());
         }
     }

@@ -4,6 +4,7 @@
 
 use std::cmp::Reverse;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -52,6 +53,8 @@ pub struct GroupConfig {
     pub name: Arc<str>,
     pub strategy: Strategy,
     pub members: Vec<Member>,
+    /// A call tries only so many of the usable trunks.
+    pub max_trunks: Option<NonZeroUsize>,
     pub limits: CallLimits,
 }
 

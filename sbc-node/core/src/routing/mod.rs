@@ -17,6 +17,9 @@ mod forwardings;
 mod group;
 mod headers;
 mod health;
+mod list;
+#[cfg(test)]
+mod list_tests;
 mod number;
 mod policy;
 mod prefix;
@@ -31,6 +34,7 @@ mod schedule;
 mod source;
 mod table;
 mod telephone;
+mod terms;
 mod trie;
 mod trunk;
 mod users;
@@ -58,6 +62,7 @@ pub(crate) use forwardings::Forwarding;
 pub use group::{GroupConfig, Member, Strategy};
 pub use headers::{HeaderRule, is_personal};
 pub use health::{Health, HealthChange, PeerHealth, PeerProblem, ProbePolicy};
+pub use list::{ListError, Listed, TargetList};
 pub use number::{Field, Numbers, Translation, is_emergency_service};
 pub(crate) use number::{apply as translate_number, is_service};
 pub use policy::{
@@ -65,7 +70,8 @@ pub use policy::{
     Redirects, Secret, SessionTimerMode, SessionTimerPolicy, Transfers, is_listed,
 };
 pub use prefix::{
-    MAX_PREFIX_LEN, PrefixEntry, PrefixError, PrefixErrorReason, PrefixTable, PrefixTarget,
+    ANY_PREFIX, MAX_PREFIX_LEN, PrefixEntry, PrefixError, PrefixErrorReason, PrefixTable,
+    PrefixTarget,
 };
 pub use rates::{Deck, Price, Rate, RateError, RateTable};
 pub use recording::{RECORDERS_MAX, RecordMode, RecordPolicy, RecorderConfig, RecordingConfig};
@@ -79,6 +85,7 @@ pub use table::{
     AdmissionConfig, BuildError, BuildErrorKind, Item, RoutingConfig, Table, UnknownSource,
 };
 pub use telephone::{Number, NumberError, NumberPattern};
+pub use terms::RowTerms;
 pub use trunk::{Peer, Source, Trunk, TrunkConfig, TrunkId, TrunkStatus};
 pub use users::{Capacity, Need, UserGates, UserLimitKey};
 

@@ -33,6 +33,8 @@ pub struct Translation {
     /// Fields that the rule applies to; empty for all four.
     pub fields: Vec<Field>,
     pub pattern: Regex,
+    /// Further expressions that must all match.
+    pub when: Vec<Regex>,
     /// Replacement: `$1` or `${1}` is the first capture, `$$` a dollar sign.
     pub replace: Box<str>,
 }
@@ -219,9 +221,11 @@ impl Emergency {
 
 /// Applies the first rule that matches a number.
 pub(crate) fn apply(rules: &[Translation], field: Field, user: &mut String) {
-    let rule = rules
-        .iter()
-        .find(|r| (r.fields.is_empty() || r.fields.contains(&field)) && r.pattern.is_match(user));
+    let rule = rules.iter().find(|r| {
+        (r.fields.is_empty() || r.fields.contains(&field))
+            && r.pattern.is_match(user)
+            && r.when.iter().all(|condition| condition.is_match(user))
+    });
     if let Some(rule) = rule {
         *user = unescaped(&rule.pattern.replace(user, &*rule.replace)).into_owned();
     }
@@ -234,6 +238,7 @@ mod tests {
     fn rule(fields: &[Field], pattern: &str, replace: &str) -> Translation {
         Translation {
             fields: fields.to_vec(),
+            when: vec![],
             pattern: Regex::new(pattern).unwrap(),
             replace: replace.into(),
         }
@@ -258,6 +263,15 @@ mod tests {
         assert_eq!(n.from, "+4930123");
         assert_eq!(n.to, "+4930456");
         assert_eq!(n.pai.as_deref(), Some("+49089"));
+    }
+
+    #[test]
+    fn a_rule_applies_only_if_its_further_conditions_hold() {
+        let when = vec![Regex::new("^.{4}$").unwrap()];
+        let rules = [Translation { when, ..rule(&[], "^0", "x") }, rule(&[], "^0", "y")];
+        let mut n = Numbers { ruri: "0123".into(), from: "012".into(), ..Numbers::default() };
+        n.translate(&rules);
+        assert_eq!((n.ruri.as_str(), n.from.as_str()), ("x123", "y12"));
     }
 
     #[test]

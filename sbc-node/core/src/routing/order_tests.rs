@@ -51,6 +51,7 @@ fn a_ported_number_has_the_price_of_its_routing_number() {
     c.routes = vec![route("out", from("pbx"), "carriers")];
     c.trunks[0].translate_in = vec![Translation {
         fields: vec![],
+        when: vec![],
         pattern: regex::Regex::new(r"^(\d{10})$").unwrap(),
         replace: "+1$1".into(),
     }];

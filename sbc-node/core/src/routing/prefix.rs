@@ -4,10 +4,16 @@
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
+use smallvec::SmallVec;
 
+use super::list::TargetList;
+use super::terms::RowTerms;
 pub use super::trie::MAX_PREFIX_LEN;
 use super::trie::{Key, NO_VALUE, Trie, pack};
+
+/// Stands for the prefix that every number and name has.
+pub const ANY_PREFIX: &str = "any";
 
 /// The target of a prefix, and the changes to the number.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -17,12 +23,29 @@ pub struct PrefixEntry {
     pub strip: u8,
     /// Text to prepend afterwards.
     pub prefix: Box<str>,
+    pub terms: Option<Arc<RowTerms>>,
+}
+
+impl PrefixEntry {
+    /// Whether the targets of further rows follow its own.
+    pub(super) fn continues(&self) -> bool {
+        self.terms.as_ref().is_some_and(|terms| terms.continues)
+    }
+
+    fn has_condition(&self) -> bool {
+        self.terms.as_ref().is_some_and(|terms| terms.has_condition())
+    }
+
+    fn joins_targets(&self) -> bool {
+        self.continues() || matches!(self.target, PrefixTarget::List(_))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum PrefixTarget {
     /// Name of a group or trunk.
     To(Arc<str>),
+    List(TargetList),
     /// Refused with 403 (`reject` in the file): blocked destinations.
     Reject,
 }
@@ -46,8 +69,13 @@ pub enum PrefixErrorReason {
 /// An immutable table of prefixes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrefixTable {
+    /// Leads to an entry, or to the first row of the prefix if there are `rows`.
     trie: Trie,
     entries: Vec<PrefixEntry>,
+    /// The entry of each row, and whether the next row has the same prefix. Empty for a plain table.
+    rows: Vec<(u32, bool)>,
+    names: Vec<Arc<str>>,
+    joins_targets: bool,
     len: usize,
 }
 
@@ -78,8 +106,44 @@ impl PrefixTable {
 
     /// The entry of the longest prefix of `number`, as an index into [`PrefixTable::entries`].
     /// Visual separators (RFC 3966 §5.1.1) are ignored, and `%23` counts as `#`.
+    /// Rows with a condition do not count.
     pub fn lookup(&self, number: &str) -> Option<usize> {
-        self.trie.lookup(number)
+        if self.is_plain() {
+            return self.trie.lookup(number);
+        }
+        let is_certain = |at: &usize| self.entries.get(*at).is_some_and(|e| !e.has_condition());
+        self.row_entries(number).find(is_certain)
+    }
+
+    /// Whether no row has a list or terms.
+    pub(super) fn is_plain(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Whether a call may get more than one target.
+    pub(super) fn joins_targets(&self) -> bool {
+        self.joins_targets
+    }
+
+    /// The rows for `number` in a table that is not plain: the longest prefix first, and the rows
+    /// of one prefix in their order.
+    pub(super) fn rows<'t>(
+        &'t self,
+        number: &str,
+    ) -> impl Iterator<Item = &'t PrefixEntry> + use<'t> {
+        self.row_entries(number).filter_map(|at| self.entries.get(at))
+    }
+
+    fn row_entries<'t>(&'t self, number: &str) -> impl Iterator<Item = usize> + use<'t> {
+        let mut firsts = SmallVec::<[usize; 8]>::new();
+        self.trie.walk(number, |first| firsts.push(first));
+        let of_prefix = |first: usize| self.rows.get(first..)?.split_inclusive(|row| !row.1).next();
+        firsts.into_iter().rev().filter_map(of_prefix).flatten().map(|row| row.0 as usize)
+    }
+
+    /// The groups and trunks that its rows name, each once.
+    pub fn names(&self) -> &[Arc<str>] {
+        &self.names
     }
 
     /// A prefix that gives `number` its entry. Of nested prefixes with that entry, it is the shortest.
@@ -100,7 +164,7 @@ impl PrefixTable {
         &self.entries
     }
 
-    /// Number of prefixes.
+    /// Number of rows.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -119,7 +183,6 @@ impl PrefixTable {
 struct Builder {
     /// Packed key, entry, line.
     keys: Vec<Key>,
-    entries: Vec<PrefixEntry>,
     index_of: HashMap<PrefixEntry, u32>,
 }
 
@@ -135,24 +198,27 @@ impl Builder {
     }
 
     fn entry(&mut self, entry: PrefixEntry) -> u32 {
-        let next = u32::try_from(self.entries.len()).unwrap_or(NO_VALUE - 1);
-        *self.index_of.entry(entry).or_insert_with_key(|entry| {
-            self.entries.push(entry.clone());
-            next
-        })
+        let next = u32::try_from(self.index_of.len()).unwrap_or(NO_VALUE - 1);
+        *self.index_of.entry(entry).or_insert(next)
     }
 
     fn push(&mut self, prefix: &str, entry: u32, line: usize) -> Result<(), PrefixErrorReason> {
-        let key = pack(prefix).ok_or(PrefixErrorReason::Prefix)?;
+        let key = if prefix.eq_ignore_ascii_case(ANY_PREFIX) { Some(0) } else { pack(prefix) };
+        let key = key.ok_or(PrefixErrorReason::Prefix)?;
         self.keys.push((key, entry, u32::try_from(line).unwrap_or(u32::MAX)));
         Ok(())
     }
 
     fn finish(mut self, mut errors: Vec<PrefixError>) -> Result<PrefixTable, Vec<PrefixError>> {
         self.keys.sort_unstable_by_key(|&(key, _, line)| (key, line));
+        let mut entries: Vec<_> = self.index_of.into_iter().collect();
+        entries.sort_unstable_by_key(|(_, index)| *index);
+        let entries: Vec<PrefixEntry> = entries.into_iter().map(|(entry, _)| entry).collect();
         for pair in self.keys.windows(2) {
+            // Only a row with terms lets a call go on to the next row.
             if let [a, b] = pair
                 && a.0 == b.0
+                && entries.get(a.1 as usize).is_some_and(|entry| entry.terms.is_none())
             {
                 let reason = PrefixErrorReason::Duplicate;
                 errors.push(PrefixError { line: b.2 as usize, reason });
@@ -162,9 +228,40 @@ impl Builder {
             errors.sort_by_key(|e| e.line);
             return Err(errors);
         }
+        let len = self.keys.len();
+        let joins_targets = entries.iter().any(PrefixEntry::joins_targets);
+        let is_plain = !joins_targets && entries.iter().all(|entry| entry.terms.is_none());
+        let rows = if is_plain { Vec::new() } else { take_rows(&mut self.keys) };
         let trie = Trie::new(&self.keys);
-        Ok(PrefixTable { trie, entries: self.entries, len: self.keys.len() })
+        Ok(PrefixTable { trie, names: names(&entries), entries, rows, joins_targets, len })
     }
+}
+
+/// Returns the rows of sorted keys, and leaves one key for each prefix, with its first row.
+fn take_rows(keys: &mut Vec<Key>) -> Vec<(u32, bool)> {
+    let mut rows = Vec::with_capacity(keys.len());
+    for same in keys.chunk_by(|a, b| a.0 == b.0) {
+        rows.extend((1..).zip(same).map(|(count, key)| (key.1, count < same.len())));
+    }
+    for (row, key) in (0..).zip(keys.iter_mut()) {
+        key.1 = row;
+    }
+    keys.dedup_by_key(|key| key.0);
+    rows
+}
+
+fn names(entries: &[PrefixEntry]) -> Vec<Arc<str>> {
+    let mut names: HashSet<&Arc<str>> = HashSet::new();
+    for entry in entries {
+        match &entry.target {
+            PrefixTarget::To(name) => names.extend([name]),
+            PrefixTarget::List(list) => names.extend(list.targets().iter().map(|t| &t.name)),
+            PrefixTarget::Reject => {}
+        }
+    }
+    let mut names: Vec<Arc<str>> = names.into_iter().cloned().collect();
+    names.sort();
+    names
 }
 
 #[cfg(test)]
@@ -174,7 +271,12 @@ mod tests {
     use super::*;
 
     fn to(name: &str) -> PrefixEntry {
-        PrefixEntry { target: PrefixTarget::To(name.into()), strip: 0, prefix: "".into() }
+        PrefixEntry {
+            target: PrefixTarget::To(name.into()),
+            strip: 0,
+            prefix: "".into(),
+            terms: None,
+        }
     }
 
     fn found<'a>(table: &'a PrefixTable, number: &str) -> Option<&'a PrefixEntry> {
@@ -183,9 +285,8 @@ mod tests {
 
     #[test]
     fn the_longest_prefix_wins() {
-        let berlin =
-            PrefixEntry { target: PrefixTarget::To("berlin".into()), strip: 3, prefix: "0".into() };
-        let reject = PrefixEntry { target: PrefixTarget::Reject, strip: 0, prefix: "".into() };
+        let berlin = PrefixEntry { strip: 3, prefix: "0".into(), ..to("berlin") };
+        let reject = PrefixEntry { target: PrefixTarget::Reject, ..to("") };
         let table = PrefixTable::from_pairs([
             ("+49", to("de")),
             ("+4930", berlin.clone()),

@@ -3,7 +3,7 @@
 use crate::zone::Zone;
 
 /// A part of each of some days.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Schedule {
     /// Bit 0 for Monday to bit 6 for Sunday.
     pub days: u8,

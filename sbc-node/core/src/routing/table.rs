@@ -6,9 +6,11 @@
 
 mod hops;
 mod index;
+mod lists;
 mod select;
 
 use std::net::IpAddr;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
@@ -26,8 +28,9 @@ use super::addresses::PeerAddresses;
 use super::admission::{CallLimits, Counted, Gate, Permit};
 use super::callers::{Caller, CallerLimit, CallerStatus, Callers, NamedLimit};
 use super::group::{GroupConfig, Member, Strategy};
+use super::list::TargetList;
 use super::number::Emergency;
-use super::prefix::PrefixTarget;
+use super::prefix::{PrefixTable, PrefixTarget};
 use super::removed::RemovedTrunks;
 use super::route::{RouteConfig, RouteTarget};
 use super::rows::Rows;
@@ -111,6 +114,8 @@ pub enum BuildErrorKind {
     UnknownTarget(Arc<str>),
     #[error("the prefix table names \"{0}\", which is not a group or trunk")]
     UnknownTableTarget(Arc<str>),
+    #[error("group \"{0}\" has limits, which a table with lists cannot keep: limit its trunks")]
+    LimitedInList(Arc<str>),
     #[error("the group has no trunks")]
     EmptyGroup,
     #[error("trunk \"{0}\" is in the group twice")]
@@ -135,6 +140,9 @@ struct Group {
     name: Arc<str>,
     strategy: Strategy,
     members: Vec<(u32, TrunkId)>,
+    max_trunks: Option<NonZeroUsize>,
+    /// The rows that the group of one call was made from. They give the order of its members.
+    lists: Vec<TargetList>,
     limits: CallLimits,
     gate: Arc<Gate>,
     /// Counts the calls, for [`Strategy::RoundRobin`].
@@ -148,6 +156,8 @@ impl Group {
             name: trunk.config.name.clone(),
             strategy: Strategy::Ordered,
             members: vec![(1, trunk.id)],
+            max_trunks: None,
+            lists: Vec::new(),
             limits: CallLimits::default(),
             gate: Arc::default(),
             turn: AtomicUsize::new(0),
@@ -159,10 +169,10 @@ impl Group {
     }
 }
 
-/// A group of the table, or one that is made for a call to a trunk that no route names.
+/// A group of the table, or one that is made for a call: to a trunk that no route names, or to lists.
 enum Named<'a> {
     Group(&'a Group),
-    Trunk(Box<Group>),
+    Made(Box<Group>),
 }
 
 impl std::ops::Deref for Named<'_> {
@@ -171,7 +181,7 @@ impl std::ops::Deref for Named<'_> {
     fn deref(&self) -> &Group {
         match self {
             Named::Group(group) => group,
-            Named::Trunk(group) => group,
+            Named::Made(group) => group,
         }
     }
 }
@@ -187,6 +197,8 @@ enum Target {
     Group(GroupId),
     /// One target per entry of the prefix table; `None` refuses the call.
     Table(Vec<Option<GroupId>>),
+    /// A prefix table with lists or terms.
+    Rows(Arc<PrefixTable>),
     Numbers,
     Reject(u16),
 }
@@ -418,6 +430,8 @@ impl Table {
             name: config.name,
             strategy: config.strategy,
             members,
+            max_trunks: config.max_trunks,
+            lists: Vec::new(),
             limits: config.limits,
             gate,
             turn: AtomicUsize::new(0),
@@ -452,34 +466,39 @@ impl Table {
                 Err(kind) => return errors.push(item, kind),
             },
             RouteTarget::Table(table) => {
-                let ids = table.entries().iter().map(|entry| match &entry.target {
-                    PrefixTarget::Reject => Ok(None),
-                    PrefixTarget::To(name) => self.target(name).map(Some),
-                });
-                let mut resolved = Vec::new();
-                for id in ids.collect::<Vec<_>>() {
-                    match id {
-                        Ok(id) => resolved.push(id),
+                for name in table.names() {
+                    match self.listed_target(table, name) {
+                        Ok(id) => reached.extend([id]),
                         Err(BuildErrorKind::UnknownTarget(name)) => {
                             errors.push(item, BuildErrorKind::UnknownTableTarget(name));
                         }
                         Err(kind) => errors.push(item, kind),
                     }
                 }
-                Target::Table(resolved)
+                self.table_target(table)
             }
         };
         match &target {
             Target::Group(id) => {
                 reached.insert(*id);
             }
-            Target::Table(ids) => reached.extend(ids.iter().flatten()),
-            Target::Numbers | Target::Reject(_) => {}
+            Target::Table(_) | Target::Rows(_) | Target::Numbers | Target::Reject(_) => {}
         }
         // A request finds its source there by bisection.
         config.matches.trunks.sort();
         self.domains.extend(config.matches.domains.iter().map(|host| host.to_ascii_lowercase()));
         self.routes.push(Route { config, target });
+    }
+
+    fn table_target(&self, table: &Arc<PrefixTable>) -> Target {
+        if !table.is_plain() {
+            return Target::Rows(table.clone());
+        }
+        let ids = table.entries().iter().map(|entry| match &entry.target {
+            PrefixTarget::To(name) => self.group_names.get(name).copied(),
+            PrefixTarget::List(_) | PrefixTarget::Reject => None,
+        });
+        Target::Table(ids.collect())
     }
 
     /// The group with this name. A trunk that is named directly becomes a group with one member.
@@ -533,7 +552,7 @@ impl Table {
             return self.groups.get(id.0).map(Named::Group);
         }
         let trunk = self.trunk_by_name(name).filter(|trunk| !trunk.config.peers.is_empty())?;
-        Some(Named::Trunk(Box::new(Group::of_trunk(trunk))))
+        Some(Named::Made(Box::new(Group::of_trunk(trunk))))
     }
 
     fn limited_groups(&self) -> impl Iterator<Item = &Group> {

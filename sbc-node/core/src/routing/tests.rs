@@ -27,6 +27,7 @@ pub(super) fn group(name: &str, members: &[(&str, u32)], strategy: Strategy) -> 
     GroupConfig {
         name: name.into(),
         strategy,
+        max_trunks: None,
         members: members.iter().map(|(t, w)| Member { trunk: (*t).into(), weight: *w }).collect(),
         limits: CallLimits::default(),
     }
@@ -192,7 +193,12 @@ fn conditions_on_users_and_domains() {
 
 #[test]
 fn a_prefix_table_chooses_strips_and_blocks() {
-    let entry = |target, strip, prefix: &str| PrefixEntry { target, strip, prefix: prefix.into() };
+    let entry = |target, strip, prefix: &str| PrefixEntry {
+        target,
+        strip,
+        prefix: prefix.into(),
+        terms: None,
+    };
     let table = PrefixTable::from_pairs([
         ("+49", entry(PrefixTarget::To("carriers".into()), 0, "")),
         ("+4930", entry(PrefixTarget::To("one".into()), 1, "00")),
@@ -223,6 +229,7 @@ fn numbers_are_translated_in_then_matched_then_translated_out() {
     let mut c = config();
     let rule = |pattern, replace: &str| Translation {
         fields: vec![],
+        when: vec![],
         pattern: Regex::new(pattern).unwrap(),
         replace: replace.into(),
     };

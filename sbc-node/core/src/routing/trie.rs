@@ -47,8 +47,14 @@ impl Trie {
     /// The value of the longest prefix of `number`. Visual separators (RFC 3966 §5.1.1) are
     /// ignored, and `%23` counts as `#`.
     pub(super) fn lookup(&self, number: &str) -> Option<usize> {
-        let mut best = NO_VALUE;
-        let mut node = self.nodes.first()?;
+        let mut best = None;
+        self.walk(number, |value| best = Some(value));
+        best
+    }
+
+    /// Passes the value of each prefix of `number` to `found`, from the shortest to the longest.
+    pub(super) fn walk(&self, number: &str, mut found: impl FnMut(usize)) {
+        let Some(mut node) = self.nodes.first() else { return };
         let mut rest = number.as_bytes();
         'nodes: loop {
             let mut skip = node.skip;
@@ -59,7 +65,7 @@ impl Trie {
                 }
             }
             if node.value != NO_VALUE {
-                best = node.value;
+                found(node.value as usize);
             }
             let Some(symbol) = next_symbol(&mut rest) else { break };
             let bit = 1u32 << symbol;
@@ -72,7 +78,6 @@ impl Trie {
                 None => break,
             }
         }
-        (best != NO_VALUE).then_some(best as usize)
     }
 
     /// Whether any prefix begins with `+`.

@@ -276,9 +276,10 @@ fn header(record: &StringRecord, form: &Form) -> Option<Option<Vec<Option<usize>
         column.contains(&name.as_str()) || column.contains(&plain_name(name).as_str())
     };
     let place = |column: &[&str]| names.iter().position(|name| is(name, column));
+    // Each row is tried as a header, and nearly all fail here.
+    let first = place(form.columns.first()?)?;
     let places: Vec<Option<usize>> = form.columns.iter().map(|column| place(column)).collect();
     let named = places.iter().flatten().count();
-    let first = places.first().copied().flatten()?;
     if places.iter().take(form.needs).any(Option::is_none) {
         return None;
     }

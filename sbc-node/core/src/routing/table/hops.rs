@@ -152,21 +152,12 @@ impl Table {
         if !emergency && !group.gate.admits(&group.limits, now_ns) {
             return SmallVec::new();
         }
-        let usable: SmallVec<[(u32, &Arc<Trunk>); 4]> = group
-            .members
-            .iter()
-            .filter_map(|&(weight, id)| Some((weight, self.trunk(id)?)))
-            .filter(|(_, t)| {
-                t.is_enabled() && (emergency || t.state.gate.admits(&t.config.limits, now_ns))
-            })
-            .collect();
-        // An emergency call goes out whatever it costs.
-        let strategy = match group.strategy {
-            Strategy::Price if emergency => Strategy::Ordered,
-            strategy => strategy,
+        let ordered = if group.lists.is_empty() {
+            let choice = Choice { numbers: &numbers, unix_s, turn: &group.turn };
+            self.usable(now, group, emergency, &choice, &[], rng)
+        } else {
+            self.draw(now, &group.lists, (emergency, unix_s), &numbers, rng)
         };
-        let choice = Choice { numbers: &numbers, unix_s, turn: &group.turn };
-        let ordered = order(strategy, usable, &choice, rng);
         let mut hops: SmallVec<[Hop; 1]> = SmallVec::new();
         // Peers that did not answer lately are tried once all others have failed.
         let mut silent: SmallVec<[Hop; 1]> = SmallVec::new();
@@ -210,6 +201,42 @@ impl Table {
         }
         hops.extend(silent);
         hops
+    }
+
+    /// The trunks of a group that can take the call and are not `taken`, in their order for it.
+    pub(super) fn usable(
+        &self,
+        now: Instant,
+        group: &Group,
+        emergency: bool,
+        choice: &Choice<'_>,
+        taken: &[&Arc<Trunk>],
+        rng: &mut impl Rng,
+    ) -> SmallVec<[&Arc<Trunk>; 4]> {
+        let now_ns = self.ns(now);
+        let usable: SmallVec<[(u32, &Arc<Trunk>); 4]> = group
+            .members
+            .iter()
+            .filter(|(_, id)| taken.iter().all(|trunk| trunk.id != *id))
+            .filter_map(|&(weight, id)| Some((weight, self.trunk(id)?)))
+            .filter(|(_, t)| {
+                t.is_enabled() && (emergency || t.state.gate.admits(&t.config.limits, now_ns))
+            })
+            .collect();
+        // An emergency call goes out whatever it costs.
+        let strategy = match group.strategy {
+            Strategy::Price if emergency => Strategy::Ordered,
+            strategy => strategy,
+        };
+        let mut ordered = order(strategy, usable, choice, rng);
+        if let Some(max) = group.max_trunks {
+            // A trunk that is down or silent must not take the place of one that answers.
+            ordered.retain(|trunk| !self.peers(now, trunk).is_empty());
+            let is_open = |peer: &(Availability, usize)| peer.0 == Availability::Open;
+            ordered.sort_by_key(|trunk| !self.peers(now, trunk).iter().any(is_open));
+            ordered.truncate(max.get());
+        }
+        ordered
     }
 
     /// The indexes of the peers of a trunk that can take a call: they are not down, and have a

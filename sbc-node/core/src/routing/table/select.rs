@@ -124,6 +124,15 @@ impl Table {
                 Named::Group(self.groups.get(id.0)?)
             }
             (Target::Table(_), _) => return None,
+            (Target::Rows(table), _) => {
+                let (entry, group) = self.by_rows(table, query, numbers)?;
+                let Some(group) = group else {
+                    let note = format!("a row for {}", numbers.ruri);
+                    return refusal(403, RejectCause::Blocked, Some(note));
+                };
+                numbers.strip_and_prefix(usize::from(entry.strip), &entry.prefix);
+                group
+            }
         };
         numbers.strip_and_prefix(route.config.strip, &route.config.prefix);
         Some(Ok(Lead { route, group, row }))

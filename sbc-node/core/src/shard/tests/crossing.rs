@@ -126,6 +126,7 @@ fn a_call_to_the_emergency_service_goes_on() {
         if translated {
             settings.one.translate_out = vec![Translation {
                 fields: vec![Field::RequestUri],
+                when: vec![],
                 pattern: sos.clone(),
                 replace: "112".into(),
             }];

@@ -88,6 +88,7 @@ fn the_rules_and_limits_of_the_phones_own_trunk_apply() {
     let mut settings = both();
     let rule = |to: &str| Translation {
         fields: vec![Field::From],
+        when: vec![],
         pattern: regex::Regex::new("^.49(.*)$").unwrap(),
         replace: to.into(),
     };

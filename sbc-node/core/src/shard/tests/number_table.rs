@@ -202,7 +202,8 @@ fn a_blocked_number_is_refused_in_every_spelling_but_not_as_a_prefix() {
     let mut settings = Settings::new();
     settings.admission.emergency = vec!["112".into()];
     let pattern = Regex::new("^0([1-9].*)").unwrap();
-    let national = Translation { fields: vec![Field::From], pattern, replace: "+49$1".into() };
+    let national =
+        Translation { fields: vec![Field::From], when: vec![], pattern, replace: "+49$1".into() };
     settings.pbx.translate_in = vec![national];
     let mut w = settings.begin();
     let blocked = w.core.routing().table().rows().blocked.clone();

@@ -11,7 +11,7 @@ use crate::sip::{HeaderName, Message};
 
 fn rule(pattern: &str, replace: &str) -> Translation {
     let pattern = regex::Regex::new(pattern).unwrap();
-    Translation { fields: vec![], pattern, replace: replace.into() }
+    Translation { fields: vec![], when: vec![], pattern, replace: replace.into() }
 }
 
 /// A PBX with national numbers. The second rule shows a number that was translated twice.

@@ -250,6 +250,7 @@ fn a_script_sees_international_numbers_and_may_write_those_of_the_source() {
     settings.script = Some(Arc::new(Fake { act: Arc::new(act), events: Arc::default() }));
     settings.pbx.translate_in = vec![crate::routing::Translation {
         fields: vec![],
+        when: vec![],
         pattern: regex::Regex::new("^0([1-9].*)$").unwrap(),
         replace: "+49$1".into(),
     }];

@@ -597,6 +597,7 @@ fn rfc4916_4_4_another_from_goes_to_peers_that_accept_it() {
 fn the_number_of_another_identity_is_translated_as_in_a_new_call() {
     let extension = crate::routing::Translation {
         fields: vec![],
+        when: vec![],
         pattern: regex::Regex::new("^(\\d{3})$").unwrap(),
         replace: "+4989555$1".into(),
     };

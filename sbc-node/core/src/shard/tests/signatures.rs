@@ -123,6 +123,7 @@ fn rfc3323_a_signature_names_nobody_that_the_trunk_does_not_see() {
 fn rfc8224_8_3_numbers_are_signed_as_they_were_before_the_trunks_own_form() {
     let rule = |fields: &[Field], pattern: &str, replace: &str| Translation {
         fields: fields.to_vec(),
+        when: vec![],
         pattern: Regex::new(pattern).unwrap(),
         replace: replace.into(),
     };

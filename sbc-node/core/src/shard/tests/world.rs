@@ -261,6 +261,7 @@ impl Settings {
         let config = RoutingConfig {
             trunks: vec![self.pbx.clone(), self.one.clone(), self.two.clone()],
             groups: vec![GroupConfig {
+                max_trunks: None,
                 name: "carriers".into(),
                 strategy: Strategy::Ordered,
                 members: vec![member("one"), member("two")],
