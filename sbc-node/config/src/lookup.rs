@@ -14,32 +14,34 @@ use super::raw;
 use super::registrar::Registrar;
 use super::secret::SecretText;
 use super::value::{Span, yes};
-use sbc_policy::database::DatabaseConfig;
 use sbc_policy::users::lookup::LookupConfig;
 use sbc_policy::users::radius::RadiusConfig;
 use sbc_policy::users::radius::packet::{Dialect, Form};
 use sbc_policy::users::sql::SqlConfig;
+use sbc_sql::DatabaseConfig;
 
 /// `[registrar.sql]`
 ///
-/// Users in PostgreSQL, looked up if neither the configuration nor `users-file` has them. A change
-/// of `database`, `ca`, `query`, `connections` or `wait` needs a restart. Phones are challenged as
-/// usual. If the database does not answer in time, its users get `unavailable`; nobody else is
-/// affected.
+/// [Users in PostgreSQL, MySQL or MariaDB](phones.md#users-in-a-database), looked up if neither the
+/// configuration nor `users-file` has them. A change of `database`, `ca`, `query`, `connections` or
+/// `wait` needs a restart. Phones are challenged as usual. If the database does not answer in time,
+/// its users get `unavailable`; nobody else is affected.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct SqlText {
-    /// Connection string or `postgresql://` URL; `${file:…}` keeps it out of this file.
-    /// `sslmode=require` uses TLS and verifies the server's certificate, its name included. Every
-    /// other mode goes without TLS.
+    /// The [address](databases.md#addresses): a `mysql://`, `mariadb://` or `postgresql://` URL, or
+    /// a connection string of PostgreSQL; `${file:…}` keeps it out of this file. `sslmode=require`
+    /// uses TLS and verifies the server's certificate, its name included. Without it there is no
+    /// TLS.
     database: Spanned<SecretText>,
     /// PEM file of authorities for `sslmode=require`. Default: the system's.
     ca: Option<Spanned<PathBuf>>,
-    /// Has `$1` for the name and, if wanted, `$2` for the realm. It returns at most one row with
-    /// the text columns `ha1_md5`, `ha1_sha256` and, if wanted, `addresses` (`user@domain`,
-    /// separated by commas; by default the name at every domain) and `caller_id` (as `caller-id` of
-    /// `[[user]]`). Aliases are not looked up.
-    query: String,
+    /// Has `$1` for the name and, if wanted, `$2` for the realm. It returns a row with the columns
+    /// `ha1_md5` and `ha1_sha256`, or with those of `subscriber`, and, if wanted, `addresses`
+    /// (`user@domain`, separated by commas; by default the name at every domain) and `caller_id` (as
+    /// `caller-id` of `[[user]]`). Aliases are not looked up. Default: the user's row in the table
+    /// `subscriber` of Kamailio or OpenSIPS.
+    query: Option<String>,
     /// Maximum number, 1 to 64. Default: `4`.
     connections: Option<Spanned<usize>>,
     /// Longest time for connecting and the answer together. Default: `"1s"`.
@@ -155,7 +157,7 @@ pub(super) fn database(
     connections: usize,
     wait: Duration,
 ) -> DatabaseConfig {
-    let secure = sbc_policy::database::check(address.get_ref().expose());
+    let secure = sbc_sql::check(address.get_ref().expose());
     if let Err(why) = &secure {
         cx.problem(address.span(), format!("database: {why}"));
     }

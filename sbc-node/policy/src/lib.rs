@@ -2,8 +2,8 @@
 //! callers, rates, users in databases, and billing.
 
 pub mod accounting;
-pub mod database;
 pub mod decks;
+mod failures;
 pub mod fuzz;
 pub mod script;
 pub mod services;

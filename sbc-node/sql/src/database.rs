@@ -94,23 +94,20 @@ impl Database {
         })
     }
 
-    /// Narrows the first row that a query has `found` to one that it also finds if `$1` is compared
+    /// Narrows the rows that a query has `found` to those that it also finds if `$1` is compared
     /// byte by byte. The usual collations of MySQL ignore case, accents and trailing spaces.
     ///
     /// # Errors
     /// As for [`Database::row`].
-    pub async fn exact_row(
+    pub async fn exact_rows(
         &self,
         query: &str,
         values: &[&str],
-        found: Row,
-    ) -> anyhow::Result<Option<Row>> {
-        match &self.0 {
-            Driver::Postgres(_) => Ok(Some(found)),
-            Driver::Mysql(client) => {
-                Ok(client.exact_row(query, values).await?.map(|row| Row(Cells::Mysql(row))))
-            }
-        }
+        found: Vec<Row>,
+    ) -> anyhow::Result<Vec<Row>> {
+        let Driver::Mysql(client) = &self.0 else { return Ok(found) };
+        let rows = client.exact_rows(query, values, found.len()).await?;
+        Ok(rows.into_iter().map(|row| Row(Cells::Mysql(row))).collect())
     }
 
     /// Runs a statement, at most once.

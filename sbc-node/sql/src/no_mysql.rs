@@ -20,7 +20,6 @@ pub(crate) type Client = Missing;
 pub(crate) type Reader = Missing;
 pub(crate) type Row = Missing;
 
-/// The compiler would report the callers' code as unreachable if it saw that this is empty.
 pub(crate) struct Missing(std::convert::Infallible);
 
 impl Missing {
@@ -36,7 +35,12 @@ impl Missing {
         match self.0 {}
     }
 
-    pub(crate) async fn exact_row(&self, _: &str, _: &[&str]) -> anyhow::Result<Option<Row>> {
+    pub(crate) async fn exact_rows(
+        &self,
+        _: &str,
+        _: &[&str],
+        _: usize,
+    ) -> anyhow::Result<Vec<Row>> {
         match self.0 {}
     }
 

@@ -54,6 +54,7 @@ impl Context {
         add(AlarmKind::Recording, self.recordings.keeper.alarms());
         add(AlarmKind::RecordingDisk, self.recordings.keeper.space_alarm().into_iter().collect());
         add(AlarmKind::Service, self.services.alarms());
+        add(AlarmKind::Service, self.user_lookup.iter().filter_map(|own| own.alarm()).collect());
         add(AlarmKind::Rates, sbc_policy::decks::alarms());
         add(AlarmKind::Revocation, sbc_edge::transport::revocation::alarms());
         if answering < self.shards.len() {
@@ -137,7 +138,8 @@ impl Context {
             }),
             registration: registration.map(|own| own.status().state),
             lacks_lease: self.lacks_lease(),
-            is_service_unproven: self.services.is_unproven(alarm.subject()),
+            is_service_unproven: self.services.is_unproven(alarm.subject())
+                || self.user_lookup.as_ref().is_some_and(|own| own.is_unproven(alarm.subject())),
             awaits_first_cdr: !has_written && self.cdrs.file().is_some(),
         };
         evidence.is_undecided(alarm.kind)

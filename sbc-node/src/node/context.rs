@@ -45,6 +45,7 @@ use sbc_policy::accounting::Sinks;
 use sbc_policy::script::Shared;
 use sbc_policy::services::Services;
 use sbc_policy::stir::SignerStats;
+use sbc_policy::users::lookup::Lookup;
 
 /// Whether the node takes calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +86,8 @@ pub struct Components {
     pub(crate) recordings: Recordings,
     pub(crate) sinks: Arc<Sinks>,
     pub(crate) services: Arc<Services>,
+    /// `None` without an external system for users.
+    pub(crate) user_lookup: Option<Arc<Lookup>>,
     /// The state that the scripts of all shards share.
     pub(crate) scripts: Arc<Shared>,
     pub(crate) signatures: Arc<SignerStats>,

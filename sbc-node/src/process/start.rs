@@ -134,8 +134,8 @@ pub(super) fn start(
     }
     let Loaded { mut config, sources, problems } = loaded;
     RecordingsChange::new(&config)?.apply(&recordings, &cdrs.sink());
-    let users = config.lookup.as_ref();
-    let users = users.map(|l| lookup::start(l, handles.clone(), &metrics)).transpose()?;
+    let user_lookup = config.lookup.as_ref().map(lookup::Lookup::new).transpose()?.map(Arc::new);
+    let users = user_lookup.as_ref().map(|own| lookup::start(own, handles.clone(), &metrics));
     if let Some(cluster) = &cluster {
         add_shared(&mut config, cluster);
         history.iter().for_each(|history| copies::start(history, &cluster.handle));
@@ -230,6 +230,7 @@ pub(super) fn start(
         recordings,
         sinks,
         services,
+        user_lookup,
         scripts,
         signatures,
         log,

@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use sbc_core::routing::Secret;
-use sbc_policy::database::{Database, DatabaseConfig};
+use sbc_sql::{Database, DatabaseConfig};
 
 use crate::postgres::Postgres;
 use crate::process::register::ctl_with_input;
@@ -89,8 +89,8 @@ async fn a_refused_statement_is_not_cancelled_and_keeps_its_connection() {
     let wait = Duration::from_secs(20);
     let config = DatabaseConfig { address: Secret::new(&address), ca: None, connections: 1, wait };
     let database = Database::new(&config).unwrap();
-    let backend = async || -> i32 {
-        database.row("select pg_backend_pid()", &[]).await.unwrap().unwrap().get(0)
+    let backend = async || {
+        database.row("select pg_backend_pid()", &[]).await.unwrap().unwrap().text(0).unwrap()
     };
     let first = backend().await;
     assert!(database.execute("select 1 / 0", &[]).await.is_err());

@@ -448,7 +448,7 @@ impl Guard {
         let known = self.users.get(&key).is_some()
             || (self.ephemeral.is_some() && EphemeralName::parse(c.username).is_some())
             || remote.known(at.now, &key, c.response()).is_some();
-        (!known).then(|| AskUser::of(&c, message))
+        (!known).then(|| AskUser { is_tenant: remote.tenants, ..AskUser::of(&c, message) })
     }
 
     /// The credentials, if the user directory may check them.

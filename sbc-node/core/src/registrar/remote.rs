@@ -51,6 +51,8 @@ pub struct AskUser {
     /// The address of record that the user wants to act for, `user@host`; empty without one.
     pub aor: Box<str>,
     pub realm: Box<str>,
+    /// The realm is a tenant, so users of other domains may have the same name.
+    pub is_tenant: bool,
     pub method: Box<str>,
     pub algorithm: Algorithm,
     pub nonce: Box<str>,
@@ -76,6 +78,7 @@ impl AskUser {
             name: c.username.into(),
             aor: aor(message).unwrap_or_default().into(),
             realm: c.realm.into(),
+            is_tenant: false,
             method: message.method().map_or("", |m| m.as_str()).into(),
             algorithm: c.algorithm,
             nonce: c.nonce.into(),
@@ -98,11 +101,12 @@ impl AskUser {
     }
 
     /// Asks for the user whose name is that of an address of record.
-    fn for_address(realm: &str, aor: &str) -> AskUser {
+    pub fn for_address(realm: &str, aor: &str) -> AskUser {
         AskUser {
             name: aor.split('@').next().unwrap_or_default().into(),
             aor: aor.into(),
             realm: realm.into(),
+            is_tenant: false,
             method: "".into(),
             algorithm: Algorithm::Md5,
             nonce: "".into(),
@@ -260,7 +264,7 @@ impl Registrar {
             return None;
         }
         let realm = if remote.tenants { user.domain() } else { &self.policy.auth.as_ref()?.realm };
-        Some(AskUser::for_address(realm, user.aor()))
+        Some(AskUser { is_tenant: remote.tenants, ..AskUser::for_address(realm, user.aor()) })
     }
 
     /// The directory's last answer about a user, however old it is.
@@ -279,6 +283,7 @@ mod tests {
             name: name.into(),
             aor: "".into(),
             realm: "r".into(),
+            is_tenant: false,
             method: "REGISTER".into(),
             algorithm: Algorithm::Md5,
             nonce: "n".into(),

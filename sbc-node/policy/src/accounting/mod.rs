@@ -1,4 +1,4 @@
-//! Sends CDRs to billing systems: by HTTP, into PostgreSQL, or by RADIUS.
+//! Sends CDRs to billing systems: by HTTP, into an SQL database, or by RADIUS.
 //!
 //! ```text
 //! cdr.jsonl, cdr.jsonl.20261221T… ─▶ Follower ─ batch ─▶ target: HTTP, SQL, RADIUS
@@ -15,7 +15,6 @@ mod deliver;
 mod follow;
 mod radius;
 mod refused;
-mod table;
 mod target;
 
 use std::io;
@@ -28,7 +27,6 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use arc_swap::ArcSwapOption;
 use tokio::task::JoinSet;
 
-use crate::database::DatabaseConfig;
 use deliver::Delivery;
 pub use follow::{Batch, Follower};
 pub use radius::AccountingConfig;
@@ -38,6 +36,7 @@ use sbc_edge::shard::shards::Shards;
 use sbc_edge::telemetry::events::EventHub;
 use sbc_edge::telemetry::metrics::{Sample, Source, samples};
 use sbc_http::Endpoint;
+use sbc_sql::DatabaseConfig;
 use target::Target;
 
 /// `[[cdr.sink]]`; values only.

@@ -4,11 +4,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use sbc_record::CallRecord;
-use serde_json::Value;
+use sbc_sql::{Database, json_array};
 
 use super::radius::{Accountant, Starts};
-use super::{Statement, TargetConfig, table};
-use crate::database::{self, Database};
+use super::{Statement, TargetConfig};
 use sbc_http::{HttpResponse, Service};
 
 /// Bytes of an answer that go into alarms and logs.
@@ -55,7 +54,7 @@ impl Target {
     pub(super) async fn deliver(&self, sink: &str, records: &mut Vec<String>) -> Result<(), Fault> {
         match self {
             Target::Http(service) => {
-                let body = list(records).into_bytes();
+                let body = json_array(records).into_bytes();
                 let answer = service.deliver(&key(sink, records), body).await;
                 let answer = answer.map_err(|error| Fault::Away(format!("{error:#}")))?;
                 match answer.status {
@@ -69,14 +68,12 @@ impl Target {
             }
             Target::Sql { database, statement } => {
                 let delivery = match statement {
-                    Statement::Table(table) => table::insert(database, table, records).await,
-                    Statement::Own(sql) => {
-                        database.execute(sql, &[&list(records)]).await.map(|_| ())
-                    }
+                    Statement::Table(table) => database.insert(table, records).await,
+                    Statement::Own(sql) => database.execute(sql, &[&json_array(records)]).await,
                 };
-                delivery.map_err(|error| match database::is_about_data(&error) {
-                    true => Fault::Refused(database::reason(&error)),
-                    false => Fault::Away(database::reason(&error)),
+                delivery.map_err(|error| match sbc_sql::is_about_data(&error) {
+                    true => Fault::Refused(sbc_sql::reason(&error)),
+                    false => Fault::Away(sbc_sql::reason(&error)),
                 })?;
             }
             Target::Radius(accountant) => return accountant.stop_all(records).await,
@@ -97,30 +94,6 @@ fn shown(answer: &HttpResponse) -> String {
     }
 }
 
-/// The records as a JSON array.
-pub(super) fn list(records: &[String]) -> String {
-    let texts: Vec<_> = records.iter().map(|record| without_nul(record)).collect();
-    format!("[{}]", texts.join(","))
-}
-
-/// PostgreSQL cannot store U+0000. A caller who writes it into a header must not escape the bill.
-fn without_nul(record: &str) -> String {
-    if !record.contains("\\u0000") {
-        return record.to_owned();
-    }
-    fn clean(value: &mut Value) {
-        match value {
-            Value::String(text) => text.retain(|c| c != '\0'),
-            Value::Array(items) => items.iter_mut().for_each(clean),
-            Value::Object(members) => members.values_mut().for_each(clean),
-            Value::Null | Value::Bool(_) | Value::Number(_) => {}
-        }
-    }
-    let Ok(mut value) = serde_json::from_str(record) else { return record.to_owned() };
-    clean(&mut value);
-    value.to_string()
-}
-
 /// The key of a batch: records that are sent again have the same key.
 fn key(sink: &str, records: &[String]) -> String {
     let call = |record: Option<&String>| {
@@ -133,12 +106,6 @@ fn key(sink: &str, records: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_nul_character_is_left_out_and_a_text_that_looks_like_one_stays() {
-        let record = r#"{"from":"a\u0000b","to":["\\u0000"]}"#;
-        assert_eq!(list(&[record.to_owned()]), r#"[{"from":"ab","to":["\\u0000"]}]"#);
-    }
 
     #[test]
     fn an_answer_is_shown_as_one_short_line() {

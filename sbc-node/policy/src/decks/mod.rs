@@ -15,13 +15,14 @@ use anyhow::Context as _;
 use hashbrown::HashMap;
 use sbc_core::routing::{Deck, RateTable};
 use sbc_files::tables::Faults;
-
-use crate::database::{Database, DatabaseConfig, text_at};
+use sbc_sql::{Database, DatabaseConfig};
 
 /// The interval at which changed files are looked for.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// A file that has not changed for this time is not being copied any more.
 const WHOLE_AFTER: Duration = Duration::from_secs(5);
+/// Longest time for the query of a deck. Other decks are not loaded meanwhile.
+const QUERY_TIME: Duration = Duration::from_secs(300);
 /// Maximum number of a deck's mistakes in an alarm.
 const SHOWN_MAX: usize = 3;
 
@@ -196,12 +197,14 @@ fn due() -> Vec<(String, DeckSource, Arc<Deck>)> {
 
 /// Reads the rows `prefix, price` and, if wanted, their beginning and end, in the forms of files.
 async fn from_database(config: &DatabaseConfig, query: &str) -> anyhow::Result<RateTable> {
-    let rows = Database::new(config)?.rows(query, &[]).await.context("the database")?;
+    let database = Database::new(config)?;
+    let answer = tokio::time::timeout(QUERY_TIME, database.rows(query, &[])).await;
+    let rows = answer.ok().context("the database: no answer in time")?.context("the database")?;
     let mut lines = Vec::with_capacity(rows.len());
     for (number, row) in (1..).zip(&rows) {
         let mut cells = [const { String::new() }; 4];
-        for (column, cell) in cells.iter_mut().enumerate().take(row.len()) {
-            *cell = text_at(row, column)?.unwrap_or_default();
+        for (column, cell) in cells.iter_mut().enumerate().take(row.width()) {
+            *cell = row.text(column)?.unwrap_or_default();
         }
         file::add(&mut lines, number, cells.each_ref().map(String::as_str))
             .map_err(|reason| anyhow::anyhow!("row {number}: {reason}"))?;

@@ -1,4 +1,4 @@
-//! Queries a service by HTTP, PostgreSQL, Redis or DNS. `{1}`, `{2}` … in a text stand for the
+//! Queries a service by HTTP, SQL, Redis or DNS. `{1}`, `{2}` … in a text stand for the
 //! arguments, which are escaped as the protocol demands.
 
 use std::net::IpAddr;
@@ -8,10 +8,9 @@ use anyhow::{Context as _, bail};
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use regex::{Regex, RegexBuilder};
-use tokio_postgres::error::SqlState;
+use sbc_sql::{Database, DatabaseConfig, is_about_argument};
 
 use super::redis::{Redis, RedisConfig};
-use crate::database::{Database, DatabaseConfig, text_at};
 use sbc_edge::resolve::servers::Client;
 use sbc_http::{Endpoint, Service};
 
@@ -100,7 +99,7 @@ impl Backend {
                     row => row?,
                 };
                 let Some(row) = row else { return Ok(None) };
-                Ok(text_at(&row, 0)?.and_then(|text| value(&text)))
+                Ok(row.text(0)?.and_then(|text| value(&text)))
             }
             Backend::Redis { server, command } => {
                 let mut ask = redis::Cmd::new();
@@ -180,13 +179,6 @@ fn label(text: &str) -> String {
 fn value(text: &str) -> Option<Box<str>> {
     let text = text.trim();
     (!text.is_empty()).then(|| text.into())
-}
-
-/// Whether the database cannot read an argument as the type of its column.
-fn is_about_argument(error: &anyhow::Error) -> bool {
-    let code = error.downcast_ref::<tokio_postgres::Error>().and_then(tokio_postgres::Error::code);
-    let codes = [SqlState::INVALID_TEXT_REPRESENTATION, SqlState::NUMERIC_VALUE_OUT_OF_RANGE];
-    code.is_some_and(|code| codes.contains(code))
 }
 
 /// A member of a JSON document as text; the whole body without a path.

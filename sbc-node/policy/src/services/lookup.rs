@@ -1,7 +1,7 @@
 //! Looks something up in a service: with a cache, a budget, a deadline and a fallback.
 //!
 //! A slow, faulty or missing service delays a call by its deadline at most. Its first failure is
-//! logged, and it shows as an alarm until it answers again.
+//! logged, and it shows as an alarm with its cause until it answers again.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use hashbrown::HashMap;
 
 use super::backend::{Backend, BackendConfig};
+use crate::failures::Failures;
 use sbc_edge::resolve::servers::Client;
 
 /// The time for which a failure is remembered, so that not every call waits for a dead service.
@@ -48,9 +49,9 @@ pub struct LookupStats {
     /// The budget of questions was used up.
     pub refused: AtomicU64,
     /// Failures since the last answer.
-    failures: AtomicU64,
-    /// The number of answers in a row that did not have the form that their use needs.
-    useless: AtomicU64,
+    failures: Failures,
+    /// The answers in a row that did not have the form that their use needs.
+    useless: Failures,
 }
 
 /// One configured lookup.
@@ -146,9 +147,9 @@ impl Lookup {
         };
         counter.fetch_add(1, Ordering::Relaxed);
         match found {
-            Ok(_) => self.stats.failures.store(0, Ordering::Relaxed),
+            Ok(_) => self.stats.failures.clear(),
             Err(error) => {
-                if self.stats.failures.fetch_add(1, Ordering::Relaxed) == 0 {
+                if self.stats.failures.add(error) {
                     tracing::warn!(lookup = %self.config.name, %error, "a lookup fails");
                 }
             }
@@ -158,9 +159,10 @@ impl Lookup {
     /// Notes whether an answer could be used for a call.
     pub fn note_use(&self, answer: &str, is_usable: bool) {
         if is_usable {
-            self.stats.useless.store(0, Ordering::Relaxed);
-        } else if self.stats.useless.fetch_add(1, Ordering::Relaxed) == 0 {
-            let answer: String = answer.chars().take(SHOWN_MAX).collect();
+            return self.stats.useless.clear();
+        }
+        let answer: String = answer.chars().take(SHOWN_MAX).collect();
+        if self.stats.useless.add(&answer) {
             tracing::warn!(lookup = %self.config.name, answer, "an answer has not the form that its use needs");
         }
     }
@@ -168,22 +170,22 @@ impl Lookup {
     /// Whether it has given an answer, and the latest one was usable.
     pub(super) fn is_working(&self) -> bool {
         let LookupStats { found, nothing, failures, useless, .. } = &self.stats;
-        let [found, nothing, failures, useless] =
-            [found, nothing, failures, useless].map(|count| count.load(Ordering::Relaxed));
-        found + nothing > 0 && failures + useless == 0
+        let answers = found.load(Ordering::Relaxed) + nothing.load(Ordering::Relaxed);
+        answers > 0 && failures.is_empty() && useless.is_empty()
     }
 
     /// The alarm to raise, if any.
     pub fn alarm(&self) -> Option<String> {
-        let failures = self.stats.failures.load(Ordering::Relaxed);
-        let useless = self.stats.useless.load(Ordering::Relaxed);
         let name = &self.config.name;
-        if failures >= ALARM_AFTER {
-            return Some(format!("lookup {name}: the last {failures} questions had no answer"));
+        if let Some((count, cause)) = self.stats.failures.at_least(ALARM_AFTER) {
+            return Some(format!(
+                "lookup {name}: the last {count} questions had no answer: {cause}"
+            ));
         }
-        (useless >= ALARM_AFTER).then(|| {
-            format!("lookup {name}: the last {useless} answers had not the form that its use needs")
-        })
+        let (count, answer) = self.stats.useless.at_least(ALARM_AFTER)?;
+        Some(format!(
+            "lookup {name}: the last {count} answers had not the form that its use needs: {answer}"
+        ))
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {

@@ -1,7 +1,8 @@
 //! Looks up users for the shards in an external system: a database or RADIUS servers.
 //!
 //! Shards ask through a bounded channel and get the answer as a command; they never wait. While the
-//! system is down or slow, requests get the answer that the policy has for this case.
+//! system is down or slow, requests get the answer that the policy has for this case, and an
+//! alarm gives the cause.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,8 +13,10 @@ use sbc_core::registrar::{AskUser, DirectoryReply};
 use sbc_core::shard::Core;
 use tokio::sync::mpsc;
 
+use super::account::Found;
 use super::radius::{Radius, RadiusConfig, RadiusStats};
 use super::sql::{Sql, SqlConfig};
+use crate::failures::Failures;
 use sbc_edge::shard::command::Command;
 use sbc_edge::shard::queue::Handle;
 use sbc_edge::telemetry::metrics::{Metrics, Sample, Source, samples};
@@ -22,6 +25,10 @@ use sbc_edge::telemetry::metrics::{Metrics, Sample, Source, samples};
 const QUESTIONS_MAX: usize = 8_192;
 /// Shortest time between two log lines about a failing system.
 const LOG_EVERY: Duration = Duration::from_secs(10);
+/// The subject of the alarms.
+const SUBJECT: &str = "user directory";
+/// Faulty rows in a row that raise the alarm. A single one may be a user who is disabled that way.
+const MISTAKES_MIN: u64 = 3;
 
 /// The configuration of the external system.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +97,9 @@ pub struct Lookup {
     system: System,
     pub stats: Arc<LookupStats>,
     logged: std::sync::Mutex<Option<Instant>>,
+    failures: Failures,
+    /// The users in a row whose credentials could not be used.
+    mistakes: Failures,
 }
 
 impl Lookup {
@@ -107,23 +117,30 @@ impl Lookup {
             System::Radius(radius) => Some(Arc::clone(&radius.stats)),
         };
         let stats = Arc::new(LookupStats { radius, ..LookupStats::default() });
-        Ok(Lookup { system, stats, logged: std::sync::Mutex::default() })
+        let (logged, failures, mistakes) = Default::default();
+        Ok(Lookup { system, stats, logged, failures, mistakes })
     }
 
     /// Looks up a user; [`DirectoryReply::Unavailable`] when there is no answer in time.
     pub async fn find(&self, ask: &AskUser) -> DirectoryReply {
         let answer = match &self.system {
-            System::Sql(sql) => tokio::time::timeout(sql.wait(), sql.find(ask)).await,
+            System::Sql(sql) => {
+                let answer = tokio::time::timeout(sql.wait(), sql.find(ask)).await;
+                answer.map(|found| found.map(|found| self.reply(found)))
+            }
             System::Radius(radius) => Ok(radius.judge(ask).await),
         };
         let found = match answer {
-            Ok(Ok(found)) => found,
+            Ok(Ok(found)) => {
+                self.failures.clear();
+                found
+            }
             Ok(Err(error)) => {
-                self.log_failure(&format!("{error:#}"));
+                self.note_failure(&format!("{error:#}"));
                 DirectoryReply::Unavailable
             }
             Err(_) => {
-                self.log_failure("no answer in time");
+                self.note_failure("no answer in time");
                 DirectoryReply::Unavailable
             }
         };
@@ -138,9 +155,39 @@ impl Lookup {
         found
     }
 
-    /// Logs a failure, at most once in [`LOG_EVERY`]. Wrong names and secrets in the configuration
-    /// show only here, at the first query.
-    fn log_failure(&self, error: &str) {
+    fn reply(&self, found: Option<Found>) -> DirectoryReply {
+        let Some(Found { user, mistake }) = found else { return DirectoryReply::Nobody };
+        match mistake {
+            Some(mistake) if self.mistakes.add(&mistake) => {
+                tracing::warn!(mistake, "a user of the database has unusable credentials");
+            }
+            Some(_) => {}
+            None => self.mistakes.clear(),
+        }
+        DirectoryReply::User(Arc::new(user))
+    }
+
+    /// The alarm to raise, if any. The first failure counts, because it has refused a phone.
+    pub fn alarm(&self) -> Option<String> {
+        if let Some((count, cause)) = self.failures.at_least(1) {
+            return Some(format!("{SUBJECT}: the last {count} questions had no answer: {cause}"));
+        }
+        let (count, mistake) = self.mistakes.at_least(MISTAKES_MIN)?;
+        Some(format!("{SUBJECT}: the last {count} users had unusable credentials: {mistake}"))
+    }
+
+    /// Whether an alarm with this subject is about the system, which has yet to show that it works.
+    /// A restart clears its counters, but not its fault.
+    pub fn is_unproven(&self, subject: &str) -> bool {
+        let LookupStats { found, nobody, wrong, challenged, .. } = &*self.stats;
+        let answers = [found, nobody, wrong, challenged].map(|n| n.load(Ordering::Relaxed));
+        subject == SUBJECT && (answers == [0; 4] || !self.mistakes.is_empty())
+    }
+
+    /// Keeps a failure for the alarm, and logs it at most once in [`LOG_EVERY`]. Wrong names and
+    /// secrets in the configuration show only here, at the first query.
+    fn note_failure(&self, error: &str) {
+        self.failures.add(error);
         let Ok(mut logged) = self.logged.lock() else { return };
         if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
             *logged = Some(Instant::now());
@@ -168,17 +215,13 @@ pub async fn serve(
 }
 
 /// Starts the lookups on the current runtime; returns the channel for questions.
-///
-/// # Errors
-/// The configuration is invalid.
 pub fn start(
-    config: &LookupConfig,
+    lookup: &Arc<Lookup>,
     shards: Vec<Handle<Core>>,
     metrics: &Metrics,
-) -> anyhow::Result<mpsc::Sender<Question>> {
-    let lookup = Arc::new(Lookup::new(config)?);
+) -> mpsc::Sender<Question> {
     metrics.register(Arc::clone(&lookup.stats));
     let (sender, questions) = mpsc::channel(QUESTIONS_MAX);
-    tokio::spawn(serve(lookup, questions, Arc::from(shards)));
-    Ok(sender)
+    tokio::spawn(serve(Arc::clone(lookup), questions, Arc::from(shards)));
+    sender
 }

@@ -7,6 +7,7 @@
 //!      ▲ rewritten by `sbcctl users`, which never sends a password
 //! ```
 
+mod account;
 pub mod lookup;
 pub mod radius;
 pub mod sql;

@@ -31,12 +31,13 @@ impl Client {
         self.select(&Bound::new(query, values, "?")?, max).await
     }
 
-    pub(crate) async fn exact_row(
+    pub(crate) async fn exact_rows(
         &self,
         query: &str,
         values: &[&str],
-    ) -> anyhow::Result<Option<Row>> {
-        Ok(self.select(&Bound::new(query, values, "CAST(? AS BINARY)")?, 1).await?.pop())
+        max: usize,
+    ) -> anyhow::Result<Vec<Row>> {
+        self.select(&Bound::new(query, values, "CAST(? AS BINARY)")?, max).await
     }
 
     pub(crate) async fn execute(&self, statement: &str, values: &[&str]) -> anyhow::Result<()> {

@@ -18,6 +18,7 @@ pub(in crate::users::radius) fn ask() -> AskUser {
         name: "alice".into(),
         aor: "a.smith@example.com".into(),
         realm: "example.com".into(),
+        is_tenant: false,
         method: "REGISTER".into(),
         algorithm: Algorithm::Md5,
         nonce: "0123".into(),
