@@ -105,6 +105,37 @@ impl Timing {
         election: Duration::from_millis(400),
         propose: Duration::from_millis(500),
     };
+
+    /// The shortest `handover` for which [`Timing::with_handover`] has the other times.
+    pub const HANDOVER_MIN: Duration = Duration::from_millis(150);
+
+    /// The times that fit a hand-over delay. An election ends within half of it, so that the death of
+    /// the leader costs no other node its lease. Only the delay itself grows beyond the default.
+    pub fn with_handover(handover: Duration) -> Timing {
+        const LEASE_ENDS_BEFORE: Duration = Duration::from_millis(30);
+        let usual = Timing::DEFAULT;
+        Timing {
+            lease: usual.lease.min(handover.saturating_sub(LEASE_ENDS_BEFORE)),
+            handover,
+            heartbeat: usual.heartbeat.min(handover / 12).max(Duration::from_millis(10)),
+            election: usual.election.min(handover / 3),
+            propose: usual.propose,
+        }
+    }
+
+    /// Whether the delay is too short for the lifetime of an address, which then needs a fence.
+    pub fn is_short(&self) -> bool {
+        self.handover < DEFAULT_HANDOVER
+    }
+
+    /// The times of a node that has no fence. Its elections keep pace with the other nodes.
+    pub fn without_fence(self) -> Timing {
+        if !self.is_short() {
+            return self;
+        }
+        let lease = self.lease.max(Timing::DEFAULT.lease);
+        Timing { lease, handover: DEFAULT_HANDOVER, ..self }
+    }
 }
 
 impl Default for Timing {

@@ -23,8 +23,8 @@ pub(super) const PROPOSE_AGAIN: Duration = Duration::from_secs(1);
 /// Time between two attempts to bring the addresses of a group together.
 const GATHER_AGAIN: Duration = Duration::from_secs(1);
 /// The time for which a new leader waits for contact with the living nodes before it declares any
-/// node down.
-const GRACE: Duration = Duration::from_millis(500);
+/// node down. A short hand-over delay shortens it in proportion.
+pub(super) const GRACE: Duration = Duration::from_millis(500);
 /// The time for which the leader waits for a removed node to learn of its removal, before it
 /// changes the membership anyway.
 pub(crate) const REMOVAL_NOTICE: Duration = Duration::from_secs(1);
@@ -237,7 +237,7 @@ impl RaftNode {
                     continue;
                 }
                 let last = contact.unwrap_or(self.leadership.since).max(self.leadership.since);
-                let at = (last + self.handover_of(id)).max(self.leadership.elected + GRACE);
+                let at = self.down_at(id, last, self.leadership.elected);
                 if self.now < at {
                     let soonest = self.leadership.check_at.map_or(at, |soonest| soonest.min(at));
                     self.leadership.check_at = Some(soonest);

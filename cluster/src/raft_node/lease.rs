@@ -83,27 +83,32 @@ struct LeaseRequest {
     lapsed: bool,
     /// Whether this is a renewal: the node has a lease and is applying entries.
     renews: bool,
+    /// Whether the node has a short hand-over delay (`handover.rs`).
+    short: bool,
 }
 
 impl LeaseRequest {
     const LAPSED: u64 = 1 << 63;
     const SLACK_AT: u32 = 48;
     const RENEWS: u64 = 1 << 47;
+    const SHORT: u64 = 1 << 46;
 
     fn pack(self) -> u64 {
         let slack = u64::try_from(self.slack.as_millis()).unwrap_or(0).min(0x7fff);
         let lapsed = if self.lapsed { LeaseRequest::LAPSED } else { 0 };
         let renews = if self.renews { LeaseRequest::RENEWS } else { 0 };
-        lapsed | slack << LeaseRequest::SLACK_AT | renews | self.seq
+        let short = if self.short { LeaseRequest::SHORT } else { 0 };
+        lapsed | slack << LeaseRequest::SLACK_AT | renews | short | self.seq
     }
 
     fn unpack(word: u64) -> LeaseRequest {
         let slack = Duration::from_millis(word >> LeaseRequest::SLACK_AT & 0x7fff).min(SLACK_MAX);
         LeaseRequest {
-            seq: word & (LeaseRequest::RENEWS - 1),
+            seq: word & (LeaseRequest::SHORT - 1),
             slack,
             lapsed: word & LeaseRequest::LAPSED != 0,
             renews: word & LeaseRequest::RENEWS != 0,
+            short: word & LeaseRequest::SHORT != 0,
         }
     }
 }
@@ -132,6 +137,8 @@ pub(super) struct Lease {
     /// Moving average of the time that a confirmation takes.
     round_trip: Duration,
     was_valid: bool,
+    /// `owners_since` at the last comparison with the tables.
+    compared: u64,
     /// Whether the edge was given the dialogs that this node owned before its start.
     resumed: bool,
     /// Dialogs that the process already carries at its first lease.
@@ -157,6 +164,7 @@ impl Lease {
             granted: Grant::default(),
             round_trip: Duration::ZERO,
             was_valid: false,
+            compared: 0,
             resumed: false,
             carried: BTreeSet::new(),
             next_seq: 1,
@@ -226,12 +234,6 @@ fn parse(context: &[u8]) -> Option<(NodeId, u64, u64)> {
     }
 }
 
-/// The slack that a lease request asks for. A leader passes the request's context to
-/// every node whose confirmation it needs.
-pub(super) fn requested_slack(context: &[u8]) -> Duration {
-    parse(context).map_or(Duration::ZERO, |(_, _, word)| LeaseRequest::unpack(word).slack)
-}
-
 impl RaftNode {
     /// Asks the leader to renew the lease, once per interval.
     pub(super) fn renew_lease(&mut self) {
@@ -239,7 +241,7 @@ impl RaftNode {
             return;
         }
         let fast = self.lease.next_fast_renewal(self.now).is_some();
-        self.lease.renew_at = self.now + if fast { FAST_RENEW_EVERY } else { RENEW_EVERY };
+        self.lease.renew_at = self.now + if fast { FAST_RENEW_EVERY } else { self.renew_every() };
         let horizon = self.now.saturating_sub(self.config.lease);
         self.lease.requests.retain(|_, (sent, _)| *sent > horizon);
         if self.leader.is_none() || self.stands_aside() {
@@ -251,12 +253,37 @@ impl RaftNode {
         let renews = self.now < self.lease.until()
             && self.lease.resumed
             && self.now.saturating_sub(self.applied_at) < STALLED;
-        let request = LeaseRequest { seq, slack: self.lease.slack(), lapsed, renews };
+        // A fence closes at a fixed time after the request, however late the confirmation is.
+        let short = self.has_short_handover();
+        let slack = if short { Duration::ZERO } else { self.lease.slack() };
+        let request = LeaseRequest { seq, slack, lapsed, renews, short };
         self.lease.requests.insert(seq, (self.now, request.slack));
         if self.is_leader() {
             self.note_contact(self.config.id, request.slack);
         }
         self.raft.read_index(context(self.config.id, self.config.boot, request.pack()));
+    }
+
+    /// The time between two requests. A short lease that has missed a confirmation, as during an
+    /// election, is requested twice as often.
+    fn renew_every(&self) -> Duration {
+        if !self.has_short_handover() {
+            return RENEW_EVERY;
+        }
+        let every = RENEW_EVERY.min(self.config.lease / 6);
+        let has_missed = self.lease.until() + 2 * every < self.now + self.config.lease;
+        if has_missed { every / 2 } else { every }
+    }
+
+    /// Notes a lease request that this node confirms, as the leader or in a heartbeat. Returns its
+    /// slack.
+    pub(super) fn note_request(&mut self, context: &[u8]) -> Duration {
+        let Some((node, _, word)) = parse(context) else { return Duration::ZERO };
+        let request = LeaseRequest::unpack(word);
+        if !request.short {
+            self.handovers.note_usual_lease(node, self.now + request.slack);
+        }
+        request.slack
     }
 
     /// Checks a lease request. A leader notes that the sender is alive. False if the request
@@ -277,6 +304,7 @@ impl RaftNode {
         if !request.lapsed || self.is_live(node) {
             self.note_contact(node, request.slack);
         }
+        self.note_request(data.unwrap_or_default());
         true
     }
 
@@ -292,9 +320,6 @@ impl RaftNode {
             return;
         };
         self.lease.note_round_trip(self.now.saturating_sub(sent));
-        if !self.is_handover_recorded() {
-            return;
-        }
         let granted = Grant { until: sent + self.config.lease, counts_from: sent + slack };
         self.lease.waiting.push((index, granted));
         self.note_applied();
@@ -322,8 +347,21 @@ impl RaftNode {
             }
             *index > applied
         });
-        if granted.until > self.lease.until() {
+        // The record is read only now, because it may have changed up to that index.
+        if granted.until > self.lease.until() && self.is_handover_recorded() {
+            if self.lease.resumed {
+                let age = (self.now + self.config.lease).saturating_sub(self.lease.until());
+                self.counters.lease_age_max = self.counters.lease_age_max.max(age);
+            }
             self.lease.granted = granted;
+            self.check_lease();
+        }
+    }
+
+    /// Calls [`RaftNode::check_lease`] if the time or the tables may have changed its result.
+    pub(super) fn follow_lease(&mut self) {
+        let valid = self.now < self.lease.until();
+        if valid != self.lease.was_valid || self.lease.compared != self.owners_since {
             self.check_lease();
         }
     }
@@ -333,6 +371,7 @@ impl RaftNode {
     pub(super) fn check_lease(&mut self) {
         let valid = self.now < self.lease.until();
         self.lease.cell.set(self.lease.granted);
+        self.lease.compared = self.owners_since;
         let (wanted, up) = {
             let tables = self.tables.read().unwrap_or_else(|e| e.into_inner());
             let mine = |holder: Option<NodeId>| valid && holder == Some(self.config.id);
@@ -362,6 +401,7 @@ impl RaftNode {
         if valid != self.lease.was_valid {
             self.lease.was_valid = valid;
             if !valid {
+                self.counters.lease_lapses += 1;
                 self.give_up_bindings();
             }
             self.event(if valid { Event::QuorumRegained } else { Event::QuorumLost });

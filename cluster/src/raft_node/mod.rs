@@ -61,6 +61,7 @@ use earlier_leases::EarlierLeases;
 use feed::Feed;
 use fence::Fence;
 use gather::Gather;
+use handover::Handovers;
 use leadership::{Clock, Leadership};
 use lease::Lease;
 use log::MirrorLog;
@@ -271,7 +272,7 @@ pub(crate) struct RaftNode {
     clock: Clock,
     /// The time at which this build next announces the format version that it reads.
     announce_at: Time,
-    announce_handover_at: Time,
+    handovers: Handovers,
     counters: Counters,
 }
 
@@ -293,6 +294,9 @@ pub struct Counters {
     pub committed: u64,
     pub timeouts: u64,
     pub resent: u64,
+    pub lease_lapses: u64,
+    /// The greatest age that a lease had, or would have had, at its next confirmation.
+    pub lease_age_max: Duration,
 }
 
 impl RaftNode {
@@ -341,7 +345,7 @@ impl RaftNode {
             leadership: Leadership::default(),
             clock: Clock::default(),
             announce_at: Time::ZERO,
-            announce_handover_at: Time::ZERO,
+            handovers: Handovers::new(now),
             next_tick: now + config.tick,
             term: raft.raft.term,
             raft,
@@ -400,9 +404,10 @@ impl RaftNode {
 
     pub(crate) fn handle(&mut self, now: Time, input: Input) -> Result<(), RaftNodeError> {
         self.disk.advance(now.saturating_sub(self.now));
+        self.note_pause(now);
         self.now = self.now.max(now);
         // Check the lease first: it may have expired while the node was suspended.
-        self.check_lease();
+        self.follow_lease();
         self.confirm_as_leader();
         self.begin_clock();
         match input {
@@ -464,12 +469,17 @@ impl RaftNode {
     }
 
     fn run_ticks(&mut self) {
+        // A short election timeout must not run out just because this node did not run.
+        let ticks_max = match self.has_short_handover() {
+            true => self.config.heartbeat_ticks,
+            false => 2 * self.config.election_ticks,
+        };
         let mut ticks = 0;
         while self.next_tick <= self.now {
             self.next_tick += self.config.tick;
             ticks += 1;
             // After a long sleep the missed ticks are skipped.
-            if ticks > 2 * self.config.election_ticks {
+            if ticks > ticks_max {
                 self.next_tick = self.now + self.config.tick;
             }
             // Before an election raft-rs reads its unapplied entries. They are missing until the
@@ -542,7 +552,7 @@ impl RaftNode {
             return;
         }
         self.note_vote(&message);
-        let slack = lease::requested_slack(&message.context);
+        let slack = self.note_request(&message.context);
         if self.raft.step(message).is_err() {
             self.counters.refused += 1;
         }

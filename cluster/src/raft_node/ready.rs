@@ -312,7 +312,14 @@ impl RaftNode {
                     self.event(Event::TableChanged(Table::Nodes));
                 }
                 Effect::Versions => self.event(Event::TableChanged(Table::Versions)),
-                Effect::Setting(key) => self.event(Event::SettingChanged(key)),
+                Effect::Setting(key) => {
+                    if super::handover::is_record(&key) {
+                        // A node must see a change of its record before its next lease.
+                        self.owners_since = index;
+                        self.handovers.note_change(self.now);
+                    }
+                    self.event(Event::SettingChanged(key));
+                }
                 Effect::Ban { key, added } => self.event(Event::BanChanged { key, added }),
                 Effect::Binding { key, change, last } => {
                     self.event(Event::BindingChanged { key, change, last });
@@ -338,6 +345,7 @@ impl RaftNode {
 
     /// A snapshot does not list individual changes, so readers must read the tables again.
     fn note_installed(&mut self) {
+        self.handovers.note_change(self.now);
         self.check_lease();
         self.note_nodes();
         self.event(Event::Reloaded);

@@ -10,13 +10,14 @@
 //! element.rs   the key and the action of a flow in the kernel
 //! backend.rs   the interface of nft/ and ebpf/, and its errors
 //! bans.rs      the thread of the ban set
-//! nft/         the kernel relay and the ban set with nftables
+//! nft/         the kernel relay, the ban set and the fence with nftables
 //! ebpf/        the kernel relay with a TC eBPF program
 //! netlink/     message writer, attribute reader, socket
 //! report.rs    status
 //! ```
 //!
-//! Entry points: [`open`] for the relay, [`Bans::start`] for the guard's ban set.
+//! Entry points: [`open`] for the relay, [`Bans::start`] for the guard's ban set, [`Fence`] for
+//! floating addresses.
 
 mod apply;
 mod backend;
@@ -37,7 +38,7 @@ mod tests;
 pub(crate) use ebpf::{LoadError, refused};
 
 pub use bans::{BanStatus, Bans, NotTaken};
-pub use nft::{Ban, BanConfig, BanError, BanSet, BanTarget};
+pub use nft::{Ban, BanConfig, BanError, BanSet, BanTarget, Fence, FenceError};
 pub use open::{KernelConfig, KernelMode, Opened, open};
 pub use plan::Reason;
 pub use report::{KernelStatus, Report, Totals};

@@ -67,6 +67,9 @@ pub(super) fn status(status: &pb::StatusReply) {
     if status.config_version > 0 {
         println!("  version       {} of the cluster's configuration", status.config_version);
     }
+    for pb::NodeHandover { node, handover_ms, reason } in &status.handovers {
+        println!("  handover      {node} after {handover_ms} ms: {reason}");
+    }
     for alarm in &status.alarms {
         println!("  ALARM         {alarm}");
     }

@@ -490,17 +490,18 @@ pub(super) struct Cluster {
     /// An etcd where this node keeps its address (`PREFIX` + name) under a lease of 10 s and
     /// learns where other members have moved. Default: `join.etcd`.
     pub(super) register: Option<Etcd>,
-    /// Time between two heartbeats of the leader. Default: `"100ms"`.
+    /// Time between two heartbeats of the leader. Default: `"100ms"`, or a twelfth of `handover` if
+    /// that is less.
     pub(super) heartbeat: Option<Spanned<Span>>,
     /// Without a heartbeat for this long a node stands for leader; at least two heartbeats.
-    /// Default: `"400ms"`.
+    /// Default: `"400ms"`, or a third of `handover` if that is less.
     pub(super) election: Option<Spanned<Span>>,
     /// A node whose lease is not renewed for this long stops serving floating addresses; at least
-    /// three heartbeats. Default: `"1050ms"`.
+    /// three heartbeats. Default: `"1050ms"`, or 30 ms less than `handover` if that is less.
     pub(super) lease: Option<Spanned<Span>>,
     /// After this time, a silent node is declared down, and its calls and addresses go to others.
-    /// Longer than the lease, and 1.28 s or more with `failover = "address"`; see
-    /// [failover.md](failover.md). Default: the lease and 230 ms.
+    /// Longer than the lease. On a LAN, `"300ms"` alone gives a
+    /// [faster takeover](failover.md#a-faster-takeover). Default: the lease and 230 ms.
     pub(super) handover: Option<Spanned<Span>>,
     /// The time for which a 2xx may wait until a majority holds its dialog. Default: `"500ms"`.
     pub(super) commit_wait: Option<Span>,

@@ -283,14 +283,14 @@ fn a_cluster_of_one_needs_a_directory_only() {
 fn a_cluster_needs_sane_times_and_addresses() {
     let text = format!(
         "{MINIMAL}\n[cluster]\ndata = \"raft\"\nlisten = \"0.0.0.0:7000\"\nlease = \"200ms\"\n\
-         handover = \"100ms\"\nfailover = \"address\"\njoin = {{ token = \"x\" }}\n"
+         handover = \"100ms\"\nfailover = \"address\"\njoin = {{ token = \"x\" }}\nheartbeat = \"100ms\"\n"
     );
     assert_eq!(
         problems_in(&text),
         [
             "line 33: the node listens on all addresses: say in advertise where the others reach it",
             "line 34: the lease is shorter than three heartbeats",
-            "line 35: failover = \"address\" needs a handover delay of 1.28 s or more",
+            "line 35: the handover delay is 150 ms or more",
             "line 35: the handover delay is not longer than the lease",
             "line 36: failover = \"address\" and [[cluster.address]] go together",
             "line 37: joining needs exactly one of seeds, dns and etcd",

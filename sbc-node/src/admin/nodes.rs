@@ -68,7 +68,9 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
     });
     let kernel = context.kernel.status();
     let alarms = context.alarms(answers.len()).into_iter().map(|alarm| alarm.text());
+    let handovers = context.cluster.as_ref().map(|own| crate::node::fence::handovers(&own.handle));
     Ok(pb::StatusReply {
+        handovers: handovers.unwrap_or_default(),
         node: context.node().to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_ms: unix_ms().saturating_sub(context.started_ms),

@@ -40,7 +40,7 @@ impl Border {
         let guard = Arc::new(Guard::new(config.guard.clone(), Instant::now()));
         let kernel = Arc::new(if config.ban_set.kernel {
             Bans::start(BanConfig {
-                table: table_name(&config.node.name),
+                table: table_name("ban", &config.node.name),
                 devices: config.ban_set.devices.clone(),
                 bans_max: u32::try_from(config.guard.max_bans).unwrap_or(u32::MAX),
             })
@@ -167,9 +167,9 @@ impl Source for Border {
     }
 }
 
-/// Nodes that share a network namespace must not share a table.
-fn table_name(node: &str) -> String {
+/// The name of an nftables table. Nodes that share a network namespace must not share a table.
+pub(crate) fn table_name(purpose: &str, node: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
     let node: String = node.chars().take(64).map(plain).collect();
-    format!("sbc_ban_{node}")
+    format!("sbc_{purpose}_{node}")
 }

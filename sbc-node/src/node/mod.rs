@@ -11,6 +11,7 @@ pub(crate) mod audit;
 pub mod cdr_search;
 mod certificates;
 mod context;
+pub(crate) mod fence;
 mod interfaces;
 pub(crate) mod media;
 mod member_requests;

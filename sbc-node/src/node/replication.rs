@@ -22,6 +22,7 @@ use sbc_files::tables::Text;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
+use super::fence::{self, Fencing};
 use super::peers;
 use crate::config::{ClusterConfig, JoinToken, Keys};
 use crate::store::bans::ClusterBans;
@@ -153,6 +154,8 @@ pub(crate) fn start(
     nas: NasAddress,
     runtime: &Runtime,
 ) -> anyhow::Result<Replication> {
+    let fencing = Fencing::open(name, config);
+    let config = &ClusterConfig { timing: fencing.timing(config.timing), ..config.clone() };
     let made = Config {
         origin: origin(config),
         key: config.join.as_ref().and_then(|join| match &join.token {
@@ -172,7 +175,8 @@ pub(crate) fn start(
     forget_removed(config)?;
     let _inside = runtime.enter();
     let handle = start_or_rejoin(made)?;
-    let takeover = |handle, delivery| start_takeover(handle, delivery, config);
+    runtime.spawn(fence::publish(handle.clone(), name.to_owned(), fencing.obstacle()));
+    let takeover = |handle, delivery| start_takeover(handle, delivery, config, fencing);
     let (replication, settler) =
         assemble((name, handle), config, shards, sink, nas, runtime, takeover)?;
     settler.spawn().context("the thread for the ends of calls")?;
@@ -294,11 +298,12 @@ fn start_takeover(
     handle: ClusterHandle,
     delivery: Arc<Delivery>,
     config: &ClusterConfig,
+    fencing: Fencing,
 ) -> anyhow::Result<RunningTakeover> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let devices = {
         let _inside = runtime.enter();
-        KernelDevices::open(config).context("floating addresses")?
+        KernelDevices::open(config, fencing.into_permit()).context("floating addresses")?
     };
     let takeover = Driver::new(handle, delivery, config, devices);
     let taken = takeover.handle();
@@ -663,6 +668,7 @@ impl Replication {
 impl Source for Replication {
     fn samples(&self, out: &mut Vec<Sample>) {
         peers::samples(&self.handle, out);
+        fence::samples(&self.handle, out);
         let (written, taken, bans) = (&self.written, self.taken.status(), self.bans.stats());
         samples! { out;
             /// 1 while a majority confirms this node within its lease; alert at 0.

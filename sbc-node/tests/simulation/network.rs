@@ -119,7 +119,7 @@ impl Devices for Netlink {
                 self.held.retain(|held| *held != placed.address);
                 addresses.expiries.remove(&placed.address);
             }
-            DeviceOrder::Announce => {}
+            DeviceOrder::Permit(_) | DeviceOrder::Announce => {}
         }
         DeviceReport::default()
     }

@@ -5,6 +5,7 @@
 
 use std::ffi::{CStr, CString};
 use std::ptr::NonNull;
+use std::time::Duration;
 
 use nftnl::expr::Expression;
 use nftnl::{Rule, nftnl_sys as sys};
@@ -81,6 +82,24 @@ impl Expr {
             .u32(sys::NFTNL_EXPR_CMP_SREG, sreg)
             .u32(sys::NFTNL_EXPR_CMP_OP, libc::NFT_CMP_EQ.unsigned_abs())
             .bytes(sys::NFTNL_EXPR_CMP_DATA, data)
+    }
+
+    /// Ends the rule unless the time of day is before this Unix time. Needs Linux 5.4.
+    pub(super) fn is_before(time: Duration) -> [Self; 3] {
+        const NFT_META_TIME_NS: i32 = 30;
+        let nanos = u64::try_from(time.as_nanos()).unwrap_or(0);
+        // The kernel compares bytes, so the most significant one must come first.
+        let big_endian = Expr::new(c"byteorder")
+            .u32(sys::NFTNL_EXPR_BYTEORDER_SREG, reg(0))
+            .u32(sys::NFTNL_EXPR_BYTEORDER_DREG, reg(0))
+            .u32(sys::NFTNL_EXPR_BYTEORDER_OP, libc::NFT_BYTEORDER_HTON.unsigned_abs())
+            .u32(sys::NFTNL_EXPR_BYTEORDER_LEN, 8)
+            .u32(sys::NFTNL_EXPR_BYTEORDER_SIZE, 8);
+        let is_less = Expr::new(c"cmp")
+            .u32(sys::NFTNL_EXPR_CMP_SREG, reg(0))
+            .u32(sys::NFTNL_EXPR_CMP_OP, libc::NFT_CMP_LT.unsigned_abs())
+            .bytes(sys::NFTNL_EXPR_CMP_DATA, &nanos.to_be_bytes());
+        [Expr::meta(NFT_META_TIME_NS, reg(0)), big_endian, is_less]
     }
 
     /// `sreg & mask ^ xor → dreg`. The kernel evaluates it inline if the registers have 4 bytes.
@@ -166,9 +185,18 @@ impl Expr {
 
     /// Drops the packet.
     pub(super) fn drop() -> Self {
+        Expr::verdict(libc::NF_DROP)
+    }
+
+    /// Ends the chain, and lets the packet go on.
+    pub(super) fn accept() -> Self {
+        Expr::verdict(libc::NF_ACCEPT)
+    }
+
+    fn verdict(verdict: i32) -> Self {
         Expr::new(c"immediate")
             .u32(sys::NFTNL_EXPR_IMM_DREG, libc::NFT_REG_VERDICT.unsigned_abs())
-            .u32(sys::NFTNL_EXPR_IMM_VERDICT, libc::NF_DROP.unsigned_abs())
+            .u32(sys::NFTNL_EXPR_IMM_VERDICT, verdict.unsigned_abs())
     }
 
     /// Counts packets and bytes.

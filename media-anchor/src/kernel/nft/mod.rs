@@ -6,6 +6,7 @@
 //! ruleset.rs   tables, chains and rules, as nftnl messages
 //! elements.rs  adds, deletes, reads and lists map elements
 //! ban.rs       the guard's ban set, which has its own table
+//! fence.rs     the fence of floating addresses, which has its own tables
 //! backend.rs   the implementation of `Backend`
 //! ```
 
@@ -14,7 +15,9 @@ mod ban;
 
 mod elements;
 mod expr;
+mod fence;
 mod ruleset;
 
 pub(crate) use backend::Nft;
 pub use ban::{Ban, BanConfig, BanError, BanSet, BanTarget};
+pub use fence::{Fence, FenceError};

@@ -49,12 +49,18 @@ pub(super) fn msg_type(msg: i32) -> u16 {
     SUBSYSTEM << 8 | u16::try_from(msg).expect("message numbers are small")
 }
 
-/// A complete netlink message of a kind that `nftnl` has no type for.
-struct Raw {
-    buf: MsgBuf,
+/// The nfnetlink header of a family's messages, like [`NETDEV`].
+pub(super) fn header(family: ProtoFamily) -> [u8; 4] {
+    let [number, _] = (family as u16).to_le_bytes();
+    [number, 0, 0, 0]
 }
 
-// SAFETY: the messages below are a few hundred bytes, far below nft_nlmsg_maxsize().
+/// A complete netlink message of a kind that `nftnl` has no type for.
+pub(super) struct Raw {
+    pub(super) buf: MsgBuf,
+}
+
+// SAFETY: the messages are shorter than 4 KiB, far below nft_nlmsg_maxsize().
 unsafe impl NlMsg for Raw {
     unsafe fn write(&self, buf: *mut c_void, seq: u32, _msg_type: MsgType) {
         let bytes = self.buf.bytes();
@@ -92,14 +98,15 @@ pub(super) struct SetSpec<'a> {
     pub(super) counter: bool,
 }
 
-fn new_set(table: &str, spec: &SetSpec<'_>) -> Raw {
+/// Adds a set, unless it exists.
+pub(super) fn new_set(family: ProtoFamily, table: &str, spec: &SetSpec<'_>) -> Raw {
     const NFT_SET_INTERVAL: u32 = 0x4;
     const NFT_SET_MAP: u32 = 0x8;
     const NFT_SET_TIMEOUT: u32 = 0x10;
     let mut buf = MsgBuf::new();
-    let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE | libc::NLM_F_EXCL;
+    let flags = libc::NLM_F_REQUEST | libc::NLM_F_ACK | libc::NLM_F_CREATE;
     let flags = u16::try_from(flags).expect("16 bits of flags");
-    buf.message(msg_type(libc::NFT_MSG_NEWSET), flags, 0, &NETDEV);
+    buf.message(msg_type(libc::NFT_MSG_NEWSET), flags, 0, &header(family));
     buf.attr_str(1, table);
     buf.attr_str(2, spec.name);
     let mut set_flags = 0;
@@ -130,7 +137,7 @@ fn new_set(table: &str, spec: &SetSpec<'_>) -> Raw {
     Raw { buf }
 }
 
-fn cstring(name: &str) -> CString {
+pub(super) fn cstring(name: &str) -> CString {
     CString::new(name).expect("names were checked for NUL when they came in")
 }
 
@@ -142,7 +149,7 @@ pub(super) fn replace_table(table: &str, sets: &[SetSpec<'_>]) -> Batch {
     batch.add(&nft, MsgType::Del);
     batch.add(&nft, MsgType::Add);
     for spec in sets {
-        batch.add(&new_set(table, spec), MsgType::Add);
+        batch.add(&new_set(ProtoFamily::NetDev, table, spec), MsgType::Add);
     }
     batch
 }
@@ -210,7 +217,7 @@ fn ingress_chain<'a>(table: &'a Table, device: &CStr, name: CString, priority: i
     chain
 }
 
-fn add_rule(batch: &mut Batch, chain: &Chain<'_>, exprs: &[Expr]) {
+pub(super) fn add_rule(batch: &mut Batch, chain: &Chain<'_>, exprs: &[Expr]) {
     let mut rule = Rule::new(chain);
     for expr in exprs {
         rule.add_expr(expr);

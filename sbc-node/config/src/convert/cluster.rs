@@ -4,9 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use sbc_cluster::Discovery;
+use sbc_cluster::{Discovery, Timing};
 use sbc_core::routing::Secret;
-use sbc_edge::floating::Lifetime;
 use toml::Spanned;
 
 use super::Context;
@@ -72,10 +71,11 @@ pub(super) fn cluster(cx: &mut Context<'_>, raw: &raw::Cluster) -> ClusterConfig
         cx.problem(span, "failover = \"address\" and [[cluster.address]] go together");
     }
     let timing = cluster_timing(cx, raw);
-    if failover == raw::FailoverMode::Address && Lifetime::within(timing.handover).is_none() {
+    // With a lease of the operator's choice and no addresses, any longer delay will do.
+    let is_free = raw.lease.is_some() && failover != raw::FailoverMode::Address;
+    if timing.handover < Timing::HANDOVER_MIN && !is_free {
         let span = raw.handover.as_ref().or(raw.lease.as_ref()).map_or(0..0, Spanned::span);
-        // After a shorter delay, the kernel of a hanging node could still have the address.
-        cx.problem(span, "failover = \"address\" needs a handover delay of 1.28 s or more");
+        cx.problem(span, "the handover delay is 150 ms or more");
     }
     let early_dialogs = raw.early_dialogs.as_ref().is_some_and(|early| *early.get_ref());
     if early_dialogs && failover != raw::FailoverMode::Address {
@@ -105,14 +105,17 @@ pub(super) fn cluster(cx: &mut Context<'_>, raw: &raw::Cluster) -> ClusterConfig
     }
 }
 
-fn cluster_timing(cx: &mut Context<'_>, raw: &raw::Cluster) -> sbc_cluster::Timing {
-    let default = sbc_cluster::Timing::default();
+fn cluster_timing(cx: &mut Context<'_>, raw: &raw::Cluster) -> Timing {
+    let usual = Timing::DEFAULT;
+    let own_lease = raw.lease.as_ref().map_or(usual.lease, |lease| lease.get_ref().0);
+    let after_lease = own_lease + usual.handover - usual.lease;
+    let default = Timing::with_handover(cx.span(raw.handover.as_ref(), after_lease));
     let heartbeat = cx.span(raw.heartbeat.as_ref(), default.heartbeat);
     let lease = cx.span(raw.lease.as_ref(), default.lease);
-    let timing = sbc_cluster::Timing {
+    let timing = Timing {
         heartbeat,
         lease,
-        handover: cx.span(raw.handover.as_ref(), lease + default.handover - default.lease),
+        handover: default.handover,
         election: cx.span(raw.election.as_ref(), default.election.max(heartbeat * 4)),
         propose: raw.commit_wait.map_or(default.propose, |s| s.0),
     };

@@ -3,16 +3,19 @@
 //! The replicated log decides which node has an address; this module only carries that out. As a
 //! safeguard, an address gets a short lifetime in the kernel and is refreshed while the lease is
 //! valid. So a process that is stopped, hangs or is killed loses its addresses without any action.
-//! [`Lifetime`] explains how this fits the hand-over delay.
+//! [`Lifetime`] explains how this fits the hand-over delay. With a shorter delay, a [`Permit`] silences
+//! the address before its lifetime ends.
 
 mod announce;
+mod permit;
 mod watch;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use announce::Announcer;
+pub use permit::{PERMIT_MARGIN, Permit};
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, CacheInfo};
 pub use watch::Watch;
 
@@ -72,6 +75,10 @@ pub enum FloatingError {
     Open(std::io::Error),
     #[error("opening a packet socket, for announcements: {0}")]
     Packet(std::io::Error),
+    #[error("fencing the addresses: {0}")]
+    Fence(media_anchor::kernel::FenceError),
+    #[error("the lease has ended meanwhile")]
+    Late,
 }
 
 /// Adds addresses to devices and removes them.
@@ -103,6 +110,8 @@ struct Kernel {
     /// The kernel's lifetime for an address that is not refreshed, in whole seconds, at least 1.
     lifetime_s: u32,
     announcer: Announcer,
+    /// `None` if the lifetime is the only safeguard.
+    permit: Option<Permit>,
 }
 
 impl Floating {
@@ -111,15 +120,30 @@ impl Floating {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(FloatingError::Open)?;
         tokio::spawn(connection);
         let announcer = Announcer::new().map_err(FloatingError::Packet)?;
-        let kernel = Kernel { handle, lifetime_s: lifetime_s.max(1), announcer };
+        let kernel = Kernel { handle, lifetime_s: lifetime_s.max(1), announcer, permit: None };
         Ok(Floating { kernel, held: HashMap::new() })
+    }
+
+    /// Makes every address depend on a permit. Must be called before the first one is taken.
+    pub fn fence(&mut self, permit: Permit) {
+        self.kernel.permit = Some(permit);
+    }
+
+    /// Sets the time until which the addresses that are taken or refreshed from now on may answer.
+    pub fn permit(&mut self, until: Instant) {
+        if let Some(permit) = &mut self.kernel.permit {
+            permit.extend(until);
+        }
     }
 
     /// Adds the address for one lifetime and announces it on the network. Also takes an address
     /// that is already there, left by a process that died. After an error, each refresh tries again
     /// until the address is released.
     pub async fn take(&mut self, placed: &Placed) -> Result<(), FloatingError> {
-        let put = self.kernel.put(placed).await;
+        let put = match self.kernel.apply_permit(&[placed.address]) {
+            Ok(()) => self.kernel.put(placed).await,
+            Err(error) => Err(error),
+        };
         let held = put.as_ref().map_or(Placement::Failing, |index| Placement::On(*index));
         self.held.insert(placed.clone(), held);
         put.map(drop)
@@ -129,7 +153,15 @@ impl Floating {
     /// only while the lease is valid. An address that fails does not stop the others.
     pub async fn refresh(&mut self) -> Refreshed {
         let mut refreshed = Refreshed::default();
+        let addresses: Vec<IpAddr> = self.held.keys().map(|placed| placed.address).collect();
+        if let Err(error) = self.kernel.apply_permit(&addresses) {
+            return self.withdraw(error).await;
+        }
         for (placed, held) in &mut self.held {
+            // Another node may have the addresses by now, and the fence covers them only for a time.
+            if self.kernel.is_late() {
+                break;
+            }
             if let Placement::On(index) = held
                 && self.kernel.set(placed, *index).await.is_ok()
             {
@@ -151,6 +183,23 @@ impl Floating {
         refreshed
     }
 
+    /// Takes all addresses off their devices, because their fence may be missing. Each refresh tries
+    /// again.
+    async fn withdraw(&mut self, error: FloatingError) -> Refreshed {
+        let mut refreshed = Refreshed::default();
+        if self.held.values().any(|held| matches!(held, Placement::On(_))) {
+            refreshed.failed.push(error);
+        }
+        for (placed, held) in &mut self.held {
+            let deleted = self.kernel.delete(placed).await;
+            if matches!(held, Placement::On(_)) {
+                refreshed.failed.extend(deleted.err());
+            }
+            *held = Placement::Failing;
+        }
+        refreshed
+    }
+
     /// Announces the held addresses again. An error does not stop the others; all errors are
     /// returned.
     pub fn announce_held(&self) -> Vec<FloatingError> {
@@ -164,12 +213,37 @@ impl Floating {
     /// Removes the address; true if it was there.
     pub async fn release(&mut self, placed: &Placed) -> Result<bool, FloatingError> {
         self.held.remove(placed);
+        let was_there = self.kernel.delete(placed).await?;
+        if let Some(permit) = &mut self.kernel.permit {
+            permit.lift(placed.address);
+        }
+        Ok(was_there)
+    }
+
+    /// The held addresses that could not be added, refreshed or announced.
+    pub fn failing(&self) -> impl Iterator<Item = &Placed> {
+        let failing = self.held.iter().filter(|(_, held)| matches!(held, Placement::Failing));
+        failing.map(|(placed, _)| placed)
+    }
+}
+
+impl Kernel {
+    fn apply_permit(&mut self, addresses: &[IpAddr]) -> Result<(), FloatingError> {
+        self.permit.as_mut().map_or(Ok(()), |permit| permit.apply(addresses))
+    }
+
+    fn is_late(&self) -> bool {
+        self.permit.as_ref().is_some_and(Permit::has_ended)
+    }
+
+    /// Removes the address from its device; true if it was there.
+    async fn delete(&self, placed: &Placed) -> Result<bool, FloatingError> {
         let index = match device_index(&placed.device) {
             // The address went with its device.
             Err(FloatingError::NoDevice(_)) => return Ok(false),
             index => index?,
         };
-        let addresses = || self.kernel.handle.address();
+        let addresses = || self.handle.address();
         let mut request = addresses().add(index, placed.address, full(placed.address));
         let message = request.message_mut().clone();
         match addresses().del(message).execute().await {
@@ -187,16 +261,11 @@ impl Floating {
         }
     }
 
-    /// The held addresses that could not be added, refreshed or announced.
-    pub fn failing(&self) -> impl Iterator<Item = &Placed> {
-        let failing = self.held.iter().filter(|(_, held)| matches!(held, Placement::Failing));
-        failing.map(|(placed, _)| placed)
-    }
-}
-
-impl Kernel {
     /// Adds the address to its device and announces it; returns the device's index.
     async fn put(&self, placed: &Placed) -> Result<u32, FloatingError> {
+        if self.is_late() {
+            return Err(FloatingError::Late);
+        }
         let index = device_index(&placed.device)?;
         self.set(placed, index).await?;
         self.announce(placed, index)?;
@@ -204,6 +273,10 @@ impl Kernel {
     }
 
     fn announce(&self, placed: &Placed, index: u32) -> Result<(), FloatingError> {
+        // A packet socket passes the fence.
+        if self.is_late() {
+            return Ok(());
+        }
         self.announcer.announce(placed.address, &placed.device, index).map_err(|source| {
             FloatingError::Announce {
                 address: placed.address,

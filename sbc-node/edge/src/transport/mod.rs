@@ -91,6 +91,8 @@ pub struct Settings {
     pub write_queue_bytes_max: usize,
     /// Allows binding to addresses that this machine does not have yet: floating ones.
     pub free_bind: bool,
+    /// The floating addresses of a node with a short lease, which may be silent for a moment.
+    pub fenced: Vec<std::net::IpAddr>,
     /// The largest SIP message on a stream.
     pub limits: Limits,
 }
@@ -123,6 +125,7 @@ impl Default for Settings {
             unfinished: unfinished::Total::default(),
             write_queue_bytes_max: 1 << 20,
             free_bind: false,
+            fenced: Vec::new(),
             limits: Limits::default(),
         }
     }

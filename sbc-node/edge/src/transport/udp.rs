@@ -65,6 +65,8 @@ pub struct UdpListener {
     prints: DefaultHashBuilder,
     /// The kernel's count of dropped datagrams, which wraps around.
     dropped: u32,
+    /// Whether its address floats under a short lease.
+    is_fenced: bool,
     /// True while the socket is full and we wait until it is writable.
     pub blocked: bool,
     /// Whether its shard already receives from it.
@@ -101,6 +103,7 @@ impl UdpListener {
             recent: VecDeque::new(),
             prints: DefaultHashBuilder::default(),
             dropped: 0,
+            is_fenced: settings.fenced.contains(&local.ip()),
             blocked: false,
             watched: false,
         })
@@ -198,13 +201,27 @@ impl UdpListener {
                 Err(e) => {
                     refusals = 0;
                     done.errors += 1;
-                    if let Some(Outgoing { token: Some(token), .. }) = self.queue.pop_front() {
+                    if let Some(Outgoing { token: Some(token), .. }) = self.queue.pop_front()
+                        && !self.is_lapse(&e)
+                    {
                         failed.push((token, send_error(e.raw_os_error().unwrap_or(0))));
                     }
                 }
             }
         }
         done
+    }
+
+    /// Whether a datagram was refused because the lease of its source address has lapsed: the fence
+    /// has dropped it, or the address is off its device. It then counts as lost, so that its
+    /// transaction repeats it when the lease is back.
+    fn is_lapse(&self, error: &io::Error) -> bool {
+        if !self.is_fenced {
+            return false;
+        }
+        let is_gone = |error: io::Error| error.kind() == io::ErrorKind::AddrNotAvailable;
+        error.raw_os_error() == Some(libc::EPERM)
+            || std::net::UdpSocket::bind((self.local.ip(), 0)).is_err_and(is_gone)
     }
 
     /// Empties the error queue and returns the number of errors. Errors about messages of this

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use super::contract::{AddressProblem, DeviceOrder, DeviceReport, Host, Output, Settings};
 use super::step::Step;
-use sbc_edge::floating::{Lifetime, Placed};
+use sbc_cluster::Timing;
+use sbc_edge::floating::{Lifetime, PERMIT_MARGIN, Placed};
 
 /// After this long without a fresh confirmation, an older one is accepted.
 const LATE: Duration = Duration::from_millis(400);
@@ -91,6 +92,8 @@ enum Round {
 pub(super) struct Addresses {
     all: Vec<FloatingAddress>,
     lifetime: Lifetime,
+    /// With a fence: the time from the request for a confirmation until the fence closes.
+    permitted_for: Option<Duration>,
     /// The time within which the kernel removes an address that is not refreshed.
     expiry: Duration,
     /// Until then, an address that only the previous process was configured with may be on a device.
@@ -102,9 +105,10 @@ pub(super) struct Addresses {
     pending: Option<DeviceOrder>,
 }
 
-/// The lifetime of floating addresses. A configuration with addresses always allows one.
+/// The lifetime of floating addresses. If none fits the delay, the addresses have a fence, and any
+/// confirmation of a running lease is fresh enough.
 pub(super) fn lifetime(handover: Duration) -> Lifetime {
-    Lifetime::within(handover).unwrap_or(Lifetime { seconds: 1, fresh: Duration::ZERO })
+    Lifetime::within(handover).unwrap_or(Lifetime { seconds: 1, fresh: handover })
 }
 
 impl Addresses {
@@ -114,11 +118,14 @@ impl Addresses {
             placement: Placement::Inherited,
             goal: Goal::Off,
         });
+        let expiry = settings.handover.max(Timing::DEFAULT.handover);
+        let permitted_for = settings.handover.saturating_sub(PERMIT_MARGIN);
         Addresses {
             all: all.collect(),
             lifetime: lifetime(settings.handover),
-            expiry: settings.handover,
-            unknown_gone_at: now + settings.handover,
+            permitted_for: settings.is_fenced().then_some(permitted_for),
+            expiry,
+            unknown_gone_at: now + expiry,
             round: Round::Unneeded,
             confirmed_at: None,
             announce_at: Vec::new(),
@@ -162,7 +169,13 @@ impl Addresses {
             self.announce_at.clear();
             return None;
         }
+        let before = self.confirmed_at;
         self.begin_round(step);
+        if let (Some(confirmed_at), Some(time)) = (self.confirmed_at, self.permitted_for)
+            && self.confirmed_at != before
+        {
+            return Some(DeviceOrder::Permit(confirmed_at + time));
+        }
         if let Round::Running { since } = self.round {
             if let Some(address) = self.all.iter().find(|a| a.is_missing()) {
                 return Some(DeviceOrder::Take(address.placed.clone()));
@@ -226,7 +239,8 @@ impl Addresses {
                 DeviceOrder::Release(placed) if *placed == address.placed => {
                     note_release(step, address, has_failed, self.expiry);
                 }
-                DeviceOrder::Take(_)
+                DeviceOrder::Permit(_)
+                | DeviceOrder::Take(_)
                 | DeviceOrder::Refresh
                 | DeviceOrder::Release(_)
                 | DeviceOrder::Announce => {}

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sbc_cloud::steward::Verdict;
-use sbc_cluster::{Command, CommandResult, Event, ProposeError, Tables};
+use sbc_cluster::{Command, CommandResult, Event, ProposeError, Tables, Timing};
 use sbc_core::call_id::CallId;
 use sbc_core::contract::{
     AdoptMode, Cdr, Census, Command as CoreCommand, HandOverRound, ReplicatedCall,
@@ -32,6 +32,11 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Whether the addresses have a fence, because the delay is too short for their lifetime.
+    pub(super) fn is_fenced(&self) -> bool {
+        self.handover < Timing::DEFAULT.handover
+    }
+
     pub fn of(config: &ClusterConfig) -> Settings {
         Settings {
             addresses: config.addresses.clone(),
@@ -111,6 +116,9 @@ pub enum Output {
 /// A change of the addresses on the devices.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeviceOrder {
+    /// The addresses that are taken or refreshed from now on may answer until then. Only a node with
+    /// a fence gets this order.
+    Permit(Instant),
     /// Add the address for one lifetime, and announce it.
     Take(Placed),
     /// Give every address that was taken another lifetime, and add those that have failed.

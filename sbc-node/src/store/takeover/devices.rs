@@ -5,7 +5,7 @@ use std::future::Future;
 use super::addresses::lifetime;
 use super::contract::{DeviceOrder, DeviceReport};
 use crate::config::ClusterConfig;
-use sbc_edge::floating::{Floating, FloatingError, Placed};
+use sbc_edge::floating::{Floating, FloatingError, Permit, Placed};
 
 /// The devices of the floating addresses.
 pub trait Devices {
@@ -24,11 +24,17 @@ impl KernelDevices {
     ///
     /// # Errors
     /// If netlink cannot be opened although addresses are to float.
-    pub fn open(config: &ClusterConfig) -> Result<KernelDevices, FloatingError> {
+    pub fn open(
+        config: &ClusterConfig,
+        permit: Option<Permit>,
+    ) -> Result<KernelDevices, FloatingError> {
         if config.addresses.is_empty() {
             return Ok(KernelDevices { floating: None });
         }
-        let floating = Floating::new(lifetime(config.timing.handover).seconds)?;
+        let mut floating = Floating::new(lifetime(config.timing.handover).seconds)?;
+        if let Some(permit) = permit {
+            floating.fence(permit);
+        }
         Ok(KernelDevices { floating: Some(floating) })
     }
 }
@@ -39,6 +45,7 @@ impl Devices for KernelDevices {
         let Some(floating) = &mut self.floating else { return report };
         let address = |placed: &Placed| placed.address;
         match order {
+            DeviceOrder::Permit(until) => floating.permit(until),
             DeviceOrder::Take(placed) => {
                 if let Err(error) = floating.take(&placed).await {
                     tracing::error!(address = %placed.address, %error, "could not take a floating address: trying again");

@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use sbc_cluster::Timing;
 use sbc_core::contract::HandOverRound;
 
 /// The longest wait for calls with an exchange or a look-up under way. It covers the default
@@ -74,6 +75,9 @@ enum Step {
 /// The address groups as this node's shards know them.
 #[derive(Debug, Default)]
 pub(super) struct GroupMoves {
+    /// The time by which the hand-over delay is shorter than the default. A group is overdue so much
+    /// later, because a short lease must not cost connections that the usual one would keep.
+    shortened: Duration,
     places: BTreeMap<u32, Place>,
     /// The current step and its deadline. Groups that are asked for meanwhile wait for their turn.
     step: Option<(Step, Instant)>,
@@ -81,6 +85,11 @@ pub(super) struct GroupMoves {
 }
 
 impl GroupMoves {
+    pub(super) fn new(handover: Duration) -> GroupMoves {
+        let shortened = Timing::DEFAULT.handover.saturating_sub(handover);
+        GroupMoves { shortened, ..GroupMoves::default() }
+    }
+
     /// `answer` is the shards' combined answer to the last order that expects one, once all have
     /// replied. `patience` applies to groups that begin to leave now.
     pub(super) fn handle(
@@ -136,7 +145,8 @@ impl GroupMoves {
             (Tenure::Asked, _) if self.step.is_some() => return,
             (Tenure::Asked, _) => (Place::Leaving, None),
             (Tenure::Vacant, _) => {
-                (Place::Vacant { overdue_at: Some(now + OVERDUE) }, Some(Order::Lost(group)))
+                let overdue_at = Some(now + OVERDUE + self.shortened);
+                (Place::Vacant { overdue_at }, Some(Order::Lost(group)))
             }
             (Tenure::Elsewhere, Some(Place::Moving { until })) if now < until => return,
             (Tenure::Elsewhere, Some(Place::Moving { .. })) => {
@@ -264,6 +274,16 @@ mod tests {
         assert_eq!(b.see([Vacant, Held], None), [Order::Overdue(1)]);
         b.now += OVERDUE;
         assert_eq!(b.see([Vacant, Held], None), []);
+    }
+
+    #[test]
+    fn a_short_lease_keeps_connections_as_long_as_the_usual_one() {
+        let mut b = Bench { moves: GroupMoves::new(Duration::from_millis(280)), ..Bench::new() };
+        b.see([Vacant, Vacant], None);
+        b.now += Duration::from_millis(1_499);
+        assert_eq!(b.see([Vacant, Held], None), [Order::Held(2)]);
+        b.now += Duration::from_millis(1);
+        assert_eq!(b.see([Vacant, Held], None), [Order::Overdue(1)]);
     }
 
     #[test]

@@ -41,7 +41,8 @@ impl Groups {
         for floating in &settings.addresses {
             groups.entry(floating.group).or_default().push(floating.address);
         }
-        Groups { groups, moves: GroupMoves::default(), number: 0, answer: None, next_at: now }
+        let moves = GroupMoves::new(settings.handover);
+        Groups { groups, moves, number: 0, answer: None, next_at: now }
     }
 
     /// Takes the shards' answer. One that comes after its step was given up is dropped.

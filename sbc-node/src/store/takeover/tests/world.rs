@@ -384,7 +384,7 @@ impl Node {
                 let taken = self.devices.iter_mut().filter(|(ip, _)| !self.left_over.contains(ip));
                 taken.for_each(|(_, end)| *end = now + KERNEL_KEEPS);
             }
-            DeviceOrder::Announce => {}
+            DeviceOrder::Permit(_) | DeviceOrder::Announce => {}
         }
         report
     }
