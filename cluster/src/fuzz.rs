@@ -12,6 +12,7 @@ use sbc_proto::cluster::v1 as pb;
 
 use crate::channel::content;
 use crate::state::{FORMAT_VERSION, Node, Position, Tables};
+pub use crate::store::{fuzz_log, seed_log};
 use crate::types::NodeId;
 
 fn tables() -> Tables {

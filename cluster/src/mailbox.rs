@@ -191,6 +191,7 @@ impl Mailbox {
                 tracing::error!(error = %e, "snapshot not written");
                 Message::Input(Input::SnapshotFailed)
             }
+            Done::SnapshotWanted => Message::Input(Input::TakeSnapshot),
             Done::Failed(e) => Message::StorageFailed(e),
         };
         self.send(message);

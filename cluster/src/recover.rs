@@ -18,8 +18,8 @@ use crate::clock;
 use crate::error::StartError;
 use crate::event::Event;
 use crate::handle::Events;
-use crate::state::{FORMAT_VERSION, Position, Tables};
-use crate::store::{self, Identity, Opened, StoreError, remove_if_present};
+use crate::state::{Position, Tables};
+use crate::store::{self, Identity, LOG, REDB_LOG, StoreError, remove_if_present};
 use crate::types::{NodeId, Table};
 
 /// The state found in a data directory.
@@ -41,7 +41,7 @@ const NEW: &str = "recovered.tmp";
 /// Directory in [`NEW`] for the former files, until all of them are there.
 const FORMER: &str = "former";
 /// The parts of a node's directory. The identity is moved away first and put back last.
-const PARTS: [&str; 4] = ["pki", "snapshots", "log.redb", "identity"];
+const PARTS: [&str; 5] = ["pki", "snapshots", REDB_LOG, LOG, "identity"];
 /// The file that exists while the node runs on without the majority that it had.
 const NO_MAJORITY: &str = "no-majority";
 /// The age up to which the directory of a node that stopped together with the others counts as the
@@ -77,11 +77,7 @@ fn is_backup(dir: &Path, clock_ms: u64) -> std::io::Result<bool> {
 
 fn open(dir: &Path) -> Result<(Identity, RecoverableState, Tables, u64), StartError> {
     let none = || StartError::Config(format!("{} holds no cluster node", dir.display()));
-    let opened = store::open(dir, FORMAT_VERSION)?.ok_or_else(none)?;
-    let Opened { identity, recovered, log, .. } = opened;
-    // The log is closed only now, so that no other process could change it while it was read.
-    // Recovery replaces it as a whole.
-    drop(log);
+    let (identity, recovered) = store::read(dir)?.ok_or_else(none)?;
     let mut tables = recovered.tables;
     let mut last = recovered.snapshot.index;
     // Apply every entry, as each may have been acknowledged.
@@ -222,7 +218,11 @@ fn replace(
     let former = new.join(FORMER);
     let kept = dir.join(format!("before-recovery-{}", clock::wall_ms()));
     let waits = |part: &&&str| new.join(part).exists();
-    for part in PARTS.iter().rev().filter(waits) {
+    // A log of either form replaces one of the other.
+    let logs = [REDB_LOG, LOG];
+    let log_waits = logs.iter().any(|log| waits(&log));
+    let is_replaced = |part: &&&str| if logs.contains(part) { log_waits } else { waits(part) };
+    for part in PARTS.iter().rev().filter(is_replaced) {
         if dir.join(part).exists() {
             std::fs::create_dir_all(&former)?;
             rename(&dir.join(part), &former.join(part))?;
@@ -246,8 +246,9 @@ fn replace(
 mod tests {
     use super::*;
 
-    fn write(dir: &Path, text: &str) {
-        for part in PARTS {
+    /// Writes all parts except `without`.
+    fn write(dir: &Path, without: &str, text: &str) {
+        for part in PARTS.into_iter().filter(|part| *part != without) {
             std::fs::create_dir_all(dir).expect("a directory");
             std::fs::write(dir.join(part), text).expect("written");
         }
@@ -270,8 +271,8 @@ mod tests {
         for steps in 0.. {
             let dir = tempfile::tempdir().expect("a directory");
             let dir = dir.path();
-            write(dir, "old");
-            write(&dir.join(NEW), "new");
+            write(dir, LOG, "old");
+            write(&dir.join(NEW), REDB_LOG, "new");
             let mut left = steps;
             let crashed = replace(dir, |from, to| {
                 if left == 0 {
@@ -283,12 +284,12 @@ mod tests {
             finish(dir).expect("finished");
             assert!(!dir.join(NEW).exists(), "after {steps} steps");
             if steps == 0 {
-                assert_eq!(read(dir), ["old"; 4], "it had not begun");
+                assert_eq!(read(dir), ["old", "old", "old", "", "old"], "it had not begun");
                 assert_eq!(kept(dir), Vec::<PathBuf>::new());
             } else {
-                assert_eq!(read(dir), ["new"; 4], "after {steps} steps");
+                assert_eq!(read(dir), ["new", "new", "", "new", "new"], "after {steps} steps");
                 let [kept] = &kept(dir)[..] else { panic!("after {steps} steps") };
-                assert_eq!(read(kept), ["old"; 4], "after {steps} steps");
+                assert_eq!(read(kept), ["old", "old", "old", "", "old"], "after {steps} steps");
             }
             match crashed {
                 Ok(_) => break,

@@ -7,7 +7,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// The room for the growth of the log: the entries between two snapshots, and redb's free pages.
+/// The room for the growth of the log: the segments between two snapshots, and those that are written
+/// during a snapshot.
 const LOG_GROWTH_BYTES: u64 = 256 << 20;
 /// The distance between the levels at which the users stop.
 const STEP_BYTES: u64 = 64 << 20;
@@ -55,8 +56,8 @@ impl Volume {
         self.free_bytes.saturating_add(used_bytes).saturating_sub(self.reserved_from(user))
     }
 
-    /// The cluster needs its own size once more: it copies its log at a start, and writes a snapshot
-    /// before it deletes the former one.
+    /// The cluster needs its own size once more: it copies a part of its log at a start, and writes a
+    /// snapshot before it deletes the former one.
     fn reserved_from(&self, user: VolumeUser) -> u64 {
         let log = self.cluster_bytes.map_or(0, |now| now + LOG_GROWTH_BYTES.min(self.bytes / 4));
         log + user as u64 * STEP_BYTES.min(self.bytes / 16)
@@ -66,8 +67,8 @@ impl Volume {
 /// The size of the log and the snapshots. The directory may have other content, even the CDRs.
 fn cluster_bytes(data: &Path) -> u64 {
     let snapshots = fs::read_dir(data.join("snapshots")).into_iter().flatten().flatten();
-    let files = snapshots.map(|entry| entry.path()).chain([data.join("log.redb")]);
-    files.filter_map(|path| fs::metadata(path).ok()).map(|about| about.len()).sum()
+    let sizes = snapshots.filter_map(|entry| entry.metadata().ok()).map(|about| about.len());
+    sizes.sum::<u64>() + sbc_cluster::log_bytes(data)
 }
 
 #[cfg(test)]

@@ -38,6 +38,7 @@ mod versions;
 
 use bytes::Bytes;
 use prost::Message as _;
+use raft::eraftpb::{Entry, EntryType};
 use sbc_proto::cluster::v1 as pb;
 
 pub use address_lists::AddressList;
@@ -68,7 +69,8 @@ use crate::types::{BindingChange, CommandResult, DialogKey, NodeId, Rejection, T
 /// - 4: members have common keys for sealed values ([`SEALED`]).
 /// - 5: there are items ([`ITEMS`]).
 /// - 6: there are versions of the configuration ([`VERSIONS`]).
-pub const FORMAT_VERSION: u32 = 6;
+/// - 7: each member's log is in segments ([`SEGMENTS`]).
+pub const FORMAT_VERSION: u32 = 7;
 
 /// The lowest version that a member or a snapshot may have. No release wrote an earlier one.
 pub(crate) const OLDEST_FORMAT: u32 = 3;
@@ -81,6 +83,17 @@ pub const ITEMS: u32 = 5;
 
 /// First version with versions of the configuration, and with writes of several items at once.
 pub const VERSIONS: u32 = 6;
+
+/// First version in which no member can go back to a release that reads only `log.redb`.
+pub(crate) const SEGMENTS: u32 = 7;
+
+/// The version of a log entry; `None` unless it holds a command.
+pub(crate) fn format_of_entry(entry: &Entry) -> Option<u32> {
+    if entry.get_entry_type() != EntryType::EntryNormal {
+        return None;
+    }
+    pb::Proposal::decode(entry.data.clone()).ok().map(|proposal| proposal.version)
+}
 
 /// A change that other parts of the node may have to act upon.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,6 +13,8 @@ use super::StoreError;
 use crate::state::{Frozen, Position, SnapshotError, Tables};
 use crate::types::NodeId;
 
+pub(super) const IDENTITY: &str = "identity";
+
 /// The node's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
@@ -22,7 +24,7 @@ pub(crate) struct Identity {
 
 impl Identity {
     pub(crate) fn read(dir: &Path) -> Result<Option<Self>, StoreError> {
-        let path = dir.join("identity");
+        let path = dir.join(IDENTITY);
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -41,12 +43,28 @@ impl Identity {
     pub(super) fn write(&self, dir: &Path) -> Result<(), StoreError> {
         let cluster = HEXLOWER.encode(&self.cluster_id);
         let text = format!("{cluster} {}\n", self.node);
-        write_whole(dir, "identity", |file| file.write_all(text.as_bytes()))
+        write_whole(dir, IDENTITY, |file| file.write_all(text.as_bytes()))
     }
 }
 
 /// Ending of files that are not complete yet.
-const UNFINISHED: &str = ".tmp";
+pub(super) const UNFINISHED: &str = ".tmp";
+
+/// Makes the names in a directory durable.
+pub(super) fn sync_directory(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+/// Deletes the files in `dir` whose names are `unwanted`, as far as that is possible.
+pub(super) fn delete_files(dir: &Path, unwanted: impl Fn(&str) -> bool) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        if entry.file_name().to_str().is_some_and(&unwanted)
+            && let Err(error) = fs::remove_file(entry.path())
+        {
+            tracing::warn!(path = %entry.path().display(), %error, "an old file is not deleted");
+        }
+    }
+}
 
 /// Writes `<dir>/<name>`. After a crash there is either the old file or the new one.
 pub(crate) fn write_whole<T>(
@@ -76,7 +94,7 @@ fn write_through<T>(
         let result = fill(&mut file)?;
         file.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
         fs::rename(temporary, dir.join(name))?;
-        File::open(dir)?.sync_all()?;
+        sync_directory(dir)?;
         Ok(result)
     };
     attempt().map_err(|e| {
@@ -168,7 +186,7 @@ impl Snapshots {
         let path = self.path(position.index);
         let put = || {
             fs::rename(gathered, &path)?;
-            File::open(&self.dir)?.sync_all()
+            sync_directory(&self.dir)
         };
         put().map_err(|e| StoreError::io(&path, e))?;
         Ok((tables, position))
@@ -176,23 +194,11 @@ impl Snapshots {
 
     /// Deletes what a crash left of snapshots that were being written or received.
     pub(super) fn clear_unfinished(&self) {
-        self.delete(|name| name.ends_with(UNFINISHED));
+        delete_files(&self.dir, |name| name.ends_with(UNFINISHED));
     }
 
     /// Deletes snapshots older than `keep`. A file that cannot be deleted is tried again next time.
     pub(crate) fn clean(&self, keep: u64) {
-        self.delete(|name| name.parse::<u64>().is_ok_and(|index| index < keep));
-    }
-
-    fn delete(&self, unwanted: impl Fn(&str) -> bool) {
-        let Ok(entries) = fs::read_dir(&self.dir) else {
-            return;
-        };
-        for entry in entries.flatten() {
-            let name = entry.file_name();
-            if name.to_str().is_some_and(&unwanted) && fs::remove_file(entry.path()).is_err() {
-                tracing::warn!(path = %entry.path().display(), "old snapshot not deleted");
-            }
-        }
+        delete_files(&self.dir, |name| name.parse::<u64>().is_ok_and(|index| index < keep));
     }
 }

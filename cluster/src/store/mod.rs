@@ -1,10 +1,10 @@
-//! A node's data on disk: the Raft log with its hard state (`log.redb`), snapshots as files
-//! (`snapshots/`), and the node's identity (`identity`). Each fault of a disk has its own
-//! [`StoreError`]. Nothing here knows what the entries mean.
+//! A node's data on disk: the Raft log with its hard state, snapshots as files, and the node's
+//! identity. Each fault of a disk has its own [`StoreError`].
 //!
 //! ```text
 //! <dir>/identity            cluster id and node id, written last when a node is made
-//! <dir>/log.redb            entries after the last snapshot, hard state, boot counter
+//! <dir>/raft-log/<n>.seg    entries after the last snapshot, hard state, boot number (segments/)
+//! <dir>/log.redb            the same, while a member reads only an earlier format (log.rs)
 //! <dir>/snapshots/<index>   the tables at an index
 //! <dir>/pki/                certificates (pki.rs)
 //! <dir>/outdated            marks a directory that was found to be an earlier state of the node
@@ -12,7 +12,11 @@
 //! ```
 
 mod files;
+mod log;
+#[cfg(test)]
+mod migration_tests;
 mod redb_log;
+mod segments;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -25,12 +29,16 @@ use std::path::Path;
 
 use raft::eraftpb::{Entry, HardState};
 
+use crate::clock;
 use crate::raft_node::{Persist, Recovered};
-use crate::state::{FORMAT_VERSION, Position, SnapshotError, Tables};
+use crate::state::{FORMAT_VERSION, OLDEST_FORMAT, Position, SnapshotError, Tables};
 use crate::types::NodeId;
 
 pub(crate) use files::{Identity, Snapshots, write_whole};
-pub(crate) use redb_log::RedbLog;
+pub use log::log_bytes;
+pub(crate) use log::{LOG, Log, REDB_LOG};
+use log::{Lock, StoredLog};
+pub use segments::fuzz::{fuzz_log, seed_log};
 pub(crate) use writer::{Done, Job, Writer};
 
 /// A fault of the node's directory.
@@ -75,37 +83,77 @@ impl StoreError {
     }
 }
 
-/// The storage of the log. Implemented by redb for the node and by memory for the simulation.
+/// The storage of the log. Implemented by [`Log`] for the node and by memory for the simulation.
 pub(crate) trait LogStore: Send {
     /// Writes all of `batch`, in order, atomically and durably.
     fn write(&mut self, batch: &[Persist]) -> Result<(), StoreError>;
 
-    /// Notes that the snapshot at `position` is on disk and drops the entries up to `compact`.
+    /// Notes that the snapshot at this index is on disk. The entries up to `compact` are dropped, and
+    /// the others that it covers may be.
     fn compact(&mut self, snapshot: u64, compact: u64) -> Result<(), StoreError>;
+
+    /// Whether the log has asked for a snapshot since the last call, because its files are large.
+    fn take_wants_snapshot(&mut self) -> bool {
+        false
+    }
 }
 
-/// The raw content of a log.
-pub(crate) struct LogContent {
-    pub(crate) snapshot: u64,
-    pub(crate) hard_state: HardState,
-    pub(crate) entries: Vec<Entry>,
-    pub(crate) boot: u64,
+/// All that a log holds besides its entries.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct LogState {
+    boot: u64,
+    hard_state: HardState,
+    /// The index of the snapshot that the log continues from.
+    snapshot: u64,
+    /// The index of the last entry, or of the snapshot if no entry follows it.
+    last: u64,
 }
 
-/// The boot counter of a log that was created and never opened since. The log of a node that has
+impl LogState {
+    fn advance(&mut self, write: &Persist) {
+        if let Some(snapshot) = &write.snapshot {
+            self.snapshot = snapshot.index;
+            self.last = snapshot.index;
+        }
+        if let Some(entry) = write.entries.last() {
+            self.last = entry.index;
+        }
+        self.hard_state.clone_from(&write.hard_state);
+    }
+
+    /// Checks that `entries` has each entry after the snapshot, and all that are committed.
+    fn check(&self, entries: &[Entry]) -> Result<(), StoreError> {
+        let committed = self.hard_state.commit.max(self.snapshot);
+        if self.last < committed {
+            let fault = format!("it ends at {}, but {committed} was committed", self.last);
+            return Err(StoreError::LogDamaged(fault));
+        }
+        let mut found = entries.iter().map(|entry| entry.index).filter(|at| *at > self.snapshot);
+        match (self.snapshot..self.last).find(|before| found.next() != Some(before + 1)) {
+            Some(before) => Err(StoreError::LogDamaged(format!("entry {} is missing", before + 1))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The boot number of a log that was created and never opened since. The log of a node that has
 /// run has a higher one.
 const MADE: u64 = 1;
+
+/// The number of the next start. It follows the wall clock, so that a disk that was set back does not
+/// use the numbers of the starts again that it has forgotten.
+fn next_boot(last: u64) -> u64 {
+    if last < MADE { MADE } else { clock::wall_ms().max(last + 1) }
+}
 
 /// A node's directory, opened.
 pub(crate) struct Opened {
     pub(crate) identity: Identity,
-    pub(crate) log: RedbLog,
+    pub(crate) log: Log,
     pub(crate) snapshots: Snapshots,
     pub(crate) recovered: Recovered,
     pub(crate) boot: u64,
 }
-
-const LOG: &str = "log.redb";
 
 /// The file that marks a directory as an earlier state of its node. It has the reason as text.
 pub(crate) const OUTDATED: &str = "outdated";
@@ -141,50 +189,59 @@ pub(crate) fn lock_directory(dir: &Path) -> Option<File> {
     Some(dir)
 }
 
-/// Makes sure that the log which [`open`] will read is durable, and deletes unfinished files. A
-/// node needs this before it runs, because it acknowledges every entry that it finds in its log.
+/// Deletes unfinished files. With [`open`], it makes sure that all which is read is durable. A node
+/// needs this before it runs, because it acknowledges every entry that it finds in its log.
 pub(crate) fn prepare(dir: &Path, reads: u32) -> Result<(), StoreError> {
-    if Identity::read(dir)?.is_none() || !dir.join(LOG).exists() {
+    if Identity::read(dir)?.is_none() {
         return Ok(());
     }
-    let log = redb_log::lock(&dir.join(LOG))?;
-    // Delete unfinished snapshots first, as they may have filled the disk.
+    let _lock = Lock::take(dir)?;
+    // A process of an earlier release holds only the lock of its log.
+    let redb = dir.join(REDB_LOG);
+    let former = redb.exists().then(|| redb_log::lock(&redb)).transpose()?;
+    // Delete unfinished files first, as they may have filled the disk.
     Snapshots::open(dir, reads)?.clear_unfinished();
-    redb_log::write_again(&log, dir, LOG)
+    log::finish_migration(dir)?;
+    former.map_or(Ok(()), |former| redb_log::write_again(&former, dir, REDB_LOG))
 }
 
-/// Opens the directory of an earlier run; `None` if it holds no node yet. `reads` is the highest
-/// format version that this build reads.
+/// Opens the directory of an earlier run to run on it; `None` if it holds no node yet. `reads` is the
+/// highest format version that this build reads.
 pub(crate) fn open(dir: &Path, reads: u32) -> Result<Option<Opened>, StoreError> {
     let Some(identity) = Identity::read(dir)? else {
         return Ok(None);
     };
-    let path = dir.join(LOG);
-    if !path.exists() {
-        return Err(StoreError::LogMissing(identity.node));
-    }
-    let (log, content) = RedbLog::open(&path)?;
-    if content.boot <= MADE {
-        return Err(StoreError::LogMissing(identity.node));
-    }
+    let (stored, snapshots, recovered) = load(dir, &identity, reads)?;
+    let log = stored.resume(dir, &identity)?;
+    snapshots.clean(recovered.snapshot.index);
+    Ok(Some(Opened { identity, boot: log.boot(), log, snapshots, recovered }))
+}
+
+/// Reads the directory of a node that does not run; `None` if it holds no node.
+pub(crate) fn read(dir: &Path) -> Result<Option<(Identity, Recovered)>, StoreError> {
+    let Some(identity) = Identity::read(dir)? else {
+        return Ok(None);
+    };
+    let (_, _, recovered) = load(dir, &identity, FORMAT_VERSION)?;
+    Ok(Some((identity, recovered)))
+}
+
+fn load(
+    dir: &Path,
+    identity: &Identity,
+    reads: u32,
+) -> Result<(StoredLog, Snapshots, Recovered), StoreError> {
+    let (stored, entries) = StoredLog::read(dir, identity)?;
     let snapshots = Snapshots::open(dir, reads)?;
-    let (tables, snapshot) = match content.snapshot {
+    let (tables, snapshot) = match stored.state.snapshot {
         0 => (Tables::new(&identity.cluster_id), Position::default()),
         index => snapshots.load(index)?,
     };
     if tables.cluster_id() != identity.cluster_id {
         return Err(StoreError::OtherCluster);
     }
-    snapshots.clean(content.snapshot);
-    let last = content.entries.last().map_or(snapshot.index, |entry| entry.index);
-    if last < content.hard_state.commit || last < snapshot.index {
-        let committed = content.hard_state.commit.max(snapshot.index);
-        let what = format!("it ends at {last}, but {committed} was committed");
-        return Err(StoreError::LogDamaged(what));
-    }
-    let recovered =
-        Recovered { tables, snapshot, hard_state: content.hard_state, entries: content.entries };
-    Ok(Some(Opened { identity, log, snapshots, recovered, boot: content.boot }))
+    let hard_state = stored.state.hard_state.clone();
+    Ok((stored, snapshots, Recovered { tables, snapshot, hard_state, entries }))
 }
 
 /// Creates a node's directory. `first` is the snapshot from which the first node of a cluster
@@ -196,16 +253,20 @@ pub(crate) fn create(
     first: Option<(&Tables, &Position)>,
 ) -> Result<(), StoreError> {
     std::fs::create_dir_all(dir).map_err(|e| StoreError::io(dir, e))?;
-    let path = dir.join(LOG);
-    for former in [&path, &dir.join(OUTDATED)] {
-        remove_if_present(former).map_err(|e| StoreError::io(former, e))?;
-    }
+    let outdated = dir.join(OUTDATED);
+    remove_if_present(&outdated).map_err(|e| StoreError::io(&outdated, e))?;
     let snapshots = Snapshots::open(dir, FORMAT_VERSION)?;
-    let mut log = RedbLog::create(&path)?;
+    // A node that joins learns the format of its cluster from the first entries.
+    let mut format = OLDEST_FORMAT;
+    let mut start = None;
     if let Some((tables, position)) = first {
         snapshots.save(&tables.freeze(), position)?;
-        log.begin(position)?;
+        format = tables.format();
+        let hard_state =
+            HardState { term: position.term, commit: position.index, ..HardState::default() };
+        let snapshot = Some(position.clone());
+        start = Some(Persist { number: 0, entries: Vec::new(), hard_state, snapshot });
     }
-    drop(log);
+    Log::create(dir, &identity.cluster_id, format, start)?;
     identity.write(dir)
 }

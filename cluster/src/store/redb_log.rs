@@ -1,6 +1,8 @@
-//! The log in redb: one table of entries by index, and one of metadata ("facts"). A commit is
-//! atomic: redb rolls back a torn write when it opens the file. redb does not detect later
-//! corruption, so each row has a fingerprint of its own.
+//! The log of the formats before 7, which a node writes until its cluster has left them (`log.rs`).
+//!
+//! It is a redb with one table of entries by index, and one of metadata ("facts"). A commit is atomic:
+//! redb rolls back a torn write when it opens the file. redb does not detect later corruption, so
+//! each row has a fingerprint of its own.
 
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
@@ -16,10 +18,9 @@ use redb::{
     TableDefinition,
 };
 
-use super::{LogContent, LogStore, MADE, StoreError, write_whole};
-use crate::clock;
+use super::{LogState, LogStore, StoreError, next_boot, write_whole};
 use crate::raft_node::Persist;
-use crate::state::{Hasher, Position};
+use crate::state::Hasher;
 
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 const FACTS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("facts");
@@ -32,10 +33,9 @@ const CACHE_BYTES: usize = 32 * 1024 * 1024;
 /// The number of bytes of the log that are copied at a time.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-pub(crate) struct RedbLog {
+pub(super) struct RedbLog {
     db: Database,
-    /// Index of the last entry. An append up to this index replaces entries.
-    last: u64,
+    state: LogState,
 }
 
 fn damaged(error: impl std::fmt::Display) -> StoreError {
@@ -135,7 +135,7 @@ impl RedbLog {
     /// Opens the file of an existing node, reads all of it, and raises the boot counter. An empty
     /// file is an error. redb panics on some pages that it considers impossible; that is reported
     /// as damage, too.
-    pub(super) fn open(path: &Path) -> Result<(Self, LogContent), StoreError> {
+    pub(super) fn open(path: &Path) -> Result<(Self, Vec<Entry>), StoreError> {
         std::panic::catch_unwind(|| RedbLog::load(builder().open(path).map_err(storage)?))
             .unwrap_or_else(|_| Err(damaged("its pages contradict each other")))
     }
@@ -149,7 +149,7 @@ impl RedbLog {
         RedbLog::load(builder().create_file(file).map_err(storage)?).map(|(log, _)| log)
     }
 
-    pub(super) fn load(db: Database) -> Result<(Self, LogContent), StoreError> {
+    pub(super) fn load(db: Database) -> Result<(Self, Vec<Entry>), StoreError> {
         let txn = db.begin_write().map_err(storage)?;
         let boot = {
             txn.open_table(ENTRIES).map_err(storage)?;
@@ -179,31 +179,13 @@ impl RedbLog {
             }
             entries.push(entry);
         }
-        if entries.first().is_some_and(|first| first.index > snapshot + 1) {
-            return Err(damaged(format!("entry {} is missing", snapshot + 1)));
-        }
         let last = entries.last().map_or(snapshot, |entry| entry.index);
-        let content = LogContent { snapshot, hard_state, entries, boot };
-        Ok((RedbLog { db, last }, content))
+        Ok((RedbLog { db, state: LogState { boot, hard_state, snapshot, last } }, entries))
     }
 
-    /// Writes the first state of a cluster's first node.
-    pub(super) fn begin(&mut self, position: &Position) -> Result<(), StoreError> {
-        let hard_state =
-            HardState { term: position.term, commit: position.index, ..HardState::default() };
-        self.write(&[Persist {
-            number: 0,
-            entries: Vec::new(),
-            hard_state,
-            snapshot: Some(position.clone()),
-        }])
+    pub(super) fn state(&self) -> &LogState {
+        &self.state
     }
-}
-
-/// The number of the next start. It follows the wall clock, so that a disk that was set back does not
-/// use the numbers of the starts again that it has forgotten.
-fn next_boot(last: u64) -> u64 {
-    if last < MADE { MADE } else { clock::wall_ms().max(last + 1) }
 }
 
 fn number(
@@ -227,7 +209,7 @@ impl LogStore for RedbLog {
         };
         let mut txn = self.db.begin_write().map_err(storage)?;
         txn.set_durability(Durability::Immediate).map_err(damaged)?;
-        let mut last = self.last;
+        let mut last = self.state.last;
         {
             let mut table = txn.open_table(ENTRIES).map_err(storage)?;
             let mut facts = txn.open_table(FACTS).map_err(storage)?;
@@ -254,7 +236,9 @@ impl LogStore for RedbLog {
             facts.insert(HARD_STATE, bytes.as_slice()).map_err(storage)?;
         }
         txn.commit().map_err(storage)?;
-        self.last = last;
+        for persist in batch {
+            self.state.advance(persist);
+        }
         Ok(())
     }
 
@@ -270,6 +254,8 @@ impl LogStore for RedbLog {
                 table.retain_in(..=compact, |_, _| false).map_err(storage)?;
             }
         }
-        txn.commit().map_err(storage)
+        txn.commit().map_err(storage)?;
+        self.state.snapshot = self.state.snapshot.max(snapshot);
+        Ok(())
     }
 }

@@ -4,22 +4,34 @@
 
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use raft::eraftpb::{Entry, HardState};
 
 use super::*;
-use crate::state::Tables;
+use crate::state::{Node, SEGMENTS, Tables};
 use crate::types::NodeId;
 
+/// The first segment of the log in `dir`.
+fn segment(dir: &Path) -> PathBuf {
+    dir.join(LOG).join("0000000000.seg")
+}
+
 fn made(dir: &Path) -> Opened {
+    made_in(dir, FORMAT_VERSION)
+}
+
+/// Makes and opens the directory of a cluster that writes `format`.
+pub(super) fn made_in(dir: &Path, format: u32) -> Opened {
     let identity = Identity { cluster_id: b"test".to_vec(), node: NodeId(3) };
     let position = Position::genesis(&[NodeId(3)]);
-    create(dir, &identity, Some((&Tables::new(b"test"), &position))).unwrap();
+    let row = Node::founder("n3".to_owned(), "n3:1".to_owned(), format);
+    let tables = Tables::genesis(b"test", &[(NodeId(3), row)]);
+    create(dir, &identity, Some((&tables, &position))).unwrap();
     open(dir, FORMAT_VERSION).unwrap().unwrap()
 }
 
-fn entries(indexes: std::ops::RangeInclusive<u64>, term: u64) -> Persist {
+pub(super) fn entries(indexes: std::ops::RangeInclusive<u64>, term: u64) -> Persist {
     let entries: Vec<Entry> = indexes
         .map(|index| Entry { index, term, data: vec![7; 100].into(), ..Entry::default() })
         .collect();
@@ -27,16 +39,18 @@ fn entries(indexes: std::ops::RangeInclusive<u64>, term: u64) -> Persist {
     Persist { number: 1, entries, hard_state, snapshot: None }
 }
 
-fn terms(opened: &Opened) -> Vec<(u64, u64)> {
+pub(super) fn terms(opened: &Opened) -> Vec<(u64, u64)> {
     opened.recovered.entries.iter().map(|entry| (entry.index, entry.term)).collect()
 }
 
 #[test]
 fn only_its_owner_may_read_a_new_log() {
+    let mode = |path: PathBuf| path.metadata().unwrap().mode() & 0o777;
     let dir = tempfile::tempdir().unwrap();
+    drop(made_in(dir.path(), SEGMENTS - 1));
+    assert_eq!(mode(dir.path().join(REDB_LOG)), 0o600);
     drop(made(dir.path()));
-    let permissions = dir.path().join("log.redb").metadata().unwrap().permissions();
-    assert_eq!(std::os::unix::fs::PermissionsExt::mode(&permissions) & 0o777, 0o600);
+    assert_eq!((mode(dir.path().join(LOG)), mode(segment(dir.path()))), (0o700, 0o600));
 }
 
 #[test]
@@ -47,8 +61,13 @@ fn an_empty_directory_holds_no_node() {
 
 #[test]
 fn written_entries_are_read_back_and_a_conflict_replaces_the_tail() {
+    write_replace_and_compact(SEGMENTS, &[(4, 2)]);
+    write_replace_and_compact(SEGMENTS - 1, &[(3, 1), (4, 2)]);
+}
+
+fn write_replace_and_compact(format: u32, compacted: &[(u64, u64)]) {
     let dir = tempfile::tempdir().unwrap();
-    let mut opened = made(dir.path());
+    let mut opened = made_in(dir.path(), format);
     assert_eq!((opened.identity.node, opened.recovered.snapshot.index), (NodeId(3), 1));
     opened.log.write(&[entries(2..=5, 1), entries(4..=4, 2)]).unwrap();
     let boot = opened.boot;
@@ -64,7 +83,7 @@ fn written_entries_are_read_back_and_a_conflict_replaces_the_tail() {
     drop(opened);
     let opened = open(dir.path(), FORMAT_VERSION).unwrap().unwrap();
     assert_eq!(opened.recovered.snapshot, position);
-    assert_eq!(terms(&opened), [(3, 1), (4, 2)]);
+    assert_eq!(terms(&opened), compacted);
     assert!(!opened.snapshots.path(1).exists(), "the old snapshot is gone");
 }
 
@@ -72,7 +91,7 @@ fn written_entries_are_read_back_and_a_conflict_replaces_the_tail() {
 fn a_missing_log_is_not_a_new_node() {
     let dir = tempfile::tempdir().unwrap();
     drop(made(dir.path()));
-    std::fs::remove_file(dir.path().join("log.redb")).unwrap();
+    std::fs::remove_dir_all(dir.path().join(LOG)).unwrap();
     assert!(matches!(open(dir.path(), FORMAT_VERSION), Err(StoreError::LogMissing(NodeId(3)))));
 }
 
@@ -85,11 +104,9 @@ fn a_damaged_log_or_snapshot_is_named() {
     std::fs::write(&snapshot, &bytes[..bytes.len() - 3]).unwrap();
     assert!(matches!(open(dir.path(), FORMAT_VERSION), Err(StoreError::Snapshot { index: 1, .. })));
     std::fs::write(&snapshot, &bytes).unwrap();
-    std::fs::write(dir.path().join("log.redb"), b"not a database at all").unwrap();
-    assert!(matches!(
-        open(dir.path(), FORMAT_VERSION),
-        Err(StoreError::LogDamaged(_) | StoreError::Io { .. })
-    ));
+    std::fs::write(segment(dir.path()), b"not a segment at all").unwrap();
+    let error = open(dir.path(), FORMAT_VERSION).err().unwrap();
+    assert_eq!(error.to_string(), "the log is damaged: 0000000000.seg has the wrong size");
 }
 
 #[test]
@@ -139,7 +156,7 @@ fn a_snapshot_of_a_later_release_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let identity = Identity { cluster_id: b"test".to_vec(), node: NodeId(3) };
     let position = Position::genesis(&[NodeId(3)]);
-    let row = crate::state::Node::founder("n3".to_owned(), "n3:1".to_owned(), FORMAT_VERSION + 1);
+    let row = Node::founder("n3".to_owned(), "n3:1".to_owned(), FORMAT_VERSION + 1);
     let tables = Tables::genesis(b"test", &[(NodeId(3), row)]);
     create(dir.path(), &identity, Some((&tables, &position))).unwrap();
     let Err(error) = open(dir.path(), FORMAT_VERSION) else { panic!("it opened") };
@@ -151,15 +168,15 @@ fn a_snapshot_of_a_later_release_is_named() {
     assert!(open(dir.path(), FORMAT_VERSION + 1).unwrap().is_some(), "the later release reads it");
 }
 
-/// After a byte of the log changes or the file loses its end, opening it returns exactly what was
+/// After a byte of `log.redb` changes or the file loses its end, opening it returns exactly what was
 /// written, or an error. It never panics and never returns other data.
 #[test]
 fn rot_and_a_torn_tail_are_found() {
     let dir = tempfile::tempdir().unwrap();
-    let mut opened = made(dir.path());
+    let mut opened = made_in(dir.path(), SEGMENTS - 1);
     opened.log.write(&[entries(2..=40, 1)]).unwrap();
     drop(opened);
-    let path = dir.path().join("log.redb");
+    let path = dir.path().join(REDB_LOG);
     let whole = std::fs::read(&path).unwrap();
     let before = terms(&open(dir.path(), FORMAT_VERSION).unwrap().unwrap());
     assert_eq!(before.len(), 39);
@@ -196,21 +213,48 @@ fn rot_and_a_torn_tail_are_found() {
 /// After a failed fsync the old file may have pages that are in memory only, and are never written.
 #[test]
 fn a_log_is_written_to_a_new_file_before_a_node_runs_on_it() {
+    for format in [SEGMENTS - 1, SEGMENTS] {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let path = if format < SEGMENTS { dir.join(REDB_LOG) } else { segment(dir) };
+        let inode = || path.metadata().unwrap().ino();
+        prepare(dir, FORMAT_VERSION).unwrap();
+        let mut opened = made_in(dir, format);
+        opened.log.write(&[entries(2..=900, 1)]).unwrap();
+        let first = inode();
+        assert!(matches!(prepare(dir, FORMAT_VERSION), Err(StoreError::InUse)));
+        drop(opened);
+        assert_eq!(read(dir).unwrap().unwrap().1.entries.len(), 899);
+        assert_eq!(inode(), first, "no node has run");
+        prepare(dir, FORMAT_VERSION).unwrap();
+        let opened = open(dir, FORMAT_VERSION).unwrap().unwrap();
+        assert_ne!(inode(), first);
+        assert_eq!(terms(&opened).len(), 899);
+    }
+}
+
+#[test]
+fn a_log_goes_on_across_files_and_a_snapshot_deletes_them() {
     let dir = tempfile::tempdir().unwrap();
-    let inode = || std::fs::metadata(dir.path().join(LOG)).unwrap().ino();
-    prepare(dir.path(), FORMAT_VERSION).unwrap();
-    let mut opened = made(dir.path());
-    opened.log.write(&[entries(2..=900, 1)]).unwrap();
-    let first = inode();
-    assert!(matches!(prepare(dir.path(), FORMAT_VERSION), Err(StoreError::InUse)));
-    assert_eq!(inode(), first, "it is in use");
+    let dir = dir.path();
+    let mut opened = made(dir);
+    for index in 2..=4 {
+        let mut write = entries(index..=index, 1);
+        write.entries[0].data = vec![7; 1_500_000].into();
+        opened.log.write(&[write]).unwrap();
+    }
+    opened.log.write(&[entries(5..=5, 1)]).unwrap();
     drop(opened);
-    let before = std::fs::read(dir.path().join(LOG)).unwrap();
-    prepare(dir.path(), FORMAT_VERSION).unwrap();
-    assert_ne!(inode(), first);
-    assert!(std::fs::read(dir.path().join(LOG)).unwrap() == before, "the same bytes");
-    let opened = open(dir.path(), FORMAT_VERSION).unwrap().unwrap();
-    assert_eq!(terms(&opened).len(), 899);
+    assert_eq!(log_bytes(dir), 8 << 20);
+    std::fs::write(dir.join(LOG).join("0000000002.seg.tmp"), "a part").unwrap();
+    let mut opened = open(dir, FORMAT_VERSION).unwrap().unwrap();
+    assert_eq!(terms(&opened), [(2, 1), (3, 1), (4, 1), (5, 1)]);
+    let position = Position { index: 4, term: 1, ..Position::genesis(&[NodeId(3)]) };
+    opened.snapshots.save(&Tables::new(b"test").freeze(), &position).unwrap();
+    opened.log.compact(4, 4).unwrap();
+    drop(opened);
+    assert_eq!(log_bytes(dir), 4 << 20);
+    assert_eq!(terms(&open(dir, FORMAT_VERSION).unwrap().unwrap()), [(5, 1)]);
 }
 
 #[test]

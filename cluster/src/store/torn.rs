@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use raft::eraftpb::{Entry, HardState};
 use redb::{Database, StorageBackend};
 
-use super::redb_log::write_again;
-use super::{LOG, LogStore, RedbLog};
+use super::redb_log::{RedbLog, write_again};
+use super::{LogStore, REDB_LOG};
 use crate::raft_node::Persist;
 
 #[derive(Debug, Default)]
@@ -116,7 +116,7 @@ impl Lossy {
     }
 }
 
-fn open(disk: &Lossy) -> (RedbLog, super::LogContent) {
+fn open(disk: &Lossy) -> (RedbLog, Vec<Entry>) {
     let db = Database::builder().create_with_backend(disk.clone()).unwrap();
     RedbLog::load(db).unwrap()
 }
@@ -141,30 +141,30 @@ fn acknowledged_entries_survive_torn_writes() {
         torn += usize::from(!disk.0.lock().unwrap().cached.is_empty());
         let cut = disk.after_power_cut(round * 7_919 + 1);
         drop(log);
-        let (_, content) = open(&cut);
-        let last = content.entries.last().map_or(0, |entry| entry.index);
+        let (log, entries) = open(&cut);
+        let last = entries.last().map_or(0, |entry| entry.index);
         assert!(last == acknowledged || last == acknowledged + 1, "round {round}: {last}");
-        assert_eq!(content.entries.len() as u64, last, "without a gap");
-        assert!(content.hard_state.commit <= last);
-        assert!(content.entries.iter().all(|entry| entry.data == vec![7; 700]));
+        assert_eq!(entries.len() as u64, last, "without a gap");
+        assert!(log.state().hard_state.commit <= last);
+        assert!(entries.iter().all(|entry| entry.data == vec![7; 700]));
     }
     assert!(torn > 20, "{torn} rounds left something torn");
 }
 
 #[test]
 fn data_that_a_failed_sync_left_in_memory_is_written_again() {
-    let last = |content: &super::LogContent| content.entries.last().map(|entry| entry.index);
+    let last = |entries: &[Entry]| entries.last().map(|entry| entry.index);
     let disk = Lossy::default();
     let (mut log, _) = open(&disk);
     log.write(&[persist(1)]).unwrap();
     disk.0.lock().unwrap().fails = true;
     log.write(&[persist(2)]).unwrap_err();
     drop(log);
-    let (_, content) = open(&disk.after_power_cut(0));
-    assert_eq!(last(&content), Some(1), "the second entry is on no disk");
+    let (_, entries) = open(&disk.after_power_cut(0));
+    assert_eq!(last(&entries), Some(1), "the second entry is on no disk");
 
     let dir = tempfile::tempdir().unwrap();
-    write_again(&disk, dir.path(), LOG).unwrap();
-    let (_, content) = RedbLog::open(&dir.path().join(LOG)).unwrap();
-    assert_eq!(last(&content), Some(2), "it can be read, and is in a file that was synced");
+    write_again(&disk, dir.path(), REDB_LOG).unwrap();
+    let (_, entries) = RedbLog::open(&dir.path().join(REDB_LOG)).unwrap();
+    assert_eq!(last(&entries), Some(2), "it can be read, and is in a file that was synced");
 }

@@ -1,4 +1,4 @@
-//! The thread that owns the log. One sync makes all writes durable that gathered during the sync
+//! The thread that owns the log. One synchronous write has all that gathered during the write
 //! before (group commit). Snapshots are written by threads of their own, so that they delay no
 //! write.
 
@@ -29,6 +29,8 @@ pub(crate) enum Done {
     Persisted(u64),
     SnapshotTaken(Position),
     SnapshotFailed(StoreError),
+    /// The files of the log are large, however small its entries are.
+    SnapshotWanted,
     /// The log cannot be written, and the thread has ended.
     Failed(StoreError),
 }
@@ -134,6 +136,9 @@ fn commit(log: &mut impl LogStore, batch: &mut Vec<Persist>, report: &impl Fn(Do
         Ok(()) => {
             batch.clear();
             report(Done::Persisted(last));
+            if log.take_wants_snapshot() {
+                report(Done::SnapshotWanted);
+            }
             true
         }
         Err(e) => {

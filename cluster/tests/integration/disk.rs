@@ -105,7 +105,8 @@ fn a_node_comes_back_by_itself_when_a_full_disk_has_room_again() {
             written += 1;
         }
         assert!(!node.lease_valid(), "it holds nothing");
-        let log = || std::fs::metadata(dir.path().join("node/log.redb")).expect("a log").ino();
+        let segment = dir.path().join("node/raft-log/0000000000.seg");
+        let log = || std::fs::metadata(&segment).expect("a log").ino();
         let failed = log();
         std::fs::remove_file(filler).expect("removed");
         let end = Instant::now() + WAIT;

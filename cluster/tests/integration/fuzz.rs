@@ -4,7 +4,9 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
-use sbc_cluster::fuzz::{fuzz_entries, fuzz_frame, fuzz_snapshot, seed_snapshot};
+use sbc_cluster::fuzz::{
+    fuzz_entries, fuzz_frame, fuzz_log, fuzz_snapshot, seed_log, seed_snapshot,
+};
 use sbc_proto::cluster::v1 as pb;
 use sbc_proto::cluster::v1::command::Op;
 use sbc_proto::cluster::v1::peer_frame::Body;
@@ -60,6 +62,8 @@ proptest! {
         fuzz_frame(&any);
         fuzz_entries(&any);
         fuzz_snapshot(&any);
+        fuzz_log(&any);
+        fuzz_log(&damaged(seed_log(), &damage));
         fuzz_frame(&damaged(frame(), &damage));
         fuzz_entries(&damaged(log(), &damage));
         fuzz_snapshot(&damaged(seed_snapshot(), &damage));

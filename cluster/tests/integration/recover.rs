@@ -45,7 +45,7 @@ fn the_last_member_goes_on_alone_with_all_calls() {
         let found = sbc_cluster::inspect(&a_config.dir).expect("readable");
         assert_eq!((found.node, found.dialogs, found.others.len()), (NodeId(1), 2, 1));
         let kept = sbc_cluster::recover(&a_config.dir, true).expect("recovered");
-        assert!(kept.join("log.redb").exists());
+        assert!(kept.join("raft-log").exists());
         let a = Cluster::start(a_config.clone()).expect("a again");
         until(WAIT, "a majority of one", || a.lease_valid());
         assert_eq!(

@@ -441,13 +441,13 @@ fn a_node_without_a_majority_answers_calls_at_once_and_does_not_leave() {
     }
 }
 
-/// The files below `dir`, except the log, which counts how often it is opened.
+/// The files below `dir`.
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for path in std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
             found.extend(files(&path));
-        } else if !path.ends_with("log.redb") {
+        } else {
             found.insert(path.clone(), std::fs::read(path).unwrap());
         }
     }

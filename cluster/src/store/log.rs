@@ -1,0 +1,299 @@
+//! The log of a directory, in either of its forms, and the migration from one to the other.
+//!
+//! Releases before format [`SEGMENTS`] read only `log.redb`. A node keeps writing that file until the
+//! first entry of this format arrives, so that it can go back to the former release as long as its
+//! cluster can. The migration copies no entry, because all members make it at the same moment:
+//!
+//! 1. `raft-log.tmp/` gets the first segment, with the state of the log.
+//! 2. `log.redb` becomes `raft-log.tmp/former.redb`. From here on an earlier release finds no log and
+//!    refuses to start, and this one finishes the migration.
+//! 3. `raft-log.tmp/` becomes `raft-log/`.
+//!
+//! `former.redb` supplies the entries before the first segment, until a snapshot covers them.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use raft::eraftpb::Entry;
+
+use super::files::{IDENTITY, sync_directory};
+use super::redb_log::RedbLog;
+use super::segments::{self, End, Replay, SegmentFiles, SegmentLog};
+use super::{Identity, LogState, LogStore, MADE, StoreError, next_boot, remove_if_present};
+use crate::clock;
+use crate::raft_node::Persist;
+use crate::state::{SEGMENTS, format_of_entry};
+
+pub(crate) const LOG: &str = "raft-log";
+pub(crate) const REDB_LOG: &str = "log.redb";
+pub(super) const MIGRATING: &str = "raft-log.tmp";
+pub(super) const FORMER: &str = "former.redb";
+
+/// The time after which a migration that could not begin is tried again.
+const MIGRATE_AGAIN: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 10 });
+
+/// The bytes that the log of the node in `dir` takes.
+pub fn log_bytes(dir: &Path) -> u64 {
+    let segments = fs::read_dir(dir.join(LOG)).into_iter().flatten().flatten();
+    let files = segments.map(|entry| entry.path()).chain([dir.join(REDB_LOG)]);
+    files.filter_map(|path| fs::metadata(path).ok()).map(|about| about.len()).sum()
+}
+
+/// Keeps other processes from the log. It locks the identity, because that file is never replaced.
+pub(super) struct Lock(File);
+
+impl Lock {
+    pub(super) fn take(dir: &Path) -> Result<Self, StoreError> {
+        let path = dir.join(IDENTITY);
+        // NFS locks only files that are open for writing.
+        let file = File::options().read(true).write(true).open(&path);
+        let file = file.or_else(|_| File::open(&path)).map_err(|e| StoreError::io(&path, e))?;
+        match file.try_lock() {
+            Ok(()) => Ok(Lock(file)),
+            Err(TryLockError::WouldBlock) => Err(StoreError::InUse),
+            Err(TryLockError::Error(e)) if e.kind() == io::ErrorKind::Unsupported => Ok(Lock(file)),
+            Err(TryLockError::Error(e)) => Err(StoreError::io(&path, e)),
+        }
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // A child that has been forked shares the lock until it executes its program.
+        let _ = self.0.unlock();
+    }
+}
+
+/// A log that has been read and is not written yet.
+pub(super) struct StoredLog {
+    pub(super) state: LogState,
+    form: StoredForm,
+    lock: Lock,
+}
+
+enum StoredForm {
+    Redb(RedbLog),
+    Segments { end: End, former_last: u64 },
+}
+
+impl StoredLog {
+    /// Returns the log and its entries.
+    pub(super) fn read(dir: &Path, identity: &Identity) -> Result<(Self, Vec<Entry>), StoreError> {
+        let lock = Lock::take(dir)?;
+        finish_migration(dir)?;
+        let (state, entries, form) = match (dir.join(LOG).exists(), dir.join(REDB_LOG).exists()) {
+            (true, false) => read_segments(&dir.join(LOG), identity)?,
+            (false, true) => {
+                let (log, entries) = RedbLog::open(&dir.join(REDB_LOG))?;
+                if log.state().boot <= MADE {
+                    return Err(StoreError::LogMissing(identity.node));
+                }
+                (log.state().clone(), entries, StoredForm::Redb(log))
+            }
+            (false, false) => return Err(StoreError::LogMissing(identity.node)),
+            (true, true) => {
+                let fault = format!("{LOG} and {REDB_LOG} are logs of different times");
+                return Err(StoreError::LogDamaged(fault));
+            }
+        };
+        state.check(&entries)?;
+        Ok((StoredLog { state, form, lock }, entries))
+    }
+
+    /// Makes all that was read durable, and raises the boot number.
+    pub(super) fn resume(self, dir: &Path, identity: &Identity) -> Result<Log, StoreError> {
+        let cluster_id = identity.cluster_id.clone();
+        let form = match self.form {
+            StoredForm::Redb(log) => Form::Redb { log, migrate_at: None },
+            StoredForm::Segments { end, former_last } => {
+                let files = SegmentFiles::new(dir.join(LOG));
+                files.clear_unfinished();
+                // The process that gave the log its name may have ended before it synced that.
+                sync_directory(dir).map_err(|e| StoreError::io(dir, e))?;
+                let state = LogState { boot: next_boot(self.state.boot), ..self.state };
+                let log = Box::new(SegmentLog::resume(files, &cluster_id, state, end)?);
+                Form::Segments { log, former_last: Some(former_last) }
+            }
+        };
+        let mut log = Log { form, dir: dir.to_owned(), cluster_id, _lock: self.lock };
+        log.delete_former();
+        Ok(log)
+    }
+}
+
+fn read_segments(
+    dir: &Path,
+    identity: &Identity,
+) -> Result<(LogState, Vec<Entry>, StoredForm), StoreError> {
+    let files = SegmentFiles::new(dir.to_owned());
+    let Replay { state, mut entries, end } = segments::replay(&files, &identity.cluster_id)?;
+    let former_last = state.last.saturating_sub(entries.len() as u64);
+    // A lost segment may have replaced entries of the former log.
+    if former_last > state.snapshot && end.has_first_segment() && dir.join(FORMER).exists() {
+        let (_, mut former) = RedbLog::open(&dir.join(FORMER))?;
+        former.retain(|entry| entry.index > state.snapshot && entry.index <= former_last);
+        former.append(&mut entries);
+        entries = former;
+    }
+    Ok((state, entries, StoredForm::Segments { end, former_last }))
+}
+
+/// Takes the last step of a migration that was interrupted after its second, or undoes its first.
+pub(super) fn finish_migration(dir: &Path) -> Result<(), StoreError> {
+    let migrating = dir.join(MIGRATING);
+    let finish = || {
+        if !migrating.join(FORMER).exists() || dir.join(REDB_LOG).exists() {
+            return remove_directory(&migrating);
+        }
+        sync_directory(&migrating)?;
+        fs::rename(&migrating, dir.join(LOG))?;
+        sync_directory(dir)
+    };
+    finish().map_err(|e| StoreError::io(&migrating, e))
+}
+
+fn remove_directory(dir: &Path) -> io::Result<()> {
+    if dir.exists() { fs::remove_dir_all(dir) } else { Ok(()) }
+}
+
+/// The log of a running node.
+pub(crate) struct Log {
+    form: Form,
+    dir: PathBuf,
+    cluster_id: Vec<u8>,
+    /// It is released after the files are closed.
+    _lock: Lock,
+}
+
+enum Form {
+    Redb {
+        log: RedbLog,
+        /// Set once an entry has shown that all members read [`SEGMENTS`].
+        migrate_at: Option<Duration>,
+    },
+    Segments {
+        log: Box<SegmentLog<SegmentFiles>>,
+        /// The last entry that [`FORMER`] supplies, while that file may exist.
+        former_last: Option<u64>,
+    },
+}
+
+impl Log {
+    /// Replaces any log in `dir` with one that has only `first`, in the form for `format`.
+    pub(super) fn create(
+        dir: &Path,
+        cluster_id: &[u8],
+        format: u32,
+        first: Option<Persist>,
+    ) -> Result<(), StoreError> {
+        let clear = || {
+            remove_if_present(&dir.join(REDB_LOG))?;
+            remove_directory(&dir.join(MIGRATING))?;
+            remove_directory(&dir.join(LOG))
+        };
+        clear().map_err(|e| StoreError::io(dir, e))?;
+        if format < SEGMENTS {
+            return RedbLog::create(&dir.join(REDB_LOG))?.write(first.as_slice());
+        }
+        let mut state = LogState { boot: MADE, ..LogState::default() };
+        if let Some(first) = &first {
+            state.advance(first);
+        }
+        SegmentLog::create(SegmentFiles::create(dir.join(LOG))?, cluster_id, state).map(drop)
+    }
+
+    pub(super) fn boot(&self) -> u64 {
+        match &self.form {
+            Form::Redb { log, .. } => log.state().boot,
+            Form::Segments { log, .. } => log.state().boot,
+        }
+    }
+
+    /// Goes on in segments if `batch`, or an earlier one, has an entry of [`SEGMENTS`] or later.
+    fn consider_migration(&mut self, batch: &[Persist]) -> Result<(), StoreError> {
+        let Form::Redb { log, migrate_at } = &mut self.form else {
+            return Ok(());
+        };
+        let mut entries = batch.iter().flat_map(|persist| &persist.entries);
+        if migrate_at.is_none() && entries.any(|entry| format_of_entry(entry) >= Some(SEGMENTS)) {
+            *migrate_at = Some(Duration::ZERO);
+        }
+        if migrate_at.is_none_or(|at| clock::now() < at) {
+            return Ok(());
+        }
+        let state = log.state().clone();
+        let former_last = Some(state.last);
+        let migrating = self.dir.join(MIGRATING);
+        let log = match begin_migration(&self.dir, &self.cluster_id, state) {
+            Ok(log) => log,
+            Err(error) => {
+                tracing::warn!(%error, "the log stays in {REDB_LOG} until {LOG} can be made");
+                *migrate_at = Some(clock::now() + MIGRATE_AGAIN);
+                // The next attempt begins with this, too.
+                let _ = remove_directory(&migrating);
+                return Ok(());
+            }
+        };
+        fs::rename(self.dir.join(REDB_LOG), migrating.join(FORMER))
+            .map_err(|e| StoreError::io(&migrating, e))?;
+        finish_migration(&self.dir)?;
+        let log = Box::new(log.moved_to(SegmentFiles::new(self.dir.join(LOG))));
+        self.form = Form::Segments { log, former_last };
+        tracing::info!("all members read format {SEGMENTS}: the log goes on in {LOG}");
+        Ok(())
+    }
+
+    /// Deletes [`FORMER`] once the snapshot covers its entries.
+    fn delete_former(&mut self) {
+        if let Form::Segments { log, former_last } = &mut self.form
+            && former_last.take_if(|last| *last <= log.state().snapshot).is_some()
+            && let Err(error) = remove_if_present(&self.dir.join(LOG).join(FORMER))
+        {
+            tracing::warn!(%error, "{LOG}/{FORMER} is not deleted before the next start");
+        }
+    }
+}
+
+/// Takes the first step of a migration, which leaves the present log as it is.
+fn begin_migration(
+    dir: &Path,
+    cluster_id: &[u8],
+    state: LogState,
+) -> Result<SegmentLog<SegmentFiles>, StoreError> {
+    let migrating = dir.join(MIGRATING);
+    remove_directory(&migrating).map_err(|e| StoreError::io(&migrating, e))?;
+    let log = SegmentLog::create(SegmentFiles::create(migrating)?, cluster_id, state)?;
+    sync_directory(dir).map_err(|e| StoreError::io(dir, e))?;
+    Ok(log)
+}
+
+impl LogStore for Log {
+    fn write(&mut self, batch: &[Persist]) -> Result<(), StoreError> {
+        self.consider_migration(batch)?;
+        match &mut self.form {
+            Form::Redb { log, .. } => log.write(batch)?,
+            Form::Segments { log, .. } => log.write(batch)?,
+        }
+        self.delete_former();
+        Ok(())
+    }
+
+    fn compact(&mut self, snapshot: u64, compact: u64) -> Result<(), StoreError> {
+        match &mut self.form {
+            Form::Redb { log, .. } => log.compact(snapshot, compact)?,
+            // The entries that are kept for slow followers stay in memory only.
+            Form::Segments { log, .. } => log.compact(snapshot)?,
+        }
+        self.delete_former();
+        Ok(())
+    }
+
+    fn take_wants_snapshot(&mut self) -> bool {
+        match &mut self.form {
+            Form::Redb { .. } => false,
+            Form::Segments { log, .. } => log.take_wants_snapshot(),
+        }
+    }
+}
