@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use sbc_node::account::{self, Account};
-use sbc_node::config::Problem;
+use sbc_node::config::{Problem, RootOid};
 use sbc_node::init::{self, Init};
 
 #[global_allocator]
@@ -41,6 +41,12 @@ enum Command {
     Account(Account),
     /// Print the JSON Schema of the configuration, with which editors complete and check it.
     Schema,
+    /// Print the MIB, with which SNMP managers name the node's objects and traps.
+    Mib {
+        /// The `root` of `[snmp]`, if the configuration sets one.
+        #[arg(long, value_name = "OID")]
+        root: Option<RootOid>,
+    },
     /// Write the manual pages into a folder.
     #[command(hide = true)]
     Man { folder: PathBuf },
@@ -62,8 +68,23 @@ fn main() -> ExitCode {
         Command::Init(options) => done(init::run(&options)),
         Command::Account(command) => done(account::run(&command).map_err(|e| e.to_string())),
         Command::FaxGateway => done(media_fax::serve().map_err(|e| e.to_string())),
+        Command::Mib { root } => done(mib(root.as_ref())),
         Command::Man { folder } => done(manual(&folder)),
     }
+}
+
+#[cfg(feature = "full")]
+fn mib(root: Option<&RootOid>) -> Result<(), String> {
+    let text = sbc_snmp::mib::with_root(root.map_or(sbc_snmp::mib::DEFAULT_ROOT, RootOid::numbers));
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.to_string()),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(not(feature = "full"))]
+fn mib(_: Option<&RootOid>) -> Result<(), String> {
+    Err("this sbc-node was built without SNMP: build it with `make build`".to_owned())
 }
 
 fn manual(folder: &Path) -> Result<(), String> {

@@ -3,7 +3,7 @@
 {{/* The headers of the sections that have keys of the machine, as a regular expression. */}}
 {{- define "sbc.machine" -}}
 {{- $whole := "node|interface|certificate|acme|media|dns|cdr|log|transport|stun|registrar.sql|registrar.radius" -}}
-{{- $whole = print $whole "|metrics|admin|control|console|history|trace|hep|cluster" -}}
+{{- $whole = print $whole "|metrics|snmp|admin|control|console|history|trace|hep|cluster" -}}
 {{- printf `^\[+((%s)[].]|(sip|guard|registrar)\])` $whole -}}
 {{- end -}}
 

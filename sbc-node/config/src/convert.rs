@@ -180,6 +180,7 @@ fn file_config(
         cdr: cdr(cx, &file.cdr),
         log: log(cx, &file.log),
         metrics: file.metrics.listen.as_ref().map(|l| *l.get_ref()),
+        snmp: file.snmp.as_ref().map(|s| super::snmp::convert(cx, s)),
         trace: file.trace.as_ref().map(|t| trace(cx, t.get_ref())),
         hep: file.hep.as_ref().map(|h| hep(cx, h.get_ref())),
         admin: admin(cx, &file.admin),

@@ -51,6 +51,7 @@ mod secure;
 mod services;
 mod settings;
 mod sinks;
+mod snmp;
 mod speed_dials;
 mod stir;
 mod stun;
@@ -81,6 +82,7 @@ pub use raw::{FailoverMode, LogFormat, OnQuorumLoss, Origin};
 pub use raw_trunk::CallCheck;
 pub use registrar::changed_settings;
 pub use sbc_edge::telemetry::tap::Share;
+pub use snmp::{AgentxAddress, RootOid, SnmpConfig};
 
 /// A whole, checked configuration.
 #[derive(Clone, Debug)]
@@ -139,6 +141,8 @@ pub struct Config {
     pub log: LogConfig,
     /// The address that Prometheus scrapes, if any.
     pub metrics: Option<SocketAddr>,
+    /// The AgentX subagent, if the node is one.
+    pub snmp: Option<SnmpConfig>,
     pub trace: Option<sbc_edge::telemetry::spans::TraceConfig>,
     pub hep: Option<sbc_edge::telemetry::hep::HepConfig>,
     pub admin: AdminConfig,

@@ -51,6 +51,7 @@ const MACHINE_KEYS: &[(&str, Applied)] = &[
     // Interfaces need it for their countries.
     ("guard.country-file", Reload),
     ("metrics", Restart),
+    ("snmp", Restart),
     ("admin", Restart),
     ("control", Restart),
     ("control.token", Reload),

@@ -81,6 +81,8 @@ kinds! {
     Recording = "recording", "SbcAlarm";
     /// The disk of the recordings will soon be full.
     RecordingDisk = "recording-disk", "SbcRecordingDiskFilling";
+    /// The subagent has no session with `snmpd`.
+    Snmp = "snmp", "SbcAlarm";
     /// A shard that does not answer.
     Shard = "shard", "SbcAlarm";
 }

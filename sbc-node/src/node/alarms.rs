@@ -17,7 +17,7 @@ use sbc_edge::telemetry::metrics::{Sample, samples};
 /// The time after a start in which the components make their first attempts, and fail again if a
 /// fault remains.
 const FIRST_ATTEMPTS: Duration = Duration::from_secs(45);
-/// The same for the comparison of the nodes' configurations.
+/// The same for the comparison of the nodes' configurations, and for the session with `snmpd`.
 const FIRST_COMPARISONS: Duration = Duration::from_secs(10);
 /// The same for copies of CDRs, whose alarms come after five minutes.
 const FIRST_COPIES: Duration = Duration::from_secs(360);
@@ -57,6 +57,8 @@ impl Context {
         add(AlarmKind::Service, self.user_lookup.iter().filter_map(|own| own.alarm()).collect());
         add(AlarmKind::Rates, sbc_policy::decks::alarms());
         add(AlarmKind::Revocation, sbc_edge::transport::revocation::alarms());
+        let notifier = self.monitor.notifier.get();
+        add(AlarmKind::Snmp, notifier.and_then(|own| own.problem()).into_iter().collect());
         if answering < self.shards.len() {
             add(AlarmKind::Shard, vec!["shard-not-answering".to_owned()]);
         }
@@ -173,7 +175,7 @@ impl Evidence {
             AlarmKind::Service => self.is_service_unproven,
             AlarmKind::Records => !self.is_confirmed && self.awaits_first_cdr,
             AlarmKind::CdrCopies => is_within(FIRST_COPIES),
-            AlarmKind::Drift => is_within(FIRST_COMPARISONS),
+            AlarmKind::Drift | AlarmKind::Snmp => is_within(FIRST_COMPARISONS),
             AlarmKind::Billing
             | AlarmKind::Link
             | AlarmKind::Address

@@ -26,6 +26,8 @@ mod reload_cluster;
 pub mod replication;
 mod resources;
 pub(crate) mod room;
+#[cfg(feature = "full")]
+pub(crate) mod snmp;
 pub(crate) mod standby;
 mod switches;
 mod user_settings;

@@ -1,11 +1,11 @@
 //! The task that watches a node. Once a second it judges the calls, samples the load and compares
-//! the alarms. Each change of an alarm goes to the log, the event stream and history.
+//! the alarms. Each change of an alarm goes to the log, the event stream, history and SNMP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use sbc_core::routing::Trunk;
@@ -34,6 +34,14 @@ const SLOW_EVERY: Duration = Duration::from_secs(10);
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
+/// A component that tells another system of each alarm that begins or ends.
+pub(super) trait Notifier: Send + Sync {
+    /// Must not wait: the alarms are locked meanwhile.
+    fn notify(&self, change: &LoggedAlarm);
+    /// The text of an alarm while it cannot reach that system.
+    fn problem(&self) -> Option<String>;
+}
+
 /// The state that the task shares with management.
 pub(crate) struct Monitor {
     health: Mutex<SavedHealth>,
@@ -48,6 +56,8 @@ pub(crate) struct Monitor {
     pub(super) started: Instant,
     /// Whether a majority has confirmed this process so far.
     pub(super) has_had_lease: AtomicBool,
+    /// Set at the start of a node that has `[snmp]`.
+    pub(super) notifier: OnceLock<Box<dyn Notifier>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -69,6 +79,17 @@ impl Monitor {
             disks: Mutex::default(),
             started: Instant::now(),
             has_had_lease: AtomicBool::new(false),
+            notifier: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn health(&self) -> MutexGuard<'_, SavedHealth> {
+        lock(&self.health)
+    }
+
+    fn notify(&self, change: &LoggedAlarm) {
+        if let Some(notifier) = self.notifier.get() {
+            notifier.notify(change);
         }
     }
 
@@ -78,13 +99,13 @@ impl Monitor {
         if !is_changed {
             return saved::touch(&path);
         }
-        let health = lock(&self.health).clone();
+        let health = self.health().clone();
         health.write(&path)
     }
 
     /// The open alarms as of the latest comparison, then the latest ones that have ended.
     pub(crate) fn entries(&self) -> Vec<pb::AlarmEntry> {
-        let health = lock(&self.health);
+        let health = self.health();
         let open = health.log.open();
         open.iter().chain(health.log.ended()).map(|logged| logged.entry(&health.node)).collect()
     }
@@ -166,6 +187,8 @@ impl Context {
             let mut health = lock(&self.monitor.health);
             let alarm = Alarm::of_node(&health.node, "has started again after a crash");
             let ended = health.log.add_ended(alarm, crashed_ms, unix_ms());
+            // Managers show an end only if they have seen its beginning.
+            self.monitor.notify(&LoggedAlarm { ended_ms: None, ..ended.clone() });
             self.report_alarms(&health.node, &[ended]);
         }
         tokio::spawn(Arc::clone(self).watch_health(observed));
@@ -230,6 +253,7 @@ impl Context {
     }
 
     fn report_alarms(&self, node: &str, changes: &[LoggedAlarm]) {
+        changes.iter().for_each(|change| self.monitor.notify(change));
         let alarms: Vec<_> = changes.iter().map(|logged| logged.entry(node)).collect();
         for alarm in &alarms {
             let kind = if alarm.ended_ms == 0 {

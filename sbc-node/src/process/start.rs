@@ -199,7 +199,7 @@ pub(super) fn start(
         stats: stats.clone(),
         store,
         cdrs: cdrs.sink(),
-        calls,
+        calls: Arc::clone(&calls),
         observer,
         traces: traces.clone(),
         events: events.clone(),
@@ -246,6 +246,8 @@ pub(super) fn start(
     let (path, loaded_ms) = (path.to_owned(), unix_ms());
     let running = Running { path, loaded_ms, config, core, keys, retiring: Vec::new(), sources };
     let context = Context::new(components, running);
+    #[cfg(feature = "full")]
+    crate::node::snmp::start(&context, calls);
     context.follower.note_start(problems);
     runtime.spawn(Arc::clone(&context.recordings.keeper).run());
     runtime.spawn(room::watch(Arc::clone(&context)));

@@ -1,0 +1,215 @@
+//! Gives the SNMP subagent the state of the node and the changes of its alarms.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sbc_core::routing::{PeerHealth, Trunk};
+use sbc_edge::telemetry::core_metrics::CoreStats;
+use sbc_edge::telemetry::metrics::{CallMetrics, Sample, Source, samples};
+use sbc_edge::telemetry::{media_metrics, routing_metrics};
+use sbc_files::printable;
+use sbc_files::time::unix_ms;
+use sbc_snmp::snapshot::{self, Connection, Figures, LocalState, Role, Severity, TrunkState};
+use sbc_snmp::{Master, Subagent, View, ViewSource, mib};
+
+use super::monitor::Notifier;
+use super::{Context, NodeState};
+use crate::config::{AgentxAddress, RootOid};
+use crate::health::log::LoggedAlarm;
+use crate::health::traffic::Condition;
+
+/// Managers commonly give up after a second, and a shard that hangs must not hide its own alarm.
+const SHARDS_ANSWER_WITHIN: Duration = Duration::from_millis(500);
+
+/// Starts the subagent if the node has `[snmp]`. Must be called inside the runtime, and before
+/// anything asks for the alarms.
+pub(crate) fn start(context: &Arc<Context>, calls: Arc<CallMetrics>) {
+    let running = context.running.load();
+    let Some(config) = &running.config.snmp else { return };
+    let master = match &config.agentx {
+        AgentxAddress::Unix(path) => Master::Unix(path.clone()),
+        AgentxAddress::Tcp(address) => Master::Tcp(address.clone()),
+    };
+    let root = config.root.as_ref().map_or(mib::DEFAULT_ROOT, RootOid::numbers);
+    let subagent = Arc::new(Subagent::new(master, root, &printable::line(&context.node())));
+    let link = context.metrics.with(SubagentLink(Arc::clone(&subagent)));
+    context.monitor.notifier.get_or_init(|| Box::new(link));
+    let source = NodeSource { context: Arc::clone(context), calls, shards: BTreeMap::new() };
+    tokio::spawn(async move { subagent.run(source).await });
+}
+
+/// The subagent, for the node's alarms and metrics.
+#[derive(Clone)]
+struct SubagentLink(Arc<Subagent>);
+
+impl Notifier for SubagentLink {
+    fn notify(&self, change: &LoggedAlarm) {
+        self.0.notify(alarm(change));
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.0.problem()
+    }
+}
+
+impl Source for SubagentLink {
+    fn samples(&self, out: &mut Vec<Sample>) {
+        let stats = self.0.stats();
+        samples! { out;
+            /// 1 while the subagent is registered with `snmpd`.
+            gauge "sbc_snmp_registered" = stats.is_registered;
+            /// Sessions with `snmpd` that have ended or could not begin.
+            counter "sbc_snmp_failures" = stats.failures;
+            /// Traps that wait for `snmpd`.
+            gauge "sbc_snmp_queued_traps" = stats.traps.queued;
+        }
+        for (result, count) in [
+            ("sent", stats.traps.sent),
+            ("refused", stats.traps.refused),
+            ("dropped", stats.traps.dropped),
+        ] {
+            samples! { out;
+                /// Traps that `snmpd` has taken (`sent`) or `refused`, and those `dropped` from a
+                /// full queue.
+                counter "sbc_snmp_traps" {result} = count;
+            }
+        }
+    }
+}
+
+struct NodeSource {
+    context: Arc<Context>,
+    calls: Arc<CallMetrics>,
+    /// The latest answer of each shard. A sum without one of them would look like a wrapped counter.
+    shards: BTreeMap<usize, Figures>,
+}
+
+impl ViewSource for NodeSource {
+    async fn view(&mut self, root: &[u32]) -> View {
+        let asking = self.context.shards.ask(|core, _, _| CoreStats::of(core));
+        let answers = tokio::time::timeout(SHARDS_ANSWER_WITHIN, asking).await;
+        for (shard, stats) in answers.unwrap_or_default() {
+            let mut samples = Vec::new();
+            stats.samples(shard, &mut samples);
+            self.shards.insert(shard, figures(samples).collect());
+        }
+        let of_shards = self.shards.values().flatten().copied().collect();
+        let (context, calls) = (Arc::clone(&self.context), Arc::clone(&self.calls));
+        let root = root.to_vec();
+        // Thousands of trunks would hold up the other tasks of the runtime.
+        let making = move || View::new(&root, &snapshot(&context, &calls, of_shards));
+        tokio::task::spawn_blocking(making).await.unwrap_or_default()
+    }
+}
+
+fn figures(samples: Vec<Sample>) -> impl Iterator<Item = (&'static str, f64)> {
+    samples.into_iter().map(|sample| (sample.name, sample.value))
+}
+
+fn snapshot(context: &Context, calls: &CallMetrics, mut totals: Figures) -> snapshot::Snapshot {
+    let mut samples = Vec::new();
+    media_metrics::samples(&context.anchor, |id| context.interface_name(id), &mut samples);
+    context.cdrs.stats.samples(&mut samples);
+    if let Some(cluster) = &context.cluster {
+        Source::samples(cluster, &mut samples);
+    }
+    totals.extend(figures(samples));
+    let open = context.monitor.health().log.open();
+    let local = snapshot::LocalNode {
+        name: printable::line(&context.node()).into_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        state: match context.state() {
+            NodeState::Running => LocalState::Running,
+            NodeState::Draining => LocalState::Draining,
+            NodeState::Stopping => LocalState::Stopping,
+        },
+        uptime_ms: context.monitor.started.elapsed().as_millis().try_into().unwrap_or(u64::MAX),
+        alarms: open.len(),
+        critical_alarms: open.iter().filter(|open| open.alarm.kind.is_critical()).count(),
+        figures: totals,
+    };
+    snapshot::Snapshot {
+        local,
+        trunks: trunks(context, calls),
+        nodes: context.cluster.as_ref().map(|cluster| nodes(&cluster.handle)).unwrap_or_default(),
+        alarms: open.iter().map(alarm).collect(),
+    }
+}
+
+fn trunks(context: &Context, calls: &CallMetrics) -> Vec<snapshot::Trunk> {
+    let core = Arc::clone(&context.running.load().core);
+    let now_ms = unix_ms();
+    let mut trunks = Vec::new();
+    for trunk in core.routing.trunks() {
+        let mut samples = Vec::new();
+        routing_metrics::trunk(trunk, &mut samples);
+        let condition = context.monitor.health().traffic.condition(now_ms, trunk.name());
+        trunks.push(snapshot::Trunk {
+            name: printable::line(trunk.name()).into_owned(),
+            state: trunk_state(trunk, condition),
+            max_calls: trunk.config.limits.max_calls,
+            figures: figures(samples).chain(calls.of_trunk(trunk.name())).collect(),
+        });
+    }
+    trunks
+}
+
+/// The state of `sbcctl trunks list`, except that a disabled trunk is not called down.
+fn trunk_state(trunk: &Trunk, condition: Condition) -> TrunkState {
+    let answers = trunk.status().peers.iter().any(|(_, health)| *health == PeerHealth::Up);
+    match condition {
+        _ if !trunk.is_enabled() => TrunkState::Disabled,
+        _ if !trunk.is_up() => TrunkState::Down,
+        Condition::Failing => TrunkState::Failing,
+        Condition::Working => TrunkState::Up,
+        Condition::Unknown if answers => TrunkState::Up,
+        Condition::Unknown => TrunkState::Unknown,
+    }
+}
+
+fn nodes(handle: &sbc_cluster::Handle) -> Vec<snapshot::Node> {
+    use sbc_cluster::NodeState::{Down, Drained, Draining, Joining, Up};
+    let status = handle.status();
+    let nodes = status.nodes.iter().map(|(id, node)| snapshot::Node {
+        name: printable::line(&node.name).into_owned(),
+        address: printable::line(&node.address).into_owned(),
+        version: printable::line(&node.software).into_owned(),
+        state: match node.state {
+            Joining => snapshot::NodeState::Joining,
+            Up => snapshot::NodeState::Up,
+            Draining => snapshot::NodeState::Draining,
+            Drained => snapshot::NodeState::Drained,
+            Down => snapshot::NodeState::Down,
+        },
+        role: if status.core.leader == Some(*id) {
+            Role::Leader
+        } else if status.core.voters.contains(id) {
+            Role::Voter
+        } else {
+            Role::Learner
+        },
+        connection: if *id == handle.id() {
+            Connection::Local
+        } else if status.peers.iter().any(|peer| peer.node == *id && peer.connected) {
+            Connection::Connected
+        } else {
+            Connection::Disconnected
+        },
+    });
+    nodes.collect()
+}
+
+/// The texts may quote peers, and end up in the manager's terminals and logs.
+fn alarm(logged: &LoggedAlarm) -> snapshot::Alarm {
+    let kind = logged.alarm.kind;
+    snapshot::Alarm {
+        id: printable::line(&logged.id).into_owned(),
+        kind: kind.name(),
+        subject: printable::line(logged.alarm.subject()).into_owned(),
+        severity: if kind.is_critical() { Severity::Critical } else { Severity::Warning },
+        cause: printable::line(&logged.text()).into_owned(),
+        began_ms: logged.began_ms,
+        ended_ms: logged.ended_ms,
+    }
+}
