@@ -31,6 +31,7 @@ for file in $(cd "$root/deploy/examples" && find . -type f); do
 done
 put 0644 "$root/helm/sbc/files/alerts.yaml" usr/share/sbc/alerts.yaml
 put 0644 "$root/helm/sbc/files/dashboard.json" usr/share/sbc/dashboard.json
+put 0644 "$root/sbc-node/snmp/SBC-MIB.txt" usr/share/snmp/mibs/SBC-MIB.txt
 for shell in bash zsh fish; do
     case $shell in
     bash) to=usr/share/bash-completion/completions/sbcctl ;;
@@ -64,6 +65,7 @@ Maintainer: The sbc authors <sbc@localhost>
 Installed-Size: $size
 Depends: ${depends:-libc6}, tzdata, systemd (>= 250) | systemd-standalone-sysusers | adduser
 Recommends: ca-certificates, libspandsp2, nftables
+Suggests: snmpd
 Section: comm
 Priority: optional
 Description: clustered Session Border Controller

@@ -45,6 +45,7 @@ fn the_image_holds_the_binaries_their_libraries_and_a_bill() {
     };
     assert_eq!(listed(&one), listed(&two), "same files, modes, sizes and times");
     assert_eq!(bill_of(&one)["bomFormat"], "CycloneDX");
+    assert!(one.join("usr/share/snmp/mibs/SBC-MIB.txt").is_file());
     assert!(one.join("usr/share/zoneinfo/Europe/Berlin").is_file(), "zones for guard.time-zone");
     assert!(!one.join("bin/sh").exists() && !one.join("usr/bin/sh").exists(), "no shell");
     if !nix::unistd::geteuid().is_root() {

@@ -114,6 +114,7 @@ fn the_package_holds_what_it_should() {
         "usr/share/doc/sbc/copyright",
         "usr/share/bash-completion/completions/sbcctl",
         "usr/share/sbc/alerts.yaml",
+        "usr/share/snmp/mibs/SBC-MIB.txt",
         "etc/logrotate.d/sbc",
     ] {
         assert!(tree.join(file).is_file(), "{file} is missing");
