@@ -6,6 +6,7 @@
 pub mod import;
 pub mod plan;
 pub mod report;
+pub mod routing;
 pub mod row;
 pub mod source;
 pub mod text;

@@ -54,6 +54,7 @@ pub struct Group {
     pub name: String,
     pub members: Vec<Member>,
     pub order: Order,
+    pub max_trunks: Option<i64>,
 }
 
 /// Routes that the old script would have chosen with one function call.
@@ -77,7 +78,7 @@ pub struct Plan {
     /// The index of the trunk with this peer and these keys.
     same_trunks: HashMap<(Peer, String), usize>,
     pub groups: Vec<Group>,
-    same_groups: HashMap<(Vec<Member>, Order), String>,
+    same_groups: HashMap<(Vec<Member>, Order, Option<i64>), String>,
     pub sets: Vec<RouteSet>,
     /// Further sections such as `guard`, by name.
     pub sections: Vec<(&'static str, Keys)>,
@@ -121,6 +122,21 @@ impl Plan {
     /// The name of the group with these trunks, of which there must be one. A trunk that is there
     /// twice keeps its first place and gets both weights. A route or a list must lead to the group.
     pub fn group(&mut self, wish: &str, listed: &[Member], order: Order) -> String {
+        self.add_group(wish, listed, order, None)
+    }
+
+    /// As [`Plan::group`], but a call tries only the first usable trunk.
+    pub fn first_of_group(&mut self, wish: &str, listed: &[Member], order: Order) -> String {
+        self.add_group(wish, listed, order, Some(1))
+    }
+
+    fn add_group(
+        &mut self,
+        wish: &str,
+        listed: &[Member],
+        order: Order,
+        max_trunks: Option<i64>,
+    ) -> String {
         debug_assert!(!listed.is_empty(), "{wish} has no trunks");
         let mut members: Vec<Member> = Vec::new();
         for member in listed {
@@ -129,11 +145,12 @@ impl Plan {
                 None => members.push(member.clone()),
             }
         }
-        let name = self.same_groups.entry((members.clone(), order)).or_insert_with(|| {
-            let name = self.targets.unique(wish);
-            self.groups.push(Group { name: name.clone(), members, order });
-            name
-        });
+        let name =
+            self.same_groups.entry((members.clone(), order, max_trunks)).or_insert_with(|| {
+                let name = self.targets.unique(wish);
+                self.groups.push(Group { name: name.clone(), members, order, max_trunks });
+                name
+            });
         name.clone()
     }
 

@@ -1,0 +1,56 @@
+//! Converts `dr_groups` into the set `dr-groups`, in which From selects the group of rules.
+
+use std::collections::BTreeMap;
+
+use hashbrown::HashSet;
+
+use super::layout::Routes;
+use crate::import::Import;
+use crate::plan::Keys;
+use crate::row::Skip;
+use crate::uri;
+
+/// Names in the regular expression of one route, which has a limited size.
+const NAMES_MAX: usize = 500;
+
+pub(super) fn convert(import: &mut Import<'_>, routes: &Routes) -> anyhow::Result<()> {
+    let mut seen = HashSet::new();
+    // Users without a domain come last, because they fit every domain.
+    let mut users: BTreeMap<(bool, Option<String>, u32), Vec<String>> = BTreeMap::new();
+    import.read("dr_groups", &["username", "groupid"], |row, _| {
+        row.ignore(&["description"]);
+        let name = row.text("username");
+        if name.is_empty() {
+            return Err(Skip::new("username", "it is empty"));
+        }
+        let domain = match row.text("domain") {
+            "" => None,
+            text => Some(uri::host(text).ok_or(Skip::new("domain", "not a domain"))?),
+        };
+        let group = row.number("groupid")?.unwrap_or(0);
+        if !seen.insert((name.to_owned(), domain.clone())) {
+            return Err(Skip::new("username", "an earlier row has this user"));
+        }
+        if routes.get(&group).is_none_or(Vec::is_empty) {
+            return Err(Skip::new(
+                "groupid",
+                "the group has no rules, so the user's calls get 404",
+            ));
+        }
+        users.entry((domain.is_none(), domain, group)).or_default().push(regex::escape(name));
+        Ok(())
+    })?;
+    for ((_, domain, group), names) in users {
+        let set = import.plan.route_set("dr-groups");
+        let wish = format!("dr-groups-{group}");
+        for names in names.chunks(NAMES_MAX) {
+            let callers = Keys::new()
+                .with("from-regex", format!("^(?:{})$", names.join("|")))
+                .with_list("from-domain", domain.as_deref());
+            for route in routes.get(&group).into_iter().flatten() {
+                import.plan.route(set, &wish, callers.clone().and(route.clone()));
+            }
+        }
+    }
+    Ok(())
+}
