@@ -7,6 +7,7 @@
 //! FAULTS_SIZES="100 1000"   sizes at which the gap is measured; above FAULTS_MEDIA (1,000) the rest
 //!                           are calls without media: four sockets a call meet the descriptor limit
 //! FAULTS=owner,leader       only rows whose name contains one of these
+//! FAULTS_SECONDS=1200       duration of the row "false takeovers", which runs only if FAULTS names it
 //! ```
 
 #[path = "../e2e/authority.rs"]
@@ -18,6 +19,8 @@ mod cloud;
 mod fake_cloud;
 #[path = "../e2e/groups.rs"]
 mod groups;
+#[path = "faults/handover.rs"]
+mod handover;
 #[path = "faults/renewals.rs"]
 mod renewals;
 #[path = "../e2e/ringing.rs"]
@@ -115,6 +118,10 @@ fn main() {
             }
         }
     }
+    failed += handover::run(chosen, calls);
+    if !wanted.is_empty() && chosen(handover::FALSE_TAKEOVERS) {
+        failed += u32::from(!handover::false_takeovers());
+    }
     failed += cloud::run(chosen, calls);
     if chosen(renewals::NAME) {
         failed += u32::from(!renewals::row());
@@ -197,15 +204,19 @@ fn group_row(name: &str, groups: usize, calls: u64, fault: GroupFault) -> bool {
 }
 
 fn row(name: &str, failover: &'static str, calls: u64, fault: Fault) -> bool {
+    let own_disks = name.contains("power") || name.contains("disk");
+    let early = name.contains("ringing");
+    let media_timeout_s = if name.contains("long cut") { 5 } else { 30 };
+    let mut plan = Plan { failover, own_disks, early, media_timeout_s, ..Plan::default() };
+    if name.contains("recorded") {
+        plan.transcoded = true;
+        plan.edit = |_, config| recorded_and_transcoded(&config);
+    }
+    row_with(name, plan, calls, fault)
+}
+
+fn row_with(name: &str, plan: Plan, calls: u64, fault: Fault) -> bool {
     let done = catch_unwind(AssertUnwindSafe(|| {
-        let own_disks = name.contains("power") || name.contains("disk");
-        let early = name.contains("ringing");
-        let media_timeout_s = if name.contains("long cut") { 5 } else { 30 };
-        let mut plan = Plan { failover, own_disks, early, media_timeout_s, ..Plan::default() };
-        if name.contains("recorded") {
-            plan.transcoded = true;
-            plan.edit = |_, config| recorded_and_transcoded(&config);
-        }
         let mut three = Three::with(plan);
         fault(&mut three, calls)
     }));

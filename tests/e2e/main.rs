@@ -24,6 +24,7 @@ mod edge;
 mod encrypted_failover;
 mod fake_cloud;
 mod features;
+mod fence;
 mod floods;
 mod groups;
 mod guard;

@@ -11,14 +11,14 @@ use crate::raft_node::{Input, RaftNode};
 use crate::types::{AorKey, NodeId};
 
 impl World {
-    fn pass(&mut self, seconds: u64) -> Result<(), String> {
+    pub(super) fn pass(&mut self, seconds: u64) -> Result<(), String> {
         let end = self.now + Duration::from_secs(seconds);
         self.run_until(end, |_| false)?;
         self.now = end;
         Ok(())
     }
 
-    fn restart(&mut self, id: NodeId) -> Result<(), String> {
+    pub(super) fn restart(&mut self, id: NodeId) -> Result<(), String> {
         self.crash(id);
         self.start_after(id, 10);
         self.pass(2)

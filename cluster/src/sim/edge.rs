@@ -96,6 +96,7 @@ impl World {
         if host.paused_until > now {
             return Ok(());
         }
+        host.kernel.keep_only(&host.edge.held);
         let (released, state) = {
             let tables = tables.read().expect("not poisoned");
             let groups: BTreeMap<u32, u64> = tables

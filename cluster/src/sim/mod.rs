@@ -17,21 +17,25 @@
 //! - `../simulated/disk.rs`: the disk
 //! - `desk.rs`: nodes whose work takes time
 //! - `edge.rs`: the part of a node that holds the addresses
+//! - `kernel.rs`: the kernel, which answers for them after its process has stopped
 //! - `client.rs`: the clients that write
 //! - `operator.rs`, `operations.rs`: the operator's changes
 //! - `balance.rs`: whether the leader balances the address groups
 //! - `faults.rs`: the injected faults
 //! - `record.rs`, `checks.rs`: the record of a run, and the invariants
 //! - `accidents.rs`: disks that are set back, different leases, late writes of bindings
+//! - `delays.rs`: short and mixed hand-over delays
 //! - `liveness.rs`: the permitted cost of a single fault
 
 mod accidents;
 mod balance;
 mod checks;
 mod client;
+mod delays;
 mod desk;
 mod edge;
 mod faults;
+mod kernel;
 mod liveness;
 mod operations;
 mod operator;
@@ -64,6 +68,8 @@ enum Plant {
     OneQueue,
     /// The leader's balancing moves are undone.
     MovesBack,
+    /// Addresses last as long as with the default hand-over delay, whatever the node has.
+    NoFence,
 }
 
 /// The floating addresses, with their groups.
@@ -151,6 +157,16 @@ fn invariants_hold_under_faults() {
     // The run is meaningful only if much was written and much went wrong.
     assert!(acked > total * 100 && faults > total * 3, "{acked} writes, {faults} faults");
     assert!(total < 100 || orders.each_happened(), "{orders:?}");
+}
+
+#[test]
+fn invariants_hold_with_mixed_hand_over_delays() {
+    let seeds = match number("SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("SEEDS").unwrap_or(6),
+    };
+    let failure = |seed| delays::run_mixed(seed).err().map(|why| format!("SEED={seed}: {why}"));
+    assert_eq!(seeds.filter_map(failure).collect::<Vec<_>>(), Vec::<String>::new());
 }
 
 #[test]

@@ -8,13 +8,12 @@ use bytes::Bytes;
 use super::balance::Places;
 use super::desk::Desk;
 use super::disk::{CLUSTER, Disk};
+use super::kernel::Kernel;
 use super::operator::Operator;
 use super::record::Record;
 use super::{Chance, Plant};
 use crate::config::Timing;
-use crate::raft_node::{
-    Input, LeaseCell, Output, RaftNode, RaftNodeConfig, RaftNodeError, is_urgent,
-};
+use crate::raft_node::{Input, Output, RaftNode, RaftNodeConfig, RaftNodeError, is_urgent};
 use crate::state::{FORMAT_VERSION, Node, Position, Tables};
 use crate::types::{DialogKey, NodeId};
 
@@ -48,6 +47,7 @@ pub(super) struct Host {
     pub(super) timing: Timing,
     pub(super) name: String,
     pub(super) edge: Edge,
+    pub(super) kernel: Kernel,
     /// Calls that its process believes it owns.
     pub(super) wrote: BTreeSet<DialogKey>,
     /// Counts the starts of the process, so that events of an earlier one are dropped.
@@ -109,6 +109,8 @@ pub(super) struct World {
     pub(super) plant: Plant,
     /// No random faults happen.
     pub(super) calm: bool,
+    /// Each start of a process has other times.
+    pub(super) mixes_timings: bool,
     /// The time at which the last message from one node to another arrives, as a stream keeps the
     /// order. Urgent messages have a stream of their own.
     arrives: BTreeMap<(NodeId, NodeId, bool), Duration>,
@@ -148,6 +150,7 @@ impl World {
             next: 0,
             plant,
             calm: false,
+            mixes_timings: false,
             arrives: BTreeMap::new(),
             side: BTreeSet::new(),
             one_way: BTreeSet::new(),
@@ -190,6 +193,7 @@ impl World {
             timing: Timing::DEFAULT,
             name,
             edge: Edge::default(),
+            kernel: Kernel::default(),
             wrote: BTreeSet::new(),
             life: 0,
             desk: None,
@@ -222,6 +226,7 @@ impl World {
                 self.happen(happening)?;
             }
             self.check_holders()?;
+            self.check_kernels()?;
         }
         Ok(())
     }
@@ -249,6 +254,7 @@ impl World {
                 self.happen(happening)?;
             }
             self.check_holders()?;
+            self.check_kernels()?;
         }
         self.check_balance()?;
         self.check_converged()
@@ -343,6 +349,15 @@ impl World {
         if host.core.is_some() {
             return Ok(());
         }
+        if self.mixes_timings {
+            host.timing = super::delays::any_timing(&mut self.chance);
+        }
+        let tick = host.timing.heartbeat / 4;
+        let election_ticks = host.timing.election.as_nanos() / tick.as_nanos();
+        let lease = host.kernel.start(match self.plant {
+            Plant::NoFence => Timing::DEFAULT.handover,
+            _ => host.timing.handover,
+        });
         let recovered = host.disk.recover(host.format);
         host.edge = Edge::default();
         let local = host.local(now);
@@ -350,9 +365,9 @@ impl World {
             id,
             boot: host.disk.boot,
             format: host.format,
-            tick: Duration::from_millis(25),
+            tick,
             heartbeat_ticks: 4,
-            election_ticks: 16,
+            election_ticks: usize::try_from(election_ticks).expect("small"),
             lease: host.timing.lease,
             handover: match early {
                 true => Duration::from_millis(500),
@@ -364,7 +379,7 @@ impl World {
             keep_log_bytes: log_bytes / 4,
             pending_max: 4_096,
         };
-        let core = RaftNode::new(config, recovered, LeaseCell::default(), local);
+        let core = RaftNode::new(config, recovered, lease, local);
         host.core = Some(core.map_err(|e| e.to_string())?);
         host.wake_at = Duration::MAX;
         let life = host.life;
