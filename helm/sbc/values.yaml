@@ -136,6 +136,9 @@ cluster:
     url: ""
   # The leader spreads the groups over the pods, and returns each to the pod that it prefers.
   balance: false
+  # The time for which a pod may be silent before the others take over; 1280ms if empty. On a LAN, 300ms keeps
+  # the silence below 400 ms (docs/failover.md).
+  handover: ""
   # serve: without a majority new calls go on, counted as unprotected; reject: 503.
   onQuorumLoss: serve
   # The join key lets pods make and find their cluster. A Secret with the key `join-key` (32 bytes or

@@ -307,11 +307,12 @@ def active():
                  for n, prefer in enumerate([0, "voice-sbc-1"])]
     outside = {"name": "outside", "bind": [a["address"] for a in addresses], "listen": ["udp:5060", "tcp:5060"],
                "media": {"ports": "20000-29999"}}
-    cluster = {"addresses": addresses, "balance": True}
+    cluster = {"addresses": addresses, "balance": True, "handover": "300ms"}
     _, manifests, toml = rendered_with("host", {"interfaces": [outside], "cluster": cluster, "config": ""})
     configuration("active", manifests)
     check("active: a listener at each address", len(set(toml["interface"][0]["listen"])) == 4, toml)
     preferred = [address["prefer"] for address in toml["cluster"]["address"]]
+    check("active: the hand-over delay is set", toml["cluster"]["handover"] == "300ms", toml)
     check("active: the groups are spread", toml["cluster"]["balance"] and preferred == ["voice-sbc-0", "voice-sbc-1"], toml)
 
 

@@ -163,3 +163,21 @@ impl RaftNode {
         self.propose_system(Op::PutSetting(pb::PutSetting { key, value }));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_record_does_not_count_for_a_node_that_was_taken_back_to_an_earlier_release() {
+        let short = Duration::from_millis(300);
+        for (format, delay) in [(RECORDING_FORMAT, short), (RECORDING_FORMAT - 1, DEFAULT_HANDOVER)]
+        {
+            let node = Node::founder("a".to_owned(), "a:1".to_owned(), format);
+            let mut tables = Tables::genesis(b"test", &[(NodeId(1), node)]);
+            assert_eq!(tables.handover_of(NodeId(1)), DEFAULT_HANDOVER);
+            tables.preset("handover/a", &300_000_000_u64.to_be_bytes());
+            assert_eq!(tables.handover_of(NodeId(1)), delay);
+        }
+    }
+}

@@ -170,6 +170,7 @@ third of the room that the log, the history and the recordings leave, because th
   (dict "key" "failover" "value" (quote .Values.cluster.failover) "fixed" "cluster.failover")
   (dict "key" "on-quorum-loss" "value" (quote .Values.cluster.onQuorumLoss) "fixed" "cluster.onQuorumLoss") -}}
 {{- if .Values.cluster.balance }}{{ $cluster = append $cluster (dict "key" "balance" "value" "true") }}{{ end -}}
+{{- with .Values.cluster.handover }}{{ $cluster = append $cluster (dict "key" "handover" "value" (quote .) "fixed" "cluster.handover") }}{{ end -}}
 {{ dict "node" $node "admin" $admin "metrics" $scraped "log" $log "cdr" $cdr "history" $history "console" $console "control" $control "recording" $recording "recording.s3" $s3 "media" $media "trace" $trace "hep" $hep "acme" $acme "cluster" $cluster "cluster.cloud" $cloud | toJson }}
 {{- end -}}
 

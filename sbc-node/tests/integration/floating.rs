@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use sbc_cluster::Timing;
 use sbc_core::net::Transport;
-use sbc_edge::floating::{Floating, FloatingError, Lifetime, Placed};
+use sbc_edge::floating::{Floating, FloatingError, Lifetime, Permit, Placed};
 use sbc_edge::shard::queue::Parcel;
 use sbc_edge::transport::tcp::AddressLoss;
 
@@ -58,6 +58,20 @@ fn an_address_is_taken_and_released() {
             assert!(!floating.release(&placed).await.expect("releasing twice is the same"));
         }
         assert!(ip("addr show dev f0").contains("192.0.2.1/24"), "the device's own address stays");
+    });
+}
+
+#[test]
+fn an_address_with_a_fence_is_taken_only_while_its_permit_runs() {
+    in_namespace(async || {
+        let mut floating = Floating::new(60).expect("netlink");
+        floating.fence(Permit::open("sbc_fence_test").expect("nftables"));
+        let placed = placed("192.0.2.9");
+        assert!(matches!(floating.take(&placed).await, Err(FloatingError::Late)));
+        assert!(floating.refresh().await.back.is_empty() && !is_there("192.0.2.9"));
+        floating.permit(Instant::now() + Duration::from_secs(3_600));
+        assert_eq!(floating.refresh().await.back, std::slice::from_ref(&placed));
+        assert!(floating.release(&placed).await.expect("release"));
     });
 }
 

@@ -228,3 +228,37 @@ pub(super) fn host_port(cx: &mut Context<'_>, peer: &Spanned<PeerText>, port: u1
         Err(_) => format!("{}:{port}", text.host),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use crate::{Surroundings, check_in};
+
+    /// Lease, hand-over delay, heartbeat and election timeout in milliseconds, or the first problem.
+    fn times(keys: &str) -> Result<[u128; 4], String> {
+        let text = format!(
+            "[[interface]]\nname = \"in\"\nlisten = \"udp://192.0.2.1:5060\"\n\
+             [cluster]\ndata = \"raft\"\nfailover = \"address\"\n{keys}\n\
+             [[cluster.address]]\naddress = \"192.0.2.1\"\ndevice = \"eth0\"\n"
+        );
+        let base = Path::new("/");
+        let around =
+            Surroundings { base, env: &|_| None, hostname: "n", cores: 1, interfaces: &[] };
+        let config = check_in(&text, &around).map_err(|problems| problems[0].message.clone())?;
+        let timing = config.cluster.expect("a cluster").timing;
+        Ok([timing.lease, timing.handover, timing.heartbeat, timing.election]
+            .map(|t| t.as_millis()))
+    }
+
+    #[test]
+    fn a_short_hand_over_delay_shortens_the_times_that_are_not_set() {
+        assert_eq!(times(""), Ok([1_050, 1_280, 100, 400]));
+        assert_eq!(times("handover = \"3s\""), Ok([1_050, 3_000, 100, 400]));
+        assert_eq!(times("lease = \"3s\""), Ok([3_000, 3_230, 100, 400]));
+        assert_eq!(times("handover = \"300ms\""), Ok([270, 300, 25, 100]));
+        assert_eq!(times("handover = \"300ms\"\nheartbeat = \"50ms\""), Ok([270, 300, 50, 200]));
+        let refused = Err("the handover delay is 150 ms or more".to_owned());
+        assert_eq!(times("handover = \"149ms\""), refused);
+    }
+}

@@ -55,6 +55,20 @@ fn a_node_that_is_cut_off_releases_at_the_end_of_its_lease_and_another_takes_ove
 }
 
 #[test]
+fn a_fence_closes_before_the_short_delay_has_passed_since_the_last_confirmation() {
+    let mut w = World::new(&[ONE]);
+    assert_eq!(w.node(1).permit, None, "the default delay needs no fence");
+    w.set_handover(1, Duration::from_millis(300));
+    w.run_ms(520);
+    w.node(1).is_cut_off = true;
+    let deadline = w.node(1).confirmed_at + Duration::from_millis(280);
+    for _ in 0..8 {
+        w.run_ms(100);
+        assert_eq!(w.node(1).permit, Some(deadline));
+    }
+}
+
+#[test]
 fn the_shards_learn_of_the_majority_only_after_they_have_dropped_the_lost_calls() {
     let mut w = World::new(&[ONE, ONE]);
     let call = w.answer(1, 7, 1);

@@ -63,6 +63,9 @@ pub(super) struct Node {
     pub(super) ended: BTreeSet<CallId>,
     pub(super) is_draining: bool,
     pub(super) commands: Vec<CoreCommand>,
+    /// The deadline of its fence.
+    pub(super) permit: Option<Instant>,
+    settings: Settings,
 }
 
 struct NodeHost<'a> {
@@ -165,6 +168,14 @@ impl World {
         let left_over = devices.keys().copied().collect();
         let confirmed_at = old.confirmed_at;
         *old = Node { devices, left_over, confirmed_at, ..Node::new(old.id, list, has_cloud, now) };
+    }
+
+    /// Gives a node a new machine with this hand-over delay. The cluster's own times stay.
+    pub(super) fn set_handover(&mut self, n: usize, handover: Duration) {
+        let now = self.now;
+        let node = self.node(n);
+        node.settings.handover = handover;
+        node.machine = Takeover::new(node.id, &node.settings, now);
     }
 
     /// Writes a command as node `n`.
@@ -313,6 +324,8 @@ impl Node {
         Node {
             id,
             machine: Takeover::new(id, &settings, now),
+            settings,
+            permit: None,
             confirmed_at: now,
             is_cut_off: false,
             is_stopped: false,
@@ -384,7 +397,8 @@ impl Node {
                 let taken = self.devices.iter_mut().filter(|(ip, _)| !self.left_over.contains(ip));
                 taken.for_each(|(_, end)| *end = now + KERNEL_KEEPS);
             }
-            DeviceOrder::Permit(_) | DeviceOrder::Announce => {}
+            DeviceOrder::Permit(until) => self.permit = Some(until),
+            DeviceOrder::Announce => {}
         }
         report
     }
