@@ -51,6 +51,7 @@ mod sealed;
 mod shared;
 mod sides;
 mod sips;
+mod snmp;
 mod soak;
 mod stacks;
 mod standby;
