@@ -48,6 +48,8 @@ pub enum Event {
         /// The deleted row.
         last: Option<Binding>,
     },
+    /// The process of another node has just died, as its guardian reports.
+    Died(NodeId),
     /// Raft voters or learners changed.
     MembersChanged,
     /// A snapshot replaced the tables, or events were missed. Read the tables again.

@@ -9,6 +9,7 @@ pub mod anchor;
 pub mod cdrs;
 mod console;
 pub mod guard;
+pub mod guardian;
 mod health;
 pub mod history;
 pub mod init;

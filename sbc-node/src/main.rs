@@ -53,6 +53,9 @@ enum Command {
     /// Run the T.38 fax gateways of the node that has started this process.
     #[command(hide = true)]
     FaxGateway,
+    /// Be the guardian of the cluster node that has started this process.
+    #[command(hide = true)]
+    Guardian { data: PathBuf },
 }
 
 fn main() -> ExitCode {
@@ -69,6 +72,9 @@ fn main() -> ExitCode {
         Command::Account(command) => done(account::run(&command).map_err(|e| e.to_string())),
         Command::FaxGateway => done(media_fax::serve().map_err(|e| e.to_string())),
         Command::Mib { root } => done(mib(root.as_ref())),
+        Command::Guardian { data } => {
+            done(sbc_node::guardian::watch(&data).map_err(|e| format!("{e:#}")))
+        }
         Command::Man { folder } => done(manual(&folder)),
     }
 }

@@ -212,6 +212,10 @@ impl Membership for EmptyNode {
         Err(Status::unavailable("this node is not a member yet"))
     }
 
+    async fn died(&self, _: Request<pb::DeathNotice>) -> Result<Response<pb::DiedReply>, Status> {
+        Err(Status::unavailable("this node is not a member yet"))
+    }
+
     async fn renew(
         &self,
         _: Request<pb::RenewRequest>,

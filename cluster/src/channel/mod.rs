@@ -13,6 +13,7 @@
 //! - `bootstrap.rs`: automatic bootstrap of a cluster by nodes without data
 //! - `auth.rs`: mutual authentication of members and joining nodes
 //! - `clones.rs`: refusal of a second process with the data directory of a member
+//! - `death.rs`: the notice of a guardian that its node has died
 //! - `key.rs`: authentication by the join key
 //! - `pki.rs`, `tls.rs`: certificates and their files, TLS
 
@@ -21,6 +22,7 @@ mod auth;
 pub(crate) mod bootstrap;
 mod clones;
 pub(crate) mod content;
+pub(crate) mod death;
 pub(crate) mod discovery;
 pub(crate) mod join;
 pub(crate) mod key;
@@ -95,6 +97,8 @@ pub struct PeerStatus {
     pub connects: u64,
     /// Streams of the peer closed for a frame that did not decode.
     pub malformed: u64,
+    /// The peer runs an earlier release, which takes no notice of a death.
+    pub ignores_guardians: bool,
 }
 
 /// The reason why a message was not relayed, or there is no channel to a peer.
@@ -394,6 +398,7 @@ impl Local {
             address: self.address.clone(),
             keys: keys.to_pb(),
             process: self.process,
+            takes_death_notices: true,
         }
     }
 
@@ -418,10 +423,11 @@ impl Local {
     }
 
     /// Notes that a peer has opened its stream to this node, so that it can be reached.
-    fn peer_connected(&self, node: NodeId) {
+    fn peer_connected(&self, node: NodeId, takes_death_notices: bool) {
         let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(peer) = peers.get(&node) {
             peer.note_reachable();
+            peer.metrics.ignores_guardians.store(!takes_death_notices, Ordering::Relaxed);
         }
     }
 

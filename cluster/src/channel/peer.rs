@@ -52,6 +52,7 @@ pub(super) struct Metrics {
     dropped: AtomicU64,
     connects: AtomicU64,
     pub(super) malformed: AtomicU64,
+    pub(super) ignores_guardians: AtomicBool,
 }
 
 /// Handle of the tasks. They end when the handle is dropped.
@@ -148,6 +149,7 @@ impl Peer {
             dropped: get(&log.dropped) + get(&urgent.dropped),
             connects: get(&log.connects),
             malformed: get(&self.metrics.malformed),
+            ignores_guardians: self.metrics.ignores_guardians.load(Ordering::Relaxed),
         }
     }
 }

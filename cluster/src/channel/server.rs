@@ -173,7 +173,7 @@ impl Service {
         let keys = self.local.seal_keys.learn(hello.keys);
         keys.map_err(|BadKeys| Status::invalid_argument("bad keys"))?;
         self.local.learn(from, hello.address);
-        self.local.peer_connected(from);
+        self.local.peer_connected(from, hello.takes_death_notices);
         Ok(process)
     }
 
@@ -390,6 +390,21 @@ impl Membership for Service {
         }
         let process = self.local.process;
         Ok(Response::new(pb::AskReply { name: String::new(), empty: false, process }))
+    }
+
+    async fn died(
+        &self,
+        request: Request<pb::DeathNotice>,
+    ) -> Result<Response<pb::DiedReply>, Status> {
+        let node = self.member(&request)?;
+        let notice = request.into_inner();
+        if notice.node != node.0 {
+            return Err(Status::permission_denied("the notice is about another node"));
+        }
+        if !self.local.mailbox.try_input(Input::Death(notice)) {
+            return Err(Status::unavailable("this node is overloaded"));
+        }
+        Ok(Response::new(pb::DiedReply {}))
     }
 
     async fn renew(

@@ -219,6 +219,22 @@ fn connections_that_say_nothing_keep_no_member_out() {
 }
 
 #[test]
+fn a_member_reports_only_its_own_death() {
+    let dir = tempfile::tempdir().expect("directory");
+    let (a, a_config, b_config, b) = two(dir.path());
+    let members = [(a.id(), a_config.listen.expect("listens").to_string())];
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.expect("runtime");
+    let report = |node: NodeId| {
+        let notice = pb::DeathNotice { node: node.0, ..pb::DeathNotice::default() };
+        runtime.block_on(Cluster::report_death(&b_config.dir, &notice, &members)).expect("TLS")
+    };
+    until(WAIT, "the notice to be taken", || report(b) == 1);
+    assert_eq!(report(NodeId(b.0 + 1)), 0);
+    a.stop();
+}
+
+#[test]
 fn only_members_reach_the_services_of_the_edge() {
     let dir = tempfile::tempdir().expect("directory");
     let (a, a_config, mut b_config, b) = two(dir.path());

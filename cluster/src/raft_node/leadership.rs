@@ -80,6 +80,7 @@ impl Leadership {
 
 impl RaftNode {
     pub(super) fn begin_leadership(&mut self) {
+        self.begin_runs();
         let (since, contacts) = self.end_of_earlier_leases();
         self.leadership = Leadership {
             since,
@@ -242,10 +243,7 @@ impl RaftNode {
                     let soonest = self.leadership.check_at.map_or(at, |soonest| soonest.min(at));
                     self.leadership.check_at = Some(soonest);
                 } else {
-                    let down = pb::NodeDown { id: id.0, epoch };
-                    if self.propose_system(Op::NodeDown(down)) {
-                        self.leadership.declared_down.insert(id, epoch);
-                    }
+                    self.declare_down(id, epoch);
                 }
             } else {
                 let fresh =
@@ -259,6 +257,28 @@ impl RaftNode {
                 }
             }
         }
+    }
+
+    /// False if Raft takes no proposal now.
+    fn declare_down(&mut self, id: NodeId, epoch: u64) -> bool {
+        let is_proposed = self.propose_system(Op::NodeDown(pb::NodeDown { id: id.0, epoch }));
+        if is_proposed {
+            self.leadership.declared_down.insert(id, epoch);
+        }
+        is_proposed
+    }
+
+    /// Declares a node down that is known to have no lease and no address. True if that is proposed now.
+    pub(super) fn declare_dead(&mut self, id: NodeId) -> bool {
+        // Its last contact is fresh, and would bring it up again.
+        self.leadership.contacts.remove(&id);
+        let epoch = {
+            let tables = self.tables.read().unwrap_or_else(|e| e.into_inner());
+            tables.node(id).filter(|node| node.state.is_live()).map(|node| node.epoch)
+        };
+        epoch.is_some_and(|epoch| {
+            self.leadership.declared_down.get(&id) != Some(&epoch) && self.declare_down(id, epoch)
+        })
     }
 
     /// Forgets proposed state changes that were applied or superseded, and reports when this node

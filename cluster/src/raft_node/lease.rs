@@ -290,7 +290,7 @@ impl RaftNode {
     /// must not be answered.
     pub(super) fn admit_read(&mut self, message: &Message) -> bool {
         let data = message.entries.first().map(|entry| &*entry.data);
-        let Some((node, _, word)) = data.and_then(parse) else {
+        let Some((node, boot, word)) = data.and_then(parse) else {
             self.counters.malformed += 1;
             return false;
         };
@@ -298,6 +298,9 @@ impl RaftNode {
             return true;
         }
         let request = LeaseRequest::unpack(word);
+        if !self.admit_run(node, boot) {
+            return false;
+        }
         if self.leadership.is_declared_down(node) || !self.still_grants(node, request.lapsed) {
             return false;
         }

@@ -12,6 +12,7 @@
 //! - `lease.rs`: the lease, and the floating addresses that depend on it
 //! - `earlier_leases.rs`: a new leader's knowledge of earlier leases, from its votes
 //! - `handover.rs`: the hand-over delay of each node
+//! - `death.rs`: a takeover and an election without delay, when a guardian reports a death
 //! - `outdated.rs`: detects a disk that was set back to an earlier state
 //! - `disk.rs`: handles a hang of this node's disk
 //! - `leadership.rs`: the duties of a leader
@@ -20,6 +21,7 @@
 //!
 //! raft-rs panics on states that it considers impossible. The caller of the core catches that.
 
+mod death;
 mod disk;
 mod earlier_leases;
 mod feed;
@@ -56,6 +58,7 @@ pub(crate) use lease::LeaseCell;
 pub(crate) use session::ReplyId;
 pub(crate) use urgent::is_urgent;
 
+use death::Deaths;
 use disk::Disk;
 use earlier_leases::EarlierLeases;
 use feed::Feed;
@@ -142,6 +145,8 @@ pub(crate) enum Input {
     },
     /// A message to this peer could not be delivered.
     Unreachable(NodeId),
+    /// The notice of a member's guardian.
+    Death(pb::DeathNotice),
     Propose {
         id: ReplyId,
         command: pb::Command,
@@ -269,6 +274,7 @@ pub(crate) struct RaftNode {
     disk: Disk,
     earlier_leases: EarlierLeases,
     leadership: Leadership,
+    deaths: Deaths,
     clock: Clock,
     /// The time at which this build next announces the format version that it reads.
     announce_at: Time,
@@ -343,6 +349,7 @@ impl RaftNode {
             disk: Disk::new(),
             earlier_leases: EarlierLeases::new(now),
             leadership: Leadership::default(),
+            deaths: Deaths::default(),
             clock: Clock::default(),
             announce_at: Time::ZERO,
             handovers: Handovers::new(now),
@@ -430,6 +437,7 @@ impl RaftNode {
                 self.raft.report_snapshot(to.0, status);
             }
             Input::Unreachable(peer) => self.raft.report_unreachable(peer.0),
+            Input::Death(notice) => self.note_death(notice),
             Input::Propose { id, command, timeout } => self.propose(id, command, timeout),
             Input::TransferLeader(to) => self.raft.transfer_leader(to.0),
             Input::TakeSnapshot => self.take_snapshot(),
@@ -444,6 +452,9 @@ impl RaftNode {
         self.send_gathered();
         self.fix_election_timeout();
         self.process_ready()?;
+        if self.follow_deaths()? {
+            self.process_ready()?;
+        }
         for message in self.due_appends() {
             self.transmit(&message);
         }
@@ -462,6 +473,7 @@ impl RaftNode {
             self.lease.expires(),
             self.lease.next_fast_renewal(self.now),
             self.leadership.check_at(),
+            self.deaths.deadline(),
             self.gathers_until(),
             self.feed.deadline(),
         ];
@@ -529,6 +541,9 @@ impl RaftNode {
 
     fn step_message(&mut self, from: NodeId, message: Message) {
         let kind = message.get_msg_type();
+        if !self.admit_after_death(&message) {
+            return;
+        }
         if kind == MessageType::MsgReadIndex && !self.admit_read(&message) {
             return;
         }

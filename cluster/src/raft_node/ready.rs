@@ -56,6 +56,7 @@ impl RaftNode {
     fn send(&mut self, messages: Vec<Message>) {
         for mut message in messages {
             self.add_age_to_vote(&mut message);
+            self.add_notice_to_pre_vote(&mut message);
             self.shorten_wait(&mut message);
             if let Some(message) = self.feed.pass(self.now, message) {
                 self.transmit(&message);

@@ -29,6 +29,9 @@ pub(crate) fn is_urgent(message: &[u8]) -> bool {
 
 impl Input {
     pub(crate) fn is_urgent(&self) -> bool {
-        matches!(self, Input::Message { bytes, .. } if is_urgent(bytes))
+        match self {
+            Input::Message { bytes, .. } => is_urgent(bytes),
+            other => matches!(other, Input::Death(_)),
+        }
     }
 }

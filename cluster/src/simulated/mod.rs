@@ -13,6 +13,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use sbc_proto::cluster::v1::DeathNotice;
 use tokio::sync::broadcast;
 
 use crate::channel::pki::SECRET;
@@ -57,6 +58,7 @@ enum Content {
     Raft(Bytes),
     Snapshot { message: Bytes, file: Vec<u8> },
     Relayed(Bytes),
+    Death(DeathNotice),
 }
 
 /// A running member. Its methods panic where a real node would stop.
@@ -130,6 +132,14 @@ impl Member {
         self.core.progress().term
     }
 
+    /// The notice that the member's guardian would send after it has `removed` these addresses.
+    pub fn death_notice(&self, removed: Vec<String>) -> Option<Packet> {
+        let status = self.core.progress();
+        let led = status.leader? == status.id;
+        let (node, boot) = (status.id.0, self.disk.boot);
+        Some(Packet(Content::Death(DeathNotice { node, boot, term: status.term, led, removed })))
+    }
+
     /// The power fails. `kept` chooses how many of the unsynced writes have reached the disk.
     pub fn crash(mut self, kept: impl FnOnce(u64) -> u64) -> Volume {
         self.disk.crash(kept);
@@ -145,6 +155,7 @@ impl Member {
                 self.disk.snapshots.insert(position.index, file);
                 self.give(Input::Snapshot { from, message, tables: Box::new(tables), position });
             }
+            Content::Death(notice) => self.give(Input::Death(notice)),
             Content::Relayed(data) => {
                 self.has_published = true;
                 // Sending fails only if nobody subscribes.

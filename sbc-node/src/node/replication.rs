@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::fence::{self, Fencing};
 use super::peers;
 use crate::config::{ClusterConfig, JoinToken, Keys};
+use crate::guardian::{Cover, Guardian, Ward};
 use crate::store::bans::ClusterBans;
 use crate::store::binding::Names;
 use crate::store::cdr_search::CdrSearch;
@@ -102,6 +103,8 @@ pub struct Replication {
     written: Arc<StoreStats>,
     taken: Arc<TakeoverHandle>,
     cloud: OnceLock<Arc<Cloud>>,
+    /// `None` in a simulation.
+    guardian: Option<Arc<Guardian>>,
     /// Receives the end of the thread that keeps the floating addresses.
     takeover: Mutex<Option<oneshot::Receiver<()>>>,
 }
@@ -176,9 +179,11 @@ pub(crate) fn start(
     let _inside = runtime.enter();
     let handle = start_or_rejoin(made)?;
     runtime.spawn(fence::publish(handle.clone(), name.to_owned(), fencing.obstacle()));
-    let takeover = |handle, delivery| start_takeover(handle, delivery, config, fencing);
-    let (replication, settler) =
+    let (guardian, ward) = Guardian::start(&handle, config).context("guardian")?;
+    let takeover = |handle, delivery| start_takeover(handle, delivery, config, fencing, ward);
+    let (mut replication, settler) =
         assemble((name, handle), config, shards, sink, nas, runtime, takeover)?;
+    replication.guardian = Some(guardian);
     settler.spawn().context("the thread for the ends of calls")?;
     await_groups(&replication.handle, config)?;
     Ok(replication)
@@ -286,6 +291,7 @@ pub fn assemble(
         written,
         taken,
         cloud: OnceLock::new(),
+        guardian: None,
         takeover: Mutex::new(Some(takeover)),
     };
     Ok((replication, settler))
@@ -299,6 +305,7 @@ fn start_takeover(
     delivery: Arc<Delivery>,
     config: &ClusterConfig,
     fencing: Fencing,
+    ward: Ward,
 ) -> anyhow::Result<RunningTakeover> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let devices = {
@@ -311,7 +318,7 @@ fn start_takeover(
     std::thread::Builder::new().name("sbc-addresses".to_owned()).spawn(move || {
         // Without the privilege the thread keeps its priority; the cluster's own thread logs that.
         sbc_cluster::raise_priority();
-        runtime.block_on(takeover.run());
+        ward.run(|| runtime.block_on(takeover.run()));
         // The receiver is gone if the node stops without waiting.
         let _ = ended.send(());
     })?;
@@ -620,6 +627,11 @@ impl Replication {
             Some(NodeState::Draining | NodeState::Drained) => Some("draining"),
             Some(NodeState::Down) => Some("declared down"),
         }
+    }
+
+    /// The protection of this node's calls against the death of its process.
+    pub fn cover(&self) -> Option<Cover> {
+        self.guardian.as_ref().map(|guardian| guardian.cover())
     }
 
     /// The alarm while no majority confirms this node.

@@ -6,7 +6,7 @@
 mod archive;
 mod node_handle;
 mod pending_cdrs;
-mod privilege;
+pub(crate) mod privilege;
 mod shards;
 mod start;
 mod supervisor;
@@ -57,6 +57,9 @@ const CLOCK_EVERY: Duration = Duration::from_secs(60);
 
 /// `sbc-node run`: runs the node until it is asked to stop.
 pub fn run(path: &Path) -> ExitCode {
+    if let Some(code) = crate::guardian::init::run_as_child(path) {
+        return code;
+    }
     let loaded = match from_disk(path) {
         Ok(loaded) => loaded,
         Err(problems) => {

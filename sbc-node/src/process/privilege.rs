@@ -23,7 +23,7 @@ struct Data {
 ///
 /// # Errors
 /// If the kernel refuses, which it never does for permitted capabilities.
-pub(super) fn raise() -> io::Result<()> {
+pub(crate) fn raise() -> io::Result<()> {
     let mut header = Header { version: VERSION_3, pid: 0 };
     let mut data = [Data::default(); 2];
     // SAFETY: version 3 of the interface reads the header and writes two elements of data.

@@ -12,7 +12,7 @@ use crate::node::Process;
 use crate::plan::{Episode, Fault, Victim};
 use crate::report::Mark;
 use crate::story::tell;
-use crate::world::{GRACE, World};
+use crate::world::{Event, GRACE, World};
 
 /// The timeout of an operator's command.
 const COMMAND_WITHIN: Duration = ms(2_000);
@@ -83,6 +83,10 @@ impl World {
         self.ailments.active.insert(index, (fault, node, next));
         self.ailments.changed = now();
         match fault {
+            Fault::Kill if self.plan.has_guardians => {
+                self.report_death(node);
+                self.kill(node);
+            }
             Fault::Kill => self.kill(node),
             Fault::Blackout => (0..self.nodes.len()).for_each(|node| self.kill(node)),
             Fault::Stall => self.set_stalled(node),
@@ -143,6 +147,21 @@ impl World {
                 && !self.ailments.has(node, &[Fault::Drain])
             {
                 self.operate(node, Process::undo_drain);
+            }
+        }
+    }
+
+    /// Acts as the guardian of a process that is being killed. Some of its notices are late.
+    fn report_death(&mut self, from: usize) {
+        for to in (0..self.nodes.len()).filter(|to| *to != from) {
+            let Some(packet) = self.nodes[from].process().and_then(Process::death_notice) else {
+                return;
+            };
+            self.nodes[from].kernel.clear();
+            let longest = self.dice.pick(&[20, 20, 20, 3_000]);
+            let at = now() + self.dice.ms(1..longest);
+            if !self.ailments.is_cut(from, to) {
+                self.schedule(at, Event::Packet { from, to, packet });
             }
         }
     }

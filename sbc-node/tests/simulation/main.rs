@@ -41,16 +41,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 
 use clock::Dice;
-use plan::{Bug, Plan};
+use plan::{Bug, Fault, Plan};
 use report::{Kind, Mark, Report, Violation};
 use story::Story;
 use world::World;
 
 /// The seeds of `make test`.
 const USUAL_SEEDS: u64 = 200;
+/// From this seed up to the next kind, a process dies first, and all have guardians.
+const GUARDED_SEEDS: u64 = 500_000;
 /// From this seed on, the configuration changes too.
 const CHANGING_SEEDS: u64 = 1_000_000;
-/// One such seed is played for this many others.
+/// One seed of each of these kinds is played for this many others.
 const SEEDS_PER_CHANGING: u64 = 10;
 
 #[derive(PartialEq, Eq)]
@@ -71,6 +73,9 @@ fn play(seed: u64, bug: Option<Bug>) -> Run {
         let mut plan = Plan { bug, ..Plan::draw(&mut dice) };
         if seed >= CHANGING_SEEDS {
             plan.actions = changes::draw(&plan, &mut dice);
+        } else if seed >= GUARDED_SEEDS {
+            plan.has_guardians = true;
+            plan.episodes[0].fault = Fault::Kill;
         }
         let report = std::panic::catch_unwind(AssertUnwindSafe(|| {
             let mut world = World::new(plan, dice, &path);
@@ -138,9 +143,10 @@ fn calls_survive_faults() {
     let mut fingerprint = 0;
     let first = variable("FIRST_SEED").unwrap_or(0);
     let mut seeds = Vec::from_iter(first..first + count);
-    if first < CHANGING_SEEDS {
-        let first = CHANGING_SEEDS + first;
-        seeds.extend(first..first + count / SEEDS_PER_CHANGING);
+    if first < GUARDED_SEEDS {
+        for first in [GUARDED_SEEDS + first, CHANGING_SEEDS + first] {
+            seeds.extend(first..first + count / SEEDS_PER_CHANGING);
+        }
     }
     play_all(&seeds, |seed, Run { report, story }| {
         fingerprint ^= report.fingerprint;

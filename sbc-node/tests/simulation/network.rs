@@ -82,6 +82,11 @@ impl Kernel {
         self.addresses().has(address)
     }
 
+    /// A guardian removes all addresses.
+    pub(crate) fn clear(&self) {
+        self.addresses().expiries.clear();
+    }
+
     /// The addresses that were added since the last call.
     pub(crate) fn take_added(&self) -> Vec<IpAddr> {
         std::mem::take(&mut self.addresses().added)

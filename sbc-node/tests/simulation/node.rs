@@ -342,6 +342,10 @@ impl Process {
         self.member.handle()
     }
 
+    pub(crate) fn death_notice(&self) -> Option<Packet> {
+        self.member.death_notice(network::all_floating().map(|ip| ip.to_string()).collect())
+    }
+
     pub(crate) fn is_leader(&self) -> bool {
         self.member.is_leader()
     }

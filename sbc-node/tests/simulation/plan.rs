@@ -75,6 +75,8 @@ pub(crate) struct Plan {
     pub(crate) nodes: usize,
     pub(crate) shards: usize,
     pub(crate) early_dialogs: bool,
+    /// Whether a guardian outlives a process that is killed alone.
+    pub(crate) has_guardians: bool,
     /// The share of SIP messages that the network loses.
     pub(crate) loss_percent: u64,
     pub(crate) calls: usize,
@@ -103,6 +105,7 @@ impl Plan {
             nodes: dice.pick(&[3, 3, 3, 3, 4, 5]),
             shards: dice.pick(&[1, 2]),
             early_dialogs: dice.percent(40),
+            has_guardians: false,
             loss_percent: dice.pick(&[0, 0, 3]),
             calls: 16,
             episodes,

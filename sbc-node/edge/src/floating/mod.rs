@@ -8,6 +8,7 @@
 
 mod announce;
 mod permit;
+mod remove;
 mod watch;
 
 use std::collections::HashMap;
@@ -16,6 +17,8 @@ use std::time::{Duration, Instant};
 
 use announce::Announcer;
 pub use permit::{PERMIT_MARGIN, Permit};
+use remove::remove;
+pub use remove::remove_all;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, CacheInfo};
 pub use watch::Watch;
 
@@ -191,7 +194,7 @@ impl Floating {
             refreshed.failed.push(error);
         }
         for (placed, held) in &mut self.held {
-            let deleted = self.kernel.delete(placed).await;
+            let deleted = remove(&self.kernel.handle, placed).await;
             if matches!(held, Placement::On(_)) {
                 refreshed.failed.extend(deleted.err());
             }
@@ -213,7 +216,7 @@ impl Floating {
     /// Removes the address; true if it was there.
     pub async fn release(&mut self, placed: &Placed) -> Result<bool, FloatingError> {
         self.held.remove(placed);
-        let was_there = self.kernel.delete(placed).await?;
+        let was_there = remove(&self.kernel.handle, placed).await?;
         if let Some(permit) = &mut self.kernel.permit {
             permit.lift(placed.address);
         }
@@ -234,31 +237,6 @@ impl Kernel {
 
     fn is_late(&self) -> bool {
         self.permit.as_ref().is_some_and(Permit::has_ended)
-    }
-
-    /// Removes the address from its device; true if it was there.
-    async fn delete(&self, placed: &Placed) -> Result<bool, FloatingError> {
-        let index = match device_index(&placed.device) {
-            // The address went with its device.
-            Err(FloatingError::NoDevice(_)) => return Ok(false),
-            index => index?,
-        };
-        let addresses = || self.handle.address();
-        let mut request = addresses().add(index, placed.address, full(placed.address));
-        let message = request.message_mut().clone();
-        match addresses().del(message).execute().await {
-            Ok(()) => Ok(true),
-            Err(rtnetlink::Error::NetlinkError(error))
-                if error.raw_code() == -libc::EADDRNOTAVAIL =>
-            {
-                Ok(false)
-            }
-            Err(source) => Err(FloatingError::Netlink {
-                address: placed.address,
-                device: placed.device.clone(),
-                source,
-            }),
-        }
     }
 
     /// Adds the address to its device and announces it; returns the device's index.

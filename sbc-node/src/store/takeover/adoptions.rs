@@ -58,9 +58,19 @@ impl Adoptions {
         self.queue.extend(dialogs);
     }
 
+    /// Notes that the process of a node has just died.
+    pub(super) fn note_death(&mut self, step: &Step<'_, impl Host>, node: NodeId) {
+        self.outage.note_death(node, step.host.unix_ms());
+    }
+
     /// Whether calls have come with addresses, and wait for nothing else.
     pub(super) fn has_batch(&self) -> bool {
         self.mode == AdoptMode::Address && !self.queue.is_empty()
+    }
+
+    /// Whether calls wait for their turn to get a re-INVITE.
+    pub(super) fn has_paced(&self) -> bool {
+        self.mode == AdoptMode::Reinvite && !self.queue.is_empty()
     }
 
     /// Adopts some of the calls that came with addresses. The calls of the groups in `passing` are

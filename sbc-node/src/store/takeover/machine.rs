@@ -27,6 +27,8 @@ const TICK: Duration = Duration::from_millis(50);
 /// The interval at which to check whether the lease has been confirmed again, which extends the
 /// lifetime of addresses.
 const KEEP: Duration = Duration::from_millis(10);
+/// The same interval while calls are silent: they wait for an address, or for their re-INVITE.
+const HURRY: Duration = Duration::from_millis(2);
 
 /// The state machine that takes over and gives up addresses and calls.
 ///
@@ -160,6 +162,10 @@ impl Parts {
                 self.adoptions.add(step, from, dialogs);
                 self.declarations.hurry(step.now);
             }
+            Event::Died(node) => {
+                tracing::info!(node = node.0, "the process of a node has ended");
+                self.adoptions.note_death(step, node);
+            }
             Event::DialogsLost { to, dialogs } => {
                 let calls = dialogs.len();
                 tracing::warn!(to = to.0, calls, "another node has taken over calls of this node");
@@ -256,7 +262,7 @@ impl Parts {
         if self.may_adopt_batch(step.facts) {
             self.adoptions.adopt_batch(step, self.declarations.passing());
         }
-        if is_tick && step.facts.fitness != Fitness::Behind {
+        if step.facts.fitness != Fitness::Behind {
             self.adoptions.adopt_paced(step, self.declarations.passing());
         }
         self.audit.step(step, &self.adoptions);
@@ -275,6 +281,10 @@ impl Parts {
     fn deadline(&self, now: Instant, facts: &Facts) -> Instant {
         if self.adoptions.has_batch() && self.may_adopt_batch(facts) {
             return now;
+        }
+        let is_pacing = self.adoptions.has_paced() && facts.fitness != Fitness::Behind;
+        if is_pacing || !self.addresses.is_settled() {
+            return now + HURRY;
         }
         let keep_at = self.addresses.is_active().then_some(now + KEEP);
         [keep_at, self.groups.deadline(now)].into_iter().flatten().fold(self.tick_at, Instant::min)

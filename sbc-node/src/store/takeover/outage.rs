@@ -14,12 +14,18 @@ pub(super) struct Outage {
     detection_ms: u64,
     /// Unix time; `None` until calls come.
     began_ms: Option<u64>,
+    /// The last node whose guardian has reported its death, and the Unix time of that report.
+    death: Option<(NodeId, u64)>,
 }
 
 impl Outage {
     pub(super) fn new(detection: Duration) -> Outage {
         let detection_ms = u64::try_from(detection.as_millis()).unwrap_or(0);
-        Outage { detection_ms, began_ms: None }
+        Outage { detection_ms, began_ms: None, death: None }
+    }
+
+    pub(super) fn note_death(&mut self, node: NodeId, now_ms: u64) {
+        self.death = Some((node, now_ms));
     }
 
     /// The cluster has given this node the calls of `from`.
@@ -29,7 +35,9 @@ impl Outage {
         let is_alive =
             matches!(state, Some(NodeState::Up | NodeState::Draining | NodeState::Drained));
         let silent_ms = if is_alive && from != step.id { 0 } else { self.detection_ms };
-        self.began_ms = Some(step.host.unix_ms().saturating_sub(silent_ms));
+        let earliest_ms = step.host.unix_ms().saturating_sub(silent_ms);
+        let died_ms = self.death.filter(|(node, _)| *node == from).map(|(_, at_ms)| at_ms);
+        self.began_ms = died_ms.max(Some(earliest_ms));
     }
 
     /// Enters the outage into the recording of a call that goes on now.
