@@ -34,6 +34,9 @@ impl World {
                 let all = edge.held.iter().cloned().collect();
                 self.drop_later(id, all);
             }
+            Event::LeaderChanged { leader: Some(leader), term } => {
+                self.host(id).edge.leader = Some((term, leader));
+            }
             _ => {}
         }
     }

@@ -14,6 +14,11 @@ impl World {
         self.faults += 1;
         let ids = self.ids();
         let victim = self.chance.pick(&ids);
+        if self.has_guardians && self.chance.percent(40) {
+            let leader = self.leader().filter(|_| self.chance.percent(50));
+            self.kill_process(leader.unwrap_or(victim));
+            return Ok(());
+        }
         match self.chance.below(14) {
             0 | 1 => crash(self, victim),
             2 => power_cut(self, &ids),

@@ -22,6 +22,7 @@
 //! - `operator.rs`, `operations.rs`: the operator's changes
 //! - `balance.rs`: whether the leader balances the address groups
 //! - `faults.rs`: the injected faults
+//! - `guardian.rs`: processes whose guardians report their death
 //! - `record.rs`, `checks.rs`: the record of a run, and the invariants
 //! - `accidents.rs`: disks that are set back, different leases, late writes of bindings
 //! - `delays.rs`: short and mixed hand-over delays
@@ -35,6 +36,7 @@ mod delays;
 mod desk;
 mod edge;
 mod faults;
+mod guardian;
 mod kernel;
 mod liveness;
 mod operations;
@@ -107,6 +109,9 @@ impl Chance {
     }
 }
 
+/// From this seed on, a crash is that of a process with a guardian.
+const GUARDED_SEEDS: u64 = 1_000_000;
+
 /// The number of seeds within which a built-in bug must be found.
 const SEEDS_TO_FIND: u64 = 80;
 
@@ -115,6 +120,7 @@ fn run(seed: u64, plant: Plant) -> Result<World, String> {
     let nodes = if seed.is_multiple_of(3) { 5 } else { 3 };
     let result = std::panic::catch_unwind(AssertUnwindSafe(|| {
         let mut world = World::new(seed, nodes, plant);
+        world.has_guardians = seed >= GUARDED_SEEDS;
         world.run().map(|()| world)
     }));
     match result {

@@ -65,6 +65,8 @@ pub(super) struct Edge {
     pub(super) held: BTreeSet<String>,
     /// Number of the present drain.
     pub(super) draining: Option<u64>,
+    /// The last term whose leader the process knew, and that leader.
+    pub(super) leader: Option<(u64, NodeId)>,
 }
 
 impl Edge {
@@ -109,6 +111,7 @@ pub(super) struct World {
     pub(super) plant: Plant,
     /// No random faults happen.
     pub(super) calm: bool,
+    pub(super) has_guardians: bool,
     /// Each start of a process has other times.
     pub(super) mixes_timings: bool,
     /// The time at which the last message from one node to another arrives, as a stream keeps the
@@ -150,6 +153,7 @@ impl World {
             next: 0,
             plant,
             calm: false,
+            has_guardians: false,
             mixes_timings: false,
             arrives: BTreeMap::new(),
             side: BTreeSet::new(),
