@@ -1,5 +1,7 @@
 //! `[[lookup]]`, `[[application]]` and `[script]`: the services for new calls.
 
+mod servers;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +18,7 @@ use super::{lookup, raw, stir};
 use sbc_http::Endpoint;
 use sbc_policy::script::{LuaSource, ScriptConfig, shown_name};
 use sbc_policy::services::control::ApplicationConfig;
+use sbc_policy::services::ldap::Scope;
 use sbc_policy::services::lookup::LookupConfig;
 use sbc_policy::services::{
     BackendConfig, DnsKind, RedisConfig, ServicesConfig, Use, UseConfig, is_redis_server,
@@ -28,8 +31,8 @@ const CONNECT_TIME: Duration = Duration::from_secs(2);
 /// `[[lookup]]`
 ///
 /// A question to a service about a number, for every call (`use`) or from the script
-/// (`sbc.lookup`). It needs exactly one of `url`, `sql`, `redis`, `txt` and `enum`. `{1}`, `{2}` …
-/// in these texts stand for the arguments; for `use`, `{1}` is the number. A failing service delays
+/// (`sbc.lookup`). It needs exactly one of `url`, `sql`, `ldap`, `redis`, `memcached`, `txt` and `enum`.
+/// `{1}`, `{2}` … in these texts stand for the arguments; for `use`, `{1}` is the number. A failing service delays
 /// a call by its `deadline` at most, and raises an alarm. Emergency calls are not looked up.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
@@ -64,10 +67,36 @@ pub(super) struct Lookup {
     sql: Option<Spanned<String>>,
     /// PostgreSQL, as in `[registrar.sql]`.
     database: Option<Spanned<SecretText>>,
-    /// Questions to `database` at the same time, 1 to 256, each with a connection. Default: `16`.
+    /// Questions to `database`, or to each `server` of LDAP or memcached, at the same time, 1 to 256,
+    /// each with a connection. Default: `16`.
     connections: Option<Spanned<usize>>,
+    /// A filter for [LDAP or Active Directory](directory.md), such as `"(telephoneNumber={1})"`. Needs
+    /// `server` and `base`.
+    ldap: Option<Spanned<String>>,
+    /// The DN at which the search of `ldap` begins, such as `"dc=example,dc=com"`. It may contain arguments.
+    base: Option<Spanned<String>>,
+    /// `"sub"`: `base` and all entries below it; `"one"`: its children; `"base"`: itself. Default: `"sub"`.
+    scope: Option<Scope>,
+    /// The attribute whose first value is the answer of `ldap`. Default: the DN of the entry.
+    attribute: Option<Spanned<String>>,
+    /// Makes the answer all values of up to 16 entries, with this text between them. Default: none.
+    separator: Option<String>,
+    /// The account for `ldap`: a DN or, in Active Directory, `"name@domain"`. Default: anonymous.
+    bind_dn: Option<Spanned<String>>,
+    /// Its password, not empty; `${file:…}` keeps it out of this file.
+    password: Option<Spanned<SecretText>>,
+    /// Servers with `ldap://` must switch to TLS before anything else. Default: `false`.
+    #[serde(default)]
+    starttls: bool,
+    /// Allows `password` to go to another machine without TLS. Default: `false`.
+    #[serde(default)]
+    plain_password: bool,
+    /// A key in [memcached](policy.md#memcached), such as `"blocked:{1}"`. Needs `server`.
+    memcached: Option<Spanned<String>>,
     /// A command, such as `"GET blocked:{1}"`. Needs `server`.
     redis: Option<Spanned<String>>,
+    /// For `ldap`, up to 8 replicas in the order of preference: `"ldaps://HOST[:PORT]"` or `ldap://…`. For
+    /// `memcached`, up to 8 servers: `"HOST[:PORT]"` or the path of a socket. For `redis`,
     /// `"redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]"`, or `rediss://…` for TLS. Redis Cluster
     /// needs one of its members or, in case that one fails, several.
     #[serde(default)]
@@ -211,9 +240,11 @@ pub(super) fn trunks(
 }
 
 fn backend(cx: &mut Context<'_>, raw: &Lookup, deadline: Duration) -> Option<BackendConfig> {
-    let others = [&raw.sql, &raw.redis, &raw.txt, &raw.zone];
+    servers::check_unused(cx, raw);
+    let others = [&raw.sql, &raw.ldap, &raw.redis, &raw.memcached, &raw.txt, &raw.zone];
     if usize::from(raw.url.is_some()) + others.into_iter().flatten().count() != 1 {
-        let message = "a lookup needs exactly one of url, sql, redis, txt and enum";
+        let message =
+            "a lookup needs exactly one of url, sql, ldap, redis, memcached, txt and enum";
         cx.problem(raw.name.span(), message);
         return None;
     }
@@ -231,6 +262,12 @@ fn backend(cx: &mut Context<'_>, raw: &Lookup, deadline: Duration) -> Option<Bac
         let wait = deadline.max(CONNECT_TIME);
         let database = lookup::database(cx, database, raw.ca.as_ref(), connections, wait);
         return Some(BackendConfig::Sql { database, query: query.get_ref().clone() });
+    }
+    if let Some(filter) = &raw.ldap {
+        return Some(BackendConfig::Ldap(Box::new(servers::ldap(cx, raw, filter, deadline))));
+    }
+    if let Some(key) = &raw.memcached {
+        return Some(BackendConfig::Memcached(servers::memcached(cx, raw, key, deadline)));
     }
     if let Some(command) = &raw.redis {
         if raw.server.is_empty() {

@@ -8,6 +8,7 @@ use super::*;
 mod acme;
 mod audio;
 mod console;
+mod lookups;
 mod platforms;
 mod recording;
 mod rules;

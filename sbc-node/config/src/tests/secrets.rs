@@ -67,6 +67,14 @@ name = "redis"
 redis = "GET {1}"
 server = "redis://:§@redis.example"
 
+[[lookup]]
+name = "directory"
+ldap = "(cn={1})"
+server = "ldaps://dc.example"
+base = "dc=example"
+bind-dn = "sbc@example"
+password = "§"
+
 [[application]]
 name = "ivr"
 url = "https://§@ivr.example/"

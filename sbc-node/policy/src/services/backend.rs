@@ -1,5 +1,5 @@
-//! Queries a service by HTTP, SQL, Redis or DNS. `{1}`, `{2}` … in a text stand for the
-//! arguments, which are escaped as the protocol demands.
+//! Queries a service by HTTP, SQL, LDAP, Redis, memcached or DNS. `{1}`, `{2}` … in a text stand for
+//! the arguments, which are escaped as the protocol demands.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +10,10 @@ use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use regex::{Regex, RegexBuilder};
 use sbc_sql::{Database, DatabaseConfig, is_about_argument};
 
+use super::ldap::{Ldap, LdapConfig};
+use super::memcached::{Memcached, MemcachedConfig};
 use super::redis::{Redis, RedisConfig};
+use super::template::{fill, value};
 use sbc_edge::resolve::servers::Client;
 use sbc_http::{Endpoint, Service};
 
@@ -30,6 +33,10 @@ pub enum BackendConfig {
     Sql { database: DatabaseConfig, query: String },
     /// The answer to a command.
     Redis { servers: RedisConfig, command: Vec<Box<str>> },
+    /// An attribute of the entries that a search finds.
+    Ldap(Box<LdapConfig>),
+    /// The value of a key.
+    Memcached(MemcachedConfig),
     /// The first record of this type.
     Dns { name: String, kind: DnsKind },
     /// RFC 6116: the first URI for calls to a number, below this domain.
@@ -47,6 +54,8 @@ pub(super) enum Backend {
     Http { service: Service, url: String, member: Vec<Box<str>> },
     Sql { database: Box<Database>, query: String },
     Redis { server: Redis, command: Vec<Box<str>> },
+    Ldap(Ldap),
+    Memcached(Memcached),
     Dns { dns: Arc<Client>, name: String, kind: DnsKind },
     Enum { dns: Arc<Client>, zone: String },
 }
@@ -69,6 +78,8 @@ impl Backend {
             BackendConfig::Redis { servers, command } => {
                 Backend::Redis { server: Redis::new(servers)?, command: command.clone() }
             }
+            BackendConfig::Ldap(config) => Backend::Ldap(Ldap::new(config)?),
+            BackendConfig::Memcached(config) => Backend::Memcached(Memcached::new(config)?),
             BackendConfig::Dns { name, kind } => {
                 Backend::Dns { dns: Arc::clone(dns), name: name.clone(), kind: *kind }
             }
@@ -76,6 +87,19 @@ impl Backend {
                 Backend::Enum { dns: Arc::clone(dns), zone: zone.clone() }
             }
         })
+    }
+
+    /// The servers that fail while others of the same service may answer, with their causes.
+    pub(super) fn alarm(&self) -> Option<String> {
+        match self {
+            Backend::Ldap(directory) => directory.alarm(),
+            Backend::Memcached(servers) => servers.alarm(),
+            Backend::Http { .. }
+            | Backend::Sql { .. }
+            | Backend::Redis { .. }
+            | Backend::Dns { .. }
+            | Backend::Enum { .. } => None,
+        }
     }
 
     /// # Errors
@@ -108,6 +132,8 @@ impl Backend {
                 }
                 Ok(server.ask(&ask).await?.and_then(|text| value(&text)))
             }
+            Backend::Ldap(directory) => directory.ask(arguments).await,
+            Backend::Memcached(servers) => servers.ask(arguments).await,
             Backend::Dns { dns, name, kind } => {
                 let name = fill(name, arguments, label);
                 let (record, text): (_, fn(RData) -> Option<String>) = match kind {
@@ -137,30 +163,6 @@ impl Backend {
     }
 }
 
-/// Puts the arguments into a text, each escaped.
-fn fill(text: &str, arguments: &[Box<str>], escape: impl Fn(&str) -> String) -> String {
-    let mut out = String::with_capacity(text.len() + 32);
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once('{') {
-        out.push_str(before);
-        let place = after
-            .split_once('}')
-            .and_then(|(place, after)| Some((place.parse::<usize>().ok()?.checked_sub(1)?, after)));
-        match place {
-            Some((place, after)) => {
-                out.push_str(&escape(arguments.get(place).map_or("", |text| &**text)));
-                rest = after;
-            }
-            None => {
-                out.push('{');
-                rest = after;
-            }
-        }
-    }
-    out.push_str(rest);
-    out
-}
-
 fn escape_url(text: &str) -> String {
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_' | b'~');
     let escaped = text.bytes().map(|b| match plain(b) {
@@ -173,12 +175,6 @@ fn escape_url(text: &str) -> String {
 /// An argument within a host name: nothing in it can end the name.
 fn label(text: &str) -> String {
     text.chars().filter(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_')).take(63).collect()
-}
-
-/// An answer without the blanks around it. Services answer with an empty text if there is nothing.
-fn value(text: &str) -> Option<Box<str>> {
-    let text = text.trim();
-    (!text.is_empty()).then(|| text.into())
 }
 
 /// A member of a JSON document as text; the whole body without a path.
@@ -204,7 +200,7 @@ fn member_of(body: &[u8], path: &[Box<str>]) -> anyhow::Result<Option<Box<str>>>
     }
     Ok(match value {
         serde_json::Value::Null => None,
-        serde_json::Value::String(text) => self::value(text),
+        serde_json::Value::String(text) => super::template::value(text),
         other => Some(other.to_string().into()),
     })
 }

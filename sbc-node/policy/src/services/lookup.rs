@@ -182,6 +182,9 @@ impl Lookup {
                 "lookup {name}: the last {count} questions had no answer: {cause}"
             ));
         }
+        if let Some(servers) = self.backend.alarm() {
+            return Some(format!("lookup {name}: {servers}"));
+        }
         let (count, answer) = self.stats.useless.at_least(ALARM_AFTER)?;
         Some(format!(
             "lookup {name}: the last {count} answers had not the form that its use needs: {answer}"

@@ -1,7 +1,7 @@
 //! Services outside the node for new calls: lookups and applications.
 //!
 //! ```text
-//! shard ─ Question ─▶ channel ─▶ Services ─▶ lookup.rs ─▶ backend.rs: HTTP, SQL, Redis, DNS
+//! shard ─ Question ─▶ channel ─▶ Services ─▶ lookup.rs ─▶ backend.rs: HTTP, SQL, LDAP, Redis, memcached, DNS
 //!   ▲                                    ├─▶ control.rs: an application decides
 //!   │                                    └─▶ push.rs: wakes a phone
 //!   └────────── Reply, within the deadline of each ┘
@@ -10,11 +10,19 @@
 //! Shards ask through a bounded channel and never wait. A reload replaces the services; a lookup
 //! whose configuration stays keeps its cache.
 
+mod address;
 mod backend;
 pub mod control;
+pub mod ldap;
 pub mod lookup;
+pub mod memcached;
+#[cfg(not(all(feature = "ldap", feature = "memcached")))]
+mod missing;
+#[cfg(any(feature = "ldap", feature = "memcached"))]
+mod pool;
 pub mod push;
 mod redis;
+mod template;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,0 +1,25 @@
+//! Takes the place of a client that the build leaves out.
+
+use anyhow::bail;
+
+/// It has no value. The compiler would report the callers' code as unreachable if it saw that.
+pub(super) struct Missing(std::convert::Infallible);
+
+impl Missing {
+    pub(super) fn new<C>(_: &C) -> anyhow::Result<Missing> {
+        bail!(
+            "this build has no client for LDAP or memcached: build with `cargo build -p sbc-node`, whose default feature `full` has them"
+        )
+    }
+
+    pub(super) fn ask(
+        &self,
+        _: &[Box<str>],
+    ) -> std::future::Ready<anyhow::Result<Option<Box<str>>>> {
+        match self.0 {}
+    }
+
+    pub(super) fn alarm(&self) -> Option<String> {
+        match self.0 {}
+    }
+}
