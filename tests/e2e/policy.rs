@@ -1,10 +1,10 @@
-//! Policy across several nodes: signed callers between two SBCs.
+//! Policy across several nodes: signed callers between two SBCs, and by a redirect server.
 
 use std::path::Path;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, PKCS_ECDSA_P256_SHA256};
 use sbc_tests::can_make_namespaces;
-use sbc_tests::net::wait_listening;
+use sbc_tests::net::{again, socket_in, wait_listening};
 use sbc_tests::node::Node;
 use sbc_tests::proc::Proc;
 
@@ -60,6 +60,76 @@ missing = "refuse"
 invalid = "refuse"
 "#;
 
+/// Signs the calls of a switch by 302, and verifies those of a carrier. It has no media ports.
+const REDIRECT_SERVER: &str = r#"
+[admin]
+socket = "@DIR@/sbc.sock"
+[[interface]]
+name = "one"
+listen = "udp://10.2.0.10:5080"
+[[trunk]]
+name = "switch"
+interface = "one"
+sources = "10.2.0.10"
+attestation = "A"
+[[trunk]]
+name = "carrier"
+interface = "one"
+sources = "10.2.0.11"
+[[route]]
+source = "switch"
+redirect = true
+redirect-with = ["identity", "contact-identity"]
+[[route]]
+reject = 486
+[stir]
+key = "@DIR@/../sbc/sp.key"
+certificate = "https://10.2.0.11/sp.pem"
+verify = "carrier"
+authorities = "@DIR@/../sbc/root.pem"
+ca = "@DIR@/../sbc/root.pem"
+hosts = "10.2.0.11"
+missing = "refuse"
+invalid = "refuse"
+"#;
+
+/// Sends an INVITE to the redirect server, and returns its final response.
+fn ask(ns: &str, from: &str, called: &str, headers: &str) -> String {
+    let socket = socket_in(ns, from);
+    socket.set_read_timeout(Some(LONG)).expect("a timeout");
+    let invite = format!(
+        "INVITE sip:{called}@10.2.0.10:5080 SIP/2.0\r\nVia: SIP/2.0/UDP {from};branch=z9hG4bK{called}\r\n\
+         Max-Forwards: 70\r\nFrom: <sip:+4930100@{from}>;tag=1\r\nTo: <sip:{called}@10.2.0.10>\r\n\
+         Call-ID: {called}@{from}\r\nCSeq: 1 INVITE\r\nContact: <sip:{from}>\r\n{headers}Content-Length: 0\r\n\r\n"
+    );
+    socket.send_to(invite.as_bytes(), "10.2.0.10:5080").expect("the INVITE");
+    let mut buffer = [0; 4_096];
+    loop {
+        let count = again(|| socket.recv(&mut buffer)).expect("a response");
+        if !buffer.starts_with(b"SIP/2.0 1") {
+            return String::from_utf8_lossy(&buffer[..count]).into_owned();
+        }
+    }
+}
+
+/// The signature in a 302 is valid for its numbers, and for no others.
+fn verify_redirection(ns: &str, dir: &Path) {
+    let server = Node::start(ns, dir, "redirect", REDIRECT_SERVER);
+    let response = ask(ns, "10.2.0.10:5090", "+49301234", "");
+    let identity = response.lines().find(|line| line.starts_with("Identity: ")).expect(&response);
+    let token = identity.trim_start_matches("Identity: ").split(';').next().unwrap_or_default();
+    let contact = format!("Contact: <sip:+49301234@10.2.0.10:5080?Identity={token}%3Binfo%3D");
+    assert!(response.starts_with("SIP/2.0 302") && response.contains(&contact), "{response}");
+    for (from, called, status) in
+        [("10.2.0.11:5091", "+49301234", 486), ("10.2.0.11:5092", "+49309999", 438)]
+    {
+        let response = ask(ns, from, called, &format!("{identity}\r\n"));
+        assert!(response.starts_with(&format!("SIP/2.0 {status}")), "{response}");
+    }
+    assert_eq!(server.metric("sbc_stir_verifications", "passed"), 1);
+    server.stop();
+}
+
 #[test]
 fn a_signed_call_is_verified_by_another_sbc_and_an_unsigned_one_refused() {
     if !can_make_namespaces("signed callers") {
@@ -99,5 +169,6 @@ fn a_signed_call_is_verified_by_another_sbc_and_an_unsigned_one_refused() {
     caller.expect_success(LONG);
     assert_eq!(second.metric("sbc_stir_verifications", "missing"), 1);
     second.stop();
+    verify_redirection(&inside, dir);
     bed.finish();
 }

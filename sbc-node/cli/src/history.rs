@@ -43,7 +43,7 @@ pub(super) struct Search {
     #[arg(long)]
     address: Option<String>,
     /// Missed calls met a busy or absent party, or were given up; unanswered ones missed or failed.
-    #[arg(long, value_parser = PossibleValuesParser::new(["answered", "missed", "failed", "unanswered"]))]
+    #[arg(long, value_parser = PossibleValuesParser::new(["answered", "missed", "failed", "redirected", "unanswered"]))]
     outcome: Option<String>,
     /// The caller's final status; 3 to 6 for a whole class.
     #[arg(long)]

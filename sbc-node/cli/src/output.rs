@@ -209,7 +209,9 @@ pub(super) fn route(reply: &pb::ExplainRouteReply) {
     for step in &reply.steps {
         println!("{step}");
     }
-    if reply.targets.is_empty() {
+    if reply.status == 302 {
+        println!("redirected: {} {}", reply.status, reply.reason);
+    } else if reply.targets.is_empty() {
         println!("refused: {} {}", reply.status, reply.reason);
     }
     for (place, target) in (1..).zip(&reply.targets) {

@@ -75,7 +75,7 @@ impl<'a> Directory<'a> {
         match &route.target {
             RouteTarget::To(name) => add(name),
             RouteTarget::Numbers => return self.callable.clone(),
-            RouteTarget::Reject(_) => {}
+            RouteTarget::Reject(_) | RouteTarget::OwnUri => {}
             RouteTarget::Table(table) => table.names().iter().for_each(|name| add(name)),
         }
         interfaces

@@ -104,6 +104,8 @@ impl<'a> Route<'a> {
             && wide.schedule.is_none_or(|hours| narrow.schedule == Some(hours))
             && match &self.config.target {
                 RouteTarget::To(_) | RouteTarget::Reject(_) => true,
+                // Forwarded and transferred calls go on to routes that can connect them.
+                RouteTarget::OwnUri => matches!(other.config.target, RouteTarget::OwnUri),
                 RouteTarget::Table(table) => knows(table, other.config),
                 // Unknown numbers go on, and a second look finds none of them.
                 RouteTarget::Numbers => matches!(other.config.target, RouteTarget::Numbers),

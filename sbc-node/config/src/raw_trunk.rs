@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use sbc_core::media::Latch;
 use sbc_core::routing::{
-    Diversions, DtmfMode, FaxMode, Field, Hold, MediaSecurity, RecordMode, Redirects,
-    SessionTimerMode, Strategy, Transfers,
+    Diversions, DtmfMode, FaxMode, Field, Hold, MediaSecurity, RecordMode, RedirectExtra,
+    Redirects, SessionTimerMode, Strategy, Transfers,
 };
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
@@ -595,6 +595,13 @@ pub(super) struct Route {
     pub(super) numbers: bool,
     /// A status from 400 to 699.
     pub(super) reject: Option<Spanned<u16>>,
+    /// The caller gets the targets in a [302](redirect-server.md), and calls them itself. Without `target`,
+    /// `prefixes` and `numbers` it gets its own Request-URI. The route takes only calls. Default: `false`.
+    pub(super) redirect: bool,
+    /// Further content of the 302: `"identity"`, the caller's STIR/SHAKEN signature as a header;
+    /// `"contact-identity"`, the same inside each Contact; `"routing-number"`, `npdi` and `rn` from the
+    /// look-up of portability. Default: none.
+    pub(super) redirect_with: Vec<Spanned<RedirectExtra>>,
     /// Number of characters to remove from the front of the R-URI user. Default: `0`.
     pub(super) strip: usize,
     /// Text to put in front after that. Default: `""`.

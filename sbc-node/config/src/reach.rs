@@ -56,7 +56,9 @@ fn media(
     }
     let mut first_routes = HashMap::new();
     for route in &routing.routes {
-        if !route.matches.takes_calls() || matches!(route.target, RouteTarget::Reject(_)) {
+        let is_connected =
+            route.redirect.is_none() && !matches!(route.target, RouteTarget::Reject(_));
+        if !route.matches.takes_calls() || !is_connected {
             continue;
         }
         for interface in directory.sources(route).into_iter().chain(directory.targets(route)) {

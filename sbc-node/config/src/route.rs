@@ -9,8 +9,9 @@ use std::time::Instant;
 use hashbrown::HashMap;
 use sbc_core::cidr::Networks;
 use sbc_core::routing::{
-    BuildErrorKind, GroupConfig, Item, Member, PrefixTable, RouteConfig, RouteMatch, RouteTarget,
-    RoutingConfig, Schedule, Strategy, Table, TrunkConfig, UserMatch,
+    BuildErrorKind, GroupConfig, Item, Member, PrefixTable, RedirectExtra, RedirectWith,
+    RouteConfig, RouteMatch, RouteTarget, RoutingConfig, Schedule, Strategy, Table, TrunkConfig,
+    UserMatch,
 };
 use sbc_core::sip::{Method, unescaped};
 use toml::Spanned;
@@ -242,11 +243,34 @@ fn route<'f>(
         strip: raw.strip,
         prefix: raw.prepend.clone(),
         control: raw.control.as_ref().map(|name| name.get_ref().as_str().into()),
+        redirect: redirect(cx, raw),
     }
+}
+
+fn redirect(cx: &mut Context<'_>, raw: &raw::Route) -> Option<RedirectWith> {
+    if !raw.redirect {
+        if let Some(extra) = raw.redirect_with.first() {
+            cx.dependent(extra.span(), "redirect-with needs redirect = true");
+        }
+        return None;
+    }
+    if let Some(reject) = &raw.reject {
+        cx.dependent(reject.span(), "a route cannot both reject and redirect");
+    }
+    let others = raw.methods.iter().filter(|name| !name.get_ref().eq_ignore_ascii_case("INVITE"));
+    for other in others.chain(&raw.events) {
+        cx.dependent(other.span(), "a route with redirect takes only calls");
+    }
+    let extras: Vec<RedirectExtra> =
+        raw.redirect_with.iter().map(|extra| *extra.get_ref()).collect();
+    Some(RedirectWith::of(&extras))
 }
 
 /// The methods of a route: those of requests that are routed.
 fn methods(cx: &mut Context<'_>, raw: &raw::Route) -> Vec<Method> {
+    if raw.redirect {
+        return vec![Method::Invite];
+    }
     let mut methods = Vec::new();
     for name in &raw.methods {
         let method = Method::new(&name.get_ref().to_ascii_uppercase());
@@ -317,6 +341,9 @@ fn target<'f>(
     tables: &mut Tables<'f>,
 ) -> RouteTarget {
     let given = [raw.target.is_some(), raw.prefixes.is_some(), raw.numbers, raw.reject.is_some()];
+    if raw.redirect && !given.contains(&true) {
+        return RouteTarget::OwnUri;
+    }
     if given.iter().filter(|g| **g).count() != 1 {
         cx.dependent(span, "a route needs exactly one of target, prefixes, numbers and reject");
     }

@@ -62,6 +62,12 @@ pub(super) fn key(cx: &mut Context<'_>, file: &raw::File) -> Option<KeyConfig> {
         if let Some(trunk) = signed {
             cx.problem(trunk.get_ref().name.span(), "signed needs key and certificate in [stir]");
         }
+        let extras = file.route.iter().flat_map(|route| &route.get_ref().redirect_with);
+        for extra in extras
+            .filter(|extra| *extra.get_ref() != sbc_core::routing::RedirectExtra::RoutingNumber)
+        {
+            cx.problem(extra.span(), "a signature needs key and certificate in [stir]");
+        }
         return None;
     };
     if let Err(problem) = sbc_http::check(url.get_ref().expose()) {

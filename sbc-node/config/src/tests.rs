@@ -11,6 +11,7 @@ mod console;
 mod lookups;
 mod platforms;
 mod recording;
+mod redirect;
 mod rules;
 mod secrets;
 mod size;

@@ -116,6 +116,7 @@ fn main() {
             strip: 0,
             prefix: "".into(),
             control: None,
+            redirect: None,
         }],
         ..RoutingConfig::default()
     };

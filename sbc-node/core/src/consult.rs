@@ -11,6 +11,7 @@ use hashbrown::HashSet;
 use crate::call_id::CallId;
 use crate::registrar::PushTarget;
 pub use crate::routing::Destination;
+use crate::routing::RedirectWith;
 use crate::rules::{Draft, Name, Part};
 use crate::sip::Message;
 
@@ -128,6 +129,8 @@ pub struct Findings {
     pub caller_name: Option<Box<str>>,
     /// The routing number of a ported called number, which identifies its carrier.
     pub routing_number: Option<Box<str>>,
+    /// The look-up of portability has answered, so without a routing number it is not ported.
+    pub is_portability_known: bool,
     /// The URI that ENUM gives for the number.
     pub uri: Option<Box<str>>,
     /// Whether the caller may use its number.
@@ -158,6 +161,25 @@ pub enum Decision {
         reason: Box<str>,
     },
     Route(Vec<Destination>),
+    /// The caller gets the targets in a 302. A call that cannot be redirected is connected to them.
+    Redirect(RedirectTo, RedirectWith),
+}
+
+impl Decision {
+    /// Whether the routes, and their applications, choose the targets.
+    pub(crate) fn follows_routes(&self) -> bool {
+        matches!(self, Decision::None | Decision::Redirect(RedirectTo::Routed, _))
+    }
+}
+
+/// The targets in the 302 of the script.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RedirectTo {
+    /// Those that the routes find.
+    Routed,
+    Chosen(Vec<Destination>),
+    /// The Request-URI, as the script has left it.
+    OwnUri,
 }
 
 /// Selects the calls about which services are asked.

@@ -204,7 +204,8 @@ impl PersonalNumber {
         let uris = [&record.from, &record.to, &record.dialled];
         let others =
             [&record.dialled_number, &record.called_number, &record.user, &record.called_user];
-        let parties = uris.into_iter().chain(others.into_iter().flatten());
+        let contacts = record.contacts.iter().map(|contact| &contact.uri);
+        let parties = uris.into_iter().chain(others.into_iter().flatten()).chain(contacts);
         let mut spellings: Vec<String> =
             parties.filter(|party| self.is(party)).map(|party| names::user(party)).collect();
         let said = record.attempts.iter().flat_map(|attempt| [&attempt.said, &attempt.failure]);

@@ -67,7 +67,7 @@ impl<'a> Record<'a> {
     pub(crate) fn had_trouble(&self) -> bool {
         match self.outcome {
             Disposition::Answered => self.finding.is_some(),
-            Disposition::Missed => false,
+            Disposition::Missed | Disposition::Redirected => false,
             Disposition::Failed => true,
         }
     }
@@ -255,6 +255,9 @@ fn distinct<'a>(words: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'a str> {
 
 fn counted(outcome: Disposition, status: u16) -> pb::CallSums {
     let class = |class: u16| u64::from(status / 100 == class);
+    if outcome == Disposition::Redirected {
+        return pb::CallSums { status_3xx: 1, ..pb::CallSums::default() };
+    }
     pb::CallSums {
         attempts: 1,
         answered: u64::from(outcome == Disposition::Answered),

@@ -10,11 +10,13 @@ pub enum Disposition {
     /// The called party was busy, declined or did not answer, or the caller gave up.
     Missed,
     Failed,
+    /// The caller got its targets in a 302. Neither ASR nor NER counts the call.
+    Redirected,
 }
 
 impl Disposition {
-    pub const ALL: [Disposition; 3] =
-        [Disposition::Answered, Disposition::Missed, Disposition::Failed];
+    pub const ALL: [Disposition; 4] =
+        [Disposition::Answered, Disposition::Missed, Disposition::Failed, Disposition::Redirected];
 
     /// The `outcome` in the admin API and in the history.
     pub fn as_str(self) -> &'static str {
@@ -22,6 +24,7 @@ impl Disposition {
             Disposition::Answered => "answered",
             Disposition::Missed => "missed",
             Disposition::Failed => "failed",
+            Disposition::Redirected => "redirected",
         }
     }
 
@@ -56,6 +59,7 @@ impl CallRecord {
             // The SBC has ended the call while it rang.
             Some(EndCause::SetupTimeout) if self.ringing.is_some() => Disposition::Missed,
             Some(EndCause::FeatureCode) => Disposition::Missed,
+            Some(EndCause::Redirected) => Disposition::Redirected,
             Some(_) => Disposition::Failed,
             None => Disposition::of_refusal(self.status),
         }
@@ -101,6 +105,7 @@ mod tests {
             (attempt("no-answer"), Disposition::Missed),
             (attempt("offline"), Disposition::Failed),
             (json!({ "status": 486, "cause": "refused" }), Disposition::Failed),
+            (json!({ "status": 302, "cause": "redirected" }), Disposition::Redirected),
             (json!({ "status": 404 }), Disposition::Failed),
             (json!({ "status": 503 }), Disposition::Failed),
         ] {

@@ -11,6 +11,6 @@ mod words;
 
 pub use disposition::Disposition;
 pub use record::{
-    Attempt, CallRecord, Fax, Gap, Leg, Limit, Media, Recording, Side, Stream, Unknown,
+    Attempt, CallRecord, Contact, Fax, Gap, Leg, Limit, Media, Recording, Side, Stream, Unknown,
 };
 pub use words::{AttemptCause, EndCause, EndedBy, Refusal, TlsFault};

@@ -75,6 +75,8 @@ pub struct CallRecord {
     pub a: Leg,
     pub b: Option<Leg>,
     pub attempts: Vec<Attempt>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub contacts: Vec<Contact>,
     pub status: u16,
     pub reason: String,
     pub ended_by: Option<EndedBy>,
@@ -123,6 +125,7 @@ impl CallRecord {
             .into_iter()
             .chain(self.legs().map(|leg| &leg.unknown))
             .chain(self.attempts.iter().map(|attempt| &attempt.unknown))
+            .chain(self.contacts.iter().map(|contact| &contact.unknown))
             .chain(limits.map(|limit| &limit.unknown))
             .chain(self.media.iter().map(|stream| &stream.unknown))
             .chain(sent().map(|sent| &sent.unknown))
@@ -220,6 +223,17 @@ pub struct Attempt {
     pub limit: Option<Limit>,
     pub tls_fault: Option<TlsFault>,
     pub certificate_time: Option<Utc>,
+    #[serde(flatten)]
+    pub unknown: Unknown,
+}
+
+/// A target in the 302 of a redirected call.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Contact {
+    /// `None` for the call's own URI.
+    pub trunk: Option<String>,
+    pub uri: String,
     #[serde(flatten)]
     pub unknown: Unknown,
 }

@@ -58,6 +58,7 @@ words! {
         Transferred = "transferred",
         Crash = "crash",
         FeatureCode = "feature-code",
+        Redirected = "redirected",
         NotRecorded = "not-recorded",
         RecordingLost = "recording-lost",
         InternalError = "internal-error",

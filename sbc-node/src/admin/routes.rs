@@ -70,6 +70,7 @@ fn describe(
         strip: u32::try_from(route.strip).unwrap_or(u32::MAX),
         prepend: route.prefix.to_string(),
         control: route.control.as_deref().unwrap_or_default().to_owned(),
+        redirects: route.redirect.is_some(),
         ..Default::default()
     };
     for (key, mut values) in conditions(&route.matches) {
@@ -80,6 +81,7 @@ fn describe(
     }
     match &route.target {
         RouteTarget::Reject(status) => info.reject = u32::from(*status),
+        RouteTarget::OwnUri => {}
         // No trunk or group can have this name.
         RouteTarget::Numbers => "(numbers)".clone_into(&mut info.target),
         RouteTarget::To(name) => {
@@ -205,7 +207,8 @@ async fn explain(
         ..RouteQuery::default()
     };
     let explanation = table.explain(Instant::now(), trunk, &query);
-    let (status, reason) = explanation.refusal.unwrap_or_default();
+    let redirection = explanation.is_redirected.then(|| (302, "Moved Temporarily".to_owned()));
+    let (status, reason) = explanation.refusal.or(redirection).unwrap_or_default();
     Ok(pb::ExplainRouteReply {
         steps: explanation.steps,
         route: explanation.route.as_deref().unwrap_or_default().to_owned(),
@@ -233,6 +236,7 @@ mod tests {
             strip: 0,
             prefix: "".into(),
             control: None,
+            redirect: None,
         };
         let info = describe(&route, &HashMap::new(), &Filter::new("49177"));
         let first =

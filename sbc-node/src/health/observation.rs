@@ -127,6 +127,7 @@ fn admission(cdr: &Cdr) -> Fate {
         }
         Some(_) => Fate::Passed,
         None if is_own_fault => Fate::Failed(cdr.hangup()),
+        None if cdr.ended_by == EndedBy::Sbc(EndCause::Redirected) => Fate::Passed,
         None => Fate::Irrelevant,
     }
 }

@@ -79,8 +79,10 @@ fn once() -> u32 {
 struct Expect {
     /// The final status that the caller gets; 0 for silence.
     status: Option<u16>,
-    /// The trunks that are tried, in order.
+    /// The trunks that are tried, or that a 302 names, in order.
     targets: Option<Vec<String>>,
+    /// The URIs in that 302, without their headers.
+    contacts: Option<Vec<String>>,
     /// User parts of the Request-URI and From at the last target.
     called: Option<String>,
     caller: Option<String>,
@@ -160,6 +162,9 @@ fn way(outcome: &CallResult) -> String {
         0 => "no answer".to_owned(),
         status => format!("{status} {}", reason_phrase(status)),
     };
+    if !outcome.contacts.is_empty() {
+        return format!("{answer}: {} as {}", outcome.why, outcome.contacts.join(", "));
+    }
     let why = Some(&*outcome.why).filter(|why| outcome.status >= 300 && !why.is_empty());
     let why = why.map_or_else(String::new, |why| format!(": {why}"));
     // A phone is called by its Contact, whose user part says nothing.
@@ -185,6 +190,9 @@ fn compare(expect: &Expect, outcome: &CallResult) -> Vec<String> {
     }
     if let Some(targets) = &expect.targets {
         differ("targets", &outcome.targets.join(", "), &targets.join(", "));
+    }
+    if let Some(contacts) = &expect.contacts {
+        differ("contacts", &outcome.contacts.join(", "), &contacts.join(", "));
     }
     if let Some(called) = &expect.called {
         differ("called", &outcome.called, called);

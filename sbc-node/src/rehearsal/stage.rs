@@ -38,6 +38,8 @@ const TIME_MAX: Duration = Duration::from_secs(600);
 pub(super) struct CallResult {
     pub(super) status: u16,
     pub(super) targets: Vec<String>,
+    /// The URIs in a 302 of the SBC.
+    pub(super) contacts: Vec<String>,
     pub(super) called: String,
     pub(super) caller: String,
     /// The request that the last target got.
@@ -198,6 +200,11 @@ impl<'c> Stage<'c> {
             outcome.number = cdr.billing.number.to_string();
             outcome.targets = cdr.attempts.iter().map(|a| a.trunk.to_string()).collect();
             outcome.why = cdr.hangup();
+            let contacts = &cdr.billing.contacts;
+            outcome
+                .targets
+                .extend(contacts.iter().filter_map(|one| one.trunk.as_deref()).map(str::to_owned));
+            outcome.contacts = contacts.iter().map(|one| one.uri.clone()).collect();
         } else {
             outcome.targets = self.asked;
             outcome.why = self.refused;
@@ -398,6 +405,8 @@ impl<'c> Stage<'c> {
                     let found = look_up(&one.lookup)
                         .filter(|_| one.trunks.contains(&subject.trunk))
                         .and_then(|found: Box<str>| one.what.read(&found));
+                    findings.is_portability_known |=
+                        one.what == Use::Portability && one.trunks.contains(&subject.trunk);
                     let place = match one.what {
                         Use::CallerName => &mut findings.caller_name,
                         Use::Portability => &mut findings.routing_number,

@@ -258,6 +258,8 @@ fn the_examples_give_the_expected_results() {
         ("balancer", 5),
         ("phones-pbx", 7),
         ("tenants", 6),
+        ("directory", 3),
+        ("redirect", 4),
     ] {
         let report = run(&folder.join(name).join(format!("{name}.calls"))).unwrap();
         assert_eq!(report.failed, 0, "{name}: {}", report.text);

@@ -179,6 +179,7 @@ fn take_billing(call: &mut wire::Call) -> Billing {
         fields: take(&mut call.fields).into_iter().map(|(n, v)| (n.into(), v.into())).collect(),
         nas: None,
         takeovers: take(&mut call.takeovers_ms),
+        contacts: Box::default(),
     }
 }
 
@@ -662,6 +663,7 @@ pub(super) mod tests {
                 billing: Billing {
                     source: None,
                     takeovers: vec![7, 9],
+                    contacts: Box::default(),
                     route: billing.0.into(),
                     number: billing.1.into(),
                     user: billing.2.map(Into::into),

@@ -106,7 +106,7 @@ fn finding(record: &CallRecord, summary: Option<&pb::PastCall>) -> Note {
     let Some((what, advice)) = found else {
         let end = words::sentence(record.hangup.as_deref().unwrap_or_default());
         return match outcome {
-            Disposition::Answered | Disposition::Missed => {
+            Disposition::Answered | Disposition::Missed | Disposition::Redirected => {
                 Note::new(Tone::Good, "Nothing went wrong.").advice(end)
             }
             Disposition::Failed => Note::new(Tone::Plain, "No cause found.").advice(end),
@@ -114,7 +114,7 @@ fn finding(record: &CallRecord, summary: Option<&pb::PastCall>) -> Note {
     };
     let tone = match outcome {
         Disposition::Answered => Tone::Warn,
-        Disposition::Missed => Tone::Plain,
+        Disposition::Missed | Disposition::Redirected => Tone::Plain,
         Disposition::Failed => Tone::Bad,
     };
     Note::new(tone, prose(&words::sentence(&what))).advice(prose(&advice))

@@ -126,6 +126,13 @@ impl Trial {
 }
 
 fn verdict(reply: &pb::ExplainRouteReply) -> Note {
+    if reply.status == 302 {
+        let to = reply.targets.first().map_or("its own URI", |first| first.trunk.as_str());
+        return Note::new(
+            Tone::Good,
+            format!("Route {} redirects the caller to {to}.", reply.route),
+        );
+    }
     let Some(first) = reply.targets.first() else {
         return Note::new(Tone::Bad, format!("Refused with {} {}.", reply.status, reply.reason));
     };
@@ -176,10 +183,12 @@ fn target(route: &pb::RouteInfo) -> Inline {
     }
     let trunks = words::some_of(route.members.iter().cloned(), route.members.len());
     let target = match route.target.as_str() {
+        "" if route.redirects && route.prefixes == 0 => text("its own URI"),
         "" => text(format!("by prefix, {} listed", words::count(route.prefixes))),
         name if route.members.is_empty() => link(address::trunk(name), name),
         name => text(format!("group {name}")),
     };
+    let target = if route.redirects { target.detail("in a 302") } else { target };
     match route.control.as_str() {
         "" => target.detail(trunks),
         application => target.detail(trunks).detail(format!("unless {application} decides")),

@@ -61,6 +61,7 @@ fn config(now: Instant) -> Config {
             strip: 0,
             prefix: "".into(),
             control: None,
+            redirect: None,
         }],
         ..RoutingConfig::default()
     };

@@ -14,6 +14,7 @@ use super::setup::answered::{LOST, is_answer_in};
 use super::setup::attempt::offer;
 use super::setup::invite::{self, CallService, NewCall};
 use super::setup::progress::Responder;
+use super::setup::redirect_server;
 use super::setup::targets::Dialer;
 use super::takeover::hand_over::{commit_withheld, refuses_answer};
 use super::waiting::admission;
@@ -74,7 +75,11 @@ impl Calls {
     pub(super) fn begin(&mut self, cx: &mut Cx<'_>, mut new: NewCall) {
         let dials = matches!(new.service, CallService::Dial);
         let confirms = matches!(new.service, CallService::Confirm);
-        if dials && let Err(status) = self.find_replaced(cx, &mut new) {
+        let replaced = if dials { self.find_replaced(cx, &mut new) } else { Ok(()) };
+        if let Some(redirect) = new.accepted.redirect() {
+            return redirect_server::answer(cx, new, &redirect);
+        }
+        if let Err(status) = replaced {
             new.accepted.drop_it(cx);
             return new.candidate.refuse(cx, Refuse::new(status, ""));
         }

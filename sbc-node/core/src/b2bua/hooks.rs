@@ -88,7 +88,7 @@ impl CallAccount<'_> {
         self.facts.billing.fields = scene.fields;
         match decision {
             Decision::Reject { status, .. } => Err(status),
-            Decision::None | Decision::Route(_) => Ok(changed),
+            Decision::None | Decision::Route(_) | Decision::Redirect(..) => Ok(changed),
         }
     }
 }

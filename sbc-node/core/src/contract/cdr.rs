@@ -74,6 +74,8 @@ pub enum EndCause {
     Crash,
     /// The caller dialled a feature code, and the SBC has carried it out.
     FeatureCode,
+    /// The caller got its targets in a 302, see `contacts`.
+    Redirected,
     /// The call must be recorded, and its recording could not begin: the caller got 503.
     NotRecorded,
     /// The call must be recorded, and its recording broke off.
@@ -102,6 +104,7 @@ impl EndCause {
             EndCause::Transferred => "the call was transferred",
             EndCause::Crash => "the node died during the call",
             EndCause::FeatureCode => "a feature code was carried out",
+            EndCause::Redirected => "redirected",
             EndCause::NotRecorded => "the required recording could not begin",
             EndCause::RecordingLost => "the required recording broke off",
             EndCause::InternalError => "an error in the SBC itself ended the call",
@@ -127,6 +130,7 @@ impl EndCause {
             EndCause::Transferred => "transferred",
             EndCause::Crash => "crash",
             EndCause::FeatureCode => "feature-code",
+            EndCause::Redirected => "redirected",
             EndCause::NotRecorded => "not-recorded",
             EndCause::RecordingLost => "recording-lost",
             EndCause::InternalError => "internal-error",
@@ -175,6 +179,16 @@ impl Cdr {
                     Some(failure) => format!("{}: {failure}", cause.words()),
                     None => cause.words().to_owned(),
                 }
+            }
+            (EndedBy::Sbc(EndCause::Redirected), _) => {
+                let trunks =
+                    self.billing.contacts.iter().filter_map(|contact| contact.trunk.as_deref());
+                let mut trunks: Vec<&str> = trunks.collect();
+                trunks.dedup();
+                if trunks.is_empty() {
+                    return "redirected to its own URI".to_owned();
+                }
+                format!("redirected to {}", trunks.join(", then "))
             }
             (EndedBy::Sbc(cause), _) => cause.words().to_owned(),
         }
@@ -341,6 +355,15 @@ pub struct CdrAttempt {
     pub said: Option<Box<str>>,
 }
 
+/// A target in our 302.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CdrContact {
+    /// `None` for the request's own URI.
+    pub trunk: Option<Arc<str>>,
+    /// The URI without its headers.
+    pub uri: String,
+}
+
 /// The maximum number of takeovers that a CDR lists.
 pub const TAKEOVERS_MAX: usize = 16;
 
@@ -367,6 +390,8 @@ pub struct Billing {
     /// The times at which other nodes took the call over, in Unix milliseconds; the first
     /// [`TAKEOVERS_MAX`].
     pub takeovers: Vec<u64>,
+    /// The targets that the caller was redirected to, best first. Such a call never moves.
+    pub contacts: Box<[CdrContact]>,
 }
 
 /// Whether a call is in the replicated state. This decides which node reports its end.

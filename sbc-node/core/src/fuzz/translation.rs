@@ -142,6 +142,7 @@ fn config(now: Instant, settings: [Option<MediaSecurity>; 2]) -> Config {
             strip: 0,
             prefix: "".into(),
             control: None,
+            redirect: None,
         }],
         ..RoutingConfig::default()
     };

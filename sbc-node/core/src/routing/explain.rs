@@ -6,7 +6,7 @@ use std::time::Instant;
 use super::group::Strategy;
 use super::rates::Price;
 use super::table::Table;
-use super::{Hop, Numbers, Reject, RouteQuery, Trunk};
+use super::{Hop, Numbers, Redirecting, Reject, RouteQuery, Trunk};
 use crate::sip::{Method, bare_user};
 
 /// The routing of a call, in sentences.
@@ -17,6 +17,8 @@ pub struct Explanation {
     pub route: Option<Arc<str>>,
     /// The peers that would be tried, in order.
     pub targets: Vec<Hop>,
+    /// The caller would get a 302: with the targets, or without any with its own URI.
+    pub is_redirected: bool,
     /// The answer if there are none.
     pub refusal: Option<(u16, String)>,
 }
@@ -34,7 +36,15 @@ impl Table {
             explanation.steps.push(step);
         }
         let is_call = query.method.is_none_or(|method| *method == Method::Invite);
-        if query.emergency || self.is_emergency(&dialled) || self.is_emergency(&numbers.ruri) {
+        let is_emergency =
+            query.emergency || self.is_emergency(&dialled) || self.is_emergency(&numbers.ruri);
+        let redirecting = if is_call {
+            Redirecting::of_dialled(source, is_emergency, None)
+        } else {
+            Redirecting::Never
+        };
+        let query = &RouteQuery { redirecting, ..*query };
+        if is_emergency {
             explanation.steps.push("this is an emergency call: no limit refuses it".to_owned());
         } else if is_call && let Err(reject) = self.screen_caller(source, query.from_user) {
             explanation.refusal = Some(refusal(&reject));
@@ -61,6 +71,7 @@ impl Table {
                         fallback.by.name()
                     ));
                 }
+                explanation.is_redirected = plan.redirect.is_some();
                 explanation.route = Some(plan.route);
                 explanation.targets = plan.targets.into_iter().collect();
             }

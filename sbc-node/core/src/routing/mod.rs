@@ -26,6 +26,7 @@ mod prefix;
 mod quality;
 mod rates;
 mod recording;
+mod redirect;
 mod registration;
 mod removed;
 mod route;
@@ -75,6 +76,7 @@ pub use prefix::{
 };
 pub use rates::{Deck, Price, Rate, RateError, RateTable};
 pub use recording::{RECORDERS_MAX, RecordMode, RecordPolicy, RecorderConfig, RecordingConfig};
+pub use redirect::{Redirect, RedirectExtra, RedirectWith, Redirecting};
 pub use registration::{
     Account, RegisterConfig, Registration, RegistrationState, RegistrationStatus,
 };
@@ -134,6 +136,7 @@ pub struct RouteQuery<'a> {
     pub tenant: Option<&'a str>,
     /// The request is for the domain of another tenant: only routes for that domain can reach it.
     pub leaves_tenant: bool,
+    pub redirecting: Redirecting,
 }
 
 /// The party in the From of a request that a registered user causes.
@@ -177,7 +180,7 @@ pub struct Phones {
 }
 
 /// The destinations of a call, best first. Only [`Plan::default`] has none, and a plan whose
-/// fallback stands in for them.
+/// fallback or whose own URI stands in for them.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// Name of the route that matched.
@@ -190,6 +193,8 @@ pub struct Plan {
     pub emergency: bool,
     /// The application that may choose other targets.
     pub control: Option<Arc<str>>,
+    /// Set if the caller gets the targets in a 302, and calls them itself.
+    pub redirect: Option<Redirect>,
     /// The tenant in which phones are looked up as targets: the sender's, unless a route matches
     /// the `domain` of another tenant. `None` for senders outside all tenants.
     pub tenant: Option<Box<str>>,
@@ -220,7 +225,7 @@ pub struct Hop {
     /// User parts for the outgoing request, translated for this trunk.
     pub numbers: Numbers,
     /// The user parts before `translate-out`. Set only for trunks that want a STIR/SHAKEN
-    /// signature, and for trunks of phones.
+    /// signature, for trunks of phones, and for a 302 with a signature.
     pub plain: Option<Box<Numbers>>,
     /// Settings of the script or an application for this target.
     pub chosen: Option<Arc<Destination>>,

@@ -9,7 +9,7 @@ use regex::Regex;
 
 use super::prefix::PrefixTable;
 use super::schedule::Schedule;
-use super::{Field, FromNames, Numbers, RouteQuery, Trunk, translate_number};
+use super::{Field, FromNames, Numbers, RedirectWith, RouteQuery, Trunk, translate_number};
 use crate::sip::Method;
 use crate::user_id::UserId;
 use crate::zone::Zone;
@@ -197,6 +197,8 @@ pub enum RouteTarget {
     Numbers,
     /// Refuses the call with this status.
     Reject(u16),
+    /// The request's own URI, in a 302. A request that cannot be redirected does not match.
+    OwnUri,
 }
 
 /// A route as configured.
@@ -212,6 +214,8 @@ pub struct RouteConfig {
     pub prefix: Box<str>,
     /// An application that may choose another target for each call.
     pub control: Option<Arc<str>>,
+    /// Set if callers get the targets in a 302.
+    pub redirect: Option<RedirectWith>,
 }
 
 impl RouteConfig {

@@ -201,6 +201,7 @@ enum Target {
     Rows(Arc<PrefixTable>),
     Numbers,
     Reject(u16),
+    OwnUri,
 }
 
 /// The compiled routing table.
@@ -217,6 +218,8 @@ pub struct Table {
     limited: Vec<GroupId>,
     routes: Vec<Route>,
     index: RouteIndex,
+    /// Whether a route answers with 302.
+    pub(crate) has_redirects: bool,
     /// The R-URI hosts that routes name, in lower case.
     domains: HashSet<String>,
     /// Kept across reloads.
@@ -258,6 +261,7 @@ impl Table {
             limited: Vec::new(),
             routes: Vec::new(),
             index: RouteIndex::default(),
+            has_redirects: config.routes.iter().any(|route| route.redirect.is_some()),
             domains: HashSet::new(),
             rows: config.rows.or_else(|| previous.map(|p| p.rows.clone())).unwrap_or_default(),
             sources: Sources::default(),
@@ -461,6 +465,7 @@ impl Table {
         let target = match &config.target {
             RouteTarget::Reject(status) => Target::Reject(*status),
             RouteTarget::Numbers => Target::Numbers,
+            RouteTarget::OwnUri => Target::OwnUri,
             RouteTarget::To(name) => match self.target(name) {
                 Ok(id) => Target::Group(id),
                 Err(kind) => return errors.push(item, kind),
@@ -482,7 +487,11 @@ impl Table {
             Target::Group(id) => {
                 reached.insert(*id);
             }
-            Target::Table(_) | Target::Rows(_) | Target::Numbers | Target::Reject(_) => {}
+            Target::Table(_)
+            | Target::Rows(_)
+            | Target::Numbers
+            | Target::Reject(_)
+            | Target::OwnUri => {}
         }
         // A request finds its source there by bisection.
         config.matches.trunks.sort();

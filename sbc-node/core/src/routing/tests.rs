@@ -41,6 +41,7 @@ pub(super) fn route(name: &str, matches: RouteMatch, target: &str) -> RouteConfi
         strip: 0,
         prefix: "".into(),
         control: None,
+        redirect: None,
     }
 }
 

@@ -112,6 +112,7 @@ fn route(party: usize) -> RouteConfig {
         strip: 0,
         prefix: "".into(),
         control: None,
+        redirect: None,
     }
 }
 

@@ -10,8 +10,8 @@ use std::io::Write;
 use std::net::SocketAddr;
 
 use sbc_core::contract::{
-    AttemptCause, Cdr, CdrAttempt, CdrLeg, EndedBy, Gap, RecordingFailure, RecordingPart,
-    RecordingTarget,
+    AttemptCause, Cdr, CdrAttempt, CdrContact, CdrLeg, EndedBy, Gap, RecordingFailure,
+    RecordingPart, RecordingTarget,
 };
 use sbc_core::grounds::LimitReached;
 use sbc_core::media::{FaxReport, Mos, SideStats, StreamStats};
@@ -64,6 +64,8 @@ use sbc_files::time::Utc;
 /// - `transfer_of`: `call` of the call that this one continues after a transfer (`transfers =
 ///   "carry-out"`).
 /// - `attempts`: The targets in the order in which they were tried, see below.
+/// - `contacts`: The targets in the 302 of a [redirected](redirect-server.md) call, best first: `trunk`
+///   (`null` for the call's own URI) and `uri`. Absent for other calls.
 /// - `nas`: Address of the node that answered the call, if the node that wrote the record had taken
 ///   it over. It is NAS-IP-Address in RADIUS.
 /// - `takeovers`: The times at which other nodes took the call over.
@@ -243,6 +245,10 @@ pub fn write(out: &mut Vec<u8>, cdr: &Cdr, node: &str, objects: Option<&str>) {
         json.raw(",\"transport\":");
         json.text(transport.as_str());
     }
+    if !cdr.billing.contacts.is_empty() {
+        json.raw(",\"contacts\":");
+        json.list(&cdr.billing.contacts, Json::contact);
+    }
     if let Some(refused) = cdr.refused.as_ref().filter(|refused| !refused.about.is_empty()) {
         json.raw(",\"refusal_detail\":");
         json.text(&refused.about.to_string());
@@ -343,6 +349,14 @@ impl Json<'_> {
             self.raw(key);
             self.maybe(address, |json, address| json.text(&address.to_string()));
         }
+        self.raw("}");
+    }
+
+    fn contact(&mut self, contact: &CdrContact) {
+        self.raw("{\"trunk\":");
+        self.maybe(contact.trunk.as_deref(), Json::text);
+        self.raw(",\"uri\":");
+        self.text(&contact.uri);
         self.raw("}");
     }
 

@@ -56,6 +56,8 @@ impl CoreStats {
             counter "sbc_calls_answered" {shard} = calls.answered;
             /// INVITEs refused before a call existed.
             counter "sbc_calls_refused" {shard} = calls.refused;
+            /// INVITEs answered with their targets in a 302. They are neither attempts nor refused.
+            counter "sbc_calls_redirected" {shard} = calls.redirected;
             /// Calls that ended after an answer.
             counter "sbc_calls_completed" {shard} = calls.completed;
             /// Calls never answered.

@@ -133,7 +133,8 @@ fn sampled(cdr: CallRecord) -> Option<pb::SampledCall> {
         id: cdr.call,
         started_ms: started.0,
         ended_ms: cdr.ended.unwrap_or(started).0,
-        answered: cdr.answered.is_some(),
+        // A change that refuses the calls of a redirect server loses calls too.
+        answered: cdr.answered.is_some() || !cdr.contacts.is_empty(),
         trunk: cdr.a.trunk,
         source: cdr.source.or(cdr.a.peer)?.to_string(),
         transport: cdr.transport.unwrap_or_default(),

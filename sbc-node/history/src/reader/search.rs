@@ -306,12 +306,12 @@ fn shape_conditions(request: &pb::SearchCallsRequest) -> Result<Sql, Error> {
     match request.outcome.as_str() {
         "" => {}
         "unanswered" => sql.push(" AND outcome IN ('failed', 'missed')", []),
-        "answered" | "missed" | "failed" => {
+        "answered" | "missed" | "failed" | "redirected" => {
             sql.push(" AND outcome = ?", [request.outcome.clone().into()]);
         }
         other => {
             return Err(Error::Request(format!(
-                "the outcome {other:?} is none of answered, missed, failed and unanswered"
+                "the outcome {other:?} is none of answered, missed, failed, redirected and unanswered"
             )));
         }
     }

@@ -231,6 +231,11 @@ impl LuaScript {
         if waiting.thread.status() != ThreadStatus::Resumable {
             let request = waiting.request.take::<Request>()?;
             self.spare = Some(waiting.thread);
+            if matches!(request.decision, sbc_core::consult::Decision::Redirect(..))
+                && waiting.hook != Hook::Request
+            {
+                return Err(mlua::Error::runtime("req:redirect works only in on_request"));
+            }
             return Ok(HookResult::Done(request.scene, request.decision));
         }
         if !matches!(waiting.hook, Hook::Request | Hook::Failure) {

@@ -8,6 +8,7 @@
 //! req.record.account = "7"                                       -- a field of its CDR
 //! req.tried[#req.tried].trunk                                    -- the last target, with peer, status, failure
 //! req:reject(403, "Blocked")  req:route("carrier-1", {to = "carrier-2", ring = 20})
+//! req:redirect("carrier-1", "carrier-2", {with = {"identity"}})  -- the same targets in a 302
 //! ```
 
 use std::time::Duration;
@@ -16,7 +17,8 @@ use mlua::{
     AnyUserData, FromLua, Lua, MetaMethod, Table, UserData, UserDataFields, UserDataMethods, Value,
     Variadic,
 };
-use sbc_core::consult::{Decision, Destination};
+use sbc_core::consult::{Decision, Destination, RedirectTo};
+use sbc_core::routing::{RedirectExtra, RedirectWith};
 use sbc_core::rules::{Name, Part, Refusal};
 use sbc_core::script::{Scene, Vars};
 use sbc_files::tables::dialled;
@@ -136,7 +138,61 @@ impl UserData for Request {
                 Decision::Route(targets.iter().map(|target| target.0.clone()).collect());
             Ok(())
         });
+        methods.add_method_mut("redirect", |lua, this, arguments: Variadic<Value>| {
+            this.decision = redirect(lua, &arguments)?;
+            Ok(())
+        });
     }
+}
+
+/// Reads the arguments of `req:redirect`: targets, and at the end a table of options.
+fn redirect(lua: &Lua, arguments: &[Value]) -> mlua::Result<Decision> {
+    let (targets, (with, is_own_uri)) = match arguments.split_last() {
+        Some((Value::Table(options), targets)) if !options.contains_key("to")? => {
+            (targets, redirect_options(lua, options)?)
+        }
+        Some(_) | None => (arguments, (RedirectWith::default(), false)),
+    };
+    if targets.len() > TARGETS_MAX {
+        let message = format!("a redirection has {TARGETS_MAX} targets at most");
+        return Err(mlua::Error::runtime(message));
+    }
+    let to = match (targets.is_empty(), is_own_uri) {
+        (true, false) => RedirectTo::Routed,
+        (true, true) => RedirectTo::OwnUri,
+        (false, false) => {
+            let target =
+                |value: &Value| Target::from_lua(value.clone(), lua).map(|target| target.0);
+            RedirectTo::Chosen(targets.iter().map(target).collect::<mlua::Result<_>>()?)
+        }
+        (false, true) => return Err(mlua::Error::runtime("own_uri goes without targets")),
+    };
+    Ok(Decision::Redirect(to, with))
+}
+
+/// The values of `with` and `own_uri`.
+fn redirect_options(lua: &Lua, options: &Table) -> mlua::Result<(RedirectWith, bool)> {
+    let mut words = Vec::new();
+    let mut is_own_uri = false;
+    for pair in options.pairs::<String, Value>() {
+        let (key, value) = pair?;
+        match key.as_str() {
+            "with" if value.is_table() => words = Vec::<String>::from_lua(value, lua)?,
+            "with" => words = vec![String::from_lua(value, lua)?],
+            "own_uri" => is_own_uri = bool::from_lua(value, lua)?,
+            _ => {
+                let message = format!(
+                    "\"{key}\" is neither with nor own_uri, and a target needs the field \"to\""
+                );
+                return Err(mlua::Error::runtime(message));
+            }
+        }
+    }
+    let extra = |word: String| {
+        serde_json::from_value::<RedirectExtra>(word.into()).map_err(mlua::Error::runtime)
+    };
+    let extras = words.into_iter().map(extra).collect::<mlua::Result<Vec<_>>>()?;
+    Ok((RedirectWith::of(&extras), is_own_uri))
 }
 
 /// A target of `req:route`: a name, or a table with `to` and options.

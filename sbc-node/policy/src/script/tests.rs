@@ -311,3 +311,29 @@ fn the_limited_library_gives_the_results_and_errors_of_lua() {
         assert_eq!(run(&limited), run(&Lua::new()), "{text}");
     }
 }
+
+#[test]
+fn a_redirection_has_targets_and_options_and_belongs_to_a_new_call() {
+    use sbc_core::consult::{Destination, RedirectTo};
+    use sbc_core::routing::RedirectWith;
+
+    let run = |hook: Hook, arguments: &str| {
+        let text = format!("function {}(req) req:redirect({arguments}) end", hook.function());
+        started(&text).run(hook, scene())
+    };
+    let to = |name: &str| Destination { to: name.into(), ..Destination::default() };
+    let plain = RedirectWith::default();
+    let signed = RedirectWith { identity: true, ..plain };
+    for (arguments, target, with) in [
+        ("", RedirectTo::Routed, plain),
+        ("'a', {to = 'b'}", RedirectTo::Chosen(vec![to("a"), to("b")]), plain),
+        ("'a', {with = 'identity'}", RedirectTo::Chosen(vec![to("a")]), signed),
+        ("{own_uri = true, with = {'identity'}}", RedirectTo::OwnUri, signed),
+    ] {
+        assert_eq!(done(run(Hook::Request, arguments)).1, Decision::Redirect(target, with));
+    }
+    for arguments in ["{with = 'rn'}", "{number = '1'}", "'a', {own_uri = true}", "{'a', 'b'}"] {
+        assert!(matches!(run(Hook::Request, arguments), HookResult::Failed(_)), "{arguments}");
+    }
+    assert!(matches!(run(Hook::Failure, "'a'"), HookResult::Failed(_)));
+}

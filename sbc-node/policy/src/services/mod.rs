@@ -291,11 +291,15 @@ impl Set {
             futures_util::future::join(futures_util::future::join_all(found), identity).await;
         let mut findings = Findings { identity, ..Findings::default() };
         for (one, found) in found {
+            let is_portability = one.what == Use::Portability;
+            findings.is_portability_known |= is_portability && matches!(found, Ok(None));
             let Ok(Some(found)) = found else { continue };
             let usable = one.what.read(&found);
+            // A URI without a routing number says that the number is not ported.
+            let is_understood = usable.is_some() || UriRef::parse(&found).is_ok();
+            findings.is_portability_known |= is_portability && is_understood;
             if let Some(lookup) = self.lookups.get(&*one.lookup) {
-                // A URI without a routing number says that the number is not ported.
-                lookup.note_use(&found, usable.is_some() || UriRef::parse(&found).is_ok());
+                lookup.note_use(&found, is_understood);
             }
             match one.what {
                 Use::CallerName => findings.caller_name = usable,

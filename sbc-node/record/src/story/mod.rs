@@ -67,11 +67,19 @@ pub fn steps(record: &CallRecord) -> Vec<Step> {
     }
     if let Some(route) = &record.route {
         story.more(match &record.called_number {
-            Some(number) if number != record.dialled_number() => {
+            Some(number) if number != record.dialled_number() && record.contacts.is_empty() => {
                 format!("Route {route} took the call and sent it on as {number}.")
             }
             Some(_) | None => format!("Route {route} took the call."),
         });
+    }
+    for contact in &record.contacts {
+        let trunk = contact.trunk.as_ref().map(|trunk| format!(" (trunk {trunk})"));
+        story.more(format!(
+            "The caller was referred to {}{}.",
+            contact.uri,
+            trunk.unwrap_or_default()
+        ));
     }
     for attempt in &record.attempts {
         let outcome = match &attempt.failure {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::outcome::{CallOutcome, End, Leg};
+use super::outcome::{CallOutcome, End, Leg, Redirection};
 
 /// The kinds of differences, the gravest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -59,7 +59,7 @@ pub(super) fn between(before: &CallOutcome, after: &CallOutcome) -> Vec<Differen
                 format!("get {new_status} instead of {old_status}: {}", new.why),
             );
         }
-        (End::Sent(_) | End::Served, End::Refused(new)) => {
+        (End::Sent(_) | End::Served | End::Redirected(_), End::Refused(new)) => {
             let doubt = if new.is_doubtful { ", if its look-up finds nothing" } else { "" };
             return one(Kind::Refused, format!("be refused: {}{doubt}", new.why));
         }
@@ -74,6 +74,23 @@ pub(super) fn between(before: &CallOutcome, after: &CallOutcome) -> Vec<Differen
                 Kind::Accepted,
                 "be answered by the SBC instead of being refused".to_owned(),
             );
+        }
+        (End::Refused(_), End::Redirected(new)) => {
+            let text = format!("be redirected to {} instead of being refused{route}", new.trunks);
+            return one(Kind::Accepted, text);
+        }
+        (End::Sent(_) | End::Served, End::Redirected(new)) => one(
+            Kind::Target,
+            format!("be redirected to {} instead of being connected{route}", new.trunks),
+        ),
+        (End::Redirected(_), End::Sent(new)) => {
+            one(Kind::Target, format!("leave by {} instead of being redirected{route}", first(new)))
+        }
+        (End::Redirected(_), End::Served) => {
+            one(Kind::Target, "be a feature code instead of being redirected".to_owned())
+        }
+        (End::Redirected(old), End::Redirected(new)) => {
+            Vec::from_iter(between_redirections(old, new, &route))
         }
         (End::Served, End::Served) => Vec::new(),
         (End::Served, End::Sent(new)) => one(
@@ -101,6 +118,21 @@ fn status(status: u16) -> String {
 
 fn first(legs: &[Leg]) -> &str {
     legs.first().map_or("", |leg| &leg.trunk)
+}
+
+fn between_redirections(old: &Redirection, new: &Redirection, route: &str) -> Option<Difference> {
+    let trunks = &new.trunks;
+    if old.trunks != new.trunks {
+        let text = format!("be redirected to {trunks} instead of {}{route}", old.trunks);
+        return Some(Difference::new(Kind::Target, text));
+    }
+    if old.uris != new.uris {
+        let text = format!("be redirected to {trunks} with other Contacts");
+        let detail = format!("{} instead of {}", new.uris.join(", "), old.uris.join(", "));
+        return Some(Difference { kind: Kind::Number, text, detail });
+    }
+    let text = format!("be redirected to {trunks} with changes in Identity");
+    (old.signed != new.signed).then(|| Difference::new(Kind::Request, text))
 }
 
 fn between_legs(old: &[Leg], new: &[Leg], route: &str) -> Vec<Difference> {

@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
+use sbc_core::contract::CdrContact;
 use sbc_core::sip::{HeaderName, Message, NameAddr};
 use sbc_files::names;
 
@@ -25,7 +26,33 @@ pub(super) enum End {
     Sent(Vec<Leg>),
     /// The SBC answers the call itself, such as a feature code.
     Served,
+    Redirected(Redirection),
     Refused(Refusal),
+}
+
+/// A 302 of the SBC.
+pub(super) struct Redirection {
+    /// The trunks that it names, as a phrase.
+    pub(super) trunks: String,
+    pub(super) uris: Vec<String>,
+    /// Whether it has an Identity header, and whether a Contact has one.
+    pub(super) signed: [bool; 2],
+}
+
+impl Redirection {
+    pub(super) fn new(contacts: &[CdrContact], response: &Message) -> Redirection {
+        let trunks =
+            contacts.iter().map(|contact| contact.trunk.as_deref().unwrap_or("their own URI"));
+        let mut trunks: Vec<&str> = trunks.collect();
+        trunks.dedup();
+        let is_embedded =
+            response.lines(HeaderName::Contact).any(|line| line.contains("Identity="));
+        Redirection {
+            trunks: trunks.join(", "),
+            uris: contacts.iter().map(|contact| contact.uri.clone()).collect(),
+            signed: [response.has(HeaderName::Identity), is_embedded],
+        }
+    }
 }
 
 pub(super) struct Refusal {

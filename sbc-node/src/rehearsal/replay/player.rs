@@ -437,9 +437,13 @@ impl Run<'_> {
         let source = cdr.map(|cdr| &cdr.a.trunk).or(sender.map(Trunk::name));
         let status = self.reply.as_ref().and_then(Message::status).unwrap_or(0);
         let legs = cdr.map_or_else(Vec::new, |cdr| self.legs(cdr));
-        let end = match status {
+        let contacts = cdr.map(|cdr| &*cdr.billing.contacts).unwrap_or_default();
+        let end = match &self.reply {
             _ if !legs.is_empty() => End::Sent(legs),
-            200..300 => End::Served,
+            Some(reply) if !contacts.is_empty() => {
+                End::Redirected(super::outcome::Redirection::new(contacts, reply))
+            }
+            _ if (200..300).contains(&status) => End::Served,
             _ => End::Refused(self.refusal(status, flow, sender)),
         };
         CallOutcome {

@@ -451,6 +451,20 @@ fn a_refusal_for_want_of_a_look_up_is_counted_and_is_no_loss() {
 }
 
 #[test]
+fn a_redirection_is_neither_a_refusal_nor_a_connected_call() {
+    let redirects = ("target = \"carriers\"", "target = \"carriers\"\nredirect = true");
+    let calls = [outbound("+491")];
+    let report = Running::new(&[]).replay(&[redirects], &calls);
+    let wanted =
+        "1 call would be redirected to alpha, beta instead of being connected (route outbound)";
+    assert_eq!(lines(&report), [wanted]);
+    let node = Running::new(&[redirects]);
+    assert!(lines(&node.replay(&[redirects], &calls)).is_empty());
+    let report = node.replay(&[redirects, ("198.51.100.7", "198.51.100.8")], &calls);
+    assert_eq!(lines(&report), ["1 call would be redirected to alpha, beta with other Contacts"]);
+}
+
+#[test]
 fn a_replay_leaves_the_state_of_the_node_alone() {
     let node = Running::new(&[]);
     let settings = &node.config.registrar.as_ref().unwrap().settings;

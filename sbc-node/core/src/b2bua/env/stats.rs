@@ -15,6 +15,8 @@ pub struct Stats {
     pub answered: u64,
     /// INVITEs refused before a call existed.
     pub refused: u64,
+    /// INVITEs answered with their targets in a 302.
+    pub redirected: u64,
     /// Calls that ended after they were answered.
     pub completed: u64,
     /// Calls that ended without an answer.

@@ -48,6 +48,8 @@ pub(crate) struct Candidate {
     pub(crate) fields: Vars,
     /// The route whose application has been asked.
     pub(crate) controlled_route: Option<Arc<str>>,
+    /// The script or that route demands a 302, whichever targets the application chooses.
+    pub(crate) redirect: Option<crate::routing::RedirectWith>,
     /// The call has waited for the cluster to check a limit.
     pub(crate) has_waited: bool,
     /// Set if the INVITE picks up a call.

@@ -9,7 +9,7 @@ use crate::b2bua::call::{CallerId, Forwarder, Leg, Redirections, Referral};
 use crate::b2bua::env::{Cx, Refuse, Sender};
 use crate::b2bua::message::emergency::is_exempt;
 use crate::b2bua::message::identity;
-use crate::consult::Decision;
+use crate::consult::{Decision, RedirectTo};
 use crate::contract::Replaced;
 use crate::registrar::is_public_number;
 use crate::routing::{Field, FromNames, Phones, Plan, RejectCause, RouteQuery, Trunk};
@@ -130,8 +130,18 @@ impl Originator {
         decision: &Decision,
     ) -> Result<Plan, Refuse> {
         match decision {
-            Decision::None => Ok(cx.env.routing.route(cx.now, &self.trunk, query)?),
-            Decision::Route(to) => Ok(cx.env.routing.route_via(cx.now, &self.trunk, query, to)?),
+            Decision::None | Decision::Redirect(RedirectTo::Routed, _) => {
+                Ok(cx.env.routing.route(cx.now, &self.trunk, query)?)
+            }
+            Decision::Route(to) | Decision::Redirect(RedirectTo::Chosen(to), _) => {
+                Ok(cx.env.routing.route_via(cx.now, &self.trunk, query, to)?)
+            }
+            Decision::Redirect(RedirectTo::OwnUri, _) => {
+                match Plan::by_script(&self.trunk, query) {
+                    Some(plan) => Ok(plan),
+                    None => Ok(cx.env.routing.route(cx.now, &self.trunk, query)?),
+                }
+            }
             Decision::Reject { status, reason } => {
                 Err(Refuse { cause: Some(RejectCause::Script), ..Refuse::new(*status, reason) })
             }
@@ -230,7 +240,7 @@ pub(crate) fn public_number_of(cx: &Cx<'_>, user: &UserId) -> Option<Arc<str>> {
 /// The application that has to decide about a call before it goes to the targets of `plan`. None is
 /// asked for an emergency call, or if the script has decided.
 pub(crate) fn application_for(plan: &Plan, decision: &Decision) -> Option<Arc<str>> {
-    plan.control.clone().filter(|_| !plan.emergency && *decision == Decision::None)
+    plan.control.clone().filter(|_| !plan.emergency && decision.follows_routes())
 }
 
 /// The names in a request that the peer of `trunk` has written.

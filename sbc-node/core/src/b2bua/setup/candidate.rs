@@ -66,6 +66,7 @@ impl Candidate {
             vars: Vars::new(),
             fields: Vars::new(),
             controlled_route: None,
+            redirect: None,
             has_waited: false,
             pickup: None,
         });
@@ -94,7 +95,12 @@ impl Candidate {
         // Services are not asked about a call that is refused anyway.
         let incoming = self.request.incoming();
         let trunk = &self.sender.trunk;
-        if let Err(refuse) = invite::check(cx, &incoming, trunk, calls) {
+        let checked = if cx.env.routing.table().has_redirects {
+            invite::check_arrival(cx, &incoming, calls)
+        } else {
+            invite::check(cx, &incoming, trunk, calls)
+        };
+        if let Err(refuse) = checked {
             return self.refused(cx, refuse);
         }
         if !screened || self.emergency || is_emergency(cx, trunk, &self.request.message) {
@@ -198,7 +204,8 @@ impl Candidate {
                         Ok(()) | Err(PendingAdmission::Forwarded(_)) => return None,
                     }
                 }
-                Err(NotYet::Control { application, route }) => {
+                Err(NotYet::Control { application, route, redirect }) => {
+                    self.redirect = redirect;
                     self.controlled_route = Some(route.clone());
                     let subject = self.subject();
                     self =
@@ -290,6 +297,11 @@ impl Candidate {
         if renamed.contains(&Field::From) {
             self.asserted = self.sender.asserted(&changed);
         }
+        // The look-up of portability was about the number before.
+        if renamed.contains(&Field::RequestUri) {
+            self.findings.routing_number = None;
+            self.findings.is_portability_known = false;
+        }
         numbers::internationalise(&mut changed, &self.sender.trunk.config, &renamed);
         self.request.message = changed;
     }
@@ -304,6 +316,9 @@ impl Candidate {
     }
 
     fn decide(&mut self, decision: Decision) {
+        if let Decision::Redirect(_, with) = &decision {
+            self.redirect = Some(*with);
+        }
         if decision != Decision::None {
             self.decision = decision;
         }

@@ -17,7 +17,10 @@ use crate::contract::{Billing, DialogName, Refused, Replaced};
 use crate::grounds::{Grounds, LimitReached};
 use crate::invite_dialog::interval_too_small;
 use crate::media::Side;
-use crate::routing::{Caller, Permit, Plan, RejectCause, RouteQuery, Trunk, UserLimitKey};
+use crate::routing::{
+    Caller, Permit, Plan, Redirect, RedirectWith, Redirecting, RejectCause, RouteQuery, Trunk,
+    UserLimitKey,
+};
 use crate::sip::{HeaderName, Message};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,13 +45,19 @@ pub(crate) enum CallService {
 /// The data that an accepted INVITE needs to become a call.
 pub(crate) struct Accepted {
     pub(crate) originator: Originator,
-    plan: Plan,
+    pub(super) plan: Plan,
     permit: Permit,
     fraud_entry: Option<FraudEntry>,
     pub(crate) replaced: Option<Replaced>,
 }
 
 impl Accepted {
+    /// The 302 with which the INVITE is answered. One that replaces a dialog of ours has to pass us.
+    pub(crate) fn redirect(&self) -> Option<Redirect> {
+        let is_connected = self.replaced.is_some() && !self.plan.targets.is_empty();
+        if is_connected { None } else { self.plan.redirect.clone() }
+    }
+
     /// Sends a phone's INVITE whose Replaces matches no dialog here to the PBX behind the phones.
     /// The replaced call may be internal to the PBX, so the PBX decides. `false` if the caller is
     /// not a phone or its call is not routed to a PBX.
@@ -72,6 +81,7 @@ pub(crate) enum NotYet {
     Control {
         application: Arc<str>,
         route: Arc<str>,
+        redirect: Option<RedirectWith>,
     },
 }
 
@@ -91,19 +101,30 @@ pub(crate) fn accept(
     let sender = &candidate.sender;
     let message = incoming.message;
     let trunk = &sender.trunk;
-    check(cx, &incoming, trunk, calls)?;
+    check_arrival(cx, &incoming, calls)?;
     let originator = candidate.originator();
     let query = originator.query(cx, message)?;
-    let query = RouteQuery { emergency: query.emergency || candidate.emergency, ..query };
-    let mut plan = originator.route(cx, &query, &candidate.decision)?;
+    let emergency = query.emergency || candidate.emergency;
+    let query = RouteQuery { emergency, ..query };
+    let query = RouteQuery { redirecting: redirecting(cx, candidate, &query), ..query };
+    let plan = originator.route(cx, &query, &candidate.decision);
+    // RFC 3261 §8.3: a redirect server ignores what it does not understand.
+    let is_redirected = plan.as_ref().is_ok_and(|plan| plan.redirect.is_some());
+    if !is_redirected || message.has(HeaderName::Replaces) {
+        check_demands(message, trunk)?;
+    }
+    let mut plan = plan?;
     // An application decides once.
     if candidate.controlled_route.is_none()
         && let Some(application) = application_for(&plan, &candidate.decision)
     {
-        return Err(NotYet::Control { application, route: plan.route.clone() });
+        let redirect = plan.redirect.map(|redirect| redirect.with).or(candidate.redirect);
+        return Err(NotYet::Control { application, route: plan.route, redirect });
     }
     let replaced = lead_to_caller(cx, candidate, &query, &mut plan);
-    bodies(message, trunk, &mut plan)?;
+    if !is_redirected {
+        bodies(message, trunk, &mut plan)?;
+    }
     let user = sender.account(&candidate.named, &incoming.flow);
     let user = user.as_deref();
     if !candidate.has_waited
@@ -116,6 +137,15 @@ pub(crate) fn accept(
     permit.join(caller(cx, user, &plan)?);
     let fraud_entry = check_fraud(cx, user, trunk, &plan)?;
     Ok(Accepted { originator, plan, permit, fraud_entry, replaced })
+}
+
+fn redirecting(cx: &Cx<'_>, candidate: &Candidate, query: &RouteQuery<'_>) -> Redirecting {
+    let table = cx.env.routing.table();
+    if candidate.pickup.is_some() || (candidate.redirect.is_none() && !table.has_redirects) {
+        return Redirecting::Never;
+    }
+    let is_emergency = query.emergency || table.is_emergency(query.ruri_user);
+    Redirecting::of_dialled(&candidate.sender.trunk, is_emergency, candidate.redirect)
 }
 
 /// Makes the plan of a pickup that is left to the caller lead to the caller's trunk, because only
@@ -148,6 +178,23 @@ pub(crate) fn check(
     trunk: &Trunk,
     calls: usize,
 ) -> Result<(), Refuse> {
+    check_arrival(cx, incoming, calls)?;
+    check_demands(incoming.message, trunk)
+}
+
+/// Refuses an INVITE that demands what we cannot do in a call.
+fn check_demands(message: &Message, trunk: &Trunk) -> Result<(), Refuse> {
+    require(message)?;
+    encoding(message)?;
+    session_interval(message, trunk)
+}
+
+/// The checks that also apply to an INVITE which is redirected.
+pub(super) fn check_arrival(
+    cx: &Cx<'_>,
+    incoming: &Incoming<'_>,
+    calls: usize,
+) -> Result<(), Refuse> {
     let message = incoming.message;
     let policy = &cx.env.config.calls;
     let retry = || policy.retry_after_s.to_string();
@@ -173,9 +220,6 @@ pub(crate) fn check(
     if remote_target(message).is_none() {
         return Err(Refuse::new(400, "Bad Request: no usable Contact"));
     }
-    require(message)?;
-    encoding(message)?;
-    session_interval(message, trunk)?;
     if calls >= policy.max_calls {
         let refuse = Refuse::with(503, "Too Many Calls", HeaderName::RetryAfter, retry());
         let cause = Some(RejectCause::MaxCalls);
@@ -219,7 +263,10 @@ pub(crate) fn called(plan: &Plan) -> &str {
     match (plan.targets.first(), &plan.fallback) {
         (Some(hop), _) => &hop.numbers.ruri,
         (None, Some(fallback)) => &fallback.called,
-        (None, None) => "",
+        (None, None) => {
+            let own = plan.redirect.as_ref().and_then(|redirect| redirect.own_uri.as_deref());
+            own.map_or("", |numbers| numbers.ruri.as_str())
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | type | job | files |
 //! |---|---|---|
-//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `invite.rs`, `codes.rs`, `pickup.rs` |
+//! | `Candidate` | an INVITE before it is a call | `candidate.rs`, `blocked.rs`, `invite.rs`, `codes.rs`, `pickup.rs`, `redirect_server.rs` |
 //! | `Search` | the plan, redirections and forwarding | `redirect.rs`, `forward.rs`, `fallback.rs`, `clearance.rs`, `script.rs` |
 //! | `Dialer` | our INVITEs and their failures | `targets.rs`, `attempt.rs`, `phones.rs` |
 //! | `Responder` | responses for the caller | `progress.rs`, `answered.rs` |
@@ -31,6 +31,7 @@ pub(crate) mod pickup;
 pub(crate) mod prack;
 pub(crate) mod progress;
 pub(crate) mod redirect;
+pub(crate) mod redirect_server;
 mod script;
 pub(crate) mod signature;
 pub(crate) mod targets;

@@ -91,7 +91,7 @@ impl Search {
             self.invite = changed;
         }
         let destinations = match decision {
-            Decision::None => return Verdict::Usual,
+            Decision::None | Decision::Redirect(..) => return Verdict::Usual,
             Decision::Reject { status, reason } => return Verdict::Ends { status, reason },
             Decision::Route(destinations) => destinations,
         };

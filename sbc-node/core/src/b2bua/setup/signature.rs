@@ -9,12 +9,13 @@
 use smallvec::SmallVec;
 
 use super::parts::Invite;
+use crate::b2bua::call::Diverted;
 use crate::b2bua::env::Cx;
 use crate::b2bua::message::{hide, identity};
-use crate::routing::HeaderPolicy;
+use crate::routing::{HeaderPolicy, Numbers};
 use crate::sip::value::{Date, FromValue};
 use crate::sip::{Builder, HeaderName, Message, NameAddr, UriRef};
-use crate::stir::{Signer, Statement, canonical, global};
+use crate::stir::{Attestation, Signer, Statement, canonical, global};
 
 /// Numbers of fewer digits are short forms that only the dialled network knows.
 const GLOBAL_MIN: usize = 8;
@@ -42,22 +43,36 @@ fn state(
     invite: &Invite<'_>,
     theirs: &[&str],
 ) -> bool {
-    let mut is_signed = false;
-    let mut write = |statement: Statement<'_>| {
-        if let Some(value) = signer.sign(unix_s, &statement) {
-            out.header(HeaderName::Identity, value);
-            is_signed = true;
-        }
-    };
     // A PASSporT is not encrypted, so it contains only the caller number that this trunk may see
     // (RFC 3323 §4.1).
     let Some(own) = caller(invite) else { return false };
-    let mut way = way(invite);
+    let hop = invite.to;
+    let way = way(invite.message, &hop.numbers, hop.plain.as_deref(), invite.diverted);
+    let passports = passports(signer, unix_s, invite.from.attestation, own, way, theirs);
+    for passport in &passports {
+        out.header(HeaderName::Identity, passport);
+    }
+    !passports.is_empty()
+}
+
+/// Values of Identity headers.
+pub(super) type Passports = SmallVec<[String; 1]>;
+
+/// Signs what `theirs` leave unsaid about a call of the number `own` along `way`.
+pub(super) fn passports(
+    signer: &dyn Signer,
+    unix_s: u64,
+    attestation: Attestation,
+    own: String,
+    mut way: SmallVec<[String; 2]>,
+    theirs: &[&str],
+) -> Passports {
+    let mut passports = Passports::new();
     let caller = match signer.traced(theirs) {
         None => {
-            let Some(called) = way.first() else { return false };
-            let attestation = invite.from.attestation;
-            write(Statement::Caller { attestation, caller: &own, called });
+            let Some(called) = way.first() else { return passports };
+            let statement = Statement::Caller { attestation, caller: &own, called };
+            passports.extend(signer.sign(unix_s, &statement));
             own
         }
         Some(traced) => {
@@ -71,9 +86,10 @@ fn state(
         }
     };
     for (from, called) in way.iter().zip(way.iter().skip(1)) {
-        write(Statement::Diverted { caller: &caller, from, called });
+        let statement = Statement::Diverted { caller: &caller, from, called };
+        passports.extend(signer.sign(unix_s, &statement));
     }
-    is_signed
+    passports
 }
 
 /// The Identity headers of the caller's side that cross.
@@ -117,11 +133,14 @@ fn caller(invite: &Invite<'_>) -> Option<String> {
     global(shown.unwrap_or(&numbers.from), known.iter().flatten().map(|known| &**known))
 }
 
-/// The global numbers that the call was for, from the first to the current one.
-fn way(invite: &Invite<'_>) -> SmallVec<[String; 2]> {
-    let message = invite.message;
-    let hop = invite.to;
-    let plain = hop.plain.as_deref();
+/// The global numbers that the call was for, from the first to the current one. The target gets
+/// `numbers`, which were `plain` before its translation.
+pub(super) fn way(
+    message: &Message,
+    numbers: &Numbers,
+    plain: Option<&Numbers>,
+    diverted: &[Diverted],
+) -> SmallVec<[String; 2]> {
     let dialled = |message: &Message| Some(message.request_uri().ok()?.user_decoded().into_owned());
     let known = [
         dialled(message),
@@ -130,13 +149,12 @@ fn way(invite: &Invite<'_>) -> SmallVec<[String; 2]> {
         plain.map(|plain| plain.to.clone()),
     ];
     let in_full = |shown: &str| global(shown, known.iter().flatten().map(|known| &**known));
-    let diverted = invite
-        .diverted
+    let diverted = diverted
         .iter()
         .filter_map(|diverted| canonical(&UriRef::parse(&diverted.uri).ok()?.user_decoded()));
-    let earlier = in_full(&hop.numbers.to).into_iter().chain(diverted);
+    let earlier = in_full(&numbers.to).into_iter().chain(diverted);
     let mut way: SmallVec<[String; 2]> = earlier.filter(|n| n.len() >= GLOBAL_MIN).collect();
-    way.extend(in_full(&hop.numbers.ruri));
+    way.extend(in_full(&numbers.ruri));
     way.dedup();
     way
 }

@@ -10,7 +10,7 @@ use super::{CHOSEN, Group, MAX_HOPS, Route, Table, Target};
 use crate::grounds::Grounds;
 use crate::routing::destination::Destination;
 use crate::routing::group::{Choice, Strategy, order};
-use crate::routing::{Hop, Numbers, Plan, Reject, RejectCause, RouteQuery, Trunk};
+use crate::routing::{Hop, Numbers, Plan, RedirectWith, Reject, RejectCause, RouteQuery, Trunk};
 use crate::servers::Availability;
 
 impl Table {
@@ -37,6 +37,7 @@ impl Table {
         let emergency = query.emergency || self.is_emergency(&numbers.ruri);
         numbers.apply_privacy(query, emergency);
         let mut plan = Plan { emergency, tenant: query.target_tenant(), ..Plan::default() };
+        let redirect = query.redirecting.on_route(None);
         let mut unknown = String::new();
         // The position for the next target that rings together with those before it.
         let mut beside = 0;
@@ -53,7 +54,7 @@ impl Table {
             }
             let chosen = Some(Arc::new(destination.clone()));
             let free = MAX_HOPS.saturating_sub(plan.targets.len());
-            let call = (emergency, query.unix_s);
+            let call = (emergency, query.unix_s, redirect.is_some_and(RedirectWith::signs));
             let hops = self.hops(now, &group, call, numbers, rng).into_iter().take(free);
             let mut hops = hops.map(|hop| Hop { chosen: chosen.clone(), ..hop });
             let Some(first) = hops.next() else { continue };
@@ -72,6 +73,7 @@ impl Table {
             return Err(Reject { about, ..reject });
         }
         plan.route = CHOSEN.into();
+        plan.redirect_to_targets(redirect);
         Ok(plan)
     }
 
@@ -144,7 +146,7 @@ impl Table {
         &self,
         now: Instant,
         group: &Group,
-        (emergency, unix_s): (bool, u64),
+        (emergency, unix_s, is_signed): (bool, u64, bool),
         mut numbers: Numbers,
         rng: &mut impl Rng,
     ) -> SmallVec<[Hop; 1]> {
@@ -178,7 +180,8 @@ impl Table {
             if !trunk.config.users {
                 own.show_caller_id();
             }
-            let mut plain = trunk.config.keeps_plain_numbers().then(|| Box::new(own.clone()));
+            let keeps_plain = is_signed || trunk.config.keeps_plain_numbers();
+            let mut plain = keeps_plain.then(|| Box::new(own.clone()));
             own.translate(&trunk.config.translate_out);
             if let Some(account) = trunk.account(&own.from) {
                 let leads_there = |peer| self.addresses.has((trunk.id, peer), &account.server);

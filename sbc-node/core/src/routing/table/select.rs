@@ -8,15 +8,16 @@ use rand::Rng;
 use super::{Group, Named, Route, Table, Target};
 use crate::grounds::Grounds;
 use crate::routing::{
-    Fallback, Field, Number, NumberPattern, Numbers, Plan, Reject, RejectCause, RouteQuery,
-    RouteTarget, Strategy, Trunk, translate_number,
+    Fallback, Field, Number, NumberPattern, Numbers, Plan, RedirectWith, Redirecting, Reject,
+    RejectCause, RouteQuery, RouteTarget, Strategy, Trunk, translate_number,
 };
 use crate::sip::{Method, bare_user, reason_phrase};
 
 /// The place to which a route sends a request.
 struct Lead<'a> {
     route: &'a Route,
-    group: Named<'a>,
+    /// `None` for the request's own URI.
+    group: Option<Named<'a>>,
     /// The row of the table of numbers that has chosen the group, and its fallback.
     row: Option<(NumberPattern, Option<Number>)>,
 }
@@ -36,18 +37,30 @@ impl Table {
             .candidates(source, query, &numbers)
             .find_map(|route| self.try_route(route, source, query, &mut numbers))
             .unwrap_or_else(|| Err(Reject::new(404, "Not Found", RejectCause::NoRoute)))?;
+        let redirect = query.redirecting.on_route(route.config.redirect);
+        let Some(group) = group else {
+            let mut plan = Plan::to_own_uri(numbers, redirect.unwrap_or_default(), emergency);
+            plan.route = route.config.name.clone();
+            plan.control = route.config.control.clone();
+            return Ok(plan);
+        };
         let is_call = query.method.is_none_or(|method| *method == Method::Invite);
         let mut fallback = match row {
             Some((_, Some(number))) if is_call => self.fallback(&group, number, &numbers),
             Some(_) | None => None,
         };
-        let targets = self.hops(now, &group, (emergency, query.unix_s), numbers, rng);
+        let call = (emergency, query.unix_s, redirect.is_some_and(RedirectWith::signs));
+        let targets = self.hops(now, &group, call, numbers, rng);
         if targets.is_empty() {
             let reject = self.no_trunk(now, route, &group);
-            let Some(fallback) = &mut fallback else { return Err(reject) };
+            // A fallback is a call of the number's trunk, so the caller cannot be sent there.
+            let Some(fallback) = fallback.as_mut().filter(|_| redirect.is_none()) else {
+                return Err(reject);
+            };
             fallback.unusable = Some(reject);
         }
-        Ok(Plan {
+        let mut plan = Plan {
+            redirect: None,
             route: route.config.name.clone(),
             targets,
             fallback,
@@ -56,7 +69,9 @@ impl Table {
             tenant: query.target_tenant(),
             gate: group.gate.clone(),
             group_limits: group.limits,
-        })
+        };
+        plan.redirect_to_targets(redirect);
+        Ok(plan)
     }
 
     /// Whether the called number is an emergency number, as dialled or after `translate-in`.
@@ -100,6 +115,11 @@ impl Table {
         let group = match (&route.target, &route.config.target) {
             (Target::Group(id), _) => Named::Group(self.groups.get(id.0)?),
             (Target::Reject(status), _) => return refusal(*status, RejectCause::Blocked, None),
+            (Target::OwnUri, _) if query.redirecting == Redirecting::Never => return None,
+            (Target::OwnUri, _) => {
+                numbers.strip_and_prefix(route.config.strip, &route.config.prefix);
+                return Some(Ok(Lead { route, group: None, row }));
+            }
             // Rows change without a replay, so no row may divert an emergency call.
             (Target::Numbers, _) if self.dials_emergency(query, numbers) => return None,
             (Target::Numbers, _) => {
@@ -135,7 +155,7 @@ impl Table {
             }
         };
         numbers.strip_and_prefix(route.config.strip, &route.config.prefix);
-        Some(Ok(Lead { route, group, row }))
+        Some(Ok(Lead { route, group: Some(group), row }))
     }
 
     /// Evaluates the routes as for a call. Adds to `steps` why each route before the matching one
@@ -154,6 +174,9 @@ impl Table {
                 continue;
             }
             match self.try_route(route, source, query, numbers) {
+                None if matches!(route.target, Target::OwnUri) => {
+                    steps.push(format!("route {name}: this call cannot be redirected"));
+                }
                 None if matches!(route.target, Target::Numbers) => {
                     steps.push(format!("route {name}: {} is not among the numbers", numbers.ruri));
                 }
@@ -164,7 +187,14 @@ impl Table {
                     steps.push(format!("route {name} refuses it with {}", reject.status));
                     return Vec::new();
                 }
-                Some(Ok(Lead { group, row, .. })) => {
+                Some(Ok(Lead { group: None, .. })) => {
+                    steps.push(format!(
+                        "route {name} leads to the call's own URI, with {}",
+                        numbers.ruri
+                    ));
+                    return Vec::new();
+                }
+                Some(Ok(Lead { group: Some(group), row, .. })) => {
                     if let Some((pattern, _)) = row {
                         steps.push(format!("the number {pattern} belongs to {}", group.name));
                     }

@@ -148,6 +148,7 @@ fn a_call_that_a_route_refuses_gets_the_announcement_of_the_route() {
         strip: 0,
         prefix: "".into(),
         control: None,
+        redirect: None,
     }];
     let of_route = Announcements { by_status: Vec::new(), other: Some("barred".into()) };
     settings.calls.route_announcements = vec![("barred".into(), of_route)];

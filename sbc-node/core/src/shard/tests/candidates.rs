@@ -45,6 +45,7 @@ fn what_services_find_out_reaches_the_other_side_and_not_the_caller() {
     let findings = Findings {
         caller_name: Some("ACME \"Inc\"".into()),
         routing_number: Some("+4930999".into()),
+        is_portability_known: true,
         uri: None,
         identity: Some(identity),
     };

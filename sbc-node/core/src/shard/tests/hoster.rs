@@ -81,6 +81,7 @@ pub(super) fn route(matches: RouteMatch, target: RouteTarget) -> RouteConfig {
         strip: 0,
         prefix: "".into(),
         control: None,
+        redirect: None,
     }
 }
 

@@ -55,6 +55,7 @@ mod reconnects;
 mod recorders;
 mod recording;
 mod recording_moves;
+mod redirect_server;
 mod redirects;
 mod refuse;
 mod reliable;

@@ -20,6 +20,7 @@ fn route(target: &str, methods: &[Method], events: &[&str]) -> RouteConfig {
         strip: 0,
         prefix: "".into(),
         control: None,
+        redirect: None,
     }
 }
 

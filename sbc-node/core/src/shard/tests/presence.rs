@@ -24,6 +24,7 @@ pub(super) fn office(policy: Policy) -> Settings {
         strip: 0,
         prefix: "".into(),
         control: None,
+        redirect: None,
     };
     let numbers = UserMatch::Prefix(vec!["+".into()]);
     settings.routes = vec![route("numbers", Some(numbers), "pbx"), route("phones", None, "one")];

@@ -36,7 +36,7 @@ impl Signer for Plain {
 }
 
 /// Settings in which the trunk `one` wants signatures, and the PBX is trusted.
-fn signing() -> Settings {
+pub(super) fn signing() -> Settings {
     let mut settings = Settings::new();
     settings.signer = Some(Arc::new(Plain));
     (settings.pbx.trusted, settings.pbx.attestation) = (true, Attestation::Full);

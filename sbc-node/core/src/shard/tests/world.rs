@@ -256,6 +256,7 @@ impl Settings {
             strip: 0,
             prefix: "".into(),
             control: self.control.clone().filter(|_| realm == "core"),
+            redirect: None,
         };
         let usual = [route("out", "core", "carriers"), route("in", "public", "pbx")];
         let config = RoutingConfig {

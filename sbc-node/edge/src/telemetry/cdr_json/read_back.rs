@@ -153,6 +153,8 @@ prop_compose! {
         cdr.billing.takeovers = vec![cdr.ended_ms];
         cdr.billing.transfer_of = Some(cdr.call);
         cdr.billing.nas = cdr.a.media;
+        let contact = |tried: &CdrAttempt| sbc_core::contract::CdrContact { trunk: tried.peer.map(|_| tried.trunk.clone()), uri: text.clone() };
+        cdr.billing.contacts = attempts.iter().map(contact).collect();
         cdr.attempts = attempts;
         cdr.media = streams.into_iter().map(|(a, b)| StreamStats { a, b, ..StreamStats::default() }).collect();
         cdr.recordings = recordings;

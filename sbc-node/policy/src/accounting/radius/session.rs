@@ -82,6 +82,8 @@ pub(super) fn ended(record: &CallRecord, unanswered: bool) -> Option<Report> {
             (_, Some(EndCause::DurationLimit | EndCause::SessionExpired)) => 5,
             (_, Some(EndCause::Operator)) => 6,
             (_, Some(EndCause::Shutdown)) => 7,
+            // The request was served.
+            (_, Some(EndCause::Redirected)) => 1,
             _ => 10,
         },
         nas: record.nas,
@@ -110,6 +112,8 @@ fn q850(status: u16) -> u8 {
         480 => 18,
         401..=403 | 407 | 603 => 21,
         410 => 22,
+        // Redirection to new destination.
+        302 => 23,
         482 | 483 => 25,
         484 => 28,
         502 => 38,

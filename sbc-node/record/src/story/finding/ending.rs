@@ -89,6 +89,7 @@ fn explain(record: &CallRecord, cause: &EndCause) -> Option<(String, &'static st
         | EndCause::Media
         | EndCause::Transferred
         | EndCause::FeatureCode
+        | EndCause::Redirected
         | EndCause::Other(_) => return None,
     })
 }
