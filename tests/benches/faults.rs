@@ -58,9 +58,16 @@ fn addresses_left(three: &Three, victim: usize) {
 
 type Fault = fn(&mut Three, u64) -> Row;
 
-const MATRIX: [(&str, &str, Fault); 24] = [
+const MATRIX: [(&str, &str, Fault); 27] = [
     ("owner killed", "address", |three, calls| death(three, calls, false)),
     ("owner and leader killed", "address", |three, calls| death(three, calls, true)),
+    ("no guardian: owner killed", "address", |three, calls| {
+        death_by(three, calls, false, Three::kill_machine)
+    }),
+    ("no guardian: owner and leader killed", "address", |three, calls| {
+        death_by(three, calls, true, Three::kill_machine)
+    }),
+    ("owner and leader aborts", "address", |three, calls| death_by(three, calls, true, abort)),
     ("recorded, transcoded: owner killed", "address", recorded),
     ("leader killed, not owner", "address", leader_dies),
     ("owner killed, then the next owner", "address", in_turn),
@@ -267,12 +274,22 @@ fn place_leader(three: &Three, owner: usize, leads: bool) -> usize {
     leader
 }
 
+fn abort(three: &mut Three, number: usize) {
+    let mut node = three.nodes[number - 1].take().expect("the node runs");
+    node.proc.signal(Signal::SIGABRT);
+    node.proc.wait(LONG);
+}
+
 fn death(three: &mut Three, calls: u64, leads: bool) -> Row {
+    death_by(three, calls, leads, Three::kill)
+}
+
+fn death_by(three: &mut Three, calls: u64, leads: bool, kill: fn(&mut Three, usize)) -> Row {
     let owner = three.holder();
     place_leader(three, owner, leads);
     let load = load(three, calls);
     load.mark();
-    three.kill(owner);
+    kill(three, owner);
     let new_calls = until_new_calls(three);
     let survivor = three.survivor(owner);
     three.wait_carried(&[survivor], load.total());

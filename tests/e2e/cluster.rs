@@ -44,7 +44,7 @@ fn calls_survive_the_death_of_their_node() {
     let mut load = Load::start(&three, CALLS, CALLS);
     load.add_bare(&three, 5, 20);
     load.mark();
-    three.kill(owner);
+    three.kill_machine(owner);
     let new_calls = until_new_calls(&three);
     let survivor = three.survivor(owner);
     three.wait_carried(&[survivor], load.total());
@@ -79,7 +79,7 @@ fn calls_follow_their_own_address() {
     }
     eprintln!("longest silence of each group that moved twice: {:?}", calls.heard_again());
     calls.mark();
-    three.kill(second);
+    three.kill_machine(second);
     let heir = three.holder_of(2);
     assert_ne!(heir, first, "the idle node takes over");
     let gaps = calls.heard_again();
@@ -288,7 +288,7 @@ fn calls_survive_the_death_of_their_node_in_ipv6() {
     let mut three = Three::with(Plan { ipv6: true, failover: "reinvite", ..Plan::default() });
     let load = Load::start_own(&three, 1, CALLS, CALLS);
     load.mark();
-    three.kill(1);
+    three.kill_machine(1);
     three.wait_carried(&[2, 3], CALLS);
     let gaps = load.heard_again();
     eprintln!("IPv6, re-INVITEd: audio gap {:?}, longest {:?}", gaps.median, gaps.longest);

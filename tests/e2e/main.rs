@@ -28,6 +28,7 @@ mod fence;
 mod floods;
 mod groups;
 mod guard;
+mod guardian;
 mod history;
 mod http_api;
 mod interworking;

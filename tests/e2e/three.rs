@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::Signal;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use sbc_tests::net::{Net, again, in_ipv6, ip, nft, run, socket_in, stream_in};
 use sbc_tests::node::Node;
 use sbc_tests::rtp::{End, Talk};
@@ -307,6 +308,22 @@ impl Three {
         text.trim_start_matches("HTTP/1.1 ").to_owned()
     }
 
+    /// The process of a node's guardian, if it has one now.
+    pub(crate) fn guardian(&self, number: usize) -> Option<Pid> {
+        let pid = self.node(number).try_ctl("status")?["guardian_pid"].as_i64()?;
+        i32::try_from(pid).ok().filter(|pid| *pid > 0).map(Pid::from_raw)
+    }
+
+    /// Kills a node with its guardian, so that the others wait for the hand-over delay.
+    pub(crate) fn kill_machine(&mut self, number: usize) {
+        let guardian = wait_for("the node's guardian", LONG, || self.guardian(number));
+        // The node would replace a guardian that is killed first.
+        kill(guardian, Signal::SIGSTOP).expect("the guardian runs");
+        self.kill(number);
+        kill(guardian, Signal::SIGKILL).expect("the guardian is stopped");
+    }
+
+    /// Kills a node's process, whose guardian then reports that.
     pub(crate) fn kill(&mut self, number: usize) {
         let mut node = self.nodes[number - 1].take().expect("the node runs");
         node.proc.signal(Signal::SIGKILL);
@@ -383,7 +400,7 @@ impl Three {
     pub(crate) fn power_cut(&mut self, number: usize) {
         let image = self.image(number);
         let after = image.with_extension("cut");
-        self.kill(number);
+        self.kill_machine(number);
         run("cp", &format!("{} {}", image.display(), after.display()));
         let place = self.dir.path().join(format!("n{number}/raft"));
         run("umount", &place.display().to_string());

@@ -83,9 +83,9 @@ fn invariants_hold_with_guardians() {
 #[test]
 fn a_notice_ends_the_wait_and_one_survivor_of_a_leader_passes_it_on() {
     for seed in 0..12_u64 {
-        let nodes = if seed % 4 == 0 { 5 } else { 3 };
+        let nodes = if seed.is_multiple_of(4) { 5 } else { 3 };
         let mut world = World::calm(seed, nodes);
-        let notice = world.kill_quietly(seed % 3 != 0);
+        let notice = world.kill_quietly(!seed.is_multiple_of(3));
         let dead = NodeId(notice.node);
         let mut told: Vec<NodeId> = world.ids().into_iter().filter(|id| *id != dead).collect();
         if seed % 3 == 2 {

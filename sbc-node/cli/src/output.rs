@@ -70,6 +70,9 @@ pub(super) fn status(status: &pb::StatusReply) {
     for pb::NodeHandover { node, handover_ms, reason } in &status.handovers {
         println!("  handover      {node} after {handover_ms} ms: {reason}");
     }
+    if !status.guardian.is_empty() {
+        println!("  guardian      {}", status.guardian);
+    }
     for alarm in &status.alarms {
         println!("  ALARM         {alarm}");
     }

@@ -69,7 +69,10 @@ async fn status(context: Arc<Context>, _: pb::StatusRequest) -> Result<pb::Statu
     let kernel = context.kernel.status();
     let alarms = context.alarms(answers.len()).into_iter().map(|alarm| alarm.text());
     let handovers = context.cluster.as_ref().map(|own| crate::node::fence::handovers(&own.handle));
+    let cover = context.cluster.as_ref().and_then(|cluster| cluster.cover());
     Ok(pb::StatusReply {
+        guardian: cover.as_ref().map(ToString::to_string).unwrap_or_default(),
+        guardian_pid: cover.and_then(|cover| cover.pid()).unwrap_or(0),
         handovers: handovers.unwrap_or_default(),
         node: context.node().to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
