@@ -1,70 +1,111 @@
-//! Tests users in PostgreSQL: accepted, refused while the database is down or slow, and accepted
-//! again. Users of the file never wait for the database. `sslmode=require` uses TLS.
+//! Tests users, look-ups, rates and CDRs through a node, with PostgreSQL and with MariaDB.
 
+use crate::mariadb::MariaDb;
 use crate::ports::free_local;
 use crate::postgres::Postgres;
 use crate::process::register::{add_registrar, ctl_with_input, registering};
 use crate::process::{Node, Phone, eventually};
+use crate::sql_server::SqlServer;
 use sbc_core::digest::Algorithm;
+use sbc_sql::{DatabaseConfig, Snapshot};
+
+/// Runs each function as a test with either server.
+macro_rules! with_both {
+    ($($name:ident),+ $(,)?) => {
+        mod postgres {
+            $(#[test] fn $name() { super::$name::<super::Postgres>(); })+
+        }
+        mod mariadb {
+            $(#[test] fn $name() { super::$name::<super::MariaDb>(); })+
+        }
+    };
+}
+
+with_both!(
+    users_of_a_database_that_stops_slows_down_and_recovers,
+    users_of_a_database_over_tls,
+    the_table_subscriber_works_as_it_is,
+    call_records_go_into_a_table_by_the_names_of_its_columns,
+    a_look_up_takes_the_columns_of_a_table_as_they_are,
+    a_snapshot_sees_no_later_change,
+);
 
 fn ha1(name: &str) -> String {
     Algorithm::Md5.ha1(name, "example.com", "secret")
 }
 
-#[test]
-fn users_of_a_database_that_stops_slows_down_and_recovers() {
-    let mut postgres = Postgres::start();
-    let table = "create table phones (name text primary key, md5 text not null, aor text)";
-    assert!(postgres.sql(table).success());
+fn status_has(node: &Node, text: &str) -> bool {
+    node.json("status").to_string().contains(text)
+}
+
+fn users_of_a_database_that_stops_slows_down_and_recovers<S: SqlServer>() {
+    let mut server = S::start();
+    let table = "create table phones (name varchar(9) primary key, md5 text not null, aor text)";
+    assert!(server.succeeds(table));
     for n in 0..8 {
         let name = format!("sql{n}");
         let row = format!("insert into phones values ('{name}', '{}', null)", ha1(&name));
-        assert!(postgres.sql(&row).success());
+        assert!(server.succeeds(&row));
     }
     let node = Node::start();
     add_registrar(
         &node,
         &format!(
-            "[registrar.sql]\ndatabase = \"host={} user=sbc dbname=postgres\"\n\
+            "[registrar.sql]\ndatabase = \"{}\"\n\
              query = \"select md5 as ha1_md5, aor as addresses from phones where name = $1\"\n\
-             wait = \"1s\"\nconnections = 2\n",
-            postgres.at().display()
+             wait = \"3s\"\nconnections = 2\n",
+            server.address()
         ),
     );
     let (code, out) = ctl_with_input(&node, "config reload", "");
     assert!(code == 1 && out.contains("registrar sql") && out.contains("restart"), "{out}");
     let node = node.restarted();
-    assert!(!node.ctl("config show").1.contains("dbname"), "it may hold a password");
+    assert!(!node.ctl("config show").1.contains(&server.address()), "it may hold a password");
     assert_eq!(ctl_with_input(&node, "users add fixed --algorithms md5", "secret\n").0, 0);
     let mut phone = registering(&node);
-    assert_eq!(phone.register("sql0", "secret", 600), "200");
+    eventually("the first user", || (phone.register("sql0", "secret", 600) == "200").then_some(()));
     assert_eq!(phone.register("sql0", "wrong", 600), "401");
     assert_eq!(phone.register("nobody", "secret", 600), "401");
     assert_eq!(phone.register("fixed", "secret", 600), "200");
 
-    postgres.stop();
+    // Whoever knows the HA1 of `sql0` can answer a challenge with any name.
+    let challenge = phone.send("SQL0", 600, "");
+    let nonce = challenge.split("nonce=\"").nth(1).unwrap().split('"').next().unwrap();
+    let md5 = |parts: [&str; 3]| Algorithm::Md5.ha1(parts[0], parts[1], parts[2]);
+    let ha2 = md5(["REGISTER", "sip", "example.com"]);
+    let response = md5([&ha1("sql0"), nonce, &format!("00000001:c:auth:{ha2}")]);
+    let credentials = |name: &str| {
+        format!(
+            "Authorization: Digest username=\"{name}\", realm=\"example.com\", nonce=\"{nonce}\", \
+             uri=\"sip:example.com\", response=\"{response}\", qop=auth, nc=00000001, cnonce=\"c\"\r\n"
+        )
+    };
+    for (name, status) in [("SQL0", "SIP/2.0 401"), ("sql0", "SIP/2.0 200")] {
+        let answer = phone.send(name, 600, &credentials(name));
+        assert!(answer.starts_with(status), "{answer}");
+    }
+
+    server.stop();
     assert_eq!(phone.register("sql1", "secret", 600), "503");
+    assert!(status_has(&node, "user directory: the last "));
     assert_eq!(phone.register("sql0", "secret", 600), "200", "remembered");
     assert_eq!(phone.register("fixed", "secret", 600), "200");
 
-    postgres.run();
+    server.run();
     eventually("the database again", || {
         (phone.register("sql2", "secret", 600) == "200").then_some(())
     });
     // A locked table makes the database slow: each request waits for the time limit.
-    let mut locking =
-        postgres.psql("begin; lock table phones; select pg_sleep(600)").spawn().unwrap();
-    eventually("the lock", || {
-        let status = postgres.sql("set lock_timeout = 100; select 1 from phones");
-        (!status.success()).then_some(())
-    });
+    let locking = server.lock();
     assert_eq!(phone.register("sql3", "secret", 600), "503");
     assert_eq!(phone.register("fixed", "secret", 600), "200");
-    assert!(postgres.sql("select pg_terminate_backend(pid) from pg_stat_activity where query like '%pg_sleep(600)%' and pid <> pg_backend_pid()").success());
-    locking.wait().unwrap();
+    assert!(status_has(&node, "no answer in time"));
+    eventually("the end of the query", || (!server.is_busy()).then_some(()));
+    server.unlock(locking);
     eventually("an answer again", || {
         (phone.register("sql4", "secret", 600) == "200").then_some(())
     });
+    eventually("no alarm", || (!status_has(&node, "user directory")).then_some(()));
     let stats = node.json("stats sbc_registrar_lookups");
     let all = stats["stats"].as_array().unwrap();
     let unavailable = all.iter().find(|s| s["labels"] == "result=\"unavailable\"").unwrap();
@@ -97,36 +138,26 @@ fn users_of_a_database_behind_pgbouncer_and_a_query_that_is_cancelled() {
         assert_eq!(phone.register(name, "secret", 600), "200");
     }
 
-    let mut locking =
-        postgres.psql("begin; lock table phones; select pg_sleep(600)").spawn().unwrap();
-    eventually("the lock", || {
-        let status = postgres.sql("set lock_timeout = 100; select 1 from phones");
-        (!status.success()).then_some(())
-    });
+    let locking = postgres.lock();
     assert_eq!(phone.register("sql1", "secret", 600), "503");
-    // The division fails while the query of the node still waits for the lock.
-    let waiting = "select 1 / (count(*) = 0)::int from pg_stat_activity \
-                   where application_name = 'sbc' and state = 'active'";
-    eventually("the end of the query", || postgres.sql(waiting).success().then_some(()));
-    assert!(postgres.sql("select pg_terminate_backend(pid) from pg_stat_activity where query like '%pg_sleep(600)%' and pid <> pg_backend_pid()").success());
-    locking.wait().unwrap();
+    eventually("the end of the query", || (!postgres.is_busy()).then_some(()));
+    postgres.unlock(locking);
     node.stop();
 }
 
-#[test]
-fn users_of_a_database_over_tls() {
+fn users_of_a_database_over_tls<S: SqlServer>() {
     let port = free_local().port();
-    let postgres = Postgres::start_secured(port);
-    assert!(postgres.sql("create table phones (name text primary key, md5 text)").success());
-    let row = format!("insert into phones values ('sql0', '{}')", ha1("sql0"));
-    assert!(postgres.sql(&row).success());
+    let server = S::start_secured(port);
+    assert!(server.succeeds("create table phones (name varchar(9) primary key, md5 text)"));
+    assert!(server.succeeds(&format!("insert into phones values ('sql0', '{}')", ha1("sql0"))));
     let lines = |mode: &str, ca: &str| {
         format!(
-            "[registrar.sql]\ndatabase = \"host=127.0.0.1 port={port} user=sbc dbname=postgres {mode}\"\n\
-             query = \"select md5 as ha1_md5 from phones where name = $1\"\n{ca}"
+            "[registrar.sql]\ndatabase = \"{}\"\nwait = \"15s\"\n\
+             query = \"select md5 as ha1_md5 from phones where name = $1\"\n{ca}",
+            S::tcp_address(port, mode)
         )
     };
-    let own = format!("ca = \"{}\"\n", postgres.at().join("server.pem").display());
+    let own = format!("ca = \"{}\"\n", server.certificate().display());
     for (mode, ca, status) in [
         ("sslmode=require", own.as_str(), "200"),
         // Refused: a certificate that the system's authorities have not signed, and
@@ -139,62 +170,143 @@ fn users_of_a_database_over_tls() {
         add_registrar(&node, &lines(mode, ca));
         let node = node.restarted();
         assert_eq!(registering(&node).register("sql0", "secret", 600), status, "{mode} {ca}");
+        let is_untrusted = mode == "sslmode=require" && ca.is_empty();
+        assert_eq!(status_has(&node, "invalid peer certificate"), is_untrusted, "{mode} {ca}");
+        assert!(!status_has(&node, "ss/w"), "the password is shown");
         node.stop();
     }
     let node = Node::start();
-    add_registrar(&node, &lines("sslmode=prefer", &own));
+    add_registrar(&node, &lines("sslmode=disable", &own));
     let (code, out) = ctl_with_input(&node, "config reload", "");
     assert!(code != 0 && out.contains("ca is for a database with sslmode=require"), "{out}");
     node.stop();
 }
 
-#[test]
-fn call_records_go_into_a_table_by_the_names_of_its_columns() {
-    let postgres = Postgres::start();
-    let table = "create table calls (call text primary key, started timestamptz, status smallint, \
-                 dialled_number text, a jsonb, bad int)";
-    assert!(postgres.sql(table).success());
+fn the_table_subscriber_works_as_it_is<S: SqlServer>() {
+    let server = S::start();
+    server.create_subscriber();
+    let (hashed, whole) = (ha1("hashed"), ha1("hashed@example.com"));
+    assert!(server.succeeds(&format!(
+        "insert into subscriber (username, domain, password, ha1, ha1b) values \
+         ('alice', 'other.example', 'other', '', ''), ('alice', 'Example.com', 'secret', '', ''), \
+         ('hashed', 'example.com', '', '{hashed}', '{whole}'), ('empty', 'example.com', '', '', ''), \
+         ('foreign', 'other.example', 'secret', '', '')"
+    )));
+    for (tenants, foreign) in [(false, "200"), (true, "401")] {
+        let node = Node::start();
+        let database = format!("database = \"{}\"\nwait = \"15s\"\n", server.address());
+        add_registrar(&node, &format!("tenants = {tenants}\n[registrar.sql]\n{database}"));
+        let node = node.restarted();
+        let mut phone = registering(&node);
+        for (user, login, password, status) in [
+            ("alice", "alice", "secret", "200"),
+            ("hashed", "hashed", "secret", "200"),
+            ("hashed", "hashed@example.com", "secret", "200"),
+            ("foreign", "foreign", "secret", foreign),
+            ("alice", "alice", "other", "401"),
+            ("ALICE", "ALICE", "secret", "401"),
+            ("alice", "alice ", "secret", "401"),
+            ("empty", "empty", "", "401"),
+        ] {
+            assert_eq!(phone.register_as(user, login, password, 600), status, "{login} {tenants}");
+        }
+        node.stop();
+    }
+}
+
+fn call_records_go_into_a_table_by_the_names_of_its_columns<S: SqlServer>() {
+    let server = S::start();
     let node = Node::start();
-    node.edit(|text| {
-        format!(
-            "{text}[[cdr.sink]]\nname = \"sql\"\ntable = \"calls\"\n\
-             database = \"host={} user=sbc dbname=postgres\"\n",
-            postgres.at().display()
-        )
-    });
+    let sink = "[[cdr.sink]]\nname = \"sql\"\ntable = \"calls\"";
+    node.edit(|text| format!("{text}{sink}\ndatabase = \"{}\"\n", server.address()));
     let node = node.restarted();
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
     caller.call(&callee, node.inside);
     let id = node.json("calls list")["calls"][0]["id"].as_str().unwrap().to_owned();
     assert_eq!(node.ctl(&format!("calls hangup {id}")).0, 0);
+    eventually("an alarm with the cause", || status_has(&node, "SQLSTATE 42").then_some(()));
+    assert!(server.succeeds(&format!(
+        "create table calls (\"call\" char(16) primary key, started {}, status smallint, \
+         dialled_number text, a {}, bad int)",
+        S::TIME,
+        S::JSON
+    )));
     let row = format!(
-        "do $$ begin if not exists (select 1 from calls where call = '{id}' and status = 200 and \
-         dialled_number = '4912345' and a->>'trunk' = 'pbx' and started > '2020-01-01') \
-         then raise 'no row'; end if; end $$"
+        "select 1 from calls where \"call\" = '{id}' and status = 200 and \
+         dialled_number = '4912345' and {} = 'pbx' and started > '2020-01-01'",
+        S::TRUNK_OF_A
     );
-    eventually("the row", || postgres.sql(&row).success().then_some(()));
+    eventually("the row", || server.finds(&row).then_some(()));
 }
 
-#[test]
-fn a_look_up_takes_the_columns_of_a_table_as_they_are() {
-    let postgres = Postgres::start();
-    assert!(
-        postgres.sql("create table ported (number bigint primary key, routing bigint)").success()
-    );
-    assert!(postgres.sql("insert into ported values (4912345, 4930999)").success());
+fn a_look_up_takes_the_columns_of_a_table_as_they_are<S: SqlServer>() {
+    let server = S::start();
+    assert!(server.succeeds(
+        "create table ported (number bigint primary key, routing bigint); \
+         insert into ported values (4912345, 4930999); \
+         create table rates (prefix int, price decimal(6, 4), since date); \
+         insert into rates values (49, 0.0125, '2020-01-31')"
+    ));
     let node = Node::start();
+    let database = format!("database = \"{}\"", server.address());
+    let rates =
+        format!("name = \"carrier\"\nrates = {{ sql = \"select * from rates\", {database} }}");
+    let group = "[[group]]\nname = \"lcr\"\ntrunks = [\"carrier\"]\norder = \"price\"\n\
+                 [[route]]\nsource = \"pbx\"\nto = \"499\"\ntarget = \"lcr\"\n[[route]]";
     node.edit(|text| {
         format!(
-            "{text}[[lookup]]\nname = \"lnp\"\nuse = \"portability\"\ntrunk = \"pbx\"\ndeadline = \"5s\"\n\
-             database = \"host={} user=sbc dbname=postgres\"\n\
-             sql = \"select routing from ported where number = $1\"\n",
-            postgres.at().display()
+            "{}[[lookup]]\nname = \"lnp\"\nuse = \"portability\"\ntrunk = \"pbx\"\n{database}\n\
+             deadline = \"15s\"\ncache = \"0s\"\nsql = \"select routing from ported where number = $1\"\n",
+            text.replace("name = \"carrier\"", &rates).replacen("[[route]]", group, 1)
         )
     });
     let node = node.restarted();
     let (caller, callee) = (Phone::at(node.pbx), Phone::at(node.carrier));
-    caller.send(node.inside, &caller.invite(node.inside, "ported"));
-    let invite = callee.receive("INVITE");
+    let call = |id: &str| {
+        let invite = caller.invite(node.inside, id);
+        caller.send(node.inside, &invite);
+        let incoming = callee.receive("INVITE");
+        callee.answer(&incoming, 486, "Busy Here", false);
+        caller.receive("SIP/2.0 486");
+        caller.send(node.inside, &caller.ack(&invite));
+        incoming
+    };
+    let invite = call("ported");
     assert!(invite.starts_with("INVITE sip:4912345;rn=4930999;npdi@"), "{invite}");
-    node.stop();
+    assert!(server.succeeds("drop table ported"));
+    let mut calls = 0..;
+    eventually("an alarm with the cause", || {
+        call(&format!("failing{}", calls.next()?));
+        let status = node.json("status").to_string();
+        let (_, cause) = status.split_once("questions had no answer: ")?;
+        cause.contains("ported").then_some(())
+    });
+    eventually("the price", || {
+        node.ctl("route explain 499123 --from pbx").1.contains("0.0125").then_some(())
+    });
+}
+
+fn a_snapshot_sees_no_later_change<S: SqlServer>() {
+    let server = S::start();
+    assert!(server.succeeds(
+        "create table \"order\" (id int primary key, \"from\" text); create table blank (id int); \
+         insert into \"order\" values (10, null), (9, 'x')"
+    ));
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let config = DatabaseConfig::new(&server.address(), None);
+        let mut snapshot = Snapshot::open(&config).await.unwrap();
+        assert!(server.succeeds("insert into blank values (1); delete from \"order\""));
+        let [blank, order] = &snapshot.tables().await.unwrap()[..] else { panic!("two tables") };
+        assert_eq!(order.columns, ["id", "from"]);
+        assert!(!snapshot.has_rows(blank).await.unwrap());
+        assert!(snapshot.read(order, |_| anyhow::bail!("enough")).await.is_err());
+        let mut rows = Vec::new();
+        let keep = |row| {
+            rows.push(row);
+            Ok(())
+        };
+        snapshot.read(order, keep).await.unwrap();
+        let text = |text: &str| Some(text.as_bytes().to_vec());
+        assert_eq!(rows, [[text("9"), text("x")], [text("10"), None]]);
+    });
 }

@@ -13,7 +13,10 @@ mod floating;
 mod fuzz;
 mod health;
 mod history;
+#[path = "../../../tests/mariadb/mod.rs"]
+mod mariadb;
 mod mistakes;
+mod mysql;
 mod node;
 mod operate;
 mod owners;
@@ -28,6 +31,7 @@ mod resolve;
 mod secrets;
 mod secure;
 mod setup;
+mod sql_server;
 mod tcp;
 mod udp;
 mod users;

@@ -79,6 +79,11 @@ name = "sql"
 database = "postgresql://u:§@SERVER/bill"
 table = "cdr"
 
+[[cdr.sink]]
+name = "mysql"
+database = "mysql://u:§@SERVER/bill"
+table = "cdr"
+
 [recording]
 directory = "recordings"
 s3 = { url = "http://u:§@SERVER", bucket = "calls", access-key = "§", secret-key = "§" }

@@ -67,9 +67,20 @@ impl Registering {
 
     /// Registers with an answer to the challenge; returns the final status.
     pub(crate) fn register(&mut self, user: &str, password: &str, expires: u32) -> String {
+        self.register_as(user, user, password, expires)
+    }
+
+    /// Like [`Registering::register`], with another name in the credentials.
+    pub(crate) fn register_as(
+        &mut self,
+        user: &str,
+        login: &str,
+        password: &str,
+        expires: u32,
+    ) -> String {
         let challenge = self.send(user, expires, "");
         let offers = challenge.lines().filter_map(|l| l.strip_prefix("WWW-Authenticate: "));
-        let account = Account { username: user.into(), realm: None, password: password.into() };
+        let account = Account { username: login.into(), realm: None, password: password.into() };
         let mut answerer = Answerer::choose(offers, &account).expect(&challenge);
         let value = answerer.authorize("REGISTER", "sip:example.com", b"", "cn");
         let answer = self.send(user, expires, &format!("Authorization: {value}\r\n"));
