@@ -65,7 +65,7 @@ pub(super) struct Lookup {
     /// A query whose first column is the answer; `$1`, `$2` … are the arguments. Columns may be texts,
     /// numbers or times. Needs `database`.
     sql: Option<Spanned<String>>,
-    /// PostgreSQL, as in `[registrar.sql]`.
+    /// PostgreSQL or MySQL, as in `[registrar.sql]`.
     database: Option<Spanned<SecretText>>,
     /// Questions to `database`, or to each `server` of LDAP or memcached, at the same time, 1 to 256,
     /// each with a connection. Default: `16`.

@@ -32,11 +32,11 @@ pub(super) struct Sink {
     secret: Option<Spanned<SecretText>>,
     /// Sent to `url` as `Authorization: Bearer`.
     token: Option<Spanned<SecretText>>,
-    /// PostgreSQL, as in `[registrar.sql]`. Needs `table` or `sql`.
+    /// PostgreSQL or MySQL, as in `[registrar.sql]`. Needs `table` or `sql`.
     database: Option<Spanned<SecretText>>,
     /// A table whose columns are named like fields of the records; others keep their defaults.
     table: Option<Spanned<String>>,
-    /// A statement instead; `$1::json` is an array of records.
+    /// A statement instead; `$1` is a JSON array of records.
     sql: Option<Spanned<String>>,
     /// `"ADDR:PORT"` of accounting servers (RFC 2866), in the order in which they are tried.
     #[serde(default)]
