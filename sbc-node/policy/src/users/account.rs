@@ -31,7 +31,7 @@ pub(super) struct Login<'a> {
 }
 
 /// A user, and a mistake in its row that an operator should know about.
-pub(super) struct Found {
+pub(super) struct AccountUser {
     pub(super) user: User,
     pub(super) mistake: Option<String>,
 }
@@ -75,7 +75,7 @@ impl Account {
     }
 
     /// The user's HA1 for each algorithm, and the mistake of a column that holds something else.
-    fn credentials(&self, ask: &AskUser, login: Login<'_>) -> Found {
+    fn credentials(&self, ask: &AskUser, login: Login<'_>) -> AccountUser {
         let (md5, sha256, sha512_256) = match login.domain {
             Some(_) => (&*self.md5_with_domain, "", ""),
             None => (&*self.md5, &*self.sha256, &*self.sha512_256),
@@ -101,12 +101,12 @@ impl Account {
             sha512_256: ha1(Algorithm::Sha512Trunc256, sha512_256, 64),
             ..User::default()
         };
-        Found { user, mistake }
+        AccountUser { user, mistake }
     }
 }
 
 /// The user among the rows that the query has found for `login.name`.
-pub(super) fn choose(rows: &[Account], ask: &AskUser, login: Login<'_>) -> Option<Found> {
+pub(super) fn choose(rows: &[Account], ask: &AskUser, login: Login<'_>) -> Option<AccountUser> {
     // MySQL also finds `alice` for `ALICE` and `alice `, which would be users with limits of their own.
     let is_named = |row: &&Account| row.username.as_ref().is_none_or(|own| own == login.name);
     let named: Vec<&Account> = rows.iter().filter(is_named).collect();
@@ -155,7 +155,7 @@ mod tests {
         row(&[("username", "alice"), ("domain", domain), ("password", password), ("ha1", "")])
     }
 
-    fn find(rows: &[Account], whole: &str, is_tenant: bool) -> Option<Found> {
+    fn find(rows: &[Account], whole: &str, is_tenant: bool) -> Option<AccountUser> {
         let ask = AskUser { name: whole.into(), is_tenant, ..AskUser::for_address(REALM, "") };
         let login = match whole.split_once('@') {
             Some((name, domain)) => Login { name, domain: Some(domain) },

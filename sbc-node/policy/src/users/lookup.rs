@@ -13,7 +13,7 @@ use sbc_core::registrar::{AskUser, DirectoryReply};
 use sbc_core::shard::Core;
 use tokio::sync::mpsc;
 
-use super::account::Found;
+use super::account::AccountUser;
 use super::radius::{Radius, RadiusConfig, RadiusStats};
 use super::sql::{Sql, SqlConfig};
 use crate::failures::Failures;
@@ -155,8 +155,8 @@ impl Lookup {
         found
     }
 
-    fn reply(&self, found: Option<Found>) -> DirectoryReply {
-        let Some(Found { user, mistake }) = found else { return DirectoryReply::Nobody };
+    fn reply(&self, found: Option<AccountUser>) -> DirectoryReply {
+        let Some(AccountUser { user, mistake }) = found else { return DirectoryReply::Nobody };
         match mistake {
             Some(mistake) if self.mistakes.add(&mistake) => {
                 tracing::warn!(mistake, "a user of the database has unusable credentials");

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use sbc_core::registrar::AskUser;
 use sbc_sql::{Database, DatabaseConfig, Row};
 
-use super::account::{self, Account, Found, Login};
+use super::account::{self, Account, AccountUser, Login};
 
 /// The queries for the table of Kamailio and OpenSIPS, whose columns differ between versions.
 const SUBSCRIBER: &str = "SELECT * FROM subscriber WHERE username = $1";
@@ -53,7 +53,7 @@ impl Sql {
     ///
     /// # Errors
     /// The database has not answered. The caller bounds the time by [`Sql::wait`].
-    pub(super) async fn find(&self, ask: &AskUser) -> anyhow::Result<Option<Found>> {
+    pub(super) async fn find(&self, ask: &AskUser) -> anyhow::Result<Option<AccountUser>> {
         let found = self.find_as(ask, Login { name: &ask.name, domain: None }).await?;
         match (found, ask.name.rsplit_once('@')) {
             (None, Some((name, domain))) => {
@@ -63,7 +63,11 @@ impl Sql {
         }
     }
 
-    async fn find_as(&self, ask: &AskUser, login: Login<'_>) -> anyhow::Result<Option<Found>> {
+    async fn find_as(
+        &self,
+        ask: &AskUser,
+        login: Login<'_>,
+    ) -> anyhow::Result<Option<AccountUser>> {
         let default = if ask.is_tenant { SUBSCRIBER_OF_TENANT } else { SUBSCRIBER };
         let (query, values) = (self.query.as_deref().unwrap_or(default), [login.name, &ask.realm]);
         let mut rows = self.database.first_rows(query, &values, ROWS_MAX).await?;
