@@ -41,7 +41,9 @@ pub(crate) fn add_load(total: &mut pb::CallSums, more: &pb::LoadSums, peak: fn(u
 
 /// Whether `one` is a later state of the same totals than `other`.
 pub(crate) fn is_newer(one: &pb::CallSums, other: &pb::CallSums) -> bool {
-    let age = |sums: &pb::CallSums| (sums.attempts, sums.load.map(|load| load.samples));
+    // Redirected calls are not attempts.
+    let age =
+        |sums: &pb::CallSums| (sums.attempts, sums.status_3xx, sums.load.map(|load| load.samples));
     age(one) > age(other)
 }
 

@@ -99,7 +99,9 @@ pub(super) fn counts(
     curve: &[CallSums],
     count: impl Fn(&CallSums) -> u64,
 ) -> Series {
-    series(name, tone, curve, |sums| (sums.attempts > 0).then(|| count(sums) as f64))
+    series(name, tone, curve, |sums| {
+        (sums.attempts > 0 || sums.status_3xx > 0).then(|| count(sums) as f64)
+    })
 }
 
 pub(super) fn calls_chart(step_name: &str, steps: Vec<Step>, curve: &[CallSums]) -> Chart {
