@@ -13,6 +13,8 @@ mod floating;
 mod fuzz;
 mod health;
 mod history;
+#[cfg(feature = "full")]
+mod lookups;
 #[path = "../../../tests/mariadb/mod.rs"]
 mod mariadb;
 mod mistakes;
@@ -25,6 +27,7 @@ mod ports;
 mod postgres;
 mod process;
 mod radius;
+mod redirect;
 mod remote;
 mod replicated;
 mod resolve;
