@@ -101,6 +101,7 @@ impl<'a> Route<'a> {
             && self.takes_sources(narrow, directory)
             && realms(wide, narrow, directory)
             && requests(wide, narrow)
+            && (narrow.for_users || !wide.for_users)
             && wide.schedule.is_none_or(|hours| narrow.schedule == Some(hours))
             && match &self.config.target {
                 RouteTarget::To(_) | RouteTarget::Reject(_) => true,

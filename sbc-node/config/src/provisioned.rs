@@ -188,7 +188,9 @@ fn mark_missing_passwords(keys: &mut Table) {
         None => return,
     };
     for credential in credentials.iter_mut().filter_map(Value::as_table_mut) {
-        credential.entry("password").or_insert_with(|| SECRET.into());
+        if !credential.contains_key("ha1-md5") {
+            credential.entry("password").or_insert_with(|| SECRET.into());
+        }
     }
 }
 

@@ -40,6 +40,10 @@ pub(super) struct Trunk {
     /// longest network on the interface wins. Default: the peers.
     #[serde(default)]
     pub(super) sources: Vec<Spanned<SourceText>>,
+    /// The trunk has no sources, so its peers may be those of another trunk, which then gets their
+    /// new requests. Default: `false`.
+    #[serde(default)]
+    pub(super) outbound_only: bool,
     /// Transport for peers that name none. Default: by RFC 3263.
     pub(super) transport: Option<Transport_>,
     /// Domains in its certificates. Clients from its `sources` (or literal peers) must show one of
@@ -465,18 +469,20 @@ pub(super) enum RegisterMatch {
 
 /// `[[trunk.credentials]]`
 ///
-/// Used when the trunk challenges with exactly this realm; no other realm gets an answer.
+/// Used when the trunk challenges with this realm; no other realm gets an answer.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Credential {
-    /// Realm of the challenge.
+    /// Realm of the challenge; `"*"` answers every realm.
     pub(super) realm: Spanned<String>,
     /// User name of the digest.
     pub(super) username: String,
-    /// Either this or `password-file` is needed.
+    /// One of this, `password-file` and `ha1-md5` is needed.
     pub(super) password: Option<SecretText>,
     /// File that holds the password.
     pub(super) password_file: Option<Spanned<PathBuf>>,
+    /// Hex of MD5 of `username:realm:password`, if the password is not known. It answers only MD5.
+    pub(super) ha1_md5: Option<Spanned<SecretText>>,
 }
 
 /// `[trunk.failover]`
@@ -578,6 +584,9 @@ pub(super) struct Route {
     pub(super) user: Vec<Spanned<String>>,
     /// The domain of that user is one of these. Default: any sender.
     pub(super) tenant: Vec<Spanned<String>>,
+    /// The R-URI names a user of the registrar or an alias, whether or not a phone is registered. Users
+    /// that only a database or RADIUS knows do not count. Default: `false`.
+    pub(super) for_users: bool,
     /// Hours of the day, `"08:00-18:00"`, in `guard.time-zone`. Default: all.
     pub(super) hours: Option<Spanned<String>>,
     /// Days of the week on which these hours begin: `["mon", "tue"]`. Default: all.

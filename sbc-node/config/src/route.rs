@@ -233,6 +233,7 @@ fn route<'f>(
         domains: raw.domain.clone(),
         from_domains: raw.from_domain.clone(),
         users: raw.user.iter().map(|user| user.get_ref().as_str().into()).collect(),
+        for_users: raw.for_users,
         tenants: raw.tenant.iter().map(|domain| domain.get_ref().as_str().into()).collect(),
         schedule: hours_and_days(cx, raw),
     };

@@ -271,7 +271,7 @@ fn of_trunk(cx: &mut Context<'_>, trunk: &raw::Trunk, spec: &mut Spec) {
         domains.extend(parents.into_iter().filter(|name| name.matches('.').count() > 1));
     }
     let has_names = trunk.peers.iter().any(|peer| peer.get_ref().host.parse::<IpAddr>().is_err());
-    let has_resolved_sources = trunk.sources.is_empty() && has_names;
+    let has_resolved_sources = trunk.sources.is_empty() && has_names && !trunk.outbound_only;
     spec.demands.push(Demand { has_resolved_sources, sources: sources(trunk), domains });
 }
 
@@ -281,7 +281,7 @@ fn literals(trunk: &raw::Trunk) -> Vec<IpAddr> {
 }
 
 fn sources(trunk: &raw::Trunk) -> Vec<Cidr> {
-    match trunk.sources.is_empty() {
+    match trunk.sources.is_empty() && !trunk.outbound_only {
         true => literals(trunk).into_iter().map(Cidr::host).collect(),
         false => trunk.sources.iter().map(|s| s.get_ref().0.net).collect(),
     }

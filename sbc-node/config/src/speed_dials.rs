@@ -16,7 +16,11 @@ const FORM: Form = Form {
 pub(super) fn read(text: &Text) -> Result<SpeedDials, Faults> {
     let mut dials = SpeedDials::default();
     let faults = read_rows(text, &FORM, |row| {
-        let (short, long) = (number(row.get(1))?, number(row.get(2))?);
+        let short = number(row.get(1))?;
+        // Points and dashes only group the digits of a number, but they belong to a name.
+        let is_name = row.get(2).starts_with(|c: char| c.is_ascii_alphabetic())
+            && row.get(2).chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+        let long = if is_name { row.get(2).into() } else { number(row.get(2))? };
         if short.is_empty() || long.is_empty() {
             return Err("a line is user,dialled,number".to_owned());
         }
@@ -60,6 +64,8 @@ mod tests {
         assert_eq!(clean.number("alice@example.com", "7"), Some("+4930123"));
         let saved = "\u{feff}Number;User;Dialled\r\n\"+49 30 123\";Alice;7\r\n+4930999;*;9\r\n";
         assert_eq!(read_text(saved).as_ref(), Ok(&clean));
+        let names = read_text("alice,1,b.smith-jones\n").unwrap();
+        assert_eq!(names.number("alice@example.com", "1"), Some("b.smith-jones"));
     }
 
     proptest! {

@@ -10,6 +10,9 @@ use super::raw;
 pub(super) fn check(cx: &mut Context<'_>, file: &raw::File, registrar: Option<&RegistrarConfig>) {
     for route in &file.route {
         senders(cx, route.get_ref(), registrar);
+        if route.get_ref().for_users && file.registrar.is_none() {
+            cx.dependent(route.span(), "for-users of a route needs a [registrar]");
+        }
     }
     let (Some(registrar), Some(raw)) = (registrar, &file.registrar) else { return };
     if !registrar.policy.tenants {

@@ -73,6 +73,9 @@ fn one(
     if raw.peers.is_empty() && raw.sources.is_empty() && users.is_none() {
         cx.dependent(raw.name.span(), "the trunk has neither peers nor sources");
     }
+    if raw.outbound_only && (users.is_some() || !raw.sources.is_empty()) {
+        cx.dependent(raw.name.span(), "a trunk with sources or phones cannot be outbound-only");
+    }
     if let (Some(platform), Some(parts)) = (&raw.platform, parts) {
         check_name(cx, platform, parts);
     }
@@ -89,6 +92,7 @@ fn one(
         class: raw.class.as_ref().map(|class| class.get_ref().as_str().into()),
         users: users.is_some(),
         sources: raw.sources.iter().map(|s| s.get_ref().0).collect(),
+        outbound_only: raw.outbound_only,
         enabled: raw.enabled,
         probe: probe(cx, raw).filter(|_| users.is_none()),
         limits: cx.limits(raw.max_calls, raw.max_cps.as_ref()),
@@ -350,10 +354,15 @@ fn is_token(text: &str) -> bool {
 }
 
 fn credential(cx: &mut Context<'_>, raw: &raw::Credential) -> Option<Credential> {
-    let password = match (&raw.password, &raw.password_file) {
-        (Some(password), None) => password.expose().to_owned(),
-        (None, Some(file)) => cx.text(file)?.trim_end_matches(['\r', '\n']).to_owned(),
-        (Some(_), Some(_)) | (None, None) => {
+    let password = match (&raw.password, &raw.password_file, &raw.ha1_md5) {
+        (Some(password), None, None) => password.expose().to_owned(),
+        (None, Some(file), None) => cx.text(file)?.trim_end_matches(['\r', '\n']).to_owned(),
+        (None, None, Some(hash)) => super::users::ha1(cx, Some(hash), 32)?.into(),
+        (_, _, Some(hash)) => {
+            cx.dependent(hash.span(), "ha1-md5 is in place of a password");
+            return None;
+        }
+        (Some(_), Some(_), None) | (None, None, None) => {
             cx.dependent(raw.realm.span(), "credentials need password or password-file");
             return None;
         }
@@ -362,6 +371,7 @@ fn credential(cx: &mut Context<'_>, raw: &raw::Credential) -> Option<Credential>
         realm: raw.realm.get_ref().as_str().into(),
         username: raw.username.as_str().into(),
         password: Secret::new(&password),
+        is_ha1: raw.ha1_md5.is_some(),
     })
 }
 

@@ -169,7 +169,7 @@ fn addresses(
     all
 }
 
-fn ha1(
+pub(super) fn ha1(
     cx: &mut Context<'_>,
     text: Option<&Spanned<SecretText>>,
     digits: usize,

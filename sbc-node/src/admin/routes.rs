@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hashbrown::HashMap;
+use sbc_core::registrar::KnownUsers;
 use sbc_core::routing::{
     Field, GroupConfig, Hop, Peer, PrefixTarget, RouteConfig, RouteMatch, RouteQuery, RouteTarget,
     Schedule, UserMatch,
@@ -114,6 +115,7 @@ fn conditions(matches: &RouteMatch) -> Vec<(String, Vec<String>)> {
         from_domains,
         users,
         tenants,
+        for_users,
         schedule,
     } = matches;
     let lists = [
@@ -125,6 +127,7 @@ fn conditions(matches: &RouteMatch) -> Vec<(String, Vec<String>)> {
         ("from-domain", texts(from_domains)),
         ("user", texts(users)),
         ("tenant", texts(tenants)),
+        ("for-users", for_users.then(|| "true".to_owned()).into_iter().collect()),
         ("hours", schedule.iter().filter_map(hours).collect()),
         ("days", schedule.iter().flat_map(days).collect()),
     ];
@@ -193,7 +196,9 @@ async fn explain(
         user = Some(UserId::new(name));
         tenant = registrar.policy.tenant_of(user.as_ref());
     }
+    let registrar = running.config.registrar.as_ref();
     let query = RouteQuery {
+        known_users: registrar.map(|own| KnownUsers { policy: &own.policy, users: &own.users }),
         method: method.as_ref(),
         event: Some(&*request.event).filter(|event| !event.is_empty()),
         ruri_user: &request.called,

@@ -10,7 +10,7 @@ use rand::Rng;
 
 use super::InviteDialog;
 use super::session::min_se;
-use crate::digest::{Account, Answerer};
+use crate::digest::Answerer;
 use crate::ids::Branch;
 use crate::routing::Trunk;
 use crate::sip::{self, Builder, CSeq, HeaderName, Limits, List, Message, Method};
@@ -51,12 +51,8 @@ pub(crate) fn answer_for(trunk: &Trunk, challenge: &Message, tried: u8) -> Optio
     }
     let (name, header) = challenge_headers(challenge);
     let answerer = trunk.config.credentials.iter().find_map(|credential| {
-        let account = Account {
-            username: credential.username.to_string(),
-            realm: Some(credential.realm.to_string()),
-            password: credential.password.expose().to_owned(),
-        };
-        Answerer::choose(challenge.lines(name), &account).ok()
+        let ha1 = |algorithm, realm: &str| credential.ha1(algorithm, realm);
+        Answerer::with_ha1(challenge.lines(name), &credential.username, ha1).ok()
     })?;
     let again = tried == 0 || (tried < CHALLENGES_MAX && answerer.is_stale());
     again.then_some(ChallengeAnswer { header, answerer })

@@ -48,7 +48,7 @@ pub use settings::{ChangedSettings, SettingsFull, Unreached, UserSettings};
 pub use speed_dials::SpeedDials;
 pub(crate) use table::user_agent;
 pub use table::{Bindings, Change, Changed, Due, Full, Ping, RegisterSource, Stats};
-pub use tenants::{AmbiguousUser, NotReachable, is_public_number};
+pub use tenants::{AmbiguousUser, KnownUsers, NotReachable, is_public_number};
 pub(crate) use upstream::expiry_of;
 pub use upstream::{CheckedRegister, PhoneContact, Upstream, UpstreamMode, UpstreamPolicy};
 pub use view::{Contact, Registration};
@@ -363,11 +363,7 @@ impl Registrar {
     }
 
     fn served<'a>(&'a self, user: &str, host: &'a str) -> &'a str {
-        match self.policy.serves(host) {
-            true => host,
-            false if self.policy.tenants => self.users.domain_of(user).unwrap_or(host),
-            false => self.policy.domains.first().map_or(host, |d| d),
-        }
+        KnownUsers { policy: &self.policy, users: &self.users }.served(user, host)
     }
 
     /// Whether a called number of a domain is in the block of a PBX.

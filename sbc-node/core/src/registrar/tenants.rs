@@ -28,6 +28,42 @@ pub struct NotReachable;
 #[error("name one of {}", .0.join(", "))]
 pub struct AmbiguousUser(Vec<String>);
 
+/// The configured users, for routes that take only the requests for them.
+#[derive(Clone, Copy)]
+pub struct KnownUsers<'a> {
+    pub policy: &'a RegistrarPolicy,
+    pub users: &'a Users,
+}
+
+impl std::fmt::Debug for KnownUsers<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KnownUsers").finish_non_exhaustive()
+    }
+}
+
+impl<'a> KnownUsers<'a> {
+    /// Whether [`Registrar::callee`] finds a configured user for a call to `user` at `host`.
+    pub(crate) fn has(self, tenant: Option<&str>, user: &str, host: &'a str) -> bool {
+        let domain = match tenant {
+            Some(tenant) if !self.policy.serves(host) => tenant,
+            Some(_) | None => self.served(user, host),
+        };
+        let is_public = || is_public_number(user) && self.users.domain_of(user).is_some();
+        self.users.knows(&aor::join(user, domain))
+            || (tenant.is_some() && is_public())
+            || self.policy.gruu_key.open(user).is_some()
+    }
+
+    /// The served domain that a host stands for.
+    pub(super) fn served(self, user: &str, host: &'a str) -> &'a str {
+        match self.policy.serves(host) {
+            true => host,
+            false if self.policy.tenants => self.users.domain_of(user).unwrap_or(host),
+            false => self.policy.domains.first().map_or(host, |d| d),
+        }
+    }
+}
+
 impl RegistrarPolicy {
     /// The tenant that confines the requests of a phone. `user` is `None` if the phone is anonymous and
     /// was not challenged.

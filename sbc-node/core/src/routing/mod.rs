@@ -50,6 +50,7 @@ use smallvec::SmallVec;
 
 use crate::grounds::Grounds;
 use crate::net::{Flow, Target};
+use crate::registrar::KnownUsers;
 use crate::servers::Servers;
 use crate::sip::Method;
 use crate::user_id::UserId;
@@ -136,6 +137,8 @@ pub struct RouteQuery<'a> {
     pub tenant: Option<&'a str>,
     /// The request is for the domain of another tenant: only routes for that domain can reach it.
     pub leaves_tenant: bool,
+    /// The users of the registrar, if there is one.
+    pub known_users: Option<KnownUsers<'a>>,
     pub redirecting: Redirecting,
 }
 

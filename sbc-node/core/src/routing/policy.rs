@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::headers::HeaderRule;
+use crate::digest::Algorithm;
 use crate::sip::HeaderName;
 
 /// Text that must not appear in logs or dumps.
@@ -36,9 +37,30 @@ impl fmt::Debug for Secret {
 /// that a peer cannot obtain them by challenging with the realm of another trunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credential {
+    /// `*` answers every realm, for an account whose realm is not known.
     pub realm: Arc<str>,
     pub username: Arc<str>,
     pub password: Secret,
+    /// `password` is the HA1 for MD5, and answers no other algorithm.
+    pub is_ha1: bool,
+}
+
+impl Credential {
+    pub fn is_for(&self, realm: &str) -> bool {
+        &*self.realm == "*" || *self.realm == *realm
+    }
+
+    /// The HA1 for a challenge; `None` if these credentials do not answer it.
+    pub(crate) fn ha1(&self, algorithm: Algorithm, realm: &str) -> Option<String> {
+        if !self.is_for(realm) {
+            return None;
+        }
+        let secret = self.password.expose();
+        match self.is_ha1 {
+            true => matches!(algorithm, Algorithm::Md5 | Algorithm::Md5Sess).then(|| secret.into()),
+            false => Some(algorithm.ha1(&self.username, realm, secret)),
+        }
+    }
 }
 
 /// Selects and orders the codecs of an offer to the trunk. Names are encoding names of `a=rtpmap`
@@ -279,10 +301,29 @@ mod tests {
             realm: "r".into(),
             username: "u".into(),
             password: Secret::new("hunter2"),
+            is_ha1: false,
         };
         let shown = format!("{c:?}");
         assert!(!shown.contains("hunter2"), "{shown}");
         assert_eq!(c.password.expose(), "hunter2");
+    }
+
+    #[test]
+    fn an_ha1_answers_md5_like_its_password_and_a_star_answers_every_realm() {
+        let hash = Algorithm::Md5.ha1("u", "r", "hunter2");
+        let (realm, username, password) = ("r".into(), "u".into(), Secret::new(&hash));
+        let hashed = Credential { realm, username, password, is_ha1: true };
+        let answer = |challenges: &[&str]| {
+            let ha1 = |algorithm, realm: &str| hashed.ha1(algorithm, realm);
+            let answerer = crate::digest::Answerer::with_ha1(challenges.iter().copied(), "u", ha1);
+            answerer.ok().map(|mut answerer| answerer.authorize("REGISTER", "sip:r", b"", "c"))
+        };
+        let sha256 = r#"Digest realm="r", nonce="n", algorithm=SHA-256"#;
+        assert!(answer(&[sha256, r#"Digest realm="r", nonce="n""#]).unwrap().contains("=MD5"));
+        assert_eq!(answer(&[sha256, r#"Digest realm="other", nonce="n""#]), None);
+        let password = Secret::new("hunter2");
+        let any = Credential { realm: "*".into(), password, is_ha1: false, ..hashed.clone() };
+        assert_eq!(any.ha1(Algorithm::Md5, "r"), Some(hash));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use regex::Regex;
 use super::prefix::PrefixTable;
 use super::schedule::Schedule;
 use super::{Field, FromNames, Numbers, RedirectWith, RouteQuery, Trunk, translate_number};
-use crate::sip::Method;
+use crate::sip::{Method, percent_decode};
 use crate::user_id::UserId;
 use crate::zone::Zone;
 
@@ -86,6 +86,8 @@ pub struct RouteMatch {
     pub users: Vec<Box<str>>,
     /// Domains of such users, compared without case; empty for any sender.
     pub tenants: Vec<Box<str>>,
+    /// The R-URI names a user of the registrar, or an alias.
+    pub for_users: bool,
     pub schedule: Option<Schedule>,
 }
 
@@ -133,6 +135,8 @@ impl RouteMatch {
             Some("from-domain")
         } else if !user(&self.ruri, &numbers.ruri) {
             Some("ruri")
+        } else if self.for_users && !names_user(query, numbers) {
+            Some("for-users")
         } else if !self.takes_from(source, query, numbers) {
             Some("from")
         } else if !user(&self.to, &numbers.to) {
@@ -179,6 +183,11 @@ impl RouteMatch {
             FromNames::Other => holds_for_user(),
         }
     }
+}
+
+fn names_user(query: &RouteQuery<'_>, numbers: &Numbers) -> bool {
+    let user = percent_decode(&numbers.ruri);
+    query.known_users.is_some_and(|known| known.has(query.tenant, &user, query.ruri_host))
 }
 
 /// Whether a name is in a list, without regard to case. An empty list stands for all names.

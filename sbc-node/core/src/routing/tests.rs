@@ -400,3 +400,13 @@ fn a_route_refuses_with_the_phrase_of_its_status() {
     let refused = routing.route(Instant::now(), &pbx, &query("1")).unwrap_err();
     assert_eq!((refused.status, refused.reason), (480, "Temporarily Unavailable"));
 }
+
+#[test]
+fn an_outbound_only_trunk_shares_a_peer_and_takes_none_of_its_requests() {
+    let mut config = config();
+    let twin = trunk("twin", OUTSIDE, &["192.0.2.1", "192.0.2.9"]);
+    config.trunks.insert(0, TrunkConfig { outbound_only: true, ..twin });
+    let routing = build(config);
+    let source = |remote| routing.identify(&flow(OUTSIDE, remote)).map(|t| t.name().to_string());
+    assert_eq!((source("192.0.2.1:5060"), source("192.0.2.9:5060")), (Some("one".into()), None));
+}

@@ -90,6 +90,8 @@ pub struct TrunkConfig {
     /// If empty, the addresses of the peers are the sources. [`super::Routing::learn`] sets those
     /// of peers with a domain name.
     pub sources: Vec<Source>,
+    /// The trunk has no sources, not even its peers.
+    pub outbound_only: bool,
     /// Initial state; `sbcctl trunks disable` changes the current one.
     pub enabled: bool,
     pub probe: Option<ProbePolicy>,
@@ -174,6 +176,7 @@ impl TrunkConfig {
             peers: Vec::new(),
             users: false,
             sources: Vec::new(),
+            outbound_only: false,
             enabled: true,
             probe: None,
             limits: CallLimits::default(),
@@ -218,7 +221,7 @@ impl TrunkConfig {
 impl TrunkConfig {
     /// The configured sources, or the addresses of literal peers if none are configured.
     pub fn effective_sources(&self) -> Vec<Source> {
-        if !self.sources.is_empty() {
+        if !self.sources.is_empty() || self.outbound_only {
             return self.sources.clone();
         }
         let literal = self.peers.iter().filter_map(Peer::ip);
@@ -290,6 +293,7 @@ impl Trunk {
     /// Whether the addresses that a peer's name resolves to are sources of the trunk.
     pub(super) fn learns(&self, peer: usize) -> bool {
         self.config.sources.is_empty()
+            && !self.config.outbound_only
             && self.config.peers.get(peer).is_some_and(|p| p.ip().is_none())
     }
 

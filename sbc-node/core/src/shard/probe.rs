@@ -71,6 +71,7 @@ impl Probe {
             && old.interface == new.interface
             && old.probe == new.probe
             && old.sources.is_empty() == new.sources.is_empty()
+            && old.outbound_only == new.outbound_only
             && !new.users
     }
 }

@@ -23,6 +23,7 @@ fn config() -> TrunkConfig {
         realm: "carrier".into(),
         username: "sbc".into(),
         password: Secret::new("hunter2"),
+        is_ha1: false,
     });
     trunk.register.push(RegisterConfig::new("4930123@carrier.example"));
     trunk

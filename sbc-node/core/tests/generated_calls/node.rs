@@ -56,7 +56,8 @@ fn trunk(index: usize, party: &Party, recording: &RecordingConfig) -> TrunkConfi
     let host = peer_address(index).ip().to_string().into();
     trunk.peers = vec![Peer { host, port: Some(5060), transport: Some(Transport::Udp) }];
     let password = Secret::new("password");
-    trunk.credentials = vec![Credential { realm: REALM.into(), username: "sbc".into(), password }];
+    trunk.credentials =
+        vec![Credential { realm: REALM.into(), username: "sbc".into(), password, is_ha1: false }];
     trunk.transfers = Transfers::CarryOut;
     trunk.session_timer.expires = Duration::from_secs(120);
     let security = match Scheme::preferred_by(party) {

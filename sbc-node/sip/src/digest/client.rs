@@ -53,32 +53,46 @@ impl Answerer {
         values: impl Iterator<Item = &'v str>,
         account: &Account,
     ) -> Result<Self, AnswerError> {
+        Self::with_ha1(values, &account.username, |algorithm, realm| {
+            let is_own = account.realm.as_ref().is_none_or(|own| own == realm);
+            is_own.then(|| algorithm.ha1(&account.username, realm, &account.password))
+        })
+    }
+
+    /// Like [`Answerer::choose`], among the algorithms and realms for which `ha1` has a value.
+    ///
+    /// # Errors
+    /// [`AnswerError`].
+    pub fn with_ha1<'v>(
+        values: impl Iterator<Item = &'v str>,
+        username: &str,
+        ha1: impl Fn(Algorithm, &str) -> Option<String>,
+    ) -> Result<Self, AnswerError> {
         let mut error = AnswerError::NoUsableChallenge;
-        let mut best: Option<Challenge<'v>> = None;
+        let mut best: Option<(Challenge<'v>, String)> = None;
         for challenge in values.filter_map(|v| Challenge::parse(v).ok()) {
-            if account.realm.as_ref().is_some_and(|realm| realm != challenge.realm) {
+            let Some(ha1) = ha1(challenge.algorithm, challenge.realm) else {
                 error = AnswerError::ForeignRealm;
                 continue;
-            }
+            };
             let strength = challenge.algorithm.strength();
-            if best.is_none_or(|b| b.algorithm.strength() < strength) {
-                best = Some(challenge);
+            if best.as_ref().is_none_or(|(b, _)| b.algorithm.strength() < strength) {
+                best = Some((challenge, ha1));
             }
         }
-        let challenge = best.ok_or(error)?;
+        let (challenge, ha1) = best.ok_or(error)?;
         let qop = match (challenge.auth, challenge.auth_int) {
             (true, _) => Some(Qop::Auth),
             (false, true) => Some(Qop::AuthInt),
             (false, false) => None,
         };
-        let a = challenge.algorithm;
         Ok(Answerer {
-            username: account.username.clone(),
-            ha1: a.ha1(&account.username, challenge.realm, &account.password),
+            username: username.to_owned(),
+            ha1,
             realm: challenge.realm.to_owned(),
             nonce: challenge.nonce.to_owned(),
             opaque: challenge.opaque.map(str::to_owned),
-            algorithm: a,
+            algorithm: challenge.algorithm,
             qop,
             session: None,
             count: 0,

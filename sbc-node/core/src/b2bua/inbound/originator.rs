@@ -11,7 +11,7 @@ use crate::b2bua::message::emergency::is_exempt;
 use crate::b2bua::message::identity;
 use crate::consult::{Decision, RedirectTo};
 use crate::contract::Replaced;
-use crate::registrar::is_public_number;
+use crate::registrar::{KnownUsers, is_public_number};
 use crate::routing::{Field, FromNames, Phones, Plan, RejectCause, RouteQuery, Trunk};
 use crate::sip::{HeaderName, Message, NameAddr, Scheme, UriRef, escape_user};
 use crate::user_id::UserId;
@@ -129,6 +129,10 @@ impl Originator {
         query: &RouteQuery<'_>,
         decision: &Decision,
     ) -> Result<Plan, Refuse> {
+        let registrar = cx.env.config.registrar.as_ref();
+        let known_users =
+            registrar.map(|own| KnownUsers { policy: &own.policy, users: &own.users });
+        let query = &RouteQuery { known_users, ..*query };
         match decision {
             Decision::None | Decision::Redirect(RedirectTo::Routed, _) => {
                 Ok(cx.env.routing.route(cx.now, &self.trunk, query)?)

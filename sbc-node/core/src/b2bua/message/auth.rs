@@ -29,7 +29,7 @@ pub(crate) fn why_unanswered(trunk: &Trunk, challenge: &Message) -> String {
     let wanted = readable(&realms.join(", "));
     if realms.is_empty() {
         "the peer wants a password in a way that is not supported".to_owned()
-    } else if realms.iter().any(|realm| own.contains(realm)) {
+    } else if realms.iter().any(|realm| trunk.config.credentials.iter().any(|c| c.is_for(realm))) {
         format!("the peer refuses the user name or password for the realm \"{wanted}\"")
     } else if own.is_empty() {
         format!(

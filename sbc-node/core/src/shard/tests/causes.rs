@@ -205,6 +205,7 @@ fn the_realm_of_a_challenge_that_no_credentials_fit_is_named() {
             realm: realm.into(),
             username: "me".into(),
             password: Secret::new("secret"),
+            is_ha1: false,
         }));
         let mut w = settings.begin();
         let invite = invite_text(&mut w, &sdp(SDP_A));

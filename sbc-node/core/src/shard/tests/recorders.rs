@@ -522,7 +522,7 @@ fn a_recorder_may_have_a_name_and_want_a_password() {
     settings.two.peers = vec![peer("gone.example"), peer("srs.example")];
     let password = Secret::new("secret");
     settings.two.credentials =
-        vec![Credential { realm: "srs".into(), username: "sbc".into(), password }];
+        vec![Credential { realm: "srs".into(), username: "sbc".into(), password, is_ha1: false }];
     let mut w = settings.begin();
     let call = set_up(&mut w, "", "");
     for result in

@@ -146,8 +146,12 @@ fn invite_and_bye_to_a_recorder_meet_every_demand() {
     for demands in ORDERS {
         let mut settings = to_recorder(RecordMode::Always);
         let password = Secret::new("secret");
-        settings.two.credentials =
-            vec![Credential { realm: "carrier".into(), username: "sbc".into(), password }];
+        settings.two.credentials = vec![Credential {
+            realm: "carrier".into(),
+            username: "sbc".into(),
+            password,
+            is_ha1: false,
+        }];
         let mut w = settings.begin();
         let call = set_up(&mut w, "", "");
         let first = w.expect(Who::C, "INVITE");

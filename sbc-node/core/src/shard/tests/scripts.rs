@@ -294,8 +294,12 @@ fn a_script_gives_one_target_its_own_form_of_the_numbers() {
 fn rfc3261_22_4_credentials_name_the_request_uri_of_the_script() {
     let mut settings = Settings::new();
     let password = Secret::new("secret");
-    settings.one.credentials =
-        vec![Credential { realm: "carrier".into(), username: "sbc".into(), password }];
+    settings.one.credentials = vec![Credential {
+        realm: "carrier".into(),
+        username: "sbc".into(),
+        password,
+        is_ha1: false,
+    }];
     settings.script = Some(script(|hook, scene, _| {
         if hook == Hook::Branch {
             scene.draft.set_user(Name::RequestUri, "030123").unwrap();

@@ -171,6 +171,7 @@ pub(super) fn with_credentials() -> World {
         realm: "carrier".into(),
         username: "sbc".into(),
         password: Secret::new("hunter2"),
+        is_ha1: false,
     }];
     settings.begin()
 }

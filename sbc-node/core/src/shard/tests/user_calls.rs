@@ -306,3 +306,24 @@ fn a_call_that_rings_at_a_takeover_is_forwarded_after_the_ring_time_of_its_user(
     h.w.ms(2_000);
     assert!(h.carrier_got().unwrap().request_uri_str().contains("+4915112345"));
 }
+
+#[test]
+fn a_route_for_users_leaves_other_numbers_to_the_next_route() {
+    for (number, callee) in [
+        ("101", Some(A101)),
+        ("200", Some(A101)),
+        ("+4940222101", Some(B101)),
+        ("300", None),
+        ("+4930111999", None),
+    ] {
+        let mut settings = hoster();
+        settings.routes = vec![
+            route(RouteMatch { for_users: true, ..RouteMatch::default() }, to("one")),
+            route(RouteMatch::default(), to("pbx")),
+        ];
+        let mut h = Hoster::begin(settings);
+        A100.calls(&mut h.w, &format!("sip:{number}@203.0.113.9"));
+        assert_eq!(h.carrier_got().is_none(), callee.is_some(), "{number}\n{}", h.w.ladder);
+        assert!(callee.is_none_or(|phone| phone.got(&h.w).is_some()), "{number}\n{}", h.w.ladder);
+    }
+}
