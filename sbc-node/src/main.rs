@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+#[cfg(feature = "full")]
+use sbc_import as import;
 use sbc_node::account::{self, Account};
 use sbc_node::config::{Problem, RootOid};
 use sbc_node::init::{self, Init};
@@ -24,6 +26,9 @@ struct Args {
 enum Command {
     /// Write a first configuration: asks a few questions, or takes a template.
     Init(Init),
+    /// Convert the database of a Kamailio or OpenSIPS installation into a configuration and its lists.
+    /// It only reads the database, and lists what it could not carry over.
+    Import(Box<import::Args>),
     /// Run the node until SIGTERM; SIGHUP reloads the configuration.
     Run {
         /// The configuration file.
@@ -58,6 +63,19 @@ enum Command {
     Guardian { data: PathBuf },
 }
 
+#[cfg(not(feature = "full"))]
+mod import {
+    #[derive(clap::Args)]
+    pub(super) struct Args {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
+        _options: Vec<String>,
+    }
+
+    pub(super) fn run(_: &Args) -> Result<(), String> {
+        Err("this build has no import: build with `cargo build -p sbc-node`".to_owned())
+    }
+}
+
 fn main() -> ExitCode {
     match Args::parse().command {
         Command::Run { config } => sbc_node::process::run(&config),
@@ -69,6 +87,7 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Command::Init(options) => done(init::run(&options)),
+        Command::Import(arguments) => done(import::run(&arguments)),
         Command::Account(command) => done(account::run(&command).map_err(|e| e.to_string())),
         Command::FaxGateway => done(media_fax::serve().map_err(|e| e.to_string())),
         Command::Mib { root } => done(mib(root.as_ref())),

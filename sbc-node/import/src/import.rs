@@ -8,15 +8,8 @@ use hashbrown::{HashMap, HashSet};
 use crate::plan::Plan;
 use crate::report::Report;
 use crate::row::{Row, Skip};
+pub use crate::server::Server;
 use crate::source::{Source, Table};
-
-/// The program that the database belongs to. Some columns of the same name differ in meaning.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Server {
-    Kamailio,
-    #[value(name = "opensips")]
-    OpenSips,
-}
 
 pub struct Import<'s> {
     source: &'s mut dyn Source,
@@ -33,12 +26,15 @@ impl<'s> Import<'s> {
     /// Begins an import whose files go into `directory`.
     pub fn new(
         source: &'s mut dyn Source,
-        server: Server,
+        server: Option<Server>,
         directory: &Path,
     ) -> anyhow::Result<Import<'s>> {
         let tables = source.tables()?.into_iter().map(|t| (t.name.to_lowercase(), t)).collect();
         let (plan, report) = (Plan::new(directory), Report::create(directory)?);
-        Ok(Import { source, tables, taken: HashSet::new(), server, plan, report })
+        let taken = HashSet::new();
+        let mut import = Import { source, tables, taken, server: Server::Kamailio, plan, report };
+        import.server = server.unwrap_or_else(|| Server::of(&import));
+        Ok(import)
     }
 
     pub fn has_table(&self, table: &str) -> bool {
@@ -77,5 +73,41 @@ impl<'s> Import<'s> {
         });
         self.report.count(name, rows);
         read.with_context(context)
+    }
+
+    /// Passes the rows of a table that describes the others, and reports nothing about them.
+    pub fn look_at(
+        &mut self,
+        name: &'static str,
+        mut each: impl FnMut(&Row<'_>),
+    ) -> anyhow::Result<()> {
+        let Some(table) = self.tables.get(name) else { return Ok(()) };
+        self.taken.insert(name);
+        let columns: Vec<String> = table.columns.iter().map(|c| c.to_lowercase()).collect();
+        self.source.read(table, &mut |cells| each(&Row::new(name, &columns, 0, cells)))
+    }
+
+    /// Reports the tables with rows that no converter has asked for.
+    pub fn report_other_tables(&mut self) {
+        let mut others: Vec<_> =
+            self.tables.iter().filter(|(name, _)| !self.taken.contains(name.as_str())).collect();
+        others.sort_by_key(|(name, _)| *name);
+        for (name, table) in others {
+            match self.source.has_rows(table) {
+                Ok(true) => self.report.skip_table(&table.name, why_not_converted(name)),
+                Ok(false) => {}
+                Err(error) => self.report.skip_table(&table.name, format!("{error:#}")),
+            }
+        }
+    }
+}
+
+fn why_not_converted(table: &str) -> &'static str {
+    match table {
+        "location" | "location_attrs" => "phones register again with the SBC",
+        "acc" | "acc_cdrs" | "missed_calls" | "cdrs" => "old CDRs stay in this database",
+        "dialog" | "dialog_vars" => "calls in progress end on the old server",
+        "trusted" => "not converted: add its addresses to the sources of a trunk",
+        _ => "not converted: the migration guide names the feature for its module",
     }
 }

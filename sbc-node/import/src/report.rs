@@ -74,6 +74,7 @@ pub struct Finding {
 
 #[derive(Default)]
 struct Counts {
+    version: Option<u32>,
     rows: u64,
     left_out: u64,
     /// By outcome, column and reason.
@@ -99,6 +100,16 @@ impl Report {
     /// Notes the number of rows that were read from a table.
     pub(crate) fn count(&mut self, table: &str, rows: u64) {
         self.tables.entry(table.to_owned()).or_default().rows = rows;
+    }
+
+    /// Notes the version of a table, for the summary.
+    pub(crate) fn version(&mut self, table: &str, version: u32) {
+        self.tables.entry(table.to_owned()).or_default().version = Some(version);
+    }
+
+    /// Whether a row of this table was read.
+    pub(crate) fn has_rows(&self, table: &str) -> bool {
+        self.tables.get(table).is_some_and(|counts| counts.rows > 0)
     }
 
     /// Reports a row that was read and cannot be carried over after all.
@@ -138,7 +149,6 @@ impl Report {
     pub fn finish(mut self) -> io::Result<String> {
         self.written?;
         self.file.flush()?;
-        self.file.get_ref().sync_all()?;
         let mut summary = String::new();
         let (read, unread): (Vec<_>, Vec<_>) = self.tables.iter().partition(|(_, c)| c.rows > 0);
         for (table, counts) in read.into_iter().chain(unread) {
@@ -155,7 +165,8 @@ impl Counts {
         let mut lines = Vec::new();
         if self.rows > 0 {
             let carried = self.rows.saturating_sub(self.left_out);
-            lines.push(format!("{table}: {carried} of {} rows carried over", self.rows));
+            let version = self.version.map_or(String::new(), |v| format!(" (version {v})"));
+            lines.push(format!("{table}{version}: {carried} of {} rows carried over", self.rows));
         }
         for ((outcome, column, reason), count) in &self.kinds {
             let column = if column.is_empty() { String::new() } else { format!(" ({column})") };

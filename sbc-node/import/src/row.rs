@@ -97,7 +97,8 @@ impl<'t> Row<'t> {
     /// What the report says about the row, once its converter has returned `result`.
     pub(crate) fn findings(&self, result: Result<(), Skip>) -> Vec<Finding> {
         let finding = |outcome, skip: Skip| {
-            let value = if is_secret(skip.column) { "" } else { self.peek(skip.column) };
+            let value = self.peek(skip.column);
+            let value = if is_secret(skip.column, value) { "" } else { value };
             self.place().finding(outcome, skip.column, value, skip.reason)
         };
         if let Err(skip) = result {
@@ -130,6 +131,9 @@ impl<'t> Row<'t> {
     }
 }
 
-fn is_secret(column: &str) -> bool {
-    column.contains("password") || column.contains("ha1")
+/// Whether a cell holds a password, alone or in a URI.
+fn is_secret(column: &str, value: &str) -> bool {
+    let login = value.rsplit_once('@').map_or("", |(login, _)| login);
+    let has_password = login.matches(':').count() > usize::from(login.contains("sip"));
+    has_password || column.contains("password") || column.contains("ha1")
 }

@@ -1,14 +1,9 @@
 //! The tables that an import reads: those of a database, or rows in memory for tests.
 
+pub use sbc_sql::Table;
+
 /// The bytes of a row's columns; `None` is NULL.
 pub type Cells = Vec<Option<Vec<u8>>>;
-
-/// A table, spelled as the database spells it.
-#[derive(Clone, Debug)]
-pub struct Table {
-    pub name: String,
-    pub columns: Vec<String>,
-}
 
 pub trait Source {
     fn tables(&mut self) -> anyhow::Result<Vec<Table>>;

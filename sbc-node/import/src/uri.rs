@@ -5,6 +5,8 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use sbc_core::net::Transport;
 
+use crate::plan::is_literal;
+
 /// A server that requests go to. It is displayed as `peers` of a trunk takes it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Peer {
@@ -117,6 +119,24 @@ pub fn host(text: &str) -> Option<String> {
     let ends_in_number = name.rsplit('.').next()?.bytes().all(|b| b.is_ascii_digit());
     let is_name = name.len() <= 253 && name.split('.').all(is_label) && !ends_in_number;
     is_name.then(|| name.to_ascii_lowercase())
+}
+
+/// The one spelling of a domain that the registrar can serve.
+pub fn domain(text: &str) -> Option<String> {
+    host(text).filter(|host| !host.contains(':'))
+}
+
+/// Whether a text can stand in a quoted string of a digest as it is.
+pub fn is_realm(text: &str) -> bool {
+    let is_plain = |c: char| (c.is_ascii_graphic() || c == ' ') && c != '"' && c != '\\';
+    !text.is_empty() && text.chars().all(is_plain) && is_literal(text)
+}
+
+/// Whether a text is the user part of a SIP URI that needs no escapes (RFC 3261 §25.1), or a code
+/// with `#`.
+pub fn is_user(text: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.!~*'()&=+$#".contains(c);
+    !text.is_empty() && text.chars().all(is_plain)
 }
 
 #[cfg(test)]

@@ -39,6 +39,10 @@ impl Keys {
         other.0.into_iter().fold(self, |keys, (key, value)| keys.with(key, value))
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn get(&self, key: &str) -> Option<&Value> {
         self.0.iter().find(|(own, _)| *own == key).map(|(_, value)| value)
     }

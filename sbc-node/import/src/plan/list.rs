@@ -31,7 +31,6 @@ impl List {
     pub fn finish(mut self) -> io::Result<String> {
         self.written?;
         self.rows.flush()?;
-        self.rows.get_ref().sync_all()?;
         Ok(self.name)
     }
 }

@@ -13,6 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use hashbrown::HashMap;
+use sbc_core::routing::Source;
 
 pub use self::keys::{Keys, is_literal};
 pub use self::list::{List, create_private};
@@ -21,6 +22,10 @@ use crate::uri::Peer;
 
 /// The trunk of the registrar's phones.
 pub const PHONES: &str = "phones";
+/// The role of the registrar's users.
+pub const USERS: &str = "users";
+/// The class of the callers of a set has the name of the set after this.
+pub const CLASS_PREFIX: &str = "via-";
 
 /// A trunk with one peer.
 pub struct Trunk {
@@ -29,8 +34,17 @@ pub struct Trunk {
     pub keys: Keys,
     /// It gets OPTIONS pings.
     pub probe: bool,
-    /// The lists that name it, such as `dispatcher-1`: `--route` selects callers by them.
+    /// The lists that name it, such as `dispatcher-1`: `--route` selects callers by them. A trunk
+    /// without any is only called.
     pub roles: BTreeSet<String>,
+}
+
+/// A network from which the old server accepted requests.
+pub struct Address {
+    pub source: Source,
+    pub role: String,
+    /// The operator's name for it; may be empty.
+    pub tag: String,
 }
 
 /// A trunk in a group.
@@ -82,6 +96,11 @@ pub struct Plan {
     pub sets: Vec<RouteSet>,
     /// Further sections such as `guard`, by name.
     pub sections: Vec<(&'static str, Keys)>,
+    pub addresses: Vec<Address>,
+    /// The keys of `[registrar]`, if there are users.
+    pub registrar: Option<Keys>,
+    /// The routes to users and aliases. They come before all sets, and take the calls of everybody.
+    pub local_routes: Vec<Keys>,
 }
 
 impl Plan {
@@ -97,6 +116,9 @@ impl Plan {
             same_groups: HashMap::new(),
             sets: Vec::new(),
             sections: Vec::new(),
+            addresses: Vec::new(),
+            registrar: None,
+            local_routes: Vec::new(),
         };
         // A prefix file reads `reject` as a refusal, and these words as its header.
         for taken in [PHONES, "reject", "prefix", "target", "strip", "prepend"] {
@@ -109,14 +131,25 @@ impl Plan {
     /// The trunk to a peer. Rows with the same peer and keys share one, which has the first name.
     /// `keys` are any of `[[trunk]]` except `name`, `class`, `interface`, `peers`, `sources` and `probe`.
     pub fn trunk(&mut self, wish: &str, peer: Peer, keys: Keys) -> &mut Trunk {
-        let peer = peer.normalized();
-        let index =
-            *self.same_trunks.entry((peer.clone(), keys.to_string())).or_insert_with(|| {
-                let name = self.targets.unique(wish);
-                self.trunks.push(Trunk { name, peer, keys, probe: false, roles: BTreeSet::new() });
-                self.trunks.len() - 1
-            });
+        let key = (peer.clone().normalized(), keys.to_string());
+        if let Some(&index) = self.same_trunks.get(&key) {
+            return &mut self.trunks[index];
+        }
+        self.same_trunks.insert(key, self.trunks.len());
+        self.own_trunk(wish, peer, keys)
+    }
+
+    /// A trunk that no other row shares, because it counts calls against a limit.
+    pub fn own_trunk(&mut self, wish: &str, peer: Peer, keys: Keys) -> &mut Trunk {
+        let (name, peer) = (self.trunk_name(wish), peer.normalized());
+        let index = self.trunks.len();
+        self.trunks.push(Trunk { name, peer, keys, probe: false, roles: BTreeSet::new() });
         &mut self.trunks[index]
+    }
+
+    /// A name that no trunk and no group has.
+    pub fn trunk_name(&mut self, wish: &str) -> String {
+        self.targets.unique(wish)
     }
 
     /// The name of the group with these trunks, of which there must be one. A trunk that is there
@@ -169,6 +202,17 @@ impl Plan {
     pub fn route(&mut self, set: SetId, wish: &str, keys: Keys) {
         let name = self.route_names.unique(wish);
         self.sets[set.0].routes.push(Keys::new().with("name", name).and(keys));
+    }
+
+    /// Adds a route to the end of the [local ones](Plan::local_routes).
+    pub fn local_route(&mut self, wish: &str, keys: Keys) {
+        let name = self.route_names.unique(wish);
+        self.local_routes.push(Keys::new().with("name", name).and(keys));
+    }
+
+    /// The place of a file of the result.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
     }
 
     /// Begins the file `WISH.csv`.

@@ -2,6 +2,8 @@
 
 use hashbrown::HashMap;
 
+use super::CLASS_PREFIX;
+
 /// Leaves room for a number within the 64 characters of a name.
 const STEM_MAX: usize = 52;
 
@@ -16,7 +18,7 @@ impl Names {
         let mut stem = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
         stem.truncate(STEM_MAX);
         // The readers of lists take a cell that begins otherwise for a number.
-        if !stem.starts_with(|c: char| c.is_ascii_alphabetic()) {
+        if !stem.starts_with(|c: char| c.is_ascii_alphabetic()) || stem.starts_with(CLASS_PREFIX) {
             stem.insert_str(0, "gw-");
         }
         let mut name = stem.clone();

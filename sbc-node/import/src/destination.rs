@@ -1,0 +1,48 @@
+//! The directory of the result. It appears complete or not at all, and replaces nothing.
+
+use std::fs::{self, DirBuilder, File};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+
+/// A directory beside the destination, which is removed unless it is [kept](Draft::keep).
+pub(crate) struct Draft {
+    path: PathBuf,
+    destination: PathBuf,
+}
+
+impl Draft {
+    pub(crate) fn begin(destination: &Path) -> anyhow::Result<Draft> {
+        let shown = destination.display();
+        let is_empty = fs::read_dir(destination).is_ok_and(|mut files| files.next().is_none());
+        let is_free = is_empty || fs::symlink_metadata(destination).is_err();
+        ensure!(is_free, "{shown} exists already: name a new directory, or remove it");
+        let mut name = destination.file_name().context("--output needs a name")?.to_owned();
+        name.push(format!(".partial-{}", std::process::id()));
+        let path = destination.with_file_name(name);
+        // The result holds passwords.
+        let created = DirBuilder::new().mode(0o700).create(&path);
+        created.with_context(|| format!("cannot create {shown}"))?;
+        Ok(Draft { path, destination: destination.to_owned() })
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Gives the directory its name. `rename` fails if that has got any files in the meantime.
+    pub(crate) fn keep(self) -> anyhow::Result<()> {
+        // One flush serves thousands of lists.
+        let synced = File::open(&self.path).and_then(|own| Ok(nix::unistd::syncfs(own)?));
+        let renamed = synced.and_then(|()| fs::rename(&self.path, &self.destination));
+        renamed.with_context(|| format!("cannot create {}", self.destination.display()))
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        // After `keep`, there is nothing to remove.
+        let _ = fs::remove_dir_all(&self.path);
+    }
+}

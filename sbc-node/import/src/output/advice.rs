@@ -1,0 +1,66 @@
+//! The end of the summary: who may call what, and what is left to do.
+
+use sbc_core::net::Transport;
+
+use super::FILE;
+use super::sources::{Roles, Settled};
+use crate::options::Options;
+use crate::plan::{Plan, USERS};
+
+/// Names that one line shows.
+const NAMES_MAX: usize = 20;
+
+/// A list for people, of bounded length.
+pub(super) fn names<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
+    let mut names = names.into_iter();
+    let shown: Vec<&str> = names.by_ref().take(NAMES_MAX).map(String::as_str).collect();
+    match names.count() {
+        0 if shown.is_empty() => "none".to_owned(),
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+pub(super) fn write(plan: &Plan, settled: &Settled, roles: &Roles, options: &Options) -> String {
+    let sets = || plan.sets.iter().map(|set| &set.name);
+    let mut text = format!("Callers: {}\nSets of routes: {}\n", names(roles), names(sets()));
+    for grant in &options.route {
+        text.push_str(&format!("  {} may use {}\n", grant.role, grant.set));
+    }
+    let mut tasks = Vec::new();
+    let is_unused = |set: &&String| options.route.iter().all(|grant| grant.set != **set);
+    if let Some(set) = sets().find(is_unused) {
+        let role = roles.get(USERS).or(roles.first()).map_or("CALLERS", String::as_str);
+        tasks.push(format!(
+            "Nobody may use {}. Import again with an option such as --route {role}={set}, or give \
+             trunks their class in {FILE}.",
+            names(sets().filter(is_unused))
+        ));
+    }
+    if options.listen.is_empty() {
+        tasks.push(
+            "The SBC listens on 127.0.0.1 only. Give --listen, or edit its interface.".into(),
+        );
+    }
+    let peers = || plan.trunks.iter().map(|trunk| &trunk.peer);
+    if peers().any(|peer| peer.transport == Some(Transport::Tls)) {
+        tasks.push(
+            "Some peers need TLS. Give the interface a tls:// listener and a certificate.".into(),
+        );
+    }
+    let has_family = |is_v6| options.addresses().iter().any(|own| own.is_ipv6() == is_v6);
+    if peers().filter_map(|peer| peer.ip()).any(|ip| !has_family(ip.is_ipv6())) {
+        tasks.push("Some peers are of an IP version that no --listen has.".into());
+    }
+    let mut sources = settled.callers.iter().flat_map(|caller| &caller.sources);
+    if plan.registrar.is_some() && sources.any(|source| source.contains('/')) {
+        tasks.push("Phones cannot register from the networks that are sources of trunks.".into());
+    }
+    if !tasks.is_empty() {
+        text.push_str("\nTo check:\n");
+    }
+    for task in tasks {
+        text.push_str(&format!("  {task}\n"));
+    }
+    text
+}

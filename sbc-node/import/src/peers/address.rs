@@ -1,0 +1,89 @@
+//! Converts `address` of the module `permissions` into the sources of trunks.
+
+use std::net::IpAddr;
+
+use hashbrown::HashSet;
+use sbc_core::cidr::Cidr;
+use sbc_core::net::Transport;
+use sbc_core::routing::Source;
+
+use crate::import::Import;
+use crate::options::Options;
+use crate::plan::{Address, Keys};
+use crate::row::{Row, Skip};
+use crate::uri::{self, Peer};
+
+/// The default of the column `mask`, also in rows for IPv6.
+const DEFAULT_MASK: u8 = 32;
+
+pub(super) fn convert(import: &mut Import<'_>, options: &Options) -> anyhow::Result<()> {
+    let column = if import.has_column("address", "ip") { "ip" } else { "ip_addr" };
+    let mut seen = HashSet::new();
+    import.read("address", &[column], |row, plan| {
+        let group = row.number::<i64>("grp")?.unwrap_or(0);
+        if options.skip_address_group.contains(&group) {
+            return Err(Skip::new("grp", "--skip-address-group names its group"));
+        }
+        // Without its pattern, the row would let in more than it did.
+        if !matches!(row.text("pattern"), "" | "*" | ".*" | "^.*$") {
+            return Err(Skip::new("pattern", "a source has no pattern: add it to a trunk by hand"));
+        }
+        let role = format!("address-{group}");
+        let tag = row.text(if row.has("tag") { "tag" } else { "context_info" }).to_owned();
+        let port = row.number::<u16>("port")?.filter(|port| *port != 0);
+        let transport = transport(row)?;
+        let text = row.text(column).trim_start_matches('[').trim_end_matches(']');
+        let Ok(ip) = text.parse::<IpAddr>() else {
+            let host = uri::host(text).ok_or(Skip::new(column, "not an address or a host name"))?;
+            row.ignore(&["mask"]);
+            if port.is_some() || transport.is_some() {
+                row.note("port", "a host name counts with every port and transport");
+            }
+            let wish = if tag.is_empty() { host.clone() } else { tag };
+            let peer = Peer { host, port: None, transport: None };
+            plan.trunk(&wish, peer, Keys::new()).roles.insert(role);
+            return Ok(());
+        };
+        let net = network(row, ip.to_canonical())?;
+        if port.is_some() && net != Cidr::host(net.addr()) {
+            row.note(
+                "port",
+                "only a single address can have a port: all ports of the network count",
+            );
+        }
+        let source =
+            Source { net, transport, port: port.filter(|_| net == Cidr::host(net.addr())) };
+        if !seen.insert((group, net, port, transport)) {
+            return Err(Skip::new(column, "an earlier row of its group is the same"));
+        }
+        plan.addresses.push(Address { source, role, tag });
+        Ok(())
+    })
+}
+
+fn transport(row: &Row<'_>) -> Result<Option<Transport>, Skip> {
+    match row.text("proto") {
+        any if any.is_empty() || any.eq_ignore_ascii_case("any") => Ok(None),
+        name => uri::transport(name).map(Some).map_err(|reason| Skip::new("proto", reason)),
+    }
+}
+
+/// The network of a row. Where the mask is in doubt, the narrower reading wins.
+fn network(row: &Row<'_>, ip: IpAddr) -> Result<Cidr, Skip> {
+    let host = Cidr::host(ip);
+    let Some(mask) = row.number::<u8>("mask")? else {
+        return Ok(host);
+    };
+    if mask > host.prefix_len() {
+        return Err(Skip::new("mask", "longer than the address"));
+    }
+    if ip.is_unspecified() {
+        return Err(Skip::new("mask", "the row would let in calls from the whole Internet"));
+    }
+    let net = Cidr::new(ip, mask);
+    if mask == 0 || (ip.is_ipv6() && mask == DEFAULT_MASK && net.addr() != ip) {
+        row.note("mask", "it looks like a default, so only the address itself counts");
+        return Ok(host);
+    }
+    Ok(net)
+}

@@ -1,0 +1,153 @@
+//! Converts `dispatcher`: each set becomes a group with a route.
+//!
+//! The script chose the algorithm, so the columns that a set uses stand in for it: limits, then
+//! weights, then priorities, and otherwise round robin.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use hashbrown::HashSet;
+
+use super::{note_socket, peer, trunk_name};
+use crate::import::{Import, Server};
+use crate::plan::{Keys, Member, Order};
+use crate::report::Place;
+use crate::row::{Row, Skip};
+
+/// The bits of Kamailio's `flags`.
+const INACTIVE: u32 = 1;
+const TRYING: u32 = 2;
+const DISABLED: u32 = 4;
+const PROBING: u32 = 8;
+const NO_DNS_AT_START: u32 = 16;
+
+#[derive(Default)]
+struct Settings {
+    is_disabled: bool,
+    probe: bool,
+    weight: Option<u32>,
+    max_calls: Option<u32>,
+}
+
+struct Destination {
+    place: Place,
+    trunk: String,
+    priority: i64,
+    settings: Settings,
+}
+
+pub(super) fn convert(import: &mut Import<'_>) -> anyhow::Result<()> {
+    let mut sets: BTreeMap<i64, Vec<Destination>> = BTreeMap::new();
+    let mut seen = HashSet::new();
+    import.read("dispatcher", &["setid", "destination"], |row, plan| {
+        let set = row.number::<i64>("setid")?.ok_or(Skip::new("setid", "the row is in no set"))?;
+        let peer = peer(row, "destination")?.normalized();
+        let priority = row.number::<i64>("priority")?.unwrap_or(0);
+        let settings = if row.has("weight") { of_opensips(row)? } else { of_kamailio(row)? };
+        if !seen.insert((set, peer.clone(), settings.is_disabled)) {
+            return Err(Skip::new("destination", "an earlier row of its set has this server"));
+        }
+        let name = trunk_name(row, &peer);
+        let keys =
+            if settings.is_disabled { Keys::new().with("enabled", false) } else { Keys::new() };
+        let trunk = match settings.max_calls {
+            Some(limit) => plan.own_trunk(&name, peer, keys.with("max-calls", i64::from(limit))),
+            None => plan.trunk(&name, peer, keys),
+        };
+        trunk.probe |= settings.probe;
+        trunk.roles.insert(format!("dispatcher-{set}"));
+        let trunk = trunk.name.clone();
+        sets.entry(set).or_default().push(Destination {
+            place: row.place(),
+            trunk,
+            priority,
+            settings,
+        });
+        Ok(())
+    })?;
+    for (set, destinations) in sets {
+        add_set(import, &format!("dispatcher-{set}"), destinations);
+    }
+    Ok(())
+}
+
+fn add_set(import: &mut Import<'_>, name: &str, mut destinations: Vec<Destination>) {
+    // The highest priority comes first. Among equals, Kamailio begins with the last row.
+    if import.server == Server::Kamailio {
+        destinations.reverse();
+    }
+    destinations.sort_by_key(|destination| Reverse(destination.priority));
+    let has_priorities = destinations.windows(2).any(|two| two[0].priority != two[1].priority);
+    let has_weights =
+        destinations.windows(2).any(|two| two[0].settings.weight != two[1].settings.weight);
+    let order = if destinations.iter().any(|own| own.settings.max_calls.is_some()) {
+        Order::LeastCalls
+    } else if has_weights && destinations.iter().any(|own| own.settings.weight > Some(0)) {
+        Order::Weighted
+    } else if has_priorities {
+        Order::Listed
+    } else {
+        Order::RoundRobin
+    };
+    let mut members = Vec::new();
+    for Destination { place, trunk, priority, settings } in destinations {
+        if has_priorities && order != Order::Listed && priority != 0 {
+            let reason = "the set is ordered by its weights or limits instead";
+            import.report.note(&place, "priority", &priority.to_string(), reason);
+        }
+        let weight = if has_weights { settings.weight.unwrap_or(0) } else { 1 };
+        members.push(Member { trunk, weight });
+    }
+    let group = import.plan.group(name, &members, order);
+    let set = import.plan.route_set(name);
+    import.plan.route(set, name, Keys::new().with("target", group));
+}
+
+fn of_kamailio(row: &Row<'_>) -> Result<Settings, Skip> {
+    let flags = row.number::<u32>("flags")?.unwrap_or(0);
+    if flags & !(INACTIVE | TRYING | DISABLED | PROBING | NO_DNS_AT_START) != 0 {
+        row.note("flags", "it has bits that are not known");
+    }
+    let mut settings = Settings {
+        // An inactive destination comes back only if it is probed.
+        is_disabled: flags & DISABLED != 0 || flags & (INACTIVE | PROBING) == INACTIVE,
+        probe: flags & (TRYING | PROBING) != 0,
+        ..Settings::default()
+    };
+    let mut has_others = false;
+    for attribute in row.text("attrs").split(';').filter(|text| !text.trim().is_empty()) {
+        let (name, value) = attribute.split_once('=').unwrap_or((attribute, ""));
+        match (name.trim().to_ascii_lowercase().as_str(), value.trim().parse::<u16>()) {
+            ("weight" | "rweight", Ok(weight)) => settings.weight = Some(weight.into()),
+            ("maxload", Ok(limit)) => settings.max_calls = Some(limit.into()).filter(|l| *l > 0),
+            ("duid", _) => {}
+            (_, _) => has_others = true,
+        }
+    }
+    if has_others {
+        row.note("attrs", "only weight, rweight and maxload are carried over");
+    }
+    Ok(settings)
+}
+
+fn of_opensips(row: &Row<'_>) -> Result<Settings, Skip> {
+    note_socket(row, "socket");
+    let state = row.number::<u8>("state")?.unwrap_or(0);
+    if state > 2 {
+        return Err(Skip::new("state", "none of 0 (active), 1 (disabled) and 2 (probing)"));
+    }
+    let weight = row.number::<u16>("weight").unwrap_or_else(|_| {
+        row.note(
+            "weight",
+            "not a number, so it counts as 1: the SBC asks no FreeSWITCH for its load",
+        );
+        None
+    });
+    let probe_mode = row.number::<u8>("probe_mode")?.unwrap_or(0);
+    Ok(Settings {
+        is_disabled: state == 1,
+        probe: state == 2 || probe_mode != 0,
+        weight: Some(weight.unwrap_or(1).into()),
+        max_calls: None,
+    })
+}

@@ -1,0 +1,191 @@
+//! Converts the tables about users into the registrar, its users file and its speed dials.
+
+mod aliases;
+mod password;
+mod speed_dials;
+mod subscribers;
+
+use hashbrown::{HashMap, HashSet};
+use sbc_core::registrar::is_public_number;
+use sbc_files::printable;
+use sbc_files::tables::Text;
+use sbc_files::users::{self as file, Edit};
+
+use crate::import::Import;
+use crate::options::Options;
+use crate::plan::{Keys, PHONES, Plan};
+use crate::row::Skip;
+use crate::uri::{self, Peer};
+
+const FILE: &str = "users";
+
+pub(crate) fn convert(import: &mut Import<'_>, options: &Options) -> anyhow::Result<()> {
+    let mut users = subscribers::read(import, options)?;
+    read_own_hosts(import, options, &mut users)?;
+    let speed_dials = speed_dials::convert(import, &users)?;
+    aliases::convert(import, &mut users)?;
+    if users.rows.is_empty() {
+        return Ok(());
+    }
+    let plan = &mut import.plan;
+    file::import(&plan.path(FILE), &users.rows)?;
+    let mut registrar = Keys::new().with("trunk", PHONES).with_list("domains", &users.domains);
+    registrar = match &users.realm {
+        Some(realm) => registrar.with("realm", realm),
+        None => registrar.with("tenants", true),
+    };
+    registrar = registrar.with_list("algorithms", users.algorithms()).with("users-file", FILE);
+    plan.registrar = Some(registrar.with_list("speed-dials", speed_dials));
+    let to_users = Keys::new().with("for-users", true).with("target", PHONES);
+    if users.has_tenants() {
+        // The domains of the old server could call each other.
+        let open = Keys::new().with_list("domain", &users.domains).and(to_users.clone());
+        plan.local_route("users-across-domains", open);
+    }
+    plan.local_route("users", to_users);
+    Ok(())
+}
+
+/// Notes the hosts under which the old server knew itself.
+fn read_own_hosts(
+    import: &mut Import<'_>,
+    options: &Options,
+    users: &mut Users,
+) -> anyhow::Result<()> {
+    users.own_hosts.extend(options.addresses().iter().map(|address| address.ip().to_string()));
+    import.read("domain", &["domain"], |row, _| {
+        row.ignore(&["did", "last_modified"]);
+        let host = uri::host(row.text("domain")).ok_or(Skip::new("domain", "not a domain"))?;
+        if !users.domains.contains(&host) {
+            row.note("domain", "no subscriber is in it, so the registrar does not serve it");
+        }
+        users.own_hosts.insert(host);
+        Ok(())
+    })
+}
+
+/// The users so far. No `Debug`: it holds credentials.
+#[derive(Default)]
+struct Users {
+    rows: Vec<file::Row>,
+    /// The domains served.
+    domains: Vec<String>,
+    /// The realm of all domains; `None` if each is a tenant, and its own realm.
+    realm: Option<String>,
+    /// Other hosts that mean the server itself.
+    own_hosts: HashSet<String>,
+    /// The index of each user, by the key that the registrar has for it.
+    keys: HashMap<String, usize>,
+    /// The same by keys in lower case, as MySQL compares them; the first user wins.
+    folded_keys: HashMap<String, usize>,
+    /// The keys of all aliases.
+    aliases: HashSet<String>,
+    /// The tenant that has each public number.
+    numbers: HashMap<String, String>,
+}
+
+impl Users {
+    fn has_tenants(&self) -> bool {
+        self.realm.is_none() && !self.domains.is_empty()
+    }
+
+    fn key(&self, name: &str, domain: &str) -> String {
+        if self.has_tenants() { format!("{name}@{domain}") } else { name.to_owned() }
+    }
+
+    /// The served domain with this name.
+    fn served(&self, host: &str) -> Option<&String> {
+        self.domains.iter().find(|domain| domain.eq_ignore_ascii_case(host))
+    }
+
+    /// Whether a host, which may be empty, means the server itself.
+    fn is_own(&self, host: &str) -> bool {
+        let is_listed = uri::host(host).is_some_and(|host| self.own_hosts.contains(&host));
+        host.is_empty() || is_listed || self.served(host).is_some()
+    }
+
+    /// The index of a user. With tenants, a host that is not served stands for the first one.
+    fn find(&self, name: &str, host: &str) -> Option<usize> {
+        let key = self.key(name, self.served(host).or(self.domains.first())?);
+        self.keys.get(&key).or(self.folded_keys.get(&key.to_lowercase())).copied()
+    }
+
+    /// The domain of a user's first address.
+    fn domain_of(&self, index: usize) -> &str {
+        let row = &self.rows[index];
+        let own = row.addresses.first().and_then(|address| address.rsplit('@').next());
+        own.unwrap_or(if self.has_tenants() { &row.realm } else { &self.domains[0] })
+    }
+
+    /// Reserves the name of a user or an alias. The error is a reason for the report.
+    fn reserve(&mut self, name: &str, domain: &str) -> Result<(), &'static str> {
+        let key = self.key(name, domain);
+        if self.keys.contains_key(&key) {
+            return Err("a subscriber has this name already");
+        }
+        if self.aliases.contains(&key) {
+            return Err("an earlier row has this alias");
+        }
+        if self.has_tenants() && is_public_number(name) {
+            let owner = self.numbers.entry(name.to_owned()).or_insert_with(|| domain.to_owned());
+            if owner != domain {
+                return Err("another domain has this number, and calls could not tell them apart");
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a user with these credentials and settings.
+    fn add(&mut self, name: &str, domain: &str, user: file::Row) -> Result<(), &'static str> {
+        let realm = self.realm.as_deref().unwrap_or(domain).to_owned();
+        let mut row = file::Row { name: name.to_owned(), realm, ..user };
+        if !self.has_tenants() && self.domains.len() > 1 {
+            row.addresses = vec![format!("{name}@{domain}")];
+        }
+        if !is_name(name) || !reads_back(&row) {
+            return Err("not a name that a user can have");
+        }
+        self.reserve(name, domain)?;
+        let key = self.key(name, domain);
+        self.folded_keys.entry(key.to_lowercase()).or_insert(self.rows.len());
+        self.keys.insert(key, self.rows.len());
+        self.rows.push(row);
+        Ok(())
+    }
+
+    /// MD5 alone if that serves all users: some phones fail at a challenge that they do not know.
+    fn algorithms(&self) -> Vec<&'static str> {
+        let real = || self.rows.iter().filter(|row| row.settings.always.is_none());
+        if real().all(|row| row.md5.is_some()) {
+            vec!["MD5"]
+        } else if real().all(|row| row.sha256.is_some()) {
+            vec!["SHA-256"]
+        } else {
+            vec!["MD5", "SHA-256"]
+        }
+    }
+}
+
+/// Whether a text can be the user part of an address of record, which ends at a `;`.
+fn is_name(name: &str) -> bool {
+    let is_odd = |c: char| c.is_whitespace() || matches!(c, '@' | ';');
+    !name.is_empty() && !name.contains(is_odd) && printable::line(name) == name
+}
+
+/// Whether the node reads the line of a user as it was meant.
+fn reads_back(row: &file::Row) -> bool {
+    let empty = Text { text: String::new(), guessed: false };
+    let line = file::edited(&empty, &Edit::Add(row.clone())).ok();
+    let text = line.and_then(|line| Text::of(line.into_bytes()).ok());
+    text.is_some_and(|text| matches!(&*file::rows(&text).0, [(_, read)] if read == row))
+}
+
+/// The keys of a route that sends calls for one name to a user at another server.
+fn route_elsewhere(plan: &mut Plan, dialled: &str, user: &str, peer: Peer) -> Keys {
+    let trunk = plan.trunk(&peer.host.clone(), peer, Keys::new()).name.clone();
+    Keys::new()
+        .with("ruri-regex", format!("^{}$", regex::escape(dialled)))
+        .with("strip", i64::try_from(dialled.len()).unwrap_or(i64::MAX))
+        .with("prepend", user)
+        .with("target", trunk)
+}

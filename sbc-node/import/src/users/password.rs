@@ -1,0 +1,88 @@
+//! Finds the HA1 values of a subscriber, whose row may hold a password, hashes, or both.
+
+use md5::{Digest as _, Md5};
+use sbc_core::digest::Algorithm;
+
+use crate::row::{Row, Skip};
+use crate::text;
+
+const MD5_DIGITS: usize = 32;
+const SHA256_DIGITS: usize = 64;
+
+/// The columns of a subscriber. No `Debug`: it holds credentials.
+pub(super) struct Stored {
+    password: String,
+    md5: Option<String>,
+    sha256: Option<String>,
+}
+
+pub(super) struct Hashes {
+    pub(super) md5: Option<String>,
+    pub(super) sha256: Option<String>,
+    /// They come from the table, so they hold only for the realm that they were made for.
+    pub(super) are_stored: bool,
+    /// A column and a reason for the report.
+    pub(super) doubt: Option<(&'static str, &'static str)>,
+}
+
+impl Stored {
+    pub(super) fn of(row: &Row<'_>) -> Result<Stored, Skip> {
+        // Kamailio keeps the hash of any algorithm in `ha1`.
+        let md5 = hex(row.text("ha1"), MD5_DIGITS);
+        let sha256 = ["ha1_sha256", "ha1"].map(|column| hex(row.text(column), SHA256_DIGITS));
+        let sha256 = sha256.into_iter().flatten().next();
+        let has_hash = md5.is_some() || sha256.is_some();
+        let mut password = row.exact("password");
+        // Control panels that store no passwords write the hash into both columns.
+        if has_hash && password.eq_ignore_ascii_case(row.text("ha1")) {
+            password = "";
+        }
+        if password.is_empty() && !has_hash {
+            return Err(Skip::new("password", "there is neither a password nor a valid HA1"));
+        }
+        if !has_hash && !row.text("ha1").is_empty() {
+            row.note("ha1", "not a hash of MD5 or SHA-256: the password counts");
+        }
+        if !row.text("ha1b").is_empty() {
+            row.note("ha1b", "phones must authenticate as USER, not as USER@DOMAIN");
+        }
+        Ok(Stored { password: password.to_owned(), md5, sha256 })
+    }
+
+    pub(super) fn hashes(self, name: &str, realm: &str, prefers_ha1: bool) -> Hashes {
+        let Stored { password, md5, sha256 } = self;
+        let has_hash = md5.is_some() || sha256.is_some();
+        if password.is_empty() {
+            return Hashes { md5, sha256, are_stored: true, doubt: None };
+        }
+        let [own_md5, own_sha256] =
+            [Algorithm::Md5, Algorithm::Sha256].map(|a| Some(a.ha1(name, realm, &password)));
+        let agrees = if md5.is_some() { md5 == own_md5 } else { sha256 == own_sha256 };
+        let mut doubt = None;
+        if has_hash && !agrees {
+            // The phone hashes the password in Latin-1, as the old server did.
+            if md5.is_some() && md5 == latin1_md5(&format!("{name}:{realm}:{password}")) {
+                return Hashes { md5, sha256, are_stored: false, doubt };
+            }
+            if prefers_ha1 {
+                let doubt = Some(("password", "it does not give ha1, which counts"));
+                return Hashes { md5, sha256, are_stored: true, doubt };
+            }
+            let reason = "it belongs to another password or realm: the password counts \
+                          (see --realm, --prefer-ha1)";
+            doubt = Some(("ha1", reason));
+        } else if !has_hash && !password.is_ascii() {
+            doubt = Some(("password", "not ASCII: it works with phones that use UTF-8"));
+        }
+        Hashes { md5: own_md5, sha256: own_sha256, are_stored: false, doubt }
+    }
+}
+
+fn hex(text: &str, digits: usize) -> Option<String> {
+    let is_hash = text.len() == digits && text.bytes().all(|b| b.is_ascii_hexdigit());
+    is_hash.then(|| text.to_ascii_lowercase())
+}
+
+fn latin1_md5(text: &str) -> Option<String> {
+    Some(Md5::digest(text::latin1(text)?).iter().map(|byte| format!("{byte:02x}")).collect())
+}
