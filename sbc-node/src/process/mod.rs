@@ -130,6 +130,9 @@ fn start_and_supervise(path: &Path, loaded: Loaded, log: LogControl) -> anyhow::
     let code = runtime.block_on(supervise(Arc::clone(&context), ends, &supervisor, signals));
     if code == ExitCode::SUCCESS {
         runtime.block_on(Arc::clone(&context).stop_monitor());
+    } else if let Some(cluster) = &context.cluster {
+        // The other nodes take over now, and not after the orderly end of all other parts.
+        cluster.handle.stop();
     }
     for handle in &context.shards.handles {
         // A shard that has already ended needs no command.
