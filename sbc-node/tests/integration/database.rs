@@ -190,12 +190,14 @@ fn the_table_subscriber_works_as_it_is<S: SqlServer>() {
         "insert into subscriber (username, domain, password, ha1, ha1b) values \
          ('alice', 'other.example', 'other', '', ''), ('alice', 'Example.com', 'secret', '', ''), \
          ('hashed', 'example.com', '', '{hashed}', '{whole}'), ('empty', 'example.com', '', '', ''), \
-         ('foreign', 'other.example', 'secret', '', '')"
+         ('foreign', 'other.example', 'secret', '', ''), ('moved', 'example.com', 'old', '', '')"
     )));
     for (tenants, foreign) in [(false, "200"), (true, "401")] {
         let node = Node::start();
         let database = format!("database = \"{}\"\nwait = \"15s\"\n", server.address());
-        add_registrar(&node, &format!("tenants = {tenants}\n[registrar.sql]\n{database}"));
+        let moved = "[[user]]\nname = \"moved\"\npassword = \"new\"\n";
+        let keys = format!("tenants = {tenants}\nalgorithms = [\"MD5\"]\n");
+        add_registrar(&node, &format!("{keys}[registrar.sql]\n{database}{moved}"));
         let node = node.restarted();
         let mut phone = registering(&node);
         for (user, login, password, status) in [
@@ -207,6 +209,7 @@ fn the_table_subscriber_works_as_it_is<S: SqlServer>() {
             ("ALICE", "ALICE", "secret", "401"),
             ("alice", "alice ", "secret", "401"),
             ("empty", "empty", "", "401"),
+            ("moved", "moved@example.com", "old", "401"),
         ] {
             assert_eq!(phone.register_as(user, login, password, 600), status, "{login} {tenants}");
         }

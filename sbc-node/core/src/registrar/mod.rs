@@ -265,6 +265,11 @@ impl Registrar {
         let (DirectoryReply::User(user) | DirectoryReply::Right(user)) = found else {
             return remote.learned(now, ask, found);
         };
+        // A configured user hides the database's user of its name, also as `name@domain`.
+        let is_taken = |aor: &str| aor.eq_ignore_ascii_case(&ask.name) && self.users.has(aor);
+        if remote.policy.describes && user.aors.iter().any(|aor| is_taken(aor)) {
+            return remote.learned(now, ask, &DirectoryReply::Nobody);
+        }
         let mut user = (**user).clone();
         if user.aors.is_empty() {
             let every = !self.policy.tenants;

@@ -40,6 +40,8 @@ impl Refusal {
 pub(crate) fn is_about_data(error: &anyhow::Error) -> bool {
     const CLASSES: [&str; 5] = ["21", "22", "23", "44", "45"];
     Refusal::of(error).is_some_and(|refusal| match refusal.code {
+        // Mistakes in the statement, in spite of their SQLSTATE.
+        1052 | 1136 => false,
         // These have a general SQLSTATE. A row is too large, or a value does not fit its column:
         1118 | 1265 | 1364 | 1366 | 3988
         // a check fails, no partition takes the row, or a trigger signals:
