@@ -337,7 +337,7 @@ pub(super) struct Rates {
     /// A query for rows of prefix and price and, if wanted, beginning and end: dates, times or Unix
     /// times.
     pub(super) sql: Option<String>,
-    /// PostgreSQL, as in `[registrar.sql]`.
+    /// PostgreSQL or MySQL, as in `[registrar.sql]`.
     pub(super) database: Option<Spanned<SecretText>>,
     /// PEM file of authorities for the database. Default: the system's.
     pub(super) ca: Option<Spanned<PathBuf>>,
