@@ -21,7 +21,7 @@ socket = "@DIR@/sbc.sock"
 
 [[interface]]
 name = "access"
-listen = ["tcp://10.1.0.100:5060", "tcp://[fd00:1::100]:5060"]
+listen = ["udp://10.1.0.100:5060", "tcp://10.1.0.100:5060", "tcp://[fd00:1::100]:5060"]
 media = { ports = "20000-20999" }
 
 [[trunk]]
