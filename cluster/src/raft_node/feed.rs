@@ -94,6 +94,11 @@ impl Feed {
         self.followers.entry(node).or_default().proposed_at = Some(now);
     }
 
+    /// The number of other nodes that have proposed something lately.
+    pub(super) fn proposers(&self, now: Time) -> usize {
+        self.followers.values().filter(|follower| follower.is_proposer(now)).count()
+    }
+
     /// Takes a message that Raft sends, and returns the one that leaves now.
     pub(super) fn pass(&mut self, now: Time, message: Message) -> Option<Message> {
         let to = NodeId(message.to);

@@ -83,7 +83,12 @@ impl RaftNode {
     /// Sends the batch of proposals, unless its delay is still running.
     pub(super) fn send_gathered(&mut self) {
         if self.now >= self.gather.next_at || self.gather.bytes > BYTES_MAX {
+            let has_own = self.gather.count as usize > self.gather.entries.len();
             self.gather.end_batch(self.now);
+            // The proposals of a single node are batched already.
+            if !has_own && self.feed.proposers(self.now) == 1 {
+                self.gather.next_at = self.now;
+            }
             self.gather.bytes = 0;
             let entries = std::mem::take(&mut self.gather.entries);
             self.send_proposals(entries);
