@@ -31,10 +31,13 @@ mod guard;
 mod guardian;
 mod history;
 mod http_api;
+mod imported_routes;
 mod interworking;
 mod kernel;
 mod leave;
 mod line;
+#[path = "../mariadb/mod.rs"]
+mod mariadb;
 mod media_security;
 mod members;
 mod moves;

@@ -10,7 +10,8 @@ SBC_BIN=$(realpath "$1")
 for bench in ${BENCHES:-sbc-core:message sbc-core:instructions sbc-core:transaction sbc-core:routing sbc-core:guard \
     sbc-core:registrar sbc-node:cdr sbc-node:policy media-crypto:handshake media-anchor:relay media-anchor:kernel \
     media-anchor:services media-dsp:quality sbc-history:search sbc-cluster:replication sbc-tests:signalling \
-    sbc-tests:guard sbc-tests:siege sbc-tests:registrar sbc-tests:answers sbc-tests:copies sbc-tests:configuration}; do
+    sbc-tests:guard sbc-tests:siege sbc-tests:registrar sbc-tests:answers sbc-tests:copies sbc-tests:configuration \
+    sbc-tests:import}; do
     echo
     echo "== $bench"
     if [ "$bench" = media-dsp:quality ]; then

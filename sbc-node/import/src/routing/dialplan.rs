@@ -62,7 +62,8 @@ pub(super) fn convert(
         Ok(())
     })?;
     dialplans.values_mut().for_each(|rules| rules.sort_by_key(|rule| rule.order));
-    for Choice { set, dpid } in options.dialplan.iter().chain(&options.dialplan_from) {
+    let choices = || options.dialplan.iter().chain(&options.dialplan_from);
+    for Choice { set, dpid } in choices() {
         ensure!(
             dialplans.contains_key(dpid),
             "the table dialplan has no rule with the dpid {dpid}"
@@ -78,7 +79,8 @@ pub(super) fn convert(
             entries(chosen(&options.dialplan_from, &set.name, &dialplans), &["from", "pai"]);
         set.class = set.class.clone().with_list("translate-in", called.chain(caller));
     }
-    // Each dialplan also has a set without routes, from whose class the operator can copy it.
+    // Any other dialplan gets a set without routes, from whose class the operator can copy it.
+    dialplans.retain(|dpid, _| choices().all(|choice| choice.dpid != *dpid));
     for (dpid, rules) in dialplans.iter().filter(|(_, rules)| !rules.is_empty()) {
         import.plan.route_set(&format!("dialplan-{dpid}"));
         if let Some(set) = import.plan.sets.last_mut() {

@@ -9,6 +9,8 @@ mod gateway;
 mod lcr;
 mod pcre;
 mod prefix_file;
+#[cfg(test)]
+mod tests;
 mod timerec;
 
 use std::time::{SystemTime, UNIX_EPOCH};
