@@ -79,6 +79,12 @@ async fn no_record_is_lost_doubled_or_cut_off_whatever_the_defaults_of_the_serve
     let batch = sbc_sql::json_array(&records(&[("a", "x"), ("g", "x")]));
     database.execute(own, &[&batch]).await.unwrap();
     assert_eq!(server.sql("select count(*) from calls"), "5");
+
+    // A batch that is too large for the server counts as refused, so that the sink halves it.
+    server.sql("set global max_allowed_packet = 16384");
+    let mut large = records(&[("h", &"x".repeat(20_000))]);
+    let error = connect(&server.url()).insert("calls", &mut large).await.unwrap_err();
+    assert!(is_about_data(&error) && reason(&error).contains("max_allowed_packet"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

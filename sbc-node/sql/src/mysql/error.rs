@@ -3,6 +3,9 @@
 use anyhow::anyhow;
 use mysql_async::{Error, IoError};
 
+/// The error for a packet beyond `max_allowed_packet`.
+const TOO_LARGE: u16 = 1153;
+
 /// An answer of the server that is an error.
 #[derive(Debug, thiserror::Error)]
 #[error("{message} (error {code}, SQLSTATE {state})")]
@@ -46,8 +49,8 @@ pub(crate) fn is_about_data(error: &anyhow::Error) -> bool {
         1118 | 1265 | 1364 | 1366 | 3988
         // a check fails, no partition takes the row, or a trigger signals:
         | 1369 | 3819 | 1526 | 1591 | 1643 | 1644
-        // the statement has too many values, or takes too long.
-        | 1390 | 1969 | 3024 => true,
+        // the statement is too large, has too many values, or takes too long.
+        | TOO_LARGE | 1390 | 1969 | 3024 => true,
         _ => CLASSES.iter().any(|class| refusal.state.starts_with(class)),
     })
 }
@@ -57,6 +60,11 @@ pub(super) fn plain(error: Error) -> anyhow::Error {
     match error {
         Error::Server(answer) => {
             Refusal { code: answer.code, state: answer.state, message: answer.message }.into()
+        }
+        // The driver refuses such a packet itself, with an error whose type it does not export.
+        Error::Io(IoError::Io(cause)) if cause.to_string().contains("max_allowed_packet") => {
+            Refusal { code: TOO_LARGE, state: "08S01".to_owned(), message: cause.to_string() }
+                .into()
         }
         Error::Io(IoError::Io(cause)) => anyhow!("{cause}"),
         Error::Driver(cause) => anyhow!("{cause}"),

@@ -4,11 +4,13 @@
 //! before it frees the connection's place.
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use futures_util::FutureExt as _;
 use mysql_async::prelude::{Protocol, Queryable as _};
 use mysql_async::{Conn, Opts, OptsBuilder, QueryResult, SslOpts, Value};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -132,7 +134,11 @@ impl Pool {
     }
 
     async fn log_in(&self, options: &Opts) -> anyhow::Result<Session> {
-        let mut connection = Conn::new(options.clone()).await.map_err(plain)?;
+        // The driver panics at MariaDB's plugins `ed25519` and `parsec`.
+        let login = AssertUnwindSafe(Conn::new(options.clone())).catch_unwind().await.ok();
+        let login =
+            login.context("the user needs mysql_native_password or caching_sha2_password")?;
+        let mut connection = login.map_err(plain)?;
         connection.query_drop(SESSION).await.map_err(plain)?;
         if self.must_write {
             let writable = "SELECT 1 FROM DUAL WHERE CONCAT(@@global.read_only) IN ('0', 'OFF')";
