@@ -5,6 +5,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use nix::sys::signal::{SigSet, Signal};
 
 /// A directory beside the destination, which is removed unless it is [kept](Draft::keep).
 pub(crate) struct Draft {
@@ -18,9 +19,7 @@ impl Draft {
         let is_empty = fs::read_dir(destination).is_ok_and(|mut files| files.next().is_none());
         let is_free = is_empty || fs::symlink_metadata(destination).is_err();
         ensure!(is_free, "{shown} exists already: name a new directory, or remove it");
-        let mut name = destination.file_name().context("--output needs a name")?.to_owned();
-        name.push(format!(".partial-{}", std::process::id()));
-        let path = destination.with_file_name(name);
+        let path = draft_path(destination)?;
         // The result holds passwords.
         let created = DirBuilder::new().mode(0o700).create(&path);
         created.with_context(|| format!("cannot create {shown}"))?;
@@ -45,4 +44,26 @@ impl Drop for Draft {
         // After `keep`, there is nothing to remove.
         let _ = fs::remove_dir_all(&self.path);
     }
+}
+
+fn draft_path(destination: &Path) -> anyhow::Result<PathBuf> {
+    let mut name = destination.file_name().context("--output needs a name")?.to_owned();
+    name.push(format!(".partial-{}", std::process::id()));
+    Ok(destination.with_file_name(name))
+}
+
+/// Removes the draft when the operator interrupts the process. Call it before any thread starts.
+pub(crate) fn clean_up_at_signal(destination: &Path) -> anyhow::Result<()> {
+    let draft = draft_path(destination)?;
+    let signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
+    signals.thread_block()?;
+    std::thread::spawn(move || {
+        let Ok(signal) = signals.wait() else { return };
+        // Under another name, the draft gets no further files and cannot become the result.
+        let mut removed = draft.clone().into_os_string();
+        removed.push("-interrupted");
+        let _ = fs::rename(&draft, &removed).and_then(|()| fs::remove_dir_all(&removed));
+        std::process::exit(128 + signal as i32);
+    });
+    Ok(())
 }

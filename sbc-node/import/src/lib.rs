@@ -46,7 +46,8 @@ use self::source::Source;
 /// # Errors
 /// A message for the terminal; nothing was written.
 pub fn run(arguments: &Args) -> Result<(), String> {
-    let summary = Database::open(arguments)
+    let summary = destination::clean_up_at_signal(&arguments.output)
+        .and_then(|()| Database::open(arguments))
         .and_then(|mut database| convert(&mut database, &arguments.options, &arguments.output))
         .map_err(|error| printable::document(&format!("{error:#}")))?;
     // The reader may have closed the pipe.
@@ -63,8 +64,10 @@ fn convert(source: &mut dyn Source, options: &Options, output: &Path) -> anyhow:
         "the account sees no table of Kamailio or OpenSIPS in this database"
     );
     peers::convert(&mut import, options)?;
+    let mut users = users::read(&mut import, options)?;
+    peers::registrations::convert(&mut import, &mut users)?;
+    users::write(users, &mut import.plan)?;
     routing::convert(&mut import, &options.routing)?;
-    users::convert(&mut import, options)?;
     server::check_versions(&mut import);
     import.report_other_tables();
     let Import { server, plan, report, .. } = import;

@@ -27,7 +27,7 @@ pub struct Place {
 impl Place {
     pub fn finding(
         &self,
-        outcome: Outcome,
+        outcome: ImportOutcome,
         column: &str,
         value: &str,
         reason: impl Into<String>,
@@ -44,19 +44,19 @@ impl Place {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Outcome {
+pub enum ImportOutcome {
     TableLeftOut,
     RowLeftOut,
     /// The row is carried over without the column, or with another meaning of it.
     Changed,
 }
 
-impl Outcome {
+impl ImportOutcome {
     fn as_str(self) -> &'static str {
         match self {
-            Outcome::TableLeftOut => "table left out",
-            Outcome::RowLeftOut => "row left out",
-            Outcome::Changed => "carried over in part",
+            ImportOutcome::TableLeftOut => "table left out",
+            ImportOutcome::RowLeftOut => "row left out",
+            ImportOutcome::Changed => "carried over in part",
         }
     }
 }
@@ -66,7 +66,7 @@ impl Outcome {
 pub struct Finding {
     pub table: String,
     pub id: String,
-    pub outcome: Outcome,
+    pub outcome: ImportOutcome,
     pub column: String,
     pub value: String,
     pub reason: String,
@@ -78,7 +78,7 @@ struct Counts {
     rows: u64,
     left_out: u64,
     /// By outcome, column and reason.
-    kinds: BTreeMap<(Outcome, String, String), u64>,
+    kinds: BTreeMap<(ImportOutcome, String, String), u64>,
     /// Findings of further kinds.
     others: u64,
 }
@@ -114,17 +114,17 @@ impl Report {
 
     /// Reports a row that was read and cannot be carried over after all.
     pub fn skip(&mut self, place: &Place, column: &str, value: &str, reason: impl Into<String>) {
-        self.add(place.finding(Outcome::RowLeftOut, column, value, reason));
+        self.add(place.finding(ImportOutcome::RowLeftOut, column, value, reason));
     }
 
     /// Reports a column of a row that is carried over without it, or with another meaning.
     pub fn note(&mut self, place: &Place, column: &str, value: &str, reason: impl Into<String>) {
-        self.add(place.finding(Outcome::Changed, column, value, reason));
+        self.add(place.finding(ImportOutcome::Changed, column, value, reason));
     }
 
     pub fn skip_table(&mut self, table: &str, reason: impl Into<String>) {
         let nowhere = Place { table: "", id: String::new() };
-        let finding = nowhere.finding(Outcome::TableLeftOut, "", "", reason);
+        let finding = nowhere.finding(ImportOutcome::TableLeftOut, "", "", reason);
         self.add(Finding { table: table.to_owned(), ..finding });
     }
 
@@ -136,7 +136,7 @@ impl Report {
             self.written = self.file.write_all(sheet::lines([cells]).as_bytes());
         }
         let counts = self.tables.entry(table).or_default();
-        counts.left_out += u64::from(outcome == Outcome::RowLeftOut);
+        counts.left_out += u64::from(outcome == ImportOutcome::RowLeftOut);
         let kind = (outcome, column, reason);
         if counts.kinds.len() < KINDS_MAX || counts.kinds.contains_key(&kind) {
             *counts.kinds.entry(kind).or_default() += 1;
@@ -171,9 +171,9 @@ impl Counts {
         for ((outcome, column, reason), count) in &self.kinds {
             let column = if column.is_empty() { String::new() } else { format!(" ({column})") };
             lines.push(match outcome {
-                Outcome::TableLeftOut => format!("{table}: left out: {reason}"),
-                Outcome::RowLeftOut => format!("  {count} left out{column}: {reason}"),
-                Outcome::Changed => format!("  {count} in part{column}: {reason}"),
+                ImportOutcome::TableLeftOut => format!("{table}: left out: {reason}"),
+                ImportOutcome::RowLeftOut => format!("  {count} left out{column}: {reason}"),
+                ImportOutcome::Changed => format!("  {count} in part{column}: {reason}"),
             });
         }
         if self.others > 0 {

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::str::FromStr;
 
-use crate::report::{Finding, Outcome, Place};
+use crate::report::{Finding, ImportOutcome, Place};
 use crate::source::Cells;
 use crate::text;
 
@@ -94,7 +94,7 @@ impl<'t> Row<'t> {
         Place { table: self.table, id }
     }
 
-    /// What the report says about the row, once its converter has returned `result`.
+    /// The findings about the row, once its converter has returned `result`.
     pub(crate) fn findings(&self, result: Result<(), Skip>) -> Vec<Finding> {
         let finding = |outcome, skip: Skip| {
             let value = self.peek(skip.column);
@@ -102,10 +102,11 @@ impl<'t> Row<'t> {
             self.place().finding(outcome, skip.column, value, skip.reason)
         };
         if let Err(skip) = result {
-            return vec![finding(Outcome::RowLeftOut, skip)];
+            return vec![finding(ImportOutcome::RowLeftOut, skip)];
         }
         let notes = self.notes.take().into_iter();
-        let mut findings: Vec<_> = notes.map(|note| finding(Outcome::Changed, note)).collect();
+        let mut findings: Vec<_> =
+            notes.map(|note| finding(ImportOutcome::Changed, note)).collect();
         for ((column, cell), used) in self.columns.iter().zip(&self.cells).zip(&self.used) {
             let says_nothing = matches!(cell.trim(), "" | "0");
             if used.get() || says_nothing || Some(column.as_str()) == self.id_column() {
@@ -113,7 +114,7 @@ impl<'t> Row<'t> {
             }
             // A column that no converter knows may hold a secret, so its value is not shown.
             let reason = "the SBC has nothing that corresponds to this column";
-            findings.push(self.place().finding(Outcome::Changed, column, "", reason));
+            findings.push(self.place().finding(ImportOutcome::Changed, column, "", reason));
         }
         findings
     }

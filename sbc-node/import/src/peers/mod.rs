@@ -3,17 +3,17 @@
 mod address;
 mod dispatcher;
 mod load_balancer;
-mod registrations;
+pub(crate) mod registrations;
 
 use crate::import::Import;
 use crate::options::Options;
 use crate::row::{Row, Skip};
 use crate::uri::{Peer, Uri};
 
+/// Converts all tables except the registrations, which need the users.
 pub(crate) fn convert(import: &mut Import<'_>, options: &Options) -> anyhow::Result<()> {
     dispatcher::convert(import)?;
     load_balancer::convert(import)?;
-    registrations::convert(import)?;
     address::convert(import, options)
 }
 

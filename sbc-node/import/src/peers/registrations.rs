@@ -11,6 +11,7 @@ use crate::import::Import;
 use crate::plan::{Keys, Plan, create_private, is_literal};
 use crate::row::{Row, Skip};
 use crate::uri::{self, Peer, Uri};
+use crate::users::Users;
 
 /// The bit of Kamailio's `flags` for an account that is switched off.
 const DISABLED: u32 = 1;
@@ -45,7 +46,7 @@ enum Secret {
     Ha1(String),
 }
 
-pub(super) fn convert(import: &mut Import<'_>) -> anyhow::Result<()> {
+pub(crate) fn convert(import: &mut Import<'_>, users: &mut Users) -> anyhow::Result<()> {
     let mut accounts = Vec::new();
     let mut seen = HashSet::new();
     let mut names = HashSet::new();
@@ -58,6 +59,7 @@ pub(super) fn convert(import: &mut Import<'_>) -> anyhow::Result<()> {
         if !names.insert(account.name.clone()) {
             account.name = format!("{}-row{}", account.name, accounts.len() + 1);
         }
+        account.contact_user = users.name_for_carrier(&account.contact_user, row.text("l_domain"));
         accounts.push(account);
         Ok(())
     };
@@ -74,7 +76,7 @@ fn of_kamailio(row: &Row<'_>) -> Result<Account, Skip> {
         return Err(Skip::new("flags", "the account is disabled"));
     }
     // The SBC has a Contact of its own, by which it recognises the account.
-    row.ignore(&["l_uuid", "l_domain"]);
+    row.ignore(&["l_uuid"]);
     note_socket(row, "socket");
     let user = user("r_username", row.text("r_username"))?;
     let registrar = peer(row, "r_domain")?;

@@ -173,3 +173,17 @@ fn accounts_at_one_carrier_become_trunks_that_register() {
         ["registrant 1 part expiry", "registrant 1 part binding_params", "registrant 3 out state"]
     );
 }
+
+#[test]
+fn the_contact_of_an_account_names_the_user_of_one_tenant() {
+    let subscribers = ["1|100|a.example|pw", "2|100|b.example|pw"];
+    let account = ["1|100|b.example|700|c.example"];
+    let tables = Memory::default()
+        .table("subscriber", "id|username|domain|password", &subscribers)
+        .table("uacreg", "id|l_username|l_domain|r_username|r_domain", &account);
+    let imported = run(tables, &[]);
+    let contact = &trunk(&imported, "uacreg-1").register[0].contact_user;
+    let users = &imported.config.registrar.as_ref().unwrap().users;
+    assert_eq!(users.domain_of(contact), Some("b.example"));
+    assert_eq!(users.resolve(&format!("{contact}@b.example")), "100@b.example");
+}

@@ -103,7 +103,7 @@ fn add_local(row: &Row<'_>, users: &mut Users) -> Result<(), Skip> {
     added.map_err(|reason| Skip::new(ALIAS, reason))
 }
 
-fn add_alias(
+pub(super) fn add_alias(
     users: &mut Users,
     owner: usize,
     alias: &str,

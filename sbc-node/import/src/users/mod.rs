@@ -18,16 +18,22 @@ use crate::row::Skip;
 use crate::uri::{self, Peer};
 
 const FILE: &str = "users";
+/// Numbers that are tried for a new alias.
+const TRIES_MAX: usize = 100;
 
-pub(crate) fn convert(import: &mut Import<'_>, options: &Options) -> anyhow::Result<()> {
+pub(crate) fn read(import: &mut Import<'_>, options: &Options) -> anyhow::Result<Users> {
     let mut users = subscribers::read(import, options)?;
     read_own_hosts(import, options, &mut users)?;
-    let speed_dials = speed_dials::convert(import, &users)?;
+    users.speed_dials = speed_dials::convert(import, &users)?;
     aliases::convert(import, &mut users)?;
+    Ok(users)
+}
+
+/// Writes the users file, and adds the registrar with its routes.
+pub(crate) fn write(users: Users, plan: &mut Plan) -> anyhow::Result<()> {
     if users.rows.is_empty() {
         return Ok(());
     }
-    let plan = &mut import.plan;
     file::import(&plan.path(FILE), &users.rows)?;
     let mut registrar = Keys::new().with("trunk", PHONES).with_list("domains", &users.domains);
     registrar = match &users.realm {
@@ -35,7 +41,7 @@ pub(crate) fn convert(import: &mut Import<'_>, options: &Options) -> anyhow::Res
         None => registrar.with("tenants", true),
     };
     registrar = registrar.with_list("algorithms", users.algorithms()).with("users-file", FILE);
-    plan.registrar = Some(registrar.with_list("speed-dials", speed_dials));
+    plan.registrar = Some(registrar.with_list("speed-dials", &users.speed_dials));
     let to_users = Keys::new().with("for-users", true).with("target", PHONES);
     if users.has_tenants() {
         // The domains of the old server could call each other.
@@ -66,8 +72,10 @@ fn read_own_hosts(
 
 /// The users so far. No `Debug`: it holds credentials.
 #[derive(Default)]
-struct Users {
+pub(crate) struct Users {
     rows: Vec<file::Row>,
+    /// The name of the file of speed dials.
+    speed_dials: Option<String>,
     /// The domains served.
     domains: Vec<String>,
     /// The realm of all domains; `None` if each is a tenant, and its own realm.
@@ -85,6 +93,19 @@ struct Users {
 }
 
 impl Users {
+    /// The user part under which a carrier reaches a user at the SBC's address. Among tenants only a
+    /// number says whose it is, so the user gets an alias that nobody dials.
+    pub(crate) fn name_for_carrier(&mut self, name: &str, host: &str) -> String {
+        let Some(owner) = self.find(name, host).filter(|_| self.has_tenants()) else {
+            return name.to_owned();
+        };
+        let domain = self.domain_of(owner).to_owned();
+        let mut numbers =
+            (self.aliases.len() + 1..).take(TRIES_MAX).map(|count| format!("00000000{count}"));
+        let free = numbers.find(|number| aliases::add_alias(self, owner, number, &domain).is_ok());
+        free.unwrap_or_else(|| name.to_owned())
+    }
+
     fn has_tenants(&self) -> bool {
         self.realm.is_none() && !self.domains.is_empty()
     }

@@ -44,7 +44,7 @@ impl Stored {
             row.note("ha1", "not a hash of MD5 or SHA-256: the password counts");
         }
         if !row.text("ha1b").is_empty() {
-            row.note("ha1b", "phones must authenticate as USER, not as USER@DOMAIN");
+            row.note("ha1b", "phones that authenticate as USER@DOMAIN need [registrar.sql]");
         }
         Ok(Stored { password: password.to_owned(), md5, sha256 })
     }
