@@ -1,7 +1,7 @@
 //! Twenty faults are played against three running nodes, and history has to name the cause of each.
 
 mod faults;
-mod party;
+pub(crate) mod party;
 pub(crate) mod site;
 
 use sbc_tests::can_make_namespaces;

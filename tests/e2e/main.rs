@@ -31,6 +31,7 @@ mod guard;
 mod guardian;
 mod history;
 mod http_api;
+mod import;
 mod imported_routes;
 mod interworking;
 mod kernel;

@@ -12,7 +12,7 @@ use crate::three::LONG;
 /// The domain of the registrar.
 pub(super) const DOMAIN: &str = "example.com";
 
-pub(super) struct Party {
+pub(crate) struct Party {
     socket: UdpSocket,
     sbc: SocketAddr,
     user: String,
@@ -24,7 +24,7 @@ pub(super) struct Party {
 
 /// A request of a party, from which further ones are made.
 #[derive(Clone)]
-pub(super) struct Request {
+pub(crate) struct Request {
     method: &'static str,
     uri: String,
     to: String,
@@ -41,7 +41,7 @@ fn header<'a>(message: &'a str, name: &str) -> &'a str {
 }
 
 impl Party {
-    pub(super) fn new(ns: &str, address: &str, user: &str, sbc: &str) -> Party {
+    pub(crate) fn new(ns: &str, address: &str, user: &str, sbc: &str) -> Party {
         let socket = socket_in(ns, address);
         socket.set_nonblocking(true).expect("non-blocking");
         let media = format!("{}:40000", socket.local_addr().expect("bound").ip());
@@ -50,7 +50,7 @@ impl Party {
     }
 
     /// A message that has come and `fits`. Skips all others.
-    pub(super) fn poll(&self, fits: impl Fn(&str) -> bool) -> Option<String> {
+    pub(crate) fn poll(&self, fits: impl Fn(&str) -> bool) -> Option<String> {
         let mut buffer = [0; 8_192];
         loop {
             let length = self.socket.recv(&mut buffer).ok()?;
@@ -92,7 +92,7 @@ impl Party {
     }
 
     /// Sends an INVITE. The number is its Call-ID too.
-    pub(super) fn invite(&self, number: &str) -> Request {
+    pub(crate) fn invite(&self, number: &str) -> Request {
         self.invite_as(number, number)
     }
 
@@ -113,7 +113,7 @@ impl Party {
     }
 
     /// Waits for the final response.
-    pub(super) fn outcome(&self, request: &Request) -> String {
+    pub(crate) fn outcome(&self, request: &Request) -> String {
         wait_for(&format!("an answer at {}", self.at()), LONG, || self.poll_outcome(request))
     }
 
@@ -133,7 +133,7 @@ impl Party {
     }
 
     /// Answers the challenge that a request gets, and returns the final response after that.
-    pub(super) fn authenticate(&self, request: &Request, password: &str) -> String {
+    pub(crate) fn authenticate(&self, request: &Request, password: &str) -> String {
         let challenge = self.outcome(request);
         let (asks, name) = match challenge.starts_with("SIP/2.0 407") {
             true => ("Proxy-Authenticate: ", "Proxy-Authorization"),
@@ -151,7 +151,7 @@ impl Party {
     }
 
     /// Registers for so many seconds; 0 unregisters. `call_id` must be a new one.
-    pub(super) fn register(&self, call_id: &str, password: &str, seconds: u32) {
+    pub(crate) fn register(&self, call_id: &str, password: &str, seconds: u32) {
         let register = Request {
             method: "REGISTER",
             uri: format!("sip:{DOMAIN}"),
@@ -186,14 +186,14 @@ impl Party {
     }
 
     /// Waits for a request.
-    pub(super) fn expect(&self, method: &str) -> String {
+    pub(crate) fn expect(&self, method: &str) -> String {
         wait_for(&format!("{method} at {}", self.at()), LONG, || {
             self.poll(|message| message.starts_with(method))
         })
     }
 
     /// Responds to a request. `status` may be followed by header lines.
-    pub(super) fn respond(&self, request: &str, status: &str) {
+    pub(crate) fn respond(&self, request: &str, status: &str) {
         let mut head = format!("SIP/2.0 {status}\r\n");
         for name in ["Via", "From", "To", "Call-ID", "CSeq"] {
             let value = header(request, name);
