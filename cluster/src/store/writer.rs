@@ -1,9 +1,9 @@
 //! The thread that owns the log. One synchronous write has all that gathered during the write
-//! before (group commit). Snapshots are written by threads of their own, so that they delay no
+//! before (group commit). Snapshots are written and deleted by threads of their own, so that they delay no
 //! write.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread::JoinHandle;
+use std::thread::{JoinHandle, Scope};
 
 use super::{LogStore, Snapshots, StoreError};
 use crate::priority::{raise_priority, usual_priority};
@@ -48,7 +48,7 @@ impl Writer {
     /// limit of its own: proposals in flight are limited, and a follower takes no entries while too
     /// many wait for its disk.
     pub(crate) fn start(
-        log: impl LogStore + 'static,
+        mut log: impl LogStore + 'static,
         snapshots: Snapshots,
         report: impl Fn(Done) + Clone + Send + 'static,
     ) -> std::io::Result<Self> {
@@ -57,7 +57,8 @@ impl Writer {
             // A vote must be on disk before it counts, and a write that waits for a processor would
             // look like a disk that hangs.
             raise_priority();
-            run(log, &snapshots, &queue, report);
+            // The log keeps other processes out until the last deletion has ended.
+            std::thread::scope(|scope| run(&mut log, &snapshots, &queue, report, scope));
         })?;
         Ok(Writer { jobs: Some(jobs), thread: Some(thread) })
     }
@@ -87,11 +88,12 @@ impl Drop for Writer {
     }
 }
 
-fn run(
-    mut log: impl LogStore,
-    snapshots: &Snapshots,
+fn run<'scope>(
+    log: &mut impl LogStore,
+    snapshots: &'scope Snapshots,
     queue: &Receiver<Job>,
     report: impl Fn(Done) + Clone + Send + 'static,
+    scope: &'scope Scope<'scope, '_>,
 ) {
     let mut batch: Vec<Persist> = Vec::new();
     while let Ok(first) = queue.recv() {
@@ -110,19 +112,21 @@ fn run(
                     next = queue.try_recv().ok();
                 }
                 Job::Compact { snapshot, entries } => {
-                    if !commit(&mut log, &mut batch, &report) {
+                    if !commit(log, &mut batch, &report) {
                         return;
                     }
                     if let Err(e) = log.compact(snapshot, entries) {
                         report(Done::Failed(e));
                         return;
                     }
-                    snapshots.clean(snapshot);
+                    let thread = std::thread::Builder::new().name("sbc-snapshot".to_owned());
+                    // Without a thread, the next snapshot deletes them.
+                    let _ = thread.spawn_scoped(scope, move || snapshots.clean(snapshot));
                     next = queue.try_recv().ok();
                 }
             }
         }
-        if !commit(&mut log, &mut batch, &report) {
+        if !commit(log, &mut batch, &report) {
             return;
         }
     }

@@ -14,6 +14,7 @@ mod ports;
 mod recover;
 mod sealed;
 mod single;
+mod stored;
 mod three;
 #[path = "../until/mod.rs"]
 mod until;
