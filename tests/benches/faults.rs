@@ -126,8 +126,8 @@ fn main() {
         }
     }
     failed += handover::run(chosen, calls);
-    if !wanted.is_empty() && chosen(handover::FALSE_TAKEOVERS) {
-        failed += u32::from(!handover::false_takeovers());
+    if wanted.contains(handover::FALSE_TAKEOVERS) {
+        failed += u32::from(!handover::false_takeovers(chosen));
     }
     failed += cloud::run(chosen, calls);
     if chosen(renewals::NAME) {

@@ -14,7 +14,7 @@ use sbc_tests::wait_for;
 use crate::three::{LONG, Plan, Three, until_new_calls};
 use crate::{Fault, Row, finish, load, place_leader, row_with};
 
-/// This row runs only if `FAULTS` names it.
+/// These rows run only if `FAULTS` names them. `false takeovers (300 ms)` chooses one.
 pub(crate) const FALSE_TAKEOVERS: &str = "false takeovers";
 
 type Edit = fn(&Path, String) -> String;
@@ -143,19 +143,26 @@ fn keep_busy(dir: &Path, time: Duration) {
     });
 }
 
-/// Runs a cluster for each delay, all at once, without any fault. Returns whether the default delay
-/// has caused no takeover.
-pub(crate) fn false_takeovers() -> bool {
+/// Runs a cluster for each chosen delay, all at once, without any fault. Returns whether the default
+/// delay has caused no takeover.
+pub(crate) fn false_takeovers(chosen: impl Fn(&str) -> bool) -> bool {
     let seconds = number("FAULTS_SECONDS", "1200");
-    let clusters = DELAYS.map(|(_, edit)| Three::with(Plan { edit, ..Plan::default() }));
-    let before = clusters.each_ref().map(|three| (declared_down(three), lapses(three)));
-    keep_busy(clusters[0].dir.path(), Duration::from_secs(seconds));
+    let name_of = |delay: &str| format!("{FALSE_TAKEOVERS} ({delay})");
+    let clusters: Vec<(&str, Three)> = DELAYS
+        .into_iter()
+        .filter(|(delay, _)| chosen(&name_of(delay)))
+        .map(|(delay, edit)| (delay, Three::with(Plan { edit, ..Plan::default() })))
+        .collect();
+    let before: Vec<(u64, u64)> =
+        clusters.iter().map(|(_, three)| (declared_down(three), lapses(three))).collect();
+    let (_, first) = clusters.first().expect("FAULTS names one of the delays");
+    keep_busy(first.dir.path(), Duration::from_secs(seconds));
     let mut has_passed = true;
-    for ((delay, _), (three, (down, lapsed))) in DELAYS.iter().zip(clusters.iter().zip(before)) {
+    for ((delay, three), (down, lapsed)) in clusters.iter().zip(before) {
         let (down, lapsed) = (declared_down(three) - down, lapses(three) - lapsed);
         let gap = |n| three.node(n).stat("sbc_cluster_lease_gap_max_seconds", "");
         let gap_ms = (1..=3).map(gap).fold(0.0, f64::max) * 1e3;
-        let name = format!("{FALSE_TAKEOVERS} ({delay})");
+        let name = name_of(delay);
         println!(
             "{name:36} in {seconds} s: {down} false takeovers, {lapsed} lapsed leases, longest gap \
              between confirmations {gap_ms:.0} ms"
