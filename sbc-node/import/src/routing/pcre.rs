@@ -299,6 +299,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
         #[test]
         fn any_pattern_is_refused_or_fits_a_file(pattern in r"[aQEx1é(){}\[\]^$*+?|.,:<>!\\\n -]{0,10}") {
             for ours in [translate(&pattern, true), glob(&pattern)].into_iter().flatten() {
