@@ -5,11 +5,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use media_sockets::Messages;
 use sbc_cluster::Timing;
-use sbc_core::net::Transport;
+use sbc_core::contract::SendToken;
+use sbc_core::net::{InterfaceId, Transport};
 use sbc_edge::floating::{Floating, FloatingError, Lifetime, Permit, Placed};
 use sbc_edge::shard::queue::Parcel;
+use sbc_edge::transport::Settings;
 use sbc_edge::transport::tcp::AddressLoss;
+use sbc_edge::transport::udp::UdpListener;
 
 use crate::common::{Bench, PATIENCE, eventually};
 
@@ -72,6 +76,34 @@ fn an_address_with_a_fence_is_taken_only_while_its_permit_runs() {
         floating.permit(Instant::now() + Duration::from_secs(3_600));
         assert_eq!(floating.refresh().await.back, std::slice::from_ref(&placed));
         assert!(floating.release(&placed).await.expect("release"));
+    });
+}
+
+#[test]
+fn a_datagram_that_a_lapse_of_a_short_lease_holds_back_does_not_fail_its_transaction() {
+    in_namespace(async || {
+        let placed = placed("192.0.2.9");
+        let fails = |fenced: &[IpAddr], to: [u8; 4]| {
+            let settings =
+                Settings { free_bind: true, fenced: fenced.into(), ..Settings::default() };
+            let local = SocketAddr::new(placed.address, 0);
+            let mut listener = UdpListener::bind(InterfaceId(0), local, &settings).expect("bind");
+            assert!(listener.send((to, 5060).into(), "OPTIONS".into(), Some(SendToken(1))));
+            let mut failed = Vec::new();
+            listener.flush(&mut Messages::new(1, 0), &mut failed);
+            !failed.is_empty()
+        };
+        let (fenced, peer) = ([placed.address], [192, 0, 2, 2]);
+        assert!(fails(&[], peer) && !fails(&fenced, peer), "the address is off its device");
+
+        let mut floating = Floating::new(3_600).expect("netlink");
+        floating.fence(Permit::open("sbc_fence_test").expect("nftables"));
+        floating.permit(Instant::now() + Duration::from_secs(3_600));
+        floating.take(&placed).await.expect("take");
+        assert!(fails(&fenced, [198, 51, 100, 1]), "there is no route");
+        floating.permit(Instant::now());
+        assert!(floating.refresh().await.failed.is_empty());
+        assert!(!fails(&fenced, peer), "the fence has closed");
     });
 }
 
