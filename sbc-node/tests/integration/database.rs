@@ -195,7 +195,7 @@ fn the_table_subscriber_works_as_it_is<S: SqlServer>() {
     for (tenants, foreign) in [(false, "200"), (true, "401")] {
         let node = Node::start();
         let database = format!("database = \"{}\"\nwait = \"15s\"\n", server.address());
-        let moved = "[[user]]\nname = \"moved\"\npassword = \"new\"\n";
+        let moved = format!("[[user]]\nname = \"moved\"\nha1-md5 = \"{}\"\n", ha1("moved"));
         let keys = format!("tenants = {tenants}\nalgorithms = [\"MD5\"]\n");
         add_registrar(&node, &format!("{keys}[registrar.sql]\n{database}{moved}"));
         let node = node.restarted();
