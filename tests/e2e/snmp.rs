@@ -187,9 +187,13 @@ fn a_manager_sees_calls_registrations_trunks_nodes_and_alarms_through_snmpd() {
     });
     let snmpd = site.snmpd();
     let trap = traps(&receiver, "trunk/trunk carrier", &["sbcAlarmRaised"]);
-    for part in
-        ["first\t", "trunk\t", "trunk carrier\t", "critical(2)", "carrier: all peers are down"]
-    {
+    for part in [
+        "first\t",
+        "trunk\t",
+        "trunk carrier\t",
+        "critical(2)",
+        "trunk carrier: all peers are down",
+    ] {
         assert!(trap.contains(&format!(": {part}")), "{part}: {trap}");
     }
     traps(&receiver, "snmp/snmpd at ", &["sbcAlarmRaised", "sbcAlarmEnded"]);

@@ -33,15 +33,22 @@ fn root_clause(root: &[u32]) -> String {
         let is_known = DEFAULT_ROOT.starts_with(&root[..=depth]);
         let step = match NAMES.split(' ').nth(depth) {
             _ if depth + 1 == root.len() => number.to_string(),
-            Some(name) if is_known && depth == 0 => name.to_owned(),
+            _ if depth == 0 => top_name(*number).to_owned(),
             Some(name) if is_known => format!("{name}({number})"),
-            _ if depth == 0 => number.to_string(),
             _ => format!("sbcParent{depth}({number})"),
         };
         clause += if depth == 6 { "\n          " } else { " " };
         clause += &step;
     }
     clause + " }"
+}
+
+fn top_name(number: u32) -> &'static str {
+    match number {
+        0 => "ccitt",
+        1 => "iso",
+        _ => "joint-iso-ccitt",
+    }
 }
 
 /// A metric, as the source code defines it.
