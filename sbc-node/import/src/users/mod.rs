@@ -41,7 +41,10 @@ pub(crate) fn write(users: Users, plan: &mut Plan) -> anyhow::Result<()> {
         None => registrar.with("tenants", true),
     };
     registrar = registrar.with_list("algorithms", users.algorithms()).with("users-file", FILE);
-    plan.registrar = Some(registrar.with_list("speed-dials", &users.speed_dials));
+    if let Some(file) = &users.speed_dials {
+        registrar = registrar.with("speed-dials", file);
+    }
+    plan.registrar = Some(registrar);
     let to_users = Keys::new().with("for-users", true).with("target", PHONES);
     if users.has_tenants() {
         // The domains of the old server could call each other.
