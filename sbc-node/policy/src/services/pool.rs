@@ -30,7 +30,7 @@ const CAUSE_MAX: usize = 200;
 pub(super) const ANSWER_BYTES_MAX: usize = 16 * 1024;
 
 /// The answer of a server that works: a value, nothing, or the reason why the value is useless.
-pub(super) type Answer = anyhow::Result<Option<Box<str>>>;
+pub(super) type LookupAnswer = anyhow::Result<Option<Box<str>>>;
 
 /// The client of one server. An error means that the server or the connection has failed.
 pub(super) trait Protocol: Send + Sync + 'static {
@@ -43,7 +43,7 @@ pub(super) trait Protocol: Send + Sync + 'static {
         &self,
         connection: &mut Self::Connection,
         question: &Self::Question,
-    ) -> impl Future<Output = anyhow::Result<Answer>> + Send;
+    ) -> impl Future<Output = anyhow::Result<LookupAnswer>> + Send;
 }
 
 /// The limits of a pool.
@@ -92,7 +92,7 @@ impl<P: Protocol> Pool<P> {
     pub(super) fn ask(
         self: &Arc<Self>,
         question: &P::Question,
-    ) -> impl Future<Output = anyhow::Result<Answer>> + Send + use<P> {
+    ) -> impl Future<Output = anyhow::Result<LookupAnswer>> + Send + use<P> {
         let pool = Arc::clone(self);
         let question = question.clone();
         let task = tokio::spawn(async move {
@@ -119,7 +119,7 @@ impl<P: Protocol> Pool<P> {
         Some(format!("server {} fails: {}", self.name, fault.cause))
     }
 
-    async fn attempt(self: &Arc<Self>, question: &P::Question) -> Result<Answer, String> {
+    async fn attempt(self: &Arc<Self>, question: &P::Question) -> Result<LookupAnswer, String> {
         let result = timeout(self.limits.deadline, self.exchange(question)).await;
         let error = match result {
             Ok(Ok(answer)) => return Ok(answer),
@@ -131,7 +131,7 @@ impl<P: Protocol> Pool<P> {
         Err(format!("{error:#}").chars().filter(|c| !c.is_control()).take(CAUSE_MAX).collect())
     }
 
-    async fn exchange(self: &Arc<Self>, question: &P::Question) -> anyhow::Result<Answer> {
+    async fn exchange(self: &Arc<Self>, question: &P::Question) -> anyhow::Result<LookupAnswer> {
         let permit = Arc::clone(&self.permits).acquire_owned().await?;
         if let Some(mut connection) = self.take_idle() {
             // After an error the question is repeated: the server may have closed the connection.
@@ -157,7 +157,7 @@ impl<P: Protocol> Pool<P> {
     }
 
     /// Notes the result of a question. Returns whether probes have to begin.
-    fn note(&self, result: &Result<Answer, String>, question: P::Question) -> bool {
+    fn note(&self, result: &Result<LookupAnswer, String>, question: P::Question) -> bool {
         if !self.limits.has_others {
             return false;
         }
@@ -267,7 +267,7 @@ pub(super) mod tests {
             Ok(())
         }
 
-        async fn ask(&self, (): &mut (), (): &()) -> anyhow::Result<Answer> {
+        async fn ask(&self, (): &mut (), (): &()) -> anyhow::Result<LookupAnswer> {
             let mode = *self.mode.lock().unwrap();
             match mode {
                 "hangs" => std::future::pending().await,

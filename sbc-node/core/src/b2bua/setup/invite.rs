@@ -52,7 +52,7 @@ pub(crate) struct Accepted {
 }
 
 impl Accepted {
-    /// The 302 with which the INVITE is answered. One that replaces a dialog of ours has to pass us.
+    /// The 302 with which the INVITE is answered. One that replaces one of our dialogs has to pass us.
     pub(crate) fn redirect(&self) -> Option<Redirect> {
         let is_connected = self.replaced.is_some() && !self.plan.targets.is_empty();
         if is_connected { None } else { self.plan.redirect.clone() }

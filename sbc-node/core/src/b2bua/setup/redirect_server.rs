@@ -105,7 +105,7 @@ impl Response {
         let message = &candidate.request.message;
         let source = &candidate.sender.trunk.config;
         let numbers = Numbers::of(&accepted.originator.query(cx, message)?, source);
-        let call = Asked {
+        let call = RedirectedCall {
             message,
             source,
             uri: message.request_uri().map_err(|_| Refuse::new(400, ""))?,
@@ -156,7 +156,7 @@ impl Response {
 }
 
 /// The call that a caller asks about.
-struct Asked<'a> {
+struct RedirectedCall<'a> {
     /// The INVITE after rules, services and the script, and its Request-URI.
     message: &'a Message,
     uri: UriRef<'a>,
@@ -167,7 +167,7 @@ struct Asked<'a> {
     caller: Option<String>,
 }
 
-impl Asked<'_> {
+impl RedirectedCall<'_> {
     fn to_targets(&self, cx: &Cx<'_>, plan: &Plan) -> Response {
         let sips = secure::wants_tls(self.message);
         let is_usable = |hop: &&Hop| !sips || hop.peer().transport.is_none_or(|t| t.is_secure());

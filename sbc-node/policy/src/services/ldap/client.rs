@@ -20,7 +20,7 @@ use sbc_files::tls;
 
 use super::entry::Values;
 use super::{LdapConfig, Scope};
-use crate::services::pool::{self, Answer, Limits, Pool, Protocol};
+use crate::services::pool::{self, Limits, LookupAnswer, Pool, Protocol};
 use crate::services::template::fill;
 
 /// Entries that are read of one search.
@@ -63,7 +63,7 @@ impl Ldap {
         Ok(Ldap { config, servers })
     }
 
-    pub(in crate::services) async fn ask(&self, arguments: &[Box<str>]) -> Answer {
+    pub(in crate::services) async fn ask(&self, arguments: &[Box<str>]) -> LookupAnswer {
         let Some(search) = Search::of(&self.config.base, &self.config.filter, arguments) else {
             return Ok(None);
         };
@@ -80,7 +80,7 @@ async fn first_answer<P: Protocol>(
     servers: &[Arc<Pool<P>>],
     question: &P::Question,
     deadline: Duration,
-) -> Answer {
+) -> LookupAnswer {
     // The last server gets two shares, because it may have to connect and bind first.
     let share = deadline / u32::try_from(servers.len() + 1).unwrap_or(u32::MAX);
     let mut left: Vec<&Arc<Pool<P>>> = servers.iter().collect();
@@ -210,14 +210,18 @@ impl Protocol for Server {
         &self,
         connection: &mut Connection,
         search: &Arc<Search>,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<LookupAnswer> {
         let Connection { handle, io } = connection;
         drive(io, self.search(handle, search)).await
     }
 }
 
 impl Server {
-    async fn search(&self, handle: &mut ldap3::Ldap, search: &Search) -> anyhow::Result<Answer> {
+    async fn search(
+        &self,
+        handle: &mut ldap3::Ldap,
+        search: &Search,
+    ) -> anyhow::Result<LookupAnswer> {
         let config = &*self.config;
         let scope = match config.scope {
             Scope::Base => ldap3::Scope::Base,

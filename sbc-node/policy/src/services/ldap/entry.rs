@@ -5,7 +5,7 @@
 use anyhow::bail;
 use ldap3::asn1::StructureTag;
 
-use crate::services::pool::{ANSWER_BYTES_MAX, Answer};
+use crate::services::pool::{ANSWER_BYTES_MAX, LookupAnswer};
 
 /// The values that a search has found so far.
 pub(super) struct Values<'a> {
@@ -61,7 +61,7 @@ impl<'a> Values<'a> {
         self.text.push_str(value);
     }
 
-    pub(super) fn answer(self) -> Answer {
+    pub(super) fn answer(self) -> LookupAnswer {
         let attribute = self.attribute.unwrap_or("the DN");
         if self.text.len() > ANSWER_BYTES_MAX {
             bail!("{attribute} has more than {ANSWER_BYTES_MAX} bytes");

@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
 use super::{MemcachedConfig, is_key};
-use crate::services::pool::{self, ANSWER_BYTES_MAX, Answer, Limits, Pool, Protocol};
+use crate::services::pool::{self, ANSWER_BYTES_MAX, Limits, LookupAnswer, Pool, Protocol};
 use crate::services::template::{fill, value};
 
 /// A client of memcached.
@@ -35,7 +35,7 @@ impl Memcached {
         Ok(Memcached { key: config.key.clone(), servers: servers.collect() })
     }
 
-    pub(in crate::services) async fn ask(&self, arguments: &[Box<str>]) -> Answer {
+    pub(in crate::services) async fn ask(&self, arguments: &[Box<str>]) -> LookupAnswer {
         let key = fill(&self.key, arguments, str::to_owned);
         // No server can have a value under such a key.
         if !is_key(&key) {
@@ -51,7 +51,7 @@ impl Memcached {
 }
 
 /// A key that no server has is a failure while one of them fails, because that one may have it.
-async fn first_value<P: Protocol>(servers: &[Arc<Pool<P>>], key: &P::Question) -> Answer {
+async fn first_value<P: Protocol>(servers: &[Arc<Pool<P>>], key: &P::Question) -> LookupAnswer {
     let mut errors = Vec::new();
     let mut running = FuturesUnordered::new();
     for server in servers {
@@ -83,7 +83,7 @@ impl Protocol for Server {
         Client::new(self.url.clone()).await.map_err(|error| anyhow!("{error}"))
     }
 
-    async fn ask(&self, client: &mut Client, key: &Arc<str>) -> anyhow::Result<Answer> {
+    async fn ask(&self, client: &mut Client, key: &Arc<str>) -> anyhow::Result<LookupAnswer> {
         let item = client.get(key.as_bytes().to_vec()).await.map_err(|error| anyhow!("{error}"))?;
         let Some(item) = item else { return Ok(Ok(None)) };
         if item.key != key.as_bytes() {
@@ -94,7 +94,7 @@ impl Protocol for Server {
 }
 
 /// The flags of an item mean something else to each client library, so only its bytes count.
-fn text(data: &[u8]) -> Answer {
+fn text(data: &[u8]) -> LookupAnswer {
     if data.len() > ANSWER_BYTES_MAX {
         bail!("the value has more than {ANSWER_BYTES_MAX} bytes");
     }
