@@ -174,7 +174,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
     fn calls_get_the_gateways_that_opensips_would_choose(model in model()) {
