@@ -264,6 +264,9 @@ impl RaftNode {
         let is_proposed = self.propose_system(Op::NodeDown(pb::NodeDown { id: id.0, epoch }));
         if is_proposed {
             self.leadership.declared_down.insert(id, epoch);
+            // After a delay that is shorter than this node's lease, its last contact is still fresh,
+            // and would bring it up again.
+            self.leadership.contacts.remove(&id);
         }
         is_proposed
     }

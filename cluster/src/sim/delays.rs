@@ -48,6 +48,17 @@ impl World {
         self.host(id).core.as_ref().expect("it runs").counters().lease_lapses
     }
 
+    /// The number of times that a node was declared down.
+    fn epoch(&self, id: NodeId) -> u64 {
+        let cores = self.hosts.values().filter_map(|host| host.core.as_ref());
+        let epochs = cores.filter_map(|core| {
+            let tables = core.tables();
+            let tables = tables.read().expect("not poisoned");
+            tables.node(id).map(|node| node.epoch)
+        });
+        epochs.max().expect("a member")
+    }
+
     /// The time until a node other than `former` holds the first address.
     fn until_heir_of(&mut self, former: NodeId) -> Result<Duration, String> {
         let began = self.now;
@@ -108,10 +119,13 @@ fn each_node_is_waited_for_as_long_as_it_needs_by_a_leader_with_other_times() {
         world.restart(holder).expect("one holder");
         world.pass(1).expect("one holder");
         assert_eq!(world.holder(), Some(holder));
+        let epoch = world.epoch(holder);
         world.crash(holder);
         let gap = world.until_heir_of(holder).expect("one holder");
         let around = of_holder.lease - SHORT / 3..of_holder.handover + SHORT / 3;
         assert!(around.contains(&gap), "{gap:?} with {of_holder:?}");
+        world.pass(2).expect("one holder");
+        assert_eq!(world.epoch(holder), epoch + 1, "it stays down, with {of_holder:?}");
     }
 }
 
