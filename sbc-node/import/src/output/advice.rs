@@ -1,7 +1,5 @@
 //! The end of the summary: who may call what, and what is left to do.
 
-use sbc_core::net::Transport;
-
 use super::FILE;
 use super::sources::{Roles, Settled};
 use crate::options::Options;
@@ -21,13 +19,19 @@ pub(super) fn names<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
     }
 }
 
-pub(super) fn write(plan: &Plan, settled: &Settled, roles: &Roles, options: &Options) -> String {
+/// `tasks` are those that the interface leaves.
+pub(super) fn write(
+    plan: &Plan,
+    settled: &Settled,
+    roles: &Roles,
+    mut tasks: Vec<String>,
+    options: &Options,
+) -> String {
     let sets = || plan.sets.iter().map(|set| &set.name);
     let mut text = format!("Callers: {}\nSets of routes: {}\n", names(roles), names(sets()));
     for grant in &options.route {
         text.push_str(&format!("  {} may use {}\n", grant.role, grant.set));
     }
-    let mut tasks = Vec::new();
     let is_unused = |set: &&String| options.route.iter().all(|grant| grant.set != **set);
     if let Some(set) = sets().find(is_unused) {
         let role = roles.get(USERS).or(roles.first()).map_or("CALLERS", String::as_str);
@@ -36,21 +40,6 @@ pub(super) fn write(plan: &Plan, settled: &Settled, roles: &Roles, options: &Opt
              trunks their class in {FILE}.",
             names(sets().filter(is_unused))
         ));
-    }
-    if options.listen.is_empty() {
-        tasks.push(
-            "The SBC listens on 127.0.0.1 only. Give --listen, or edit its interface.".into(),
-        );
-    }
-    let peers = || plan.trunks.iter().map(|trunk| &trunk.peer);
-    if peers().any(|peer| peer.transport == Some(Transport::Tls)) {
-        tasks.push(
-            "Some peers need TLS. Give the interface a tls:// listener and a certificate.".into(),
-        );
-    }
-    let has_family = |is_v6| options.addresses().iter().any(|own| own.is_ipv6() == is_v6);
-    if peers().filter_map(|peer| peer.ip()).any(|ip| !has_family(ip.is_ipv6())) {
-        tasks.push("Some peers are of an IP version that no --listen has.".into());
     }
     let mut sources = settled.callers.iter().flat_map(|caller| &caller.sources);
     if plan.registrar.is_some() && sources.any(|source| source.contains('/')) {

@@ -1,6 +1,7 @@
 //! Writes the plan as a configuration, and says what the operator still has to decide.
 
 mod advice;
+mod interface;
 mod sources;
 
 use std::collections::BTreeMap;
@@ -9,6 +10,7 @@ use std::io::Write as _;
 use anyhow::{bail, ensure};
 
 use self::advice::names;
+use self::interface::Interface;
 use self::sources::{Inbound, Roles, Settled};
 use crate::import::Server;
 use crate::options::Options;
@@ -17,11 +19,10 @@ use crate::plan::{
 };
 
 pub(crate) const FILE: &str = "sbc.toml";
-const INTERFACE: &str = "sip";
-const MEDIA_PORTS: &str = "20000-29999";
 
 /// Writes the file, which holds the passwords of carriers. Returns the advice for the terminal.
 pub(crate) fn write(mut plan: Plan, server: Server, options: &Options) -> anyhow::Result<String> {
+    let interface = interface::create(&plan, options)?;
     let settled = sources::settle(&mut plan);
     let roles = roles(&plan, &settled);
     for grant in &options.route {
@@ -43,14 +44,14 @@ pub(crate) fn write(mut plan: Plan, server: Server, options: &Options) -> anyhow
          report.csv lists what was not carried over.",
         server.name()
     ));
-    document.interface();
+    document.interface(&interface);
     document.sections(&plan);
     document.phones(&plan);
     document.trunks(&plan, &settled);
     document.routes(&plan);
     ensure!(is_literal(&document.text), "a text of the database would be read as a variable");
     create_private(&plan.path(FILE))?.write_all(document.text.trim_start().as_bytes())?;
-    Ok(advice::write(&plan, &settled, &roles, options))
+    Ok(advice::write(&plan, &settled, &roles, interface.tasks, options))
 }
 
 /// The callers that `--route` can name.
@@ -77,13 +78,13 @@ impl Document<'_> {
         self.text.push_str(&format!("\n{header}\n{keys}"));
     }
 
-    fn interface(&mut self) {
+    fn interface(&mut self, interface: &Interface) {
         self.text.push('\n');
         self.comment("CHECK: the SBC's own addresses. Behind NAT, add `advertise`.");
-        let addresses = self.options.addresses();
-        let listen = addresses.iter().flat_map(|at| [format!("udp://{at}"), format!("tcp://{at}")]);
-        let keys = Keys::new().with("name", INTERFACE).with_list("listen", listen);
-        self.table("[[interface]]", &keys.with("media", Keys::new().with("ports", MEDIA_PORTS)));
+        for task in &interface.tasks {
+            self.comment(&format!("CHECK: {task}"));
+        }
+        self.table("[[interface]]", &interface.keys);
     }
 
     fn sections(&mut self, plan: &Plan) {
@@ -131,7 +132,7 @@ impl Document<'_> {
 
     /// Adds a trunk. The first `--route` that names one of its roles gives it its class.
     fn trunk(&mut self, name: &str, roles: &Roles, keys: Keys) {
-        let mut head = Keys::new().with("name", name).with("interface", INTERFACE);
+        let mut head = Keys::new().with("name", name).with("interface", interface::NAME);
         if let Some(grant) = self.options.route.iter().find(|grant| roles.contains(&grant.role)) {
             head = head.with("class", class(&grant.set));
         }

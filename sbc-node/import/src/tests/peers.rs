@@ -187,3 +187,13 @@ fn the_contact_of_an_account_names_the_user_of_one_tenant() {
     assert_eq!(users.domain_of(contact), Some("b.example"));
     assert_eq!(users.resolve(&format!("{contact}@b.example")), "100@b.example");
 }
+
+#[test]
+fn peers_with_tls_or_ipv6_get_listeners_that_are_marked() {
+    let rows = ["1|1|sips:[2001:db8::1]|0|0||"];
+    let imported = run(Memory::default().table("dispatcher", KAMAILIO, &rows), &[]);
+    assert!(imported.toml.contains("\"tls://[::1]:5061\""), "{}", imported.toml);
+    for task in ["replace ::1 by --listen", "replace self-signed.pem"] {
+        assert!(imported.toml.contains(task) && imported.summary.contains(task), "{task}");
+    }
+}
