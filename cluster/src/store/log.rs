@@ -144,7 +144,8 @@ fn read_segments(
 pub(super) fn finish_migration(dir: &Path) -> Result<(), StoreError> {
     let migrating = dir.join(MIGRATING);
     let finish = || {
-        if !migrating.join(FORMER).exists() || dir.join(REDB_LOG).exists() {
+        // A read error must not count as absence, because the directory may hold the only log.
+        if !migrating.join(FORMER).try_exists()? || dir.join(REDB_LOG).exists() {
             return remove_directory(&migrating);
         }
         sync_directory(&migrating)?;

@@ -86,6 +86,17 @@ fn a_migration_that_a_crash_interrupted_is_finished_or_undone() {
 }
 
 #[test]
+fn an_interrupted_migration_is_not_undone_while_the_former_log_cannot_be_looked_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    fs::create_dir(dir.join(MIGRATING)).unwrap();
+    // A link to itself stands for a read error.
+    std::os::unix::fs::symlink(FORMER, dir.join(MIGRATING).join(FORMER)).unwrap();
+    assert!(matches!(super::log::finish_migration(dir), Err(StoreError::Io { .. })));
+    assert_eq!(logs(dir), [MIGRATING]);
+}
+
+#[test]
 fn a_node_goes_on_with_the_former_log_until_the_segments_can_be_made() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
