@@ -158,6 +158,9 @@ fn users_of_a_database_over_tls<S: SqlServer>() {
         )
     };
     let own = format!("ca = \"{}\"\n", server.certificate().display());
+    let mut node = Node::start();
+    add_registrar(&node, "");
+    let plain = std::fs::read_to_string(node.path("sbc.toml")).unwrap();
     for (mode, ca, status) in [
         ("sslmode=require", own.as_str(), "200"),
         // Refused: a certificate that the system's authorities have not signed, and
@@ -166,17 +169,14 @@ fn users_of_a_database_over_tls<S: SqlServer>() {
         ("sslmode=disable", "", "503"),
         ("", "", "503"),
     ] {
-        let node = Node::start();
-        add_registrar(&node, &lines(mode, ca));
-        let node = node.restarted();
+        node.edit(|_| format!("{plain}{}", lines(mode, ca)));
+        node = node.restarted();
         assert_eq!(registering(&node).register("sql0", "secret", 600), status, "{mode} {ca}");
         let is_untrusted = mode == "sslmode=require" && ca.is_empty();
         assert_eq!(status_has(&node, "invalid peer certificate"), is_untrusted, "{mode} {ca}");
         assert!(!status_has(&node, "ss/w"), "the password is shown");
-        node.stop();
     }
-    let node = Node::start();
-    add_registrar(&node, &lines("sslmode=disable", &own));
+    node.edit(|_| format!("{plain}{}", lines("sslmode=disable", &own)));
     let (code, out) = ctl_with_input(&node, "config reload", "");
     assert!(code != 0 && out.contains("ca is for a database with sslmode=require"), "{out}");
     node.stop();
@@ -192,13 +192,13 @@ fn the_table_subscriber_works_as_it_is<S: SqlServer>() {
          ('hashed', 'example.com', '', '{hashed}', '{whole}'), ('empty', 'example.com', '', '', ''), \
          ('foreign', 'other.example', 'secret', '', ''), ('moved', 'example.com', 'old', '', '')"
     )));
+    let mut node = Node::start();
+    let database = format!("database = \"{}\"\nwait = \"15s\"\n", server.address());
+    let moved = format!("[[user]]\nname = \"moved\"\nha1-md5 = \"{}\"\n", ha1("moved"));
+    add_registrar(&node, &format!("tenants = false\n[registrar.sql]\n{database}{moved}"));
     for (tenants, foreign) in [(false, "200"), (true, "401")] {
-        let node = Node::start();
-        let database = format!("database = \"{}\"\nwait = \"15s\"\n", server.address());
-        let moved = format!("[[user]]\nname = \"moved\"\nha1-md5 = \"{}\"\n", ha1("moved"));
-        let keys = format!("tenants = {tenants}\nalgorithms = [\"MD5\"]\n");
-        add_registrar(&node, &format!("{keys}[registrar.sql]\n{database}{moved}"));
-        let node = node.restarted();
+        node.edit(|text| text.replace("tenants = false", &format!("tenants = {tenants}")));
+        node = node.restarted();
         let mut phone = registering(&node);
         for (user, login, password, status) in [
             ("alice", "alice", "secret", "200"),
@@ -213,8 +213,8 @@ fn the_table_subscriber_works_as_it_is<S: SqlServer>() {
         ] {
             assert_eq!(phone.register_as(user, login, password, 600), status, "{login} {tenants}");
         }
-        node.stop();
     }
+    node.stop();
 }
 
 fn call_records_go_into_a_table_by_the_names_of_its_columns<S: SqlServer>() {
