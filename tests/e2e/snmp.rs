@@ -41,6 +41,9 @@ socket = "@DIR@/sbc.sock"
 [snmp]
 agentx = "../agentx"
 
+[media]
+allow-local = true
+
 [cluster]
 data = "@DIR@/data"
 listen = "127.0.0.1:7000"
