@@ -14,6 +14,7 @@ mod health;
 pub mod history;
 pub mod init;
 pub mod node;
+mod privilege;
 pub mod process;
 pub mod rehearsal;
 mod room;

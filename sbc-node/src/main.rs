@@ -92,7 +92,7 @@ fn main() -> ExitCode {
         Command::FaxGateway => done(media_fax::serve().map_err(|e| e.to_string())),
         Command::Mib { root } => done(mib(root.as_ref())),
         Command::Guardian { data } => {
-            done(sbc_node::guardian::watch(&data).map_err(|e| format!("{e:#}")))
+            done(sbc_node::guardian::watch(&data).map_err(|e| format!("guardian: {e:#}")))
         }
         Command::Man { folder } => done(manual(&folder)),
     }

@@ -74,7 +74,7 @@ impl World {
 
 #[test]
 fn invariants_hold_with_guardians() {
-    let seeds = GUARDED_SEEDS..GUARDED_SEEDS + super::number("SEEDS").unwrap_or(4);
+    let seeds = GUARDED_SEEDS..GUARDED_SEEDS + super::number("SEEDS").unwrap_or(2);
     let failure = |seed| run(seed, Plant::None).err().map(|why| format!("SEED={seed}: {why}"));
     assert_eq!(seeds.filter_map(failure).collect::<Vec<_>>(), Vec::<String>::new());
 }

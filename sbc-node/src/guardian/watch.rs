@@ -1,24 +1,21 @@
 //! The guardian's process, `sbc-node guardian`. It has one thread, and none of the node's descriptors
 //! except standard error.
 
-use std::io;
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::fd::AsFd as _;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use nix::sys::signal::{SigSet, Signal};
 use sbc_cluster::{Cluster, NodeId};
 use sbc_edge::floating::{Placed, remove_all};
 use sbc_proto::cluster::v1::DeathNotice;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
-use tokio::net::UnixStream;
-use tokio::time::timeout;
 
 use super::mandate;
 use super::orders::{Charge, Order, Report};
 use super::vitals::Vitals;
-use crate::process::privilege;
+use crate::privilege;
 
 /// The interval at which the guardian looks at the node.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -30,12 +27,23 @@ const ENDS_WITHIN_S: u32 = 3;
 /// # Errors
 /// If the other nodes get no notice, and so have to wait for the hand-over delay.
 pub fn watch(data: &Path) -> anyhow::Result<()> {
-    detach().context("guardian")?;
+    detach()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = runtime.block_on(serve(data));
+    let mut orders = BufReader::new(UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?));
+    let mut first = String::new();
+    if orders.read_line(&mut first)? == 0 {
+        return Ok(());
+    }
+    let charge: Charge = serde_json::from_str(&first)?;
+    let vitals = Vitals::open(charge.pid, &charge.thread);
+    // This says that the guardian is ready. The node may be dead already.
+    let _ = orders.get_mut().write_all(b"\n");
+    let Some(report) = wait_for_death(orders, &vitals)? else { return Ok(()) };
+    nix::unistd::alarm::set(ENDS_WITHIN_S);
+    let result = runtime.block_on(act(data, charge, report));
     // The look-up of a member's name may still block a thread.
     runtime.shutdown_background();
-    result.context("guardian")
+    result
 }
 
 /// Escapes from what ends the node: signals to its group, its name or its service, and a lack of memory.
@@ -51,43 +59,35 @@ fn detach() -> io::Result<()> {
     Ok(())
 }
 
-async fn serve(data: &Path) -> anyhow::Result<()> {
-    let socket = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    socket.set_nonblocking(true)?;
-    let mut orders = BufReader::new(UnixStream::from_std(socket)?).lines();
-    let Ok(Some(first)) = orders.next_line().await else { return Ok(()) };
-    let charge: Charge = serde_json::from_str(&first)?;
-    let vitals = Vitals::open(charge.pid, &charge.thread);
-    // This says that the guardian is ready. The node may be dead already.
-    let _ = orders.get_mut().write_all(b"\n").await;
-    let report = wait_for_death(orders, &vitals).await?;
-    nix::unistd::alarm::set(ENDS_WITHIN_S);
-    match report {
-        Some(report) => act(data, charge, report).await,
-        None => Ok(()),
-    }
-}
-
-/// Returns the node's last report.
-async fn wait_for_death(
-    mut orders: Lines<BufReader<UnixStream>>,
+/// Returns the node's last report. This loop runs all the time, so it does without a runtime.
+fn wait_for_death(
+    mut orders: BufReader<UnixStream>,
     vitals: &Vitals,
 ) -> anyhow::Result<Option<Report>> {
+    orders.get_ref().set_read_timeout(Some(LOOK_EVERY))?;
     let mut report = None;
+    // A timeout leaves the beginning of a line in here.
+    let mut line = Vec::new();
     loop {
-        match timeout(LOOK_EVERY, orders.next_line()).await {
-            Ok(Ok(Some(line))) => match serde_json::from_str(&line)? {
-                Order::Report(next) => report = next,
-                Order::Ended => return Ok(report),
-            },
-            Ok(Ok(None) | Err(_)) => break,
-            Err(_) if vitals.is_dead() => return Ok(report),
-            Err(_) => {}
+        match orders.read_until(b'\n', &mut line) {
+            Ok(_) if line.ends_with(b"\n") => {
+                match serde_json::from_slice::<Order>(&line)? {
+                    Order::Report(next) => report = next,
+                    Order::Ended => return Ok(report),
+                }
+                line.clear();
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                if vitals.is_dead() {
+                    return Ok(report);
+                }
+            }
+            Ok(_) | Err(_) => break,
         }
     }
     nix::unistd::alarm::set(ENDS_WITHIN_S);
     while !vitals.is_dead() {
-        tokio::time::sleep(LOOK_EVERY).await;
+        std::thread::sleep(LOOK_EVERY);
     }
     Ok(report)
 }

@@ -6,7 +6,6 @@
 mod archive;
 mod node_handle;
 mod pending_cdrs;
-pub(crate) mod privilege;
 mod shards;
 mod start;
 mod supervisor;
@@ -27,6 +26,7 @@ use crate::history::copies;
 use crate::node::audit::Via;
 use crate::node::versions::start::{Loaded, from_disk};
 use crate::node::{Context, NodeState};
+use crate::privilege;
 use sbc_edge::shard::command::Command;
 use sbc_edge::telemetry::log::{self, LogControl};
 use sbc_edge::telemetry::log_lines::print_error;

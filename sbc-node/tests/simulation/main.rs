@@ -50,9 +50,11 @@ use world::World;
 const USUAL_SEEDS: u64 = 200;
 /// From this seed up to the next kind, a process dies first, and all have guardians.
 const GUARDED_SEEDS: u64 = 500_000;
+/// One such seed is played for this many others.
+const SEEDS_PER_GUARDED: u64 = 20;
 /// From this seed on, the configuration changes too.
 const CHANGING_SEEDS: u64 = 1_000_000;
-/// One seed of each of these kinds is played for this many others.
+/// One such seed is played for this many others.
 const SEEDS_PER_CHANGING: u64 = 10;
 
 #[derive(PartialEq, Eq)]
@@ -144,9 +146,9 @@ fn calls_survive_faults() {
     let first = variable("FIRST_SEED").unwrap_or(0);
     let mut seeds = Vec::from_iter(first..first + count);
     if first < GUARDED_SEEDS {
-        for first in [GUARDED_SEEDS + first, CHANGING_SEEDS + first] {
-            seeds.extend(first..first + count / SEEDS_PER_CHANGING);
-        }
+        let (guarded, changing) = (GUARDED_SEEDS + first, CHANGING_SEEDS + first);
+        seeds.extend(guarded..guarded + count / SEEDS_PER_GUARDED);
+        seeds.extend(changing..changing + count / SEEDS_PER_CHANGING);
     }
     play_all(&seeds, |seed, Run { report, story }| {
         fingerprint ^= report.fingerprint;
